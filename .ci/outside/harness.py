@@ -78,7 +78,8 @@ class Line:
     """A line to one address, carried by threads: delay and rate for each direction, and cuts that swallow bytes.
 
     `rate` is in bytes per second (None: no limit), `delay` in seconds one way. `queue`: so many bytes of all connections together stand
-    in line, as before a router; without it the connections take turns. `sent` counts bytes by direction ("to", "from").
+    in line, as before a router; without it the connections take turns. `sent` counts bytes by direction ("to", "from"), `came` also those
+    that are still held. With `hides_ends`, nobody learns that the other side has gone, as after a power cut.
     """
 
     CHUNK = 4096
@@ -87,6 +88,8 @@ class Line:
         self.target, self.rate, self.delay, self.queue = target, rate, delay, queue
         self.cut = {"to": False, "from": False}
         self.sent = {"to": 0, "from": 0}
+        self.came = {"to": 0, "from": 0}
+        self.hides_ends = False
         self.connections = 0
         self._pace = {"to": threading.Lock(), "from": threading.Lock()}
         self._next = {"to": 0.0, "from": 0.0}
@@ -126,6 +129,9 @@ class Line:
                     data = source.recv(self.CHUNK)
                 except OSError:
                     data = b""
+                if not data and self.hides_ends:
+                    return
+                self.came[way] += len(data)
                 with changed:
                     # What the line holds is bounded, as on a wire.
                     while len(held) > 64:
@@ -670,6 +676,10 @@ def run(trial):
         said = trial(dir)
     except BaseException:
         traceback.print_exc()
+        # The directory may be gone when somebody reads this.
+        for log in sorted(dir.rglob("*.log"), key=lambda log: log.stat().st_mtime)[-6:]:
+            for said in log.read_text(errors="replace").splitlines()[-2:]:
+                print(f"{log.stem}: {said[:300]}")
         # What the nodes have written stays, and not their data: the next trial needs room.
         for data in [path for path in dir.rglob("log") if path.is_dir()]:
             shutil.rmtree(data, ignore_errors=True)

@@ -5,8 +5,9 @@ stayed behind for ever while its leader believed it had everything; a copy that 
 """
 
 import shutil
+import time
 
-from harness import Cluster, Refused, run, wait_for
+from harness import NODES, Cluster, Refused, run, wait_for
 
 DIRECTORY, STOPPED = 78, 70
 
@@ -100,6 +101,28 @@ def put_back(cluster):
     cluster.whole()
 
 
+def late_words_of_the_dead(dir):
+    """The leader is cut off, loses its power and starts again. When the lines heal, they deliver the last messages of the dead process.
+
+    Was: the others had just heard that process, so the new one took itself for a copy, and told the operator to replace the node.
+    """
+    with Cluster(dir, lines=[("a1", name) for name, *_ in NODES[1:]]) as cluster:
+        cluster.transfer("a1")
+        a1, lines = cluster["a1"], cluster.line.values()
+        for line in lines:
+            line.cut["to"] = line.hides_ends = True
+        wait_for("the lines hold a heartbeat", lambda: all(line.came["to"] > line.sent["to"] + 50 for line in lines), pause=0.005)
+        a1.kill()
+        a1.start()
+        wait_for("a1 asks", a1.status)
+        # The length of the fault: many leases.
+        time.sleep(2)
+        for line in lines:
+            line.cut["to"] = False
+        wait_for("a1 has decided", lambda: not a1.is_running() or a1.said().count("takes part, incarnation") == 2)
+        assert a1.is_running(), a1.said()[-600:]
+
+
 def appended(cluster, key):
     try:
         return cluster.leader().client.append("j", [key])
@@ -118,6 +141,7 @@ def trial(dir):
         put_back(cluster)
         entries = cluster.leader().client.read("j")
         assert len(entries) == 5 + 5 + 20 + 1, len(entries)
+    late_words_of_the_dead(dir / "late")
 
 
 if __name__ == "__main__":

@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 use tercet_proto::v1;
 
 use super::hello_all;
-use crate::identity::processes::{Alone, Process, SaidOfProcesses, judge};
+use crate::identity::processes::{Alone, DOUBT_LEASES, Process, SaidOfProcesses, judge};
 use crate::ledger::Registered;
 use crate::node::Node;
 use crate::placement::{Electorate, LogEnd, Remembered};
@@ -69,10 +69,6 @@ fn own_word(node: &Node) -> Option<SaidOfProcesses> {
     })
 }
 
-fn all_said(node: &Node, answers: &BTreeMap<u64, v1::HelloResponse>) -> Vec<SaidOfProcesses> {
-    answers.values().map(said).chain(own_word(node)).collect()
-}
-
 /// Whether enough nodes have answered for this one to take part. Pure. `leaders` are the leaders that they have heard.
 fn is_enough(own: u64, members: &Electorate, answered: &BTreeSet<u64>, leaders: &BTreeSet<u64>) -> bool {
     let is_there = |node| node == own || answered.contains(&node);
@@ -123,16 +119,62 @@ fn successor(own: Process, own_applied: u64, said: &[SaidOfProcesses]) -> Option
     newest.registered.map(|known| known.incarnation).filter(|known| ![0, own.incarnation].contains(known))
 }
 
-fn replaced_by(node: &Node, answers: &BTreeMap<u64, v1::HelloResponse>) -> Option<u64> {
-    // Does not apply to an empty directory: `admission` decides about that.
-    let own_applied = own_word(node).map_or(0, |own| own.applied);
-    let said: Vec<SaidOfProcesses> = answers.values().map(said).collect();
-    successor(node.identity.process(), own_applied, &said).filter(|_| !node.fresh)
+/// What speaks against this process, and since when it has been heard in every round of answers.
+///
+/// Hearing it once proves nothing, however long this node has asked before. A line that heals delivers the last messages of a process that
+/// is long dead, and a node that is behind may know only the directory before this one.
+#[derive(Debug, Default)]
+struct Doubts {
+    other_process: Option<Instant>,
+    successor: Option<Instant>,
 }
 
-fn stop_replaced(node: &Node, by: u64) {
-    let why = format!("its data directory was replaced: the cluster knows the node by incarnation {by} now");
-    stop(node, "replaced", &why);
+/// What a round of answers means for this process.
+#[derive(Debug, PartialEq, Eq)]
+enum Verdict {
+    Clear,
+    Doubtful,
+    Stop { event: &'static str, why: String },
+}
+
+impl Doubts {
+    /// Judges a round of answers. Pure.
+    fn weigh(
+        &mut self,
+        own: Process,
+        (said, successor): (&[SaidOfProcesses], Option<u64>),
+        lease: Duration,
+        now: Instant,
+    ) -> Verdict {
+        let before = std::mem::take(self);
+        if let Some(by) = successor {
+            let since = *self.successor.insert(before.successor.unwrap_or(now));
+            if now - since <= lease * DOUBT_LEASES {
+                return Verdict::Doubtful;
+            }
+            let why = format!(
+                "its data directory was replaced: the cluster knows the node by incarnation {by} now"
+            );
+            return Verdict::Stop { event: "replaced", why };
+        }
+        let since = before.other_process.unwrap_or(now);
+        match judge(own, said, lease, now - since) {
+            Alone::Yes => Verdict::Clear,
+            Alone::NotYet => {
+                self.other_process = Some(since);
+                Verdict::Doubtful
+            }
+            Alone::No(why) => Verdict::Stop { event: "not_alone", why },
+        }
+    }
+
+    fn hear(&mut self, node: &Node, answers: &BTreeMap<u64, v1::HelloResponse>) -> Verdict {
+        let (own, own_word) = (node.identity.process(), own_word(node));
+        let said: Vec<SaidOfProcesses> = answers.values().map(said).chain(own_word).collect();
+        // Does not apply to an empty directory: `admission` decides about that.
+        let successor = successor(own, own_word.map_or(0, |own| own.applied), &said).filter(|_| !node.fresh);
+        self.weigh(own, (&said, successor), node.identity.processes().lease(), Instant::now())
+    }
 }
 
 /// Advice for the operator who reads why the node has stopped.
@@ -152,32 +194,22 @@ fn stop(node: &Node, kind: &str, why: &str) {
 
 /// Waits until this node may take part. False: it may not, and stops.
 pub(super) async fn may_begin(node: &Node) -> bool {
-    let (own, process) = (node.identity.node_id(), node.identity.process());
+    let own = node.identity.node_id();
     let ends = log_ends(node);
-    let mut first_answers = None;
+    let mut doubts = Doubts::default();
     loop {
         let answers = hello_all(node, FIRST_LIMIT, &ends).await;
         if let Some(what) = forgotten(node, &ends, &answers) {
             stop(node, "went_back", &format!("its data directory was put back to an earlier state: {what}"));
             return false;
         }
-        let asked_for = first_answers.get_or_insert_with(Instant::now).elapsed();
-        if let Some(successor) = replaced_by(node, &answers) {
-            // A node that is behind may know only the directory before this one.
-            if asked_for > node.identity.processes().lease() * 3 {
-                stop_replaced(node, successor);
+        match doubts.hear(node, &answers) {
+            Verdict::Stop { event, why } => {
+                stop(node, event, &why);
                 return false;
             }
-            tokio::time::sleep(FIRST_PAUSE).await;
-            continue;
-        }
-        match judge(process, &all_said(node, &answers), node.identity.processes().lease(), asked_for) {
-            Alone::No(why) => {
-                stop(node, "not_alone", &why);
-                return false;
-            }
-            Alone::NotYet => {}
-            Alone::Yes => {
+            Verdict::Doubtful => {}
+            Verdict::Clear => {
                 let told = answers.values().map(|answer| electorate::from_wire(answer.members.as_ref()));
                 let members = told.fold(node.electorate(0), Electorate::newest);
                 let leaders = answers.values().map(|answer| answer.leader).filter(|leader| *leader != 0);
@@ -199,23 +231,14 @@ pub(super) async fn keep_watch(node: Arc<Node>) {
     if admitted.wait_for(|admitted| *admitted).await.is_err() {
         return;
     }
-    let (mut first_seen, mut was_replaced) = (None, false);
+    let mut doubts = Doubts::default();
     let mut told = BTreeSet::new();
     loop {
         tokio::time::sleep(WATCH_PAUSE).await;
         tell_of_others(&node, &mut told);
         let answers = hello_all(&node, WATCH_LIMIT, &[]).await;
-        let successor = replaced_by(&node, &answers);
-        if let Some(successor) = successor.filter(|_| was_replaced) {
-            return stop_replaced(&node, successor);
-        }
-        was_replaced = successor.is_some();
-        let lease = node.identity.processes().lease();
-        let asked_for = first_seen.map_or(Duration::ZERO, |at: Instant| at.elapsed());
-        match judge(node.identity.process(), &all_said(&node, &answers), lease, asked_for) {
-            Alone::Yes => first_seen = None,
-            Alone::NotYet => drop(first_seen.get_or_insert_with(Instant::now)),
-            Alone::No(why) => return stop(&node, "not_alone", &why),
+        if let Verdict::Stop { event, why } = doubts.hear(&node, &answers) {
+            return stop(&node, event, &why);
         }
     }
 }
@@ -290,6 +313,25 @@ mod tests {
         let loosed = SaidOfProcesses { applied: 60, ..SaidOfProcesses::default() };
         assert_eq!(successor(own, 50, &[loosed, says(55, 8)]), None, "the id is free");
         assert_eq!(successor(own, 50, &[]), None);
+    }
+
+    /// Regression: a node was restarted while it was cut off. The lines healed and delivered the last messages of the process before. The node
+    /// had been asking for seconds by then, so it took the first report of that process for proof that it was a copy, and stopped.
+    #[test]
+    fn only_a_doubt_that_lasts_stops_the_node() {
+        let own = Process { incarnation: 7, start: 4, nonce: 9 };
+        let other = Some((Process { start: 3, ..own }, Duration::ZERO));
+        let heard = [SaidOfProcesses { other, ..SaidOfProcesses::default() }];
+        for (doubt, expected) in [((&heard[..], None), "not_alone"), ((&[][..], Some(8)), "replaced")] {
+            let (mut doubts, begin, ms) = (Doubts::default(), Instant::now(), Duration::from_millis);
+            let mut round = |at_ms, answers| doubts.weigh(own, answers, ms(100), begin + ms(at_ms));
+            assert_eq!(round(0, (&[], None)), Verdict::Clear);
+            assert_eq!(round(4_000, doubt), Verdict::Doubtful);
+            assert_eq!(round(4_150, (&[], None)), Verdict::Clear);
+            assert_eq!(round(5_000, doubt), Verdict::Doubtful, "another line has healed");
+            assert_eq!(round(5_300, doubt), Verdict::Doubtful);
+            assert!(matches!(round(5_310, doubt), Verdict::Stop { event, .. } if event == expected));
+        }
     }
 
     #[test]

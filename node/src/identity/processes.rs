@@ -28,6 +28,9 @@ use tercet_proto::v1;
 /// Two processes of one id are reported for this long after one of them was last heard. They greet every few seconds.
 const LATELY: Duration = Duration::from_secs(5);
 
+/// A process stops if it is told of another one for this many leases without a break. One late message is told of for one lease.
+pub const DOUBT_LEASES: u32 = 3;
+
 /// A process of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Process {
@@ -227,9 +230,9 @@ pub enum Alone {
     No(String),
 }
 
-/// Decides as the module's description says. `asked_for` is the time since the first answers.
+/// Decides as the module's description says. `heard_for` is for how long every round of answers has named another process.
 #[must_use]
-pub fn judge(own: Process, said: &[SaidOfProcesses], lease: Duration, asked_for: Duration) -> Alone {
+pub fn judge(own: Process, said: &[SaidOfProcesses], lease: Duration, heard_for: Duration) -> Alone {
     // Two halves may have registered different processes. All nodes must then choose the same one.
     let best = said
         .iter()
@@ -257,7 +260,7 @@ pub fn judge(own: Process, said: &[SaidOfProcesses], lease: Duration, asked_for:
         // If both have the same number of starts, the one in the registry stays.
         let is_later = own.is_later_than(&other) && !(own.start == other.start && is_known);
         // At first, the last messages of the other process may still have been in flight.
-        if is_later && asked_for > lease * 3 {
+        if is_later && heard_for > lease * DOUBT_LEASES {
             return Alone::No(format!(
                 "another process runs from a copy of this data directory (start {}, this is start {}), and is at work",
                 other.start, own.start
@@ -343,8 +346,8 @@ mod tests {
             ("and against the other one it stops", vec![knows(5, 51, 7), knows(5, 50, 7)], LONG, None),
             ("who has applied most knows best", vec![knows(4, 9, 7), knows(6, 3, 8)], SOON, None),
         ];
-        for (what, said, asked_for, expected) in rows {
-            let found = match judge(own, &said, LEASE, asked_for) {
+        for (what, said, heard_for, expected) in rows {
+            let found = match judge(own, &said, LEASE, heard_for) {
                 Alone::Yes => Some(true),
                 Alone::NotYet => Some(false),
                 Alone::No(_) => None,
