@@ -22,10 +22,29 @@ pub(super) fn is_new_account(text: &str) -> bool {
 /// No control characters.
 #[inline]
 pub(super) fn is_printable(text: &str) -> bool {
-    if text.is_ascii() {
-        !text.bytes().any(|byte| byte.is_ascii_control())
-    } else {
-        !text.chars().any(char::is_control)
+    is_plain(text.as_bytes()) || !text.chars().any(char::is_control)
+}
+
+/// [`is_name`] for bytes that are not known to be UTF-8.
+#[inline]
+pub(super) fn spells_name(bytes: &[u8], max_bytes: usize) -> bool {
+    (1..=max_bytes).contains(&bytes.len())
+        && (is_plain(bytes) || str::from_utf8(bytes).is_ok_and(is_printable))
+}
+
+/// Whether all bytes are printable ASCII. Every replica asks this of every name, so eight bytes are checked at a time.
+#[inline]
+fn is_plain(bytes: &[u8]) -> bool {
+    const ONES: u64 = u64::from_le_bytes([1; 8]);
+    // The highest bit of a byte is set by the subtraction if it is below 0x20, and by the addition if it is 0x7f. Good bytes carry nothing
+    // into their neighbours, so the first bad one always shows.
+    let is_good = |word: &[u8; 8]| {
+        let word = u64::from_le_bytes(*word);
+        (word | word.wrapping_sub(0x20 * ONES) | word.wrapping_add(ONES)) & (0x80 * ONES) == 0
+    };
+    match bytes.last_chunk() {
+        Some(last) => is_good(last) && bytes.as_chunks().0.iter().all(is_good),
+        None => bytes.iter().all(|byte| matches!(byte, b' '..=b'~')),
     }
 }
 
@@ -54,4 +73,22 @@ fn is_uuid_v4(text: &str) -> bool {
             19 => matches!(byte, b'8' | b'9' | b'a' | b'b'),
             _ => matches!(byte, b'0'..=b'9' | b'a'..=b'f'),
         })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_byte_is_judged_at_every_place_of_a_name() {
+        for (len, good) in (1..=25).flat_map(|len| [(len, b' '), (len, b'~')]) {
+            for (at, byte) in (0..len).flat_map(|at| (0..=u8::MAX).map(move |byte| (at, byte))) {
+                let mut name = vec![good; len];
+                name[at] = byte;
+                assert_eq!(spells_name(&name, 64), byte.is_ascii() && !byte.is_ascii_control(), "{name:?}");
+            }
+        }
+        assert!(spells_name("工商银行".as_bytes(), 12) && !spells_name("工商银行".as_bytes(), 11));
+        assert!(!spells_name("工商\u{85}银行".as_bytes(), 64) && !spells_name(b"", 64));
+    }
 }

@@ -4,7 +4,7 @@
 //! credits, so its accessors cannot fail; parsing never panics, whatever the bytes.
 
 use super::extras::{Extras, Shape};
-use super::rules::{TAG_UETR, currency_code, is_name, is_reference};
+use super::rules::{TAG_UETR, currency_code, is_name, is_reference, spells_name};
 use super::{BusinessDate, CanonicalError, ENTRY_VERSION, EntryHasher, HASH_BYTES, Reader, sha256};
 use crate::limits::{
     MAX_ACCOUNT_BYTES, MAX_AMOUNT, MAX_KEY_BYTES, MAX_PAYLOAD_BYTES, MAX_POSTINGS, MIN_POSTINGS,
@@ -250,26 +250,27 @@ pub struct PostingView<'a> {
 }
 
 impl<'a> PostingView<'a> {
-    /// Reads a posting whose values need no check any more.
+    /// Reads a posting, except that its account's name is returned as bytes.
     #[inline]
-    fn read(reader: &mut Reader<'a>) -> Result<Self, CanonicalError> {
+    fn read_nameless(reader: &mut Reader<'a>) -> Result<(Self, &'a [u8]), CanonicalError> {
         let side = match reader.u8("side")? {
             1 => Side::Debit,
             2 => Side::Credit,
             _ => return Err(CanonicalError::Invalid { what: "side" }),
         };
         let (currency, amount) = (reader.array("currency")?, reader.u64("amount")?);
-        Ok(Self { side, currency, amount, account: reader.short_text("account")? })
+        let length = reader.u8("account")?;
+        Ok((Self { side, currency, amount, account: "" }, reader.bytes(length.into(), "account")?))
     }
 
     /// Reads a posting and checks its values.
     fn check(reader: &mut Reader<'a>) -> Result<(), CanonicalError> {
-        let posting = Self::read(reader)?;
+        let (posting, account) = Self::read_nameless(reader)?;
         let what = if currency_code(&posting.currency).is_none() {
             "currency"
         } else if posting.amount == 0 || posting.amount > MAX_AMOUNT.unsigned_abs() {
             "amount"
-        } else if !is_name(posting.account, MAX_ACCOUNT_BYTES) {
+        } else if !spells_name(account, MAX_ACCOUNT_BYTES) {
             "account"
         } else {
             return Ok(());
@@ -303,7 +304,8 @@ impl<'a> Iterator for Postings<'a> {
     #[inline]
     fn next(&mut self) -> Option<Self::Item> {
         self.left = self.left.checked_sub(1)?;
-        PostingView::read(&mut self.reader).ok()
+        let (posting, account) = PostingView::read_nameless(&mut self.reader).ok()?;
+        Some(PostingView { account: str::from_utf8(account).ok()?, ..posting })
     }
 
     fn size_hint(&self) -> (usize, Option<usize>) {
