@@ -1,4 +1,4 @@
-//! Encodes messages like tonic, except that single answers begin with a small buffer that grows.
+//! Encodes messages like tonic, except that single answers begin with a small buffer, and a buffer grows in one step.
 //!
 //! The buffer of an answer stays allocated until the caller takes the answer. tonic begins with 8 KiB per call, but a receipt has
 //! only some hundred bytes. The buffer of a stream is used for many messages, so it keeps tonic's size.
@@ -6,9 +6,12 @@
 use std::any::TypeId;
 use std::marker::PhantomData;
 
-use prost::Message;
-use tonic::codec::{BufferSettings, Codec};
-use tonic_prost::{ProstCodec, ProstDecoder, ProstEncoder};
+use bytes::{Buf, BufMut, Bytes};
+use prost::encoding::{DecodeContext, WireType, skip_field};
+use prost::{DecodeError, Message};
+use tonic::Status;
+use tonic::codec::{BufferSettings, Codec, EncodeBuf, Encoder};
+use tonic_prost::{ProstCodec, ProstDecoder};
 
 use crate::v1;
 
@@ -20,6 +23,7 @@ const TOGETHER_BYTES: usize = 32 << 10;
 /// Whether messages of this type are sent in streams.
 fn is_streamed<T: 'static>() -> bool {
     [
+        TypeId::of::<Encoded>(),
         TypeId::of::<v1::AppendRequest>(),
         TypeId::of::<v1::AppendStreamResponse>(),
         TypeId::of::<v1::PeerAppendRequest>(),
@@ -45,17 +49,71 @@ where
 {
     type Encode = T;
     type Decode = U;
-    type Encoder = ProstEncoder<T>;
+    type Encoder = Reserving<T>;
     type Decoder = ProstDecoder<U>;
 
-    fn encoder(&mut self) -> ProstEncoder<T> {
-        if is_streamed::<T>() {
-            return ProstCodec::<T, U>::default().encoder();
-        }
-        ProstEncoder::new(BufferSettings::new(FIRST_BYTES, TOGETHER_BYTES))
+    fn encoder(&mut self) -> Reserving<T> {
+        Reserving(PhantomData)
     }
 
     fn decoder(&mut self) -> ProstDecoder<U> {
         ProstCodec::<T, U>::default().decoder()
+    }
+}
+
+/// Makes room for a whole message first. A buffer that doubles copies a large message twice.
+pub(crate) struct Reserving<T>(PhantomData<T>);
+
+impl<T: Message + 'static> Encoder for Reserving<T> {
+    type Item = T;
+    type Error = Status;
+
+    fn encode(&mut self, message: T, into: &mut EncodeBuf<'_>) -> Result<(), Status> {
+        into.reserve(message.encoded_len());
+        message.encode_raw(into);
+        Ok(())
+    }
+
+    fn buffer_settings(&self) -> BufferSettings {
+        if is_streamed::<T>() {
+            return BufferSettings::default();
+        }
+        BufferSettings::new(FIRST_BYTES, TOGETHER_BYTES)
+    }
+}
+
+/// A message that is encoded already, and only sent. Each attempt needs a copy of its request: these share their bytes, where a copy of a
+/// payment would be seven allocations.
+#[derive(Debug, Clone)]
+pub(crate) struct Encoded(Bytes);
+
+impl Encoded {
+    pub(crate) fn new(message: impl Message) -> Self {
+        Self(message.encode_to_vec().into())
+    }
+}
+
+impl Message for Encoded {
+    fn encode_raw(&self, into: &mut impl BufMut) {
+        into.put_slice(&self.0);
+    }
+
+    fn encoded_len(&self) -> usize {
+        self.0.len()
+    }
+
+    /// It knows no fields.
+    fn merge_field(
+        &mut self,
+        tag: u32,
+        kind: WireType,
+        from: &mut impl Buf,
+        context: DecodeContext,
+    ) -> Result<(), DecodeError> {
+        skip_field(kind, tag, from, context)
+    }
+
+    fn clear(&mut self) {
+        self.0.clear();
     }
 }

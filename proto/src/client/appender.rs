@@ -7,8 +7,10 @@
 use std::sync::Arc;
 use std::time::Instant;
 
+use http::uri::PathAndQuery;
 use tokio::sync::{Mutex, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
+use tonic::client::Grpc;
 use tonic::metadata::{AsciiMetadataValue, MetadataValue};
 use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status, Streaming};
@@ -16,7 +18,8 @@ use tonic::{Code, Request, Response, Status, Streaming};
 use super::attempt::{Failure, classify, may_change};
 use super::router::Prefer;
 use super::run::Call;
-use super::{Client, ClientError, EPOCH_METADATA, LEADER_ID_METADATA, ledger};
+use super::{Client, ClientError, EPOCH_METADATA, LEADER_ID_METADATA, MAX_MESSAGE_BYTES};
+use crate::codec::{Encoded, Frugal};
 use crate::reason::Reason;
 use crate::refusal::Refusal;
 use crate::v1;
@@ -33,7 +36,7 @@ pub struct Appender {
 
 #[derive(Debug)]
 struct AppendStream {
-    requests: mpsc::Sender<v1::AppendRequest>,
+    requests: mpsc::Sender<Encoded>,
     answers: Streaming<v1::AppendStreamResponse>,
 }
 
@@ -53,9 +56,8 @@ impl Appender {
             *self.stream.lock().await = None;
             self.endpoint = endpoint;
         }
-        let send =
-            |channel, request: Request<v1::AppendRequest>| append_over(self.stream.clone(), channel, request);
-        self.client.run(Call::write(Some(&journal)), request, send).await
+        let send = |channel, request| append_over(self.stream.clone(), channel, request);
+        self.client.run(Call::write(Some(&journal)), Encoded::new(request), send).await
     }
 }
 
@@ -64,7 +66,7 @@ impl Appender {
 async fn append_over(
     stream: Arc<Mutex<Option<AppendStream>>>,
     channel: Channel,
-    request: Request<v1::AppendRequest>,
+    request: Request<Encoded>,
 ) -> Result<Response<v1::AppendResponse>, Status> {
     let (metadata, _, request) = request.into_parts();
     let mut slot = stream.lock().await;
@@ -97,11 +99,17 @@ impl AppendStream {
         if let Some(epoch) = epoch {
             opening.metadata_mut().insert(EPOCH_METADATA, epoch.clone());
         }
-        let answers = ledger(channel).append_stream(opening).await?.into_inner();
+        // As the generated client does it, which takes no encoded requests.
+        let mut grpc = Grpc::new(channel)
+            .max_decoding_message_size(MAX_MESSAGE_BYTES)
+            .max_encoding_message_size(MAX_MESSAGE_BYTES);
+        grpc.ready().await.map_err(|error| Status::unknown(format!("Service was not ready: {error}")))?;
+        let method = PathAndQuery::from_static("/tercet.v1.Ledger/AppendStream");
+        let answers = grpc.streaming(opening, method, Frugal::default()).await?.into_inner();
         Ok(Self { requests, answers })
     }
 
-    async fn ask(&mut self, request: v1::AppendRequest) -> Result<v1::AppendStreamResponse, Status> {
+    async fn ask(&mut self, request: Encoded) -> Result<v1::AppendStreamResponse, Status> {
         let ended = || Status::unavailable("the stream of appends has ended");
         self.requests.send(request).await.map_err(|_| ended())?;
         self.answers.message().await?.ok_or_else(ended)
