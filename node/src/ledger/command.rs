@@ -412,6 +412,11 @@ impl ProposalBuilder {
         Self { bytes, count: 0 }
     }
 
+    /// Makes room for commands of so many bytes, so that earlier ones are not copied again for later ones.
+    pub fn reserve(&mut self, bytes: usize) {
+        self.bytes.reserve_exact(bytes);
+    }
+
     /// Adds a command. Its outcome will have the same position among the outcomes.
     pub fn push_prepared(&mut self, command: &PreparedCommand) {
         self.bytes.extend_from_slice(&command.bytes);

@@ -179,7 +179,7 @@ impl Task {
         let of_regime = self.times.of_regime();
         of_regime.iter().for_each(|command| builder.push_prepared(command));
         let own_commands = of_regime.iter().count();
-        let mut requests = Vec::new();
+        let (mut requests, mut bytes) = (Vec::new(), 0);
         let mut next = Some(first);
         // More requests may wait than fit into the last free space. The cluster's own records use the space that clients leave.
         let refusal = self.room.ensure(&self.log).err();
@@ -190,12 +190,15 @@ impl Task {
                     drop(request.reply.send(Proposed::Refused(why.clone())));
                 }
                 _ => {
-                    builder.push_prepared(&request.command);
+                    bytes += request.command.len_bytes();
                     requests.push(request);
                 }
             }
-            next = if builder.len_bytes() < PROPOSAL_BYTES_MAX { queue.try_recv().ok() } else { None };
+            next =
+                if builder.len_bytes() + bytes < PROPOSAL_BYTES_MAX { queue.try_recv().ok() } else { None };
         }
+        builder.reserve(bytes);
+        requests.iter().for_each(|request| builder.push_prepared(&request.command));
         let proposal = Proposal(builder.finish());
         let is_geo = requests.iter().any(|request| self.state.class_of(&request.command) == Class::Geo);
         // Announced before it is proposed, so that the remote site gets the entry without delay.
