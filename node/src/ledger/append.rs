@@ -14,9 +14,12 @@ use super::booking::{Effects, Target};
 use super::command::AppendView;
 use super::days::Booking;
 use super::journal::Journal;
-use super::keys::Keys;
+use super::keys::{JournalKey, Keys};
 use super::runs::{CONTENT_BYTES, KeyRecord};
 use super::store::LedgerError;
+
+/// So many entries are read before the first of them is applied. They stay in the processor's first cache meanwhile.
+const READ_AHEAD: usize = 32;
 
 /// Only a mutant uses it.
 const DAY_US: i64 = 86_400_000_000;
@@ -104,17 +107,8 @@ pub(super) fn append(
 ) -> Result<Result<Appended, Declined>, LedgerError> {
     let mark = keys.mark();
     let mut attempt = Attempt::new(journal, keys, view, recorded_at_us);
-    let mut fault = None;
-    for (number, entry) in view.entries().enumerate() {
-        fault = entry.map_err(LedgerError::from).and_then(|entry| attempt.take(number, entry)).err();
-        if fault.is_some() {
-            break;
-        }
-    }
+    attempt.take_all()?;
     let Attempt { effects, conflicts, declined, refused, outcomes, skipped, seq, chain_hash, .. } = attempt;
-    if let Some(fault) = fault {
-        return Err(fault);
-    }
     let (new, known) = ((outcomes.len() - skipped.len()) as u64, skipped.len() as u64);
     let declined =
         if conflicts.is_empty() { declined } else { Some(Declined::Refused(conflict_refusal(&conflicts))) };
@@ -187,16 +181,32 @@ impl<'a, 'p> Attempt<'a, 'p> {
         }
     }
 
-    fn take(&mut self, number: usize, entry: EntryView<'p>) -> Result<(), LedgerError> {
+    /// Takes the request's entries in their order. They are read some at a time, so that their keys can be prefetched.
+    fn take_all(&mut self) -> Result<(), LedgerError> {
+        let mut entries = self.view.entries().enumerate();
+        let mut ahead = Vec::with_capacity(READ_AHEAD.min(self.view.entry_count() as usize));
+        loop {
+            for (number, entry) in entries.by_ref().take(READ_AHEAD) {
+                let entry = entry?;
+                let key = self.keys.journal_key(self.journal.id, entry.key());
+                let key = key.ok_or(LedgerError::Corrupt("a key is longer than keys can be"))?;
+                ahead.push((number, entry, key));
+            }
+            if ahead.is_empty() {
+                return Ok(());
+            }
+            ahead.iter().for_each(|(.., key)| self.keys.prefetch(key));
+            ahead.iter().try_for_each(|(number, entry, key)| self.take(*number, entry, key))?;
+            ahead.clear();
+        }
+    }
+
+    fn take(&mut self, number: usize, entry: &EntryView<'p>, key: &JournalKey) -> Result<(), LedgerError> {
         let hasher = entry.hasher();
         let content_hash = hasher.content_hash();
         let content = first_bytes(&content_hash);
-        let key = self
-            .keys
-            .journal_key(self.journal.id, entry.key())
-            .ok_or(LedgerError::Corrupt("a key is longer than keys can be"))?;
         let records_refusals = self.view.records_refusals();
-        match self.keys.find(&key)? {
+        match self.keys.find(key)? {
             // Whoever does not ask for recorded refusals would take its receipt for that of a booked entry.
             Some(known) if known.content == content && known.is_refused() && !records_refusals => {
                 self.refuse(|| {
@@ -222,13 +232,13 @@ impl<'a, 'p> Attempt<'a, 'p> {
             }
             None => {
                 self.seq += 1;
-                let (booking, result) = self.book(number, &entry)?;
+                let (booking, result) = self.book(number, entry)?;
                 let store =
                     store_part(self.seq, self.recorded_at_us, booking.session, result, self.view.author());
                 let entry_hash = hasher.entry_hash(&store);
                 self.chain_hash = chain(&self.chain_hash, &entry_hash);
                 if result.is_booked() || !Mutant::RefusalForgotten.is_planted() {
-                    self.keys.insert(&key, KeyRecord::new(self.seq, !result.is_booked(), content));
+                    self.keys.insert(key, KeyRecord::new(self.seq, !result.is_booked(), content));
                 }
                 if !result.is_booked() {
                     self.refused.push((self.seq, result));

@@ -100,6 +100,13 @@ impl GrowingFilter {
         }
     }
 
+    /// Reads the blocks of this hash, so that the processor's cache has them.
+    pub(super) fn prefetch(&self, hash: u64) {
+        for part in &self.parts {
+            std::hint::black_box(part.blocks[part.place(hash).0].0[0]);
+        }
+    }
+
     /// False: a key with this hash was never inserted.
     pub(super) fn may_contain(&self, hash: u64) -> bool {
         self.parts.iter().any(|part| part.may_contain(hash))

@@ -37,8 +37,6 @@ pub(super) struct Keys {
     // Random, so that a client cannot prepare colliding keys. It affects only the speed, never an outcome.
     seed: RandomState,
     hot: ByteTable<KeyRecord>,
-    /// Covers every key of the hot table.
-    hot_range: Range,
     frozen: Option<Arc<Frozen>>,
     runs: Runs,
     filter: GrowingFilter,
@@ -47,7 +45,6 @@ pub(super) struct Keys {
 /// The keys that a checkpoint writes as one run.
 pub(super) struct Frozen {
     number: u64,
-    range: Range,
     table: ByteTable<KeyRecord>,
     /// Set by the thread that writes the checkpoint, in parallel with appends.
     run: OnceLock<Arc<Run>>,
@@ -61,13 +58,20 @@ impl Frozen {
 
     /// The index pairs of the run, ascending.
     pub(super) fn encode(&self, group: u32) -> Vec<Pair> {
-        self.known();
-        runs::encode(group, self.number, self.table.iter())
+        let order = self.table.order();
+        self.run.get_or_init(|| self.describe(&order));
+        runs::encode(group, self.number, order.iter().map(|at| (self.table.key(*at), self.table.value(*at))))
     }
 
     /// The run's range and filter, which can be used without reading the run.
     fn known(&self) -> &Arc<Run> {
-        self.run.get_or_init(|| Arc::new(Run::new(self.range.clone(), self.table.hashes_from(0))))
+        self.run.get_or_init(|| self.describe(&self.table.order()))
+    }
+
+    fn describe(&self, order: &[usize]) -> Arc<Run> {
+        let mut range = Range::default();
+        order.first().into_iter().chain(order.last()).for_each(|at| range.extend(self.table.key(*at)));
+        Arc::new(Run::new(range, self.table.hashes_from(0)))
     }
 }
 
@@ -78,7 +82,6 @@ impl Keys {
             index,
             seed: RandomState::new(),
             hot: ByteTable::default(),
-            hot_range: Range::default(),
             frozen: None,
             runs: Runs::default(),
             filter: GrowingFilter::new(expected_keys),
@@ -97,6 +100,13 @@ impl Keys {
         bytes.get_mut(4..len)?.copy_from_slice(key.as_bytes());
         let hash = self.seed.hash_one(&bytes[..len]);
         Some(JournalKey { bytes, len, hash })
+    }
+
+    /// Prepares the look-up of a key. Table and filter are far larger than the processor's cache. If many keys are prepared in a row, the
+    /// processor waits for the memory of all of them at once.
+    pub(super) fn prefetch(&self, key: &JournalKey) {
+        self.hot.prefetch(key.hash);
+        self.filter.prefetch(key.hash);
     }
 
     /// Looks up the record of a key.
@@ -118,7 +128,6 @@ impl Keys {
     /// Inserts a new key provisionally: [`Keys::keep`] or [`Keys::forget`] must follow.
     pub(super) fn insert(&mut self, key: &JournalKey, record: KeyRecord) {
         self.hot.insert(key.hash, key.as_bytes(), record);
-        self.hot_range.extend(key.as_bytes());
     }
 
     /// The current position in the hot table, for [`Keys::keep`] and [`Keys::forget`].
@@ -152,7 +161,6 @@ impl Keys {
         let empty = ByteTable::with_room_like(&self.hot);
         let frozen = Arc::new(Frozen {
             number: self.runs.next_number(),
-            range: std::mem::take(&mut self.hot_range),
             table: std::mem::replace(&mut self.hot, empty),
             run: OnceLock::new(),
         });

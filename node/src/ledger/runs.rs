@@ -68,7 +68,7 @@ const FILTER_BITS_PER_KEY: usize = 14;
 
 const CORRUPT: LedgerError = LedgerError::Corrupt("run of keys");
 
-/// The first and the last key of a run, or of a table that will become one. Both are empty if there is no key yet.
+/// The first and the last key of a run. Both are empty if there is no key yet.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Range {
     first: Vec<u8>,
@@ -205,28 +205,17 @@ fn run_prefix(group: u32, number: u64) -> Vec<u8> {
     key
 }
 
-/// The first 16 bytes of a key as a number that sorts like them.
-fn first_bytes(key: &[u8]) -> u128 {
-    let mut first = [0; 16];
-    let len = key.len().min(first.len());
-    first[..len].copy_from_slice(&key[..len]);
-    u128::from_be_bytes(first)
-}
-
-/// Encodes a run into index pairs, ascending. `records` may have any order, but each key only once.
+/// Encodes a run into index pairs, ascending. `records` ascend by key.
 pub(super) fn encode<'a>(
     group: u32,
     number: u64,
     records: impl Iterator<Item = (&'a [u8], &'a KeyRecord)>,
 ) -> Vec<Pair> {
-    // Most comparisons end with the first bytes. They are beside each other here, and the keys are all over the memory.
-    let mut sorted: Vec<_> = records.map(|(key, record)| (first_bytes(key), key, record)).collect();
-    sorted.sort_unstable_by_key(|(first, key, _)| (*first, *key));
     let prefix = run_prefix(group, number);
     let mut pairs: Vec<Pair> = Vec::new();
     let mut before: &[u8] = &[];
-    for (_, key, record) in sorted {
-        assert!(before < key, "run {number} has a key twice: {key:?}");
+    for (key, record) in records {
+        assert!(before < key, "run {number} has a key twice or out of order: {key:?}");
         assert!(key.len() <= usize::from(u8::MAX), "run {number} has a key of {} bytes", key.len());
         if pairs.last().is_none_or(|(_, block)| block.len() >= BLOCK_BYTES) {
             pairs.push(([&prefix, key].concat(), Vec::with_capacity(BLOCK_BYTES + 128)));

@@ -62,6 +62,13 @@ impl<V> ByteTable<V> {
         hash as usize & (self.slots.len() - 1)
     }
 
+    /// Reads the slot where a search for this hash begins, so that the processor's cache has it.
+    pub(super) fn prefetch(&self, hash: u64) {
+        if !self.slots.is_empty() {
+            std::hint::black_box(self.slots[self.home(hash)]);
+        }
+    }
+
     /// The number of the item with this key. `hash` must be the hash that it was inserted with.
     pub(super) fn find(&self, hash: u64, key: &[u8]) -> Option<usize> {
         if self.slots.is_empty() {
@@ -146,10 +153,41 @@ impl<V> ByteTable<V> {
         self.items[from..].iter().map(|item| item.hash)
     }
 
+    /// The numbers of all items, in the order of their keys.
+    pub(super) fn order(&self) -> Vec<usize> {
+        let mut order: Vec<(u64, usize)> = (0..self.len()).map(|number| (0, number)).collect();
+        self.sort(&mut order, 0);
+        order.into_iter().map(|(_, number)| number).collect()
+    }
+
+    /// Sorts items whose keys share the first `shared` bytes: by the next eight, and those that share these, too, by the rest. Keys often
+    /// begin alike (a bank, a date), and comparing them whole would read that beginning again and again, all over the memory.
+    fn sort(&self, order: &mut [(u64, usize)], shared: usize) {
+        let mut longest = 0;
+        for (word, number) in order.iter_mut() {
+            let rest = self.key(*number).get(shared..).unwrap_or_default();
+            (*word, longest) = (first_word(rest), longest.max(rest.len()));
+        }
+        if longest == 0 {
+            // They differ only in the number of zeros at their end.
+            return order.sort_unstable_by_key(|(_, number)| self.key(*number).len());
+        }
+        order.sort_unstable_by_key(|(word, _)| *word);
+        for alike in order.chunk_by_mut(|one, other| one.0 == other.0).filter(|alike| alike.len() > 1) {
+            self.sort(alike, shared + size_of::<u64>());
+        }
+    }
+
     /// All items in the order of their insertion.
     pub(super) fn iter(&self) -> impl Iterator<Item = (&[u8], &V)> {
         self.items.iter().map(|item| (self.key_of(item), &item.value))
     }
+}
+
+/// The first eight bytes as a number that sorts like them. Missing ones count as zeros.
+fn first_word(bytes: &[u8]) -> u64 {
+    let short = || std::array::from_fn(|at| bytes.get(at).copied().unwrap_or(0));
+    u64::from_be_bytes(bytes.first_chunk().copied().unwrap_or_else(short))
 }
 
 /// The number of the item in a slot. None if the slot is free.
@@ -171,6 +209,19 @@ mod tests {
     }
 
     proptest! {
+        #[test]
+        fn its_order_is_that_of_the_keys(
+            keys in prop::collection::hash_set("(ICBC-2026|ICBC-20260105-000|)[\0a银]{0,10}", 0..200)
+        ) {
+            let mut table = ByteTable::default();
+            let mut keys: Vec<&[u8]> = keys.iter().map(String::as_bytes).collect();
+            for key in &keys {
+                table.insert(hash(key), key, ());
+            }
+            keys.sort_unstable();
+            prop_assert_eq!(table.order().into_iter().map(|at| table.key(at)).collect::<Vec<_>>(), keys);
+        }
+
         #[test]
         fn behaves_like_a_map_and_takes_back_the_newest(
             rounds in prop::collection::vec((prop::collection::vec("[a-d]{1,4}", 1..60), any::<bool>()), 1..6)
