@@ -50,6 +50,8 @@ struct Http2 {
     /// The same for a whole connection. These bytes are held uncounted until a service reads them. So this value times the number
     /// of connections of an address must stay below the limit for one address.
     connection_window: u32,
+    /// The largest frame. Each costs both sides a system call, but a request shows no progress until a frame is complete.
+    frame_bytes: u32,
     message_bytes_max: u32,
 }
 
@@ -58,6 +60,7 @@ const CLIENTS: Http2 = Http2 {
     error_resets: 128,
     stream_window: 512 << 10,
     connection_window: 1 << 20,
+    frame_bytes: 16 << 10,
     message_bytes_max: MAX_REQUEST_MESSAGE_BYTES,
 };
 
@@ -68,6 +71,8 @@ const PEERS: Http2 = Http2 {
     error_resets: 1_024,
     stream_window: 16 << 20,
     connection_window: 16 << 20,
+    // On a thin line, nodes send small pieces anyway.
+    frame_bytes: 128 << 10,
     message_bytes_max: MESSAGE_BYTES_MAX_ANNOUNCED,
 };
 
@@ -94,6 +99,7 @@ fn server(bounds: &Http2, guard: GuardLayer) -> Server<Layers> {
         .http2_max_local_error_reset_streams(Some(bounds.error_resets))
         .initial_stream_window_size(bounds.stream_window)
         .initial_connection_window_size(bounds.connection_window)
+        .max_frame_size(bounds.frame_bytes)
         .http2_max_header_list_size(HEADER_BYTES_MAX)
         .http2_keepalive_interval(Some(KEEP_ALIVE.0))
         .http2_keepalive_timeout(Some(KEEP_ALIVE.1))
