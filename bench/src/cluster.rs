@@ -90,7 +90,7 @@ pub(crate) fn run(args: &ClusterArgs) -> Result<()> {
             floor: Duration::from_secs_f64(args.bed.floor_seconds),
             work: &args.work,
         })?;
-        return print_as(args.json, &figures);
+        return figures.print_as(args.json);
     }
     let mut reports = Vec::new();
     let ended = args.bed.tls.iter().try_for_each(|tls| {

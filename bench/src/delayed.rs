@@ -26,6 +26,7 @@ use tokio::net::{TcpListener, TcpStream};
 use crate::failover::cluster::FaultyCluster;
 use crate::figures::Latency;
 use crate::floor;
+use crate::kept::Kept;
 use crate::load::{Pace, nanos, new_histogram};
 use crate::machine::Machine;
 use crate::nodes::topology;
@@ -81,12 +82,21 @@ pub(crate) struct Figures {
 }
 
 /// Measures all floors and cases.
-pub(crate) fn run(settings: &Settings<'_>) -> Result<Figures> {
+pub(crate) fn run(settings: &Settings<'_>) -> Result<Kept<Figures>> {
     let tercet = find_tercet(settings.tercet)?;
-    run_in(settings.dir, "delayed", false, async |dir: &Path| measure(settings, dir, tercet).await)
+    let mut figures = None;
+    let ended = run_in(settings.dir, "delayed", false, async |dir: &Path| {
+        measure(settings, dir, tercet, &mut figures).await
+    });
+    Kept::of(figures.filter(|figures| !figures.classes.is_empty()), ended)
 }
 
-async fn measure(settings: &Settings<'_>, dir: &Path, tercet: PathBuf) -> Result<Figures> {
+async fn measure(
+    settings: &Settings<'_>,
+    dir: &Path,
+    tercet: PathBuf,
+    into: &mut Option<Figures>,
+) -> Result<()> {
     let declared = topology(tercet_proto::topology::DiskSetting::Auto)?;
     let disk = floor::measure(dir, declared.storage.disk, settings.floor, settings.work.entry_bytes())?;
     let write = disk.write.latency;
@@ -94,7 +104,15 @@ async fn measure(settings: &Settings<'_>, dir: &Path, tercet: PathBuf) -> Result
     let leader = led_from(&mut cluster, "a").await?;
     let client = cluster.observer()?;
     settings.work.make_journals(&client).await?;
-    let mut classes = Vec::new();
+    let figures = into.insert(Figures {
+        machine: Machine::this(),
+        disk: disk.disk,
+        leader,
+        payload_bytes: settings.work.payload,
+        write,
+        append_to_log: disk.append.latency,
+        classes: Vec::new(),
+    });
     let cases =
         [(DurabilityClass::City, "city", ["a", "b"], 1.5), (DurabilityClass::Geo, "geo", ["a", "c"], 1.3)];
     for (number, (class, name, between, most)) in cases.into_iter().enumerate() {
@@ -104,7 +122,7 @@ async fn measure(settings: &Settings<'_>, dir: &Path, tercet: PathBuf) -> Result
         let outcome = watched(&case, std::slice::from_ref(&client)).await?;
         let append = Latency::of(&outcome.appends);
         let floor_p50_us = write.p50_us + round_trip.p50_us;
-        classes.push(ClassFigures {
+        figures.classes.push(ClassFigures {
             class: name,
             between,
             round_trip,
@@ -115,15 +133,7 @@ async fn measure(settings: &Settings<'_>, dir: &Path, tercet: PathBuf) -> Result
             p50_over_floor_max: most,
         });
     }
-    Ok(Figures {
-        machine: Machine::this(),
-        disk: disk.disk,
-        leader,
-        payload_bytes: settings.work.payload,
-        write,
-        append_to_log: disk.append.latency,
-        classes,
-    })
+    Ok(())
 }
 
 /// Waits until a node of this zone leads and all nodes are in contact; returns its name.
