@@ -111,6 +111,8 @@ pub(crate) struct CaseFigures {
     pub(crate) first_error: Option<String>,
     /// The load's own CPU time, in seconds.
     pub(crate) load_cpu_seconds: f64,
+    /// CPU time of all nodes and the load for one appended entry, in microseconds. None: the nodes run elsewhere, or nothing was appended.
+    pub(crate) cpu_us_per_entry: Option<f64>,
     /// Why the load was the limit, and not the cluster.
     pub(crate) load_limit: Option<String>,
     /// Figures of each node; none of a cluster elsewhere.
@@ -149,6 +151,7 @@ impl CaseFigures {
             failed: outcome.failed,
             first_error: outcome.first_error.clone(),
             load_cpu_seconds: 0.0,
+            cpu_us_per_entry: None,
             load_limit: outcome.load_limit.clone(),
             nodes: Vec::new(),
             samples: Vec::new(),
@@ -172,6 +175,14 @@ impl CaseFigures {
         let entry_bytes = entries.saturating_mul(entry_bytes as u64).saturating_mul(nodes);
         self.written_per_entry_byte =
             (entry_bytes > 0).then(|| ratio(wrote.written_bytes, ratio(entry_bytes, 1.0)));
+        self
+    }
+
+    /// Shares the CPU time of the nodes and `load_seconds` among the `entries` that were appended, warm-up included.
+    pub(crate) fn with_cpu_per_entry(mut self, load_seconds: f64, entries: u64) -> Self {
+        let seconds = load_seconds + self.nodes.iter().map(|node| node.cpu_seconds).sum::<f64>();
+        self.cpu_us_per_entry =
+            (entries > 0 && !self.nodes.is_empty()).then(|| 1e6 / ratio(entries, seconds));
         self
     }
 
@@ -216,6 +227,7 @@ impl CaseFigures {
             failed: 0,
             first_error: None,
             load_cpu_seconds: 1.0,
+            cpu_us_per_entry: None,
             load_limit: None,
             nodes: Vec::new(),
             samples: Vec::new(),
@@ -231,6 +243,22 @@ impl CaseFigures {
 mod tests {
     use super::*;
     use crate::load::new_histogram;
+
+    #[test]
+    fn an_entry_costs_the_cpu_of_all_nodes_and_the_load() {
+        let elsewhere = CaseFigures::of_open_loop(1.0, Latency::of(&new_histogram().unwrap()));
+        let node = NodeFigures {
+            node: "a1".into(),
+            leader: false,
+            cpu_seconds: 0.25,
+            resident_bytes: 0,
+            peak_bytes: 0,
+        };
+        let here = CaseFigures { nodes: vec![node; 5], ..elsewhere.clone() };
+        assert_eq!(here.clone().with_cpu_per_entry(0.75, 200_000).cpu_us_per_entry, Some(10.0));
+        assert_eq!(here.with_cpu_per_entry(0.75, 0).cpu_us_per_entry, None);
+        assert_eq!(elsewhere.with_cpu_per_entry(0.75, 200_000).cpu_us_per_entry, None);
+    }
 
     #[test]
     fn figures_follow_from_the_histogram() {

@@ -66,6 +66,11 @@ pub(crate) fn median(mut values: Vec<f64>) -> f64 {
     }
 }
 
+/// The CPU time of all nodes and the load for one entry of a case.
+pub(crate) fn cpu_per_entry(case: &CaseFigures) -> String {
+    case.cpu_us_per_entry.map_or("-".to_owned(), |us| format!("{us:.1} us"))
+}
+
 fn latencies(latency: &Latency) -> [String; 4] {
     if latency.count == 0 {
         return ["-"; 4].map(str::to_owned);
@@ -197,6 +202,9 @@ impl Report {
         }
         let mut row = vec!["the load".to_owned()];
         row.extend(self.cases.iter().map(|case| format!("{:.2}", case.load_cpu_seconds)));
+        table.add_row(row);
+        let mut row = vec!["all, for one entry".to_owned()];
+        row.extend(self.cases.iter().map(cpu_per_entry));
         table.add_row(row);
         Some(table)
     }

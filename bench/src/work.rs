@@ -200,9 +200,9 @@ async fn measured(bed: &mut Bed, args: &WorkArgs, case: &Case) -> Result<CaseFig
     );
     figures.samples = samples;
     // With the nodes in this process, their CPU time is in the load's.
-    if !matches!(bed.nodes, Nodes::InProcess(_)) {
-        figures.load_limit = busy(figures.load_cpu_seconds, took).or(figures.load_limit);
-    }
+    let load_seconds = if matches!(bed.nodes, Nodes::InProcess(_)) { 0.0 } else { figures.load_cpu_seconds };
+    figures.load_limit = busy(load_seconds, took).or(figures.load_limit);
+    let figures = figures.with_cpu_per_entry(load_seconds, outcome.entries);
     Ok(match disk_before.zip(disk_after) {
         Some((before, after)) => figures.with_disk(case, outcome.entries, args.entry_bytes(), after - before),
         None => figures,

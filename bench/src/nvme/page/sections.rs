@@ -10,7 +10,7 @@ use crate::nvme::disturbed;
 use crate::nvme::run::{Figures, Kind, Outcome, Run};
 use crate::plot::{Axis, Plot, Series, Shape, grouped, throughput_and_latency};
 use crate::recover::report::Report as Recover;
-use crate::report::Report;
+use crate::report::{Report, cpu_per_entry};
 
 /// Width of a bar in the plot of gaps.
 const GAP_MS: f64 = 25.0;
@@ -76,11 +76,11 @@ fn latency_table(cases: &[CaseFigures]) -> String {
             let Latency { p50_us, p99_us, p999_us, max_us, .. } = case.latency;
             let mut row = vec![case.name.clone(), grouped(case.entries_per_second)];
             row.extend([p50_us, p99_us, p999_us, max_us].map(ms));
-            row.push(case.failed.to_string());
+            row.extend([case.failed.to_string(), cpu_per_entry(case)]);
             row
         })
         .collect();
-    table(&["", "payments/s", "p50", "p99", "p99.9", "slowest", "failed"], &rows)
+    table(&["", "payments/s", "p50", "p99", "p99.9", "slowest", "failed", "CPU a payment"], &rows)
 }
 
 /// What went wrong in these cases.
