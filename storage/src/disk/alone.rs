@@ -9,7 +9,8 @@
 //!
 //! On busy processors this is reversed. Plain calls took 4 ms each (a scheduler's tick) next to a compiler on both cores. So did
 //! synchronous writes in the ring next to busy loops, where linked pairs took 0.1 ms. So each of these two ways has a [`Trial`]:
-//! after a slow write, the next ones go through the ring as linked pairs, and twice as many each time that it happens again.
+//! after two slow writes close together, the next ones go through the ring as linked pairs, and twice as many each time that it happens
+//! again. A single slow write proves nothing: devices and virtual machines pause now and then.
 //!
 //! Invariant of [`Doorbell`]: a ring is never lost; it ends the current wait or the next one.
 
@@ -29,6 +30,8 @@ const ALONE_AFTER: u32 = 16;
 /// Number of writes after a slow one before this way is tried again. It doubles each time, up to the maximum.
 const TRIAL_AFTER: u32 = 64;
 const MOST_DOUBLINGS: u32 = 8;
+/// A slow write is forgiven if so many before it were fast.
+const FORGIVEN_AFTER: u32 = 16;
 
 /// Decides whether the next write may use a way that is fast on idle processors.
 #[derive(Debug, Default)]
@@ -37,6 +40,8 @@ pub(super) struct Trial {
     rest: u32,
     /// Number of slow writes, less the fast ones since.
     slow: u32,
+    /// Number of fast writes that are needed before a slow one is forgiven.
+    probation: u32,
 }
 
 impl Trial {
@@ -56,12 +61,16 @@ impl Trial {
         // a slow device needs for the bytes: 250 MB/s.
         let usual = Duration::from_micros(2_500)
             + Duration::from_nanos(4).saturating_mul(u32::try_from(bytes).unwrap_or(u32::MAX));
-        if took > usual {
+        if took <= usual {
+            self.slow = self.slow.saturating_sub(1);
+            self.probation = self.probation.saturating_sub(1);
+            return;
+        }
+        if self.probation > 0 {
             self.rest = TRIAL_AFTER << self.slow;
             self.slow = (self.slow + 1).min(MOST_DOUBLINGS);
-        } else {
-            self.slow = self.slow.saturating_sub(1);
         }
+        self.probation = FORGIVEN_AFTER;
     }
 }
 
@@ -233,7 +242,7 @@ mod tests {
     fn slow_writes_on_the_waiting_thread_become_rare_and_quick_ones_bring_them_back() {
         let (quick, slow) = (Duration::from_micros(200), Duration::from_millis(4));
         let mut company = Company::default();
-        company.wrote_here(false, 4_096, quick);
+        company.wrote_here(false, 4_096, slow);
         assert!(company.is_alone());
         let lone_writes_until_trial = |company: &mut Company| {
             let mut count = 0;
@@ -257,6 +266,18 @@ mod tests {
         assert!(company.is_alone(), "many bytes may take longer");
         company.wrote_here(true, 4_096, quick);
         assert_eq!(lone_writes_until_trial(&mut company), ALONE_AFTER);
+    }
+
+    /// Each pause of a virtual machine sent 64 writes through the ring, although the processors were idle.
+    #[test]
+    fn slow_writes_that_lie_far_apart_are_forgiven() {
+        for (between, stays_open) in [(FORGIVEN_AFTER, true), (FORGIVEN_AFTER - 1, false)] {
+            let mut trial = Trial::default();
+            trial.took(4_096, Duration::from_millis(12));
+            (0..between).for_each(|_| trial.took(4_096, Duration::from_micros(200)));
+            trial.took(4_096, Duration::from_millis(12));
+            assert_eq!(trial.is_open(), stays_open, "{between} fast writes between two slow ones");
+        }
     }
 
     #[test]
