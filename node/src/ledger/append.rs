@@ -181,7 +181,7 @@ impl<'a, 'p> Attempt<'a, 'p> {
         }
     }
 
-    /// Takes the request's entries in their order. They are read some at a time, so that their keys can be prefetched.
+    /// Takes the request's entries in their order. They are read some at a time, so that their keys and balances can be prefetched.
     fn take_all(&mut self) -> Result<(), LedgerError> {
         let mut entries = self.view.entries().enumerate();
         let mut ahead = Vec::with_capacity(READ_AHEAD.min(self.view.entry_count() as usize));
@@ -196,6 +196,9 @@ impl<'a, 'p> Attempt<'a, 'p> {
                 return Ok(());
             }
             ahead.iter().for_each(|(.., key)| self.keys.prefetch(key));
+            if ahead.len() > 1 {
+                self.journal.balances.prefetch(ahead.iter().map(|(_, entry, _)| entry));
+            }
             ahead.iter().try_for_each(|(number, entry, key)| self.take(*number, entry, key))?;
             ahead.clear();
         }

@@ -7,9 +7,8 @@
 mod terms;
 
 use std::collections::BTreeMap;
-use std::hash::{BuildHasher, RandomState};
 
-use tercet_proto::canonical::{BusinessDate, PostingView, Refused};
+use tercet_proto::canonical::{BusinessDate, EntryView, PostingView, Refused};
 use tercet_proto::limits::MAX_ACCOUNT_BYTES;
 use tercet_proto::reason::Reason;
 use tercet_proto::v1::account_rule::Status;
@@ -17,7 +16,7 @@ use tercet_proto::v1::account_rule::Status;
 pub use self::terms::Totals;
 pub(super) use self::terms::{Line, Terms};
 use self::terms::{add, beyond, subtract};
-use super::table::ByteTable;
+use super::table::{ByteTable, Seed};
 use super::unplaced::Unplaced;
 
 /// Separates account and currency in a key. It is below every character of an account, so keys sort by account, then currency.
@@ -92,7 +91,7 @@ struct Slot {
 const TAKEN: u32 = 0;
 
 pub(super) struct Balances {
-    seed: RandomState,
+    seed: Seed,
     table: ByteTable<Slot>,
     order: BTreeMap<Box<[u8]>, u32>,
     /// Those that have changed since the last checkpoint began: the next one takes them.
@@ -123,9 +122,8 @@ pub(super) struct Mark {
 impl Balances {
     /// `keeps_unplaced`: readers may be shown less than the newest entry for long.
     pub(super) fn new(keeps_unplaced: bool, date: BusinessDate) -> Self {
-        // The seed only affects how the slots are spread.
         Self {
-            seed: RandomState::new(),
+            seed: Seed::default(),
             table: ByteTable::default(),
             order: BTreeMap::new(),
             dirty: Vec::new(),
@@ -152,6 +150,26 @@ impl Balances {
         }
     }
 
+    #[inline]
+    fn hash(&self, posting: &PostingView<'_>) -> u64 {
+        self.seed.hash(posting.account.as_bytes(), &posting.currency)
+    }
+
+    /// The same hash, of a key as it is stored.
+    fn hash_of_key(&self, key: &[u8]) -> u64 {
+        let (account, currency) = split(key).unwrap_or_default();
+        self.seed.hash(account.as_bytes(), currency.as_bytes())
+    }
+
+    /// Prepares [`Balances::line`] for the postings of these entries, so that the processor waits for the memory of all of them at once.
+    pub(super) fn prefetch<'e>(&self, entries: impl ExactSizeIterator<Item = &'e EntryView<'e>>) {
+        let mut hashes = Vec::with_capacity(2 * entries.len());
+        for entry in entries {
+            hashes.extend(entry.postings().map(|posting| self.hash(&posting)));
+        }
+        self.table.prefetch_items(&hashes);
+    }
+
     /// Finds the balance that a posting is about. `terms` is asked only if there is none yet.
     pub(super) fn line(
         &mut self,
@@ -160,7 +178,7 @@ impl Balances {
         terms: impl FnOnce() -> Result<Option<Terms>, Reason>,
     ) -> Result<Line, Reason> {
         let key = Key::new(posting.account, posting.currency);
-        let hash = self.seed.hash_one(key.as_bytes());
+        let hash = self.hash(posting);
         let balance = match self.table.find(hash, key.as_bytes()) {
             Some(number) => number,
             None => {
@@ -190,7 +208,7 @@ impl Balances {
     }
 
     fn find_key(&self, key: &[u8]) -> Option<u32> {
-        self.table.find(self.seed.hash_one(key), key).map(number_of)
+        self.table.find(self.hash_of_key(key), key).map(number_of)
     }
 
     /// Account and currency of a balance.
@@ -362,7 +380,7 @@ impl Balances {
         if split(key).is_none() || key.len() > MAX_KEY_BYTES || self.find_key(key).is_some() {
             return false;
         }
-        let number = self.open(self.seed.hash_one(key), key, terms.map(Box::new));
+        let number = self.open(self.hash_of_key(key), key, terms.map(Box::new));
         self.table.value_mut(number).totals = totals;
         true
     }

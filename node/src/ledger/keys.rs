@@ -7,13 +7,12 @@
 //! Invariants: a key is in the filter before it leaves the hot table; a lookup answers from the newest place that has the key;
 //! outcomes never depend on the hash seed or on the filter's false positives, which only cost a lookup.
 
-use std::hash::{BuildHasher, RandomState};
 use std::sync::{Arc, OnceLock};
 
 use super::filter::GrowingFilter;
 use super::runs::{self, KeyRecord, Range, Run, Runs};
 use super::store::{KeyIndex, LedgerError, Pair};
-use super::table::ByteTable;
+use super::table::{ByteTable, Seed};
 
 /// A key of a journal in the form that tables and the index use: journal id (big-endian), key.
 pub(super) struct JournalKey {
@@ -34,8 +33,7 @@ impl JournalKey {
 pub(super) struct Keys {
     group: u32,
     index: Arc<dyn KeyIndex>,
-    // Random, so that a client cannot prepare colliding keys. It affects only the speed, never an outcome.
-    seed: RandomState,
+    seed: Seed,
     hot: ByteTable<KeyRecord>,
     frozen: Option<Arc<Frozen>>,
     runs: Runs,
@@ -80,7 +78,7 @@ impl Keys {
         Self {
             group,
             index,
-            seed: RandomState::new(),
+            seed: Seed::default(),
             hot: ByteTable::default(),
             frozen: None,
             runs: Runs::default(),
@@ -98,7 +96,7 @@ impl Keys {
         let mut bytes = [0; JournalKey::MAX_BYTES];
         bytes[..4].copy_from_slice(&journal.to_be_bytes());
         bytes.get_mut(4..len)?.copy_from_slice(key.as_bytes());
-        let hash = self.seed.hash_one(&bytes[..len]);
+        let hash = self.seed.hash(key.as_bytes(), &journal.to_be_bytes());
         Some(JournalKey { bytes, len, hash })
     }
 
@@ -184,7 +182,8 @@ impl Keys {
     pub(super) fn load(&mut self) -> Result<(), LedgerError> {
         let (seed, filter) = (&self.seed, &mut self.filter);
         self.runs = Runs::restore(self.group, self.index.as_ref(), &mut |key| {
-            let hash = seed.hash_one(key);
+            let (journal, key) = key.split_at_checked(4).unwrap_or_default();
+            let hash = seed.hash(key, journal);
             filter.insert(hash);
             hash
         })?;

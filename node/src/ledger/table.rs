@@ -5,6 +5,9 @@
 //! and only the newest can be removed ([`ByteTable::truncate`]): with linear probing, clearing the newest item's slot restores the
 //! slots as they were before it.
 
+use std::hash::{BuildHasher, Hasher, RandomState};
+use std::hint::black_box;
+
 /// The number of slots is doubled when more than 5/8 are taken.
 const LOAD_NUMERATOR: usize = 5;
 const LOAD_DENOMINATOR: usize = 8;
@@ -12,6 +15,22 @@ const MIN_SLOTS: usize = 64;
 
 /// The half of a slot that holds an item's number + 1.
 const NUMBER_MASK: u64 = 0xffff_ffff;
+
+/// Hashes the keys of a table. It is random, so that a client cannot prepare keys that collide. It affects only the speed, never an outcome.
+#[derive(Default)]
+pub(super) struct Seed(RandomState);
+
+impl Seed {
+    /// The hash of a key that has a name and a part of fixed length. The two are read where they lie: reading a copy that was just made
+    /// stalls the processor.
+    #[inline]
+    pub(super) fn hash(&self, name: &[u8], fixed: &[u8]) -> u64 {
+        let mut hasher = self.0.build_hasher();
+        hasher.write(name);
+        hasher.write(fixed);
+        hasher.finish()
+    }
+}
 
 #[derive(Debug, Clone)]
 struct Item<V> {
@@ -38,11 +57,11 @@ impl<V> Default for ByteTable<V> {
 }
 
 impl<V> ByteTable<V> {
-    /// An empty table with room for as many items as `other` has, so that it does not have to be copied while it grows that far.
+    /// An empty table with room for half as many items again as `other` has. With just as many, one more would make it copy them all.
     pub(super) fn with_room_like(other: &Self) -> Self {
         Self {
-            arena: Vec::with_capacity(other.arena.len()),
-            items: Vec::with_capacity(other.items.len()),
+            arena: Vec::with_capacity(other.arena.len() * 3 / 2),
+            items: Vec::with_capacity(other.items.len() * 3 / 2),
             slots: vec![0; other.slots.len()],
         }
     }
@@ -65,12 +84,32 @@ impl<V> ByteTable<V> {
     /// Reads the slot where a search for this hash begins, so that the processor's cache has it.
     pub(super) fn prefetch(&self, hash: u64) {
         if !self.slots.is_empty() {
-            std::hint::black_box(self.slots[self.home(hash)]);
+            black_box(self.slots[self.home(hash)]);
+        }
+    }
+
+    /// Reads the slots, items and keys that searches for these hashes will find. Each of the three says where the next one is, so a single
+    /// search waits for memory three times. Here all searches take each step together.
+    pub(super) fn prefetch_items(&self, hashes: &[u64]) {
+        hashes.iter().for_each(|hash| self.prefetch(*hash));
+        let mut items = Vec::with_capacity(hashes.len());
+        items.extend(hashes.iter().filter_map(|hash| self.search(*hash, |_| true)).map(|at| &self.items[at]));
+        for item in &items {
+            black_box(item.hash);
+        }
+        for item in &items {
+            black_box(self.arena.get(item.start).copied());
         }
     }
 
     /// The number of the item with this key. `hash` must be the hash that it was inserted with.
     pub(super) fn find(&self, hash: u64, key: &[u8]) -> Option<usize> {
+        self.search(hash, |item| item.hash == hash && self.key_of(item) == key)
+    }
+
+    /// The number of the first wanted item among those whose slots fit this hash.
+    #[inline]
+    fn search(&self, hash: u64, is_wanted: impl Fn(&Item<V>) -> bool) -> Option<usize> {
         if self.slots.is_empty() {
             return None;
         }
@@ -78,11 +117,8 @@ impl<V> ByteTable<V> {
         loop {
             let slot = self.slots[at];
             let number = number_in(slot)?;
-            if (slot ^ hash) & !NUMBER_MASK == 0 {
-                let item = &self.items[number];
-                if item.hash == hash && self.key_of(item) == key {
-                    return Some(number);
-                }
+            if (slot ^ hash) & !NUMBER_MASK == 0 && is_wanted(&self.items[number]) {
+                return Some(number);
             }
             at = (at + 1) & (self.slots.len() - 1);
         }
@@ -230,6 +266,7 @@ mod tests {
             let mut model: HashMap<String, usize> = HashMap::new();
             for (keys, keep) in rounds {
                 let (before, saved) = (table.len(), model.clone());
+                table.prefetch_items(&keys.iter().map(|key| hash(key.as_bytes())).collect::<Vec<_>>());
                 for key in keys {
                     let found = table.find(hash(key.as_bytes()), key.as_bytes()).map(|n| *table.value(n));
                     prop_assert_eq!(found, model.get(&key).copied());
