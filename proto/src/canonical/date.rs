@@ -64,7 +64,13 @@ impl BusinessDate {
 
 impl fmt::Display for BusinessDate {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:04}-{:02}-{:02}", self.0 / 10_000, self.0 / 100 % 100, self.0 % 100)
+        // Every receipt has a date. Written in one piece, its string is allocated once.
+        let (mut text, mut rest) = (*b"0000-00-00", self.0);
+        for at in [9, 8, 6, 5, 3, 2, 1, 0] {
+            text[at] += (rest % 10) as u8;
+            rest /= 10;
+        }
+        f.write_str(str::from_utf8(&text).map_err(|_| fmt::Error)?)
     }
 }
 
