@@ -4,6 +4,7 @@
 //! debits of all accounts equal the credits, because only whole entries are added; a balance that no rule and no hold concerns costs one
 //! comparison more than without any.
 
+mod before;
 mod terms;
 
 use std::collections::BTreeMap;
@@ -13,6 +14,7 @@ use tercet_proto::limits::MAX_ACCOUNT_BYTES;
 use tercet_proto::reason::Reason;
 use tercet_proto::v1::account_rule::Status;
 
+use self::before::{Before, Dates, put_before, read_before};
 pub use self::terms::Totals;
 pub(super) use self::terms::{Line, Terms};
 use self::terms::{add, beyond, subtract};
@@ -23,37 +25,6 @@ use super::unplaced::Unplaced;
 const SEPARATOR: u8 = 0;
 const CURRENCY_BYTES: usize = 3;
 const MAX_KEY_BYTES: usize = MAX_ACCOUNT_BYTES + 1 + CURRENCY_BYTES;
-
-/// A balance before a change.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-struct Before {
-    totals: Totals,
-    /// None: nothing was held.
-    held: Option<Box<HeldBefore>>,
-}
-
-/// What was held, on the business date of the change and on the one before: the change may be the first one after a cut-off.
-#[derive(Debug, Clone, PartialEq, Eq)]
-struct HeldBefore {
-    dates: Dates,
-    on: [Totals; 2],
-}
-
-/// The business date, and the one before it. They are the same before the first cut-off.
-type Dates = [BusinessDate; 2];
-
-impl Before {
-    fn new(slot: &Slot, dates: Dates) -> Self {
-        let held = slot.terms.as_ref().map(|terms| dates.map(|date| terms.held(date)));
-        let held = held.filter(|on| *on != [Totals::default(); 2]);
-        Self { totals: slot.totals, held: held.map(|on| Box::new(HeldBefore { dates, on })) }
-    }
-
-    fn held(&self, date: BusinessDate) -> Totals {
-        let Some(held) = &self.held else { return Totals::default() };
-        held.on[usize::from(date < held.dates[0])]
-    }
-}
 
 /// One row of a listing of balances.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -531,38 +502,4 @@ pub(super) fn split(key: &[u8]) -> Option<(&str, &str)> {
     let (&last, account) = account.split_last()?;
     (last == SEPARATOR).then_some(())?;
     Some((std::str::from_utf8(account).ok()?, std::str::from_utf8(currency).ok()?))
-}
-
-fn put_totals(out: &mut Vec<u8>, totals: Totals) {
-    out.extend_from_slice(&totals.debits.to_le_bytes());
-    out.extend_from_slice(&totals.credits.to_le_bytes());
-}
-
-/// Writes a balance as it was: key u8 length + bytes, totals, held u8; if 1: two business dates u32 each, and the held totals on them.
-fn put_before(out: &mut Vec<u8>, key: &[u8], before: &Before) {
-    out.push(u8::try_from(key.len()).unwrap_or(u8::MAX));
-    out.extend_from_slice(key);
-    put_totals(out, before.totals);
-    out.push(u8::from(before.held.is_some()));
-    if let Some(held) = &before.held {
-        held.dates.iter().for_each(|date| out.extend_from_slice(&date.number().to_le_bytes()));
-        held.on.iter().for_each(|totals| put_totals(out, *totals));
-    }
-}
-
-fn read_before<'a>(reader: &mut tercet_proto::canonical::Reader<'a>) -> Option<(&'a [u8], Before)> {
-    fn totals(reader: &mut tercet_proto::canonical::Reader<'_>) -> Option<Totals> {
-        let mut sum = || reader.array("balance").ok().map(u128::from_le_bytes);
-        Some(Totals { debits: sum()?, credits: sum()? })
-    }
-    let length = reader.u8("balance").ok()?;
-    let key = reader.bytes(length.into(), "balance").ok()?;
-    let mut before = Before { totals: totals(reader)?, held: None };
-    if reader.u8("held").ok()? == 1 {
-        let mut date = || BusinessDate::from_number(reader.u32("held").ok()?).ok();
-        let dates = [date()?, date()?];
-        let on = [totals(reader)?, totals(reader)?];
-        before.held = Some(Box::new(HeldBefore { dates, on }));
-    }
-    Some((key, before))
 }

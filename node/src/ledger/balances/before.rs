@@ -1,0 +1,73 @@
+//! A balance as it was before a change that is not placed yet, and its form in a checkpoint. Readers are shown it until the change is placed.
+//!
+//! Invariant: reading never panics, whatever the bytes.
+
+use tercet_proto::canonical::{BusinessDate, Reader};
+
+use super::{Slot, Totals};
+
+/// A balance before a change.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub(super) struct Before {
+    pub(super) totals: Totals,
+    /// None: nothing was held.
+    held: Option<Box<HeldBefore>>,
+}
+
+/// What was held, on the business date of the change and on the one before: the change may be the first one after a cut-off.
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct HeldBefore {
+    dates: Dates,
+    on: [Totals; 2],
+}
+
+/// The business date, and the one before it. They are the same before the first cut-off.
+pub(super) type Dates = [BusinessDate; 2];
+
+impl Before {
+    pub(super) fn new(slot: &Slot, dates: Dates) -> Self {
+        let held = slot.terms.as_ref().map(|terms| dates.map(|date| terms.held(date)));
+        let held = held.filter(|on| *on != [Totals::default(); 2]);
+        Self { totals: slot.totals, held: held.map(|on| Box::new(HeldBefore { dates, on })) }
+    }
+
+    pub(super) fn held(&self, date: BusinessDate) -> Totals {
+        let Some(held) = &self.held else { return Totals::default() };
+        held.on[usize::from(date < held.dates[0])]
+    }
+}
+
+fn put_totals(out: &mut Vec<u8>, totals: Totals) {
+    out.extend_from_slice(&totals.debits.to_le_bytes());
+    out.extend_from_slice(&totals.credits.to_le_bytes());
+}
+
+/// Writes a balance as it was: key u8 length + bytes, totals, held u8; if 1: two business dates u32 each, and the held totals on them.
+pub(super) fn put_before(out: &mut Vec<u8>, key: &[u8], before: &Before) {
+    out.push(u8::try_from(key.len()).unwrap_or(u8::MAX));
+    out.extend_from_slice(key);
+    put_totals(out, before.totals);
+    out.push(u8::from(before.held.is_some()));
+    if let Some(held) = &before.held {
+        held.dates.iter().for_each(|date| out.extend_from_slice(&date.number().to_le_bytes()));
+        held.on.iter().for_each(|totals| put_totals(out, *totals));
+    }
+}
+
+/// Reads what [`put_before`] has written. None: it is malformed.
+pub(super) fn read_before<'a>(reader: &mut Reader<'a>) -> Option<(&'a [u8], Before)> {
+    fn totals(reader: &mut Reader<'_>) -> Option<Totals> {
+        let mut sum = || reader.array("balance").ok().map(u128::from_le_bytes);
+        Some(Totals { debits: sum()?, credits: sum()? })
+    }
+    let length = reader.u8("balance").ok()?;
+    let key = reader.bytes(length.into(), "balance").ok()?;
+    let mut before = Before { totals: totals(reader)?, held: None };
+    if reader.u8("held").ok()? == 1 {
+        let mut date = || BusinessDate::from_number(reader.u32("held").ok()?).ok();
+        let dates = [date()?, date()?];
+        let on = [totals(reader)?, totals(reader)?];
+        before.held = Some(Box::new(HeldBefore { dates, on }));
+    }
+    Some((key, before))
+}
