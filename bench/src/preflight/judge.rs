@@ -239,6 +239,19 @@ pub(super) fn cores(cores: usize) -> Finding {
     finding("cores", cores.to_string(), level, why)
 }
 
+pub(super) fn sha256(has_instructions: bool) -> Finding {
+    let (found, level, why) = if has_instructions {
+        ("present", Level::Fine, "Every node hashes every payment, and this makes it cheap.")
+    } else {
+        (
+            "missing",
+            Level::Note,
+            "Every node hashes every payment, which takes this processor longer. Xeons have them since Ice Lake, and all EPYCs; a hypervisor may hide them.",
+        )
+    };
+    finding("CPU instructions for SHA-256", found, level, why)
+}
+
 pub(super) fn governor(governors: &[String]) -> Finding {
     let mut names: Vec<&str> = governors.iter().map(String::as_str).collect();
     names.sort_unstable();
@@ -408,6 +421,8 @@ mod tests {
             (access(DiskSetting::Portable, None).level, Warning),
             (cores(2).level, Warning),
             (cores(16).level, Fine),
+            (sha256(true).level, Fine),
+            (sha256(false).level, Note),
             (governor(&[]).level, Note),
             (governor(&names(&["performance", "performance"])).level, Fine),
             (governor(&names(&["performance", "powersave"])).level, Warning),
