@@ -11,6 +11,7 @@
 //! |---|---|
 //! | `command` | encodes proposals, validates requests |
 //! | `append` | applies an append |
+//! | `hashing` | hashes the entries of a proposal together |
 //! | `booking` | what an entry does to its journal, judged, carried out and taken back |
 //! | `journal`, `catalog` | the state: journals, and what only group 0 keeps |
 //! | `accounts`, `balances`, `holds`, `reversals`, `days` | the parts of a journal |
@@ -35,6 +36,7 @@ mod checkpoint;
 mod command;
 mod days;
 mod filter;
+mod hashing;
 mod holds;
 mod journal;
 mod kept;
@@ -57,7 +59,7 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::Arc;
 
-use tercet_proto::canonical::{CreationRecord, EntryResult, Hash, JournalSettings};
+use tercet_proto::canonical::{CreationRecord, EntryResult, Hash, HashedEntry, JournalSettings};
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
 use tercet_proto::v1::HashAlgorithm;
@@ -85,6 +87,7 @@ use append::Declined;
 use booking::Effects;
 use catalog::Catalog;
 pub use catalog::{Cluster, OpenedEpoch, Registered};
+use hashing::Unchained;
 use keys::Keys;
 use marks::{MarkReader, WHOLE_COMMAND};
 use tally::Tally;
@@ -219,6 +222,9 @@ struct Batch<'p> {
     touched: Vec<Touched>,
     /// Appends to journals that did not exist at that point: (journal, command).
     missed: Vec<(&'p str, u32)>,
+    /// The entries of the appends that are not applied yet.
+    entries: &'p [HashedEntry<'p>],
+    unchained: Vec<Unchained<'p>>,
 }
 
 impl Ledger {
@@ -314,7 +320,9 @@ impl Ledger {
         self.policies.placed(self.geo_watermark);
         #[cfg(feature = "mutants")]
         self.regime.led_by(header.leader);
-        let mut batch = Batch { log_index, touched: Vec::new(), missed: Vec::new() };
+        let entries = &hashing::read_entries(&proposal)?;
+        let mut batch =
+            Batch { log_index, touched: Vec::new(), missed: Vec::new(), entries, unchained: Vec::new() };
         // A command has at least five bytes, so the payload bounds the count.
         let mut outcomes = Vec::with_capacity(usize::try_from(proposal.command_count()).unwrap_or(0));
         for (number, command) in (0_u32..).zip(proposal.commands()) {
@@ -327,6 +335,7 @@ impl Ledger {
                 }
             });
         }
+        hashing::extend_chains(&batch.unchained, &mut outcomes, &mut self.journals);
         self.add_marks(batch);
         let (made, commands) = (outcomes.len(), proposal.command_count());
         assert!(
@@ -342,6 +351,8 @@ impl Ledger {
         number: u32,
         append: &AppendView<'p>,
     ) -> Result<Outcome, LedgerError> {
+        let entries;
+        (entries, batch.entries) = batch.entries.split_at(append.entry_count() as usize);
         let shown_from = self.shown_from();
         let found = self.by_name.get(append.journal()).copied();
         let Some((at, journal)) = found.and_then(|at| Some((at, self.journals.get_mut(at)?))) else {
@@ -360,7 +371,7 @@ impl Ledger {
         journal.balances.begin((log_index, shown_from), journal.days.dates());
         let others = self.accounts - journal.account_count();
         journal.limit_accounts(others);
-        let applied = append::append(journal, &mut self.keys, append, (log_index, now_us), admit)?;
+        let applied = append::append(journal, &mut self.keys, (append, entries), (log_index, now_us), admit)?;
         self.accounts = others + journal.account_count();
         let declined = match applied {
             Ok(appended) => {
@@ -369,6 +380,8 @@ impl Ledger {
                 if journal.days.has_sessions() {
                     touched.note_bookings(&appended.entries);
                 }
+                let (command, author) = (number as usize, append.author());
+                batch.unchained.push(Unchained { command, journal: at, author, entries });
                 return Ok(Outcome::Appended {
                     journal: journal.name.clone(),
                     class,

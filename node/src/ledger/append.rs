@@ -1,10 +1,10 @@
-//! Applies one append: replays, conflicts, sequence numbers, hashes, effects.
+//! Applies one append: replays, conflicts, sequence numbers, effects.
 //!
 //! Invariants: an append is applied completely or not at all; an entry whose key is known with equal content adds nothing, whatever has
 //! changed since; after a refusal, the journal and the keys are as before. If a request wants refusals recorded, an entry that the state
 //! refuses becomes one without effect, and this is final for its key.
 
-use tercet_proto::canonical::{EntryResult, EntryView, Hash, Refused, chain, sha256, store_part};
+use tercet_proto::canonical::{EntryResult, EntryView, Hash, HashedEntry, Refused, sha256};
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
 use tercet_proto::v1::entry::Kind;
@@ -18,7 +18,7 @@ use super::keys::{JournalKey, Keys};
 use super::runs::{CONTENT_BYTES, KeyRecord};
 use super::store::LedgerError;
 
-/// So many entries are read before the first of them is applied. They stay in the processor's first cache meanwhile.
+/// The keys and balances of so many entries are fetched before the first of them is applied. They stay in the processor's first cache meanwhile.
 const READ_AHEAD: usize = 32;
 
 /// Only a mutant uses it.
@@ -97,18 +97,19 @@ struct Conflict<'p> {
     seq: u64,
 }
 
-/// Applies an append to its journal. `admit` sees the effects last, and how many entries are new. It can still refuse them.
+/// Applies an append to its journal. `admit` sees the effects last, and how many entries are new. It can still refuse them. The entry
+/// hashes and chain hashes are left to [`extend_chains`](super::hashing::extend_chains).
 pub(super) fn append(
     journal: &mut Journal,
     keys: &mut Keys,
-    view: &AppendView<'_>,
+    (view, entries): (&AppendView<'_>, &[HashedEntry<'_>]),
     (log_index, recorded_at_us): (u64, i64),
     admit: impl FnOnce(&Journal, &Effects, u64) -> Result<(), Refusal>,
 ) -> Result<Result<Appended, Declined>, LedgerError> {
     let mark = keys.mark();
     let mut attempt = Attempt::new(journal, keys, view, recorded_at_us);
-    attempt.take_all()?;
-    let Attempt { effects, conflicts, declined, refused, outcomes, skipped, seq, chain_hash, .. } = attempt;
+    attempt.take_all(entries)?;
+    let Attempt { effects, conflicts, declined, refused, outcomes, skipped, seq, .. } = attempt;
     let (new, known) = ((outcomes.len() - skipped.len()) as u64, skipped.len() as u64);
     let declined =
         if conflicts.is_empty() { declined } else { Some(Declined::Refused(conflict_refusal(&conflicts))) };
@@ -128,7 +129,6 @@ pub(super) fn append(
     journal.settle(effects, log_index);
     if new > 0 {
         journal.head.seq = seq;
-        journal.head.chain_hash = chain_hash;
         journal.dirty = true;
     }
     Ok(Ok(Appended { entries: outcomes, skipped, refused }))
@@ -144,7 +144,6 @@ struct Attempt<'a, 'p> {
     witnesses: Vec<(u32, &'p [u8])>,
     /// The sequence number of the newest entry so far.
     seq: u64,
-    chain_hash: Hash,
     effects: Effects,
     refused: Vec<(u64, EntryResult)>,
     outcomes: Vec<EntryOutcome>,
@@ -161,14 +160,12 @@ impl<'a, 'p> Attempt<'a, 'p> {
         view: &'a AppendView<'p>,
         recorded_at_us: i64,
     ) -> Self {
-        // The stated count is trusted only up to the limit for requests.
-        let expected =
-            usize::try_from(view.entry_count()).unwrap_or(0).min(tercet_proto::limits::MAX_REQUEST_ENTRIES);
+        // So many have been read.
+        let expected = view.entry_count() as usize;
         Self {
             recorded_at_us,
             view,
             seq: journal.head.seq,
-            chain_hash: journal.head.chain_hash,
             witnesses: view.witnesses().collect(),
             effects: Effects::new(journal, expected),
             journal,
@@ -181,32 +178,28 @@ impl<'a, 'p> Attempt<'a, 'p> {
         }
     }
 
-    /// Takes the request's entries in their order. They are read some at a time, so that their keys and balances can be prefetched.
-    fn take_all(&mut self) -> Result<(), LedgerError> {
-        let mut entries = self.view.entries().enumerate();
-        let mut ahead = Vec::with_capacity(READ_AHEAD.min(self.view.entry_count() as usize));
-        loop {
-            for (number, entry) in entries.by_ref().take(READ_AHEAD) {
-                let entry = entry?;
-                let key = self.keys.journal_key(self.journal.id, entry.key());
-                let key = key.ok_or(LedgerError::Corrupt("a key is longer than keys can be"))?;
-                ahead.push((number, entry, key));
+    /// Takes the request's entries in their order: some at a time, so that their keys and balances can be prefetched.
+    fn take_all(&mut self, entries: &[HashedEntry<'p>]) -> Result<(), LedgerError> {
+        let mut keys = Vec::with_capacity(READ_AHEAD.min(entries.len()));
+        for (ahead, first) in entries.chunks(READ_AHEAD).zip((0..).step_by(READ_AHEAD)) {
+            keys.clear();
+            for entry in ahead {
+                let key = self.keys.journal_key(self.journal.id, entry.view.key());
+                keys.push(key.ok_or(LedgerError::Corrupt("a key is longer than keys can be"))?);
             }
-            if ahead.is_empty() {
-                return Ok(());
-            }
-            ahead.iter().for_each(|(.., key)| self.keys.prefetch(key));
+            keys.iter().for_each(|key| self.keys.prefetch(key));
             if ahead.len() > 1 {
-                self.journal.balances.prefetch(ahead.iter().map(|(_, entry, _)| entry));
+                self.journal.balances.prefetch(ahead.iter().map(|entry| &entry.view));
             }
-            ahead.iter().try_for_each(|(number, entry, key)| self.take(*number, entry, key))?;
-            ahead.clear();
+            for ((entry, key), number) in ahead.iter().zip(&keys).zip(first..) {
+                self.take(number, entry, key)?;
+            }
         }
+        Ok(())
     }
 
-    fn take(&mut self, number: usize, entry: &EntryView<'p>, key: &JournalKey) -> Result<(), LedgerError> {
-        let hasher = entry.hasher();
-        let content_hash = hasher.content_hash();
+    fn take(&mut self, number: usize, entry: &HashedEntry<'p>, key: &JournalKey) -> Result<(), LedgerError> {
+        let (entry, content_hash) = (&entry.view, entry.content_hash);
         let content = first_bytes(&content_hash);
         let records_refusals = self.view.records_refusals();
         match self.keys.find(key)? {
@@ -236,10 +229,6 @@ impl<'a, 'p> Attempt<'a, 'p> {
             None => {
                 self.seq += 1;
                 let (booking, result) = self.book(number, entry)?;
-                let store =
-                    store_part(self.seq, self.recorded_at_us, booking.session, result, self.view.author());
-                let entry_hash = hasher.entry_hash(&store);
-                self.chain_hash = chain(&self.chain_hash, &entry_hash);
                 if result.is_booked() || !Mutant::RefusalForgotten.is_planted() {
                     self.keys.insert(key, KeyRecord::new(self.seq, !result.is_booked(), content));
                 }
@@ -249,8 +238,8 @@ impl<'a, 'p> Attempt<'a, 'p> {
                 self.outcomes.push(EntryOutcome::New {
                     seq: self.seq,
                     content_hash,
-                    entry_hash,
-                    chain_hash: self.chain_hash,
+                    entry_hash: Hash::default(),
+                    chain_hash: Hash::default(),
                     recorded_at_us: self.recorded_at_us,
                     booking,
                     result,

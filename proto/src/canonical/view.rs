@@ -171,7 +171,7 @@ impl<'a> EntryView<'a> {
     }
 
     /// The client part without the payload, which is at its end.
-    fn head(&self) -> &'a [u8] {
+    pub(super) fn head(&self) -> &'a [u8] {
         &self.client[..self.client.len().saturating_sub(self.payload.len())]
     }
 

@@ -65,6 +65,48 @@ fn an_append_returns_what_an_auditor_computes() {
     assert_eq!(journal.head(), Head { seq: 2, chain_hash: previous });
 }
 
+/// Applying hashes all entries of a proposal together, and reading hashes them one by one.
+#[test]
+fn receipts_of_a_mixed_proposal_have_the_hashes_that_a_reader_finds() {
+    let mut replica = Replica::with_journal();
+    replica.command(&Command::CreateJournal(settings("other")));
+    let entries = |keys: std::ops::Range<u8>, amount| -> Vec<Entry> {
+        let payload = |key: u8| vec![key; usize::from(key % 5) * 70].into();
+        keys.map(|key| Entry { payload: payload(key), ..payment(&format!("k{key}"), "AB", amount) }).collect()
+    };
+    let requests = [
+        ("j", entries(0..40, 5)),
+        ("missing", entries(0..3, 5)),
+        ("other", entries(0..1, 7)),
+        // Refused for a conflict, after it had taken numbers.
+        ("j", [entries(200..210, 5), entries(0..1, 6)].concat()),
+        // Ten are repeated.
+        ("j", entries(30..90, 5)),
+        ("other", entries(1..50, 7)),
+    ];
+    let mut builder = replica.builder();
+    for (at, (journal, entries)) in requests.iter().enumerate() {
+        let request = request(journal, entries.clone());
+        builder.push_prepared(&PreparedCommand::append_by(&request, &"bank".repeat(at)).unwrap());
+    }
+    let payload = builder.finish();
+    let outcomes = replica.apply(Some(payload.clone()));
+    for (journal, commands, count) in [("j", [0, 4], 90), ("other", [2, 5], 50)] {
+        let told = commands.iter().flat_map(|at| appended(&outcomes[*at])).filter_map(|entry| match *entry {
+            EntryOutcome::New { content_hash, entry_hash, chain_hash, .. } => {
+                Some((content_hash, entry_hash, chain_hash))
+            }
+            _ => None,
+        });
+        let mark = replica.ledger.locate(journal, 1).unwrap().unwrap();
+        let read = entries_of(&mark, &payload, journal).unwrap().map(Result::unwrap);
+        let read: Vec<_> = read.map(|it| (it.content_hash, it.entry_hash, it.chain_hash)).collect();
+        assert_eq!(told.collect::<Vec<_>>(), read, "{journal}");
+        let head = Head { seq: count, chain_hash: read.last().unwrap().2 };
+        assert_eq!(replica.ledger.journal(journal).unwrap().head(), head);
+    }
+}
+
 #[test]
 fn recorded_time_never_decreases_within_the_group() {
     let mut replica = Replica::with_journal();

@@ -1,0 +1,72 @@
+//! The hashes of a proposal's entries. They are computed for all entries together, which is much faster than one by one: content hashes
+//! before the first command is applied, entry and chain hashes after the last.
+//!
+//! Invariants: no rule depends on an entry hash or a chain hash; when a proposal has been applied, each journal's head and each outcome of a
+//! new entry have theirs.
+
+use tercet_proto::canonical::{CanonicalError, HashedEntry, chain, store_part};
+use tercet_proto::limits::MAX_REQUEST_ENTRIES;
+
+use super::Outcome;
+use super::append::EntryOutcome;
+use super::command::{CommandView, ProposalView};
+use super::journal::Journal;
+
+/// An append that was carried out, and whose new entries are not in their journal's chain yet.
+pub(super) struct Unchained<'e> {
+    /// Its number in the proposal.
+    pub(super) command: usize,
+    /// Its journal's number in the group.
+    pub(super) journal: usize,
+    pub(super) author: &'e str,
+    pub(super) entries: &'e [HashedEntry<'e>],
+}
+
+/// The entries of all appends of a proposal, in their order, with their content hashes. Needs no state.
+pub(super) fn read_entries<'p>(proposal: &ProposalView<'p>) -> Result<Vec<HashedEntry<'p>>, CanonicalError> {
+    let mut views = Vec::new();
+    for command in proposal.commands() {
+        if let CommandView::Append(append) = command? {
+            // The stated count is trusted only up to the limit for requests.
+            views.reserve((append.entry_count() as usize).min(MAX_REQUEST_ENTRIES));
+            for entry in append.entries() {
+                views.push(entry?);
+            }
+        }
+    }
+    Ok(HashedEntry::all(&views))
+}
+
+/// Adds the new entries to the chains of their journals, and writes their hashes into `outcomes`, which are those of all commands.
+pub(super) fn extend_chains(appends: &[Unchained<'_>], outcomes: &mut [Outcome], journals: &mut [Journal]) {
+    let mut new = Vec::with_capacity(appends.iter().map(|append| append.entries.len()).sum());
+    for append in appends {
+        for (entry, outcome) in append.entries.iter().zip(append.outcomes(outcomes)) {
+            if let EntryOutcome::New { seq, recorded_at_us, booking, result, .. } = *outcome {
+                new.push((entry, store_part(seq, recorded_at_us, booking.session, result, append.author)));
+            }
+        }
+    }
+    let mut hashes = HashedEntry::entry_hashes(&new).into_iter();
+    for append in appends {
+        let head = &mut journals[append.journal].head;
+        let places = append.outcomes(outcomes).iter_mut().filter_map(|outcome| match outcome {
+            EntryOutcome::New { entry_hash, chain_hash, .. } => Some((entry_hash, chain_hash)),
+            EntryOutcome::Replayed { .. } | EntryOutcome::Conflict { .. } => None,
+        });
+        for ((entry_hash, chain_hash), hash) in places.zip(&mut hashes) {
+            head.chain_hash = chain(&head.chain_hash, &hash);
+            (*entry_hash, *chain_hash) = (hash, head.chain_hash);
+        }
+    }
+}
+
+impl Unchained<'_> {
+    /// The outcome of each of its entries.
+    fn outcomes<'o>(&self, all: &'o mut [Outcome]) -> &'o mut [EntryOutcome] {
+        match &mut all[self.command] {
+            Outcome::Appended { entries, .. } if entries.len() == self.entries.len() => entries,
+            _ => unreachable!("command {} has not appended {} entries", self.command, self.entries.len()),
+        }
+    }
+}
