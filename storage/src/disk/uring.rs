@@ -578,8 +578,11 @@ mod tests {
             return;
         }
         let slow = std::time::Duration::from_millis(10);
-        disk.lock().synchronous.iter_mut().for_each(|trial| trial.took(4096, slow));
-        assert!(disk.lock().synchronous.as_ref().is_some_and(|trial| !trial.is_open()));
+        // The first one is forgiven.
+        for stays_open in [true, false] {
+            disk.lock().synchronous.iter_mut().for_each(|trial| trial.took(4096, slow));
+            assert!(disk.lock().synchronous.as_ref().is_some_and(|trial| trial.is_open() == stays_open));
+        }
         many_writes(&disk);
     }
 
