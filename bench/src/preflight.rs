@@ -86,7 +86,9 @@ pub(crate) fn all(subject: Subject<'_>, machine: &Machine) -> Result<Vec<Finding
     findings.push(judge::free_space(free_bytes(&dir)?, subject.needed_bytes));
     findings.push(judge::access(subject.disk, uring_available().err().map(|why| why.to_string())));
     findings.push(judge::cores(machine.cores));
-    findings.push(judge::sha256(has_sha256_instructions()));
+    // On other processors `sha2` does not use such instructions.
+    #[cfg(target_arch = "x86_64")]
+    findings.push(judge::sha256(std::arch::is_x86_feature_detected!("sha")));
     findings.push(judge::governor(&governors()));
     findings.push(judge::memory(available_memory_bytes()));
     findings.push(judge::kernel(&machine.kernel));
@@ -106,14 +108,6 @@ fn left_in(dir: &Path) -> Vec<(String, u64)> {
         (entry.file_name().to_string_lossy().into_owned(), bytes_below(&entry.path()).unwrap_or(0))
     };
     scratch.map(sized).collect()
-}
-
-fn has_sha256_instructions() -> bool {
-    cfg_select! {
-        target_arch = "x86_64" => std::arch::is_x86_feature_detected!("sha"),
-        target_arch = "aarch64" => std::arch::is_aarch64_feature_detected!("sha2"),
-        _ => false,
-    }
 }
 
 /// The setting of each core's clock, if the system shows it.

@@ -239,6 +239,7 @@ pub(super) fn cores(cores: usize) -> Finding {
     finding("cores", cores.to_string(), level, why)
 }
 
+#[cfg(any(target_arch = "x86_64", test))]
 pub(super) fn sha256(has_instructions: bool) -> Finding {
     let (found, level, why) = if has_instructions {
         ("present", Level::Fine, "Every node hashes every payment, and this makes it cheap.")
