@@ -1,6 +1,8 @@
 //! The hashes over canonical bytes (G4).
 //!
-//! Invariant: an entry's content is hashed once; content hash and entry hash are computed from the same running state.
+//! They are computed for one entry at a time here; `lanes` does it for many.
+//!
+//! Invariant: [`EntryHasher`] computes content hash and entry hash from the same running state.
 
 use std::ops::Deref;
 

@@ -121,6 +121,18 @@ mod tests {
         }
     }
 
+    /// The library has a path of its own for messages that begin alike, as those of a repeated entry do.
+    #[test]
+    fn messages_that_begin_alike_have_the_hashes_of_the_other_library() {
+        for prefix in (0..=2 * BLOCK_BYTES).map(|length| vec![7; length]) {
+            let bodies: Vec<Hash> = (0..50).map(|lane| [lane; HASH_BYTES]).collect();
+            let messages: Vec<_> =
+                bodies.iter().map(|body| Message::pair(&prefix, body, &body[..9])).collect();
+            let expected: Vec<Hash> = messages.iter().map(sha256_alone).collect();
+            assert_eq!(sha256_each(&messages), expected, "{} bytes", prefix.len());
+        }
+    }
+
     proptest! {
         #[test]
         fn entries_have_the_same_hashes_together_as_alone(
