@@ -25,6 +25,12 @@ def raise_level(node):
     return node.command("level", "raise", "--to", "2")
 
 
+def refused_raise(node):
+    done, said = raise_level(node)
+    assert not done, said
+    return said
+
+
 def trial(dir):
     with Cluster(dir) as cluster:
         nodes = list(cluster)
@@ -40,8 +46,14 @@ def trial(dir):
             wait_for(f"appends go on with {replaced + 1} replaced", lambda: load.acknowledged > before + 100)
 
         # Until the level is raised there is a way back, and then none.
-        replace(nodes[1], None)
-        wait_for("the old version is registered", lambda: "a2 speaks level 1" in raise_level(nodes[0])[1])
+        # Regression: a raise right after the node's start still found the new version in the registry, and stopped the node for good.
+        nodes[1].terminate()
+        assert nodes[1].wait_exit() == 0
+        starts = nodes[1].said().count("takes part")
+        nodes[1].start()
+        wait_for("a2 takes part", lambda: nodes[1].said().count("takes part") > starts, pause=0.002)
+        wait_for("the old version is registered", lambda: "a2 speaks level 1" in refused_raise(nodes[0]))
+        cluster.whole(["a2"])
         replace(nodes[1], NEXT)
         sleeper = nodes[3]
         sleeper.terminate()

@@ -9,6 +9,7 @@ use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
 use tercet_proto::v1;
 
+use super::alone;
 use crate::ledger::{Command, Outcome, PreparedCommand};
 use crate::node::Node;
 use crate::raft::proposer::Proposed;
@@ -27,7 +28,7 @@ pub(super) fn heed(node: &Node, answers: &BTreeMap<u64, v1::HelloResponse>) {
 /// afterwards.
 ///
 /// # Errors
-/// LEVEL_REFUSED with the nodes that support less; NO_LEADER, OUTCOME_UNKNOWN.
+/// LEVEL_REFUSED with the nodes that support less, or that have only just started; NO_LEADER, OUTCOME_UNKNOWN.
 pub async fn raise(node: &Node, level: u32) -> Result<u16, Refusal> {
     let refused = |why| Refusal::new(Reason::LevelRefused, "level", why);
     let zero = node.group_zero()?;
@@ -42,6 +43,7 @@ pub async fn raise(node: &Node, level: u32) -> Result<u16, Refusal> {
             return Err(refused(if less.is_empty() { unregistered } else { less }));
         }
     };
+    ensure_starts_registered(node, asked, &outside)?;
     let prepared = PreparedCommand::new(&Command::RaiseLevel { level: asked, outside })?;
     match zero.propose(Arc::new(prepared)).await {
         Proposed::Done { outcome: Outcome::LevelRaised { level }, .. } => Ok(level),
@@ -51,6 +53,29 @@ pub async fn raise(node: &Node, level: u32) -> Result<u16, Refusal> {
         Proposed::Done { .. } => Err(Refusal::new(Reason::Internal, "", "another outcome than was proposed")),
         Proposed::NotLeader(_) => Err(Refusal::new(Reason::NoLeader, "", "leadership has just moved")),
         Proposed::Unknown(why) => Err(Refusal::new(Reason::OutcomeUnknown, "", why)),
+    }
+}
+
+/// The registry learns of a start some moments after the node takes part. Until then it shows the level of the process before, and a node
+/// that has gone back to the old version would be stopped by the raise.
+fn ensure_starts_registered(node: &Node, level: u16, outside: &[u64]) -> Result<(), Refusal> {
+    let zero = node.group_zero()?;
+    let ledger = zero.state().ledger();
+    let is_raise = ledger.cluster().is_some_and(|cluster| level > cluster.level);
+    if !is_raise || !ledger.speaking_less(level, outside).is_empty() {
+        // Applying changes nothing, and gives the better answer.
+        return Ok(());
+    }
+    let has_restarted = |id| {
+        let known = ledger.registered(id).map(alone::registered);
+        known.is_some_and(|known| node.identity.processes().has_restarted(id, known))
+    };
+    match node.topology.nodes.iter().find(|entry| !outside.contains(&entry.id) && has_restarted(entry.id)) {
+        Some(entry) => {
+            let why = format!("{} has just started, and its level is not known yet: try again", entry.name);
+            Err(Refusal::new(Reason::LevelRefused, "level", why))
+        }
+        None => Ok(()),
     }
 }
 

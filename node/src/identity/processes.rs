@@ -181,6 +181,16 @@ impl Processes {
         Some((last.process, last.at.elapsed()))
     }
 
+    /// Whether a later start of the same directory than `known` was heard lately, be it only by a greeting.
+    #[must_use]
+    pub fn has_restarted(&self, node: u64, known: Process) -> bool {
+        let by_node = self.lock();
+        let mut heard = by_node.get(&node).into_iter().flat_map(|all| [all.taken, all.other]).flatten();
+        heard.any(|Heard { process, at, .. }| {
+            process.incarnation == known.incarnation && process.start > known.start && at.elapsed() <= LATELY
+        })
+    }
+
     /// Whether a greeting with the end of a process' logs is still current. A process sends it before it takes part, but it may
     /// arrive long after that.
     #[must_use]
@@ -280,6 +290,19 @@ mod tests {
 
     const fn process(start: u64, nonce: u64) -> Process {
         Process { incarnation: 7, start, nonce }
+    }
+
+    #[test]
+    fn a_restart_is_known_from_its_first_greeting_on() {
+        let (processes, known) = (Processes::new(LEASE), process(4, 50));
+        processes.met(2, known).unwrap();
+        for other in [process(3, 9), Process { incarnation: 8, start: 9, nonce: 1 }] {
+            processes.greeted(2, other);
+            assert!(!processes.has_restarted(2, known), "{other:?}");
+        }
+        processes.greeted(2, process(5, 1));
+        assert!(processes.has_restarted(2, known));
+        assert!(!processes.has_restarted(2, process(5, 1)) && !processes.has_restarted(3, known));
     }
 
     #[test]
