@@ -217,7 +217,7 @@ reasons! {
     TopologyRefused "TOPOLOGY_REFUSED" FailedPrecondition Definite AfterFixing
         "The cluster's topology was not changed: a field never changes, or it was changed meanwhile; the message says which.";
     LevelRefused "LEVEL_REFUSED" FailedPrecondition Definite AfterFixing
-        "The cluster's level was not raised: a node speaks less; the message says which.";
+        "The cluster's level was not raised: a node speaks less, or has just started and its level is not known yet; the message says which.";
 
     DrillRefused "DRILL_REFUSED" FailedPrecondition Definite AfterFixing
         "The node imposes no fault: its topology file does not allow drills, or no such drill is under way; the message says which.";
