@@ -10,6 +10,7 @@ import argparse
 import collections
 import threading
 import time
+from concurrent.futures import ThreadPoolExecutor
 from datetime import date, timedelta
 
 from harness import Cluster, Refused, eventually, run
@@ -245,6 +246,26 @@ def check_sessions(cluster, journal):
     return len(dates), len(stored)
 
 
+def two_operators(node):
+    """Regression: one operator set an account's floor while another set its ceiling. Each wrote back the other limit as it had been."""
+    journal = Journal("limits", node.client)
+    journal.create(accounts=DECLARED)
+    declared = journal.rule("A", "declared", role=POSITION, participant=BANKS[0])
+    # Whoever uses the command's key for something else does not block it.
+    journal.rule("B", f"account-limit-after-{declared.seq}", role=POSITION, participant=BANKS[1])
+
+    def change(limit):
+        good, said = node.command("account", "limit", "A", "--journal", "limits", "--currency", "CNY", limit)
+        assert good, said
+
+    change("--floor=0")
+    with ThreadPoolExecutor() as operators:
+        for amount in range(1, 21):
+            list(operators.map(change, [f"--floor=-{amount}", f"--ceiling={amount}"]))
+            (limit,) = journal.ask("GetAccount", "GetAccountRequest", account="A").rule.limits
+            assert (limit.floor, limit.ceiling) == (-100 * amount, 100 * amount), (amount, limit)
+
+
 def trial(dir, cuts=12, kills=2):
     with Cluster(dir) as cluster:
         follower = next(node for node in cluster if node is not cluster.leader())
@@ -252,6 +273,7 @@ def trial(dir, cuts=12, kills=2):
         made = journal.create(accounts=DECLARED, late=ROLL, days=SESSIONS)
         assert made.currencies[0].digits == 2, made
         limits(journal)
+        two_operators(follower)
         holds(journal)
         reversals(cluster, journal)
         returns(journal)

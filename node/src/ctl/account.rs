@@ -2,8 +2,9 @@
 
 use clap::{Args, Subcommand, ValueEnum};
 use rand::Rng;
-use tercet_proto::client::Client;
+use tercet_proto::client::{Client, ClientError};
 use tercet_proto::json::to_json;
+use tercet_proto::reason::Reason;
 use tercet_proto::v1;
 use tercet_proto::v1::account_rule::{Role, Status};
 use tercet_proto::v1::entry::{Body, Kind};
@@ -227,10 +228,15 @@ pub(crate) async fn account(command: AccountCommand) -> Result<(), Failure> {
     let client = which.endpoint.connect()?;
     let journal = client.get_journal(&which.journal, Consistency::Linearizable).await?;
     let limits = limits.map(|limits| limits.parse(&journal)).transpose()?.into_iter().collect();
-    change((&client, &journal), &which, AccountRule { limits, ..rule }).await
+    let entry = entry(&journal, &which, random_key(), AccountRule { limits, ..rule });
+    let receipt = append_one(&client, &which.journal, entry).await?;
+    report((&client, &journal), &which, &receipt).await
 }
 
 /// Changes the limits that are named.
+///
+/// An entry replaces both limits of a currency, so the one that stays is read first. The entry's key names the state that was read. Of two
+/// commands that have read the same state, the journal takes one. The other reads again, and does not bring back an old limit.
 async fn limit(args: LimitArgs) -> Result<(), Failure> {
     let LimitArgs { which, limits, no_floor, no_ceiling } = args;
     if limits.currency.is_none() {
@@ -242,35 +248,59 @@ async fn limit(args: LimitArgs) -> Result<(), Failure> {
     let client = which.endpoint.connect()?;
     let journal = client.get_journal(&which.journal, Consistency::Linearizable).await?;
     let wanted = limits.parse(&journal)?;
-    let known = client.account(&which.journal, &which.account).await?.rule.unwrap_or_default();
-    let known = known.limits.into_iter().find(|limit| limit.currency == wanted.currency).unwrap_or_default();
-    // An entry replaces both limits of a currency.
-    let limit = v1::Limit {
-        floor: wanted.floor.or(known.floor.filter(|_| !no_floor)),
-        ceiling: wanted.ceiling.or(known.ceiling.filter(|_| !no_ceiling)),
-        ..wanted
-    };
-    change((&client, &journal), &which, AccountRule { limits: vec![limit], ..AccountRule::default() }).await
+    let mut tried = None;
+    loop {
+        let account = client.account(&which.journal, &which.account).await?;
+        let mut known = account.rule.unwrap_or_default().limits.into_iter();
+        let known = known.find(|limit| limit.currency == wanted.currency).unwrap_or_default();
+        let limit = v1::Limit {
+            floor: wanted.floor.or(known.floor.filter(|_| !no_floor)),
+            ceiling: wanted.ceiling.or(known.ceiling.filter(|_| !no_ceiling)),
+            ..wanted.clone()
+        };
+        // If the account has not changed, some other entry has the key. That must not keep anybody from setting a limit.
+        let is_taken = tried.replace(account.changed_seq) == Some(account.changed_seq);
+        let key =
+            if is_taken { random_key() } else { format!("account-limit-after-{}", account.changed_seq) };
+        let entry =
+            entry(&journal, &which, key, AccountRule { limits: vec![limit], ..AccountRule::default() });
+        match client.append(request_of(&which.journal, entry)).await {
+            Err(error) if !is_taken && is_key_used(&error) => {}
+            answer => return report((&client, &journal), &which, &only_receipt(answer?)?).await,
+        }
+    }
 }
 
-/// Appends the entry that changes or declares an account, and shows how the account is then.
-async fn change(
-    (client, journal): (&Client, &v1::Journal),
-    which: &Which,
-    rule: AccountRule,
-) -> Result<(), Failure> {
-    let rule = AccountRule { account: which.account.clone(), ..rule };
-    let entry = v1::Entry {
-        // Each change is one of its own: setting the same limit again later must have an effect.
-        key: format!("account-{:032x}", rand::rng().random::<u128>()),
+fn is_key_used(error: &ClientError) -> bool {
+    error
+        .refusal()
+        .is_some_and(|refusal| matches!(refusal.reason, Reason::KeyConflict | Reason::EntryRefused))
+}
+
+/// Each change is one of its own: freezing an account again later must have an effect.
+fn random_key() -> String {
+    format!("account-{:032x}", rand::rng().random::<u128>())
+}
+
+/// The entry that declares or changes an account.
+fn entry(journal: &v1::Journal, which: &Which, key: String, rule: AccountRule) -> v1::Entry {
+    v1::Entry {
+        key,
         kind: Kind::Account.into(),
         business_date: journal.business_date.clone(),
-        body: Some(Body::Account(Box::new(rule))),
+        body: Some(Body::Account(Box::new(AccountRule { account: which.account.clone(), ..rule }))),
         ..v1::Entry::default()
-    };
-    let receipt = append_one(client, &which.journal, entry).await?;
+    }
+}
+
+/// Shows how the account is after a change.
+async fn report(
+    (client, journal): (&Client, &v1::Journal),
+    which: &Which,
+    receipt: &v1::Receipt,
+) -> Result<(), Failure> {
     if which.json {
-        return print(&to_json(&receipt, RECEIPT).map_err(|error| Failure::failed(error.to_string()))?);
+        return print(&to_json(receipt, RECEIPT).map_err(|error| Failure::failed(error.to_string()))?);
     }
     let rule = client.account(&which.journal, &which.account).await?.rule.unwrap_or_default();
     let limits = match limits_text(&rule, journal) {
@@ -295,10 +325,15 @@ pub(crate) async fn append_one(
     journal: &str,
     entry: v1::Entry,
 ) -> Result<v1::Receipt, Failure> {
-    let request =
-        v1::AppendRequest { journal: journal.to_owned(), entries: vec![entry], ..Default::default() };
-    let receipt = client.append(request).await?.receipts.into_iter().next();
-    receipt.ok_or_else(|| Failure::failed("the cluster sent no receipt"))
+    only_receipt(client.append(request_of(journal, entry)).await?)
+}
+
+fn request_of(journal: &str, entry: v1::Entry) -> v1::AppendRequest {
+    v1::AppendRequest { journal: journal.to_owned(), entries: vec![entry], ..Default::default() }
+}
+
+fn only_receipt(answer: v1::AppendResponse) -> Result<v1::Receipt, Failure> {
+    answer.receipts.into_iter().next().ok_or_else(|| Failure::failed("the cluster sent no receipt"))
 }
 
 impl Limits {
