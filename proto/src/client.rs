@@ -136,6 +136,7 @@ impl Client {
                 page_size: MAX_JOURNAL_PAGE,
                 page_token,
                 consistency: consistency.into(),
+                group: None,
             };
             let call = Call::read(None, Prefer::for_consistency(consistency));
             let page =

@@ -275,7 +275,7 @@ pub fn journals_after(request: &v1::ListJournalsRequest, name: &str) -> String {
     Pages::of_journals(request).token(name)
 }
 
-/// ListJournals: over all groups of this cluster, sorted by name. Returns the answer with its reserved memory.
+/// ListJournals: of one group or of all, sorted by name. Returns the answer with its reserved memory.
 ///
 /// # Errors
 /// The reason for refusing the request.
@@ -289,28 +289,34 @@ pub async fn list_journals<W: Forward>(
     let size = page_size(request.page_size, limits::DEFAULT_JOURNAL_PAGE, limits::MAX_JOURNAL_PAGE)
         .map_err(refuse)?;
     let after = Pages::of_journals(request).cursor(&request.page_token).map_err(refuse)?;
-    let zero = replica.group_zero().map_err(refuse)?;
-    let held = asker.room((size + 1) * JOURNAL_BYTES).await.map_err(refuse)?;
-    let groups: Vec<_> = (0..replica.groups.count()).map(|group| replica.groups.get(group)).collect();
-    let listed = request.clone();
-    let show = move |point: Watermarks| {
-        let mut journals = Vec::new();
-        for group in &groups {
-            // Without a group's journals the listing would look complete.
-            let group = group.as_ref().map_err(Clone::clone)?;
-            let point = if group.id() == 0 { point } else { group.visible() };
-            journals.extend(show_journals(group, after.as_deref(), size + 1, point)?);
-        }
-        journals.sort_by(|a, b| a.name.cmp(&b.name));
-        let more = journals.len() > size;
-        journals.truncate(size);
-        let next = journals.last().filter(|_| more);
-        let next = next.map(|last| Pages::of_journals(&listed).token(&last.name));
-        Ok(v1::ListJournalsResponse { journals, next_page_token: next.unwrap_or_default() })
+    let groups = match request.group {
+        Some(group) => vec![replica.group(group).map_err(refuse)?],
+        // Without a group's journals the listing would look complete.
+        None => (0..replica.groups.count())
+            .map(|id| replica.group(id))
+            .collect::<Result<_, _>>()
+            .map_err(refuse)?,
     };
-    let asked = Asked { asker, group: &zero, journal: None, wanted };
-    let forward = |to| way.read(to, asker.caller.hops, request);
-    let listing = read_at(replica, asked, show, forward).await?;
+    let held = asker.room((size + 1) * JOURNAL_BYTES).await.map_err(refuse)?;
+    let (mut journals, mut has_more) = (Vec::new(), false);
+    // Each group has its own leader, and only that one knows the group's newest journals.
+    for group in groups {
+        let (shown, after) = (group.clone(), after.clone());
+        let show = move |point| Ok((show_journals(&shown, after.as_deref(), size + 1, point)?, false));
+        let of_group = &v1::ListJournalsRequest { group: Some(group.id()), ..request.clone() };
+        let forward = |to| async move {
+            let page = way.read(to, asker.caller.hops, of_group).await?;
+            Ok((page.journals, !page.next_page_token.is_empty()))
+        };
+        let asked = Asked { asker, group: &group, journal: None, wanted };
+        let (first, is_cut) = read_at(replica, asked, show, forward).await?;
+        journals.extend(first);
+        journals.sort_by(|a, b| a.name.cmp(&b.name));
+        has_more |= is_cut || journals.len() > size;
+        journals.truncate(size);
+    }
+    let next = journals.last().filter(|_| has_more).map(|last| journals_after(request, &last.name));
+    let listing = v1::ListJournalsResponse { journals, next_page_token: next.unwrap_or_default() };
     let room = held.map(|held| held.shrunk(listing.encoded_len()));
     Ok((listing, room))
 }

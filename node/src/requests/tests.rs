@@ -157,7 +157,8 @@ impl Reports for Nothing {
     }
 }
 
-/// Forwards appends, and names the node that got the last one. Node 3 refuses them, the others never answer.
+/// Forwards appends, and names the node that got the last one. Node 3 refuses them, the others never answer. Of all reads, only the first
+/// page of journals is answered.
 struct Forwards(watch::Sender<u64>);
 
 impl Forward for Forwards {
@@ -186,8 +187,19 @@ impl Forward for Forwards {
         pending().await
     }
 
-    async fn ask(&self, _: u64, _: u32, _: Question) -> Forwarded<Answer, Refusal> {
-        pending().await
+    async fn ask(&self, to: u64, _: u32, question: Question) -> Forwarded<Answer, Refusal> {
+        let Question::Journals(request) = question else { return pending().await };
+        // Node 2 leads group 0, and has not heard of the journals of group 1 yet. Node 3 leads that.
+        let names = match (to, request.group) {
+            (2, None | Some(0)) => &["a", "d"][..],
+            (3, Some(1)) => &["b", "c", "e"],
+            asked => panic!("{asked:?} is not a group with its leader"),
+        };
+        let size = request.page_size as usize;
+        let journal = |name: &&str| v1::Journal { name: (*name).into(), ..Default::default() };
+        let journals = names.iter().take(size).map(journal).collect();
+        let next_page_token = if names.len() > size { "more" } else { "" }.into();
+        Ok(Answer::Journals(v1::ListJournalsResponse { journals, next_page_token }))
     }
 }
 
@@ -211,7 +223,12 @@ struct Bed {
 
 impl Bed {
     async fn new(degrade_after: Duration) -> Self {
+        Self::with_groups(1, degrade_after).await
+    }
+
+    async fn with_groups(groups: u32, degrade_after: Duration) -> Self {
         let mut topology = Topology::default_on(20_000).expect("the default topology");
+        topology.cluster.groups = groups;
         topology.durability.geo_regime = GeoRegime::Adaptive;
         topology.durability.degrade_after_ms = u64::try_from(degrade_after.as_millis()).expect("it is short");
         let (log, _) = SegmentLog::open(Box::new(SimDisk::new(1)), LogOptions::default()).expect("a log");
@@ -254,9 +271,14 @@ impl Bed {
 
     /// Another node says that it leads a term.
     async fn hears_leader(&self, leader: u64, term: u64) {
+        self.hears_leader_of(0, leader, term).await;
+    }
+
+    async fn hears_leader_of(&self, group: u32, leader: u64, term: u64) {
+        let group = self.replica.group(group).expect("the group runs");
         let vote = v1::PeerVote { term, voted_for: Some(leader), committed: true };
         let message = v1::PeerAppendRequest { vote: Some(vote), ..Default::default() };
-        self.group.handle_append(Box::new(message)).await.expect("an answer");
+        group.handle_append(Box::new(message)).await.expect("an answer");
     }
 
     async fn append(&self, class: v1::DurabilityClass) -> Result<v1::AppendResponse, Refusal> {
@@ -516,4 +538,26 @@ async fn a_chain_hash_without_a_number_is_refused() {
     let stopping = watch::Sender::new(false).subscribe();
     let tail = entries::tail(&bed.replica, &bed.forwards, asker(), &request, stopping).await.map(drop);
     assert_eq!(tail.expect_err("no number").reason, Reason::RequestMalformed);
+}
+
+/// Regression: the leader of group 0 listed the journals of all groups, as far as it had heard of them. A journal that had just been made in
+/// another group was missing.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn journals_are_listed_by_the_leaders_of_their_groups() {
+    let bed = Bed::with_groups(2, PATIENCE).await;
+    bed.hears_leader_of(0, 2, 7).await;
+    bed.hears_leader_of(1, 3, 7).await;
+    let asker = Asker { caller: Caller::default(), connection: None };
+    let list = async |group, page_size| {
+        let request = v1::ListJournalsRequest { group, page_size, ..Default::default() };
+        let (page, _) = read::list_journals(&bed.replica, &bed.forwards, &asker, &request).await?;
+        let names: String = page.journals.iter().map(|journal| journal.name.as_str()).collect();
+        Ok::<_, Refusal>((names, !page.next_page_token.is_empty()))
+    };
+    for (group, size, names, has_more) in
+        [(None, 5, "abcde", false), (None, 4, "abcd", true), (None, 1, "a", true), (Some(1), 2, "bc", true)]
+    {
+        assert_eq!(list(group, size).await.expect("a page"), (names.into(), has_more), "{group:?}, {size}");
+    }
+    assert_eq!(list(Some(2), 5).await.expect_err("there are two").reason, Reason::GroupNotFound);
 }
