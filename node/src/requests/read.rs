@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use futures::{StreamExt, TryStreamExt, stream};
 use prost::Message;
 use tercet_proto::limits;
 use tercet_proto::reason::Reason;
@@ -28,6 +29,8 @@ use crate::replica::Replica;
 
 /// Memory for making one journal of a listing: its settings, twice.
 const JOURNAL_BYTES: usize = 1_536;
+/// So many groups are asked for their journals side by side.
+const GROUPS_AT_ONCE: usize = 8;
 
 /// The consistency that a request asks for.
 ///
@@ -298,18 +301,22 @@ pub async fn list_journals<W: Forward>(
             .map_err(refuse)?,
     };
     let held = asker.room((size + 1) * JOURNAL_BYTES).await.map_err(refuse)?;
-    let (mut journals, mut has_more) = (Vec::new(), false);
     // Each group has its own leader, and only that one knows the group's newest journals.
-    for group in groups {
+    let ask = |group: Arc<Group>| {
         let (shown, after) = (group.clone(), after.clone());
         let show = move |point| Ok((show_journals(&shown, after.as_deref(), size + 1, point)?, false));
-        let of_group = &v1::ListJournalsRequest { group: Some(group.id()), ..request.clone() };
-        let forward = |to| async move {
-            let page = way.read(to, asker.caller.hops, of_group).await?;
-            Ok((page.journals, !page.next_page_token.is_empty()))
-        };
-        let asked = Asked { asker, group: &group, journal: None, wanted };
-        let (first, is_cut) = read_at(replica, asked, show, forward).await?;
+        async move {
+            let of_group = &v1::ListJournalsRequest { group: Some(group.id()), ..request.clone() };
+            let forward = |to| async move {
+                let page = way.read(to, asker.caller.hops, of_group).await?;
+                Ok((page.journals, !page.next_page_token.is_empty()))
+            };
+            read_at(replica, Asked { asker, group: &group, journal: None, wanted }, show, forward).await
+        }
+    };
+    let mut answers = stream::iter(groups).map(ask).buffered(GROUPS_AT_ONCE);
+    let (mut journals, mut has_more) = (Vec::new(), false);
+    while let Some((first, is_cut)) = answers.try_next().await? {
         journals.extend(first);
         journals.sort_by(|a, b| a.name.cmp(&b.name));
         has_more |= is_cut || journals.len() > size;
