@@ -8,6 +8,7 @@ same, and in every session the positions sum to zero.
 
 import argparse
 import collections
+import hashlib
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -252,7 +253,8 @@ def two_operators(node):
     journal.create(accounts=DECLARED)
     declared = journal.rule("A", "declared", role=POSITION, participant=BANKS[0])
     # Whoever uses the command's key for something else does not block it.
-    journal.rule("B", f"account-limit-after-{declared.seq}", role=POSITION, participant=BANKS[1])
+    key = f"limit-{hashlib.sha256(b'A').hexdigest()[:16]}-after-{declared.seq}"
+    journal.rule("B", key, role=POSITION, participant=BANKS[1])
 
     def change(limit):
         good, said = node.command("account", "limit", "A", "--journal", "limits", "--currency", "CNY", limit)

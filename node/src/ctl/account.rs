@@ -2,6 +2,7 @@
 
 use clap::{Args, Subcommand, ValueEnum};
 use rand::Rng;
+use tercet_proto::canonical::sha256;
 use tercet_proto::client::{Client, ClientError};
 use tercet_proto::json::to_json;
 use tercet_proto::reason::Reason;
@@ -16,6 +17,7 @@ use super::connect::EndpointArgs;
 use super::exit::Failure;
 use super::money::{format_amount, parse_amount};
 use super::output::{Column, print, printable, table};
+use crate::data_dir::hex;
 
 /// Full name of [`v1::Account`].
 const ACCOUNT: &str = "tercet.v1.Account";
@@ -236,7 +238,8 @@ pub(crate) async fn account(command: AccountCommand) -> Result<(), Failure> {
 /// Changes the limits that are named.
 ///
 /// An entry replaces both limits of a currency, so the one that stays is read first. The entry's key names the state that was read. Of two
-/// commands that have read the same state, the journal takes one. The other reads again, and does not bring back an old limit.
+/// commands that have read the same state, the journal takes one. The other reads again, and does not bring back an old limit. Changes
+/// under other keys are not noticed if they come between reading and writing.
 async fn limit(args: LimitArgs) -> Result<(), Failure> {
     let LimitArgs { which, limits, no_floor, no_ceiling } = args;
     if limits.currency.is_none() {
@@ -260,15 +263,21 @@ async fn limit(args: LimitArgs) -> Result<(), Failure> {
         };
         // If the account has not changed, some other entry has the key. That must not keep anybody from setting a limit.
         let is_taken = tried.replace(account.changed_seq) == Some(account.changed_seq);
-        let key =
-            if is_taken { random_key() } else { format!("account-limit-after-{}", account.changed_seq) };
+        let key = if is_taken { random_key() } else { key_after(&which.account, account.changed_seq) };
         let entry =
             entry(&journal, &which, key, AccountRule { limits: vec![limit], ..AccountRule::default() });
         match client.append(request_of(&which.journal, entry)).await {
             Err(error) if !is_taken && is_key_used(&error) => {}
+            // The receipt of an older entry: a salvage has appended it again, under another number.
+            Ok(answer) if !is_taken && answer.receipts.iter().any(|it| it.seq <= account.changed_seq) => {}
             answer => return report((&client, &journal), &which, &only_receipt(answer?)?).await,
         }
     }
+}
+
+fn key_after(account: &str, changed_seq: u64) -> String {
+    // The name itself may be as long as a key can be.
+    format!("limit-{}-after-{changed_seq}", hex(&sha256(account.as_bytes())[..8]))
 }
 
 fn is_key_used(error: &ClientError) -> bool {
