@@ -4,13 +4,16 @@
 //! Invariants: no rule depends on an entry hash or a chain hash; when a proposal has been applied, each journal's head and each outcome of a
 //! new entry have theirs.
 
-use tercet_proto::canonical::{CanonicalError, HashedEntry, chain, store_part};
+use tercet_proto::canonical::{CanonicalError, Hash, HashedEntry, chain, store_part};
 use tercet_proto::limits::MAX_REQUEST_ENTRIES;
 
 use super::Outcome;
 use super::append::EntryOutcome;
 use super::command::{CommandView, ProposalView};
 use super::journal::Journal;
+
+/// So many entries are hashed together. The lists for that stay in the processor's cache, and the allocator need not ask the kernel for them.
+const TOGETHER: usize = 256;
 
 /// An append that was carried out, and whose new entries are not in their journal's chain yet.
 pub(super) struct Unchained<'e> {
@@ -24,30 +27,32 @@ pub(super) struct Unchained<'e> {
 
 /// The entries of all appends of a proposal, in their order, with their content hashes. Needs no state.
 pub(super) fn read_entries<'p>(proposal: &ProposalView<'p>) -> Result<Vec<HashedEntry<'p>>, CanonicalError> {
-    let mut views = Vec::new();
+    let (mut views, mut entries) = (Vec::new(), Vec::new());
     for command in proposal.commands() {
         if let CommandView::Append(append) = command? {
-            // The stated count is trusted only up to the limit for requests.
-            views.reserve((append.entry_count() as usize).min(MAX_REQUEST_ENTRIES));
+            if views.capacity() == 0 {
+                // The others are likely to be as large as the first. The stated counts are trusted only up to the limit for requests.
+                let expected =
+                    (append.entry_count() as usize).saturating_mul(proposal.command_count() as usize);
+                views.reserve(expected.min(TOGETHER));
+                entries.reserve(expected.min(MAX_REQUEST_ENTRIES));
+            }
             for entry in append.entries() {
                 views.push(entry?);
+                if views.len() == TOGETHER {
+                    entries.extend(HashedEntry::all(&views));
+                    views.clear();
+                }
             }
         }
     }
-    Ok(HashedEntry::all(&views))
+    entries.extend(HashedEntry::all(&views));
+    Ok(entries)
 }
 
 /// Adds the new entries to the chains of their journals, and writes their hashes into `outcomes`, which are those of all commands.
 pub(super) fn extend_chains(appends: &[Unchained<'_>], outcomes: &mut [Outcome], journals: &mut [Journal]) {
-    let mut new = Vec::with_capacity(appends.iter().map(|append| append.entries.len()).sum());
-    for append in appends {
-        for (entry, outcome) in append.entries.iter().zip(append.outcomes(outcomes)) {
-            if let EntryOutcome::New { seq, recorded_at_us, booking, result, .. } = *outcome {
-                new.push((entry, store_part(seq, recorded_at_us, booking.session, result, append.author)));
-            }
-        }
-    }
-    let mut hashes = HashedEntry::entry_hashes(&new).into_iter();
+    let mut hashes = entry_hashes(appends, outcomes).into_iter();
     for append in appends {
         let head = &mut journals[append.journal].head;
         let places = append.outcomes(outcomes).iter_mut().filter_map(|outcome| match outcome {
@@ -59,6 +64,25 @@ pub(super) fn extend_chains(appends: &[Unchained<'_>], outcomes: &mut [Outcome],
             (*entry_hash, *chain_hash) = (hash, head.chain_hash);
         }
     }
+}
+
+/// The entry hashes of all new entries, in their order.
+fn entry_hashes(appends: &[Unchained<'_>], outcomes: &mut [Outcome]) -> Vec<Hash> {
+    let count: usize = appends.iter().map(|append| append.entries.len()).sum();
+    let (mut new, mut hashes) = (Vec::with_capacity(count.min(TOGETHER)), Vec::with_capacity(count));
+    for append in appends {
+        for (entry, outcome) in append.entries.iter().zip(append.outcomes(outcomes)) {
+            if let EntryOutcome::New { seq, recorded_at_us, booking, result, .. } = *outcome {
+                new.push((entry, store_part(seq, recorded_at_us, booking.session, result, append.author)));
+            }
+            if new.len() == TOGETHER {
+                hashes.extend(HashedEntry::entry_hashes(&new));
+                new.clear();
+            }
+        }
+    }
+    hashes.extend(HashedEntry::entry_hashes(&new));
+    hashes
 }
 
 impl Unchained<'_> {

@@ -70,8 +70,8 @@ fn an_append_returns_what_an_auditor_computes() {
 fn receipts_of_a_mixed_proposal_have_the_hashes_that_a_reader_finds() {
     let mut replica = Replica::with_journal();
     replica.command(&Command::CreateJournal(settings("other")));
-    let entries = |keys: std::ops::Range<u8>, amount| -> Vec<Entry> {
-        let payload = |key: u8| vec![key; usize::from(key % 5) * 70].into();
+    let entries = |keys: std::ops::Range<u16>, amount| -> Vec<Entry> {
+        let payload = |key: u16| vec![key.to_le_bytes()[0]; usize::from(key % 5) * 70].into();
         keys.map(|key| Entry { payload: payload(key), ..payment(&format!("k{key}"), "AB", amount) }).collect()
     };
     let requests = [
@@ -82,7 +82,8 @@ fn receipts_of_a_mixed_proposal_have_the_hashes_that_a_reader_finds() {
         ("j", [entries(200..210, 5), entries(0..1, 6)].concat()),
         // Ten are repeated.
         ("j", entries(30..90, 5)),
-        ("other", entries(1..50, 7)),
+        // More than are hashed together, twice over.
+        ("other", entries(1..600, 7)),
     ];
     let mut builder = replica.builder();
     for (at, (journal, entries)) in requests.iter().enumerate() {
@@ -91,7 +92,7 @@ fn receipts_of_a_mixed_proposal_have_the_hashes_that_a_reader_finds() {
     }
     let payload = builder.finish();
     let outcomes = replica.apply(Some(payload.clone()));
-    for (journal, commands, count) in [("j", [0, 4], 90), ("other", [2, 5], 50)] {
+    for (journal, commands, count) in [("j", [0, 4], 90), ("other", [2, 5], 600)] {
         let told = commands.iter().flat_map(|at| appended(&outcomes[*at])).filter_map(|entry| match *entry {
             EntryOutcome::New { content_hash, entry_hash, chain_hash, .. } => {
                 Some((content_hash, entry_hash, chain_hash))
