@@ -86,7 +86,6 @@ pub(crate) fn all(subject: Subject<'_>, machine: &Machine) -> Result<Vec<Finding
     findings.push(judge::free_space(free_bytes(&dir)?, subject.needed_bytes));
     findings.push(judge::access(subject.disk, uring_available().err().map(|why| why.to_string())));
     findings.push(judge::cores(machine.cores));
-    // On other processors `sha2` does not use such instructions.
     #[cfg(target_arch = "x86_64")]
     findings.push(judge::sha256(std::arch::is_x86_feature_detected!("sha")));
     findings.push(judge::governor(&governors()));

@@ -25,8 +25,7 @@ use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
-use sha2::{Digest, Sha256};
-use tercet_proto::canonical::{CanonicalError, Reader};
+use tercet_proto::canonical::{CanonicalError, Reader, sha256};
 use tercet_storage::files;
 use tercet_storage::mutants::Mutant;
 
@@ -98,7 +97,7 @@ impl Proof {
         out.push(u8::from(self.adaptive));
         out.extend_from_slice(&self.degrade_after_ms.to_le_bytes());
         out.extend_from_slice(&self.degraded_since.to_le_bytes());
-        let check = Sha256::digest(&out);
+        let check = sha256(&out);
         out.extend_from_slice(&check[..CHECK_BYTES]);
         out
     }
@@ -130,7 +129,7 @@ impl Proof {
             degraded_since: reader.u64("degraded_since")?,
         };
         let covered = bytes.len() - reader.rest().len();
-        let check = Sha256::digest(bytes.get(..covered).ok_or(invalid)?);
+        let check = sha256(bytes.get(..covered).ok_or(invalid)?);
         if reader.array::<CHECK_BYTES>("check")? != check[..CHECK_BYTES] {
             return Err(invalid);
         }

@@ -16,6 +16,7 @@ const ROOMS: &[(&str, &[&str])] = &[
     ),
     ("rustls::", &["proto/src/tls*"]),
     ("rcgen::", &["node/src/ctl/certs*"]),
+    ("aws_lc_rs::digest", &["proto/src/canonical/hash.rs"]),
     ("tape_sha256::", &["proto/src/canonical/lanes.rs"]),
     ("sled::", &["storage/src/index*"]),
     ("io_uring::", &["storage/src/disk/uring.rs"]),

@@ -45,7 +45,7 @@ pub use creation::{
 pub use date::BusinessDate;
 pub use encode::encode_entry;
 pub use extras::{AccountLimit, AccountRuleView, BodyView, Extras, LinkView};
-pub use hash::{EntryHasher, HASH_BYTES, Hash, StorePart, chain, sha256, store_part};
+pub use hash::{EntryHasher, HASH_BYTES, Hash, Sha256, StorePart, chain, sha256, store_part};
 pub use lanes::HashedEntry;
 pub use reader::Reader;
 pub use result::{EntryResult, Refused};

@@ -9,7 +9,7 @@ use std::path::Path;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use sha2::{Digest, Sha256};
+use tercet_proto::canonical::Sha256;
 use tokio::time::Instant;
 
 /// The simulated wall clock at the beginning: microseconds since 1970.
@@ -35,7 +35,7 @@ impl Trace {
     /// The file cannot be made.
     pub fn new(file: Option<&Path>) -> std::io::Result<Self> {
         let file = file.map(std::fs::File::create).transpose()?.map(LineWriter::new);
-        let inner = Inner { hasher: Sha256::new(), events: 0, line: String::new(), file };
+        let inner = Inner { hasher: Sha256::default(), events: 0, line: String::new(), file };
         Ok(Self { start: Instant::now(), inner: Mutex::new(inner) })
     }
 

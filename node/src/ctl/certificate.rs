@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
 use serde::{Deserialize, Serialize};
-use sha2::{Digest, Sha256};
+use tercet_proto::canonical::sha256;
 use tercet_proto::v1;
 use tercet_proto::v1::Consistency;
 
@@ -136,7 +136,7 @@ impl Certificate {
         Ok(Self {
             format: 1,
             epoch: record.epoch().number,
-            record_sha256: hex(&Sha256::digest(&certified.record)),
+            record_sha256: hex(&sha256(&certified.record)),
             record: hex(&certified.record),
             journals: journals.collect(),
             statements: (0..)
@@ -256,7 +256,7 @@ fn read(file: &Path) -> Result<(Certificate, Record), Failure> {
     let kept: Certificate =
         serde_json::from_str(&text).map_err(|error| fault(&format!("no certificate: {error}")))?;
     let bytes = unhex(&kept.record).unwrap_or_default();
-    if hex(&Sha256::digest(&bytes)) != kept.record_sha256 {
+    if hex(&sha256(&bytes)) != kept.record_sha256 {
         return Err(fault(&"the takeover record is not the one that record_sha256 names"));
     }
     let record = Record::decode(&bytes).map_err(|error| fault(&error))?;

@@ -22,7 +22,7 @@ use std::io;
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
-use sha2::{Digest, Sha256};
+use tercet_proto::canonical::sha256;
 
 use super::{Epoch, EpochId, Record, Standing, State};
 use crate::data_dir::{exchange, hex, unhex};
@@ -59,7 +59,7 @@ pub fn read(dir: &Path, node_id: u64, incarnation: u64) -> Result<Option<State>,
     let damaged = |what: &str| format!("its file EPOCH is damaged: {what}");
     let (covered, _) = text.split_once("sha256").ok_or_else(|| damaged("it has no checksum"))?;
     let file: EpochFile = toml::from_str(&text).map_err(|error| damaged(&error.to_string()))?;
-    if hex(&Sha256::digest(covered)) != file.sha256 {
+    if hex(&sha256(covered.as_bytes())) != file.sha256 {
         return Err(damaged("its checksum is another one"));
     }
     if file.format != 1 {
@@ -111,6 +111,6 @@ pub fn write(dir: &Path, node_id: u64, incarnation: u64, state: &State) -> io::R
         sha256: String::new(),
     };
     let covered = toml::to_string(&file).map_err(io::Error::other)?;
-    file.sha256 = hex(&Sha256::digest(&covered));
+    file.sha256 = hex(&sha256(covered.as_bytes()));
     exchange(dir, NAME, toml::to_string(&file).map_err(io::Error::other)?.as_bytes())
 }

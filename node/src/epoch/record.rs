@@ -16,8 +16,7 @@
 
 use std::collections::BTreeSet;
 
-use sha2::{Digest, Sha256};
-use tercet_proto::canonical::{CanonicalError, Reader};
+use tercet_proto::canonical::{CanonicalError, Reader, sha256};
 use tercet_storage::LogPoint;
 use tercet_storage::mutants::Mutant;
 
@@ -118,7 +117,7 @@ impl Record {
     #[must_use]
     pub fn epoch(&self) -> Epoch {
         let mut id = EpochId::default();
-        id.copy_from_slice(&Sha256::digest(self.encode())[..16]);
+        id.copy_from_slice(&sha256(&self.encode())[..16]);
         Epoch { number: self.number(), id }
     }
 

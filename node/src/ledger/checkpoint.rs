@@ -10,8 +10,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use sha2::{Digest, Sha256};
-use tercet_proto::canonical::{BusinessDate, CanonicalError, Hash, Reader};
+use tercet_proto::canonical::{BusinessDate, CanonicalError, Hash, Reader, Sha256};
 
 use super::Ledger;
 use super::balances::{Line, Terms, Totals, split};
@@ -337,14 +336,14 @@ impl Ledger {
             let key = [store::prefix(group, TAG_KEY).as_slice(), key].concat();
             pairs.insert(key, record.to_bytes());
         })?;
-        let mut hasher = Sha256::new();
+        let mut hasher = Sha256::default();
         for (key, value) in &pairs {
             hasher.update((key.len() as u64).to_le_bytes());
             hasher.update(key);
             hasher.update((value.len() as u64).to_le_bytes());
             hasher.update(value);
         }
-        Ok(hasher.finalize().into())
+        Ok(hasher.finalize())
     }
 }
 

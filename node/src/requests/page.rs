@@ -6,7 +6,7 @@
 //!
 //! Invariant: a decoded cursor belongs to the method and the fields of the request that it came with.
 
-use sha2::{Digest, Sha256};
+use tercet_proto::canonical::Sha256;
 use tercet_proto::limits::MAX_PAGE_TOKEN_BYTES;
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
@@ -99,7 +99,7 @@ impl<'a> Pages<'a> {
     }
 
     fn check(&self, cursor: &str) -> [u8; CHECK_BYTES] {
-        let mut hasher = Sha256::new();
+        let mut hasher = Sha256::default();
         for part in [self.method, self.journal, self.account, cursor] {
             hasher.update((part.len() as u64).to_le_bytes());
             hasher.update(part);

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
 use prost::Message;
 use serde_json::{Value, json};
-use sha2::{Digest as _, Sha256};
+use tercet_proto::canonical::sha256;
 use tercet_proto::client::APPROVAL_METADATA;
 use tercet_proto::reason::{Outcome, Reason};
 use tercet_proto::refusal::Refusal;
@@ -114,7 +114,7 @@ fn bounded(value: &Value, bytes_max: usize) -> Value {
     if text.len() <= bytes_max {
         return value.clone();
     }
-    json!({ "bytes": text.len(), "sha256": hex(&Sha256::digest(text)) })
+    json!({ "bytes": text.len(), "sha256": hex(&sha256(text.as_bytes())) })
 }
 
 /// Carries out an operator's call, and writes down what it was and how it ended.

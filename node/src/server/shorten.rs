@@ -16,7 +16,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{CWD, RenameFlags, renameat_with};
-use sha2::{Digest, Sha256};
+use tercet_proto::canonical::sha256;
 use tercet_proto::topology::{DiskSetting, Topology};
 use tercet_storage::disk::open_directory;
 use tercet_storage::{Done, LogError, LogOptions, SegmentLog, StoreId, files};
@@ -79,7 +79,7 @@ fn is_accepted(found: &[Loss], accepted: &[Loss]) -> bool {
 fn store_of_copy(chosen: &Record, copied: StoreId) -> StoreId {
     let mut id = [0; 16];
     let choices = chosen.clone().choices().encode();
-    id.copy_from_slice(&Sha256::digest([b"shortened", &copied.0[..], &choices[..]].concat())[..16]);
+    id.copy_from_slice(&sha256(&[b"shortened", &copied.0[..], &choices[..]].concat())[..16]);
     StoreId(id)
 }
 

@@ -2,11 +2,11 @@
 //!
 //! They are computed for one entry at a time here; `lanes` does it for many.
 //!
-//! Invariant: [`EntryHasher`] computes content hash and entry hash from the same running state.
+//! Invariant: [`EntryHasher`] computes content hash and entry hash from the same bytes.
 
 use std::ops::Deref;
 
-use sha2::{Digest, Sha256};
+use aws_lc_rs::digest::{Context, Digest, SHA256, digest};
 
 use super::{AUTHOR_BYTES_MAX, EntryResult, STORE_PART_BYTES_MAX, encode_entry};
 use crate::refusal::Refusal;
@@ -21,7 +21,36 @@ pub type Hash = [u8; HASH_BYTES];
 /// SHA-256 of any bytes. For a creation record this is chain(0).
 #[must_use]
 pub fn sha256(bytes: &[u8]) -> Hash {
-    Sha256::digest(bytes).into()
+    hash_of(&digest(&SHA256, bytes))
+}
+
+/// SHA-256 of bytes that come in pieces.
+#[derive(Clone)]
+pub struct Sha256(Context);
+
+impl Default for Sha256 {
+    fn default() -> Self {
+        Self(Context::new(&SHA256))
+    }
+}
+
+impl Sha256 {
+    /// Adds the next piece.
+    pub fn update(&mut self, bytes: impl AsRef<[u8]>) {
+        self.0.update(bytes.as_ref());
+    }
+
+    /// The hash of all pieces.
+    #[must_use]
+    pub fn finalize(self) -> Hash {
+        hash_of(&self.0.finish())
+    }
+}
+
+fn hash_of(digest: &Digest) -> Hash {
+    let mut hash = [0; HASH_BYTES];
+    hash.copy_from_slice(digest.as_ref());
+    hash
 }
 
 /// The bytes that the store adds to the content before hashing.
@@ -61,18 +90,19 @@ pub fn store_part(
     StorePart { bytes, length: length + author.len() }
 }
 
-/// The hash state after an entry's content, from which both hashes are computed.
+/// An entry's content, from which both hashes are computed.
 #[derive(Debug, Clone)]
-pub struct EntryHasher(Sha256);
+pub struct EntryHasher(Vec<u8>);
 
 impl EntryHasher {
-    /// Hashes an entry's content. `head` is its client part without the payload, which is represented by its hash. So an entry can
+    /// Puts an entry's content together. `head` is its client part without the payload, which is represented by its hash. So an entry can
     /// be proved, and distinguished from others, without its payload.
     #[must_use]
     pub(super) fn new(head: &[u8], payload: &[u8]) -> Self {
-        let mut content = Sha256::new_with_prefix(head);
+        let mut content = Vec::with_capacity(head.len() + HASH_BYTES + STORE_PART_BYTES_MAX);
+        content.extend_from_slice(head);
         if !payload.is_empty() {
-            content.update(Sha256::digest(payload));
+            content.extend_from_slice(&sha256(payload));
         }
         Self(content)
     }
@@ -91,14 +121,18 @@ impl EntryHasher {
     /// SHA-256(content): decides whether two entries have the same content.
     #[must_use]
     pub fn content_hash(&self) -> Hash {
-        self.0.clone().finalize().into()
+        sha256(&self.0)
     }
 
     /// SHA-256(content || store part).
     #[must_use]
     pub fn entry_hash(mut self, store: &[u8]) -> Hash {
-        self.0.update(store);
-        self.0.finalize().into()
+        self.0.extend_from_slice(store);
+        sha256(&self.0)
+    }
+
+    pub(super) fn into_content(self) -> Vec<u8> {
+        self.0
     }
 }
 

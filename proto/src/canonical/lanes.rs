@@ -6,10 +6,9 @@
 //! Invariant: the hashes are those of [`EntryHasher`](super::EntryHasher). Only applying uses this file; whoever reads or verifies entries
 //! computes their hashes with the other library.
 
-use sha2::{Digest, Sha256};
 use tape_sha256::{Message, hash_messages, lane_width};
 
-use super::{EntryView, HASH_BYTES, Hash, StorePart};
+use super::{EntryView, HASH_BYTES, Hash, StorePart, sha256};
 
 /// No processor has more.
 const LANES_MAX: usize = 32;
@@ -32,8 +31,11 @@ impl<'a> HashedEntry<'a> {
     /// Hashes the contents of entries. They keep their order.
     #[must_use]
     pub fn all(views: &[EntryView<'a>]) -> Vec<Self> {
+        // The library compares the prefixes of all messages. An empty one must point into memory, too: at the address of `&[]`, glibc's
+        // memcmp for AVX-512 takes as long as hashing a block.
+        let whole = |payload: &'a [u8]| Message::prefixed(&payload[..0], payload);
         let mut payloads = Vec::with_capacity(views.len());
-        payloads.extend(views.iter().map(EntryView::payload).filter(|it| !it.is_empty()).map(Message::new));
+        payloads.extend(views.iter().map(EntryView::payload).filter(|it| !it.is_empty()).map(whole));
         let mut payload_hashes = sha256_each(&payloads).into_iter();
         let with_payload_hash = |view: &EntryView<'a>| {
             let payload_hash = if view.payload().is_empty() { None } else { payload_hashes.next() };
@@ -89,10 +91,10 @@ fn blocks(message: &Message<'_>) -> usize {
 }
 
 fn sha256_alone(message: &Message<'_>) -> Hash {
-    let mut hasher = Sha256::new_with_prefix(message.prefix);
-    hasher.update(message.body);
-    hasher.update(message.tail);
-    hasher.finalize().into()
+    match *message {
+        Message { prefix: [], body, tail: [] } => sha256(body),
+        Message { prefix, body, tail } => sha256(&[prefix, body, tail].concat()),
+    }
 }
 
 #[cfg(test)]
@@ -101,7 +103,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::canonical::{EntryResult, encode_entry, sha256, store_part};
+    use crate::canonical::{EntryResult, encode_entry, store_part};
     use crate::v1;
 
     /// Each length puts the end of the message, its padding and the borders of its parts at other places of a block.

@@ -5,7 +5,7 @@
 
 use super::extras::{Extras, Shape};
 use super::rules::{TAG_UETR, currency_code, is_name, is_reference, spells_name};
-use super::{BusinessDate, CanonicalError, ENTRY_VERSION, EntryHasher, HASH_BYTES, Reader, sha256};
+use super::{BusinessDate, CanonicalError, ENTRY_VERSION, EntryHasher, HASH_BYTES, Reader};
 use crate::limits::{
     MAX_ACCOUNT_BYTES, MAX_AMOUNT, MAX_KEY_BYTES, MAX_PAYLOAD_BYTES, MAX_POSTINGS, MIN_POSTINGS,
 };
@@ -163,11 +163,7 @@ impl<'a> EntryView<'a> {
     /// The bytes that its content hash is computed from.
     #[must_use]
     pub fn content(&self) -> Vec<u8> {
-        let mut content = self.head().to_vec();
-        if !self.payload.is_empty() {
-            content.extend_from_slice(&sha256(self.payload));
-        }
-        content
+        self.hasher().into_content()
     }
 
     /// The client part without the payload, which is at its end.

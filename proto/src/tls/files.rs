@@ -17,11 +17,11 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 use rustls::server::{NoServerSessionStorage, ParsedCertificate};
 use rustls::version::TLS13;
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
-use sha2::{Digest as _, Sha256};
 use tokio::sync::watch;
 
 use super::name::{Subject, Who, certificates_in};
 use super::verify::{Callers, Kind, NodesOnly};
+use crate::canonical::{Sha256, sha256};
 
 /// The process' certificate.
 pub const CERT: &str = "cert.pem";
@@ -279,20 +279,16 @@ impl Files {
 
 /// The SHA-256 of several files, each with its length.
 fn digest<const N: usize>(files: [Option<&Vec<u8>>; N]) -> [u8; 32] {
-    let mut hasher = Sha256::new();
+    let mut hasher = Sha256::default();
     for file in files {
         hasher.update((file.map_or(0, Vec::len) as u64).to_le_bytes());
         hasher.update(file.map_or(&[][..], Vec::as_slice));
     }
-    hasher.finalize().into()
+    hasher.finalize()
 }
 
 fn hashes(pem: &[u8]) -> Vec<[u8; 32]> {
-    certificates_in(pem)
-        .unwrap_or_default()
-        .iter()
-        .map(|authority| Sha256::digest(authority).into())
-        .collect()
+    certificates_in(pem).unwrap_or_default().iter().map(|authority| sha256(authority)).collect()
 }
 
 fn authorities(pem: &[u8]) -> Result<RootCertStore, String> {
@@ -337,7 +333,7 @@ fn issuer_of(
     let (algorithms, now) = (provider.signature_verification_algorithms.all, UnixTime::now());
     let mut why = String::new();
     for authority in certificates_in(authorities)? {
-        let hash = Sha256::digest(&authority).into();
+        let hash = sha256(&authority);
         let mut alone = RootCertStore::empty();
         alone.add(authority).map_err(|error| error.to_string())?;
         match verify_server_cert_signed_by_trust_anchor(&own, &alone, &chain[1..], now, algorithms) {

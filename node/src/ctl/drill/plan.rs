@@ -24,7 +24,7 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use sha2::{Digest, Sha256};
+use tercet_proto::canonical::sha256;
 use tercet_proto::v1;
 use time::{OffsetDateTime, Time, UtcOffset, Weekday};
 
@@ -246,7 +246,7 @@ impl FromStr for Drill {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let mut drill: Self = toml::from_str(text).map_err(|error| error.to_string())?;
-        drill.sha256 = hex(&Sha256::digest(text));
+        drill.sha256 = hex(&sha256(text.as_bytes()));
         let is_plain = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '_' || c == '-';
         if !(1..=NAME_BYTES_MAX).contains(&drill.name.len()) || !drill.name.chars().all(is_plain) {
             return Err(format!("name: 1 to {NAME_BYTES_MAX} of a-z, 0-9, _ and -"));

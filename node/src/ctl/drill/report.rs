@@ -7,7 +7,7 @@ use std::time::Instant;
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use sha2::{Digest, Sha256};
+use tercet_proto::canonical::sha256;
 use tercet_proto::client::Client;
 use tercet_proto::v1;
 use time::format_description::well_known::Rfc3339;
@@ -273,7 +273,7 @@ impl Summary {
             verdict: report.verdict.clone(),
             rto_ms: report.rto_ms,
             missing: report.probed.as_ref().map(|probed| probed.missing),
-            report_sha256: hex(&Sha256::digest(json)),
+            report_sha256: hex(&sha256(json)),
         }
     }
 
