@@ -14,10 +14,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
-use tercet_node::loopback::free_address;
 use tercet_proto::client::Client;
 use tercet_proto::tls::Certs;
 use tercet_proto::topology::{DiskSetting, Topology};
+use tercet_replica::loopback::free_address;
 
 pub(crate) use counters::LogCounters;
 pub(crate) use in_process::InProcess;

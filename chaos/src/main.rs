@@ -59,9 +59,9 @@ fn main() -> ExitCode {
     // Simulated nodes log thousands of lines a second, so their output is off by default.
     let usual =
         if matches!(verb, Verb::Sim(_) | Verb::Replay(_) | Verb::Mutants(_)) { "off" } else { "info" };
-    let filter = EnvFilter::try_from_default_env().unwrap_or_else(|_| EnvFilter::new(usual));
+    let filter = tercet_replica::log_filter::from_env(EnvFilter::DEFAULT_ENV, usual);
     tracing_subscriber::fmt()
-        .with_writer(tercet_node::stderr::LogWriter)
+        .with_writer(tercet_replica::stderr::LogWriter)
         .with_ansi(std::io::stderr().is_terminal())
         .with_env_filter(filter)
         .with_target(false)

@@ -43,7 +43,7 @@ use std::time::Duration;
 use anyhow::Context;
 
 use serde::Serialize;
-use tercet_node::succession::salvage::{Evidence, Found};
+use tercet_replica::succession::salvage::{Evidence, Found};
 use tokio::time::{Instant, sleep};
 
 use self::auditor::Auditor;

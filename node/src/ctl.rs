@@ -1,71 +1,24 @@
-//! The `tercet` command: its subcommands (verbs), their start and their exit codes.
+//! The `tercet` command: its start, and the two subcommands that run nodes. All others are in [`tercet_cli`].
 //!
 //! | module | purpose |
 //! |---|---|
 //! | `serve` | runs one node |
 //! | `dev` | runs the default cluster in one process, with sample data |
-//! | `topology` | checks which failures a topology survives |
-//! | `status`, `transfer`, `switchover`, `member`, `level` | operate a cluster |
-//! | `access`, `approval`, `audit` | who may do what, what others have approved, and who has done it |
-//! | `certs` | makes the cluster's certificates, and shows which are in use |
-//! | `takeover`, `certificate` | continue at the remote site after the loss of the city; prove what was carried on |
-//! | `drill` | rehearses failures, and proves what happened |
-//! | `rejoin`, `failback` | bring the city's nodes back |
-//! | `salvage` | finds what only the lost city's disks hold |
-//! | `journal`, `append`, `read`, `balance` | use a cluster |
-//! | `account`, `hold`, `reverse`, `day`, `positions` | clear: limits, holds, reversals, sessions, cut-offs |
-//! | `verify` | recomputes a journal on every replica |
-//! | `inspect`, `epoch` | read a node's data directory offline |
-//! | `connect`, `exit`, `output`, `money` | code that the verbs share |
 //!
 //! Invariants: data goes to standard output and everything else to standard error; every way to end has a documented exit code
-//! ([`exit`]); verbs use the client library like any other client, and no internals of a running node.
+//! ([`tercet_cli::exit`]).
 
-mod access;
-mod account;
-mod append;
-mod approval;
-mod audit;
-mod balance;
-mod certificate;
-pub(crate) mod certs;
-mod checks;
-mod connect;
-mod day;
 mod dev;
-mod drill;
-mod epoch;
-mod exit;
-mod failback;
-mod hold;
-mod inspect;
-mod journal;
-mod level;
-mod member;
-mod money;
-mod output;
-mod policy;
-mod positions;
-mod read;
-mod rejoin;
-mod reverse;
-mod salvage;
 mod serve;
-mod status;
-mod switchover;
-mod takeover;
-mod topology;
-mod transfer;
-mod verify;
 
 use std::io::IsTerminal;
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
 use rustix::fs::Mode;
-use tracing_subscriber::EnvFilter;
-
-use exit::{EXIT_CODES_HELP, Exit, Failure};
+use tercet_cli::exit::{EXIT_CODES_HELP, Exit, Failure};
+use tercet_cli::output;
+use tercet_replica::log_filter;
 
 /// The environment variable with the filter for the log on standard error.
 const LOG_VARIABLE: &str = "TERCET_LOG";
@@ -93,86 +46,8 @@ enum Verb {
     Serve(serve::ServeArgs),
     /// Runs a whole cluster in this process and loads a sample of real payments
     Dev(dev::DevArgs),
-    /// Checks topology files
-    #[command(subcommand)]
-    Topology(topology::TopologyCommand),
-    /// Shows every node of the cluster
-    Status(status::StatusArgs),
-    /// Makes and shows journals
-    #[command(subcommand)]
-    Journal(journal::JournalCommand),
-    /// Appends entries from NDJSON
-    Append(append::AppendArgs),
-    /// Writes a range of entries as NDJSON
-    Read(read::ReadArgs),
-    /// Writes entries as NDJSON as they are appended
-    Tail(read::TailArgs),
-    /// Shows the balances of a journal
-    Balance(balance::BalanceArgs),
-    /// Declares accounts, limits and freezes them
-    #[command(subcommand)]
-    Account(account::AccountCommand),
-    /// Shows what is reserved
-    #[command(subcommand)]
-    Hold(hold::HoldCommand),
-    /// Reverses a payment, or gives it back
-    Reverse(reverse::ReverseArgs),
-    /// Shows and ends the sessions of a business date
-    #[command(subcommand)]
-    Session(day::SessionCommand),
-    /// Ends the business date of journals
-    #[command(subcommand)]
-    Day(day::DayCommand),
-    /// Shows what participants owe and get in a session
-    Positions(positions::PositionsArgs),
-    /// Shows and changes who may do what
-    #[command(subcommand)]
-    Access(access::AccessCommand),
-    /// Approves what somebody else wants to do
-    #[command(subcommand)]
-    Approval(approval::ApprovalCommand),
-    /// Shows who has changed the cluster, and checks the record
-    #[command(subcommand)]
-    Audit(audit::AuditCommand),
-    /// Makes the cluster's certificates, and shows which are in use
-    #[command(subcommand)]
-    Certs(certs::CertsCommand),
-    /// Shows and changes which nodes belong to the cluster
-    #[command(subcommand)]
-    Member(member::MemberCommand),
-    /// Shows what the nodes' versions speak, and ends an upgrade
-    #[command(subcommand)]
-    Level(level::LevelCommand),
-    /// Shows and changes what class geo does without the remote site
-    #[command(subcommand)]
-    Policy(policy::PolicyCommand),
-    /// Lets the remote site go on alone after the city is lost
-    Takeover(takeover::TakeoverArgs),
-    /// Gives a node that a takeover has left out an empty directory, so that it can join again
-    Rejoin(rejoin::RejoinArgs),
-    /// Lets the nodes vote again that have joined again
-    Failback(failback::FailbackArgs),
-    /// Shows and checks what a takeover has carried on
-    #[command(subcommand)]
-    Certificate(certificate::CertificateCommand),
-    /// Finds the entries that only the lost city's disks hold
-    Salvage(salvage::SalvageArgs),
-    /// Shows which history a data directory belongs to
-    #[command(subcommand)]
-    Epoch(epoch::EpochCommand),
-    /// Moves leadership to a zone, and keeps it there
-    Switchover(switchover::SwitchoverArgs),
-    /// Moves leadership out of a zone, so that the zone may be stopped
-    Evacuate(switchover::EvacuateArgs),
-    /// Rehearses failures, with a report
-    #[command(subcommand)]
-    Drill(drill::DrillCommand),
-    /// Moves a group's leadership to a node
-    Transfer(transfer::TransferArgs),
-    /// Recomputes a journal on every replica and compares them
-    Verify(verify::VerifyArgs),
-    /// Shows what is in a node's data directory, offline and read-only
-    Inspect(inspect::InspectArgs),
+    #[command(flatten)]
+    Client(tercet_cli::Verb),
 }
 
 impl Verb {
@@ -246,43 +121,12 @@ async fn run(verb: Verb) -> Result<(), Failure> {
     match verb {
         Verb::Serve(args) => serve::serve(args).await,
         Verb::Dev(args) => dev::dev(args).await,
-        Verb::Topology(command) => topology::topology(command).await,
-        Verb::Status(args) => status::status(args).await,
-        Verb::Journal(command) => journal::journal(command).await,
-        Verb::Append(args) => append::append(args).await,
-        Verb::Read(args) => read::read(args).await,
-        Verb::Tail(args) => read::tail(args).await,
-        Verb::Balance(args) => balance::balance(args).await,
-        Verb::Account(command) => account::account(command).await,
-        Verb::Hold(command) => hold::hold(command).await,
-        Verb::Reverse(args) => reverse::reverse(args).await,
-        Verb::Session(command) => day::session(command).await,
-        Verb::Day(command) => day::day(command).await,
-        Verb::Positions(args) => positions::positions(args).await,
-        Verb::Switchover(args) => switchover::switchover(args).await,
-        Verb::Evacuate(args) => switchover::evacuate(args).await,
-        Verb::Drill(command) => drill::drill(command).await,
-        Verb::Transfer(args) => transfer::transfer(args).await,
-        Verb::Member(command) => member::member(command).await,
-        Verb::Level(command) => level::level(command).await,
-        Verb::Access(command) => access::access(command).await,
-        Verb::Approval(command) => approval::approval(&command),
-        Verb::Audit(command) => audit::audit(command).await,
-        Verb::Certs(command) => certs::certs(command).await,
-        Verb::Policy(command) => policy::policy(command).await,
-        Verb::Takeover(args) => takeover::takeover(args).await,
-        Verb::Rejoin(args) => rejoin::rejoin(args).await,
-        Verb::Failback(args) => failback::failback(args).await,
-        Verb::Certificate(command) => certificate::certificate(command).await,
-        Verb::Salvage(args) => salvage::salvage(args).await,
-        Verb::Epoch(command) => epoch::epoch(&command),
-        Verb::Verify(args) => verify::verify(args).await,
-        Verb::Inspect(args) => inspect::inspect(&args),
+        Verb::Client(verb) => tercet_cli::run(verb).await,
     }
 }
 
 fn start_log(default: &str) {
-    let filter = EnvFilter::try_from_env(LOG_VARIABLE).unwrap_or_else(|_| EnvFilter::new(default));
+    let filter = log_filter::from_env(LOG_VARIABLE, default);
     let colours = std::io::stderr().is_terminal();
     let log = tracing_subscriber::fmt()
         .with_env_filter(filter)

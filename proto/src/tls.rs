@@ -16,6 +16,7 @@
 //! open only when the node has accepted this process, too, so that nothing is sent to one that refuses it.
 
 mod files;
+pub mod issue;
 mod name;
 mod shown;
 mod sign;

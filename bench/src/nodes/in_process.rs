@@ -3,8 +3,8 @@
 use std::path::Path;
 
 use anyhow::{Context, Result};
-use tercet_node::server::{Server, ServerConfig};
 use tercet_proto::topology::Topology;
+use tercet_server::server::{Server, ServerConfig};
 
 use super::metrics_of;
 

@@ -7,7 +7,7 @@ mod answers;
 mod parts;
 mod sections;
 
-use tercet_node::html;
+use tercet_replica::html;
 
 use super::disturbed;
 use super::run::{Outcome, Run, State, Step};

@@ -23,10 +23,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
-use tercet_node::loopback::free_address;
 use tercet_proto::client::{Client, ClientError, ClientOptions};
 use tercet_proto::tls::Certs;
 use tercet_proto::v1;
+use tercet_replica::loopback::free_address;
 use tercet_testbed::child::{Child, Nursery, describe};
 use tercet_testbed::pki::Pki;
 

@@ -8,12 +8,12 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::{BoxFuture, join_all};
-use tercet_node::epoch::{Keeper, Standing};
-use tercet_node::raft::network::carrier::{CarriedAnswers, Carrier};
-use tercet_node::replica::compare;
-use tercet_node::replica::repair::answer;
-use tercet_node::succession::{fence, takeover};
 use tercet_proto::v1;
+use tercet_replica::epoch::{Keeper, Standing};
+use tercet_replica::raft::network::carrier::{CarriedAnswers, Carrier};
+use tercet_replica::replica::compare;
+use tercet_replica::replica::repair::answer;
+use tercet_replica::succession::{fence, takeover};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 

@@ -1,4 +1,4 @@
-//! Connects clients to simulated nodes, and nodes to each other for clients' requests: `tercet_node::requests` without gRPC.
+//! Connects clients to simulated nodes, and nodes to each other for clients' requests: `tercet_replica::requests` without gRPC.
 //!
 //! Invariants: a request runs in the scope of the node that has it, so it dies with that node; an answer is given only after the
 //! witness has checked the disks.
@@ -9,20 +9,20 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use tercet_node::placement::Class;
-use tercet_node::raft::group::Group;
-use tercet_node::replica::Replica;
-use tercet_node::requests::answer::answer;
-use tercet_node::requests::append::{append, create_journal};
-use tercet_node::requests::asker::Asker;
-use tercet_node::requests::question::{self, Question};
-use tercet_node::requests::reader::Reader;
-use tercet_node::requests::route::Effect;
-use tercet_node::requests::{Caller, Forward, Forwarded, Unanswered, balances, entries, read};
+use tercet_ledger::placement::Class;
 use tercet_proto::canonical::sha256;
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
 use tercet_proto::v1;
+use tercet_replica::raft::group::Group;
+use tercet_replica::replica::Replica;
+use tercet_replica::requests::answer::answer;
+use tercet_replica::requests::append::{append, create_journal};
+use tercet_replica::requests::asker::Asker;
+use tercet_replica::requests::question::{self, Question};
+use tercet_replica::requests::reader::Reader;
+use tercet_replica::requests::route::Effect;
+use tercet_replica::requests::{Caller, Forward, Forwarded, Unanswered, balances, entries, read};
 use tokio::time::{Instant, timeout};
 
 use super::net::{CLIENTS, Net};

@@ -5,12 +5,12 @@ use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use tercet_node::ledger::{Command, Ledger, PreparedCommand, Registered, Totals};
-use tercet_node::raft::group::{Group, Members};
-use tercet_node::raft::proposer::Proposed;
-use tercet_node::requests::reader::Reader;
-use tercet_node::topology_truth::places;
+use tercet_ledger::ledger::{Command, Ledger, PreparedCommand, Registered, Totals};
 use tercet_proto::v1;
+use tercet_replica::raft::group::{Group, Members};
+use tercet_replica::raft::proposer::Proposed;
+use tercet_replica::requests::reader::Reader;
+use tercet_replica::topology_truth::places;
 use tercet_storage::LogOptions;
 use tokio::sync::RwLock;
 use tokio::time::{Instant, sleep, timeout};

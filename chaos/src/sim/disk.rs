@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
-use tercet_node::raft::codec::decode_vote;
+use tercet_replica::raft::codec::decode_vote;
 use tercet_storage::LogDriver;
 use tercet_storage::disk::{Completion, Disk, DiskError, SegmentFile, SegmentWrite, SimDisk, Wait};
 use tercet_storage::format::{BatchHeader, HEADER_BYTES, Kind, Row, Tag, decode_table};

@@ -4,10 +4,10 @@
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use tercet_node::epoch::{Epoch, Keeper, Standing, State};
-use tercet_node::replica::Replica;
-use tercet_node::succession::fence;
 use tercet_proto::v1;
+use tercet_replica::epoch::{Epoch, Keeper, Standing, State};
+use tercet_replica::replica::Replica;
+use tercet_replica::succession::fence;
 use tercet_storage::mutants::Mutant;
 
 use crate::sim::invariants::Witness;

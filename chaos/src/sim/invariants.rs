@@ -38,13 +38,13 @@ mod watermarks;
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use tercet_node::epoch::State;
-use tercet_node::ledger::Ledger;
-use tercet_node::placement::{Class, Voter, Watermarks};
-use tercet_node::proof::Proof;
-use tercet_node::raft::group::Group;
-use tercet_node::raft::runtime::watch;
+use tercet_ledger::ledger::Ledger;
+use tercet_ledger::placement::{Class, Voter, Watermarks};
 use tercet_proto::v1;
+use tercet_replica::epoch::State;
+use tercet_replica::proof::Proof;
+use tercet_replica::raft::group::Group;
+use tercet_replica::raft::runtime::watch;
 use tercet_storage::{LogPoint, LostRecord, SegmentLog};
 use tokio::time::Instant;
 

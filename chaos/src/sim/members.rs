@@ -11,7 +11,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tercet_node::raft::group::{MemberChange, Members};
+use tercet_replica::raft::group::{MemberChange, Members};
 use tercet_storage::disk::PowerLoss;
 use tokio::time::{Instant, sleep, timeout};
 

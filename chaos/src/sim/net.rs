@@ -22,10 +22,10 @@ use std::time::Duration;
 
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
-use tercet_node::raft::group::Group;
-use tercet_node::raft::runtime::{Scope, watch};
-use tercet_node::replica::Replica;
 use tercet_proto::v1;
+use tercet_replica::raft::group::Group;
+use tercet_replica::raft::runtime::{Scope, watch};
+use tercet_replica::replica::Replica;
 use tokio::sync::oneshot;
 
 use super::trace::Trace;

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use rand::Rng;
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
-use tercet_node::raft::codec::decode_vote;
+use tercet_replica::raft::codec::decode_vote;
 use tercet_storage::disk::{Disk as _, SimDisk};
 use tercet_storage::format::{
     BLOCK_BYTES, BatchHeader, CheckpointState, HEADER_BYTES, Kind, Row, RowState, read_batch,

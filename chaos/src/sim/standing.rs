@@ -5,10 +5,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tercet_node::raft::group::Group;
-use tercet_node::raft::runtime::Scope;
-use tercet_node::replica::Replica;
-use tercet_node::replica::groups::Standing;
+use tercet_replica::raft::group::Group;
+use tercet_replica::raft::runtime::Scope;
+use tercet_replica::replica::Replica;
+use tercet_replica::replica::groups::Standing;
 
 use super::common::Common;
 use super::net::Target;

@@ -1,4 +1,4 @@
-//! The end of some runs: the city is lost, the remote site goes on without it, and the city comes back (`tercet_node::succession`).
+//! The end of some runs: the city is lost, the remote site goes on without it, and the city comes back (`tercet_replica::succession`).
 //!
 //! ```text
 //! lost --clients and operators turn to the remote site--> epoch 2 --writes succeed--> the city is back --> fenced, also after a restart
@@ -11,11 +11,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
-use tercet_node::epoch::Standing;
-use tercet_node::replica::Replica;
-use tercet_node::succession::takeover;
 use tercet_proto::refusal::Refusal;
 use tercet_proto::v1;
+use tercet_replica::epoch::Standing;
+use tercet_replica::replica::Replica;
+use tercet_replica::succession::takeover;
 use tercet_storage::disk::PowerLoss;
 use tokio::time::{Instant, sleep, timeout};
 

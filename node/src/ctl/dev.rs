@@ -14,18 +14,17 @@ use tercet_storage::disk::uring_available;
 use self::cluster::DevCluster;
 use self::delay::LinkDelay;
 use self::pki::Pki;
-use super::exit::{Exit, Failure};
-use super::money::format_count;
-use super::output::{notice, print_aside};
 use super::serve::StopSignals;
-use super::{status, verify};
+use tercet_cli::exit::{Exit, Failure};
+use tercet_cli::money::format_count;
+use tercet_cli::output::{notice, print_aside};
+use tercet_cli::{sample, status, verify};
 
 mod cluster;
 mod day;
 mod delay;
 mod load;
 mod pki;
-mod sample;
 
 /// The base port with which the ports are those of the repository's `topology.toml`.
 const DEFAULT_BASE_PORT: u16 = 7_000;
@@ -174,13 +173,6 @@ fn how_to_talk(endpoints: &[String], certs: Option<&Path>) -> String {
         endpoints.join(" "),
         endpoints.join(","),
     )
-}
-
-/// The first entries of the sample, for tests of other verbs.
-#[cfg(test)]
-pub(crate) fn sample_entries(count: usize) -> Vec<tercet_proto::v1::Entry> {
-    let orders = sample::orders().expect("the built-in sample");
-    orders.iter().take(count).map(sample::Order::to_entry).collect()
 }
 
 #[cfg(test)]

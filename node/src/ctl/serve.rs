@@ -10,12 +10,12 @@ use tercet_proto::topology::Topology;
 use tercet_storage::LogError;
 use tokio::signal::unix::{SignalKind, signal};
 
-use super::exit::{Exit, Failure};
-use super::output::notice;
 use crate::identity::IdentityError;
 use crate::raft::runtime::{PANICKED, vital};
 use crate::server::{Server, ServerConfig, ServerError};
 use crate::topology_truth::TruthError;
+use tercet_cli::exit::{Exit, Failure};
+use tercet_cli::output::notice;
 
 /// Arguments of `tercet serve`.
 #[derive(Debug, Args)]

@@ -1,7 +1,7 @@
 //! An entry that is acknowledged to a client is durable (or was, until rot destroyed it) on a majority of the voters at that
 //! moment: in two zones for class `city`, in every site for class `geo`.
 
-use tercet_node::placement::Class;
+use tercet_ledger::placement::Class;
 use tercet_storage::LogPoint;
 use tokio::time::Instant;
 
@@ -26,7 +26,7 @@ mod tests {
     use std::sync::Arc;
     use std::time::Duration;
 
-    use tercet_node::placement::Voter;
+    use tercet_ledger::placement::Voter;
     use tercet_storage::disk::SimDisk;
 
     use super::*;

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use tercet_node::placement::Class;
+use tercet_ledger::placement::Class;
 use tercet_proto::v1;
 use tercet_storage::LogPoint;
 use tokio::time::Instant;
@@ -45,7 +45,7 @@ pub(super) fn check(
     if zones.len() < 2 && !said.inherited {
         return wrong("class city takes two zones");
     }
-    let in_zones = |place: &&tercet_node::placement::Voter| zones.contains(&place.zone);
+    let in_zones = |place: &&tercet_ledger::placement::Voter| zones.contains(&place.zone);
     let places = (1..).map_while(|node| electorates.place(node));
     let sites: BTreeSet<&String> = places.filter(in_zones).map(|place| &place.site).collect();
     if reached == Class::Geo && sites.len() < electorates.sites.len() && !said.inherited {
@@ -61,7 +61,7 @@ pub(super) fn check(
 mod tests {
     use std::sync::Arc;
 
-    use tercet_node::placement::Voter;
+    use tercet_ledger::placement::Voter;
     use tercet_storage::disk::SimDisk;
 
     use super::*;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use tercet_node::ledger::Ledger;
+use tercet_ledger::ledger::Ledger;
 
 pub(super) fn check(node: u64, ledger: &Ledger) -> Result<(), String> {
     for journal in ledger.journals(None) {

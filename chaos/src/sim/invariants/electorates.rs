@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tercet_node::placement::{Class, Voter};
+use tercet_ledger::placement::{Class, Voter};
 use tercet_storage::LogPoint;
 use tokio::time::Instant;
 

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use tercet_node::placement::{Class, Placed, Watermarks};
+use tercet_ledger::placement::{Class, Placed, Watermarks};
 use tercet_storage::LogPoint;
 use tokio::time::Instant;
 

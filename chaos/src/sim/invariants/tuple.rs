@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use tercet_node::proof::Proof;
+use tercet_replica::proof::Proof;
 
 use crate::sim::disk::Durable;
 

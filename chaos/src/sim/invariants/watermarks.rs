@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use tercet_node::placement::{Class, Watermarks};
+use tercet_ledger::placement::{Class, Watermarks};
 use tercet_storage::LogPoint;
 use tokio::time::Instant;
 
@@ -78,7 +78,7 @@ impl Looked {
 mod tests {
     use std::sync::Arc;
 
-    use tercet_node::placement::Voter;
+    use tercet_ledger::placement::Voter;
     use tercet_storage::disk::SimDisk;
 
     use super::*;

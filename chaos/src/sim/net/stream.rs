@@ -10,12 +10,12 @@ use std::time::Duration;
 use futures::future::{BoxFuture, ready};
 use futures::stream::FuturesOrdered;
 use futures::{FutureExt, StreamExt};
-use tercet_node::raft::group::Group;
-use tercet_node::raft::network::carrier::CarriedAnswers;
-use tercet_node::raft::network::pieces::{self, Gathering};
-use tercet_node::raft::runtime;
-use tercet_node::replica::Replica;
 use tercet_proto::v1;
+use tercet_replica::raft::group::Group;
+use tercet_replica::raft::network::carrier::CarriedAnswers;
+use tercet_replica::raft::network::pieces::{self, Gathering};
+use tercet_replica::raft::runtime;
+use tercet_replica::replica::Replica;
 use tokio::sync::mpsc::{self, UnboundedReceiver, UnboundedSender};
 use tokio::time::{Instant, sleep_until};
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use tercet_node::replica::Reports;
+use tercet_replica::replica::Reports;
 use tercet_storage::disk::PowerLoss;
 use tokio::sync::Notify;
 use tokio::time::sleep;

@@ -12,8 +12,8 @@ use tercet_proto::topology::{DiskSetting, Topology};
 
 use super::delay::{Distances, LinkDelay};
 use super::pki::Pki;
-use crate::ctl::exit::Failure;
 use crate::server::{Server, ServerConfig};
+use tercet_cli::exit::Failure;
 
 /// The running servers: one for each node of the topology, five by default.
 pub(crate) struct DevCluster {

@@ -11,12 +11,12 @@ use tercet_proto::v1::link::Relation;
 use tercet_proto::v1::posting::Side;
 use tercet_proto::v1::{AccountRule, AppendRequest, Cutoff, Limit, Posting};
 
-use super::sample::{BUSINESS_DATE, CURRENCY, CURRENCY_DIGITS, JOURNAL, SENDER};
-use crate::ctl::balance::minor_units;
-use crate::ctl::exit::Failure;
-use crate::ctl::money::format_amount;
-use crate::ctl::positions::positions_table;
-use crate::ctl::reverse::reversal_of;
+use tercet_cli::balance::minor_units;
+use tercet_cli::exit::Failure;
+use tercet_cli::money::format_amount;
+use tercet_cli::positions::positions_table;
+use tercet_cli::reverse::reversal_of;
+use tercet_cli::sample::{BUSINESS_DATE, CURRENCY, CURRENCY_DIGITS, JOURNAL, SENDER};
 
 /// The keys of what is no order begin with this.
 const ASIDE: &str = "demo-";

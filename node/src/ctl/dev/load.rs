@@ -12,12 +12,12 @@ use tercet_proto::v1::posting::Side;
 use tercet_proto::v1::{AccountsRule, Consistency, DaysRule, DurabilityClass, LateRule};
 
 use super::day;
-use super::sample::{self, BUSINESS_DATE, BankTotal, CURRENCY, CURRENCY_DIGITS, JOURNAL, Order};
-use crate::ctl::balance::minor_units;
-use crate::ctl::exit::{Exit, Failure};
-use crate::ctl::journal::class_text;
-use crate::ctl::money::{format_amount, format_count};
-use crate::ctl::output::{Column, hex, progress_bar, table, utc};
+use tercet_cli::balance::minor_units;
+use tercet_cli::exit::{Exit, Failure};
+use tercet_cli::journal::class_text;
+use tercet_cli::money::{format_amount, format_count};
+use tercet_cli::output::{Column, hex, progress_bar, table, utc};
+use tercet_cli::sample::{self, BUSINESS_DATE, BankTotal, CURRENCY, CURRENCY_DIGITS, JOURNAL, Order};
 
 /// Number of orders per request.
 const BATCH_ORDERS: usize = 500;

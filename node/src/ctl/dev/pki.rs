@@ -9,8 +9,8 @@ use std::time::Duration;
 use tercet_proto::tls::{Certs, Who};
 use tercet_proto::topology::Topology;
 
-use crate::ctl::certs::{Authorities, write_client, write_node};
-use crate::ctl::exit::Failure;
+use tercet_cli::exit::Failure;
+use tercet_proto::tls::issue::{Authorities, write_client, write_node};
 
 const VALID: Duration = Duration::from_secs(90 * 86_400);
 const AUTHORITIES_VALID: Duration = Duration::from_secs(3_650 * 86_400);

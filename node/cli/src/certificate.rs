@@ -1,0 +1,342 @@
+//! `tercet certificate`: shows what a takeover has carried on, and checks that a replica holds exactly that.
+//!
+//! Invariant: the certificate's statements about a journal are not trusted: its chain is recomputed from the creation record.
+
+use std::path::{Path, PathBuf};
+
+use clap::{Args, Subcommand};
+use serde::{Deserialize, Serialize};
+use tercet_proto::canonical::sha256;
+use tercet_proto::v1;
+use tercet_proto::v1::Consistency;
+
+use super::connect::EndpointArgs;
+use super::exit::{Exit, Failure};
+use super::output::{counted, hex, print, utc};
+use super::verify::chain::Recomputed;
+use super::verify::{Finding, read_through};
+use tercet_replica::data_dir::unhex;
+use tercet_replica::epoch::{Contact, Record, Start};
+
+/// `tercet certificate VERB`.
+#[derive(Debug, Subcommand)]
+pub(crate) enum CertificateCommand {
+    /// Shows what the last takeover has carried on: what is proven, what is bounded, and what nobody can know yet
+    Show(ShowArgs),
+    /// Recomputes every journal of a certificate from a replica
+    Verify(VerifyArgs),
+}
+
+/// Arguments of `tercet certificate show`.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  tercet certificate show
+  tercet certificate show --json > position.json
+
+Every node that belongs to the epoch says the same.")]
+pub(crate) struct ShowArgs {
+    #[command(flatten)]
+    endpoint: EndpointArgs,
+    /// The epoch that the takeover began; without it, the newest
+    #[arg(long, value_name = "NUMBER", default_value_t = 0, hide_default_value = true)]
+    epoch: u64,
+    /// Prints the certificate as JSON, to be kept and verified
+    #[arg(long)]
+    json: bool,
+}
+
+/// Arguments of `tercet certificate verify`.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  tercet certificate verify position.json
+  tercet certificate verify position.json --endpoint c1:7201
+
+Reads every entry that the certificate covers from the node at the endpoint, and recomputes the chains. Exit code 5 when anything differs.")]
+pub(crate) struct VerifyArgs {
+    /// A certificate as `tercet certificate show --json` prints it
+    #[arg(value_name = "FILE")]
+    file: PathBuf,
+    #[command(flatten)]
+    endpoint: EndpointArgs,
+}
+
+/// The certificate as it is stored in a file.
+#[derive(Debug, Serialize, Deserialize)]
+struct Certificate {
+    format: u32,
+    /// The number of the epoch that the takeover has begun.
+    epoch: u64,
+    /// SHA-256 of the takeover record; the first 16 bytes are the epoch's id.
+    record_sha256: String,
+    /// The takeover record (WIRE.md).
+    record: String,
+    journals: Vec<Journal>,
+    statements: Vec<Statement>,
+}
+
+/// A journal's state at the beginning of the epoch.
+#[derive(Debug, Serialize, Deserialize)]
+struct Journal {
+    journal: String,
+    group: u32,
+    seq: u64,
+    chain_hash: String,
+    /// The last entry that was known to be committed.
+    committed_seq: u64,
+    business_date: String,
+}
+
+/// A statement about one group.
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct Statement {
+    group: u32,
+    /// "proven", "bounded", "unknown"
+    certainty: String,
+    what: String,
+    because: String,
+}
+
+/// Shows or verifies.
+///
+/// # Errors
+/// Exit code 5 if anything differs from the certificate.
+pub(crate) async fn certificate(command: CertificateCommand) -> Result<(), Failure> {
+    match command {
+        CertificateCommand::Show(args) => {
+            let certified = args.endpoint.connect()?.certificate(args.epoch).await?;
+            let certificate = Certificate::new(&certified)?;
+            if args.json {
+                let text = serde_json::to_string_pretty(&certificate);
+                return print(&text.map_err(|error| Failure::failed(error.to_string()))?);
+            }
+            print(&certificate.describe())
+        }
+        CertificateCommand::Verify(args) => verify(args).await,
+    }
+}
+
+impl Certificate {
+    fn new(certified: &v1::PositionCertificate) -> Result<Self, Failure> {
+        let record = Record::decode(&certified.record)
+            .map_err(|error| Failure::failed(format!("the node's takeover record: {error}")))?;
+        let journals = certified.journals.iter().map(|certified| {
+            let journal = certified.journal.clone().unwrap_or_default();
+            let head = journal.head.unwrap_or_default();
+            Journal {
+                journal: journal.name,
+                group: journal.group,
+                seq: head.seq,
+                chain_hash: hex(&head.chain_hash),
+                committed_seq: certified.committed.as_ref().map_or(0, |head| head.seq),
+                business_date: journal.business_date,
+            }
+        });
+        Ok(Self {
+            format: 1,
+            epoch: record.epoch().number,
+            record_sha256: hex(&sha256(&certified.record)),
+            record: hex(&certified.record),
+            journals: journals.collect(),
+            statements: (0..)
+                .zip(&record.groups)
+                .flat_map(|(group, start)| {
+                    let allowed = certified.degrade_after_ms.get(group as usize).copied();
+                    let degrade_after_ms = allowed.unwrap_or(start.contact.degrade_after_ms);
+                    let contact = Contact { degrade_after_ms, ..start.contact };
+                    let is_cut = record.losses.iter().any(|loss| loss.group == group);
+                    statements(group, &Start { contact, ..start.clone() }, &record.left_out, is_cut)
+                })
+                .collect(),
+        })
+    }
+
+    fn describe(&self) -> String {
+        let mut text = format!("epoch {}, takeover record {}\n", self.epoch, self.record_sha256);
+        for Statement { group, certainty, what, because } in &self.statements {
+            text += &format!("group {group}, {certainty}: {what} ({because})\n");
+        }
+        for journal in &self.journals {
+            let entries = counted(journal.seq, "entry", "entries");
+            text += &format!(
+                "journal {}: {entries} carried on, {} of them known to be committed, chain hash {}\n",
+                journal.journal, journal.committed_seq, journal.chain_hash
+            );
+        }
+        text.trim_end().to_owned()
+    }
+}
+
+/// What is proven, bounded or unknown about a group's start. The takeover rests on every voter of the remote site. So for each
+/// receipt of class `geo` that was not degraded, one of these voters had flushed the entry, and its log was carried on.
+fn statements(group: u32, start: &Start, left_out: &[u64], is_cut: bool) -> Vec<Statement> {
+    let say = |certainty: &str, what: String, because: &str| Statement {
+        group,
+        certainty: certainty.into(),
+        what,
+        because: because.into(),
+    };
+    let geo = if is_cut {
+        say(
+            "unknown",
+            format!("receipts of any class after entry {} of the log", start.last.index),
+            "the log of this site was damaged behind it, and its end was given up",
+        )
+    } else if left_out.is_empty() {
+        say(
+            "proven",
+            "every receipt of class geo that was not marked as degraded is here".into(),
+            "each rests on a flush by a node that went on",
+        )
+    } else {
+        say(
+            "unknown",
+            format!(
+                "receipts of class geo after entry {} of the log",
+                start.contact.geo_acked.max(start.committed)
+            ),
+            &format!("they may rest on node {left_out:?}, which was given up, too"),
+        )
+    };
+    let committed = [
+        say(
+            "proven",
+            format!("everything that was acknowledged through entry {} of the log is here", start.committed),
+            "it was known to be committed",
+        ),
+        geo,
+    ];
+    let city = say(
+        "unknown",
+        format!("what was acknowledged as class city after entry {} of the log", start.committed),
+        "it is on the city's disks",
+    );
+    let is_whole = left_out.is_empty() && !is_cut;
+    let degraded = degradation(&start.contact, is_whole);
+    let degraded = degraded.map(|(certainty, what, because)| say(certainty, what, because));
+    committed.into_iter().chain(degraded).chain([city]).collect()
+}
+
+/// What may be missing because class `geo` did not wait for this site: how certain that is, what, and why. An earlier degradation does not
+/// matter, for it ended only when this site had everything. None: this site is not whole, and another statement says what may be missing.
+fn degradation(contact: &Contact, is_whole: bool) -> Option<(&'static str, String, &'static str)> {
+    let Contact { quorum_us, echoed_us, degrade_after_ms, degraded_since, .. } = *contact;
+    Some(match (quorum_us.min(echoed_us), degraded_since, degrade_after_ms) {
+        (0, ..) => {
+            ("unknown", "whether class geo was degraded".into(), "no leader of the city has told this site")
+        }
+        (_, 0, _) if !is_whole => return None,
+        (_, 0, 0) => (
+            "proven",
+            "nothing of class geo is missing".into(),
+            "it was not degraded at the end, and the policy requires the remote site",
+        ),
+        (known_us, 0, after_ms) => {
+            let after_us = i64::try_from(after_ms.saturating_mul(1_000)).unwrap_or(i64::MAX);
+            let until = utc(known_us.saturating_add(after_us));
+            (
+                "bounded",
+                format!("nothing of class geo is missing that was acknowledged before {until}"),
+                "by the clock of the city's leader, which may have degraded it from then on",
+            )
+        }
+        (_, since, _) => (
+            "bounded",
+            format!("class geo was degraded from entry {since} of the log on"),
+            "the regime record is here; its budget bounds what may be missing",
+        ),
+    })
+}
+
+/// Reads a certificate and its takeover record.
+fn read(file: &Path) -> Result<(Certificate, Record), Failure> {
+    let fault = |what: &dyn std::fmt::Display| Failure::input(format!("{}: {what}", file.display()));
+    let text = std::fs::read_to_string(file).map_err(|error| fault(&error))?;
+    let kept: Certificate =
+        serde_json::from_str(&text).map_err(|error| fault(&format!("no certificate: {error}")))?;
+    let bytes = unhex(&kept.record).unwrap_or_default();
+    if hex(&sha256(&bytes)) != kept.record_sha256 {
+        return Err(fault(&"the takeover record is not the one that record_sha256 names"));
+    }
+    let record = Record::decode(&bytes).map_err(|error| fault(&error))?;
+    Ok((kept, record))
+}
+
+/// The takeover record of a certificate.
+///
+/// # Errors
+/// It cannot be read, or is damaged.
+pub(super) fn record_in(file: &Path) -> Result<Record, Failure> {
+    read(file).map(|(_, record)| record)
+}
+
+async fn verify(args: VerifyArgs) -> Result<(), Failure> {
+    let wrong = |what: String| Failure::new(Exit::Verification, what);
+    let (kept, record) = read(&args.file)?;
+    let client = args.endpoint.connect_to_one()?;
+    if client.certificate(kept.epoch).await?.record != record.encode() {
+        return Err(wrong(format!("this node knows epoch {} by another takeover record", kept.epoch)));
+    }
+    for journal in &kept.journals {
+        let found = client.get_journal(&journal.journal, Consistency::Local).await?;
+        let mut recomputed = Recomputed::from_creation(&found).map_err(|fault| wrong(fault.to_string()))?;
+        match read_through(&client, &journal.journal, &mut recomputed, journal.seq).await {
+            Ok(()) => {}
+            Err(Finding::Wrong(what)) => return Err(wrong(format!("journal {}: {what}", journal.journal))),
+            Err(other) => return Err(Failure::failed(format!("journal {}: {other:?}", journal.journal))),
+        }
+        let chain_hash = hex(recomputed.chain_hash());
+        if chain_hash != journal.chain_hash {
+            let (name, seq, stated) = (&journal.journal, journal.seq, &journal.chain_hash);
+            return Err(wrong(format!(
+                "journal {name}, seq {seq}: chain hash {chain_hash}, the certificate says {stated}"
+            )));
+        }
+        let entries = counted(journal.seq, "entry", "entries");
+        print(&format!("journal {}: {entries} as certified, chain hash {chain_hash}", journal.journal))?;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use tercet_storage::LogPoint;
+
+    use super::*;
+
+    fn said(contact: Contact, left_out: &[u64]) -> Vec<Statement> {
+        let last = LogPoint { term: 3, index: 40 };
+        let start = Start { last, committed: 38, term: 1_003, voters: vec![5], contact };
+        statements(0, &start, left_out, false)
+    }
+
+    fn certainty(contact: Contact) -> Vec<String> {
+        said(contact, &[]).into_iter().map(|statement| statement.certainty).collect()
+    }
+
+    #[test]
+    fn a_statement_is_as_certain_as_its_premise() {
+        let told = Contact { quorum_us: 2, echoed_us: 3, ..Contact::default() };
+        assert_eq!(certainty(told), ["proven", "proven", "proven", "unknown"], "the remote site is required");
+        assert_eq!(certainty(Contact::default())[2], "unknown", "nobody has told");
+        assert_eq!(certainty(Contact { degrade_after_ms: 2_000, ..told })[2], "bounded");
+        assert_eq!(certainty(Contact { degrade_after_ms: 2_000, degraded_since: 7, ..told })[2], "bounded");
+    }
+    /// Regression: "class geo was never degraded" was called proven, although only the policy at the end is known. A degradation that had
+    /// not ended was hidden by a policy that requires the remote site by now.
+    #[test]
+    fn only_what_is_known_of_degradation_is_called_proven() {
+        let told = Contact { quorum_us: 2, echoed_us: 3, ..Contact::default() };
+        assert_eq!(said(told, &[])[2].what, "nothing of class geo is missing");
+        let degraded = &said(Contact { degraded_since: 7, ..told }, &[])[2];
+        assert_eq!(
+            (&*degraded.certainty, &*degraded.what),
+            ("bounded", "class geo was degraded from entry 7 of the log on")
+        );
+        assert!(
+            said(told, &[4]).iter().all(|statement| !statement.what.contains("missing")),
+            "a node here is given up"
+        );
+    }
+}

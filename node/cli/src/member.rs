@@ -1,0 +1,224 @@
+//! `tercet member`: shows and changes which nodes belong to the groups.
+//!
+//! Each group is changed separately. Group 0 comes first when a node is added, because it adds the node to the cluster's topology.
+//! For other changes group 0 comes last: it has the registry of nodes, and a replaced node may return only when it votes in no
+//! group any more.
+
+use clap::{Args, Subcommand};
+use serde_json::json;
+use tercet_proto::client::{Client, ClientError};
+use tercet_proto::v1;
+use tercet_proto::v1::change_member_request::Change;
+
+use super::approval::{ApprovalArgs, call};
+use super::connect::EndpointArgs;
+use super::exit::Failure;
+use super::output::{even_unread, notice, print};
+use tercet_ledger::approval::{Call, DONE};
+
+/// `tercet member VERB`.
+#[derive(Debug, Subcommand)]
+pub(crate) enum MemberCommand {
+    /// Shows voters and learners of every group, and how far the learners are
+    List(ListArgs),
+    /// Adds a node as a learner: it receives the log and does not vote
+    Add(ChangeArgs),
+    /// Lets a learner vote that has caught up
+    Promote(ChangeArgs),
+    /// Takes a node out
+    Remove(ChangeArgs),
+    /// Declares a node's disk lost: it may return with an empty directory, as a learner
+    Replace(ChangeArgs),
+}
+
+/// Arguments of `tercet member list`.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  tercet member list
+
+The leader of each group says how far every member's log is equal to its own.")]
+pub(crate) struct ListArgs {
+    #[command(flatten)]
+    endpoint: EndpointArgs,
+    /// Prints one JSON object a group
+    #[arg(long)]
+    json: bool,
+}
+
+/// Arguments of the changing verbs.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  tercet member add d1        then, when `tercet member list` shows that it has caught up:
+  tercet member promote d1
+  tercet member remove b2
+  tercet member replace a2    a2 has lost its disk; start it with an empty directory, then promote it
+
+Before a node is added, the topology files of all nodes must have it (role = \"learner\"), and each running node be restarted to read
+its file: only the files have addresses. A change that would make
+the loss of a zone fatal is refused (exit code 3) unless --force is given; one that would leave no quorum always is.")]
+pub(crate) struct ChangeArgs {
+    #[command(flatten)]
+    endpoint: EndpointArgs,
+    #[command(flatten)]
+    approval: ApprovalArgs,
+    /// The node
+    #[arg(value_name = "NODE")]
+    node: String,
+    /// With promote: lets this node vote from the same moment on
+    #[arg(long, value_name = "NODE")]
+    with: Vec<String>,
+    /// Also if the placement becomes weaker
+    #[arg(long)]
+    force: bool,
+    /// Prints one JSON object a group
+    #[arg(long)]
+    json: bool,
+}
+
+/// Shows or changes members.
+///
+/// # Errors
+/// What the cluster refused, or why it cannot be reached.
+pub(crate) async fn member(command: MemberCommand) -> Result<(), Failure> {
+    match command {
+        MemberCommand::List(args) => list(args).await,
+        MemberCommand::Add(args) => change(args, Change::Add).await,
+        MemberCommand::Promote(args) => change(args, Change::Promote).await,
+        MemberCommand::Remove(args) => change(args, Change::Remove).await,
+        MemberCommand::Replace(args) => change(args, Change::Replace).await,
+    }
+}
+
+async fn change(args: ChangeArgs, change: Change) -> Result<(), Failure> {
+    let client = args.endpoint.connect()?;
+    let show = |group, members: v1::ChangeMemberResponse| {
+        if args.json {
+            let line = json!({ "group": group, "voters": members.voters, "learners": members.learners });
+            return print(&line.to_string());
+        }
+        let learners = if members.learners.is_empty() {
+            String::new()
+        } else {
+            format!("; learners {}", members.learners.join(", "))
+        };
+        print(&format!("group {group}: voters {}{learners}", members.voters.join(", ")))
+    };
+    let changes = changes(&client, &args.node, change, &args.with, args.force).await?;
+    match args.approval.client(&args.endpoint, client, calls(&changes)?).await? {
+        Some(client) => change_all(&client, changes, show).await?.map_or(Ok(()), Err),
+        None => Ok(()),
+    }
+}
+
+/// The changes that make a node's part in every group another one, in their order.
+///
+/// # Errors
+/// The cluster cannot be reached.
+pub(super) async fn changes(
+    client: &Client,
+    node: &str,
+    change: Change,
+    with: &[String],
+    force: bool,
+) -> Result<Vec<v1::ChangeMemberRequest>, Failure> {
+    let v1::TopologyInfo { groups, nodes, .. } = client.topology().await?;
+    // A new node may only be in the leader's file so far.
+    if change != Change::Add && nodes.iter().all(|known| known.name != node) {
+        return Err(Failure::input(format!("the cluster has no node {node:?}")));
+    }
+    // Group 0 adds a new node to the cluster's topology before any other group gets the node.
+    let order: Vec<u32> =
+        if change == Change::Add { (0..groups).collect() } else { (0..groups).rev().collect() };
+    let request = |group| {
+        let (node, with) = (node.to_owned(), with.to_vec());
+        v1::ChangeMemberRequest { group, node, change: change.into(), force, with }
+    };
+    Ok(order.into_iter().map(request).collect())
+}
+
+/// The same changes, as others have to approve them.
+///
+/// # Errors
+/// None that can be caused from outside.
+pub(super) fn calls(changes: &[v1::ChangeMemberRequest]) -> Result<Vec<Call>, Failure> {
+    changes.iter().map(|request| call("ChangeMember", request)).collect()
+}
+
+/// Makes the changes, and shows each result. Those that were made before with the same approval are passed over, because the command may be
+/// repeated after a later group had refused. If that is so for all of them, returns the last refusal.
+///
+/// # Errors
+/// What the cluster refused, or why it cannot be reached. The groups before that are changed.
+pub(super) async fn change_all(
+    client: &Client,
+    changes: Vec<v1::ChangeMemberRequest>,
+    show: impl Fn(u32, v1::ChangeMemberResponse) -> Result<(), Failure>,
+) -> Result<Option<Failure>, Failure> {
+    let mut done_before = None;
+    let mut has_changed = false;
+    for request in changes {
+        let group = request.group;
+        match client.change_member(request).await {
+            Err(ClientError::Refused(refusal)) if refusal.metadata.contains_key(DONE) => {
+                notice(&format!("tercet: group {group}: {}", refusal.message));
+                done_before = Some(ClientError::Refused(refusal).into());
+            }
+            changed => {
+                even_unread(show(group, changed?))?;
+                has_changed = true;
+            }
+        }
+    }
+    Ok(done_before.filter(|_| !has_changed))
+}
+
+async fn list(args: ListArgs) -> Result<(), Failure> {
+    let client = args.endpoint.connect()?;
+    let topology = client.topology().await?;
+    for group in 0..topology.groups {
+        let status = leaders_status(&client, &topology, group).await;
+        let Some(status) = status else {
+            return Err(Failure::failed(format!("no leader of group {group} answers")));
+        };
+        for replica in &status.replicas {
+            let votes = status.voter_ids.contains(&replica.node_id);
+            let behind = status.last_index.saturating_sub(replica.matched_index);
+            let role = if votes { "voter" } else { "learner" };
+            if args.json {
+                let line = json!({
+                    "group": group, "node": replica.node, "zone": replica.zone, "role": role,
+                    "matched_index": replica.matched_index, "last_index": status.last_index,
+                    "last_contact_ms": replica.last_contact_ms,
+                });
+                print(&line.to_string())?;
+            } else {
+                let contact = replica
+                    .last_contact_ms
+                    .map_or("never heard".to_owned(), |ms| format!("heard {ms} ms ago"));
+                print(&format!(
+                    "group {group}: {} (zone {}) {role}, at {} of {}, {behind} behind, {contact}",
+                    replica.node, replica.zone, replica.matched_index, status.last_index
+                ))?;
+            }
+        }
+    }
+    Ok(())
+}
+
+/// The status of a group on its leader. None: no leader answers.
+pub(super) async fn leaders_status(
+    client: &Client,
+    topology: &v1::TopologyInfo,
+    group: u32,
+) -> Option<v1::GroupStatus> {
+    for node in &topology.nodes {
+        let Ok(status) = client.status(&client.endpoint_of(node)).await else { continue };
+        let mut groups = status.groups.into_iter();
+        if let Some(leads) = groups.find(|seen| seen.group == group && seen.role == "leader") {
+            return Some(leads);
+        }
+    }
+    None
+}

@@ -1,0 +1,128 @@
+//! The data directories of the lost city, opened for reading only.
+//!
+//! Invariants: a directory of another cluster or epoch ends the command; one that cannot be read counts as a disk that nobody has
+//! seen; no node can start from a directory while it is read.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use tercet_storage::index::Index;
+use tercet_storage::{ClosedLog, files};
+
+use crate::exit::Failure;
+use crate::output::{counted, hex, notice};
+use tercet_replica::epoch::Record;
+use tercet_replica::identity::{IdentityError, Resting};
+use tercet_replica::succession::salvage::OldLog;
+
+/// The directories, which no node can use meanwhile, and their logs.
+pub(super) struct OldDisks {
+    pub(super) logs: Vec<OldLog>,
+    _owners: Vec<Resting>,
+}
+
+/// The directory of the index that the old ledgers need while they are applied. It is removed at the end.
+pub(super) struct Scratch {
+    dir: PathBuf,
+    pub(super) index: Arc<Index>,
+}
+
+impl Scratch {
+    /// Makes it among the system's temporary files.
+    pub(super) fn new() -> Result<Self, Failure> {
+        let dir = std::env::temp_dir().join(format!("tercet-salvage-{:016x}", rand::random::<u64>()));
+        let failed = |error: &dyn std::fmt::Display| Failure::failed(format!("{}: {error}", dir.display()));
+        // It shows every account, and the index makes files that everybody may read.
+        files::make_dir(&dir).map_err(|error| failed(&error))?;
+        let index = Index::open(&dir).map_err(|error| failed(&error))?;
+        Ok(Self { dir, index: Arc::new(index) })
+    }
+}
+
+impl Drop for Scratch {
+    fn drop(&mut self) {
+        // What is left over among temporary files harms nobody.
+        drop(std::fs::remove_dir_all(&self.dir));
+    }
+}
+
+/// Opens the directories of the city that `record` has given up.
+///
+/// # Errors
+/// One is in use, or belongs to another cluster or epoch; or none can be read.
+pub(super) fn open(dirs: &[PathBuf], record: &Record) -> Result<OldDisks, Failure> {
+    let (mut logs, mut owners) = (Vec::new(), Vec::new());
+    for dir in dirs {
+        let node = match Resting::find(dir) {
+            Ok(node) => node,
+            Err(error @ IdentityError::InUse { .. }) => {
+                let advice = "stop its node first, and name each directory once";
+                return Err(Failure::failed(format!("{error}; {advice}")));
+            }
+            Err(error) => {
+                unseen(dir, &error);
+                continue;
+            }
+        };
+        belongs(&node, record).map_err(|why| Failure::input(format!("{}: {why}", dir.display())))?;
+        match ClosedLog::read_dir(&dir.join("log")) {
+            Ok(Some(log)) => {
+                let report = log.report();
+                if report.quarantined.is_empty() && report.unsettled_batches == 0 {
+                    let records = counted(report.records, "record", "records");
+                    notice(&format!("{}: node {}, {records}", dir.display(), node.node));
+                } else {
+                    let what = "its log is damaged: what it has lost counts as held";
+                    notice(&format!("{}: node {}, {what}", dir.display(), node.node));
+                }
+                let (node_id, name, incarnation) = (node.node_id, node.node.clone(), node.incarnation);
+                logs.push(OldLog { node_id, name, incarnation, log });
+                owners.push(node);
+            }
+            Ok(None) => unseen(dir, &"it holds no log"),
+            Err(error) => unseen(dir, &error),
+        }
+    }
+    if logs.is_empty() {
+        return Err(Failure::failed("none of the directories can be read"));
+    }
+    Ok(OldDisks { logs, _owners: owners })
+}
+
+fn unseen(dir: &Path, why: &dyn std::fmt::Display) {
+    notice(&format!("{}: NOT READ, and counted as a disk that may hold everything: {why}", dir.display()));
+}
+
+/// Whether a node belonged to the city that the takeover has given up.
+fn belongs(node: &Resting, record: &Record) -> Result<(), String> {
+    let (name, cluster_id) = (&node.node, hex(&record.cluster_id));
+    if node.cluster_id != cluster_id {
+        return Err(format!(
+            "node {name} is of cluster {:?}, and the certificate of cluster {cluster_id}",
+            node.cluster_id
+        ));
+    }
+    let (epoch, ended) = (node.epoch.epoch, record.follows);
+    if epoch != ended {
+        let (own, ended) = (epoch.number, ended.number);
+        return Err(format!(
+            "node {name} is in epoch {own}, and the certificate is of the takeover that ended epoch {ended}"
+        ));
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::PermissionsExt as _;
+
+    use super::*;
+
+    /// Regression: every user of the machine could read the bank's accounts there, also after an interrupt.
+    #[test]
+    fn only_its_owner_can_read_the_scratch_directory() {
+        let scratch = Scratch::new().expect("a directory");
+        let mode = std::fs::metadata(&scratch.dir).expect("there").permissions().mode();
+        assert_eq!(mode & 0o777, 0o700);
+    }
+}

@@ -1,0 +1,8 @@
+//! Levels: what a version can read and write, and the level that a cluster was raised to. With them an operator can replace a
+//! cluster's nodes by a newer version one by one, and go back as long as the level has not been raised.
+//!
+//! Invariants: nothing that needs a higher level is written before every node supports that level; a cluster's level never
+//! decreases.
+
+/// The level of a new cluster.
+pub const FIRST: u16 = 1;

@@ -1,0 +1,17 @@
+//! What a Tercet node decides, without a clock, I/O or a runtime.
+//!
+//! | module | purpose |
+//! |---|---|
+//! | [`ledger`] | the state machine: journals, keys, hashes, balances |
+//! | [`placement`] | durability classes: which entries count as acknowledged |
+//! | [`epoch`] | which history of the ledger a node belongs to |
+//! | [`access`], [`approval`], [`audit`] | who may do what; what others have to approve first; where it is recorded |
+//! | [`level`] | what a cluster may write |
+
+pub mod access;
+pub mod approval;
+pub mod audit;
+pub mod epoch;
+pub mod ledger;
+pub mod level;
+pub mod placement;

@@ -1,0 +1,66 @@
+//! The filter of a program's log.
+//!
+//! Invariant: a directive that names `tercet_node`, or a module below it, also holds for the crates that `tercet_node` re-exports.
+
+use tracing_subscriber::EnvFilter;
+
+const TOP: &str = "tercet_node";
+/// The crates whose modules `tercet_node` offers under their own names.
+const CRATES: [&str; 3] = ["tercet_ledger", "tercet_replica", "tercet_server"];
+
+/// The filter in an environment variable, or `default` if the variable is not set or not understood.
+#[must_use]
+pub fn from_env(variable: &str, default: &str) -> EnvFilter {
+    let given = std::env::var(variable).ok().and_then(|text| EnvFilter::try_new(expand(&text)).ok());
+    given.unwrap_or_else(|| EnvFilter::new(expand(default)))
+}
+
+/// Repeats each directive for `tercet_node` for the crates below it. The copies come first: of two directives for one target, the
+/// later one holds, and that must be the one that the user wrote.
+fn expand(filter: &str) -> String {
+    let mut directives = Vec::new();
+    for rest in filter.split(',').filter_map(|directive| directive.strip_prefix(TOP)) {
+        directives.extend(CRATES.map(|name| format!("{name}{rest}")));
+        let in_cli = if rest.starts_with("::") { rest.strip_prefix("::ctl") } else { Some(rest) };
+        directives.extend(in_cli.map(|rest| format!("tercet_cli{rest}")));
+    }
+    directives.push(filter.to_owned());
+    directives.join(",")
+}
+
+#[cfg(test)]
+mod tests {
+    use tracing::{Level, enabled};
+    use tracing_subscriber::layer::SubscriberExt as _;
+
+    use super::*;
+
+    /// Whether the filter shows a message of level info from the ledger, from Raft, from a service and from a subcommand.
+    fn shown(filter: &str) -> [bool; 4] {
+        let subscriber = tracing_subscriber::registry().with(EnvFilter::new(expand(filter)));
+        tracing::subscriber::with_default(subscriber, || {
+            [
+                enabled!(target: "tercet_ledger::ledger", Level::INFO),
+                enabled!(target: "tercet_replica::raft::group", Level::INFO),
+                enabled!(target: "tercet_server::rpc", Level::INFO),
+                enabled!(target: "tercet_cli::append", Level::INFO),
+            ]
+        })
+    }
+
+    #[test]
+    fn a_filter_for_tercet_node_holds_for_the_crates_below_it() {
+        for (filter, expected) in [
+            ("warn", [false; 4]),
+            ("warn,tercet_node=info", [true; 4]),
+            ("tercet_node", [true; 4]),
+            ("info,tercet_node=off", [false; 4]),
+            ("warn,tercet_node::raft=info", [false, true, false, false]),
+            ("tercet_node=info,tercet_node::rpc=warn", [true, true, false, true]),
+            ("warn,tercet_node::ctl::append=info", [false, false, false, true]),
+            ("tercet_replica=warn,tercet_node=info", [true, false, true, true]),
+        ] {
+            assert_eq!(shown(filter), expected, "{filter}");
+        }
+    }
+}

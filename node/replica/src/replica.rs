@@ -1,0 +1,392 @@
+//! A replica: a node without its ports. It has the node's Raft groups over one log and one index, and the tasks that maintain them.
+//!
+//! Production adds ports and connections (`tercet_server::node::Node`); a simulation runs the replica alone.
+//!
+//! | file | purpose |
+//! |---|---|
+//! | `groups` | the groups, each running or quarantined |
+//! | `disk` | monitors the free space on the disk |
+//! | `leadership` | reports the leader, and moves leadership to the preferred zone |
+//! | `regime` | reports the regime of the remote site |
+//! | `scrub`, `repair` | searches for rot; restores damaged records from the peers |
+//! | `compare` | checks that the replicas of a group hold the same entries |
+//! | `epochs` | the node's state in its epoch |
+//!
+//! Invariants: peers, time, free space and the receiver of events are passed in, so this module does not depend on gRPC, files or
+//! the wall clock; a group that has lost records does not take part until it is repaired.
+
+pub mod compare;
+pub mod disk;
+pub mod epochs;
+pub mod exposure;
+pub mod groups;
+pub mod leadership;
+pub mod regime;
+pub mod repair;
+pub mod scrub;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use futures::future::{BoxFuture, join_all};
+use tercet_proto::reason::Reason;
+use tercet_proto::refusal::Refusal;
+use tercet_proto::topology::{DegradedBudget, Durability, GeoRegime};
+use tercet_storage::index::Index;
+use tercet_storage::mutants::Mutant;
+use tercet_storage::{LogError, SegmentLog};
+use tokio::sync::{oneshot, watch};
+use tokio::time::Instant;
+
+use self::epochs::Epochs;
+use self::groups::{Groups, Held, Quarantine, Standing};
+use self::scrub::Scrubbed;
+use crate::admission::Admission;
+use crate::clock::Clock;
+use crate::epoch::{self, Standing as InEpoch};
+use crate::ledger::{Ledger, Operation};
+use crate::placement::{Budget, Electorate, Policy, Voter};
+use crate::proof::ProofSink;
+use crate::raft::electorate;
+use crate::raft::group::{Group, GroupError};
+use crate::raft::network::transport::Transport;
+use crate::raft::params::GroupParams;
+use crate::room::DiskRoom;
+use crate::topology_truth::{Truth, places};
+
+/// Receives a replica's events.
+pub trait Reports: Send + Sync {
+    /// An event of a group that operators should know about.
+    fn event(&self, group: u32, kind: &str, message: String);
+    /// The replica cannot continue, for this reason.
+    fn fail(&self, why: String);
+}
+
+/// Returns the free bytes on the log's file system. None if the system does not report them.
+pub type FreeBytes = Arc<dyn Fn() -> Option<u64> + Send + Sync>;
+
+/// States of groups, restored from the index.
+pub type Ledgers = BTreeMap<u32, Box<Ledger>>;
+
+/// The components of a replica.
+pub struct Parts {
+    /// The node's id.
+    pub node_id: u64,
+    /// The node's name.
+    pub name: String,
+    /// The number of the node's data directory.
+    pub incarnation: u64,
+    /// The topology in force.
+    pub topology: Truth,
+    /// The node's log. [`settle_groups`] must have run on it.
+    pub log: SegmentLog,
+    /// The node's index.
+    pub index: Arc<Index>,
+    /// The states of groups that were restored from the index already.
+    pub ledgers: Ledgers,
+    /// Stores the proof tuples of leaders in other sites.
+    pub proofs: Arc<dyn ProofSink>,
+    /// The connections to the other nodes.
+    pub peers: Transport,
+    /// The leader's clock for `recorded_at`.
+    pub clock: Clock,
+    /// Measures the free space on the node's disk.
+    pub free_bytes: FreeBytes,
+    /// Receives the replica's events.
+    pub reports: Arc<dyn Reports>,
+    /// Stores the node's state in its epoch.
+    pub epochs: Arc<dyn epoch::Keeper>,
+}
+
+/// A node without its ports; see the module's description.
+pub struct Replica {
+    /// The node's name.
+    pub name: String,
+    /// The topology in force.
+    pub topology: Truth,
+    /// The common parameters of all groups. [`Replica::params_of`] adds those of a single group.
+    pub params: GroupParams,
+    /// The node's state in its epoch.
+    pub epochs: Epochs,
+    /// The node's Raft groups.
+    pub groups: Groups,
+    /// Limits the requests in work.
+    pub admission: Admission,
+    /// When the replica started.
+    pub started: Instant,
+    /// Set first when the node is about to stop. It still serves requests, but does not attract new callers, and gives away the
+    /// leadership of all groups together.
+    pub leaving: watch::Sender<bool>,
+    /// The scrubber's results.
+    pub scrubbed: watch::Sender<Scrubbed>,
+    /// Changes whenever rot is found while the node runs.
+    damaged: watch::Sender<u64>,
+    free_bytes: FreeBytes,
+    reports: Arc<dyn Reports>,
+}
+
+impl Replica {
+    /// Starts every group that has lost nothing. [`Replica::upkeep`] repairs the others.
+    ///
+    /// # Errors
+    /// A group does not start although its log is intact.
+    pub async fn start(parts: Parts) -> Result<Arc<Self>, GroupError> {
+        let Parts { topology, free_bytes, reports, epochs, mut ledgers, .. } = parts;
+        let epoch = epochs.state();
+        let known = places(&topology);
+        let votes = |place: &&Voter| topology.voters().any(|voter| voter.id == place.node_id);
+        let params = GroupParams {
+            group: 0,
+            node_id: parts.node_id,
+            name: parts.name.clone(),
+            incarnation: parts.incarnation,
+            log: parts.log,
+            index: parts.index,
+            peers: parts.peers,
+            voters: known.iter().filter(votes).cloned().collect(),
+            known,
+            rank: 1,
+            rivals: Vec::new(),
+            timing: topology.timing(),
+            geo_policy: geo_policy(&topology.durability),
+            epochs: epochs.clone(),
+            epoch: epoch.epoch.number,
+            is_alone: !epoch.lost_zones().is_empty(),
+            clock: parts.clock,
+            cluster_name: topology.cluster.name.clone(),
+            room: Arc::new(DiskRoom::default()),
+            proofs: parts.proofs,
+        };
+        let mut standings = Vec::new();
+        for group in 0..topology.cluster.groups {
+            standings.push(match held_by(&epoch) {
+                Some(held) => Standing::Held(held),
+                None => begin(params.of_group(group, &topology), ledgers.remove(&group)).await?,
+            });
+        }
+        let replica = Arc::new(Self {
+            name: parts.name,
+            admission: Admission::new(topology.limits.inflight_requests, topology.limits.inflight_bytes),
+            topology,
+            params,
+            epochs: Epochs::new(epochs),
+            groups: Groups::new(standings),
+            started: Instant::now(),
+            leaving: watch::Sender::new(false),
+            scrubbed: watch::Sender::default(),
+            damaged: watch::Sender::new(0),
+            free_bytes,
+            reports,
+        });
+        // A weak reference, because the replica owns the log.
+        let damaged = Arc::downgrade(&replica);
+        replica.log().on_rot(Box::new(move |_| {
+            if let Some(replica) = damaged.upgrade() {
+                replica.damaged.send_modify(|times| *times += 1);
+            }
+        }));
+        Ok(replica)
+    }
+
+    /// The background tasks that maintain the replica. Run them until the node stops.
+    #[must_use]
+    pub fn upkeep(self: &Arc<Self>) -> Vec<BoxFuture<'static, ()>> {
+        let mut tasks: Vec<BoxFuture<'static, ()>> =
+            vec![Box::pin(disk::watch(self.clone())), Box::pin(scrub::scrub(self.clone()))];
+        for group in 0..self.groups.count() {
+            tasks.push(Box::pin(repair::supervise(self.clone(), group)));
+            tasks.push(Box::pin(compare::compare(self.clone(), group)));
+            tasks.push(Box::pin(leadership::keep(self.clone(), group)));
+            tasks.push(Box::pin(regime::report(self.clone(), group)));
+        }
+        tasks
+    }
+
+    /// The node's id.
+    #[must_use]
+    pub fn id(&self) -> u64 {
+        self.params.node_id
+    }
+
+    /// The node's log.
+    #[must_use]
+    pub fn log(&self) -> &SegmentLog {
+        &self.params.log
+    }
+
+    /// Whether the node's disk has room for entries.
+    #[must_use]
+    pub fn room(&self) -> &DiskRoom {
+        &self.params.room
+    }
+
+    /// The parameters for starting one group, according to the current topology.
+    #[must_use]
+    pub fn params_of(&self, group: u32) -> GroupParams {
+        let epoch = self.epochs.state();
+        let is_alone = !epoch.lost_zones().is_empty();
+        let (known, epoch) = (places(&self.topology), epoch.epoch.number);
+        GroupParams { known, epoch, is_alone, ..self.params.clone() }.of_group(group, &self.topology)
+    }
+
+    /// Stops all groups if the epoch demands it. Waiting clients are told that their outcome is unknown. When this returns, the
+    /// logs do not change any more.
+    pub async fn hold(&self) {
+        if let Some(held) = held_by(&self.epochs.state()) {
+            self.stop_groups(&held).await;
+        }
+    }
+
+    async fn stop_groups(&self, held: &Held) {
+        let running = self.groups.running();
+        self.groups.hold(held);
+        running.iter().for_each(|group| group.gate().demote(u64::MAX));
+        join_all(running.iter().map(|group| group.shutdown())).await;
+    }
+
+    /// Starts all groups in the node's current epoch.
+    ///
+    /// # Errors
+    /// A group does not start although its log is intact.
+    pub async fn let_go(&self) -> Result<(), GroupError> {
+        let why = format!("this node begins to take part in epoch {}", self.epochs.state().epoch.number);
+        self.stop_groups(&Held { reason: Reason::Recovering, why }).await;
+        for group in 0..self.groups.count() {
+            self.groups.let_go(group, begin(self.params_of(group), None).await?);
+        }
+        Ok(())
+    }
+
+    /// Returns a group by its number.
+    ///
+    /// # Errors
+    /// GROUP_NOT_FOUND; RECOVERING while the group is quarantined here.
+    pub fn group(&self, group: u32) -> Result<Arc<Group>, Refusal> {
+        self.groups.get(group)
+    }
+
+    /// Group 0, which keeps the cluster's own records.
+    ///
+    /// # Errors
+    /// RECOVERING while the group is quarantined here.
+    pub fn group_zero(&self) -> Result<Arc<Group>, Refusal> {
+        self.groups.get(0)
+    }
+
+    /// The voter sets whose majorities count in a group, as far as this node knows. For a group that does not run: those of its
+    /// last checkpoint.
+    #[must_use]
+    pub fn electorate(&self, group: u32) -> Electorate {
+        let checkpointed = |_| electorate::checkpointed(&self.params.index, group);
+        self.groups.get(group).map_or_else(checkpointed, |running| running.electorate())
+    }
+
+    /// The planned operation that is under way, as far as this node knows.
+    #[must_use]
+    pub fn operation(&self) -> Option<Operation> {
+        let zero = self.group_zero().ok()?;
+        let ledger = zero.state().ledger();
+        ledger.cluster()?.operations.running(ledger.epoch(), (self.params.clock)()).cloned()
+    }
+
+    /// A node's name, or its number if the topology does not have it.
+    #[must_use]
+    pub fn name_of(&self, id: u64) -> String {
+        if id == 0 {
+            return String::new();
+        }
+        self.topology.node_by_id(id).map_or_else(|| format!("#{id}"), |node| node.name.clone())
+    }
+
+    /// Reports an event.
+    pub fn event(&self, group: u32, kind: &str, message: String) {
+        self.reports.event(group, kind, message);
+    }
+
+    /// Reports that the node cannot continue, for this reason.
+    pub fn fail(&self, why: String) {
+        self.reports.fail(why);
+    }
+}
+
+/// Why the node takes no part in its epoch. None: it takes part.
+fn held_by(epoch: &epoch::State) -> Option<Held> {
+    let (reason, why) = match epoch.standing {
+        InEpoch::Member => return None,
+        InEpoch::Pledged | InEpoch::Adopting => (
+            Reason::Recovering,
+            "this node has stopped for a takeover: go on with `tercet takeover --resume`, or give it up with --abort".into(),
+        ),
+        InEpoch::Fenced => {
+            let later = epoch.next.as_ref().map_or(0, |record| record.epoch().number);
+            let why = format!("this node belongs to epoch {}, and a takeover has begun epoch {later} without it", epoch.epoch.number);
+            (Reason::Fenced, why)
+        }
+    };
+    Some(Held { reason, why })
+}
+
+/// Starts a group, or quarantines it if it has lost records.
+async fn begin(params: GroupParams, restored: Option<Box<Ledger>>) -> Result<Standing, GroupError> {
+    let (log, group) = (params.log.clone(), params.group);
+    if is_held_back(&log, group) {
+        return Ok(Standing::Quarantined(Quarantine::default()));
+    }
+    match Group::start(params, restored).await {
+        Ok(running) => Ok(Standing::Running(running)),
+        Err(error) if log.is_damaged(group) => {
+            tracing::warn!(group, %error, "the start has found rot");
+            Ok(Standing::Quarantined(Quarantine::default()))
+        }
+        Err(error) => Err(error),
+    }
+}
+
+/// Whether a group must stay out of service because some of its records are lost.
+fn is_held_back(log: &SegmentLog, group: u32) -> bool {
+    log.is_damaged(group) && !Mutant::QuarantinedAcknowledges.is_planted()
+}
+
+/// Tells the log which groups exist. This matters when whole batches are lost and their groups are unknown: any group may have lost
+/// records in them.
+///
+/// # Errors
+/// The log has failed.
+pub async fn settle_groups(log: SegmentLog, groups: u32) -> Result<(), LogError> {
+    if log.unsettled_batches() == 0 {
+        return Ok(());
+    }
+    let (tx, rx) = oneshot::channel();
+    let all: Vec<u32> = (0..groups).collect();
+    log.settle_groups(&all, Box::new(move |result| drop(tx.send(result))))?;
+    rx.await.unwrap_or(Err(LogError::Closed))
+}
+
+/// Converts an error of reading an entry into a refusal. A transient error becomes a reason that lets the caller retry.
+#[must_use]
+pub fn not_read(error: &LogError) -> Refusal {
+    let reason = match error {
+        LogError::Rot { .. } => Reason::Recovering,
+        LogError::Failed(_) | LogError::Panicked => Reason::StorageFailed,
+        error if error.is_shortage() => Reason::Overloaded,
+        _ => Reason::Internal,
+    };
+    Refusal::new(reason, "", error.to_string())
+}
+
+/// Converts the topology's `[durability]` section into placement's policy.
+#[must_use]
+pub fn geo_policy(durability: &Durability) -> Policy {
+    let DegradedBudget { entries, seconds, amounts } = &durability.budget;
+    // The validator has already checked that currency codes have three letters.
+    let amount = |(code, most): (&String, &u64)| Some((code.as_bytes().try_into().ok()?, u128::from(*most)));
+    Policy {
+        adaptive: durability.geo_regime == GeoRegime::Adaptive,
+        degrade_after_ms: durability.degrade_after_ms,
+        budget: Budget {
+            entries: *entries,
+            seconds: *seconds,
+            amounts: amounts.iter().filter_map(amount).collect(),
+        },
+    }
+}

@@ -1,0 +1,131 @@
+//! Client requests without the wire format: a request comes in as a message and ends as an answer or a refusal.
+//!
+//! `rpc` decodes and encodes; a simulation calls this module directly. The connection to other nodes is passed in ([`Forward`]).
+//!
+//! | file | purpose |
+//! |---|---|
+//! | `route` | finds the node that can answer: this one, or the leader |
+//! | `forward` | passes a request on over gRPC |
+//! | `append` | appends entries, creates journals |
+//! | `read`, `balances`, `entries` | journals and single entries; balances; streams of entries |
+//! | `clearing` | accounts, holds, sessions, positions |
+//! | `question`, `answer` | reads as values, to be passed on |
+//! | `reader` | reads entries from the log by position |
+//! | `asker`, `page`, `size` | turns and memory for reads; page tokens; the size of answers |
+//!
+//! Invariant: a request that may have been proposed is never refused as if it had not been.
+
+pub mod answer;
+pub mod append;
+pub mod asker;
+pub mod balances;
+pub mod clearing;
+pub mod entries;
+pub mod forward;
+mod page;
+pub mod question;
+pub mod read;
+pub mod reader;
+pub mod route;
+pub mod size;
+#[cfg(test)]
+mod tests;
+
+use std::future::Future;
+use std::sync::Arc;
+
+use tercet_proto::refusal::Refusal;
+use tercet_proto::v1;
+
+use self::question::{Answer, Asks, Question};
+use self::route::Effect;
+
+/// The caller of a request.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Caller {
+    /// How many nodes have forwarded the request so far.
+    pub hops: u32,
+    /// Who it is, by its certificate. None: nobody knows, because the node that took the request speaks without TLS.
+    pub author: Option<Arc<str>>,
+}
+
+impl Caller {
+    /// The name for the ledger. Empty: nobody knows.
+    #[must_use]
+    pub fn author(&self) -> &str {
+        self.author.as_deref().unwrap_or_default()
+    }
+}
+
+/// Why another node has not answered a forwarded request.
+#[derive(Debug)]
+pub enum Unanswered<E> {
+    /// Its service has refused the request.
+    Refused(Refusal),
+    /// Its service has refused with a reason that this version does not know: the error for the caller, and its text.
+    Foreign(E, String),
+    /// The answer cannot be decoded, so the outcome is unknown.
+    Garbled(String),
+    /// The network has failed. The request may or may not have arrived.
+    Lost {
+        /// Whether nothing has left this node.
+        never_sent: bool,
+        /// What went wrong.
+        why: String,
+    },
+}
+
+/// The answer of another node. `E` is the error type for callers, [`Forward::Refused`].
+pub type Forwarded<T, E> = Result<T, Unanswered<E>>;
+
+/// Forwards requests to another node. `hops` is how many nodes have forwarded the request before this one.
+pub trait Forward: Send + Sync {
+    /// The error that a caller gets.
+    type Refused: From<Refusal> + Send;
+
+    /// Forwards an append. `effect` includes the size of the request.
+    fn append(
+        &self,
+        to: u64,
+        caller: &Caller,
+        request: &v1::AppendRequest,
+        effect: Effect,
+    ) -> impl Future<Output = Forwarded<v1::AppendResponse, Self::Refused>> + Send;
+
+    /// Forwards the creation of a journal.
+    fn create_journal(
+        &self,
+        to: u64,
+        hops: u32,
+        request: &v1::CreateJournalRequest,
+    ) -> impl Future<Output = Forwarded<v1::Journal, Self::Refused>> + Send;
+
+    /// Passes a read on.
+    fn ask(
+        &self,
+        to: u64,
+        hops: u32,
+        question: Question,
+    ) -> impl Future<Output = Forwarded<Answer, Self::Refused>> + Send;
+
+    /// Passes a read on, and returns its answer.
+    fn read<Q: Asks>(
+        &self,
+        to: u64,
+        hops: u32,
+        request: &Q,
+    ) -> impl Future<Output = Forwarded<Q::Answer, Self::Refused>> + Send {
+        let asked = self.ask(to, hops, request.question());
+        async move {
+            let answer = Q::answer(asked.await?);
+            answer.ok_or_else(|| Unanswered::Garbled("the answer belongs to another question".to_owned()))
+        }
+    }
+}
+
+/// Converts a refusal into the caller's error type.
+#[must_use]
+pub fn refuse<E: From<Refusal>>(refusal: Refusal) -> E {
+    tracing::debug!(reason = refusal.reason.as_str(), %refusal, "refused");
+    refusal.into()
+}

@@ -1,0 +1,28 @@
+//! A Tercet node with its ports: the services around a replica, and their start and stop.
+//!
+//! | module | purpose |
+//! |---|---|
+//! | [`rpc`] | gRPC services |
+//! | [`server`], [`node`], [`controller`] | start and wiring of a node; what its services share; cluster formation, node registry |
+//! | [`status`], [`metrics`], [`telemetry`] | status and Prometheus metrics |
+//! | [`audit`] | what operators have done |
+//! | [`drill`] | the faults that a drill has imposed on the lines to other nodes |
+//! | [`ballast`], [`descriptors`] | space that is kept free so that a node can start on a full disk; the limit on open files |
+
+pub mod audit;
+pub mod ballast;
+pub mod controller;
+pub mod descriptors;
+pub mod drill;
+pub mod metrics;
+pub mod node;
+pub mod rpc;
+pub mod server;
+pub mod status;
+pub mod telemetry;
+
+use tercet_ledger::{access, approval, ledger, placement};
+use tercet_replica::{
+    clock, data_dir, doors, epoch, identity, keys, level, proof, raft, replica, requests, room, stderr,
+    succession, topology_truth,
+};

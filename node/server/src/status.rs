@@ -1,0 +1,228 @@
+//! A node's status, and its warnings for operators.
+//!
+//! Invariant: the status asks no other node, so it is available in a partition, too.
+
+mod certificate;
+
+use tercet_proto::limits::{FEW_ACCOUNTS, MAX_ACCOUNTS};
+use tercet_proto::v1;
+use tercet_storage::SegmentLog;
+
+use crate::controller::contact::describe_clock;
+use crate::controller::{alone, drills};
+use crate::epoch::Standing as InEpoch;
+use crate::ledger::{Operation, Preference};
+use crate::metrics::resident_bytes;
+use crate::node::Node;
+use crate::placement::Agreement;
+use crate::raft::codec::decode_vote;
+use crate::raft::group::Group;
+use crate::replica::compare;
+pub use crate::replica::exposure::ranked;
+use crate::replica::groups::Standing;
+
+impl Node {
+    /// This node's status.
+    #[must_use]
+    pub fn status(&self) -> v1::NodeStatus {
+        let own = self.topology.node_by_id(self.identity.node_id());
+        let zone = own.map(|node| node.zone.clone()).unwrap_or_default();
+        let mut warnings = Vec::new();
+        let mut groups = Vec::new();
+        for (group, standing) in self.groups.standings() {
+            match standing {
+                Standing::Running(running) => {
+                    let losses = self.losses(&running);
+                    warnings.extend(self.missing(&running));
+                    warnings.extend(filling(&running));
+                    warnings.extend(running.gate().clocks().wrong().map(|(id, ahead_us)| {
+                        format!("group {group}: {}", describe_clock(&self.name_of(id), ahead_us))
+                    }));
+                    let mut status = self.named(v1::GroupStatus { losses, ..running.status() });
+                    if status.message.is_empty() {
+                        status.message = self.groups.last_repair(group).unwrap_or_default();
+                    }
+                    groups.push(status);
+                }
+                Standing::Held(held) => {
+                    let status = quarantined_status(self.log(), group, held.why);
+                    groups.push(v1::GroupStatus { role: "stopped".into(), ..status });
+                }
+                Standing::Quarantined(quarantine) => {
+                    warnings.push(format!("group {group}: {}", quarantine.describe()));
+                    groups.push(quarantined_status(self.log(), group, quarantine.describe()));
+                }
+            }
+        }
+        let fault = drills::describe(self);
+        warnings.extend(fault.clone());
+        if let Some(failure) = &*self.events.failure().borrow() {
+            warnings.push(failure.clone());
+        }
+        let (certificate, of_certificate) = certificate::describe(self);
+        warnings.extend(of_certificate);
+        let epoch = self.identity.epoch();
+        if let Some(Err(refusal)) = (epoch.standing != InEpoch::Member).then(|| self.group_zero()) {
+            warnings.push(refusal.message);
+        } else if groups.iter().any(|group| group.alone) {
+            let lost = epoch.lost_zones().join(", ");
+            warnings
+                .push(format!("it goes on without zones {lost}: what is acknowledged is on this site alone"));
+        }
+        let disk = self.room().state();
+        if let Some(why) = &disk.tight {
+            warnings.push(format!("appends are refused (DISK_FULL): {why}"));
+        }
+        if let Some(still) = disk.still {
+            warnings.push(format!(
+                "its disk stands still: no write has finished for {} ms; it takes no entries and hands leadership over",
+                still.as_millis()
+            ));
+        }
+        if let Some(shortage) = self.log().stats().shortage {
+            warnings.push(format!("the log's next segment cannot be made, it is tried again: {shortage}"));
+        }
+        let scrubbed = self.scrubbed.borrow().clone();
+        if let Some(last) = &scrubbed.last_finding {
+            warnings
+                .push(format!("the scrubber has found damage in {} places, last {last}", scrubbed.findings));
+        }
+        let dropped = crate::stderr::dropped();
+        if dropped > 0 {
+            warnings.push(format!(
+                "{dropped} messages of the log were dropped: standard error does not take them in time"
+            ));
+        }
+        if self.is_unregistered() {
+            warnings.push(
+                "its data directory is not registered yet: were it lost now, nobody would notice".into(),
+            );
+        }
+        if !*self.admitted.borrow() {
+            let whom = if self.fresh {
+                "its log is empty: waiting for all voters of a new cluster, or a majority of an old one,"
+            } else {
+                "waiting for a majority of the voters"
+            };
+            warnings.push(format!("{whom} before taking part"));
+        }
+        warnings.extend(self.warn_of_others());
+        let members = self.group_zero().map(|zero| zero.members()).unwrap_or_default();
+        let is_member = |id| members.voters.contains(&id) || members.learners.contains(&id);
+        let topology_differences = self.topology.warnings(is_member);
+        warnings.extend(topology_differences.iter().cloned());
+        let preference = self.group_zero().ok().and_then(|zero| {
+            let preference = zero.state().ledger().cluster()?.operations.preference.clone();
+            (preference != Preference::default()).then_some(preference)
+        });
+        let running =
+            |running: Operation| v1::RunningOperation { what: running.what, until_us: running.until_us };
+        v1::NodeStatus {
+            leader_preference: preference
+                .map(|Preference { first, avoided }| v1::LeaderPreference { first, avoided }),
+            operation: self.operation().map(running),
+            topology_differences,
+            allows_drills: self.topology.drills.allow,
+            fault: fault.unwrap_or_default(),
+            certificate,
+            node: self.name.clone(),
+            node_id: self.identity.node_id(),
+            site: self.topology.site_of(self.identity.node_id()).unwrap_or_default().to_owned(),
+            zone,
+            cluster_id: self.identity.cluster_id(),
+            incarnation: self.identity.incarnation(),
+            start: self.identity.process().start,
+            epoch: epoch.epoch.number,
+            standing: epoch.standing.as_str().into(),
+            version: env!("CARGO_PKG_VERSION").into(),
+            disk: self.disk.clone(),
+            groups,
+            uptime_seconds: self.started.elapsed().as_secs(),
+            resident_bytes: resident_bytes(),
+            data_dir: self.identity.dir().display().to_string(),
+            warnings,
+            disk_stalled_ms: disk
+                .still
+                .map_or(0, |still| u64::try_from(still.as_millis()).unwrap_or(u64::MAX)),
+            unflushed_bytes: self.log().unfinished_bytes(),
+        }
+    }
+
+    /// Whether the cluster's registry lacks this node's data directory, as far as this node has applied the log. That is also the
+    /// case while the cluster is being formed: entries are acknowledged before their holders are registered.
+    fn is_unregistered(&self) -> bool {
+        let Ok(zero) = self.group_zero() else { return false };
+        zero.state().ledger().registered_incarnation(self.identity.node_id()).is_none()
+    }
+
+    /// Describes what prevents a group from working on this node.
+    fn missing(&self, group: &Group) -> Option<String> {
+        let id = group.id();
+        if group.is_removed() {
+            return Some(format!("group {id}: this node was removed from it, and serves nothing of it"));
+        }
+        let lost = group.quorum_lost()?;
+        let who = if group.is_leader() {
+            "no majority of the voters answers this leader"
+        } else {
+            "nothing is heard of a leader that has a majority"
+        };
+        Some(format!("group {id}: no quorum since {} s: {who}", lost.as_secs()))
+    }
+
+    /// Warnings about nodes that have lost acknowledged entries, run twice, or hold different entries.
+    fn warn_of_others(&self) -> Vec<String> {
+        let running = self.groups.running();
+        let gone_back = running.iter().filter(|group| group.is_leader()).flat_map(|group| {
+            let all = group.gate().all_gone_back().into_iter();
+            all.map(|(other, back)| alone::went_back(self, group.id(), other, back.had))
+        });
+        let twins = self.identity.processes().twins().into_iter().map(|other| alone::twins(self, other));
+        let compared = running.iter().map(|group| (group.id(), group.agreement()));
+        let differing = compared.filter(|(_, agreement)| *agreement != Agreement::Whole);
+        let differing = differing
+            .map(|(group, agreement)| compare::describe(&agreement, group, |other| self.name_of(other)));
+        gone_back.chain(twins).chain(differing).collect()
+    }
+
+    fn named(&self, mut status: v1::GroupStatus) -> v1::GroupStatus {
+        status.leader = self.name_of(status.leader_id);
+        for replica in &mut status.replicas {
+            replica.node = self.name_of(replica.node_id);
+            replica.zone =
+                self.topology.node_by_id(replica.node_id).map(|node| node.zone.clone()).unwrap_or_default();
+        }
+        status
+    }
+}
+
+/// Warns before a group can take no more accounts.
+fn filling(group: &Group) -> Option<String> {
+    let accounts = group.state().ledger().account_count();
+    (accounts >= MAX_ACCOUNTS / 5 * 4).then(|| {
+        format!(
+            "group {}: it has {accounts} of {MAX_ACCOUNTS} accounts: journals with {FEW_ACCOUNTS} or more can use no new ones (ACCOUNTS_FULL)",
+            group.id()
+        )
+    })
+}
+
+/// The status of a group that does not run, from its log alone.
+fn quarantined_status(log: &SegmentLog, group: u32, message: String) -> v1::GroupStatus {
+    let state = log.state(group);
+    let index = |point: Option<tercet_storage::LogPoint>| point.map_or(0, |point| point.index);
+    v1::GroupStatus {
+        group,
+        role: "quarantined".into(),
+        term: state
+            .vote
+            .as_ref()
+            .and_then(|bytes| decode_vote(bytes).ok())
+            .map_or(0, |vote| vote.leader_id.term),
+        last_index: index(state.last),
+        flushed_index: index(state.durable_last),
+        committed_index: index(state.committed),
+        message,
+        ..Default::default()
+    }
+}

@@ -1,0 +1,20 @@
+//! The tests of whole nodes and clusters, as one program: linking one takes as long as linking any.
+
+mod answers;
+mod clocks;
+mod cluster;
+mod fuzz;
+mod identity;
+mod leadership;
+mod logging;
+mod membership;
+mod ownership;
+mod placement;
+mod quorum;
+mod raft_conformance;
+mod refusals;
+mod repair;
+mod stopping;
+mod support;
+mod takeover;
+mod topology;
