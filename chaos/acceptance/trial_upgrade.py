@@ -22,7 +22,7 @@ def replace(node, program):
 
 
 def raise_level(node):
-    return node.command("level", "raise", "--to", "2")
+    return node.command("level", "raise", "--to", "3")
 
 
 def refused_raise(node):
@@ -40,7 +40,7 @@ def trial(dir):
 
         for replaced, node in enumerate(nodes):
             done, said = raise_level(nodes[-1])
-            assert not done and "LEVEL_REFUSED" in said and f"{node.name} speaks level 1" in said, said
+            assert not done and "LEVEL_REFUSED" in said and f"{node.name} speaks level 2" in said, said
             replace(node, NEXT)
             before = load.acknowledged
             wait_for(f"appends go on with {replaced + 1} replaced", lambda: load.acknowledged > before + 100)
@@ -52,26 +52,26 @@ def trial(dir):
         starts = nodes[1].said().count("takes part")
         nodes[1].start()
         wait_for("a2 takes part", lambda: nodes[1].said().count("takes part") > starts, pause=0.002)
-        wait_for("the old version is registered", lambda: "a2 speaks level 1" in refused_raise(nodes[0]))
+        wait_for("the old version is registered", lambda: "a2 speaks level 2" in refused_raise(nodes[0]))
         cluster.whole(["a2"])
         replace(nodes[1], NEXT)
         sleeper = nodes[3]
         sleeper.terminate()
         assert sleeper.wait_exit() == 0
         said = wait_for("the level is raised", lambda: (r := raise_level(nodes[2])) and r[0] and r[1])
-        assert "level 2" in said, said
-        wait_for("every node knows", lambda: all("at level 2" in n.command("level", "show")[1] for n in nodes if n is not sleeper))
+        assert "level 3" in said, said
+        wait_for("every node knows", lambda: all("at level 3" in n.command("level", "show")[1] for n in nodes if n is not sleeper))
         load.stop()
         assert set(load.errors) <= RETRIED, load.errors
 
         # It has slept, and hears of the level from the others; a node that knows of it refuses by itself.
         sleeper.start()
-        assert sleeper.wait_exit() == EXIT_STOPPED and "the cluster is at level 2" in sleeper.said(), sleeper.said()[-600:]
+        assert sleeper.wait_exit() == EXIT_STOPPED and "the cluster is at level 3" in sleeper.said(), sleeper.said()[-600:]
         knows = nodes[0]
         knows.terminate()
         assert knows.wait_exit() == 0
         knows.start()
-        assert knows.wait_exit() == EXIT_DIRECTORY and "the cluster is at level 2" in knows.said(), knows.said()[-600:]
+        assert knows.wait_exit() == EXIT_DIRECTORY and "the cluster is at level 3" in knows.said(), knows.said()[-600:]
         for node in (sleeper, knows):
             node.start(program=NEXT)
         cluster.whole()

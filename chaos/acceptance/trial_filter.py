@@ -33,7 +33,8 @@ def forbid(call):
 
 def trial(dir):
     if os.environ.get("TERCET_DISK") == "portable":
-        return "skipped: the portable disk enters no ring"
+        print("SKIPPED trial_filter: the portable disk enters no ring")
+        return None
     with Cluster(dir, start=False) as cluster:
         node = cluster["a1"]
         command = [TERCET, "serve", "--topology", node.topology, "--node", "a1", "--data-dir", node.dir]

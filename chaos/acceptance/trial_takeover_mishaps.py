@@ -93,7 +93,9 @@ def trial(dir):
         laboratory(cluster, dir)
         full_disk(cluster, disk)
         majority_without_the_remote(cluster)
-        return "a copy fenced nobody; taken over " + ("on a full disk" if disk else "(no small file system here)")
+        if not disk:
+            print("SKIPPED trial_takeover_mishaps, its full disk: no namespace for small file systems here")
+        return "a copy fenced nobody; taken over" + (" on a full disk" if disk else "")
 
 
 if __name__ == "__main__":

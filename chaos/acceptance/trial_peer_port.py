@@ -8,7 +8,7 @@ import re
 
 from harness import ROOT, Client, Cluster, Refused, run
 
-LEVEL = int(re.search(r"FIRST: u16 = (\d+)", (ROOT / "node/src/level.rs").read_text()).group(1))
+LEVEL = int(re.search(r"FIRST: u16 = (\d+)", (ROOT / "node/ledger/src/level.rs").read_text()).group(1))
 MIB = 1 << 20
 
 

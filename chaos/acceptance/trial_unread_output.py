@@ -29,7 +29,7 @@ def trial(dir):
             pipes.append(reading)
             node.start(stdout=writing, stderr=writing)
             os.close(writing)
-        cluster.whole()
+        cluster.whole().raised()
         cluster["a1"].client.create_journal("j")
         for move in range(MOVES):
             cluster.transfer("a2" if move % 2 == 0 else "a1")

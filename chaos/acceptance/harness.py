@@ -418,6 +418,10 @@ class Node:
         except (Refused, grpc.RpcError):  # the latter from reflection, before the node listens
             return None
 
+    def levels(self):
+        """TopologyInfo: the cluster's `level`, and what each of `nodes` `speaks`, as far as this node knows."""
+        return eventually(lambda: self.client.call("GetTopology", self.client.type("GetTopologyRequest")(), service="Admin"))
+
     def group(self, number=0):
         status = self.status()
         return next((g for g in status.groups if g.group == number), None) if status else None
@@ -494,9 +498,21 @@ class Cluster:
         return "\n\n".join([*out, self.tail]) + "\n"
 
     def start(self, **how):
+        is_new = not any(node.process for node in self)
         for node in self:
             node.start(**how)
         self.whole()
+        if is_new:
+            self.raised()
+
+    def raised(self):
+        """Waits until a new cluster has raised itself to the level that its nodes speak, and every node knows."""
+
+        def knows(node):
+            known = node.levels()
+            return all(other.speaks == known.level for other in known.nodes)
+
+        wait_for("the new cluster has raised its level", lambda: all(map(knows, self)))
 
     def whole(self, names=None):
         """Waits until these nodes (all) run and say nothing to worry about, and one leads each group from its preferred place."""
