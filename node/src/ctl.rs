@@ -184,9 +184,13 @@ mod tests {
         }
         let documents = [
             include_str!("../../README.md"),
-            include_str!("../../SECURITY.md"),
-            include_str!("../CLEARING.md"),
-            include_str!("../FAILOVER.md"),
+            include_str!("../../docs/guarantees.md"),
+            include_str!("../../docs/clearing.md"),
+            include_str!("../../docs/deployment.md"),
+            include_str!("../../docs/operations.md"),
+            include_str!("../../docs/monitoring.md"),
+            include_str!("../../docs/disaster-recovery.md"),
+            include_str!("../../docs/security.md"),
         ];
         let mut texts: Vec<String> = documents
             .iter()

@@ -67,7 +67,7 @@ Examples:
 
 Roles: reader, writer and clearing-operator (they need journals), operator, security-admin, auditor, monitor. Whatever the table does not grant
 is refused, within a second also to connections that are open. Until there is a table, every certificate may do everything, and nothing needs
-an approval. SECURITY.md says what else can stand in it.")]
+an approval. docs/security.md says what else can stand in it.")]
 pub(crate) struct ApplyArgs {
     #[command(flatten)]
     endpoint: EndpointArgs,

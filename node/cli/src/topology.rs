@@ -71,9 +71,9 @@ pub(crate) struct TemplateArgs {
 Examples:
   tercet topology apply topology.toml
 
-The cluster's copy takes leader preferences, timing, new zones and new learners from the file; README says for every field whether
-anything changes it. A file that would change another one is refused (exit code 3), and nothing of it is taken. Addresses,
-[storage], [limits] and [security] stay each node's own matter. Timing holds on each node from its next start.")]
+The cluster's copy takes leader preferences, timing, new zones and new learners from the file; docs/deployment.md says for every
+field whether anything changes it. A file that would change another one is refused (exit code 3), and nothing of it is taken.
+Addresses, [storage], [limits] and [security] stay each node's own matter. Timing holds on each node from its next start.")]
 pub(crate) struct ApplyArgs {
     #[command(flatten)]
     endpoint: EndpointArgs,

@@ -281,7 +281,7 @@ mod tests {
 
     #[test]
     fn the_examples_of_the_clearing_guide_are_taken() {
-        let guide = include_str!("../../../CLEARING.md");
+        let guide = include_str!("../../../../docs/clearing.md");
         let lines = guide.lines().filter(|line| line.starts_with('{')).collect::<Vec<_>>().join("\n");
         let mut input = batches(&lines, 100);
         let mut lengths = Vec::new();
@@ -290,7 +290,7 @@ mod tests {
         }
         assert_eq!(
             lengths,
-            [2, 3, 1, 1],
+            [3, 3, 1, 1],
             "a POST is not in the request of its HOLD, and what ends a session is alone"
         );
     }
