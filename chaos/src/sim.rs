@@ -6,7 +6,7 @@
 //!
 //! A run forms one or two groups, lets clients work during the plan's faults (safety), heals a core of the nodes and demands that writes
 //! succeed there within a bound (liveness), heals the rest, and compares all replicas. The [`invariants`] are checked during the
-//! whole run, and the [checker](crate::checker) judges the clients' history at the end. Decision 0010 (`node/decisions`) lists what
+//! whole run, and the [checker](crate::checker) judges the clients' history at the end. docs/testing.md lists what
 //! is not simulated.
 //!
 //! Invariants: the plan decides everything; equal plans give equal traces, in any process under any load.

@@ -1,7 +1,7 @@
 //! What each fuzz target does with its bytes: the decoders of what this node has stored and of what other nodes send it.
 //!
 //! Shared by the targets in `fuzz_targets/`, which libFuzzer drives on a nightly toolchain, and by the ordinary tests
-//! (`tests/fuzz.rs`), which drive them over a corpus made from seeds. Invariant: whatever the bytes are, nothing panics, and
+//! (`tests/node/fuzz.rs`), which drive them over a corpus made from seeds. Invariant: whatever the bytes are, nothing panics, and
 //! nothing runs on or takes memory beyond what they hold; what decodes encodes to the same bytes.
 
 use std::collections::BTreeMap;

@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-/// An append makes many small allocations on the leader. The gain was only measured together with other changes: bench/TRIED.md.
+/// An append makes many small allocations on the leader. The gain was only measured together with other changes.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

@@ -1,6 +1,6 @@
 //! The wall clock, for recorded times and messages to people. Nothing else depends on it.
 //!
-//! Invariant: no safety decision reads it (decision 0016).
+//! Invariant: no safety decision reads it (docs/design/replication.md).
 
 use std::sync::{Arc, LazyLock};
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -9,7 +9,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 pub type Clock = Arc<dyn Fn() -> i64 + Send + Sync>;
 
 /// An environment variable for tests: the number of milliseconds by which this process' wall clock is wrong. Only recorded times
-/// and events use the wall clock, so a skew is never unsafe (decision 0016).
+/// and events use the wall clock, so a skew is never unsafe (docs/design/replication.md).
 const TEST_CLOCK_SKEW: &str = "TERCET_TEST_CLOCK_SKEW_MS";
 
 /// Microseconds since 1970, UTC.

@@ -1,4 +1,4 @@
-//! Takeovers: how a new epoch of the ledger begins after the loss of the city (decision 0045).
+//! Takeovers: how a new epoch of the ledger begins after the loss of the city (docs/design/takeover.md).
 //!
 //! | file | purpose |
 //! |---|---|

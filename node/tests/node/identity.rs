@@ -52,12 +52,13 @@ enum End {
     Silent(&'static str),
 }
 
-/// The table of decision 0031.
+/// The table of docs/design/storage.md.
 fn expected(node: State, log: State, index: State, proof: State) -> End {
     match (node, log, index, proof) {
         (Empty, ..) => End::Silent("NODE is damaged"),
         (Another, ..) => End::Silent("belongs to node b1"),
-        // Nothing is left: a new directory. That the node is known by another one the cluster tells it (decision 0004).
+        // Nothing is left: a new directory. That the node is known by another one the cluster tells it
+        // (docs/design/replication.md).
         (Missing, Missing, Missing | Empty, Missing | Empty) => End::Starts,
         (Missing, Missing, Missing | Empty, _) => End::Silent("a proof"),
         (Missing, Missing, ..) => End::Silent("an index"),

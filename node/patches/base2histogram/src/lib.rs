@@ -2,7 +2,7 @@
 //!
 //! It takes the place of the crate of the same name (`[patch]` in the workspace's manifest), which makes the tables of all its
 //! sixteen resolutions when the first histogram is made: 27 MB a process, of which openraft uses 2 KB. Only what openraft calls is
-//! here; why this and not a copy of that crate is said in `node/decisions/0028`.
+//! here; why this and not a copy of that crate is said in `docs/architecture.md`.
 //!
 //! Invariant: nothing that is recorded can fail or panic; values beyond [`HIGHEST`] count as that.
 

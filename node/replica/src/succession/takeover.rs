@@ -1,4 +1,4 @@
-//! Lets the remote site continue alone after the city is lost: plan, pledge, record, write, open (decision 0045).
+//! Lets the remote site continue alone after the city is lost: plan, pledge, record, write, open (docs/design/takeover.md).
 //!
 //! ```text
 //! member --confirmed--> pledged: groups stopped --logs read--> record stored: next epoch --vote, members written--> member, leads

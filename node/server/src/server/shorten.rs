@@ -1,4 +1,4 @@
-//! Gives up the damaged end of a log, if a takeover was confirmed with `--accept-loss` (decision 0045).
+//! Gives up the damaged end of a log, if a takeover was confirmed with `--accept-loss` (docs/design/takeover.md).
 //!
 //! When the node starts again after its pledge, the log is copied up to its damage. The old log is kept as a whole, because it may hold later
 //! entries that can be salvaged.
