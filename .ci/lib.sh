@@ -47,8 +47,8 @@ skips_in() {
     sed -n "s/^SKIPPED:\? /$current_stage: /p" "$1" >> "$skips"
 }
 
-# Ends every process below this one: a trial has nodes, and cargo has compilers.
-end_children() {
+# Terminates every process below this one, and adds it to $terminated: a trial has nodes, and cargo has compilers.
+terminate_children() {
     local list child children
     for list in /proc/"$1"/task/*/children; do
         children=()
@@ -56,10 +56,20 @@ end_children() {
         for child in "${children[@]}"; do
             # Stopped first, so that it starts no other.
             kill -STOP "$child" 2> /dev/null || continue
-            end_children "$child"
+            terminate_children "$child"
+            terminated+=("$child")
             kill -TERM "$child" 2> /dev/null || true
             kill -CONT "$child" 2> /dev/null || true
         done
+    done
+}
+
+# Also waits, for ten seconds at most, until they have freed their ports and files. It does not kill them: one may have a disk to thaw.
+end_children() {
+    local child terminated=() deadline=$((SECONDS + 10))
+    terminate_children "$1"
+    for child in "${terminated[@]}"; do
+        while [ "$SECONDS" -lt "$deadline" ] && grep -qs '^State:.[^Z]' "/proc/$child/status"; do sleep 0.1; done
     done
 }
 
