@@ -2,6 +2,7 @@
 
 use clap::{Args, Subcommand};
 use serde_json::json;
+use tercet_proto::v1;
 
 use super::connect::EndpointArgs;
 use super::exit::Failure;
@@ -87,4 +88,14 @@ async fn show(args: ShowArgs) -> Result<(), Failure> {
         print(&format!("{} {speaks}", node.name))?;
     }
     Ok(())
+}
+
+/// What `tercet status` says of a cluster that could be raised. It is no warning: operators may keep the way back open on purpose.
+pub(crate) fn advice(topology: &v1::TopologyInfo) -> Option<String> {
+    // 0: not registered, as a node that is declared and has not joined yet.
+    let spoken = topology.nodes.iter().map(|node| node.speaks).filter(|speaks| *speaks > 0).min()?;
+    let level = topology.level;
+    (level > 0 && spoken > level).then(|| {
+        format!("the cluster is at level {level}, and its nodes speak level {spoken}: `tercet level raise` raises it for good")
+    })
 }

@@ -16,6 +16,7 @@ use tercet_proto::v1;
 
 use super::connect::EndpointArgs;
 use super::exit::Failure;
+use super::level;
 use super::output::{Column, counted, print, printable, table, utc};
 
 /// Full name of [`v1::NodeStatus`].
@@ -60,8 +61,10 @@ pub struct NodeView {
 /// No endpoint answers.
 pub(crate) async fn status(args: StatusArgs) -> Result<(), Failure> {
     let client = args.endpoint.connect()?;
-    let views = gather(&client).await?;
-    if args.json { print(&to_value(&views)?.to_string()) } else { print(&describe(&views)) }
+    let topology = client.topology().await?;
+    let advice = level::advice(&topology).map(|advice| format!("\n{advice}")).unwrap_or_default();
+    let views = ask_all(&client, topology.nodes).await;
+    print(&if args.json { to_value(&views)?.to_string() } else { describe(&views) + &advice })
 }
 
 /// Asks the cluster for its topology and every node of it for its status.
@@ -69,8 +72,11 @@ pub(crate) async fn status(args: StatusArgs) -> Result<(), Failure> {
 /// # Errors
 /// No endpoint answers.
 pub async fn gather(client: &Client) -> Result<Vec<NodeView>, Failure> {
-    let topology = client.topology().await?;
-    let asked = topology.nodes.into_iter().map(|info| async {
+    Ok(ask_all(client, client.topology().await?.nodes).await)
+}
+
+async fn ask_all(client: &Client, nodes: Vec<v1::NodeInfo>) -> Vec<NodeView> {
+    let asked = nodes.into_iter().map(|info| async {
         let status =
             match tokio::time::timeout(ANSWER_TIMEOUT, client.status(&client.endpoint_of(&info))).await {
                 Ok(Ok(status)) => Ok(status),
@@ -79,7 +85,7 @@ pub async fn gather(client: &Client) -> Result<Vec<NodeView>, Failure> {
             };
         NodeView { info, status }
     });
-    Ok(join_all(asked).await)
+    join_all(asked).await
 }
 
 /// The table, a line for each group's leader, and the nodes' warnings.

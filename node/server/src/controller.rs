@@ -51,11 +51,16 @@ const FORMING_PAUSE: Duration = Duration::from_millis(20);
 
 /// Starts the controller's tasks and the replica's upkeep; they end when the node stops.
 pub fn start(node: &Arc<Node>) {
+    start_forming_at(node, crate::level::SPOKEN);
+}
+
+/// Like [`start`]. A cluster that this node forms is raised to `form_level`.
+pub(crate) fn start_forming_at(node: &Arc<Node>, form_level: u16) {
     let reserve_bytes = node.topology.limits.disk_reserve_bytes;
     let tasks: [BoxFuture<'static, ()>; 13] = [
         Box::pin(ballast::keep(node.identity.dir().to_path_buf(), reserve_bytes)),
         Box::pin(take_part(node.clone())),
-        Box::pin(keep_registry(node.clone())),
+        Box::pin(keep_registry(node.clone(), form_level)),
         Box::pin(follow_group_zero(node.clone())),
         Box::pin(contact::notice_removal(node.clone())),
         Box::pin(note_how_far_the_log_is(node.clone())),
@@ -236,7 +241,7 @@ async fn admit(node: &Node, own: u64, voters: &[u64]) -> bool {
 /// On the leader of group 0: gives the cluster its id, and registers every node's incarnation at first sight. The first round comes
 /// quickly: if a directory is wiped before it is registered, its return is not noticed, although it may have acknowledged
 /// something.
-async fn keep_registry(node: Arc<Node>) {
+async fn keep_registry(node: Arc<Node>, form_level: u16) {
     let mut pause = FORMING_PAUSE;
     loop {
         tokio::time::sleep(pause).await;
@@ -265,7 +270,12 @@ async fn keep_registry(node: Arc<Node>) {
                 continue;
             }
             let topology = Box::new(node.topology.said().clone());
-            propose(&node, Command::FormCluster { cluster_id: rand::random(), topology }).await;
+            let cluster_id = rand::random();
+            // A migrated log has its registrations before it gets an id. That cluster is not new.
+            if missing.len() == node.topology.nodes.len() {
+                spawn_until_stopped(&node, Box::pin(level::raise_new(node.clone(), cluster_id, form_level)));
+            }
+            propose(&node, Command::FormCluster { cluster_id, topology }).await;
             continue;
         }
         if missing.is_empty() {

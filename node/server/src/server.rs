@@ -315,6 +315,18 @@ impl Server {
     /// # Errors
     /// As [`Server::start`].
     pub async fn start_with_clock(config: ServerConfig, clock: Clock) -> Result<Self, ServerError> {
+        Self::start_with(config, clock, crate::level::SPOKEN).await
+    }
+
+    /// Like [`Server::start`], but a new cluster that this node forms raises itself no higher than to `form_level`.
+    ///
+    /// # Errors
+    /// As [`Server::start`].
+    pub async fn start_forming_at(config: ServerConfig, form_level: u16) -> Result<Self, ServerError> {
+        Self::start_with(config, Arc::new(now_us), form_level).await
+    }
+
+    async fn start_with(config: ServerConfig, clock: Clock, form_level: u16) -> Result<Self, ServerError> {
         let ServerConfig { topology, node: name, data_dir, disk, joins, certs, distances } = config;
         topology.validate()?;
         let entry = topology.node(&name).cloned().ok_or_else(|| ServerError::UnknownNode {
@@ -368,7 +380,7 @@ impl Server {
                 node.fail(error.to_string());
             }
         }));
-        controller::start(&node);
+        controller::start_forming_at(&node, form_level);
         let mut tasks = JoinSet::new();
         let client_address = listeners.client_address;
         serve_all(&mut tasks, &node, listeners)?;

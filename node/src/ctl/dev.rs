@@ -14,7 +14,7 @@ use tercet_storage::disk::uring_available;
 use self::cluster::DevCluster;
 use self::delay::LinkDelay;
 use self::pki::Pki;
-use super::serve::StopSignals;
+use super::serve::{FormingArgs, StopSignals};
 use tercet_cli::exit::{Exit, Failure};
 use tercet_cli::money::format_count;
 use tercet_cli::output::{notice, print_aside};
@@ -62,6 +62,8 @@ pub(crate) struct DevArgs {
     /// Speaks only TLS, with certificates below the data directory
     #[arg(long)]
     tls: bool,
+    #[command(flatten)]
+    forming: FormingArgs,
 }
 
 /// Runs the cluster, loads the sample, shows and verifies it; serves until a signal unless `--once`.
@@ -79,8 +81,15 @@ pub(crate) async fn dev(args: DevArgs) -> Result<(), Failure> {
     topology.drills.allow = true;
     say_disk(&topology);
     let pki = args.tls.then(|| Pki::make(&args.data_dir.join("pki"), &topology)).transpose()?;
-    let cluster =
-        DevCluster::start(&topology, &args.data_dir, &args.link_delays, pki.as_ref(), port_hint).await?;
+    let cluster = DevCluster::start(
+        &topology,
+        &args.data_dir,
+        &args.link_delays,
+        pki.as_ref(),
+        port_hint,
+        args.forming.form_level,
+    )
+    .await?;
     for line in cluster.describe() {
         notice(&format!("tercet: {line}"));
     }

@@ -11,6 +11,7 @@ use tercet_storage::LogError;
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::identity::IdentityError;
+use crate::level;
 use crate::raft::runtime::{PANICKED, vital};
 use crate::server::{Server, ServerConfig, ServerError};
 use crate::topology_truth::TruthError;
@@ -43,6 +44,17 @@ pub(crate) struct ServeArgs {
     /// The directory with the node's certificates (see `tercet certs`); with them it speaks only TLS.
     #[arg(long, env = "TERCET_CERTS", value_name = "DIR")]
     certs: Option<PathBuf>,
+    #[command(flatten)]
+    forming: FormingArgs,
+}
+
+/// What only the first start of a cluster heeds.
+#[derive(Debug, Args)]
+pub(super) struct FormingArgs {
+    /// The level that a new cluster raises itself to; give it to every node. 1 lets older versions join. A cluster that exists keeps its level
+    #[arg(long, value_name = "LEVEL", default_value_t = level::SPOKEN,
+        value_parser = clap::value_parser!(u16).range(i64::from(level::FIRST)..=i64::from(level::SPOKEN)))]
+    pub(super) form_level: u16,
 }
 
 /// Serves until a signal or a storage failure.
@@ -57,10 +69,14 @@ pub(crate) async fn serve(args: ServeArgs) -> Result<(), Failure> {
     let certs = certs.map_err(|error| Failure::new(Exit::Directory, error.to_string()))?;
     let config =
         ServerConfig { joins: args.join, certs, ..ServerConfig::new(topology, args.node, args.data_dir) };
-    let server =
-        Server::start(config).await.map_err(|error| Failure::new(exit_of(&error), error.to_string()))?;
+    let server = Server::start_forming_at(config, args.forming.form_level)
+        .await
+        .map_err(|error| Failure::new(exit_of(&error), error.to_string()))?;
     notice(&format!("tercet: node {} serving clients on {}", server.node(), server.client_address()));
     notice(&format!("tercet: disk {}", server.disk_description()));
+    if let Some(warning) = option_env!("TERCET_COMPILER_WARNING") {
+        notice(&format!("tercet: {warning}"));
+    }
     let failure = tokio::select! {
         signal = stop.wait() => {
             notice(&format!("tercet: node {}: {signal}, stopping", server.node()));

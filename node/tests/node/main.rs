@@ -6,6 +6,7 @@ mod cluster;
 mod fuzz;
 mod identity;
 mod leadership;
+mod level;
 mod logging;
 mod membership;
 mod ownership;

@@ -1,9 +1,10 @@
-//! Raises the cluster's level once every node has been replaced by a newer version ([`crate::level`]).
+//! Raises the cluster's level once every node has been replaced by a newer version, and that of a new cluster at once ([`crate::level`]).
 //!
-//! Invariant: a node that learns of a level which it does not support stops, whether it has applied that level or only heard of it.
+//! Invariants: only the node that has formed a cluster raises it unasked, and only right then; a node that learns of a level which it does not support stops, whether it has applied that level or only heard of it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
@@ -14,6 +15,10 @@ use crate::ledger::{Command, Outcome, PreparedCommand};
 use crate::node::Node;
 use crate::raft::proposer::Proposed;
 use crate::topology_truth::ensure_spoken;
+
+/// For how long after its forming a cluster is new. Later its operators may rely on its level.
+const NEW_FOR: Duration = Duration::from_secs(60);
+const NEW_POLL: Duration = Duration::from_millis(50);
 
 /// Stops this node if the cluster's level is too high for it. This happens when an old version starts on a directory that was
 /// offline while the cluster was raised: it would not understand its log.
@@ -53,6 +58,35 @@ pub async fn raise(node: &Node, level: u32) -> Result<u16, Refusal> {
         Proposed::Done { .. } => Err(Refusal::new(Reason::Internal, "", "another outcome than was proposed")),
         Proposed::NotLeader(_) => Err(Refusal::new(Reason::NoLeader, "", "leadership has just moved")),
         Proposed::Unknown(why) => Err(Refusal::new(Reason::OutcomeUnknown, "", why)),
+    }
+}
+
+/// Raises the cluster that this node is forming with `cluster_id`, once every voter is registered: to `form_level`, or to what all of
+/// them speak. Does nothing if another id is chosen. If this node does not lead in time, `tercet status` advises the command.
+pub(super) async fn raise_new(node: Arc<Node>, cluster_id: [u8; 16], form_level: u16) {
+    let began = Instant::now();
+    while began.elapsed() < NEW_FOR {
+        tokio::time::sleep(NEW_POLL).await;
+        let Ok(zero) = node.group_zero() else { continue };
+        let spoken: Option<Vec<u16>> = {
+            let ledger = zero.state().ledger();
+            match ledger.cluster_id() {
+                None => continue,
+                Some(chosen) if chosen != cluster_id => return,
+                Some(_) => {
+                    node.topology.voters().map(|voter| Some(ledger.registered(voter.id)?.level)).collect()
+                }
+            }
+        };
+        let Some(level) = spoken.map(|spoken| spoken.into_iter().fold(form_level, u16::min)) else {
+            continue;
+        };
+        if level <= crate::level::FIRST {
+            return;
+        }
+        if zero.is_leader() && raise(&node, level.into()).await.is_ok() {
+            return node.event(0, "level", format!("the new cluster is at level {level}"));
+        }
     }
 }
 

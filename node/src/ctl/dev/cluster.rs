@@ -32,6 +32,7 @@ impl DevCluster {
         delays: &[LinkDelay],
         pki: Option<&Pki>,
         port_hint: &str,
+        form_level: u16,
     ) -> Result<Self, Failure> {
         check_ports(topology, port_hint)?;
         let distances = Distances::new(topology, delays).map_err(Failure::input)?;
@@ -39,7 +40,10 @@ impl DevCluster {
         for config in &mut configs {
             config.certs = pki.map(|pki| pki.open(&config.node)).transpose()?;
         }
-        let started = join_all(configs.into_iter().map(|config| Box::pin(Server::start(config)))).await;
+        let started = join_all(
+            configs.into_iter().map(|config| Box::pin(Server::start_forming_at(config, form_level))),
+        )
+        .await;
         let mut servers = Vec::new();
         let mut failure = None;
         for result in started {
