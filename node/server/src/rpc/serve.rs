@@ -203,8 +203,8 @@ async fn revoked(
 
 /// Describes the services of the client port.
 ///
-/// Regression: where this stood twice in one function, the second builder wrote into the list that the first one had freed, and every
-/// node ended with SIGSEGV. No unsafe code was involved: valgrind shows it in what rustc 1.95 makes of it in a release.
+/// Never inlined: where this stands twice in one function, Rust 1.95 and 1.96 let the second builder write into the list that the first one
+/// has freed (rust-lang/rust#155241).
 #[inline(never)]
 fn reflection() -> tonic_reflection::server::Builder<'static> {
     tonic_reflection::server::Builder::configure()
