@@ -2,7 +2,7 @@
 //!
 //! Invariants:
 //! - One entry has exactly one encoding: equal content (G3) means equal bytes, so the content hash decides it.
-//! - [`EntryView::parse`] accepts only bytes that [`encode_entry`] can produce, except that only encoding checks the balance of
+//! - [`EntryView::parse`] accepts only bytes that [`encode_stored_entry`] can produce, except that only encoding checks the balance of
 //!   debits and credits; parsing never panics, whatever the bytes.
 //! - A stored form never changes under its version byte.
 //!
@@ -43,7 +43,7 @@ pub use creation::{
     check_journal_name,
 };
 pub use date::BusinessDate;
-pub use encode::encode_entry;
+pub use encode::{encode_entry, encode_stored_entry, hidden_accounts};
 pub use extras::{AccountLimit, AccountRuleView, BodyView, Extras, LinkView};
 pub use hash::{EntryHasher, HASH_BYTES, Hash, Sha256, StorePart, chain, sha256, store_part};
 pub use lanes::HashedEntry;

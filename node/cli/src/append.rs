@@ -237,6 +237,11 @@ async fn append_all(
     let mut lines = Lines::new();
     let mut replaced = args.receipts.as_deref().map(Replaced::create).transpose()?;
     while let Some(mut batch) = input.next_batch()? {
+        for (account, invalid) in batch.hidden_accounts(&file) {
+            if !client.balances(&batch.journal, Some(account)).await.is_ok_and(|known| !known.is_empty()) {
+                return Err(invalid.into());
+            }
+        }
         let acknowledged = progress.of(client, &batch.journal).await?;
         let dates: Vec<String> = batch.entries.iter().map(|entry| entry.business_date.clone()).collect();
         let request = v1::AppendRequest {

@@ -21,15 +21,38 @@ use crate::v1::{Entry, Posting, References};
 /// # Errors
 /// A [`Refusal`] that names the first invalid field, relative to the entry. `out` is unchanged then.
 pub fn encode_entry(entry: &Entry, out: &mut Vec<u8>) -> Result<(), Refusal> {
+    encode_with(entry, is_new_account, out)
+}
+
+/// Like [`encode_entry`], but accounts may have hidden characters, as those of a migrated journal may.
+///
+/// # Errors
+/// As [`encode_entry`].
+pub fn encode_stored_entry(entry: &Entry, out: &mut Vec<u8>) -> Result<(), Refusal> {
+    encode_with(entry, |account| is_name(account, MAX_ACCOUNT_BYTES), out)
+}
+
+/// The accounts of an entry's postings that only [`encode_stored_entry`] accepts.
+pub fn hidden_accounts(entry: &Entry) -> impl Iterator<Item = &str> {
+    let accounts = entry.postings.iter().map(|posting| posting.account.as_str());
+    accounts.filter(|account| !is_new_account(account) && is_name(account, MAX_ACCOUNT_BYTES))
+}
+
+fn encode_with(entry: &Entry, is_account: impl Fn(&str) -> bool, out: &mut Vec<u8>) -> Result<(), Refusal> {
     let start = out.len();
-    let written = write_entry(entry, start, out);
+    let written = write_entry(entry, start, is_account, out);
     if written.is_err() {
         out.truncate(start);
     }
     written
 }
 
-fn write_entry(entry: &Entry, start: usize, out: &mut Vec<u8>) -> Result<(), Refusal> {
+fn write_entry(
+    entry: &Entry,
+    start: usize,
+    is_account: impl Fn(&str) -> bool,
+    out: &mut Vec<u8>,
+) -> Result<(), Refusal> {
     let (kind, shape) = check_kind(entry.kind)?;
     check_key(&entry.key)?;
     let date = check_date(&entry.business_date)?;
@@ -48,7 +71,7 @@ fn write_entry(entry: &Entry, start: usize, out: &mut Vec<u8>) -> Result<(), Ref
     out.push(u8::try_from(entry.postings.len()).unwrap_or(0));
     let mut totals = Totals::default();
     for (at, posting) in entry.postings.iter().enumerate() {
-        write_posting(posting, at, &mut totals, out)?;
+        write_posting(posting, at, &is_account, &mut totals, out)?;
     }
     totals.check()?;
     write_references(entry.references.as_ref(), out)?;
@@ -122,13 +145,14 @@ fn check_posting_count(kind: Kind, shape: Shape, count: usize) -> Result<(), Ref
 fn write_posting(
     posting: &Posting,
     at: usize,
+    is_account: impl Fn(&str) -> bool,
     totals: &mut Totals,
     out: &mut Vec<u8>,
 ) -> Result<(), Refusal> {
     let refuse = |reason, name: &str, message: String| {
         Err(Refusal::new(reason, format!("postings[{at}].{name}"), message))
     };
-    if !is_new_account(&posting.account) {
+    if !is_account(&posting.account) {
         return refuse(Reason::AccountInvalid, "account", name_fault(&posting.account, MAX_ACCOUNT_BYTES));
     }
     let side = match Side::try_from(posting.side) {

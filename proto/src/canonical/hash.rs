@@ -8,7 +8,7 @@ use std::ops::Deref;
 
 use aws_lc_rs::digest::{Context, Digest, SHA256, digest};
 
-use super::{AUTHOR_BYTES_MAX, EntryResult, STORE_PART_BYTES_MAX, encode_entry};
+use super::{AUTHOR_BYTES_MAX, EntryResult, STORE_PART_BYTES_MAX, encode_stored_entry};
 use crate::refusal::Refusal;
 use crate::v1::Entry;
 
@@ -110,10 +110,10 @@ impl EntryHasher {
     /// Hashes the content of a client's entry.
     ///
     /// # Errors
-    /// As [`encode_entry`].
+    /// As [`encode_stored_entry`].
     pub fn of(entry: &Entry) -> Result<Self, Refusal> {
         let mut client = Vec::new();
-        encode_entry(entry, &mut client)?;
+        encode_stored_entry(entry, &mut client)?;
         client.truncate(client.len().saturating_sub(entry.payload.len()));
         Ok(Self::new(&client, &entry.payload))
     }

@@ -5,7 +5,7 @@
 //! Invariants: a batch is of one journal; it is complete and valid before anything of it is sent; every entry keeps its line
 //! number; a batch never exceeds the limits of one request; memory is bounded by one batch and one line.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{BufRead, Read};
 
 use prost::Message;
@@ -75,6 +75,20 @@ impl Batch {
         let (at, rest) = field.strip_prefix("entries[")?.split_once(']')?;
         let line = *self.lines.get(at.parse::<usize>().ok()?)?;
         Some((line, rest.strip_prefix('.').unwrap_or(rest)))
+    }
+
+    /// The accounts with hidden characters, each with the error of its first line. Only a journal that has them already takes them.
+    pub(crate) fn hidden_accounts(&self, file: &str) -> Vec<(&str, InputError)> {
+        let mut found: Vec<(&str, InputError)> = Vec::new();
+        let mut seen = BTreeSet::new();
+        for (entry, &line) in self.entries.iter().zip(&self.lines) {
+            for account in canonical::hidden_accounts(entry).filter(|account| seen.insert(*account)) {
+                let refusal = canonical::encode_entry(entry, &mut Vec::new()).err();
+                let why = refusal.as_ref().map(describe_refusal).unwrap_or_default();
+                found.push((account, InputError::Line { file: file.to_owned(), line, why }));
+            }
+        }
+        found
     }
 
     /// Whether an entry may be in the same request as those before it. What ends a session comes alone, and no entry is about another one of its
@@ -220,7 +234,8 @@ impl<R: BufRead> Batches<R> {
                 continue;
             }
             let entry = json::entry_from_json(&text).map_err(|error| self.at_line(error.to_string()))?;
-            canonical::encode_entry(&entry, &mut Vec::new())
+            // Whether an account may have hidden characters depends on the journal: see `Batch::hidden_accounts`.
+            canonical::encode_stored_entry(&entry, &mut Vec::new())
                 .map_err(|refusal| self.at_line(describe_refusal(&refusal)))?;
             return Ok(Some(Item { line: self.line, journal, entry, salvaged }));
         }

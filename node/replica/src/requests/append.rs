@@ -3,12 +3,15 @@
 //! Invariants: a request is validated and encoded once, before it is admitted; a request is applied completely or not at all; the
 //! receipt for a known key is rebuilt from the log, so it is always the same.
 
+use std::collections::BTreeSet;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use tercet_proto::canonical::{BusinessDate, CurrencySpec, Hash, JournalRules, JournalSettings, Refused};
+use tercet_proto::canonical::{
+    BusinessDate, CurrencySpec, Hash, JournalRules, JournalSettings, Refused, hidden_accounts,
+};
 use tercet_proto::limits::{
     MAX_JOURNAL_NAME_BYTES, MAX_REQUEST_BYTES, MAX_TARGETS_BYTES, RESERVED_JOURNAL_PREFIX,
 };
@@ -23,7 +26,7 @@ use super::reader::{LOOK_UPS, Originals, Reader, journal_not_found, show_created
 use super::route::{Effect, Local, REQUEST_TIMEOUT, route};
 use super::size::ensure_receipts_fit;
 use super::{Caller, Forward, refuse};
-use crate::ledger::{Command, EntryOutcome, LedgerError, Outcome, PreparedCommand};
+use crate::ledger::{Command, EntryOutcome, Journal, LedgerError, Outcome, PreparedCommand};
 use crate::placement::Class;
 use crate::raft::group::{Group, NoReadPoint};
 use crate::raft::network::upload::WHOLE_BYTES_MAX;
@@ -56,7 +59,9 @@ pub async fn append<W: Forward>(
     if caller.hops > 0 && request.journal.starts_with(RESERVED_JOURNAL_PREFIX) {
         return Box::pin(append_to_system(replica, way, &caller, &request)).await;
     }
-    let prepared = Arc::new(PreparedCommand::append_by(&request, caller.author()).map_err(refuse)?);
+    let prepared = PreparedCommand::append_by(&request, caller.author())
+        .or_else(|refusal| prepare_for_known_accounts(replica, &request, caller.author(), refusal));
+    let prepared = Arc::new(prepared.map_err(refuse)?);
     let zones = replica.topology.zones.iter().map(|zone| zone.name.as_str());
     ensure_receipts_fit(&request, zones).map_err(refuse)?;
     let bytes = bytes_in_work(&request, &prepared);
@@ -68,6 +73,32 @@ pub async fn append<W: Forward>(
     let effect = Effect::Writes(prepared.len_bytes());
     let forward = |to| way.append(to, &caller, &request, effect);
     route(replica, &group, caller.hops, effect, local, forward).await
+}
+
+/// A migrated journal may have accounts with hidden characters. Their entries can be repeated and their money moved, but no further such
+/// account is opened. `refusal` is what the rules for new accounts say.
+#[cold]
+fn prepare_for_known_accounts(
+    replica: &Replica,
+    request: &v1::AppendRequest,
+    author: &str,
+    refusal: Refusal,
+) -> Result<PreparedCommand, Refusal> {
+    let hidden: BTreeSet<&str> = request.entries.iter().flat_map(hidden_accounts).collect();
+    let has_all = |group: &Arc<Group>| {
+        let ledger = group.state().ledger();
+        let has = |journal: &Journal, account| !journal.balances(Some(account), None, 1, u64::MAX).is_empty();
+        ledger
+            .journal(&request.journal)
+            .is_some_and(|journal| hidden.iter().all(|account| has(journal, account)))
+    };
+    if refusal.reason == Reason::AccountInvalid
+        && !hidden.is_empty()
+        && replica.groups.running().iter().any(has_all)
+    {
+        return PreparedCommand::append_to_known_accounts(request, author);
+    }
+    Err(refusal)
 }
 
 /// How much memory a request may need: the entries that it is about are read and proposed with it.

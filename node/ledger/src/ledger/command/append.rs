@@ -5,7 +5,7 @@
 use std::sync::OnceLock;
 
 use prost::Message;
-use tercet_proto::canonical::{AUTHOR_BYTES_MAX, check_journal_name, encode_entry};
+use tercet_proto::canonical::{AUTHOR_BYTES_MAX, check_journal_name, encode_entry, encode_stored_entry};
 use tercet_proto::limits::{
     MAX_REQUEST_BYTES, MAX_REQUEST_ENTRIES, MAX_TARGETS_BYTES, RESERVED_JOURNAL_PREFIX,
 };
@@ -34,11 +34,46 @@ impl PreparedCommand {
     /// # Errors
     /// A [`Refusal`] naming the field at fault.
     pub fn append_by(request: &AppendRequest, author: &str) -> Result<Self, Refusal> {
-        if request.journal.starts_with(RESERVED_JOURNAL_PREFIX) {
-            let message = format!("journals that begin with {RESERVED_JOURNAL_PREFIX} are the system's");
-            return Err(Refusal::new(Reason::JournalReserved, "journal", message));
-        }
-        Self::encode(request, author)
+        check_not_reserved(&request.journal)?;
+        Self::encode(request, author, encode_entry)
+    }
+
+    /// Like [`PreparedCommand::append_by`], but accounts may have hidden characters. The caller checks that the journal has those accounts
+    /// already.
+    ///
+    /// # Errors
+    /// A [`Refusal`] naming the field at fault.
+    pub fn append_to_known_accounts(request: &AppendRequest, author: &str) -> Result<Self, Refusal> {
+        check_not_reserved(&request.journal)?;
+        Self::encode(request, author, encode_stored_entry)
+    }
+
+    /// An append of `entry_count` entries that are encoded already, one after the other, without an author. They are not validated.
+    ///
+    /// # Errors
+    /// The journal's name is invalid, or the entries are too large.
+    pub fn append_encoded(
+        journal: &str,
+        asked: DurabilityClass,
+        entry_count: usize,
+        client_parts: &[u8],
+    ) -> Result<Self, Refusal> {
+        check_journal_name(journal, "journal")?;
+        let class = check_class(asked.into())?;
+        let on_refusal = check_on_refusal(OnRefusal::RefuseAll.into())?;
+        let mut bytes = Vec::with_capacity(client_parts.len() + 128);
+        frame(&mut bytes, KIND_APPEND, |out| {
+            put_name(out, journal);
+            out.extend_from_slice(&[class, on_refusal]);
+            put_name(out, "");
+            // The frame is refused if either needs more than 32 bits.
+            for number in [entry_count, client_parts.len()] {
+                out.extend_from_slice(&u32::try_from(number).unwrap_or(u32::MAX).to_le_bytes());
+            }
+            out.extend_from_slice(client_parts);
+            out.extend_from_slice(&NO_WITNESSES);
+        })?;
+        Ok(Self { bytes, journal: Some(journal.to_owned()), entry_count, asked, class: OnceLock::new() })
     }
 
     /// Like [`PreparedCommand::append_by`], but also accepts the system's own journals.
@@ -46,10 +81,14 @@ impl PreparedCommand {
     /// # Errors
     /// A [`Refusal`] naming the field at fault.
     pub fn system_append(request: &AppendRequest, author: &str) -> Result<Self, Refusal> {
-        Self::encode(request, author)
+        Self::encode(request, author, encode_entry)
     }
 
-    fn encode(request: &AppendRequest, author: &str) -> Result<Self, Refusal> {
+    fn encode(
+        request: &AppendRequest,
+        author: &str,
+        encode_entry: impl Fn(&Entry, &mut Vec<u8>) -> Result<(), Refusal>,
+    ) -> Result<Self, Refusal> {
         debug_assert!(author.len() <= AUTHOR_BYTES_MAX, "{author}");
         check_journal_name(&request.journal, "journal")?;
         let class = check_class(request.durability_class)?;
@@ -113,6 +152,14 @@ impl PreparedCommand {
         })?;
         Ok(Self { bytes: with, ..self.clone() })
     }
+}
+
+fn check_not_reserved(journal: &str) -> Result<(), Refusal> {
+    if journal.starts_with(RESERVED_JOURNAL_PREFIX) {
+        let message = format!("journals that begin with {RESERVED_JOURNAL_PREFIX} are the system's");
+        return Err(Refusal::new(Reason::JournalReserved, "journal", message));
+    }
+    Ok(())
 }
 
 fn check_class(class: i32) -> Result<u8, Refusal> {
