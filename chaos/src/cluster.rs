@@ -3,3 +3,8 @@
 pub mod loop_disk;
 pub mod packets;
 pub mod process;
+
+// Their paths in commit 0160162.
+pub use crate::members::{Member, Members};
+pub use crate::namespace;
+pub use tercet_testbed::child;

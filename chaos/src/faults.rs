@@ -9,7 +9,6 @@ use std::time::{Duration, Instant};
 
 use tokio::task::JoinSet;
 
-use crate::blow::{Blow, Target, Wire};
 use crate::cluster::process::ProcessCluster;
 use crate::error::ClusterError;
 use crate::history::{Recorder, Takeover};
@@ -18,6 +17,9 @@ use crate::probe::{BlackholeProof, prove};
 use crate::scenario::{Step, When};
 use crate::workload::JOURNAL;
 use tercet_testbed::proxy::{Endpoint, LinkFault};
+
+// Their paths in commit 0160162.
+pub use crate::blow::{Blow, Party, Target, Wire};
 
 /// How long a step with `on = "acknowledgement"` waits for an acknowledgement.
 const ACKNOWLEDGEMENT_PATIENCE: Duration = Duration::from_secs(30);

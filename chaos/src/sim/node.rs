@@ -30,15 +30,17 @@ use tercet_storage::{ClosedLog, LostRecord, SegmentLog, StoreId};
 use tokio::time::sleep;
 
 use super::carrier::SimCarrier;
-use super::common::Common;
 use super::disk::{Durable, PacedDisk, drive};
 use super::epochs::KeptEpoch;
 use super::net::{Door, Target};
 use super::proofs::KeptProofs;
 use super::rot::{self, Reach};
 use super::standing::Standings;
-use super::trace::EPOCH_US;
 use failing::{Failing, Told};
+
+// Their paths in commit 0160162.
+pub use super::common::Common;
+pub use super::trace::EPOCH_US;
 
 /// How often nodes greet each other, whatever their state.
 const GREETING_PAUSE: Duration = Duration::from_secs(2);

@@ -343,7 +343,8 @@ async fn begin(params: GroupParams, restored: Option<Box<Ledger>>) -> Result<Sta
 }
 
 /// Whether a group must stay out of service because some of its records are lost.
-fn is_held_back(log: &SegmentLog, group: u32) -> bool {
+#[must_use]
+pub fn is_held_back(log: &SegmentLog, group: u32) -> bool {
     log.is_damaged(group) && !Mutant::QuarantinedAcknowledges.is_planted()
 }
 

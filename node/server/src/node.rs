@@ -10,7 +10,6 @@ use tokio::sync::{broadcast, watch};
 
 use crate::access::Table;
 use crate::audit::Audit;
-use crate::clock::now_us;
 use crate::descriptors::Descriptors;
 use crate::doors::Doors;
 use crate::drill::Faults;
@@ -19,6 +18,9 @@ use crate::metrics::Metrics;
 use crate::raft::network::peers::Peers;
 use crate::raft::runtime::{PANICKED, vital};
 use crate::replica::{Replica, Reports};
+
+// Their paths in commit 0160162.
+pub use crate::clock::now_us;
 
 /// A replica with its ports and connections. Dereferences to the replica.
 pub struct Node {

@@ -5,7 +5,7 @@
 
 pub mod admin;
 mod answers;
-mod append;
+pub mod append;
 mod append_stream;
 mod approve;
 mod audit;
@@ -18,6 +18,7 @@ pub mod ledger;
 mod named;
 mod patient;
 pub mod peer;
+pub mod read;
 mod record;
 pub mod serve;
 mod stopping;
@@ -34,10 +35,14 @@ use tonic::{Request, Response, Status};
 use self::bodies::Visitor;
 use crate::node::Node;
 use crate::raft::group::Group;
+use crate::requests;
 use crate::requests::asker::Asker;
 use crate::requests::forward::AUTHOR;
 pub use crate::requests::forward::HOPS;
-use crate::requests::{self, Caller};
+
+// Their paths in commit 0160162.
+pub use crate::requests::{Caller, route};
+pub use tercet_proto::client::{LEADER_ID_METADATA as LEADER_ID, LEADER_METADATA as LEADER};
 
 fn number_in(metadata: &MetadataMap, key: &str) -> Option<u64> {
     metadata.get(key).and_then(|value| value.to_str().ok()?.parse().ok())

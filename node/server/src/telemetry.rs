@@ -17,10 +17,12 @@ use tokio::task::JoinSet;
 
 use crate::doors::Doorway;
 use crate::epoch;
-use crate::metrics::{Metrics, resident_bytes};
 use crate::node::Node;
 use crate::placement::Class;
 use crate::replica::groups::Standing;
+
+// Their paths in commit 0160162.
+pub use crate::metrics::{Metrics, resident_bytes};
 
 fn read_gauges(node: &Node, metrics: &Metrics) {
     let signed = |value: u64| i64::try_from(value).unwrap_or(i64::MAX);

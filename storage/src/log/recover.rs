@@ -22,7 +22,6 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Condvar, Mutex};
 
 use super::committer::{Committer, Head, Start};
-use super::finding::{Finding, LostRecord, Verdict};
 use super::housekeeper;
 use super::options::LogOptions;
 use super::shared::{Jobs, Segments, Shared, State, Told, VoteWork, Work};
@@ -35,6 +34,9 @@ use crate::types::{GroupId, StoreId};
 use outcome::Resume;
 pub(crate) use outcome::Walked;
 use walk::Walk;
+
+// Their paths in commit 0160162.
+pub use super::finding::{Finding, LostRecord, NamedRecord, RotReason, Verdict};
 
 /// The file with the store's id.
 const STORE_NOTE: &str = "STORE";

@@ -18,9 +18,12 @@ use tokio::time::Instant;
 use super::runtime::watch;
 use crate::clock::Clock;
 use crate::placement::{
-    self, Class, Clocks, GoneBack, Lacking, Moment, Offset, Placed, Policy, ProofPart, Reading, Readings,
-    Release, Released, Remembered, TermStart, Voter, Watermarks,
+    self, Class, Clocks, GoneBack, Moment, Offset, Placed, Policy, Reading, Readings, Released, Remembered,
+    TermStart, Voter, Watermarks,
 };
+
+// Their paths in commit 0160162.
+pub use crate::placement::{Lacking, ProofPart, Release};
 
 /// A reply that waits for its entries to be placed.
 pub type Held = Box<dyn FnOnce(Release) + Send>;

@@ -28,6 +28,9 @@ use super::Replica;
 use super::groups::{Quarantine, Standing};
 use crate::raft::vote_after_loss;
 
+// Their paths in commit 0160162.
+pub use super::is_held_back;
+
 /// Pause before the voters are asked again.
 const PAUSE: Duration = Duration::from_millis(300);
 /// Stands for the unknown term of an entry that is kept.

@@ -36,7 +36,7 @@ const GROUPS_AT_ONCE: usize = 8;
 ///
 /// # Errors
 /// CONSISTENCY_INVALID.
-pub(super) fn consistency(value: i32) -> Result<v1::Consistency, Refusal> {
+pub fn consistency(value: i32) -> Result<v1::Consistency, Refusal> {
     v1::Consistency::try_from(value).map_err(|_| {
         Refusal::new(Reason::ConsistencyInvalid, "consistency", format!("{value} is no consistency"))
     })

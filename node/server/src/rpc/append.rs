@@ -13,6 +13,9 @@ use crate::node::Node;
 use crate::requests::size::receipts_bytes;
 use crate::requests::{self, Caller};
 
+// Their paths in commit 0160162.
+pub use crate::requests::append::{append, create_journal, group_of_journal};
+
 /// Up to this many entries, the receipts are counted when they are sent. For more, memory is reserved in advance.
 const RECEIPTS_LOOSE: usize = 64;
 
@@ -39,7 +42,7 @@ pub(super) fn room_for_receipts(
 ///
 /// # Errors
 /// The reason for refusing the request, as a status.
-pub(super) async fn append(
+pub(super) async fn append_counted(
     node: &Node,
     caller: Caller,
     request: v1::AppendRequest,

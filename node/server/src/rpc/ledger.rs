@@ -13,7 +13,7 @@ use tercet_proto::v1::ledger_server::Ledger;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::answers::Room;
-use super::append::{append, room_for_receipts};
+use super::append::{append_counted, room_for_receipts};
 use super::bodies::Visitor;
 use super::in_work::Answered;
 use super::{answer, append_stream, asker_of, caller_of, entries, guard, refuse};
@@ -179,7 +179,7 @@ impl Ledger for LedgerService {
         let room = room_for_receipts(Visitor::of(&request), request.get_ref()).map_err(refuse)?;
         let request = request.into_inner();
         let journal = request.journal.clone();
-        let appended = append(&self.node, caller, request).await;
+        let appended = append_counted(&self.node, caller, request).await;
         match (room, appended) {
             (Some(held), Ok(appended)) => {
                 let held = held.shrunk(appended.encoded_len());
@@ -206,7 +206,7 @@ impl Ledger for LedgerService {
                 let _place = place;
                 let journal = request.journal.clone();
                 let (result, room) = match room {
-                    Ok(room) => (append(&service.node, caller, request).await, room),
+                    Ok(room) => (append_counted(&service.node, caller, request).await, room),
                     Err(refusal) => (Err(refuse(refusal)), None),
                 };
                 let (leader_id, epoch) = (service.leader_of(&journal), service.node.identity.epoch_number());

@@ -120,7 +120,8 @@ impl Forwarded {
             Ok(Some(request)) => {
                 self.pieces = None;
                 // Boxed, so that the handling of each piece does not carry its size.
-                match Box::pin(append::append(&self.service.node, self.caller.clone(), request)).await {
+                match Box::pin(append::append_counted(&self.service.node, self.caller.clone(), request)).await
+                {
                     Ok(appended) => Said::Appended(appended),
                     Err(status) => return Some(Err(status)),
                 }
