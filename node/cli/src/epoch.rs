@@ -62,13 +62,13 @@ pub(crate) struct RestoreArgs {
 pub(crate) fn epoch(command: &EpochCommand) -> Result<(), Failure> {
     match command {
         EpochCommand::Show(args) => {
-            let state = identity::epoch_of(&args.dir).map_err(|error| Failure::failed(error.to_string()))?;
+            let state = identity::epoch_of(&args.dir)?;
             print(&if args.json { to_json(&state).to_string() } else { describe(&state) })
         }
         EpochCommand::Restore(args) => {
             let record = args.certificate.as_deref().map(certificate::record_in).transpose()?;
             let state = record.map_or(State::FIRST, State::of);
-            identity::restore_epoch(&args.dir, &state).map_err(|error| Failure::failed(error.to_string()))?;
+            identity::restore_epoch(&args.dir, &state)?;
             print(&format!("EPOCH is written anew: {}", describe(&state)))
         }
     }

@@ -10,6 +10,7 @@ use tercet_proto::reason::Outcome;
 use tercet_proto::refusal::Refusal;
 use tercet_proto::tls::issue::IssueError;
 use tercet_proto::topology::TopologyError;
+use tercet_replica::identity::IdentityError;
 
 /// The exit codes, for `tercet --help`.
 pub const EXIT_CODES_HELP: &str = "\
@@ -22,8 +23,8 @@ Exit codes:
   5   verification failed: a replica's chain, entries or balances are not what they must be
   6   done in part: the message says what was refused
   70  the node stopped for good, because storage failed, or its whole directory was copied, put back or emptied: look before it is restarted
-  78  the data directory is not whole or is another node's, or a certificate does not fit: starting again does not help before somebody
-      has looked";
+  78  the data directory is not whole, is another node's or has an older or newer format, or a certificate does not fit: starting again
+      does not help before somebody has looked";
 
 /// The exit code of the process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -44,7 +45,7 @@ pub enum Exit {
     InPart,
     /// The node's storage failed.
     Storage,
-    /// The node's data directory is damaged or incomplete, or belongs to another node.
+    /// The node's data directory is damaged or incomplete, belongs to another node, or has another format.
     Directory,
 }
 
@@ -135,6 +136,13 @@ impl From<IssueError> for Failure {
             IssueError::Input(why) => Self::input(why),
             IssueError::Failed(why) => Self::failed(why),
         }
+    }
+}
+
+impl From<IdentityError> for Failure {
+    /// For commands that read a data directory offline.
+    fn from(error: IdentityError) -> Self {
+        Self::new(if error.is_other_format() { Exit::Directory } else { Exit::Failed }, error.to_string())
     }
 }
 

@@ -12,12 +12,13 @@ use serde_json::{Value, json};
 use tercet_storage::disk::{BLOCK_BYTES, Disk, DiskError, open_read_only};
 use tercet_storage::format::Kind;
 use tercet_storage::inspect::{BatchInfo, InspectReport, RecordInfo, inspect_each};
-use tercet_storage::{Finding, GroupId, GroupState, LogPoint};
+use tercet_storage::{Finding, GroupId, GroupState, LogError, LogPoint};
 
 pub(super) use self::meaning::describe;
 use self::meaning::{meaning, vote_meaning};
 use super::exit::Failure;
 use super::output::{Column, Lines, printable, table};
+use tercet_replica::identity::format::{self, FormatError};
 use tercet_replica::raft::codec::decode_vote;
 
 /// Arguments of `tercet inspect`.
@@ -50,6 +51,9 @@ pub(crate) struct InspectArgs {
 /// The directory holds no log, or cannot be read at all.
 pub(crate) fn inspect(args: &InspectArgs) -> Result<(), Failure> {
     let dir = log_dir(&args.dir)?;
+    let data_dir =
+        if dir == args.dir && dir.ends_with("log") { dir.parent().unwrap_or(&dir) } else { &args.dir };
+    format::check(data_dir)?;
     let failed = |error: &dyn std::fmt::Display| Failure::failed(format!("{}: {error}", dir.display()));
     let disk = open_read_only(&dir).map_err(|error| failed(&error))?;
     let (mut lines, mut written) = (Lines::new(), Ok(()));
@@ -60,7 +64,10 @@ pub(crate) fn inspect(args: &InspectArgs) -> Result<(), Failure> {
         }
     });
     written?;
-    let report = report.map_err(|error| failed(&error))?;
+    let report = report.map_err(|error| match error {
+        LogError::NewerFormat { .. } => FormatError::Newer(error.to_string()).of_dir(data_dir).into(),
+        error => failed(&error),
+    })?;
     let proofs = proof::of(&dir, &report);
     if args.json {
         write_json(&report, &mut lines)?;

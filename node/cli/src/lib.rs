@@ -15,6 +15,7 @@
 //! | `account`, `hold`, `reverse`, `day`, `positions` | clear: limits, holds, reversals, sessions, cut-offs |
 //! | `verify` | recomputes a journal on every replica |
 //! | `inspect`, `epoch` | read a node's data directory offline |
+//! | `migrate` | carries a stopped cluster of commit 0160162 over |
 //! | `connect`, `exit`, `output`, `money` | code that the verbs share |
 //! | `sample` | the payments that `tercet dev` loads |
 //!
@@ -41,6 +42,7 @@ mod inspect;
 pub mod journal;
 mod level;
 mod member;
+mod migrate;
 pub mod money;
 pub mod output;
 mod policy;
@@ -145,6 +147,8 @@ pub enum Verb {
     Verify(verify::VerifyArgs),
     /// Shows what is in a node's data directory, offline and read-only
     Inspect(inspect::InspectArgs),
+    /// Carries a stopped cluster of commit 0160162 over to today's format, offline
+    Migrate(migrate::MigrateArgs),
 }
 
 /// Runs a subcommand.
@@ -185,5 +189,6 @@ pub async fn run(verb: Verb) -> Result<(), Failure> {
         Verb::Epoch(command) => epoch::epoch(&command),
         Verb::Verify(args) => verify::verify(args).await,
         Verb::Inspect(args) => inspect::inspect(&args),
+        Verb::Migrate(args) => migrate::migrate(&args),
     }
 }

@@ -42,16 +42,16 @@ pub(crate) struct RejoinArgs {
 /// # Errors
 /// The directory is in use, is none, or belongs to the cluster's present epoch; or what the cluster refused.
 pub(crate) async fn rejoin(args: RejoinArgs) -> Result<(), Failure> {
-    let fault = |error: identity::IdentityError| Failure::failed(error.to_string());
+    identity::format::check(&args.data_dir)?;
     let is_empty = std::fs::read_dir(&args.data_dir).is_ok_and(|mut entries| entries.next().is_none());
-    if let Some(kept) = identity::finish_set_aside(&args.data_dir).map_err(fault)? {
+    if let Some(kept) = identity::finish_set_aside(&args.data_dir)? {
         // If the node has run since, `--discard` means its present directory, and nobody has said that this one is not needed.
         dispose(&kept, args.discard && is_empty)?;
     }
     if is_empty {
         return print(&format!("{} is empty already: start the node now", args.data_dir.display()));
     }
-    let old = Resting::find(&args.data_dir).map_err(fault)?;
+    let old = Resting::find(&args.data_dir)?;
     let client = args.endpoint.connect()?;
     let (cluster_id, epoch) = present_epoch(&client).await?;
     let refused = |why: String| Err(Failure::new(Exit::Refused, why));
@@ -72,7 +72,7 @@ pub(crate) async fn rejoin(args: RejoinArgs) -> Result<(), Failure> {
     };
     // If all was done before, only the directory is left.
     drop(change_all(&client, changes, |_, _| Ok(())).await?);
-    let kept = identity::set_aside(&args.data_dir, own.epoch.number).map_err(fault)?;
+    let kept = identity::set_aside(&args.data_dir, own.epoch.number)?;
     dispose(&kept, args.discard)?;
     print(&format!("start {node} now; `tercet failback` lets it vote when it has caught up"))
 }

@@ -42,6 +42,7 @@ use super::inspect::describe;
 use super::money::{format_amount, format_count};
 use super::output::{Column, Lines, hex, notice, table, utc};
 use tercet_ledger::placement::Voter;
+use tercet_replica::identity::format;
 use tercet_replica::succession::salvage::{Evidence, Found, History, Note, SalvageError, histories};
 
 /// How many entries are looked up at the same time.
@@ -88,6 +89,7 @@ struct Sum {
 /// # Errors
 /// The certificate is not that of the cluster at the endpoint; a directory is in use, or of another cluster or epoch.
 pub(crate) async fn salvage(args: SalvageArgs) -> Result<(), Failure> {
+    args.dirs.iter().try_for_each(|dir| format::check(dir))?;
     let record = record_in(&args.certificate)?;
     let client = args.endpoint.connect()?;
     let certified = client.certificate(record.number()).await?;

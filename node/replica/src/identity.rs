@@ -7,13 +7,17 @@
 //! | file | purpose |
 //! |---|---|
 //! | `file` | the file NODE, byte for byte |
+//! | `format` | recognises directories of an older or a newer format |
+//! | `migrated` | the file MIGRATED |
 //! | `history` | the node's epoch, and whether messages of other epochs count |
 //! | `offline` | reads and changes a directory while its node does not run |
 //! | `parts` | checks that NODE, log, index and proofs belong together |
 //! | `processes` | decides which process speaks for a node id after a directory was copied |
 
 mod file;
+pub mod format;
 mod history;
+pub mod migrated;
 mod offline;
 pub mod parts;
 pub mod processes;
@@ -33,6 +37,9 @@ use self::parts::{FoundLog, GoesOn, Noted, Traces, judge_log, judge_without_node
 use self::processes::{Process, Processes};
 use crate::epoch;
 use crate::level;
+
+/// The version in the headers of peer messages until the cluster's level is raised.
+pub const PROTOCOL_VERSION: u32 = level::FIRST as u32;
 
 /// Why a data directory cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -150,6 +157,7 @@ impl Identity {
     ) -> Result<Self, IdentityError> {
         let io = |source| IdentityError::Io { dir: dir.to_path_buf(), source };
         let damaged = |why| IdentityError::Damaged { dir: dir.to_path_buf(), node: node.into(), why };
+        format::check(dir)?;
         files::make_dir(dir).map_err(io)?;
         let lock = files::open_or_make(&dir.join("LOCK")).map_err(|error| io(of_file("LOCK", &error)))?;
         // The directory itself is locked, too: if LOCK alone were locked and deleted, a second process could write to the log.
@@ -179,7 +187,7 @@ impl Identity {
         };
         let epoch = history::open(dir, &file).map_err(damaged)?;
         let base = v1::Header {
-            protocol_version: level::FIRST.into(),
+            protocol_version: PROTOCOL_VERSION,
             cluster_id: file.cluster_id.clone().unwrap_or_default().into_bytes().into(),
             epoch: epoch.epoch.number,
             epoch_id: epoch.epoch.id_on_the_wire(),

@@ -98,6 +98,8 @@ pub struct Truth {
     timing: Timing,
     known: Mutex<Known>,
     refused: AtomicBool,
+    /// Whether the cluster was found at a level that this version does not speak.
+    outdated: AtomicBool,
 }
 
 #[derive(Default)]
@@ -149,6 +151,7 @@ impl Truth {
             timing,
             known: Mutex::new(known),
             refused: AtomicBool::new(false),
+            outdated: AtomicBool::new(false),
         })
     }
 
@@ -225,6 +228,20 @@ impl Truth {
         self.refused.load(Ordering::Acquire)
     }
 
+    /// Checks a level that the running node has learnt of.
+    ///
+    /// # Errors
+    /// This version does not speak it, so the node cannot continue.
+    pub fn on_level(&self, level: u16) -> Result<(), TruthError> {
+        ensure_spoken(level).inspect_err(|_| self.outdated.store(true, Ordering::Release))
+    }
+
+    /// Whether the cluster's level is the reason why the node stopped.
+    #[must_use]
+    pub fn is_outdated(&self) -> bool {
+        self.outdated.load(Ordering::Acquire)
+    }
+
     /// Whether another node's file differs while the cluster is not formed yet.
     #[must_use]
     pub fn is_disputed(&self) -> bool {
@@ -238,7 +255,7 @@ impl Truth {
     /// # Errors
     /// The node cannot continue.
     pub fn learn(&self, cluster: Cluster, applied: bool) -> Result<bool, TruthError> {
-        ensure_spoken(cluster.level)?;
+        self.on_level(cluster.level)?;
         let mut known = self.known();
         let is_old = known.cluster.as_ref().is_some_and(|old| old.version > cluster.version);
         if applied && known.kept < cluster.version {

@@ -31,6 +31,8 @@ use crate::data_dir::{self, DataDirError};
 use crate::descriptors::{Descriptors, TooFewDescriptors};
 use crate::doors::{Doors, Doorway};
 use crate::drill::Faults;
+use crate::identity::format::{self, FormatError};
+use crate::identity::migrated::Migrated;
 use crate::identity::parts::FoundLog;
 use crate::identity::{Drawn, Identity, IdentityError};
 use crate::metrics::Metrics;
@@ -184,6 +186,9 @@ pub enum ServerError {
 
 pub use stop::Stopped;
 
+// Their paths in commit 0160162.
+pub use crate::replica::geo_policy;
+
 /// A running node.
 pub struct Server {
     node: Arc<Node>,
@@ -238,6 +243,15 @@ impl Listeners {
     }
 }
 
+/// Checks, without changing anything, that this version may open a data directory with this topology.
+///
+/// # Errors
+/// It has an older or a newer format, its migration is unfinished, or its migrated logs need another topology.
+pub fn check_dir(dir: &Path, topology: &Topology) -> Result<(), ServerError> {
+    format::check_for_start(dir)?;
+    Migrated::read_unless_formed(dir)?.map_or(Ok(()), |migrated| Ok(migrated.ensure_fits(topology)?))
+}
+
 /// Removes the ballast if the disk is full, because the start needs some space.
 fn make_room(dir: &Path) {
     match ballast::give_up(dir, free_bytes(dir)) {
@@ -278,6 +292,7 @@ fn open_log(
     let mut vet = |report: Option<&RecoveryReport>| identity.vet_log(report.map(FoundLog::of));
     let (log, report) = SegmentLog::open_vetted(disk, options, &mut vet).map_err(|source| match source {
         LogError::Refused(why) => ServerError::Identity(identity.damaged(why)),
+        newer @ LogError::NewerFormat { .. } => FormatError::Newer(newer.to_string()).of_dir(dir).into(),
         source => ServerError::Log { dir: dir.to_path_buf(), source },
     })?;
     let remarkable = |finding: &&Finding| finding.verdict != Verdict::EndOfLog;
@@ -339,6 +354,7 @@ impl Server {
             let (dir, subject) = (certs.dir().to_owned(), certs.current().subject.clone());
             return Err(ServerError::Certs { node: name, dir, name: subject.name });
         }
+        check_dir(&data_dir, &topology)?;
         let descriptors = Descriptors::claim()?;
         let listeners = Listeners::bind(&entry, topology.security.insecure, certs.is_some()).await?;
         data_dir::prepare(&data_dir)?;
@@ -420,6 +436,12 @@ impl Server {
             Some(reason) => reason,
             None => std::future::pending().await,
         }
+    }
+
+    /// Whether the node cannot continue because the cluster's level needs a newer version.
+    #[must_use]
+    pub fn is_outdated(&self) -> bool {
+        self.node.topology.is_outdated()
     }
 
     /// Whether the topology is the reason why the node cannot continue.

@@ -24,6 +24,7 @@ mod cluster;
 mod day;
 mod delay;
 mod load;
+mod migrated;
 mod pki;
 
 /// The base port with which the ports are those of the repository's `topology.toml`.
@@ -42,7 +43,8 @@ Examples:
   tercet dev --base-port 8000 --link-delay west=15ms
 
 Starts five nodes in three zones, appends 6,471 real payment orders to the journal `interbank`, shows a receipt, the
-balances and the status, verifies the journal on all replicas, and serves until Ctrl-C.")]
+balances and the status, verifies the journal on all replicas, and serves until Ctrl-C. To a cluster that
+`tercet migrate` has written it appends nothing.")]
 pub(crate) struct DevArgs {
     /// Ends after the verification instead of serving
     #[arg(long)]
@@ -79,6 +81,7 @@ pub(crate) async fn dev(args: DevArgs) -> Result<(), Failure> {
     };
     // This cluster is there to be tried out.
     topology.drills.allow = true;
+    let is_migrated = migrated::check_folder(&args.data_dir, &topology)?;
     say_disk(&topology);
     let pki = args.tls.then(|| Pki::make(&args.data_dir.join("pki"), &topology)).transpose()?;
     let cluster = DevCluster::start(
@@ -94,7 +97,7 @@ pub(crate) async fn dev(args: DevArgs) -> Result<(), Failure> {
         notice(&format!("tercet: {line}"));
     }
     let shown = tokio::select! {
-        shown = Box::pin(show(&cluster, pki.as_ref())) => shown,
+        shown = Box::pin(show(&cluster, pki.as_ref(), is_migrated)) => shown,
         signal = stop.wait() => Err(Failure::failed(format!("{signal} before everything was shown and verified"))),
         failed = cluster.failed() => Err(storage_failed(failed)),
     };
@@ -132,11 +135,14 @@ fn say_disk(topology: &Topology) {
 }
 
 /// Loads the sample and shows everything, through the endpoints of the cluster.
-async fn show(cluster: &DevCluster, pki: Option<&Pki>) -> Result<(), Failure> {
+async fn show(cluster: &DevCluster, pki: Option<&Pki>, is_migrated: bool) -> Result<(), Failure> {
     let certs = pki.map(Pki::client).transpose()?;
     let options = ClientOptions { deadline: DEADLINE, certs, ..ClientOptions::default() };
     let client = Client::connect(cluster.endpoints(), options)?;
     let orders = sample::orders().map_err(|error| Failure::failed(error.to_string()))?;
+    if is_migrated {
+        return migrated::show(&client, &orders).await;
+    }
     let loaded = load::load(&client, &orders).await?;
     print_aside(format!(
         "journal {}: {} orders appended, {} known already\n\n{}\n",

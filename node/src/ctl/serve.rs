@@ -27,7 +27,7 @@ Examples:
 The node serves when it has said `tercet: node NAME serving clients on ADDRESS` on standard error. SIGINT or SIGTERM stop
 it cleanly: what it leads is handed over, callers are let finish for a second; a second signal stops it at once. Exit code 70
 means that a write or flush failed: look at the disk before starting the node again. Exit code 78 means that the data
-directory is not whole or is another node's: the message says what is missing and what to do.")]
+directory is not whole, is another node's, or has an older or newer format: the message says which, and what to do.")]
 pub(crate) struct ServeArgs {
     /// The topology file.
     #[arg(long, value_name = "FILE")]
@@ -85,6 +85,7 @@ pub(crate) async fn serve(args: ServeArgs) -> Result<(), Failure> {
         why = server.failed() => Some(why),
     };
     let (node, is_topology) = (server.node().to_owned(), server.is_topology_refused());
+    let is_outdated = server.is_outdated();
     let hasten = async {
         let signal = stop.wait().await;
         notice(&format!("tercet: node {node}: {signal} again, stopping at once"));
@@ -92,6 +93,7 @@ pub(crate) async fn serve(args: ServeArgs) -> Result<(), Failure> {
     // Tasks that still use the node end with the process. After a panic the stop may panic, too, and must not hide the reason.
     vital(async { drop(server.shut_down(hasten).await) }, || ()).await;
     match failure {
+        Some(why) if is_outdated => Err(Failure::new(Exit::Directory, format!("node {node}: {why}"))),
         Some(why) if is_topology => Err(Failure::input(format!("node {node}: {why}"))),
         Some(why) if why.ends_with(PANICKED) => Err(Failure::failed(format!("node {node}: {why}"))),
         None => {
@@ -108,8 +110,9 @@ pub(crate) async fn serve(args: ServeArgs) -> Result<(), Failure> {
 }
 
 /// The exit code for a failed start.
-fn exit_of(error: &ServerError) -> Exit {
+pub(super) fn exit_of(error: &ServerError) -> Exit {
     match error {
+        ServerError::Identity(error) if error.is_other_format() => Exit::Directory,
         ServerError::Identity(IdentityError::Damaged { .. } | IdentityError::Foreign { .. }) => {
             Exit::Directory
         }

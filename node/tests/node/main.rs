@@ -9,6 +9,7 @@ mod leadership;
 mod level;
 mod logging;
 mod membership;
+mod migrate;
 mod ownership;
 mod placement;
 mod quorum;

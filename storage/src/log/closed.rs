@@ -6,13 +6,13 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use super::finding::Verdict;
-use super::group::GroupLog;
+use super::group::{GroupLog, Slot};
 use super::options::LogOptions;
 use super::reading::read_closed;
 use super::recover::{self, RecoveryReport};
 use crate::disk::{Disk, open_read_only};
 use crate::error::LogError;
-use crate::types::{GroupId, LogPoint, LogRecord};
+use crate::types::{GroupId, GroupState, LogPoint, LogRecord};
 
 /// A log directory that is only read.
 pub struct ClosedLog {
@@ -48,6 +48,21 @@ impl ClosedLog {
         self.report.unsettled_batches > 0
             || self.report.quarantined.iter().any(|(lost, _)| *lost == group)
             || self.report.findings.iter().any(|finding| finding.verdict == Verdict::UnconfirmedTail)
+    }
+
+    /// The groups with at least one record in the log.
+    pub fn groups(&self) -> Vec<GroupId> {
+        self.groups.keys().copied().collect()
+    }
+
+    /// The state of a group.
+    pub fn state(&self, group: GroupId) -> GroupState {
+        self.groups.get(&group).map(GroupLog::state).unwrap_or_default()
+    }
+
+    /// The tag of an entry, without reading it. `None` = it is lost, or the log does not hold it.
+    pub fn tag(&self, group: GroupId, index: u64) -> Option<u8> {
+        self.groups.get(&group)?.slot(index).filter(Slot::is_on_disk).map(|slot| slot.tag)
     }
 
     /// The first and the last index of a group's entries. `None` = it has none.

@@ -7,11 +7,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use tercet_storage::index::Index;
-use tercet_storage::{ClosedLog, files};
+use tercet_storage::{ClosedLog, LogError, files};
 
 use crate::exit::Failure;
 use crate::output::{counted, hex, notice};
 use tercet_replica::epoch::Record;
+use tercet_replica::identity::format::FormatError;
 use tercet_replica::identity::{IdentityError, Resting};
 use tercet_replica::succession::salvage::OldLog;
 
@@ -80,6 +81,9 @@ pub(super) fn open(dirs: &[PathBuf], record: &Record) -> Result<OldDisks, Failur
                 owners.push(node);
             }
             Ok(None) => unseen(dir, &"it holds no log"),
+            Err(newer @ LogError::NewerFormat { .. }) => {
+                return Err(FormatError::Newer(newer.to_string()).of_dir(dir).into());
+            }
             Err(error) => unseen(dir, &error),
         }
     }

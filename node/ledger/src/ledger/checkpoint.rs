@@ -185,6 +185,13 @@ impl Ledger {
         value
     }
 
+    /// The version of a group's checkpoint, if a newer program has written it.
+    #[must_use]
+    pub fn newer_checkpoint_version(group: u32, keys: &dyn KeyIndex) -> Option<u8> {
+        let meta = keys.get(&store::prefix(group, TAG_META)).ok()??;
+        meta.first().copied().filter(|version| *version > VALUE_VERSION)
+    }
+
     /// Restores the state of the last checkpoint in `keys`, or that of an empty log if there is none.
     ///
     /// # Errors

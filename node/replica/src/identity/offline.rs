@@ -16,6 +16,7 @@ use crate::epoch;
 /// Reads the owner of a directory from NODE, without opening the directory.
 fn read_apart(dir: &Path) -> Result<NodeFile, IdentityError> {
     let io = |source| IdentityError::Io { dir: dir.to_path_buf(), source };
+    super::format::check(dir)?;
     let text = std::fs::read_to_string(dir.join(file::NAME)).map_err(|error| io(of_file("NODE", &error)))?;
     NodeFile::parse(&text).map_err(|why| io(std::io::Error::other(why)))
 }

@@ -14,7 +14,6 @@ use super::alone;
 use crate::ledger::{Command, Outcome, PreparedCommand};
 use crate::node::Node;
 use crate::raft::proposer::Proposed;
-use crate::topology_truth::ensure_spoken;
 
 /// For how long after its forming a cluster is new. Later its operators may rely on its level.
 const NEW_FOR: Duration = Duration::from_secs(60);
@@ -24,7 +23,7 @@ const NEW_POLL: Duration = Duration::from_millis(50);
 /// offline while the cluster was raised: it would not understand its log.
 pub(super) fn heed(node: &Node, answers: &BTreeMap<u64, v1::HelloResponse>) {
     let highest = answers.values().map(|answer| answer.cluster_level).max().unwrap_or(0);
-    if let Err(error) = ensure_spoken(u16::try_from(highest).unwrap_or(u16::MAX)) {
+    if let Err(error) = node.topology.on_level(u16::try_from(highest).unwrap_or(u16::MAX)) {
         node.fail(error.to_string());
     }
 }

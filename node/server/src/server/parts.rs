@@ -13,7 +13,10 @@ use tercet_storage::index::Index;
 use super::{ServerError, given_up, open_log, shorten};
 use crate::clock::now_us;
 use crate::identity::Identity;
+use crate::identity::format::FormatError;
 use crate::identity::parts::{Beside, judge_beside};
+use crate::keys::SledKeys;
+use crate::ledger::Ledger;
 use crate::proof::{ProofFiles, ProofSink as _};
 use crate::raft::codec::decode_vote;
 use crate::raft::group::{Group, IndexFit};
@@ -42,6 +45,11 @@ fn open_beside(
     let path = dir.join("index");
     let fail = |source| ServerError::Index { dir: dir.to_path_buf(), source };
     let mut index = Arc::new(Index::open_of(&path, log.store()).map_err(fail)?);
+    let keys = SledKeys(index.clone());
+    if let Some(version) = (0..groups).find_map(|group| Ledger::newer_checkpoint_version(group, &keys)) {
+        return Err(FormatError::Newer(format!("its index has format version {version}")).of_dir(dir).into());
+    }
+    drop(keys);
     let read = |index: &Arc<Index>| -> BTreeMap<u32, IndexFit> {
         // A damaged group is checked after its repair.
         let whole = (0..groups).filter(|group| !log.is_damaged(*group));

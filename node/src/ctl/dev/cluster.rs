@@ -12,7 +12,7 @@ use tercet_proto::topology::{DiskSetting, Topology};
 
 use super::delay::{Distances, LinkDelay};
 use super::pki::Pki;
-use crate::server::{Server, ServerConfig};
+use crate::server::{Server, ServerConfig, ServerError};
 use tercet_cli::exit::Failure;
 
 /// The running servers: one for each node of the topology, five by default.
@@ -57,7 +57,10 @@ impl DevCluster {
             None => Ok(cluster),
             Some(error) => {
                 cluster.stop().await;
-                Err(Failure::failed(error.to_string()))
+                match error {
+                    ServerError::Identity(error) => Err(error.into()),
+                    error => Err(Failure::failed(error.to_string())),
+                }
             }
         }
     }

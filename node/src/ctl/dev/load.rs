@@ -93,7 +93,7 @@ async fn append(client: &Client, orders: &[&Order]) -> Result<Vec<v1::Receipt>, 
 }
 
 /// All keys of the journal. If the journal is empty, nothing is read.
-async fn keys(client: &Client) -> Result<HashSet<String>, Failure> {
+pub(super) async fn keys(client: &Client) -> Result<HashSet<String>, Failure> {
     let mut keys = HashSet::new();
     each_entry(client, |entry| {
         keys.insert(entry.key);
