@@ -38,6 +38,8 @@ ROOT = Path(__file__).resolve().parents[2]
 TERCET = Path(os.environ.get("TERCET_BIN", ROOT / "target/release/tercet"))
 # How long a condition may take on a busy machine.
 PATIENCE = 60.0
+# How long a new cluster is given to raise its level by itself.
+SELF_RAISE_SECONDS = 15.0
 # Name, id, zone of the default topology, 2-2-1.
 NODES = [("a1", 1, "a"), ("a2", 2, "a"), ("b1", 3, "b"), ("b2", 4, "b"), ("c1", 5, "c")]
 SITES = {"a": "east", "b": "east", "c": "west"}
@@ -506,13 +508,21 @@ class Cluster:
             self.raised()
 
     def raised(self):
-        """Waits until a new cluster has raised itself to the level that its nodes speak, and every node knows."""
+        """Waits until a new cluster is at the level that its nodes speak, and every node knows.
 
-        def knows(node):
-            known = node.levels()
-            return all(other.speaks == known.level for other in known.nodes)
+        It does not raise itself if its first leader loses the lead at once, as on a busy machine. Then this does what status advises.
+        """
+        advised = time.monotonic() + SELF_RAISE_SECONDS
 
-        wait_for("the new cluster has raised its level", lambda: all(map(knows, self)))
+        def is_known():
+            known = [node.levels() for node in self]
+            if all(other.speaks == one.level for one in known for other in one.nodes):
+                return True
+            if time.monotonic() > advised:
+                self.leader().command("level", "raise")
+            return False
+
+        wait_for("the new cluster has raised its level", is_known)
 
     def whole(self, names=None):
         """Waits until these nodes (all) run and say nothing to worry about, and one leads each group from its preferred place."""

@@ -380,8 +380,7 @@ def upgrade(dir: Path) -> int:
 
 def form_at_the_new_level(dir: Path) -> None:
     with loaded(dir, NEW) as mixed:
-        mixed.cluster.raised()
-        mixed.expect_level(NEW.speaks)
+        wait_for("the cluster has raised itself", lambda: all(node.levels().level == NEW.speaks for node in mixed.cluster))
         expect_refused_directory(mixed, "b1")
 
 
