@@ -3,6 +3,7 @@
 mod answers;
 mod clocks;
 mod cluster;
+mod compat;
 mod fuzz;
 mod identity;
 mod leadership;

@@ -1,0 +1,9 @@
+//! The command line of every release is still there (docs/compatibility.md).
+
+#[path = "../../node/tests/node/compat/lists.rs"]
+mod lists;
+
+#[test]
+fn subcommands_and_flags_are_kept() {
+    lists::assert_command_line_kept(env!("CARGO_BIN_EXE_tercet-bench"));
+}

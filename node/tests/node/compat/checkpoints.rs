@@ -1,0 +1,149 @@
+//! Every checkpoint of a release is read, means what its log means, and is written again byte for byte.
+//!
+//! A node rebuilds an index that it cannot read, and then answers correctly. So answers alone would not show a changed format.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+use std::sync::Arc;
+
+use tercet_node::keys::SledKeys;
+use tercet_node::ledger::{Ledger, Mark, Policies};
+use tercet_node::raft::codec::TAG_PROPOSAL;
+use tercet_node::raft::snapshot::{decode_stored_membership, encode_stored_membership};
+use tercet_storage::disk::{DiskChoice, open_directory};
+use tercet_storage::index::Index;
+use tercet_storage::{LogOptions, SegmentLog};
+
+use super::cluster::{Cluster, fixtures_of};
+use super::lists::releases;
+
+/// The tags of a group's index keys (`ledger/store.rs`).
+const TAGS: &str = "ABCEGHJKLMNPRSVWX";
+/// Runs of idempotency keys. Their bytes depend on when checkpoints were taken; the digest compares their content.
+const TAG_KEY: u8 = b'K';
+
+/// Whether each optional part of a checkpoint was seen.
+type Coverage = BTreeMap<String, bool>;
+
+#[test]
+fn checkpoints_are_read_and_written_as_before() {
+    for release in releases() {
+        let mut coverage: Coverage = TAGS.chars().map(|tag| (format!("tag {tag}"), false)).collect();
+        for fixture in fixtures_of(&release) {
+            let cluster = Cluster::unpack(&fixture);
+            for node in &cluster.topology.nodes {
+                let place = format!("{}, {}", fixture.display(), node.name);
+                check_node(&cluster, &cluster.path(&node.name), &place, &mut coverage);
+            }
+        }
+        coverage.retain(|_, is_seen| !*is_seen);
+        assert!(coverage.is_empty(), "no checkpoint in {} has {:?}", release.display(), coverage.keys());
+    }
+}
+
+fn check_node(cluster: &Cluster, directory: &Path, place: &str, coverage: &mut Coverage) {
+    let disk = open_directory(&directory.join("log"), DiskChoice::Portable).expect(place);
+    let segment_bytes = u64::from(cluster.topology.storage.segment_mib) << 20;
+    let (log, _) =
+        SegmentLog::open(disk, LogOptions { segment_bytes, ..LogOptions::default() }).expect(place);
+    let index = Arc::new(Index::open_of(&directory.join("index"), log.store()).expect(place));
+    assert_eq!(index.moved_aside(), None, "{place}");
+
+    for group in 0..cluster.topology.cluster.groups {
+        let place = &format!("{place}, group {group}");
+        let restored = Ledger::restore(group, Arc::new(SledKeys(index.clone()))).expect(place);
+        let Some((_, applied)) = restored.applied() else { continue };
+        let mut replayed = replay(&log, group, applied);
+        assert_same_state(&restored, &replayed, place);
+
+        let mut stored = pairs(&index, &Ledger::key_prefix(group));
+        coverage.extend(stored.keys().map(|key| (format!("tag {}", char::from(key[4])), true)));
+        let writes = replayed.whole_checkpoint().expect("a checkpoint").to_writes();
+        let mut written: BTreeMap<_, _> =
+            writes.into_iter().filter_map(|(key, value)| Some((key, value?))).collect();
+        stored.retain(|key, _| key[4] != TAG_KEY);
+        written.retain(|key, _| key[4] != TAG_KEY);
+        for key in stored.keys().chain(written.keys()).collect::<BTreeSet<_>>() {
+            assert_eq!(stored.get(key), written.get(key), "{place}: key {}", key.escape_ascii());
+        }
+        for (part, is_there) in optional_parts(&restored) {
+            *coverage.entry(part.into()).or_default() |= is_there;
+        }
+
+        let membership = [b"raft-membership/".as_slice(), &group.to_be_bytes()].concat();
+        let membership = index.get(&membership).expect(place).expect("a membership");
+        let decoded = decode_stored_membership(&membership).expect(place);
+        assert_eq!(encode_stored_membership(&decoded).expect(place), membership, "{place}: membership");
+    }
+    log.close();
+}
+
+/// The ledger that today's code makes of the log up to an index.
+fn replay(log: &SegmentLog, group: u32, last: u64) -> Ledger {
+    let mut ledger = Ledger::new(group, Arc::new(SledKeys(Arc::new(Index::in_memory()))));
+    for record in log.read(group, 0..last + 1, usize::MAX).expect("the log is read") {
+        if record.tag == TAG_PROPOSAL {
+            ledger.apply(record.term, record.index, &record.payload).expect("a proposal applies");
+        } else {
+            ledger.apply_other(record.term, record.index).expect("an entry applies");
+        }
+    }
+    ledger
+}
+
+fn assert_same_state(restored: &Ledger, replayed: &Ledger, place: &str) {
+    assert_eq!(restored.applied(), replayed.applied(), "{place}");
+    assert_eq!(restored.digest().expect(place), replayed.digest().expect(place), "{place}: digest");
+    // The digest does not decode what stays in the index until it is asked for.
+    for journal in replayed.journals(None) {
+        let name = journal.name();
+        for seq in 1..=journal.head().seq {
+            // A journal has fewer sessions than entries.
+            let session = u32::try_from(seq).expect("a small journal");
+            let lookups = |of: &Ledger| {
+                // Its sessions are private. They show in the entries that the transcripts read.
+                let Mark {
+                    first_seq, count, log_index, recorded_at_us, chain_before, skipped, refused, ..
+                } = of.locate(name, seq).expect(place).expect("a mark");
+                let mark = (first_seq, count, log_index, recorded_at_us, chain_before, skipped, refused);
+                (mark, of.undone(name, seq), of.session(name, session))
+            };
+            assert_eq!(lookups(restored), lookups(replayed), "{place}: {name} {seq}");
+        }
+    }
+}
+
+fn pairs(index: &Index, prefix: &[u8]) -> BTreeMap<Vec<u8>, Vec<u8>> {
+    let mut pairs = BTreeMap::new();
+    let scanned =
+        index.scan_prefix(prefix, &mut |key, value| pairs.insert(key.to_vec(), value.to_vec()).is_none());
+    scanned.expect("the index is read");
+    pairs
+}
+
+/// What a checkpoint leaves out or at zero unless something rare has happened, and whether this one has it.
+fn optional_parts(ledger: &Ledger) -> Vec<(&'static str, bool)> {
+    let operations = ledger.cluster().map(|cluster| cluster.operations.clone()).unwrap_or_default();
+    let degraded = ledger.regime().degraded();
+    let marks = || {
+        let all = ledger.journals(None).flat_map(|one| (1..=one.head().seq).map(|seq| (one.name(), seq)));
+        all.filter_map(|(name, seq)| ledger.locate(name, seq).expect("a mark"))
+    };
+    vec![
+        ("a zone that leads", !operations.preference.first.is_empty()),
+        ("an avoided zone", !operations.preference.avoided.is_empty()),
+        ("an operation", operations.running(ledger.epoch(), 0).is_some()),
+        ("a policy in force", ledger.policies().in_force().is_some()),
+        ("a next policy", ledger.policies().next().is_some()),
+        ("a budget of amounts", degraded.is_some_and(|degraded| !degraded.budget.amounts.is_empty())),
+        ("time spent degraded", degraded.is_some_and(|degraded| degraded.elapsed_ms > 0)),
+        ("an exhausted budget", degraded.is_some_and(|degraded| degraded.exhausted.is_some())),
+        ("entries that wait for the remote site", ledger.regime().waiting().entries > 0),
+        ("a mark that skips an entry", marks().any(|mark| mark.skipped.is_some())),
+        ("a mark with a refusal", marks().any(|mark| mark.refused.is_some())),
+        ("an epoch with policies", ledger.epochs().any(|epoch| epoch.policies != Policies::default())),
+        ("an epoch that left a node out", ledger.epochs().any(|epoch| !epoch.record.left_out.is_empty())),
+        ("an epoch with a loss", ledger.epochs().any(|epoch| !epoch.record.losses.is_empty())),
+        ("an epoch after failback", ledger.epochs().any(|epoch| epoch.is_closed)),
+    ]
+}

@@ -1,0 +1,211 @@
+//! Unpacks a release's cluster, and runs today's `tercet` on it.
+//!
+//! Invariants: addresses are free ones of this process; every process that is started here ends with its owner.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+use std::time::{Duration, Instant};
+
+use rustix::process::{Pid, Signal, kill_process};
+use tempfile::TempDir;
+use tercet_proto::tls::{Certs, connect_to_metrics};
+use tercet_proto::topology::{Node, Topology};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
+use tokio::net::TcpStream;
+
+use super::lists::releases;
+
+/// How long one step may take on a busy machine.
+const DEADLINE: Duration = Duration::from_secs(120);
+/// Stands for a free address in `topology.template`.
+const ADDRESS: &str = "@address@";
+
+/// The archives of all releases, without `.tar.zst`.
+pub(super) fn fixtures() -> Vec<PathBuf> {
+    releases().iter().flat_map(|release| fixtures_of(release)).collect()
+}
+
+/// The archives of one release, without `.tar.zst`.
+pub(super) fn fixtures_of(release: &Path) -> Vec<PathBuf> {
+    let stem = |name: &String| Some(release.join(name.strip_suffix(".tar.zst")?));
+    let found: Vec<PathBuf> = names_in(release).iter().filter_map(stem).collect();
+    assert!(!found.is_empty(), "{} has no archive", release.display());
+    found
+}
+
+/// The names in a folder, sorted.
+pub(super) fn names_in(folder: &Path) -> Vec<String> {
+    let entries = fs::read_dir(folder).expect("a folder").map(|entry| entry.expect("an entry").file_name());
+    let mut names: Vec<String> = entries.map(|name| name.into_string().expect("a name")).collect();
+    names.sort();
+    names
+}
+
+/// Repeats an attempt until it succeeds, and returns its last failure if the time is over.
+pub(super) fn retry<T>(mut attempt: impl FnMut() -> Result<T, String>) -> Result<T, String> {
+    let deadline = Instant::now() + DEADLINE;
+    let mut pause = Duration::from_millis(5);
+    loop {
+        match attempt() {
+            Err(_) if Instant::now() < deadline => std::thread::sleep(pause),
+            result => return result,
+        }
+        pause = (pause * 5 / 4).min(Duration::from_millis(500));
+    }
+}
+
+struct Process(Child);
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        // It may have ended already.
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+/// How a command has ended.
+#[derive(Debug)]
+pub(super) struct Ended {
+    pub(super) code: Option<i32>,
+    pub(super) stdout: String,
+    pub(super) stderr: String,
+}
+
+/// Commands run in the unpacked folder, and talk to the nodes that run.
+pub(super) struct Cluster {
+    running: BTreeMap<String, Process>,
+    pub(super) topology: Topology,
+    folder: TempDir,
+}
+
+impl Cluster {
+    pub(super) fn unpack(fixture: &Path) -> Self {
+        let folder = tempfile::tempdir().expect("a temporary folder");
+        let archive = File::open(fixture.with_extension("tar.zst")).expect("an archive");
+        let archive = zstd::Decoder::new(archive).expect("a decoder");
+        tar::Archive::new(archive).unpack(folder.path()).expect("the archive unpacks");
+
+        let mut text = fs::read_to_string(folder.path().join("topology.template")).expect("a topology");
+        while text.contains(ADDRESS) {
+            let address = tercet_node::loopback::free_address().expect("a free address");
+            text = text.replacen(ADDRESS, &address.to_string(), 1);
+        }
+        let path = folder.path().join("topology.toml");
+        fs::write(&path, text).expect("the topology is written");
+        let topology = Topology::load(&path).expect("the release's topology file is read");
+        Self { running: BTreeMap::new(), topology, folder }
+    }
+
+    pub(super) fn path(&self, name: &str) -> PathBuf {
+        self.folder.path().join(name)
+    }
+
+    pub(super) fn read(&self, name: &str) -> String {
+        fs::read_to_string(self.path(name)).unwrap_or_else(|error| panic!("{name}: {error}"))
+    }
+
+    /// The nodes that run, or all if none does.
+    fn addressed(&self) -> impl Iterator<Item = &Node> {
+        let is_addressed = |node: &&Node| self.running.is_empty() || self.running.contains_key(&node.name);
+        self.topology.nodes.iter().filter(is_addressed)
+    }
+
+    /// Starts `tercet`, with its output in the files `name.out` and `name.err`.
+    fn spawn(&self, line: &str, name: &str) -> Process {
+        let file = |end: &str| File::create(self.path(&format!("{name}.{end}"))).expect("a file");
+        let endpoints: Vec<&str> = self.addressed().map(|node| node.client.as_str()).collect();
+        let child = Command::new(env!("CARGO_BIN_EXE_tercet"))
+            .args(line.split_whitespace())
+            .current_dir(self.folder.path())
+            .env_remove("TERCET_CERTS")
+            .env("TERCET_ENDPOINT", endpoints.join(","))
+            .stdin(Stdio::null())
+            .stdout(file("out"))
+            .stderr(file("err"))
+            .spawn();
+        Process(child.expect("tercet starts"))
+    }
+
+    /// Starts nodes, and waits until they serve.
+    pub(super) fn start(&mut self, names: &[String]) -> Result<(), String> {
+        for name in names {
+            let certs =
+                if self.path("certs").exists() { format!("--certs certs/{name}") } else { String::new() };
+            let line = format!("serve --topology topology.toml --node {name} --data-dir {name} {certs}");
+            self.running.insert(name.clone(), self.spawn(&line, name));
+        }
+        for name in names {
+            retry(|| {
+                let is_serving = self.read(&format!("{name}.err")).contains("serving clients");
+                let is_decided = is_serving || self.check_running().is_err();
+                is_decided.then_some(()).ok_or_else(|| format!("{name} does not serve"))
+            })?;
+        }
+        self.check_running()
+    }
+
+    pub(super) fn pause(&self, name: &str) {
+        kill_process(Pid::from_child(&self.running[name].0), Signal::STOP).expect("a running node");
+    }
+
+    pub(super) fn kill(&mut self, name: &str) {
+        self.running.remove(name).expect("a running node");
+    }
+
+    /// Fails if a node has ended by itself.
+    pub(super) fn check_running(&mut self) -> Result<(), String> {
+        for (name, process) in &mut self.running {
+            if let Some(status) = process.0.try_wait().expect("a child") {
+                return Err(format!("{name} has ended: {status}"));
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn run(&self, line: &str) -> Result<Ended, String> {
+        let mut process = self.spawn(line, "command");
+        let status =
+            retry(|| process.0.try_wait().expect("a child").ok_or_else(|| "it does not end".into()))?;
+        Ok(Ended { code: status.code(), stdout: self.read("command.out"), stderr: self.read("command.err") })
+    }
+
+    /// The metrics pages of all running nodes. `certs`: the folder of a client's certificates.
+    pub(super) fn metrics(&self, certs: Option<&str>) -> Result<String, String> {
+        let certs = certs.map(|folder| Certs::open(&self.path(folder)).expect("certificates").current());
+        let pages = async {
+            let mut pages = String::new();
+            for address in self.addressed().filter_map(|node| node.metrics.as_deref()) {
+                let stream = TcpStream::connect(address).await?;
+                pages += &match &certs {
+                    Some(certs) => get_metrics(connect_to_metrics(certs, stream).await?).await?,
+                    None => get_metrics(stream).await?,
+                };
+            }
+            Ok(pages)
+        };
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+        let pages = runtime.block_on(async { tokio::time::timeout(DEADLINE, pages).await? });
+        pages.map_err(|error: std::io::Error| error.to_string())
+    }
+
+    /// What the nodes have last written to standard error.
+    pub(super) fn logs(&self) -> String {
+        let log = |node: &Node| {
+            let text = fs::read_to_string(self.path(&format!("{}.err", node.name))).unwrap_or_default();
+            let lines: Vec<&str> = text.lines().collect();
+            format!("--- {}\n{}\n", node.name, lines[lines.len().saturating_sub(15)..].join("\n"))
+        };
+        self.topology.nodes.iter().map(log).collect()
+    }
+}
+
+async fn get_metrics(mut stream: impl AsyncRead + AsyncWrite + Unpin) -> std::io::Result<String> {
+    stream.write_all(b"GET /metrics HTTP/1.1\r\nHost: node\r\nConnection: close\r\n\r\n").await?;
+    stream.flush().await?;
+    let mut page = String::new();
+    stream.read_to_string(&mut page).await?;
+    Ok(page)
+}

@@ -1,0 +1,259 @@
+//! Today's nodes, started on a release's directories, answer as the release did.
+//!
+//! A transcript has one step a line, as `fixtures/record/transcript.py` writes them. A command is repeated until its exit code and its
+//! fields are the recorded ones, because a cluster needs time to elect and to catch up. Other values are never waited out.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::path::Path;
+use std::sync::Mutex;
+
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::cluster::{Cluster, fixtures, names_in, retry};
+
+/// Clusters mostly wait, so a test runs several at once. More would starve the tests beside it.
+const CLUSTERS_AT_ONCE: usize = 2;
+
+#[test]
+fn directories_open_with_their_index_and_commands_answer_as_before() {
+    repeat_all(Index::Kept);
+}
+
+#[test]
+fn the_log_alone_gives_the_same_answers() {
+    repeat_all(Index::Removed);
+}
+
+#[derive(Debug, Clone, Copy, PartialEq)]
+enum Index {
+    Kept,
+    Removed,
+}
+
+#[derive(Deserialize)]
+struct Line {
+    /// The step is left out when the index is removed.
+    #[serde(default)]
+    needs_index: bool,
+    #[serde(flatten)]
+    step: Step,
+}
+
+#[derive(Deserialize)]
+#[serde(tag = "do", rename_all = "lowercase", deny_unknown_fields)]
+enum Step {
+    Start { nodes: Vec<String> },
+    Pause { nodes: Vec<String> },
+    Kill { nodes: Vec<String> },
+    Metrics { certs: Option<String>, fields: BTreeSet<String> },
+    Run(Run),
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Run {
+    line: String,
+    #[serde(default)]
+    exit: i32,
+    /// A word that standard error must have.
+    #[serde(default)]
+    says: String,
+    /// The file to which standard output goes.
+    save: Option<String>,
+    /// The file that holds the JSON, if that is not standard output. `stderr.ndjson` has that of standard error.
+    report: Option<String>,
+    /// A field whose value later command lines name as `{field}`.
+    variable: Option<String>,
+    /// The fields that must be there, besides those of `values`.
+    #[serde(default)]
+    fields: BTreeSet<String>,
+    /// The file in the archive with what the release has answered.
+    values: Option<String>,
+}
+
+fn repeat_all(index: Index) {
+    let queue = Mutex::new(fixtures().into_iter());
+    let next = || queue.lock().expect("the queue").next();
+    std::thread::scope(|scope| {
+        for _ in 0..CLUSTERS_AT_ONCE {
+            scope.spawn(|| std::iter::from_fn(next).for_each(|fixture| repeat(&fixture, index)));
+        }
+    });
+}
+
+fn repeat(fixture: &Path, index: Index) {
+    let mut cluster = Cluster::unpack(fixture);
+    let directories: Vec<_> = cluster.topology.nodes.iter().map(|node| cluster.path(&node.name)).collect();
+    if index == Index::Removed {
+        directories.iter().for_each(|node| fs::remove_dir_all(node.join("index")).expect("an index"));
+    }
+    let path = fixture.with_extension("jsonl");
+    let mut variables =
+        cluster.topology.nodes.iter().map(|node| (node.name.clone(), node.client.clone())).collect();
+    for (number, text) in (1..).zip(fs::read_to_string(&path).expect("a transcript").lines()) {
+        let Line { needs_index, step } = serde_json::from_str(text).expect("a step");
+        if needs_index && index == Index::Removed {
+            continue;
+        }
+        if let Err(why) = perform(&mut cluster, &step, &mut variables).and_then(|()| cluster.check_running())
+        {
+            panic!("{}:{number}, index {index:?}: {why}\n{}", path.display(), cluster.logs());
+        }
+    }
+    for node in directories {
+        // `index.other-N` is that of a log which a takeover has given up.
+        let is_discarded = |name: &String| name.starts_with("index.") && !name.starts_with("index.other");
+        let aside = names_in(&node).into_iter().find(is_discarded);
+        assert_eq!(aside, None, "{}: an index was moved aside\n{}", path.display(), cluster.logs());
+    }
+}
+
+fn perform(
+    cluster: &mut Cluster,
+    step: &Step,
+    variables: &mut BTreeMap<String, String>,
+) -> Result<(), String> {
+    match step {
+        Step::Start { nodes } => cluster.start(nodes),
+        Step::Pause { nodes } => {
+            nodes.iter().for_each(|node| cluster.pause(node));
+            Ok(())
+        }
+        Step::Kill { nodes } => {
+            nodes.iter().for_each(|node| cluster.kill(node));
+            Ok(())
+        }
+        Step::Metrics { certs, fields } => {
+            retry(|| check_fields(fields, &series(&cluster.metrics(certs.as_deref())?)))
+        }
+        Step::Run(run) => {
+            let fill =
+                |line: String, (name, value): (&String, &String)| line.replace(&format!("{{{name}}}"), value);
+            let line = variables.iter().fold(run.line.clone(), fill);
+            let output = check_run(cluster, run, &line).map_err(|why| format!("tercet {line}: {why}"))?;
+            if let Some(name) = &run.variable {
+                variables.insert(name.clone(), output[0][name].as_str().expect("a text").into());
+            }
+            Ok(())
+        }
+    }
+}
+
+/// Runs a command, compares what it says, and returns its JSON values as an array.
+fn check_run(cluster: &mut Cluster, run: &Run, line: &str) -> Result<Value, String> {
+    // The inner error is final.
+    let output = retry(|| {
+        let ended = cluster.run(line)?;
+        if ended.code != Some(run.exit) || !ended.stderr.contains(&run.says) {
+            let why = format!("not {} {}, but {ended:?}", run.exit, run.says);
+            let is_final = ended.code == Some(2) || cluster.check_running().is_err();
+            return if is_final { Ok(Err(why)) } else { Err(why) };
+        }
+        let told: String = ended.stderr.split_inclusive('\n').filter(|line| line.starts_with('{')).collect();
+        fs::write(cluster.path("stderr.ndjson"), told).expect("the output is saved");
+        if let Some(name) = &run.save {
+            fs::write(cluster.path(name), &ended.stdout).expect("the output is saved");
+        }
+        if run.fields.is_empty() && run.values.is_none() {
+            return Ok(Ok(Value::Null));
+        }
+        let text = run.report.as_ref().map_or(ended.stdout, |name| cluster.read(name));
+        let lines: Result<Vec<Value>, _> = serde_json::Deserializer::from_str(&text).into_iter().collect();
+        let lines = lines.map_err(|error| format!("{error}: {text}"))?;
+        check_fields(&run.fields, &fields(&lines)).map(|()| Ok(lines.into()))
+    })??;
+    if let Some(name) = &run.values {
+        check_values(&serde_json::from_str(&cluster.read(name)).expect("recorded values"), &output, "")?;
+    }
+    Ok(output)
+}
+
+fn check_fields(recorded: &BTreeSet<String>, today: &BTreeSet<String>) -> Result<(), String> {
+    let lost: Vec<_> = recorded.difference(today).collect();
+    if lost.is_empty() { Ok(()) } else { Err(format!("these are gone: {lost:?}")) }
+}
+
+/// The values must be equal, except that today's objects may have more fields.
+fn check_values(recorded: &Value, today: &Value, path: &str) -> Result<(), String> {
+    match (recorded, today) {
+        (Value::Object(recorded), Value::Object(today)) => recorded.iter().try_for_each(|(key, value)| {
+            let path = format!("{path}.{key}");
+            check_values(value, today.get(key).ok_or_else(|| format!("{path} is gone"))?, &path)
+        }),
+        (Value::Array(recorded), Value::Array(today)) if recorded.len() == today.len() => {
+            let mut pairs = recorded.iter().zip(today).enumerate();
+            pairs.try_for_each(|(at, (recorded, today))| {
+                check_values(recorded, today, &format!("{path}[{at}]"))
+            })
+        }
+        _ if recorded == today => Ok(()),
+        _ => Err(format!("{path} was {recorded} and is {today}")),
+    }
+}
+
+/// Every field as `path` and as `path:type`. A line that names its `type` has it before its paths.
+fn fields(lines: &[Value]) -> BTreeSet<String> {
+    fn add(value: &Value, path: &str, found: &mut BTreeSet<String>) {
+        value.as_array().into_iter().flatten().for_each(|element| add(element, path, found));
+        for (key, inner) in value.as_object().into_iter().flatten() {
+            let kind = match inner {
+                Value::Null => "null",
+                Value::Bool(_) => "bool",
+                Value::Number(_) => "number",
+                Value::String(_) => "string",
+                Value::Array(_) => "array",
+                Value::Object(_) => "object",
+            };
+            found.extend([format!("{path}{key}"), format!("{path}{key}:{kind}")]);
+            add(inner, &format!("{path}{key}."), found);
+        }
+    }
+    let mut found = BTreeSet::new();
+    for line in lines {
+        add(line, &line["type"].as_str().map(|kind| format!("{kind}/")).unwrap_or_default(), &mut found);
+    }
+    found
+}
+
+/// `name:type` of every metric, and `name{labels}` of every series without the names of nodes.
+fn series(page: &str) -> BTreeSet<String> {
+    let label = |pair: &str| match pair.split_once('=') {
+        Some(("node", _)) => "node".into(),
+        Some(("what", what)) if what.starts_with("\"clock_ahead_us_") => "what=clock_ahead_us_NODE".into(),
+        _ => pair.replace('"', ""),
+    };
+    let of_line = |line: &str| {
+        if let Some(declared) = line.strip_prefix("# TYPE ") {
+            return Some(declared.replace(' ', ":"));
+        }
+        let (name, labels) = line.rsplit_once("} ")?.0.split_once('{')?;
+        let mut labels: Vec<String> = labels.split(',').map(label).collect();
+        labels.sort();
+        Some(format!("{name}{{{}}}", labels.join(",")))
+    };
+    page.lines().filter_map(of_line).collect()
+}
+
+#[test]
+fn only_added_fields_are_no_difference() {
+    let recorded = json!([{ "seq": "1", "postings": [{ "amount": "7" }], "next": null }]);
+    for (today, difference) in [
+        (json!([{ "seq": "1", "postings": [{ "amount": "7", "new": 1 }], "next": null, "new": 1 }]), None),
+        (json!([{ "seq": "1", "postings": [{ "amount": "7" }] }]), Some("[0].next is gone")),
+        (json!([{ "seq": 1, "postings": [{ "amount": "7" }], "next": null }]), Some("[0].seq was")),
+        (
+            json!([{ "seq": "1", "postings": [{ "amount": "8" }], "next": null }]),
+            Some("[0].postings[0].amount"),
+        ),
+        (json!([{ "seq": "1", "postings": [], "next": null }]), Some("[0].postings was")),
+        (json!([]), Some(" was")),
+    ] {
+        match (check_values(&recorded, &today, ""), difference) {
+            (Ok(()), None) => {}
+            (Err(found), Some(expected)) if found.starts_with(expected) => {}
+            (found, _) => panic!("{today}: {found:?}"),
+        }
+    }
+}
