@@ -38,8 +38,6 @@ ROOT = Path(__file__).resolve().parents[2]
 TERCET = Path(os.environ.get("TERCET_BIN", ROOT / "target/release/tercet"))
 # How long a condition may take on a busy machine.
 PATIENCE = 60.0
-# How long a new cluster is given to raise its level by itself.
-SELF_RAISE_SECONDS = 15.0
 # Name, id, zone of the default topology, 2-2-1.
 NODES = [("a1", 1, "a"), ("a2", 2, "a"), ("b1", 3, "b"), ("b2", 4, "b"), ("c1", 5, "c")]
 SITES = {"a": "east", "b": "east", "c": "west"}
@@ -508,19 +506,11 @@ class Cluster:
             self.raised()
 
     def raised(self):
-        """Waits until a new cluster is at the level that its nodes speak, and every node knows.
-
-        It does not raise itself if its first leader loses the lead at once, as on a busy machine. Then this does what status advises.
-        """
-        advised = time.monotonic() + SELF_RAISE_SECONDS
+        """Waits until a new cluster is at the level that its nodes speak, and every node knows."""
 
         def is_known():
             known = [node.levels() for node in self]
-            if all(other.speaks == one.level for one in known for other in one.nodes):
-                return True
-            if time.monotonic() > advised:
-                self.leader().command("level", "raise")
-            return False
+            return all(other.speaks == one.level for one in known for other in one.nodes)
 
         wait_for("the new cluster has raised its level", is_known)
 

@@ -92,8 +92,9 @@ async fn show(args: ShowArgs) -> Result<(), Failure> {
 
 /// What `tercet status` says of a cluster that could be raised. It is no warning: operators may keep the way back open on purpose.
 pub(crate) fn advice(topology: &v1::TopologyInfo) -> Option<String> {
-    // 0: not registered, as a node that is declared and has not joined yet.
-    let spoken = topology.nodes.iter().map(|node| node.speaks).filter(|speaks| *speaks > 0).min()?;
+    // 0: not registered. A learner may be declared and never started.
+    let counted = topology.nodes.iter().filter(|node| node.speaks > 0 || node.role == "voter");
+    let spoken = counted.map(|node| node.speaks).min()?;
     let level = topology.level;
     (level > 0 && spoken > level).then(|| {
         format!("the cluster is at level {level}, and its nodes speak level {spoken}: `tercet level raise` raises it for good")

@@ -3,6 +3,7 @@
 use futures::future::join_all;
 use tercet_node::level::{FIRST, SPOKEN};
 use tercet_node::server::Server;
+use tercet_proto::topology::GroupSettings;
 
 use crate::support::{Cluster, create_journal, payment, request, topology, wait_for};
 
@@ -32,6 +33,17 @@ async fn a_new_cluster_raises_itself() {
     let cluster = Cluster::start().await;
     until_all_know(&cluster, SPOKEN).await;
     assert!(!advises_a_raise(&cluster).await);
+    cluster.stop().await;
+}
+
+/// The node that forms the cluster need not be the one that leads when all are registered.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_new_cluster_raises_itself_although_leadership_moves_at_once() {
+    let mut topology = topology();
+    topology.groups = vec![GroupSettings { id: 0, prefer: vec!["b".into(), "a".into()] }];
+    topology.timing.leader_steady_ms = Some(1);
+    let cluster = Cluster::start_with(topology).await;
+    until_all_know(&cluster, SPOKEN).await;
     cluster.stop().await;
 }
 

@@ -13,11 +13,14 @@ use tercet_proto::v1;
 use super::alone;
 use crate::ledger::{Command, Outcome, PreparedCommand};
 use crate::node::Node;
+use crate::raft::group::Group;
 use crate::raft::proposer::Proposed;
+use crate::requests::forward::forwarded;
 
 /// For how long after its forming a cluster is new. Later its operators may rely on its level.
 const NEW_FOR: Duration = Duration::from_secs(60);
 const NEW_POLL: Duration = Duration::from_millis(50);
+const FORWARD_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Stops this node if the cluster's level is too high for it. This happens when an old version starts on a directory that was
 /// offline while the cluster was raised: it would not understand its log.
@@ -61,7 +64,7 @@ pub async fn raise(node: &Node, level: u32) -> Result<u16, Refusal> {
 }
 
 /// Raises the cluster that this node is forming with `cluster_id`, once every voter is registered: to `form_level`, or to what all of
-/// them speak. Does nothing if another id is chosen. If this node does not lead in time, `tercet status` advises the command.
+/// them speak. Does nothing if another id is chosen. If this node stops first, `tercet status` advises the command.
 pub(super) async fn raise_new(node: Arc<Node>, cluster_id: [u8; 16], form_level: u16) {
     let began = Instant::now();
     while began.elapsed() < NEW_FOR {
@@ -83,10 +86,20 @@ pub(super) async fn raise_new(node: Arc<Node>, cluster_id: [u8; 16], form_level:
         if level <= crate::level::FIRST {
             return;
         }
-        if zero.is_leader() && raise(&node, level.into()).await.is_ok() {
+        if raise_at_leader(&node, &zero, level.into()).await.is_some() {
             return node.event(0, "level", format!("the new cluster is at level {level}"));
         }
     }
+}
+
+/// Leadership often moves right after the forming, to a preferred zone. None: the level may not be raised yet.
+async fn raise_at_leader(node: &Node, zero: &Group, level: u32) -> Option<()> {
+    if zero.is_leader() {
+        return raise(node, level).await.ok().map(drop);
+    }
+    let mut leader = node.peers.admin(zero.leader()?).ok()?;
+    let raised = leader.raise_level(forwarded(&node.peers, v1::RaiseLevelRequest { level }, 0));
+    tokio::time::timeout(FORWARD_TIMEOUT, raised).await.ok()?.ok().map(drop)
 }
 
 /// The registry learns of a start some moments after the node takes part. Until then it shows the level of the process before, and a node
