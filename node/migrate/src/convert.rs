@@ -1,8 +1,8 @@
 //! Converts the log of every group, and checks the result with today's ledger.
 //!
 //! A log entry keeps its index, its term and its header, so recorded times and watermarks stay true. Its commands are replaced by their
-//! effects. Each group ends with one more entry; that of group 0 registers the new directories. The cluster's id, its registry and the regime records
-//! are not carried over: the first leader makes them anew.
+//! effects. Each group ends with one more entry: it states for how long a degraded regime has lasted, and in group 0 registers the new
+//! directories. The cluster's id and the old registry are not carried over.
 //!
 //! Invariants: the old ledger is compared with every checkpoint of an old node; today's ledger applies exactly the bytes that are
 //! written, and must give each entry its old seq and time, and each journal its old settings and balances.
@@ -142,7 +142,8 @@ impl<'s> Converter<'s> {
         }
         // Its term is above all old ones, so no old log is more up to date than a new one.
         let last = LogPoint { term: self.survey.highest_term(group) + 1, index: end };
-        let payload = self.last_proposal(group).map_err(|refusal| at_entry(group, end, &refusal))?;
+        let payload =
+            self.last_proposal(group, &ledgers.old).map_err(|refusal| at_entry(group, end, &refusal))?;
         ledgers.new.apply(last.term, end, &payload).map_err(|error| self.ledger_fault(group, end, error))?;
         self.writer.push(LogRecord { index: end, term: last.term, leader: 0, tag: TAG_PROPOSAL, payload })?;
         self.writer.end_group(last)?;
@@ -153,8 +154,9 @@ impl<'s> Converter<'s> {
     }
 
     /// Nodes that are registered before the cluster is formed tell its first leader that it is not a new one.
-    fn last_proposal(&self, group: GroupId) -> Result<Bytes, Refusal> {
+    fn last_proposal(&self, group: GroupId, old: &OldLedger) -> Result<Bytes, Refusal> {
         let mut proposal = ProposalBuilder::new(ProposalHeader::default());
+        old.degraded_for().iter().try_for_each(|command| proposal.push(command))?;
         for identity in self.writer.nodes().iter().map(|node| &node.identity).filter(|_| group == 0) {
             let registered = Registered {
                 incarnation: identity.incarnation(),
@@ -199,7 +201,9 @@ impl<'s> Converter<'s> {
         match (effect, outcome) {
             (
                 Effect::Command(_),
-                Outcome::JournalCreated { .. } | Outcome::JournalMapped { new: true, .. },
+                Outcome::JournalCreated { .. }
+                | Outcome::JournalMapped { new: true, .. }
+                | Outcome::RegimeSet { new: true },
             ) => Ok(true),
             (Effect::Append { journal, receipts, .. }, Outcome::Appended { entries, .. }) => {
                 for (old, new) in receipts.iter().zip(entries) {

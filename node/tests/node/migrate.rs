@@ -70,14 +70,17 @@ async fn assert_carried_over(fixture: &Fixture, client: &Client, new: &Path) {
     assert!(table.is_empty(), "{table:?}");
 }
 
-async fn start(fixture: &Fixture, prepare: impl FnOnce(&Path)) -> (Cluster, std::path::PathBuf) {
+async fn start(
+    fixture: &Fixture,
+    nodes: &[&str],
+    prepare: impl FnOnce(&Path),
+) -> (Cluster, std::path::PathBuf) {
     let mut cluster = Cluster::not_started(fixture.topology());
     let new = cluster.config("a1").data_dir.parent().expect("a folder").to_path_buf();
     prepare(&new);
-    for name in NODES {
+    for name in nodes {
         cluster.start_node(name).await;
     }
-    cluster.whole().await;
     (cluster, new)
 }
 
@@ -96,13 +99,14 @@ async fn append(client: &Client, journal: &str, entries: Vec<v1::Entry>) -> Resu
 async fn a_migrated_cluster_has_everything_and_goes_on() {
     let fixture = Fixture::unpack();
     let before = files(&fixture.old());
-    let (mut cluster, new) = start(&fixture, |new| {
+    let (mut cluster, new) = start(&fixture, &NODES, |new| {
         let report = fixture.migrate(new).succeeds().json();
         assert_eq!((&report["already_migrated"], &report["level"]), (&false.into(), &1.into()));
         let journals = report["journals"].as_array().expect("journals");
         assert!(journals.iter().all(|journal| journal["checkpoint_seq"].is_u64()), "{journals:?}");
     })
     .await;
+    cluster.whole().await;
     assert_eq!(files(&fixture.old()), before);
     let client = cluster.client();
     assert_carried_over(&fixture, &client, &new).await;
@@ -162,13 +166,18 @@ async fn a_damaged_majority_is_enough_and_the_others_join_empty() {
     for (disk, text) in [("disk-1", "k-17"), ("disk-2", "k-17"), ("disk-3", "E2E-1")] {
         flip_bit_in(&fixture.old().join(disk), text);
     }
-    let (cluster, new) = start(&fixture, |new| {
+    let (mut cluster, new) = start(&fixture, &NODES[..3], |new| {
         let report = fixture.migrate(new).succeeds().json();
         assert_eq!(report["missing_members"], serde_json::json!([4, 5]));
         assert_eq!(report["warnings"].as_array().map(Vec::len), Some(3), "{report}");
     })
     .await;
+    // What was acknowledged without the remote site is shown without it.
     assert_carried_over(&fixture, &cluster.client(), &new).await;
+    for name in &NODES[3..] {
+        cluster.start_node(name).await;
+    }
+    cluster.whole().await;
     tercet(&[&"verify", &"--endpoint", &cluster.endpoint("a1"), &"--journal=remote"]).succeeds();
     assert_eq!(cluster.client().topology().await.expect("a topology").level, 1);
     cluster.stop().await;

@@ -101,6 +101,11 @@ impl OldLedger {
         &self.journals
     }
 
+    /// The command that tells today's ledger for how long the regime has been degraded. None: it is not.
+    pub(crate) fn degraded_for(&self) -> Option<Command> {
+        self.regime.time_spent(self.recorded_at_us)
+    }
+
     /// Applies the proposal at a log index.
     pub(crate) fn apply<'p>(
         &mut self,
@@ -121,7 +126,11 @@ impl OldLedger {
                 OldCommand::CreateJournal { settings, encoded } => {
                     effects.extend(self.create(settings, encoded))
                 }
-                OldCommand::SetRegime { degraded } => self.regime.on_record(self.recorded_at_us, degraded),
+                OldCommand::SetRegime { reason, degraded } => {
+                    if self.regime.on_record(log_index, self.recorded_at_us, degraded.clone()) {
+                        effects.push(Effect::Command(Command::SetRegime { reason, degraded }));
+                    }
+                }
                 OldCommand::MapJournal { name } if self.group == 0 => effects.extend(self.map(name)),
                 OldCommand::FormCluster { groups, .. } => self.groups = self.groups.or(Some(groups)),
                 OldCommand::MapJournal { .. } | OldCommand::RegisterNode { .. } => {}

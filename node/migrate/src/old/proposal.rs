@@ -34,7 +34,7 @@ pub(crate) enum OldCommand<'p> {
     MapJournal { name: &'p str },
     FormCluster { cluster_id: [u8; 16], groups: u32 },
     RegisterNode { node_id: u64, incarnation: u64 },
-    SetRegime { degraded: Option<Budget> },
+    SetRegime { reason: String, degraded: Option<Budget> },
 }
 
 /// A client's request.
@@ -83,8 +83,11 @@ fn command(kind: u8, body: &[u8]) -> Result<OldCommand<'_>, CanonicalError> {
         5 => OldCommand::RegisterNode { node_id: reader.u64("node")?, incarnation: reader.u64("node")? },
         6 => {
             let (regime, reason_bytes) = (reader.u8("regime")?, reader.u16("reason")?);
-            reader.bytes(reason_bytes.into(), "reason")?;
-            OldCommand::SetRegime { degraded: (regime != 0).then(|| budget(&mut reader)).transpose()? }
+            let reason = String::from_utf8_lossy(reader.bytes(reason_bytes.into(), "reason")?).into_owned();
+            OldCommand::SetRegime {
+                reason,
+                degraded: (regime != 0).then(|| budget(&mut reader)).transpose()?,
+            }
         }
         _ => return Err(CanonicalError::Invalid { what: "command" }),
     };

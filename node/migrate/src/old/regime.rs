@@ -5,6 +5,7 @@
 
 use std::collections::VecDeque;
 
+use tercet_ledger::ledger::Command;
 use tercet_ledger::placement::{Budget, Cost};
 
 const MICROS: i64 = 1_000_000;
@@ -18,6 +19,7 @@ pub(super) struct Regime {
 
 #[derive(Debug)]
 struct Degraded {
+    since_index: u64,
     since_us: i64,
     budget: Budget,
     spent: Cost,
@@ -47,17 +49,24 @@ impl Regime {
         true
     }
 
-    /// Applies a regime record. One that degrades has no effect if the regime is degraded, or if what waits exceeds its budget.
-    pub(super) fn on_record(&mut self, now_us: i64, degraded: Option<Budget>) {
-        let Some(budget) = degraded else {
-            self.degraded = None;
-            return;
-        };
+    /// Applies a regime record. False: it has no effect, because the regime is so already, or because what waits exceeds its budget.
+    pub(super) fn on_record(&mut self, log_index: u64, now_us: i64, degraded: Option<Budget>) -> bool {
+        let Some(budget) = degraded else { return self.degraded.take().is_some() };
         let mut spent = Cost::default();
         self.waiting.iter().for_each(|(_, cost)| spent.add(cost));
-        if self.degraded.is_none() && !is_exceeded(&budget, &spent, 0) {
-            self.degraded = Some(Degraded { since_us: now_us, budget, spent, is_exhausted: false });
+        if self.degraded.is_some() || is_exceeded(&budget, &spent, 0) {
+            return false;
         }
+        self.degraded =
+            Some(Degraded { since_index: log_index, since_us: now_us, budget, spent, is_exhausted: false });
+        true
+    }
+
+    /// Today's command that states how much of the budget's time has passed. None: the regime is not degraded.
+    pub(super) fn time_spent(&self, now_us: i64) -> Option<Command> {
+        let Degraded { since_index, since_us, .. } = *self.degraded.as_ref()?;
+        let elapsed_ms = u64::try_from(now_us.saturating_sub(since_us) / 1_000).unwrap_or(0);
+        Some(Command::DegradedFor { since_index, elapsed_ms })
     }
 }
 
@@ -85,12 +94,16 @@ mod tests {
             let mut regime = Regime::default();
             assert!(regime.try_charge(1, 0, cost(9, 900)) && regime.try_charge(2, 0, cost(2, 2)));
             regime.on_watermark(1);
-            regime.on_record(0, budget());
+            assert!(regime.on_record(3, 0, budget()));
             assert!(regime.try_charge(4, 10 * MICROS - 1, cost(1, 1)));
             assert!(!regime.try_charge(5, now_us, cost_beyond));
-            regime.on_record(0, budget());
+            assert!(!regime.on_record(6, 0, budget()));
+            assert_eq!(
+                regime.time_spent(2 * MICROS),
+                Some(Command::DegradedFor { since_index: 3, elapsed_ms: 2_000 })
+            );
             assert!(!regime.try_charge(7, 0, cost(1, 1)), "though it would fit");
-            regime.on_record(0, None);
+            assert!(regime.on_record(8, 0, None) && regime.time_spent(0).is_none());
             assert!(regime.try_charge(9, 0, cost(9, 900)));
         }
     }
@@ -99,7 +112,7 @@ mod tests {
     fn a_record_whose_budget_is_exceeded_already_changes_nothing() {
         let mut regime = Regime::default();
         assert!(regime.try_charge(1, 0, cost(6, 1)));
-        regime.on_record(0, budget());
+        assert!(!regime.on_record(2, 0, budget()));
         assert!(regime.try_charge(3, 0, cost(6, 1)));
     }
 }
