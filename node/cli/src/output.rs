@@ -39,11 +39,11 @@ pub fn even_unread(printed: Result<(), Failure>) -> Result<(), Failure> {
 }
 
 /// Writes many lines of data to standard output, buffered. A closed pipe ends the verb quietly.
-pub struct Lines(std::io::BufWriter<std::io::Stdout>);
+pub(crate) struct Lines(std::io::BufWriter<std::io::Stdout>);
 
 impl Lines {
     /// Starts with an empty buffer.
-    pub fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self(std::io::BufWriter::with_capacity(64 * 1024, std::io::stdout()))
     }
 
@@ -51,7 +51,7 @@ impl Lines {
     ///
     /// # Errors
     /// The output cannot be written. For a closed pipe that is [`Exit::OutputClosed`].
-    pub fn line(&mut self, text: &str) -> Result<(), Failure> {
+    pub(crate) fn line(&mut self, text: &str) -> Result<(), Failure> {
         self.0.write_all(text.as_bytes())?;
         self.0.write_all(b"\n")?;
         Ok(())
@@ -61,7 +61,7 @@ impl Lines {
     ///
     /// # Errors
     /// As [`Self::line`].
-    pub fn flush(&mut self) -> Result<(), Failure> {
+    pub(crate) fn flush(&mut self) -> Result<(), Failure> {
         Ok(self.0.flush()?)
     }
 }

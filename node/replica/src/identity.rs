@@ -6,6 +6,7 @@
 //!
 //! | file | purpose |
 //! |---|---|
+//! | `error` | the reasons for refusing a directory |
 //! | `file` | the file NODE, byte for byte |
 //! | `format` | recognises directories of an older or a newer format |
 //! | `migrated` | the file MIGRATED |
@@ -14,6 +15,7 @@
 //! | `parts` | checks that NODE, log, index and proofs belong together |
 //! | `processes` | decides which process speaks for a node id after a directory was copied |
 
+mod error;
 mod file;
 pub mod format;
 mod history;
@@ -31,6 +33,7 @@ use tercet_proto::tls::Certs;
 use tercet_proto::v1;
 use tercet_storage::{StoreId, files};
 
+pub use self::error::IdentityError;
 use self::file::NodeFile;
 pub use self::offline::{Resting, epoch_of, finish_set_aside, restore_epoch, set_aside};
 use self::parts::{FoundLog, GoesOn, Noted, Traces, judge_log, judge_without_node};
@@ -40,54 +43,6 @@ use crate::level;
 
 /// The version in the headers of peer messages until the cluster's level is raised.
 pub const PROTOCOL_VERSION: u32 = level::FIRST as u32;
-
-/// Why a data directory cannot be used.
-#[derive(Debug, thiserror::Error)]
-pub enum IdentityError {
-    /// It belongs to another node.
-    #[error(
-        "data directory {dir}: it belongs to node {found} of cluster {found_cluster}, not to node {wanted} of cluster {wanted_cluster}"
-    )]
-    Foreign {
-        /// The directory.
-        dir: PathBuf,
-        /// The node that it belongs to.
-        found: String,
-        /// Its cluster.
-        found_cluster: String,
-        /// The node that tried to open it.
-        wanted: String,
-        /// That node's cluster.
-        wanted_cluster: String,
-    },
-    /// Another process has it open.
-    #[error("data directory {dir}: another process is using it (LOCK is held)")]
-    InUse {
-        /// The directory.
-        dir: PathBuf,
-    },
-    /// A part of it is missing, damaged, older than the others, or from another directory.
-    #[error(
-        "data directory {dir}: {why}; the node does not start, for it may have forgotten what it acknowledged or voted: bring the \
-         part back as it was, or empty the directory and let the others take the node for lost with `tercet member replace {node}`"
-    )]
-    Damaged {
-        /// The directory.
-        dir: PathBuf,
-        /// The node.
-        node: String,
-        /// What is wrong.
-        why: String,
-    },
-    /// The file system returned an error.
-    #[error("data directory {dir}: {source}")]
-    Io {
-        /// The directory.
-        dir: PathBuf,
-        /// The file system's error.
-        source: std::io::Error,
-    },
-}
 
 /// Random values for a directory that is created now.
 #[derive(Clone, Copy, Debug)]

@@ -249,7 +249,8 @@ impl Listeners {
 /// It has an older or a newer format, its migration is unfinished, or its migrated logs need another topology.
 pub fn check_dir(dir: &Path, topology: &Topology) -> Result<(), ServerError> {
     format::check_for_start(dir)?;
-    Migrated::read_unless_formed(dir)?.map_or(Ok(()), |migrated| Ok(migrated.ensure_fits(topology)?))
+    let differences = Migrated::read_unless_formed(dir)?.and_then(|migrated| migrated.differences(topology));
+    differences.map_or(Ok(()), |differences| Err(TruthError::Differs { differences }.into()))
 }
 
 /// Removes the ballast if the disk is full, because the start needs some space.

@@ -1,3 +1,5 @@
+//! Which log is chosen, and when none may be.
+
 use super::*;
 
 #[derive(Clone)]

@@ -19,14 +19,15 @@ use tercet_proto::canonical::Reader;
 use tercet_storage::ClosedLog;
 use tercet_storage::format::{BatchHeader, HEADER_BYTES, HeaderError};
 
-use super::{IdentityError, file, migrated};
+use super::{IdentityError, file};
 use crate::level;
-use crate::raft::codec::TAG_PROPOSAL;
 
 /// The commit whose directories `tercet migrate` carries over.
 pub const OLD_COMMIT: &str = "0160162";
 /// The work directory of `tercet migrate`. No node starts in it or beside it.
 pub const UNFINISHED_MIGRATION: &str = "migration.unfinished";
+/// The file that marks a directory which `tercet migrate` has written.
+pub(super) const MIGRATED: &str = "MIGRATED";
 
 /// The `format` of the text files that this version writes.
 const FILE_FORMAT: i64 = 1;
@@ -159,7 +160,7 @@ fn number_in(text: &str, field: &str) -> Option<i64> {
 }
 
 fn check_text_files(dir: &Path) -> Result<(), FormatError> {
-    for name in ["EPOCH", "TOPOLOGY", migrated::NAME] {
+    for name in ["EPOCH", "TOPOLOGY", MIGRATED] {
         let text = std::fs::read_to_string(dir.join(name)).unwrap_or_default();
         if let Some(format) = number_in(&text, "format").filter(|format| *format > FILE_FORMAT) {
             return Err(FormatError::Newer(format!("its file {name} has format {format}")));
@@ -187,6 +188,7 @@ fn check_segments(log: &Path) -> Result<(), FormatError> {
 
 /// Commit 0160162 formed a cluster with a proposal of one command: kind 4, and a body of 20 bytes. Today's holds a whole topology.
 fn is_old_log(dir: &Path) -> bool {
+    const TAG_PROPOSAL: u8 = 1;
     const COUNT_AT: usize = 33;
     let Ok(Some(log)) = ClosedLog::read_dir(dir) else { return false };
     let mut records = (0..FORMING_ENTRIES).filter_map(|index| log.read(0, index).ok().flatten());

@@ -19,10 +19,7 @@ use tercet_proto::topology::Topology;
 use tercet_storage::files;
 
 use super::IdentityError;
-use super::format::OLD_COMMIT;
-use crate::topology_truth::TruthError;
-
-pub(super) const NAME: &str = "MIGRATED";
+use super::format::{MIGRATED as NAME, OLD_COMMIT};
 
 /// The content of MIGRATED; see the module's description.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -72,11 +69,9 @@ impl Migrated {
         })
     }
 
-    /// Checks that the cluster may be formed with a topology.
-    ///
-    /// # Errors
-    /// It has another number of groups, or lacks a voter.
-    pub fn ensure_fits(&self, topology: &Topology) -> Result<(), TruthError> {
+    /// Why the cluster may not be formed with a topology: it has another number of groups, or lacks a voter. None: it may.
+    #[must_use]
+    pub fn differences(&self, topology: &Topology) -> Option<String> {
         let (said, held) = (topology.cluster.groups, self.groups);
         let groups = (said != held)
             .then(|| format!("cluster.groups: {said} in this node's file, {held} in the migrated log"));
@@ -84,10 +79,6 @@ impl Migrated {
         let nodes = lacking
             .map(|id| format!("nodes[id = {id}]: nothing in this node's file, a voter in the migrated log"));
         let differences: Vec<String> = groups.into_iter().chain(nodes).collect();
-        if differences.is_empty() {
-            Ok(())
-        } else {
-            Err(TruthError::Differs { differences: differences.join("; ") })
-        }
+        (!differences.is_empty()).then(|| differences.join("; "))
     }
 }
