@@ -14,7 +14,7 @@
 //! | [`watermarks`] | an entry that a leader takes for placed is of its term and durable where the class demands, and stays |
 //! | [`shown`] | a running node shows only placed entries to readers, and never fewer than before |
 //! | [`budget`] | degraded acknowledgements stay within the budget |
-//! | [`tuple`] | a remote node's tuple claims no more than its disk holds, and never denies an existing degraded acknowledgement |
+//! | [`mod@tuple`] | a remote node's tuple claims no more than its disk holds, and never denies an existing degraded acknowledgement |
 //! | [`committed`] | applied logs are equal, and no applied entry is taken back |
 //! | [`quarantine`] | entries lost by rot are named, also to others that ask for them, and a node that lacks something is silent |
 //! | [`epochs`] | an epoch never falls and is the same for all its nodes, and a fenced node is silent |

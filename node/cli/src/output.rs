@@ -1,6 +1,6 @@
 //! The output of the verbs: data goes to standard output, everything else to standard error.
 //!
-//! Invariants: standard output is only written through [`print`], which lets a verb go on without a reader, and [`Lines`], which ends it;
+//! Invariants: standard output is only written through [`print()`], which lets a verb go on without a reader, and [`Lines`], which ends it;
 //! hidden characters in text from the cluster (account names, messages) are escaped. JSON is data and stays unchanged.
 
 use std::io::Write;
@@ -71,7 +71,7 @@ pub fn notice(text: &str) {
     tercet_replica::stderr::say(text);
 }
 
-/// Like [`print`], for a process that runs a node: a reader that stops reading blocks only this output.
+/// Like [`print()`], for a process that runs a node: a reader that stops reading blocks only this output.
 ///
 /// # Errors
 /// As [`Lines::line`].

@@ -1,7 +1,7 @@
 //! Who a certificate is for: `spiffe://tercet-0a1b2c3d/node/3`.
 //!
 //! The form is that of SPIFFE, so that other issuers can make such certificates, too: a trust domain, which is one cluster's, and a
-//! path (https://spiffe.io/docs/latest/spiffe-specs/spiffe-id/).
+//! path (<https://spiffe.io/docs/latest/spiffe-specs/spiffe-id/>).
 //!
 //! Invariant: a certificate has exactly one such name, and its other names are never looked at.
 

@@ -47,7 +47,7 @@ pub enum IndexError {
         /// The first failure.
         message: String,
     },
-    /// The keys passed to [`Index::commit`] are not in strictly ascending order.
+    /// The keys passed to [`super::Index::commit`] are not in strictly ascending order.
     #[error("the keys are not in ascending order")]
     Unsorted,
 }

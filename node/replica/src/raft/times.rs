@@ -1,7 +1,7 @@
 //! The times that a leader writes into its proposals: `recorded_at`, and how long the regime has been degraded.
 //!
 //! Invariants: if a majority of the voters contradicts the leader's wall clock, the recorded time is limited to the allowed bound
-//! ([`Clocks`]); the duration of a regime is measured with the monotonic clock, never with a wall clock ([`RegimeClock`]).
+//! ([`crate::placement::Clocks`]); the duration of a regime is measured with the monotonic clock, never with a wall clock ([`RegimeClock`]).
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

@@ -8,7 +8,7 @@
 //! ```
 //!
 //! Invariants: while records are lost, the group's Raft does not run here, so this node neither votes nor acknowledges for it; only
-//! [`judge`] decides to drop an entry; every step is durable before the next one, so a crash only repeats work.
+//! [`judge()`] decides to drop an entry; every step is durable before the next one, so a crash only repeats work.
 
 pub mod judge;
 mod supervise;

@@ -27,11 +27,11 @@ pub struct Original {
     pub seq: u64,
     /// The leader's clock when it was recorded, microseconds since 1970.
     pub recorded_at_us: i64,
-    /// See [`StoredView`](crate::ledger::StoredView).
+    /// See [`StoredView`].
     pub content_hash: Hash,
-    /// See [`StoredView`](crate::ledger::StoredView).
+    /// See [`StoredView`].
     pub entry_hash: Hash,
-    /// See [`StoredView`](crate::ledger::StoredView).
+    /// See [`StoredView`].
     pub chain_hash: Hash,
     /// Its proposal's index in the group's log.
     pub log_index: u64,
