@@ -4,6 +4,7 @@
 """
 
 import time
+from concurrent.futures import ThreadPoolExecutor
 
 import grpc
 from harness import ALONE, Client, Cluster, Pki, Refused, run, wait_for
@@ -133,14 +134,22 @@ def journals_are_hidden(clients):
 
 def a_limit_for_one(limited):
     """A caller with a limit is told so, and gets as many answers as it may."""
-    began, done, refused = time.monotonic(), 0, 0
-    while time.monotonic() < began + 3:
-        try:
-            limited.append("pay-1", [f"limited-{done}"])
-            done += 1
-        except Refused as refusal:
-            assert refusal.reason == "RATE_LIMITED", refusal
-            refused += 1
+    began = time.monotonic()
+
+    def ask(caller):
+        done = refused = 0
+        while time.monotonic() < began + 3:
+            try:
+                limited.append("pay-1", [f"limited-{caller}-{done}"])
+                done += 1
+            except Refused as refusal:
+                assert refusal.reason == "RATE_LIMITED", refusal
+                refused += 1
+        return done, refused
+
+    # Several at once: on a slow disk, one caller that waits for each receipt stays below the limit.
+    with ThreadPoolExecutor(8) as callers:
+        done, refused = map(sum, zip(*callers.map(ask, range(8))))
     assert refused and 60 <= done <= 85, f"{done} in 3 s at 20 a second, and {refused} refused"
     # Was: everything that names no journal could be asked without end.
     try:
