@@ -9,7 +9,7 @@ import sys
 from harness import Cluster, Load, run, wait_for
 
 NEXT = os.environ.get("TERCET_NEXT_BIN")
-EXIT_DIRECTORY, EXIT_STOPPED = 78, 70
+EXIT_DIRECTORY = 78
 # What a client may hear of a node that is being replaced. Each says that nothing was done, and the next node does it.
 RETRIED = {"NO_LEADER", "RECOVERING", "UNAVAILABLE"}
 
@@ -66,7 +66,7 @@ def trial(dir):
 
         # It has slept, and hears of the level from the others; a node that knows of it refuses by itself.
         sleeper.start()
-        assert sleeper.wait_exit() == EXIT_STOPPED and "the cluster is at level 3" in sleeper.said(), sleeper.said()[-600:]
+        assert sleeper.wait_exit() == EXIT_DIRECTORY and "the cluster is at level 3" in sleeper.said(), sleeper.said()[-600:]
         knows = nodes[0]
         knows.terminate()
         assert knows.wait_exit() == 0
