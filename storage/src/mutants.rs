@@ -59,6 +59,8 @@ mutants! {
     LeastChosen "least-chosen": "of several survivors' logs a takeover goes on from the one that ends first",
     MapNotAdopted "map-not-adopted": "after a takeover group 0 does not learn of the journals that only other groups know",
     FencedForgotten "fenced-forgotten": "a fenced node that is killed takes part again",
+    FencedByGreeting "fenced-by-greeting": "nodes that a takeover has given up are fenced only where a greeting gets through",
+    LostEpochKept "lost-epoch-kept": "fenced nodes that take over claim to hold all that was acknowledged up to their committed index",
     FloorIgnored "floor-ignored": "a node may lead before its log is copied",
     AloneAsCity "alone-as-city": "what the remote site has acknowledged alone counts as class city",
     CheckpointUnflushed "checkpoint-unflushed": "a checkpoint does not wait until the log is flushed as far",

@@ -41,7 +41,7 @@ pub(super) fn check(evidence: &Evidence<'_>, findings: &mut Findings) {
         let since_start = (seen.node.as_str(), seen.incarnation, seen.start, seen.group);
         // A node that does not report its progress always reports 0. So does one whose group does not run, as right before the start that
         // follows a takeover.
-        let runs = !["stopped", "quarantined"].contains(&seen.role.as_str());
+        let runs = !["stopped", "fenced", "quarantined"].contains(&seen.role.as_str());
         let said = [
             Some(("the term", always, seen.term)),
             Some(("the committed index", since_start, seen.committed)),

@@ -13,6 +13,7 @@ use tercet_proto::v1::Consistency;
 use super::connect::EndpointArgs;
 use super::exit::{Exit, Failure};
 use super::output::{counted, hex, print, utc};
+use super::premises::{self, PREMISES};
 use super::verify::chain::Recomputed;
 use super::verify::{Finding, read_through};
 use tercet_replica::data_dir::unhex;
@@ -74,6 +75,23 @@ struct Certificate {
     record: String,
     journals: Vec<Journal>,
     statements: Vec<Statement>,
+    /// What the statements about class `geo` take for granted.
+    #[serde(default)]
+    premises: String,
+    #[serde(default)]
+    taken_over_at: String,
+    #[serde(default)]
+    contacts: Vec<LastContact>,
+}
+
+/// The survivors' last contact with a leader of one group.
+#[derive(Debug, Serialize, Deserialize)]
+struct LastContact {
+    group: u32,
+    /// None: it is not known.
+    at: Option<String>,
+    /// Whether nothing accounts for the time from then until the takeover.
+    unexplained_gap: bool,
 }
 
 /// A journal's state at the beginning of the epoch.
@@ -133,6 +151,11 @@ impl Certificate {
                 business_date: journal.business_date,
             }
         });
+        let contact = |(group, start): (u32, &Start)| LastContact {
+            group,
+            at: Some(start.contact.last_us()).filter(|at_us| *at_us != 0).map(utc),
+            unexplained_gap: !start.contact.is_vouched(),
+        };
         Ok(Self {
             format: 1,
             epoch: record.epoch().number,
@@ -145,15 +168,20 @@ impl Certificate {
                     let allowed = certified.degrade_after_ms.get(group as usize).copied();
                     let degrade_after_ms = allowed.unwrap_or(start.contact.degrade_after_ms);
                     let contact = Contact { degrade_after_ms, ..start.contact };
-                    let is_cut = record.losses.iter().any(|loss| loss.group == group);
-                    statements(group, &Start { contact, ..start.clone() }, &record.left_out, is_cut)
+                    statements(group, &Start { contact, ..start.clone() }, &record, certified.lost_epoch)
                 })
                 .collect(),
+            premises: PREMISES.into(),
+            taken_over_at: utc(record.made_at_us),
+            contacts: (0..).zip(&record.groups).map(contact).collect(),
         })
     }
 
     fn describe(&self) -> String {
-        let mut text = format!("epoch {}, takeover record {}\n", self.epoch, self.record_sha256);
+        let mut text = format!(
+            "epoch {}, taken over at {}, takeover record {}\n",
+            self.epoch, self.taken_over_at, self.record_sha256
+        );
         for Statement { group, certainty, what, because } in &self.statements {
             text += &format!("group {group}, {certainty}: {what} ({because})\n");
         }
@@ -168,85 +196,81 @@ impl Certificate {
     }
 }
 
-/// What is proven, bounded or unknown about a group's start. The takeover rests on every voter of the remote site. So for each
-/// receipt of class `geo` that was not degraded, one of these voters had flushed the entry, and its log was carried on.
-fn statements(group: u32, start: &Start, left_out: &[u64], is_cut: bool) -> Vec<Statement> {
+/// What is proven, bounded or unknown about a group's start. `lost_epoch`: an epoch of which nothing was carried on, or 0.
+///
+/// Each receipt of class `geo` that was not degraded rests on a flush in every site. So it is here if all voters of one site went on, and have
+/// run since their last contact with a leader.
+fn statements(group: u32, start: &Start, record: &Record, lost_epoch: u64) -> Vec<Statement> {
     let say = |certainty: &str, what: String, because: &str| Statement {
         group,
         certainty: certainty.into(),
         what,
         because: because.into(),
     };
-    let geo = if is_cut {
-        say(
+    let contact = premises::last_contact(start.contact.last_us(), (record.made_at_us, "the takeover"));
+    let later = format!("receipts of class geo after entry {} of the log", start.committed);
+    let mut said = vec![say(
+        "proven",
+        format!("everything that was acknowledged through entry {} of the log is here", start.committed),
+        "it was known to be committed",
+    )];
+    if record.losses.iter().any(|loss| loss.group == group) {
+        let what = format!("receipts of any class after entry {} of the log", start.last.index);
+        said.push(say(
             "unknown",
-            format!("receipts of any class after entry {} of the log", start.last.index),
-            "the log of this site was damaged behind it, and its end was given up",
-        )
-    } else if left_out.is_empty() {
-        say(
-            "proven",
-            "every receipt of class geo that was not marked as degraded is here".into(),
-            "each rests on a flush by a node that went on",
-        )
+            what,
+            &format!("the log was damaged behind it, and its end was given up; {contact}"),
+        ));
+    } else if !record.left_out.is_empty() {
+        let because =
+            format!("they may rest on node {:?}, which was given up, too; {contact}", record.left_out);
+        said.push(say("unknown", later, &because));
+    } else if !start.contact.is_vouched() {
+        said.push(say("unknown", later, &format!("{contact}; {}", premises::gap(true))));
     } else {
-        say(
-            "unknown",
-            format!(
-                "receipts of class geo after entry {} of the log",
-                start.contact.geo_acked.max(start.committed)
-            ),
-            &format!("they may rest on node {left_out:?}, which was given up, too"),
-        )
-    };
-    let committed = [
-        say(
+        let premises = format!("{contact}; {}; provided that {PREMISES}", premises::gap(false));
+        let what = "every receipt of class geo that was not marked as degraded is here";
+        said.push(say(
             "proven",
-            format!("everything that was acknowledged through entry {} of the log is here", start.committed),
-            "it was known to be committed",
-        ),
-        geo,
-    ];
-    let city = say(
-        "unknown",
-        format!("what was acknowledged as class city after entry {} of the log", start.committed),
-        "it is on the city's disks",
-    );
-    let is_whole = left_out.is_empty() && !is_cut;
-    let degraded = degradation(&start.contact, is_whole);
-    let degraded = degraded.map(|(certainty, what, because)| say(certainty, what, because));
-    committed.into_iter().chain(degraded).chain([city]).collect()
+            what.into(),
+            &format!("each rests on a flush by a node that went on; {premises}"),
+        ));
+        let (certainty, what, because) = degradation(&start.contact);
+        said.push(say(certainty, what, &format!("{because}; {premises}")));
+    }
+    if lost_epoch > 0 {
+        let what = format!("what was acknowledged in epoch {lost_epoch}: all of it is missing");
+        said.push(say("unknown", what, "the survivors were fenced, and only that epoch's own nodes hold it"));
+    }
+    let city = format!("what was acknowledged as class city after entry {} of the log", start.committed);
+    said.push(say("unknown", city, "it is on the disks that were given up"));
+    said
 }
 
 /// What may be missing because class `geo` did not wait for this site: how certain that is, what, and why. An earlier degradation does not
-/// matter, for it ended only when this site had everything. None: this site is not whole, and another statement says what may be missing.
-fn degradation(contact: &Contact, is_whole: bool) -> Option<(&'static str, String, &'static str)> {
-    let Contact { quorum_us, echoed_us, degrade_after_ms, degraded_since, .. } = *contact;
-    Some(match (quorum_us.min(echoed_us), degraded_since, degrade_after_ms) {
-        (0, ..) => {
-            ("unknown", "whether class geo was degraded".into(), "no leader of the city has told this site")
-        }
-        (_, 0, _) if !is_whole => return None,
-        (_, 0, 0) => (
+/// matter, for it ended only when this site had everything.
+fn degradation(contact: &Contact) -> (&'static str, String, &'static str) {
+    match (contact.degraded_since, contact.degrade_after_ms) {
+        (0, 0) => (
             "proven",
             "nothing of class geo is missing".into(),
             "it was not degraded at the end, and the policy requires the remote site",
         ),
-        (known_us, 0, after_ms) => {
+        (0, after_ms) => {
             let after_us = i64::try_from(after_ms.saturating_mul(1_000)).unwrap_or(i64::MAX);
-            let until = utc(known_us.saturating_add(after_us));
+            let until = utc(contact.last_us().saturating_add(after_us));
             (
                 "bounded",
                 format!("nothing of class geo is missing that was acknowledged before {until}"),
                 "by the clock of the city's leader, which may have degraded it from then on",
             )
         }
-        (_, since, _) => (
+        (since, _) => (
             "bounded",
             format!("class geo was degraded from entry {since} of the log on"),
             "the regime record is here; its budget bounds what may be missing",
         ),
-    })
+    }
 }
 
 /// Reads a certificate and its takeover record.
@@ -301,6 +325,7 @@ async fn verify(args: VerifyArgs) -> Result<(), Failure> {
 
 #[cfg(test)]
 mod tests {
+    use tercet_replica::epoch::Epoch;
     use tercet_storage::LogPoint;
 
     use super::*;
@@ -308,7 +333,18 @@ mod tests {
     fn said(contact: Contact, left_out: &[u64]) -> Vec<Statement> {
         let last = LogPoint { term: 3, index: 40 };
         let start = Start { last, committed: 38, term: 1_003, voters: vec![5], contact };
-        statements(0, &start, left_out, false)
+        let record = Record {
+            cluster_id: [7; 16],
+            follows: Epoch::FIRST,
+            made_at_us: 9_000_000,
+            survivors: Vec::new(),
+            lost_zones: Vec::new(),
+            left_out: left_out.to_vec(),
+            groups: Vec::new(),
+            losses: Vec::new(),
+            confirmed_by: Vec::new(),
+        };
+        statements(0, &start, &record, 0)
     }
 
     fn certainty(contact: Contact) -> Vec<String> {
@@ -319,10 +355,34 @@ mod tests {
     fn a_statement_is_as_certain_as_its_premise() {
         let told = Contact { quorum_us: 2, echoed_us: 3, ..Contact::default() };
         assert_eq!(certainty(told), ["proven", "proven", "proven", "unknown"], "the remote site is required");
-        assert_eq!(certainty(Contact::default())[2], "unknown", "nobody has told");
+        assert_eq!(certainty(Contact::default()), ["proven", "unknown", "unknown"], "nobody has told");
         assert_eq!(certainty(Contact { degrade_after_ms: 2_000, ..told })[2], "bounded");
         assert_eq!(certainty(Contact { degrade_after_ms: 2_000, degraded_since: 7, ..told })[2], "bounded");
     }
+
+    /// A directory that was put back to an earlier state looks like one whose node was only restarted.
+    #[test]
+    fn nothing_of_class_geo_is_proven_across_an_unexplained_gap() {
+        let told = Contact { quorum_us: 2_000_000, echoed_us: 3_000_000, ..Contact::default() };
+        let contact = "the last contact with a leader was at 1970-01-01T00:00:02Z, 7 s before the takeover";
+        let of_geo = |contact| {
+            said(contact, &[]).into_iter().filter(|one| one.what.contains("geo")).collect::<Vec<_>>()
+        };
+        let [gap] = &of_geo(told.unvouched())[..] else { panic!("one statement") };
+        assert!(
+            gap.certainty == "unknown"
+                && gap.because.contains(contact)
+                && gap.because.contains("UNEXPLAINED"),
+            "{gap:?}"
+        );
+        let watched = of_geo(told);
+        assert_eq!(watched.len(), 2);
+        assert!(
+            watched.iter().all(|one| one.because.contains(contact) && one.because.contains(PREMISES)),
+            "{watched:?}"
+        );
+    }
+
     /// Regression: "class geo was never degraded" was called proven, although only the policy at the end is known. A degradation that had
     /// not ended was hidden by a policy that requires the remote site by now.
     #[test]

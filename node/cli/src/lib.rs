@@ -47,6 +47,7 @@ pub mod money;
 pub mod output;
 mod policy;
 pub mod positions;
+mod premises;
 mod read;
 mod rejoin;
 pub mod reverse;

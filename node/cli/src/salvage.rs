@@ -105,6 +105,7 @@ pub(crate) async fn salvage(args: SalvageArgs) -> Result<(), Failure> {
     ensure_shown(&certified, &dates)?;
 
     let (disks, scratch) = (disks::open(&args.dirs, &record)?, Scratch::new()?);
+    let record = disks.seen(&record);
     let histories = histories(&record, &disks.logs, &places, &scratch.index)?;
 
     let sums = write_lines(&client, &dates, &histories).await?;

@@ -1,7 +1,7 @@
 //! `tercet status`: shows every node's own view, side by side.
 //!
 //! Invariants: each node is asked separately and with a time limit, so a lost node costs a time-out but hides nothing; the group's
-//! leader is the node that claims to lead in the highest term.
+//! leader is the node that claims to lead in the highest epoch and term.
 
 mod placement;
 
@@ -136,7 +136,7 @@ fn status_table(views: &[NodeView], groups: &[u32]) -> String {
                 group,
                 leader_of(views, group).map(|(_, leader)| leader.last_index),
             ));
-            row.push(if view.status.is_ok() { "up" } else { absence(views, &view.info) }.to_owned());
+            row.push(state(views, view).to_owned());
             rows.push(row);
         }
     }
@@ -152,7 +152,9 @@ fn group_cells(view: &NodeView, group: u32, leader_last: Option<u64>) -> Vec<Str
             status.last_index.to_string(),
             status.committed_index.to_string(),
             status.applied_index.to_string(),
+            // A fenced node's log is of another history.
             leader_last
+                .filter(|_| status.role != "fenced")
                 .map_or_else(|| "-".to_owned(), |last| last.saturating_sub(status.last_index).to_string()),
         ],
         None => vec!["-".to_owned(); 6],
@@ -172,10 +174,17 @@ pub(crate) fn groups(views: &[NodeView]) -> Vec<u32> {
     groups
 }
 
-/// The node that claims to lead in the highest term.
+/// The highest epoch that any node is in.
+fn newest_epoch(views: &[NodeView]) -> u64 {
+    views.iter().filter_map(|view| Some(view.status.as_ref().ok()?.epoch)).max().unwrap_or(0)
+}
+
+/// The node that claims to lead in the highest term of the highest epoch.
 pub(crate) fn leader_of(views: &[NodeView], group: u32) -> Option<(&str, &v1::GroupStatus)> {
+    let newest = newest_epoch(views);
     views
         .iter()
+        .filter(|view| view.status.as_ref().is_ok_and(|status| status.epoch == newest))
         .filter_map(|view| Some((view.info.name.as_str(), group_of(view, group)?)))
         .filter(|(_, status)| status.role == "leader")
         .max_by_key(|(_, status)| status.term)
@@ -221,9 +230,22 @@ pub(crate) fn has_left(views: &[NodeView], info: &v1::NodeInfo) -> bool {
     !groups(views).into_iter().any(|group| is_member(views, group, info.id))
 }
 
-/// The state to show for a node that does not answer.
-fn absence(views: &[NodeView], info: &v1::NodeInfo) -> &'static str {
-    if has_left(views, info) { NO_MEMBER } else { "unreachable" }
+/// Whether a node holds entries of an epoch that is over, and has not heard so.
+fn is_unfenced(views: &[NodeView], status: &v1::NodeStatus) -> bool {
+    status.epoch < newest_epoch(views)
+        && status.standing == "member"
+        && status.groups.iter().any(|group| group.last_index > 0)
+}
+
+/// The state to show for a node.
+fn state(views: &[NodeView], view: &NodeView) -> &'static str {
+    match &view.status {
+        Ok(status) if status.standing == "fenced" => "fenced",
+        Ok(status) if is_unfenced(views, status) => "not fenced",
+        Ok(_) => "up",
+        Err(_) if has_left(views, &view.info) => NO_MEMBER,
+        Err(_) => "unreachable",
+    }
 }
 
 fn warnings(views: &[NodeView]) -> Vec<String> {
@@ -238,8 +260,17 @@ fn warnings(views: &[NodeView]) -> Vec<String> {
                     warnings
                         .push(format!("{}: {} is served by node {}", info.name, info.client, status.node));
                 }
+                if is_unfenced(views, status) {
+                    warnings.push(format!(
+                        "{}: NOT FENCED: it goes on in epoch {}, and what it acknowledges is missing in epoch {}: stop it",
+                        info.name,
+                        status.epoch,
+                        newest_epoch(views)
+                    ));
+                }
                 warnings.extend(status.warnings.iter().map(|warning| format!("{}: {warning}", info.name)));
-                let messages = status.groups.iter().filter(|group| !group.message.is_empty());
+                let is_news = |message: &String| !message.is_empty() && !status.warnings.contains(message);
+                let messages = status.groups.iter().filter(|group| is_news(&group.message));
                 warnings.extend(
                     messages.map(|group| format!("{}: group {}: {}", info.name, group.group, group.message)),
                 );
@@ -262,21 +293,17 @@ fn warnings(views: &[NodeView]) -> Vec<String> {
 fn to_value(views: &[NodeView]) -> Result<Value, Failure> {
     let failed = |error: &dyn std::fmt::Display| Failure::failed(error.to_string());
     let mut nodes = Vec::with_capacity(views.len());
-    for NodeView { info, status } in views {
+    for view @ NodeView { info, status } in views {
         let mut node = json!({
             "id": info.id, "name": info.name, "zone": info.zone, "site": info.site,
-            "client": info.client, "peer": info.peer, "member_role": info.role,
+            "client": info.client, "peer": info.peer, "member_role": info.role, "state": state(views, view),
         });
         match status {
             Ok(status) => {
                 let text = to_json(status, NODE_STATUS).map_err(|error| failed(&error))?;
-                node["state"] = json!("up");
                 node["status"] = serde_json::from_str(&text).map_err(|error| failed(&error))?;
             }
-            Err(why) => {
-                node["state"] = json!(absence(views, info));
-                node["error"] = json!(why);
-            }
+            Err(why) => node["error"] = json!(why),
         }
         nodes.push(node);
     }
@@ -366,6 +393,27 @@ mod tests {
     fn a_deposed_leader_that_does_not_know_it_yet_is_not_the_leader() {
         let views = [view("a1", "a", "leader", 3, 20), view("b1", "b", "leader", 4, 21)];
         assert_eq!(leader_of(&views, 0).map(|(name, _)| name), Some("b1"));
+    }
+
+    /// Terms tell nothing across epochs: a city that is cut off keeps raising its own.
+    #[test]
+    fn nodes_of_an_epoch_that_is_over_are_shown_as_fenced_or_warned_of() {
+        let mut views = [
+            view("a1", "a", "leader", 9_000, 30),
+            view("b1", "b", "fenced", 3, 20),
+            view("c1", "c", "leader", 1_004, 25),
+        ];
+        for (view, (epoch, standing)) in views.iter_mut().zip([(1, "member"), (1, "fenced"), (2, "member")]) {
+            let status = view.status.as_mut().expect("up");
+            (status.epoch, status.standing) = (epoch, standing.into());
+        }
+        assert_eq!(leader_of(&views, 0).map(|(name, _)| name), Some("c1"));
+        assert_eq!(views.each_ref().map(|view| state(&views, view)), ["not fenced", "fenced", "up"]);
+        assert!(
+            matches!(&warnings(&views)[..], [only] if only.starts_with("a1: NOT FENCED")),
+            "{:?}",
+            warnings(&views)
+        );
     }
 
     #[test]

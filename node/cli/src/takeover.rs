@@ -1,4 +1,4 @@
-//! `tercet takeover`: lets the remote site continue alone after the loss of the city.
+//! `tercet takeover`: lets the nodes that are left continue without a majority of the voters.
 
 use clap::{ArgGroup, Args};
 use serde_json::json;
@@ -8,6 +8,7 @@ use super::approval::{ApprovalArgs, call};
 use super::connect::EndpointArgs;
 use super::exit::Failure;
 use super::output::{Column, hex, print, table, utc};
+use super::premises::{self, PREMISES};
 use tercet_replica::data_dir::unhex;
 
 /// Only a plan that is confirmed can be approved.
@@ -15,13 +16,14 @@ const APPROVAL: [&str; 2] = ["ask", "approved"];
 
 /// Arguments of `tercet takeover`.
 #[derive(Debug, Args)]
-#[command(group(ArgGroup::new("step").required(true).args(["plan", "confirm", "resume", "abort"])), after_help = "\
+#[command(group(ArgGroup::new("step").required(true).args(["plan", "confirm", "resume", "abort", "destroyed"])), after_help = "\
 Examples:
   tercet takeover --endpoint 10.3.0.1:7201 --plan
   tercet takeover --endpoint 10.3.0.1:7201 --confirm 5f0c...
 
-Ask the node at the remote site. Look at the plan first: it changes nothing, and says what would be given up. Whatever the city acknowledged
-as class city and had not sent here yet stays on its disks. Until the city's nodes hear of the takeover they may go on; then they are fenced.
+Start every node that is left, and ask one of them: usually the one at the remote site, but any voter, learner or fenced node with a whole log
+will do. Look at the plan first: it changes nothing, and says what would be given up. Whatever only the lost nodes hold stays on their disks.
+Until they hear of the takeover they may go on; then they are fenced.
 
 A node that was killed meanwhile goes on with --resume, unless the city answers again. With --abort it takes part again, as long as nothing is
 fixed.")]
@@ -42,10 +44,13 @@ pub(crate) struct TakeoverArgs {
     /// Gives up a takeover that the node has stopped for
     #[arg(long, conflicts_with_all = APPROVAL)]
     abort: bool,
-    /// Takes over although nodes of the city answer
+    /// Ends the alarm about a node that a takeover has given up, and that will never run again
+    #[arg(long, value_name = "NODE", conflicts_with_all = ["without", "accept_loss"])]
+    destroyed: Vec<String>,
+    /// Takes over although nodes that would be given up answer
     #[arg(long, requires = "confirm")]
     city_answers: bool,
-    /// Gives up a node at this site, too: what only it holds of class geo is lost. With --plan, and then with --confirm
+    /// Gives up this node, too: what only it holds is lost, of class geo as well. With --plan, and then with --confirm
     #[arg(long, value_name = "NODE", conflicts_with_all = ["resume", "abort"])]
     without: Vec<String>,
     /// Gives up the end of a log that is damaged, where no node is left to restore it: keeps group GROUP up to entry INDEX. With --plan, and
@@ -64,9 +69,9 @@ pub(crate) struct TakeoverArgs {
 pub(crate) async fn takeover(args: TakeoverArgs) -> Result<(), Failure> {
     let client = args.endpoint.connect_to_one()?;
     if args.plan {
-        let request = v1::PlanTakeoverRequest { without: args.without, losses: args.accept_loss };
+        let request = v1::PlanTakeoverRequest { without: args.without.clone(), losses: args.accept_loss };
         let plan = client.plan_takeover(request).await?;
-        return print(&if args.json { plan_json(&plan).to_string() } else { describe(&plan) });
+        return print(&if args.json { plan_json(&plan).to_string() } else { describe(&plan, &args.without) });
     }
     if args.abort {
         client.abort_takeover().await?;
@@ -86,6 +91,7 @@ pub(crate) async fn takeover(args: TakeoverArgs) -> Result<(), Failure> {
         without: args.without,
         losses: args.accept_loss,
         approval: None,
+        destroyed: args.destroyed.clone(),
     };
     if args.approval.asks(&args.endpoint, &client, vec![call("Takeover", &request)?]).await? {
         return Ok(());
@@ -94,11 +100,13 @@ pub(crate) async fn takeover(args: TakeoverArgs) -> Result<(), Failure> {
     let done = client.take_over(v1::TakeoverRequest { approval, ..request }).await?;
     print(&if args.json {
         json!({ "epoch": done.epoch, "record": hex(&done.record) }).to_string()
-    } else {
+    } else if args.destroyed.is_empty() {
         format!(
-            "epoch {} has begun, and the node takes appends; what it acknowledges is on this site alone",
+            "epoch {} has begun, and the node takes appends; what it acknowledges is on the survivors alone",
             done.epoch
         )
+    } else {
+        format!("no alarm is raised about {} any more", args.destroyed.join(", "))
     })
 }
 
@@ -110,6 +118,7 @@ fn loss(text: &str) -> Result<v1::AcceptedLoss, String> {
 }
 
 fn plan_json(plan: &v1::TakeoverPlan) -> serde_json::Value {
+    let log = |log: &v1::TakeoverLog| json!({ "node": log.node, "last_term": log.last_term, "last_index": log.last_index, "survives": log.survives });
     let group = |group: &v1::TakeoverGroup| {
         json!({
             "group": group.group,
@@ -121,6 +130,8 @@ fn plan_json(plan: &v1::TakeoverPlan) -> serde_json::Value {
             "geo_acked": group.geo_acked,
             "degrade_after_ms": group.degrade_after_ms,
             "degraded_since": group.degraded_since,
+            "unexplained_gap": group.unexplained_gap,
+            "logs": group.logs.iter().map(log).collect::<Vec<_>>(),
         })
     };
     let journal = |journal: &v1::TakeoverJournal| {
@@ -140,21 +151,33 @@ fn plan_json(plan: &v1::TakeoverPlan) -> serde_json::Value {
         "left_out": plan.left_out,
         "losses": plan.losses.iter().map(|loss| json!({ "group": loss.group, "after_index": loss.after_index })).collect::<Vec<_>>(),
         "signs_of_life": plan.signs_of_life,
+        "now_us": plan.now_us,
+        "lost_epoch": plan.lost_epoch,
+        "premises": PREMISES,
         "groups": plan.groups.iter().map(group).collect::<Vec<_>>(),
         "journals": plan.journals.iter().map(journal).collect::<Vec<_>>(),
     })
 }
 
-/// Describes which entries of a group may be missing at this site.
-fn missing(group: &v1::TakeoverGroup, left_out: &[String]) -> String {
+/// Describes which entries of a group the survivors may lack.
+fn missing(group: &v1::TakeoverGroup, plan: &v1::TakeoverPlan) -> String {
     if let Some(intact) = group.intact_index {
         return format!(
             "its log has lost {}; if no node is left to restore it from, everything after entry {intact} has to be given up: --accept-loss {}:{intact}",
             group.damaged, group.group
         );
     }
+    if !plan.left_out.is_empty() {
+        let (after, names) = (group.committed_index, plan.left_out.join(", "));
+        return format!(
+            "every class: what was acknowledged after entry {after} may be missing, also of class geo, which may rest on {names}"
+        );
+    }
     let geo = match (group.contact_us, group.degraded_since, group.degrade_after_ms) {
-        (0, ..) => "no leader of the city has told how far class geo was acknowledged".to_owned(),
+        (0, ..) => "class geo: anything may be missing, for no leader of the city has told how far it was acknowledged".to_owned(),
+        (since, ..) if group.unexplained_gap => {
+            format!("class geo: what was acknowledged after {} may be missing", utc(since))
+        }
         (_, 0, 0) => "class geo: nothing is missing".to_owned(),
         (since, 0, after_ms) => {
             let until =
@@ -165,58 +188,85 @@ fn missing(group: &v1::TakeoverGroup, left_out: &[String]) -> String {
             format!("class geo was degraded since entry {since}: nothing that was not degraded is missing")
         }
     };
-    let geo = if left_out.is_empty() {
-        geo
-    } else {
-        let names = left_out.join(", ");
-        format!(
-            "class geo: what was acknowledged after entry {} and only {names} holds is missing",
-            group.geo_acked
-        )
-    };
     format!("{geo}; class city: what was acknowledged after entry {} may be missing", group.committed_index)
+}
+
+/// The last contact of a group, and what is known of the time since.
+fn contact(group: &v1::TakeoverGroup, plan: &v1::TakeoverPlan) -> String {
+    let last = premises::last_contact(group.contact_us, (plan.now_us, "this plan"));
+    // Without a whole site no time since then is accounted for.
+    if plan.left_out.is_empty() { format!("{last}; {}", premises::gap(group.unexplained_gap)) } else { last }
+}
+
+/// Compares the logs of the nodes that answer. None: no other one does.
+fn compare(group: &v1::TakeoverGroup, asked: &str) -> Option<String> {
+    let [most, _, ..] = group.logs.as_slice() else { return None };
+    let ends: Vec<String> =
+        group.logs.iter().map(|log| format!("{} through entry {}", log.node, log.last_index)).collect();
+    let end = |log: &v1::TakeoverLog| (log.last_term, log.last_index);
+    let own = group.logs.iter().find(|log| log.node == asked).map(end);
+    let verdict = match most.survives {
+        _ if own == Some(end(most)) => format!("none holds more than {asked}"),
+        true => format!("{} holds more than {asked}, and its log is carried on", most.node),
+        false => format!("{} holds more than the survivors, and that is given up", most.node),
+    };
+    Some(format!("{verdict} ({})", ends.join(", ")))
 }
 
 /// What a takeover would carry on and give up, in one line.
 pub(super) fn outlook(plan: &v1::TakeoverPlan) -> String {
-    let groups =
-        plan.groups.iter().map(|group| format!("group {}: {}", group.group, missing(group, &plan.left_out)));
+    let groups = plan.groups.iter().map(|group| format!("group {}: {}", group.group, missing(group, plan)));
     let groups: Vec<String> = groups.collect();
-    format!("{} would go on alone in epoch {}; {}", plan.survivors.join(", "), plan.epoch, groups.join("; "))
+    let (survivors, groups) = (plan.survivors.join(", "), groups.join("; "));
+    format!("{survivors} would go on alone in epoch {}; {groups}; provided that {PREMISES}", plan.epoch)
 }
 
-fn describe(plan: &v1::TakeoverPlan) -> String {
-    let mut text = format!(
-        "epoch {} would begin: {} goes on alone, zones {} are given up\n",
-        plan.epoch,
-        plan.survivors.join(", "),
-        plan.lost_zones.join(", ")
-    );
-    if !plan.left_out.is_empty() {
-        text += &format!("{} is given up, too\n", plan.left_out.join(", "));
+/// The plan for people. `without` are the nodes that they have given up by name.
+fn describe(plan: &v1::TakeoverPlan, without: &[String]) -> String {
+    let go_on = if plan.survivors.len() == 1 { "goes on alone" } else { "go on together" };
+    let mut text = format!("epoch {} would begin: {} {go_on}", plan.epoch, plan.survivors.join(", "));
+    if !plan.lost_zones.is_empty() {
+        text += &format!(", zones {} are given up", plan.lost_zones.join(", "));
     }
-    if plan.standing != "member" {
+    text.push('\n');
+    if !plan.left_out.is_empty() {
+        text += &format!(
+            "{} {} given up, too\n",
+            plan.left_out.join(", "),
+            if plan.left_out.len() == 1 { "is" } else { "are" }
+        );
+    }
+    if plan.lost_epoch > 0 {
+        text += &format!(
+            "the survivors are fenced: everything that was acknowledged since epoch {} began, at {}, is missing\n",
+            plan.lost_epoch,
+            utc(plan.lost_epoch_began_us)
+        );
+    } else if plan.standing != "member" {
         text += &format!("the node is {}: go on with --resume\n", plan.standing);
     }
     for group in &plan.groups {
-        text += &format!(
-            "group {}: {} entries are here; {}\n",
-            group.group,
-            group.last_index,
-            missing(group, &plan.left_out)
-        );
+        let held = format!("{} entries are here; {}", group.last_index, missing(group, plan));
+        for line in [Some(held), compare(group, &plan.node), Some(contact(group, plan))].into_iter().flatten()
+        {
+            text += &format!("group {}: {line}\n", group.group);
+        }
     }
+    text += &format!("premises: {PREMISES}\n");
     let columns = [Column::Text("journal"), Column::Number("entries"), Column::Text("chain hash")];
     let row =
         |one: &v1::TakeoverJournal| vec![one.journal.clone(), one.seq.to_string(), hex(&one.chain_hash)];
     if !plan.journals.is_empty() {
+        if plan.survivors.len() > 1 {
+            text += &format!("as far as {} has applied them:\n", plan.node);
+        }
         text += &table(&columns, &plan.journals.iter().map(row).collect::<Vec<_>>());
         text.push('\n');
     }
     for sign in &plan.signs_of_life {
         text += &format!("NOT LOST: {sign}\n");
     }
-    let without: String = plan.left_out.iter().map(|name| format!(" --without {name}")).collect();
+    let without: String = without.iter().map(|name| format!(" --without {name}")).collect();
     let losses = plan.losses.iter().map(|loss| format!(" --accept-loss {}:{}", loss.group, loss.after_index));
     let losses: String = losses.collect();
     text + &format!("to take over: tercet takeover --confirm {}{without}{losses}", hex(&plan.plan_hash))
@@ -250,21 +300,59 @@ mod tests {
 
     #[test]
     fn what_may_be_missing_is_said_with_its_premise() {
-        let group = v1::TakeoverGroup { contact_us: 1_000_000, committed_index: 7, ..Default::default() };
+        let told = v1::TakeoverGroup { contact_us: 1_000_000, committed_index: 7, ..Default::default() };
+        let adaptive = v1::TakeoverGroup { degrade_after_ms: 2_000, ..told.clone() };
+        let rows = [
+            (told.clone(), "", "class geo: nothing is missing; class city"),
+            (
+                told.clone(),
+                "",
+                "last contact with a leader was at 1970-01-01T00:00:01Z, 5 min before this plan; the survivors have run",
+            ),
+            (adaptive.clone(), "", "before 1970-01-01T00:00:03Z"),
+            (v1::TakeoverGroup { degraded_since: 5, ..adaptive }, "", "degraded since entry 5"),
+            (v1::TakeoverGroup::default(), "", "anything may be missing"),
+            (
+                v1::TakeoverGroup { unexplained_gap: true, ..told.clone() },
+                "",
+                "after 1970-01-01T00:00:01Z may be missing",
+            ),
+            (v1::TakeoverGroup { unexplained_gap: true, ..told.clone() }, "", "UNEXPLAINED"),
+            (told, "c2", "may rest on c2"),
+        ];
+        for (group, left_out, expected) in rows {
+            let may_lack = group.unexplained_gap || !left_out.is_empty();
+            let left_out = left_out.split_whitespace().map(str::to_owned).collect();
+            let plan =
+                v1::TakeoverPlan { groups: vec![group], left_out, now_us: 301_000_000, ..Default::default() };
+            let text = describe(&plan, &[]);
+            assert!(text.contains(expected) && text.contains(PREMISES), "{text}");
+            assert!(!may_lack || !text.contains("nothing is missing"), "{text}");
+        }
+    }
+
+    #[test]
+    fn the_plan_says_who_holds_more() {
+        let log = |node: &str, last_index, survives| v1::TakeoverLog {
+            node: node.into(),
+            last_term: 1,
+            last_index,
+            survives,
+        };
+        let said = |logs: &[v1::TakeoverLog]| {
+            compare(&v1::TakeoverGroup { logs: logs.to_vec(), ..Default::default() }, "c1")
+        };
+        assert_eq!(said(&[log("c1", 7, true)]), None);
+        let expected =
+            "b2 holds more than c1, and its log is carried on (b2 through entry 9, c1 through entry 7)";
+        assert_eq!(said(&[log("b2", 9, true), log("c1", 7, true)]).as_deref(), Some(expected));
         assert!(
-            missing(&group, &[]).starts_with("class geo: nothing is missing; class city"),
-            "{}",
-            missing(&group, &[])
+            said(&[log("b2", 9, false), log("c1", 7, true)])
+                .is_some_and(|text| text.contains("that is given up"))
         );
-        let adaptive = v1::TakeoverGroup { degrade_after_ms: 2_000, ..group.clone() };
         assert!(
-            missing(&adaptive, &[]).contains("before 1970-01-01T00:00:03Z"),
-            "{}",
-            missing(&adaptive, &[])
+            said(&[log("b2", 7, true), log("c1", 7, true)])
+                .is_some_and(|text| text.starts_with("none holds more"))
         );
-        let degraded = v1::TakeoverGroup { degraded_since: 5, ..adaptive };
-        assert!(missing(&degraded, &[]).contains("degraded since entry 5"));
-        assert!(missing(&v1::TakeoverGroup::default(), &[]).contains("no leader"));
-        assert!(missing(&group, &["c2".into()]).contains("only c2 holds"));
     }
 }

@@ -1,6 +1,6 @@
 //! Epochs: which history of the ledger a node belongs to, and the node's state in it.
 //!
-//! A takeover lets the remote site continue alone after the city is lost, and begins a new epoch. Terms and log indexes tell which
+//! A takeover lets the nodes that are left continue without a majority of the voters, and begins a new epoch. Terms and log indexes tell which
 //! of two nodes is ahead only within one epoch, because a city that is merely cut off keeps raising its own.
 //!
 //! | file | purpose |
@@ -10,15 +10,17 @@
 //! ```text
 //! member --pledge--> pledged --adopt--> adopting --write the logs--> member of the next epoch
 //!    ^                  |
-//!    +------abort-------+                        member, pledged --fence--> fenced, for good
+//!    +------abort-------+                        member, pledged --fence--> fenced --pledge, adopt--> adopting
 //! ```
 //!
-//! Invariants: a node's epoch never decreases; it is raised before anything is written for the new epoch; a fenced node stays
-//! fenced; a pledged node takes part in nothing until it has adopted a record or the takeover is aborted.
+//! Invariants: a node's epoch never decreases; it is raised before anything is written for the new epoch; a fenced node never
+//! takes part in its epoch again; a pledged node takes part in nothing until it has adopted a record or the takeover is aborted.
 
 mod record;
 
 pub use record::{Contact, Loss, Record, Start, Survivor};
+
+use std::collections::BTreeSet;
 
 use tercet_proto::v1;
 use tercet_storage::mutants::Mutant;
@@ -57,6 +59,12 @@ pub trait Keeper: Send + Sync {
     fn floor(&self, group: u32) -> u64;
     /// The cluster's id. None: the node does not know it yet.
     fn cluster_id(&self) -> Option<[u8; 16]>;
+    /// The nodes that a takeover has given up, and that are not known to be fenced. None: this node does not know.
+    fn unfenced(&self) -> Option<BTreeSet<u64>> {
+        None
+    }
+    /// Changes them, and stores the result if the disk allows it. They only raise an alarm, so a full disk must not stop a takeover.
+    fn change_unfenced(&self, _change: &dyn Fn(&mut Option<BTreeSet<u64>>)) {}
 }
 
 /// How another epoch relates to this one.
@@ -178,27 +186,60 @@ impl State {
     /// Pledges the node to a takeover with these choices, for which it stops. A pledged node may switch to a greater ballot. The
     /// former takeover can then no longer fix its record, because that needs the pledges of all survivors.
     ///
+    /// A fenced node may pledge to a takeover that ends the epoch which has fenced it. It stays fenced, so there is nothing to abort.
+    ///
     /// # Errors
-    /// The node has pledged to a greater ballot, is fenced, or is writing its logs; or it has given up entries that the choices would keep.
+    /// The node has pledged to a greater ballot or is writing its logs; the choices follow on another epoch; or the node has given up entries
+    /// that the choices would keep.
     pub fn pledge(&self, chosen: Record, ballot: Ballot) -> Result<Self, String> {
         let (own, asked) = (self.ballot, ballot);
         match self.standing {
-            _ if chosen.follows != self.epoch => Err("what was chosen follows on another epoch".into()),
+            Standing::Fenced if !self.may_follow(&chosen) => Err("the node is fenced".into()),
+            _ if !self.may_follow(&chosen) => Err("what was chosen follows on another epoch".into()),
+            Standing::Fenced if !chosen.losses.is_empty() => {
+                Err("a fenced node cannot give up the end of its log".into())
+            }
             Standing::Pledged if !self.losses().iter().all(|loss| loss.is_accepted(&chosen.losses)) => {
                 Err("entries were given up here, and the takeover does not say so".into())
             }
-            Standing::Member | Standing::Pledged if asked >= own => {
+            Standing::Member | Standing::Pledged | Standing::Fenced if asked >= own => {
                 let mut pledged_to = self.pledged_to.clone();
                 if !pledged_to.contains(&ballot.1) {
                     pledged_to.push(ballot.1);
                 }
+                if self.standing == Standing::Fenced {
+                    return Ok(Self { ballot, pledged_to, ..self.clone() });
+                }
                 let standing = Standing::Pledged;
                 Ok(Self { standing, ballot, pledged_to, next: Some(chosen), ..self.clone() })
             }
-            Standing::Member | Standing::Pledged => {
+            Standing::Member | Standing::Pledged | Standing::Fenced => {
                 Err(format!("another takeover is under way, which node {} leads", own.1))
             }
             other => Err(format!("the node is {}", other.as_str())),
+        }
+    }
+
+    /// The takeover that has fenced the node. None: it is not fenced.
+    #[must_use]
+    pub fn fenced_by(&self) -> Option<&Record> {
+        self.next.as_ref().filter(|_| self.standing == Standing::Fenced)
+    }
+
+    /// Whether a takeover ends the newest epoch that this node knows of.
+    fn may_follow(&self, record: &Record) -> bool {
+        match self.fenced_by() {
+            Some(newest) => record.follows != self.epoch && record.follows.number >= newest.number(),
+            None => record.follows == self.epoch,
+        }
+    }
+
+    /// Whether a takeover prevails over all that this node knows of.
+    #[must_use]
+    pub fn is_superseded_by(&self, record: &Record) -> bool {
+        match self.fenced_by().or(self.record.as_ref()) {
+            Some(newest) => record.supersedes(newest),
+            None => record.number() > self.epoch.number,
         }
     }
 
@@ -237,6 +278,13 @@ impl State {
             Standing::Pledged if record.follows == self.epoch => {
                 Ok(Self { standing: Standing::Adopting, ..Self::of(record) })
             }
+            Standing::Fenced
+                if !self.pledged_to.is_empty()
+                    && self.may_follow(&record)
+                    && self.is_superseded_by(&record) =>
+            {
+                Ok(Self { standing: Standing::Adopting, ..Self::of(record) })
+            }
             Standing::Pledged => Err("the takeover record follows on another epoch".into()),
             other => Err(format!("the node is {}, not pledged to a takeover", other.as_str())),
         }
@@ -249,11 +297,11 @@ impl State {
         Self { standing: Standing::Member, ..self.clone() }
     }
 
-    /// Fences the node, which a takeover has left out. None: it is fenced already, or the record is not of a later epoch.
+    /// Fences the node, which a takeover has left out. None: it is fenced already, or the record does not prevail over its epoch's.
     #[must_use]
     pub fn fence(&self, record: &Record) -> Option<Self> {
-        let is_later = self.epoch.relation_of(&record.epoch()) == Relation::Later;
-        let may = is_later && matches!(self.standing, Standing::Member | Standing::Pledged);
+        let may =
+            self.is_superseded_by(record) && matches!(self.standing, Standing::Member | Standing::Pledged);
         may.then(|| Self { standing: Standing::Fenced, next: Some(record.clone()), ..self.clone() })
     }
 

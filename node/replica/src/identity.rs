@@ -7,6 +7,7 @@
 //! | file | purpose |
 //! |---|---|
 //! | `error` | the reasons for refusing a directory |
+//! | `fencing` | the nodes that a takeover has given up, and the certificates to reach them with |
 //! | `file` | the file NODE, byte for byte |
 //! | `format` | recognises directories of an older or a newer format |
 //! | `migrated` | the file MIGRATED |
@@ -16,6 +17,7 @@
 //! | `processes` | decides which process speaks for a node id after a directory was copied |
 
 mod error;
+mod fencing;
 mod file;
 pub mod format;
 mod history;
@@ -34,6 +36,7 @@ use tercet_proto::v1;
 use tercet_storage::{StoreId, files};
 
 pub use self::error::IdentityError;
+use self::fencing::Fencing;
 use self::file::NodeFile;
 pub use self::offline::{Resting, epoch_of, finish_set_aside, restore_epoch, set_aside};
 use self::parts::{FoundLog, GoesOn, Noted, Traces, judge_log, judge_without_node};
@@ -71,6 +74,7 @@ pub struct Identity {
     /// None: this node speaks without TLS.
     certs: Option<Arc<Certs>>,
     epoch: RwLock<epoch::State>,
+    fencing: Fencing,
     /// Held while NODE or EPOCH is written. A separate lock, because every message reads `file`, which must not wait for a stalled
     /// disk.
     writing: Mutex<()>,
@@ -158,6 +162,7 @@ impl Identity {
             file: RwLock::new(file),
             base: RwLock::new(base),
             epoch: RwLock::new(epoch),
+            fencing: Fencing::open(dir),
             writing: Mutex::new(()),
             processes: Processes::new(LEASE),
             certs: None,
@@ -585,6 +590,16 @@ mod tests {
         assert_eq!(a.accept_greeting(Some(&copy)), Ok(()), "which is told so");
         let (other, _) = a.processes().other_than(2, Process::of(&copy)).unwrap();
         assert_eq!(other, b.process());
+    }
+
+    /// A node that a takeover has given up must hear of it, even if it does not speak the level of the new epoch.
+    #[test]
+    fn a_greeting_across_epochs_needs_only_the_cluster() {
+        let (one, two) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let (a, b) = (open(one.path(), "t", 1, "a1", 1).unwrap(), open(two.path(), "t", 2, "a2", 1).unwrap());
+        let raised = v1::Header { protocol_version: u32::from(level::SPOKEN) + 1, ..a.header(3, 0) };
+        assert!(b.judge_greeting(&raised).is_err() && b.judge_other_epoch(&raised).is_ok());
+        assert!(b.judge_other_epoch(&v1::Header { cluster_name: "other".into(), ..raised }).is_err());
     }
 
     #[test]

@@ -4,6 +4,8 @@
 
 mod certificate;
 
+use std::collections::BTreeSet;
+
 use tercet_proto::limits::{FEW_ACCOUNTS, MAX_ACCOUNTS};
 use tercet_proto::v1;
 use tercet_storage::SegmentLog;
@@ -20,6 +22,7 @@ use crate::raft::group::Group;
 use crate::replica::compare;
 pub use crate::replica::exposure::ranked;
 use crate::replica::groups::Standing;
+use crate::succession::unfenced;
 
 impl Node {
     /// This node's status.
@@ -29,6 +32,16 @@ impl Node {
         let zone = own.map(|node| node.zone.clone()).unwrap_or_default();
         let mut warnings = Vec::new();
         let mut groups = Vec::new();
+        let epoch = self.identity.epoch();
+        let unfenced: Vec<String> = unfenced::nodes(self).into_iter().map(|id| self.name_of(id)).collect();
+        if !unfenced.is_empty() {
+            warnings.push(format!(
+                "NOT FENCED: {}. If they run, they may acknowledge entries that epoch {} lacks, so keep clients away from them; \
+                 if one will never run again, `tercet takeover --destroyed NODE`",
+                unfenced.join(", "),
+                epoch.epoch.number
+            ));
+        }
         for (group, standing) in self.groups.standings() {
             match standing {
                 Standing::Running(running) => {
@@ -46,7 +59,8 @@ impl Node {
                 }
                 Standing::Held(held) => {
                     let status = quarantined_status(self.log(), group, held.why);
-                    groups.push(v1::GroupStatus { role: "stopped".into(), ..status });
+                    let role = if epoch.standing == InEpoch::Fenced { "fenced" } else { "stopped" };
+                    groups.push(v1::GroupStatus { role: role.into(), ..status });
                 }
                 Standing::Quarantined(quarantine) => {
                     warnings.push(format!("group {group}: {}", quarantine.describe()));
@@ -61,13 +75,14 @@ impl Node {
         }
         let (certificate, of_certificate) = certificate::describe(self);
         warnings.extend(of_certificate);
-        let epoch = self.identity.epoch();
         if let Some(Err(refusal)) = (epoch.standing != InEpoch::Member).then(|| self.group_zero()) {
             warnings.push(refusal.message);
         } else if groups.iter().any(|group| group.alone) {
             let lost = epoch.lost_zones().join(", ");
-            warnings
-                .push(format!("it goes on without zones {lost}: what is acknowledged is on this site alone"));
+            let survivors = epoch.record.iter().flat_map(|record| &record.survivors);
+            let sites: BTreeSet<_> = survivors.map(|survivor| self.topology.site_of(survivor.node)).collect();
+            let what = if sites.len() > 1 { "need not reach its class" } else { "is on this site alone" };
+            warnings.push(format!("it goes on without zones {lost}: what is acknowledged {what}"));
         }
         let disk = self.room().state();
         if let Some(why) = &disk.tight {
@@ -98,7 +113,7 @@ impl Node {
                 "its data directory is not registered yet: were it lost now, nobody would notice".into(),
             );
         }
-        if !*self.admitted.borrow() {
+        if !*self.admitted.borrow() && epoch.standing != InEpoch::Fenced {
             let whom = if self.fresh {
                 "its log is empty: waiting for all voters of a new cluster, or a majority of an old one,"
             } else {
@@ -125,6 +140,7 @@ impl Node {
             allows_drills: self.topology.drills.allow,
             fault: fault.unwrap_or_default(),
             certificate,
+            unfenced,
             node: self.name.clone(),
             node_id: self.identity.node_id(),
             site: self.topology.site_of(self.identity.node_id()).unwrap_or_default().to_owned(),

@@ -105,6 +105,7 @@ fn read_gauges(node: &Node, metrics: &Metrics) {
     metrics.process.with_label_values(&["epoch"]).set(signed(node.identity.epoch_number()));
     let takes_part = node.identity.epoch().standing == epoch::Standing::Member;
     metrics.process.with_label_values(&["takes_part_in_epoch"]).set(i64::from(takes_part));
+    metrics.process.with_label_values(&["unfenced_nodes"]).set(signed(told.unfenced.len() as u64));
     if let Some(certs) = node.identity.certs() {
         let left_s = certs.current().subject.not_after_s - now_s();
         metrics.process.with_label_values(&["certificate_expires_in_seconds"]).set(left_s);

@@ -1,6 +1,6 @@
 //! The data directories of the lost city, opened for reading only.
 //!
-//! Invariants: a directory of another cluster or epoch ends the command; one that cannot be read counts as a disk that nobody has
+//! Invariants: a directory of another cluster, or of another history than the others, ends the command; one that cannot be read counts as a disk that nobody has
 //! seen; no node can start from a directory while it is read.
 
 use std::path::{Path, PathBuf};
@@ -11,7 +11,7 @@ use tercet_storage::{ClosedLog, LogError, files};
 
 use crate::exit::Failure;
 use crate::output::{counted, hex, notice};
-use tercet_replica::epoch::Record;
+use tercet_replica::epoch::{Record, State};
 use tercet_replica::identity::format::FormatError;
 use tercet_replica::identity::{IdentityError, Resting};
 use tercet_replica::succession::salvage::OldLog;
@@ -19,7 +19,28 @@ use tercet_replica::succession::salvage::OldLog;
 /// The directories, which no node can use meanwhile, and their logs.
 pub(super) struct OldDisks {
     pub(super) logs: Vec<OldLog>,
-    _owners: Vec<Resting>,
+    owners: Vec<Resting>,
+}
+
+impl OldDisks {
+    /// The takeover as these disks see it. If their history parted from the present one at an earlier takeover, the two logs are known to be
+    /// equal only as far as they were then.
+    pub(super) fn seen(&self, record: &Record) -> Record {
+        let mut seen = record.clone();
+        for earlier in self.owners.iter().filter_map(|owner| parted_at(&owner.epoch, record)) {
+            for (start, then) in seen.groups.iter_mut().zip(&earlier.groups) {
+                start.committed = start.committed.min(then.committed);
+            }
+        }
+        seen
+    }
+}
+
+/// The earlier takeover at which a node's history parted from the one that `record` has ended: the one that fenced it, or its own, of which
+/// `record` knew nothing.
+fn parted_at<'a>(state: &'a State, record: &Record) -> Option<&'a Record> {
+    let fenced_by = state.fenced_by().filter(|by| by.follows == state.epoch && by.epoch() == record.follows);
+    fenced_by.or(state.record.as_ref().filter(|own| own.follows == record.follows && *own != record))
 }
 
 /// The directory of the index that the old ledgers need while they are applied. It is removed at the end.
@@ -52,7 +73,7 @@ impl Drop for Scratch {
 /// # Errors
 /// One is in use, or belongs to another cluster or epoch; or none can be read.
 pub(super) fn open(dirs: &[PathBuf], record: &Record) -> Result<OldDisks, Failure> {
-    let (mut logs, mut owners) = (Vec::new(), Vec::new());
+    let (mut logs, mut owners) = (Vec::new(), Vec::<Resting>::new());
     for dir in dirs {
         let node = match Resting::find(dir) {
             Ok(node) => node,
@@ -66,6 +87,13 @@ pub(super) fn open(dirs: &[PathBuf], record: &Record) -> Result<OldDisks, Failur
             }
         };
         belongs(&node, record).map_err(|why| Failure::input(format!("{}: {why}", dir.display())))?;
+        if let Some(other) = owners.iter().find(|other| other.epoch.epoch != node.epoch.epoch) {
+            let why = format!(
+                "nodes {} and {} are in different epochs: salvage each epoch by itself",
+                other.node, node.node
+            );
+            return Err(Failure::input(format!("{}: {why}", dir.display())));
+        }
         match ClosedLog::read_dir(&dir.join("log")) {
             Ok(Some(log)) => {
                 let report = log.report();
@@ -90,7 +118,7 @@ pub(super) fn open(dirs: &[PathBuf], record: &Record) -> Result<OldDisks, Failur
     if logs.is_empty() {
         return Err(Failure::failed("none of the directories can be read"));
     }
-    Ok(OldDisks { logs, _owners: owners })
+    Ok(OldDisks { logs, owners })
 }
 
 fn unseen(dir: &Path, why: &dyn std::fmt::Display) {
@@ -107,7 +135,7 @@ fn belongs(node: &Resting, record: &Record) -> Result<(), String> {
         ));
     }
     let (epoch, ended) = (node.epoch.epoch, record.follows);
-    if epoch != ended {
+    if epoch != ended && parted_at(&node.epoch, record).is_none() {
         let (own, ended) = (epoch.number, ended.number);
         return Err(format!(
             "node {name} is in epoch {own}, and the certificate is of the takeover that ended epoch {ended}"

@@ -67,6 +67,27 @@ pub struct Contact {
     pub degraded_since: u64,
 }
 
+impl Contact {
+    /// The time of the last contact. 0: none is known.
+    #[must_use]
+    pub fn last_us(&self) -> i64 {
+        if self.is_vouched() { self.quorum_us.min(self.echoed_us) } else { self.echoed_us }
+    }
+
+    /// Whether the survivors can vouch that they have flushed nothing since then which they lack now.
+    #[must_use]
+    pub const fn is_vouched(&self) -> bool {
+        self.quorum_us != 0 && self.echoed_us != 0
+    }
+
+    /// The same contact, after which the time is not accounted for. It is stored like that of a leader without a quorum, which proves
+    /// nothing either.
+    #[must_use]
+    pub fn unvouched(self) -> Self {
+        Self { quorum_us: 0, echoed_us: self.last_us(), ..self }
+    }
+}
+
 /// The point from which one group continues.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Start {
@@ -95,7 +116,7 @@ pub struct Record {
     pub survivors: Vec<Survivor>,
     /// The zones that were given up.
     pub lost_zones: Vec<String>,
-    /// Voters at the same site that were given up, too. Entries of class `geo` that only they hold are missing.
+    /// Voters that were given up, and that may hold entries of class `geo` which no survivor has. Empty: all voters of one site survive.
     pub left_out: Vec<u64>,
     /// The groups, in the order of their numbers.
     pub groups: Vec<Start>,
@@ -119,6 +140,14 @@ impl Record {
         let mut id = EpochId::default();
         id.copy_from_slice(&sha256(&self.encode())[..16]);
         Epoch { number: self.number(), id }
+    }
+
+    /// Whether this takeover fences the nodes of `other`. Of two that did not know of each other and have the same number, the one that
+    /// people have confirmed later prevails.
+    #[must_use]
+    pub fn supersedes(&self, other: &Self) -> bool {
+        let rank = |record: &Self| (record.number(), record.made_at_us, record.epoch().id);
+        rank(self) > rank(other)
     }
 
     /// What people confirm: the id of the choices alone.

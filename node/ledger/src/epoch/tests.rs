@@ -75,6 +75,33 @@ fn a_node_comes_to_stand_only_as_the_table_says() {
     assert!(adopting.fence(&record(second.epoch)).is_none());
 }
 
+/// A fenced node goes on only in an epoch above the one that has fenced it, and only if it has pledged to that takeover.
+#[test]
+fn a_fenced_node_may_end_the_epoch_that_has_fenced_it() {
+    let second = record(Epoch::FIRST);
+    let fenced = State::FIRST.fence(&second).expect("a later epoch");
+    let revival = Record { left_out: vec![5], ..record(second.epoch()) };
+    assert!(fenced.adopt(revival.clone()).is_err(), "it has not pledged");
+    let pledged = fenced.pledge(revival.clone().choices(), (1, 1)).expect("it ends epoch 2");
+    assert_eq!(pledged.fenced_by(), Some(&second), "it stays fenced until the record is fixed");
+    assert!(pledged.pledge(revival.clone().choices(), (0, 9)).is_err(), "a lesser takeover");
+    let stale = Record { left_out: vec![5], ..record(Epoch::FIRST) };
+    assert!(pledged.adopt(stale).is_err(), "a takeover of the epoch that is over");
+    assert_eq!(pledged.adopt(revival.clone()).map(|state| state.epoch.number), Ok(4));
+    assert!(State::of(second).fence(&revival).is_some(), "it fences those that went on meanwhile");
+}
+
+/// Of two takeovers with the same number, exactly one fences the other.
+#[test]
+fn a_fork_ends_with_the_later_takeover() {
+    let earlier = record(Epoch::FIRST);
+    let later = Record { made_at_us: earlier.made_at_us + 1, ..earlier.clone() };
+    assert!(State::of(earlier.clone()).fence(&later).is_some());
+    assert!(State::of(later).fence(&earlier).is_none());
+    let rival = Record { lost_zones: vec!["c".into()], ..earlier.clone() };
+    assert_ne!(earlier.supersedes(&rival), rival.supersedes(&earlier), "made in the same microsecond");
+}
+
 /// With two survivors, each group continues from the greatest log end, whichever survivor has it.
 #[test]
 fn a_record_carries_on_what_is_greatest() {

@@ -1,8 +1,8 @@
 //! "What if this were lost now?": computes which zone would lead, which entries would be missing, and whether the remaining nodes
 //! could continue, from what the leader knows.
 //!
-//! Invariants: entries count as acknowledged if the gate has released them; they count as kept if a remaining voter has
-//! acknowledged them to this leader; voters out of contact keep their entries, but neither vote nor accept new ones.
+//! Invariants: entries count as acknowledged if the gate has released them; they count as kept if a remaining voter or learner has
+//! acknowledged them to this leader, because a takeover rests on both; voters out of contact keep their entries, but neither vote nor accept new ones.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +11,7 @@ use super::{Class, Outlook, Ranked, Watermarks, outlook};
 /// What the leader knows now.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Now {
-    /// The index through which each voter has acknowledged.
+    /// The index through which each member has acknowledged.
     pub acked: BTreeMap<u64, u64>,
     /// The voters in contact, the leader included.
     pub in_contact: BTreeSet<u64>,
@@ -29,7 +29,7 @@ pub type Missing = Option<(u64, u64)>;
 pub struct Exposure {
     /// The zone that would lead, and its voters. None: there is no leader until lost nodes return.
     pub leader: Option<(String, Vec<u64>)>,
-    /// Acknowledged as `city`, but on no remaining voter.
+    /// Acknowledged as `city`, but on no remaining member.
     pub city_missing: Missing,
     /// The same for `geo`.
     pub geo_missing: Missing,
@@ -60,7 +60,8 @@ pub fn exposure(halves: &[Vec<Ranked>], now: &Now, lost: &BTreeSet<u64>) -> Expo
         everybody().map(node).filter(|node| lost.contains(node) || !now.in_contact.contains(node)).collect();
     let after: Vec<Outlook> = halves.iter().map(|half| outlook(half, &gone, |_, _| None)).collect();
     let kept = |ranked: &Ranked| now.acked.get(&node(ranked)).copied().unwrap_or(0);
-    let best = everybody().filter(|ranked| !lost.contains(&node(ranked))).map(kept).max().unwrap_or(0);
+    let best =
+        now.acked.iter().filter(|(node, _)| !lost.contains(node)).map(|(_, acked)| *acked).max().unwrap_or(0);
     let missing = |class| {
         let acknowledged = now.acknowledged.of(class);
         (acknowledged > best).then_some((best, acknowledged))
@@ -117,6 +118,14 @@ mod tests {
 
     fn after(now: &Now, lost: &[u64]) -> Exposure {
         exposure(&[ranked()], now, &lost.iter().copied().collect())
+    }
+
+    /// After a takeover the city's nodes are learners, and can take over in turn.
+    #[test]
+    fn what_a_learner_holds_is_not_missing() {
+        let now = now([70, 80, 0, 0, 90], &[1, 2, 5], 90, 90);
+        let after = exposure(&[ranked()[4..].to_vec()], &now, &[5].into());
+        assert_eq!((after.leader, after.city_missing), (None, Some((80, 90))));
     }
 
     /// Regression: while the only voter of the remote site was being replaced, status reported `geo` as writable, but appends were

@@ -3,9 +3,11 @@
 //! Invariants: EPOCH is created right after NODE, and from then on a missing EPOCH is an error; its content is durable before any
 //! message states it.
 
+use std::collections::BTreeSet;
 use std::path::Path;
-use std::sync::PoisonError;
+use std::sync::{Arc, PoisonError};
 
+use tercet_proto::tls::Certs;
 use tercet_proto::v1;
 
 use super::Identity;
@@ -85,6 +87,24 @@ impl Identity {
         })
     }
 
+    /// The certificates that this node had at a takeover whose lost nodes are not all fenced, unless it still uses them.
+    pub(crate) fn former_certs(&self) -> Vec<Arc<Certs>> {
+        self.certs().map(|present| self.fencing.former_certs(present)).unwrap_or_default()
+    }
+
+    /// Checks a greeting from another epoch. Neither its level nor the node that it is meant for matters: a takeover may be followed by a raise,
+    /// and its lost nodes may come back at each other's addresses.
+    ///
+    /// # Errors
+    /// Describes what does not match.
+    pub fn judge_other_epoch(&self, header: &v1::Header) -> Result<(), String> {
+        self.judge_greeting(&v1::Header {
+            protocol_version: super::PROTOCOL_VERSION,
+            to_node: self.node_id(),
+            ..header.clone()
+        })
+    }
+
     /// Refuses messages of another epoch: their terms and indexes cannot be compared.
     pub(super) fn is_of_this_epoch(&self, header: &v1::Header) -> Result<(), String> {
         let what = match self.relation_of(header) {
@@ -117,5 +137,13 @@ impl Keeper for Identity {
 
     fn cluster_id(&self) -> Option<[u8; 16]> {
         unhex(&Self::cluster_id(self))?.try_into().ok()
+    }
+
+    fn unfenced(&self) -> Option<BTreeSet<u64>> {
+        self.fencing.unfenced()
+    }
+
+    fn change_unfenced(&self, change: &dyn Fn(&mut Option<BTreeSet<u64>>)) {
+        self.fencing.change(change, self.certs().map(|certs| &**certs));
     }
 }

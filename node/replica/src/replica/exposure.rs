@@ -40,7 +40,16 @@ impl Replica {
             .into_iter()
             .filter(of_interest)
             .map(|loss| {
-                let lost: BTreeSet<u64> = loss.lost.iter().copied().collect();
+                // Learners are lost with their zone, too.
+                let there = self.topology.nodes.iter().filter(|node| {
+                    let place = if loss.kind == LossKind::Zone {
+                        Some(node.zone.as_str())
+                    } else {
+                        self.topology.site_of(node.id)
+                    };
+                    loss.names.iter().any(|name| Some(name.as_str()) == place)
+                });
+                let lost: BTreeSet<u64> = there.map(|node| node.id).collect();
                 self.loss_status(group, &loss, &exposure(&halves, &now, &lost))
             })
             .collect()

@@ -1,7 +1,8 @@
 //! Fences nodes of a former epoch, and proposes the first command of a new one.
 //!
 //! All nodes greet each other every two seconds, whatever their state. A greeting between different epochs carries the takeover
-//! record and nothing else. So when an old city comes back, the first greeting that gets through fences it, in either direction.
+//! record. So when an old city comes back, the first greeting that gets through fences it, in either direction, and a fenced node passes the
+//! record on to its neighbours. Where greetings are refused, [`super::unfenced`] brings the record.
 //!
 //! Invariants: a node is fenced by what a survivor answers from its address in the topology, or by a greeting if no survivor can be
 //! asked. It is never fenced by a copy of a survivor that took over elsewhere while the survivor itself continues. The fenced state
@@ -14,8 +15,8 @@ use std::time::Duration;
 use tercet_proto::v1;
 use tercet_storage::mutants::Mutant;
 
-use super::{greet_all, logs};
-use crate::epoch::{Epoch, Record, Relation, State};
+use super::{complete_answer, greet_all, greet_own, logs, unfenced};
+use crate::epoch::{Epoch, Record, Relation, Standing, State};
 use crate::ledger::{Command, PreparedCommand};
 use crate::raft::group::Group;
 use crate::replica::Replica;
@@ -23,6 +24,10 @@ use crate::replica::epochs::Later;
 
 /// Minimum interval between two rounds of greetings. A former leader sends a message every few milliseconds.
 const ANNOUNCE_PAUSE: Duration = Duration::from_millis(100);
+/// Pause between two attempts to reach the nodes that are not fenced. A city that comes back elects a leader in about this time.
+const UNFENCED_PAUSE: Duration = Duration::from_millis(250);
+/// Pause between two rounds of a fenced node's greetings, which tell the others that it is fenced.
+const FENCED_PAUSE: Duration = Duration::from_secs(1);
 const OPEN_PAUSE: Duration = Duration::from_millis(20);
 /// How long the caller waits until this node is fenced before it acts on the answers.
 const FENCE_PATIENCE: Duration = Duration::from_secs(5);
@@ -37,45 +42,62 @@ fn relation_of(node: &Replica, header: &v1::Header) -> Relation {
     node.epochs.state().epoch.relation_of(&Epoch::named_by(header))
 }
 
-/// Removes the answers of other epochs. An answer from a later epoch fences this node.
-pub async fn keep_own(node: &Replica, answers: &mut BTreeMap<u64, v1::HelloResponse>) {
-    let mut later = None;
-    answers.retain(|peer, answer| match answer.header.as_ref().map(|header| relation_of(node, header)) {
-        None | Some(Relation::Same) => true,
-        Some(Relation::Former) => false,
-        Some(Relation::Later) => {
-            later = read(node, &answer.takeover).or(later.take());
-            false
-        }
-        Some(Relation::Forked) => {
-            let peer = node.name_of(*peer);
-            tracing::error!(peer, "two takeovers did not know of each other: their histories have forked");
-            false
-        }
-    });
-    if let Some(record) = later {
-        // A separate task does the fencing, because the caller may be cancelled half-way.
-        node.epochs.later.send_replace(Some(Later { record, is_answer: true }));
-        let fenced = async { node.epochs.later.subscribe().wait_for(Option::is_none).await.is_ok() };
-        let _is_in_time = tokio::time::timeout(FENCE_PATIENCE, fenced).await.is_ok();
-    }
+/// The takeover record in a message, if it prevails over all that this node knows of.
+fn news(node: &Replica, bytes: &[u8]) -> Option<Record> {
+    let record = Record::decode(bytes).ok()?;
+    let is_ours = node.epochs.keeper.cluster_id().is_none_or(|own| own == record.cluster_id);
+    (is_ours && node.epochs.state().is_superseded_by(&record)).then_some(record)
 }
 
-/// Answers a greeting from another epoch with this node's takeover record, and nothing else. None: the greeting is from this epoch.
+/// The record that prevails over the others.
+fn newest(records: impl Iterator<Item = Record>) -> Option<Record> {
+    records.reduce(|one, other| if other.supersedes(&one) { other } else { one })
+}
+
+/// Notes a record that has to be checked before it fences this node.
+fn hear_of(node: &Replica, record: Record) {
+    node.epochs.later.send_if_modified(|heard| {
+        let is_news = heard.is_none();
+        heard.get_or_insert(Later { record, is_answer: false });
+        is_news
+    });
+}
+
+/// Removes the answers of other epochs. An answer from a later epoch fences this node.
+pub async fn keep_own(node: &Replica, answers: &mut BTreeMap<u64, v1::HelloResponse>) {
+    unfenced::on_answers(node, answers);
+    let later = newest(answers.values().filter_map(|answer| news(node, &answer.takeover)));
+    let passed_on = newest(answers.values().filter_map(|answer| news(node, &answer.fenced_by)));
+    answers.retain(|_, answer| {
+        answer.header.as_ref().is_none_or(|header| relation_of(node, header) == Relation::Same)
+    });
+    // A separate task does the fencing, because the caller may be cancelled half-way.
+    match (later, passed_on) {
+        (Some(record), _) => drop(node.epochs.later.send_replace(Some(Later { record, is_answer: true }))),
+        (None, Some(record)) => hear_of(node, record),
+        (None, None) => return,
+    }
+    let fenced = async { node.epochs.later.subscribe().wait_for(Option::is_none).await.is_ok() };
+    let _is_in_time = tokio::time::timeout(FENCE_PATIENCE, fenced).await.is_ok();
+}
+
+/// Answers a greeting from another epoch with this node's takeover record. None: the greeting is from this epoch.
 #[must_use]
 pub fn tell_other_epoch(node: &Replica, request: &v1::HelloRequest) -> Option<v1::HelloResponse> {
-    let relation = relation_of(node, request.header.as_ref()?);
-    if relation == Relation::Same {
-        return None;
+    let told = tell_denied(node, request)?;
+    if let Some(record) = news(node, &request.takeover) {
+        hear_of(node, record);
     }
-    if relation == Relation::Later
-        && let Some(record) = read(node, &request.takeover)
-    {
-        node.epochs.later.send_if_modified(|heard| {
-            let is_news = heard.is_none();
-            heard.get_or_insert(Later { record, is_answer: false });
-            is_news
-        });
+    Some(v1::HelloResponse { unfenced: None, ..complete_answer(node, request, told) })
+}
+
+/// Like [`tell_other_epoch`], for a node whose certificate is denied. It is told the record and nothing else, and its own record fences nobody:
+/// its key may be a thief's.
+#[must_use]
+pub fn tell_denied(node: &Replica, request: &v1::HelloRequest) -> Option<v1::HelloResponse> {
+    let header = request.header.as_ref().filter(|header| relation_of(node, header) != Relation::Same)?;
+    if request.fenced {
+        unfenced::on_fenced(node, header.from_node);
     }
     Some(v1::HelloResponse { takeover: record_of(node), ..Default::default() })
 }
@@ -87,89 +109,107 @@ pub fn refused(node: &Replica, header: Option<&v1::Header>) {
     }
 }
 
-/// Greets the other nodes as soon as a message from a former epoch arrives. Waiting for the next regular greeting would leave that
-/// sender running longer.
+/// Brings the takeover record to the nodes that lack it. Greets all of them as soon as a message from a former epoch arrives: waiting for the
+/// next regular greeting would leave that sender running longer.
 pub async fn announce(node: Arc<Replica>) {
-    loop {
-        node.epochs.former.notified().await;
-        drop(greet_all(&node).await);
-        tokio::time::sleep(ANNOUNCE_PAUSE).await;
-    }
+    let on_message = async {
+        loop {
+            node.epochs.former.notified().await;
+            drop(greet_all(&node, false).await);
+            tokio::time::sleep(ANNOUNCE_PAUSE).await;
+        }
+    };
+    let regularly = async {
+        loop {
+            if node.epochs.state().standing == Standing::Fenced {
+                drop(greet_own(&node).await);
+                tokio::time::sleep(FENCED_PAUSE).await;
+            } else {
+                // These nodes may be denied, so their answers fence nobody.
+                unfenced::on_answers(&node, &unfenced::send_record(&node).await);
+                tokio::time::sleep(UNFENCED_PAUSE).await;
+            }
+        }
+    };
+    futures::future::join(on_message, regularly).await;
 }
 
 /// Processes what other nodes report about later epochs.
 pub async fn heed(node: Arc<Replica>) {
     let mut later = node.epochs.later.subscribe();
+    // The takeover of a copy stays void while the original is down.
+    let mut void = None;
     while later.wait_for(Option::is_some).await.is_ok() {
         let heard = later.borrow().clone();
         match &heard {
             Some(Later { record, is_answer: true }) => fence(&node, record).await,
-            Some(Later { record, is_answer: false }) => judge_greeting(&node, record).await,
-            None => {}
+            Some(Later { record, is_answer: false }) if void != Some(record.epoch()) => {
+                match judge_greeting(&node, record).await {
+                    Some(confirmed) => fence(&node, &confirmed).await,
+                    None => void = Some(record.epoch()),
+                }
+            }
+            Some(_) | None => {}
         }
         node.epochs.later.send_if_modified(|now| *now == heard && now.take().is_some());
     }
 }
 
-fn read(node: &Replica, bytes: &[u8]) -> Option<Record> {
-    let record = Record::decode(bytes).ok()?;
-    node.epochs.keeper.cluster_id().is_none_or(|own| own == record.cluster_id).then_some(record)
-}
-
-/// Checks a greeting from a later epoch, which may come from a copy of a node. Nodes that have really taken over confirm it from
-/// their addresses in the topology.
-async fn judge_greeting(node: &Replica, record: &Record) {
-    if node.epochs.state().fence(record).is_none() {
-        return;
-    }
-    let answers = greet_all(node).await;
-    let of = |answer: &v1::HelloResponse, wanted| {
-        answer.header.as_ref().filter(|header| relation_of(node, header) == wanted).cloned()
-    };
-    let later = answers.values().filter(|answer| of(answer, Relation::Later).is_some());
-    if let Some(said) = later.filter_map(|answer| read(node, &answer.takeover)).next() {
-        return fence(node, &said).await;
+/// Checks a record of a later epoch, which may come from a copy of a node. Nodes that have really taken over confirm it from their
+/// addresses in the topology. Returns the record that counts; None: it is a copy's.
+async fn judge_greeting(node: &Replica, record: &Record) -> Option<Record> {
+    let answers = greet_all(node, false).await;
+    if let Some(said) = newest(answers.values().filter_map(|answer| news(node, &answer.takeover))) {
+        return Some(said);
     }
     let goes_on = answers.iter().find(|(id, answer)| {
-        let header = of(answer, Relation::Same).filter(|_| !answer.pledged);
+        let header = answer.header.as_ref().filter(|_| !answer.pledged && answer.fenced != Some(true));
+        let header = header.filter(|header| {
+            Epoch::named_by(header) == record.follows || relation_of(node, header) == Relation::Same
+        });
         header.is_some_and(|header| record.has_survivor(**id, header.incarnation))
     });
-    match goes_on {
-        Some((survivor, _)) => {
-            let survivor = node.name_of(*survivor);
-            tracing::error!(
-                survivor,
-                "a copy of a node has taken over elsewhere and greets this one: it is not heeded"
-            );
-        }
-        None => fence(node, record).await,
-    }
+    let Some((survivor, _)) = goes_on else { return Some(record.clone()) };
+    let survivor = node.name_of(*survivor);
+    tracing::error!(
+        survivor,
+        "a copy of a node has taken over elsewhere and greets this one: it is not heeded"
+    );
+    None
 }
 
-/// Fences this node, because a takeover has begun an epoch without it.
+/// Fences this node, because a takeover has begun an epoch without it; or begins that epoch, if the takeover rests on this node.
 async fn fence(node: &Replica, record: &Record) {
     let _one_at_a_time = node.epochs.changing.lock().await;
     let (state, name) = (node.epochs.state(), &node.name);
-    let Some(fenced) = state.fence(record) else { return };
+    if state.standing == Standing::Adopting || !state.is_superseded_by(record) {
+        return;
+    }
+    let is_survivor = record.has_survivor(node.id(), node.params.incarnation);
     if (0..node.groups.count()).all(|group| node.log().state(group).last.is_none()) {
         // A node with an empty log has no history of its own, so it joins the new epoch.
-        let joined = State::of(record.clone());
-        if keep(node, joined)
+        node.epochs.keeper.change_unfenced(&|known| *known = None);
+        if keep(node, State::of(record.clone()))
             && let Err(error) = node.let_go().await
         {
             node.fail(error.to_string());
         }
         return;
     }
-    if record.has_survivor(node.id(), node.params.incarnation) {
-        if let Ok(adopting) = state.adopt(record.clone()) {
-            // The takeover that this node has pledged to is now fixed.
-            if keep(node, adopting) {
-                // An error has already stopped the node.
-                drop(begin(node).await);
-            }
-            return;
+    if is_survivor && let Ok(adopting) = state.adopt(record.clone()) {
+        // The takeover that this node has pledged to is now fixed.
+        if keep(node, adopting) {
+            // An error has already stopped the node.
+            drop(begin(node).await);
         }
+        return;
+    }
+    let Some(fenced) = state.fence(record) else {
+        // It is fenced already. If it ever takes over, it has to end the newest epoch.
+        keep(node, State { next: Some(record.clone()), ..state });
+        return;
+    };
+    if is_survivor {
         return node.fail(format!(
             "node {name}: the takeover of epoch {} rests on this node, and its data directory knows nothing of that: it was put back to an \
              earlier state",

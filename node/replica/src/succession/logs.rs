@@ -13,7 +13,7 @@ use tercet_storage::mutants::Mutant;
 use tercet_storage::{LogError, LogPoint, LogRecord, LostRecord, SegmentLog};
 use tokio::time::Instant;
 
-use crate::epoch::{Contact, Keeper, Loss, Record, Standing, Start};
+use crate::epoch::{Contact, Keeper, Loss, Record, Standing, Start, State};
 use crate::raft::codec::{TAG_MEMBERSHIP, decode_vote, encode_vote, membership_of};
 use crate::raft::types::Vote;
 use crate::replica::Replica;
@@ -32,7 +32,7 @@ const FLUSH_LOOK: Duration = Duration::from_millis(5);
 /// # Errors
 /// A group's log is damaged or empty, or it has failed: the reason as text.
 pub async fn survey(replica: &Replica) -> Result<Vec<Start>, String> {
-    let log = replica.log();
+    let (log, epoch) = (replica.log(), replica.epochs.state());
     ensure_whole(replica)?;
     let mut starts = Vec::new();
     for group in 0..replica.groups.count() {
@@ -45,15 +45,28 @@ pub async fn survey(replica: &Replica) -> Result<Vec<Start>, String> {
         let voted = state.vote.as_ref().and_then(|vote| decode_vote(vote).ok());
         let voted = voted.map_or(0, |vote| vote.leader_id.term);
         let known = state.committed.filter(|_| Mutant::TailCut.is_planted());
+        let committed = state.committed.map_or(0, |committed| committed.index.min(last.index));
+        // The epoch that went on without a fenced node has used terms of its own.
+        let given_up = epoch.fenced_by().and_then(|record| record.groups.get(group as usize));
         starts.push(Start {
             last: known.unwrap_or(last),
-            committed: state.committed.map_or(0, |committed| committed.index.min(last.index)),
-            term: last.term.max(voted) + TERMS_APART,
+            committed: committed.min(shared_through(&epoch, group)),
+            term: last.term.max(voted).max(given_up.map_or(0, |start| start.term)) + TERMS_APART,
             voters: held.map(|_| replica.id()).into_iter().collect(),
             contact: contact(replica, group),
         });
     }
     Ok(starts)
+}
+
+/// The index through which the committed part of this node's log is also that of the newest epoch. A fenced node's log parts from it where the
+/// takeover that fenced it went on.
+pub(super) fn shared_through(state: &State, group: u32) -> u64 {
+    let Some(record) = state.fenced_by().filter(|_| !Mutant::LostEpochKept.is_planted()) else {
+        return u64::MAX;
+    };
+    let start = record.groups.get(group as usize).filter(|_| record.follows == state.epoch);
+    start.map_or(0, |start| start.committed)
 }
 
 /// Refuses if the log has lost entries. A restart only helps if people have accepted all of it, in every group.

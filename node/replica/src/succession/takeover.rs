@@ -1,4 +1,4 @@
-//! Lets the remote site continue alone after the city is lost: plan, pledge, record, write, open (docs/design/takeover.md).
+//! Lets the nodes that are left continue without a majority of the voters: pledge, record, write, open (docs/design/takeover.md).
 //!
 //! ```text
 //! member --confirmed--> pledged: groups stopped --logs read--> record stored: next epoch --vote, members written--> member, leads
@@ -8,7 +8,6 @@
 //! was killed between two steps continues there (when it starts, or with `--resume`); the epoch is raised before anything is
 //! written to the logs, because an old leader that heard of the new term could otherwise truncate them.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -18,14 +17,14 @@ use tercet_proto::refusal::Refusal;
 use tercet_proto::v1;
 use tokio::time::{Instant, timeout};
 
-use super::{fence, greet_own, logs};
-use crate::epoch::{Ballot, Loss, Record, Standing, Start, State, Survivor};
+use super::plan::Survey;
+pub use super::plan::plan;
+use super::{contact, fence, greet_own, logs, refused, unfenced};
+use crate::epoch::{Ballot, Contact, Epoch, Record, Standing, Start, State};
 use crate::raft::group::Group;
 use crate::replica::Replica;
 use crate::replica::epochs::Later;
 
-/// A city whose leader was heard within this many election time-outs is not lost.
-const LEADERLESS_ELECTIONS: u64 = 3;
 /// How long the groups may take to elect their leaders and open the epoch.
 const OPEN_PATIENCE: Duration = Duration::from_secs(20);
 /// How long they may take if the epoch is open already, and only an election is missing. A client repeats its request after five seconds.
@@ -34,153 +33,21 @@ const ELECTION_PATIENCE: Duration = Duration::from_secs(4);
 const PLEDGE_PATIENCE: Duration = Duration::from_secs(8);
 const OPEN_LOOK: Duration = Duration::from_millis(10);
 
-fn refused(why: impl Into<String>) -> Refusal {
-    Refusal::new(Reason::TakeoverRefused, "", why)
-}
-
 fn fenced() -> Refusal {
-    refused("this node is fenced: a later epoch has begun without it")
-}
-
-/// The part of the record that people choose. It excludes the ends of the logs, which move while the city still writes. Every voter
-/// at this site must take part. Without one that does not answer, class `geo` would be unproven; so a voter is left out only if the
-/// operator names it.
-async fn choices(node: &Replica, without: &[String], losses: &[v1::AcceptedLoss]) -> Result<Record, Refusal> {
-    let own = node.id();
-    let mut members: BTreeSet<u64> =
-        (0..node.groups.count()).flat_map(|group| node.electorate(group).everybody()).collect();
-    if members.is_empty() {
-        // A damaged log does not tell its members, and there is no checkpoint yet.
-        members.extend(node.params.voters.iter().map(|voter| voter.node_id));
-    }
-    let (here, elsewhere): (Vec<u64>, Vec<u64>) = members.iter().partition(|id| is_here(node, **id));
-    let is_named = |id: &u64| without.iter().any(|name| *name == node.name_of(*id));
-    let (left_out, here): (Vec<u64>, Vec<u64>) = here.into_iter().partition(is_named);
-    if left_out.len() != without.iter().collect::<BTreeSet<_>>().len() {
-        let voters: Vec<String> = left_out.iter().chain(&here).map(|id| node.name_of(*id)).collect();
-        return Err(refused(format!("only voters at this site can be left out: {}", voters.join(", "))));
-    }
-    let site = node.topology.site_of(own).unwrap_or_default();
-    if !here.contains(&own) {
-        return Err(refused(format!("{} does not vote: ask a voter at the remote site", node.name)));
-    }
-    if here.len() > elsewhere.len() + left_out.len() {
-        return Err(refused(format!("site {site} has a majority of the voters and goes on by itself")));
-    }
-    let answers = if here.len() > 1 { greet_own(node).await } else { BTreeMap::new() };
-    let survivor = |id: u64| {
-        let answered = answers.get(&id).and_then(|answer| Some(answer.header.as_ref()?.incarnation));
-        let incarnation = if id == own { Some(node.params.incarnation) } else { answered };
-        let silent = || refused(format!("{} votes at this site, too, and does not answer", node.name_of(id)));
-        Ok(Survivor { node: id, incarnation: incarnation.ok_or_else(silent)? })
-    };
-    let cluster_id = node.epochs.keeper.cluster_id();
-    let zones = node.topology.zones.iter().filter(|zone| zone.site != site);
-    Ok(Record {
-        cluster_id: cluster_id.ok_or_else(|| refused("this node does not know its cluster yet"))?,
-        follows: node.epochs.state().epoch,
-        made_at_us: 0,
-        survivors: here.into_iter().map(survivor).collect::<Result<_, Refusal>>()?,
-        lost_zones: zones.map(|zone| zone.name.clone()).collect(),
-        left_out,
-        losses: losses.iter().map(|loss| Loss { group: loss.group, after: loss.after_index }).collect(),
-        groups: Vec::new(),
-        confirmed_by: Vec::new(),
-    })
-}
-
-/// Whether a node is at this node's site.
-fn is_here(node: &Replica, id: u64) -> bool {
-    node.topology.site_of(id) == node.topology.site_of(node.id())
-}
-
-/// Signs of life from the nodes that would be given up: those of the other zones, and those at this site that are to be left out.
-async fn signs_of_life(node: &Replica, left_out: &[u64]) -> Vec<String> {
-    let limit = Duration::from_millis(node.topology.timing().election_max_ms * LEADERLESS_ELECTIONS);
-    let led = node.groups.running().into_iter().filter(|group| group.out_of_contact() < limit);
-    let led =
-        led.filter_map(|group| Some((group.leader().filter(|leader| !is_here(node, *leader))?, group.id())));
-    let led = led.map(|(leader, group)| format!("{} leads group {group}", node.name_of(leader)));
-    let answers = greet_own(node).await;
-    let others = answers.keys().filter(|id| !is_here(node, **id) || left_out.contains(id));
-    led.chain(others.map(|id| format!("{} answers", node.name_of(*id)))).collect()
+    refused(
+        "this node is fenced: a later epoch has begun without it; if all nodes of that epoch are lost, begin with --plan",
+    )
 }
 
 /// Refuses if nodes that would be given up show signs of life, unless the request says that this is known. `--resume` cannot say that, because
 /// nobody has to approve it.
-async fn ensure_lost(node: &Replica, left_out: &[u64], request: &v1::TakeoverRequest) -> Result<(), Refusal> {
-    let alive = signs_of_life(node, left_out).await;
+fn ensure_lost(survey: &Survey<'_>, chosen: &Record, request: &v1::TakeoverRequest) -> Result<(), Refusal> {
+    let alive = survey.signs_of_life(chosen);
     if alive.is_empty() || request.city_answers && !request.resume {
         return Ok(());
     }
     let alive = alive.join(", ");
     Err(refused(format!("{alive}: if they are to be given up all the same, confirm with --city-answers")))
-}
-
-/// Describes a takeover by this node: which nodes it would rest on and give up, and where every group and journal ends. Changes
-/// nothing.
-///
-/// # Errors
-/// TAKEOVER_REFUSED: a takeover is not needed, or not possible here.
-pub async fn plan(node: &Replica, request: &v1::PlanTakeoverRequest) -> Result<v1::TakeoverPlan, Refusal> {
-    let v1::PlanTakeoverRequest { without, losses } = request;
-    let state = node.epochs.state();
-    if state.standing == Standing::Fenced {
-        return Err(fenced());
-    }
-    // If the node has pledged to a takeover, the plan is that takeover.
-    let chosen = match state.next {
-        Some(chosen) if without.is_empty() && losses.is_empty() => chosen,
-        _ => choices(node, without, losses).await?,
-    };
-    if !losses.is_empty() {
-        logs::judge_losses(node, &chosen.losses).map_err(refused)?;
-    }
-    let groups = (0..node.groups.count()).map(|group| {
-        let state = node.log().state(group);
-        let contact = logs::contact(node, group);
-        let allowed = node.group(group).ok();
-        let allowed =
-            allowed.map(|group| group.state().ledger().policies().loosest_ms(&node.params.geo_policy));
-        let index = |point: Option<tercet_storage::LogPoint>| point.map_or(0, |point| point.index);
-        v1::TakeoverGroup {
-            group,
-            last_index: index(state.durable_last),
-            committed_index: index(state.committed),
-            damaged: crate::replica::repair::describe(&node.log().lost(group)),
-            intact_index: logs::intact_through(node.log(), group),
-            contact_us: contact.quorum_us.min(contact.echoed_us),
-            geo_acked: contact.geo_acked,
-            degrade_after_ms: allowed.unwrap_or(contact.degrade_after_ms),
-            degraded_since: contact.degraded_since,
-        }
-    });
-    let mut journals = Vec::new();
-    for group in node.groups.running() {
-        let ledger = group.state().ledger();
-        journals.extend(ledger.journals(None).map(|journal| v1::TakeoverJournal {
-            journal: journal.name().to_string(),
-            group: group.id(),
-            seq: journal.head().seq,
-            chain_hash: journal.head().chain_hash.to_vec().into(),
-        }));
-    }
-    Ok(v1::TakeoverPlan {
-        plan_hash: chosen.plan_hash().to_vec().into(),
-        epoch: chosen.number(),
-        survivors: chosen.survivors.iter().map(|survivor| node.name_of(survivor.node)).collect(),
-        lost_zones: chosen.lost_zones,
-        losses: chosen
-            .losses
-            .iter()
-            .map(|loss| v1::AcceptedLoss { group: loss.group, after_index: loss.after })
-            .collect(),
-        left_out: chosen.left_out.iter().map(|id| node.name_of(*id)).collect(),
-        groups: groups.collect(),
-        journals,
-        signs_of_life: signs_of_life(node, &chosen.left_out).await,
-        standing: node.epochs.state().standing.as_str().into(),
-    })
 }
 
 /// Takes over, or resumes a takeover. Returns when this node accepts appends.
@@ -193,17 +60,25 @@ pub async fn take_over(
     request: &v1::TakeoverRequest,
 ) -> Result<v1::TakeoverResponse, Refusal> {
     let state = node.epochs.state();
+    if !request.destroyed.is_empty() {
+        // Nobody has to approve a request that resumes.
+        if request.resume || !request.plan_hash.is_empty() {
+            return Err(refused("nodes are declared destroyed in a request of its own"));
+        }
+        unfenced::declare_destroyed(node, &request.destroyed)?;
+        return Ok(v1::TakeoverResponse { epoch: state.epoch.number, record: fence::record_of(node) });
+    }
     match state.standing {
         Standing::Member if request.resume && state.record.is_none() => {
             return Err(refused("no takeover was begun here"));
         }
         // The takeover is complete, and was requested again.
         Standing::Member if request.resume || is_done(&state, &request.plan_hash) => {}
-        Standing::Member => lead(node, confirmed(node, request).await?).await?,
+        Standing::Fenced if request.resume => return Err(fenced()),
+        Standing::Member | Standing::Fenced => lead(node, confirmed(node, request).await?).await?,
         Standing::Pledged => go_on(node, state, request).await?,
         // It continues by itself.
         Standing::Adopting => {}
-        Standing::Fenced => return Err(fenced()),
     }
     opened(node).await
 }
@@ -216,12 +91,11 @@ async fn go_on(node: &Replica, pledged: State, request: &v1::TakeoverRequest) ->
     if !request.resume && chosen.plan_hash().as_slice() != request.plan_hash.as_ref() {
         return lead(node, confirmed(node, request).await?).await;
     }
-    ensure_lost(node, &chosen.left_out, request).await?;
-    let state = node.epochs.state();
-    match state.standing {
+    let survey = Survey::take(node).await;
+    match survey.state.standing {
         // An answer has brought the record.
-        _ if state.epoch != pledged.epoch => return Ok(()),
-        Standing::Pledged => {}
+        _ if survey.state.epoch != pledged.epoch => return Ok(()),
+        Standing::Pledged => ensure_lost(&survey, &chosen, request)?,
         Standing::Fenced => return Err(fenced()),
         Standing::Member | Standing::Adopting => return Err(refused("the takeover was given up meanwhile")),
     }
@@ -238,12 +112,13 @@ fn is_done(state: &State, plan_hash: &[u8]) -> bool {
 
 /// The confirmed choices, if they still match what would be done now.
 async fn confirmed(node: &Replica, request: &v1::TakeoverRequest) -> Result<Record, Refusal> {
-    let chosen = choices(node, &request.without, &request.losses).await?;
+    let survey = Survey::take(node).await;
+    let chosen = survey.choices(&request.without, &request.losses)?;
     if chosen.plan_hash().as_slice() != request.plan_hash.as_ref() {
         return Err(refused("what was confirmed is not what would be done now: look at the plan again"));
     }
     logs::judge_losses(node, &chosen.losses).map_err(refused)?;
-    ensure_lost(node, &chosen.left_out, request).await?;
+    ensure_lost(&survey, &chosen, request)?;
     let confirmed_by = if request.approval.is_some() { request.encode_to_vec() } else { Vec::new() };
     Ok(Record { confirmed_by, ..chosen })
 }
@@ -253,9 +128,11 @@ async fn confirmed(node: &Replica, request: &v1::TakeoverRequest) -> Result<Reco
 /// void. So there is only one record.
 async fn lead(node: &Replica, chosen: Record) -> Result<(), Refusal> {
     let ballot = (node.epochs.state().ballot.0 + 1, node.id());
+    let heard_us: Vec<_> =
+        (0..node.groups.count()).map(|group| contact::last_quorum_us(node, group)).collect();
     let own = stop(node, chosen.clone(), ballot).await.map_err(refused)?;
-    let others = chosen.survivors.iter().filter(|survivor| survivor.node != node.id());
-    let asked = others.map(|survivor| ask(node, survivor.node, &chosen, ballot.0));
+    let others = chosen.survivors.iter().map(|survivor| survivor.node).filter(|id| *id != node.id());
+    let asked = others.clone().map(|survivor| ask(node, survivor, &chosen, ballot.0));
     let mut said = vec![own];
     for answer in join_all(asked).await {
         match answer? {
@@ -269,9 +146,18 @@ async fn lead(node: &Replica, chosen: Record) -> Result<(), Refusal> {
             }
         }
     }
-    let record = chosen.fixed((node.params.clock)(), &said);
+    let vouches: Vec<bool> =
+        [node.id()].into_iter().chain(others).map(|id| contact::vouches(node, &chosen, id)).collect();
+    let mut record = chosen.fixed((node.params.clock)(), &said);
+    for (group, (start, heard_us)) in record.groups.iter_mut().zip(heard_us).enumerate() {
+        let contacts = said
+            .iter()
+            .zip(&vouches)
+            .filter_map(|(starts, vouches)| Some((starts.get(group)?.contact, *vouches)));
+        start.contact = contact::combine(&contacts.collect::<Vec<_>>(), heard_us);
+    }
     if let Some(group) = record.groups.iter().position(|start| start.voters.is_empty()) {
-        return Err(refused(format!("no node at this site holds the whole log of group {group}")));
+        return Err(refused(format!("no survivor holds the whole log of group {group}")));
     }
     fix(node, ballot, record).await
 }
@@ -288,22 +174,28 @@ enum Pledged {
 async fn stop(node: &Replica, chosen: Record, ballot: Ballot) -> Result<Vec<Start>, String> {
     let _one_at_a_time = node.epochs.changing.lock().await;
     let state = node.epochs.state();
-    let pledged = state.pledge(chosen, ballot)?;
+    let pledged = state.pledge(chosen.clone(), ballot)?;
     if !fence::keep(node, pledged) {
         return Err("EPOCH cannot be written, and the node stops".into());
     }
+    // Both need the groups, which run until they are held.
+    unfenced::on_pledge(node, &chosen);
+    let contacts: Vec<Contact> = (0..node.groups.count()).map(|group| contact::own(node, group)).collect();
     if state.standing == Standing::Member {
         node.hold().await;
         node.event(0, "pledged", format!("node {} has stopped for a takeover", node.name));
     }
-    logs::survey(node).await
+    let starts = logs::survey(node).await?;
+    Ok(starts.into_iter().zip(contacts).map(|(start, contact)| Start { contact, ..start }).collect())
 }
 
 /// Asks another survivor to pledge.
 async fn ask(node: &Replica, survivor: u64, chosen: &Record, ballot: u64) -> Result<Pledged, Refusal> {
     let (name, header) = (node.name_of(survivor), Some(node.params.peers.header(survivor, 0)));
     let no_answer = |why: &dyn std::fmt::Display| {
-        refused(format!("{name} does not pledge: {why}; go on with --resume when it does, or --abort"))
+        refused(format!(
+            "{name} does not pledge: {why}; go on with --resume when it does, or --abort; if it is lost, too, plan again with --without {name}"
+        ))
     };
     let request = v1::PledgeRequest { header, chosen: chosen.encode().into(), ballot };
     let asked = timeout(PLEDGE_PATIENCE, node.params.peers.pledge(survivor, request)).await;
@@ -325,6 +217,9 @@ pub async fn pledged(node: &Replica, request: &v1::PledgeRequest, by: u64) -> v1
     };
     if let Some(record) = node.epochs.state().record.filter(|record| record.follows == chosen.follows) {
         return v1::PledgeResponse { record: record.encode().into(), is_fixed: true, ..Default::default() };
+    }
+    if request.header.as_ref().is_some_and(|header| Epoch::named_by(header) != node.epochs.state().epoch) {
+        return refused("its logs are of another epoch".into());
     }
     match stop(node, chosen.clone(), (request.ballot, by)).await {
         Ok(groups) => {
@@ -379,7 +274,7 @@ async fn opened(node: &Replica) -> Result<v1::TakeoverResponse, Refusal> {
         if is_open && open_since.get_or_insert_with(Instant::now).elapsed() >= ELECTION_PATIENCE {
             let number = state.epoch.number;
             return Err(refused(format!(
-                "epoch {number} began earlier, and no takeover is under way; a group has no leader: if the city is lost again, begin with --plan"
+                "epoch {number} began earlier, and no takeover is under way; a group has no leader: if a majority is lost again, begin with --plan"
             )));
         }
         if begun.elapsed() >= OPEN_PATIENCE {
@@ -406,6 +301,10 @@ pub fn certificate(node: &Replica, epoch: u64) -> Result<v1::PositionCertificate
         let record = &opened.record;
         certified.record = record.encode().into();
         let Some(start) = record.groups.get(group as usize) else { continue };
+        let mut before = ledger.epochs().map(|earlier| earlier.record.epoch()).chain([Epoch::FIRST]);
+        if group == 0 && !before.any(|earlier| earlier == record.follows) {
+            certified.lost_epoch = record.follows.number;
+        }
         let told = Some(start.contact.degrade_after_ms).filter(|ms| *ms > 0);
         let logged = Some(opened.policies.loosest_ms(&node.params.geo_policy)).filter(|ms| *ms > 0);
         certified.degrade_after_ms.push(told.into_iter().chain(logged).min().unwrap_or(0));

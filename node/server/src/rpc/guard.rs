@@ -2,7 +2,7 @@
 //!
 //! Invariants: every method passes here, because the layer lies in front of all services, and one that is not in the list is refused. At the
 //! peer port only nodes call, and the node that forwards a request has judged its caller; but a node whose certificate is denied may not
-//! call anything there either.
+//! call anything there either. Only its greeting passes, which may have to fence it.
 
 use std::convert::Infallible;
 use std::future::ready;
@@ -89,7 +89,7 @@ fn is_denied(node: &Node, connection: &Connection) -> bool {
 /// Refuses a node whose certificate was denied, for example because its key was stolen.
 ///
 /// Regression: only the Peer service did. At the same port the thief could still replace the access table, as if another node had forwarded it.
-fn refused_node(node: &Node, connection: &Connection) -> Option<Refusal> {
+pub(super) fn refused_node(node: &Node, connection: &Connection) -> Option<Refusal> {
     let who = connection.caller().filter(|_| is_denied(node, connection))?;
     let why = format!("the access table denies this certificate of {who}");
     Some(Refusal::new(Reason::PermissionDenied, "", why))
@@ -243,7 +243,8 @@ where
             if is_forwarded && connection.caller().is_some() && !*node.access_known.borrow() {
                 return Either::Right(Box::pin(self.later(node.clone(), request)));
             }
-            let Some(refusal) = refused_node(node, &connection) else {
+            let Some(refusal) = refused_node(node, &connection).filter(|_| path != "/tercet.v1.Peer/Hello")
+            else {
                 return Either::Left(self.inner.call(request));
             };
             return Either::Right(Box::pin(ready(Ok(refuse(refusal).into_http()))));

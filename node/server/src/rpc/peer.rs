@@ -26,9 +26,9 @@ use tonic::{Request, Response, Status, Streaming};
 use self::appends::Appends;
 use self::parcels::Forwarded;
 use super::bodies::Visitor;
-use super::{approve, refuse};
+use super::{approve, guard, refuse};
 use crate::controller::alone::{self, advice};
-use crate::epoch::{Record, Relation, Standing};
+use crate::epoch::{Record, Relation};
 use crate::identity::judge_term;
 use crate::identity::processes::Process;
 use crate::node::Node;
@@ -36,7 +36,7 @@ use crate::placement::{GoneBack, LogEnd, Remembered};
 use crate::raft::electorate;
 use crate::raft::group::Group;
 use crate::replica::{compare, repair};
-use crate::succession::{fence, takeover};
+use crate::succession::{complete_answer, fence, takeover};
 
 /// A larger snapshot is not read into memory. Only one is received at a time.
 const SNAPSHOT_BYTES_MAX: usize = 256 << 20;
@@ -122,15 +122,30 @@ impl PeerService {
         Ok(answer)
     }
 
-    /// Like [`fence::tell_other_epoch`], but checks the greeting first.
-    fn tell_other_epoch(&self, request: &v1::HelloRequest) -> Result<Option<v1::HelloResponse>, Status> {
+    /// Like [`fence::tell_other_epoch`], but checks the greeting first. Its sender may be denied, or no longer in the topology.
+    fn tell_other_epoch(
+        &self,
+        request: &v1::HelloRequest,
+        is_denied: bool,
+    ) -> Result<Option<v1::HelloResponse>, Status> {
         let Some(header) = &request.header else { return Ok(None) };
         if self.node.identity.relation_of(header) == Relation::Same {
             return Ok(None);
         }
-        self.node.identity.judge_greeting(header).map_err(wrong_header)?;
-        let told = fence::tell_other_epoch(&self.node, request);
-        Ok(told.map(|answer| v1::HelloResponse { header: self.header(Some(header)), ..answer }))
+        self.node.identity.judge_other_epoch(header).map_err(wrong_header)?;
+        let told = if is_denied {
+            fence::tell_denied(&self.node, request)
+        } else {
+            fence::tell_other_epoch(&self.node, request)
+        };
+        let Some(told) = told else { return Ok(None) };
+        let mut answer = v1::HelloResponse { header: self.header(Some(header)), ..told };
+        if !is_denied && self.is_stranger(header.from_node) {
+            // A new node begins in the first epoch, and needs the topology.
+            answer.stranger = true;
+            self.node.topology.answer_with(request, &mut answer);
+        }
+        Ok(Some(answer))
     }
 
     /// Returns what this node remembers of the sender's data directory, and checks it against where the sender's logs end.
@@ -292,15 +307,19 @@ type Answers<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 #[tonic::async_trait]
 impl Peer for PeerService {
     async fn hello(&self, request: Request<v1::HelloRequest>) -> Result<Response<v1::HelloResponse>, Status> {
+        let denial = Visitor::of(&request).and_then(|connection| guard::refused_node(&self.node, connection));
         let (this, request) = (self.of(&request), request.into_inner());
         this.is_of_sender(request.header.as_ref())?;
+        if let Some(answer) = this.tell_other_epoch(&request, denial.is_some())? {
+            return Ok(Response::new(answer));
+        }
+        if let Some(denial) = denial {
+            return Err(refuse(denial));
+        }
         if request.header.as_ref().is_some_and(|header| this.is_stranger(header.from_node)) {
             return this.tell_stranger(&request).map(Response::new);
         }
         let asker = request.header.as_ref().map(Process::of).unwrap_or_default();
-        if let Some(answer) = this.tell_other_epoch(&request)? {
-            return Ok(Response::new(answer));
-        }
         this.accept_greeting(request.header.as_ref())?;
         let from = request.header.as_ref().map_or(0, |header| header.from_node);
         let other = this.node.identity.processes().other_than(from, asker);
@@ -337,11 +356,10 @@ impl Peer for PeerService {
             belongs: this.belongs(from),
             recovering: !is_copied,
             speaks: crate::level::SPOKEN.into(),
-            pledged: this.node.identity.epoch().standing == Standing::Pledged,
             ..Default::default()
         };
         this.node.topology.answer_with(&request, &mut answer);
-        Ok(Response::new(answer))
+        Ok(Response::new(complete_answer(&this.node, &request, answer)))
     }
 
     type AppendEntriesStream = Answers<v1::PeerAppendResponse>;

@@ -34,6 +34,14 @@ pub trait Carrier: Send + Sync {
         to_node: u64,
         request: v1::HelloRequest,
     ) -> BoxFuture<'static, Result<v1::HelloResponse, String>>;
+    /// Greets a node that a takeover has given up, even if the two no longer trust each other.
+    fn fence(
+        &self,
+        to_node: u64,
+        request: v1::HelloRequest,
+    ) -> BoxFuture<'static, Result<v1::HelloResponse, String>> {
+        self.hello(to_node, request)
+    }
     /// Asks a node to pledge itself to a takeover, which stops it.
     fn pledge(
         &self,

@@ -68,6 +68,11 @@ impl Lane {
         Self::new(Endpoint::from_static("http://0.0.0.0:0"), Arc::default(), None)
     }
 
+    /// Another lane to the same address, with other certificates or rules for them.
+    pub(super) fn secured(&self, line: Arc<Line>, tls: Tls) -> Self {
+        Self::new(self.endpoint.clone(), line, Some(tls))
+    }
+
     fn lock(&self) -> MutexGuard<'_, (Channel, u64)> {
         self.present.lock().unwrap_or_else(PoisonError::into_inner)
     }

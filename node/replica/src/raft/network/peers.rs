@@ -1,13 +1,15 @@
 //! The connections to all other nodes, shared by the groups.
 //!
 //! Invariants: addresses come from the topology, never from the log; small urgent messages never share a connection with traffic
-//! that may be large; a node whose certificate the access table denies is not asked, and counts as one that does not answer.
+//! that may be large; a node whose certificate the access table denies counts as one that does not answer, and is sent nothing but the record of
+//! a takeover that has given it up.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use futures::future::join_all;
 use tercet_proto::v1;
 use tercet_proto::v1::admin_client::AdminClient;
 use tercet_proto::v1::ledger_client::LedgerClient;
@@ -139,6 +141,27 @@ impl Peers {
             }
             header => self.accept_greeting_back(node, header.as_ref())?,
         }
+        Ok(answer)
+    }
+
+    /// Greets a node that a takeover has given up. It may be denied since, and may trust only the authorities of that time, so this uses
+    /// connections of its own, with the present certificates and with those that were kept at the takeover.
+    pub(super) async fn fence(
+        &self,
+        node: u64,
+        request: v1::HelloRequest,
+    ) -> Result<v1::HelloResponse, String> {
+        let Some(present) = self.identity.certs() else { return self.hello(node, request).await };
+        let control = self.lane(node, Traffic::Control).map_err(|error| error.to_string())?;
+        let line = self.lines.get(&node).cloned().unwrap_or_default();
+        let sent = [present.clone()].into_iter().chain(self.identity.former_certs()).map(|certs| {
+            let lane = control.secured(line.clone(), Tls { certs, access: watch::channel(None).1, node });
+            let request = request.clone();
+            async move { lane.client().0.hello(request).await.ok() }
+        });
+        let answer =
+            join_all(sent).await.into_iter().flatten().next().ok_or("it does not answer")?.into_inner();
+        self.comes_from(node, answer.header.as_ref())?;
         Ok(answer)
     }
 

@@ -92,6 +92,18 @@ impl Transport {
         }
     }
 
+    /// Greets a node that a takeover has given up, even if the two no longer trust each other. The caller sets the time limit.
+    pub(crate) async fn fence(
+        &self,
+        to_node: u64,
+        request: v1::HelloRequest,
+    ) -> Result<v1::HelloResponse, String> {
+        match self {
+            Self::Grpc(peers) => peers.fence(to_node, request).await,
+            Self::Carried(carrier) => carrier.fence(to_node, request).await,
+        }
+    }
+
     /// Whether a node answers. The caller sets the time limit.
     pub(in crate::raft) async fn answers(&self, to_node: u64) -> bool {
         let request = v1::HelloRequest { header: Some(self.header(to_node, 0)), ..Default::default() };

@@ -1,5 +1,6 @@
 //! Takeovers on one real node, which has pledged to one. The other nodes are silent.
 
+use std::collections::BTreeMap;
 use std::future::pending;
 use std::path::Path;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -15,7 +16,7 @@ use tokio::time::sleep;
 
 use super::*;
 use crate::clock::now_us;
-use crate::epoch::{Epoch, Keeper};
+use crate::epoch::{Keeper, Loss, Survivor};
 use crate::proof::{Proof, ProofSink};
 use crate::raft::network::carrier::{CarriedAnswers, Carrier};
 use crate::raft::network::transport::Transport;
