@@ -31,6 +31,7 @@ pub mod plan;
 pub mod proofs;
 pub mod rejoin;
 pub mod rot;
+mod second_loss;
 pub mod standing;
 pub mod takeover;
 mod together;
@@ -212,22 +213,29 @@ async fn happen(cluster: &Arc<Cluster>, plan: &Plan) -> Result<Happened, String>
     let mut voters = cluster.first_voters();
     let (mut carried_on, mut salvaged) = (vec![None; clients.len()], None);
     if let Some(plan) = &plan.takeover {
-        let takeovers = takeover::take_over(cluster, plan).await?;
+        let mut takeovers = takeover::take_over(cluster, plan).await?;
         acknowledgement(cluster, &clients).await?;
         takeover::come_back(cluster, plan).await?;
+        let is_lost_again = second_loss::is_drawn(cluster.common.seed);
+        match &plan.rejoin {
+            Some(plan) => {
+                salvaged = Some(rejoin::rejoin(cluster, plan, !is_lost_again).await?);
+                acknowledgement(cluster, &clients).await?;
+            }
+            None => voters = takeover::sites(cluster).0,
+        }
+        if is_lost_again {
+            takeovers = second_loss::take_back(cluster, &takeovers).await?;
+            acknowledgement(cluster, &clients).await?;
+            // The salvage was before the second loss, and cannot have found what that took.
+            (voters, salvaged) = (second_loss::city(cluster), None);
+        }
         cluster
             .recorders
             .iter()
             .zip(&takeovers)
             .for_each(|(recorder, takeover)| recorder.took_over(*takeover));
         carried_on = takeovers.into_iter().map(Some).collect();
-        match &plan.rejoin {
-            Some(plan) => {
-                salvaged = Some(rejoin::rejoin(cluster, plan).await?);
-                acknowledgement(cluster, &clients).await?;
-            }
-            None => voters = takeover::sites(cluster).0,
-        }
     }
     let mut auditors = Vec::new();
     for Clients { workload, auditor } in clients {

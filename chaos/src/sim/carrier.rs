@@ -9,11 +9,11 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::{BoxFuture, join_all};
 use tercet_proto::v1;
-use tercet_replica::epoch::{Keeper, Standing};
+use tercet_replica::epoch::Keeper;
 use tercet_replica::raft::network::carrier::{CarriedAnswers, Carrier};
 use tercet_replica::replica::compare;
 use tercet_replica::replica::repair::answer;
-use tercet_replica::succession::{fence, takeover};
+use tercet_replica::succession::{complete_answer, fence, takeover};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
@@ -42,6 +42,26 @@ pub struct SimCarrier {
 }
 
 impl SimCarrier {
+    /// Sends a greeting. With `distrust`, a node of another epoch refuses it.
+    fn greet(
+        &self,
+        to_node: u64,
+        request: v1::HelloRequest,
+        distrust: bool,
+    ) -> BoxFuture<'static, Result<v1::HelloResponse, String>> {
+        let from_node = self.node;
+        let asked = self.net.ask_replica(self.node, to_node, "greets", move |replica| {
+            if distrust && let Err(why) = counts(request.header.as_ref(), &*replica.epochs.keeper) {
+                return std::future::ready(Err(why));
+            }
+            let header = Some(header_of(&replica, from_node));
+            let answer = fence::tell_other_epoch(&replica, &request)
+                .unwrap_or_else(|| complete_answer(&replica, &request, v1::HelloResponse::default()));
+            std::future::ready(Ok(v1::HelloResponse { header, ..answer }))
+        });
+        asked.map(flat).boxed()
+    }
+
     /// Sends a request to a node's group that takes part.
     fn ask<T, F, FF>(
         &self,
@@ -130,16 +150,15 @@ impl Carrier for SimCarrier {
         to_node: u64,
         request: v1::HelloRequest,
     ) -> BoxFuture<'static, Result<v1::HelloResponse, String>> {
-        let from_node = self.node;
-        let asked = self.net.ask_replica(self.node, to_node, "greets", move |replica| {
-            let header = Some(header_of(&replica, from_node));
-            let answer = fence::tell_other_epoch(&replica, &request).unwrap_or_else(|| v1::HelloResponse {
-                pledged: replica.epochs.state().standing == Standing::Pledged,
-                ..Default::default()
-            });
-            std::future::ready(v1::HelloResponse { header, ..answer })
-        });
-        asked.boxed()
+        self.greet(to_node, request, self.net.has_distrust())
+    }
+
+    fn fence(
+        &self,
+        to_node: u64,
+        request: v1::HelloRequest,
+    ) -> BoxFuture<'static, Result<v1::HelloResponse, String>> {
+        self.greet(to_node, request, false)
     }
 
     fn pledge(

@@ -1,6 +1,7 @@
 //! A simulated node's file EPOCH, and the epoch in its messages. The state survives crashes, because the real file is replaced as a
 //! whole and synced before it counts.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -48,12 +49,13 @@ pub struct KeptEpoch {
     node: u64,
     witness: Arc<Witness>,
     state: Mutex<State>,
+    unfenced: Mutex<Option<BTreeSet<u64>>>,
 }
 
 impl KeptEpoch {
     /// The state of a new data directory.
     pub fn new(node: u64, witness: Arc<Witness>) -> Self {
-        Self { node, witness, state: Mutex::new(State::FIRST) }
+        Self { node, witness, state: Mutex::new(State::FIRST), unfenced: Mutex::default() }
     }
 
     /// The node was killed: state that was not stored is forgotten.
@@ -95,5 +97,13 @@ impl Keeper for KeptEpoch {
 
     fn cluster_id(&self) -> Option<[u8; 16]> {
         Some(CLUSTER)
+    }
+
+    fn unfenced(&self) -> Option<BTreeSet<u64>> {
+        self.unfenced.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    fn change_unfenced(&self, change: &dyn Fn(&mut Option<BTreeSet<u64>>)) {
+        change(&mut self.unfenced.lock().unwrap_or_else(PoisonError::into_inner));
     }
 }

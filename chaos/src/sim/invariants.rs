@@ -178,7 +178,7 @@ impl Witness {
         }
     }
 
-    /// When a takeover has begun another epoch.
+    /// When the last takeover has begun another epoch.
     pub fn took_over(&self) -> Option<Instant> {
         locked(&self.epochs).took_over().map(|(at, _)| *at)
     }
@@ -202,7 +202,11 @@ impl Witness {
         lost: &[LostRecord],
         kept: Option<&Proof>,
     ) {
-        let Some(mut watched) = self.watching((group, node)) else { return };
+        let Some(mut watched) = self.watching((group, node)) else {
+            // It may take over later.
+            self.group(group).disks.now.insert(node, disk);
+            return;
+        };
         let mut judgement = watched.quarantine.restarted(node, recovered, lost);
         if judgement.is_ok() && !lost.contains(&LostRecord::Vote) {
             judgement = watched.votes.restarted(node, recovered.vote);

@@ -77,6 +77,8 @@ struct State {
     /// By node and group.
     targets: BTreeMap<(u64, u32), Target>,
     doors: BTreeMap<u64, Door>,
+    /// Nodes of different epochs refuse each other's greetings, as after a change of authorities.
+    distrust: bool,
 }
 
 /// The network. Clones of the handle share it.
@@ -99,12 +101,23 @@ impl Net {
             links: BTreeMap::new(),
             targets: BTreeMap::new(),
             doors: BTreeMap::new(),
+            distrust: false,
         };
         Self(Arc::new(Inner { state: Mutex::new(state), zone_of, healed: watch::Sender::new(0), trace }))
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
         self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Makes nodes of different epochs refuse each other's greetings, or ends that.
+    pub(super) fn set_distrust(&self, distrust: bool) {
+        self.state().distrust = distrust;
+    }
+
+    /// Whether nodes of different epochs refuse each other's greetings.
+    pub(super) fn has_distrust(&self) -> bool {
+        self.state().distrust
     }
 
     /// The trace that events go to.

@@ -29,11 +29,15 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// How often the copies are looked at.
 const LOOK: Duration = Duration::from_millis(5);
 
-/// Lets the nodes of the city join again. Returns what only their old disks hold.
+/// Lets the nodes of the city join again as learners, and with `votes` lets them vote. Returns what only their old disks hold.
 ///
 /// # Errors
 /// The disks cannot be read, or the nodes do not vote in time.
-pub(super) async fn rejoin(cluster: &Arc<Cluster>, plan: &RejoinPlan) -> Result<Vec<Found>, Unmet> {
+pub(super) async fn rejoin(
+    cluster: &Arc<Cluster>,
+    plan: &RejoinPlan,
+    votes: bool,
+) -> Result<Vec<Found>, Unmet> {
     let (remote, others) = takeover::sites(cluster);
     let city: BTreeSet<u64> = cluster.first_voters().into_iter().filter(|id| !remote.contains(id)).collect();
     let nodes: Vec<u64> = city.iter().copied().collect();
@@ -73,7 +77,9 @@ pub(super) async fn rejoin(cluster: &Arc<Cluster>, plan: &RejoinPlan) -> Result<
     cluster.part(&nodes, &remote, -1);
     slow(true);
     cluster.clients_ask(&cluster.first_voters());
-    vote(cluster, &city, over).await.map_err(unmet)?;
+    if votes {
+        vote(cluster, &city, over).await.map_err(unmet)?;
+    }
     Ok(found)
 }
 

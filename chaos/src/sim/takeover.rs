@@ -4,28 +4,32 @@
 //! lost --clients and operators turn to the remote site--> epoch 2 --writes succeed--> the city is back --> fenced, also after a restart
 //! ```
 //!
+//! In half of these runs the two epochs refuse each other's greetings by then, and the city must be fenced all the same.
+//!
 //! Invariants: the result is the same, whichever step the operators' nodes are killed in; undegraded entries of class `geo` survive
 //! (the checker verifies that, using the takeover in the history).
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
 use tercet_proto::refusal::Refusal;
 use tercet_proto::v1;
-use tercet_replica::epoch::Standing;
+use tercet_replica::epoch::{Epoch, Standing};
 use tercet_replica::replica::Replica;
-use tercet_replica::succession::takeover;
+use tercet_replica::succession::{takeover, unfenced};
 use tercet_storage::disk::PowerLoss;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::cluster::{Cluster, Unmet};
 use super::fault::NODES;
 use super::geo::{City, TakeoverPlan};
+use super::node::mix;
 use crate::history::{Takeover, committed_of};
 
 /// How long operators keep trying.
-const TAKEOVER: Duration = Duration::from_secs(60);
+pub(super) const TAKEOVER: Duration = Duration::from_secs(60);
 /// How soon after it can be reached the city must be fenced.
 const FENCED: Duration = Duration::from_secs(30);
 const PAUSE: Duration = Duration::from_millis(100);
@@ -84,7 +88,7 @@ pub(super) async fn take_over(cluster: &Arc<Cluster>, plan: &TakeoverPlan) -> Re
     }
     cluster.clients_ask(&remote);
     let asked = if plan.race { remote.as_slice() } else { &remote[..1] };
-    let operators = join_all(asked.iter().map(|id| operate(cluster, *id)));
+    let operators = join_all(asked.iter().map(|id| operate(cluster, *id, Epoch::FIRST.number)));
     let kills = join_all(plan.kills.iter().map(|step| kill_after(cluster, *step)));
     let asked = async {
         tokio::select! {
@@ -111,12 +115,12 @@ async fn kill_after(cluster: &Arc<Cluster>, (change, pause_ms): (u64, u64)) {
     cluster.start_node(id).await;
 }
 
-/// An operator repeats the request to a node until the node has taken over.
-async fn operate(cluster: &Arc<Cluster>, id: u64) {
+/// An operator repeats the request to a node until the node is in an epoch after `lost`.
+pub(super) async fn operate(cluster: &Arc<Cluster>, id: u64, lost: u64) {
     loop {
         if let Some((scope, replica)) = cluster.node(id).and_then(|node| node.desk()) {
             // The error for a killed node contains a number of the process, so it is replaced by a fixed text.
-            let said = scope.spawn(async move { ask(&replica).await }).await.map_err(|_| "killed");
+            let said = scope.spawn(async move { ask(&replica, lost).await }).await.map_err(|_| "killed");
             cluster.trace().event(format_args!("{id} is to take over: {said:?}"));
             if matches!(said, Ok(Ok(_))) {
                 return;
@@ -126,8 +130,8 @@ async fn operate(cluster: &Arc<Cluster>, id: u64) {
     }
 }
 
-async fn ask(node: &Replica) -> Result<u64, Refusal> {
-    let resume = node.epochs.state().record.is_some();
+async fn ask(node: &Replica, lost: u64) -> Result<u64, Refusal> {
+    let resume = node.epochs.state().epoch.number > lost;
     let plan_hash = if resume {
         bytes::Bytes::new()
     } else {
@@ -137,11 +141,11 @@ async fn ask(node: &Replica) -> Result<u64, Refusal> {
     Ok(takeover::take_over(node, &request).await?.epoch)
 }
 
-/// The entries of each journal that the takeover has carried on, according to its certificate.
-async fn carried_on(cluster: &Cluster, remote: &[u64]) -> Result<Vec<Takeover>, Unmet> {
+/// The entries of each journal that the last takeover has carried on, according to its certificate.
+pub(super) async fn carried_on(cluster: &Cluster, survivors: &[u64]) -> Result<Vec<Takeover>, Unmet> {
     let begun = Instant::now();
     loop {
-        let certified = cluster.node(remote[0]).and_then(|node| node.desk());
+        let certified = cluster.node(survivors[0]).and_then(|node| node.desk());
         let certified = certified.map(|(_, replica)| takeover::certificate(&replica, 0));
         if let Some(Ok(certificate)) = &certified {
             // After that entry the city may have other entries at the same positions.
@@ -164,13 +168,26 @@ async fn carried_on(cluster: &Cluster, remote: &[u64]) -> Result<Vec<Takeover>, 
 /// A node does not.
 pub(super) async fn come_back(cluster: &Arc<Cluster>, plan: &TakeoverPlan) -> Result<(), Unmet> {
     let (remote, others) = sites(cluster);
-    cluster.trace().event(format_args!("the city is back"));
+    let distrust = mix(cluster.common.seed, 0x7472_7573, 0).is_multiple_of(2);
+    cluster.trace().event(format_args!("the city is back, distrusted: {distrust}"));
+    if plan.city != City::InReach {
+        let alarm = alarm(cluster, &remote);
+        let mut city = cluster.first_voters().into_iter().filter(|id| others.contains(id));
+        if let Some(id) = city.find(|id| !alarm.contains(id)) {
+            return Err(format!("fencing: nobody has reached node {id}, and no alarm names it"));
+        }
+    }
+    cluster.common.net.set_distrust(distrust);
     fall_behind(cluster, plan, -1);
     if plan.city == City::CutOff {
         cluster.part(&others, &remote, -1);
     }
     cluster.heal(&others).await;
-    fenced(cluster, &others).await?;
+    let (voters, spares): (Vec<u64>, Vec<u64>) =
+        others.iter().partition(|id| cluster.first_voters().contains(id));
+    fenced(cluster, &voters, &remote).await?;
+    cluster.common.net.set_distrust(false);
+    fenced(cluster, &spares, &remote).await?;
     let Some(first) = others.first().and_then(|id| cluster.node(*id)) else { return Ok(()) };
     first.kill(PowerLoss::KeepsAll);
     cluster.start_node(first.id).await;
@@ -181,7 +198,14 @@ pub(super) async fn come_back(cluster: &Arc<Cluster>, plan: &TakeoverPlan) -> Re
     Err(format!("fencing: {} was fenced, and is started again as {standing:?}", first.name))
 }
 
-async fn fenced(cluster: &Cluster, nodes: &[u64]) -> Result<(), Unmet> {
+/// The nodes that any of these survivors does not know to be fenced.
+fn alarm(cluster: &Cluster, survivors: &[u64]) -> BTreeSet<u64> {
+    let running = survivors.iter().filter_map(|id| cluster.node(*id)?.desk());
+    running.flat_map(|(_, replica)| unfenced::nodes(&replica)).collect()
+}
+
+/// Waits until these nodes are fenced, and the survivors know it.
+pub(super) async fn fenced(cluster: &Cluster, nodes: &[u64], survivors: &[u64]) -> Result<(), Unmet> {
     let begun = Instant::now();
     let voters = cluster.first_voters();
     let goes_on = |id: &u64| {
@@ -193,12 +217,15 @@ async fn fenced(cluster: &Cluster, nodes: &[u64]) -> Result<(), Unmet> {
         !has_joined && !is_fenced
     };
     loop {
-        let open: Vec<&u64> = nodes.iter().filter(|id| goes_on(id)).collect();
+        let alarm = alarm(cluster, survivors);
+        let open: Vec<&u64> = nodes.iter().filter(|id| goes_on(id) || alarm.contains(id)).collect();
         if open.is_empty() {
             return Ok(());
         }
         if begun.elapsed() > FENCED {
-            return Err(format!("fencing: in {FENCED:?} the nodes {open:?} are not fenced"));
+            return Err(format!(
+                "fencing: in {FENCED:?} the nodes {open:?} are not fenced, or still raise the alarm"
+            ));
         }
         sleep(PAUSE).await;
     }

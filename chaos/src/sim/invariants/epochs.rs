@@ -16,7 +16,7 @@ pub(super) struct Epochs {
     /// When each node was fenced.
     fenced: BTreeMap<u64, Instant>,
     ids: BTreeMap<u64, EpochId>,
-    /// When a takeover happened, and the nodes that took over.
+    /// When the last takeover happened, and the nodes that took over.
     took_over: Option<(Instant, BTreeSet<u64>)>,
 }
 
@@ -28,6 +28,7 @@ impl Epochs {
         if epoch.number < before {
             return Err(format!("epochs: node {node} goes back from epoch {before} to {}", epoch.number));
         }
+        let is_new = self.ids.keys().all(|known| *known < epoch.number);
         let id = *self.ids.entry(epoch.number).or_insert(epoch.id);
         if id != epoch.id {
             return Err(format!("epochs: two takeovers have begun epoch {}", epoch.number));
@@ -35,7 +36,10 @@ impl Epochs {
         if state.standing == Standing::Fenced {
             self.fenced.entry(node).or_insert_with(Instant::now);
         }
-        let record = state.record.as_ref().filter(|_| self.took_over.is_none());
+        if state.standing == Standing::Adopting {
+            self.fenced.remove(&node);
+        }
+        let record = state.record.as_ref().filter(|_| is_new);
         if let Some(record) = record {
             let survivors = record.survivors.iter().map(|survivor| survivor.node).collect();
             self.took_over = Some((Instant::now(), survivors));
@@ -43,7 +47,7 @@ impl Epochs {
         Ok(record)
     }
 
-    /// When a takeover happened, and the nodes that go on.
+    /// When the last takeover happened, and the nodes that go on.
     pub(super) fn took_over(&self) -> Option<&(Instant, BTreeSet<u64>)> {
         self.took_over.as_ref()
     }
