@@ -12,6 +12,7 @@ use prost::Message;
 const PROTO_ROOT: &str = "proto";
 const FILES: [&str; 4] =
     ["tercet/v1/types.proto", "tercet/v1/ledger.proto", "tercet/v1/admin.proto", "tercet/v1/peer.proto"];
+const HEALTH: &str = "grpc/health/v1/health.proto";
 
 fn main() -> Result<(), Box<dyn Error>> {
     println!("cargo:rerun-if-changed={PROTO_ROOT}");
@@ -27,5 +28,8 @@ fn main() -> Result<(), Box<dyn Error>> {
         .codec_path("crate::codec::Frugal")
         .emit_rerun_if_changed(false)
         .compile_fds(descriptors)?;
+    let health = protox::compile([HEALTH], [PROTO_ROOT])?;
+    fs::write(out_dir.join("health_v1.bin"), health.encode_to_vec())?;
+    tonic_prost_build::configure().emit_rerun_if_changed(false).compile_fds(health)?;
     Ok(())
 }

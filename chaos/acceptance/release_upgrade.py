@@ -91,6 +91,20 @@ class Writers:
         receipts = eventually(lambda: next_client().append(JOURNAL, keys, payload=payload, timeout=10.0))
         self.receipts.update({key: Place(receipt.seq, receipt.chain_hash) for key, receipt in zip(keys, receipts, strict=True)})
 
+    def stream(self, client: Client) -> None:
+        """Sends a stream of appends, whose receipts must be in its order. What gets none is repeated."""
+        keys = [f"k{next(self._numbers)}" for _ in range(50)]
+        requests = [client.entries(JOURNAL, [key]) for key in keys]
+        answers = client.stub("Ledger", "AppendStream")(iter(requests), timeout=120)
+        appended = itertools.takewhile(lambda answer: answer.HasField("appended"), answers)
+        receipts = [answer.appended.receipts[0] for answer in appended]
+        answers.cancel()
+        seqs = [receipt.seq for receipt in receipts]
+        assert seqs == sorted(seqs), seqs
+        if rest := keys[len(receipts) :]:
+            receipts += eventually(lambda: client.append(JOURNAL, rest))
+        self.receipts.update({receipt.key: Place(receipt.seq, receipt.chain_hash) for receipt in receipts})
+
     def _run(self) -> None:
         clients = [Client(port, options=[("grpc.max_reconnect_backoff_ms", 500)]) for port in self._ports]
         turns = itertools.cycle(clients)
@@ -161,6 +175,10 @@ class MixedCluster:
             return bool(before and after and after.role == "leader" and after.term == before.term)
 
         wait_for(f"{name} leads for a whole round", has_led)
+        # A new node keeps a stream's order under a leader of either version.
+        for node in self.cluster:
+            if self.versions[node.name] == NEW:
+                self.writers.stream(node.client)
 
     def fall_far_behind(self, name: str) -> None:
         """The node misses more than a segment, and comes back to a leader that has to find out where its log ends."""

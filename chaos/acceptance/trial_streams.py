@@ -1,7 +1,7 @@
 """What cannot be decoded is a named refusal, and a stream of appends never ends with answers owed.
 
 An account in GBK and a message of 17 MiB are sent as the 51st of a stream and as a call of their own, and whatever else a client in
-another language may get wrong: a cut message, a compressed one, none at all, a method that does not exist.
+another language may get wrong: a cut message, one in an unknown encoding, none at all, a method that does not exist.
 """
 
 
@@ -48,7 +48,7 @@ def broken_streams(client):
         assert len(answers) == COUNT + 1, f"{what}: {len(answers)} answers, and then {end}"
         receipts = [answer.appended.receipts[0] for answer in answers[:COUNT]]
         assert [r.key for r in receipts] == keys, what
-        assert sorted(r.seq for r in receipts) == list(range(before + 1, before + COUNT + 1)), what
+        assert [r.seq for r in receipts] == list(range(before + 1, before + COUNT + 1)), what
         refused = answers[COUNT].refused
         assert (refused.reason, refused.code) == (reason, 3), f"{what}: {refused}"
         assert end and (end.reason, end.code) == (reason, grpc.StatusCode.INVALID_ARGUMENT), f"{what}: {end}"
@@ -94,7 +94,7 @@ def broken_calls(client):
     for path in ("/tercet.v1.Ledger/Nothing", "/tercet.v2.Ledger/Append", "/nothing"):
         assert bare(path, b"") == ("UNIMPLEMENTED", "METHOD_UNKNOWN"), path
     packed = client.entries("j", ["x"], payload=b"x" * 1_000).SerializeToString()
-    assert bare("/tercet.v1.Ledger/Append", packed, compression=grpc.Compression.Gzip) == ("UNIMPLEMENTED", "ENCODING_UNSUPPORTED")
+    assert bare("/tercet.v1.Ledger/Append", packed, compression=grpc.Compression.Deflate) == ("UNIMPLEMENTED", "ENCODING_UNSUPPORTED")
     # No message at all.
     call = client.channel.stream_unary(
         "/tercet.v1.Ledger/Append", request_serializer=lambda m: m, response_deserializer=lambda m: m

@@ -95,10 +95,9 @@ impl Client {
     /// Lets the node at `endpoint` use its certificate files as they are now.
     pub async fn reload_certificates(&self, endpoint: &str) -> Result<v1::Certificate, ClientError> {
         let request = v1::ReloadCertificatesRequest {};
-        self.run_at(endpoint, request, self.shared.options.attempt_timeout, |channel, request| async move {
-            admin(channel).reload_certificates(request).await
-        })
-        .await
+        let limit = self.shared.options.attempt_timeout;
+        let send = |channel, request| async move { admin(channel).reload_certificates(request).await };
+        self.run_at(Call::write(None), endpoint, request, limit, send).await
     }
 
     /// Creates a journal. Returns the existing one if it has the same settings.
@@ -323,7 +322,7 @@ impl Client {
         let request = v1::GetStatusRequest {};
         let limit = self.shared.options.attempt_timeout;
         let send = |channel, request| async move { admin(channel).get_status(request).await };
-        self.run_at(endpoint, request, limit, send).await
+        self.run_at(Call::read(None, Prefer::Any), endpoint, request, limit, send).await
     }
 
     /// The topology, from any node.
@@ -458,7 +457,7 @@ impl Client {
     ) -> Result<v1::InjectFaultResponse, ClientError> {
         let limit = self.shared.options.attempt_timeout;
         let send = |channel, request| async move { admin(channel).inject_fault(request).await };
-        self.run_at(endpoint, request, limit, send).await
+        self.run_at(Call::write(None), endpoint, request, limit, send).await
     }
 
     /// Ends the faults of a drill on the lines of the node at this endpoint; 0: an operator ends whatever drill there is.
@@ -470,7 +469,7 @@ impl Client {
         let request = v1::HealFaultsRequest { operation };
         let limit = self.shared.options.attempt_timeout;
         let send = |channel, request| async move { admin(channel).heal_faults(request).await };
-        self.run_at(endpoint, request, limit, send).await
+        self.run_at(Call::write(None), endpoint, request, limit, send).await
     }
 
     /// Writes the digest of a drill's report into the journal `_drills`.
@@ -506,7 +505,7 @@ impl Client {
         let request = v1::WatchEventsRequest {};
         let limit = self.shared.options.attempt_timeout;
         let send = |channel, request| async move { admin(channel).watch_events(request).await };
-        self.run_at(endpoint, request, limit, send).await
+        self.run_at(Call::read(None, Prefer::Any), endpoint, request, limit, send).await
     }
 
     /// A client with the same options that uses only this endpoint. No other node answers its requests, which are given up after

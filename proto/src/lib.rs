@@ -7,6 +7,7 @@
 //! | module | purpose |
 //! |---|---|
 //! | [`v1`] | types, clients and servers generated from `proto/tercet/v1/*.proto` |
+//! | [`health`] | the same for gRPC's standard health service |
 //! | [`reason`], [`refusal`] | the reasons for refusals, as data (`ERRORS.md`) |
 //! | [`canonical`] | the bytes that are stored and hashed (`WIRE.md`) |
 //! | [`limits`] | every size limit of the data model |
@@ -31,6 +32,15 @@ pub mod topology;
 #[allow(missing_docs, unreachable_pub, clippy::all, clippy::cast_possible_truncation, clippy::large_futures)]
 pub mod v1 {
     include!(concat!(env!("OUT_DIR"), "/tercet.v1.rs"));
+}
+
+/// gRPC's standard health service, generated from `proto/grpc/health/v1/health.proto`.
+#[allow(missing_docs, unreachable_pub, clippy::all)]
+pub mod health {
+    include!(concat!(env!("OUT_DIR"), "/grpc.health.v1.rs"));
+
+    /// The encoded `google.protobuf.FileDescriptorSet` of this service.
+    pub const FILE_DESCRIPTOR_SET: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/health_v1.bin"));
 }
 
 /// The encoded `google.protobuf.FileDescriptorSet` that [`v1`] was generated from, imports and comments included.

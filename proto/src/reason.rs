@@ -189,7 +189,7 @@ reasons! {
     MethodUnknown "METHOD_UNKNOWN" Unimplemented Definite AfterFixing
         "The asked address has no such service or method.";
     EncodingUnsupported "ENCODING_UNSUPPORTED" Unimplemented Definite AfterFixing
-        "The request is compressed; nodes take messages as they are.";
+        "The request is compressed in another way than with gzip.";
 
     JournalNotFound "JOURNAL_NOT_FOUND" NotFound Definite AfterFixing
         "No journal has this name.";
@@ -267,6 +267,10 @@ reasons! {
         "What was proposed may or may not be in the journal; repeating the same request resolves it.";
     Internal "INTERNAL" Internal Unknown SameRequest
         "Something failed that should not; the node's log tells more.";
+    DeadlineExceeded "DEADLINE_EXCEEDED" DeadlineExceeded Unknown SameRequest
+        "The call's deadline passed before it had an answer; what it asked for may have been carried out.";
+    StreamAborted "STREAM_ABORTED" Aborted Definite SameRequest
+        "An earlier request of this `AppendStream` has an unknown outcome, so this one was not proposed; send both again, in their order, on a new stream.";
 }
 
 impl Reason {

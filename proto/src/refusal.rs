@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, HashMap};
 use tonic::Status;
 use tonic_types::{ErrorDetails, StatusExt};
 
-use crate::reason::Reason;
+use crate::reason::{Outcome, Reason};
 use crate::text::shown;
 use crate::v1;
 
@@ -72,6 +72,19 @@ impl Refusal {
             (false, false) => format!("{prefix}.{}", self.field),
         };
         self
+    }
+
+    /// This refusal of one attempt, for a caller who has made an earlier one that may have been carried out. It stays definite only if it
+    /// holds for that attempt, too. Otherwise it becomes OUTCOME_UNKNOWN, and the metadata `last_refusal` keeps its reason.
+    #[must_use]
+    pub fn after_unknown_attempt(self) -> Self {
+        if self.reason.outcome() == Outcome::Unknown || self.reason.settles_earlier_attempts() {
+            return self;
+        }
+        let why = format!(
+            "an earlier attempt may have been carried out, the last one was refused ({self}): send it again with the same keys"
+        );
+        Self::new(Reason::OutcomeUnknown, "", why).with("last_refusal", self.reason.as_str())
     }
 
     fn text(&self) -> String {

@@ -73,6 +73,8 @@ mutants! {
     RefusalForgotten "refusal-forgotten": "the key of an entry that is recorded as refused is not remembered",
     WitnessUnchecked "witness-unchecked": "the entry that another one is about may have other content than the link says",
     TargetMissed "target-missed": "an entry that the leader had not applied when it proposed one about it counts as missing",
+    StreamUnordered "stream-unordered": "the requests of a stream to one journal are carried out side by side",
+    UnknownOvertaken "unknown-overtaken": "a stream goes on with later requests after an unknown outcome",
     HeldForgotten "held-forgotten": "a cut-off forgets what holds reserve that have not expired",
 }
 

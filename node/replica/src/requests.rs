@@ -7,6 +7,7 @@
 //! | `route` | finds the node that can answer: this one, or the leader |
 //! | `forward` | passes a request on over gRPC |
 //! | `append` | appends entries, creates journals |
+//! | `stream` | keeps the order of a stream's appends |
 //! | `read`, `balances`, `entries` | journals and single entries; balances; streams of entries |
 //! | `clearing` | accounts, holds, sessions, positions |
 //! | `question`, `answer` | reads as values, to be passed on |
@@ -28,12 +29,14 @@ pub mod read;
 pub mod reader;
 pub mod route;
 pub mod size;
+pub mod stream;
 #[cfg(test)]
 mod tests;
 
 use std::future::Future;
 use std::sync::Arc;
 
+use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
 use tercet_proto::v1;
 
@@ -121,6 +124,30 @@ pub trait Forward: Send + Sync {
             answer.ok_or_else(|| Unanswered::Garbled("the answer belongs to another question".to_owned()))
         }
     }
+}
+
+/// Forwards the requests of a stream to another node.
+pub trait ForwardBundle: Forward {
+    /// Forwards consecutive appends to one journal. `effect` includes their size.
+    fn append_bundle(
+        &self,
+        to: u64,
+        caller: &Caller,
+        bundle: v1::PeerBundle,
+        effect: Effect,
+    ) -> impl Future<Output = Forwarded<v1::PeerBundleAnswer, Self::Refused>> + Send;
+
+    /// Converts the caller's error into the form that it has in a stream.
+    fn message(refused: Self::Refused) -> v1::Refusal;
+}
+
+/// The answer to one request of a stream. The refusal is a message, because its reason may be one of a later version.
+pub type StreamAnswer = Result<v1::AppendResponse, v1::Refusal>;
+
+/// [`Refusal::after_unknown_attempt`] for a refusal in a stream.
+fn after_unknown_attempt(refused: v1::Refusal) -> v1::Refusal {
+    let known = Refusal::from_message(&refused).map(Refusal::after_unknown_attempt);
+    known.unwrap_or_else(|| Refusal::new(Reason::OutcomeUnknown, "", refused.message)).into_message()
 }
 
 /// Converts a refusal into the caller's error type.

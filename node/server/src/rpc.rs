@@ -8,8 +8,10 @@ mod answers;
 pub mod append;
 mod append_stream;
 mod approve;
+mod attempts;
 mod audit;
 pub mod bodies;
+mod deadline;
 mod entries;
 mod guard;
 mod health;
@@ -20,6 +22,7 @@ mod patient;
 pub mod peer;
 pub mod read;
 mod record;
+mod reflection;
 pub mod serve;
 mod stopping;
 

@@ -18,6 +18,7 @@ mod raft_conformance;
 mod refusals;
 mod repair;
 mod stopping;
+mod streams;
 mod support;
 mod takeover;
 mod topology;

@@ -1,11 +1,12 @@
 //! Sends appends over one stream, one after the other, so that the cost of a call (headers, routing) is paid only once.
 //!
-//! Invariants: a stream carries one request at a time. If the caller does not wait for the answer, the stream is dropped, so an
+//! Invariants: an appender's stream carries one request at a time, so its requests keep their order however often they are repeated.
+//! If the caller does not wait for the answer, the stream is dropped, so an
 //! answer is never taken for that of another request. A request is repeated like any other, and never on the stream on which it
 //! failed.
 
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use http::uri::PathAndQuery;
 use tokio::sync::{Mutex, mpsc};
@@ -15,10 +16,10 @@ use tonic::metadata::{AsciiMetadataValue, MetadataValue};
 use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status, Streaming};
 
-use super::attempt::{Failure, classify, may_change};
+use super::attempt::{Failure, bounded, classify, in_newest_epoch, may_change};
 use super::router::Prefer;
-use super::run::Call;
-use super::{Client, ClientError, EPOCH_METADATA, LEADER_ID_METADATA, MAX_MESSAGE_BYTES};
+use super::run::{Call, only_attempt};
+use super::{Client, ClientError, EPOCH_METADATA, LEADER_ID_METADATA, MAX_MESSAGE_BYTES, ledger};
 use crate::codec::{Encoded, Frugal};
 use crate::reason::Reason;
 use crate::refusal::Refusal;
@@ -44,6 +45,42 @@ impl Client {
     /// Makes a writer that appends one request after the other over one stream, for a caller with many requests.
     pub fn appender(&self) -> Appender {
         Appender { client: self.clone(), endpoint: String::new(), stream: Arc::default() }
+    }
+
+    /// Sends requests over one new stream without waiting for their answers, for workloads that track every attempt. `on_result` gets the
+    /// result of each, in their order and as [`Client::append_once`] would give it. None is repeated. `timeout` is for all of them together.
+    pub async fn append_stream_once(
+        &self,
+        requests: &[v1::AppendRequest],
+        timeout: Duration,
+        mut on_result: impl FnMut(Result<v1::AppendResponse, ClientError>),
+    ) {
+        let deadline = Instant::now() + timeout;
+        let journal = requests.first().map(|first| first.journal.as_str());
+        let open = |channel, opening: Request<()>| {
+            let requests = opening.map(|()| futures::stream::iter(requests.to_vec()));
+            async move { ledger(channel).append_stream(requests).await }
+        };
+        let mut answers = match self.run_once(Call::write(journal).streaming(), (), timeout, open).await {
+            Ok(answers) => answers,
+            Err(error) => return std::iter::repeat_n(Err(error), requests.len()).for_each(on_result),
+        };
+        for owed in (1..=requests.len()).rev() {
+            let mut has_ended = true;
+            let next = async {
+                let answer = answers.message().await?.ok_or_else(stream_ended)?;
+                has_ended = false;
+                response(answer)
+            };
+            let answered = bounded(deadline.saturating_duration_since(Instant::now()), next).await;
+            let result = in_newest_epoch(answered, &self.shared.epoch).map(|(appended, _)| appended);
+            let result = result.map_err(|failure| only_attempt("the stream", failure, true));
+            if has_ended {
+                // What ends the stream speaks for all requests without an answer.
+                return std::iter::repeat_n(result, owed).for_each(on_result);
+            }
+            on_result(result);
+        }
     }
 }
 
@@ -110,10 +147,13 @@ impl AppendStream {
     }
 
     async fn ask(&mut self, request: Encoded) -> Result<v1::AppendStreamResponse, Status> {
-        let ended = || Status::unavailable("the stream of appends has ended");
-        self.requests.send(request).await.map_err(|_| ended())?;
-        self.answers.message().await?.ok_or_else(ended)
+        self.requests.send(request).await.map_err(|_| stream_ended())?;
+        self.answers.message().await?.ok_or_else(stream_ended)
     }
+}
+
+fn stream_ended() -> Status {
+    Status::unavailable("the stream of appends has ended")
 }
 
 /// Converts it into the answer that `Append` would give.

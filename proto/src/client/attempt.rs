@@ -91,7 +91,9 @@ pub(super) fn in_newest_epoch<T>(
 }
 
 pub(super) fn classify(status: &Status) -> Failure {
-    if let Some(refusal) = Refusal::from_status(status) {
+    // It makes no difference which side notices first that the time is up.
+    if let Some(refusal) = Refusal::from_status(status).filter(|said| said.reason != Reason::DeadlineExceeded)
+    {
         return Failure::Refused(refusal, Hint::from_metadata(status.metadata()));
     }
     if never_sent(status) {

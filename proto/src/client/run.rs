@@ -105,6 +105,12 @@ impl Account {
     }
 }
 
+/// The error of a call whose only attempt has failed.
+pub(super) fn only_attempt(endpoint: &str, failure: Failure, writes: bool) -> ClientError {
+    let mut account = Account { attempts: 1, ..Account::default() };
+    account.note(endpoint, failure, writes).unwrap_or_else(|| account.exhausted())
+}
+
 impl Client {
     /// Makes attempts until one succeeds, one is refused for good, or the deadline has passed.
     pub(super) async fn run<Req, Resp, Fut>(
@@ -145,9 +151,10 @@ impl Client {
             let endpoint = self.shared.router.choose(call.journal, call.prefer, now);
             let limit = patience.min(deadline.saturating_duration_since(now));
             account.attempts += 1;
-            let failure = match self.attempt(call, &endpoint, request.clone(), limit, &send).await? {
-                Ok(response) => return Ok((response, endpoint)),
-                Err(failure) => failure,
+            let failure = match self.attempt(call, &endpoint, request.clone(), limit, &send).await {
+                Ok(Ok(response)) => return Ok((response, endpoint)),
+                Ok(Err(failure)) => failure,
+                Err(unusable) => return Err(if account.lost { account.unknown() } else { unusable }),
             };
             let jump = self.route_after(call, &endpoint, &failure);
             tracing::debug!(%endpoint, attempt = account.attempts, failure = %failure.text(), "attempt failed");
@@ -184,13 +191,13 @@ impl Client {
             Err(failure) => failure,
         };
         self.route_after(call, &endpoint, &failure);
-        let mut account = Account { attempts: 1, ..Account::default() };
-        Err(account.note(&endpoint, failure, call.writes).unwrap_or_else(|| account.exhausted()))
+        Err(only_attempt(&endpoint, failure, call.writes))
     }
 
     /// Makes one attempt at a given endpoint. Learns nothing about leaders from it.
     pub(super) async fn run_at<Req, Resp, Fut>(
         &self,
+        call: Call<'_>,
         endpoint: &str,
         request: Req,
         limit: Duration,
@@ -204,10 +211,7 @@ impl Client {
         let channel = self.shared.router.channel(&endpoint)?;
         match attempt::bounded(limit, send(channel, Request::new(request))).await {
             Ok((response, _)) => Ok(response),
-            Err(failure) => {
-                let mut account = Account { attempts: 1, ..Account::default() };
-                Err(account.note(&endpoint, failure, false).unwrap_or_else(|| account.exhausted()))
-            }
+            Err(failure) => Err(only_attempt(&endpoint, failure, call.writes)),
         }
     }
 

@@ -102,6 +102,16 @@ async fn a_writer_with_a_stream_follows_the_leader_and_repeats_what_was_lost() {
     cluster.stop().await;
 }
 
+/// A call to one node that changes something is as unknown without an answer as any other.
+#[tokio::test]
+async fn a_command_to_one_node_without_an_answer_is_unknown() {
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = silent.local_addr().unwrap().to_string();
+    let client = Client::connect(vec![address.clone()], options()).unwrap();
+    let error = client.heal_faults(&address, 0).await.unwrap_err();
+    assert!(matches!(error, ClientError::Unknown { .. }), "{error}");
+}
+
 #[tokio::test]
 async fn a_lost_answer_is_resolved_by_repeating() {
     for script in [Script::CommitThenUnknown, Script::CommitThenHang, Script::CommitThenUnavailable] {

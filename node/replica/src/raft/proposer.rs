@@ -2,14 +2,14 @@
 //!
 //! Invariants: no command waits while the leader is idle; the bytes of a proposal are bounded; only a few proposals are in flight,
 //! so that proposals grow while the leader is busy; a request that was not proposed gets a definite answer, and a proposed one is
-//! answered by the gate or as unknown.
+//! answered by the gate or as unknown; commands that are proposed together stand in one proposal, in their order, and in their term.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use futures::StreamExt;
 use futures::stream::FuturesUnordered;
+use futures::{StreamExt, TryFutureExt};
 use openraft::errors::{ClientWriteError, ForwardReason, ForwardToLeader, RaftError};
 use openraft::impls::ProgressResponder;
 use tercet_proto::refusal::Refusal;
@@ -21,7 +21,7 @@ use super::gate::Gate;
 use super::params::GroupParams;
 use super::state_machine::GroupState;
 use super::times::Times;
-use super::types::{Applied, Proposal, Raft, TypeConfig, term_of};
+use super::types::{Applied, CommittedLeaderId, Proposal, Raft, TypeConfig, term_of};
 use crate::ledger::{Outcome, PreparedCommand, ProposalBuilder, ProposalHeader};
 use crate::placement::{Class, Release};
 use crate::room::DiskRoom;
@@ -58,6 +58,33 @@ pub enum Proposed {
 struct Request {
     command: Arc<PreparedCommand>,
     reply: oneshot::Sender<Proposed>,
+    /// Boxed, because most requests come alone.
+    together: Option<Box<Together>>,
+}
+
+/// The requests that must follow one in its proposal, and the only term in which that may be written.
+struct Together {
+    term: u64,
+    following: Vec<Request>,
+}
+
+impl Request {
+    fn new(command: Arc<PreparedCommand>) -> (Self, impl Future<Output = Proposed> + Send + use<>) {
+        let (reply, answer) = oneshot::channel();
+        let stopped = |_| Proposed::Unknown("the node is stopping".into());
+        (Self { command, reply, together: None }, answer.unwrap_or_else(stopped))
+    }
+
+    /// This request, and those that must follow it.
+    fn and_following(mut self) -> impl Iterator<Item = Self> {
+        let following = self.together.take().map(|together| together.following);
+        std::iter::once(self).chain(following.unwrap_or_default())
+    }
+
+    fn answer_not_leader(self) {
+        // The client may have gone.
+        self.and_following().for_each(|request| drop(request.reply.send(Proposed::NotLeader(None))));
+    }
 }
 
 /// A handle to a group's proposer.
@@ -126,11 +153,26 @@ impl Proposer {
 
     /// Proposes a command and waits for its outcome. Admission bounds the number of callers that wait here.
     pub async fn propose(&self, command: Arc<PreparedCommand>) -> Proposed {
-        let (reply, answer) = oneshot::channel();
-        if self.requests.send(Request { command, reply }).is_err() {
+        let (request, answer) = Request::new(command);
+        if self.requests.send(request).is_err() {
             return Proposed::NotLeader(None);
         }
-        answer.await.unwrap_or_else(|_| Proposed::Unknown("the node is stopping".into()))
+        answer.await
+    }
+
+    /// Proposes commands in one proposal, which is written in `term` or never. Returns the outcome of each, or none if nothing is proposed.
+    pub(super) fn propose_together(
+        &self,
+        term: u64,
+        commands: Vec<Arc<PreparedCommand>>,
+    ) -> Vec<impl Future<Output = Proposed> + Send + use<>> {
+        let (mut following, answers): (Vec<_>, Vec<_>) = commands.into_iter().map(Request::new).unzip();
+        if following.is_empty() {
+            return Vec::new();
+        }
+        let first = following.remove(0);
+        let together = Some(Box::new(Together { term, following }));
+        self.requests.send(Request { together, ..first }).map_or_else(|_| Vec::new(), |()| answers)
     }
 }
 
@@ -155,8 +197,7 @@ impl Task {
                 first = queue.recv(), if in_flight.len() < PROPOSALS_IN_FLIGHT_MAX => {
                     let Some(first) = first else { break };
                     if self.load.pauses.load(Ordering::Acquire) > 0 {
-                        // The client may have gone.
-                        drop(first.reply.send(Proposed::NotLeader(None)));
+                        first.answer_not_leader();
                         continue;
                     }
                     in_flight.push(self.send(first, &mut queue));
@@ -186,15 +227,24 @@ impl Task {
         let mut next = Some(first);
         // More requests may wait than fit into the last free space. The cluster's own records use the space that clients leave.
         let refusal = self.room.ensure(&self.log).err();
+        let mut only_term = None;
         while let Some(request) = next {
-            match &refusal {
-                // The client may have gone.
-                Some(why) if request.command.is_clients() => {
-                    drop(request.reply.send(Proposed::Refused(why.clone())));
-                }
-                _ => {
-                    bytes += request.command.len_bytes();
-                    requests.push(request);
+            let term = request.together.as_ref().map(|together| together.term);
+            only_term = only_term.or(term);
+            if term.is_some() && term != only_term {
+                request.answer_not_leader();
+            } else {
+                for request in request.and_following() {
+                    match &refusal {
+                        // The client may have gone.
+                        Some(why) if request.command.is_clients() => {
+                            drop(request.reply.send(Proposed::Refused(why.clone())));
+                        }
+                        _ => {
+                            bytes += request.command.len_bytes();
+                            requests.push(request);
+                        }
+                    }
                 }
             }
             next =
@@ -219,7 +269,7 @@ impl Task {
                 // The client may have gone.
                 requests.into_iter().for_each(|request| drop(request.reply.send(with())));
             };
-            match write(&raft, proposal, &times).await {
+            match write(&raft, proposal, only_term, &times).await {
                 Ok((term, index, mut applied)) => {
                     // Otherwise a client would get the answer to another one's request.
                     let (made, asked) = (applied.outcomes.len(), own_commands + requests.len());
@@ -240,11 +290,19 @@ enum NotDone {
     Unknown(String),
 }
 
-/// Writes one proposal and waits until it is applied.
-async fn write(raft: &Raft, mut proposal: Proposal, times: &Times) -> Result<(u64, u64, Applied), NotDone> {
+/// Writes one proposal and waits until it is applied. With `only_term`, it is not written in any other term.
+async fn write(
+    raft: &Raft,
+    mut proposal: Proposal,
+    only_term: Option<u64>,
+    times: &Times,
+) -> Result<(u64, u64, Applied), NotDone> {
     for _ in 0..LEASE_RETRIES_MAX {
         let (responder, answer) = ProgressResponder::<TypeConfig, _>::complete_only();
-        let sent = raft.client_write_ff(proposal.clone(), Some(responder)).await;
+        let sent = match only_term.map(CommittedLeaderId::new) {
+            Some(leader) => raft.write(proposal.clone()).with_leader(leader).responder(responder).await,
+            None => raft.client_write_ff(proposal.clone(), Some(responder)).await,
+        };
         if sent.is_err() {
             return Err(NotDone::NotLeader(None));
         }

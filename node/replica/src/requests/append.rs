@@ -1,16 +1,17 @@
 //! Appends entries and creates journals: validation, admission, proposal, receipts.
 //!
-//! Invariants: a request is validated and encoded once, before it is admitted; a request is applied completely or not at all; the
-//! receipt for a known key is rebuilt from the log, so it is always the same.
+//! Invariants: a request is validated and encoded once, before it is admitted; a request is applied completely or not at all.
+
+pub(super) mod bundle;
+mod receipts;
 
 use std::collections::BTreeSet;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::BytesMut;
 use tercet_proto::canonical::{
-    BusinessDate, CurrencySpec, Hash, JournalRules, JournalSettings, Refused, hidden_accounts,
+    BusinessDate, CurrencySpec, JournalRules, JournalSettings, Refused, hidden_accounts,
 };
 use tercet_proto::limits::{
     MAX_JOURNAL_NAME_BYTES, MAX_REQUEST_BYTES, MAX_TARGETS_BYTES, RESERVED_JOURNAL_PREFIX,
@@ -22,11 +23,14 @@ use tercet_proto::v1;
 use tercet_storage::mutants::Mutant;
 use tokio::sync::Semaphore;
 
-use super::reader::{LOOK_UPS, Originals, Reader, journal_not_found, show_created};
+pub use self::bundle::append_bundle;
+use self::receipts::receipts;
+use super::reader::{LOOK_UPS, Reader, journal_not_found, show_created};
 use super::route::{Effect, Local, REQUEST_TIMEOUT, route};
 use super::size::ensure_receipts_fit;
 use super::{Caller, Forward, refuse};
-use crate::ledger::{Command, EntryOutcome, Journal, LedgerError, Outcome, PreparedCommand};
+use crate::admission::Permit;
+use crate::ledger::{Command, Journal, LedgerError, Outcome, PreparedCommand};
 use crate::placement::Class;
 use crate::raft::group::{Group, NoReadPoint};
 use crate::raft::network::upload::WHOLE_BYTES_MAX;
@@ -59,20 +63,71 @@ pub async fn append<W: Forward>(
     if caller.hops > 0 && request.journal.starts_with(RESERVED_JOURNAL_PREFIX) {
         return Box::pin(append_to_system(replica, way, &caller, &request)).await;
     }
-    let prepared = PreparedCommand::append_by(&request, caller.author())
-        .or_else(|refusal| prepare_for_known_accounts(replica, &request, caller.author(), refusal));
-    let prepared = Arc::new(prepared.map_err(refuse)?);
-    let zones = replica.topology.zones.iter().map(|zone| zone.name.as_str());
-    ensure_receipts_fit(&request, zones).map_err(refuse)?;
-    let bytes = bytes_in_work(&request, &prepared);
-    let _permit = replica.admission.admit(bytes).map_err(refuse)?;
-    let group = group_of_journal(replica, way, caller.hops, &request.journal).await?;
-    let is_geo = group.state().class_of(&prepared) == Class::Geo;
-    let _share = is_geo.then(|| replica.admission.admit_geo(bytes)).transpose().map_err(refuse)?;
-    let local = || append_here(&group, &request, prepared.clone());
-    let effect = Effect::Writes(prepared.len_bytes());
-    let forward = |to| way.append(to, &caller, &request, effect);
-    route(replica, &group, caller.hops, effect, local, forward).await
+    Admitted::new(replica, &caller, request).map_err(refuse)?.append(replica, way, &caller).await
+}
+
+/// A client's request that is valid, and counts as in flight.
+pub(super) struct Admitted {
+    pub(super) request: v1::AppendRequest,
+    /// Whether a bundle without an answer may have booked it.
+    pub(super) is_attempted: bool,
+    prepared: Arc<PreparedCommand>,
+    bytes: usize,
+    _permit: Permit,
+    geo_share: Option<Permit>,
+}
+
+impl Admitted {
+    pub(super) fn new(
+        replica: &Replica,
+        caller: &Caller,
+        request: v1::AppendRequest,
+    ) -> Result<Self, Refusal> {
+        let prepared = PreparedCommand::append_by(&request, caller.author())
+            .or_else(|refusal| prepare_for_known_accounts(replica, &request, caller.author(), refusal));
+        let prepared = Arc::new(prepared?);
+        let zones = replica.topology.zones.iter().map(|zone| zone.name.as_str());
+        ensure_receipts_fit(&request, zones)?;
+        let bytes = bytes_in_work(&request, &prepared);
+        let _permit = replica.admission.admit(bytes)?;
+        Ok(Self { request, is_attempted: false, prepared, bytes, _permit, geo_share: None })
+    }
+
+    pub(super) fn len_bytes(&self) -> usize {
+        self.prepared.len_bytes()
+    }
+
+    /// Counts a request of class `geo` against that class's share of the admission, once.
+    fn take_geo_share(&mut self, replica: &Replica, group: &Group) -> Result<(), Refusal> {
+        if self.geo_share.is_none() && group.state().class_of(&self.prepared) == Class::Geo {
+            self.geo_share = Some(replica.admission.admit_geo(self.bytes)?);
+        }
+        Ok(())
+    }
+
+    /// The same before a request waits for its turn, if this node knows the journal's group.
+    pub(super) fn take_geo_share_early(&mut self, replica: &Replica) -> Result<(), Refusal> {
+        let Ok(zero) = replica.group_zero() else { return Ok(()) };
+        let mapped = zero.state().ledger().mapped_group(&self.request.journal);
+        let group = mapped.and_then(|group| replica.group(group).ok()).unwrap_or(zero);
+        self.take_geo_share(replica, &group)
+    }
+
+    /// Appends it here or through the leader.
+    pub(super) async fn append<W: Forward>(
+        &mut self,
+        replica: &Replica,
+        way: &W,
+        caller: &Caller,
+    ) -> Result<v1::AppendResponse, W::Refused> {
+        let group = group_of_journal(replica, way, caller.hops, &self.request.journal).await?;
+        self.take_geo_share(replica, &group).map_err(refuse)?;
+        let (request, prepared) = (&self.request, &self.prepared);
+        let local = || append_here(&group, request, prepared.clone());
+        let effect = Effect::Writes(prepared.len_bytes());
+        let forward = |to| way.append(to, caller, request, effect);
+        route(replica, &group, caller.hops, effect, local, forward).await
+    }
 }
 
 /// A migrated journal may have accounts with hidden characters. Their entries can be repeated and their money moved, but no further such
@@ -168,26 +223,33 @@ async fn append_here(
     request: &v1::AppendRequest,
     prepared: Arc<PreparedCommand>,
 ) -> Local<v1::AppendResponse> {
-    let allowed = match group.ensure_appendable(&prepared) {
-        Ok(()) => ensure_affordable(group, &prepared).await,
-        refused => refused,
-    };
-    let refusal = match allowed {
+    let refusal = match ensure_allowed(group, &prepared).await {
         Ok(()) => match propose_here(group, request, prepared).await {
             Local::Refused(refusal) => refusal,
             answered => return answered,
         },
         Err(refusal) => refusal,
     };
+    // Boxed, so that the futures of other requests do not carry its size.
+    Local::Refused(Box::pin(explain_refusal(group, request, refusal)).await)
+}
+
+/// The leader's checks before it proposes a client's append, alone or in a bundle.
+async fn ensure_allowed(group: &Arc<Group>, prepared: &Arc<PreparedCommand>) -> Result<(), Refusal> {
+    group.ensure_appendable(prepared)?;
+    ensure_affordable(group, prepared).await
+}
+
+/// A leader's refusal as the caller gets it.
+async fn explain_refusal(group: &Arc<Group>, request: &v1::AppendRequest, refusal: Refusal) -> Refusal {
     // Both may last for hours. Other refusals are over soon, or come when this node's state or disk cannot be relied on.
     if !matches!(refusal.reason, Reason::PlacementUnreachable | Reason::DiskFull) {
-        return Local::Refused(refusal);
+        return refusal;
     }
     if let Some(what) = refusal.metadata.get("budget") {
         group.refused_for_budget(what);
     }
-    // Boxed, so that the futures of other requests do not carry its size.
-    Local::Refused(Box::pin(unless_known(group, request, refusal)).await)
+    unless_known(group, request, refusal).await
 }
 
 /// Refused requests take turns of their own: there may be thousands of them, and they must not delay those that can be carried out.
@@ -251,6 +313,14 @@ async fn propose_here(
     } else {
         group.propose(prepared).await
     };
+    into_answer(group, request, proposed).await
+}
+
+async fn into_answer(
+    group: &Arc<Group>,
+    request: &v1::AppendRequest,
+    proposed: Proposed,
+) -> Local<v1::AppendResponse> {
     match proposed {
         Proposed::Done { outcome: Outcome::Appended { entries, class, .. }, attestation } => {
             match receipts(group, request, (&entries, class), &attestation).await {
@@ -271,13 +341,7 @@ async fn propose_linked(
     prepared: &PreparedCommand,
 ) -> Proposed {
     for _ in 0..WITNESS_TRIES {
-        let (reader_group, journal) = (group.clone(), request.journal.clone());
-        let links = request.entries.iter().map(|entry| entry.link.as_ref().map(|link| link.key.clone()));
-        let links: Vec<Option<String>> = links.collect();
-        let look_up = move || Reader::new(&reader_group, &journal).witnesses(&links);
-        let witnesses = run_blocking_in_turn(&LOOK_UPS, look_up).await;
-        let witnesses =
-            witnesses.unwrap_or_else(|error| Err(Refusal::new(Reason::Internal, "", error.to_string())));
+        let witnesses = witnesses(group, request).await;
         let with = match witnesses.and_then(|witnesses| prepared.with_witnesses(&witnesses)) {
             Ok(with) => Arc::new(with),
             Err(refusal) => return Proposed::Refused(refusal),
@@ -294,14 +358,32 @@ async fn propose_linked(
     Proposed::Refused(Refusal::new(Reason::Recovering, "", why))
 }
 
-/// A large request may take long on a slow line. The caller waits as long as the nodes that its class needs are in contact.
+/// The contents of the entries that a request's links name, as far as this node has applied them.
+async fn witnesses(group: &Arc<Group>, request: &v1::AppendRequest) -> Result<Vec<(u32, Vec<u8>)>, Refusal> {
+    let (group, journal) = (group.clone(), request.journal.clone());
+    let links = request.entries.iter().map(|entry| entry.link.as_ref().map(|link| link.key.clone()));
+    let links: Vec<Option<String>> = links.collect();
+    let look_up = move || Reader::new(&group, &journal).witnesses(&links);
+    let witnesses = run_blocking_in_turn(&LOOK_UPS, look_up).await;
+    witnesses.unwrap_or_else(|error| Err(Refusal::new(Reason::Internal, "", error.to_string())))
+}
+
 async fn propose_large(group: &Group, prepared: Arc<PreparedCommand>) -> Proposed {
-    let mut proposed = pin!(group.propose(prepared.clone()));
+    while_reachable(group, &prepared, group.propose(prepared.clone())).await
+}
+
+/// A large proposal may take long on a slow line. The caller waits as long as the nodes that its class needs are in contact.
+async fn while_reachable(
+    group: &Group,
+    prepared: &PreparedCommand,
+    proposed: impl Future<Output = Proposed>,
+) -> Proposed {
+    let mut proposed = pin!(proposed);
     loop {
         if let Ok(done) = tokio::time::timeout(REQUEST_TIMEOUT, &mut proposed).await {
             return done;
         }
-        if let Err(refusal) = group.ensure_appendable(&prepared) {
+        if let Err(refusal) = group.ensure_appendable(prepared) {
             return Proposed::Unknown(refusal.to_string());
         }
     }
@@ -320,85 +402,6 @@ fn not_done<T>(proposed: Proposed) -> Local<T> {
         Proposed::Refused(refusal) => Local::Refused(refusal),
         Proposed::Unknown(why) => Local::Demoted(why),
     }
-}
-
-/// Makes the receipts of a request whose reply was held until it was placed as `class` demands.
-async fn receipts(
-    group: &Arc<Group>,
-    request: &v1::AppendRequest,
-    (outcomes, class): (&[EntryOutcome], Class),
-    attestation: &v1::Attestation,
-) -> Result<Vec<v1::Receipt>, Refusal> {
-    let is_replayed = |outcome: &EntryOutcome| matches!(outcome, EntryOutcome::Replayed { .. });
-    let originals = if outcomes.iter().any(is_replayed) {
-        // Boxed, so that other requests do not carry its size: repeated requests are rare.
-        Box::pin(Reader::new(group, &request.journal).replayed(outcomes, class, REQUEST_TIMEOUT)).await?
-    } else {
-        Originals::default()
-    };
-    // One buffer for all hashes. Allocated separately, each would cost two allocations, one of them for the answer.
-    let mut hashes = BytesMut::with_capacity(outcomes.len() * 3 * size_of::<Hash>());
-    let mut part = |hash: &Hash| {
-        hashes.extend_from_slice(hash);
-        hashes.split().freeze()
-    };
-    let mut receipts = Vec::with_capacity(outcomes.len());
-    for (entry, outcome) in request.entries.iter().zip(outcomes) {
-        let receipt = match outcome {
-            EntryOutcome::New {
-                seq,
-                content_hash,
-                entry_hash,
-                chain_hash,
-                recorded_at_us,
-                booking,
-                result,
-            } => v1::Receipt {
-                seq: *seq,
-                content_hash: part(content_hash),
-                session: booking.session,
-                accounting_date: booking.date.map(|date| date.to_string()).unwrap_or_default(),
-                entry_hash: part(entry_hash),
-                chain_hash: part(chain_hash),
-                recorded_at_us: *recorded_at_us,
-                refused: result.to_proto(),
-                replayed: false,
-                ..Default::default()
-            },
-            EntryOutcome::Conflict { seq } => {
-                let message = format!("{} is known with other content, as seq {seq}", quote(&entry.key));
-                let conflict =
-                    Refusal::new(Reason::KeyConflict, "key", message).with("key", entry.key.as_str());
-                let refused = Some(conflict.with("seq", seq.to_string()).into_message());
-                v1::Receipt { refused, ..Default::default() }
-            }
-            EntryOutcome::Replayed { seq } => replayed(&originals, *seq)?,
-        };
-        receipts.push(v1::Receipt {
-            journal: request.journal.clone(),
-            key: entry.key.clone(),
-            attestation: Some(attestation.clone()),
-            ..receipt
-        });
-    }
-    Ok(receipts)
-}
-
-/// Makes the receipt of an entry that existed before the request.
-fn replayed(originals: &Originals, seq: u64) -> Result<v1::Receipt, Refusal> {
-    let original = originals.get(seq)?;
-    Ok(v1::Receipt {
-        seq,
-        content_hash: original.content_hash.to_vec().into(),
-        session: original.booking.session,
-        accounting_date: original.booking.date.map(|date| date.to_string()).unwrap_or_default(),
-        entry_hash: original.entry_hash.to_vec().into(),
-        chain_hash: original.chain_hash.to_vec().into(),
-        recorded_at_us: original.recorded_at_us,
-        refused: original.result.to_proto(),
-        replayed: true,
-        ..Default::default()
-    })
 }
 
 /// The group that keeps a journal. With several groups, group 0 holds the mapping. A node that does not know a journal asks the

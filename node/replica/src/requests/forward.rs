@@ -15,10 +15,10 @@ use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status};
 
 use crate::raft::network::peers::{Peers, UnknownPeer};
-use crate::raft::network::upload::{WHOLE_BYTES_MAX, upload};
+use crate::raft::network::upload::{WHOLE_BYTES_MAX, upload, upload_bundle};
 use crate::requests::question::{Answer, Question};
 use crate::requests::route::Effect;
-use crate::requests::{Caller, Forward, Forwarded, Unanswered};
+use crate::requests::{Caller, Forward, ForwardBundle, Forwarded, Unanswered};
 
 /// Metadata of a forwarded request: how many nodes have forwarded it.
 pub const HOPS: &str = "tercet-hops";
@@ -30,6 +30,16 @@ pub fn forwarded<T>(peers: &Peers, message: T, hops: u32) -> Request<T> {
     let mut request = Request::new(message);
     request.metadata_mut().insert(EPOCH_METADATA, MetadataValue::from(peers.epoch_number()));
     request.metadata_mut().insert(HOPS, MetadataValue::from(hops.saturating_add(1)));
+    request
+}
+
+/// Marks an append as forwarded, and names its author.
+fn forwarded_for<T>(peers: &Peers, message: T, caller: &Caller) -> Request<T> {
+    let mut request = forwarded(peers, message, caller.hops);
+    // Names are plain ASCII.
+    if let Ok(author) = caller.author().parse() {
+        request.metadata_mut().insert(AUTHOR, author);
+    }
     request
 }
 
@@ -73,11 +83,7 @@ impl Forward for Peers {
         request: &v1::AppendRequest,
         effect: Effect,
     ) -> Forwarded<v1::AppendResponse, Status> {
-        let mut sent = forwarded(self, request.clone(), caller.hops);
-        // Names are plain ASCII.
-        if let Ok(author) = caller.author().parse() {
-            sent.metadata_mut().insert(AUTHOR, author);
-        }
+        let sent = forwarded_for(self, request.clone(), caller);
         if effect.bytes() > WHOLE_BYTES_MAX {
             let sent = upload(self, to, sent, effect.patience()).await;
             return sent.map(Response::into_inner).map_err(unanswered);
@@ -118,5 +124,30 @@ impl Forward for Peers {
             Question::Session(request) => ask!(request, Session, get_session),
             Question::Positions(request) => ask!(request, Positions, get_positions),
         }
+    }
+}
+
+impl ForwardBundle for Peers {
+    async fn append_bundle(
+        &self,
+        to: u64,
+        caller: &Caller,
+        bundle: v1::PeerBundle,
+        effect: Effect,
+    ) -> Forwarded<v1::PeerBundleAnswer, Status> {
+        upload_bundle(self, to, forwarded_for(self, bundle, caller), effect.patience())
+            .await
+            .map_err(unanswered)
+    }
+
+    fn message(status: Status) -> v1::Refusal {
+        Refusal::from_status(&status).map_or_else(
+            || v1::Refusal {
+                code: status.code().into(),
+                message: status.message().into(),
+                ..Default::default()
+            },
+            Refusal::into_message,
+        )
     }
 }

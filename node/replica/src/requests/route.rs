@@ -10,7 +10,7 @@ use std::future::Future;
 use std::time::Duration;
 
 use tercet_proto::limits::time_for;
-use tercet_proto::reason::{Outcome, Reason};
+use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
 use tercet_storage::mutants::Mutant;
 use tokio::time::{Instant, sleep_until, timeout_at};
@@ -107,16 +107,7 @@ impl<E> std::fmt::Display for Unanswered<E> {
 /// The refusal of the last attempt, as the caller gets it. If an earlier attempt may have been proposed, the refusal is definite
 /// only if it also holds for that attempt.
 fn settled(refusal: Refusal, maybe_proposed: bool) -> Refusal {
-    if !maybe_proposed
-        || refusal.reason.outcome() == Outcome::Unknown
-        || refusal.reason.settles_earlier_attempts()
-    {
-        return refusal;
-    }
-    let why = format!(
-        "an earlier attempt may have been carried out, the last one was refused ({refusal}): send it again with the same keys"
-    );
-    Refusal::new(Reason::OutcomeUnknown, "", why)
+    if maybe_proposed { refusal.after_unknown_attempt() } else { refusal }
 }
 
 /// Answers here if this node leads `group`, otherwise through the leader. `hops` is how many nodes have forwarded the request.

@@ -131,7 +131,8 @@ fn give((made, whose): Made) -> Given {
     }))
 }
 
-/// The body of an answer.
+/// The body of an answer. The default is empty.
+#[derive(Default)]
 pub(super) struct Answer {
     body: Body,
     /// None: the request did not come through a port.

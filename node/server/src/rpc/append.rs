@@ -11,7 +11,8 @@ use crate::doors::{Connection, Held};
 use crate::metrics::CountedAppend;
 use crate::node::Node;
 use crate::requests::size::receipts_bytes;
-use crate::requests::{self, Caller};
+use crate::requests::stream::{StreamOrder, Ticket};
+use crate::requests::{self, Caller, StreamAnswer};
 
 // Their paths in commit 0160162.
 pub use crate::requests::append::{append, create_journal, group_of_journal};
@@ -54,6 +55,28 @@ pub(super) async fn append_counted(
         match &answer {
             Ok(response) => counted.acknowledged(response.receipts.len()),
             Err(status) if status.code() == Code::Unknown => {}
+            Err(_) => counted.refused(),
+        }
+    }
+    answer
+}
+
+/// Carries out a request of a stream. `is_counted`: a client has sent it to this node, and may do so.
+///
+/// # Errors
+/// The reason for refusing the request.
+pub(super) async fn answer_counted(
+    node: &Node,
+    order: &StreamOrder,
+    ticket: Ticket,
+    is_counted: bool,
+) -> StreamAnswer {
+    let mut counted = is_counted.then(|| CountedAppend::new(&node.metrics));
+    let answer = order.answer(&node.replica, &*node.peers, ticket).await;
+    if let Some(counted) = &mut counted {
+        match &answer {
+            Ok(response) => counted.acknowledged(response.receipts.len()),
+            Err(refused) if Code::from_i32(refused.code) == Code::Unknown => {}
             Err(_) => counted.refused(),
         }
     }

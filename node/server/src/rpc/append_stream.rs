@@ -1,6 +1,7 @@
-//! One stream of appends: its requests are processed concurrently and answered in order.
+//! One stream of appends: many of its requests are in work at once, and they are answered in order. `requests::stream` keeps the order of
+//! their booking, and closes the stream if one would overtake an unknown outcome.
 //!
-//! Invariants: a refusal is an answer like any other and does not end the stream; every request that was read is answered before
+//! Invariants: any other refusal is an answer like a receipt and does not end the stream; every request that was read is answered before
 //! the stream ends, and the stream ends successfully only after the client has closed its side; a message that cannot be decoded
 //! gets its own answer, and then the stream ends; at most [`APPENDS_AT_ONCE`] requests are in work, and no more are read meanwhile.
 //! The stream has no task or channel of its own: it is driven by the code that sends the answers. If a client takes no answers, no
@@ -26,6 +27,8 @@ use super::patient::CALLER_PATIENCE;
 use super::refuse;
 use super::stopping::Stopping;
 use crate::doors::{Connection, Held};
+use crate::requests::StreamAnswer;
+use crate::requests::stream::StreamOrder;
 
 /// Maximum number of appends of one stream that are in work at the same time.
 const APPENDS_AT_ONCE: usize = 64;
@@ -33,6 +36,7 @@ const APPENDS_AT_ONCE: usize = 64;
 struct Appends<W, F: Future<Output = Answered>> {
     /// None when the client has closed its side, or when nothing more is read.
     requests: Option<Streaming<v1::AppendRequest>>,
+    order: Arc<StreamOrder>,
     in_work: InWork<Either<F, Ready<Answered>>>,
     /// The memory reserved for the answers. It travels with them.
     room: Room,
@@ -47,6 +51,7 @@ struct Appends<W, F: Future<Output = Answered>> {
 /// Answers `requests`. `work` carries out one request, and gives back its place. When `stopping` is set, no more requests are read.
 pub(super) fn answers<W, F>(
     requests: Streaming<v1::AppendRequest>,
+    order: Arc<StreamOrder>,
     stopping: watch::Receiver<bool>,
     (connection, room): (Option<Arc<Connection>>, Room),
     work: W,
@@ -56,8 +61,16 @@ where
     F: Future<Output = Answered> + Send + 'static,
 {
     let (in_work, stopping) = (InWork::new(connection), Stopping::new(stopping));
-    let mut appends =
-        Appends { requests: Some(requests), in_work, room, end: None, stopping, has_given: false, work };
+    let mut appends = Appends {
+        requests: Some(requests),
+        order,
+        in_work,
+        room,
+        end: None,
+        stopping,
+        has_given: false,
+        work,
+    };
     futures::stream::poll_fn(move |context| appends.poll(context))
 }
 
@@ -93,9 +106,15 @@ where
                 return if is_owed {
                     Poll::Pending
                 } else {
-                    Poll::Ready(self.end.take().map(|refusal| Err(refuse(refusal))))
+                    Poll::Ready(self.end.take().map(|refusal| Err(refuse(self.order.for_client(refusal)))))
                 };
             };
+            if self.order.is_closed() {
+                self.requests = None;
+                let why = "a request has an unknown outcome; requests without an answer were not looked at";
+                self.end = Some(Refusal::new(Reason::StreamAborted, "", why));
+                continue;
+            }
             if self.in_work.takes_more(APPENDS_AT_ONCE)
                 && let Poll::Ready(message) = requests.poll_next_unpin(context)
             {
@@ -142,7 +161,7 @@ where
     fn cannot_read(&mut self, status: &Status) {
         self.requests = None;
         let refusal = broken_stream(status);
-        let refused = Ended::Refused(refusal.clone().into_message());
+        let refused = Ended::Refused(self.order.for_client(refusal.clone()).into_message());
         let message = v1::AppendStreamResponse { result: Some(refused), ..Default::default() };
         self.in_work.push(Either::Right(ready(Answered { message, room: None })));
         self.end = Some(refusal);
@@ -150,14 +169,7 @@ where
 }
 
 /// Converts the result of an append into a message of the stream.
-pub(super) fn message(
-    result: Result<v1::AppendResponse, Status>,
-    (leader_id, epoch): (u64, u64),
-    as_refusal: impl Fn(&Status) -> v1::Refusal,
-) -> v1::AppendStreamResponse {
-    let result = match result {
-        Ok(appended) => Ended::Appended(appended),
-        Err(status) => Ended::Refused(as_refusal(&status)),
-    };
+pub(super) fn message(answer: StreamAnswer, (leader_id, epoch): (u64, u64)) -> v1::AppendStreamResponse {
+    let result = answer.map_or_else(Ended::Refused, Ended::Appended);
     v1::AppendStreamResponse { result: Some(result), leader_id, epoch }
 }

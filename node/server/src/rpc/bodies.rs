@@ -4,10 +4,12 @@
 //! A layer wraps the body of every request in a [`Counted`]. It reads the gRPC frame headers as they pass (five bytes: a flag and a
 //! length, followed by the message), but not the messages. If a message does not arrive in one piece, memory for its announced
 //! length is reserved before more of it is read. While there is no memory, the caller's flow-control window closes, and the caller
-//! has to wait.
+//! has to wait. Messages that are compressed with gzip are then inflated (`gzip`).
 //!
 //! Invariants: everything that is held for a caller is counted before the request is admitted; a message that arrives in one piece
 //! needs no lock; every refusal has its reason; a caller is refused for making no progress, never for being slow.
+
+mod gzip;
 
 use std::convert::Infallible;
 use std::pin::Pin;
@@ -98,15 +100,16 @@ where
         self.inner.poll_ready(context)
     }
 
-    fn call(&mut self, request: Request<Body>) -> Self::Future {
+    fn call(&mut self, mut request: Request<Body>) -> Self::Future {
         let Some(Visitor(connection)) = request.extensions().get::<Visitor>().cloned() else {
             // The request did not come through a port, so it belongs to no caller's share.
             return self.inner.call(request);
         };
         let is_stream = self.layer.streaming.iter().any(|path| path == request.uri().path());
         let reading = Reading::new(self.layer.message_bytes_max, is_stream);
+        let gzip = gzip::take_encoding(request.headers_mut()).then(|| connection.clone());
         let request = request.map(|body| {
-            Body::new(Counted {
+            let body = Body::new(Counted {
                 body,
                 connection,
                 reading,
@@ -114,7 +117,13 @@ where
                 waiting: None,
                 refused: None,
                 owed: None,
-            })
+            });
+            match gzip {
+                Some(connection) => {
+                    Body::new(gzip::Inflating::new(body, connection, self.layer.message_bytes_max))
+                }
+                None => body,
+            }
         });
         self.inner.call(request)
     }

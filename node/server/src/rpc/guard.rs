@@ -32,7 +32,7 @@ const TABLE_PATIENCE: Duration = Duration::from_secs(5);
 const FORWARDED_PATIENCE: Duration = Duration::from_secs(1);
 
 /// What a method does. None: nobody may call it.
-fn act_of(path: &str) -> Option<Act> {
+pub(super) fn act_of(path: &str) -> Option<Act> {
     let (service, method) = path.strip_prefix('/')?.split_once('/')?;
     Some(match (service, method) {
         ("tercet.v1.Ledger", "CreateJournal") => Act::Create,

@@ -14,14 +14,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tercet_proto::v1::admin_server::AdminServer;
-use tercet_proto::v1::ledger_server::LedgerServer;
-use tonic::server::NamedService;
-use tonic_health::ServingStatus;
-use tonic_health::server::HealthReporter;
+use futures::stream::BoxStream;
+use futures::{StreamExt, stream};
+use tercet_proto::health::health_check_response::ServingStatus;
+use tercet_proto::health::health_server::Health;
+use tercet_proto::health::{HealthCheckRequest, HealthCheckResponse, HealthListRequest, HealthListResponse};
+use tercet_proto::v1::{admin_server, ledger_server};
+use tokio::sync::watch;
+use tokio_stream::wrappers::WatchStream;
+use tonic::{Request, Response, Status};
 
-use super::admin::AdminService;
-use super::ledger::LedgerService;
 use crate::node::Node;
 use crate::replica::groups::Standing;
 
@@ -66,33 +68,115 @@ fn look(node: &Node) -> bool {
     can_serve(*node.admitted.borrow(), *node.leaving.borrow(), &groups)
 }
 
+/// Which services can do their work.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Serving {
+    ledger: bool,
+    admin: bool,
+}
+
+impl Serving {
+    pub(super) const AT_START: Self = Self { ledger: false, admin: true };
+
+    fn by_name(self) -> [(&'static str, HealthCheckResponse); 3] {
+        let of = |serves| response(if serves { ServingStatus::Serving } else { ServingStatus::NotServing });
+        [
+            ("", of(self.ledger)),
+            (ledger_server::SERVICE_NAME, of(self.ledger)),
+            (admin_server::SERVICE_NAME, of(self.admin)),
+        ]
+    }
+
+    fn of(self, service: &str) -> Option<HealthCheckResponse> {
+        self.by_name().into_iter().find_map(|(name, status)| (name == service).then_some(status))
+    }
+}
+
+fn response(status: ServingStatus) -> HealthCheckResponse {
+    HealthCheckResponse { status: status.into() }
+}
+
+/// The service grpc.health.v1.Health.
+pub(super) struct HealthService(pub(super) watch::Receiver<Serving>);
+
+#[tonic::async_trait]
+impl Health for HealthService {
+    async fn check(
+        &self,
+        request: Request<HealthCheckRequest>,
+    ) -> Result<Response<HealthCheckResponse>, Status> {
+        let status = self.0.borrow().of(&request.get_ref().service);
+        status.map(Response::new).ok_or_else(|| Status::not_found("service not registered"))
+    }
+
+    async fn list(&self, _: Request<HealthListRequest>) -> Result<Response<HealthListResponse>, Status> {
+        let statuses = self.0.borrow().by_name().map(|(name, status)| (name.to_owned(), status));
+        Ok(Response::new(HealthListResponse { statuses: statuses.into() }))
+    }
+
+    type WatchStream = BoxStream<'static, Result<HealthCheckResponse, Status>>;
+
+    async fn watch(
+        &self,
+        request: Request<HealthCheckRequest>,
+    ) -> Result<Response<Self::WatchStream>, Status> {
+        let (service, mut told) = (request.into_inner().service, None);
+        // Not kept, because an unknown name may be megabytes long.
+        let service = Serving::AT_START.of(&service).map(|_| service);
+        let changes = WatchStream::new(self.0.clone()).filter_map(move |serving| {
+            let status = service.as_ref().and_then(|service| serving.of(service));
+            let status = status.unwrap_or_else(|| response(ServingStatus::ServiceUnknown));
+            std::future::ready((told.replace(status) != Some(status)).then_some(Ok(status)))
+        });
+        Ok(Response::new(changes.chain(stream::pending()).boxed()))
+    }
+}
+
 /// Updates the health service until the node stops.
-pub(super) async fn keep(node: Arc<Node>, reporter: HealthReporter) {
-    reporter.set_serving::<AdminServer<AdminService>>().await;
+pub(super) async fn keep(node: Arc<Node>, reporter: watch::Sender<Serving>) {
     let (mut leaving, mut stopping) = (node.leaving.subscribe(), node.stopping.clone());
-    let mut told = None;
     loop {
-        let serves = look(&node);
-        if told.replace(serves) != Some(serves) {
-            let status = if serves { ServingStatus::Serving } else { ServingStatus::NotServing };
-            for service in ["", LedgerServer::<LedgerService>::NAME] {
-                reporter.set_service_status(service, status).await;
-            }
-        }
+        let now = Serving { ledger: look(&node), admin: true };
+        reporter.send_if_modified(|told| std::mem::replace(told, now) != now);
         tokio::select! {
             () = tokio::time::sleep(LOOK) => {}
             _ = leaving.changed() => {}
             _ = stopping.wait_for(|stop| *stop) => break,
         }
     }
-    for service in ["", LedgerServer::<LedgerService>::NAME, AdminServer::<AdminService>::NAME] {
-        reporter.set_service_status(service, ServingStatus::NotServing).await;
-    }
+    reporter.send_replace(Serving { ledger: false, admin: false });
 }
 
 #[cfg(test)]
 mod tests {
+    use futures::FutureExt;
+
     use super::*;
+
+    #[tokio::test]
+    async fn list_and_watch_follow_the_standard() {
+        let (reporter, serving) = watch::channel(Serving::AT_START);
+        let health = HealthService(serving);
+        let about = |service: &str| Request::new(HealthCheckRequest { service: service.into() });
+        let next = |watch: &mut Response<BoxStream<'static, Result<HealthCheckResponse, Status>>>| {
+            watch
+                .get_mut()
+                .next()
+                .now_or_never()
+                .map(|told| told.expect("it stays open").expect("a status").status())
+        };
+        assert_eq!(health.check(about("other")).await.expect_err("unknown").code(), tonic::Code::NotFound);
+        let mut other = health.watch(about("other")).await.expect("a stream");
+        let mut whole = health.watch(about("")).await.expect("a stream");
+        assert_eq!(next(&mut other), Some(ServingStatus::ServiceUnknown));
+        assert_eq!(next(&mut whole), Some(ServingStatus::NotServing));
+        let listed =
+            health.list(Request::new(HealthListRequest {})).await.expect("a list").into_inner().statuses;
+        let statuses = ["", "tercet.v1.Ledger", "tercet.v1.Admin"].map(|name| listed[name].status());
+        assert_eq!(statuses, [ServingStatus::NotServing, ServingStatus::NotServing, ServingStatus::Serving]);
+        reporter.send_replace(Serving { ledger: true, admin: true });
+        assert_eq!((next(&mut other), next(&mut whole)), (None, Some(ServingStatus::Serving)));
+    }
 
     #[test]
     fn the_ledger_is_served_with_a_quorum_in_every_group_that_runs() {

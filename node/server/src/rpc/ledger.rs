@@ -13,15 +13,16 @@ use tercet_proto::v1::ledger_server::Ledger;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::answers::Room;
-use super::append::{append_counted, room_for_receipts};
+use super::append::{answer_counted, append_counted, room_for_receipts};
 use super::bodies::Visitor;
 use super::in_work::Answered;
-use super::{answer, append_stream, asker_of, caller_of, entries, guard, refuse};
+use super::{answer, append_stream, asker_of, attempts, caller_of, entries, guard, refuse};
 use crate::access::Act;
 use crate::doors::{Connection, Held};
 use crate::node::Node;
 use crate::raft::group::Group;
 use crate::requests::append::create_journal;
+use crate::requests::stream::StreamOrder;
 use crate::requests::{self, balances, clearing, read};
 
 /// The Ledger service. One instance serves the client address, another one the peer address.
@@ -85,15 +86,6 @@ impl LedgerService {
     /// The id of the node that leads a journal's group. 0: unknown.
     fn leader_of(&self, journal: &str) -> u64 {
         self.group_of(journal).and_then(|group| group.leader()).unwrap_or_default()
-    }
-}
-
-fn as_message(status: &Status) -> v1::Refusal {
-    match Refusal::from_status(status) {
-        Some(refusal) => refusal.into_message(),
-        None => {
-            v1::Refusal { code: status.code().into(), message: status.message().into(), ..Default::default() }
-        }
     }
 }
 
@@ -197,25 +189,29 @@ impl Ledger for LedgerService {
     ) -> Result<Response<Self::AppendStreamStream>, Status> {
         let caller = caller_of(&self.node, &request, self.from_peers)?;
         let connection = Visitor::of(&request).cloned();
-        let (service, at) = (self.clone(), connection.clone());
+        let is_first_node = caller.hops == 0;
+        let order = Arc::new(StreamOrder::new(caller, attempts::is_retry(request.metadata().as_ref())));
+        let (service, at, of_stream) = (self.clone(), connection.clone(), order.clone());
         let work = move |request: v1::AppendRequest, place: Option<Held>| {
-            let (service, caller) = (service.clone(), caller.clone());
-            let allowed = service.judge(at.as_deref(), act_of(&request), &request.journal);
-            let room = allowed.and_then(|()| room_for_receipts(at.as_ref(), &request));
+            let (service, order, journal) = (service.clone(), of_stream.clone(), request.journal.clone());
+            let allowed = service.judge(at.as_deref(), act_of(&request), &journal);
+            let (request, room) = match allowed.and_then(|()| room_for_receipts(at.as_ref(), &request)) {
+                Ok(room) => (Ok(request), room),
+                Err(refusal) => (Err(refusal), None),
+            };
+            let is_counted = is_first_node && request.is_ok();
+            // Here, and not in the future: this is called in the order of the requests.
+            let ticket = order.submit(&service.node, request);
             async move {
                 let _place = place;
-                let journal = request.journal.clone();
-                let (result, room) = match room {
-                    Ok(room) => (append_counted(&service.node, caller, request).await, room),
-                    Err(refusal) => (Err(refuse(refusal)), None),
-                };
+                let answer = answer_counted(&service.node, &order, ticket, is_counted).await;
                 let (leader_id, epoch) = (service.leader_of(&journal), service.node.identity.epoch_number());
-                Answered { message: append_stream::message(result, (leader_id, epoch), as_message), room }
+                Answered { message: append_stream::message(answer, (leader_id, epoch)), room }
             }
         };
         let (room, stopping) = (Room::default(), self.node.stopping.clone());
         let answers =
-            append_stream::answers(request.into_inner(), stopping, (connection, room.clone()), work);
+            append_stream::answers(request.into_inner(), order, stopping, (connection, room.clone()), work);
         self.answer_in("", Ok((Box::pin(answers) as Self::AppendStreamStream, room)))
     }
 

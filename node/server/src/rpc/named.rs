@@ -1,6 +1,6 @@
 //! Adds a reason and google.rpc.ErrorInfo to the refusals that tonic makes by itself before a service is called.
 //!
-//! These are refusals of messages that cannot be decoded, are too large, compressed, cut off or missing, and of unknown methods.
+//! These are refusals of messages that cannot be decoded, are too large, in an unknown encoding, cut off or missing, and of unknown methods.
 //! tonic answers them with a bare status in the response's headers. Refusals of our own services carry details and pass unchanged.
 //!
 //! Invariant: a request that is refused here was not carried out, because it never reached a service.
@@ -8,7 +8,7 @@
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
 use tonic::body::Body;
-use tonic::codegen::http::Response;
+use tonic::codegen::http::{HeaderValue, Response};
 use tonic::{Code, Status};
 use tower::util::MapResponseLayer;
 
@@ -37,6 +37,9 @@ fn name_response(mut response: Response<Body>) -> Response<Body> {
     let Some(refusal) = Status::from_header_map(headers).and_then(|status| undecoded(&status)) else {
         return response;
     };
+    if refusal.reason == Reason::EncodingUnsupported {
+        response.headers_mut().insert("grpc-accept-encoding", HeaderValue::from_static("gzip,identity"));
+    }
     if let Err(status) = refuse(refusal).add_header(response.headers_mut()) {
         tracing::error!(%status, "a refusal does not fit into headers");
     }
@@ -120,7 +123,7 @@ mod tests {
                 Reason::RequestMalformed,
             ),
             (
-                Status::unimplemented("Content is compressed with `gzip` which isn't supported"),
+                Status::unimplemented("Content is compressed with `deflate` which isn't supported"),
                 Reason::EncodingUnsupported,
             ),
             (Status::unimplemented(""), Reason::MethodUnknown),

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{StreamExt as _, stream};
-use tercet_proto::FILE_DESCRIPTOR_SET;
+use tercet_proto::health::health_server::HealthServer;
 use tercet_proto::limits::{MAX_MESSAGE_BYTES, MAX_REQUEST_MESSAGE_BYTES};
 use tercet_proto::tls::{Port, Subject, Who};
 use tercet_proto::v1::admin_server::AdminServer;
@@ -27,13 +27,16 @@ use tower::layer::util::{Identity, Stack};
 
 use super::admin::AdminService;
 use super::answers::AnswersLayer;
+use super::attempts::AttemptsLayer;
 use super::audit;
 use super::bodies::BodiesLayer;
+use super::deadline::DeadlineLayer;
 use super::guard::GuardLayer;
 use super::health;
 use super::ledger::LedgerService;
 use super::named::{self, Naming};
 use super::peer::PeerService;
+use super::reflection;
 use crate::access::Table;
 use crate::doors::{Doorway, Guest};
 use crate::node::Node;
@@ -88,10 +91,13 @@ const PENDING_RESETS: usize = 1_000;
 const KEEP_ALIVE: (Duration, Duration) = (Duration::from_secs(10), Duration::from_secs(20));
 
 /// The layers, from the services outwards.
-type Layers = Stack<GuardLayer, Stack<BodiesLayer, Stack<Naming, Stack<AnswersLayer, Identity>>>>;
+type Layers = Stack<GuardLayer, Stack<BodiesLayer, Stack<Naming, Stack<AnswersLayer, Outermost>>>>;
+type Outermost = Stack<AttemptsLayer, Stack<DeadlineLayer, Identity>>;
 
 fn server(bounds: &Http2, guard: GuardLayer) -> Server<Layers> {
     Server::builder()
+        .layer(DeadlineLayer { is_peers: guard.is_peers })
+        .layer(AttemptsLayer)
         .layer(AnswersLayer)
         .layer(named::layer())
         .max_concurrent_streams(Some(bounds.streams))
@@ -201,17 +207,6 @@ async fn revoked(
     }
 }
 
-/// Describes the services of the client port.
-///
-/// Never inlined: where this stands twice in one function, Rust 1.95 and 1.96 let the second builder write into the list that the first one
-/// has freed (rust-lang/rust#155241).
-#[inline(never)]
-fn reflection() -> tonic_reflection::server::Builder<'static> {
-    tonic_reflection::server::Builder::configure()
-        .register_encoded_file_descriptor_set(FILE_DESCRIPTOR_SET)
-        .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
-}
-
 /// Serves Ledger, Admin, health and reflection until `stop` completes.
 ///
 /// # Errors
@@ -225,10 +220,11 @@ pub fn client_services(
         .max_decoding_message_size(MAX_REQUEST_MESSAGE_BYTES as usize)
         .max_encoding_message_size(MAX_MESSAGE_BYTES);
     let admin = AdminServer::new(AdminService::new(node.clone(), false));
-    let v1 = reflection().build_v1()?;
+    let v1 = reflection::builder()?.build_v1()?;
     // grpcurl and older versions of grpcio use v1alpha.
-    let v1alpha = reflection().build_v1alpha()?;
-    let (reporter, health) = tonic_health::server::health_reporter();
+    let v1alpha = reflection::builder()?.build_v1alpha()?;
+    let (reporter, serving) = watch::channel(health::Serving::AT_START);
+    let health = HealthServer::new(health::HealthService(serving));
     tokio::spawn(node.vital(health::keep(node.clone(), reporter)));
     if node.identity.certs().is_some() {
         tokio::spawn(node.vital(audit::keep(node.clone())));

@@ -17,8 +17,10 @@ use tokio::time::Instant;
 use crate::raft::runtime::{self, watch};
 
 use super::{ENTRIES_PER_REQUEST_MAX, Group};
+use crate::ledger::PreparedCommand;
 use crate::placement::{Candidate, Class, Electorate};
 use crate::raft::codec::from_point;
+use crate::raft::proposer::Proposed;
 use crate::raft::types::Vote;
 
 /// Longest pause of new proposals while the leadership moves. A transfer that takes longer may fail.
@@ -114,6 +116,18 @@ impl Group {
         let metrics = self.raft.server_metrics();
         let seen = metrics.borrow_watched();
         (seen.state == ServerState::Leader).then_some(seen.vote.leader_id.term)
+    }
+
+    /// Proposes commands in one proposal, if this node leads `term`. Returns the outcome of each, or none if nothing is proposed.
+    pub(crate) fn propose_together(
+        &self,
+        term: u64,
+        commands: Vec<Arc<PreparedCommand>>,
+    ) -> Vec<impl Future<Output = Proposed> + Send + use<>> {
+        if !self.is_opened() || self.leading_term() != Some(term) {
+            return Vec::new();
+        }
+        self.proposer.propose_together(term, commands)
     }
 
     /// The term of this node's vote. Right after the start it may still be unknown: 0.

@@ -65,14 +65,14 @@ impl Upload {
         &mut self,
         answers: &mut Streaming<v1::PeerForwardResponse>,
         patience: Duration,
-    ) -> Result<v1::AppendResponse, Status> {
+    ) -> Result<Said, Status> {
         loop {
             let patience = if self.cut.is_sent() { patience + SILENCE } else { SILENCE };
             let heard = timeout_at(Instant::now() + patience, answers.message()).await;
             let heard = heard.map_err(|_| Status::deadline_exceeded("nothing was heard in time"))??;
             match heard.map(|answer| (answer.result, answer.held_us)) {
                 Some((Some(Said::Received(_)), held_us)) => self.received(held_us),
-                Some((Some(Said::Appended(appended)), _)) => return Ok(appended),
+                Some((Some(said), _)) => return Ok(said),
                 Some((None, _)) | None => return Err(Status::unavailable("the leader's answers have ended")),
             }
         }
@@ -90,6 +90,35 @@ pub async fn upload(
     request: Request<v1::AppendRequest>,
     patience: Duration,
 ) -> Result<Response<v1::AppendResponse>, Status> {
+    match send(peers, to, request, patience).await? {
+        Said::Appended(appended) => Ok(Response::new(appended)),
+        _ => Err(another_answer()),
+    }
+}
+
+/// Like [`upload`], for a bundle of appends.
+pub(crate) async fn upload_bundle(
+    peers: &Peers,
+    to: u64,
+    bundle: Request<v1::PeerBundle>,
+    patience: Duration,
+) -> Result<v1::PeerBundleAnswer, Status> {
+    match send(peers, to, bundle, patience).await? {
+        Said::Bundle(answer) => Ok(answer),
+        _ => Err(another_answer()),
+    }
+}
+
+fn another_answer() -> Status {
+    Status::internal("the answer belongs to another kind of request")
+}
+
+async fn send(
+    peers: &Peers,
+    to: u64,
+    request: Request<impl prost::Message>,
+    patience: Duration,
+) -> Result<Said, Status> {
     let (metadata, extensions, message) = request.into_parts();
     let mut client = peers.bulk_client(to).map_err(|error| Status::unavailable(error.to_string()))?;
     let cut = Cut::new(&message).ok_or_else(|| Status::out_of_range("larger than a peer takes"))?;
@@ -108,7 +137,7 @@ pub async fn upload(
         upload.answer(&mut answers, patience).await
     };
     let answered = answered.await;
-    answered.map(Response::new).map_err(|status| {
+    answered.map_err(|status| {
         if upload.cut.is_sent() || Refusal::from_status(&status).is_some() {
             return status;
         }

@@ -181,3 +181,55 @@ fn the_methods_that_take_a_stream_are_known() {
     }
     assert!(!paths.iter().any(|path| path.ends_with("/Append")));
 }
+
+fn compressed(plain_bytes: usize) -> Vec<u8> {
+    let mut packed = Vec::new();
+    let mut encoder = flate2::read::GzEncoder::new(&[7; 100_000][..plain_bytes], flate2::Compression::fast());
+    std::io::Read::read_to_end(&mut encoder, &mut packed).expect("gzip");
+    [&[1][..], &u32::try_from(packed.len()).expect("small").to_be_bytes(), &packed].concat()
+}
+
+fn inflating(connection: &Arc<Connection>, pieces: Vec<Vec<u8>>) -> gzip::Inflating {
+    gzip::Inflating::new(Body::new(counted(connection, true, pieces)), connection.clone(), 1_000)
+}
+
+async fn next_message(body: &mut gzip::Inflating) -> Result<Vec<u8>, Option<Reason>> {
+    let frame = body.frame().await.expect("a frame").map_err(|status| reason(&status))?;
+    Ok(frame.into_data().expect("data").into())
+}
+
+/// Each message of a stream says for itself whether it is compressed.
+#[tokio::test]
+async fn compressed_messages_are_inflated_however_they_are_cut() {
+    let all = [compressed(600), framed(3, 3), compressed(0)].concat();
+    for cut in 0..all.len() {
+        let door = small_door();
+        let mut body = inflating(&caller(&door, 1), vec![all[..cut].to_vec(), all[cut..].to_vec()]);
+        for expected in [framed(600, 600), framed(3, 3), framed(0, 0)] {
+            assert_eq!(next_message(&mut body).await, Ok(expected), "cut at {cut}");
+        }
+    }
+}
+
+/// A small message must not make a node hold more than a large one may.
+#[tokio::test]
+async fn what_is_inflated_is_limited_and_counted() {
+    let door = small_door();
+    let connection = caller(&door, 1);
+    let mut broken = compressed(10);
+    broken[5] = 0;
+    for (message, reason) in [
+        (compressed(1_001), Reason::RequestTooLarge),
+        (compressed(100_000), Reason::RequestTooLarge),
+        (broken, Reason::RequestMalformed),
+    ] {
+        assert_eq!(next_message(&mut inflating(&connection, vec![message])).await, Err(Some(reason)));
+    }
+    let mut first = inflating(&connection, vec![compressed(1_000)]);
+    assert!(next_message(&mut first).await.is_ok());
+    assert_eq!(door.held_bytes(), 1_000);
+    let mut second = inflating(&connection, vec![compressed(1_000)]);
+    assert_eq!(next_message(&mut second).await, Err(Some(Reason::Overloaded)));
+    drop(first);
+    assert_eq!(door.held_bytes(), 0);
+}

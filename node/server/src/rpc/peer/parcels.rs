@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures::Stream;
 use prost::Message;
 use tercet_proto::v1;
@@ -17,6 +18,7 @@ use super::{Answers, PeerService, internal};
 use crate::doors::{Connection, Full, Held, overloaded};
 use crate::raft::network::pieces::{Cut, Gathering, Piece};
 use crate::requests::Caller;
+use crate::requests::append::append_bundle;
 use crate::rpc::bodies::Visitor;
 use crate::rpc::{append, caller_of, refuse};
 
@@ -76,7 +78,24 @@ pub(super) fn pieces(message: &impl Message) -> Result<Answers<v1::PeerPiece>, S
 
 type Answer = Result<v1::PeerForwardResponse, Status>;
 
-/// A client's append that another node forwards in pieces.
+/// What the pieces of a forwarded message make.
+enum Whole {
+    Append(v1::AppendRequest),
+    Bundle(v1::PeerBundle),
+}
+
+impl Whole {
+    fn decode(bytes: Bytes) -> Result<Self, prost::DecodeError> {
+        let bundle = v1::PeerBundle::decode(bytes.clone())?;
+        if bundle.term == 0 {
+            v1::AppendRequest::decode(bytes).map(Self::Append)
+        } else {
+            Ok(Self::Bundle(bundle))
+        }
+    }
+}
+
+/// A client's append, or a bundle of them, that another node forwards in pieces.
 pub(super) struct Forwarded {
     service: PeerService,
     caller: Caller,
@@ -117,7 +136,12 @@ impl Forwarded {
         let came = Instant::now();
         let result = match self.gathered(message) {
             Ok(None) => Said::Received(true),
-            Ok(Some(request)) => {
+            Ok(Some(Whole::Bundle(bundle))) => {
+                self.pieces = None;
+                let node = &self.service.node;
+                Said::Bundle(Box::pin(append_bundle(node, &*node.peers, &self.caller, bundle)).await)
+            }
+            Ok(Some(Whole::Append(request))) => {
                 self.pieces = None;
                 // Boxed, so that the handling of each piece does not carry its size.
                 match Box::pin(append::append_counted(&self.service.node, self.caller.clone(), request)).await
@@ -132,11 +156,11 @@ impl Forwarded {
         Some(Ok(v1::PeerForwardResponse { result: Some(result), held_us }))
     }
 
-    fn gathered(&mut self, message: v1::PeerForwardRequest) -> Result<Option<v1::AppendRequest>, Status> {
+    fn gathered(&mut self, message: v1::PeerForwardRequest) -> Result<Option<Whole>, Status> {
         self.service.accept(message.header.as_ref())?;
         let v1::PeerPiece { bytes, from, of } = message.piece.unwrap_or_default();
         self.parcel.makes_room(from, of)?;
         let whole = self.parcel.gathering.add(&Piece { bytes, from, of }).map_err(internal)?;
-        whole.map(v1::AppendRequest::decode).transpose().map_err(internal)
+        whole.map(Whole::decode).transpose().map_err(internal)
     }
 }
