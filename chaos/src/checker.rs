@@ -19,6 +19,7 @@
 //! | [`phantom`] | F has no entry that no client sent |
 //! | [`atomic`] | a request is in F completely or not at all |
 //! | [`order`] | appends and reads are linearizable |
+//! | [`streams`] | a stream's requests are in F in the order sent, and none is acknowledged behind an unknown outcome |
 //! | [`reads`] | every read returned a part of F's prefix |
 //! | [`balances`] | every entry and every currency sum to zero; stated balances are those of F |
 //! | [`rules`] | every entry was booked or refused, and lies, as a naive model of the ledger has it; so do positions |
@@ -50,6 +51,7 @@ mod rules;
 mod salvaged;
 #[cfg(test)]
 mod sample;
+mod streams;
 #[cfg(test)]
 mod tests;
 mod votes;
@@ -79,6 +81,7 @@ const INVARIANTS: &[(&str, Invariant)] = &[
     ("phantom", phantom::check),
     ("atomic", atomic::check),
     ("order", order::check),
+    ("streams", streams::check),
     ("reads", reads::check),
     ("balances", balances::check),
     ("rules", rules::check),

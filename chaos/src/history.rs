@@ -198,6 +198,21 @@ pub struct Operation {
     pub returned: Option<(u64, Outcome)>,
 }
 
+/// In `via`, this stands between the node and the number of a stream.
+const STREAM_MARK: char = '#';
+
+/// The `via` of the appends that are sent to a node on one stream.
+pub(crate) fn via_stream(node: &str, stream: u64) -> String {
+    format!("{node}{STREAM_MARK}{stream}")
+}
+
+impl Operation {
+    /// The name of the stream that carried it. A stream's operations were sent in the order of their numbers.
+    pub(crate) fn stream(&self) -> Option<&str> {
+        self.via.contains(STREAM_MARK).then_some(&self.via)
+    }
+}
+
 /// A fault, from its beginning until it is undone.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct FaultSpan {

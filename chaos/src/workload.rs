@@ -1,7 +1,8 @@
 //! The clients: they append and read during the faults, and record every attempt.
 //!
 //! Half of the clients each stay with one node, whatever its role, and switch to the next only after several failures in a row. So
-//! followers forward, and nodes that are cut off get requests. The other half follow the leader, as applications do.
+//! followers forward, and nodes that are cut off get requests. The other half follow the leader, as applications do. One more
+//! client sends streams of requests.
 //!
 //! Invariants: every attempt is one operation of the history, invoked before it is sent and returned after its answer; a retry has
 //! the same keys and the same content; a client's requests depend only on the seed, on the answers, and on what other clients have sent.
@@ -11,6 +12,7 @@ mod common;
 mod dates;
 mod entries;
 mod remote;
+mod streams;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -29,6 +31,7 @@ use common::Common;
 pub use entries::journal;
 pub use remote::{Remote, Seat};
 pub(crate) use remote::{appended, hash, head_seen};
+use streams::StreamClient;
 
 /// The journal that a run of real processes appends to.
 pub(crate) const JOURNAL: &str = "chaos";
@@ -37,6 +40,24 @@ pub(crate) const JOURNAL: &str = "chaos";
 pub trait Ledger: Send + Sync + 'static {
     /// One attempt to append.
     fn append(&self, request: &v1::AppendRequest) -> impl Future<Output = crate::history::Outcome> + Send;
+    /// One attempt to append several requests in their order. `on_outcome` gets the outcome of each, in that order. A ledger without
+    /// streams sends them one by one, and none behind an unknown outcome.
+    fn append_stream(
+        &self,
+        requests: &[v1::AppendRequest],
+        mut on_outcome: impl FnMut(crate::history::Outcome) + Send,
+    ) -> impl Future<Output = ()> + Send {
+        async move {
+            for request in requests {
+                let outcome = self.append(request).await;
+                let is_unknown = matches!(outcome, crate::history::Outcome::Unknown { .. });
+                on_outcome(outcome);
+                if is_unknown {
+                    return;
+                }
+            }
+        }
+    }
     /// The linearizable head.
     fn read_head(&self, journal: &str) -> impl Future<Output = crate::history::Outcome> + Send;
     /// The linearizable entries after one that the caller knows, up to the head.
@@ -95,7 +116,7 @@ pub struct Workload {
 }
 
 impl Workload {
-    /// Starts one client for each of `ledgers`.
+    /// Starts one client for each of `ledgers`, and one that sends streams through all of them.
     pub fn start<L: Ledger>(
         plan: &WorkloadPlan,
         journal: &str,
@@ -107,20 +128,36 @@ impl Workload {
         let progress = Arc::new(Progress::default());
         let common = Arc::new(Common::new());
         let mut clients = JoinSet::new();
-        for (number, ledger) in (0_u32..).zip(ledgers) {
+        let ledgers: Vec<Arc<L>> = ledgers.into_iter().map(Arc::new).collect();
+        let random = |number: u32| {
+            SmallRng::seed_from_u64(seed.wrapping_mul(1_000_003).wrapping_add(u64::from(number)))
+        };
+        for (number, ledger) in (0_u32..).zip(ledgers.iter().cloned()) {
             let client = WorkloadClient {
                 number,
                 journal: journal.to_owned(),
                 plan: plan.clone(),
                 ledger,
                 recorder: recorder.clone(),
-                random: SmallRng::seed_from_u64(seed.wrapping_mul(1_000_003).wrapping_add(u64::from(number))),
+                random: random(number),
                 stop: Arc::clone(&stop),
                 progress: Arc::clone(&progress),
                 common: Arc::clone(&common),
             };
             clients.spawn(client.run());
         }
+        let number = u32::try_from(ledgers.len()).unwrap_or(u32::MAX);
+        let streams = StreamClient {
+            number,
+            journal: journal.to_owned(),
+            plan: plan.clone(),
+            ledgers,
+            recorder: recorder.clone(),
+            random: random(number),
+            stop: Arc::clone(&stop),
+            common,
+        };
+        clients.spawn(streams.run());
         Self { clients, stop, progress }
     }
 

@@ -5,6 +5,7 @@ mod order;
 mod placement;
 mod raft;
 mod rules;
+mod streams;
 mod sweep;
 
 use super::forge::{Forge, sent};

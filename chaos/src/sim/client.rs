@@ -1,14 +1,14 @@
 //! Connects clients to simulated nodes, and nodes to each other for clients' requests: `tercet_replica::requests` without gRPC.
 //!
-//! Invariants: a request runs in the scope of the node that has it, so it dies with that node; an answer is given only after the
-//! witness has checked the disks.
+//! Invariants: a request runs in the scope of the node that has it, so it dies with that node; an answer to a single append is given only
+//! after the witness has checked the disks. The receipts of streams are left to the checker.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use futures::FutureExt;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, join_all};
 use tercet_ledger::placement::Class;
 use tercet_proto::canonical::sha256;
 use tercet_proto::reason::Reason;
@@ -17,13 +17,16 @@ use tercet_proto::v1;
 use tercet_replica::raft::group::Group;
 use tercet_replica::replica::Replica;
 use tercet_replica::requests::answer::answer;
-use tercet_replica::requests::append::{append, create_journal};
+use tercet_replica::requests::append::{append, append_bundle, create_journal};
 use tercet_replica::requests::asker::Asker;
 use tercet_replica::requests::question::{self, Question};
 use tercet_replica::requests::reader::Reader;
-use tercet_replica::requests::route::Effect;
-use tercet_replica::requests::{Caller, Forward, Forwarded, Unanswered, balances, entries, read};
-use tokio::time::{Instant, timeout};
+use tercet_replica::requests::route::{Effect, REQUEST_TIMEOUT};
+use tercet_replica::requests::stream::StreamOrder;
+use tercet_replica::requests::{
+    Caller, Forward, ForwardBundle, Forwarded, StreamAnswer, Unanswered, balances, entries, read,
+};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::net::{CLIENTS, Net};
 use crate::history::{EntrySeen, Hash32, Outcome};
@@ -124,6 +127,35 @@ impl SimLedger {
 impl Ledger for SimLedger {
     async fn append(&self, request: &v1::AppendRequest) -> Outcome {
         self.ask(Wanted::Append(request.clone())).await
+    }
+
+    async fn append_stream(
+        &self,
+        requests: &[v1::AppendRequest],
+        mut on_outcome: impl FnMut(Outcome) + Send,
+    ) {
+        let (net, witness, sent) = (self.net.clone(), self.witness.clone(), requests.to_vec());
+        let asked = self.net.ask_replica(CLIENTS, self.node().0, "client's request", move |replica| {
+            streamed(Desk::new(replica, &net, &witness, 0), sent.clone())
+        });
+        // Long enough to hear what the node does behind an unknown outcome.
+        let answers = timeout(REQUEST_TIMEOUT + self.patience, asked).await;
+        for (at, request) in requests.iter().enumerate() {
+            let outcome = match &answers {
+                Ok(Ok(answers)) => match &answers[at] {
+                    Ok(response) => workload::appended(request, response.receipts.clone()),
+                    Err(said) => match Reason::parse(&said.reason) {
+                        Some(Reason::OutcomeUnknown) | None => unknown(&said.message),
+                        Some(reason) => refused(reason, &said.message),
+                    },
+                },
+                Ok(Err(why)) if why == REFUSED => refused(Reason::NoLeader, why),
+                Ok(Err(why)) => unknown(why),
+                Err(_) => unknown("no answer in time"),
+            };
+            self.net.trace().event(format_args!("a stream hears {}", heard(&outcome)));
+            on_outcome(outcome);
+        }
     }
 
     async fn read_head(&self, journal: &str) -> Outcome {
@@ -234,6 +266,36 @@ fn appended(desk: Desk, request: v1::AppendRequest) -> Answer<v1::AppendResponse
         Ok(response)
     }
     .boxed()
+}
+
+/// Handles a stream of appends as the gRPC service does. Its requests arrive in pairs, two milliseconds apart.
+fn streamed(desk: Desk, requests: Vec<v1::AppendRequest>) -> BoxFuture<'static, Vec<StreamAnswer>> {
+    async move {
+        let order = StreamOrder::new(desk.caller.clone(), false);
+        let (desk, order, mut answers) = (&desk, &order, Vec::new());
+        let (first, mut before) = tokio::sync::oneshot::channel();
+        drop(first);
+        for (at, request) in requests.into_iter().enumerate() {
+            let (submitted, next) = tokio::sync::oneshot::channel::<()>();
+            let before = std::mem::replace(&mut before, next);
+            answers.push(async move {
+                // Closed when the request before has its ticket.
+                let _closed = before.await;
+                if at % 2 == 1 {
+                    sleep(Duration::from_millis(2)).await;
+                }
+                let ticket = order.submit(&desk.replica, Ok(request));
+                drop(submitted);
+                order.answer(&desk.replica, &desk.way, ticket).await
+            });
+        }
+        join_all(answers).await
+    }
+    .boxed()
+}
+
+fn bundled(desk: Desk, bundle: v1::PeerBundle) -> Answer<v1::PeerBundleAnswer> {
+    async move { Ok(append_bundle(&desk.replica, &desk.way, &desk.caller, bundle).await) }.boxed()
 }
 
 /// Shows the witness the receipts of a request that began at `begun`.
@@ -350,5 +412,21 @@ impl Forward for Way {
 
     async fn ask(&self, to: u64, hops: u32, question: Question) -> Forwarded<question::Answer, Refusal> {
         self.ask(to, hops, &question, answered).await
+    }
+}
+
+impl ForwardBundle for Way {
+    async fn append_bundle(
+        &self,
+        to: u64,
+        caller: &Caller,
+        bundle: v1::PeerBundle,
+        _effect: Effect,
+    ) -> Forwarded<v1::PeerBundleAnswer, Refusal> {
+        self.ask(to, caller.hops, &bundle, bundled).await
+    }
+
+    fn message(refusal: Refusal) -> v1::Refusal {
+        refusal.into_message()
     }
 }

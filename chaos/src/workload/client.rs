@@ -35,7 +35,7 @@ pub(super) struct WorkloadClient<L> {
     pub(super) number: u32,
     pub(super) journal: String,
     pub(super) plan: WorkloadPlan,
-    pub(super) ledger: L,
+    pub(super) ledger: Arc<L>,
     pub(super) recorder: Recorder,
     pub(super) random: SmallRng,
     pub(super) stop: Arc<AtomicBool>,

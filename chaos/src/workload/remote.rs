@@ -172,6 +172,25 @@ impl Ledger for Remote {
         }
     }
 
+    async fn append_stream(
+        &self,
+        requests: &[v1::AppendRequest],
+        mut on_outcome: impl FnMut(Outcome) + Send,
+    ) {
+        let client = match self.client() {
+            Ok(client) => client,
+            Err(outcome) => return std::iter::repeat_n(outcome, requests.len()).for_each(on_outcome),
+        };
+        let mut unanswered = requests.iter();
+        let on_result = |result: Result<v1::AppendResponse, ClientError>| {
+            let Some(request) = unanswered.next() else { return };
+            on_outcome(
+                result.map_or_else(|error| failed(&error), |response| appended(request, response.receipts)),
+            );
+        };
+        client.append_stream_once(requests, self.timeout, on_result).await;
+    }
+
     async fn read_head(&self, journal: &str) -> Outcome {
         let client = match self.client() {
             Ok(client) => client,
