@@ -59,6 +59,8 @@ const GROWTH: u64 = 4;
 /// Number of files that a commit may open temporarily: sled's next log and snapshot of metadata, and the note.
 const DESCRIPTORS_OF_A_COMMIT: usize = 8;
 /// How long the old handle's lock on the directory may remain after the handle is closed.
+const LOCK_PATIENCE: Duration = Duration::from_secs(5);
+/// How long reopening is tried while the system refuses it.
 const REOPEN_PATIENCE: Duration = Duration::from_secs(5);
 /// How long a commit waits for `sync` before the handle is reopened. Only other commits wait with it. Longer than a busy disk takes: memory
 /// grows until the handle is reopened.
@@ -449,12 +451,29 @@ fn reading<T>(lock: &RwLock<T>) -> RwLockReadGuard<'_, T> {
     lock.read().unwrap_or_else(PoisonError::into_inner)
 }
 
+/// Waits until a handle that was closed has released the directory. Its locks outlast it for a moment: in sled's own thread, and in every
+/// child process that another thread is starting, such as `sync`. If they stay, sled says so.
+fn wait_for_locks(dir: &Path) {
+    let begun = Instant::now();
+    for locked in [dir.to_path_buf(), dir.join("metadata")] {
+        let Ok(file) = std::fs::File::open(locked) else { continue };
+        while matches!(file.try_lock(), Err(std::fs::TryLockError::WouldBlock))
+            && begun.elapsed() < LOCK_PATIENCE
+        {
+            std::thread::sleep(Duration::from_millis(5));
+        }
+        // Closing would leave this lock to a child, too.
+        drop(file.unlock());
+    }
+}
+
 fn open_sled(dir: &Path) -> Result<Db, IndexError> {
     let config = sled::Config::new()
         .path(dir)
         .cache_capacity_bytes(CACHE_BYTES)
         .flush_every_ms(None)
         .zstd_compression_level(ZSTD_LEVEL);
+    wait_for_locks(dir);
     let damage = precheck::find_damage(dir).map_err(|error| not_opened(dir, &error))?;
     if let Some(message) = damage {
         return Err(IndexError::Damaged { operation: "open", message });

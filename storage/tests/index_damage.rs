@@ -200,6 +200,23 @@ fn an_opening_that_was_cut_short_costs_nothing() {
     assert!(Index::open(&path).unwrap().moved_aside().is_some(), "logs alone are not the whole index");
 }
 
+/// A child process holds its parent's locks until it runs its own program, so a closed index may still be locked.
+#[test]
+fn a_lock_that_outlasts_its_handle_is_waited_for() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("index");
+    sample(&path);
+    for locked in [path.clone(), path.join("metadata")] {
+        let held = fs::File::open(locked).unwrap();
+        held.lock().unwrap();
+        let ((sender, opened), path) = (mpsc::channel(), path.clone());
+        std::thread::spawn(move || sender.send(Index::open(&path).map(|index| batch_of(&index))));
+        assert!(opened.recv_timeout(Duration::from_millis(200)).is_err(), "it neither opens nor fails");
+        held.unlock().unwrap();
+        assert_eq!(opened.recv_timeout(DEADLINE), Ok(Ok(Some(5))));
+    }
+}
+
 /// Set for the child that writes until it is killed: the index's directory.
 const WRITER_DIR: &str = "TERCET_TEST_INDEX_WRITER";
 /// What the child prints after each batch.

@@ -445,33 +445,27 @@ mod tests {
     /// Regression: the scrubber read what the system still had in memory, for months where that was larger than the log.
     #[test]
     fn what_was_dropped_comes_from_the_disk() {
-        use rustix::io::{Errno, ReadWriteFlags};
         let dir = tempfile::tempdir().unwrap();
         let directory = Directory::open(dir.path(), true).unwrap();
-        if !directory.is_direct() {
-            eprintln!("skipped: this file system is in memory");
+        directory.create(1, 64 << 10).unwrap();
+        // The system counts what each thread fetches from a disk. Asking whether a page is in memory would itself bring it in.
+        let fetched = || {
+            let counts = fs::read_to_string("/proc/thread-self/io").unwrap_or_default();
+            counts.lines().find_map(|line| line.strip_prefix("read_bytes: ")?.parse().ok()).unwrap_or(0_u64)
+        };
+        let comes_from_the_disk = || {
+            let before = fetched();
+            directory.read_at(1, 0, &mut vec![0; 64 << 10]).unwrap();
+            fetched() - before >= 64 << 10
+        };
+        // A new segment was written past the memory.
+        if !directory.is_direct() || !comes_from_the_disk() {
+            eprintln!("skipped: this file system is in memory, or its reads are not counted");
             return;
         }
-        directory.create(1, 64 << 10).unwrap();
-        let mut content = vec![0; 64 << 10];
-        directory.read_at(1, 0, &mut content).unwrap();
-        let mut in_memory = |offset| {
-            let into = &mut [std::io::IoSliceMut::new(&mut content[..4_096])];
-            let file = directory.reader(1).unwrap();
-            match rustix::io::preadv2(&*file, into, offset, ReadWriteFlags::NOWAIT) {
-                Ok(_) => true,
-                Err(Errno::AGAIN) => false,
-                Err(error) => panic!("{error}"),
-            }
-        };
-        assert!(in_memory(0) && in_memory(32 << 10));
-        // Asking may itself bring the page in, if the disk is fast.
-        for offset in [0, 32 << 10] {
-            let mut is_gone = || {
-                directory.drop_cached(1).unwrap();
-                !in_memory(offset)
-            };
-            assert!((0..20).any(|_| is_gone()));
+        for _ in 0..3 {
+            directory.drop_cached(1).unwrap();
+            assert!(comes_from_the_disk());
         }
         directory.drop_cached(2).unwrap();
     }
