@@ -261,7 +261,8 @@ impl Table {
             // Nobody knows how many people a pattern stands for.
             let (patterns, names): (Vec<&Grant>, Vec<&Grant>) =
                 people.partition(|grant| grant.who.is_beginning);
-            let names: BTreeSet<&str> = names.iter().map(|grant| grant.person()).collect();
+            let names: BTreeSet<&str> =
+                names.iter().map(|grant| self.person_named(&grant.who.text)).collect();
             if count > 0 && patterns.is_empty() && names.len() <= count {
                 return Err(format!(
                     "approvals.{what} is {count}: together with who asks that takes {} people who are {}, and there are {} \
@@ -287,11 +288,22 @@ impl Table {
         &self.approvals
     }
 
-    /// The person behind a certificate's name.
+    /// The person behind a certificate's name. Names that `person` connects, also by way of others, are one person.
     #[must_use]
     pub fn person(&self, who: &Who) -> String {
-        let named = self.grants_of(who).find_map(|grant| grant.person.clone());
-        named.unwrap_or_else(|| who.to_string())
+        self.person_named(&who.to_string()).to_owned()
+    }
+
+    fn person_named<'a>(&'a self, name: &'a str) -> &'a str {
+        let aliases =
+            || self.grants.iter().filter_map(|grant| Some((&*grant.who.text, grant.person.as_deref()?)));
+        let mut names = BTreeSet::from([name]);
+        while let Some((alias, person)) =
+            aliases().find(|(alias, person)| names.contains(alias) != names.contains(person))
+        {
+            names.extend([alias, person]);
+        }
+        names.into_iter().min_by_key(|name| aliases().any(|(alias, _)| alias == *name)).unwrap_or(name)
     }
 
     /// Whether a certificate is refused, whatever its name is granted.
@@ -340,10 +352,6 @@ impl Table {
 }
 
 impl Grant {
-    fn person(&self) -> &str {
-        self.person.as_deref().unwrap_or(&self.who.text)
-    }
-
     fn check(&self) -> Result<(), String> {
         let who = &self.who;
         let is_name = if who.is_beginning {
@@ -518,5 +526,126 @@ mod tests {
         assert!(before.is_narrowed_by(&after("gateway-*", "gateway-2"), &gateway));
         assert!(!before.is_narrowed_by(&after("\"interbank\"", "\"interbank\", \"more\""), &gateway));
         assert!(!before.is_narrowed_by(&after("human/auditor", "human/other"), &gateway));
+    }
+
+    fn table(grants: &str) -> Table {
+        Table::read(&format!("grants = [{grants}]")).expect("a table")
+    }
+
+    #[test]
+    fn each_role_may_do_exactly_this() {
+        use Act::{Append, Clear, Create, Enter, Observe, Operate, Read, Secure};
+        let rows: [(&str, &[Act]); 7] = [
+            ("reader", &[Enter, Read]),
+            ("writer", &[Enter, Append]),
+            ("clearing-operator", &[Enter, Read, Append, Clear, Create, Observe]),
+            ("operator", &[Enter, Observe, Operate]),
+            ("security-admin", &[Enter, Observe, Secure]),
+            ("auditor", &[Enter, Read, Observe]),
+            ("monitor", &[Enter, Observe]),
+        ];
+        for (role, expected) in rows {
+            let table = table(&format!(r#"{{ who = "svc/a", roles = ["{role}"], journals = ["j"] }}"#));
+            let mut acts = vec![Enter, Read, Append, Clear, Create, Observe, Operate, Secure];
+            acts.retain(|act| table.allows(&who("svc/a"), *act));
+            assert_eq!(acts, expected, "{role}");
+        }
+    }
+
+    #[test]
+    fn a_role_holds_only_for_the_names_and_journals_of_its_own_grant() {
+        let table = table(
+            r#"{ who = "svc/a", roles = ["reader"], journals = ["*"] },
+               { who = "svc/a", roles = ["writer"], journals = ["j"] },
+               { who = "svc/b*", roles = ["clearing-operator"], journals = ["k*"] }"#,
+        );
+        for (name, act, journal, expected) in [
+            ("svc/a", Act::Read, "any", true),
+            ("svc/a", Act::Read, "_audit", false),
+            ("svc/a", Act::Append, "j", true),
+            ("svc/a", Act::Append, "j2", false),
+            ("svc/a2", Act::Read, "j", false),
+            ("human/a", Act::Read, "j", false),
+            ("svc/b2", Act::Clear, "k2", true),
+            ("svc/b2", Act::Clear, "jk", false),
+        ] {
+            assert_eq!(table.allows_in(&who(name), act, journal), expected, "{name} {act:?} {journal}");
+        }
+    }
+
+    #[test]
+    fn duties_are_kept_apart_in_every_pair() {
+        for (one, other, is_allowed) in [
+            ("security-admin", "clearing-operator", false),
+            ("auditor", "writer", false),
+            ("auditor", "clearing-operator", false),
+            ("writer", "clearing-operator", true),
+            ("auditor", "reader", true),
+        ] {
+            let grant = format!(r#"{{ who = "svc/a", roles = ["{one}", "{other}"], journals = ["j"] }},"#);
+            let parsed = Table::parse(&TABLE.replace("grants = [", &format!("grants = [{grant}")));
+            assert_eq!(
+                parsed.err().map(|why| why.contains("different people")),
+                (!is_allowed).then_some(true),
+                "{one} {other}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_grant_that_says_nothing_is_refused() {
+        for (grant, said) in [
+            (r#"{ who = "svc/a", roles = [] },"#, "no roles"),
+            (r#"{ who = "*", roles = ["monitor"] },"#, "who is svc/NAME"),
+            (r#"{ who = "svc/a", roles = ["monitor"], journals = ["j"] },"#, "is about journals"),
+            (r#"{ who = "svc/a", roles = ["monitor"], requests_per_second = 0 },"#, "is 0"),
+            (&format!("#{}\n", " ".repeat(TABLE_BYTES_MAX)), "bytes"),
+        ] {
+            let why =
+                Table::parse(&TABLE.replace("grants = [", &format!("grants = [{grant}"))).expect_err(said);
+            assert!(why.contains(said), "{why}");
+        }
+    }
+
+    #[test]
+    fn only_people_who_can_sign_count_towards_the_approvals_of_a_table() {
+        let second = r#"{ who = "human/b", roles = ["operator"] }"#;
+        for what in ["takeover", "members", "policy", "drills"] {
+            for (more, denied, is_enough) in [
+                (second, "", true),
+                (second, r#"{ who = "human/b", serial = "0a" }"#, true),
+                (second, r#"{ who = "human/b" }"#, false),
+                (r#"{ who = "svc/b", roles = ["operator"] }"#, "", false),
+                (r#"{ who = "human/b", roles = ["monitor"] }"#, "", false),
+                (r#"{ who = "human/b", roles = ["operator"], person = "human/li.wei" }"#, "", false),
+                (
+                    &format!(
+                        r#"{second}, {{ who = "human/b", roles = ["monitor"], person = "human/li.wei" }}"#
+                    ),
+                    "",
+                    false,
+                ),
+            ] {
+                let toml = TABLE.replace("grants = [", &format!("denied = [{denied}]\ngrants = [{more},"));
+                let parsed = Table::parse(&toml.replace(&format!("{what} = 0"), &format!("{what} = 1")));
+                assert_eq!(parsed.is_ok(), is_enough, "{what}, {more}, {denied}: {parsed:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn the_highest_limit_of_a_callers_grants_holds() {
+        let table = table(
+            r#"{ who = "svc/a*", roles = ["monitor"], requests_per_second = 5 },
+               { who = "svc/a1", roles = ["monitor"], requests_per_second = 9 }"#,
+        );
+        let limits = ["svc/a1", "svc/a2", "svc/b"].map(|name| table.requests_per_second(&who(name)));
+        assert_eq!(limits, [Some(9), Some(5), None]);
+    }
+
+    #[test]
+    fn who_loses_a_journal_has_to_go() {
+        let after = Table::parse(&TABLE.replace("\"interbank\", ", "")).expect("valid");
+        assert!(Table::parse(TABLE).expect("valid").is_narrowed_by(&after, &who("svc/gateway-1")));
     }
 }

@@ -335,4 +335,54 @@ mod tests {
             assert!(Asked::parse(&wrong.to_string()).is_err(), "{field}");
         }
     }
+
+    #[test]
+    fn a_requester_does_not_approve_under_another_name() {
+        let table = Table::read(
+            r#"grants = [
+                { who = "human/*", roles = ["operator"] },
+                { who = "human/a-night", roles = ["operator"], person = "human/a" },
+                { who = "human/a-tablet", roles = ["operator"], person = "human/a-night" },
+                { who = "human/b", roles = ["operator"], person = "human/b-night" },
+                { who = "human/b-night", roles = ["operator"], person = "human/b" },
+            ]"#,
+        );
+        let table = table.expect("a table");
+        let names = ["human/a", "human/a-night", "human/a-tablet", "human/b", "human/b-night"];
+        for (requester, signer) in names.into_iter().flat_map(|one| names.map(|other| (one, other))) {
+            let policy = Call { call: "SetPolicy".into(), request: json!({}) };
+            let asked = Asked { requester: requester.into(), ..asked(vec![policy]) };
+            let is_approved = asked.judge(&here(), &table, &[signer.parse().unwrap()]).is_ok();
+            assert_eq!(is_approved, requester[..7] != signer[..7], "{requester}, signed by {signer}");
+        }
+    }
+
+    #[test]
+    fn each_kind_of_call_has_its_own_count() {
+        let counts = Counts { takeover: 1, members: 2, policy: 3, access: 4, drills: 5 };
+        let request = json!({ "force": true, "what": "drill a", "lastsMs": "1" });
+        let needs = |call: &str| Call { call: call.into(), request: request.clone() }.needs(&counts);
+        let calls = ["Takeover", "ChangeMember", "SetPolicy", "SetAccess", "SetOperation", "RaiseLevel"];
+        assert_eq!(calls.map(needs), [1, 2, 3, 4, 5, 0]);
+        assert_eq!(Counts::default(), Counts { takeover: 2, members: 1, policy: 1, access: 1, drills: 1 });
+    }
+
+    #[test]
+    fn the_requester_and_the_signers_need_the_role_for_every_call() {
+        let table = Table::parse(TABLE).expect("valid");
+        let signers = ["human/wang.fang", "human/zhao.min"].map(|who| who.parse().unwrap());
+        let by_admin = Asked { requester: "human/sun".into(), ..asked(vec![takeover()]) };
+        assert!(by_admin.judge(&here(), &table, &signers).expect_err("no operator").contains("at all"));
+        let both = asked(vec![Call { call: "SetPolicy".into(), request: json!({}) }, takeover()]);
+        assert_eq!(both.judge(&here(), &table, &signers), Ok(()));
+        assert!(both.judge(&here(), &table, &signers[..1]).is_err(), "enough for the first call only");
+    }
+
+    #[test]
+    fn a_file_has_a_limit_of_bytes_and_of_calls() {
+        let parse = |asked: Asked| Asked::parse(&serde_json::to_string(&asked).unwrap());
+        assert!(parse(asked(vec![takeover(); CALLS_MAX])).is_ok());
+        assert!(parse(asked(vec![takeover(); CALLS_MAX + 1])).is_err());
+        assert!(parse(Asked { reason: " ".repeat(ASKED_BYTES_MAX), ..asked(vec![takeover()]) }).is_err());
+    }
 }

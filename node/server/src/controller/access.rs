@@ -176,4 +176,11 @@ mod tests {
         assert!(denied(&[one, two, three]).is_err());
         assert!(denied(&[one, two, "who = \"node/3\"\nserial = \"0a\""]).is_ok(), "it can get another one");
     }
+
+    #[test]
+    fn a_table_that_cannot_be_read_grants_nothing() {
+        let table = in_force(&AccessText { version: 7, toml: "of_a_later_version = 1".into() });
+        assert_eq!(table.as_deref(), Some(&Table::default()));
+        assert_eq!(in_force(&AccessText::default()), None);
+    }
 }
