@@ -13,7 +13,8 @@ use tercet_storage::{LogOptions, LogPoint, LogRecord, SegmentLog, StoreId};
 use super::*;
 use crate::sample::sample_entries;
 use tercet_ledger::ledger::{Command, PreparedCommand, ProposalBuilder, ProposalHeader, Registered};
-use tercet_replica::epoch::{Contact, Epoch, Record, Start, Survivor};
+use tercet_ledger::placement::Budget;
+use tercet_replica::epoch::{Contact, Epoch, Loss, Record, Start, Survivor};
 use tercet_replica::identity::{Drawn, Identity};
 use tercet_replica::raft::codec::{TAG_MEMBERSHIP, TAG_PROPOSAL, membership_of};
 
@@ -32,7 +33,11 @@ fn proposal(city_watermark: u64, keys: &[&str], others: &[Command]) -> Bytes {
         let entry =
             |entry| v1::Entry { key: (*key).to_owned(), business_date: business_date.clone(), ..entry };
         let (entries, on_refusal) = (entries.map(entry).collect(), OnRefusal::Record.into());
-        let request = v1::AppendRequest { journal: "j".into(), entries, on_refusal, ..Default::default() };
+        let mut request =
+            v1::AppendRequest { journal: "j".into(), entries, on_refusal, ..Default::default() };
+        if key.starts_with("geo") {
+            request.set_durability_class(DurabilityClass::Geo);
+        }
         builder.push_prepared(&PreparedCommand::append(&request).expect("valid"));
     }
     builder.finish()
@@ -58,8 +63,14 @@ fn beginning() -> Bytes {
 
 /// Writes a node's data directory. Entry 0 is the membership, entry 1 the beginning; then come `written`.
 fn data_dir(above: &Path, node: u64, written: &[Written]) -> PathBuf {
+    let records = written.iter().map(|(term, mark, keys)| (*term, TAG_PROPOSAL, proposal(*mark, keys, &[])));
+    data_dir_of(above, node, node, records.collect())
+}
+
+/// The same with any records: their terms, tags and payloads.
+fn data_dir_of(above: &Path, node: u64, incarnation: u64, others: Vec<(u64, u8, Bytes)>) -> PathBuf {
     let (dir, name) = (above.join(format!("n{node}")), format!("n{node}"));
-    let drawn = Drawn { incarnation: node, store: StoreId([1; 16]), nonce: 1 };
+    let drawn = Drawn { incarnation, store: StoreId([1; 16]), nonce: 1 };
     let identity = Identity::open(&dir, "c", node, &name, drawn).expect("a new directory");
     identity.learn_cluster_id(&hex(&CLUSTER)).expect("learnt");
     let disk = open_directory(&dir.join("log"), DiskChoice::Portable).expect("a disk");
@@ -70,7 +81,6 @@ fn data_dir(above: &Path, node: u64, written: &[Written]) -> PathBuf {
         (1, TAG_MEMBERSHIP, membership_of(&[1, 2, 3, 4, 5], &[1, 2, 3, 4, 5])),
         (1, TAG_PROPOSAL, beginning()),
     ];
-    let others = written.iter().map(|(term, mark, keys)| (*term, TAG_PROPOSAL, proposal(*mark, keys, &[])));
     for (index, (term, tag, payload)) in (0..).zip(first.into_iter().chain(others)) {
         let (done, finished) = mpsc::channel();
         let records = vec![LogRecord { index, term, leader: 1, tag, payload }];
@@ -110,11 +120,15 @@ fn found(dirs: &[PathBuf]) -> Vec<Row> {
 }
 
 fn found_with_notes(dirs: &[PathBuf]) -> (Vec<Row>, Vec<String>) {
-    let (record, scratch) = (record(), Scratch::new().expect("a directory"));
-    let disks = disks::open(dirs, &record).expect("readable");
+    found_after(&record(), dirs)
+}
+
+fn found_after(record: &Record, dirs: &[PathBuf]) -> (Vec<Row>, Vec<String>) {
+    let scratch = Scratch::new().expect("a directory");
+    let disks = disks::open(dirs, record).expect("readable");
     let places = [(1, "a"), (2, "a"), (3, "b"), (4, "b"), (5, "c")];
     let places = places.map(|(id, zone)| Voter::new(id, zone, if zone == "c" { "west" } else { "east" }));
-    let histories = histories(&record, &disks.logs, &places, &scratch.index).expect("readable");
+    let histories = histories(record, &disks.logs, &places, &scratch.index).expect("readable");
     let entries = histories[0].entries().map(|found| found.expect("readable"));
     let rows = entries.map(|found| (found.entry.key, found.receipt.map(|(seq, _)| seq), found.evidence));
     (rows.collect(), histories[0].notes.iter().map(in_words).collect())
@@ -245,4 +259,95 @@ fn a_hidden_journal_is_not_taken_for_a_missing_one() {
         (refused.exit, &*refused.message),
         (Exit::Refused, "your certificate may not read journal cards")
     );
+}
+
+/// Entry 3 is on both disks of zone a. Whether it can have been acknowledged depends on what zone b and node 5 may have held.
+const AHEAD: &[Written] = &[(1, 0, &["both"]), (1, 0, &["in question"])];
+
+/// The directories of nodes 1 and 2, which hold that entry, and of node 3, which does not.
+fn three_disks(above: &Path) -> Vec<PathBuf> {
+    vec![data_dir(above, 1, AHEAD), data_dir(above, 2, AHEAD), data_dir(above, 3, &AHEAD[..1])]
+}
+
+/// The evidence of that entry with one more directory.
+fn with_fourth(record: &Record, fourth: impl FnOnce(&Path) -> PathBuf) -> Evidence {
+    let above = tempfile::tempdir().expect("a directory");
+    let dirs = [three_disks(above.path()), vec![fourth(above.path())]].concat();
+    found_after(record, &dirs).0.iter().find(|(key, ..)| key == "in question").expect("it is listed").2
+}
+
+#[test]
+fn only_a_whole_disk_proves_that_its_node_lacked_an_entry() {
+    assert_eq!(with_fourth(&record(), |above| data_dir(above, 4, &AHEAD[..1])), Evidence::NotAcknowledged);
+    let batch: fn(&mut [u8], usize) = |bytes, at| bytes[at / 4_096 * 4_096..][..4_096].fill(0xff);
+    let last_batch: fn(&mut [u8], usize) = |bytes, at| {
+        bytes[at / 4_096 * 4_096..].fill(0);
+        bytes[at / 4_096 * 4_096..][..4_096].fill(0xff);
+    };
+    for (how, what) in [(batch, "a lost batch"), (last_batch, "a lost batch that nothing follows")] {
+        let damaged = |above: &Path| {
+            let dir = data_dir(above, 4, AHEAD);
+            damage(&dir, "in question", how);
+            dir
+        };
+        assert_eq!(with_fourth(&record(), damaged), Evidence::Possible, "{what}");
+    }
+}
+
+#[test]
+fn a_directory_that_its_node_did_not_use_last_proves_nothing() {
+    let former =
+        |above: &Path| data_dir_of(above, 4, 99, vec![(1, TAG_PROPOSAL, proposal(0, &["both"], &[]))]);
+    assert_eq!(with_fourth(&record(), former), Evidence::Possible);
+}
+
+#[test]
+fn a_directory_that_cannot_be_read_may_have_held_everything() {
+    let without_log = |above: &Path| {
+        let dir = data_dir(above, 4, &AHEAD[..1]);
+        std::fs::remove_dir_all(dir.join("log")).expect("removed");
+        dir
+    };
+    assert_eq!(with_fourth(&record(), without_log), Evidence::Possible);
+}
+
+#[test]
+fn a_survivor_that_gave_up_entries_may_have_held_them() {
+    let record = Record { losses: vec![Loss { group: 0, after: 2 }], ..record() };
+    assert_eq!(with_fourth(&record, |above| data_dir(above, 4, &AHEAD[..1])), Evidence::Possible);
+}
+
+#[test]
+fn voters_that_were_in_force_behind_the_position_count() {
+    let above = tempfile::tempdir().expect("a directory");
+    let entry = |key| (1, TAG_PROPOSAL, proposal(0, &[key], &[]));
+    let fewer = (1, TAG_MEMBERSHIP, membership_of(&[1, 3, 5], &[1, 3, 5]));
+    let ahead = vec![entry("both"), fewer, entry("in question")];
+    let dir = |node, records: usize| data_dir_of(above.path(), node, node, ahead[..records].to_vec());
+    let dirs = [dir(1, 3), dir(2, 1), dir(3, 3), dir(4, 1)];
+    assert_eq!(found(&dirs), [row("in question", Some(2), Evidence::Possible)]);
+}
+
+#[test]
+fn what_a_survivor_held_of_a_replaced_leader_hides_nothing() {
+    let above = tempfile::tempdir().expect("a directory");
+    // Node 5's entry 2 is of term 1. The city's is of term 2.
+    let dirs = [data_dir(above.path(), 1, &[(2, 0, &["only in the city"]), (2, 2, &[])])];
+    assert_eq!(found(&dirs), [row("only in the city", Some(1), Evidence::Acknowledged)]);
+}
+
+#[test]
+fn class_geo_can_have_been_acknowledged_without_the_remote_site_only_if_the_log_allows_it() {
+    let degraded = Some(Budget { entries: 100, seconds: 100, ..Budget::default() });
+    for (before, expected) in [
+        (None, Evidence::NotAcknowledged),
+        (Some(Command::SetRegime { reason: "silent".into(), degraded }), Evidence::Possible),
+        (Some(Command::OpenEpoch(Box::new(record()))), Evidence::Possible),
+    ] {
+        let above = tempfile::tempdir().expect("a directory");
+        let records = [proposal(0, &["both"], before.as_slice()), proposal(0, &["geo"], &[])];
+        let records = records.map(|payload| (1, TAG_PROPOSAL, payload));
+        let dirs = [1, 2, 3, 4].map(|node| data_dir_of(above.path(), node, node, records.to_vec()));
+        assert_eq!(found(&dirs), [row("geo", Some(2), expected)], "{before:?}");
+    }
 }
