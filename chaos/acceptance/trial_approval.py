@@ -176,7 +176,8 @@ def without_a_quorum(cluster, people):
     # Right after the loss the city is not known to be silent yet.
     wait_for("the takeover", lambda: attempt()[0])
     assert remote.status().epoch == 2
-    refused(attempt(), "epoch")
+    done, said = attempt()
+    assert done and "epoch 2 has begun" in said, said
     assert remote.status().epoch == 2
 
 

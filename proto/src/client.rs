@@ -55,13 +55,15 @@ pub const LEADER_METADATA: &str = "tercet-leader";
 pub const EPOCH_METADATA: &str = "tercet-epoch";
 /// Request metadata: the nonce of the approval that allows an operator's call.
 pub const APPROVAL_METADATA: &str = "tercet-approval";
+/// Request metadata: a random text for one use of that approval. A call that is repeated with it gets its first answer.
+pub const APPROVAL_USE_METADATA: &str = "tercet-approval-use";
 
 /// A handle to a cluster. Clones share connections and the known leaders. Needs a tokio runtime.
 #[derive(Debug, Clone)]
 pub struct Client {
     shared: Arc<Shared>,
-    /// The nonce of the approval that its calls name.
-    approval: Option<MetadataValue<Ascii>>,
+    /// The nonce of the approval that its calls name, and the number of this use.
+    approval: Option<(MetadataValue<Ascii>, u64)>,
 }
 
 #[derive(Debug)]
@@ -89,7 +91,7 @@ impl Client {
             admin(channel).use_approval(request).await
         })
         .await?;
-        Ok(Self { approval: nonce.parse().ok(), ..self.clone() })
+        Ok(Self { approval: nonce.parse().ok().zip(Some(rand::random())), ..self.clone() })
     }
 
     /// Lets the node at `endpoint` use its certificate files as they are now.

@@ -15,7 +15,9 @@
 //! opens no client port and a client's no peer port, because the ports trust different authorities; a connection to a node counts as
 //! open only when the node has accepted this process, too, so that nothing is sent to one that refuses it.
 
+mod chain;
 mod files;
+mod flaw;
 pub mod issue;
 mod name;
 mod shown;
@@ -23,8 +25,11 @@ mod sign;
 mod stream;
 mod verify;
 
+pub use chain::{Expiry, expiry_of};
 pub use files::{CERT, CLIENT_CA, Certs, KEY, Loaded, NODE_CA, Port, TlsError, now_s};
+pub use flaw::Flaw;
 pub use name::{Name, Subject, Who, certificates_in, domain_of_authority};
 pub use shown::Shown;
 pub use sign::{certificates_of, is_signed_by, sign};
 pub use stream::{Accepted, ServedStream, TlsStream, accept, connect, connect_to_metrics};
+pub(crate) use stream::{Mismatch, ensure_plain};

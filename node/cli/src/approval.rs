@@ -15,17 +15,17 @@ use std::process::{Command, Stdio};
 
 use clap::{Args, Subcommand};
 use prost::Message;
-use tercet_proto::client::Client;
+use tercet_proto::client::{Client, ClientError};
 use tercet_proto::json;
-use tercet_proto::tls::{Subject, Who, certificates_of, is_signed_by, sign};
+use tercet_proto::tls::{Subject, Who, certificates_of, expiry_of, is_signed_by, now_s, sign};
 use tercet_proto::v1;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
 use super::connect::{EndpointArgs, present_epoch};
 use super::exit::Failure;
-use super::output::{hex, notice, print};
-use tercet_ledger::approval::{Asked, Call, LASTS};
+use super::output::{even_unread, hex, notice, print};
+use tercet_ledger::approval::{Asked, Call, DONE, LASTS};
 
 const SIGNATURE: &str = "tercet.v1.Signature";
 
@@ -52,6 +52,32 @@ pub(crate) struct ApprovalArgs {
 /// There is no such method.
 pub(crate) fn call<M: Message>(method: &str, request: &M) -> Result<Call, Failure> {
     Call::of(method, &request.encode_to_vec()).map_err(|error| Failure::failed(error.to_string()))
+}
+
+/// Makes a call for each group, and shows each result. Those that were made before with the same approval are passed over, because the command may
+/// be repeated after a later group had refused. If that is so for all of them, returns the last refusal.
+///
+/// # Errors
+/// What the cluster refused, or why it cannot be reached. The groups before that are changed.
+pub(crate) async fn in_each_group<T>(
+    calls: impl IntoIterator<Item = (u32, impl Future<Output = Result<T, ClientError>>)>,
+    mut show: impl FnMut(u32, T) -> Result<(), Failure>,
+) -> Result<Option<Failure>, Failure> {
+    let mut done_before = None;
+    let mut has_changed = false;
+    for (group, call) in calls {
+        match call.await {
+            Err(ClientError::Refused(refusal)) if refusal.metadata.contains_key(DONE) => {
+                notice(&format!("tercet: group {group}: {}", refusal.message));
+                done_before = Some(ClientError::Refused(refusal).into());
+            }
+            changed => {
+                even_unread(show(group, changed?))?;
+                has_changed = true;
+            }
+        }
+    }
+    Ok(done_before.filter(|_| !has_changed))
 }
 
 impl ApprovalArgs {
@@ -191,9 +217,16 @@ pub(crate) fn approval(command: &ApprovalCommand) -> Result<(), Failure> {
     if asked.requester == who.to_string() {
         return Err(Failure::input(format!("{who} has asked for it: somebody else has to approve it")));
     }
+    let certificates = certificates_of(&args.certs).map_err(|error| Failure::input(error.to_string()))?;
+    let expiry = expiry_of(&certificates, &[], now_s()).map_err(|why| wrong(&args.certs, &why))?;
+    if expiry.not_after_s <= now_s() {
+        return Err(wrong(
+            &args.certs,
+            &format!("{} of {who} has expired: no node counts its signature", expiry.what),
+        ));
+    }
     notice(&format!("tercet: {who} approves until {}:", asked.expires));
     notice(text.trim_end());
-    let certificates = certificates_of(&args.certs).map_err(|error| Failure::input(error.to_string()))?;
     let signature = match &args.signer {
         Some(command) => by_command(command, text.as_bytes())?,
         None => sign(&args.certs, text.as_bytes()).map_err(|error| Failure::input(error.to_string()))?,

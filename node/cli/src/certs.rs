@@ -14,7 +14,7 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use tercet_proto::tls::issue::{Authorities, Request, Written, files, write_client, write_node};
+use tercet_proto::tls::issue::{Authorities, Request, Signed, Written, files, write_client, write_node};
 use tercet_proto::tls::{KEY, Name, Who};
 use tercet_proto::topology::Topology;
 
@@ -150,7 +150,8 @@ pub(crate) struct CsrArgs {
 Examples:
   tercet certs sign --ca ca request.pem > cert.pem
 
-Says on standard error whom the request is for: read it before the certificate leaves your hands.")]
+Takes the requests of `tercet certs csr`, openssl and keytool, in PEM or DER. A request needs one URI name, spiffe://CLUSTER/WHO, and a node's
+also its hosts. Says on standard error whom the request is for: read it before the certificate leaves your hands.")]
 pub(crate) struct SignArgs {
     #[command(flatten)]
     signing: SigningArgs,
@@ -257,10 +258,19 @@ fn csr(args: CsrArgs) -> Result<(), Failure> {
 
 fn sign(args: &SignArgs) -> Result<(), Failure> {
     let authorities = Authorities::read(&args.signing.ca)?;
-    let pem = files::read(&args.request)?;
-    let (certificate, name, until) = authorities.sign_request(&pem, |who| args.signing.valid(who))?;
-    notice(&format!("signed for {name}, valid until {until}"));
-    super::output::print(certificate.trim_end())
+    let file = std::fs::read(&args.request)
+        .map_err(|error| Failure::input(format!("{}: {error}", args.request.display())))?;
+    let Signed { pem, name, hosts, until, flaw, .. } =
+        authorities.sign_file(&file, |who| args.signing.valid(who))?;
+    let at = if hosts.is_empty() { String::new() } else { format!(" at {}", hosts.join(", ")) };
+    notice(&format!("signed for {name}{at}, valid until {until}"));
+    if hosts.is_empty() && matches!(name.who, Who::Node(_)) {
+        notice("warning: it names no host, so clients that check the node's address refuse it");
+    }
+    if let Some(flaw) = flaw {
+        notice(&format!("warning: {flaw}"));
+    }
+    super::output::print(pem.trim_end())
 }
 
 #[cfg(test)]

@@ -6,15 +6,15 @@
 
 use clap::{Args, Subcommand};
 use serde_json::json;
-use tercet_proto::client::{Client, ClientError};
+use tercet_proto::client::Client;
 use tercet_proto::v1;
 use tercet_proto::v1::change_member_request::Change;
 
-use super::approval::{ApprovalArgs, call};
+use super::approval::{ApprovalArgs, call, in_each_group};
 use super::connect::EndpointArgs;
 use super::exit::Failure;
-use super::output::{even_unread, notice, print};
-use tercet_ledger::approval::{Call, DONE};
+use super::output::print;
+use tercet_ledger::approval::Call;
 
 /// `tercet member VERB`.
 #[derive(Debug, Subcommand)]
@@ -146,8 +146,7 @@ pub(super) fn calls(changes: &[v1::ChangeMemberRequest]) -> Result<Vec<Call>, Fa
     changes.iter().map(|request| call("ChangeMember", request)).collect()
 }
 
-/// Makes the changes, and shows each result. Those that were made before with the same approval are passed over, because the command may be
-/// repeated after a later group had refused. If that is so for all of them, returns the last refusal.
+/// Makes the changes, and shows each result; see [`in_each_group`].
 ///
 /// # Errors
 /// What the cluster refused, or why it cannot be reached. The groups before that are changed.
@@ -156,22 +155,8 @@ pub(super) async fn change_all(
     changes: Vec<v1::ChangeMemberRequest>,
     show: impl Fn(u32, v1::ChangeMemberResponse) -> Result<(), Failure>,
 ) -> Result<Option<Failure>, Failure> {
-    let mut done_before = None;
-    let mut has_changed = false;
-    for request in changes {
-        let group = request.group;
-        match client.change_member(request).await {
-            Err(ClientError::Refused(refusal)) if refusal.metadata.contains_key(DONE) => {
-                notice(&format!("tercet: group {group}: {}", refusal.message));
-                done_before = Some(ClientError::Refused(refusal).into());
-            }
-            changed => {
-                even_unread(show(group, changed?))?;
-                has_changed = true;
-            }
-        }
-    }
-    Ok(done_before.filter(|_| !has_changed))
+    in_each_group(changes.into_iter().map(|request| (request.group, client.change_member(request))), show)
+        .await
 }
 
 async fn list(args: ListArgs) -> Result<(), Failure> {

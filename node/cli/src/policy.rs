@@ -4,7 +4,7 @@ use clap::{Args, Subcommand, ValueEnum};
 use serde_json::json;
 use tercet_proto::v1;
 
-use super::approval::{ApprovalArgs, call};
+use super::approval::{ApprovalArgs, call, in_each_group};
 use super::connect::EndpointArgs;
 use super::exit::Failure;
 use super::output::print;
@@ -95,8 +95,13 @@ pub(crate) async fn policy(command: PolicyCommand) -> Result<(), Failure> {
         let requests: Vec<v1::SetPolicyRequest> = shown.drain(..).map(request).collect();
         let calls = requests.iter().map(|request| call("SetPolicy", request)).collect::<Result<_, _>>()?;
         let Some(client) = args.approval.client(&args.endpoint, client, calls).await? else { return Ok(()) };
-        for request in requests {
-            shown.push(client.set_policy(request).await?);
+        let sets = requests.into_iter().map(|request| (request.group, client.set_policy(request)));
+        let keep = |_, policy| {
+            shown.push(policy);
+            Ok(())
+        };
+        if let Some(done_before) = in_each_group(sets, keep).await? {
+            return Err(done_before);
         }
     }
     let line = |one: &v1::GroupPolicy| if json { in_json(one).to_string() } else { describe(one) };

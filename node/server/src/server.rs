@@ -355,6 +355,7 @@ impl Server {
             let (dir, subject) = (certs.dir().to_owned(), certs.current().subject.clone());
             return Err(ServerError::Certs { node: name, dir, name: subject.name });
         }
+        certs.iter().for_each(|certs| certs::serve_as(certs, &entry));
         check_dir(&data_dir, &topology)?;
         let descriptors = Descriptors::claim()?;
         let listeners = Listeners::bind(&entry, topology.security.insecure, certs.is_some()).await?;

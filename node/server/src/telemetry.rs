@@ -107,7 +107,12 @@ fn read_gauges(node: &Node, metrics: &Metrics) {
     metrics.process.with_label_values(&["takes_part_in_epoch"]).set(i64::from(takes_part));
     metrics.process.with_label_values(&["unfenced_nodes"]).set(signed(told.unfenced.len() as u64));
     if let Some(certs) = node.identity.certs() {
-        let left_s = certs.current().subject.not_after_s - now_s();
+        let loaded = certs.current();
+        if let Some(authority) = loaded.clients_expiry() {
+            let left_s = authority.not_after_s - now_s();
+            metrics.process.with_label_values(&["client_authority_expires_in_seconds"]).set(left_s);
+        }
+        let left_s = loaded.expiry().not_after_s - now_s();
         metrics.process.with_label_values(&["certificate_expires_in_seconds"]).set(left_s);
         let is_unused = i64::from(certs.fault().is_some());
         metrics.process.with_label_values(&["new_certificates_unused"]).set(is_unused);

@@ -17,6 +17,7 @@ mod quorum;
 mod raft_conformance;
 mod refusals;
 mod repair;
+mod security;
 mod stopping;
 mod streams;
 mod support;

@@ -15,6 +15,7 @@ use tonic::{Code, ConnectError, Response, Status};
 use super::{EPOCH_METADATA, LEADER_ID_METADATA, LEADER_METADATA};
 use crate::reason::{Reason, Retry};
 use crate::refusal::Refusal;
+use crate::tls::Mismatch;
 
 /// What an answer states about the leader and the epoch.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -43,6 +44,8 @@ pub(super) enum Failure {
     Refused(Refusal, Hint),
     /// No connection: the node has not seen the request.
     NotSent(String),
+    /// No connection, because only one side speaks TLS.
+    Mismatch(Mismatch),
     /// There is no answer, or it says nothing about the outcome. Another attempt may succeed.
     Lost(String),
     /// The answer has no reason that this version knows, and further attempts would get the same.
@@ -54,6 +57,7 @@ impl Failure {
         match self {
             Self::Refused(refusal, _) => format!("{}: {refusal}", refusal.reason),
             Self::NotSent(text) | Self::Lost(text) => text.clone(),
+            Self::Mismatch(why) => format!("cannot connect: {why}"),
             Self::Unexpected(code, text) => format!("{code:?}: {text}"),
         }
     }
@@ -97,7 +101,8 @@ pub(super) fn classify(status: &Status) -> Failure {
         return Failure::Refused(refusal, Hint::from_metadata(status.metadata()));
     }
     if never_sent(status) {
-        return Failure::NotSent(format!("cannot connect: {}", innermost(status)));
+        let other = || Failure::NotSent(format!("cannot connect: {}", innermost(status)));
+        return mismatch(status).map_or_else(other, Failure::Mismatch);
     }
     let text = status.message().to_owned();
     match status.code() {
@@ -126,6 +131,11 @@ pub fn never_sent(status: &Status) -> bool {
         cause = error.source();
     }
     false
+}
+
+fn mismatch(status: &Status) -> Option<Mismatch> {
+    let mut causes = std::iter::successors(status.source(), |&error| error.source());
+    causes.find_map(|error| error.downcast_ref::<std::io::Error>()?.get_ref()?.downcast_ref().copied())
 }
 
 /// The most specific cause: "Connection refused" instead of "transport error".

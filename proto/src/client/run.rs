@@ -1,5 +1,6 @@
 //! Repeats attempts until a call ends.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
@@ -10,7 +11,7 @@ use tonic::{Request, Response, Status};
 use super::attempt::{self, Failure, Hint};
 use super::backoff::Backoff;
 use super::router::Prefer;
-use super::{APPROVAL_METADATA, Client, ClientError, EPOCH_METADATA, admin};
+use super::{APPROVAL_METADATA, APPROVAL_USE_METADATA, Client, ClientError, EPOCH_METADATA, admin};
 use crate::limits::time_for;
 use crate::reason::Outcome;
 use crate::refusal::Refusal;
@@ -57,6 +58,8 @@ struct Account {
     /// The last refusal. It is more informative than the unreachability of other nodes.
     last_refusal: Option<Refusal>,
     last_text: String,
+    /// The endpoints that speak TLS while this client does not, or the other way round, each with its error.
+    mismatched: BTreeMap<String, String>,
 }
 
 impl Account {
@@ -65,6 +68,10 @@ impl Account {
         self.last_text = format!("{endpoint}: {}", failure.text());
         match failure {
             Failure::NotSent(_) => None,
+            Failure::Mismatch(_) => {
+                self.mismatched.insert(endpoint.to_owned(), self.last_text.clone());
+                None
+            }
             Failure::Lost(_) => {
                 self.lost |= writes;
                 None
@@ -100,7 +107,10 @@ impl Account {
         }
         match self.last_refusal {
             Some(refusal) => ClientError::Refused(refusal),
-            None => ClientError::Unreachable { message: self.last_text, attempts: self.attempts },
+            None => {
+                let message = self.mismatched.into_values().next().unwrap_or(self.last_text);
+                ClientError::Unreachable { message, attempts: self.attempts }
+            }
         }
     }
 }
@@ -160,6 +170,12 @@ impl Client {
             tracing::debug!(%endpoint, attempt = account.attempts, failure = %failure.text(), "attempt failed");
             if let Some(error) = account.note(&endpoint, failure, call.writes) {
                 return Err(error);
+            }
+            let is_mismatched = |endpoint: &String| account.mismatched.contains_key(endpoint);
+            if is_mismatched(&endpoint)
+                && self.shared.router.endpoints_but(&endpoint).iter().all(is_mismatched)
+            {
+                return Err(account.exhausted());
             }
             jumps = if jump { jumps + 1 } else { 0 };
             if jump && jumps <= MAX_JUMPS {
@@ -235,8 +251,9 @@ impl Client {
         }
         let epoch = &self.shared.epoch;
         request.metadata_mut().insert(EPOCH_METADATA, epoch.load(Ordering::Relaxed).into());
-        if let Some(nonce) = &self.approval {
+        if let Some((nonce, this_use)) = &self.approval {
             request.metadata_mut().insert(APPROVAL_METADATA, nonce.clone());
+            request.metadata_mut().insert(APPROVAL_USE_METADATA, (*this_use).into());
         }
         let router = &self.shared.router;
         let answered = tokio::select! {
@@ -261,7 +278,7 @@ impl Client {
         let router = &self.shared.router;
         let now = Instant::now();
         match failure {
-            Failure::NotSent(_) | Failure::Lost(_) => {
+            Failure::NotSent(_) | Failure::Mismatch(_) | Failure::Lost(_) => {
                 router.failed(endpoint, now);
                 false
             }
@@ -304,7 +321,7 @@ impl Client {
             // A server without the Admin service has no topology to offer.
             Err(Failure::Unexpected(..)) => router.learned(&v1::TopologyInfo::default()),
             // Retried after a while.
-            Err(Failure::Refused(..) | Failure::Lost(_)) => {}
+            Err(Failure::Refused(..) | Failure::Mismatch(_) | Failure::Lost(_)) => {}
         }
     }
 

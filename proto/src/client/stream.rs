@@ -237,7 +237,7 @@ impl Follower {
                 return Err(ClientError::Unexpected { endpoint: open.endpoint.clone(), code, message });
             }
             Failure::Refused(refusal, _) => self.last_refusal = Some(refusal),
-            Failure::NotSent(_) | Failure::Lost(_) => {}
+            Failure::NotSent(_) | Failure::Mismatch(_) | Failure::Lost(_) => {}
         }
         self.client.endpoint_failed(&open.endpoint);
         let since = self.failing_since.unwrap_or(now);

@@ -7,7 +7,7 @@
 //!
 //! With TLS, the messages that are written together share a record.
 //!
-//! Invariant: the bytes are unchanged and in order.
+//! Invariants: the bytes are unchanged and in order; no request is sent to a port that has answered HTTP/2's preface with TLS.
 
 use std::io;
 use std::pin::Pin;
@@ -18,13 +18,16 @@ use std::time::Duration;
 use http::Uri;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioIo;
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _, ReadBuf};
 use tokio::time::timeout;
 use tokio_util::either::Either;
 use tonic::transport::{Channel, Endpoint};
 use tower::{BoxError, ServiceExt as _, service_fn};
 
 use crate::tls::{self, Certs};
+
+/// What every client of HTTP/2 sends first (RFC 9113, section 3.4).
+const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
 /// Makes a channel whose connection is opened at the first use, and given up if that takes longer than `limit`: for TCP, and again for
 /// TLS.
@@ -37,22 +40,32 @@ pub(super) fn channel(endpoint: &Endpoint, limit: Duration, certs: Option<Arc<Ce
     endpoint.connect_with_connector_lazy(service_fn(move |to: Uri| {
         let (connector, certs) = (connector.clone(), certs.clone());
         async move {
-            let stream = connector.oneshot(to).await?.into_inner();
+            let mut stream = connector.oneshot(to).await?.into_inner();
+            let sent = if certs.is_none() { PREFACE.len() } else { 0 };
             let stream = match certs {
-                None => Either::Left(stream),
+                None => {
+                    stream.write_all(PREFACE).await?;
+                    // A proxy may stay silent until it has heard more.
+                    timeout(limit / 4, tls::ensure_plain(&stream)).await.unwrap_or(Ok(()))?;
+                    Either::Left(stream)
+                }
                 Some(certs) => {
                     // It may read files.
                     let certs = tokio::task::spawn_blocking(move || certs.fresh()).await?;
                     Either::Right(timeout(limit, tls::connect(&certs, stream, None)).await??.0)
                 }
             };
-            Ok::<_, BoxError>(TokioIo::new(Gathering(stream)))
+            Ok::<_, BoxError>(TokioIo::new(Gathering { stream, sent }))
         }
     }))
 }
 
 /// A connection that accepts one piece at a time, and reports this to h2.
-struct Gathering<S>(S);
+struct Gathering<S> {
+    stream: S,
+    /// So many of the next bytes were sent already: the preface.
+    sent: usize,
+}
 
 impl<S: AsyncRead + Unpin> AsyncRead for Gathering<S> {
     fn poll_read(
@@ -60,7 +73,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Gathering<S> {
         context: &mut Context<'_>,
         into: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_read(context, into)
+        Pin::new(&mut self.stream).poll_read(context, into)
     }
 }
 
@@ -70,14 +83,19 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Gathering<S> {
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.0).poll_write(context, bytes)
+        if self.sent > 0 {
+            let skipped = self.sent.min(bytes.len());
+            self.sent -= skipped;
+            return Poll::Ready(Ok(skipped));
+        }
+        Pin::new(&mut self.stream).poll_write(context, bytes)
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_flush(context)
+        Pin::new(&mut self.stream).poll_flush(context)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_shutdown(context)
+        Pin::new(&mut self.stream).poll_shutdown(context)
     }
 }

@@ -1,27 +1,31 @@
 //! The files with a process' certificates, which may be replaced while it runs.
 //!
-//! Invariants: new files are used only if they fit together, are valid now, and are for the same process; until then the former
-//! certificates stay in use, and the reason is kept; a private key that everybody can read is refused; only who asks for a look at the
-//! files waits for them.
+//! Invariants: new files are used only if they fit together, are valid now, are for the same process, and shut out no client that the former
+//! ones let in; until then the former certificates stay in use, and the reason is kept; a node uses no files with which it cannot call itself;
+//! a private key that everybody can read is refused; only who asks for a look at the files waits for them.
 
 use std::io;
+use std::net::IpAddr;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use rustls::client::{Resumption, verify_server_cert_signed_by_trust_anchor};
+use rustls::client::Resumption;
 use rustls::crypto::{CryptoProvider, aws_lc_rs};
 use rustls::pki_types::pem::PemObject as _;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
-use rustls::server::{NoServerSessionStorage, ParsedCertificate};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::server::NoServerSessionStorage;
 use rustls::version::TLS13;
-use rustls::{ClientConfig, RootCertStore, ServerConfig};
+use rustls::{ClientConfig, ClientConnection, Connection, ServerConfig, ServerConnection};
 use tokio::sync::watch;
 
+use super::chain::{self, Expiry, Link};
+use super::flaw::{Flaw, for_clients};
 use super::name::{Subject, Who, certificates_in};
-use super::verify::{Callers, Kind, NodesOnly};
+use super::verify::{Callers, Kind, NodesOnly, anywhere, in_words, store_of};
 use crate::canonical::{Sha256, sha256};
+use crate::topology;
 
 /// The process' certificate.
 pub const CERT: &str = "cert.pem";
@@ -78,9 +82,26 @@ pub struct Loaded {
     pub(super) nodes: Arc<NodesOnly>,
     /// The SHA-256 of both files with authorities.
     pub(super) trust: [u8; 32],
+    own: CertificateDer<'static>,
+    expiry: Expiry,
+    clients_expiry: Option<Expiry>,
+    /// Those that do not depend on the node's addresses.
+    flaws: Vec<Flaw>,
 }
 
 impl Loaded {
+    /// Which certificate expires first, from the own one up to a node's authority.
+    #[must_use]
+    pub const fn expiry(&self) -> &Expiry {
+        &self.expiry
+    }
+
+    /// The clients' authority that expires last. None: this process is no node, or has no such authority.
+    #[must_use]
+    pub const fn clients_expiry(&self) -> Option<&Expiry> {
+        self.clients_expiry.as_ref()
+    }
+
     /// The configuration of a port. None: this process is no node.
     #[must_use]
     pub fn serving(&self, port: Port) -> Option<Arc<ServerConfig>> {
@@ -108,6 +129,8 @@ pub struct Certs {
     /// Held while the files are read, which may take for ever where they are.
     reloading: Mutex<()>,
     seen: Mutex<Seen>,
+    /// The hosts at which clients call this node.
+    hosts: OnceLock<Vec<String>>,
 }
 
 /// The files as they were looked at last.
@@ -128,7 +151,51 @@ impl Certs {
         let (loaded, digest) = (Arc::new(files.load(dir)?), files.digest());
         let seen = Seen { at: Instant::now(), digest, fault: None };
         let (current, reloading) = (watch::Sender::new(loaded), Mutex::default());
-        Ok(Arc::new(Self { dir: dir.to_owned(), current, reloading, seen: Mutex::new(seen) }))
+        let (seen, hosts) = (Mutex::new(seen), OnceLock::new());
+        Ok(Arc::new(Self { dir: dir.to_owned(), current, reloading, seen, hosts }))
+    }
+
+    /// Says whose they are: the certificate has to name the hosts at which clients call this node. Only the first call counts.
+    pub fn serve_as(&self, node: &topology::Node) {
+        let addresses = [Some(&node.client), node.metrics.as_ref()].into_iter().flatten();
+        let is_called = |host: &&str| !host.parse::<IpAddr>().is_ok_and(|address| address.is_unspecified());
+        let mut hosts: Vec<_> =
+            addresses.filter_map(|at| host_of(at)).filter(is_called).map(str::to_owned).collect();
+        hosts.dedup();
+        drop(self.hosts.set(hosts));
+    }
+
+    /// Why some clients cannot use this node, with the certificates in use.
+    #[must_use]
+    pub fn flaws(&self) -> Vec<Flaw> {
+        self.flaws_of(&self.current())
+    }
+
+    fn flaws_of(&self, loaded: &Loaded) -> Vec<Flaw> {
+        let hosts = self.hosts.get().into_iter().flatten();
+        loaded
+            .flaws
+            .iter()
+            .cloned()
+            .chain(hosts.filter_map(|host| Flaw::of_host(&loaded.own, host)))
+            .collect()
+    }
+
+    /// Checks that new certificates may replace those in use. Any that other nodes accept are better than expired ones.
+    fn ensure_successor(&self, next: &Loaded) -> Result<(), TlsError> {
+        let fault = |file: &str, why: String| Err(TlsError { file: self.dir.join(file), why });
+        let former = self.current();
+        let (name, own) = (&next.subject.name, &former.subject.name);
+        if name != own {
+            return fault(CERT, format!("it is for {name}, and this is {own}"));
+        }
+        let known = self.flaws_of(&former);
+        match self.flaws_of(next).into_iter().find(|flaw| !known.contains(flaw)) {
+            Some(flaw) if now_s() < former.expiry.not_after_s => {
+                fault(if flaw == Flaw::NoClients { CLIENT_CA } else { CERT }, flaw.to_string())
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Where they come from.
@@ -173,15 +240,7 @@ impl Certs {
                 return Ok(false);
             }
         }
-        let own = &self.current().subject.name;
-        let loaded = files.load(&self.dir).and_then(|loaded| {
-            let name = &loaded.subject.name;
-            if name == own {
-                Ok(loaded)
-            } else {
-                Err(files.fault(&self.dir, CERT, format!("it is for {name}, and this is {own}")))
-            }
-        });
+        let loaded = files.load(&self.dir).and_then(|next| self.ensure_successor(&next).map(|()| next));
         {
             let mut seen = self.seen();
             seen.digest = digest;
@@ -196,6 +255,11 @@ impl Certs {
     pub fn fault(&self) -> Option<TlsError> {
         self.seen().fault.clone()
     }
+}
+
+/// The host of `host:port`, without brackets.
+pub(super) fn host_of(address: &str) -> Option<&str> {
+    address.rsplit_once(':').map(|(host, _)| host.trim_matches(['[', ']']))
 }
 
 /// The present time in seconds since 1970.
@@ -234,46 +298,82 @@ impl Files {
         digest([Some(&self.cert), Some(&self.key), Some(&self.node_ca), self.client_ca.as_ref()])
     }
 
-    fn fault(&self, dir: &Path, file: &str, why: impl Into<String>) -> TlsError {
-        TlsError { file: dir.join(file), why: why.into() }
-    }
-
     fn load(&self, dir: &Path) -> Result<Loaded, TlsError> {
-        let fault = |file: &str, why: String| self.fault(dir, file, why);
-        let provider = Arc::new(aws_lc_rs::default_provider());
+        let fault = |file: &str, why: String| TlsError { file: dir.join(file), why };
+        let (provider, now_s) = (Arc::new(aws_lc_rs::default_provider()), now_s());
         let chain = certificates_in(&self.cert).map_err(|why| fault(CERT, why))?;
-        let subject = Subject::of(&chain[0]).map_err(|why| fault(CERT, why))?;
-        ensure_valid(&subject).map_err(|why| fault(CERT, why))?;
-        let key = PrivateKeyDer::from_pem_slice(&self.key).map_err(|error| fault(KEY, error.to_string()))?;
-        let nodes = authorities(&self.node_ca).map_err(|why| fault(NODE_CA, why))?;
-        let mut known = hashes(&self.node_ca);
-        let domain = &subject.name.domain;
-        let (mut issuer, mut judges) = (None, None);
-        let serving = if matches!(subject.name.who, Who::Node(_)) {
-            issuer = Some(issuer_of(&chain, &self.node_ca, &provider).map_err(|why| fault(CERT, why))?);
-            let bytes = self.client_ca.as_ref().ok_or_else(|| fault(CLIENT_CA, "a node needs it".into()))?;
-            let clients = authorities(bytes).map_err(|why| fault(CLIENT_CA, why))?;
-            known.extend(hashes(bytes));
-            let callers = |authorities, kind| Callers::new(authorities, domain, kind, provider.clone());
-            let peers = callers(nodes.clone(), Kind::Nodes).map_err(|why| fault(NODE_CA, why))?;
-            let clients = callers(clients, Kind::Clients).map_err(|why| fault(CLIENT_CA, why))?;
-            let [peers, clients] = judges.insert([Arc::new(peers), Arc::new(clients)]);
-            let serve = |callers: &Arc<Callers>, protocol| {
-                serving(callers.clone(), &chain, &key, protocol, &provider).map_err(|why| fault(KEY, why))
-            };
-            Some([serve(peers, GRPC)?, serve(clients, GRPC)?, serve(clients, HTTP1)?])
-        } else {
-            None
-        };
-        let nodes = NodesOnly { authorities: nodes, domain: domain.clone(), provider: provider.clone() };
-        let nodes = Arc::new(nodes);
-        let dialling = dialling(nodes.clone(), chain, key, provider).map_err(|why| fault(KEY, why))?;
+        let subject = chain::own_subject(&chain).map_err(|why| fault(CERT, why))?;
+        let own = chain::links(&chain, &[]).map_err(|why| fault(CERT, why))?;
+        ensure_valid(&subject, &own[0], now_s).map_err(|why| fault(CERT, why))?;
+        let key = PrivateKeyDer::from_pem_slice(&self.key).map_err(|error| {
+            fault(KEY, format!("it holds no private key in PEM without a password: {error}"))
+        })?;
+        let of_nodes = certificates_in(&self.node_ca).map_err(|why| fault(NODE_CA, why))?;
+        let authorities = store_of(&of_nodes).map_err(|why| fault(NODE_CA, why))?;
+        let domain = subject.name.domain.clone();
+        let nodes = Arc::new(NodesOnly { authorities, domain: domain.clone(), provider: provider.clone() });
+        let dialling = dialling(nodes.clone(), chain.clone(), key.clone_key(), provider.clone());
+        let dialling = dialling.map_err(|why| fault(KEY, why))?;
         let mut scraping = dialling.clone();
         scraping.alpn_protocols = vec![HTTP1.to_vec()];
-        let (dialling, scraping) = (Arc::new(dialling), Arc::new(scraping));
-        let trust = digest([Some(&self.node_ca), self.client_ca.as_ref()]);
-        let (authorities, callers) = (known, judges);
-        Ok(Loaded { subject, authorities, issuer, dialling, scraping, serving, callers, nodes, trust })
+        let mut loaded = Loaded {
+            subject,
+            authorities: of_nodes.iter().map(|authority| sha256(authority)).collect(),
+            issuer: None,
+            dialling: Arc::new(dialling),
+            scraping: Arc::new(scraping),
+            serving: None,
+            callers: None,
+            nodes,
+            trust: digest([Some(&self.node_ca), self.client_ca.as_ref()]),
+            own: chain[0].clone(),
+            expiry: chain::expiry_of(&chain, &[], now_s).map_err(|why| fault(CERT, why))?,
+            clients_expiry: None,
+            flaws: Vec::new(),
+        };
+        if !matches!(loaded.subject.name.who, Who::Node(_)) {
+            return Ok(loaded);
+        }
+        loaded.judge_chain(&chain, &of_nodes, now_s).map_err(|why| fault(CERT, why))?;
+
+        let of_clients = self.client_ca.as_ref().ok_or_else(|| fault(CLIENT_CA, "a node needs it".into()))?;
+        let of_clients = certificates_in(of_clients).map_err(|why| fault(CLIENT_CA, why))?;
+        loaded.authorities.extend(of_clients.iter().map(|authority| sha256(authority)));
+        let last = for_clients(&of_clients, &domain).into_iter().max_by_key(Link::not_after_s);
+        loaded.clients_expiry = last.map(|authority| authority.expiry());
+        loaded.flaws.extend(loaded.clients_expiry.is_none().then_some(Flaw::NoClients));
+
+        let callers = |authorities: &[CertificateDer<'static>], kind| {
+            Callers::new(store_of(authorities)?, &domain, kind, provider.clone()).map(Arc::new)
+        };
+        let peers = callers(&of_nodes, Kind::Nodes).map_err(|why| fault(NODE_CA, why))?;
+        let clients = callers(&of_clients, Kind::Clients).map_err(|why| fault(CLIENT_CA, why))?;
+        let serve = |callers: &Arc<Callers>, protocol| {
+            serving(callers.clone(), &chain, &key, protocol, &provider).map_err(|why| fault(KEY, why))
+        };
+        let ports = [serve(&peers, GRPC)?, serve(&clients, GRPC)?, serve(&clients, HTTP1)?];
+        handshake(loaded.dialling.clone(), ports[0].clone())
+            .map_err(|why| fault(CERT, format!("a handshake with these files fails: {why}")))?;
+        Ok(Loaded { serving: Some(ports), callers: Some([peers, clients]), ..loaded })
+    }
+}
+
+impl Loaded {
+    /// Notes by which path a node is accepted now.
+    fn judge_chain(
+        &mut self,
+        chain: &[CertificateDer<'static>],
+        authorities: &[CertificateDer<'static>],
+        now_s: i64,
+    ) -> Result<(), String> {
+        let links = chain::links(chain, authorities)?;
+        let paths = chain::verified(&links, &self.subject, now_s)?;
+        let best = paths.iter().min_by_key(|path| (path.rank(now_s), Flaw::of_path(path).len()));
+        let best = best.ok_or("no authority has signed it")?;
+        best.0.iter().try_for_each(|link| ensure_valid(&self.subject, link, now_s))?;
+        self.issuer = best.anchor().map(|authority| sha256(authority.der));
+        (self.expiry, self.flaws) = (best.first_to_expire().expiry(), Flaw::of_path(best));
+        Ok(())
     }
 }
 
@@ -287,61 +387,45 @@ fn digest<const N: usize>(files: [Option<&Vec<u8>>; N]) -> [u8; 32] {
     hasher.finalize()
 }
 
-fn hashes(pem: &[u8]) -> Vec<[u8; 32]> {
-    certificates_in(pem).unwrap_or_default().iter().map(|authority| sha256(authority)).collect()
-}
-
-fn authorities(pem: &[u8]) -> Result<RootCertStore, String> {
-    let mut store = RootCertStore::empty();
-    for certificate in certificates_in(pem)? {
-        store.add(certificate).map_err(|error| error.to_string())?;
-    }
-    Ok(store)
-}
-
-fn ensure_valid(subject: &Subject) -> Result<(), String> {
-    let Subject { name, not_before_s, not_after_s, .. } = subject;
+fn ensure_valid(own: &Subject, link: &Link<'_>, now_s: i64) -> Result<(), String> {
     let ago = |seconds: i64| match seconds {
         0..120 => format!("{seconds} s"),
         120..7_200 => format!("{} min", seconds / 60),
         7_200..172_800 => format!("{} h", seconds / 3_600),
         _ => format!("{} days", seconds / 86_400),
     };
-    let now = now_s();
-    if now >= *not_after_s {
-        let since = ago(now - not_after_s);
-        return Err(format!(
-            "the certificate of {name} expired {since} ago: make a new one with `tercet certs`"
-        ));
+    let (what, name) = (link.title(), &own.name);
+    if now_s >= link.not_after_s() {
+        let since = ago(now_s - link.not_after_s());
+        return Err(format!("{what} of {name} expired {since} ago: make a new one with `tercet certs`"));
     }
-    if now < *not_before_s {
-        let until = ago(not_before_s - now);
-        return Err(format!(
-            "the certificate of {name} is valid only in {until}: check this machine's clock"
-        ));
+    if now_s < link.not_before_s() {
+        let until = ago(link.not_before_s() - now_s);
+        return Err(format!("{what} of {name} is valid only in {until}: check this machine's clock"));
     }
     Ok(())
 }
 
-/// The authority that has signed a node's certificate. The other nodes will accept it only if they trust that one.
-fn issuer_of(
-    chain: &[CertificateDer<'static>],
-    authorities: &[u8],
-    provider: &CryptoProvider,
-) -> Result<[u8; 32], String> {
-    let own = ParsedCertificate::try_from(&chain[0]).map_err(|error| error.to_string())?;
-    let (algorithms, now) = (provider.signature_verification_algorithms.all, UnixTime::now());
-    let mut why = String::new();
-    for authority in certificates_in(authorities)? {
-        let hash = sha256(&authority);
-        let mut alone = RootCertStore::empty();
-        alone.add(authority).map_err(|error| error.to_string())?;
-        match verify_server_cert_signed_by_trust_anchor(&own, &alone, &chain[1..], now, algorithms) {
-            Ok(()) => return Ok(hash),
-            Err(error) => why = error.to_string(),
+/// Lets a node call itself in memory. It finds what no verifier sees, such as a chain that is too large for a handshake.
+fn handshake(dialling: Arc<ClientConfig>, serving: Arc<ServerConfig>) -> Result<(), String> {
+    let words = |error| in_words(&error);
+    let mut from = Connection::from(ClientConnection::new(dialling, anywhere()).map_err(words)?);
+    let mut to = Connection::from(ServerConnection::new(serving).map_err(words)?);
+    while from.is_handshaking() || to.is_handshaking() {
+        let mut flight = Vec::new();
+        while from.wants_write() {
+            from.write_tls(&mut flight).map_err(|error| error.to_string())?;
         }
+        if flight.is_empty() {
+            return Err("it does not end".into());
+        }
+        let mut rest = flight.as_slice();
+        while !rest.is_empty() && to.read_tls(&mut rest).map_err(|error| error.to_string())? > 0 {
+            to.process_new_packets().map_err(words)?;
+        }
+        std::mem::swap(&mut from, &mut to);
     }
-    Err(format!("none of the authorities in {NODE_CA} has signed it: {why}"))
+    Ok(())
 }
 
 fn serving(
@@ -376,7 +460,12 @@ fn dialling(
         .dangerous()
         .with_custom_certificate_verifier(nodes)
         .with_client_auth_cert(chain, key)
-        .map_err(|error| error.to_string())?;
+        .map_err(|error| match error {
+            rustls::Error::InconsistentKeys(_) => {
+                format!("it is not the key of the first certificate in {CERT}")
+            }
+            other => other.to_string(),
+        })?;
     config.alpn_protocols = vec![GRPC.to_vec()];
     config.resumption = Resumption::disabled();
     config.enable_sni = false;

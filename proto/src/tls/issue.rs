@@ -4,15 +4,18 @@
 //! |---|---|
 //! | `authority` | the two authorities of a cluster, and what they sign |
 //! | [`files`] | writes keys and certificates |
+//! | `signing_request` | reads requests that other tools have made |
 
 mod authority;
 pub mod files;
+mod signing_request;
 
 use std::net::IpAddr;
 use std::path::Path;
 use std::time::Duration;
 
-pub use self::authority::{Authorities, Request};
+pub use self::authority::{Authorities, Request, Signed};
+use super::files::host_of;
 use super::{CERT, CLIENT_CA, KEY, NODE_CA, Name, Who};
 use crate::topology;
 
@@ -30,8 +33,7 @@ pub enum IssueError {
 /// The hosts of a node's addresses.
 fn hosts(node: &topology::Node) -> Vec<String> {
     let addresses = [Some(&node.client), Some(&node.peer), node.metrics.as_ref()];
-    let host =
-        |address: &String| address.rsplit_once(':').map(|(host, _)| host.trim_matches(['[', ']']).to_owned());
+    let host = |address: &String| host_of(address).map(str::to_owned);
     let mut hosts: Vec<String> = addresses.into_iter().flatten().filter_map(host).collect();
     if hosts.iter().any(|host| host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback())) {
         hosts.push("localhost".into());
@@ -60,8 +62,6 @@ pub fn write_node(
     valid: Duration,
 ) -> Result<Written, IssueError> {
     let request = Request::new(authorities.name_of(Who::Node(node.id)), hosts(node))?;
-    files::make_dir(dir)?;
-    files::replace(&dir.join(CLIENT_CA), authorities.clients_pem())?;
     write(authorities, dir, &request, valid)
 }
 
@@ -86,6 +86,9 @@ fn write(
 ) -> Result<Written, IssueError> {
     let (certificate, until) = authorities.sign(request, valid)?;
     files::make_dir(dir)?;
+    if matches!(request.name().who, Who::Node(_)) {
+        files::replace(&dir.join(CLIENT_CA), authorities.clients_pem())?;
+    }
     files::replace(&dir.join(NODE_CA), authorities.nodes_pem())?;
     files::replace_secret(&dir.join(KEY), &request.key_pem())?;
     files::replace(&dir.join(CERT), &certificate)?;

@@ -124,11 +124,14 @@ impl Subject {
 pub fn domain_of_authority(pem: &str) -> Result<(String, i64), String> {
     let found = certificates_in(pem.as_bytes())?;
     let (_, authority) = X509Certificate::from_der(&found[0]).map_err(|error| error.to_string())?;
-    let domain =
-        only_uri(&authority)?.strip_prefix(SCHEME).filter(|domain| is_word(domain)).map(str::to_owned);
-    let domain =
-        domain.filter(|_| authority.is_ca()).ok_or("the certificate is not that of a cluster's authority")?;
+    let domain = domain_of(&authority).filter(|_| authority.is_ca());
+    let domain = domain.ok_or("the certificate is not that of a cluster's authority")?;
     Ok((domain, authority.validity().not_after.timestamp()))
+}
+
+/// The trust domain that an authority's certificate names, if it names one.
+pub(super) fn domain_of(authority: &X509Certificate<'_>) -> Option<String> {
+    only_uri(authority).ok()?.strip_prefix(SCHEME).filter(|domain| is_word(domain)).map(str::to_owned)
 }
 
 /// All certificates of a PEM file; at least one.

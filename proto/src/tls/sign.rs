@@ -9,15 +9,17 @@ use rustls::crypto::aws_lc_rs;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 use rustls::server::danger::ClientCertVerifier as _;
-use x509_parser::prelude::{FromDer, X509Certificate};
+use x509_parser::prelude::{FromDer, SubjectPublicKeyInfo, X509Certificate};
 
 use super::files::{CERT, KEY, Loaded, Port, TlsError};
 use super::name::{Subject, Who, certificates_in};
+use super::verify::in_words;
 
 /// The kinds of keys that sign, with the hash of each. `openssl dgst -sha256 -sign` makes signatures that count, too.
-const SCHEMES: [SignatureScheme; 4] = [
+const SCHEMES: [SignatureScheme; 5] = [
     SignatureScheme::ECDSA_NISTP256_SHA256,
     SignatureScheme::ECDSA_NISTP384_SHA384,
+    SignatureScheme::ECDSA_NISTP521_SHA512,
     SignatureScheme::ED25519,
     SignatureScheme::RSA_PKCS1_SHA256,
 ];
@@ -50,7 +52,11 @@ pub fn sign(dir: &Path, text: &[u8]) -> Result<Vec<u8>, TlsError> {
 #[must_use]
 pub fn is_signed_by(certificate: &[u8], text: &[u8], signature: &[u8]) -> bool {
     let Ok((_, certificate)) = X509Certificate::from_der(certificate) else { return false };
-    let key = certificate.public_key().subject_public_key.data.as_ref();
+    is_signed_with(certificate.public_key(), text, signature)
+}
+
+pub(super) fn is_signed_with(key: &SubjectPublicKeyInfo<'_>, text: &[u8], signature: &[u8]) -> bool {
+    let key = key.subject_public_key.data.as_ref();
     // An algorithm refuses the keys of another one.
     let known = aws_lc_rs::default_provider().signature_verification_algorithms.all;
     known.iter().any(|algorithm| algorithm.verify_signature(key, text, signature).is_ok())
@@ -66,9 +72,9 @@ impl Loaded {
         let Subject { name, .. } = Subject::of(first)?;
         let others: Vec<CertificateDer<'_>> = rest.iter().map(|der| der.as_slice().into()).collect();
         let clients = self.callers(Port::Client).ok_or("this process is no node")?;
-        clients
-            .verify_client_cert(&first.as_slice().into(), &others, UnixTime::now())
-            .map_err(|error| format!("the certificate of {} is not accepted: {error}", name.who))?;
+        clients.verify_client_cert(&first.as_slice().into(), &others, UnixTime::now()).map_err(|error| {
+            format!("the certificate of {} is not accepted: {}", name.who, in_words(&error))
+        })?;
         if is_signed_by(first, text, signature) {
             Ok(name.who)
         } else {

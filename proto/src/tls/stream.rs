@@ -1,12 +1,11 @@
 //! Opens TLS on a connection, from either side.
 
 use std::io;
-use std::net::Ipv4Addr;
 use std::sync::Arc;
 
-use rustls::ClientConfig;
-use rustls::pki_types::ServerName;
+use rustls::{AlertDescription, ClientConfig};
 use tokio::io::{AsyncBufReadExt as _, AsyncRead, AsyncWrite};
+use tokio::net::TcpStream;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 pub use tokio_rustls::client::TlsStream;
@@ -15,12 +14,63 @@ pub use tokio_rustls::server::TlsStream as ServedStream;
 use super::files::{Loaded, Port};
 use super::name::Who;
 use super::shown::Shown;
+use super::verify::{anywhere, in_words};
 
 /// A caller's connection, and who the caller is.
 pub type Accepted<S> = (ServedStream<S>, Shown);
 
 fn failed(why: impl Into<String>) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, why.into())
+}
+
+/// One side speaks TLS, and the other does not.
+#[derive(Debug, Clone, Copy, thiserror::Error)]
+pub(crate) enum Mismatch {
+    #[error(
+        "the node speaks TLS, and this client has no certificates: give --certs DIR, or set TERCET_CERTS"
+    )]
+    NoCertificates,
+    #[error(
+        "the other side does not speak TLS: either it needs --certs, or this side must leave out --certs and TERCET_CERTS"
+    )]
+    NoTls,
+}
+
+/// Says why TLS was not opened, for whoever has called.
+fn explained(error: io::Error) -> io::Error {
+    use AlertDescription::{AccessDenied, CertificateExpired, DecryptError, UnknownCA};
+    let refused = |why: &str| failed(format!("the node refuses the certificate in cert.pem: {why}"));
+    match error.get_ref().and_then(|inner| inner.downcast_ref()) {
+        Some(rustls::Error::InvalidMessage(_)) => io::Error::new(io::ErrorKind::InvalidData, Mismatch::NoTls),
+        Some(why @ rustls::Error::InvalidCertificate(_)) => {
+            failed(format!("the node's certificate is not accepted by node-ca.pem: {}", in_words(why)))
+        }
+        Some(rustls::Error::AlertReceived(UnknownCA | DecryptError)) => refused(
+            "no authority that this port trusts has signed it (client ports trust client-ca.pem, peer ports node-ca.pem)",
+        ),
+        Some(rustls::Error::AlertReceived(CertificateExpired)) => {
+            refused("it or an intermediate one has expired, or is not valid yet by the node's clock")
+        }
+        Some(rustls::Error::AlertReceived(AccessDenied)) => {
+            refused("it is for another cluster, or this port is for another kind of caller")
+        }
+        _ => error,
+    }
+}
+
+/// Waits for a node's first byte, and leaves it unread. A port with TLS answers HTTP/2's preface with an alert.
+///
+/// # Errors
+/// The node speaks TLS, or has closed the connection.
+pub(crate) async fn ensure_plain(stream: &TcpStream) -> io::Result<()> {
+    // No first frame of HTTP/2 begins so: it would have more than a megabyte.
+    const ALERT: u8 = 21;
+    let mut first = [0];
+    match (stream.peek(&mut first).await?, first) {
+        (0, _) => Err(failed("the other side has closed the connection without a word")),
+        (_, [ALERT]) => Err(io::Error::new(io::ErrorKind::InvalidData, Mismatch::NoCertificates)),
+        _ => Ok(()),
+    }
 }
 
 /// Opens TLS to a node: to this one, or to any of the cluster. Returns when the node has accepted this process, too, with what it has
@@ -44,7 +94,7 @@ where
         return Err(failed(format!("{name} answers at the address of node {node}: check the addresses")));
     }
     // A node begins with its HTTP/2 settings.
-    if stream.fill_buf().await?.is_empty() {
+    if stream.fill_buf().await.map_err(explained)?.is_empty() {
         return Err(failed(format!("{name} has closed the connection")));
     }
     Ok((stream, shown))
@@ -65,13 +115,7 @@ async fn dial<S>(config: Arc<ClientConfig>, stream: S) -> io::Result<TlsStream<S
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
-    // Certificates are checked by their names, and the address is not sent.
-    let anywhere = ServerName::IpAddress(Ipv4Addr::UNSPECIFIED.into());
-    let opened = TlsConnector::from(config).connect(anywhere, stream).await;
-    opened.map_err(|error| match error.get_ref().and_then(|inner| inner.downcast_ref()) {
-        Some(rustls::Error::InvalidMessage(_)) => failed("the other side does not speak TLS"),
-        _ => error,
-    })
+    TlsConnector::from(config).connect(anywhere(), stream).await.map_err(explained)
 }
 
 /// Opens TLS for a caller at a port. The caller of this function sets the time limit.

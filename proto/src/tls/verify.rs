@@ -2,11 +2,13 @@
 //!
 //! Invariant: the chain is verified first, by rustls, and then the name.
 
+use std::net::Ipv4Addr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::verify_server_cert_signed_by_trust_anchor;
-use rustls::crypto::{CryptoProvider, verify_tls13_signature};
+use rustls::crypto::{CryptoProvider, aws_lc_rs, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
@@ -37,6 +39,62 @@ fn refused() -> Error {
 fn judge(certificate: &CertificateDer<'_>, domain: &str, kind: Kind) -> Result<Name, Error> {
     let Subject { name, .. } = Subject::of(certificate).map_err(|_| refused())?;
     if name.domain == domain && kind.includes(&name.who) { Ok(name) } else { Err(refused()) }
+}
+
+/// Certificates are checked by their names, and the address is not sent.
+pub(super) fn anywhere() -> ServerName<'static> {
+    ServerName::IpAddress(Ipv4Addr::UNSPECIFIED.into())
+}
+
+pub(super) fn unix_time(at_s: i64) -> UnixTime {
+    UnixTime::since_unix_epoch(Duration::from_secs(u64::try_from(at_s).unwrap_or(0)))
+}
+
+pub(super) fn store_of(authorities: &[CertificateDer<'static>]) -> Result<RootCertStore, String> {
+    let mut store = RootCertStore::empty();
+    for authority in authorities {
+        store.add(authority.clone()).map_err(|error| error.to_string())?;
+    }
+    Ok(store)
+}
+
+/// Asks the verifiers whether the holder of a certificate is let in at this time: a client as a caller, a node also as a server.
+///
+/// # Errors
+/// Who refuses it, and why.
+pub(super) fn accepts(
+    holder: &Name,
+    certificate: &CertificateDer<'_>,
+    intermediates: &[CertificateDer<'_>],
+    authorities: &[CertificateDer<'static>],
+    at_s: i64,
+) -> Result<(), String> {
+    let (authorities, provider) = (store_of(authorities)?, Arc::new(aws_lc_rs::default_provider()));
+    let (kind, at) =
+        (if Kind::Nodes.includes(&holder.who) { Kind::Nodes } else { Kind::Clients }, unix_time(at_s));
+    let callers = Callers::new(authorities.clone(), &holder.domain, kind, provider.clone())?;
+    if kind == Kind::Nodes {
+        NodesOnly { authorities, domain: holder.domain.clone(), provider }
+            .verify_server_cert(certificate, intermediates, &anywhere(), &[], at)
+            .map_err(|error| format!("whoever calls this node would refuse it: {}", in_words(&error)))?;
+    }
+    let called = callers.verify_client_cert(certificate, intermediates, at);
+    called.map(drop).map_err(|error| format!("the nodes that it calls would refuse it: {}", in_words(&error)))
+}
+
+/// Why a verifier has refused a certificate.
+pub(super) fn in_words(error: &Error) -> String {
+    match error {
+        Error::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::BadSignature) => {
+            "none of the trusted authorities has signed it".into()
+        }
+        Error::InvalidCertificate(CertificateError::ApplicationVerificationFailure) => {
+            "it is for another cluster, or for another kind of process".into()
+        }
+        Error::InvalidCertificate(CertificateError::Other(why)) => format!("its chain breaks a rule: {why}"),
+        Error::InvalidCertificate(why) => why.to_string(),
+        other => other.to_string(),
+    }
 }
 
 /// Accepts the nodes of one cluster, at whatever address they answer.

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use serde_json::json;
-use tercet_proto::tls::{CERT, NODE_CA, Subject, certificates_in, domain_of_authority, now_s};
+use tercet_proto::tls::{CERT, NODE_CA, Subject, certificates_in, domain_of_authority, expiry_of, now_s};
 use tercet_proto::v1;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
@@ -41,8 +41,8 @@ Examples:
   tercet certs check --days 30
   tercet certs check --without old-ca/node-ca.pem
 
-Exit code 5 if a certificate expires within that time, if a node does not use its new files, or if a node still needs an authority that is
-to go. To replace an authority: let all nodes trust both, replace all certificates, then remove the old one.")]
+Exit code 5 if a node's certificate, one above it or the clients' authority expires within that time, if clients or other nodes would refuse a
+node, if a node does not use its new files, or if it still needs an authority that is to go. To replace an authority: let all nodes trust both, replace all certificates, then remove the old one.")]
 pub(crate) struct CheckArgs {
     #[command(flatten)]
     endpoint: EndpointArgs,
@@ -93,9 +93,14 @@ fn in_dir(dir: &Path) -> Result<Found, Failure> {
         return Ok(Found { place, name: domain, expires_at_s, serial: String::new(), note });
     }
     let chain = certificates_in(files::read(&dir.join(CERT))?.as_bytes()).map_err(wrong)?;
+    // A directory that was made by `certs csr` may have no authorities yet.
+    let authorities = std::fs::read(dir.join(NODE_CA)).ok().and_then(|pem| certificates_in(&pem).ok());
+    let expiry = expiry_of(&chain, &authorities.unwrap_or_default(), now_s()).map_err(wrong)?;
     let Subject { name, serial, not_after_s, .. } = Subject::of(&chain[0]).map_err(wrong)?;
-    let note = if not_after_s <= now_s() { "EXPIRED" } else { "" }.into();
-    Ok(Found { place, name: name.to_string(), expires_at_s: not_after_s, serial, note })
+    let expired = (expiry.not_after_s <= now_s()).then(|| "EXPIRED".to_owned());
+    let limited = (expiry.not_after_s < not_after_s).then(|| format!("ends with {}", expiry.what));
+    let note = expired.into_iter().chain(limited).collect::<Vec<_>>().join(": ");
+    Ok(Found { place, name: name.to_string(), expires_at_s: expiry.not_after_s, serial, note })
 }
 
 fn of_node(node: &v1::NodeInfo, status: Option<&v1::NodeStatus>) -> Found {
@@ -115,7 +120,7 @@ fn of_node(node: &v1::NodeInfo, status: Option<&v1::NodeStatus>) -> Found {
             name: used.name.clone(),
             expires_at_s: used.expires_at_s,
             serial: used.serial.clone(),
-            note: used.fault.clone(),
+            note: if used.fault.is_empty() { used.flaws.join("; ") } else { used.fault.clone() },
         },
     }
 }
@@ -142,19 +147,40 @@ pub(super) async fn show(args: ShowArgs) -> Result<(), Failure> {
     print(&table(&columns, &rows))
 }
 
-/// What is wrong with a node's certificate.
-fn fault(status: Option<&v1::NodeStatus>, days: u32, without: Option<&str>) -> Option<String> {
-    let Some(status) = status else { return Some("does not answer: nobody knows what it needs".into()) };
-    let Some(used) = &status.certificate else { return Some("speaks without TLS".into()) };
+/// What is wrong with a node's certificates, which have to last until `until_s`.
+fn faults_of(view: &NodeView, all: &[NodeView], until_s: i64, without: Option<&str>) -> Vec<String> {
+    let used = match view.status.as_ref().map(|status| &status.certificate) {
+        Err(why) => return vec![format!("does not answer: nobody knows what it needs ({why})")],
+        Ok(None) => return vec!["speaks without TLS".into()],
+        Ok(Some(used)) => used,
+    };
+    let mut faults = Vec::new();
     if !used.fault.is_empty() {
-        return Some(format!("does not use its new files: {}", used.fault));
+        faults.push(format!("does not use its new files: {}", used.fault));
     }
     if without == Some(used.issuer.as_str()) {
-        return Some("has a certificate of that authority".into());
+        faults.push("has a certificate of that authority".into());
     }
-    let left_s = used.expires_at_s - now_s();
-    (left_s < i64::from(days) * 86_400)
-        .then(|| format!("has a certificate that expires at {}", date(used.expires_at_s)))
+    if used.expires_at_s < until_s {
+        let with =
+            if used.expiring.is_empty() { String::new() } else { format!(" (the end of {})", used.expiring) };
+        faults.push(format!("has a certificate that expires at {}{with}", date(used.expires_at_s)));
+    }
+    if (1..until_s).contains(&used.client_authority_expires_at_s) {
+        let at = date(used.client_authority_expires_at_s);
+        faults.push(format!("has no authority for clients that lasts beyond {at}"));
+    }
+    faults.extend(used.flaws.iter().map(|flaw| format!("has unfit certificates: {flaw}")));
+    let distrusts = |other: &&NodeView| {
+        let theirs = other.status.as_ref().ok().and_then(|status| status.certificate.as_ref());
+        theirs.is_some_and(|theirs| !theirs.authorities.contains(&used.issuer))
+    };
+    let others: Vec<&str> = all.iter().filter(distrusts).map(|other| other.info.name.as_str()).collect();
+    if !others.is_empty() {
+        faults
+            .push(format!("has a certificate whose authority is not in {NODE_CA} of {}", others.join(", ")));
+    }
+    faults
 }
 
 /// The nodes that have to be asked. The topology also has those that were removed, and these may have been switched off.
@@ -174,10 +200,11 @@ pub(super) async fn check(args: CheckArgs) -> Result<(), Failure> {
     let views = gather(&args.endpoint.connect()?).await?;
     let mut faults = Vec::new();
     for view in present(&views) {
-        match fault(view.status.as_ref().ok(), args.days, without.as_deref()) {
-            Some(fault) => faults.push(format!("{} {fault}", view.info.name)),
-            None => print(&format!("{} ok", view.info.name))?,
+        let own = faults_of(view, &views, now_s() + i64::from(args.days) * 86_400, without.as_deref());
+        if own.is_empty() {
+            print(&format!("{} ok", view.info.name))?;
         }
+        faults.extend(own.iter().map(|fault| format!("{} {fault}", view.info.name)));
     }
     if faults.is_empty() { Ok(()) } else { Err(Failure::new(Exit::Verification, faults.join("; "))) }
 }
@@ -234,5 +261,41 @@ mod tests {
             [2, 3],
             "without a leader nobody knows who has left"
         );
+    }
+
+    /// A node is ok only if it answers, uses its files, and everybody accepts it for as long as was asked.
+    #[test]
+    fn every_reason_to_replace_a_certificate_is_named() {
+        let sound = v1::Certificate {
+            expires_at_s: 100,
+            issuer: "new".into(),
+            authorities: vec!["new".into(), "old".into()],
+            ..Default::default()
+        };
+        let view = |name: &str, certificate| NodeView {
+            info: v1::NodeInfo { name: name.into(), ..Default::default() },
+            status: Ok(v1::NodeStatus { certificate, ..Default::default() }),
+        };
+        let with = |change: fn(&mut v1::Certificate)| {
+            let mut certificate = sound.clone();
+            change(&mut certificate);
+            view("a1", Some(certificate))
+        };
+        let rows = [
+            (with(|_| {}), ""),
+            (with(|used| used.expires_at_s = 99), "expires at"),
+            (with(|used| used.client_authority_expires_at_s = 99), "no authority for clients"),
+            (with(|used| used.fault = "garbage".into()), "does not use its new files: garbage"),
+            (with(|used| used.flaws = vec!["no host".into()]), "unfit certificates: no host"),
+            (with(|used| used.issuer = "old".into()), "of that authority"),
+            (with(|used| used.issuer = "newer".into()), "not in node-ca.pem of b1"),
+            (view("a1", None), "without TLS"),
+            (NodeView { status: Err("refused".into()), ..view("a1", None) }, "does not answer"),
+        ];
+        for (own, said) in rows {
+            let faults = faults_of(&own, &[view("b1", Some(sound.clone()))], 100, Some("old"));
+            assert_eq!(faults.len(), usize::from(!said.is_empty()), "{said}: {faults:?}");
+            assert!(faults.concat().contains(said), "{said}: {faults:?}");
+        }
     }
 }

@@ -4,7 +4,9 @@
 //! so the log decides that an approved call succeeds once, whichever nodes are asked.
 //!
 //! Invariants: signatures and roles are judged by the access table that this node follows at the moment of the call, and not only when the
-//! approval is handed in; a call that has failed may be made again, one that has succeeded may not.
+//! approval is handed in; `attempt` decides whether an approved call may begin.
+
+mod attempt;
 
 use std::sync::Arc;
 
@@ -16,23 +18,19 @@ use tercet_proto::tls::Subject;
 use tercet_proto::v1;
 use tonic::{Code, Status};
 
+pub(super) use self::attempt::{Attempt, Turn, keep_answer};
 use super::record::{PAYLOAD_BYTES_MAX, append, entry};
 use super::refuse;
 use crate::access::Table;
-use crate::approval::{Asked, Call, DONE, Here};
-use crate::audit::END;
+use crate::approval::{Asked, Call, Here};
 use crate::clock::now_us;
 use crate::data_dir::{hex, unhex};
-use crate::epoch::Record;
+use crate::epoch::{Record, Standing};
 use crate::node::Node;
 
-/// So often may an approved call be begun.
-const ATTEMPTS_MAX: u32 = 20;
 /// The most signatures of an approval, and the most bytes of certificates under them.
 const SIGNATURES_MAX: usize = 8;
 const CERTIFICATES_BYTES_MAX: usize = 6 << 10;
-/// No call takes longer. After this time one without an outcome has ended with its node.
-const CALL_LASTS_US: i64 = 60_000_000;
 
 fn refused(why: impl Into<String>) -> Refusal {
     Refusal::new(Reason::ApprovalNeeded, "", why)
@@ -134,7 +132,7 @@ fn ensure_requester(asked: &Asked, caller: Option<&str>) -> Result<(), Refusal> 
     }
 }
 
-/// Lets a call pass if it needs no approval, or has one. `operation` is the key of its intent.
+/// Lets a call pass if it needs no approval, or has one.
 ///
 /// # Errors
 /// APPROVAL_NEEDED; the journal `_audit` cannot be read or written.
@@ -143,12 +141,12 @@ pub(super) async fn ensure(
     author: Option<&Arc<str>>,
     nonce: Option<&str>,
     call: &Call,
-    operation: &str,
-) -> Result<(), Status> {
-    let Some(table) = node.access.borrow().clone() else { return Ok(()) };
+    attempt: &Attempt,
+) -> Result<Turn, Status> {
+    let Some(table) = node.access.borrow().clone() else { return Ok(Turn::Free) };
     let needed = call.needs(table.approvals());
     if needed == 0 {
-        return Ok(());
+        return Ok(Turn::Free);
     }
     let nonce = nonce.ok_or_else(|| refuse(missing(needed)))?;
     let known = entry(node, &format!("approval/{nonce}")).await?.and_then(|(_, told)| read(&told));
@@ -156,7 +154,7 @@ pub(super) async fn ensure(
     let asked = sound(node, &table, &known).map_err(refused).map_err(refuse)?;
     ensure_requester(&asked, author.map(|author| &**author)).map_err(refuse)?;
     let at = position(&asked, call).map_err(refuse)?;
-    use_up(node, author, &format!("approval/{nonce}/{at}"), operation).await
+    attempt.begin(node, author, &format!("approval/{nonce}/{at}")).await
 }
 
 fn position(asked: &Asked, call: &Call) -> Result<usize, Refusal> {
@@ -166,36 +164,6 @@ fn position(asked: &Asked, call: &Call) -> Result<usize, Refusal> {
             "something else was approved than this call: ask again, with all the arguments that you use now";
         refused(format!("{why} ({})", call.call))
     })
-}
-
-/// Notes that an approved call begins now. Nobody else can note the same.
-async fn use_up(
-    node: &Node,
-    author: Option<&Arc<str>>,
-    approved: &str,
-    operation: &str,
-) -> Result<(), Status> {
-    for attempt in 1..=ATTEMPTS_MAX {
-        let key = format!("{approved}/{attempt}");
-        let noted = append(node, author.cloned(), key.clone(), &json!({ "operation": operation })).await;
-        match noted {
-            Err(status) if status.code() == Code::AlreadyExists => {}
-            noted => return noted.map(drop),
-        }
-        let Some((began_us, before)) = entry(node, &key).await? else { continue };
-        let before = before["operation"].as_str().unwrap_or_default();
-        let ended = entry(node, &format!("{before}{END}")).await?.map(|(_, ended)| ended);
-        match ended.as_ref().and_then(|ended| ended["outcome"].as_str()) {
-            Some("refused" | "unknown") => {}
-            None if now_us().saturating_sub(began_us) > CALL_LASTS_US => {}
-            None => return Err(refuse(refused(format!("it is being done already ({before})")))),
-            Some(_) => {
-                let why = format!("it was approved once, and was done ({before})");
-                return Err(refuse(refused(why).with(DONE, before)));
-            }
-        }
-    }
-    Err(refuse(refused(format!("it was tried {ATTEMPTS_MAX} times: ask again"))))
 }
 
 /// Checks the approval of a takeover. There is no majority yet that could write it down, so it becomes a part of the takeover record.
@@ -212,7 +180,7 @@ pub(super) fn ensure_takeover(
         .map_err(|error| Refusal::new(Reason::Internal, "", error.to_string()))?;
     let needed = call.needs(table.approvals());
     // One that was begun has been approved, and the node has kept that.
-    if needed == 0 || request.resume {
+    if needed == 0 || request.resume || (caller.is_some() && has_begun_this_epoch(node, request)) {
         return Ok(());
     }
     let approval = request.approval.as_ref().ok_or_else(|| missing(needed))?;
@@ -221,6 +189,17 @@ pub(super) fn ensure_takeover(
         ensure_requester(&asked, caller)?;
     }
     position(&asked, &call).map(drop)
+}
+
+/// Whether this very request has begun the node's epoch. Its approval is for the epoch before; asking again only repeats the answer.
+fn has_begun_this_epoch(node: &Node, request: &v1::TakeoverRequest) -> bool {
+    let state = node.identity.epoch();
+    let confirmed = state.record.as_ref().filter(|_| state.standing != Standing::Pledged);
+    confirmed.is_some_and(|record| {
+        record.plan_hash().as_slice() == request.plan_hash.as_ref()
+            && v1::TakeoverRequest::decode(record.confirmed_by.as_slice())
+                .is_ok_and(|first| first == *request)
+    })
 }
 
 /// Checks for another survivor that the takeover was approved that this node is asked to pledge to.

@@ -24,10 +24,12 @@ use tonic::codegen::http::{HeaderMap, Request, Response};
 use tonic::{Code, Status};
 use tower::Service;
 
+use super::approve::{Attempt, Turn};
 use super::record::{PAYLOAD_BYTES_MAX, append};
 use super::{approve, refuse};
 use crate::approval::Call;
 use crate::audit::{END, JOURNAL, Numbers};
+use crate::clock::now_us;
 use crate::data_dir::hex;
 use crate::node::Node;
 
@@ -164,6 +166,7 @@ where
     };
     let approval =
         parts.headers.get(APPROVAL_METADATA).and_then(|nonce| nonce.to_str().ok()).map(str::to_owned);
+    let mut attempt = Attempt::of(&parts.headers, &asked, now_us());
     let request = Request::from_parts(parts, Body::new(Full::new(message)));
     let Some(operation) = operation else {
         return service.call(request).await;
@@ -178,16 +181,22 @@ where
     };
     let approved = match &intent {
         Some(key) if !operation.is_continued => {
-            approve::ensure(&node, author.as_ref(), approval.as_deref(), &operation.call, key).await
+            attempt.operation.clone_from(key);
+            approve::ensure(&node, author.as_ref(), approval.as_deref(), &operation.call, &attempt).await
         }
         // A takeover's own service looks at its approval.
-        _ => Ok(()),
+        _ => Ok(Turn::Free),
     };
-    let response = match approved {
-        Ok(()) => service.call(request).await?,
-        Err(status) => status.into_http(),
+    let (response, more) = match approved {
+        Ok(Turn::Free) => (service.call(request).await?, None),
+        Ok(Turn::First) => approve::keep_answer(service.call(request).await?).await,
+        Ok(Turn::Repeats { operation, answer }) => (answer, Some(("repeats", operation))),
+        Err(status) => (status.into_http(), None),
     };
-    let outcome = outcome_of(response.headers());
+    let mut outcome = outcome_of(response.headers());
+    if let Some((field, value)) = more {
+        outcome[field] = value.into();
+    }
     let written = match intent {
         Some(key) => append(&node, author, format!("{key}{END}"), &outcome).await.map(drop),
         None => {

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tercet_proto::tls::Certs;
+use tercet_proto::topology;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
@@ -12,6 +13,18 @@ use crate::node::Node;
 
 /// How often the files are looked at.
 const LOOK: Duration = Duration::from_secs(10);
+
+/// Tells the certificates whose they are, and logs which clients cannot use them.
+pub(super) fn serve_as(certs: &Certs, node: &topology::Node) {
+    certs.serve_as(node);
+    for flaw in certs.flaws() {
+        tracing::error!(
+            "node {}: the certificates in {} are unfit: {flaw}",
+            node.name,
+            certs.dir().display()
+        );
+    }
+}
 
 /// Looks after the certificates until the node stops.
 pub(super) fn keep(tasks: &mut JoinSet<()>, node: &Arc<Node>) {

@@ -3,21 +3,25 @@
 //! They are independent of each other, because each port trusts only one of them (docs/design/security.md).
 //!
 //! Invariants: a certificate is for one name in the authorities' cluster, and says what it may be used for; nothing else in a request
-//! counts; it never outlives its authority.
+//! counts; it never outlives its authority; it is handed out only after the nodes' verifiers have accepted it.
 
 use std::path::Path;
 use std::time::Duration;
 
-use crate::tls::{CLIENT_CA, NODE_CA, Name, Who, domain_of_authority};
+use crate::tls::chain::{Link, Place};
+use crate::tls::flaw::OF_NODES;
+use crate::tls::verify::accepts;
+use crate::tls::{CLIENT_CA, Flaw, NODE_CA, Name, Who, certificates_in, domain_of_authority};
 use rcgen::{
-    BasicConstraints, CertificateParams, CertificateSigningRequestParams, DistinguishedName, DnType,
-    ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose, PublicKeyData, SanType, SerialNumber,
+    BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer,
+    KeyPair, KeyUsagePurpose, PublicKeyData, SanType, SerialNumber,
 };
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
 use super::IssueError;
 use super::files;
+use super::signing_request::SigningRequest;
 
 const NODE_CA_KEY: &str = "node-ca.key";
 const CLIENT_CA_KEY: &str = "client-ca.key";
@@ -28,7 +32,7 @@ fn failed(error: &dyn std::fmt::Display) -> IssueError {
     IssueError::Failed(format!("certificates: {error}"))
 }
 
-/// The name that people see in tools. Tercet never reads it.
+/// The name that people see in tools. It gives nobody a right.
 fn titled(title: String) -> DistinguishedName {
     let mut name = DistinguishedName::new();
     name.push(DnType::CommonName, title);
@@ -44,6 +48,11 @@ fn serial() -> SerialNumber {
 
 fn uri(text: String) -> Result<SanType, IssueError> {
     Ok(SanType::URI(text.try_into().map_err(|error| failed(&error))?))
+}
+
+/// The end of a span of time, or the last date that a certificate can have.
+fn end(now: OffsetDateTime, valid: Duration) -> OffsetDateTime {
+    now.saturating_add(valid.try_into().unwrap_or(time::Duration::MAX))
 }
 
 /// One authority.
@@ -63,7 +72,7 @@ impl Authority {
         params.subject_alt_names = vec![uri(format!("spiffe://{domain}"))?];
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-        (params.not_before, params.not_after) = (now - BACKDATED, now + valid);
+        (params.not_before, params.not_after) = (now - BACKDATED, end(now, valid));
         params.serial_number = Some(serial());
         let pem = params.self_signed(&key).map_err(|error| failed(&error))?.pem();
         Self::of(pem, key.serialize_pem())
@@ -81,10 +90,14 @@ impl Authority {
         &self,
         name: &Name,
         hosts: Vec<SanType>,
-        key: &impl PublicKeyData,
+        (key, key_der): (&impl PublicKeyData, &[u8]),
         valid: Duration,
     ) -> Result<(String, String), IssueError> {
         let now = OffsetDateTime::now_utc();
+        if now >= self.not_after {
+            let why = "the authority has expired: make new ones with `tercet certs init --after`";
+            return Err(IssueError::Input(why.into()));
+        }
         let mut params = CertificateParams::default();
         params.distinguished_name = titled(name.who.to_string());
         params.subject_alt_names = std::iter::once(uri(name.to_string())?).chain(hosts).collect();
@@ -96,9 +109,19 @@ impl Authority {
         params.use_authority_key_identifier_extension = true;
         params.serial_number = Some(serial());
         params.not_before = now - BACKDATED.min(valid / 10);
-        params.not_after = (now + valid).min(self.not_after);
+        params.not_after = end(now, valid).min(self.not_after);
         let until = params.not_after.replace_nanosecond(0).map_err(|error| failed(&error))?;
         let signed = params.signed_by(key, &self.issuer).map_err(|error| failed(&error))?;
+        let made = Link::read(signed.der(), Place::Own).map_err(|why| failed(&why))?;
+        if made.parsed.public_key().raw != key_der {
+            return Err(failed(&"the certificate would be for another key"));
+        }
+        let authorities = certificates_in(self.pem.as_bytes()).map_err(|why| failed(&why))?;
+        accepts(name, signed.der(), &[], &authorities, now.unix_timestamp()).map_err(|why| {
+            IssueError::Input(format!(
+                "no certificate is made, because {why}; is the authority's key that of the first certificate in its .pem file?"
+            ))
+        })?;
         Ok((signed.pem(), until.format(&Rfc3339).map_err(|error| failed(&error))?))
     }
 }
@@ -143,6 +166,22 @@ impl Request {
     }
 }
 
+/// The certificate for a request that was made elsewhere.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Signed {
+    /// The certificate.
+    pub pem: String,
+    /// Whom it is for.
+    pub name: Name,
+    /// Its host names and addresses.
+    pub hosts: Vec<String>,
+    /// The end of its validity, in RFC 3339.
+    pub until: String,
+    /// Why some clients will refuse a node with this key.
+    pub flaw: Option<Flaw>,
+}
+
 /// The authorities of one cluster.
 pub struct Authorities {
     domain: String,
@@ -172,7 +211,7 @@ impl Authorities {
     }
 
     fn of_domain(domain: String, valid: Duration) -> Result<Self, IssueError> {
-        let nodes = Authority::make(&domain, "nodes", valid)?;
+        let nodes = Authority::make(&domain, OF_NODES, valid)?;
         Ok(Self { nodes, clients: Authority::make(&domain, "clients", valid)?, domain })
     }
 
@@ -226,35 +265,28 @@ impl Authorities {
 
     /// Signs; returns the certificate, and until when it is valid.
     pub(super) fn sign(&self, request: &Request, valid: Duration) -> Result<(String, String), IssueError> {
-        self.of(&request.name.who).sign(&request.name, request.hosts()?, &request.key, valid)
+        let key = (&request.key, &request.key.subject_public_key_info()[..]);
+        self.of(&request.name.who).sign(&request.name, request.hosts()?, key, valid)
     }
 
-    /// Signs a request that was made elsewhere; returns also whom it is for.
+    /// Signs a request that was made elsewhere; returns also whom it is for, and until when.
     pub fn sign_request(
         &self,
         pem: &str,
         valid: impl Fn(&Who) -> Duration,
     ) -> Result<(String, Name, String), IssueError> {
+        self.sign_file(pem.as_bytes(), valid).map(|signed| (signed.pem, signed.name, signed.until))
+    }
+
+    /// Signs the request in a file, in PEM or DER.
+    pub fn sign_file(&self, file: &[u8], valid: impl Fn(&Who) -> Duration) -> Result<Signed, IssueError> {
         let wrong = |why: String| IssueError::Input(format!("the request: {why}"));
-        let request =
-            CertificateSigningRequestParams::from_pem(pem).map_err(|error| wrong(error.to_string()))?;
-        let (mut names, mut hosts) = (Vec::new(), Vec::new());
-        for san in request.params.subject_alt_names {
-            match san {
-                SanType::URI(uri) => names.push(uri.as_str().to_owned()),
-                SanType::DnsName(_) | SanType::IpAddress(_) => hosts.push(san),
-                _ => return Err(wrong("it has names that a certificate here cannot have".into())),
-            }
-        }
-        let [name] = names.as_slice() else {
-            return Err(wrong("it does not have exactly one URI name".into()));
-        };
-        let name: Name = name.parse().map_err(wrong)?;
+        let SigningRequest { name, hosts, names, key, key_der, flaw } =
+            SigningRequest::read(file, &self.domain).map_err(wrong)?;
         if name.domain != self.domain {
             return Err(wrong(format!("it is for {name}, and these are the authorities of {}", self.domain)));
         }
-        let valid = valid(&name.who);
-        let (certificate, until) = self.of(&name.who).sign(&name, hosts, &request.public_key, valid)?;
-        Ok((certificate, name, until))
+        let (pem, until) = self.of(&name.who).sign(&name, names, (&key, &key_der), valid(&name.who))?;
+        Ok(Signed { pem, name, hosts, until, flaw })
     }
 }
