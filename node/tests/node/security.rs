@@ -113,8 +113,13 @@ impl Secured {
     async fn apply(&self, toml: &str) {
         let admin = self.client("human/sec");
         let follows = admin.access().await.expect("the table").version;
-        // The table may end the connection before the answer comes.
-        drop(admin.set_access(v1::SetAccessRequest { toml: marked(toml, follows), follows }).await);
+        let request = v1::SetAccessRequest { toml: marked(toml, follows), follows };
+        wait_for("the table is applied", || async {
+            // The table may end the connection before the answer comes.
+            println!("{:?}", admin.set_access(request.clone()).await.map(|table| table.version));
+            admin.access().await.ok().filter(|table| table.toml == request.toml)
+        })
+        .await;
         let marker = format!("svc/after-{follows}");
         for node in self.cluster.servers.keys() {
             let (marker, stranger) = (self.client_at(node, &marker), self.client_at(node, "svc/stranger"));

@@ -322,7 +322,7 @@ fn voters_that_were_in_force_behind_the_position_count() {
     let above = tempfile::tempdir().expect("a directory");
     let entry = |key| (1, TAG_PROPOSAL, proposal(0, &[key], &[]));
     let fewer = (1, TAG_MEMBERSHIP, membership_of(&[1, 3, 5], &[1, 3, 5]));
-    let ahead = vec![entry("both"), fewer, entry("in question")];
+    let ahead = [entry("both"), fewer, entry("in question")];
     let dir = |node, records: usize| data_dir_of(above.path(), node, node, ahead[..records].to_vec());
     let dirs = [dir(1, 3), dir(2, 1), dir(3, 3), dir(4, 1)];
     assert_eq!(found(&dirs), [row("in question", Some(2), Evidence::Possible)]);
@@ -350,4 +350,15 @@ fn class_geo_can_have_been_acknowledged_without_the_remote_site_only_if_the_log_
         let dirs = [1, 2, 3, 4].map(|node| data_dir_of(above.path(), node, node, records.to_vec()));
         assert_eq!(found(&dirs), [row("geo", Some(2), expected)], "{before:?}");
     }
+}
+
+#[test]
+fn a_gap_may_hide_a_change_of_the_voters_that_makes_earlier_entries_possible() {
+    let above = tempfile::tempdir().expect("a directory");
+    let longer = [AHEAD, &[(1, 0, &["the lost part"]), (1, 0, &[])]].concat();
+    let written = |node| if node == 1 { &longer[..] } else { &AHEAD[..1] };
+    let dirs = [1, 2, 3, 4].map(|node| data_dir(above.path(), node, written(node)));
+    assert_eq!(found(&dirs)[0], row("in question", Some(2), Evidence::NotAcknowledged));
+    damage(&dirs[0], "the lost part", |bytes, at| bytes[at] ^= 1);
+    assert_eq!(found(&dirs), [row("in question", Some(2), Evidence::Possible)]);
 }
