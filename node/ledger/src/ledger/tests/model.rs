@@ -1,8 +1,11 @@
 //! Random logs with checkpoints and restarts at random moments, against a naive model that keeps whole entries.
+//!
+//! The seed is fixed, so every run finds the same faults. `PROPTEST_RNG_SEED` and `PROPTEST_CASES` search further.
 
 use std::collections::{BTreeMap, HashMap};
 
 use proptest::prelude::*;
+use proptest::test_runner::RngSeed;
 use tercet_proto::canonical::{
     BusinessDate, EntryHasher, EntryView, JournalRules, JournalSettings, Refused, chain, encode_entry, sha256,
 };
@@ -22,11 +25,12 @@ use crate::ledger::{
 };
 
 const JOURNALS: [&str; 3] = ["alpha", "beta", "gamma"];
+const CURRENCIES: [&str; 2] = ["CZK", "EUR"];
 
 /// One entry of a random request: few keys and few contents, so that replays and conflicts are common.
 #[derive(Debug, Clone)]
 struct Draft {
-    key: u8,
+    key: u16,
     kind: u8,
     amount: i64,
     account: u8,
@@ -34,6 +38,8 @@ struct Draft {
     target: u8,
     fault: u8,
     limit: i64,
+    /// The currencies of its postings or limits.
+    currencies: &'static [&'static str],
 }
 
 #[derive(Debug, Clone)]
@@ -54,9 +60,17 @@ enum Event {
     Restart,
 }
 
+/// Mostly amounts near the small limits. The others overflow 64 bits together, or are no floats.
+fn amount() -> impl Strategy<Value = i64> {
+    let extremes = vec![(1 << 53) + 1, 1 << 62, i64::MAX - 1, i64::MAX];
+    prop_oneof![12 => 1..4_i64, 2 => 4..1_000_i64, 2 => prop::sample::select(extremes), 1 => 1..=i64::MAX]
+}
+
 fn draft() -> impl Strategy<Value = Draft> {
-    (0..90_u8, 0..40_u8, 1..4_i64, 0..6_u8, 0..40_u8, 0..60_u8, -6..6_i64).prop_map(
-        |(key, kind, amount, account, target, fault, limit)| Draft {
+    let currencies =
+        prop::sample::select(vec![&CURRENCIES[..1], &CURRENCIES[..1], &CURRENCIES[1..], &CURRENCIES[..]]);
+    (0..90_u16, 0..40_u8, amount(), 0..6_u8, 0..40_u8, 0..60_u8, -6..6_i64, currencies).prop_map(
+        |(key, kind, amount, account, target, fault, limit, currencies)| Draft {
             key,
             kind,
             amount,
@@ -64,13 +78,28 @@ fn draft() -> impl Strategy<Value = Draft> {
             target,
             fault,
             limit,
+            currencies,
         },
     )
+}
+
+/// A hold, post or void on one account, with a key of its own. What is freed twice shows only where another hold is open beside it.
+fn hold_draft() -> impl Strategy<Value = Draft> {
+    let kinds = prop::sample::select(vec![18, 18, 18, 22, 22, 25, 25]);
+    (draft(), 1_000..u16::MAX, kinds, 15..60_u8).prop_map(|(draft, key, kind, fault)| Draft {
+        key,
+        kind,
+        fault,
+        account: 0,
+        ..draft
+    })
 }
 
 fn step() -> impl Strategy<Value = Step> {
     prop_oneof![
         8 => (0..3_usize, prop::collection::vec(draft(), 1..6), prop::bool::weighted(0.3))
+            .prop_map(|(journal, drafts, records)| Step::Append { journal, drafts, records }),
+        4 => (prop_oneof![3 => Just(0), 1 => 1..3_usize], prop::collection::vec(hold_draft(), 1..3), any::<bool>())
             .prop_map(|(journal, drafts, records)| Step::Append { journal, drafts, records }),
         2 => (0..3_usize, prop::bool::weighted(0.2))
             .prop_map(|(journal, other_settings)| Step::Create { journal, other_settings }),
@@ -130,15 +159,18 @@ fn entry(draft: &Draft, journal: &ModelJournal, pending: &[Entry]) -> Entry {
         2..12 => journal.date_before.to_string(),
         _ => oracle.date().to_string(),
     };
-    let currency = if draft.fault == 12 { "USD" } else { "CZK" };
-    let posting = |account: String, side: Side| Posting {
-        account,
+    let currencies = if draft.fault == 12 { &["USD"] } else { draft.currencies };
+    let posting = |number: u8, side: Side, currency: &str| Posting {
+        account: account(number),
         side: side.into(),
         amount: draft.amount,
         currency: currency.into(),
     };
-    let postings =
-        |from: u8, to: u8| vec![posting(account(from), Side::Debit), posting(account(to), Side::Credit)];
+    let postings = |from: u8, to: u8| {
+        let pair =
+            |currency: &&str| [posting(from, Side::Debit, currency), posting(to, Side::Credit, currency)];
+        currencies.iter().flat_map(pair).collect()
+    };
     let (from, to) = (draft.account, draft.account + draft.target % 5 + 1);
     let mut entry = Entry {
         key: format!("key-{}", draft.key),
@@ -204,18 +236,20 @@ fn entry(draft: &Draft, journal: &ModelJournal, pending: &[Entry]) -> Entry {
             // Only the first ACCOUNT entry of an account names a role.
             let declares = oracle.is_declared(&account(draft.account)) == draft.fault.is_multiple_of(5);
             let role = if is_position { Role::Position } else { Role::Internal };
-            let limit = Limit {
-                currency: "CZK".into(),
-                floor: (draft.limit < 3).then_some(draft.limit - 6),
-                ceiling: (draft.limit > 0).then_some(draft.limit + 4),
+            // The currencies get different limits, and some get the extremes.
+            let limit = |(currency, shift): (&&str, i64)| Limit {
+                currency: (*currency).into(),
+                floor: (draft.limit < 3).then_some((draft.limit - 5 - shift).saturating_sub(draft.amount)),
+                ceiling: (draft.limit > 0).then_some((draft.limit + 3 + shift).saturating_add(draft.amount)),
             };
+            let limits = currencies.iter().zip([0, 2]).map(limit).collect();
             entry.body = Some(Body::Account(Box::new(AccountRule {
                 account: account(draft.account),
                 normal_side: 0,
                 participant: if is_position { format!("BANK{}", draft.account / 2) } else { String::new() },
                 role: if declares { role } else { Role::Unspecified }.into(),
                 status: [0, 0, 0, 0, 0, 0, 1, 1, 2, 3, 4, 5][usize::from(draft.fault) % 12],
-                limits: if draft.fault.is_multiple_of(4) { Vec::new() } else { vec![limit] },
+                limits: if draft.fault.is_multiple_of(4) { Vec::new() } else { limits },
             })));
         }
         Kind::Cutoff => {
@@ -506,17 +540,25 @@ fn check(replica: &Replica, model: &Model) {
 
 fn check_balances(replica: &Replica, name: &str, oracle: &Oracle) {
     let journal = replica.ledger.journal(name).unwrap();
-    let mut sum = 0;
-    let mut listed = 0;
-    for row in journal.balances(None, None, usize::MAX, u64::MAX) {
-        let place = (row.account, row.currency);
-        assert_eq!(row.totals.balance(), oracle.balances().get(&place).copied().unwrap_or(0), "{place:?}");
-        let held = (i128::try_from(row.held.debits).unwrap(), i128::try_from(row.held.credits).unwrap());
-        assert_eq!(held, oracle.held(&place), "{place:?}");
-        sum += row.totals.balance();
-        listed += usize::from(row.totals.debits > 0 || row.totals.credits > 0);
+    let rows = journal.balances(None, None, usize::MAX, u64::MAX);
+    for currency in CURRENCIES {
+        for account in (0..6).map(account) {
+            let row = rows.iter().find(|row| row.account == account && row.currency == currency);
+            let (row, place) = (row.cloned().unwrap_or_default(), (account, currency.to_owned()));
+            assert_eq!(
+                row.totals.balance(),
+                oracle.balances().get(&place).copied().unwrap_or(0),
+                "{place:?}"
+            );
+            let held = (i128::try_from(row.held.debits).unwrap(), i128::try_from(row.held.credits).unwrap());
+            assert_eq!(held, oracle.held(&place), "{place:?}");
+        }
+        let sum: i128 =
+            rows.iter().filter(|row| row.currency == currency).map(|row| row.totals.balance()).sum();
+        assert_eq!(sum, 0, "debits equal credits");
     }
-    assert_eq!((sum, listed), (0, oracle.balances().len()), "debits equal credits");
+    let posted = rows.iter().filter(|row| row.totals.debits > 0 || row.totals.credits > 0);
+    assert_eq!(posted.count(), oracle.balances().len());
     if !settings_of(name).rules.has_sessions {
         return;
     }
@@ -536,7 +578,7 @@ fn check_balances(replica: &Replica, name: &str, oracle: &Oracle) {
 fn prelude() -> Vec<Vec<Step>> {
     let create = (0..JOURNALS.len()).map(|journal| Step::Create { journal, other_settings: false });
     let declare = |account: u8| Draft {
-        key: 100 + account,
+        key: 100 + u16::from(account),
         kind: 31,
         amount: 1,
         account,
@@ -544,13 +586,14 @@ fn prelude() -> Vec<Vec<Step>> {
         // No status, and limits.
         fault: 25,
         limit: i64::from(account) - 3,
+        currencies: &CURRENCIES,
     };
     let drafts = (0..6).map(declare).collect();
     vec![create.collect(), vec![Step::Append { journal: 1, drafts, records: false }]]
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 256, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: 256, rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
 
     #[test]
     fn random_logs_agree_with_the_model_and_restarts_change_nothing(
@@ -569,6 +612,10 @@ proptest! {
                 Event::Proposal { clock_us, steps } => {
                     apply(&mut steady, &mut model, *clock_us, steps);
                     apply(&mut restarted, &mut again, *clock_us, steps);
+                    // A later void or cut-off may hide what is wrong here.
+                    for (name, expected) in &model.journals {
+                        check_balances(&steady, name, &expected.oracle);
+                    }
                 }
                 Event::Blank => {
                     steady.apply(None);
