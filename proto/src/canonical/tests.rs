@@ -715,7 +715,12 @@ proptest! {
             let mut again = Vec::new();
             match encode_entry(&view.to_proto(), &mut again) {
                 Ok(()) => prop_assert_eq!(again.as_slice(), view.client_part()),
-                Err(refusal) => prop_assert_eq!(refusal.reason, Reason::Unbalanced),
+                // Only encoding demands a balance, a cut-off within a month, and accounts in which everything shows.
+                Err(refusal) => prop_assert!(
+                    refusal.reason == Reason::Unbalanced
+                        || ["more than a month", "does not show"].iter().any(|rule| refusal.message.contains(rule)),
+                    "{refusal}"
+                ),
             }
         }
     }
