@@ -198,7 +198,13 @@ impl Scenario {
     /// # Errors
     /// The scenario cannot be run; the error names the field.
     pub fn parse(text: &str) -> Result<Self, ScenarioError> {
-        let mut scenario: Self = toml::from_str(text)?;
+        let mut scenario: Self =
+            toml::from_str(text).map_err(
+                |error| match tercet_proto::text::spelling::odd_character_in_toml(text) {
+                    Some(why) => ScenarioError::Invalid { field: "the file".into(), why },
+                    None => error.into(),
+                },
+            )?;
         let named = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-';
         if scenario.name.is_empty() || !scenario.name.chars().all(named) {
             return invalid(

@@ -81,7 +81,20 @@ fn runtime() -> std::io::Result<tokio::runtime::Runtime> {
 
 /// Runs the `tercet` command with the process' arguments, and returns its exit code.
 pub fn main() -> ExitCode {
-    let verb = Cli::parse().verb;
+    // Known before parsing, because that may fail, too.
+    let is_json = std::env::args_os().take_while(|word| word != "--").any(|word| word == "--json");
+    if is_json {
+        output::report_as_json();
+    }
+    let verb = match Cli::try_parse() {
+        Ok(cli) => cli.verb,
+        Err(error) if is_json && error.use_stderr() => {
+            let text = error.to_string();
+            output::report_failure(&Failure::input(text.trim_start_matches("error: ").trim_end()));
+            return Exit::Input.into();
+        }
+        Err(error) => error.exit(),
+    };
     if verb.serves()
         && let Err(error) = crate::stderr::detach()
     {
@@ -96,7 +109,7 @@ pub fn main() -> ExitCode {
     let runtime = match runtime() {
         Ok(runtime) => runtime,
         Err(error) => {
-            output::notice(&format!("tercet: cannot start: {error}"));
+            output::report_failure(&Failure::failed(format!("cannot start: {error}")));
             return Exit::Failed.into();
         }
     };
@@ -110,7 +123,7 @@ pub fn main() -> ExitCode {
         }
         Err(failure) => {
             if failure.exit != Exit::OutputClosed {
-                crate::stderr::say_last(&format!("tercet: {failure}"));
+                output::report_failure(&failure);
             }
             failure.exit.into()
         }

@@ -19,6 +19,7 @@ mod appender;
 mod attempt;
 mod backoff;
 mod error;
+mod listing;
 mod lookout;
 mod options;
 mod router;
@@ -36,10 +37,11 @@ use tonic::transport::Channel;
 pub use appender::Appender;
 pub use attempt::never_sent;
 pub use error::ClientError;
+pub use listing::Listing;
 pub use options::ClientOptions;
 pub use stream::EntryStream;
 
-use crate::limits::{MAX_ACCOUNT_PAGE, MAX_BALANCE_PAGE, MAX_HOLD_PAGE, MAX_JOURNAL_PAGE, MAX_MESSAGE_BYTES};
+use crate::limits::{MAX_JOURNAL_PAGE, MAX_MESSAGE_BYTES};
 use crate::v1;
 use crate::v1::admin_client::AdminClient;
 use crate::v1::ledger_client::LedgerClient;
@@ -194,27 +196,13 @@ impl Client {
     }
 
     /// All balances of a journal, or of one account. More than 10,000 need several calls, between which the journal may grow;
-    /// [`Client::balances_page`] shows to which entry each page belongs.
+    /// [`Client::balance_listing`] shows to which entry each page belongs.
     pub async fn balances(
         &self,
         journal: &str,
         account: Option<&str>,
     ) -> Result<Vec<v1::Balance>, ClientError> {
-        let mut balances = Vec::new();
-        let mut request = v1::GetBalancesRequest {
-            journal: journal.to_owned(),
-            account: account.unwrap_or_default().to_owned(),
-            page_size: MAX_BALANCE_PAGE,
-            ..v1::GetBalancesRequest::default()
-        };
-        loop {
-            let page = self.balances_page(request.clone()).await?;
-            balances.extend(page.balances);
-            request.page_token = page.next_page_token;
-            if request.page_token.is_empty() {
-                return Ok(balances);
-            }
-        }
+        Ok(self.balance_listing(journal, account).await?.rows)
     }
 
     /// One page of balances, with the sequence number of the entry that it belongs to.
@@ -246,44 +234,12 @@ impl Client {
         journal: &str,
         participant: Option<&str>,
     ) -> Result<Vec<v1::Account>, ClientError> {
-        let mut request = v1::ListAccountsRequest {
-            journal: journal.to_owned(),
-            participant: participant.unwrap_or_default().to_owned(),
-            page_size: MAX_ACCOUNT_PAGE,
-            ..Default::default()
-        };
-        let mut accounts = Vec::new();
-        loop {
-            let call = Call::read(Some(journal), Prefer::for_consistency(v1::Consistency::Linearizable));
-            let send = |channel, request| async move { ledger(channel).list_accounts(request).await };
-            let page = self.run(call, request.clone(), send).await?;
-            accounts.extend(page.accounts);
-            request.page_token = page.next_page_token;
-            if request.page_token.is_empty() {
-                return Ok(accounts);
-            }
-        }
+        Ok(self.account_listing(journal, participant).await?.rows)
     }
 
     /// All holds of a journal, or on one account, of which something is left.
     pub async fn holds(&self, journal: &str, account: Option<&str>) -> Result<Vec<v1::Hold>, ClientError> {
-        let mut request = v1::ListHoldsRequest {
-            journal: journal.to_owned(),
-            account: account.unwrap_or_default().to_owned(),
-            page_size: MAX_HOLD_PAGE,
-            ..Default::default()
-        };
-        let mut holds = Vec::new();
-        loop {
-            let call = Call::read(Some(journal), Prefer::for_consistency(v1::Consistency::Linearizable));
-            let send = |channel, request| async move { ledger(channel).list_holds(request).await };
-            let page = self.run(call, request.clone(), send).await?;
-            holds.extend(page.holds);
-            request.page_token = page.next_page_token;
-            if request.page_token.is_empty() {
-                return Ok(holds);
-            }
-        }
+        Ok(self.hold_listing(journal, account).await?.rows)
     }
 
     /// A session of a journal. 0: the open one.
@@ -300,23 +256,8 @@ impl Client {
         journal: &str,
         session: u32,
     ) -> Result<(v1::Session, Vec<v1::Position>), ClientError> {
-        let mut request = v1::GetPositionsRequest {
-            journal: journal.to_owned(),
-            session,
-            page_size: MAX_BALANCE_PAGE,
-            ..Default::default()
-        };
-        let mut positions = Vec::new();
-        loop {
-            let call = Call::read(Some(journal), Prefer::for_consistency(v1::Consistency::Linearizable));
-            let send = |channel, request| async move { ledger(channel).get_positions(request).await };
-            let page = self.run(call, request.clone(), send).await?;
-            positions.extend(page.positions);
-            request.page_token = page.next_page_token;
-            if request.page_token.is_empty() {
-                return Ok((page.session.unwrap_or_default(), positions));
-            }
-        }
+        let (session, listing) = self.position_listing(journal, session).await?;
+        Ok((session, listing.rows))
     }
 
     /// The status of the node at this endpoint. Makes one attempt and asks no other node.

@@ -5,8 +5,8 @@
 //!
 //! Input has the same form, but is checked more strictly, and tolerates what people write:
 //! - names may be lowerCamelCase or as in the `.proto` file; enum values may be in lower case (`payment`, `debit`);
-//! - an unknown or repeated field is an error, and so is a number that JSON's floating point cannot represent exactly: an amount is
-//!   never rounded;
+//! - an unknown or repeated field is an error, and so is an integer that is written with a point or an exponent: whoever writes
+//!   `1250.00` does not mean 1,250 minor units, and an amount is never rounded;
 //! - every error names the field by its path, for example `postings[0].amount`.
 
 mod check;
@@ -58,7 +58,7 @@ pub enum JsonError {
 pub fn from_json<M: Message + Default>(text: &str, message_full_name: &str) -> Result<M, JsonError> {
     let descriptor = descriptor(message_full_name)?;
     let mut value = strict::parse(text)?;
-    check::message(&mut value, &descriptor, "")?;
+    check::message(&mut value, &descriptor, "", text)?;
     let message =
         descriptor.clone().deserialize(&value).map_err(|error| check::locate(&value, &descriptor, &error))?;
     message

@@ -97,9 +97,9 @@ reasons! {
     SideInvalid "SIDE_INVALID" InvalidArgument Definite AfterFixing
         "A posting's side is neither debit nor credit.";
     AccountInvalid "ACCOUNT_INVALID" InvalidArgument Definite AfterFixing
-        "An account is not 1 to 64 bytes of UTF-8 without control, bidirectional, zero-width and other characters that do not show.";
+        "An account is not 1 to 64 bytes of UTF-8 without control, bidirectional, zero-width and other characters that do not show; or it looks like another account, or is not plain where the journal demands that.";
     KeyInvalid "KEY_INVALID" InvalidArgument Definite AfterFixing
-        "A key is not 1 to 64 bytes of UTF-8 without control characters.";
+        "A key is not 1 to 64 bytes of UTF-8 without control characters; or it looks like another key, or is not plain where the journal demands that.";
     KeyRepeated "KEY_REPEATED" InvalidArgument Definite AfterFixing
         "Two entries of one request have the same key and other content.";
     KindInvalid "KIND_INVALID" InvalidArgument Definite AfterFixing
@@ -115,9 +115,9 @@ reasons! {
     BusinessDateNotOpen "BUSINESS_DATE_NOT_OPEN" FailedPrecondition Definite AfterFixing
         "The entry's business date lies after the journal's, whose sessions decide which date is open.";
     LinkInvalid "LINK_INVALID" InvalidArgument Definite AfterFixing
-        "The entry's link to another one is missing, incomplete, or does not belong to its kind.";
+        "The entry's link to another one is missing, incomplete, or does not belong to its kind, or its key only looks like one of the journal.";
     AccountRuleInvalid "ACCOUNT_RULE_INVALID" InvalidArgument Definite AfterFixing
-        "What the entry says of an account cannot be: an unknown value, a currency twice, or a floor above the ceiling.";
+        "What the entry says of an account cannot be: an unknown value, a currency twice, a floor above the ceiling, or a participant that looks like another one.";
     AccountUnknown "ACCOUNT_UNKNOWN" FailedPrecondition Definite AfterFixing
         "No entry has declared this account.";
     AccountConflict "ACCOUNT_CONFLICT" FailedPrecondition Definite AfterFixing
@@ -217,7 +217,7 @@ reasons! {
     TopologyRefused "TOPOLOGY_REFUSED" FailedPrecondition Definite AfterFixing
         "The cluster's topology was not changed: a field never changes, or it was changed meanwhile; the message says which.";
     LevelRefused "LEVEL_REFUSED" FailedPrecondition Definite AfterFixing
-        "The cluster's level was not raised: a node speaks less, or has just started and its level is not known yet; the message says which.";
+        "The request needs a higher level; or the level was not raised, because a node speaks less, or has just started and its level is not known yet. The message says which.";
 
     DrillRefused "DRILL_REFUSED" FailedPrecondition Definite AfterFixing
         "The node imposes no fault: its topology file does not allow drills, or no such drill is under way; the message says which.";

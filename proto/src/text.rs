@@ -2,6 +2,8 @@
 //!
 //! Invariants: the shown text contains no hidden characters; a caller's text never fills a whole message.
 
+pub mod spelling;
+
 use std::borrow::Cow;
 
 /// Maximum number of characters of a caller's text that a message repeats.

@@ -24,6 +24,8 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
+use crate::text::spelling::explain_toml;
+
 pub use address::is_loopback;
 pub use agreed::{Agreed, AgreedNode};
 pub use compare::{Difference, RULES, Rule, Verdict, differences, may_follow};
@@ -326,7 +328,7 @@ impl TopologyError {
         Self::Syntax {
             line: before.matches('\n').count() + 1,
             column: before[line_start..].chars().count() + 1,
-            message: error.message().replace('\n', "; "),
+            message: explain_toml(text, error.message().replace('\n', "; ")),
         }
     }
 }
@@ -342,7 +344,12 @@ impl Topology {
     /// Parses and validates TOML.
     pub fn parse(text: &str) -> Result<Self, TopologyError> {
         let topology: Self = toml::from_str(text).map_err(|error| TopologyError::syntax(text, &error))?;
-        topology.validate()?;
+        topology.validate().map_err(|error| match error {
+            TopologyError::Invalid { field, message } => {
+                TopologyError::invalid(field, explain_toml(text, message))
+            }
+            other => other,
+        })?;
         Ok(topology)
     }
 

@@ -119,7 +119,9 @@ impl Plan {
     /// # Errors
     /// It cannot be read or is no plan.
     pub fn load(path: &Path) -> anyhow::Result<Self> {
-        let plan: Self = toml::from_str(&std::fs::read_to_string(path)?)?;
+        let text = std::fs::read_to_string(path)?;
+        let plan: Self = toml::from_str(&text)
+            .map_err(|error| anyhow::anyhow!(tercet_proto::text::spelling::explain_toml(&text, error)))?;
         for fault in &plan.faults {
             for name in &fault.nodes {
                 anyhow::ensure!(name == "leader" || node_id(name).is_some(), "there is no node {name:?}");

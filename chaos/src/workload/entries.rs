@@ -42,6 +42,7 @@ pub fn journal(name: &str, class: v1::DurabilityClass) -> v1::CreateJournalReque
         accounts: AccountsRule::Free.into(),
         late: LateRule::Roll.into(),
         days: DaysRule::Sessions.into(),
+        plain_names: false,
     }
 }
 

@@ -1,28 +1,31 @@
 //! `tercet account`: declares accounts, sets their limits, freezes and closes them. Each change is an entry of the journal.
+//!
+//! Invariant: the account's declaration, or its last change, is not appended again: it is answered with its first receipt.
 
 use clap::{Args, Subcommand, ValueEnum};
 use rand::Rng;
 use tercet_proto::canonical::sha256;
-use tercet_proto::client::{Client, ClientError};
+use tercet_proto::client::Client;
 use tercet_proto::json::to_json;
 use tercet_proto::reason::Reason;
 use tercet_proto::v1;
 use tercet_proto::v1::account_rule::{Role, Status};
 use tercet_proto::v1::entry::{Body, Kind};
+use tercet_proto::v1::get_entry_request::By;
 use tercet_proto::v1::posting::Side;
 use tercet_proto::v1::{AccountRule, Consistency};
 
 use super::balance::balances_table;
 use super::connect::EndpointArgs;
 use super::exit::Failure;
+use super::listing::{print_json, print_table};
 use super::money::{format_amount, parse_amount};
-use super::output::{Column, print, printable, table};
+use super::once::{self, append, is_key_used};
+use super::output::{Column, print, printable, table, warn, warn_if_odd};
 use tercet_replica::data_dir::hex;
 
 /// Full name of [`v1::Account`].
 const ACCOUNT: &str = "tercet.v1.Account";
-/// Full name of [`v1::Receipt`].
-const RECEIPT: &str = "tercet.v1.Receipt";
 
 /// Verbs of `tercet account`.
 #[derive(Debug, Subcommand)]
@@ -98,9 +101,9 @@ pub(crate) struct DeclareArgs {
     /// The BIC or member id of the account's participant
     #[arg(long, value_name = "ID")]
     participant: Option<String>,
-    /// What the account is for; never changes
-    #[arg(long, value_enum, default_value_t = RoleArg::Internal)]
-    role: RoleArg,
+    /// What the account is for; never changes [default: internal]
+    #[arg(long, value_enum)]
+    role: Option<RoleArg>,
     /// It is an account whose balance is usually a debit
     #[arg(long)]
     debit: bool,
@@ -202,11 +205,14 @@ pub(crate) struct ListArgs {
 /// What the cluster refused, or why it cannot be reached.
 pub(crate) async fn account(command: AccountCommand) -> Result<(), Failure> {
     let status = |status: Status| AccountRule { status: status.into(), ..AccountRule::default() };
+    let mut lacks_role = false;
     let (which, rule, limits) = match command {
         AccountCommand::List(args) => return list(args).await,
         AccountCommand::Show(args) => return show(args.which).await,
         AccountCommand::Declare(args) => {
-            let role = match args.role {
+            lacks_role = args.role.is_none() && args.participant.is_some();
+            warn_if_odd(args.participant.as_deref().unwrap_or_default());
+            let role = match args.role.unwrap_or(RoleArg::Internal) {
                 RoleArg::Position => Role::Position,
                 RoleArg::Settlement => Role::Settlement,
                 RoleArg::Transit => Role::Transit,
@@ -230,9 +236,68 @@ pub(crate) async fn account(command: AccountCommand) -> Result<(), Failure> {
     let client = which.endpoint.connect()?;
     let journal = client.get_journal(&which.journal, Consistency::Linearizable).await?;
     let limits = limits.map(|limits| limits.parse(&journal)).transpose()?.into_iter().collect();
+    warn_if_odd(&which.account);
     let entry = entry(&journal, &which, random_key(), AccountRule { limits, ..rule });
-    let receipt = append_one(&client, &which.journal, entry).await?;
+    // Nothing that cannot be read may keep anybody from freezing an account.
+    let receipt = match earlier_receipt(&client, &which, &entry).await.unwrap_or_default() {
+        Some(receipt) => receipt,
+        None => match append(&client, &which.journal, entry.clone()).await {
+            // Somebody else may have just declared the same.
+            Err(error)
+                if error.refusal().is_some_and(|refusal| refusal.reason == Reason::AccountConflict) =>
+            {
+                earlier_receipt(&client, &which, &entry).await?.ok_or(error)?
+            }
+            answer => answer?,
+        },
+    };
+    if lacks_role {
+        warn(&format!(
+            "without --role, {} is an INTERNAL account for ever, and does not count for its participant's position; \
+             an account that does needs --role position",
+            printable(&which.account)
+        ));
+    }
     report((&client, &journal), &which, &receipt).await
+}
+
+/// The receipt of the entry that says the same as this one: the account's declaration, or its last change.
+async fn earlier_receipt(
+    client: &Client,
+    which: &Which,
+    entry: &v1::Entry,
+) -> Result<Option<v1::Receipt>, Failure> {
+    let account = match client.account(&which.journal, &which.account).await {
+        Ok(account) => account,
+        Err(error) if error.refusal().is_some_and(|refusal| refusal.reason == Reason::AccountNotFound) => {
+            return Ok(None);
+        }
+        Err(error) => return Err(error.into()),
+    };
+    let wanted = meaning(entry);
+    let declares = wanted.role() != Role::Unspecified;
+    let seq = if declares { account.declared_seq } else { account.changed_seq };
+    let stored = once::get(client, &which.journal, By::Seq(seq)).await?;
+    if stored.entry.as_ref().is_none_or(|earlier| meaning(earlier) != wanted) {
+        return Ok(None);
+    }
+    Ok(Some(once::receipt_of(client, &which.journal, stored).await?))
+}
+
+/// The rule of an ACCOUNT entry, with the defaults of a declaration written out.
+fn meaning(entry: &v1::Entry) -> AccountRule {
+    let Some(Body::Account(rule)) = &entry.body else { return AccountRule::default() };
+    let mut rule = (**rule).clone();
+    if rule.role() != Role::Unspecified {
+        rule.limits.retain(|limit| limit.floor.is_some() || limit.ceiling.is_some());
+        if rule.normal_side() == Side::Unspecified {
+            rule.set_normal_side(Side::Credit);
+        }
+        if rule.status() == Status::Unspecified {
+            rule.set_status(Status::Open);
+        }
+    }
+    rule
 }
 
 /// Changes the limits that are named.
@@ -251,6 +316,7 @@ async fn limit(args: LimitArgs) -> Result<(), Failure> {
     let client = which.endpoint.connect()?;
     let journal = client.get_journal(&which.journal, Consistency::Linearizable).await?;
     let wanted = limits.parse(&journal)?;
+    warn_if_odd(&which.account);
     let mut tried = None;
     loop {
         let account = client.account(&which.journal, &which.account).await?;
@@ -266,11 +332,14 @@ async fn limit(args: LimitArgs) -> Result<(), Failure> {
         let key = if is_taken { random_key() } else { key_after(&which.account, account.changed_seq) };
         let entry =
             entry(&journal, &which, key, AccountRule { limits: vec![limit], ..AccountRule::default() });
-        match client.append(request_of(&which.journal, entry)).await {
+        if let Ok(Some(receipt)) = earlier_receipt(&client, &which, &entry).await {
+            return report((&client, &journal), &which, &receipt).await;
+        }
+        match append(&client, &which.journal, entry).await {
             Err(error) if !is_taken && is_key_used(&error) => {}
             // The receipt of an older entry: a salvage has appended it again, under another number.
-            Ok(answer) if !is_taken && answer.receipts.iter().any(|it| it.seq <= account.changed_seq) => {}
-            answer => return report((&client, &journal), &which, &only_receipt(answer?)?).await,
+            Ok(receipt) if !is_taken && receipt.seq <= account.changed_seq => {}
+            answer => return report((&client, &journal), &which, &answer?).await,
         }
     }
 }
@@ -278,12 +347,6 @@ async fn limit(args: LimitArgs) -> Result<(), Failure> {
 fn key_after(account: &str, changed_seq: u64) -> String {
     // The name itself may be as long as a key can be.
     format!("limit-{}-after-{changed_seq}", hex(&sha256(account.as_bytes())[..8]))
-}
-
-fn is_key_used(error: &ClientError) -> bool {
-    error
-        .refusal()
-        .is_some_and(|refusal| matches!(refusal.reason, Reason::KeyConflict | Reason::EntryRefused))
 }
 
 /// Each change is one of its own: freezing an account again later must have an effect.
@@ -309,40 +372,23 @@ async fn report(
     receipt: &v1::Receipt,
 ) -> Result<(), Failure> {
     if which.json {
-        return print(&to_json(receipt, RECEIPT).map_err(|error| Failure::failed(error.to_string()))?);
+        return once::show(receipt, true, "");
     }
-    let rule = client.account(&which.journal, &which.account).await?.rule.unwrap_or_default();
+    let account = client.account(&which.journal, &which.account).await?;
+    let rule = account.rule.unwrap_or_default();
     let limits = match limits_text(&rule, journal) {
         none if none.is_empty() => "no limits".to_owned(),
         limits => limits,
     };
-    print(&format!(
-        "{}: {}, {limits}; by seq {} of {}",
-        printable(&which.account),
-        rule.status().as_str_name().to_lowercase(),
-        receipt.seq,
-        printable(&which.journal)
-    ))
-}
-
-/// Appends one entry, and returns its receipt.
-///
-/// # Errors
-/// What the cluster refused, or why it cannot be reached.
-pub(crate) async fn append_one(
-    client: &Client,
-    journal: &str,
-    entry: v1::Entry,
-) -> Result<v1::Receipt, Failure> {
-    only_receipt(client.append(request_of(journal, entry)).await?)
-}
-
-fn request_of(journal: &str, entry: v1::Entry) -> v1::AppendRequest {
-    v1::AppendRequest { journal: journal.to_owned(), entries: vec![entry], ..Default::default() }
-}
-
-fn only_receipt(answer: v1::AppendResponse) -> Result<v1::Receipt, Failure> {
-    answer.receipts.into_iter().next().ok_or_else(|| Failure::failed("the cluster sent no receipt"))
+    let (role, status) =
+        (rule.role().as_str_name().to_lowercase(), rule.status().as_str_name().to_lowercase());
+    let by = format!("by seq {} of {}", receipt.seq, printable(&which.journal));
+    let state = if account.changed_seq > receipt.seq {
+        format!("{role} account; {by}; since seq {} it is {status}, {limits}", account.changed_seq)
+    } else {
+        format!("{status}, {limits}; {role} account; {by}")
+    };
+    once::show(receipt, false, &format!("{}: {state}", printable(&which.account)))
 }
 
 impl Limits {
@@ -374,14 +420,15 @@ pub(crate) fn digits_of(journal: &v1::Journal, code: &str) -> u32 {
 
 async fn list(args: ListArgs) -> Result<(), Failure> {
     let client = args.endpoint.connect()?;
-    let accounts = client.accounts(&args.journal, args.participant.as_deref()).await?;
+    warn_if_odd(args.participant.as_deref().unwrap_or_default());
+    let accounts = client.account_listing(&args.journal, args.participant.as_deref()).await?;
     if args.json {
-        let mut lines = accounts.iter().map(|account| to_json(account, ACCOUNT));
-        return lines.try_for_each(|line| print(&line.map_err(|error| Failure::failed(error.to_string()))?));
+        return print_json(&accounts, ACCOUNT);
     }
     let journal = client.get_journal(&args.journal, Consistency::Linearizable).await?;
     let columns = ["account", "participant", "role", "status", "limits"].map(Column::Text);
     let rows: Vec<Vec<String>> = accounts
+        .rows
         .iter()
         .filter_map(|account| account.rule.as_ref())
         .map(|rule| {
@@ -394,7 +441,7 @@ async fn list(args: ListArgs) -> Result<(), Failure> {
             ]
         })
         .collect();
-    print(&table(&columns, &rows))
+    print_table(&accounts, &table(&columns, &rows))
 }
 
 fn limits_text(rule: &AccountRule, journal: &v1::Journal) -> String {
@@ -410,6 +457,7 @@ fn limits_text(rule: &AccountRule, journal: &v1::Journal) -> String {
 
 async fn show(which: Which) -> Result<(), Failure> {
     let client = which.endpoint.connect()?;
+    warn_if_odd(&which.account);
     let account = client.account(&which.journal, &which.account).await?;
     if which.json {
         return print(&to_json(&account, ACCOUNT).map_err(|error| Failure::failed(error.to_string()))?);

@@ -3,7 +3,7 @@
 //! Invariants: batches are sent one after the other, so the appended entries are always a prefix of the file; if a line of a batch
 //! is invalid, nothing of that batch is sent; running the same file again is always safe, because it contains the keys.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::{BufRead, BufReader, BufWriter, Write};
 use std::path::{Path, PathBuf};
@@ -11,11 +11,14 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use indicatif::ProgressBar;
 use serde_json::json;
+use tercet_ledger::ledger::names_of;
 use tercet_proto::client::{Client, ClientError};
 use tercet_proto::json::to_json;
 use tercet_proto::limits::MAX_REQUEST_ENTRIES;
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
+use tercet_proto::text::quote;
+use tercet_proto::text::spelling::OddCharacter;
 use tercet_proto::v1;
 use tercet_proto::v1::append_request::OnRefusal;
 use tercet_proto::v1::{Consistency, DurabilityClass};
@@ -25,15 +28,18 @@ use super::connect::EndpointArgs;
 use super::exit::{Exit, Failure, describe_refusal};
 use super::journal::ClassArg;
 use super::money::format_count;
-use super::output::{Lines, even_unread, hex, notice, print, progress_bytes, progress_counter};
+use super::output::{Lines, even_unread, hex, print, progress_bytes, progress_counter, warn};
 use super::salvage::line::Salvaged;
 
 mod input;
+mod records;
 
 /// Full name of [`v1::Receipt`].
 const RECEIPT: &str = "tercet.v1.Receipt";
 /// So many refused entries are named. `--json` has all of them.
 const REFUSED_SHOWN: u64 = 20;
+/// So many names that are not plain get a warning.
+const ODD_NAMES_SHOWN: usize = 20;
 /// Metadata of KEY_CONFLICT: `entry=seq` or `first..last=first..last`. The first numbers are positions in the request.
 const CONFLICTS: &str = "conflicts";
 
@@ -50,8 +56,10 @@ A line is the protobuf JSON of tercet.v1.Entry:
    {\"account\":\"A\",\"side\":\"debit\",\"amount\":\"100\",\"currency\":\"CNY\"},
    {\"account\":\"B\",\"side\":\"credit\",\"amount\":\"100\",\"currency\":\"CNY\"}]}   (on one line)
 
-Amounts are whole minor units. Batches are sent in order; the first one that fails ends the command. The keys make it
-safe to run the same file again: what is known already is answered and not appended twice.
+A JSON array of entries is taken, too.
+
+Amounts are whole minor units, without a point: 1,250.00 CNY is 125000. Batches are sent in order; the first one that fails
+ends the command. The keys make it safe to run the same file again: what is known already is answered and not appended twice.
 
 With --record-refusals a bad payment does not hold up the others: it gets its place in the journal with the reason, and without effect. The
 exit code is 6 then.
@@ -191,7 +199,7 @@ pub(crate) async fn append(args: AppendArgs) -> Result<(), Failure> {
     let result = append_all(&client, &args, &mut input, &mut progress, &bar).await;
     bar.finish_and_clear();
     if !input.left_out().is_empty() {
-        notice(&left_out(input.left_out()));
+        warn(&left_out(input.left_out()));
     }
     match result {
         Ok(()) => {
@@ -236,7 +244,9 @@ async fn append_all(
     let file = args.file.display().to_string();
     let mut lines = Lines::new();
     let mut replaced = args.receipts.as_deref().map(Replaced::create).transpose()?;
+    let mut odd_names = BTreeSet::new();
     while let Some(mut batch) = input.next_batch()? {
+        warn_of_odd_names(&batch, &file, &mut odd_names);
         for (account, invalid) in batch.hidden_accounts(&file) {
             if !client.balances(&batch.journal, Some(account)).await.is_ok_and(|known| !known.is_empty()) {
                 return Err(invalid.into());
@@ -256,7 +266,7 @@ async fn append_all(
             acknowledged.count(receipt, date);
             if let Some(refusal) = receipt.refused.as_ref().filter(|_| acknowledged.refused <= REFUSED_SHOWN)
             {
-                notice(&format!("{file}:{line}: {}: {}", refusal.reason, refusal.message));
+                warn(&format!("{file}:{line}: {}: {}", refusal.reason, refusal.message));
             }
             if args.json {
                 let line = to_json(receipt, RECEIPT).map_err(|error| Failure::failed(error.to_string()))?;
@@ -270,6 +280,20 @@ async fn append_all(
         bar.set_position(if bar.length().is_some() { input.read_bytes() } else { progress.count() });
     }
     replaced.map_or(Ok(()), Replaced::finish)
+}
+
+/// Warns once of each name that is not plain. `seen` has those of earlier batches.
+fn warn_of_odd_names(batch: &Batch, file: &str, seen: &mut BTreeSet<String>) {
+    for (entry, line) in batch.entries.iter().zip(&batch.lines) {
+        for (place, name) in names_of(entry) {
+            if seen.len() > ODD_NAMES_SHOWN {
+                return;
+            }
+            let Some(odd) = OddCharacter::of(name).filter(|_| seen.insert(name.to_owned())) else { continue };
+            let more = if seen.len() > ODD_NAMES_SHOWN { "; further such names get no warning" } else { "" };
+            warn(&format!("{file}:{line}: {}: {} has {odd}{more}", place.field(), quote(name)));
+        }
+    }
 }
 
 /// The file that says which receipt of a lost city has become which one.

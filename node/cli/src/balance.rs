@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
-use tercet_proto::json::to_json;
 use tercet_proto::v1;
 use tercet_proto::v1::Consistency;
 
 use super::connect::EndpointArgs;
 use super::exit::Failure;
+use super::listing::{print_json, print_table};
 use super::money::format_amount;
-use super::output::{Column, notice, print, printable, table};
+use super::output::{Column, notice, printable, table, warn_if_odd};
 
 /// Full name of [`v1::Balance`].
 const BALANCE: &str = "tercet.v1.Balance";
@@ -23,7 +23,8 @@ Examples:
   tercet balance --journal interbank AB
   tercet balance --journal interbank --json | jq -r '[.account,.balance]|@tsv'
 
-The table shows decimals as the journal's currencies have them; JSON holds minor units, as strings.")]
+The table shows decimals as the journal's currencies have them; JSON holds minor units, as strings. More than 10,000 balances come in
+pages. If entries were appended between them, a warning says so, and each line of JSON has its `asOfSeq`.")]
 pub(crate) struct BalanceArgs {
     #[command(flatten)]
     endpoint: EndpointArgs,
@@ -44,21 +45,20 @@ pub(crate) struct BalanceArgs {
 /// What the cluster refused, or why it cannot be reached.
 pub(crate) async fn balance(args: BalanceArgs) -> Result<(), Failure> {
     let client = args.endpoint.connect()?;
-    let balances = client.balances(&args.journal, args.account.as_deref()).await?;
+    warn_if_odd(args.account.as_deref().unwrap_or_default());
+    let balances = client.balance_listing(&args.journal, args.account.as_deref()).await?;
     if args.json {
-        return balances.iter().try_for_each(|balance| {
-            print(&to_json(balance, BALANCE).map_err(|error| Failure::failed(error.to_string()))?)
-        });
+        return print_json(&balances, BALANCE);
     }
     let journal = client.get_journal(&args.journal, Consistency::Linearizable).await?;
-    if let (Some(account), true) = (&args.account, balances.is_empty()) {
+    if let (Some(account), true) = (&args.account, balances.rows.is_empty()) {
         notice(&format!(
             "tercet: nothing has been posted to account {:?} of {}",
             account,
             printable(&args.journal)
         ));
     }
-    print(&balances_table(&balances, &journal)?)
+    print_table(&balances, &balances_table(&balances.rows, &journal)?)
 }
 
 /// Balances as a table.

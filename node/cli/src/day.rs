@@ -1,10 +1,10 @@
 //! `tercet day` and `tercet session`: end business dates and the sessions within them.
 //!
 //! Invariant: nothing ends twice, because each entry names the date or the session that has to be open. So a cut-off over several journals that
-//! stopped half-way is simply repeated.
+//! stopped half-way is simply repeated, and gets the receipts of what has ended.
 
 use clap::{Args, Subcommand};
-use rand::Rng;
+use tercet_proto::canonical::encode_entry;
 use tercet_proto::client::{Client, ClientError};
 use tercet_proto::json::to_json;
 use tercet_proto::reason::Reason;
@@ -15,10 +15,9 @@ use tercet_proto::v1::{Consistency, Cutoff, SessionClose};
 
 use super::connect::EndpointArgs;
 use super::exit::{Exit, Failure};
-use super::output::{Column, even_unread, notice, print, printable, table};
+use super::once::{self, append, append_named, parse_date, show};
+use super::output::{Column, even_unread, print, printable, table, warn};
 
-/// Full name of [`v1::Receipt`].
-const RECEIPT: &str = "tercet.v1.Receipt";
 /// Full name of [`v1::Session`].
 const SESSION: &str = "tercet.v1.Session";
 /// How many sessions `tercet session list` shows unless it is told otherwise.
@@ -47,8 +46,8 @@ Examples:
   tercet day cut --journal interbank --closing 2026-01-05 --next 2026-01-06
   tercet day cut --journal interbank,cards --closing 2026-01-05 --next 2026-01-06
 
-First all journals are looked at, then they are cut one after the other, each once. If it stops half-way, repeat it: those whose date is --next
-already are done. A cut-off cannot be taken back.")]
+First all journals are looked at, then they are cut one after the other, each once. If it stops half-way, repeat it: those that were cut from
+--closing to --next answer with the receipt that they gave first. A cut-off cannot be taken back.")]
 pub(crate) struct CutArgs {
     #[command(flatten)]
     endpoint: EndpointArgs,
@@ -56,10 +55,10 @@ pub(crate) struct CutArgs {
     #[arg(long = "journal", value_name = "NAME", required = true, value_delimiter = ',')]
     journals: Vec<String>,
     /// The business date that ends
-    #[arg(long, value_name = "YYYY-MM-DD")]
+    #[arg(long, value_name = "YYYY-MM-DD", value_parser = parse_date)]
     closing: String,
     /// The business date that begins
-    #[arg(long, value_name = "YYYY-MM-DD")]
+    #[arg(long, value_name = "YYYY-MM-DD", value_parser = parse_date)]
     next: String,
     /// Prints one receipt a line, as JSON
     #[arg(long)]
@@ -113,71 +112,118 @@ pub(crate) struct ListArgs {
 /// What the cluster refused, or why it cannot be reached.
 pub(crate) async fn day(command: DayCommand) -> Result<(), Failure> {
     let DayCommand::Cut(args) = command;
+    let entry = cutoff_entry(&args.closing, &args.next);
+    encode_entry(&entry, &mut Vec::new()).map_err(|refusal| Failure {
+        exit: Exit::Input,
+        message: format!("--next: {}", refusal.message),
+        ..Failure::refused(refusal)
+    })?;
     let client = args.endpoint.connect()?;
-    let uncut = find_uncut(&client, &args).await?;
+    let mut planned = Vec::new();
+    for journal in &args.journals {
+        let earlier = earlier_cut(&client, journal, &args).await.map_err(|mut failure| {
+            failure.message.push_str("; this run has cut no journal off");
+            in_journal(journal, failure)
+        })?;
+        planned.push((journal.as_str(), earlier));
+    }
     let mut done = Vec::new();
-    for journal in uncut {
-        if let Err(failure) = cut(&client, journal, &args, &mut done).await {
-            return Err(after_others(&done, failure));
+    for (journal, earlier) in planned {
+        let cut = match earlier {
+            Some(earlier) => Ok(earlier),
+            None => cut(&client, journal, &args).await,
+        };
+        let Cut { receipt, open } =
+            cut.map_err(|failure| after_others(&done, in_journal(journal, failure)))?;
+        done.extend((!receipt.replayed).then_some(journal));
+        let (name, closing, next) = (printable(journal), &args.closing, &args.next);
+        let state = if open == *next { "is open" } else { "was opened" };
+        even_unread(show(
+            &receipt,
+            args.json,
+            &format!("{name}: {closing} has ended, {next} {state} by seq {}", receipt.seq),
+        ))?;
+        if open != *next {
+            warn(&format!("{name}: later cut-offs have made {open} its business date"));
         }
     }
     Ok(())
 }
 
-/// The journals whose business date has to end. Those where it has ended already are reported.
-async fn find_uncut<'a>(client: &Client, args: &'a CutArgs) -> Result<Vec<&'a str>, Failure> {
-    let mut uncut = Vec::new();
-    for journal in &args.journals {
-        let found = client.get_journal(journal, Consistency::Linearizable).await?;
-        match found.business_date {
-            date if date == args.closing => uncut.push(journal.as_str()),
-            date if date == args.next => even_unread(print_done(journal, args))?,
-            date => {
-                let message = format!(
-                    "journal {}: its business date is {date}, not {}; no journal was cut off",
-                    printable(journal),
-                    args.closing
-                );
-                return Err(Failure::new(Exit::Refused, message));
-            }
-        }
-    }
-    Ok(uncut)
-}
-
-/// Cuts one journal off, and adds it to those that are `done`.
-async fn cut<'a>(
-    client: &Client,
-    journal: &'a str,
-    args: &CutArgs,
-    done: &mut Vec<&'a str>,
-) -> Result<(), Failure> {
-    let (closing, next) = (&args.closing, &args.next);
-    let cutoff = Cutoff { closing: closing.clone(), next: next.clone(), session: 0 };
-    let entry = v1::Entry {
-        key: format!("cutoff-{closing}"),
+fn cutoff_entry(closing: &str, next: &str) -> v1::Entry {
+    let cutoff = Cutoff { closing: closing.to_owned(), next: next.to_owned(), session: 0 };
+    v1::Entry {
+        key: cutoff_key(closing),
         kind: Kind::Cutoff.into(),
-        business_date: closing.clone(),
+        business_date: closing.to_owned(),
         body: Some(Body::Cutoff(Box::new(cutoff))),
         ..v1::Entry::default()
-    };
-    match end(entry, |entry| append(client, journal, entry)).await {
-        Ok(receipt) => {
-            done.push(journal);
-            let ended = format!("{}: {closing} has ended, {next} is open", printable(journal));
-            even_unread(show(&receipt, args.json, ended))
-        }
-        Err(ClientError::Refused(refusal)) if is_cut_already(&refusal, next) => {
-            even_unread(print_done(journal, args))
-        }
-        Err(error) => Err(Failure::from(error).while_doing(format!("journal {}", printable(journal)))),
     }
 }
 
-/// Whether a cut-off was refused because somebody else has just done the same.
-fn is_cut_already(refusal: &Refusal, next: &str) -> bool {
-    let date = refusal.metadata.get("journal_business_date");
-    refusal.reason == Reason::CutoffConflict && date.is_some_and(|date| date == next)
+fn cutoff_key(closing: &str) -> String {
+    format!("cutoff-{closing}")
+}
+
+fn cutoff_in(stored: &v1::StoredEntry) -> Option<&Cutoff> {
+    match stored.entry.as_ref()?.body.as_ref()? {
+        Body::Cutoff(cutoff) => Some(cutoff),
+        _ => None,
+    }
+}
+
+fn in_journal(journal: &str, failure: Failure) -> Failure {
+    failure.while_doing(format!("journal {}", printable(journal)))
+}
+
+/// The receipt of a cut-off, and the journal's business date.
+struct Cut {
+    receipt: v1::Receipt,
+    open: String,
+}
+
+/// This very cut-off, if the journal has it. None: it is due. Dates compare like their texts.
+async fn earlier_cut(client: &Client, journal: &str, args: &CutArgs) -> Result<Option<Cut>, Failure> {
+    let CutArgs { closing, next, .. } = args;
+    let open = client.get_journal(journal, Consistency::Linearizable).await?.business_date;
+    if open == *closing {
+        return Ok(None);
+    }
+    let mut found = None;
+    if open > *closing {
+        let closes =
+            |stored: &v1::StoredEntry| cutoff_in(stored).is_some_and(|cutoff| cutoff.closing == *closing);
+        found = once::booked(client, journal, &cutoff_key(closing)).await?.filter(closes);
+        if found.is_none() {
+            let is_not_later =
+                |stored: &v1::StoredEntry| cutoff_in(stored).is_some_and(|cutoff| cutoff.closing <= *closing);
+            found = once::newest(client, journal, is_not_later).await?.filter(closes);
+        }
+    }
+    let why = match found {
+        Some(stored) => match cutoff_in(&stored).filter(|cutoff| cutoff.next != *next) {
+            Some(other) => {
+                format!("seq {} has ended {closing}, but opened {}, not {next}", stored.seq, other.next)
+            }
+            None => return Ok(Some(Cut { receipt: once::receipt_of(client, journal, stored).await?, open })),
+        },
+        None if open > *closing => format!("its business date is {open}, and never was {closing}"),
+        None => format!("its business date is {open}, not {closing}"),
+    };
+    Err(Failure::refused(Refusal::new(Reason::CutoffConflict, "", why).with("journal_business_date", open)))
+}
+
+/// Cuts one journal off.
+async fn cut(client: &Client, journal: &str, args: &CutArgs) -> Result<Cut, Failure> {
+    let entry = cutoff_entry(&args.closing, &args.next);
+    match append_named(entry, |entry| append(client, journal, entry)).await {
+        Ok(receipt) => Ok(Cut { receipt, open: args.next.clone() }),
+        // Somebody else may have just done the same.
+        Err(ClientError::Refused(refusal)) if refusal.reason == Reason::CutoffConflict => {
+            earlier_cut(client, journal, args).await?.ok_or_else(|| Failure::refused(refusal))
+        }
+        Err(error) => Err(error.into()),
+    }
 }
 
 /// A failure after the business date of other journals has ended in this run: then it is not true that nothing was done.
@@ -189,43 +235,7 @@ fn after_others(done: &[&str], failure: Failure) -> Failure {
     let done: Vec<String> = done.iter().map(|journal| printable(journal)).collect();
     let message =
         format!("{}\nalready cut off: {}; repeat the command for the rest", failure.message, done.join(", "));
-    Failure::new(exit, message)
-}
-
-/// Appends the entry that ends a date or a session. Its key says what ends, so that a repetition gets the same receipt. But that key may be used
-/// up: by an entry that came too early, and whose refusal was recorded, or by anything else that a writer has called so. Then the entry gets a key
-/// that nobody can have used.
-async fn end<F>(entry: v1::Entry, append: impl Fn(v1::Entry) -> F) -> Result<v1::Receipt, ClientError>
-where
-    F: Future<Output = Result<v1::Receipt, ClientError>>,
-{
-    let ended = append(entry.clone()).await;
-    let reason = ended.as_ref().err().and_then(ClientError::refusal).map(|refusal| refusal.reason);
-    if !matches!(reason, Some(Reason::EntryRefused | Reason::KeyConflict)) {
-        return ended;
-    }
-    let key = format!("{}-{:016x}", entry.key, rand::rng().random::<u64>());
-    append(v1::Entry { key, ..entry }).await
-}
-
-async fn append(client: &Client, journal: &str, entry: v1::Entry) -> Result<v1::Receipt, ClientError> {
-    let request =
-        v1::AppendRequest { journal: journal.to_owned(), entries: vec![entry], ..Default::default() };
-    Ok(client.append(request).await?.receipts.into_iter().next().unwrap_or_default())
-}
-
-fn print_done(journal: &str, args: &CutArgs) -> Result<(), Failure> {
-    let line = format!("{}: {} has ended before, {} is open", printable(journal), args.closing, args.next);
-    say(&line, args.json)
-}
-
-/// With --json, standard output has nothing but receipts.
-fn say(line: &str, json: bool) -> Result<(), Failure> {
-    if json {
-        notice(line);
-        return Ok(());
-    }
-    print(line)
+    Failure { exit, message, ..failure }
 }
 
 /// Runs a verb of `tercet session`.
@@ -235,35 +245,48 @@ fn say(line: &str, json: bool) -> Result<(), Failure> {
 pub(crate) async fn session(command: SessionCommand) -> Result<(), Failure> {
     match command {
         SessionCommand::List(args) => list(args).await,
-        SessionCommand::Close(args) => {
-            let client = args.endpoint.connect()?;
-            let session = client.session(&args.journal, args.number).await?;
-            let entry = v1::Entry {
-                key: format!("session-{}-ends", args.number),
-                kind: Kind::Session.into(),
-                business_date: session.business_date,
-                body: Some(Body::Session(Box::new(SessionClose { number: args.number }))),
-                ..v1::Entry::default()
-            };
-            let ended = format!("{}: session {} has ended", printable(&args.journal), args.number);
-            match end(entry, |entry| append(&client, &args.journal, entry)).await {
-                Ok(receipt) => show(&receipt, args.json, ended),
-                // By a cut-off, or by an entry with another key.
-                Err(ClientError::Refused(refusal)) if refusal.reason == Reason::SessionClosed => {
-                    say(&format!("{ended} before"), args.json)
-                }
-                Err(error) => Err(error.into()),
-            }
-        }
+        SessionCommand::Close(args) => close(args).await,
     }
 }
 
-fn show(receipt: &v1::Receipt, json: bool, what: String) -> Result<(), Failure> {
-    if json {
-        return print(&to_json(receipt, RECEIPT).map_err(|error| Failure::failed(error.to_string()))?);
-    }
-    let how = if receipt.replayed { " (it was done before)" } else { "" };
-    print(&format!("{what} by seq {}{how}", receipt.seq))
+async fn close(args: CloseArgs) -> Result<(), Failure> {
+    let CloseArgs { endpoint, journal, number, json } = args;
+    let client = endpoint.connect()?;
+    let session = client.session(&journal, number).await?;
+    let entry = v1::Entry {
+        key: format!("session-{number}-ends"),
+        kind: Kind::Session.into(),
+        business_date: session.business_date,
+        body: Some(Body::Session(Box::new(SessionClose { number }))),
+        ..v1::Entry::default()
+    };
+    let receipt = match append_named(entry, |entry| append(&client, &journal, entry)).await {
+        // By a cut-off, or by an entry with another key. That is the last entry of the session.
+        Err(ClientError::Refused(refusal)) if refusal.reason == Reason::SessionClosed => {
+            let is_empty = client.session(&journal, number).await?.entries == 0;
+            let last = if is_empty {
+                None
+            } else {
+                once::newest(&client, &journal, |stored| stored.session == number).await?
+            };
+            let is_close = |stored: &v1::StoredEntry| {
+                stored.entry.as_ref().is_some_and(|entry| entry.kind() == Kind::Session)
+            };
+            let Some(stored) = last.filter(is_close) else {
+                let why = format!(
+                    "a cut-off has ended session {number}; `tercet session list` shows which is open"
+                );
+                return Err(Failure::refused(Refusal::new(Reason::SessionClosed, "", why)));
+            };
+            once::receipt_of(&client, &journal, stored).await?
+        }
+        answer => answer?,
+    };
+    show(
+        &receipt,
+        json,
+        &format!("{}: session {number} has ended by seq {}", printable(&journal), receipt.seq),
+    )
 }
 
 async fn list(args: ListArgs) -> Result<(), Failure> {
@@ -377,10 +400,8 @@ mod tests {
     }
 
     async fn cut(journal: &RefCell<Journal>) -> Result<v1::Receipt, ClientError> {
-        let cutoff = Cutoff { closing: "2026-01-05".into(), next: "2026-01-06".into(), session: 0 };
-        let body = Some(Body::Cutoff(Box::new(cutoff)));
-        let entry = v1::Entry { key: "cutoff-2026-01-05".into(), body, ..Default::default() };
-        end(entry, |entry| std::future::ready(journal.borrow_mut().append(entry))).await
+        let entry = cutoff_entry("2026-01-05", "2026-01-06");
+        append_named(entry, |entry| std::future::ready(journal.borrow_mut().append(entry))).await
     }
 
     /// Regression: a cut-off was sent a day early, and its refusal recorded. That is final for its key, so the command could not end the date
@@ -394,8 +415,7 @@ mod tests {
             assert_eq!(journal.borrow().date, "2026-01-06");
             // Another operator, or the same after an unknown outcome.
             let again = cut(&journal).await.expect_err("it has ended");
-            assert!(is_cut_already(again.refusal().expect("a refusal"), "2026-01-06"), "{again}");
-            assert!(!is_cut_already(again.refusal().expect("a refusal"), "2026-01-07"), "{again}");
+            assert_eq!(again.refusal().expect("a refusal").reason, Reason::CutoffConflict);
         }
         let journal = RefCell::new(Journal { keys: Vec::new(), date: "2026-01-05".into() });
         assert!(!cut(&journal).await.expect("a receipt").replayed);

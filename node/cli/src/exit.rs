@@ -5,6 +5,7 @@
 use std::fmt;
 use std::process::ExitCode;
 
+use serde_json::json;
 use tercet_proto::client::ClientError;
 use tercet_proto::reason::Outcome;
 use tercet_proto::refusal::Refusal;
@@ -79,12 +80,34 @@ pub struct Failure {
     pub exit: Exit,
     /// The message for the user. It names the cause.
     pub message: String,
+    /// The refusal behind it, for programs.
+    pub(crate) refusal: Option<Box<Refusal>>,
 }
 
 impl Failure {
     /// Makes a failure with this exit code.
     pub fn new(exit: Exit, message: impl Into<String>) -> Self {
-        Self { exit, message: message.into() }
+        Self { exit, message: message.into(), refusal: None }
+    }
+
+    /// A refusal, of the cluster or on its behalf.
+    pub(crate) fn refused(refusal: Refusal) -> Self {
+        Self {
+            exit: exit_of(&refusal),
+            message: describe_refusal(&refusal),
+            refusal: Some(Box::new(refusal)),
+        }
+    }
+
+    /// One line of JSON, for a command with `--json`.
+    pub fn to_json(&self) -> String {
+        let mut error = json!({ "exit_code": self.exit.code(), "message": self.message });
+        if let Some(refusal) = &self.refusal {
+            error["reason"] = refusal.reason.as_str().into();
+            error["field"] = refusal.field.as_str().into();
+            error["metadata"] = json!(refusal.metadata);
+        }
+        json!({ "error": error }).to_string()
     }
 
     /// Exit code 1.
@@ -149,7 +172,7 @@ impl From<IdentityError> for Failure {
 impl From<ClientError> for Failure {
     fn from(error: ClientError) -> Self {
         match &error {
-            ClientError::Refused(refusal) => Self::new(exit_of(refusal), describe_refusal(refusal)),
+            ClientError::Refused(refusal) => Self::refused(refusal.clone()),
             ClientError::Unknown { .. } => Self::new(Exit::Unknown, error.to_string()),
             ClientError::InvalidEndpoint { .. } => Self::input(error.to_string()),
             ClientError::Unreachable { message, .. } => {
@@ -223,6 +246,12 @@ mod tests {
         );
         let failure = Failure::from(ClientError::Refused(refusal));
         assert_eq!(failure.exit, Exit::Refused);
+        let told: serde_json::Value = serde_json::from_str(&failure.to_json()).expect("JSON");
+        let expected = json!({
+            "exit_code": 3, "message": failure.message, "reason": "KEY_CONFLICT", "field": "entries[3].key",
+            "metadata": { "key": "29401", "seq": "7" },
+        });
+        assert_eq!(told, json!({ "error": expected }));
     }
 
     #[test]

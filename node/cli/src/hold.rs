@@ -1,24 +1,30 @@
 //! `tercet hold`: shows what is reserved, books it, or frees it.
+//!
+//! Invariant: doing it twice makes one entry. A hold that has ended in the way that is asked for is answered with the receipt of the entry that
+//! has ended it.
 
 use clap::{Args, Subcommand};
-use rand::Rng;
-use tercet_proto::json::to_json;
+use futures::TryStreamExt;
+use tercet_proto::client::Client;
+use tercet_proto::reason::Reason;
+use tercet_proto::refusal::Refusal;
 use tercet_proto::v1;
-use tercet_proto::v1::entry::Kind;
+use tercet_proto::v1::entry::{Body, Kind};
+use tercet_proto::v1::get_entry_request::By;
 use tercet_proto::v1::link::Relation;
 use tercet_proto::v1::posting::Side;
 use tercet_proto::v1::{Consistency, Link};
 
-use super::account::{append_one, digits_of};
+use super::account::digits_of;
 use super::connect::EndpointArgs;
-use super::exit::{Exit, Failure};
+use super::exit::Failure;
+use super::listing::{print_json, print_table};
 use super::money::format_amount;
-use super::output::{Column, print, printable, table};
+use super::once::{self, append, append_named, show};
+use super::output::{Column, hex, printable, table, warn_if_odd};
 
 /// Full name of [`v1::Hold`].
 const HOLD: &str = "tercet.v1.Hold";
-/// Full name of [`v1::Receipt`].
-const RECEIPT: &str = "tercet.v1.Receipt";
 
 /// Verbs of `tercet hold`.
 #[derive(Debug, Subcommand)]
@@ -88,44 +94,101 @@ pub(crate) async fn hold(command: HoldCommand) -> Result<(), Failure> {
 /// Books or frees what is left of a hold.
 async fn resolve(args: OneArgs, relation: Relation) -> Result<(), Failure> {
     let client = args.endpoint.connect()?;
-    let by = Some(v1::get_entry_request::By::Key(args.key.clone()));
-    let find = v1::GetEntryRequest { journal: args.journal.clone(), by, ..Default::default() };
-    let stored = client.get_entry(find).await?;
-    let held = stored.entry.unwrap_or_default();
-    let account = held.postings.first().map(|posting| posting.account.as_str());
-    let holds = client.holds(&args.journal, account).await?;
-    let Some(left) = holds.into_iter().find(|hold| hold.seq == stored.seq) else {
-        let why = format!("nothing is held by {} (seq {})", printable(&args.key), stored.seq);
-        return Err(Failure::new(Exit::Refused, why));
+    let OneArgs { journal, key, json, .. } = &args;
+    warn_if_odd(key);
+    let stored = once::get(&client, journal, By::Key(key.clone())).await?;
+    let held = stored.entry.clone().unwrap_or_default();
+    let refuse = |reason, why: &str| {
+        let why = format!("nothing is held by {} (seq {}): {why}", printable(key), stored.seq);
+        Err(Failure::refused(Refusal::new(reason, "", why)))
     };
-    let journal = client.get_journal(&args.journal, Consistency::Linearizable).await?;
-    let (kind, done) = match relation {
-        Relation::Posts => (Kind::Post, "is booked"),
-        _ => (Kind::Void, "is freed"),
-    };
-    let name = kind.as_str_name().to_lowercase();
-    let link = Link { relation: relation.into(), key: args.key.clone(), content_hash: stored.content_hash };
-    let entry = v1::Entry {
-        key: format!("{name}-{:032x}", rand::rng().random::<u128>()),
-        kind: kind.into(),
-        business_date: journal.business_date,
-        postings: if relation == Relation::Posts { left.postings } else { Vec::new() },
-        link: Some(Box::new(link)),
-        ..v1::Entry::default()
-    };
-    let receipt = append_one(&client, &args.journal, entry).await?;
-    if args.json {
-        return print(&to_json(&receipt, RECEIPT).map_err(|error| Failure::failed(error.to_string()))?);
+    if held.kind() != Kind::Hold || stored.refused.is_some() {
+        return refuse(Reason::TargetKind, "it is no hold, or was refused");
     }
-    print(&format!("what was left of {} {done} by seq {}", printable(&args.key), receipt.seq))
+    let kind = if relation == Relation::Posts { Kind::Post } else { Kind::Void };
+    let own_key = format!("{}-{:.32}", kind.as_str_name().to_lowercase(), hex(&stored.content_hash));
+    let account = held.postings.first().map(|posting| posting.account.as_str());
+    let mut left = client.holds(journal, account).await?.into_iter().find(|hold| hold.seq == stored.seq);
+    // Of a hold with more than two postings, others may be left when the first is used up.
+    if left.is_none() && held.postings.len() > 2 {
+        left = client.holds(journal, None).await?.into_iter().find(|hold| hold.seq == stored.seq);
+    }
+    let receipt = if let Some(left) = left {
+        let link =
+            Link { relation: relation.into(), key: key.clone(), content_hash: stored.content_hash.clone() };
+        let entry = v1::Entry {
+            key: own_key,
+            kind: kind.into(),
+            business_date: client.get_journal(journal, Consistency::Linearizable).await?.business_date,
+            postings: if kind == Kind::Post { left.postings } else { Vec::new() },
+            link: Some(Box::new(link)),
+            ..v1::Entry::default()
+        };
+        append_named(entry, |entry| append(&client, journal, entry)).await?
+    } else {
+        let Some(end) = end_of(&client, journal, (stored.seq, &held), &own_key).await? else {
+            return refuse(Reason::HoldExpired, "it has expired");
+        };
+        let ended_as = end.entry.as_ref().map_or(Kind::Unspecified, v1::Entry::kind);
+        if ended_as != kind {
+            return refuse(
+                Reason::HoldResolved,
+                &format!("what was left {} by seq {}", done(ended_as), end.seq),
+            );
+        }
+        once::receipt_of(&client, journal, end).await?
+    };
+    show(
+        &receipt,
+        *json,
+        &format!("what was left of {} {} by seq {}", printable(key), done(kind), receipt.seq),
+    )
+}
+
+fn done(kind: Kind) -> &'static str {
+    if kind == Kind::Post { "is booked" } else { "is freed" }
+}
+
+/// The entry that has used up or freed a hold of which nothing is left. None: it has expired. Unless that entry has `own_key`, this reads the
+/// journal from the hold on.
+async fn end_of(
+    client: &Client,
+    journal: &str,
+    (seq, held): (u64, &v1::Entry),
+    own_key: &str,
+) -> Result<Option<v1::StoredEntry>, Failure> {
+    let is_about_it = |entry: &v1::Entry| entry.link.as_ref().is_some_and(|link| link.key == held.key);
+    let own = once::booked(client, journal, own_key).await?;
+    if let Some(own) = own.filter(|own| own.entry.as_ref().is_some_and(is_about_it)) {
+        return Ok(Some(own));
+    }
+    let sum =
+        |entry: &v1::Entry| entry.postings.iter().map(|posting| i128::from(posting.amount)).sum::<i128>();
+    let mut left = sum(held);
+    let mut entries =
+        client.read(v1::ReadRequest { journal: journal.to_owned(), from_seq: seq, ..Default::default() });
+    while let Some(stored) = entries.try_next().await? {
+        let Some(entry) = stored.entry.as_ref().filter(|_| stored.refused.is_none()) else { continue };
+        if is_about_it(entry) {
+            left -= sum(entry);
+            if entry.kind() == Kind::Void || left == 0 {
+                return Ok(Some(stored));
+            }
+        }
+        if matches!(&entry.body, Some(Body::Cutoff(cutoff)) if !held.expires_on.is_empty() && cutoff.next > held.expires_on)
+        {
+            break;
+        }
+    }
+    Ok(None)
 }
 
 async fn list(args: ListArgs) -> Result<(), Failure> {
     let client = args.endpoint.connect()?;
-    let holds = client.holds(&args.journal, args.account.as_deref()).await?;
+    warn_if_odd(args.account.as_deref().unwrap_or_default());
+    let holds = client.hold_listing(&args.journal, args.account.as_deref()).await?;
     if args.json {
-        let mut lines = holds.iter().map(|hold| to_json(hold, HOLD));
-        return lines.try_for_each(|line| print(&line.map_err(|error| Failure::failed(error.to_string()))?));
+        return print_json(&holds, HOLD);
     }
     let journal = client.get_journal(&args.journal, Consistency::Linearizable).await?;
     let columns = [
@@ -148,6 +211,6 @@ async fn list(args: ListArgs) -> Result<(), Failure> {
             posting.currency.clone(),
         ]
     };
-    let rows = holds.iter().flat_map(|hold| hold.postings.iter().map(|posting| row(hold, posting)));
-    print(&table(&columns, &rows.collect::<Vec<_>>()))
+    let rows = holds.rows.iter().flat_map(|hold| hold.postings.iter().map(|posting| row(hold, posting)));
+    print_table(&holds, &table(&columns, &rows.collect::<Vec<_>>()))
 }

@@ -1,12 +1,16 @@
 //! `tercet journal`: creates and shows journals.
 
 use clap::{Args, Subcommand, ValueEnum};
+use tercet_ledger::level;
+use tercet_proto::client::Client;
 use tercet_proto::json::to_json;
+use tercet_proto::reason::Reason;
+use tercet_proto::refusal::Refusal;
 use tercet_proto::v1;
 use tercet_proto::v1::{AccountsRule, Consistency, DaysRule, DurabilityClass, HashAlgorithm, LateRule};
 
 use super::connect::EndpointArgs;
-use super::exit::Failure;
+use super::exit::{Exit, Failure};
 use super::output::{Column, hex, print, printable, table, utc};
 
 /// Full name of [`v1::Journal`].
@@ -72,6 +76,9 @@ pub(crate) struct CreateArgs {
     /// Books payments that come after the cut-off of their date in the next one, instead of refusing them
     #[arg(long, requires = "sessions")]
     roll_late: bool,
+    /// Refuses keys, accounts and participants with outer or special blanks or hidden characters, or not in NFC. Needs level 2
+    #[arg(long)]
+    plain_names: bool,
     /// Prints the journal as one line of JSON
     #[arg(long)]
     json: bool,
@@ -124,8 +131,17 @@ pub(crate) async fn journal(command: JournalCommand) -> Result<(), Failure> {
                     .into(),
                 late: if args.roll_late { LateRule::Roll } else { LateRule::Refuse }.into(),
                 days: if args.sessions { DaysRule::Sessions } else { DaysRule::Labels }.into(),
+                plain_names: args.plain_names,
             };
-            show_one(&client.create_journal(request).await?, args.json)
+            if args.plain_names {
+                ensure_no_old_node(&client).await?;
+            }
+            let journal = client.create_journal(request).await?;
+            if args.plain_names && !journal.plain_names {
+                let why = "the journal exists, but without --plain-names: a node of an older version has ignored that";
+                return Err(Failure::new(Exit::InPart, why));
+            }
+            show_one(&journal, args.json)
         }
         JournalCommand::List(args) => {
             let client = args.endpoint.connect()?;
@@ -139,6 +155,22 @@ pub(crate) async fn journal(command: JournalCommand) -> Result<(), Failure> {
             let client = args.endpoint.connect()?;
             show_one(&client.get_journal(&args.name, Consistency::Linearizable).await?, args.json)
         }
+    }
+}
+
+/// A node that speaks only level 1 would make the journal without the option, which it does not know.
+async fn ensure_no_old_node(client: &Client) -> Result<(), Failure> {
+    let topology = client.topology().await?;
+    let needed = u32::from(level::PLAIN_NAMES);
+    match topology.nodes.iter().find(|node| topology.level < needed && (1..needed).contains(&node.speaks)) {
+        Some(old) => {
+            let why = format!(
+                "this needs level {needed}, and {} speaks level {}: upgrade every node, then run `tercet level raise`",
+                old.name, old.speaks
+            );
+            Err(Failure::refused(Refusal::new(Reason::LevelRefused, "plain_names", why)))
+        }
+        None => Ok(()),
     }
 }
 
@@ -207,6 +239,7 @@ fn rules_text(journal: &v1::Journal) -> String {
         (journal.accounts() == AccountsRule::Declared, "declared accounts"),
         (journal.days() == DaysRule::Sessions, "sessions"),
         (journal.late() == LateRule::Roll, "late payments roll"),
+        (journal.plain_names, "plain names"),
     ];
     let rules: Vec<&str> = rules.into_iter().filter(|(is_set, _)| *is_set).map(|(_, name)| name).collect();
     if rules.is_empty() { "-".to_owned() } else { rules.join(", ") }

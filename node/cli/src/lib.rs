@@ -16,7 +16,7 @@
 //! | `verify` | recomputes a journal on every replica |
 //! | `inspect`, `epoch` | read a node's data directory offline |
 //! | `migrate` | carries a stopped cluster of commit 0160162 over |
-//! | `connect`, `exit`, `output`, `money` | code that the verbs share |
+//! | `connect`, `exit`, `output`, `money`, `listing`, `once` | code that the verbs share |
 //! | `sample` | the payments that `tercet dev` loads |
 //!
 //! Invariants: data goes to standard output and everything else to standard error; every way to end has a documented exit code
@@ -41,9 +41,11 @@ mod hold;
 mod inspect;
 pub mod journal;
 mod level;
+mod listing;
 mod member;
 mod migrate;
 pub mod money;
+mod once;
 pub mod output;
 mod policy;
 pub mod positions;

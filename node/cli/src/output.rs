@@ -4,9 +4,13 @@
 //! hidden characters in text from the cluster (account names, messages) are escaped. JSON is data and stays unchanged.
 
 use std::io::Write;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use comfy_table::{Cell, CellAlignment, Table, presets};
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
+use serde_json::json;
+use tercet_proto::text::quote;
+use tercet_proto::text::spelling::OddCharacter;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
@@ -69,6 +73,36 @@ impl Lines {
 /// Writes a notice to standard error. A process that runs a node does not wait for it.
 pub fn notice(text: &str) {
     tercet_replica::stderr::say(text);
+}
+
+/// Whether the command line has `--json`.
+static IS_JSON: AtomicBool = AtomicBool::new(false);
+
+/// Makes warnings and the failure of this process JSON.
+pub fn report_as_json() {
+    IS_JSON.store(true, Ordering::Relaxed);
+}
+
+/// Writes a warning to standard error.
+pub(crate) fn warn(message: &str) {
+    if IS_JSON.load(Ordering::Relaxed) {
+        notice(&json!({ "warning": { "message": message } }).to_string());
+    } else {
+        notice(&format!("tercet: warning: {message}"));
+    }
+}
+
+/// Warns if a name on the command line is not plain: it may not be the one that it looks like.
+pub(crate) fn warn_if_odd(name: &str) {
+    if let Some(odd) = OddCharacter::of(name) {
+        warn(&format!("{} has {odd}", quote(name)));
+    }
+}
+
+/// Writes why the process ends to standard error.
+pub fn report_failure(failure: &Failure) {
+    let line = if IS_JSON.load(Ordering::Relaxed) { failure.to_json() } else { format!("tercet: {failure}") };
+    tercet_replica::stderr::say_last(&line);
 }
 
 /// Like [`print()`], for a process that runs a node: a reader that stops reading blocks only this output.

@@ -1,7 +1,6 @@
 //! `tercet positions`: what participants owe and get in a session.
 
 use clap::Args;
-use tercet_proto::json::to_json;
 use tercet_proto::v1;
 use tercet_proto::v1::Consistency;
 
@@ -9,6 +8,7 @@ use super::account::digits_of;
 use super::balance::minor_units;
 use super::connect::EndpointArgs;
 use super::exit::Failure;
+use super::listing::{print_json, print_table};
 use super::money::format_amount;
 use super::output::{Column, print, printable, table};
 
@@ -44,10 +44,9 @@ pub(crate) struct PositionsArgs {
 /// What the cluster refused, or why it cannot be reached.
 pub(crate) async fn positions(args: PositionsArgs) -> Result<(), Failure> {
     let client = args.endpoint.connect()?;
-    let (session, positions) = client.positions(&args.journal, args.session).await?;
+    let (session, positions) = client.position_listing(&args.journal, args.session).await?;
     if args.json {
-        let mut lines = positions.iter().map(|position| to_json(position, POSITION));
-        return lines.try_for_each(|line| print(&line.map_err(|error| Failure::failed(error.to_string()))?));
+        return print_json(&positions, POSITION);
     }
     let journal = client.get_journal(&args.journal, Consistency::Linearizable).await?;
     let state = if session.closed { "closed" } else { "open" };
@@ -57,7 +56,7 @@ pub(crate) async fn positions(args: PositionsArgs) -> Result<(), Failure> {
         session.number,
         session.business_date
     ))?;
-    print(&positions_table(&positions, &journal)?)
+    print_table(&positions, &positions_table(&positions.rows, &journal)?)
 }
 
 /// Positions as a table.

@@ -1,22 +1,23 @@
 //! `tercet reverse`: undoes a payment, or gives it back.
 //!
-//! Invariant: doing it twice makes one entry. What is undone already is answered with the receipt of the entry that has done it.
+//! Invariant: doing it twice makes one entry. What is undone already in the way that is asked for is answered with the receipt of the
+//! entry that has done it.
 
 use clap::Args;
-use tercet_proto::json::to_json;
+use tercet_proto::reason::Reason;
+use tercet_proto::refusal::Refusal;
 use tercet_proto::v1;
 use tercet_proto::v1::entry::Kind;
+use tercet_proto::v1::get_entry_request::By;
 use tercet_proto::v1::link::Relation;
 use tercet_proto::v1::posting::Side;
 use tercet_proto::v1::{Consistency, Link};
 
-use super::account::append_one;
 use super::connect::EndpointArgs;
 use super::exit::{Exit, Failure};
-use super::output::{hex, print, printable};
+use super::once::{self, append, append_named, parse_date, show};
+use super::output::{hex, printable, warn_if_odd};
 
-/// Full name of [`v1::Receipt`].
-const RECEIPT: &str = "tercet.v1.Receipt";
 /// How many digits of the payment's content hash are in the reversal's key.
 const HASH_DIGITS: usize = 32;
 
@@ -41,7 +42,7 @@ pub(crate) struct ReverseArgs {
     #[arg(long = "return")]
     is_return: bool,
     /// The business date to book it on: the present one, or the one before while its late session is open
-    #[arg(long, value_name = "YYYY-MM-DD")]
+    #[arg(long, value_name = "YYYY-MM-DD", value_parser = parse_date)]
     business_date: Option<String>,
     /// Prints the receipt as one line of JSON
     #[arg(long)]
@@ -54,30 +55,50 @@ pub(crate) struct ReverseArgs {
 /// What the cluster refused, or why it cannot be reached.
 pub(crate) async fn reverse(args: ReverseArgs) -> Result<(), Failure> {
     let client = args.endpoint.connect()?;
-    let by = Some(v1::get_entry_request::By::Key(args.key.clone()));
-    let find = |by| v1::GetEntryRequest { journal: args.journal.clone(), by, ..Default::default() };
-    let stored = client.get_entry(find(by)).await?;
+    warn_if_odd(&args.key);
+    let stored = once::get(&client, &args.journal, By::Key(args.key.clone())).await?;
     ensure_reversible(&stored, &args.key)?;
-    let undone = stored.undone.as_ref().filter(|undone| undone.left.is_empty());
-    let entry = match undone {
-        // The same entry again gets the receipt that it got first.
+    let relation = if args.is_return { Relation::Returns } else { Relation::Reverses };
+    let receipt = match stored.undone.as_ref().filter(|undone| undone.left.is_empty()) {
         Some(undone) => {
-            let by = Some(v1::get_entry_request::By::Seq(undone.by_seq));
-            client.get_entry(find(by)).await?.entry.unwrap_or_default()
+            let earlier = once::get(&client, &args.journal, By::Seq(undone.by_seq)).await?;
+            ensure_same(&earlier, relation, &args)?;
+            once::receipt_of(&client, &args.journal, earlier).await?
         }
         None => {
             let journal = client.get_journal(&args.journal, Consistency::Linearizable).await?;
-            let relation = if args.is_return { Relation::Returns } else { Relation::Reverses };
-            reversal_of(&stored, args.business_date.as_ref().unwrap_or(&journal.business_date), relation)
+            let entry =
+                reversal_of(&stored, args.business_date.as_ref().unwrap_or(&journal.business_date), relation);
+            append_named(entry, |entry| append(&client, &args.journal, entry)).await?
         }
     };
-    let receipt = append_one(&client, &args.journal, entry).await?;
-    if args.json {
-        return print(&to_json(&receipt, RECEIPT).map_err(|error| Failure::failed(error.to_string()))?);
+    let (key, how, journal) = (printable(&args.key), participle(relation), printable(&args.journal));
+    show(
+        &receipt,
+        args.json,
+        &format!("{key} (seq {}) is {how} by seq {} of {journal}", stored.seq, receipt.seq),
+    )
+}
+
+fn participle(relation: Relation) -> &'static str {
+    if relation == Relation::Returns { "returned" } else { "reversed" }
+}
+
+/// A reversal is no return, and one on another date lies in other positions.
+fn ensure_same(earlier: &v1::StoredEntry, relation: Relation, args: &ReverseArgs) -> Result<(), Failure> {
+    let entry = earlier.entry.clone().unwrap_or_default();
+    let (done, date) = (entry.link.unwrap_or_default().relation(), entry.business_date);
+    if done == relation && args.business_date.as_ref().is_none_or(|asked| *asked == date) {
+        return Ok(());
     }
-    let (key, how) =
-        (printable(&args.key), if receipt.replayed { "was reversed before" } else { "is reversed" });
-    print(&format!("{key} (seq {}) {how} by seq {} of {}", stored.seq, receipt.seq, printable(&args.journal)))
+    let why = format!(
+        "nothing is left of {}: it was {} with business date {date}",
+        printable(&args.key),
+        participle(done)
+    );
+    Err(Failure::refused(
+        Refusal::new(Reason::ReversedAlready, "", why).with("by_seq", earlier.seq.to_string()),
+    ))
 }
 
 fn ensure_reversible(stored: &v1::StoredEntry, key: &str) -> Result<(), Failure> {

@@ -213,6 +213,10 @@ impl Table {
         if toml.len() > TABLE_BYTES_MAX {
             return Err(format!("it has {} bytes, and may have {TABLE_BYTES_MAX}", toml.len()));
         }
+        // Inside a name it would pass, and then match nobody or make a second person.
+        if let Some(found) = tercet_proto::text::spelling::odd_character_in_toml(toml) {
+            return Err(found);
+        }
         let table = Self::read(toml)?;
         for (at, denied) in table.denied.iter().enumerate() {
             denied.check().map_err(|why| format!("denied[{at}]: {why}"))?;

@@ -16,6 +16,7 @@
 //! | `journal`, `catalog` | the state: journals, and what only group 0 keeps |
 //! | `accounts`, `balances`, `holds`, `reversals`, `days` | the parts of a journal |
 //! | `keys`, `table`, `filter` | the known idempotency keys |
+//! | `names`, `odd_names`, `lookalikes` | the names of an entry; the known ones that are not plain; a leader's check for names that look like others |
 //! | `policies` | the operators' settings for class `geo` |
 //! | `access` | the access table |
 //! | `operations` | the planned operation that is under way, and where leadership belongs |
@@ -41,7 +42,10 @@ mod holds;
 mod journal;
 mod kept;
 mod keys;
+mod lookalikes;
 mod marks;
+mod names;
+mod odd_names;
 mod operations;
 mod policies;
 mod regime;
@@ -75,7 +79,9 @@ pub use command::{
 };
 pub use days::{Booking, PositionRow, Session, SessionRecord};
 pub use journal::{Head, JOURNALS_AT_ONCE, Journal};
+pub use lookalikes::{NamesInFlight, Screened};
 pub use marks::{Mark, MarkEntries, Passed, StoredView, entries_of};
+pub use names::{Name, NameKind, names_of};
 pub use operations::{Operation, Operations, Preference};
 pub use policies::{Policies, Ruling};
 pub use regime::{Degraded, RegimeState, budget_spent, budget_too_small};
@@ -90,6 +96,7 @@ pub use catalog::{Cluster, OpenedEpoch, Registered};
 use hashing::Unchained;
 use keys::Keys;
 use marks::{MarkReader, WHOLE_COMMAND};
+use odd_names::OddNames;
 use tally::Tally;
 
 use crate::epoch::Epoch;
@@ -193,6 +200,7 @@ pub struct Ledger {
     /// The accounts of all journals. Nothing ever frees one.
     accounts: usize,
     keys: Keys,
+    odd_names: OddNames,
     catalog: Catalog,
     policies: Policies,
     regime: RegimeState,
@@ -242,6 +250,7 @@ impl Ledger {
             by_name: BTreeMap::new(),
             accounts: 0,
             keys: Keys::new(group, keys, 0),
+            odd_names: OddNames::default(),
             catalog: Catalog::default(),
             policies: Policies::default(),
             regime: RegimeState::default(),
@@ -371,10 +380,12 @@ impl Ledger {
         journal.balances.begin((log_index, shown_from), journal.days.dates());
         let others = self.accounts - journal.account_count();
         journal.limit_accounts(others);
+        let balances_before = journal.balances.len();
         let applied = append::append(journal, &mut self.keys, (append, entries), (log_index, now_us), admit)?;
         self.accounts = others + journal.account_count();
         let declined = match applied {
             Ok(appended) => {
+                self.odd_names.note_append(journal, entries, &appended.entries, balances_before);
                 touched.skipped.extend(appended.skipped.into_iter().map(|entry| (number, entry)));
                 touched.refused.extend(appended.refused);
                 if journal.days.has_sessions() {
@@ -438,6 +449,7 @@ impl Ledger {
         let anywhere = matches!(
             command,
             Command::CreateJournal(_)
+                | Command::CreateJournalWithPlainNames(_)
                 | Command::OpenEpoch(_)
                 | Command::CloseAlone { .. }
                 | Command::SetRegime { .. }
@@ -449,7 +461,8 @@ impl Ledger {
             return Outcome::Refused(Refusal::new(Reason::RequestMalformed, "", message));
         }
         match command {
-            Command::CreateJournal(settings) => self.create_journal(log_index, settings),
+            Command::CreateJournal(settings) => self.create_journal(log_index, settings, false),
+            Command::CreateJournalWithPlainNames(settings) => self.create_journal(log_index, settings, true),
             Command::MapJournal { name } => {
                 let (group, new) = self.catalog.map(self.group, &name);
                 Outcome::JournalMapped { name, group, new }
@@ -524,9 +537,10 @@ impl Ledger {
         }
     }
 
-    fn create_journal(&mut self, log_index: u64, settings: JournalSettings) -> Outcome {
+    fn create_journal(&mut self, log_index: u64, settings: JournalSettings, plain_names: bool) -> Outcome {
         if let Some(journal) = self.journal(&settings.name) {
-            return match different_setting(journal.settings(), &settings) {
+            let names = (journal.plain_names != plain_names).then_some("plain_names");
+            return match different_setting(journal.settings(), &settings).or(names) {
                 None => Outcome::JournalExisted { journal: journal.name.clone() },
                 Some(field) => {
                     let message = format!("journal {:?} exists, and differs in {field}", settings.name);
@@ -544,7 +558,7 @@ impl Ledger {
             group: self.group,
             created_at_us: self.recorded_at_us,
         };
-        let journal = Journal::create(id, creation, log_index);
+        let journal = Journal { plain_names, ..Journal::create(id, creation, log_index) };
         self.tally.head(id, journal.head.seq, &journal.head.chain_hash, 0);
         let journal = self.add_journal(journal);
         Outcome::JournalCreated { journal }

@@ -6,3 +6,6 @@
 
 /// The level of a new cluster.
 pub const FIRST: u16 = 1;
+
+/// The level that a journal with plain names needs.
+pub const PLAIN_NAMES: u16 = 2;

@@ -12,6 +12,7 @@ pub mod network;
 pub mod params;
 pub mod proposer;
 pub mod runtime;
+mod screen;
 pub mod snapshot;
 pub mod state_machine;
 pub mod times;

@@ -7,6 +7,7 @@
 //! | `groups` | the groups, each running or quarantined |
 //! | `disk` | monitors the free space on the disk |
 //! | `leadership` | reports the leader, and moves leadership to the preferred zone |
+//! | `level` | refuses requests that need a higher level |
 //! | `regime` | reports the regime of the remote site |
 //! | `scrub`, `repair` | searches for rot; restores damaged records from the peers |
 //! | `compare` | checks that the replicas of a group hold the same entries |
@@ -21,12 +22,14 @@ pub mod epochs;
 pub mod exposure;
 pub mod groups;
 pub mod leadership;
+mod level;
 pub mod regime;
 pub mod repair;
 pub mod scrub;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use futures::future::{BoxFuture, join_all};
 use tercet_proto::reason::Reason;
@@ -121,6 +124,7 @@ pub struct Replica {
     pub scrubbed: watch::Sender<Scrubbed>,
     /// Changes whenever rot is found while the node runs.
     damaged: watch::Sender<u64>,
+    expects_raise: AtomicBool,
     free_bytes: FreeBytes,
     reports: Arc<dyn Reports>,
 }
@@ -133,6 +137,7 @@ impl Replica {
     pub async fn start(parts: Parts) -> Result<Arc<Self>, GroupError> {
         let Parts { topology, free_bytes, reports, epochs, mut ledgers, .. } = parts;
         let epoch = epochs.state();
+        let expects_raise = AtomicBool::new(parts.log.state(0).last.is_none());
         let known = places(&topology);
         let votes = |place: &&Voter| topology.voters().any(|voter| voter.id == place.node_id);
         let params = GroupParams {
@@ -175,6 +180,7 @@ impl Replica {
             leaving: watch::Sender::new(false),
             scrubbed: watch::Sender::default(),
             damaged: watch::Sender::new(0),
+            expects_raise,
             free_bytes,
             reports,
         });

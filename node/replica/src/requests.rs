@@ -6,6 +6,7 @@
 //! |---|---|
 //! | `route` | finds the node that can answer: this one, or the leader |
 //! | `forward` | passes a request on over gRPC |
+//! | `level` | requests that need a higher level than the first |
 //! | `append` | appends entries, creates journals |
 //! | `stream` | keeps the order of a stream's appends |
 //! | `read`, `balances`, `entries` | journals and single entries; balances; streams of entries |
@@ -23,6 +24,7 @@ pub mod balances;
 pub mod clearing;
 pub mod entries;
 pub mod forward;
+mod level;
 mod page;
 pub mod question;
 pub mod read;

@@ -72,6 +72,7 @@ pub(crate) fn start_forming_at(node: &Arc<Node>, form_level: u16) {
         Box::pin(fence::heed(node.replica.clone())),
         Box::pin(fence::announce(node.replica.clone())),
     ];
+    spawn_until_stopped(node, Box::pin(level::expect_raise(node.clone(), form_level)));
     for task in tasks.into_iter().chain(node.replica.upkeep()) {
         spawn_until_stopped(node, task);
     }

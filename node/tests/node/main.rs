@@ -6,6 +6,7 @@ mod cluster;
 mod compat;
 mod fuzz;
 mod identity;
+mod input;
 mod leadership;
 mod level;
 mod logging;

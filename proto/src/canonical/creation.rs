@@ -21,6 +21,7 @@ use crate::limits::{MAX_CURRENCIES, MAX_CURRENCY_DIGITS, MAX_JOURNAL_NAME_BYTES,
 use crate::reason::Reason;
 use crate::refusal::Refusal;
 use crate::text::quote;
+use crate::text::spelling::OddCharacter;
 use crate::v1;
 use crate::v1::{AccountsRule, DaysRule, DurabilityClass, HashAlgorithm, LateRule};
 
@@ -127,7 +128,10 @@ pub fn check_journal_name(name: &str, field: &str) -> Result<(), Refusal> {
         count if count > MAX_JOURNAL_NAME_BYTES => {
             format!("{count} bytes are more than {MAX_JOURNAL_NAME_BYTES}")
         }
-        _ => format!("{} has other characters than a-z, 0-9, _ and -", quote(name)),
+        _ => {
+            let odd = OddCharacter::of(name).map(|odd| format!(": {odd}")).unwrap_or_default();
+            format!("{} has other characters than a-z, 0-9, _ and -{odd}", quote(name))
+        }
     };
     Err(Refusal::new(Reason::JournalNameInvalid, field, message))
 }

@@ -4,14 +4,14 @@
 //! the entry (`postings[2].amount`), and leaves the output unchanged.
 
 use super::extras::{Shape, write_extras};
-use super::rules::{currency_code, is_name, is_new_account, is_reference};
+use super::rules::{currency_code, is_name, is_new_account, is_reference, name_fault};
 use super::{BusinessDate, ENTRY_VERSION};
 use crate::limits::{
     MAX_ACCOUNT_BYTES, MAX_AMOUNT, MAX_KEY_BYTES, MAX_PAYLOAD_BYTES, MAX_POSTINGS, MIN_AMOUNT, MIN_POSTINGS,
 };
 use crate::reason::Reason;
 use crate::refusal::Refusal;
-use crate::text::{is_hidden, quote};
+use crate::text::quote;
 use crate::v1::entry::Kind;
 use crate::v1::posting::Side;
 use crate::v1::{Entry, Posting, References};
@@ -107,19 +107,6 @@ fn check_key(key: &str) -> Result<(), Refusal> {
         return Ok(());
     }
     Err(Refusal::new(Reason::KeyInvalid, "key", name_fault(key, MAX_KEY_BYTES)))
-}
-
-/// Describes why [`is_name`] or [`is_new_account`] rejects a text, without repeating the text.
-fn name_fault(text: &str, max_bytes: usize) -> String {
-    match text.len() {
-        0 => format!("is empty; 1 to {max_bytes} bytes are needed"),
-        count if count > max_bytes => format!("{count} bytes are more than {max_bytes}"),
-        _ if text.chars().any(char::is_control) => "holds a control character".to_owned(),
-        _ => {
-            let hidden = text.chars().find(|character| is_hidden(*character)).unwrap_or_default();
-            format!("holds a character that does not show, U+{:04X}", u32::from(hidden))
-        }
-    }
 }
 
 fn check_date(text: &str) -> Result<BusinessDate, Refusal> {

@@ -14,7 +14,7 @@
 //!   SESSION    number u32
 //! ```
 
-use super::rules::{currency_code, is_name, is_new_account};
+use super::rules::{currency_code, is_name, is_new_account, name_fault};
 use super::{BusinessDate, CanonicalError, HASH_BYTES, Hash, Reader};
 use crate::limits::{MAX_ACCOUNT_BYTES, MAX_CURRENCIES, MAX_KEY_BYTES, MAX_PARTICIPANT_BYTES};
 use crate::reason::Reason;
@@ -384,7 +384,7 @@ fn check_link(entry: &v1::Entry, kind: Kind, shape: Shape) -> Result<Option<&v1:
         return refuse("link.relation", format!("a {kind} needs {}", known.join(" or ")));
     }
     if !is_name(&link.key, MAX_KEY_BYTES) {
-        return refuse("link.key", format!("is no key of 1 to {MAX_KEY_BYTES} bytes"));
+        return refuse("link.key", name_fault(&link.key, MAX_KEY_BYTES));
     }
     if link.content_hash.len() != HASH_BYTES {
         let count = link.content_hash.len();
@@ -478,14 +478,11 @@ fn write_rule(rule: &v1::AccountRule, out: &mut Vec<u8>) -> Result<(), Refusal> 
         Err(Refusal::new(Reason::AccountRuleInvalid, format!("account.{field}"), message))
     };
     if !is_new_account(&rule.account) {
-        let message = format!("is not a name of 1 to {MAX_ACCOUNT_BYTES} bytes in which everything shows");
+        let message = name_fault(&rule.account, MAX_ACCOUNT_BYTES);
         return Err(Refusal::new(Reason::AccountInvalid, "account.account", message));
     }
     if !(rule.participant.is_empty() || is_name(&rule.participant, MAX_PARTICIPANT_BYTES)) {
-        return refuse(
-            "participant",
-            format!("is not 1 to {MAX_PARTICIPANT_BYTES} bytes without control characters"),
-        );
+        return refuse("participant", name_fault(&rule.participant, MAX_PARTICIPANT_BYTES));
     }
     let (Ok(side), Ok(role), Ok(status)) =
         (Side::try_from(rule.normal_side), Role::try_from(rule.role), Status::try_from(rule.status))

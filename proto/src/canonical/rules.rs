@@ -19,6 +19,17 @@ pub(super) fn is_new_account(text: &str) -> bool {
     is_name(text, MAX_ACCOUNT_BYTES) && (text.is_ascii() || !text.chars().any(is_hidden))
 }
 
+/// Describes why [`is_name`] or [`is_new_account`] rejects a text, without repeating the text.
+pub(super) fn name_fault(text: &str, max_bytes: usize) -> String {
+    let code = |is_it: fn(char) -> bool| text.chars().find(|character| is_it(*character)).map(u32::from);
+    match (text.len(), code(char::is_control)) {
+        (0, _) => format!("is empty; 1 to {max_bytes} bytes are needed"),
+        (count, _) if count > max_bytes => format!("{count} bytes are more than {max_bytes}"),
+        (_, Some(control)) => format!("holds a control character, U+{control:04X}"),
+        _ => format!("holds a character that does not show, U+{:04X}", code(is_hidden).unwrap_or_default()),
+    }
+}
+
 /// No control characters.
 #[inline]
 pub(super) fn is_printable(text: &str) -> bool {

@@ -3,19 +3,20 @@
 
 use prost_reflect::{EnumDescriptor, FieldDescriptor, Kind, MessageDescriptor};
 use serde::de::DeserializeSeed;
-use serde_json::{Map, Value};
+use serde_json::{Map, Number, Value};
 
 use super::JsonError;
+use crate::text::quote;
 
-/// Integers up to this value are exact when they are read as floating point: 2^50. The format itself has three bits more, but the reader's
-/// last bits may be wrong.
-const MAX_EXACT: f64 = 1_125_899_906_842_624.0;
+/// The fields that hold money.
+const AMOUNTS: [&str; 3] = [".amount", ".floor", ".ceiling"];
 
-/// Checks and normalises one message in place. `path` is its position.
+/// Checks and normalises one message in place. `path` is its position, and `source` the whole text.
 pub(super) fn message(
     value: &mut Value,
     descriptor: &MessageDescriptor,
     path: &str,
+    source: &str,
 ) -> Result<(), JsonError> {
     let Value::Object(object) = value else {
         return Err(wrong(path, format!("{} is not an object", kind_of(value))));
@@ -30,34 +31,39 @@ pub(super) fn message(
         }
         seen.push(field.number());
         if !value.is_null() {
-            check_field(value, &field, &here)?;
+            check_field(value, &field, &here, source)?;
         }
     }
     Ok(())
 }
 
-fn check_field(value: &mut Value, field: &FieldDescriptor, path: &str) -> Result<(), JsonError> {
+fn check_field(
+    value: &mut Value,
+    field: &FieldDescriptor,
+    path: &str,
+    source: &str,
+) -> Result<(), JsonError> {
     if field.is_map() {
         return Ok(());
     }
     if !field.is_list() {
-        return check_one(value, &field.kind(), path);
+        return check_one(value, &field.kind(), path, source);
     }
     let Value::Array(items) = value else {
         return Err(wrong(path, format!("{} is not a list", kind_of(value))));
     };
     for (at, item) in items.iter_mut().enumerate() {
-        check_one(item, &field.kind(), &format!("{path}[{at}]"))?;
+        check_one(item, &field.kind(), &format!("{path}[{at}]"), source)?;
     }
     Ok(())
 }
 
-fn check_one(value: &mut Value, kind: &Kind, path: &str) -> Result<(), JsonError> {
+fn check_one(value: &mut Value, kind: &Kind, path: &str, source: &str) -> Result<(), JsonError> {
     match kind {
-        Kind::Message(descriptor) => message(value, descriptor, path),
-        Kind::Enum(descriptor) => enum_value(value, descriptor, path),
-        Kind::Int32 | Kind::Int64 | Kind::Uint32 | Kind::Uint64 => exact_integer(value, path),
-        _ => Ok(()),
+        Kind::Message(descriptor) => message(value, descriptor, path, source),
+        Kind::Enum(descriptor) if !value.is_number() => enum_value(value, descriptor, path),
+        Kind::Double | Kind::Float | Kind::Bool | Kind::String | Kind::Bytes => Ok(()),
+        _ => integer(value, path, source),
     }
 }
 
@@ -77,21 +83,39 @@ fn enum_value(value: &mut Value, descriptor: &EnumDescriptor, path: &str) -> Res
             }
             Ok(())
         }
-        Value::Number(_) => Ok(()),
         other => Err(wrong(path, format!("{} is not a name", kind_of(other)))),
     }
 }
 
-/// Accepts floating-point notation only if the value is exact.
-fn exact_integer(value: &Value, path: &str) -> Result<(), JsonError> {
-    let Value::Number(number) = value else { return Ok(()) };
-    if number.is_i64() || number.is_u64() {
-        return Ok(());
-    }
-    match number.as_f64() {
-        Some(float) if float.fract() == 0.0 && float.abs() <= MAX_EXACT => Ok(()),
-        _ => Err(wrong(path, format!("{number} is not a whole number that is exact; write it in a string"))),
-    }
+/// Accepts only digits, in a string or not. The reader makes a float of every other number, and of those beyond 64 bits.
+fn integer(value: &mut Value, path: &str, source: &str) -> Result<(), JsonError> {
+    let is_digits =
+        |text: &str| text.trim_start_matches(['-', '+']).bytes().all(|byte| byte.is_ascii_digit());
+    let written = match &*value {
+        Value::String(text) if !is_digits(text) => quote(text),
+        Value::Number(number) if number.is_f64() => match text_of(number, source) {
+            "-0" => {
+                *value = 0.into();
+                return Ok(());
+            }
+            digits if is_digits(digits) => return Err(wrong(path, format!("{digits:.48} is out of range"))),
+            text => format!("{text:.48}"),
+        },
+        _ => return Ok(()),
+    };
+    let rule = if AMOUNTS.iter().any(|name| path.ends_with(name)) {
+        "amounts are whole minor units, so 1,250.00 CNY is 125000"
+    } else {
+        "write only digits, like 100"
+    };
+    Err(wrong(path, format!("{written} is not a whole number in digits: {rule}")))
+}
+
+/// How a float is written in the text that it was read from. A message must not show it rounded.
+fn text_of<'s>(float: &Number, source: &'s str) -> &'s str {
+    let mut words =
+        source.split(|character: char| character.is_ascii_whitespace() || ":,[]{}".contains(character));
+    words.find(|word| word.parse::<Number>().is_ok_and(|read| read == *float)).unwrap_or("it")
 }
 
 /// The field to which the generic reader's `error` refers: the first one whose value cannot be read separately.
@@ -120,13 +144,7 @@ fn search(value: &Value, descriptor: &MessageDescriptor, path: &str) -> Option<J
             let alone = if field.is_list() { Value::Array(vec![item.clone()]) } else { item.clone() };
             let object = Value::Object(Map::from_iter([(key.clone(), alone)]));
             if let Err(error) = descriptor.clone().deserialize(&object) {
-                let why = error.to_string();
-                let why = if why.contains("invalid digit") {
-                    "not a whole number, like 100".to_owned()
-                } else {
-                    why
-                };
-                return Some(wrong(&here, why));
+                return Some(wrong(&here, error.to_string()));
             }
         }
     }

@@ -39,7 +39,6 @@ fn people_may_write_it_more_loosely() {
         .replace("businessDate", "business_date")
         .replace("\"245200\"", "245200");
     assert_eq!(entry_from_json(&text).unwrap(), good());
-    assert_eq!(entry_from_json(&GOOD.replace("\"245200\"", "2.452e5")).unwrap(), good());
     let with_nulls = GOOD.replace("\"references\":{\"endToEndId\":\"E-1\"}", "\"references\":null");
     assert_eq!(entry_from_json(&with_nulls).unwrap().references, None);
 }
@@ -51,10 +50,6 @@ fn bad_texts_are_refused_with_the_field() {
         ("\"245200\"", "\"12a\"", "postings[0].amount", "not a whole number"),
         ("\"245200\"", "\"\"", "postings[0].amount", "empty"),
         ("\"245200\"", "24.5", "postings[0].amount", "24.5 is not a whole number"),
-        ("\"245200\"", "1e17", "postings[0].amount", "exact"),
-        // Regression: these were read as ...290 and ...992.
-        ("\"245200\"", "8895097462226289.0", "postings[0].amount", "write it in a string"),
-        ("\"245200\"", "9007199254740993.0", "postings[0].amount", "write it in a string"),
         ("\"245200\"", "9223372036854775808", "postings[0].amount", "out of range"),
         ("\"245200\"", "\"9223372036854775808\"", "postings[0].amount", "too large"),
         ("\"245200\"", "true", "postings[0].amount", "boolean"),
@@ -79,6 +74,34 @@ fn bad_texts_are_refused_with_the_field() {
             other => panic!("{from} -> {to}: {other:?}"),
         }
     }
+}
+
+/// A number is judged by how it is written, and a refusal repeats it unrounded.
+#[test]
+fn integers_are_written_in_digits() {
+    let floats =
+        ["1250.00", "1250.0", "1250.50", "1e3", "2.452E5", "9999999999999.9999", "9007199254740993.0"];
+    let limit = r#"{"account":{"limits":[{"floor":NUMBER}]}}"#;
+    for number in floats.iter().flat_map(|float| [(*float).to_owned(), format!("\"{float}\"")]) {
+        for (text, rule) in [
+            (r#"{"postings":[{"amount":7},{"amount": NUMBER}]}"#, "minor units"),
+            (limit, "minor units"),
+            (r#"{"account":{"limits":[{"ceiling":NUMBER}]}}"#, "minor units"),
+            (r#"{"session":{"number":NUMBER}}"#, "only digits"),
+        ] {
+            let error = entry_from_json(&text.replace("NUMBER", &number)).unwrap_err().to_string();
+            assert!(error.contains(&format!(": {number} is not")) && error.contains(rule), "{error}");
+        }
+    }
+    assert!(entry_from_json(r#"{"kind":1.0}"#).is_err());
+    for (number, floor) in
+        [("-0", 0), ("9007199254740993", (1 << 53) + 1), ("-9223372036854775808", i64::MIN)]
+    {
+        let body = entry_from_json(&limit.replace("NUMBER", number)).unwrap().body;
+        assert!(matches!(body, Some(v1::entry::Body::Account(rule)) if rule.limits[0].floor == Some(floor)));
+    }
+    let error = entry_from_json(&limit.replace("NUMBER", "-9223372036854775809")).unwrap_err().to_string();
+    assert!(error.ends_with("-9223372036854775809 is out of range"), "{error}");
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! The input of `tercet append`: converts NDJSON lines into requests, and fields of requests back into lines.
+//! The input of `tercet append`: converts its records into requests, and fields of requests back into lines.
 //!
 //! A line is an entry, or an entry with what `tercet salvage` knows of it. The latter names its journal.
 //!
@@ -6,22 +6,20 @@
 //! number; a batch never exceeds the limits of one request; memory is bounded by one batch and one line.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::{BufRead, Read};
+use std::io::BufRead;
 
 use prost::Message;
 use tercet_proto::limits::{MAX_JOURNAL_NAME_BYTES, MAX_REQUEST_BYTES};
+use tercet_proto::text::spelling::OddCharacter;
 use tercet_proto::v1::entry::Kind;
 use tercet_proto::{canonical, json, v1};
 
+use super::records::{RecordError, Records};
 use crate::exit::describe_refusal;
 use crate::salvage::line::Salvaged;
 
-/// Maximum length of a line in bytes. An entry with the largest payload and the most postings is far below it.
-const MAX_LINE_BYTES: usize = 1024 * 1024;
 /// The size of a request without its entries: the journal's name, the class and their tags.
 const REQUEST_OVERHEAD_BYTES: usize = MAX_JOURNAL_NAME_BYTES + 16;
-/// Some editors write this at the beginning of a UTF-8 file.
-const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 /// The size of the tag and the length before each entry of a request.
 const ENTRY_OVERHEAD_BYTES: usize = 5;
 
@@ -141,15 +139,13 @@ impl Batch {
 
 /// Reads batches from NDJSON.
 pub(crate) struct Batches<R> {
-    source: R,
+    records: Records<R>,
     file: String,
     /// The only journal that is wanted. None: each line names its own.
     journal: Option<String>,
     max_entries: usize,
-    line: u64,
     /// An entry that was read but did not fit into the last batch.
     left_over: Option<Item>,
-    read_bytes: u64,
     left_out: BTreeMap<&'static str, u64>,
 }
 
@@ -162,13 +158,11 @@ impl<R: BufRead> Batches<R> {
         max_entries: usize,
     ) -> Self {
         Self {
-            source,
+            records: Records::new(source),
             file: file.into(),
             journal,
             max_entries: max_entries.max(1),
-            line: 0,
             left_over: None,
-            read_bytes: 0,
             left_out: BTreeMap::new(),
         }
     }
@@ -180,7 +174,7 @@ impl<R: BufRead> Batches<R> {
 
     /// The number of bytes read from the source.
     pub(crate) const fn read_bytes(&self) -> u64 {
-        self.read_bytes
+        self.records.read_bytes()
     }
 
     /// Returns the next batch. None at the end of the input.
@@ -212,11 +206,11 @@ impl<R: BufRead> Batches<R> {
             return Ok(Some(left_over));
         }
         loop {
-            let Some(text) = self.next_line()? else { return Ok(None) };
-            // Blank lines contain no entry, but count as lines.
-            if text.trim().is_empty() {
-                continue;
-            }
+            let record = self.records.next_record().map_err(|error| match error {
+                RecordError::Invalid(why) => self.at_line(why),
+                RecordError::Read(source) => InputError::Read { file: self.file.clone(), source },
+            });
+            let Some(text) = record? else { return Ok(None) };
             let (text, salvaged) = match Salvaged::read_line(&text) {
                 Some((entry, salvaged)) => (entry, Some(salvaged)),
                 None => (text, None),
@@ -233,37 +227,31 @@ impl<R: BufRead> Batches<R> {
                 *self.left_out.entry(why).or_default() += 1;
                 continue;
             }
-            let entry = json::entry_from_json(&text).map_err(|error| self.at_line(error.to_string()))?;
+            let entry = json::entry_from_json(&text).map_err(|error| self.not_an_entry(&text, &error))?;
             // Whether an account may have hidden characters depends on the journal: see `Batch::hidden_accounts`.
             canonical::encode_stored_entry(&entry, &mut Vec::new())
                 .map_err(|refusal| self.at_line(describe_refusal(&refusal)))?;
-            return Ok(Some(Item { line: self.line, journal, entry, salvaged }));
+            return Ok(Some(Item { line: self.records.line(), journal, entry, salvaged }));
         }
     }
 
-    fn next_line(&mut self) -> Result<Option<String>, InputError> {
-        let mut bytes = Vec::new();
-        let limit = u64::try_from(MAX_LINE_BYTES + 1).unwrap_or(u64::MAX);
-        let count = (&mut self.source)
-            .take(limit)
-            .read_until(b'\n', &mut bytes)
-            .map_err(|source| InputError::Read { file: self.file.clone(), source })?;
-        if count == 0 {
-            return Ok(None);
+    /// The parser counts lines from the beginning of the entry, and does not name a character that only looks like a blank.
+    fn not_an_entry(&self, text: &str, error: &json::JsonError) -> InputError {
+        let mut why = error.to_string();
+        if matches!(error, json::JsonError::Syntax { .. }) {
+            if text.contains('\n') {
+                why.push_str(" of this entry");
+            }
+            let mut outside_strings = text.split('"').step_by(2);
+            if let Some((_, odd)) = outside_strings.find_map(OddCharacter::in_line) {
+                why.push_str(&format!("; it has {odd}"));
+            }
         }
-        if self.line == 0 && bytes.starts_with(BYTE_ORDER_MARK) {
-            bytes.drain(..BYTE_ORDER_MARK.len());
-        }
-        self.line += 1;
-        self.read_bytes += u64::try_from(count).unwrap_or(0);
-        if bytes.len() > MAX_LINE_BYTES {
-            return Err(self.at_line(format!("the line is longer than {MAX_LINE_BYTES} bytes")));
-        }
-        String::from_utf8(bytes).map(Some).map_err(|_| self.at_line("is not UTF-8".to_owned()))
+        self.at_line(why)
     }
 
     fn at_line(&self, why: String) -> InputError {
-        InputError::Line { file: self.file.clone(), line: self.line, why }
+        InputError::Line { file: self.file.clone(), line: self.records.line(), why }
     }
 }
 
@@ -337,7 +325,7 @@ mod tests {
             assert!(error.contains(why), "{error}");
         }
         let error = Batches::new(&b"\n\xff\n"[..], "-", None, 1).next_batch().expect_err("no UTF-8");
-        assert_eq!(error.to_string(), "-:2: is not UTF-8");
+        assert_eq!(error.to_string(), "-:2: is not UTF-8: save the file as UTF-8");
     }
 
     #[test]

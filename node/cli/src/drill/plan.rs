@@ -245,6 +245,12 @@ impl FromStr for Drill {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
+        Self::parse(text).map_err(|why| tercet_proto::text::spelling::explain_toml(text, why))
+    }
+}
+
+impl Drill {
+    fn parse(text: &str) -> Result<Self, String> {
         let mut drill: Self = toml::from_str(text).map_err(|error| error.to_string())?;
         drill.sha256 = hex(&sha256(text.as_bytes()));
         let is_plain = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '_' || c == '-';

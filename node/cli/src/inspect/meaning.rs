@@ -64,6 +64,9 @@ fn proposal(payload: &[u8]) -> String {
 pub(crate) fn describe(command: &Command) -> String {
     match command {
         Command::CreateJournal(settings) => format!("make journal {}", settings.name),
+        Command::CreateJournalWithPlainNames(settings) => {
+            format!("make journal {} with plain names", settings.name)
+        }
         Command::MapJournal { name } => format!("map journal {name} to a group"),
         Command::FormCluster { cluster_id, topology } => {
             let groups = counted(topology.groups.into(), "group", "groups");

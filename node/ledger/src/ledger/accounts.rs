@@ -109,6 +109,11 @@ impl Accounts {
         self.participant(account.participant)
     }
 
+    /// Whether an account has this participant.
+    pub(super) fn has_participant(&self, name: &str) -> bool {
+        self.numbers.contains_key(name)
+    }
+
     /// The names of all participants by number.
     pub(super) fn participants(&self) -> &[Arc<str>] {
         &self.participants

@@ -26,8 +26,8 @@ use super::regime::{RegimeState, put_text, read_text};
 use super::reversals::Undone;
 use super::store::{self, KeyIndex, LedgerError, Pair, VALUE_VERSION};
 use super::store::{
-    TAG_ACCOUNT, TAG_BALANCE, TAG_HOLD, TAG_JOURNAL, TAG_KEY, TAG_MARK, TAG_META, TAG_POLICIES, TAG_REGIME,
-    TAG_REVERSAL, TAG_SESSION, TAG_UNPLACED,
+    TAG_ACCOUNT, TAG_BALANCE, TAG_HOLD, TAG_JOURNAL, TAG_KEY, TAG_MARK, TAG_META, TAG_OPTIONS, TAG_POLICIES,
+    TAG_REGIME, TAG_REVERSAL, TAG_SESSION, TAG_UNPLACED,
 };
 use super::tally::Tally;
 use super::turn::CheckpointTurn;
@@ -37,6 +37,9 @@ const EXPECTED_KEYS_MAX: usize = 1 << 22;
 
 /// How many balances, accounts or holds a checkpoint takes at once, in about a millisecond.
 const ROWS_AT_ONCE: usize = 2_048;
+
+/// The options of a journal that takes only plain names.
+const PLAIN_NAMES: [u8; 1] = [1];
 
 /// Loads a pair of a journal: the part of its key behind the journal's id, and its value.
 type Load<'l> = dyn FnMut(&mut Journal, &[u8], &[u8]) -> Result<(), LedgerError> + 'l;
@@ -234,7 +237,8 @@ impl Ledger {
         let expected =
             usize::try_from(ledger.checkpointed_entries).unwrap_or(usize::MAX).min(EXPECTED_KEYS_MAX);
         ledger.keys = Keys::new(group, keys, expected + expected / 2);
-        ledger.keys.load()?;
+        ledger.journals.iter().for_each(|journal| ledger.odd_names.note_accounts(journal));
+        ledger.keys.load(&mut |journal, key| ledger.odd_names.note_key(journal, key))?;
         Ok(ledger)
     }
 
@@ -250,6 +254,10 @@ impl Ledger {
             self.add_journal(journal);
             open_sessions.push(sessions);
             Ok(())
+        })?;
+        self.each_of_journals(TAG_OPTIONS, "options", index, &mut |journal, _, value| {
+            journal.plain_names = true;
+            if value == PLAIN_NAMES { Ok(()) } else { Err(LedgerError::Corrupt("options")) }
         })?;
         self.each_of_journals(TAG_ACCOUNT, "account", index, &mut |journal, _, value| {
             journal.accounts.load(value)
@@ -312,7 +320,7 @@ impl Ledger {
             pairs.insert(store::prefix(group, TAG_META), self.encode_meta(applied));
         }
         for journal in &self.journals {
-            pairs.extend([journal_pair(group, journal)]);
+            pairs.extend(journal_pairs(group, journal));
             pairs.extend(
                 journal.balances.iter().map(|(key, totals)| balance_pair(group, journal.id, key, totals)),
             );
@@ -379,7 +387,7 @@ fn take_changed(journal: &mut Journal, writes: &mut Vec<(Vec<u8>, Option<Vec<u8>
     let group = journal.creation.group;
     if std::mem::take(&mut journal.dirty) {
         let sessions = open_sessions(journal).map(|record| session_pair(group, journal.id, &record));
-        writes.extend(sessions.chain([journal_pair(group, journal)]).map(|(key, value)| (key, Some(value))));
+        writes.extend(sessions.chain(journal_pairs(group, journal)).map(|(key, value)| (key, Some(value))));
     }
     for (log_index, value) in journal.balances.take_unplaced() {
         writes.push((journal.key(TAG_UNPLACED, &log_index.to_be_bytes()), value));
@@ -465,8 +473,11 @@ fn load_hold(journal: &mut Journal, seq: u64, value: &[u8]) -> Result<(), Ledger
     Ok(())
 }
 
-fn journal_pair(group: u32, journal: &Journal) -> Pair {
-    (store::journal_key(group, TAG_JOURNAL, journal.id, &[]), journal.encode())
+/// A journal's own record, and its options.
+fn journal_pairs(group: u32, journal: &Journal) -> impl Iterator<Item = Pair> {
+    let key = |tag| store::journal_key(group, tag, journal.id, &[]);
+    let options = journal.plain_names.then(|| (key(TAG_OPTIONS), PLAIN_NAMES.to_vec()));
+    std::iter::once((key(TAG_JOURNAL), journal.encode())).chain(options)
 }
 
 fn balance_pair(group: u32, journal: u32, balance: &[u8], totals: Totals) -> Pair {

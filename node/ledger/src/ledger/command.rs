@@ -8,14 +8,15 @@
 //!  0  version          u8   1                        0  kind    u8   1 append, 2 create journal, 3 map journal,
 //!  1  leader           u64  node id                                  4 form cluster, 5 register node, 6 set regime,
 //!  9  leader_clock_us  i64                                            10 set preference, 11 set operation, 12 set policy,
-//! 17  city_watermark   u64                                            13 set access, 15 raise level, 20 set topology, 21 degraded for
+//! 17  city_watermark   u64                                            13 set access, 15 raise level, 20 set topology, 21 degraded for,
+//!                                                                    22 create journal with plain names
 //! 25  geo_watermark    u64                           1  length  u32  of the body
 //! 33  commands         u32 count, then the commands  5  body
 //!
 //! append          journal u8 length + name, class u8 (0 the journal's, 1 city, 2 geo), on refusal u8 (0 refuse all, 1 record),
 //!                 author u8 length + name, entries u32 count, bytes u32, client parts,
 //!                 witnesses u16 count, each: entry u32, length u32, the content of its link's target
-//! create journal  settings (canonical/creation.rs)
+//! create journal  settings (canonical/creation.rs), with plain names or not
 //! map journal     u8 length + name
 //! form cluster    cluster_id 16 bytes, topology (tercet_proto::topology::Agreed)
 //! set topology    version u64 that it is to follow, topology
@@ -82,6 +83,7 @@ const KIND_SET_ACCESS: u8 = 13;
 const KIND_RAISE_LEVEL: u8 = 15;
 const KIND_SET_TOPOLOGY: u8 = 20;
 const KIND_DEGRADED_FOR: u8 = 21;
+const KIND_CREATE_WITH_PLAIN_NAMES: u8 = 22;
 
 /// Values that a leader states once for all commands of a proposal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -101,6 +103,8 @@ pub struct ProposalHeader {
 pub enum Command {
     /// Creates a journal in this group.
     CreateJournal(JournalSettings),
+    /// Creates a journal in this group that takes only plain names. Level 2.
+    CreateJournalWithPlainNames(JournalSettings),
     /// Group 0 only: chooses the group that keeps a journal of this name.
     MapJournal {
         /// The journal.
@@ -198,6 +202,8 @@ pub struct PreparedCommand {
     journal: Option<String>,
     entry_count: usize,
     asked: DurabilityClass,
+    /// Whether it has a name that is not plain.
+    pub(super) has_odd_names: bool,
     /// The class that it must be placed as, once its journal is known.
     class: OnceLock<Class>,
 }
@@ -211,10 +217,12 @@ impl PreparedCommand {
         let mut bytes = Vec::with_capacity(128);
         let mut asked = DurabilityClass::Unspecified;
         let journal = match command {
-            Command::CreateJournal(settings) => {
+            Command::CreateJournal(settings) | Command::CreateJournalWithPlainNames(settings) => {
                 check_journal_name(&settings.name, "name")?;
                 asked = settings.class;
-                frame(&mut bytes, KIND_CREATE_JOURNAL, |out| settings.encode(out))?;
+                let has_option = matches!(command, Command::CreateJournalWithPlainNames(_));
+                let kind = if has_option { KIND_CREATE_WITH_PLAIN_NAMES } else { KIND_CREATE_JOURNAL };
+                frame(&mut bytes, kind, |out| settings.encode(out))?;
                 Some(settings.name.clone())
             }
             Command::MapJournal { name } => {
@@ -311,7 +319,7 @@ impl PreparedCommand {
                 None
             }
         };
-        Ok(Self { bytes, journal, entry_count: 0, asked, class: OnceLock::new() })
+        Ok(Self { bytes, journal, entry_count: 0, asked, has_odd_names: false, class: OnceLock::new() })
     }
 
     /// The journal that the command is about. None for other commands.
@@ -325,7 +333,11 @@ impl PreparedCommand {
     pub fn is_clients(&self) -> bool {
         let journal = self.journal().filter(|name| !name.starts_with(RESERVED_JOURNAL_PREFIX));
         let kind = self.bytes.first();
-        journal.is_some() && matches!(kind, Some(&(KIND_APPEND | KIND_CREATE_JOURNAL | KIND_MAP_JOURNAL)))
+        journal.is_some()
+            && matches!(
+                kind,
+                Some(&(KIND_APPEND | KIND_CREATE_JOURNAL | KIND_CREATE_WITH_PLAIN_NAMES | KIND_MAP_JOURNAL))
+            )
     }
 
     /// Whether it belongs to the opening of an epoch. No other command may precede the opening.

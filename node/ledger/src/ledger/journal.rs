@@ -6,8 +6,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use tercet_proto::canonical::{BusinessDate, CreationRecord, Hash, JournalSettings, sha256};
-use tercet_proto::limits::{FEW_ACCOUNTS, MAX_ACCOUNTS};
+use tercet_proto::canonical::{BusinessDate, CreationRecord, CurrencySpec, Hash, JournalSettings, sha256};
+use tercet_proto::limits::{FEW_ACCOUNTS, MAX_ACCOUNT_BYTES, MAX_ACCOUNTS};
 use tercet_proto::v1;
 use tercet_proto::v1::posting::Side;
 
@@ -39,6 +39,8 @@ pub struct Journal {
     pub(super) name: Arc<str>,
     pub(super) creation: CreationRecord,
     pub(super) record: Bytes,
+    /// Whether it refuses every name that is not plain.
+    pub(super) plain_names: bool,
     pub(super) created_index: u64,
     /// The log index of its newest entry, or of its creation.
     pub(super) changed_index: u64,
@@ -73,6 +75,7 @@ impl Journal {
             head: Head { seq: 0, chain_hash: sha256(&record) },
             record: record.into(),
             creation,
+            plain_names: false,
             created_index,
             changed_index: created_index,
             marks: Marks::default(),
@@ -164,6 +167,14 @@ impl Journal {
     #[must_use]
     pub fn account(&self, name: &str) -> Option<&Account> {
         self.accounts.get(name)
+    }
+
+    /// Whether an account is declared, or has a balance.
+    pub(super) fn has_account(&self, name: &str) -> bool {
+        let has_balance = |currency: &CurrencySpec| self.balances.find(name, currency.code).is_some();
+        // A plain form may be longer than its name.
+        name.len() <= MAX_ACCOUNT_BYTES
+            && (self.settings().currencies.iter().any(has_balance) || self.account(name).is_some())
     }
 
     /// Whose an account is. Empty: nobody's.
@@ -290,6 +301,7 @@ impl Journal {
             group: self.creation.group,
             created_at_us: self.creation.created_at_us,
             creation_record: self.record.clone(),
+            plain_names: self.plain_names,
             ..v1::Journal::default()
         };
         settings.rules.to_proto(&mut journal);

@@ -178,13 +178,16 @@ impl Keys {
         }
     }
 
-    /// Loads the runs of the index, and adds their keys to the filter.
-    pub(super) fn load(&mut self) -> Result<(), LedgerError> {
+    /// Loads the runs of the index, and adds their keys to the filter. `each` sees every key with its journal's id, oldest run first.
+    pub(super) fn load(&mut self, each: &mut dyn FnMut(u32, &str)) -> Result<(), LedgerError> {
         let (seed, filter) = (&self.seed, &mut self.filter);
         self.runs = Runs::restore(self.group, self.index.as_ref(), &mut |key| {
             let (journal, key) = key.split_at_checked(4).unwrap_or_default();
             let hash = seed.hash(key, journal);
             filter.insert(hash);
+            if let (Ok(journal), Ok(key)) = (journal.try_into(), str::from_utf8(key)) {
+                each(u32::from_be_bytes(journal), key);
+            }
             hash
         })?;
         Ok(())

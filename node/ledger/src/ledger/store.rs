@@ -9,6 +9,7 @@
 //!                                                  city watermark u64, geo watermark u64, alone through u64, tally u64 (tally.rs)
 //! J  journal id u32                                version=4 u8, created index u64, changed index u64, head seq u64, chain hash 32,
 //!                                                  business date u32, open, late and newest session u32 each (0: none), creation record
+//! O  journal id u32                                options u8: 1 plain names; none: the journal has no option
 //! A  journal id u32, account                       a declared account (accounts.rs)
 //! H  journal id u32, seq u64                       a hold of which something is left (checkpoint.rs)
 //! V  journal id u32, seq u64                       what has been undone of an entry (reversals.rs)
@@ -34,6 +35,7 @@ use tercet_proto::canonical::{CanonicalError, Reader};
 
 pub(super) const TAG_META: u8 = b'M';
 pub(super) const TAG_JOURNAL: u8 = b'J';
+pub(super) const TAG_OPTIONS: u8 = b'O';
 pub(super) const TAG_BALANCE: u8 = b'B';
 pub(super) const TAG_ACCOUNT: u8 = b'A';
 pub(super) const TAG_HOLD: u8 = b'H';

@@ -3,6 +3,7 @@
 mod accounts;
 mod apply;
 mod links;
+mod lookalikes;
 mod model;
 mod proposals;
 mod regime;

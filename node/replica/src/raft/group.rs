@@ -228,7 +228,10 @@ impl Group {
         let told_policy = AtomicU64::new(0);
         let (was_alone, epoch, told_alone) =
             (params.is_alone, params.epoch, AtomicBool::new(params.is_alone));
+        let has_odd_names = Arc::new(AtomicBool::new(false));
+        let odd_told = has_odd_names.clone();
         state.observe(move |ledger| {
+            odd_told.store(ledger.has_odd_names(), Ordering::Release);
             let version = ledger.cluster().map_or(0, |cluster| cluster.version);
             if told_version.swap(version, Ordering::Relaxed) != version {
                 topology_told.send_replace(version);
@@ -269,7 +272,8 @@ impl Group {
         let raft = Raft::new(params.node_id, config, network, store.clone(), machine)
             .await
             .map_err(|error| raft_error(error.to_string()))?;
-        let (proposer, proposing) = Proposer::new(&params, raft.clone(), state.clone(), gate.clone(), times);
+        let (proposer, proposing) =
+            Proposer::with_hint(&params, (raft.clone(), state.clone()), (gate.clone(), times), has_odd_names);
         let leadership = watch::Sender::new(Leadership::default());
         let proofs = params.proofs.clone();
         let seats = RwLock::new(Seats::of(&params));

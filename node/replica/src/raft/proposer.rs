@@ -3,9 +3,10 @@
 //! Invariants: no command waits while the leader is idle; the bytes of a proposal are bounded; only a few proposals are in flight,
 //! so that proposals grow while the leader is busy; a request that was not proposed gets a definite answer, and a proposed one is
 //! answered by the gate or as unknown; commands that are proposed together stand in one proposal, in their order, and in their term.
+//! A request that has to wait for the check of names holds up those behind it, so none overtakes it.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use futures::stream::FuturesUnordered;
@@ -19,10 +20,11 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::gate::Gate;
 use super::params::GroupParams;
+use super::screen::Screen;
 use super::state_machine::GroupState;
 use super::times::Times;
 use super::types::{Applied, CommittedLeaderId, Proposal, Raft, TypeConfig, term_of};
-use crate::ledger::{Outcome, PreparedCommand, ProposalBuilder, ProposalHeader};
+use crate::ledger::{Outcome, PreparedCommand, ProposalBuilder, ProposalHeader, Screened};
 use crate::placement::{Class, Release};
 use crate::room::DiskRoom;
 
@@ -49,7 +51,7 @@ pub enum Proposed {
     },
     /// Not proposed: this node does not lead. The id is that of the probable leader.
     NotLeader(Option<u64>),
-    /// Not proposed: this node's disk had no room left when the command's turn came.
+    /// Not proposed: when the command's turn came, this node's disk had no room left, or one of its names looked like another.
     Refused(Refusal),
     /// Proposed, but this node does not know whether it took effect.
     Unknown(String),
@@ -130,11 +132,35 @@ impl Proposer {
         gate: Arc<Gate>,
         times: Arc<Times>,
     ) -> (Self, impl Future<Output = ()> + Send + 'static) {
+        let has_odd_names = Arc::new(AtomicBool::new(true));
+        Self::with_hint(params, (raft, state), (gate, times), has_odd_names)
+    }
+
+    /// Like [`Proposer::new`]. While `has_odd_names` says that the ledger has none, plain names are not checked.
+    pub(super) fn with_hint(
+        params: &GroupParams,
+        (raft, state): (Raft, Arc<GroupState>),
+        (gate, times): (Arc<Gate>, Arc<Times>),
+        has_odd_names: Arc<AtomicBool>,
+    ) -> (Self, impl Future<Output = ()> + Send + 'static) {
+        let screen = Screen::new(raft.clone(), state.clone(), has_odd_names);
         let (requests, queue) = mpsc::unbounded_channel();
         let node_id = params.node_id;
         let (log, room) = (params.log.clone(), params.room.clone());
         let load = Arc::<Load>::default();
-        let task = Task { node_id, raft, state, gate, times, log, room, load: load.clone() };
+        let task = Task {
+            node_id,
+            raft,
+            state,
+            gate,
+            times,
+            log,
+            room,
+            load: load.clone(),
+            screen,
+            proposals: 0,
+            waiting: None,
+        };
         (Self { requests, load }, task.run(queue))
     }
 
@@ -185,34 +211,57 @@ struct Task {
     load: Arc<Load>,
     log: SegmentLog,
     room: Arc<DiskRoom>,
+    screen: Screen,
+    /// How many proposals it has begun.
+    proposals: u64,
+    /// The request that goes on when nothing is in flight.
+    waiting: Option<Request>,
 }
 
 impl Task {
-    async fn run(self, mut queue: mpsc::UnboundedReceiver<Request>) {
+    async fn run(mut self, mut queue: mpsc::UnboundedReceiver<Request>) {
         let mut in_flight = FuturesUnordered::new();
         loop {
-            tokio::select! {
-                biased;
-                Some(()) = in_flight.next(), if !in_flight.is_empty() => {}
-                first = queue.recv(), if in_flight.len() < PROPOSALS_IN_FLIGHT_MAX => {
-                    let Some(first) = first else { break };
-                    if self.load.pauses.load(Ordering::Acquire) > 0 {
-                        first.answer_not_leader();
+            let first = match self.waiting.take() {
+                Some(waiting) => {
+                    while let Some(done) = in_flight.next().await {
+                        self.screen.on_done(done);
+                    }
+                    if !self.screen.caught_up().await {
+                        waiting.answer_not_leader();
                         continue;
                     }
-                    in_flight.push(self.send(first, &mut queue));
+                    waiting
                 }
+                None => tokio::select! {
+                    biased;
+                    Some(done) = in_flight.next(), if !in_flight.is_empty() => {
+                        self.screen.on_done(done);
+                        continue;
+                    }
+                    first = queue.recv(), if in_flight.len() < PROPOSALS_IN_FLIGHT_MAX => {
+                        let Some(first) = first else { break };
+                        first
+                    }
+                },
+            };
+            if self.load.pauses.load(Ordering::Acquire) > 0 {
+                first.answer_not_leader();
+                continue;
             }
+            in_flight.push(self.send(first, &mut queue));
         }
         while in_flight.next().await.is_some() {}
     }
 
-    /// Merges the waiting requests into a proposal now; the returned future proposes it.
+    /// Merges the waiting requests into a proposal now; the returned future proposes it, and gives its number.
     fn send(
-        &self,
+        &mut self,
         first: Request,
         queue: &mut mpsc::UnboundedReceiver<Request>,
-    ) -> impl Future<Output = ()> + Send + 'static {
+    ) -> impl Future<Output = u64> + Send + use<> {
+        self.proposals += 1;
+        let number = self.proposals;
         let placed = self.gate.placed().known;
         let mut builder = ProposalBuilder::new(ProposalHeader {
             leader: self.node_id,
@@ -228,21 +277,33 @@ impl Task {
         // More requests may wait than fit into the last free space. The cluster's own records use the space that clients leave.
         let refusal = self.room.ensure(&self.log).err();
         let mut only_term = None;
-        while let Some(request) = next {
+        'merge: while let Some(request) = next {
             let term = request.together.as_ref().map(|together| together.term);
             only_term = only_term.or(term);
             if term.is_some() && term != only_term {
                 request.answer_not_leader();
             } else {
-                for request in request.and_following() {
-                    match &refusal {
-                        // The client may have gone.
-                        Some(why) if request.command.is_clients() => {
-                            drop(request.reply.send(Proposed::Refused(why.clone())));
-                        }
-                        _ => {
+                let mut together = request.and_following();
+                while let Some(request) = together.next() {
+                    let screened = match &refusal {
+                        Some(why) if request.command.is_clients() => Screened::Refuse(why.clone()),
+                        _ => self.screen.check(number, &request.command),
+                    };
+                    match screened {
+                        Screened::Pass => {
                             bytes += request.command.len_bytes();
                             requests.push(request);
+                        }
+                        // The client may have gone.
+                        Screened::Refuse(why) => drop(request.reply.send(Proposed::Refused(why))),
+                        // They cannot go into a later proposal. Their sender proposes them again when it has the answers of the others.
+                        Screened::Wait if term.is_some() => {
+                            request.answer_not_leader();
+                            together.by_ref().for_each(Request::answer_not_leader);
+                        }
+                        Screened::Wait => {
+                            self.waiting = Some(request);
+                            break 'merge;
                         }
                     }
                 }
@@ -263,7 +324,7 @@ impl Task {
         async move {
             let _in_flight = in_flight;
             if requests.is_empty() {
-                return;
+                return number;
             }
             let answer_all = |requests: Vec<Request>, with: &dyn Fn() -> Proposed| {
                 // The client may have gone.
@@ -281,6 +342,7 @@ impl Task {
                 Err(NotDone::Unknown(why)) => answer_all(requests, &|| Proposed::Unknown(why.clone())),
             }
             drop(geo_under_way);
+            number
         }
     }
 }

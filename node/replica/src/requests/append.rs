@@ -25,6 +25,7 @@ use tokio::sync::Semaphore;
 
 pub use self::bundle::append_bundle;
 use self::receipts::receipts;
+use super::level::{PLAIN_NAMES, at_level};
 use super::reader::{LOOK_UPS, Reader, journal_not_found, show_created};
 use super::route::{Effect, Local, REQUEST_TIMEOUT, route};
 use super::size::ensure_receipts_fit;
@@ -466,10 +467,18 @@ pub async fn create_journal<W: Forward>(
 ) -> Result<v1::Journal, W::Refused> {
     let settings = JournalSettings::from_request(&request).map_err(refuse)?;
     let prepare = |command: Command| PreparedCommand::new(&command).map(Arc::new).map_err(refuse);
-    let create = prepare(Command::CreateJournal(settings.clone()))?;
+    let create =
+        if request.plain_names { Command::CreateJournalWithPlainNames } else { Command::CreateJournal };
+    let create = prepare(create(settings.clone()))?;
     let _permit = replica.admission.admit(create.len_bytes()).map_err(refuse)?;
     let zero = replica.group_zero().map_err(refuse)?;
     let (effect, hops, asked) = (Effect::Writes(0), caller.hops, &request);
+    if request.plain_names {
+        let forward = |to| way.create_journal(to, hops, asked);
+        if let Some(made) = at_level(replica, &zero, hops, PLAIN_NAMES, forward).await? {
+            return Ok(made);
+        }
+    }
     let group = match known_place(replica, &zero, hops, &settings.name).await {
         Some(group) => group,
         None => {

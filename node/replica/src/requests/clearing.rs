@@ -110,7 +110,11 @@ pub async fn list_accounts<W: Forward>(
         let accounts = journal.accounts_after(after.as_deref());
         let (accounts, next) = rows(accounts, size, |(name, _)| (*name).to_owned(), wanted);
         let next = next.map(|name| Pages::of_accounts(&asked).token(&name));
-        Ok(v1::ListAccountsResponse { accounts, next_page_token: next.unwrap_or_default() })
+        Ok(v1::ListAccountsResponse {
+            accounts,
+            next_page_token: next.unwrap_or_default(),
+            as_of_seq: journal.head().seq,
+        })
     };
     let asked = (request.journal.as_str(), request.consistency, page_bytes(size));
     read_state((replica, way, asker), request, asked, show).await
@@ -137,7 +141,11 @@ pub async fn list_holds<W: Forward>(
         let wanted = |seq: &u64| is_wanted(*seq).then(|| journal.hold(*seq)).flatten();
         let (holds, next) = rows(journal.holds_after(after), size, u64::to_string, wanted);
         let next = next.map(|seq| Pages::of_holds(&asked).token(&seq));
-        Ok(v1::ListHoldsResponse { holds, next_page_token: next.unwrap_or_default() })
+        Ok(v1::ListHoldsResponse {
+            holds,
+            next_page_token: next.unwrap_or_default(),
+            as_of_seq: journal.head().seq,
+        })
     };
     let asked = (request.journal.as_str(), request.consistency, page_bytes(size));
     read_state((replica, way, asker), request, asked, show).await
@@ -233,6 +241,7 @@ pub async fn get_positions<W: Forward>(
             session: Some(record.session.to_proto()),
             positions: page.into_iter().map(position).collect(),
             next_page_token: next.unwrap_or_default(),
+            as_of_seq: journal.head().seq,
         })
     };
     let bytes = (size + 1) * ROW_BYTES;

@@ -226,7 +226,11 @@ mod tests {
             changed_seq: u64::MAX,
         };
         let accounts = vec![account; limits::MAX_ACCOUNT_PAGE as usize];
-        let page = v1::ListAccountsResponse { accounts, next_page_token: next_page_token.clone() };
+        let page = v1::ListAccountsResponse {
+            accounts,
+            next_page_token: next_page_token.clone(),
+            as_of_seq: u64::MAX,
+        };
         assert!(page.encoded_len() <= MAX_RESPONSE_BYTES, "{}", page.encoded_len());
         let posting = v1::Posting {
             account: "a".repeat(limits::MAX_ACCOUNT_BYTES),
@@ -241,7 +245,8 @@ mod tests {
             postings: vec![posting; limits::MAX_POSTINGS],
         };
         let holds = vec![hold; limits::MAX_HOLD_PAGE as usize];
-        let page = v1::ListHoldsResponse { holds, next_page_token: next_page_token.clone() };
+        let page =
+            v1::ListHoldsResponse { holds, next_page_token: next_page_token.clone(), as_of_seq: u64::MAX };
         assert!(page.encoded_len() <= MAX_RESPONSE_BYTES, "{}", page.encoded_len());
         let currency = v1::Currency { code: "CNY".into(), digits: Some(4) };
         let journal = v1::Journal {

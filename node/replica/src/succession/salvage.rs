@@ -370,6 +370,7 @@ impl<'a> History<'a> {
         let is_listed = matches!(
             &command,
             Command::CreateJournal(_)
+                | Command::CreateJournalWithPlainNames(_)
                 | Command::SetTopology { .. }
                 | Command::SetPolicy { .. }
                 | Command::RaiseLevel { .. }

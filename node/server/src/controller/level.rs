@@ -92,6 +92,26 @@ pub(super) async fn raise_new(node: Arc<Node>, cluster_id: [u8; 16], form_level:
     }
 }
 
+/// Ends the time in which this node tells callers to wait for [`raise_new`]. Only the node that forms the cluster knows of that, so each node
+/// judges by what it sees.
+pub(super) async fn expect_raise(node: Arc<Node>, form_level: u16) {
+    let mut formed_at = None;
+    while node.expects_raise() && node.topology.level() < form_level {
+        if let Ok(zero) = node.group_zero() {
+            let ledger = zero.state().ledger();
+            let is_old = |id| ledger.registered(id).is_some_and(|known| known.level <= crate::level::FIRST);
+            formed_at = formed_at.or_else(|| ledger.cluster_id().map(|_| Instant::now()));
+            if node.topology.voters().any(|voter| is_old(voter.id))
+                || formed_at.is_some_and(|at| at.elapsed() > NEW_FOR)
+            {
+                break;
+            }
+        }
+        tokio::time::sleep(NEW_POLL).await;
+    }
+    node.stop_expecting_raise();
+}
+
 /// Leadership often moves right after the forming, to a preferred zone. None: the level may not be raised yet.
 async fn raise_at_leader(node: &Node, zero: &Group, level: u32) -> Option<()> {
     if zero.is_leader() {

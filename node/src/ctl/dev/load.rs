@@ -80,6 +80,7 @@ fn create_request() -> v1::CreateJournalRequest {
         accounts: AccountsRule::Declared.into(),
         late: LateRule::Roll.into(),
         days: DaysRule::Sessions.into(),
+        plain_names: false,
     }
 }
 

@@ -15,6 +15,7 @@ use tercet_proto::v1::append_request::OnRefusal;
 use tercet_proto::v1::entry::Kind;
 use tercet_proto::v1::{AppendRequest, DurabilityClass, Entry};
 
+use super::super::names::has_odd_names;
 use super::{FRAME_BYTES, KIND_APPEND, PreparedCommand, frame, put_name};
 
 /// The end of an append without witnesses.
@@ -73,7 +74,14 @@ impl PreparedCommand {
             out.extend_from_slice(client_parts);
             out.extend_from_slice(&NO_WITNESSES);
         })?;
-        Ok(Self { bytes, journal: Some(journal.to_owned()), entry_count, asked, class: OnceLock::new() })
+        Ok(Self {
+            bytes,
+            journal: Some(journal.to_owned()),
+            entry_count,
+            asked,
+            has_odd_names: false,
+            class: OnceLock::new(),
+        })
     }
 
     /// Like [`PreparedCommand::append_by`], but also accepts the system's own journals.
@@ -119,7 +127,8 @@ impl PreparedCommand {
             None => {
                 let asked = request.durability_class();
                 let (journal, entry_count) = (Some(request.journal.clone()), request.entries.len());
-                Ok(Self { bytes, journal, entry_count, asked, class: OnceLock::new() })
+                let has_odd_names = request.entries.iter().any(has_odd_names);
+                Ok(Self { bytes, journal, entry_count, asked, has_odd_names, class: OnceLock::new() })
             }
         }
     }

@@ -16,10 +16,11 @@ use super::super::operations::read_preference;
 use super::super::policies::read_policy;
 use super::super::regime::{read_budget, read_text};
 use super::{
-    Command, KIND_ADOPT_JOURNAL, KIND_APPEND, KIND_CLOSE_ALONE, KIND_CREATE_JOURNAL, KIND_DEGRADED_FOR,
-    KIND_FORM_CLUSTER, KIND_MAP_JOURNAL, KIND_OPEN_EPOCH, KIND_RAISE_LEVEL, KIND_REGISTER_NODE,
-    KIND_SET_ACCESS, KIND_SET_OPERATION, KIND_SET_POLICY, KIND_SET_PREFERENCE, KIND_SET_REGIME,
-    KIND_SET_TOPOLOGY, PROPOSAL_VERSION, PreparedCommand, ProposalHeader,
+    Command, KIND_ADOPT_JOURNAL, KIND_APPEND, KIND_CLOSE_ALONE, KIND_CREATE_JOURNAL,
+    KIND_CREATE_WITH_PLAIN_NAMES, KIND_DEGRADED_FOR, KIND_FORM_CLUSTER, KIND_MAP_JOURNAL, KIND_OPEN_EPOCH,
+    KIND_RAISE_LEVEL, KIND_REGISTER_NODE, KIND_SET_ACCESS, KIND_SET_OPERATION, KIND_SET_POLICY,
+    KIND_SET_PREFERENCE, KIND_SET_REGIME, KIND_SET_TOPOLOGY, PROPOSAL_VERSION, PreparedCommand,
+    ProposalHeader,
 };
 use crate::epoch::Record;
 use crate::placement::Cost;
@@ -80,14 +81,21 @@ impl<'a> ProposalView<'a> {
 }
 
 impl PreparedCommand {
+    /// The entries of an append, read again. Other commands have none.
+    pub(in crate::ledger) fn entries(&self) -> impl Iterator<Item = EntryView<'_>> {
+        let entries = match (Commands { reader: Reader::new(&self.bytes), left: 1 }).next() {
+            Some(Ok(CommandView::Append(append))) => Some(append.entries()),
+            _ => None,
+        };
+        entries.into_iter().flatten().map_while(Result::ok)
+    }
+
     /// What the append would cost a budget if all its entries were taken. `is_new` tells from a key whether the journal lacks the entry.
     /// Reads the command again, so it is only for requests that a budget may limit.
     #[must_use]
     pub fn cost(&self, is_new: impl Fn(&str) -> bool) -> Cost {
         let mut cost = Cost::default();
-        let mut commands = Commands { reader: Reader::new(&self.bytes), left: 1 };
-        let Some(Ok(CommandView::Append(append))) = commands.next() else { return cost };
-        for entry in append.entries().map_while(Result::ok).filter(|entry| is_new(entry.key())) {
+        for entry in self.entries().filter(|entry| is_new(entry.key())) {
             cost.entries += 1;
             // A hold moves nothing yet.
             let debits = entry.postings().filter(|posting| posting.side == Side::Debit);
@@ -142,6 +150,9 @@ impl<'a> CommandView<'a> {
         let view = match kind {
             KIND_APPEND => return AppendView::read(reader).map(Self::Append),
             KIND_CREATE_JOURNAL => Command::CreateJournal(JournalSettings::read(&mut reader)?),
+            KIND_CREATE_WITH_PLAIN_NAMES => {
+                Command::CreateJournalWithPlainNames(JournalSettings::read(&mut reader)?)
+            }
             KIND_MAP_JOURNAL => Command::MapJournal { name: read_name(&mut reader)?.to_owned() },
             KIND_CLOSE_ALONE => Command::CloseAlone { epoch: reader.u64("epoch")? },
             KIND_ADOPT_JOURNAL => {
