@@ -13,6 +13,7 @@ mod compare;
 mod describe;
 mod durability;
 mod leadership;
+mod revise;
 mod survival;
 mod template;
 mod timing;
@@ -26,11 +27,12 @@ use serde::{Deserialize, Serialize};
 
 use crate::text::spelling::explain_toml;
 
-pub use address::is_loopback;
+pub use address::{is_loopback, is_unspecified, port_of, reachable_from};
 pub use agreed::{Agreed, AgreedNode};
 pub use compare::{Difference, RULES, Rule, Verdict, differences, may_follow};
 pub use durability::{DegradedBudget, Durability, GeoRegime};
 pub use leadership::GroupSettings;
+pub use revise::{Membership, Revision, may_revise, revise};
 pub use survival::{Loss, LossKind};
 pub use template::TEMPLATES;
 pub use timing::Timing;
@@ -267,6 +269,9 @@ pub enum Role {
     Voter,
     /// Only receives the log.
     Learner,
+    /// Has voted, and was removed. Only the cluster's copy has this role, from level 2 on.
+    #[serde(skip_deserializing)]
+    Former,
 }
 
 impl Role {
@@ -275,6 +280,7 @@ impl Role {
         match self {
             Self::Voter => "voter",
             Self::Learner => "learner",
+            Self::Former => "former",
         }
     }
 }
@@ -404,6 +410,20 @@ impl Topology {
         zones
     }
 
+    /// What is valid in a file and probably a mistake.
+    pub fn warnings(&self) -> Vec<String> {
+        let addresses = self.nodes.iter().enumerate().flat_map(|(at, node)| {
+            [("peer", &node.peer), ("client", &node.client)].map(|(field, address)| (at, field, address))
+        });
+        let warning = |(at, field, address)| {
+            format!(
+                "nodes[{at}].{field}: no other machine can dial {address:?}; write the address at which the node is reached, and \
+                 listen on all interfaces with `tercet serve --bind`"
+            )
+        };
+        addresses.filter(|(.., address)| is_unspecified(address)).map(warning).collect()
+    }
+
     /// The answer of `Admin.GetTopology`, without the levels, which come from the cluster's registry.
     pub fn to_info(&self) -> v1::TopologyInfo {
         v1::TopologyInfo {
@@ -424,6 +444,7 @@ impl Topology {
                 })
                 .collect(),
             level: 0,
+            retired_nodes: Vec::new(),
             preferred_zone: self
                 .zones_by_preference()
                 .first()

@@ -2,13 +2,14 @@
 //!
 //! Invariant: the checks only read what the nodes have said, so a dry run sees what the operation itself would see.
 
+use std::collections::BTreeSet;
 use std::sync::LazyLock;
 
 use serde_json::{Value, json};
 use tercet_proto::v1;
 
 use crate::output::{Column, table, utc};
-use crate::status::{NodeView, groups, leader_of};
+use crate::status::{NodeView, groups, leader_of, preference};
 
 /// How long a reply of class `geo` may wait. A healthy remote site answers within a few round trips.
 const GEO_WAIT_MS_MAX: u64 = 1_000;
@@ -39,15 +40,17 @@ impl Check {
 }
 
 /// All checks. `successors` is the answer of each group's leader to who would lead, `evacuated` the zone that is to be left.
+/// `own` describes the operation that is to begin: an earlier run of it that has died is not in the way.
 pub(crate) fn checks(
     topology: &v1::TopologyInfo,
     views: &[NodeView],
     successors: &[(u32, Result<String, String>)],
     evacuated: Option<&str>,
+    own: Option<&str>,
 ) -> Vec<Check> {
     let successor = |(group, found): &(u32, Result<String, String>)| Check {
         what: format!("successor in group {group}"),
-        found: found.clone().map(|name| format!("{name} is caught up and reaches every voter")),
+        found: found.clone().map(|name| format!("{name} is caught up and reaches every voter in contact")),
         why: "a leader that lags or is badly connected loses leadership again",
         mend: "start the node, mend its line, or wait until it has caught up",
     };
@@ -76,7 +79,8 @@ pub(crate) fn checks(
         why: "a leader has to speak what the cluster has been raised to",
         mend: "start a newer version there",
     });
-    let running = views.iter().filter_map(|view| view.status.as_ref().ok()?.operation.as_ref()).next();
+    let running = views.iter().filter_map(|view| view.status.as_ref().ok()?.operation.as_ref());
+    let running = running.into_iter().find(|running| own != Some(running.what.as_str()));
     let running = running.map(|running| format!("{} until {}", running.what, utc(running.until_us)));
     checks.push(Check {
         what: "other operations".into(),
@@ -84,8 +88,78 @@ pub(crate) fn checks(
         why: "two operations at once would work against each other",
         mend: "wait until it has ended",
     });
-    checks.extend(evacuated.map(|zone| without(views, zone)));
+    if let Some(zone) = evacuated {
+        let other = self::evacuated(views).filter(|other| other != zone);
+        checks.push(Check {
+            what: "other evacuations".into(),
+            found: all_fine(other.into_iter().map(|other| format!("zone {other} is evacuated")), "none"),
+            why: "an evacuated zone may be stopped at any moment",
+            mend: "end that with `tercet switchover` when the zone is back",
+        });
+        checks.push(without(views, zone));
+    }
     checks
+}
+
+/// Whether a node of the zone votes in some group.
+pub(crate) fn has_voter(views: &[NodeView], zone: &str) -> bool {
+    views.iter().any(|view| view.info.zone == zone && votes(views, view))
+}
+
+fn votes(views: &[NodeView], view: &NodeView) -> bool {
+    leaders(views).any(|(_, status)| status.voter_ids.contains(&view.info.id))
+}
+
+/// The zone with voters that an earlier `tercet evacuate` has allowed to be stopped.
+pub(crate) fn evacuated(views: &[NodeView]) -> Option<String> {
+    Some(preference(views).avoided).filter(|zone| has_voter(views, zone))
+}
+
+/// What becomes of class `geo` in a group while it cannot be reached.
+pub(crate) fn geo_without_its_sites(status: &v1::GroupStatus) -> &'static str {
+    if status.geo_regime == "adaptive" {
+        "class geo is degraded to city, and refused once its budget is spent"
+    } else {
+        "class geo is refused"
+    }
+}
+
+/// What stops working while a zone is down, although the cluster goes on.
+pub(crate) fn stops_without(views: &[NodeView], zone: &str) -> BTreeSet<&'static str> {
+    let keeps_geo = |loss: &v1::LossStatus| loss.kind == "zone" && loss.name == zone && loss.geo_writable;
+    let hit = leaders(views).filter(|(_, status)| !status.losses.iter().any(keeps_geo));
+    hit.map(|(_, status)| geo_without_its_sites(status)).collect()
+}
+
+/// What does not work now, and which zones the cluster cannot do without.
+pub(crate) fn weaknesses(views: &[NodeView]) -> Vec<String> {
+    let (mut stopped, mut fatal) = (BTreeSet::new(), BTreeSet::new());
+    for (_, status) in leaders(views) {
+        let unreachable = |class| {
+            let found = status.classes.iter().find(|found| found.durability_class() == class);
+            found.map(|found| &found.unreachable).filter(|why| !why.is_empty())
+        };
+        if let Some(why) = unreachable(v1::DurabilityClass::City) {
+            stopped.insert(format!("all appends are refused ({why})"));
+        } else if let Some(why) = unreachable(v1::DurabilityClass::Geo) {
+            stopped.insert(format!("{} ({why})", geo_without_its_sites(status)));
+        }
+        let zones = status.losses.iter().filter(|loss| loss.kind == "zone" && is_fatal(loss));
+        fatal.extend(zones.map(|loss| loss.name.as_str()));
+    }
+    let mut found = Vec::from_iter(stopped);
+    if !fatal.is_empty() {
+        let zones: Vec<&str> = fatal.iter().copied().collect();
+        found.push(format!("the loss of zone {} would stop the cluster", zones.join(" or of zone ")));
+    }
+    let evacuated = evacuated(views).filter(|zone| fatal.contains(zone.as_str()));
+    found.extend(evacuated.map(|zone| format!("zone {zone} must not be stopped, although it is evacuated")));
+    found
+}
+
+/// Whether nothing would be acknowledged after this loss.
+pub(crate) fn is_fatal(loss: &v1::LossStatus) -> bool {
+    loss.leader_zone.is_empty() || !loss.city_writable
 }
 
 /// Whether the cluster can go on without a zone now, and what it would not do.
@@ -95,7 +169,7 @@ pub(crate) fn without(views: &[NodeView], zone: &str) -> Check {
         (group, loss.unwrap_or_default())
     };
     let losses: Vec<(u32, v1::LossStatus)> = leaders(views).map(of_zone).collect();
-    let stuck = losses.iter().filter(|(_, loss)| loss.leader_zone.is_empty() || !loss.city_writable);
+    let stuck = losses.iter().filter(|(_, loss)| is_fatal(loss));
     let stuck = stuck.map(|(group, _)| format!("group {group} could not go on"));
     let is_geo_writable = losses.iter().all(|(_, loss)| loss.geo_writable);
     let fine = if is_geo_writable { "the others go on" } else { "the others go on, without class geo" };
@@ -104,6 +178,26 @@ pub(crate) fn without(views: &[NodeView], zone: &str) -> Check {
         found: all_fine(stuck, fine),
         why: "the other zones need a majority in two zones to acknowledge anything",
         mend: "start the nodes that are missing in the other zones",
+    }
+}
+
+/// The groups whose leader is in a zone.
+pub(crate) fn led_from<'v>(views: &'v [NodeView], zone: &'v str) -> impl Iterator<Item = u32> + 'v {
+    let is_there =
+        move |name: &str| views.iter().any(|view| view.info.name == name && view.info.zone == zone);
+    groups(views)
+        .into_iter()
+        .filter(move |group| leader_of(views, *group).is_some_and(|(name, _)| is_there(name)))
+}
+
+/// Like [`without`], after an evacuation: no group may be led from the zone either.
+pub(crate) fn has_left(views: &[NodeView], zone: &str) -> Check {
+    let check = without(views, zone);
+    match led_from(views, zone).next() {
+        Some(group) if check.is_fine() => {
+            Check { found: Err(format!("it leads group {group} again")), mend: "repeat the command", ..check }
+        }
+        _ => check,
     }
 }
 
@@ -185,7 +279,13 @@ mod tests {
     }
 
     fn found(views: &[NodeView], successor: Result<String, String>) -> Vec<String> {
-        let checks = checks(&v1::TopologyInfo::default(), views, &[(0, successor)], Some("a"));
+        let checks = checks(
+            &v1::TopologyInfo::default(),
+            views,
+            &[(0, successor)],
+            Some("a"),
+            Some("evacuation of zone a"),
+        );
         let troubles =
             checks.into_iter().filter_map(|check| Some(format!("{}: {}", check.what, check.found.err()?)));
         troubles.collect()
@@ -196,6 +296,43 @@ mod tests {
         let views = [view("a1", leader()), view("b1", v1::GroupStatus::default())];
         assert_eq!(found(&views, Ok("b1".into())), Vec::<String>::new());
         assert_eq!(without(&views, "a").found, Ok("the others go on, without class geo".into()));
+    }
+
+    #[test]
+    fn a_second_zone_is_not_evacuated_and_a_repetition_is_no_other_operation() {
+        let with = |zone: &str, voter_ids| {
+            let mut views = [view("a1", v1::GroupStatus { voter_ids, ..leader() })];
+            views[0].info.zone = zone.into();
+            let status = views[0].status.as_mut().unwrap();
+            status.leader_preference =
+                Some(v1::LeaderPreference { first: String::new(), avoided: zone.into() });
+            status.operation =
+                Some(v1::RunningOperation { what: "evacuation of zone a".into(), until_us: 0 });
+            found(&views, Ok("c1".into()))
+        };
+        assert_eq!(with("b", vec![0]), ["other evacuations: zone b is evacuated"]);
+        assert_eq!(with("a", vec![0]), [""; 0]);
+        assert_eq!(with("b", Vec::new()), [""; 0], "nobody votes there");
+    }
+
+    #[test]
+    fn a_zone_that_leads_again_is_not_evacuated() {
+        let mut views = [view("a1", leader())];
+        assert!(has_left(&views, "a").is_fine());
+        views[0].info.zone = "a".into();
+        assert_eq!(has_left(&views, "a").found, Err("it leads group 0 again".into()));
+    }
+
+    #[test]
+    fn what_stops_depends_on_the_policy() {
+        let stops = |regime: &str, geo_writable| {
+            let mut led = v1::GroupStatus { geo_regime: regime.into(), ..leader() };
+            led.losses[0].geo_writable = geo_writable;
+            Vec::from_iter(stops_without(&[view("a1", led)], "a")).concat()
+        };
+        assert_eq!(stops("required", true), "");
+        assert_eq!(stops("required", false), "class geo is refused");
+        assert!(stops("adaptive", false).contains("degraded"));
     }
 
     /// Regression: a group whose leader did not answer was skipped, and the zone could be stopped for all that the check knew.

@@ -8,8 +8,9 @@
 //! | `live` | imposes the faults and watches over the drill |
 //! | `report`, `page` | the report as JSON and as a page with a picture |
 //!
-//! Invariants: a drill ends what it has begun: its faults, its operation and its leader preference, also when it is aborted; if this process
-//! dies, the nodes end the faults themselves within 6 s; nothing is imposed if a check fails.
+//! Invariants: a drill ends what it has begun: its faults and its operation, also when it is aborted; if this process dies, the nodes end
+//! the faults themselves within 6 s, and the operation within 30 s; it never changes where leadership belongs; nothing is imposed if a
+//! check fails.
 
 mod live;
 mod outlook;
@@ -31,6 +32,7 @@ use super::checks::{self, Check};
 use super::connect::EndpointArgs;
 use super::exit::{Exit, Failure};
 use super::output::{hex, notice, print, utc};
+use super::status;
 
 /// The journal with the digests of all reports.
 const JOURNAL: &str = "_drills";
@@ -132,7 +134,9 @@ async fn check(args: CheckArgs) -> Result<(), Failure> {
     let checks = outlook::all(&client, &drill, who.as_ref(), OffsetDateTime::now_utc()).await?;
     print(&checks::describe(&checks))?;
     print(&format!("an approval of this file is for {:?}", drill.operation()))?;
-    ensure_fit(&drill, &checks)
+    ensure_fit(&drill, &checks)?;
+    let stops = outlook::stops(&drill, &status::gather_members(&client).await?);
+    if stops.is_empty() { Ok(()) } else { print(&stops.join("; ")) }
 }
 
 fn ensure_fit(drill: &Drill, checks: &[Check]) -> Result<(), Failure> {
@@ -199,7 +203,7 @@ fn write(dir: &Path, name: &str, bytes: &[u8]) -> Result<(), Failure> {
 async fn heal(args: HealArgs) -> Result<(), Failure> {
     let client = args.endpoint.connect()?;
     let (mut is_whole, mut shown) = (true, Ok(()));
-    for node in client.topology().await?.nodes {
+    for node in status::gather_members(&client).await?.into_iter().map(|view| view.info) {
         let found = match client.heal_faults(&client.endpoint_of(&node), 0).await {
             Ok(done) if done.healed => "the faults have ended",
             Ok(_) => "there was no fault",

@@ -12,8 +12,10 @@ use tercet_proto::v1::change_member_request::Change;
 
 use super::connect::EndpointArgs;
 use super::exit::Failure;
-use super::member::{change_all, changes, leaders_status};
+use super::member::{change_all, changes};
 use super::output::{notice, print};
+use super::status;
+use tercet_ledger::epoch::Epoch;
 use tercet_ledger::placement::{Voter, bears_any_zone, fatal_zones};
 
 /// Arguments of `tercet failback`.
@@ -22,9 +24,9 @@ use tercet_ledger::placement::{Voter, bears_any_zone, fatal_zones};
 Examples:
   tercet failback --plan
   tercet failback --endpoint c1:7201
-  tercet failback a1 a2 b1 b3        if b3 had taken the place of b2 before the city was lost
+  tercet failback a1 a2 b1 b3        if b3 takes the place of b2
 
-Start the nodes of the city first, each after `tercet rejoin`. Clients go on meanwhile. The nodes begin to vote when they have caught up, and the
+Start the missing voters first, each after `tercet rejoin`. Clients go on meanwhile. The nodes begin to vote when they have caught up, and the
 first ones together, so that the loss of one never stops the cluster. Then entries need the zones of their class again, and leadership returns to
 the preferred zone. Run it again if it is interrupted.")]
 pub(crate) struct FailbackArgs {
@@ -33,7 +35,7 @@ pub(crate) struct FailbackArgs {
     /// Only shows what would be done next
     #[arg(long)]
     plan: bool,
-    /// The nodes that shall vote with those that do [default: the voters of the cluster's first day]
+    /// The nodes that shall vote with those that do [default: those that voted before the takeover, unless they were removed or retired]
     #[arg(value_name = "NODE")]
     nodes: Vec<String>,
 }
@@ -41,6 +43,10 @@ pub(crate) struct FailbackArgs {
 const LOOK_PAUSE: Duration = Duration::from_millis(500);
 /// A group may be without a leader for so long.
 const LEADERLESS_MAX: Duration = Duration::from_secs(30);
+/// A member that the leader has not heard for so long does not count.
+const CONTACT_MS_MAX: u64 = 3_000;
+/// How long members that do not answer are waited for, if nothing else is to be done.
+const SILENT_MAX: Duration = Duration::from_secs(45);
 /// A learner that lags no more than this can vote.
 const CAUGHT_UP_ENTRIES: u64 = 64;
 /// More nodes at once are not looked at.
@@ -78,6 +84,28 @@ enum Step {
     Unsafe(Vec<String>, Vec<String>),
     /// All of them vote.
     Done,
+}
+
+/// What the cluster says now.
+struct Look {
+    step: Step,
+    /// Whether any group still goes on alone.
+    alone: bool,
+    /// The members that shall vote, and that a leader has not heard lately.
+    silent: Vec<String>,
+    /// Whether there has been a takeover.
+    was_taken_over: bool,
+}
+
+impl Look {
+    /// Whether only the silent members can bring the next step about.
+    fn waits_for_silent(&self) -> bool {
+        match &self.step {
+            Step::Wait(nodes) => nodes.iter().all(|node| self.silent.contains(node)),
+            Step::Done => self.alone && !self.silent.is_empty(),
+            _ => false,
+        }
+    }
 }
 
 /// The largest set of nodes that can begin to vote now, so that the loss of any one zone can be survived afterwards. Empty: there is none.
@@ -125,9 +153,9 @@ fn next(seats: &[Seat], alone: bool) -> Step {
 /// What the cluster refused, or nodes that are still missing.
 pub(crate) async fn failback(args: FailbackArgs) -> Result<(), Failure> {
     let client = args.endpoint.connect()?;
-    let (mut said, mut leaderless) = (String::new(), None);
+    let (mut said, mut leaderless, mut stuck) = (String::new(), None, None);
     loop {
-        let Some((step, alone)) = look(&client, &args.nodes).await? else {
+        let Some(seen) = look(&client, &args.nodes).await? else {
             // Leadership returns to the city meanwhile.
             if leaderless.get_or_insert_with(Instant::now).elapsed() >= LEADERLESS_MAX {
                 return Err(Failure::failed(
@@ -138,7 +166,14 @@ pub(crate) async fn failback(args: FailbackArgs) -> Result<(), Failure> {
             continue;
         };
         leaderless = None;
-        let text = describe(&step, alone);
+        stuck = seen.waits_for_silent().then(|| stuck.unwrap_or_else(Instant::now));
+        let Look { step, alone, silent, was_taken_over } = seen;
+        let no_answer =
+            if silent.is_empty() { String::new() } else { format!("; no answer from {}", silent.join(", ")) };
+        if stuck.is_some_and(|since| since.elapsed() >= SILENT_MAX) {
+            return Err(Failure::failed(format!("not back yet{no_answer}: start them, and run this again")));
+        }
+        let text = describe(&step, alone) + &no_answer;
         if args.plan {
             return print(&text);
         }
@@ -157,7 +192,7 @@ pub(crate) async fn failback(args: FailbackArgs) -> Result<(), Failure> {
             Step::Rejoin(missing) => {
                 return Err(Failure::failed(format!(
                     "not back yet: {}; on each machine, stop the node, run `tercet rejoin`, start it, and run this again; \
-                     if another node has taken its place, name the nodes that shall vote",
+                     if one is gone for good, `tercet member remove` it, or name the nodes that shall vote",
                     missing.join(", ")
                 )));
             }
@@ -172,7 +207,11 @@ pub(crate) async fn failback(args: FailbackArgs) -> Result<(), Failure> {
                 )));
             }
             Step::Done if !alone => {
-                return print("the city votes again, and entries need the zones of their class");
+                let done = match was_taken_over {
+                    true => "the city votes again, and entries need the zones of their class",
+                    false => "there was no takeover, and all voters vote",
+                };
+                return print(&format!("{done}{no_answer}"));
             }
             Step::Done | Step::Wait(_) => tokio::time::sleep(LOOK_PAUSE).await,
         }
@@ -199,39 +238,52 @@ fn describe(step: &Step, alone: bool) -> String {
     }
 }
 
-/// The next step, and whether any group still goes on alone. None: a group has no leader now. A node is as far as it is in the group where it is least far.
-async fn look(client: &Client, chosen: &[String]) -> Result<Option<(Step, bool)>, Failure> {
-    let topology = client.topology().await?;
-    if let Some(unknown) = chosen.iter().find(|name| topology.nodes.iter().all(|node| node.name != **name)) {
+/// The next step. None: a group has no leader now. A node is as far as it is in the group where it is least far.
+async fn look(client: &Client, chosen: &[String]) -> Result<Option<Look>, Failure> {
+    let views = status::gather(client).await?;
+    if let Some(unknown) = chosen.iter().find(|name| views.iter().all(|view| view.info.name != **name)) {
         return Err(Failure::input(format!("the cluster has no node {unknown:?}")));
     }
-    let mut groups = Vec::new();
-    for group in 0..topology.groups {
-        let Some(status) = leaders_status(client, &topology, group).await else { return Ok(None) };
-        groups.push(status);
-    }
+    let leader = |group| status::leader_of(&views, group).map(|(_, status)| status);
+    let Some(groups) = status::groups(&views).into_iter().map(leader).collect::<Option<Vec<_>>>() else {
+        return Ok(None);
+    };
     let seat = |node: &v1::NodeInfo| Seat {
         name: node.name.clone(),
         voter: Voter::new(node.id, node.zone.as_str(), node.site.as_str()),
         state: groups.iter().map(|status| state(node.id, status)).max().unwrap_or(State::Absent),
     };
-    let votes = |node: &v1::NodeInfo| groups.iter().all(|status| status.voter_ids.contains(&node.id));
+    let votes = |node: &v1::NodeInfo| groups.iter().any(|status| status.voter_ids.contains(&node.id));
     let is_wanted = |node: &&v1::NodeInfo| match chosen {
-        [] => node.role == "voter",
+        [] => node.role == "voter" || votes(node),
         chosen => chosen.contains(&node.name) || votes(node),
     };
-    let voters = topology.nodes.iter().filter(is_wanted);
+    let seats: Vec<Seat> = views.iter().map(|view| &view.info).filter(is_wanted).map(seat).collect();
+    let is_silent = |seat: &&Seat| {
+        let mut replicas = groups.iter().flat_map(|status| &status.replicas);
+        replicas.any(|replica| replica.node_id == seat.voter.node_id && !is_heard(replica))
+    };
     let alone = groups.iter().any(|status| status.alone);
-    Ok(Some((next(&voters.map(seat).collect::<Vec<_>>(), alone), alone)))
+    Ok(Some(Look {
+        step: next(&seats, alone),
+        alone,
+        silent: seats.iter().filter(is_silent).map(|seat| seat.name.clone()).collect(),
+        was_taken_over: views
+            .iter()
+            .flat_map(|view| &view.status)
+            .any(|status| status.epoch > Epoch::FIRST.number),
+    }))
+}
+
+fn is_heard(replica: &v1::ReplicaStatus) -> bool {
+    replica.last_contact_ms.is_some_and(|ms| ms <= CONTACT_MS_MAX)
 }
 
 fn state(node: u64, status: &v1::GroupStatus) -> State {
     let lag = |replica: &v1::ReplicaStatus| status.last_index.saturating_sub(replica.matched_index);
     match status.replicas.iter().find(|replica| replica.node_id == node) {
         _ if status.voter_ids.contains(&node) => State::Votes,
-        Some(replica) if replica.last_contact_ms.is_some() && lag(replica) <= CAUGHT_UP_ENTRIES => {
-            State::CaughtUp
-        }
+        Some(replica) if is_heard(replica) && lag(replica) <= CAUGHT_UP_ENTRIES => State::CaughtUp,
         Some(_) => State::Behind,
         None => State::Absent,
     }
@@ -254,6 +306,15 @@ mod tests {
             Seat { name: name.into(), voter: Voter::new(id, zone, site), state }
         };
         (1..).zip(text.split_whitespace()).map(seat).collect()
+    }
+
+    #[test]
+    fn a_learner_that_has_died_is_not_caught_up() {
+        let heard = |ms| {
+            let replica = v1::ReplicaStatus { node_id: 1, last_contact_ms: Some(ms), ..Default::default() };
+            state(1, &v1::GroupStatus { replicas: vec![replica], ..Default::default() })
+        };
+        assert_eq!([heard(90), heard(60_000)], [State::CaughtUp, State::Behind]);
     }
 
     #[test]

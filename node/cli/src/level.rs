@@ -5,7 +5,7 @@ use serde_json::json;
 use tercet_proto::v1;
 
 use super::connect::EndpointArgs;
-use super::exit::Failure;
+use super::exit::{Exit, Failure};
 use super::output::print;
 
 /// `tercet level VERB`.
@@ -41,7 +41,7 @@ Examples:
 
 To upgrade a cluster, stop one node, start its new version on the same data directory, wait until `tercet status` shows it caught up,
 and go on with the next. Until the level is raised every node can go back to the old version. Afterwards an old version refuses to start
-(exit code 78). Refused (exit code 3) while a node speaks less.")]
+(exit code 78). Refused (exit code 3) while a node speaks less, and if the cluster is above --to.")]
 pub(crate) struct RaiseArgs {
     #[command(flatten)]
     endpoint: EndpointArgs,
@@ -60,15 +60,31 @@ pub(crate) struct RaiseArgs {
 pub(crate) async fn level(command: LevelCommand) -> Result<(), Failure> {
     match command {
         LevelCommand::Show(args) => show(args).await,
-        LevelCommand::Raise(args) => {
-            let level = args.endpoint.connect()?.raise_level(args.to).await?.level;
-            print(&if args.json {
-                json!({ "level": level }).to_string()
-            } else {
-                format!("the cluster is at level {level}")
-            })
-        }
+        LevelCommand::Raise(args) => raise(args).await,
     }
+}
+
+async fn raise(args: RaiseArgs) -> Result<(), Failure> {
+    let client = args.endpoint.connect()?;
+    let before = client.topology().await?;
+    let mut level = client.raise_level(args.to).await?.level;
+    if args.to != 0 && level > args.to {
+        let why = format!("the cluster is at level {level}, and a level is never lowered to {}", args.to);
+        return Err(Failure::new(Exit::Refused, why));
+    }
+    if args.to == 0 && level == before.level && voters(&before).any(|node| node.speaks > level) {
+        // The upgrade is not finished. The cluster's refusal names the nodes that are left.
+        level = client.raise_level(level + 1).await?.level;
+    }
+    print(&if args.json {
+        json!({ "level": level }).to_string()
+    } else {
+        format!("the cluster is at level {level}")
+    })
+}
+
+fn voters(topology: &v1::TopologyInfo) -> impl Iterator<Item = &v1::NodeInfo> {
+    topology.nodes.iter().filter(|node| node.role == "voter")
 }
 
 async fn show(args: ShowArgs) -> Result<(), Failure> {
@@ -93,7 +109,8 @@ async fn show(args: ShowArgs) -> Result<(), Failure> {
 /// What `tercet status` says of a cluster that could be raised. It is no warning: operators may keep the way back open on purpose.
 pub(crate) fn advice(topology: &v1::TopologyInfo) -> Option<String> {
     // 0: not registered. A learner may be declared and never started.
-    let counted = topology.nodes.iter().filter(|node| node.speaks > 0 || node.role == "voter");
+    let counted =
+        topology.nodes.iter().filter(|node| node.speaks > 0 && node.role != "former" || node.role == "voter");
     let spoken = counted.map(|node| node.speaks).min()?;
     let level = topology.level;
     (level > 0 && spoken > level).then(|| {

@@ -4,6 +4,8 @@
 //! For other changes group 0 comes last: it has the registry of nodes, and a replaced node may return only when it votes in no
 //! group any more.
 
+use std::time::{Duration, Instant};
+
 use clap::{Args, Subcommand};
 use serde_json::json;
 use tercet_proto::client::Client;
@@ -13,8 +15,13 @@ use tercet_proto::v1::change_member_request::Change;
 use super::approval::{ApprovalArgs, call, in_each_group};
 use super::connect::EndpointArgs;
 use super::exit::Failure;
-use super::output::print;
+use super::output::{notice, print};
+use super::{checks, status};
 use tercet_ledger::approval::Call;
+
+/// How long a leader may take to hear from the members after a change.
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(1);
+const SETTLE_PAUSE: Duration = Duration::from_millis(100);
 
 /// `tercet member VERB`.
 #[derive(Debug, Subcommand)]
@@ -57,7 +64,8 @@ Examples:
 
 Before a node is added, the topology files of all nodes must have it (role = \"learner\"), and each running node be restarted to read
 its file: only the files have addresses. A change that would make
-the loss of a zone fatal is refused (exit code 3) unless --force is given; one that would leave no quorum always is.")]
+the loss of a zone fatal is refused (exit code 3) unless --force is given; one that would leave no quorum always is. The last
+line names what does not work after the change, if there is anything.")]
 pub(crate) struct ChangeArgs {
     #[command(flatten)]
     endpoint: EndpointArgs,
@@ -92,6 +100,9 @@ pub(crate) async fn member(command: MemberCommand) -> Result<(), Failure> {
 }
 
 async fn change(args: ChangeArgs, change: Change) -> Result<(), Failure> {
+    if change != Change::Promote && !args.with.is_empty() {
+        return Err(Failure::input("--with: only `tercet member promote` takes more than one node"));
+    }
     let client = args.endpoint.connect()?;
     let show = |group, members: v1::ChangeMemberResponse| {
         if args.json {
@@ -106,9 +117,28 @@ async fn change(args: ChangeArgs, change: Change) -> Result<(), Failure> {
         print(&format!("group {group}: voters {}{learners}", members.voters.join(", ")))
     };
     let changes = changes(&client, &args.node, change, &args.with, args.force).await?;
-    match args.approval.client(&args.endpoint, client, calls(&changes)?).await? {
-        Some(client) => change_all(&client, changes, show).await?.map_or(Ok(()), Err),
-        None => Ok(()),
+    let Some(client) = args.approval.client(&args.endpoint, client, calls(&changes)?).await? else {
+        return Ok(());
+    };
+    change_all(&client, changes, show).await?.map_or(Ok(()), Err)?;
+    let weaknesses = if change == Change::Add { Vec::new() } else { weaknesses(&client).await };
+    match weaknesses.join("; ") {
+        said if said.is_empty() => {}
+        said if args.json => notice(&format!("tercet: {said}")),
+        said => print(&said)?,
+    }
+    Ok(())
+}
+
+/// What does not work after a change. The change is made, whether the nodes answer now or not.
+async fn weaknesses(client: &Client) -> Vec<String> {
+    let deadline = Instant::now() + SETTLE_TIMEOUT;
+    loop {
+        let found = checks::weaknesses(&status::gather(client).await.unwrap_or_default());
+        if found.is_empty() || Instant::now() >= deadline {
+            return found;
+        }
+        tokio::time::sleep(SETTLE_PAUSE).await;
     }
 }
 
@@ -123,9 +153,10 @@ pub(super) async fn changes(
     with: &[String],
     force: bool,
 ) -> Result<Vec<v1::ChangeMemberRequest>, Failure> {
-    let v1::TopologyInfo { groups, nodes, .. } = client.topology().await?;
+    let v1::TopologyInfo { groups, nodes, retired_nodes, .. } = client.topology().await?;
+    let retired = retired_nodes.iter().filter(|_| change == Change::Remove);
     // A new node may only be in the leader's file so far.
-    if change != Change::Add && nodes.iter().all(|known| known.name != node) {
+    if change != Change::Add && nodes.iter().chain(retired).all(|known| known.name != node) {
         return Err(Failure::input(format!("the cluster has no node {node:?}")));
     }
     // Group 0 adds a new node to the cluster's topology before any other group gets the node.
@@ -161,10 +192,9 @@ pub(super) async fn change_all(
 
 async fn list(args: ListArgs) -> Result<(), Failure> {
     let client = args.endpoint.connect()?;
-    let topology = client.topology().await?;
-    for group in 0..topology.groups {
-        let status = leaders_status(&client, &topology, group).await;
-        let Some(status) = status else {
+    let views = status::gather(&client).await?;
+    for group in status::groups(&views) {
+        let Some((_, status)) = status::leader_of(&views, group) else {
             return Err(Failure::failed(format!("no leader of group {group} answers")));
         };
         for replica in &status.replicas {
@@ -190,20 +220,4 @@ async fn list(args: ListArgs) -> Result<(), Failure> {
         }
     }
     Ok(())
-}
-
-/// The status of a group on its leader. None: no leader answers.
-pub(super) async fn leaders_status(
-    client: &Client,
-    topology: &v1::TopologyInfo,
-    group: u32,
-) -> Option<v1::GroupStatus> {
-    for node in &topology.nodes {
-        let Ok(status) = client.status(&client.endpoint_of(node)).await else { continue };
-        let mut groups = status.groups.into_iter();
-        if let Some(leads) = groups.find(|seen| seen.group == group && seen.role == "leader") {
-            return Some(leads);
-        }
-    }
-    None
 }

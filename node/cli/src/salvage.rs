@@ -97,7 +97,8 @@ pub(crate) async fn salvage(args: SalvageArgs) -> Result<(), Failure> {
         let message = format!("the cluster has begun epoch {} by another takeover record", record.number());
         return Err(Failure::input(format!("{}: {message}", args.certificate.display())));
     }
-    let nodes = client.topology().await?.nodes.into_iter();
+    let topology = client.topology().await?;
+    let nodes = topology.nodes.into_iter().chain(topology.retired_nodes);
     let places: Vec<Voter> = nodes.map(|node| Voter::new(node.id, node.zone, node.site)).collect();
     let journals = client.list_journals(Consistency::Linearizable).await?;
     let dates = stream::iter(journals).map(|journal| dates_of(&client, journal)).buffered(LOOKUPS);

@@ -230,6 +230,15 @@ pub(crate) fn has_left(views: &[NodeView], info: &v1::NodeInfo) -> bool {
     !groups(views).into_iter().any(|group| is_member(views, group, info.id))
 }
 
+/// Like [`gather`], without the nodes that belong to no group.
+///
+/// # Errors
+/// No endpoint answers.
+pub(crate) async fn gather_members(client: &Client) -> Result<Vec<NodeView>, Failure> {
+    let views = gather(client).await?;
+    Ok(views.iter().filter(|view| !has_left(&views, &view.info)).cloned().collect())
+}
+
 /// Whether a node holds entries of an epoch that is over, and has not heard so.
 fn is_unfenced(views: &[NodeView], status: &v1::NodeStatus) -> bool {
     status.epoch < newest_epoch(views)

@@ -4,12 +4,14 @@
 //! move ends when the new leader's own first entry is placed.
 //!
 //! Invariants: nothing changes if a check fails; if a move fails, leadership belongs where it did before, and the cluster brings
-//! back by itself what has moved; if this process dies, the cluster ends the operation and moves the other groups itself.
+//! back by itself what has moved; if this process dies, the cluster ends the operation and moves the other groups itself; the
+//! last line names what stops working.
 
 use std::time::{Duration, Instant};
 
 use clap::Args;
 use serde_json::{Value, json};
+use tercet_proto::canonical::sha256;
 use tercet_proto::client::{Client, ClientError};
 use tercet_proto::v1;
 
@@ -49,7 +51,7 @@ Examples:
   tercet switchover --to b
 
 Leadership stays in the zone, also after a failover and back. A switchover to the zone that the topology prefers gives every
-group back to the topology's preference. Clients get no error. If a check fails, nothing is done (exit code 3).")]
+group back to the topology's preference. It ends an evacuation. Clients get no error. If a check fails, nothing is done (exit code 3).")]
 pub(crate) struct SwitchoverArgs {
     /// The zone that shall lead
     #[arg(long, value_name = "ZONE")]
@@ -65,7 +67,8 @@ Examples:
   tercet evacuate a --dry-run
   tercet evacuate a
 
-Moves leadership out of the zone, keeps it out, and says whether the zone's nodes may be stopped. `tercet switchover` ends this.")]
+Moves leadership out of the zone, keeps it out, and says whether the zone's nodes may be stopped; the last line names what stops
+working then. One zone at a time: `tercet switchover` ends this.")]
 pub(crate) struct EvacuateArgs {
     /// The zone to leave
     #[arg(value_name = "ZONE")]
@@ -90,7 +93,7 @@ pub(crate) async fn switchover(args: SwitchoverArgs) -> Result<(), Failure> {
     let topology = client.topology().await?;
     ensure_zone(&topology, &args.to)?;
     let views = status::gather(&client).await?;
-    carry_out(&client, &args.how, &topology, &views, &Goal::switchover(&topology, &args.to)).await
+    carry_out(&client, &args.how, &topology, &Goal::switchover(&topology, &views, &args.to)).await
 }
 
 /// Moves leadership out of a zone.
@@ -106,7 +109,7 @@ pub(crate) async fn evacuate(args: EvacuateArgs) -> Result<(), Failure> {
     let first = Some(status::preference(&views).first).filter(|first| *first != zone).unwrap_or_default();
     let preference = v1::LeaderPreference { first, avoided: zone.clone() };
     let goal = Goal { what: format!("evacuation of zone {zone}"), preference, evacuated: Some(zone) };
-    carry_out(&client, &args.how, &topology, &views, &goal).await
+    carry_out(&client, &args.how, &topology, &goal).await
 }
 
 /// Checks that some node is in the zone.
@@ -143,21 +146,29 @@ async fn carry_out(
     client: &Client,
     how: &How,
     topology: &v1::TopologyInfo,
-    views: &[NodeView],
     goal: &Goal,
 ) -> Result<(), Failure> {
+    // In this order: before a leader names a successor, it finds out who is still in contact.
     let successors = successors(client, topology, goal).await?;
-    let checks = checks::checks(topology, views, &successors, goal.evacuated.as_deref());
+    let views = status::gather(client).await?;
+    let checks = checks::checks(topology, &views, &successors, goal.evacuated.as_deref(), Some(&goal.what));
     if !how.json {
         print(&checks::describe(&checks))?;
     }
     let is_fit = checks.iter().all(Check::is_fine);
-    let moved =
-        if is_fit && !how.dry_run { move_all(client, topology, views, goal).await? } else { Vec::new() };
-    let left = match &goal.evacuated {
-        Some(zone) if !moved.is_empty() => Some(without(client, zone).await?),
+    let moved = if is_fit && !how.dry_run {
+        move_for_good(client, topology, &views, goal).await?
+    } else {
+        Vec::new()
+    };
+    let after = match &goal.evacuated {
+        Some(zone) if !moved.is_empty() => Some((zone, settled_without(client, topology, goal, zone).await?)),
         _ => None,
     };
+    let left = after.as_ref().map(|(zone, views)| checks::has_left(views, zone));
+    let newest = after.as_ref().map_or(&views, |(_, views)| views);
+    let stops: Vec<&str> =
+        goal.evacuated.iter().flat_map(|zone| checks::stops_without(newest, zone)).collect();
     if how.json {
         let checks: Vec<Value> = checks.iter().map(Check::to_value).collect();
         let led = moved.iter().map(|(group, to)| (group, &to.leader, to.term));
@@ -165,7 +176,9 @@ async fn carry_out(
             .map(|(group, leader, term)| json!({ "group": group, "leader": leader, "term": term }))
             .collect();
         let may_be_stopped = left.as_ref().map(Check::is_fine);
-        print(&json!({ "checks": checks, "groups": groups, "may_be_stopped": may_be_stopped }).to_string())?;
+        let all =
+            json!({ "checks": checks, "groups": groups, "may_be_stopped": may_be_stopped, "stops": stops });
+        print(&all.to_string())?;
     } else {
         for (group, to) in &moved {
             print(&format!(
@@ -176,61 +189,79 @@ async fn carry_out(
     }
     let zone = goal.evacuated.as_deref().unwrap_or_default();
     match left {
-        _ if !is_fit => Err(Failure::new(Exit::Refused, format!("{}: nothing was done", goal.what))),
-        Some(left) if !left.is_fine() => Err(Failure::failed(format!(
-            "zone {zone} must not be stopped now:\n{}",
-            checks::describe(&[left])
-        ))),
-        Some(_) if !how.json => print(&format!("zone {zone} may be stopped")),
-        _ => Ok(()),
+        _ if !is_fit => {
+            let in_the_way: Vec<&str> =
+                checks.iter().filter_map(|check| check.found.as_ref().err()).map(String::as_str).collect();
+            Err(Failure::new(
+                Exit::Refused,
+                format!("{}: nothing was done: {}", goal.what, in_the_way.join("; ")),
+            ))
+        }
+        Some(Check { found: Err(why), mend, .. }) => {
+            Err(Failure::failed(format!("zone {zone} must not be stopped now: {why}; {mend}")))
+        }
+        _ if how.json => Ok(()),
+        _ => verdict(goal, &views, &stops, how.dry_run).map_or(Ok(()), |verdict| print(&verdict)),
     }
 }
 
-/// Moves every group, as an operation of its own.
-async fn move_all(
+/// The last line of an operation that has passed its checks. `views` are from before it. None: there is nothing to add.
+fn verdict(goal: &Goal, views: &[NodeView], stops: &[&str], is_dry: bool) -> Option<String> {
+    if let Some(zone) = &goal.evacuated {
+        let verdict = match is_dry {
+            true => format!("nothing was done; zone {zone} can be evacuated"),
+            false => format!("zone {zone} may be stopped"),
+        };
+        let stops: String = stops.iter().map(|what| format!("; while it is down, {what}")).collect();
+        return Some(verdict + &stops);
+    }
+    let ends = if is_dry { "would end" } else { "has ended" };
+    let ended = checks::evacuated(views)
+        .map(|zone| format!("the evacuation of zone {zone} {ends}: evacuate it again before you stop it"));
+    let said: Vec<String> = ended.into_iter().chain(checks::weaknesses(views)).collect();
+    (!said.is_empty()).then(|| said.join("; "))
+}
+
+/// Changes where leadership belongs, and moves every group there, as an operation of its own. If one cannot be moved, leadership belongs
+/// where it did before.
+async fn move_for_good(
     client: &Client,
     topology: &v1::TopologyInfo,
     views: &[NodeView],
     goal: &Goal,
 ) -> Result<Vec<(u32, v1::TransferLeaderResponse)>, Failure> {
-    let id = rand::random();
-    let moved = move_within(client, topology, views, goal, id).await;
-    let end = v1::SetOperationRequest { id, what: goal.what.clone(), lasts_ms: 0, preference: None };
-    client.set_operation(end).await?;
-    moved
+    // The same goal has the same number, so a repetition takes over the operation of a process that has died.
+    let id = u64::from_le_bytes(sha256(goal.what.as_bytes()).first_chunk().copied().unwrap_or_default());
+    let set = |lasts_ms, preference| {
+        client.set_operation(v1::SetOperationRequest { id, what: goal.what.clone(), lasts_ms, preference })
+    };
+    let moved = async {
+        set(LASTS_MS, Some(goal.preference.clone())).await?;
+        let moved = move_all(client, topology, goal).await;
+        if moved.is_err() {
+            set(LASTS_MS, Some(status::preference(views))).await?;
+        }
+        moved
+    };
+    let moved = moved.await;
+    let ended = set(0, None).await;
+    Ok(moved.and_then(|moved| ended.map(|_| moved))?)
 }
 
-/// Moves every group within the operation with this id, which this begins or extends. If one cannot be moved, leadership belongs where it
-/// did before.
+/// Moves every group, without changing where leadership belongs. It stays there while an operation is under way.
 ///
 /// # Errors
-/// Another operation is under way, or why the first group was not moved.
-pub(super) async fn move_within(
+/// Why the first group was not moved.
+pub(super) async fn move_all(
     client: &Client,
     topology: &v1::TopologyInfo,
-    views: &[NodeView],
     goal: &Goal,
-    id: u64,
-) -> Result<Vec<(u32, v1::TransferLeaderResponse)>, Failure> {
-    let begin = v1::SetOperationRequest {
-        id,
-        what: goal.what.clone(),
-        lasts_ms: LASTS_MS,
-        preference: Some(goal.preference.clone()),
-    };
-    client.set_operation(begin.clone()).await?;
-    let (mut moved, mut failed) = (Vec::new(), None);
+) -> Result<Vec<(u32, v1::TransferLeaderResponse)>, ClientError> {
+    let mut moved = Vec::new();
     for group in 0..topology.groups {
-        match move_group(client, goal, group).await {
-            Ok(to) => moved.push((group, to)),
-            Err(error) => failed = failed.or(Some(error)),
-        }
+        moved.push(move_group(client, goal, group).await.map(|to| (group, to)));
     }
-    if failed.is_some() {
-        let preference = Some(status::preference(views));
-        client.set_operation(v1::SetOperationRequest { preference, ..begin }).await?;
-    }
-    failed.map_or(Ok(moved), |error| Err(error.into()))
+    moved.into_iter().collect()
 }
 
 async fn move_group(
@@ -247,22 +278,43 @@ async fn move_group(
     client.move_leader(goal.request(group, false)).await
 }
 
-/// Whether the cluster can go on without the zone that leadership has left. A new leader has to hear from the other nodes first.
-async fn without(client: &Client, zone: &str) -> Result<Check, Failure> {
+/// What the nodes say once leadership has left a zone. A new leader has to hear from the other nodes first.
+async fn settled_without(
+    client: &Client,
+    topology: &v1::TopologyInfo,
+    goal: &Goal,
+    zone: &str,
+) -> Result<Vec<NodeView>, Failure> {
     let deadline = Instant::now() + SETTLE_TIMEOUT;
+    let mut has_waited = false;
     loop {
-        let check = checks::without(&status::gather(client).await?, zone);
-        if check.is_fine() || Instant::now() >= deadline {
-            return Ok(check);
+        let views = status::gather(client).await?;
+        if checks::led_from(&views, zone).next().is_some() && Instant::now() < deadline {
+            // An election has brought leadership back. If it cannot be moved again, the verdict says so.
+            drop(move_all(client, topology, goal).await);
+            continue;
         }
-        tokio::time::sleep(SETTLE_PAUSE).await;
+        let is_fine = checks::has_left(&views, zone).is_fine();
+        if is_fine && (has_waited || checks::stops_without(&views, zone).is_empty())
+            || Instant::now() >= deadline
+        {
+            return Ok(views);
+        }
+        // Class geo needs the most distant nodes, whose answers come last.
+        tokio::time::sleep(if is_fine { ATTEMPT_PAUSE } else { SETTLE_PAUSE }).await;
+        has_waited |= is_fine;
     }
 }
 
 impl Goal {
     /// Leadership belongs to a zone.
-    pub(super) fn switchover(topology: &v1::TopologyInfo, zone: &str) -> Self {
-        let first = if zone == topology.preferred_zone { String::new() } else { zone.to_owned() };
+    pub(super) fn switchover(topology: &v1::TopologyInfo, views: &[NodeView], zone: &str) -> Self {
+        // The topology's order passes over a zone without voters, and this must be refused.
+        let first = if zone == topology.preferred_zone && checks::has_voter(views, zone) {
+            String::new()
+        } else {
+            zone.to_owned()
+        };
         let preference = v1::LeaderPreference { first, avoided: String::new() };
         Self { what: format!("switchover to zone {zone}"), preference, evacuated: None }
     }

@@ -71,8 +71,9 @@ pub(crate) struct TemplateArgs {
 Examples:
   tercet topology apply topology.toml
 
-The cluster's copy takes leader preferences, timing, new zones and new learners from the file; docs/deployment.md says for every
-field whether anything changes it. A file that would change another one is refused (exit code 3), and nothing of it is taken.
+The cluster's copy takes leader preferences, timing, and new sites, zones and learners from the file; `tercet member add` then sends a
+learner the log. Nodes, zones and sites that the file lacks are retired, which is refused while one of those nodes is a member.
+docs/deployment.md says for every field what changes it. A file that would change another one is refused (exit code 3), and nothing of it is taken.
 Addresses, [storage], [limits] and [security] stay each node's own matter. Timing holds on each node from its next start.")]
 pub(crate) struct ApplyArgs {
     #[command(flatten)]
@@ -96,7 +97,9 @@ pub(crate) async fn topology(command: TopologyCommand) -> Result<(), Failure> {
             if args.json {
                 return print(&to_json(&topology).to_string());
             }
-            print(&format!("{topology}\n\n{}", outlook_table(&topology)))
+            let warnings: String =
+                topology.warnings().iter().map(|warning| format!("\nwarning: {warning}")).collect();
+            print(&format!("{topology}\n\n{}{warnings}", outlook_table(&topology)))
         }
         TopologyCommand::Template(args) => print(&template(&args)?),
         TopologyCommand::Apply(args) => apply(args).await,
@@ -110,7 +113,10 @@ async fn apply(args: ApplyArgs) -> Result<(), Failure> {
         return print(&json!({ "version": done.version, "changed": done.changed }).to_string());
     }
     if done.changed.is_empty() {
-        return print("the cluster holds this already");
+        return print(
+            "the cluster holds this already; addresses, [storage], [limits], [security] and [drills] are not \
+             applied: each node reads them from its own file when it starts",
+        );
     }
     print(&format!("the cluster's topology is version {}:\n  {}", done.version, done.changed.join("\n  ")))
 }
@@ -196,6 +202,7 @@ fn to_json(topology: &Topology) -> Value {
         "geo": class_json(&none.geo),
         "geo_regime": topology.durability.geo_regime.as_str(),
         "losses": losses,
+        "warnings": topology.warnings(),
         "timing": {
             "heartbeat_ms": timing.heartbeat_ms,
             "election_min_ms": timing.election_min_ms,

@@ -6,6 +6,7 @@ use serde_json::json;
 use super::connect::EndpointArgs;
 use super::exit::Failure;
 use super::output::print;
+use super::status;
 
 /// Arguments of `tercet transfer`.
 #[derive(Debug, Args)]
@@ -14,7 +15,8 @@ Examples:
   tercet transfer --to b1
   tercet transfer --group 1 --to a2
 
-The leader refuses a node that is down, lags or may not lead (exit code 3); leadership is then where it was.")]
+The leader refuses a node that is down, lags or may not lead (exit code 3); leadership is then where it was.
+Leadership returns to a preferred zone by itself; `tercet switchover` moves it for good.")]
 pub(crate) struct TransferArgs {
     #[command(flatten)]
     endpoint: EndpointArgs,
@@ -38,8 +40,21 @@ pub(crate) async fn transfer(args: TransferArgs) -> Result<(), Failure> {
     let moved = client.transfer_leader(args.group, &args.to).await?;
     if args.json {
         return print(
-            &json!({ "group": args.group, "leader": moved.leader, "term": moved.term }).to_string(),
+            &json!({ "group": args.group, "leader": moved.leader, "term": moved.term, "returns_to": moved.returns_to }).to_string(),
         );
     }
-    print(&format!("group {}: led by {} in term {}", args.group, moved.leader, moved.term))
+    print(&format!("group {}: led by {} in term {}", args.group, moved.leader, moved.term))?;
+    if moved.returns_to.is_empty() {
+        return Ok(());
+    }
+    // Leadership has moved, whether the nodes answer now or not.
+    let views = status::gather(&client).await.unwrap_or_default();
+    let zone = views.iter().find(|view| view.info.name == moved.leader).map(|view| &view.info.zone);
+    let to = &moved.returns_to;
+    print(&match zone.filter(|zone| **zone == status::preference(&views).avoided) {
+        Some(zone) => {
+            format!("zone {zone} is evacuated: do not stop it before leadership has returned to zone {to}")
+        }
+        None => format!("leadership returns to zone {to} by itself; `tercet switchover` moves it for good"),
+    })
 }

@@ -66,6 +66,7 @@ use std::sync::Arc;
 use tercet_proto::canonical::{CreationRecord, EntryResult, Hash, HashedEntry, JournalSettings};
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
+use tercet_proto::topology::{may_follow, may_revise};
 use tercet_proto::v1::HashAlgorithm;
 
 pub use access::AccessText;
@@ -476,10 +477,12 @@ impl Ledger {
                 Outcome::ClusterFormed { cluster_id: cluster.id, groups: cluster.topology.groups, new }
             }
             Command::SetTopology { follows, topology } => {
-                match self.catalog.set_topology(self.group, log_index, follows, *topology) {
-                    Ok(version) => Outcome::TopologySet { version },
-                    Err(refusal) => Outcome::Refused(refusal),
-                }
+                let set = self.catalog.set_topology(self.group, log_index, follows, *topology, may_follow);
+                set.map_or_else(Outcome::Refused, |version| Outcome::TopologySet { version })
+            }
+            Command::ReviseTopology { follows, topology } => {
+                let set = self.catalog.set_topology(self.group, log_index, follows, *topology, may_revise);
+                set.map_or_else(Outcome::Refused, |version| Outcome::TopologySet { version })
             }
             Command::RaiseLevel { level, outside } => {
                 match self.catalog.raise_level(self.group, log_index, level, &outside) {

@@ -51,7 +51,7 @@ pub use gate::{
 pub use lag::Lag;
 pub use leadership::{Candidate, LeadershipPolicy, better_leader, refuge};
 pub use membership::{
-    Weaker, bears_any_zone, fatal_zones, held_in_its_site_without, keeps_majority, keeps_placement,
+    Weaker, bears_any_zone, fatal_zones, geo_sites, held_in_its_site_without, keeps_majority, keeps_placement,
 };
 pub use outlook::{ClassOutlook, Outlook, Ranked, outlook};
 pub use queue::ReplyQueue;

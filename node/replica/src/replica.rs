@@ -34,7 +34,7 @@ use std::sync::atomic::AtomicBool;
 use futures::future::{BoxFuture, join_all};
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
-use tercet_proto::topology::{DegradedBudget, Durability, GeoRegime};
+use tercet_proto::topology::{DegradedBudget, Durability, GeoRegime, Membership, Topology};
 use tercet_storage::index::Index;
 use tercet_storage::mutants::Mutant;
 use tercet_storage::{LogError, SegmentLog};
@@ -48,14 +48,14 @@ use crate::admission::Admission;
 use crate::clock::Clock;
 use crate::epoch::{self, Standing as InEpoch};
 use crate::ledger::{Ledger, Operation};
-use crate::placement::{Budget, Electorate, Policy, Voter};
+use crate::placement::{Budget, Electorate, Policy};
 use crate::proof::ProofSink;
 use crate::raft::electorate;
 use crate::raft::group::{Group, GroupError};
 use crate::raft::network::transport::Transport;
 use crate::raft::params::GroupParams;
 use crate::room::DiskRoom;
-use crate::topology_truth::{Truth, places};
+use crate::topology_truth::{Truth, places, planned_voters};
 
 /// Receives a replica's events.
 pub trait Reports: Send + Sync {
@@ -138,8 +138,6 @@ impl Replica {
         let Parts { topology, free_bytes, reports, epochs, mut ledgers, .. } = parts;
         let epoch = epochs.state();
         let expects_raise = AtomicBool::new(parts.log.state(0).last.is_none());
-        let known = places(&topology);
-        let votes = |place: &&Voter| topology.voters().any(|voter| voter.id == place.node_id);
         let params = GroupParams {
             group: 0,
             node_id: parts.node_id,
@@ -148,8 +146,8 @@ impl Replica {
             log: parts.log,
             index: parts.index,
             peers: parts.peers,
-            voters: known.iter().filter(votes).cloned().collect(),
-            known,
+            voters: planned_voters(&topology),
+            known: places(&topology),
             rank: 1,
             rivals: Vec::new(),
             timing: topology.timing(),
@@ -232,7 +230,29 @@ impl Replica {
         let epoch = self.epochs.state();
         let is_alone = !epoch.lost_zones().is_empty();
         let (known, epoch) = (places(&self.topology), epoch.epoch.number);
-        GroupParams { known, epoch, is_alone, ..self.params.clone() }.of_group(group, &self.topology)
+        let voters = planned_voters(&self.topology);
+        GroupParams { voters, known, epoch, is_alone, ..self.params.clone() }.of_group(group, &self.topology)
+    }
+
+    /// The voters of group 0 and the members of all groups that run here, as far as this node knows.
+    #[must_use]
+    pub fn membership(&self) -> Membership {
+        let mut membership = Membership::default();
+        for group in self.groups.running() {
+            let members = group.members();
+            membership.members.extend(members.voters.iter().chain(&members.learners));
+            if group.id() == 0 {
+                membership.voters = members.voters;
+            }
+        }
+        membership
+    }
+
+    /// The topology in force without the nodes, zones and sites that are retired. This is what operators are shown.
+    #[must_use]
+    pub fn present_topology(&self) -> Topology {
+        let members = self.membership().members;
+        self.topology.without_retired(|id| members.contains(&id))
     }
 
     /// Stops all groups if the epoch demands it. Waiting clients are told that their outcome is unknown. When this returns, the

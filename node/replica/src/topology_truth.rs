@@ -12,7 +12,7 @@
 
 mod file;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Deref;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -21,7 +21,9 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use tercet_proto::topology::{self, Agreed, Difference, Timing, Topology, Verdict, differences, may_follow};
+use tercet_proto::topology::{
+    self, Agreed, Difference, Role, Timing, Topology, Verdict, differences, may_revise,
+};
 use tercet_proto::v1;
 
 use self::file::{read, write};
@@ -204,6 +206,13 @@ impl Truth {
         Version::new(&self.file, &self.newest().agreed, preference).topology
     }
 
+    /// The topology in force without the nodes that this node's file lacks and that are no members, and without their zones and sites.
+    #[must_use]
+    pub fn without_retired(&self, is_member: impl Fn(u64) -> bool) -> Topology {
+        let Version { agreed, preference, .. } = self.newest();
+        Version::new(&self.file, &agreed.without_retired(&self.said, is_member), preference).topology
+    }
+
     /// Whether the cluster's copy has this node. True while no copy is known.
     #[must_use]
     pub fn has(&self, node: u64) -> bool {
@@ -281,7 +290,7 @@ impl Truth {
         let preference = &cluster.operations.preference;
         let changes = newest.agreed != cluster.topology || newest.preference != *preference;
         if changes {
-            if let Err(differences) = may_follow(&newest.agreed, &cluster.topology) {
+            if let Err(differences) = may_revise(&newest.agreed, &cluster.topology) {
                 return Err(refused(TruthError::StartAgain(list(&differences))));
             }
             let next = Version::new(&self.file, &cluster.topology, preference);
@@ -336,9 +345,16 @@ impl Truth {
         }
     }
 
-    /// Warnings for the operator. The cluster's copy keeps nodes that have left; the file need not.
+    /// Like [`Truth::warnings_with`], if it is not known who votes.
     #[must_use]
     pub fn warnings(&self, is_member: impl Fn(u64) -> bool) -> Vec<String> {
+        self.warnings_with(is_member, &BTreeSet::new())
+    }
+
+    /// Warnings for the operator. The cluster's copy keeps what is retired; the file need not. A role in the file is wrong only if it
+    /// calls a node a voter that has never been one.
+    #[must_use]
+    pub fn warnings_with(&self, is_member: impl Fn(u64) -> bool, voters: &BTreeSet<u64>) -> Vec<String> {
         let known = self.known();
         let Some(cluster) = &known.cluster else {
             let name =
@@ -358,8 +374,12 @@ impl Truth {
                 .map_or("no command changes it".to_owned(), |command| format!("`{command}` changes it"));
             format!("topology: {difference}; what the cluster holds is in force, {how}")
         };
-        let mut expected = cluster.topology.clone();
-        expected.nodes.retain(|node| self.said.node(node.id).is_some() || is_member(node.id));
+        let mut expected = cluster.topology.without_retired(&self.said, is_member);
+        for node in
+            expected.nodes.iter_mut().filter(|node| node.role != Role::Learner || voters.contains(&node.id))
+        {
+            node.role = self.said.node(node.id).map_or(node.role, |said| said.role);
+        }
         let mut warnings: Vec<String> = differences(&self.said, &expected).into_iter().map(held).collect();
         warnings.extend(known.not_kept.clone());
         if cluster.topology.timing != self.timing {
@@ -441,6 +461,20 @@ pub fn places(topology: &Topology) -> Vec<Voter> {
     topology.nodes.iter().map(place).collect()
 }
 
+/// The nodes that the topology wants to vote, with their locations. While these are all in one site, former voters count, too: class
+/// `geo` waits for a second site once there has been one.
+#[must_use]
+pub fn planned_voters(topology: &Topology) -> Vec<Voter> {
+    let sites: BTreeSet<Option<&str>> = topology.voters().map(|voter| topology.site_of(voter.id)).collect();
+    let is_planned = |node: &topology::Node| match node.role {
+        Role::Voter => true,
+        Role::Former => sites.len() < 2 && !sites.contains(&topology.site_of(node.id)),
+        Role::Learner => false,
+    };
+    let planned = places(topology).into_iter().zip(&topology.nodes).filter(|(_, node)| is_planned(node));
+    planned.map(|(place, _)| place).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -448,6 +482,17 @@ mod tests {
     fn cluster(topology: &Topology, version: u64) -> Cluster {
         let operations = Operations::default();
         Cluster { id: [7; 16], version, level: 1, operations, topology: topology.agreed() }
+    }
+
+    #[test]
+    fn the_last_remote_voter_stays_planned_after_its_removal() {
+        let planned = |removed: usize| {
+            let mut topology = Topology::default_on(7_000).unwrap();
+            topology.nodes[removed].role = Role::Former;
+            planned_voters(&topology).iter().map(|voter| voter.node_id).collect::<Vec<_>>()
+        };
+        assert_eq!(planned(3), [1, 2, 3, 5]);
+        assert_eq!(planned(4), [1, 2, 3, 4, 5]);
     }
 
     /// A node that had only its file takes over the changes that are possible at run time, and stops if there are others.

@@ -76,6 +76,7 @@ pub(crate) fn start_forming_at(node: &Arc<Node>, form_level: u16) {
     for task in tasks.into_iter().chain(node.replica.upkeep()) {
         spawn_until_stopped(node, task);
     }
+    spawn_until_stopped(node, Box::pin(topology::keep_roles(node.clone())));
     for group in 0..node.groups.count() {
         spawn_until_stopped(node, Box::pin(contact::tell_of_members(node.clone(), group)));
     }
@@ -188,11 +189,17 @@ async fn take_part(node: Arc<Node>) {
             let voters_fresh =
                 voters.iter().filter(|id| **id == own || answers.get(id).is_some_and(|a| a.fresh)).count();
             let formed_elsewhere = answers.values().any(|answer| !answer.fresh);
+            // Once the members have changed, the topology's voters need not be those of the group's first entry.
+            let has_changed = answers.values().any(|answer| Said::from(answer).members.at.0 > 0);
             if !formed_elsewhere
                 && !node.topology.is_disputed()
                 && voters_fresh == voters.len()
                 && ready_since.elapsed() >= turn
-                || group.id() > 0 && turn.is_zero() && formed_here(&node)
+                || group.id() > 0
+                    && turn.is_zero()
+                    && formed_here(&node)
+                    && !answers.is_empty()
+                    && !has_changed
             {
                 match group.initialize(&voters).await {
                     Ok(()) => node.event(group.id(), "formed", format!("group {} formed", group.id())),

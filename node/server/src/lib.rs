@@ -8,10 +8,12 @@
 //! | [`audit`] | what operators have done |
 //! | [`drill`] | the faults that a drill has imposed on the lines to other nodes |
 //! | [`ballast`], [`descriptors`] | space that is kept free so that a node can start on a full disk; the limit on open files |
+//! | `copy_on_write` | file systems that need free space to overwrite a file |
 
 pub mod audit;
 pub mod ballast;
 pub mod controller;
+mod copy_on_write;
 pub mod descriptors;
 pub mod drill;
 pub mod metrics;

@@ -10,6 +10,7 @@ use tokio::sync::{broadcast, watch};
 
 use crate::access::Table;
 use crate::audit::Audit;
+use crate::copy_on_write::Overwrites;
 use crate::descriptors::Descriptors;
 use crate::doors::Doors;
 use crate::drill::Faults;
@@ -32,6 +33,8 @@ pub struct Node {
     pub peers: Arc<Peers>,
     /// A description of the disk backend.
     pub disk: String,
+    /// Whether the file system writes the log in place.
+    pub(crate) overwrites: Overwrites,
     /// The limit of open files, which bounds the number of callers' connections.
     pub descriptors: Descriptors,
     /// The limits for callers.

@@ -12,6 +12,7 @@ mod attempts;
 mod audit;
 pub mod bodies;
 mod deadline;
+mod dialled;
 mod entries;
 mod guard;
 mod health;
@@ -32,6 +33,7 @@ use tercet_proto::canonical::AUTHOR_BYTES_MAX;
 use tercet_proto::client::{EPOCH_METADATA, LEADER_ID_METADATA, LEADER_METADATA};
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
+use tercet_proto::topology::is_unspecified;
 use tonic::metadata::{MetadataMap, MetadataValue};
 use tonic::{Request, Response, Status};
 
@@ -93,8 +95,9 @@ fn leader_metadata(metadata: &mut MetadataMap, node: &Node, group: &Group) {
     metadata.insert(EPOCH_METADATA, MetadataValue::from(node.identity.epoch_number()));
     let Some(leader) = group.leader() else { return };
     metadata.insert(LEADER_ID_METADATA, MetadataValue::from(leader));
-    let address = node.topology.node_by_id(leader).map(|entry| entry.client.parse());
-    if let Some(Ok(address)) = address {
+    let address = node.topology.node_by_id(leader).map(|entry| entry.client.as_str());
+    let address = address.filter(|address| !address.is_empty() && !is_unspecified(address));
+    if let Some(Ok(address)) = address.map(str::parse) {
         metadata.insert(LEADER_METADATA, address);
     }
 }

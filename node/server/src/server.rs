@@ -1,32 +1,34 @@
 //! Starts one node from its parts (data directory, log, index, Raft groups, services), and stops it in order.
 //!
-//! Invariants: ports are bound before anything is written; without TLS nothing listens on an address other than loopback, unless
-//! the topology says `[security] insecure = true`; a node whose write or fsync has failed stops, and does not restart by itself.
+//! Invariants: ports are bound before anything is written; a node whose write or fsync has failed stops, and does not restart by
+//! itself.
 
 mod certs;
+mod listeners;
 mod parts;
 mod shorten;
 mod stop;
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use tercet_proto::tls::{Certs, Name, Port, Who};
-use tercet_proto::topology::{self, DiskSetting, Topology, is_loopback};
+use tercet_proto::topology::{self, DiskSetting, Topology};
 use tercet_storage::disk::{DiskChoice, DiskError, open_directory};
 use tercet_storage::index::IndexError;
 use tercet_storage::{Finding, LogError, LogOptions, RecoveryReport, SegmentLog, StoreId, Verdict};
-use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
+use self::listeners::Listeners;
 use crate::audit::Audit;
 use crate::ballast;
 use crate::clock::{Clock, now_us};
 use crate::controller;
+use crate::copy_on_write::Overwrites;
 use crate::data_dir::{self, DataDirError};
 use crate::descriptors::{Descriptors, TooFewDescriptors};
 use crate::doors::{Doors, Doorway};
@@ -197,52 +199,6 @@ pub struct Server {
     tasks: JoinSet<()>,
 }
 
-struct Listeners {
-    peer: TcpListener,
-    client: TcpListener,
-    client_address: SocketAddr,
-    metrics: Option<TcpListener>,
-}
-
-async fn listen(
-    node: &str,
-    field: &'static str,
-    address: &str,
-    insecure: bool,
-) -> Result<TcpListener, ServerError> {
-    if !insecure && !is_loopback(address) {
-        return Err(ServerError::Insecure { node: node.into(), field, address: address.into() });
-    }
-    TcpListener::bind(address).await.map_err(|source| ServerError::Listen {
-        node: node.into(),
-        field,
-        address: address.into(),
-        source,
-    })
-}
-
-impl Listeners {
-    async fn bind(entry: &topology::Node, insecure: bool, has_certs: bool) -> Result<Self, ServerError> {
-        if insecure && !has_certs {
-            tracing::warn!("[security] insecure = true: no TLS, every address is served to everybody");
-        }
-        let insecure = insecure || has_certs;
-        let peer = listen(&entry.name, "peer", &entry.peer, insecure).await?;
-        let client = listen(&entry.name, "client", &entry.client, insecure).await?;
-        let client_address = client.local_addr().map_err(|source| ServerError::Listen {
-            node: entry.name.clone(),
-            field: "client",
-            address: entry.client.clone(),
-            source,
-        })?;
-        let metrics = match &entry.metrics {
-            Some(address) => Some(listen(&entry.name, "metrics", address, insecure).await?),
-            None => None,
-        };
-        Ok(Self { peer, client, client_address, metrics })
-    }
-}
-
 /// Checks, without changing anything, that this version may open a data directory with this topology.
 ///
 /// # Errors
@@ -331,7 +287,7 @@ impl Server {
     /// # Errors
     /// As [`Server::start`].
     pub async fn start_with_clock(config: ServerConfig, clock: Clock) -> Result<Self, ServerError> {
-        Self::start_with(config, clock, crate::level::SPOKEN).await
+        Self::start_with(config, clock, crate::level::SPOKEN, None).await
     }
 
     /// Like [`Server::start`], but a new cluster that this node forms raises itself no higher than to `form_level`.
@@ -339,10 +295,28 @@ impl Server {
     /// # Errors
     /// As [`Server::start`].
     pub async fn start_forming_at(config: ServerConfig, form_level: u16) -> Result<Self, ServerError> {
-        Self::start_with(config, Arc::new(now_us), form_level).await
+        Self::start_bound(config, form_level, None).await
     }
 
-    async fn start_with(config: ServerConfig, clock: Clock, form_level: u16) -> Result<Self, ServerError> {
+    /// Like [`Server::start_forming_at`]. With `bind` the node listens there, on the topology's ports, and others still dial the
+    /// topology's addresses.
+    ///
+    /// # Errors
+    /// As [`Server::start`].
+    pub async fn start_bound(
+        config: ServerConfig,
+        form_level: u16,
+        bind: Option<IpAddr>,
+    ) -> Result<Self, ServerError> {
+        Self::start_with(config, Arc::new(now_us), form_level, bind).await
+    }
+
+    async fn start_with(
+        config: ServerConfig,
+        clock: Clock,
+        form_level: u16,
+        bind: Option<IpAddr>,
+    ) -> Result<Self, ServerError> {
         let ServerConfig { topology, node: name, data_dir, disk, joins, certs, distances } = config;
         topology.validate()?;
         let entry = topology.node(&name).cloned().ok_or_else(|| ServerError::UnknownNode {
@@ -358,9 +332,11 @@ impl Server {
         certs.iter().for_each(|certs| certs::serve_as(certs, &entry));
         check_dir(&data_dir, &topology)?;
         let descriptors = Descriptors::claim()?;
-        let listeners = Listeners::bind(&entry, topology.security.insecure, certs.is_some()).await?;
+        let listeners = Listeners::bind(&entry, bind, topology.security.insecure, certs.is_some()).await?;
         data_dir::prepare(&data_dir)?;
         make_room(&data_dir);
+        let overwrites = Overwrites::prepare(&data_dir);
+        overwrites.announce(&data_dir);
         let identity = Arc::new(
             Identity::open(
                 &data_dir,
@@ -385,7 +361,7 @@ impl Server {
         let (log, dir) = (opened.log.clone(), identity.dir().to_path_buf());
         let (stopping, stop) = watch::channel(false);
         let node = match build_node(topology, name, identity, opened, descriptors, clock, stop).await {
-            Ok(node) => Arc::new(Node { joins, ..node }),
+            Ok(node) => Arc::new(Node { joins, overwrites, ..node }),
             Err(error) => return Err(given_up(&log, &dir, error)),
         };
         for (peer, distance) in distances {
@@ -511,6 +487,7 @@ async fn build_node(
         identity,
         peers,
         disk,
+        overwrites: Overwrites::InPlace,
         descriptors,
         doors,
         faults,

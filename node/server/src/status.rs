@@ -3,6 +3,7 @@
 //! Invariant: the status asks no other node, so it is available in a partition, too.
 
 mod certificate;
+mod topology;
 
 use std::collections::BTreeSet;
 
@@ -88,6 +89,7 @@ impl Node {
         if let Some(why) = &disk.tight {
             warnings.push(format!("appends are refused (DISK_FULL): {why}"));
         }
+        warnings.extend(self.overwrites.warning(self.identity.dir()));
         if let Some(still) = disk.still {
             warnings.push(format!(
                 "its disk stands still: no write has finished for {} ms; it takes no entries and hands leadership over",
@@ -122,12 +124,18 @@ impl Node {
             warnings.push(format!("{whom} before taking part"));
         }
         warnings.extend(self.warn_of_others());
-        let members = self.group_zero().map(|zero| zero.members()).unwrap_or_default();
-        let is_member = |id| members.voters.contains(&id) || members.learners.contains(&id);
-        let topology_differences = self.topology.warnings(is_member);
+        let membership = self.membership();
+        let is_member = |id| membership.members.contains(&id);
+        let topology_differences = self.topology.warnings_with(is_member, &membership.voters);
         warnings.extend(topology_differences.iter().cloned());
         let preference = self.group_zero().ok().and_then(|zero| {
-            let preference = zero.state().ledger().cluster()?.operations.preference.clone();
+            let mut preference = zero.state().ledger().cluster()?.operations.preference.clone();
+            let present = self.topology.without_retired(is_member);
+            for zone in [&mut preference.first, &mut preference.avoided] {
+                if present.zone(zone).is_none() {
+                    zone.clear();
+                }
+            }
             (preference != Preference::default()).then_some(preference)
         });
         let running =

@@ -2,6 +2,7 @@
 //!
 //! Invariant: a storage failure ends the process with its own exit code and is never retried here (G9).
 
+use std::net::IpAddr;
 use std::path::PathBuf;
 
 use clap::Args;
@@ -23,9 +24,11 @@ use tercet_cli::output::notice;
 #[command(after_help = "\
 Examples:
   tercet serve --topology topology.toml --node a1 --data-dir /var/lib/tercet/a1
+  tercet serve --topology topology.toml --node a1 --data-dir /var/lib/tercet/a1 --certs /etc/tercet/a1 --bind 0.0.0.0
 
-The node serves when it has said `tercet: node NAME serving clients on ADDRESS` on standard error. SIGINT or SIGTERM stop
-it cleanly: what it leads is handed over, callers are let finish for a second; a second signal stops it at once. Exit code 70
+The node serves when it has said `tercet: node NAME serving clients on ADDRESS` on standard error. SIGINT, SIGTERM or SIGQUIT stop
+it cleanly: what it leads is handed over, callers are let finish for a second; a second signal stops it at once. SIGHUP makes it
+read its certificates again, and never stops it. Exit code 70
 means that a write or flush failed: look at the disk before starting the node again. Exit code 78 means that the data
 directory is not whole, is another node's, or has an older or newer format: the message says which, and what to do.")]
 pub(crate) struct ServeArgs {
@@ -44,6 +47,9 @@ pub(crate) struct ServeArgs {
     /// The directory with the node's certificates (see `tercet certs`); with them it speaks only TLS.
     #[arg(long, env = "TERCET_CERTS", value_name = "DIR")]
     certs: Option<PathBuf>,
+    /// Listens on this address, on the topology's ports; others still dial the topology's addresses. For NAT and containers
+    #[arg(long, value_name = "IP")]
+    bind: Option<IpAddr>,
     #[command(flatten)]
     forming: FormingArgs,
 }
@@ -67,9 +73,17 @@ pub(crate) async fn serve(args: ServeArgs) -> Result<(), Failure> {
     let topology = Topology::load(&args.topology)?;
     let certs = args.certs.as_deref().map(Certs::open).transpose();
     let certs = certs.map_err(|error| Failure::new(Exit::Directory, error.to_string()))?;
+    if let Some(ip) =
+        args.bind.filter(|ip| !ip.is_loopback() && certs.is_none() && !topology.security.insecure)
+    {
+        return Err(Failure::input(format!(
+            "--bind: {ip} is not a loopback address, and the node has no certificates: give it some with `--certs` (see `tercet certs`), \
+             or set `[security] insecure = true` to serve everybody in clear"
+        )));
+    }
     let config =
         ServerConfig { joins: args.join, certs, ..ServerConfig::new(topology, args.node, args.data_dir) };
-    let server = Server::start_forming_at(config, args.forming.form_level)
+    let server = Server::start_bound(config, args.forming.form_level, args.bind)
         .await
         .map_err(|error| Failure::new(exit_of(&error), error.to_string()))?;
     notice(&format!("tercet: node {} serving clients on {}", server.node(), server.client_address()));
@@ -127,23 +141,35 @@ pub(super) fn exit_of(error: &ServerError) -> Exit {
     }
 }
 
-/// SIGINT and SIGTERM.
+/// SIGINT, SIGTERM and SIGQUIT.
 pub(crate) struct StopSignals {
     interrupt: tokio::signal::unix::Signal,
     terminate: tokio::signal::unix::Signal,
+    quit: tokio::signal::unix::Signal,
 }
 
 impl StopSignals {
-    /// Starts catching both signals.
+    /// Starts catching these signals. From now on, those that terminals, supervisors and log rotation send for other purposes do not end
+    /// the process, which would be without a handover.
     ///
     /// # Errors
     /// The system does not allow signals to be caught.
     pub(crate) fn new() -> Result<Self, Failure> {
         let register =
             |kind| signal(kind).map_err(|error| Failure::failed(format!("cannot catch signals: {error}")));
+        for kind in [
+            SignalKind::hangup(),
+            SignalKind::user_defined1(),
+            SignalKind::user_defined2(),
+            SignalKind::alarm(),
+        ] {
+            // tokio's handler stays for the life of the process.
+            drop(register(kind)?);
+        }
         Ok(Self {
             interrupt: register(SignalKind::interrupt())?,
             terminate: register(SignalKind::terminate())?,
+            quit: register(SignalKind::quit())?,
         })
     }
 
@@ -152,6 +178,7 @@ impl StopSignals {
         tokio::select! {
             _ = self.interrupt.recv() => "SIGINT",
             _ = self.terminate.recv() => "SIGTERM",
+            _ = self.quit.recv() => "SIGQUIT",
         }
     }
 }

@@ -53,6 +53,7 @@ const LAYERS: &[&str] = &[
     "doors",
     "room",
     "ballast",
+    "copy_on_write",
     "placement",
     "ledger",
     "access",

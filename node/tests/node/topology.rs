@@ -8,7 +8,7 @@ use crate::support::{Cluster, create_journal, payment, request, topology, wait_f
 use tercet_node::server::{Server, ServerConfig, ServerError};
 use tercet_proto::client::ClientError;
 use tercet_proto::reason::Reason;
-use tercet_proto::topology::{GeoRegime, GroupSettings, Node, Role, Topology, Zone};
+use tercet_proto::topology::{GeoRegime, GroupSettings, Node, Role, Site, Topology, Zone};
 use tercet_proto::v1;
 use tercet_proto::v1::change_member_request::Change;
 
@@ -49,7 +49,7 @@ const REFUSED: [(&str, Edit); 7] = [
     ("cluster", |t| t.cluster.name = "other".into()),
     ("cluster.groups: 1 in this node's file, 2 in the cluster", |t| t.cluster.groups = 1),
     ("cluster.groups: 3 in this node's file, 2 in the cluster", |t| t.cluster.groups = 3),
-    ("sites: ", |t| {
+    ("zones[c].site: ", |t| {
         t.sites[1].name = "north".into();
         t.zones[2].site = "north".into();
     }),
@@ -205,6 +205,70 @@ async fn nodes_join_by_the_log() {
         leader.starts_with('b').then_some(())
     })
     .await;
+    cluster.stop().await;
+}
+
+/// `tercet ARGUMENTS` through b1: its exit code, and its last line.
+async fn tercet(cluster: &Cluster, arguments: &str) -> (i32, String) {
+    let mut command = tokio::process::Command::new(env!("CARGO_BIN_EXE_tercet"));
+    command.args(arguments.split(' ')).args(["--endpoint", &cluster.endpoint("b1")]);
+    let output = command.output().await.expect("tercet");
+    let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    (output.status.code().expect("an exit code"), said.lines().last().unwrap_or_default().to_owned())
+}
+
+/// The last line of a command, which is repeated while a busy cluster refuses it.
+async fn done(cluster: &Cluster, arguments: &str) -> String {
+    wait_for(arguments, || async { Some(tercet(cluster, arguments).await).filter(|(code, _)| *code == 0) })
+        .await
+        .1
+}
+
+/// Class geo, verdicts, warnings and the voters that a failback asks for follow the members, and not the first day's topology.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_remote_site_is_replaced_by_another() {
+    let mut cluster = Cluster::start().await;
+    create_journal(&cluster.client()).await;
+    assert!(done(&cluster, "evacuate c").await.ends_with("while it is down, class geo is refused"));
+    let (code, said) = tercet(&cluster, "evacuate a").await;
+    assert!(code == 3 && said.contains("zone c is evacuated"), "{said}");
+
+    let file = &mut cluster.topology;
+    file.sites.push(Site { name: "north".into() });
+    file.zones.push(Zone { name: "d".into(), site: "north".into(), leader_preference: 4 });
+    file.nodes.push(spare(6, "d1"));
+    file.timing.rtt_ms.extend(["a-d", "b-d", "c-d"].map(|pair| (pair.to_owned(), 30.0)));
+    let toml = file.to_toml().expect("a file");
+    wait_for("the site is added", || async { cluster.client().apply_topology(toml.clone()).await.ok() })
+        .await;
+    let said = done(&cluster, "member remove c1 --force").await;
+    assert!(said.contains("class geo is refused"), "one city is not enough: {said}");
+    cluster.stop_node("c1").await;
+
+    let file = &mut cluster.topology;
+    file.sites.retain(|site| site.name != "west");
+    file.zones.retain(|zone| zone.name != "c");
+    file.nodes.retain(|node| node.name != "c1");
+    file.timing.rtt_ms.retain(|pair, _| !pair.contains('c'));
+    file.nodes[4].role = Role::Voter;
+    for name in ["a1", "a2", "b1", "b2"] {
+        cluster.stop_node(name).await;
+        cluster.start_node(name).await;
+        cluster.leader().await;
+    }
+    cluster.start_node("d1").await;
+    done(&cluster, "member add d1").await;
+    done(&cluster, "member promote d1").await;
+    cluster.whole().await;
+    let geo = v1::AppendRequest {
+        durability_class: v1::DurabilityClass::Geo.into(),
+        ..request(vec![payment("geo", 1)])
+    };
+    let appended = wait_for("class geo", || async { cluster.client().append(geo.clone()).await.ok() }).await;
+    assert!(!appended.receipts[0].attestation.as_ref().expect("an attestation").degraded);
+    assert!(done(&cluster, "failback --plan").await.starts_with("nothing is left to do"));
+    done(&cluster, "policy set --budget-seconds 77").await;
+    assert!(done(&cluster, "evacuate d").await.contains("class geo"), "zone c is not in the way");
     cluster.stop().await;
 }
 

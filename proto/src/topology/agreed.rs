@@ -15,7 +15,8 @@
 //! zones   u16 count, each: name text8, site text8, leader_preference u32                 by name
 //! rtts    u16 count, each: zone text8, zone text8 (the greater name), microseconds u64   by names
 //! groups  u16 count, each: id u32, zones u16 count, each: name text8                     by id
-//! nodes   u16 count, each: id u64, name text8, zone text8, role u8 (0 voter, 1 learner)  by id
+//! nodes   u16 count, each: id u64, name text8, zone text8, role u8                       by id
+//! role    0 voter, 1 learner, 2 former voter
 //! ```
 
 use std::collections::BTreeMap;
@@ -62,7 +63,7 @@ pub struct AgreedNode {
     pub name: String,
     /// Its zone.
     pub zone: String,
-    /// Its role when the cluster began.
+    /// Whether it is meant to vote, also while it is being replaced or after a takeover. At level 1: its role when the cluster began.
     pub role: Role,
 }
 
@@ -194,7 +195,11 @@ impl Agreed {
             out.extend_from_slice(&node.id.to_le_bytes());
             put_text(out, &node.name);
             put_text(out, &node.zone);
-            out.push(u8::from(node.role == Role::Learner));
+            out.push(match node.role {
+                Role::Voter => 0,
+                Role::Learner => 1,
+                Role::Former => 2,
+            });
         });
         out
     }
@@ -262,7 +267,11 @@ impl Agreed {
             nodes: all(reader, |reader| {
                 let id = reader.u64("node")?;
                 let (name, zone) = (text(reader, "node")?, text(reader, "zone")?);
-                let role = if reader.u8("role")? == 0 { Role::Voter } else { Role::Learner };
+                let role = match reader.u8("role")? {
+                    0 => Role::Voter,
+                    2 => Role::Former,
+                    _ => Role::Learner,
+                };
                 Ok(AgreedNode { id, name, zone, role })
             })?,
         })

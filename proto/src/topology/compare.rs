@@ -2,7 +2,7 @@
 //!
 //! Invariants: every difference between two [`Agreed`] is found under exactly one rule, so [`differences`] is empty exactly when
 //! they are equal; [`may_follow`] never permits a change of a field that safety depends on: groups, sites, the locations of zones
-//! and nodes, the identity of nodes, and the meaning of class `geo`.
+//! and nodes, the identity of nodes, and the meaning of class `geo`. Logs are applied by it, so it never changes.
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Debug, Display};
@@ -34,21 +34,20 @@ const fn rule(field: &'static str, verdict: Verdict, command: Option<&'static st
 }
 
 const APPLY: Option<&str> = Some("tercet topology apply");
+const REMOVE: Option<&str> = Some("tercet member remove");
 
 static NAME: Rule = rule("cluster.name", Verdict::Refused, None);
 static GROUPS: Rule = rule("cluster.groups", Verdict::Refused, None);
-static SITES: Rule = rule("sites", Verdict::Refused, None);
+pub(super) static SITES: Rule = rule("sites", Verdict::Ignored, APPLY);
 static ZONE_SITE: Rule = rule("zones.site", Verdict::Refused, None);
 static ZONE_ADDED: Rule = rule("zones, one that only the file has", Verdict::Ignored, APPLY);
-static ZONE_LACKING: Rule = rule("zones, one that the file lacks", Verdict::Ignored, None);
+static ZONE_LACKING: Rule = rule("zones, one that the file lacks", Verdict::Ignored, REMOVE);
 static ZONE_PREFERENCE: Rule = rule("zones.leader_preference", Verdict::Ignored, APPLY);
 static NODE_NAME: Rule = rule("nodes.id, nodes.name", Verdict::Refused, None);
 static NODE_ZONE: Rule = rule("nodes.zone", Verdict::Refused, None);
-static NODE_ROLE: Rule = rule("nodes.role", Verdict::Ignored, None);
-static NODE_ADDED: Rule =
-    rule("nodes, one that only the file has", Verdict::Ignored, Some("tercet member add"));
-static NODE_LACKING: Rule =
-    rule("nodes, one that the file lacks", Verdict::Ignored, Some("tercet member remove"));
+pub(super) static NODE_ROLE: Rule = rule("nodes.role", Verdict::Ignored, Some("tercet member promote"));
+pub(super) static NODE_ADDED: Rule = rule("nodes, one that only the file has", Verdict::Ignored, APPLY);
+static NODE_LACKING: Rule = rule("nodes, one that the file lacks", Verdict::Ignored, REMOVE);
 static RTT: Rule = rule("timing.rtt_ms", Verdict::Ignored, APPLY);
 static TIMING: Rule = rule("timing.heartbeat_ms, timing.election_*_ms", Verdict::Ignored, APPLY);
 static STEADY: Rule = rule("timing.leader_steady_ms", Verdict::Ignored, APPLY);
@@ -220,10 +219,10 @@ fn timing(found: &mut Found, file: &Agreed, cluster: &Agreed) {
     found.note(&STEADY, "timing.leader_steady_ms", &file.leader_steady_ms, &cluster.leader_steady_ms);
 }
 
-/// Checks that the cluster's topology may change from `now` to `next`.
+/// Checks that the cluster's topology may change from `now` to `next` at level 1. [`super::may_revise`] permits more.
 ///
 /// # Errors
-/// Every difference that no command may make.
+/// Every difference that no command of that level may make.
 pub fn may_follow(now: &Agreed, next: &Agreed) -> Result<(), Vec<Difference>> {
     let is_voter = |difference: &Difference| {
         difference.rule == &NODE_ADDED
@@ -234,9 +233,9 @@ pub fn may_follow(now: &Agreed, next: &Agreed) -> Result<(), Vec<Difference>> {
     };
     let refused: Vec<Difference> = differences(next, now)
         .into_iter()
-        // A member is removed by a separate command, which checks the consequences.
         .filter(|difference| {
-            difference.rule.command.is_none() || difference.rule == &NODE_LACKING || is_voter(difference)
+            let is_fixed = [&SITES, &ZONE_LACKING, &NODE_ROLE, &NODE_LACKING].contains(&difference.rule);
+            difference.rule.command.is_none() || is_fixed || is_voter(difference)
         })
         .collect();
     if refused.is_empty() { Ok(()) } else { Err(refused) }

@@ -69,7 +69,8 @@ impl Default for DegradedBudget {
 }
 
 impl Topology {
-    pub(super) fn validate_durability(&self) -> Result<(), TopologyError> {
+    /// Checks `[durability]` alone.
+    pub fn validate_durability(&self) -> Result<(), TopologyError> {
         let refuse = |field: String, message: String| Err(TopologyError::invalid(field, message));
         let Durability { degrade_after_ms, budget, .. } = &self.durability;
         let least_ms = self.timing().heartbeat_ms;

@@ -1,11 +1,11 @@
 //! Carries a drill out: imposes its faults, moves leadership, and watches over everything meanwhile.
 //!
 //! ```text
-//! operation begun -> probe running -> each step, then recovered -> faults healed, preference as before, operation ended -> probe judged
+//! operation begun -> probe running -> each step, then recovered -> faults healed, operation ended -> probe judged
 //! ```
 //!
-//! Invariants: whatever ends the steps, the faults are healed, leadership belongs where it did before, and the operation is over; a fault
-//! that the drill has not imposed aborts it.
+//! Invariants: whatever ends the steps, the faults are healed and the operation is over; leadership stays where a step has moved it only
+//! while the operation lasts; a fault that the drill has not imposed aborts it; nodes that belong to no group are left alone.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -23,7 +23,7 @@ use super::report::{Mark, Report, StepReport, ms_between};
 use crate::exit::Failure;
 use crate::output::notice;
 use crate::status::{self, NodeView};
-use crate::switchover::{Goal, move_within};
+use crate::switchover::{Goal, move_all};
 
 /// Nodes end a fault after this time unless it is imposed again.
 const FAULT_LASTS_MS: u64 = 6_000;
@@ -87,11 +87,13 @@ pub(super) fn beginning(drill: &Drill, operation: u64) -> v1::SetOperationReques
 /// # Errors
 /// Another operation is under way, or the cluster does not answer: nothing has been imposed then.
 pub(super) async fn run(client: &Client, drill: &Drill, report: &mut Report) -> Result<(), Failure> {
+    let before = status::gather_members(client).await?;
+    let nodes = before.iter().map(|view| view.info.clone()).collect();
     let run = Run {
         client,
         drill,
-        topology: client.topology().await?,
-        before: status::gather(client).await?,
+        topology: v1::TopologyInfo { nodes, ..client.topology().await? },
+        before,
         // 0 stands for every drill.
         operation: rand::random::<u64>().max(1),
         begun: Instant::now(),
@@ -109,8 +111,22 @@ impl Run<'_> {
         v1::SetOperationRequest { lasts_ms, ..beginning(self.drill, self.operation) }
     }
 
+    /// What the members say now.
+    async fn gather(&self) -> Result<Vec<NodeView>, Failure> {
+        let mut views = status::gather(self.client).await?;
+        views.retain(|view| self.topology.nodes.iter().any(|member| member.id == view.info.id));
+        Ok(views)
+    }
+
     async fn with_probe(&self, report: &mut Report) -> Result<(), Failure> {
-        let probe = Probe::start(self.client, &self.drill.probe, &report.id, &report.business_date()).await?;
+        let probe = Probe::start(
+            self.client,
+            &self.topology.nodes,
+            &self.drill.probe,
+            &report.id,
+            &report.business_date(),
+        )
+        .await?;
         let carried_out = tokio::select! {
             biased;
             why = self.guard(&probe) => Err(why),
@@ -157,7 +173,7 @@ impl Run<'_> {
         let begun = Instant::now();
         let what = self.extension(0).what;
         loop {
-            let views = status::gather(self.client).await.map_err(|failure| failure.message)?;
+            let views = self.gather().await.map_err(|failure| failure.message)?;
             let knows = |view: &&NodeView| {
                 let running = view.status.as_ref().ok().and_then(|status| status.operation.as_ref());
                 running.is_some_and(|running| running.what == what)
@@ -179,10 +195,11 @@ impl Run<'_> {
                 Ok(())
             }
             Step::Switchover { to } => {
-                let goal = Goal::switchover(&self.topology, to);
-                let moved =
-                    move_within(self.client, &self.topology, &self.before, &goal, self.operation).await;
-                moved.map(drop).map_err(|failure| failure.message)
+                let goal = Goal::switchover(&self.topology, &self.before, to);
+                move_all(self.client, &self.topology, &goal)
+                    .await
+                    .map(drop)
+                    .map_err(|error| error.to_string())
             }
             Step::Fault { kind, by, r#for, .. } => {
                 let Some(lines) = step.lines()? else { return Ok(()) };
@@ -245,15 +262,11 @@ impl Run<'_> {
         join_all(asked).await;
     }
 
-    /// Leadership belongs where it did before, and the operation is over.
+    /// Ends the faults and the operation. Leadership then returns to where it belongs.
     async fn clean_up(&self) {
         self.heal().await;
-        let preference = Some(status::preference(&self.before));
-        let end = v1::SetOperationRequest { preference, ..self.extension(OPERATION_LASTS_MS) };
-        for request in [end, self.extension(0)] {
-            if let Err(error) = self.client.set_operation(request).await {
-                notice(&format!("tercet: the drill's operation ends by itself: {error}"));
-            }
+        if let Err(error) = self.client.set_operation(self.extension(0)).await {
+            notice(&format!("tercet: the drill's operation ends by itself: {error}"));
         }
     }
 
@@ -262,7 +275,7 @@ impl Run<'_> {
         let begun = Instant::now();
         let mut calm_since = begun;
         loop {
-            let views = status::gather(self.client).await.map_err(|failure| failure.message)?;
+            let views = self.gather().await.map_err(|failure| failure.message)?;
             let follows = |group: &v1::GroupStatus| group.leader_id != 0 && group.without_quorum_ms < 1_000;
             let is_whole =
                 |view: &NodeView| view.status.as_ref().is_ok_and(|status| status.groups.iter().all(follows));
@@ -299,7 +312,7 @@ impl Run<'_> {
         let mut was_missing = false;
         loop {
             tokio::time::sleep(LOOK_PAUSE).await;
-            let Ok(views) = status::gather(self.client).await else { continue };
+            let Ok(views) = self.gather().await else { continue };
             let missing: Vec<String> = views
                 .iter()
                 .filter_map(|view| Some(format!("{}: {}", view.info.name, view.status.as_ref().err()?)))

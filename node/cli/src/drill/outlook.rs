@@ -2,6 +2,7 @@
 //!
 //! Invariant: a drill that only observes and one that is carried out see the same checks.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use tercet_proto::client::Client;
@@ -33,9 +34,10 @@ pub(super) async fn all(
     now: OffsetDateTime,
 ) -> Result<Vec<Check>, Failure> {
     let topology = client.topology().await?;
-    let views = status::gather(client).await?;
+    let views = status::gather_members(client).await?;
     let mut found = vec![hours(drill, now), nodes(drill, &views), journal(client, drill, who).await];
-    found.extend(checks::checks(&topology, &views, &[], None));
+    found.extend(checks::checks(&topology, &views, &[], None, None));
+    found.push(evacuation(drill, &views));
     for (number, step) in (1..).zip(&drill.steps) {
         found.push(Check {
             what: format!("step {number}: {step}"),
@@ -45,6 +47,42 @@ pub(super) async fn all(
         });
     }
     Ok(found)
+}
+
+/// Whether a drill would count on a zone that may be stopped at any moment.
+fn evacuation(drill: &Drill, views: &[NodeView]) -> Check {
+    let counts_on = |zone: &String| {
+        drill.steps.iter().any(|step| match step {
+            Step::Switchover { to } => to == zone,
+            Step::Fault { kind: Kind::Cut, zone: cut, .. } => {
+                cut.as_ref() != Some(zone) && !drill.expect_outage
+            }
+            _ => false,
+        })
+    };
+    let zone = checks::evacuated(views).filter(counts_on);
+    Check {
+        what: "evacuations".into(),
+        found: zone.map_or(Ok("none is in the way".into()), |zone| Err(format!("zone {zone} is evacuated"))),
+        why: "an evacuated zone may be stopped at any moment",
+        mend: "end that with `tercet switchover` when the zone is back",
+    }
+}
+
+/// What stops working during the drill, a sentence for each step and effect.
+pub(super) fn stops(drill: &Drill, views: &[NodeView]) -> Vec<String> {
+    let mut said = Vec::new();
+    for (number, step) in (1..).zip(&drill.steps) {
+        let (Step::Fault { kind: Kind::Cut, .. }, Ok(Some(lines))) = (step, step.lines()) else { continue };
+        let effect = |group| match loss(views, &lines, group) {
+            Some((_, loss)) if loss.geo_writable && !checks::is_fatal(loss) => None,
+            Some((status, loss)) if !checks::is_fatal(loss) => Some(checks::geo_without_its_sites(status)),
+            _ => Some("appends are refused"),
+        };
+        let effects: BTreeSet<&str> = groups(views).into_iter().filter_map(effect).collect();
+        said.extend(effects.into_iter().map(|what| format!("during step {number}, {what}")));
+    }
+    said
 }
 
 fn hours(drill: &Drill, now: OffsetDateTime) -> Check {
@@ -133,7 +171,8 @@ async fn of_step(
         Step::Fault { kind, .. } => {
             let lines = step.lines().map_err(Failure::input)?;
             let Some(lines) = lines else { return Ok(Ok(String::new())) };
-            match lines.are_in(&topology.nodes) {
+            let members: Vec<v1::NodeInfo> = views.iter().map(|view| view.info.clone()).collect();
+            match lines.are_in(&members) {
                 Err(why) => Err(why),
                 Ok(()) if *kind == Kind::Slow => Ok("everything goes on, slower".into()),
                 Ok(()) => {
@@ -145,7 +184,7 @@ async fn of_step(
             Err(format!("no node is in a zone {to:?}"))
         }
         Step::Switchover { to } => {
-            let found = successors(client, topology, &Goal::switchover(topology, to)).await?;
+            let found = successors(client, topology, &Goal::switchover(topology, views, to)).await?;
             let said: Result<Vec<String>, String> = found.into_iter().map(|(_, found)| found).collect();
             said.map(|names| format!("{} would lead", names.join(", ")))
         }
@@ -161,35 +200,40 @@ async fn of_step(
 }
 
 /// The site that is as if lost when `site` is cut off from the other one: the nodes of the larger side still have each other.
-fn smaller_side<'v>(views: &'v [NodeView], site: &'v str) -> &'v str {
-    let voters = || views.iter().map(|view| &view.info).filter(|node| node.role == "voter");
+fn smaller_side<'v>(views: &'v [NodeView], voter_ids: &[u64], site: &'v str) -> &'v str {
+    let voters = || views.iter().map(|view| &view.info).filter(|node| voter_ids.contains(&node.id));
     let inside = voters().filter(|node| node.site == site).count();
     let other = voters().find(|node| node.site != site).map(|node| node.site.as_str());
     other.filter(|_| inside * 2 > voters().count()).unwrap_or(site)
+}
+
+/// A group on its leader, and the loss that these lines are to it.
+fn loss<'v>(
+    views: &'v [NodeView],
+    lines: &Lines,
+    group: u32,
+) -> Option<(&'v v1::GroupStatus, &'v v1::LossStatus)> {
+    let (leader, status) = leader_of(views, group)?;
+    let leads_in = views.iter().find(|view| view.info.name == leader).map(|view| &view.info.zone);
+    let (kind, name) = match lines {
+        Lines::OfZone(zone) => ("zone", zone.as_str()),
+        Lines::OfSite(site) => ("site", smaller_side(views, &status.voter_ids, site)),
+        // The leader stays with the remote site, as if the other zone were lost.
+        Lines::Between([a, b]) => ("zone", if leads_in == Some(a) { b.as_str() } else { a.as_str() }),
+    };
+    Some((status, status.losses.iter().find(|loss| loss.kind == kind && loss.name == *name)?))
 }
 
 /// What the cluster would do without these lines.
 fn cut(views: &[NodeView], lines: &Lines) -> Result<String, String> {
     let mut said = Vec::new();
     for group in groups(views) {
-        let Some((leader, status)) = leader_of(views, group) else {
-            return Err(format!("group {group} has no leader"));
-        };
-        let leads_in = views.iter().find(|view| view.info.name == leader).map(|view| view.info.zone.clone());
-        let (kind, name) = match lines {
-            Lines::OfZone(zone) => ("zone", zone.as_str()),
-            Lines::OfSite(site) => ("site", smaller_side(views, site)),
-            // The leader stays with the remote site, as if the other zone were lost.
-            Lines::Between([a, b]) => {
-                ("zone", if leads_in.as_ref() == Some(a) { b.as_str() } else { a.as_str() })
-            }
-        };
-        let loss = status.losses.iter().find(|loss| loss.kind == kind && loss.name == *name);
-        match loss {
-            Some(loss) if !loss.leader_zone.is_empty() && loss.city_writable => {
+        match loss(views, lines, group) {
+            Some((_, loss)) if !checks::is_fatal(loss) => {
                 let geo = if loss.geo_writable { "" } else { ", without class geo" };
                 said.push(format!("group {group} goes on, led in zone {}{geo}", loss.leader_zone));
             }
+            _ if leader_of(views, group).is_none() => return Err(format!("group {group} has no leader")),
             _ => return Err(format!("group {group} would stop")),
         }
     }
@@ -249,7 +293,8 @@ mod tests {
             ..Default::default()
         };
         let losses = vec![loss("east", false), loss("west", true)];
-        let group = v1::GroupStatus { role: "leader".into(), losses, ..Default::default() };
+        let group =
+            v1::GroupStatus { role: "leader".into(), losses, voter_ids: vec![0], ..Default::default() };
         views[0].status = Ok(v1::NodeStatus { groups: vec![group], ..Default::default() });
         for site in ["east", "west"] {
             let said = cut(&views, &Lines::OfSite(site.into()));

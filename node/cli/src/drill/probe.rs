@@ -67,6 +67,7 @@ impl Probe {
     /// The journal cannot be created, or holds payments.
     pub(super) async fn start(
         client: &Client,
+        nodes: &[v1::NodeInfo],
         journal: &str,
         drill: &str,
         business_date: &str,
@@ -82,7 +83,6 @@ impl Probe {
             )));
         }
         let from_seq = found.head.map_or(0, |head| head.seq) + 1;
-        let nodes = client.topology().await?.nodes;
         let through: Result<Vec<Client>, ClientError> =
             nodes.iter().map(|node| client.only(&client.endpoint_of(node), THROUGH_NODE)).collect();
         let (told, stop) = (Arc::default(), watch::Sender::new(false));

@@ -72,7 +72,9 @@ pub(crate) fn describe(command: &Command) -> String {
             let groups = counted(topology.groups.into(), "group", "groups");
             format!("form cluster {} of {groups}", hex(cluster_id))
         }
-        Command::SetTopology { follows, .. } => format!("set the topology that follows version {follows}"),
+        Command::SetTopology { follows, .. } | Command::ReviseTopology { follows, .. } => {
+            format!("set the topology that follows version {follows}")
+        }
         Command::RegisterNode { node_id, registered } => {
             let Registered { incarnation, start, .. } = registered;
             format!("register node {node_id} with incarnation {incarnation}, start {start}")

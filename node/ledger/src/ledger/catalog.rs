@@ -3,15 +3,15 @@
 //!
 //! Invariants: the first cluster id, the first mapping of a name and the first incarnation of a node win; the first two never
 //! change, and a node id must be unbound before it gets another incarnation; the level never decreases; a topology change is
-//! accepted only if its proposer knew the current version, and never changes a field that safety depends on (`may_follow`); the
-//! choice of a group depends only on the replicated state.
+//! accepted only if its proposer knew the current version, and never changes a field that safety depends on (`may_follow`,
+//! `may_revise`); the choice of a group depends only on the replicated state.
 
 use std::collections::BTreeMap;
 
 use tercet_proto::canonical::{CanonicalError, Reader};
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
-use tercet_proto::topology::{Agreed, Difference, may_follow};
+use tercet_proto::topology::{Agreed, Difference};
 
 use super::access::AccessText;
 use super::operations::Operations;
@@ -125,6 +125,7 @@ impl Catalog {
         version: u64,
         follows: u64,
         topology: Agreed,
+        check: fn(&Agreed, &Agreed) -> Result<(), Vec<Difference>>,
     ) -> Result<u64, Refusal> {
         let refused = |why: String| Err(Refusal::new(Reason::TopologyRefused, "topology", why));
         let Some(cluster) = &mut self.cluster else { return refused("the cluster is not formed yet".into()) };
@@ -137,7 +138,7 @@ impl Catalog {
                 "it was changed meanwhile (version {known}, not {follows}): look at it again"
             ));
         }
-        if let Err(differences) = may_follow(&cluster.topology, &topology) {
+        if let Err(differences) = check(&cluster.topology, &topology) {
             return refused(unchangeable(&differences));
         }
         (cluster.version, cluster.topology) = (version, topology);

@@ -9,7 +9,7 @@
 //!  1  leader           u64  node id                                  4 form cluster, 5 register node, 6 set regime,
 //!  9  leader_clock_us  i64                                            10 set preference, 11 set operation, 12 set policy,
 //! 17  city_watermark   u64                                            13 set access, 15 raise level, 20 set topology, 21 degraded for,
-//!                                                                    22 create journal with plain names
+//!                                                                    22 create journal with plain names, 23 revise topology
 //! 25  geo_watermark    u64                           1  length  u32  of the body
 //! 33  commands         u32 count, then the commands  5  body
 //!
@@ -20,6 +20,7 @@
 //! map journal     u8 length + name
 //! form cluster    cluster_id 16 bytes, topology (tercet_proto::topology::Agreed)
 //! set topology    version u64 that it is to follow, topology
+//! revise topology as set topology
 //! register node   node_id u64, incarnation u64, start u64, nonce u64, level u16
 //! raise level     level u16, nodes outside u16 count, each: id u64
 //! adopt journal   name text8, group u32
@@ -84,6 +85,7 @@ const KIND_RAISE_LEVEL: u8 = 15;
 const KIND_SET_TOPOLOGY: u8 = 20;
 const KIND_DEGRADED_FOR: u8 = 21;
 const KIND_CREATE_WITH_PLAIN_NAMES: u8 = 22;
+const KIND_REVISE_TOPOLOGY: u8 = 23;
 
 /// Values that a leader states once for all commands of a proposal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -127,6 +129,13 @@ pub enum Command {
     },
     /// Group 0 only: changes the topology. Refused if the topology has changed meanwhile, or if an unchangeable field differs.
     SetTopology {
+        /// The current version, on which the change is based.
+        follows: u64,
+        /// The new topology.
+        topology: Box<Agreed>,
+    },
+    /// Group 0 only, level 2: like [`Command::SetTopology`], but it may also add sites and change roles.
+    ReviseTopology {
         /// The current version, on which the change is based.
         follows: u64,
         /// The new topology.
@@ -248,6 +257,10 @@ impl PreparedCommand {
             }
             Command::SetTopology { follows, topology } => {
                 put_topology(&mut bytes, KIND_SET_TOPOLOGY, &follows.to_le_bytes(), topology)?;
+                None
+            }
+            Command::ReviseTopology { follows, topology } => {
+                put_topology(&mut bytes, KIND_REVISE_TOPOLOGY, &follows.to_le_bytes(), topology)?;
                 None
             }
             Command::RegisterNode { node_id, registered } => {

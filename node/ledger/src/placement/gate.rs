@@ -118,7 +118,7 @@ pub struct Gate<T> {
     contact_lost_after: Duration,
     /// Whether a takeover has given up zones. If so, a majority of the voters is enough for an acknowledgement.
     is_alone: bool,
-    /// The sites where class `geo` has to be: those of the topology's voters, even if a voter has left since.
+    /// The sites where class `geo` has to be, even if they have no voter: see [`super::geo_sites`].
     sites: BTreeSet<String>,
     voters: Vec<Voter>,
     /// The old half while the members change, because a commit needs its majority, too. Otherwise empty.
@@ -236,6 +236,11 @@ impl<T> Gate<T> {
 
     fn leading(&mut self, term: u64) -> Option<&mut Leading> {
         self.leading.as_mut().filter(|leading| leading.acks.term() == term)
+    }
+
+    /// Replaces the sites where class `geo` has to be. They count from the next [`Gate::set_voters`] on.
+    pub fn set_sites(&mut self, sites: BTreeSet<String>) {
+        self.sites = sites;
     }
 
     /// Replaces the voters. `before` holds the voters of the old half while the change is not committed. A new voter starts without

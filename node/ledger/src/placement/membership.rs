@@ -116,6 +116,19 @@ pub fn keeps_majority(now: &[Voter], next: &[Voter], there: &BTreeSet<u64>) -> R
     Ok(())
 }
 
+/// The sites where class `geo` has to be. `planned` are the nodes that the topology wants to vote.
+///
+/// A site whose last voter has left is given up only if two others have voters: `geo` from one city would not survive its loss. A site
+/// whose voter is being replaced, and is among the `learners` meanwhile, is not given up.
+#[must_use]
+pub fn geo_sites(planned: &[Voter], voters: &[Voter], learners: &BTreeSet<u64>) -> BTreeSet<String> {
+    let mut sites: BTreeSet<String> = voters.iter().map(|voter| voter.site.clone()).collect();
+    let is_one_city = sites.len() < 2;
+    let awaited = planned.iter().filter(|voter| is_one_city || learners.contains(&voter.node_id));
+    sites.extend(awaited.map(|voter| voter.site.clone()));
+    sites
+}
+
 /// The index through which the other voters in the site of `leaving` have acknowledged the log. None: the site has no other voter,
 /// or `leaving` is not a voter.
 ///
@@ -145,6 +158,24 @@ mod tests {
     }
 
     const DEFAULT: &str = "1:a 2:a 3:b 4:b 5:c";
+
+    #[test]
+    fn geo_follows_the_voters_to_another_site_and_never_into_one_city() {
+        let north = |text| [voters(text), vec![Voter::new(6, "d", "north")]].concat();
+        let (city, three) = ("1:a 2:a 3:b 4:b", north(DEFAULT));
+        let rows = [
+            ("as planned", voters(DEFAULT), voters(DEFAULT), None, "east west"),
+            ("the remote voter has left", voters(DEFAULT), voters(city), None, "east west"),
+            ("another site votes, too", voters(DEFAULT), three.clone(), None, "east north west"),
+            ("and then in its place", three.clone(), north(city), None, "east north"),
+            ("a site's voter is being replaced", three, north(city), Some(5), "east north west"),
+            ("there never was a second site", voters(city), voters(city), Some(5), "east"),
+        ];
+        for (what, planned, voting, learner, expected) in rows {
+            let sites = Vec::from_iter(geo_sites(&planned, &voting, &learner.into_iter().collect()));
+            assert_eq!(sites.join(" "), expected, "{what}");
+        }
+    }
 
     #[test]
     fn any_zone_can_be_lost_if_two_others_are_left() {

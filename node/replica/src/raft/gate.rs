@@ -7,7 +7,7 @@
 //! Invariants: replies are answered without the lock; the values that are read without the lock (`placed` and the flags) are
 //! updated before it is given back.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 use std::time::Duration;
@@ -215,6 +215,14 @@ impl Gate {
     /// Replaces the voters. `before` holds the voters of the old half while the change is not committed.
     pub fn set_voters(&self, voters: Vec<Voter>, before: Vec<Voter>) {
         self.tell(|gate| gate.set_voters(voters, before));
+    }
+
+    /// Like [`Gate::set_voters`], with the sites where class `geo` has to be.
+    pub(super) fn set_places(&self, voters: Vec<Voter>, before: Vec<Voter>, sites: BTreeSet<String>) {
+        self.tell(|gate| {
+            gate.set_sites(sites);
+            gate.set_voters(voters, before)
+        });
     }
 
     /// Whether a node votes, in the new membership or in the one that is being replaced.

@@ -35,7 +35,7 @@ impl Replica {
         let halves: Vec<Vec<Ranked>> =
             group.voting().into_iter().map(|half| half.into_iter().map(rank).collect()).collect();
         let of_interest = |loss: &Loss| matches!(loss.kind, LossKind::Zone | LossKind::Site);
-        self.topology
+        self.present_topology()
             .survives()
             .into_iter()
             .filter(of_interest)

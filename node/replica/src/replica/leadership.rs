@@ -19,7 +19,7 @@ use tokio::time::{Instant, MissedTickBehavior};
 
 use super::Replica;
 use crate::ledger::Preference;
-use crate::placement::{Candidate, LeadershipPolicy, refuge};
+use crate::placement::{Candidate, LeadershipPolicy, better_leader, refuge};
 use crate::raft::group::Group;
 
 /// Pause between two checks of the voters.
@@ -171,10 +171,14 @@ pub async fn successor(replica: &Replica, group: &Group, preference: &Preference
     let topology = replica.topology.preferring(preference);
     let zone_of = |id| topology.node_by_id(id).map_or("", |node| node.zone.as_str());
     let rank = |id| topology.leader_rank(group.id(), zone_of(id));
-    let belongs = |id| {
-        if preference.avoided.is_empty() { rank(id) == 1 } else { zone_of(id) != preference.avoided }
-    };
     let (own, candidates) = (replica.id(), group.candidates(rank));
+    // The topology's first zone may have been retired.
+    let best = candidates.iter().map(|candidate| rank(candidate.node_id)).min();
+    let belongs = |id| match (preference.first.as_str(), preference.avoided.as_str()) {
+        ("", "") => Some(rank(id)) == best,
+        (first, "") => zone_of(id) == first,
+        (_, avoided) => zone_of(id) != avoided,
+    };
     let mut there: Vec<&Candidate> =
         candidates.iter().filter(|candidate| belongs(candidate.node_id)).collect();
     there.sort_by_key(|candidate| (candidate.preference, candidate.node_id != own, candidate.node_id));
@@ -197,4 +201,12 @@ pub async fn successor(replica: &Replica, group: &Group, preference: &Preference
     let why =
         if why_not.is_empty() { "no node there votes in this group".into() } else { why_not.join("; ") };
     Err(Refusal::new(Reason::TransferRefused, "to", why))
+}
+
+/// The zone to which leadership would move by itself if `leader` led; runs on the group's leader. None: it would stay.
+#[must_use]
+pub fn returns_to(replica: &Replica, group: &Group, leader: u64) -> Option<String> {
+    let zone_of = |id| replica.topology.node_by_id(id).map_or("", |node| node.zone.as_str());
+    let candidates = group.candidates(|id| replica.topology.leader_rank(group.id(), zone_of(id)));
+    better_leader(leader, &candidates).map(|id| zone_of(id).to_owned())
 }

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use tercet_proto::refusal::Refusal;
 use tercet_proto::text::quote;
+use tercet_proto::topology::Role;
 use tercet_proto::v1;
 
 use super::survivors::{Condition, NoTakeover, Selection, Situation};
@@ -170,8 +171,15 @@ impl<'a> Survey<'a> {
         let has_survivor = |zone: &str| {
             survivors.iter().filter_map(|id| node.topology.node_by_id(*id)).any(|one| one.zone == zone)
         };
-        let lost_zones =
-            node.topology.zones.iter().map(|zone| zone.name.clone()).filter(|zone| !has_survivor(zone));
+        // A zone whose nodes were removed or retired has nothing to lose.
+        let is_in_use = |zone: &str| {
+            let votes =
+                |id| (0..node.groups.count()).any(|group| node.electorate(group).everybody().contains(&id));
+            let mut there = node.topology.nodes.iter().filter(|one| one.zone == zone);
+            there.any(|one| one.role != Role::Former && (!one.peer.is_empty() || votes(one.id)))
+        };
+        let zones = node.topology.zones.iter().map(|zone| zone.name.clone());
+        let lost_zones = zones.filter(|zone| !has_survivor(zone) && is_in_use(zone));
         let survivor =
             |id: &u64| Some(Survivor { node: *id, incarnation: self.responders.get(id)?.incarnation });
         let cluster_id = node.epochs.keeper.cluster_id();

@@ -372,6 +372,7 @@ impl<'a> History<'a> {
             Command::CreateJournal(_)
                 | Command::CreateJournalWithPlainNames(_)
                 | Command::SetTopology { .. }
+                | Command::ReviseTopology { .. }
                 | Command::SetPolicy { .. }
                 | Command::RaiseLevel { .. }
         );

@@ -1,6 +1,7 @@
 //! Begins, extends and ends planned operations, and changes where leadership belongs; runs on the leader of group 0.
 //!
-//! Invariant: where leadership belongs changes only within an operation, so that two operators do not work against each other.
+//! Invariants: where leadership belongs changes only within an operation, so that two operators do not work against each other; an
+//! evacuation never ends because another one begins.
 
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
@@ -10,6 +11,7 @@ use tercet_proto::v1;
 
 use crate::ledger::{Command, Preference};
 use crate::node::Node;
+use crate::raft::group::Group;
 
 /// The longest description, in bytes, and the longest time of an operation.
 const WHAT_BYTES_MAX: usize = 200;
@@ -35,7 +37,7 @@ pub fn checked(topology: &Topology, asked: &v1::LeaderPreference) -> Result<Pref
 /// Carries out a request.
 ///
 /// # Errors
-/// REQUEST_MALFORMED, OPERATION_RUNNING, NO_LEADER, OUTCOME_UNKNOWN.
+/// REQUEST_MALFORMED, OPERATION_RUNNING, TRANSFER_REFUSED for a second evacuation, NO_LEADER, OUTCOME_UNKNOWN.
 pub async fn set(node: &Node, request: v1::SetOperationRequest) -> Result<(), Refusal> {
     let v1::SetOperationRequest { id, what, lasts_ms, preference } = request;
     if what.len() > WHAT_BYTES_MAX || lasts_ms > LASTS_MS_MAX {
@@ -44,9 +46,23 @@ pub async fn set(node: &Node, request: v1::SetOperationRequest) -> Result<(), Re
     }
     let preference = preference.map(|asked| checked(&node.topology, &asked)).transpose()?;
     let zero = node.group_zero()?;
-    zero.carry_out(&Command::SetOperation { id, lasts_ms, what }).await?;
-    match preference {
-        Some(preference) => zero.carry_out(&Command::SetPreference(preference)).await,
-        None => Ok(()),
+    let begin = Command::SetOperation { id, lasts_ms, what };
+    let Some(preference) = preference else { return zero.carry_out(&begin).await };
+    ensure_one_evacuation(&zero, &preference)?;
+    zero.carry_out(&begin).await?;
+    // A new leader may have applied the last evacuation only now.
+    ensure_one_evacuation(&zero, &preference)?;
+    zero.carry_out(&Command::SetPreference(preference)).await
+}
+
+/// Refuses to evacuate a zone while another one with voters is evacuated: that one may be stopped at any moment.
+fn ensure_one_evacuation(zero: &Group, next: &Preference) -> Result<(), Refusal> {
+    let now = zero.state().ledger().cluster().map(|cluster| cluster.operations.preference.avoided.clone());
+    let evacuated = now.unwrap_or_default();
+    let has_voter = zero.voting().iter().flatten().any(|voter| voter.zone == evacuated);
+    if !has_voter || next.avoided.is_empty() || next.avoided == evacuated {
+        return Ok(());
     }
+    let why = format!("zone {evacuated} is evacuated: `tercet switchover` ends that");
+    Err(Refusal::new(Reason::TransferRefused, "preference.avoided", why))
 }

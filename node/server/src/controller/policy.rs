@@ -64,7 +64,7 @@ fn checked(topology: &Topology, asked: &v1::GeoPolicy) -> Result<Policy, Refusal
     };
     let durability = Durability { geo_regime, degrade_after_ms: asked.degrade_after_ms, budget };
     let so = Topology { durability: durability.clone(), ..topology.clone() };
-    so.validate().map_err(|error| refused("policy", error.to_string()))?;
+    so.validate_durability().map_err(|error| refused("policy", error.to_string()))?;
     Ok(geo_policy(&durability))
 }
 
@@ -98,7 +98,12 @@ fn ensure_lost(node: &Replica, group: &Group, site: &str) -> Result<(), Refusal>
     if !node.topology.sites.iter().any(|known| known.name == site) {
         return refused(format!("there is no site {site:?}"));
     }
-    if node.topology.site_of(node.id()) == Some(site) || group.gate().reachable(Class::Geo).is_ok() {
+    let refusing = group.gate().refusals();
+    let serves = |id: &u64| node.topology.site_of(*id) == Some(site) && !refusing.contains_key(id);
+    if node.topology.site_of(node.id()) == Some(site)
+        || group.in_contact().iter().any(serves)
+        || group.gate().reachable(Class::Geo).is_ok()
+    {
         return refused(format!("site {site} is in contact: leave --site-lost out"));
     }
     Ok(())

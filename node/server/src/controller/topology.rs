@@ -1,16 +1,18 @@
 //! Follows the cluster's topology and changes it: takes it from group 0, passes it to the groups, and replaces it for operators.
 //!
-//! Invariants: a node that cannot work with the cluster's topology stops; only the leader of group 0 changes the topology.
+//! Invariants: a node that cannot work with the cluster's topology stops; only the leader of group 0 changes the topology;
+//! at level 1 it proposes only changes that every version of that level accepts.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
-use tercet_proto::topology::{self, Agreed, AgreedNode, Role, Topology, differences};
+use tercet_proto::topology::{self, Agreed, AgreedNode, Role, Topology, may_follow, revise};
 use tercet_proto::v1;
 
 use crate::ledger::{Cluster, Command, Outcome, PreparedCommand};
+use crate::level;
 use crate::node::Node;
 use crate::raft::group::Group;
 use crate::raft::proposer::Proposed;
@@ -21,6 +23,12 @@ const KEEP_AGAIN: Duration = Duration::from_secs(5);
 /// How long the caller waits until this node has applied a change, too.
 const LEARN_TIMEOUT: Duration = Duration::from_secs(5);
 const LEARN_PAUSE: Duration = Duration::from_millis(20);
+/// How often a change is tried while others change the topology, too.
+const ATTEMPTS: u32 = 3;
+/// How long a change of members waits until the topology has the new roles.
+const ROLES_TIMEOUT: Duration = Duration::from_secs(2);
+/// Pause between two checks whether every voter has that role in the topology.
+const ROLES_PAUSE: Duration = Duration::from_secs(1);
 
 /// Takes over the topology that this node has applied in group 0, and passes it to the groups. False: the node cannot continue.
 pub(super) fn learn_applied(node: &Node, zero: &Group) -> bool {
@@ -85,18 +93,28 @@ pub(super) async fn follow(node: Arc<Node>) {
 /// # Errors
 /// MEMBER_REFUSED, TOPOLOGY_REFUSED, NO_LEADER, OUTCOME_UNKNOWN.
 pub async fn ensure_node(node: &Node, group: u32, target: &topology::Node) -> Result<(), Refusal> {
+    let refused = |why: String| Refusal::new(Reason::MemberRefused, "node", why);
+    if target.peer.is_empty() {
+        let why =
+            format!("the topology file of {} lacks it: declare it there, and restart that node", node.name);
+        return Err(refused(why));
+    }
     if group == 0 && !node.topology.has(target.id) {
-        let mut next = current(node)?;
-        if !next.zones.iter().any(|zone| zone.name == target.zone) {
-            let why = format!(
-                "the cluster has no zone {:?}: add it with `tercet topology apply` first",
-                target.zone
-            );
-            return Err(Refusal::new(Reason::MemberRefused, "node", why));
-        }
-        next.nodes.push(AgreedNode { role: Role::Learner, ..AgreedNode::of(target) });
-        next.nodes.sort_unstable_by_key(|node| node.id);
-        set(node, next).await?;
+        let with_target = |cluster: &Cluster| {
+            let mut next = cluster.topology.clone();
+            if !next.zones.iter().any(|zone| zone.name == target.zone) {
+                let zone = &target.zone;
+                return Err(refused(format!(
+                    "the cluster has no zone {zone:?}: add it with `tercet topology apply` first"
+                )));
+            }
+            if next.node(target.id).is_none() {
+                next.nodes.push(AgreedNode { role: Role::Learner, ..AgreedNode::of(target) });
+                next.nodes.sort_unstable_by_key(|node| node.id);
+            }
+            Ok((next, ()))
+        };
+        change(node, with_target).await?;
     }
     let learnt = async {
         while !node.topology.has(target.id) {
@@ -109,31 +127,89 @@ pub async fn ensure_node(node: &Node, group: u32, target: &topology::Node) -> Re
     })
 }
 
-fn current(node: &Node) -> Result<Agreed, Refusal> {
-    let zero = node.group_zero()?;
-    let cluster = zero.state().ledger().cluster().map(|cluster| cluster.topology.clone());
+fn current(node: &Node) -> Result<Cluster, Refusal> {
+    let cluster = node.group_zero()?.state().ledger().cluster().cloned();
     cluster.ok_or_else(|| Refusal::new(Reason::Recovering, "", "the cluster is still being formed"))
 }
 
 /// Makes a file's content the cluster's topology; runs on the leader of group 0. Returns the new version and the changes.
 ///
 /// # Errors
-/// REQUEST_MALFORMED, TOPOLOGY_REFUSED with every unchangeable field that differs, NO_LEADER, OUTCOME_UNKNOWN.
+/// REQUEST_MALFORMED, TOPOLOGY_REFUSED with every field that is in the way, NO_LEADER, OUTCOME_UNKNOWN.
 pub async fn apply(node: &Node, toml: &str) -> Result<(u64, Vec<String>), Refusal> {
-    let next = Topology::parse(toml)
+    let file = Topology::parse(toml)
         .map_err(|error| Refusal::new(Reason::RequestMalformed, "toml", error.to_string()))?
         .agreed();
-    let now = current(node)?;
-    let changed =
-        differences(&next, &now).iter().map(|one| one.between("the file", "the cluster before")).collect();
-    Ok((set(node, next).await?, changed))
+    let revised = |cluster: &Cluster| {
+        // Fails while a group is being repaired: its members are unknown then.
+        (0..node.groups.count()).try_for_each(|group| node.group(group).map(drop))?;
+        let revision = revise(&cluster.topology, &file, &node.membership(), cluster.level > level::FIRST)
+            .map_err(|why| Refusal::new(Reason::TopologyRefused, "topology", why))?;
+        Ok((revision.next, revision.changed))
+    };
+    change(node, revised).await
 }
 
-/// Proposes a topology that is based on the current version.
-async fn set(node: &Node, topology: Agreed) -> Result<u64, Refusal> {
+/// Writes into the topology who votes in group 0, and that a node was `removed`; runs on the leader of that group. After a takeover
+/// nothing else tells who is to vote again. Level 1 has no record for it.
+pub(crate) async fn record_roles(node: &Node, removed: Option<u64>) {
+    let with_roles = |cluster: &Cluster| cluster.topology.with_roles(&node.membership().voters, removed);
+    if !current(node).is_ok_and(|now| now.level > level::FIRST && with_roles(&now) != now.topology) {
+        return;
+    }
+    let recorded = tokio::time::timeout(ROLES_TIMEOUT, change(node, |now| Ok((with_roles(now), ())))).await;
+    if !matches!(recorded, Ok(Ok(_))) {
+        tracing::warn!(?removed, ?recorded, "the topology does not have the members' roles yet");
+    }
+}
+
+/// Records the voters that were promoted at level 1, or by a leader that was lost before it had recorded them.
+pub(super) async fn keep_roles(node: Arc<Node>) {
+    loop {
+        tokio::time::sleep(ROLES_PAUSE).await;
+        if node.group_zero().is_ok_and(|zero| zero.is_leader() && zero.is_opened()) {
+            record_roles(&node, None).await;
+        }
+    }
+}
+
+/// Proposes what `next_of` makes of the current topology, and does so again if that has changed meanwhile. Returns the new version.
+async fn change<T>(
+    node: &Node,
+    next_of: impl Fn(&Cluster) -> Result<(Agreed, T), Refusal>,
+) -> Result<(u64, T), Refusal> {
+    let mut attempt = 1;
+    loop {
+        let now = current(node)?;
+        let (next, found) = next_of(&now)?;
+        match set(node, &now, next).await {
+            Err(refusal)
+                if refusal.reason == Reason::TopologyRefused
+                    && attempt < ATTEMPTS
+                    && current(node)?.version != now.version =>
+            {
+                attempt += 1;
+            }
+            done => return done.map(|version| (version, found)),
+        }
+    }
+}
+
+/// Proposes the topology that follows `now`.
+async fn set(node: &Node, now: &Cluster, next: Agreed) -> Result<u64, Refusal> {
     let zero = node.group_zero()?;
-    let follows = zero.state().ledger().cluster().map_or(0, |cluster| cluster.version);
-    let prepared = PreparedCommand::new(&Command::SetTopology { follows, topology: Box::new(topology) })?;
+    let (follows, topology) = (now.version, Box::new(next));
+    let command = match may_follow(&now.topology, &topology) {
+        Ok(()) => Command::SetTopology { follows, topology },
+        Err(_) if now.level > level::FIRST => Command::ReviseTopology { follows, topology },
+        Err(needs_more) => {
+            let fields: Vec<String> =
+                needs_more.iter().map(|one| one.between("the file", "the cluster")).collect();
+            let why = format!("this needs level 2, so run `tercet level raise` first: {}", fields.join("; "));
+            return Err(Refusal::new(Reason::TopologyRefused, "topology", why));
+        }
+    };
+    let prepared = PreparedCommand::new(&command)?;
     match zero.propose(Arc::new(prepared)).await {
         Proposed::Done { outcome: Outcome::TopologySet { version }, .. } => Ok(version),
         Proposed::Done { outcome: Outcome::Refused(refusal), .. } => Err(refusal),

@@ -25,6 +25,7 @@ use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 
 use super::bodies::Visitor;
+use super::dialled::Dialled;
 use super::{answer, approve, caller_of, refuse};
 use crate::controller::{self, access, drills, level, operation, policy, topology as cluster_topology};
 use crate::node::Node;
@@ -63,17 +64,10 @@ impl Admin for AdminService {
 
     async fn get_topology(
         &self,
-        _: Request<v1::GetTopologyRequest>,
+        request: Request<v1::GetTopologyRequest>,
     ) -> Result<Response<v1::TopologyInfo>, Status> {
-        let mut info = self.node.topology.to_info();
-        info.level = self.node.identity.level();
-        if let Ok(zero) = self.node.group_zero() {
-            let ledger = zero.state().ledger();
-            for node in &mut info.nodes {
-                node.speaks = ledger.registered(node.id).map_or(0, |known| known.level.into());
-            }
-        }
-        Ok(Response::new(info))
+        let dialled = request.extensions().get::<Dialled>().map_or("", |dialled| dialled.0.as_str());
+        Ok(Response::new(self.node.topology_info(dialled)))
     }
 
     type WatchEventsStream = Pin<Box<dyn Stream<Item = Result<v1::Event, Status>> + Send>>;
@@ -105,19 +99,27 @@ impl Admin for AdminService {
             };
             return self.at_leader(&group, caller, request, send).await;
         }
-        let to = if request.to.is_empty() {
+        if request.check_only {
+            group.confirm_contacts().await;
+        }
+        let (to, returns_to) = if request.to.is_empty() {
             let by =
                 operation::checked(&self.node.topology, &request.by.unwrap_or_default()).map_err(refuse)?;
-            leadership::successor(&self.node, &group, &by).await.map_err(refuse)?
+            (leadership::successor(&self.node, &group, &by).await.map_err(refuse)?, None)
         } else {
-            self.named(&request.to, "to")?.id
+            let to = self.named(&request.to, "to")?.id;
+            if request.check_only {
+                group.may_transfer(to).map_err(refuse)?;
+            }
+            (to, leadership::returns_to(&self.node, &group, to))
         };
         let term = if request.check_only {
             group.term()
         } else {
             group.transfer_leader(to, TRANSFER_TIMEOUT).await.map_err(refuse)?
         };
-        Ok(Response::new(v1::TransferLeaderResponse { leader: self.node.name_of(to), term }))
+        let (leader, returns_to) = (self.node.name_of(to), returns_to.unwrap_or_default());
+        Ok(Response::new(v1::TransferLeaderResponse { leader, term, returns_to }))
     }
 
     async fn set_operation(
@@ -150,6 +152,13 @@ impl Admin for AdminService {
             };
             return self.at_leader(&group, caller, request, send).await;
         }
+        if request.change() != Change::Promote && !request.with.is_empty() {
+            return Err(refuse(Refusal::new(
+                Reason::RequestMalformed,
+                "with",
+                "only a promotion takes more nodes",
+            )));
+        }
         // A node that is being added may only be in the leader's file so far.
         let target = self.named(&request.node, "node")?;
         if request.change() == Change::Add {
@@ -157,8 +166,11 @@ impl Admin for AdminService {
         }
         let with = request.with.iter().map(|name| Ok(self.named(name, "with")?.id));
         let with = with.collect::<Result<BTreeSet<u64>, Status>>()?;
-        let members = self.change(&group, target.id, request.change(), with, request.force);
-        let members = members.await.map_err(refuse)?;
+        let (this, led) = (Self::new(self.node.clone(), self.from_peers), group.clone());
+        let (id, change, force) = (target.id, request.change(), request.force);
+        // Runs in its own task: a replacement that ended with its caller would leave the node removed.
+        let members = tokio::spawn(async move { this.change(&led, id, change, with, force).await }).await;
+        let members = members.map_err(|error| refuse(unanswered(&error.to_string())))?.map_err(refuse)?;
         let what = format!("{} {}", request.change().as_str_name(), target.name);
         self.node.event(group.id(), "members_changed", what);
         let names = |ids: &BTreeSet<u64>| ids.iter().map(|id| self.node.name_of(*id)).collect();
@@ -400,7 +412,10 @@ impl AdminService {
         mut with: BTreeSet<u64>,
         force: bool,
     ) -> Result<Members, Refusal> {
-        match change {
+        if change != Change::Add && !force {
+            group.confirm_contacts().await;
+        }
+        let members = match change {
             Change::Unspecified => Err(Refusal::new(Reason::RequestMalformed, "change", "is not given")),
             Change::Add => group.change_member(MemberChange::Add(node), force).await,
             Change::Promote => {
@@ -409,7 +424,11 @@ impl AdminService {
             }
             Change::Remove => group.change_member(MemberChange::Remove(node), force).await,
             Change::Replace => self.replace(group, node, force).await,
+        }?;
+        if group.id() == 0 {
+            cluster_topology::record_roles(&self.node, (change == Change::Remove).then_some(node)).await;
         }
+        Ok(members)
     }
 
     /// Replaces a node that was lost with its disk. The node id is unbound last, when the node votes in no group any more.

@@ -20,6 +20,7 @@ use tonic::codegen::http::{Request, Response};
 use tower::{Layer, Service};
 
 use super::bodies::Visitor;
+use super::dialled::Dialled;
 use super::{audit, refuse};
 use crate::access::{Act, Table};
 use crate::doors::Connection;
@@ -231,7 +232,8 @@ where
         self.inner.poll_ready(context)
     }
 
-    fn call(&mut self, request: Request<Body>) -> Self::Future {
+    fn call(&mut self, mut request: Request<Body>) -> Self::Future {
+        Dialled::note(&mut request);
         let visitor = request.extensions().get::<Visitor>().cloned();
         let (node, Some(Visitor(connection))) = (&self.node, visitor) else {
             return Either::Left(self.inner.call(request));

@@ -18,9 +18,9 @@ use super::super::regime::{read_budget, read_text};
 use super::{
     Command, KIND_ADOPT_JOURNAL, KIND_APPEND, KIND_CLOSE_ALONE, KIND_CREATE_JOURNAL,
     KIND_CREATE_WITH_PLAIN_NAMES, KIND_DEGRADED_FOR, KIND_FORM_CLUSTER, KIND_MAP_JOURNAL, KIND_OPEN_EPOCH,
-    KIND_RAISE_LEVEL, KIND_REGISTER_NODE, KIND_SET_ACCESS, KIND_SET_OPERATION, KIND_SET_POLICY,
-    KIND_SET_PREFERENCE, KIND_SET_REGIME, KIND_SET_TOPOLOGY, PROPOSAL_VERSION, PreparedCommand,
-    ProposalHeader,
+    KIND_RAISE_LEVEL, KIND_REGISTER_NODE, KIND_REVISE_TOPOLOGY, KIND_SET_ACCESS, KIND_SET_OPERATION,
+    KIND_SET_POLICY, KIND_SET_PREFERENCE, KIND_SET_REGIME, KIND_SET_TOPOLOGY, PROPOSAL_VERSION,
+    PreparedCommand, ProposalHeader,
 };
 use crate::epoch::Record;
 use crate::placement::Cost;
@@ -168,6 +168,11 @@ impl<'a> CommandView<'a> {
                 let follows = reader.u64("version")?;
                 let topology = Box::new(Agreed::decode(reader.rest())?);
                 return Ok(Self::Other(Command::SetTopology { follows, topology }));
+            }
+            KIND_REVISE_TOPOLOGY => {
+                let follows = reader.u64("version")?;
+                let topology = Box::new(Agreed::decode(reader.rest())?);
+                return Ok(Self::Other(Command::ReviseTopology { follows, topology }));
             }
             KIND_REGISTER_NODE => {
                 let node_id = reader.u64("node id")?;

@@ -401,6 +401,23 @@ fn the_topology_follows_only_itself_and_keeps_what_safety_rests_on() {
     assert_eq!((cluster.version, cluster.topology.zones[0].leader_preference), (next, 7));
 }
 
+/// A log of level 1 may hold a change of sites or roles that was refused. It must stay refused when that log is applied again.
+#[test]
+fn only_a_revision_adds_sites_and_changes_roles() {
+    let mut replica = Replica::new();
+    replica.command(&Command::FormCluster { cluster_id: [7; 16], topology: agreed(1) });
+    let follows = replica.ledger.cluster().unwrap().version;
+    let mut topology = agreed(1);
+    topology.sites.push("zenith".into());
+    topology.nodes[0].role = tercet_proto::topology::Role::Former;
+    let set = replica.command(&Command::SetTopology { follows, topology: topology.clone() });
+    assert!(matches!(set, Outcome::Refused(_)), "{set:?}");
+    replica.command(&Command::ReviseTopology { follows, topology: topology.clone() });
+    replica.checkpoint();
+    replica.restart();
+    assert_eq!(replica.ledger.cluster().unwrap().topology, *topology);
+}
+
 /// One planned operation at a time. It ends by command, by its time, and by a takeover.
 #[test]
 fn a_planned_operation_excludes_others_until_it_ends() {

@@ -27,6 +27,9 @@ use crate::raft::types::Vote;
 const QUIET: Duration = Duration::from_millis(200);
 /// Interval at which the leader checks whether all proposals are answered.
 const ANSWERED_LOOK: Duration = Duration::from_millis(1);
+/// Longest wait for the voters' next answers, and the interval at which they are looked for.
+const CONTACTS_MAX: Duration = Duration::from_secs(2);
+const CONTACTS_LOOK: Duration = Duration::from_millis(10);
 
 /// A transfer has failed if there is no new leader after this many times the longest election time-out.
 const TRANSFER_ELECTIONS: u32 = 5;
@@ -334,6 +337,21 @@ impl Group {
                     && (node_id == self.params.node_id || !clocks.is_off(node_id)),
             })
             .collect()
+    }
+
+    /// Waits until every voter has answered this leader again, or counts as out of contact. A voter that has just died is still in
+    /// contact for a moment, and a verdict must not rest on it.
+    pub async fn confirm_contacts(&self) {
+        let began = Instant::now();
+        let limit = Duration::from_millis(self.params.timing.election_max_ms.saturating_mul(3));
+        while began.elapsed() < CONTACTS_MAX {
+            let waited = began.elapsed();
+            let mut ages = self.gate.replicas().into_iter().filter_map(|(.., contact)| contact);
+            if ages.all(|age| age <= waited || age > limit) {
+                return;
+            }
+            tokio::time::sleep(CONTACTS_LOOK).await;
+        }
     }
 
     pub(super) fn last_index(&self) -> u64 {

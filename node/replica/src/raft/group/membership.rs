@@ -85,15 +85,11 @@ impl Group {
         of_membership(&seen.membership_config)
     }
 
-    /// Tells the gate when the voters change.
+    /// Tells the gate when the members change.
     pub(super) fn follow_members(&self, told: &mut Electorate) {
         let now = self.electorate();
-        // Before the group is formed there are no halves, and the gate keeps the topology's voters.
-        if let Some((newest, before)) = now.halves.split_last().filter(|_| told.halves != now.halves) {
-            self.gate.set_voters(
-                self.places(newest),
-                before.first().map(|half| self.places(half)).unwrap_or_default(),
-            );
+        if *told != now {
+            self.tell_gate();
             *told = now;
         }
     }
@@ -109,7 +105,7 @@ impl Group {
     }
 
     fn places(&self, nodes: &BTreeSet<u64>) -> Vec<Voter> {
-        self.seats().known.into_iter().filter(|voter| nodes.contains(&voter.node_id)).collect()
+        self.seats().places(nodes)
     }
 
     /// How far each learner's log matches this leader's. Empty on a follower.
