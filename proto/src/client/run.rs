@@ -58,6 +58,8 @@ struct Account {
     /// The last refusal. It is more informative than the unreachability of other nodes.
     last_refusal: Option<Refusal>,
     last_text: String,
+    /// Why the last attempt got no connection. The deadline may cut the next one short, which says less.
+    unsent: Option<String>,
     /// The endpoints that speak TLS while this client does not, or the other way round, each with its error.
     mismatched: BTreeMap<String, String>,
 }
@@ -66,14 +68,19 @@ impl Account {
     /// Records a failed attempt. Returns the error if the call ends with it.
     fn note(&mut self, endpoint: &str, failure: Failure, writes: bool) -> Option<ClientError> {
         self.last_text = format!("{endpoint}: {}", failure.text());
+        let unsent = self.unsent.take();
         match failure {
-            Failure::NotSent(_) => None,
+            Failure::NotSent(_) => {
+                self.unsent = Some(self.last_text.clone());
+                None
+            }
             Failure::Mismatch(_) => {
                 self.mismatched.insert(endpoint.to_owned(), self.last_text.clone());
                 None
             }
             Failure::Lost(_) => {
                 self.lost |= writes;
+                self.last_text.extend(unsent.map(|why| format!("; before that, {why}")));
                 None
             }
             Failure::Unexpected(..) if writes => Some(self.unknown()),
@@ -327,5 +334,18 @@ impl Client {
 
     pub(super) fn endpoint_failed(&self, endpoint: &str) {
         self.shared.router.failed(endpoint, Instant::now());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_attempt_that_the_deadline_cuts_short_hides_no_reason() {
+        let mut account = Account::default();
+        account.note("a1", Failure::NotSent("another authority".into()), false);
+        account.note("a1", Failure::Lost("no answer within 7 ms".into()), false);
+        assert!(account.exhausted().to_string().contains("another authority"));
     }
 }
