@@ -114,6 +114,9 @@ struct Statement {
     certainty: String,
     what: String,
     because: String,
+    /// The last contact that it rests on, and what it takes for granted.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    premises: String,
 }
 
 /// Shows or verifies.
@@ -182,8 +185,9 @@ impl Certificate {
             "epoch {}, taken over at {}, takeover record {}\n",
             self.epoch, self.taken_over_at, self.record_sha256
         );
-        for Statement { group, certainty, what, because } in &self.statements {
-            text += &format!("group {group}, {certainty}: {what} ({because})\n");
+        for Statement { group, certainty, what, because, premises } in &self.statements {
+            let separator = if premises.is_empty() { "" } else { "; " };
+            text += &format!("group {group}, {certainty}: {what} ({because}{separator}{premises})\n");
         }
         for journal in &self.journals {
             let entries = counted(journal.seq, "entry", "entries");
@@ -201,49 +205,68 @@ impl Certificate {
 /// Each receipt of class `geo` that was not degraded rests on a flush in every site. So it is here if all voters of one site went on, and have
 /// run since their last contact with a leader.
 fn statements(group: u32, start: &Start, record: &Record, lost_epoch: u64) -> Vec<Statement> {
-    let say = |certainty: &str, what: String, because: &str| Statement {
+    let say = |certainty: &str, what: String, because: &str, premises: &str| Statement {
         group,
         certainty: certainty.into(),
         what,
         because: because.into(),
+        premises: premises.into(),
     };
-    let contact = premises::last_contact(start.contact.last_us(), (record.made_at_us, "the takeover"));
-    let later = format!("receipts of class geo after entry {} of the log", start.committed);
-    let mut said = vec![say(
-        "proven",
-        format!("everything that was acknowledged through entry {} of the log is here", start.committed),
-        "it was known to be committed",
-    )];
-    if record.losses.iter().any(|loss| loss.group == group) {
+    let Start { contact, committed, .. } = start;
+    let is_cut = record.losses.iter().any(|loss| loss.group == group);
+    let is_whole = record.left_out.is_empty() && !is_cut;
+    let last = premises::last_contact(contact.last_us(), (record.made_at_us, "the takeover"));
+    let watched = format!("{last}; {}; provided that {PREMISES}", premises::gap(false));
+    let geo_through = if lost_epoch == 0 { contact.geo_acked.max(*committed) } else { *committed };
+    let later = format!("receipts of class geo after entry {geo_through} of the log");
+    let geo = if is_cut {
         let what = format!("receipts of any class after entry {} of the log", start.last.index);
+        say("unknown", what, "the log of this site was damaged behind it, and its end was given up", &last)
+    } else if !is_whole {
+        say(
+            "unknown",
+            later,
+            &format!("they may rest on node {:?}, which was given up, too", record.left_out),
+            &last,
+        )
+    } else if !contact.is_vouched() {
+        say("unknown", later, &format!("{last}; {}", premises::gap(true)), "")
+    } else {
+        let what = "every receipt of class geo that was not marked as degraded is here";
+        say("proven", what.into(), "each rests on a flush by a node that went on", &watched)
+    };
+    let through = format!("everything that was acknowledged through entry {committed} of the log is here");
+    let mut said = vec![say("proven", through, "it was known to be committed", ""), geo];
+    if contact.last_us() == 0 {
         said.push(say(
             "unknown",
-            what,
-            &format!("the log was damaged behind it, and its end was given up; {contact}"),
+            "whether class geo was degraded".into(),
+            "no leader of the city has told this site",
+            "",
         ));
-    } else if !record.left_out.is_empty() {
-        let because =
-            format!("they may rest on node {:?}, which was given up, too; {contact}", record.left_out);
-        said.push(say("unknown", later, &because));
-    } else if !start.contact.is_vouched() {
-        said.push(say("unknown", later, &format!("{contact}; {}", premises::gap(true))));
-    } else {
-        let premises = format!("{contact}; {}; provided that {PREMISES}", premises::gap(false));
-        let what = "every receipt of class geo that was not marked as degraded is here";
-        said.push(say(
-            "proven",
-            what.into(),
-            &format!("each rests on a flush by a node that went on; {premises}"),
-        ));
-        let (certainty, what, because) = degradation(&start.contact);
-        said.push(say(certainty, what, &format!("{because}; {premises}")));
+    } else if contact.is_vouched() && (is_whole || contact.degraded_since > 0) {
+        let (certainty, what, because) = degradation(contact);
+        said.push(say(certainty, what, because, &watched));
     }
     if lost_epoch > 0 {
         let what = format!("what was acknowledged in epoch {lost_epoch}: all of it is missing");
-        said.push(say("unknown", what, "the survivors were fenced, and only that epoch's own nodes hold it"));
+        said.push(say(
+            "unknown",
+            what,
+            "the survivors were fenced, and only that epoch's own nodes hold it",
+            "",
+        ));
     }
-    let city = format!("what was acknowledged as class city after entry {} of the log", start.committed);
-    said.push(say("unknown", city, "it is on the disks that were given up"));
+    // Without a tuple of the city's leader, the survivors may be in the city themselves.
+    let is_remote = record.left_out.is_empty() || contact.is_vouched();
+    let because =
+        if is_remote { "it is on the city's disks" } else { "it is on the disks that were given up" };
+    said.push(say(
+        "unknown",
+        format!("what was acknowledged as class city after entry {committed} of the log"),
+        because,
+        "",
+    ));
     said
 }
 
@@ -355,7 +378,11 @@ mod tests {
     fn a_statement_is_as_certain_as_its_premise() {
         let told = Contact { quorum_us: 2, echoed_us: 3, ..Contact::default() };
         assert_eq!(certainty(told), ["proven", "proven", "proven", "unknown"], "the remote site is required");
-        assert_eq!(certainty(Contact::default()), ["proven", "unknown", "unknown"], "nobody has told");
+        assert_eq!(
+            certainty(Contact::default()),
+            ["proven", "unknown", "unknown", "unknown"],
+            "nobody has told"
+        );
         assert_eq!(certainty(Contact { degrade_after_ms: 2_000, ..told })[2], "bounded");
         assert_eq!(certainty(Contact { degrade_after_ms: 2_000, degraded_since: 7, ..told })[2], "bounded");
     }
@@ -378,7 +405,7 @@ mod tests {
         let watched = of_geo(told);
         assert_eq!(watched.len(), 2);
         assert!(
-            watched.iter().all(|one| one.because.contains(contact) && one.because.contains(PREMISES)),
+            watched.iter().all(|one| one.premises.contains(contact) && one.premises.contains(PREMISES)),
             "{watched:?}"
         );
     }
