@@ -798,6 +798,13 @@ impl Ledger {
         self.catalog.speaking_less(level, outside)
     }
 
+    /// The level that this group's content needs.
+    #[must_use]
+    pub fn needed_level(&self) -> u16 {
+        let has_plain_names = self.journals.iter().any(|journal| journal.plain_names);
+        if has_plain_names { crate::level::PLAIN_NAMES } else { crate::level::FIRST }
+    }
+
     /// Group 0: the data directory that a node id is bound to, with its last known start.
     #[must_use]
     pub fn registered(&self, node_id: u64) -> Option<Registered> {
