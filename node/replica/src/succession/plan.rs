@@ -204,7 +204,13 @@ impl<'a> Survey<'a> {
         let answering: BTreeMap<u64, Condition> =
             self.peers().filter(counts).map(|(id, other)| (id, other.condition)).collect();
         let groups = if is_fenced { 0 } else { node.groups.count() };
-        let electorates: Vec<Electorate> = (0..groups).map(|group| self.electorate(group)).collect();
+        let mut electorates: Vec<Electorate> = (0..groups).map(|group| self.electorate(group)).collect();
+        if self.responders.get(&node.id()).is_some_and(|own| own.copy.removed) {
+            // It has only heard of its removal, so its log still calls it a voter. Class `geo` has gone on without it.
+            for half in electorates.iter_mut().flat_map(|voters| &mut voters.halves) {
+                half.retain(|voter| *voter != node.id());
+            }
+        }
         let places = places(&node.topology);
         let situation = Situation {
             own: node.id(),
