@@ -1,8 +1,8 @@
 //! "What if this were lost now?": computes which zone would lead, which entries would be missing, and whether the remaining nodes
 //! could continue, from what the leader knows.
 //!
-//! Invariants: entries count as acknowledged if the gate has released them; they count as kept if a remaining voter or learner has
-//! acknowledged them to this leader, because a takeover rests on both; voters out of contact keep their entries, but neither vote nor accept new ones.
+//! Invariants: entries count as acknowledged if the gate has released them; they count as kept if a remaining voter has
+//! acknowledged them to this leader, or, without a quorum, a learner; voters out of contact keep their entries, but neither vote nor accept new ones.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -60,8 +60,11 @@ pub fn exposure(halves: &[Vec<Ranked>], now: &Now, lost: &BTreeSet<u64>) -> Expo
         everybody().map(node).filter(|node| lost.contains(node) || !now.in_contact.contains(node)).collect();
     let after: Vec<Outlook> = halves.iter().map(|half| outlook(half, &gone, |_, _| None)).collect();
     let kept = |ranked: &Ranked| now.acked.get(&node(ranked)).copied().unwrap_or(0);
-    let best =
-        now.acked.iter().filter(|(node, _)| !lost.contains(node)).map(|(_, acked)| *acked).max().unwrap_or(0);
+    // Without a quorum the way on is a takeover, which rests on learners, too.
+    let has_quorum = after.iter().all(|half| half.quorum);
+    let counts =
+        |id: &u64| !lost.contains(id) && (!has_quorum || everybody().any(|ranked| node(ranked) == *id));
+    let best = now.acked.iter().filter(|(id, _)| counts(id)).map(|(_, acked)| *acked).max().unwrap_or(0);
     let missing = |class| {
         let acknowledged = now.acknowledged.of(class);
         (acknowledged > best).then_some((best, acknowledged))
@@ -72,7 +75,7 @@ pub fn exposure(halves: &[Vec<Ranked>], now: &Now, lost: &BTreeSet<u64>) -> Expo
         newest.iter().filter(|ranked| !gone.contains(&node(ranked)) && kept(ranked) >= now.acknowledged.city);
     let fit: Vec<Ranked> = fit.cloned().collect();
     let any = after.last().and_then(|newest| newest.leader.clone());
-    let leader = any.filter(|_| after.iter().all(|half| half.quorum));
+    let leader = any.filter(|_| has_quorum);
     Exposure {
         leader: leader.map(|any| most_preferred(&fit).unwrap_or(any)),
         city_missing: missing(Class::City),
