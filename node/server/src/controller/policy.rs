@@ -80,6 +80,7 @@ pub async fn set(
     let policy = checked(&node.topology, &request.policy.clone().unwrap_or_default())?;
     let at_once = !request.site_lost.is_empty();
     if at_once {
+        group.confirm_contacts().await;
         ensure_lost(node, group, &request.site_lost)?;
     }
     group.carry_out(&Command::SetPolicy { policy: policy.clone(), at_once }).await?;
