@@ -75,7 +75,10 @@ impl Situation<'_> {
         if let Some(silent) = survivors.iter().find(|node| !self.answering.contains_key(node)) {
             return Err(NoTakeover::Silent(*silent));
         }
-        if has_majority && !is_remote {
+        let are_partial = |nodes: &BTreeSet<u64>| {
+            nodes.iter().all(|node| self.answering.get(node) == Some(&Condition::Partial))
+        };
+        if has_majority && (!is_remote || are_partial(&survivors)) {
             return Err(NoTakeover::Majority(&intact & &voters));
         }
         if !has_majority {
@@ -84,7 +87,7 @@ impl Situation<'_> {
             }
             survivors.extend(intact);
         }
-        if survivors.iter().all(|node| self.answering.get(node) == Some(&Condition::Partial)) {
+        if are_partial(&survivors) {
             return Err(NoTakeover::NoCopy);
         }
         let has_site = survivors.intersection(&voters).any(|voter| beside(*voter).is_subset(&survivors));
