@@ -3,6 +3,7 @@
     python trial_fencing.py [STORY...]
 """
 
+import os
 import re
 import shutil
 import sys
@@ -134,6 +135,8 @@ STORIES: list[Callable[[Cluster], None]] = [denied, denied_and_moved, new_author
 def trial(dir: Path) -> str:
     stories = [story for story in STORIES if story.__name__ in sys.argv[1:]] or STORIES
     for story in stories:
+        # A cluster with TLS leaves it behind.
+        os.environ.pop("TERCET_CERTS", None)
         with Cluster(dir / story.__name__, rtt_ms=NEAR, tls=not story.__name__.startswith("out_of")) as cluster:
             begin(cluster)
             kill(cluster, *CITY)

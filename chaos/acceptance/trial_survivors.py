@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Any
 
 from harness import TERCET, Cluster, Node, eventually, run, wait_for
+from trial_approval import TABLE, People
 
 GEO = 2
 CITY = ["a1", "a2", "b1", "b2"]
@@ -237,14 +238,40 @@ def fork(cluster: Cluster) -> None:
     assert salvaged(cluster["b1"], cluster["a1"].dir, cluster["a2"].dir) == ["in a"]
 
 
-STORIES: list[Callable[[Cluster], None]] = [one_zone, both_sites, learners, fenced_nodes, older_copy, fork]
+def approved(cluster: Cluster) -> None:
+    """With an access table, fenced nodes take over like any others: when two more people have signed."""
+    people = People(cluster, cluster.dir)
+    table = cluster.dir / "access.toml"
+    table.write_text(TABLE)
+    assert people.may("a1", "sun", "access", "apply", str(table))[0]
+    for name in cluster.nodes:
+        wait_for(f"{name} has the table", lambda name=name: not people.may(name, "sun", "read", "--journal", "j")[0])
+
+    def take_over_at(name: str) -> None:
+        plan = wait_for("a plan", lambda: (said := people.may(name, "li.wei", "takeover", "--plan", "--json"))[0] and said[1])
+        confirm = ("takeover", "--confirm", json.loads(plan)["plan_hash"])
+        wait_for("it needs an approval", lambda: "APPROVAL_NEEDED" in people.may(name, "li.wei", *confirm)[1])
+        file = people.asks(name, "li.wei", *confirm)
+        signatures = [people.signs(file, who) for who in ("wang.fang", "zhao.min")]
+        wait_for(f"{name} takes over", lambda: people.does(name, "li.wei", file, signatures, *confirm)[0])
+
+    kill(cluster, *CITY)
+    take_over_at("c1")
+    start(cluster, *CITY)
+    fenced(cluster, *CITY)
+    kill(cluster, "c1")
+    take_over_at("b1")
+    assert keys_at(cluster["a2"]) == ["geo"]
+
+
+STORIES: list[Callable[[Cluster], None]] = [one_zone, both_sites, learners, fenced_nodes, older_copy, fork, approved]
 
 
 def trial(dir: Path) -> str:
     stories = [story for story in STORIES if story.__name__ in sys.argv[1:]] or STORIES
     for story in stories:
         lines = [pair for name in CITY for pair in [(name, "c1"), ("c1", name)]] if story is both_sites else []
-        with Cluster(dir / story.__name__, lines=lines, rtt_ms=NEAR, tls=False) as cluster:
+        with Cluster(dir / story.__name__, lines=lines, rtt_ms=NEAR, tls=story is approved) as cluster:
             begin(cluster)
             story(cluster)
     return ", ".join(story.__name__ for story in stories)

@@ -114,7 +114,10 @@ impl ApprovalArgs {
         let dir = endpoint.certs().ok_or_else(|| {
             Failure::input("--ask: without certificates nobody knows who asks, and nothing needs an approval")
         })?;
-        let (cluster, epoch) = present_epoch(client).await?;
+        // The survivors judge a takeover by the epoch of their logs, even if they are fenced.
+        let is_takeover = calls.iter().any(|call| call.call == "Takeover");
+        let (cluster, epoch) =
+            if is_takeover { endpoint.epoch_of_one(client).await? } else { present_epoch(client).await? };
         let expires = (OffsetDateTime::now_utc() + LASTS).replace_nanosecond(0);
         let expires = expires.ok().and_then(|expires| expires.format(&Rfc3339).ok());
         let asked = Asked {

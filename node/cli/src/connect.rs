@@ -65,6 +65,19 @@ impl EndpointArgs {
         let options = ClientOptions { follow_leader: false, ..self.options()? };
         Ok(Client::connect(self.endpoints.iter().take(1).cloned().collect(), options)?)
     }
+
+    /// The cluster's id and the epoch of the node at the first endpoint, which may be fenced.
+    ///
+    /// # Errors
+    /// It does not answer.
+    pub(crate) async fn epoch_of_one(&self, client: &Client) -> Result<(String, u64), Failure> {
+        let first = v1::NodeInfo {
+            client: self.endpoints.first().cloned().unwrap_or_default(),
+            ..Default::default()
+        };
+        let status = client.status(&client.endpoint_of(&first)).await?;
+        Ok((status.cluster_id, status.epoch))
+    }
 }
 
 /// The cluster's id and newest epoch, by those that answer and are not fenced. All survivors may have stopped for a takeover.

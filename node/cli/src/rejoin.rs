@@ -22,7 +22,7 @@ use tercet_replica::identity::{self, Resting};
 Examples:
   tercet rejoin --data-dir /var/lib/tercet/a1 --endpoint c1:7201
 
-Stop the node first, run this on its machine, and start the node again: it copies everything from the others. The old directory stays beside the
+Stop the node first, run this on its machine, and start the node again with --join: it copies everything from the others. The old directory stays beside the
 new one (a1.epoch-1). Keep it until `tercet salvage` has listed what only the city had acknowledged.")]
 pub(crate) struct RejoinArgs {
     /// The node's data directory
@@ -61,6 +61,12 @@ pub(crate) async fn rejoin(args: RejoinArgs) -> Result<(), Failure> {
         ));
     }
     let (node, own) = (&old.node, &old.epoch);
+    if own.epoch.number > epoch && own.standing != Standing::Fenced {
+        return refused(format!(
+            "{node} is in epoch {}, later than the cluster at the endpoint, {epoch}: if it is started, it fences that cluster",
+            own.epoch.number
+        ));
+    }
     if own.epoch.number >= epoch && own.standing != Standing::Fenced {
         return refused(format!(
             "{node} belongs to the cluster's present epoch, {epoch}: there is nothing to rejoin; if its disk is lost, `tercet member replace {node}`"
@@ -74,7 +80,7 @@ pub(crate) async fn rejoin(args: RejoinArgs) -> Result<(), Failure> {
     drop(change_all(&client, changes, |_, _| Ok(())).await?);
     let kept = identity::set_aside(&args.data_dir, own.epoch.number)?;
     dispose(&kept, args.discard)?;
-    print(&format!("start {node} now; `tercet failback` lets it vote when it has caught up"))
+    print(&format!("start {node} now, with --join; `tercet failback` lets it vote when it has caught up"))
 }
 
 /// Says where the old directory is, or deletes it.

@@ -102,7 +102,7 @@ pub(crate) async fn takeover(args: TakeoverArgs) -> Result<(), Failure> {
         json!({ "epoch": done.epoch, "record": hex(&done.record) }).to_string()
     } else if args.destroyed.is_empty() {
         format!(
-            "epoch {} has begun, and the node takes appends; what it acknowledges is on the survivors alone",
+            "epoch {} has begun, and the node takes appends; each receipt says which zones hold its entry",
             done.epoch
         )
     } else {
