@@ -45,7 +45,7 @@ def lose_the_city(cluster):
     for line in cluster.line.values():
         line.cut = {"to": True, "from": True}
     before = held()
-    wait_for("receipts without the remote site", lambda: held() > before + 100)
+    wait_for("receipts without the remote site", lambda: held() > before + 150)
     # A leader has a few proposals in flight. If its clients had filled them, it would keep the last entry in memory.
     writers["j"].stop()
     client = cluster["a1"].client
