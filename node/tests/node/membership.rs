@@ -431,7 +431,10 @@ async fn a_new_node_catches_up_while_the_cluster_works_at_full_load() {
     assert!(progress.is_sorted(), "it only grows: {progress:?}");
     let during = acknowledged.load(Ordering::Relaxed);
     assert!(during > before, "appends went on: {before}, {during}");
-    let members = change(&cluster, Change::Promote, "c2").await.expect("a voter, under load");
+    // A leader that was elected meanwhile refuses until it has heard the learner.
+    let members =
+        wait_for("a voter, under load", || async { change(&cluster, Change::Promote, "c2").await.ok() })
+            .await;
     assert_eq!(members.voters.len(), 6);
     // It votes for the remote zone, and leadership is not there to stay.
     wait_for("a leader in the city", || async { (!cluster.leader().await.starts_with('c')).then_some(()) })
