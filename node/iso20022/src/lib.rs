@@ -1,0 +1,5 @@
+//! The files that clearing reads and writes.
+
+pub mod message;
+pub mod read;
+pub mod write;
