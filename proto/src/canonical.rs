@@ -25,12 +25,15 @@
 //! entry_hash   = SHA-256(content || store part)                    chain(n) = SHA-256(chain(n-1) || entry_hash(n))
 //! ```
 
+mod clearing;
 mod creation;
 mod date;
+mod day;
 mod encode;
 mod extras;
 mod hash;
 mod lanes;
+pub mod merkle;
 mod reader;
 mod result;
 mod rules;
@@ -38,11 +41,13 @@ mod rules;
 mod tests;
 mod view;
 
+pub use clearing::{AmendmentView, SealView, SettlementView};
 pub use creation::{
     CREATION_MAGIC, CREATION_VERSION, CreationRecord, CurrencySpec, JournalRules, JournalSettings,
     check_journal_name,
 };
 pub use date::BusinessDate;
+pub use day::{DAY_MAGIC, DAY_VERSION, DayRecord, DayRow, Placed};
 pub use encode::{encode_entry, encode_stored_entry, hidden_accounts};
 pub use extras::{AccountLimit, AccountRuleView, BodyView, Extras, LinkView};
 pub use hash::{EntryHasher, HASH_BYTES, Hash, Sha256, StorePart, chain, sha256, store_part};

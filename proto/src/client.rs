@@ -18,6 +18,7 @@
 mod appender;
 mod attempt;
 mod backoff;
+mod days;
 mod error;
 mod listing;
 mod lookout;
@@ -36,6 +37,7 @@ use tonic::transport::Channel;
 
 pub use appender::Appender;
 pub use attempt::never_sent;
+pub use days::{Found, Progress, Statement};
 pub use error::ClientError;
 pub use listing::Listing;
 pub use options::ClientOptions;

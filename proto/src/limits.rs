@@ -79,6 +79,11 @@ pub const READ_MESSAGE_BYTES: usize = 120 * 1024;
 /// Longest page token, in bytes.
 pub const MAX_PAGE_TOKEN_BYTES: usize = 256;
 
+/// Most references of one look-up.
+pub const MAX_FIND_REFERENCES: usize = 1_000;
+/// How many business dates a look-up searches if it names no first one.
+pub const DEFAULT_FIND_DATES: usize = 30;
+
 /// Journals per page when `page_size` is 0.
 pub const DEFAULT_JOURNAL_PAGE: u32 = 100;
 /// Most journals per page.

@@ -271,6 +271,27 @@ reasons! {
         "The call's deadline passed before it had an answer; what it asked for may have been carried out.";
     StreamAborted "STREAM_ABORTED" Aborted Definite SameRequest
         "An earlier request of this `AppendStream` has an unknown outcome, so this one was not proposed; send both again, in their order, on a new stream.";
+
+    SessionOpen "SESSION_OPEN" FailedPrecondition Definite AfterFixing
+        "The session that the entry would settle is not closed.";
+    NotPrepared "NOT_PREPARED" FailedPrecondition Definite AfterFixing
+        "A settlement cannot be FINAL before it is PREPARED.";
+    SettledAlready "SETTLED_ALREADY" FailedPrecondition Definite Never
+        "The session is settled in this currency; metadata `seq` and `reference` say by what.";
+    SettlementMismatch "SETTLEMENT_MISMATCH" FailedPrecondition Definite AfterFixing
+        "The request does not cancel each participant's position exactly, or has postings to other accounts than POSITION and SETTLEMENT ones.";
+    CurrencyConflict "CURRENCY_CONFLICT" FailedPrecondition Definite AfterFixing
+        "The currency is known with other digits, or the journal has 16 currencies.";
+    DayOpen "DAY_OPEN" FailedPrecondition Definite AfterFixing
+        "The business date is not frozen: it is not cut off, or its late session is open.";
+    DayNotFound "DAY_NOT_FOUND" NotFound Definite AfterFixing
+        "The journal has not had this business date.";
+    DayNotReady "DAY_NOT_READY" Unavailable Definite SameRequest
+        "The asked node is building a day file; metadata `date`, `seq` and `head_seq` say how far it is.";
+    DayMismatch "DAY_MISMATCH" FailedPrecondition Definite AfterFixing
+        "The seal has another hash than the leader computes for the date.";
+    SealConflict "SEAL_CONFLICT" FailedPrecondition Definite AfterFixing
+        "The seal does not follow the journal's last one: the date is sealed already, or an earlier one is not.";
 }
 
 impl Reason {

@@ -76,6 +76,10 @@ mutants! {
     StreamUnordered "stream-unordered": "the requests of a stream to one journal are carried out side by side",
     UnknownOvertaken "unknown-overtaken": "a stream goes on with later requests after an unknown outcome",
     HeldForgotten "held-forgotten": "a cut-off forgets what holds reserve that have not expired",
+    SettlementCounted "settlement-counted": "the postings of a settlement count in the positions of the open session",
+    SettledTwice "settled-twice": "a session that is settled can be settled again",
+    CreditCarried "credit-carried": "under session caps, a credit of one session covers debits of another",
+    SealUnchained "seal-unchained": "a seal need not follow the last one",
 }
 
 #[cfg(feature = "mutants")]

@@ -41,6 +41,18 @@ pub struct CurrencySpec {
 }
 
 impl CurrencySpec {
+    /// A currency with the digits that ISO 4217 gives it. None: it has no minor unit there, or is none.
+    #[must_use]
+    pub fn of_iso(code: &str) -> Option<Self> {
+        Some(Self { code: currency_code(code.as_bytes())?, digits: digits_of(code, None).ok()? })
+    }
+
+    /// Converts it into a message.
+    #[must_use]
+    pub fn to_proto(&self) -> v1::Currency {
+        v1::Currency { code: self.code_text(), digits: Some(self.digits.into()) }
+    }
+
     /// The code as text.
     #[must_use]
     pub fn code_text(&self) -> String {

@@ -6,6 +6,9 @@
 use std::fmt;
 
 use super::CanonicalError;
+use crate::reason::Reason;
+use crate::refusal::Refusal;
+use crate::text::quote;
 
 /// An accounting day.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -29,6 +32,17 @@ impl BusinessDate {
             }
         }
         Self::from_number(number).ok()
+    }
+
+    /// Parses a field of a request.
+    ///
+    /// # Errors
+    /// BUSINESS_DATE_INVALID.
+    pub fn of_field(field: &str, text: &str) -> Result<Self, Refusal> {
+        Self::parse(text).ok_or_else(|| {
+            let message = format!("{} is not a calendar date written YYYY-MM-DD", quote(text));
+            Refusal::new(Reason::BusinessDateInvalid, field, message)
+        })
     }
 
     /// Converts the number `yyyymmdd`.

@@ -55,7 +55,7 @@ fn write_entry(
 ) -> Result<(), Refusal> {
     let (kind, shape) = check_kind(entry.kind)?;
     check_key(&entry.key)?;
-    let date = check_date(&entry.business_date)?;
+    let date = BusinessDate::of_field("business_date", &entry.business_date)?;
     check_posting_count(kind, shape, entry.postings.len())?;
     if entry.payload.len() > MAX_PAYLOAD_BYTES {
         let message = format!("{} bytes are more than {MAX_PAYLOAD_BYTES}", entry.payload.len());
@@ -89,17 +89,8 @@ fn check_kind(kind: i32) -> Result<(Kind, Shape), Refusal> {
     let Ok(kind) = Kind::try_from(kind) else {
         return Err(Refusal::new(Reason::KindInvalid, "kind", format!("{kind} is no kind of entry")));
     };
-    match Shape::of(kind) {
-        Some(shape) => Ok((kind, shape)),
-        None if kind == Kind::Unspecified => {
-            Err(Refusal::new(Reason::KindInvalid, "kind", "a kind is needed, like PAYMENT"))
-        }
-        None => Err(Refusal::new(
-            Reason::KindUnimplemented,
-            "kind",
-            format!("{} entries are not taken by this version", kind.as_str_name()),
-        )),
-    }
+    let shape = Shape::of(kind).map(|shape| (kind, shape));
+    shape.ok_or_else(|| Refusal::new(Reason::KindInvalid, "kind", "a kind is needed, like PAYMENT"))
 }
 
 fn check_key(key: &str) -> Result<(), Refusal> {
@@ -109,19 +100,9 @@ fn check_key(key: &str) -> Result<(), Refusal> {
     Err(Refusal::new(Reason::KeyInvalid, "key", name_fault(key, MAX_KEY_BYTES)))
 }
 
-fn check_date(text: &str) -> Result<BusinessDate, Refusal> {
-    BusinessDate::parse(text).ok_or_else(|| {
-        Refusal::new(
-            Reason::BusinessDateInvalid,
-            "business_date",
-            format!("{} is not a calendar date written YYYY-MM-DD", quote(text)),
-        )
-    })
-}
-
 fn check_posting_count(kind: Kind, shape: Shape, count: usize) -> Result<(), Refusal> {
     let fault = match shape.has_postings {
-        false if count == 0 => return Ok(()),
+        _ if count == 0 && shape.may_be_empty => return Ok(()),
         false => format!("a {} has no postings, this one has {count}", kind.as_str_name()),
         true if (MIN_POSTINGS..=MAX_POSTINGS).contains(&count) => return Ok(()),
         true => format!("{count} postings; {MIN_POSTINGS} to {MAX_POSTINGS} are needed"),

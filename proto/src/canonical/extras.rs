@@ -12,9 +12,11 @@
 //!              limits u8 count, each: currency 3 bytes, u8 (bits: 1 floor, 2 ceiling), i64 for each of them
 //!   CUTOFF     closing u32, next u32, session u32
 //!   SESSION    number u32
+//!   SETTLEMENT, DAY_SEAL, AMENDMENT: clearing.rs
 //! ```
 
-use super::rules::{currency_code, is_name, is_new_account, name_fault};
+use super::clearing::{AmendmentView, SealView, SettlementView};
+use super::rules::{currency_code, is_name, is_new_account, name_fault, put_short_text};
 use super::{BusinessDate, CanonicalError, HASH_BYTES, Hash, Reader};
 use crate::limits::{MAX_ACCOUNT_BYTES, MAX_CURRENCIES, MAX_KEY_BYTES, MAX_PARTICIPANT_BYTES};
 use crate::reason::Reason;
@@ -38,6 +40,8 @@ const CEILING: u8 = 2;
 pub(super) struct Shape {
     /// Whether they have postings.
     pub(super) has_postings: bool,
+    /// Whether they may have none.
+    pub(super) may_be_empty: bool,
     /// The relations that their link may have. Empty: they have no link.
     links: &'static [Relation],
     may_expire: bool,
@@ -45,19 +49,22 @@ pub(super) struct Shape {
 }
 
 impl Shape {
-    /// None: entries of this kind are not taken yet.
+    /// None: it is no kind.
     pub(super) const fn of(kind: Kind) -> Option<Self> {
-        let plain = Self { has_postings: true, links: &[], may_expire: false, has_body: false };
-        let control = Self { has_postings: false, has_body: true, ..plain };
+        let plain =
+            Self { has_postings: true, may_be_empty: false, links: &[], may_expire: false, has_body: false };
+        let empty = Self { has_postings: false, may_be_empty: true, ..plain };
+        let control = Self { has_body: true, ..empty };
         Some(match kind {
             Kind::Payment | Kind::Adjustment => plain,
-            Kind::Note => Self { has_postings: false, ..plain },
+            Kind::Note => empty,
             Kind::Reversal => Self { links: &[Relation::Reverses, Relation::Returns], ..plain },
             Kind::Hold => Self { may_expire: true, ..plain },
             Kind::Post => Self { links: &[Relation::Posts], ..plain },
-            Kind::Void => Self { has_postings: false, links: &[Relation::Voids], ..plain },
-            Kind::Account | Kind::Cutoff | Kind::Session => control,
-            Kind::Unspecified | Kind::Settlement | Kind::DaySeal => return None,
+            Kind::Void => Self { links: &[Relation::Voids], ..empty },
+            Kind::Account | Kind::Cutoff | Kind::Session | Kind::DaySeal | Kind::Amendment => control,
+            Kind::Settlement => Self { has_postings: true, ..control },
+            Kind::Unspecified => return None,
         })
     }
 
@@ -131,6 +138,12 @@ pub enum BodyView<'a> {
     },
     /// Of a SESSION entry: the number of the session that ends.
     Session(u32),
+    /// Of a SETTLEMENT entry.
+    Settlement(SettlementView<'a>),
+    /// Of a DAY_SEAL entry.
+    DaySeal(SealView),
+    /// Of an AMENDMENT entry.
+    Amendment(AmendmentView<'a>),
 }
 
 /// All of them.
@@ -203,10 +216,7 @@ impl<'a> Extras<'a> {
 
     /// Writes them into the message that a client would send.
     pub(super) fn to_proto(self, entry: &mut v1::Entry) {
-        entry.link = self.link.map(|link| {
-            let content_hash = bytes::Bytes::copy_from_slice(&link.content_hash);
-            Box::new(v1::Link { relation: link.relation.into(), key: link.key.to_owned(), content_hash })
-        });
+        entry.link = self.link.map(|link| Box::new(link.to_proto()));
         entry.expires_on = self.expires_on.map(|date| date.to_string()).unwrap_or_default();
         entry.body = self.body.map(|body| match body {
             BodyView::Account(rule) => Body::Account(Box::new(rule.to_proto())),
@@ -216,11 +226,19 @@ impl<'a> Extras<'a> {
                 session,
             })),
             BodyView::Session(number) => Body::Session(Box::new(v1::SessionClose { number })),
+            BodyView::Settlement(settlement) => Body::Settlement(Box::new(settlement.to_proto())),
+            BodyView::DaySeal(seal) => Body::DaySeal(Box::new(seal.to_proto())),
+            BodyView::Amendment(amendment) => Body::Amendment(Box::new(amendment.to_proto())),
         });
     }
 }
 
 impl<'a> LinkView<'a> {
+    pub(super) fn to_proto(self) -> v1::Link {
+        let content_hash = bytes::Bytes::copy_from_slice(&self.content_hash);
+        v1::Link { relation: self.relation.into(), key: self.key.to_owned(), content_hash }
+    }
+
     fn read(reader: &mut Reader<'a>) -> Result<Self, CanonicalError> {
         const INVALID: CanonicalError = CanonicalError::Invalid { what: "link" };
         let relation = Relation::try_from(i32::from(reader.u8("link")?)).map_err(|_| INVALID)?;
@@ -250,6 +268,9 @@ impl<'a> BodyView<'a> {
                 }
                 Ok(Self::Cutoff { closing, next, session })
             }
+            Kind::Settlement => SettlementView::read(reader).map(Self::Settlement),
+            Kind::DaySeal => SealView::read(reader).map(Self::DaySeal),
+            Kind::Amendment => AmendmentView::read(reader).map(Self::Amendment),
             _ => Err(INVALID),
         }
     }
@@ -357,7 +378,7 @@ pub(super) fn write_extras(
         flags |= BODY;
         let length_at = out.len();
         out.extend_from_slice(&[0; 2]);
-        write_body(body, date, out)?;
+        write_body(body, (date, &entry.postings), out)?;
         let length = u16::try_from(out.len() - length_at - 2).unwrap_or(0);
         out[length_at..length_at + 2].copy_from_slice(&length.to_le_bytes());
     }
@@ -421,6 +442,9 @@ fn check_body(entry: &v1::Entry, kind: Kind, shape: Shape) -> Result<Option<&Bod
         Some(Body::Account(_)) => ("account", Kind::Account),
         Some(Body::Cutoff(_)) => ("cutoff", Kind::Cutoff),
         Some(Body::Session(_)) => ("session", Kind::Session),
+        Some(Body::Settlement(_)) => ("settlement", Kind::Settlement),
+        Some(Body::DaySeal(_)) => ("day_seal", Kind::DaySeal),
+        Some(Body::Amendment(_)) => ("amendment", Kind::Amendment),
     };
     if entry.body.is_some() && needed == kind {
         return Ok(entry.body.as_ref());
@@ -433,17 +457,19 @@ fn check_body(entry: &v1::Entry, kind: Kind, shape: Shape) -> Result<Option<&Bod
     Err(Refusal::new(Reason::KindInvalid, "kind", message))
 }
 
-fn write_body(body: &Body, date: BusinessDate, out: &mut Vec<u8>) -> Result<(), Refusal> {
+fn write_body(
+    body: &Body,
+    (date, postings): (BusinessDate, &[v1::Posting]),
+    out: &mut Vec<u8>,
+) -> Result<(), Refusal> {
     match body {
+        Body::Settlement(settlement) => SettlementView::write(settlement, postings, out),
+        Body::DaySeal(seal) => SealView::write(seal, out),
+        Body::Amendment(amendment) => AmendmentView::write(amendment, out),
         Body::Account(rule) => write_rule(rule, out),
         Body::Cutoff(cutoff) => {
-            let parse = |field: &str, text: &str| {
-                let message = format!("{} is not a calendar date written YYYY-MM-DD", quote(text));
-                BusinessDate::parse(text)
-                    .ok_or_else(|| Refusal::new(Reason::BusinessDateInvalid, field, message))
-            };
-            let closing = parse("cutoff.closing", &cutoff.closing)?;
-            let next = parse("cutoff.next", &cutoff.next)?;
+            let closing = BusinessDate::of_field("cutoff.closing", &cutoff.closing)?;
+            let next = BusinessDate::of_field("cutoff.next", &cutoff.next)?;
             if closing != date {
                 let message = format!("{closing} is not the entry's business date, {date}");
                 return Err(Refusal::new(Reason::BusinessDateInvalid, "cutoff.closing", message));
@@ -512,10 +538,4 @@ fn write_rule(rule: &v1::AccountRule, out: &mut Vec<u8>) -> Result<(), Refusal> 
         AccountLimit { currency, floor: limit.floor, ceiling: limit.ceiling }.encode(out);
     }
     Ok(())
-}
-
-/// Writes a text that was checked to have at most 255 bytes.
-fn put_short_text(out: &mut Vec<u8>, text: &str) {
-    out.push(u8::try_from(text.len()).unwrap_or(0));
-    out.extend_from_slice(text.as_bytes());
 }

@@ -131,7 +131,9 @@ impl EntryHasher {
         sha256(&self.0)
     }
 
-    pub(super) fn into_content(self) -> Vec<u8> {
+    /// The content.
+    #[must_use]
+    pub fn into_content(self) -> Vec<u8> {
         self.0
     }
 }

@@ -75,6 +75,12 @@ pub(super) fn is_reference(tag: u8, text: &str) -> bool {
     }
 }
 
+/// Writes a text that was checked to have at most 255 bytes.
+pub(super) fn put_short_text(out: &mut Vec<u8>, text: &str) {
+    out.push(u8::try_from(text.len()).unwrap_or(0));
+    out.extend_from_slice(text.as_bytes());
+}
+
 /// `xxxxxxxx-xxxx-4xxx-yxxx-xxxxxxxxxxxx`, lower-case, y one of 8, 9, a, b.
 fn is_uuid_v4(text: &str) -> bool {
     text.len() == UETR_BYTES

@@ -3,7 +3,7 @@
 //! Invariant: an [`EntryView`] exists only for bytes that obey every rule of the client part except the balance of debits and
 //! credits, so its accessors cannot fail; parsing never panics, whatever the bytes.
 
-use super::extras::{Extras, Shape};
+use super::extras::{BodyView, Extras, Shape};
 use super::rules::{TAG_UETR, currency_code, is_name, is_reference, spells_name};
 use super::{BusinessDate, CanonicalError, ENTRY_VERSION, EntryHasher, HASH_BYTES, Reader};
 use crate::limits::{
@@ -102,7 +102,20 @@ impl<'a> EntryView<'a> {
         let payload = &[];
         let view =
             Self { client, key, kind, business_date, posting_count, postings, references, extras, payload };
+        if kind == Kind::Settlement {
+            view.check_settlement()?;
+        }
         Ok((view, payload_bytes, reader.rest()))
+    }
+
+    #[cold]
+    fn check_settlement(&self) -> Result<(), CanonicalError> {
+        match self.extras().body {
+            Some(BodyView::Settlement(body)) if self.postings().all(|one| body.allows(&one.currency)) => {
+                Ok(())
+            }
+            _ => Err(CanonicalError::Invalid { what: "settlement" }),
+        }
     }
 
     /// The whole client part.
@@ -171,9 +184,8 @@ impl<'a> EntryView<'a> {
         &self.client[..self.client.len().saturating_sub(self.payload.len())]
     }
 
-    /// Converts it into the message that a client would send. Without any reference, `references` is absent.
-    #[must_use]
-    pub fn to_proto(&self) -> v1::Entry {
+    /// Its references as a message. None: it has none.
+    pub(super) fn references_to_proto(&self) -> Option<v1::References> {
         let mut references = v1::References::default();
         let mut any = false;
         for reference in self.references() {
@@ -188,12 +200,18 @@ impl<'a> EntryView<'a> {
                 _ => references.uetr = text,
             }
         }
+        any.then_some(references)
+    }
+
+    /// Converts it into the message that a client would send. Without any reference, `references` is absent.
+    #[must_use]
+    pub fn to_proto(&self) -> v1::Entry {
         let mut entry = v1::Entry {
             key: self.key.to_owned(),
             kind: self.kind.into(),
             business_date: self.business_date.to_string(),
             postings: self.postings().map(|posting| posting.to_proto()).collect(),
-            references: any.then_some(references),
+            references: self.references_to_proto(),
             payload: bytes::Bytes::copy_from_slice(self.payload),
             ..v1::Entry::default()
         };
@@ -203,9 +221,9 @@ impl<'a> EntryView<'a> {
 }
 
 fn check_posting_count(shape: Shape, count: u8) -> Result<(), CanonicalError> {
-    let fits = match shape.has_postings {
-        false => count == 0,
-        true => (MIN_POSTINGS..=MAX_POSTINGS).contains(&usize::from(count)),
+    let fits = match count {
+        0 => shape.may_be_empty,
+        _ => shape.has_postings && (MIN_POSTINGS..=MAX_POSTINGS).contains(&usize::from(count)),
     };
     if fits { Ok(()) } else { Err(CanonicalError::Invalid { what: "postings" }) }
 }

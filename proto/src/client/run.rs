@@ -13,7 +13,7 @@ use super::backoff::Backoff;
 use super::router::Prefer;
 use super::{APPROVAL_METADATA, APPROVAL_USE_METADATA, Client, ClientError, EPOCH_METADATA, admin};
 use crate::limits::time_for;
-use crate::reason::Outcome;
+use crate::reason::{Outcome, Reason};
 use crate::refusal::Refusal;
 use crate::v1;
 
@@ -91,7 +91,8 @@ impl Account {
                 if writes && refusal.reason.outcome() == Outcome::Unknown {
                     self.lost = true;
                 }
-                if attempt::may_change(refusal.reason) {
+                // A reader waits for a day file as long as that takes, and shows the progress.
+                if attempt::may_change(refusal.reason) && (writes || refusal.reason != Reason::DayNotReady) {
                     self.last_refusal = Some(refusal);
                     return None;
                 }
@@ -290,7 +291,8 @@ impl Client {
                 false
             }
             Failure::Refused(refusal, hint) => {
-                if attempt::may_change(refusal.reason) {
+                // Another node would only begin the same work.
+                if attempt::may_change(refusal.reason) && refusal.reason != Reason::DayNotReady {
                     router.pass_on(endpoint);
                 }
                 let jump = router.answered(endpoint, call.journal, hint, now);

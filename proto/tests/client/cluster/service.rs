@@ -317,6 +317,37 @@ impl v1::ledger_server::Ledger for Node {
         Err(not_served())
     }
 
+    type StreamBalancesStream = Answers<v1::GetBalancesResponse>;
+
+    async fn stream_balances(
+        &self,
+        _: Request<v1::StreamBalancesRequest>,
+    ) -> Result<Response<Self::StreamBalancesStream>, Status> {
+        Err(not_served())
+    }
+
+    type GetStatementStream = Answers<v1::GetStatementResponse>;
+
+    async fn get_statement(
+        &self,
+        _: Request<v1::GetStatementRequest>,
+    ) -> Result<Response<Self::GetStatementStream>, Status> {
+        Err(not_served())
+    }
+
+    type FindEntriesStream = Answers<v1::FindEntriesResponse>;
+
+    async fn find_entries(
+        &self,
+        _: Request<v1::FindEntriesRequest>,
+    ) -> Result<Response<Self::FindEntriesStream>, Status> {
+        Err(not_served())
+    }
+
+    async fn get_day(&self, _: Request<v1::GetDayRequest>) -> Result<Response<v1::GetDayResponse>, Status> {
+        Err(not_served())
+    }
+
     async fn get_positions(
         &self,
         _: Request<v1::GetPositionsRequest>,
