@@ -42,7 +42,7 @@ pub enum Role {
     Reader,
     /// Appends to its journals.
     Writer,
-    /// Makes its journals, declares their accounts, ends their sessions and dates, and reads and appends.
+    /// Makes its journals, declares their accounts, ends, settles and seals their sessions and dates, amends them, and reads and appends.
     ClearingOperator,
     /// Members, leadership, policies, drills, takeovers.
     Operator,
@@ -63,7 +63,7 @@ pub enum Act {
     Read,
     /// Appends to a journal.
     Append,
-    /// Declares accounts, sets their limits, and ends sessions and business dates.
+    /// Declares accounts, sets their limits, ends sessions and business dates, settles, seals and amends.
     Clear,
     /// Makes a journal.
     Create,

@@ -15,6 +15,9 @@
 //! | `booking` | what an entry does to its journal, judged, carried out and taken back |
 //! | `journal`, `catalog` | the state: journals, and what only group 0 keeps |
 //! | `accounts`, `balances`, `holds`, `reversals`, `days` | the parts of a journal |
+//! | `clearing` | applies entries of level 2: `settlements`, `seals`, and amendments of the `options` |
+//! | `fates` | how holds have ended |
+//! | `day_builder`, `day_file` | a frozen business date, computed from its entries and never by applying |
 //! | `keys`, `table`, `filter` | the known idempotency keys |
 //! | `names`, `odd_names`, `lookalikes` | the names of an entry; the known ones that are not plain; a leader's check for names that look like others |
 //! | `policies` | the operators' settings for class `geo` |
@@ -34,8 +37,12 @@ mod balances;
 mod booking;
 mod catalog;
 mod checkpoint;
+mod clearing;
 mod command;
+mod day_builder;
+mod day_file;
 mod days;
+mod fates;
 mod filter;
 mod hashing;
 mod holds;
@@ -47,10 +54,13 @@ mod marks;
 mod names;
 mod odd_names;
 mod operations;
+mod options;
 mod policies;
 mod regime;
 mod reversals;
 mod runs;
+mod seals;
+mod settlements;
 mod store;
 mod table;
 mod tally;
@@ -62,6 +72,7 @@ mod unplaced;
 use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use tercet_proto::canonical::{CreationRecord, EntryResult, Hash, HashedEntry, JournalSettings};
 use tercet_proto::reason::Reason;
@@ -72,21 +83,24 @@ use tercet_proto::v1::HashAlgorithm;
 pub use access::AccessText;
 pub use accounts::Account;
 pub use append::EntryOutcome;
-pub use balances::{BalancePage, BalanceRow, Totals};
+pub use balances::{BalancePage, BalanceRow, BalanceSnapshot, SnapshotPage, Totals};
 pub use checkpoint::Checkpoint;
 pub use command::{
     AppendView, Command, CommandView, Commands, Entries, PROPOSAL_VERSION, PreparedCommand, ProposalBuilder,
     ProposalHeader, ProposalView,
 };
+pub use day_builder::DayBuilder;
+pub use day_file::{BLOCK_ENTRIES, DayBlock, DayHeader, DayPage, DaySummary, Part, Term};
 pub use days::{Booking, PositionRow, Session, SessionRecord};
 pub use journal::{Head, JOURNALS_AT_ONCE, Journal};
 pub use lookalikes::{NamesInFlight, Screened};
-pub use marks::{Mark, MarkEntries, Passed, StoredView, entries_of};
+pub use marks::{Mark, MarkEntries, Passed, StoredView, Unhashed, entries_of};
 pub use names::{Name, NameKind, names_of};
 pub use operations::{Operation, Operations, Preference};
 pub use policies::{Policies, Ruling};
 pub use regime::{Degraded, RegimeState, budget_spent, budget_too_small};
 pub use reversals::Undone;
+pub use seals::Seal;
 pub use store::{IndexFault, KeyIndex, LedgerError, Pair};
 pub use turn::CheckpointTurn;
 
@@ -212,6 +226,10 @@ pub struct Ledger {
     checkpointed_entries: u64,
     /// Whether an error has left the state half-applied.
     failed: bool,
+    /// Whether checkpoints store the fates of holds. It is this replica's own matter, like the next.
+    keeps_fates: AtomicBool,
+    /// How many DAY_SEAL entries were applied since this state was made or restored.
+    seals_applied: u64,
 }
 
 /// The effect of a proposal on one journal so far.
@@ -260,6 +278,8 @@ impl Ledger {
             checkpointed: None,
             checkpointed_entries: 0,
             failed: false,
+            keeps_fates: AtomicBool::new(false),
+            seals_applied: 0,
         }
     }
 
@@ -381,9 +401,10 @@ impl Ledger {
         journal.balances.begin((log_index, shown_from), journal.days.dates());
         let others = self.accounts - journal.account_count();
         journal.limit_accounts(others);
-        let balances_before = journal.balances.len();
+        let (balances_before, last_seal) = (journal.balances.len(), journal.last_sealed());
         let applied = append::append(journal, &mut self.keys, (append, entries), (log_index, now_us), admit)?;
         self.accounts = others + journal.account_count();
+        self.seals_applied += u64::from(journal.last_sealed() != last_seal);
         let declined = match applied {
             Ok(appended) => {
                 self.odd_names.note_append(journal, entries, &appended.entries, balances_before);
@@ -542,7 +563,7 @@ impl Ledger {
 
     fn create_journal(&mut self, log_index: u64, settings: JournalSettings, plain_names: bool) -> Outcome {
         if let Some(journal) = self.journal(&settings.name) {
-            let names = (journal.plain_names != plain_names).then_some("plain_names");
+            let names = (journal.options.plain_names != plain_names).then_some("plain_names");
             return match different_setting(journal.settings(), &settings).or(names) {
                 None => Outcome::JournalExisted { journal: journal.name.clone() },
                 Some(field) => {
@@ -561,7 +582,8 @@ impl Ledger {
             group: self.group,
             created_at_us: self.recorded_at_us,
         };
-        let journal = Journal { plain_names, ..Journal::create(id, creation, log_index) };
+        let mut journal = Journal::create(id, creation, log_index);
+        journal.options.plain_names = plain_names;
         self.tally.head(id, journal.head.seq, &journal.head.chain_hash, 0);
         let journal = self.add_journal(journal);
         Outcome::JournalCreated { journal }
@@ -801,8 +823,11 @@ impl Ledger {
     /// The level that this group's content needs.
     #[must_use]
     pub fn needed_level(&self) -> u16 {
-        let has_plain_names = self.journals.iter().any(|journal| journal.plain_names);
-        if has_plain_names { crate::level::PLAIN_NAMES } else { crate::level::FIRST }
+        self.journals
+            .iter()
+            .map(|journal| journal.options.needed_level())
+            .max()
+            .unwrap_or(crate::level::FIRST)
     }
 
     /// Group 0: the data directory that a node id is bound to, with its last known start.

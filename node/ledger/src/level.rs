@@ -9,3 +9,6 @@ pub const FIRST: u16 = 1;
 
 /// The level that a journal with plain names needs.
 pub const PLAIN_NAMES: u16 = 2;
+
+/// The level that settlements, seals and amendments need, and the reads that come with them.
+pub const SETTLEMENT: u16 = 2;

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::Bound;
 use std::sync::Arc;
 
-use tercet_proto::canonical::{AccountLimit, AccountRuleView, JournalSettings, Reader, Refused};
+use tercet_proto::canonical::{AccountLimit, AccountRuleView, CurrencySpec, Reader, Refused};
 use tercet_proto::limits::MAX_PARTICIPANTS;
 use tercet_proto::reason::Reason;
 use tercet_proto::text::quote;
@@ -51,6 +51,10 @@ impl Account {
     /// Changes what restricts its balance in a currency, but not what is held there.
     pub(super) fn renew(&self, terms: &mut Terms, currency: [u8; 3]) {
         self.apply(terms, self.limits.iter().find(|limit| limit.currency == currency));
+    }
+
+    pub(super) const fn role(&self) -> Role {
+        self.role
     }
 
     /// Whether it is closed.
@@ -135,10 +139,10 @@ impl Accounts {
     pub(super) fn declare(
         &mut self,
         rule: &AccountRuleView<'_>,
-        settings: &JournalSettings,
+        currencies: &[CurrencySpec],
         (seq, is_counted): (u64, bool),
     ) -> Result<Account, Refused> {
-        if rule.limits().any(|limit| !settings.has_currency(limit.currency)) {
+        if rule.limits().any(|limit| currencies.iter().all(|known| known.code != limit.currency)) {
             return Err(Refused::new(Reason::CurrencyUnknown));
         }
         if rule.role == Role::Unspecified && !self.by_name.contains_key(rule.account) {

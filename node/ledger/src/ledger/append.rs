@@ -11,6 +11,7 @@ use tercet_proto::v1::entry::Kind;
 use tercet_storage::mutants::Mutant;
 
 use super::booking::{Effects, Target};
+use super::clearing::Pending;
 use super::command::AppendView;
 use super::days::Booking;
 use super::journal::Journal;
@@ -109,10 +110,11 @@ pub(super) fn append(
     let mark = keys.mark();
     let mut attempt = Attempt::new(journal, keys, view, recorded_at_us);
     attempt.take_all(entries)?;
-    let Attempt { effects, conflicts, declined, refused, outcomes, skipped, seq, .. } = attempt;
+    let Attempt { effects, pending, conflicts, declined, refused, outcomes, skipped, seq, .. } = attempt;
     let (new, known) = ((outcomes.len() - skipped.len()) as u64, skipped.len() as u64);
     let declined =
         if conflicts.is_empty() { declined } else { Some(Declined::Refused(conflict_refusal(&conflicts))) };
+    let declined = declined.or_else(|| pending.check().err().map(Declined::Refused));
     let declined = declined.or_else(|| admit(journal, &effects, new).err().map(Declined::Refused));
     if let Some(declined) = declined {
         keys.forget(mark);
@@ -127,6 +129,7 @@ pub(super) fn append(
     );
     keys.keep(mark);
     journal.settle(effects, log_index);
+    pending.carry_out(journal, log_index);
     if new > 0 {
         journal.head.seq = seq;
         journal.dirty = true;
@@ -145,6 +148,7 @@ struct Attempt<'a, 'p> {
     /// The sequence number of the newest entry so far.
     seq: u64,
     effects: Effects,
+    pending: Pending,
     refused: Vec<(u64, EntryResult)>,
     outcomes: Vec<EntryOutcome>,
     skipped: Vec<u32>,
@@ -168,6 +172,7 @@ impl<'a, 'p> Attempt<'a, 'p> {
             seq: journal.head.seq,
             witnesses: view.witnesses().collect(),
             effects: Effects::new(journal, expected),
+            pending: Pending::default(),
             journal,
             keys,
             outcomes: Vec::with_capacity(expected),
@@ -262,6 +267,10 @@ impl<'a, 'p> Attempt<'a, 'p> {
             // Nothing of the request will stay.
             return Ok((open, EntryResult::BOOKED));
         }
+        if entry.kind().needs_level_two() {
+            self.book_level_two(number, entry)?;
+            return Ok((open, EntryResult::BOOKED));
+        }
         let target = match self.target(number, entry)? {
             Found::Target(target) => target,
             Found::Unwitnessed => {
@@ -289,6 +298,18 @@ impl<'a, 'p> Attempt<'a, 'p> {
                 Ok((open, EntryResult::BOOKED))
             }
         }
+    }
+
+    /// These kinds are never recorded as refused.
+    #[cold]
+    fn book_level_two(&mut self, number: usize, entry: &EntryView<'p>) -> Result<(), LedgerError> {
+        let judged =
+            self.pending.judge(self.journal, self.keys.index(), (self.seq, self.recorded_at_us), entry)?;
+        let book = |()| self.journal.book_accepted(entry, &mut self.effects).map_err(Refused::refusal);
+        if let Err(refusal) = judged.and_then(book) {
+            self.declined = Some(Declined::Refused(refusal.within(&format!("entries[{number}]"))));
+        }
+        Ok(())
     }
 
     /// The entry that this one's link leads to. The key says whether it exists, and the witness what it is: the log is never read here.

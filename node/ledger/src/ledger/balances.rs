@@ -5,6 +5,8 @@
 //! comparison more than without any.
 
 mod before;
+mod caps;
+mod snapshot;
 mod terms;
 
 use std::collections::BTreeMap;
@@ -15,9 +17,12 @@ use tercet_proto::reason::Reason;
 use tercet_proto::v1::account_rule::Status;
 
 use self::before::{Before, Dates, put_before, read_before};
+use self::caps::Caps;
+use self::snapshot::Snapshots;
+pub use self::snapshot::{BalanceSnapshot, SnapshotPage};
 pub use self::terms::Totals;
 pub(super) use self::terms::{Line, Terms};
-use self::terms::{add, beyond, subtract};
+use self::terms::{State, add, beyond, subtract};
 use super::table::{ByteTable, Seed};
 use super::unplaced::Unplaced;
 
@@ -79,6 +84,8 @@ pub(super) struct Balances {
     /// Log index of the proposal that is being applied, and the business dates before it.
     log_index: u64,
     dates: Dates,
+    caps: Caps,
+    snapshots: Snapshots,
 }
 
 /// A state of the balances that changes can be taken back to.
@@ -105,6 +112,8 @@ impl Balances {
             unplaced: keeps_unplaced.then(Unplaced::default),
             log_index: 0,
             dates: [date; 2],
+            caps: Caps::default(),
+            snapshots: Snapshots::default(),
         }
     }
 
@@ -194,6 +203,7 @@ impl Balances {
 
     /// The same to change it.
     pub(super) fn terms_mut(&mut self, balance: u32) -> &mut Terms {
+        self.save_for_snapshots(balance);
         self.table.value_mut(balance as usize).terms.get_or_insert_default()
     }
 
@@ -224,12 +234,12 @@ impl Balances {
     }
 
     /// Checks the limits against the net of an entry, booked or only held. Returns the first posting whose account would move beyond its
-    /// limit. An account that is beyond it already may move back.
+    /// limit. An account that is beyond it already may move back. `session` is where the entry lies.
     pub(super) fn refused_by_limit(
         &mut self,
         lines: &[Line],
         is_hold: bool,
-        date: BusinessDate,
+        (date, session): (BusinessDate, u32),
     ) -> Option<Refused> {
         for line in lines {
             let terms = self.table.value_mut(line.balance as usize).terms.as_mut();
@@ -245,7 +255,9 @@ impl Balances {
             };
             // The first posting to an account stands for all of them.
             let change = std::mem::take(&mut terms.pending);
-            let short_by = beyond(terms, (slot.totals, change), is_hold, date);
+            let sums = (slot.totals, change);
+            let over_cap = self.caps.beyond((line.balance, terms), sums, is_hold, (date, session));
+            let short_by = beyond(terms, sums, is_hold, date).max(over_cap);
             if let Some(short_by) = short_by.filter(|_| refused.is_none()) {
                 refused = Some(Refused::at(Reason::LimitExceeded, at).with(short_by));
             }
@@ -296,6 +308,7 @@ impl Balances {
     /// A balance that is about to change.
     #[inline]
     fn touch(&mut self, balance: u32) -> &mut Slot {
+        self.save_for_snapshots(balance);
         let slot = self.table.value_mut(balance as usize);
         if slot.checkpoint != self.checkpoint {
             if slot.checkpoint != TAKEN {
@@ -309,7 +322,8 @@ impl Balances {
             let now = self.log_index as u32;
             if slot.noted != now {
                 slot.noted = now;
-                unplaced.note(self.log_index, balance, Before::new(slot, self.dates));
+                let spendable = self.caps.spendable(balance, slot, self.caps.open());
+                unplaced.note(self.log_index, balance, Before::new(slot, self.dates, spendable));
             }
         }
         if let Some(terms) = &mut slot.terms {
@@ -451,15 +465,32 @@ impl Balances {
         number: u32,
         (shown, date): (u64, BusinessDate),
     ) -> Option<BalanceRow> {
+        self.state(number, (shown, date), None).row(account, currency)
+    }
+
+    /// A balance as of a log index, on a date. `open` is the open session, if it has session caps.
+    fn state(&self, number: u32, (shown, date): (u64, BusinessDate), open: Option<u32>) -> State {
         let slot = self.table.value(number as usize);
         let terms = slot.terms.as_deref();
-        let (totals, held) = match self.unplaced.as_ref().and_then(|unplaced| unplaced.at(number, shown)) {
-            Some(before) => (before.totals, before.held(date)),
-            None => (slot.totals, terms.map_or_else(Totals::default, |terms| terms.held(date))),
-        };
         let floor = terms.and_then(|terms| terms.limit.floor);
-        let row = || BalanceRow { account: account.into(), currency: currency.into(), totals, held, floor };
-        (totals != Totals::default() || held != Totals::default()).then(row)
+        match self.unplaced.as_ref().and_then(|unplaced| unplaced.at(number, shown)) {
+            Some(before) => {
+                State { totals: before.totals, held: before.held(date), floor, spendable: before.spendable }
+            }
+            None => {
+                let held = terms.map_or_else(Totals::default, |terms| terms.held(date));
+                State { totals: slot.totals, held, floor, spendable: self.caps.spendable(number, slot, open) }
+            }
+        }
+    }
+
+    /// How much may still be debited to a row that was listed as of the log index `shown`.
+    pub(super) fn available(&self, row: &BalanceRow, shown: u64) -> Option<i128> {
+        let find = |_| self.find(&row.account, row.currency.as_bytes().try_into().ok()?);
+        let capped = self.caps.open().and_then(find);
+        let spendable =
+            capped.and_then(|number| self.state(number, (shown, self.dates[0]), self.caps.open()).spendable);
+        State { totals: row.totals, held: row.held, floor: row.floor, spendable }.available()
     }
 
     /// All balances, sorted by account, then currency, with their keys as stored.

@@ -11,10 +11,12 @@ use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
 use tercet_proto::v1::entry::Kind;
 use tercet_proto::v1::link::Relation;
+use tercet_storage::mutants::Mutant;
 
 use super::accounts::Account;
 use super::balances::{Line, Mark};
 use super::days::{Booking, Counts, DayChange};
+use super::fates::Fate;
 use super::holds::Hold;
 use super::journal::Journal;
 use super::reversals::{Undone, reverse};
@@ -55,7 +57,11 @@ pub(super) struct Effects {
     posted: Vec<Line>,
     /// One for each of them, if the journal has sessions.
     positions: Vec<Position>,
+    /// The postings of settlements, which count in no position.
+    settled: Vec<Line>,
     changes: Vec<Change>,
+    /// The holds that have ended.
+    fates: Vec<(u64, Fate)>,
     counts: Counts,
     day: Option<DayChange>,
 }
@@ -94,7 +100,9 @@ impl Effects {
             lines: Vec::new(),
             posted: Vec::with_capacity(2 * entries),
             positions: Vec::new(),
+            settled: Vec::new(),
             changes: Vec::new(),
+            fates: Vec::new(),
             counts: Counts::default(),
             day: None,
         }
@@ -103,8 +111,8 @@ impl Effects {
     /// What the postings cost a budget, for `entries` entries.
     pub(super) fn cost(&self, journal: &Journal, entries: u64) -> Cost {
         let mut amounts: BTreeMap<[u8; 3], u128> = BTreeMap::new();
-        for line in self.posted.iter().filter(|line| line.is_debit) {
-            let currency = journal.creation.settings.currencies[usize::from(line.currency)].code;
+        for line in self.posted.iter().chain(&self.settled).filter(|line| line.is_debit) {
+            let currency = journal.currencies()[usize::from(line.currency)].code;
             let sum = amounts.entry(currency).or_default();
             *sum = sum.saturating_add(u128::from(line.amount));
         }
@@ -141,6 +149,24 @@ impl Journal {
         }
     }
 
+    /// Books an entry of level 2 that `clearing` has accepted. Neither dates, limits nor status refuse it.
+    pub(super) fn book_accepted(
+        &mut self,
+        entry: &EntryView<'_>,
+        effects: &mut Effects,
+    ) -> Result<(), Refused> {
+        let (booking, mut lines) = (self.days.open_booking(), Vec::new());
+        self.find_lines(entry, &mut lines)?;
+        if Mutant::SettlementCounted.is_planted() {
+            self.post(&lines, booking, effects);
+        } else {
+            lines.iter().for_each(|line| self.balances.add(line));
+            effects.settled.extend(lines);
+        }
+        effects.counts.count(&booking, false);
+        Ok(())
+    }
+
     fn judge<'e>(
         &mut self,
         seq: u64,
@@ -175,7 +201,8 @@ impl Journal {
                 if expires_on.is_some_and(|expires_on| expires_on < date) {
                     return Err(Refused::new(Reason::HoldExpired));
                 }
-                if !self.holds.make_room(lines.len(), date) {
+                let swept = |seq, expires_on| _ = self.fates.set(seq, Fate::Expired(expires_on));
+                if !self.holds.make_room(lines.len(), date, swept) {
                     return Err(Refused::new(Reason::HoldsFull));
                 }
                 Effect::Hold { expires_on }
@@ -183,7 +210,7 @@ impl Journal {
             _ => Effect::Book,
         };
         let is_hold = matches!(effect, Effect::Hold { .. });
-        match self.balances.refused_by_limit(lines, is_hold, date) {
+        match self.balances.refused_by_limit(lines, is_hold, (date, booking.session)) {
             Some(refused) => Err(refused),
             None => Ok((booking, effect)),
         }
@@ -195,7 +222,7 @@ impl Journal {
         lines.clear();
         let settings = &self.creation.settings;
         for (at, posting) in entry.postings().enumerate() {
-            let currency = settings.currencies.iter().position(|known| known.code == posting.currency);
+            let currency = self.options.currencies.iter().position(|known| known.code == posting.currency);
             // A journal has at most 16.
             let currency = currency.and_then(|at| u8::try_from(at).ok());
             let currency = currency.ok_or_else(|| Refused::at(Reason::CurrencyUnknown, at))?;
@@ -249,7 +276,7 @@ impl Journal {
             return Err(Refused::new(Reason::AccountsFull));
         }
         let is_counted = self.is_counted(rule.account);
-        let account = self.accounts.declare(&rule, &self.creation.settings, (seq, is_counted))?;
+        let account = self.accounts.declare(&rule, &self.options.currencies, (seq, is_counted))?;
         let date = self.days.date();
         let is_empty = |balance| self.balances.is_empty(balance, date);
         if account.is_closed() && !self.balances_of(rule.account).map(|(balance, _)| balance).all(is_empty) {
@@ -266,7 +293,7 @@ impl Journal {
 
     /// The balances of an account that there are, with their currencies.
     fn balances_of<'a>(&'a self, account: &'a str) -> impl Iterator<Item = (u32, [u8; 3])> + 'a {
-        let currencies = self.creation.settings.currencies.iter().map(|currency| currency.code);
+        let currencies = self.currencies().iter().map(|currency| currency.code);
         currencies.filter_map(|currency| Some((self.balances.find(account, currency)?, currency)))
     }
 
@@ -292,14 +319,16 @@ impl Journal {
                 let hold = Hold { key: entry.key().into(), expires_on, lines: lines.as_slice().into() };
                 self.set_hold(seq, Some(hold), effects);
             }
-            Effect::Post { seq, hold } => {
+            Effect::Post { seq: target, hold } => {
+                effects.fates.extend(hold.is_empty().then_some((target, Fate::Posted(seq))));
                 self.reserve(&lines, hold.expires_on, true, effects);
                 self.post(&lines, booking, effects);
-                self.set_hold(seq, Some(hold).filter(|hold| !hold.is_empty()), effects);
+                self.set_hold(target, Some(hold).filter(|hold| !hold.is_empty()), effects);
             }
-            Effect::Void { seq, hold } => {
+            Effect::Void { seq: target, hold } => {
+                effects.fates.push((target, Fate::Voided(seq)));
                 self.reserve(&hold.lines, hold.expires_on, true, effects);
-                self.set_hold(seq, None, effects);
+                self.set_hold(target, None, effects);
             }
             Effect::Declare { name, account } => {
                 let before = self.set_account(name, Some(account));
@@ -317,6 +346,7 @@ impl Journal {
             for line in lines {
                 let participant = self.balances.terms(line.balance).map_or(0, |terms| terms.participant);
                 self.days.post(&booking, participant, line, false);
+                self.balances.add_net(booking.session, line, false);
                 effects.positions.push(Position { participant, booking });
             }
         }
@@ -365,18 +395,30 @@ impl Journal {
     /// Makes the effects of a request final.
     pub(super) fn settle(&mut self, effects: Effects, log_index: u64) {
         self.days.count(effects.counts);
+        for (line, position) in effects.posted.iter().zip(&effects.positions) {
+            self.balances.keep_net(position.booking.session, line);
+        }
+        for (hold, fate) in effects.fates {
+            self.fates.set(hold, fate);
+        }
         if let Some(change) = effects.day {
             #[cfg(feature = "mutants")]
-            if tercet_storage::mutants::Mutant::HeldForgotten.is_planted() {
+            if Mutant::HeldForgotten.is_planted() {
                 self.balances.forget_held();
             }
             let names = self.names();
             self.days.change(change, log_index, &names);
+            self.renew_caps();
         }
     }
 
     /// Takes the effects of a refused request back.
     pub(super) fn take_back(&mut self, effects: Effects) {
+        // First: it looks at the accounts' rules, which may be taken back, too.
+        for (line, Position { participant, booking }) in effects.posted.iter().zip(&effects.positions) {
+            self.days.post(booking, *participant, line, true);
+            self.balances.add_net(booking.session, line, true);
+        }
         for change in effects.changes.into_iter().rev() {
             match change {
                 Change::Held { line, expires_on, is_freed } => {
@@ -387,10 +429,7 @@ impl Journal {
                 Change::Account { name, before } => drop(self.set_account(&name, before)),
             }
         }
-        effects.posted.iter().for_each(|line| self.balances.subtract(line));
-        for (line, Position { participant, booking }) in effects.posted.iter().zip(&effects.positions) {
-            self.days.post(booking, *participant, line, true);
-        }
+        effects.posted.iter().chain(&effects.settled).for_each(|line| self.balances.subtract(line));
         self.accounts.forget_participants(effects.participants);
         self.balances.take_back(effects.balances);
     }
@@ -418,7 +457,7 @@ impl Journal {
                     .with("session", session.to_string())
             }
             (Reason::CurrencyUnknown, posting) => {
-                let known = self.creation.settings.currencies.iter().map(|currency| currency.code_text());
+                let known = self.currencies().iter().map(|currency| currency.code_text());
                 let known: Vec<String> = known.collect();
                 let currency = posting
                     .map_or("one".into(), |posting| String::from_utf8_lossy(&posting.currency).into_owned());

@@ -9,6 +9,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use tercet_proto::canonical::{BusinessDate, CanonicalError, Hash, Reader, Sha256};
 
@@ -18,16 +19,15 @@ use super::catalog::{Catalog, each};
 use super::days::SessionRecord;
 use super::holds::Hold;
 use super::journal::Journal;
-use super::kept::Stored;
+use super::kept::{Kept, Stored, Taken};
 use super::keys::{Frozen, Keys};
 use super::marks::Mark;
 use super::policies::Policies;
 use super::regime::{RegimeState, put_text, read_text};
-use super::reversals::Undone;
 use super::store::{self, KeyIndex, LedgerError, Pair, VALUE_VERSION};
 use super::store::{
-    TAG_ACCOUNT, TAG_BALANCE, TAG_HOLD, TAG_JOURNAL, TAG_KEY, TAG_MARK, TAG_META, TAG_OPTIONS, TAG_POLICIES,
-    TAG_REGIME, TAG_REVERSAL, TAG_SESSION, TAG_UNPLACED,
+    TAG_ACCOUNT, TAG_BALANCE, TAG_FATE, TAG_HOLD, TAG_JOURNAL, TAG_KEY, TAG_MARK, TAG_META, TAG_NET,
+    TAG_OPTIONS, TAG_POLICIES, TAG_REGIME, TAG_REVERSAL, TAG_SEAL, TAG_SESSION, TAG_SETTLEMENT, TAG_UNPLACED,
 };
 use super::tally::Tally;
 use super::turn::CheckpointTurn;
@@ -37,9 +37,6 @@ const EXPECTED_KEYS_MAX: usize = 1 << 22;
 
 /// How many balances, accounts or holds a checkpoint takes at once, in about a millisecond.
 const ROWS_AT_ONCE: usize = 2_048;
-
-/// The options of a journal that takes only plain names.
-const PLAIN_NAMES: [u8; 1] = [1];
 
 /// Loads a pair of a journal: the part of its key behind the journal's id, and its value.
 type Load<'l> = dyn FnMut(&mut Journal, &[u8], &[u8]) -> Result<(), LedgerError> + 'l;
@@ -54,7 +51,8 @@ pub struct Checkpoint {
     writes: Vec<(Vec<u8>, Option<Vec<u8>>)>,
     keys: Arc<Frozen>,
     marks: Vec<(u32, Arc<Vec<Mark>>)>,
-    reversals: Vec<(u32, Arc<BTreeMap<u64, Undone>>)>,
+    /// Values by number, each map with the beginning of its keys.
+    numbered: Vec<(Vec<u8>, Arc<dyn Taken>)>,
     sessions: Vec<(u32, Arc<BTreeMap<u64, SessionRecord>>)>,
     /// The journals whose balances, accounts and holds it still has to take.
     unfilled: Vec<u32>,
@@ -73,11 +71,10 @@ impl Checkpoint {
                 writes.push((key, Some(value)));
             }
         }
-        for (journal, reversals) in &self.reversals {
-            writes.extend(reversals.iter().map(|(seq, undone)| {
-                let key = store::journal_key(self.group, TAG_REVERSAL, *journal, &seq.to_be_bytes());
-                (key, Some(undone.encode()))
-            }));
+        for (prefix, values) in &self.numbered {
+            let write =
+                |(number, value): (u64, _)| ([&prefix[..], &number.to_be_bytes()].concat(), Some(value));
+            writes.extend(values.encoded().into_iter().map(write));
         }
         for (journal, sessions) in &self.sessions {
             writes.extend(sessions.values().map(|record| {
@@ -113,7 +110,7 @@ impl Ledger {
             pairs.push((store::prefix(self.group, TAG_REGIME), regime));
         }
         let mut writes: Vec<_> = pairs.into_iter().map(|(key, value)| (key, Some(value))).collect();
-        let (mut marks, mut reversals, mut sessions) = (Vec::new(), Vec::new(), Vec::new());
+        let (mut marks, mut numbered, mut sessions) = (Vec::new(), Vec::new(), Vec::new());
         let mut unfilled = Vec::new();
         let shown_from = self.shown_from();
         for journal in &mut self.journals {
@@ -124,11 +121,24 @@ impl Ledger {
             journal.holds.freeze();
             unfilled.push(journal.id);
             marks.extend(journal.marks.freeze().map(|frozen| (journal.id, frozen)));
-            reversals.extend(journal.reversals.freeze().map(|frozen| (journal.id, frozen)));
+            if !self.keeps_fates.load(Ordering::Relaxed) {
+                journal.fates = Kept::default();
+            }
+            let taken: [(u8, Option<Arc<dyn Taken>>); 4] = [
+                (TAG_REVERSAL, journal.reversals.freeze().map(|frozen| frozen as _)),
+                (TAG_SETTLEMENT, journal.settlements.freeze().map(|frozen| frozen as _)),
+                (TAG_SEAL, journal.seals.freeze().map(|frozen| frozen as _)),
+                (TAG_FATE, journal.fates.freeze().map(|frozen| frozen as _)),
+            ];
+            numbered.extend(
+                taken
+                    .into_iter()
+                    .filter_map(|(tag, taken)| taken.map(|taken| (journal.key(tag, &[]), taken))),
+            );
             sessions.extend(journal.days.closed.freeze().map(|frozen| (journal.id, frozen)));
         }
         let (group, keys) = (self.group, self.keys.freeze());
-        Some(Checkpoint { applied, group, writes, keys, marks, reversals, sessions, unfilled })
+        Some(Checkpoint { applied, group, writes, keys, marks, numbered, sessions, unfilled })
     }
 
     /// Takes the next portion of what belongs to a checkpoint. False: it has everything.
@@ -158,6 +168,9 @@ impl Ledger {
         for journal in &mut self.journals {
             journal.marks.thaw();
             journal.reversals.thaw();
+            journal.settlements.thaw();
+            journal.seals.thaw();
+            journal.fates.thaw();
             journal.days.closed.thaw();
         }
     }
@@ -256,8 +269,9 @@ impl Ledger {
             Ok(())
         })?;
         self.each_of_journals(TAG_OPTIONS, "options", index, &mut |journal, _, value| {
-            journal.plain_names = true;
-            if value == PLAIN_NAMES { Ok(()) } else { Err(LedgerError::Corrupt("options")) }
+            journal.options.load(value)?;
+            journal.days.widen(journal.options.currencies.len());
+            Ok(())
         })?;
         self.each_of_journals(TAG_ACCOUNT, "account", index, &mut |journal, _, value| {
             journal.accounts.load(value)
@@ -270,6 +284,9 @@ impl Ledger {
             let terms = terms_of(journal, balance);
             let is_loaded = journal.balances.load(balance, totals, terms);
             if is_loaded { Ok(()) } else { Err(LedgerError::Corrupt("balance")) }
+        })?;
+        self.each_of_journals(TAG_NET, "net", index, &mut |journal, key, value| {
+            journal.balances.load_net(key, value).ok_or(LedgerError::Corrupt("net"))
         })?;
         self.each_of_journals(TAG_HOLD, "hold", index, &mut |journal, seq, value| {
             let seq = seq.try_into().map(u64::from_be_bytes).map_err(|_| LedgerError::Corrupt("hold"))?;
@@ -284,6 +301,7 @@ impl Ledger {
         for (journal, sessions) in self.journals.iter_mut().zip(open_sessions) {
             if journal.days.has_sessions() {
                 load_sessions(journal, sessions, index)?;
+                journal.renew_caps();
             }
             journal.balances.placed(shown_from);
         }
@@ -327,9 +345,10 @@ impl Ledger {
             let accounts = journal.accounts.values();
             pairs.extend(accounts.map(|(name, value)| (journal.key(TAG_ACCOUNT, name.as_bytes()), value)));
             pairs.extend(journal.holds.after(0).map(|(seq, hold)| hold_pair(journal, seq, hold)));
+            pairs.extend(journal.balances.nets().map(|(key, net)| (journal.key(TAG_NET, &key), net)));
         }
         // What is in memory is newer.
-        for tag in [TAG_MARK, TAG_REVERSAL, TAG_SESSION] {
+        for tag in [TAG_MARK, TAG_REVERSAL, TAG_SESSION, TAG_SETTLEMENT, TAG_SEAL] {
             self.keys.index().scan_prefix(&store::prefix(group, tag), &mut |key, value| {
                 pairs.insert(key.to_vec(), value.to_vec());
                 true
@@ -337,11 +356,9 @@ impl Ledger {
         }
         for journal in &self.journals {
             pairs.extend(journal.marks.in_memory().map(|mark| mark_pair(group, journal.id, mark)));
-            let reversals = journal.reversals.in_memory();
-            pairs.extend(
-                reversals
-                    .map(|(seq, undone)| (journal.key(TAG_REVERSAL, &seq.to_be_bytes()), undone.encode())),
-            );
+            pairs.extend(numbered_pairs(journal, TAG_REVERSAL, &journal.reversals));
+            pairs.extend(numbered_pairs(journal, TAG_SETTLEMENT, &journal.settlements));
+            pairs.extend(numbered_pairs(journal, TAG_SEAL, &journal.seals));
             let closed = journal.days.closed.in_memory().map(|(_, record)| record.clone());
             pairs.extend(
                 closed.chain(open_sessions(journal)).map(|record| session_pair(group, journal.id, &record)),
@@ -389,9 +406,21 @@ fn take_changed(journal: &mut Journal, writes: &mut Vec<(Vec<u8>, Option<Vec<u8>
         let sessions = open_sessions(journal).map(|record| session_pair(group, journal.id, &record));
         writes.extend(sessions.chain(journal_pairs(group, journal)).map(|(key, value)| (key, Some(value))));
     }
+    for (key, net) in journal.balances.take_changed_nets() {
+        writes.push((journal.key(TAG_NET, &key), net));
+    }
     for (log_index, value) in journal.balances.take_unplaced() {
         writes.push((journal.key(TAG_UNPLACED, &log_index.to_be_bytes()), value));
     }
+}
+
+/// The values in memory of one part of a journal.
+fn numbered_pairs<'j, V: Stored>(
+    journal: &'j Journal,
+    tag: u8,
+    part: &'j Kept<V>,
+) -> impl Iterator<Item = Pair> + 'j {
+    part.in_memory().map(move |(number, value)| (journal.key(tag, &number.to_be_bytes()), value.encode()))
 }
 
 /// The open session and the late one.
@@ -447,7 +476,7 @@ fn hold_pair(journal: &Journal, seq: u64, hold: &Hold) -> Pair {
 }
 
 fn load_hold(journal: &mut Journal, seq: u64, value: &[u8]) -> Result<(), LedgerError> {
-    let currencies = &journal.creation.settings.currencies;
+    let currencies = &journal.options.currencies;
     let hold = store::read_all(value, "hold", |reader| {
         const INVALID: CanonicalError = CanonicalError::Invalid { what: "hold" };
         let key = read_text(reader)?.into();
@@ -476,7 +505,7 @@ fn load_hold(journal: &mut Journal, seq: u64, value: &[u8]) -> Result<(), Ledger
 /// A journal's own record, and its options.
 fn journal_pairs(group: u32, journal: &Journal) -> impl Iterator<Item = Pair> {
     let key = |tag| store::journal_key(group, tag, journal.id, &[]);
-    let options = journal.plain_names.then(|| (key(TAG_OPTIONS), PLAIN_NAMES.to_vec()));
+    let options = journal.options.encode().map(|value| (key(TAG_OPTIONS), value));
     std::iter::once((key(TAG_JOURNAL), journal.encode())).chain(options)
 }
 

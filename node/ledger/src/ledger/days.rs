@@ -75,6 +75,7 @@ impl Session {
             closed: self.is_closed,
             entries: self.entries,
             refused: self.refused,
+            settlements: Vec::new(),
         }
     }
 }
@@ -273,6 +274,24 @@ impl Days {
         let sum = if line.is_debit { &mut totals.debits } else { &mut totals.credits };
         let amount = u128::from(line.amount);
         *sum = if is_taken_back { sum.saturating_sub(amount) } else { sum.saturating_add(amount) };
+    }
+
+    /// Makes room in the positions for this many currencies, which are no fewer than before.
+    pub(super) fn widen(&mut self, currencies: usize) {
+        let Some(sessions) = &mut self.sessions else { return };
+        let before = std::mem::replace(&mut sessions.currencies, currencies);
+        for running in std::iter::once(&mut sessions.open).chain(&mut sessions.late) {
+            let rows = running.positions.chunks(before);
+            let widened = |row| [row, &vec![Totals::default(); currencies - <[_]>::len(row)]].concat();
+            running.positions = rows.flat_map(widened).collect();
+        }
+    }
+
+    /// The number of the open session if it has no postings, otherwise that of the next one. None: the journal has no sessions.
+    pub(super) fn first_without_postings(&self) -> Option<u32> {
+        let Sessions { open, newest, .. } = self.sessions.as_ref()?;
+        let is_empty = open.positions.iter().all(|totals| *totals == Totals::default());
+        Some(if is_empty { open.session.number } else { newest + 1 })
     }
 
     /// Whether postings have to be added to positions.

@@ -65,6 +65,18 @@ impl Filter {
         }
     }
 
+    /// Its words, little-endian.
+    pub(super) fn to_bytes(&self) -> Vec<u8> {
+        self.blocks.iter().flat_map(|block| block.0).flat_map(u32::to_le_bytes).collect()
+    }
+
+    /// Reverses [`Filter::to_bytes`]. None: they are no filter.
+    pub(super) fn from_bytes(bytes: &[u8]) -> Option<Self> {
+        let (words, []) = bytes.as_chunks() else { return None };
+        let (blocks @ [_, ..], []) = words.as_chunks() else { return None };
+        Some(Self { blocks: blocks.iter().map(|words| Block(words.map(u32::from_le_bytes))).collect() })
+    }
+
     /// False: a key with this hash was never inserted.
     pub(super) fn may_contain(&self, hash: u64) -> bool {
         let (at, mask) = self.place(hash);

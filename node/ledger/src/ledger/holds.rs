@@ -98,14 +98,20 @@ impl Holds {
     }
 
     /// Makes room for a hold with `lines` postings. False: there is none. The records of a few expired holds go; this is not taken back with a
-    /// refused request, and changes no outcome but this one.
-    pub(super) fn make_room(&mut self, lines: usize, date: BusinessDate) -> bool {
+    /// refused request, and changes no outcome but this one. `on_swept` gets their numbers and expiry dates.
+    pub(super) fn make_room(
+        &mut self,
+        lines: usize,
+        date: BusinessDate,
+        mut on_swept: impl FnMut(u64, BusinessDate),
+    ) -> bool {
         let mut swept = 0;
         loop {
             let has_room = self.open.len() < MAX_OPEN_HOLDS && self.lines + lines <= MAX_HELD_POSTINGS;
             match self.expiring.first().copied() {
                 Some((expires_on, seq)) if expires_on < date && !(has_room && swept >= SWEPT) => {
                     self.set(seq, None);
+                    on_swept(seq, expires_on);
                 }
                 _ => return has_room,
             }

@@ -12,12 +12,16 @@ use tercet_proto::v1;
 use tercet_proto::v1::posting::Side;
 
 use super::accounts::{Account, Accounts};
-use super::balances::{BalancePage, BalanceRow, Balances, Line};
+use super::balances::{BalancePage, BalanceRow, BalanceSnapshot, Balances, Line, SnapshotPage};
 use super::days::{Days, Names, SessionRecord};
+use super::fates::Fate;
 use super::holds::Holds;
-use super::kept::Kept;
+use super::kept::{Kept, Stored};
 use super::marks::{MarkReader, Marks};
+use super::options::Options;
 use super::reversals::Undone;
+use super::seals::Seal;
+use super::settlements::Stages;
 use super::store::{self, KeyIndex, LedgerError, TAG_MARK, TAG_REVERSAL, TAG_SESSION, VALUE_VERSION};
 use crate::placement::Class;
 
@@ -39,8 +43,7 @@ pub struct Journal {
     pub(super) name: Arc<str>,
     pub(super) creation: CreationRecord,
     pub(super) record: Bytes,
-    /// Whether it refuses every name that is not plain.
-    pub(super) plain_names: bool,
+    pub(super) options: Options,
     pub(super) created_index: u64,
     /// The log index of its newest entry, or of its creation.
     pub(super) changed_index: u64,
@@ -51,6 +54,12 @@ pub struct Journal {
     pub(super) holds: Holds,
     /// What has been undone of entries, by their sequence numbers.
     pub(super) reversals: Kept<Undone>,
+    /// How far sessions are settled, by their numbers.
+    pub(super) settlements: Kept<Stages>,
+    /// The seals, by the numbers of their dates.
+    pub(super) seals: Kept<Seal>,
+    /// How holds have ended, by their sequence numbers. Applying never reads them.
+    pub(super) fates: Kept<Fate>,
     pub(super) marks: Marks,
     /// As many accounts as it may have while the present append is applied: the others of the group share the limit.
     pub(super) accounts_max: usize,
@@ -72,10 +81,13 @@ impl Journal {
             balances: Balances::new(is_geo, settings.business_date),
             holds: Holds::default(),
             reversals: Kept::default(),
+            settlements: Kept::default(),
+            seals: Kept::default(),
+            fates: Kept::default(),
+            options: Options::new(settings),
             head: Head { seq: 0, chain_hash: sha256(&record) },
             record: record.into(),
             creation,
-            plain_names: false,
             created_index,
             changed_index: created_index,
             marks: Marks::default(),
@@ -94,6 +106,24 @@ impl Journal {
     #[must_use]
     pub fn settings(&self) -> &JournalSettings {
         &self.creation.settings
+    }
+
+    /// Its currencies: those that it was created with, then those that were added.
+    #[must_use]
+    pub fn currencies(&self) -> &[CurrencySpec] {
+        &self.options.currencies
+    }
+
+    /// The earliest business date that is not frozen.
+    #[must_use]
+    pub fn first_open_date(&self) -> BusinessDate {
+        self.days.late_date().unwrap_or(self.days.date())
+    }
+
+    /// The newest date that is sealed.
+    #[must_use]
+    pub fn last_sealed(&self) -> Option<BusinessDate> {
+        self.options.last_seal.map(|(date, _)| date)
     }
 
     /// Its default class. Readers see its entries once they are placed as this class demands.
@@ -163,6 +193,32 @@ impl Journal {
         self.balances.page(account, after, (limit, looked_at), (shown, self.days.date_at(shown)))
     }
 
+    /// How much may still be debited to a row that was listed as of the log index `shown`. None: no floor limits it.
+    #[must_use]
+    pub fn available(&self, row: &BalanceRow, shown: u64) -> Option<i128> {
+        self.balances.available(row, shown)
+    }
+
+    /// Begins a listing of all balances as of the log index `shown`, as in [`Journal::balances`]. None: there are as many as there may be.
+    #[must_use]
+    pub fn balance_snapshot(&self, shown: u64) -> Option<BalanceSnapshot> {
+        self.balances.snapshot(shown, self.days.date_at(shown))
+    }
+
+    /// The rows among the next `looked_at` balances of a snapshot. None: it was given up, because snapshots took too much memory.
+    #[must_use]
+    pub fn snapshot_page(&self, snapshot: &BalanceSnapshot, looked_at: usize) -> Option<SnapshotPage> {
+        self.balances.snapshot_page(snapshot, looked_at)
+    }
+
+    /// The participant whose position an account's postings count for. Empty: nobody.
+    #[must_use]
+    pub fn position_holder(&self, account: &str) -> &str {
+        let account =
+            self.account(account).filter(|account| account.role() == v1::account_rule::Role::Position);
+        account.filter(|_| self.days.has_sessions()).map_or("", |account| self.participant_of(account))
+    }
+
     /// A declared account.
     #[must_use]
     pub fn account(&self, name: &str) -> Option<&Account> {
@@ -170,11 +226,12 @@ impl Journal {
     }
 
     /// Whether an account is declared, or has a balance.
-    pub(super) fn has_account(&self, name: &str) -> bool {
+    #[must_use]
+    pub fn has_account(&self, name: &str) -> bool {
         let has_balance = |currency: &CurrencySpec| self.balances.find(name, currency.code).is_some();
         // A plain form may be longer than its name.
         name.len() <= MAX_ACCOUNT_BYTES
-            && (self.settings().currencies.iter().any(has_balance) || self.account(name).is_some())
+            && (self.currencies().iter().any(has_balance) || self.account(name).is_some())
     }
 
     /// Whose an account is. Empty: nobody's.
@@ -215,7 +272,7 @@ impl Journal {
 
     /// Tells of a hold, by its sequence number, whether anything is left of it on an account.
     pub fn holds_on(&self, account: &str) -> impl Fn(u64) -> bool {
-        let currencies = self.creation.settings.currencies.iter();
+        let currencies = self.currencies().iter();
         let balances: Vec<u32> =
             currencies.filter_map(|currency| self.balances.find(account, currency.code)).collect();
         let is_on = move |line: &Line| line.amount > 0 && balances.contains(&line.balance);
@@ -245,7 +302,17 @@ impl Journal {
 
     /// What has been undone of an entry.
     pub(super) fn undone(&self, seq: u64, index: &dyn KeyIndex) -> Result<Option<Undone>, LedgerError> {
-        self.reversals.get(seq, index, || self.key(TAG_REVERSAL, &seq.to_be_bytes()))
+        self.kept(&self.reversals, (TAG_REVERSAL, seq), index)
+    }
+
+    /// The value of a number in one of its parts, which the index has under `tag`.
+    pub(super) fn kept<V: Stored>(
+        &self,
+        part: &Kept<V>,
+        (tag, number): (u8, u64),
+        index: &dyn KeyIndex,
+    ) -> Result<Option<V>, LedgerError> {
+        part.get(number, index, || self.key(tag, &number.to_be_bytes()))
     }
 
     /// Reads where its entries are.
@@ -273,10 +340,16 @@ impl Journal {
         store::journal_key(self.creation.group, tag, self.id, rest)
     }
 
+    /// Tells the balances which sessions have session caps, and which one is open.
+    pub(super) fn renew_caps(&mut self) {
+        let open = self.days.open_booking().session;
+        self.balances.set_caps(self.options.caps_from_at(u64::MAX), open);
+    }
+
     /// The names behind the numbers in positions.
     pub(super) fn names(&self) -> Names {
         let participants = self.accounts.participants().to_vec();
-        let currencies = self.creation.settings.currencies.iter().map(|currency| currency.code).collect();
+        let currencies = self.currencies().iter().map(|currency| currency.code).collect();
         Names { participants, currencies }
     }
 
@@ -286,14 +359,8 @@ impl Journal {
         let settings = &self.creation.settings;
         let mut journal = v1::Journal {
             name: settings.name.clone(),
-            currencies: settings
-                .currencies
-                .iter()
-                .map(|currency| v1::Currency {
-                    code: currency.code_text(),
-                    digits: Some(currency.digits.into()),
-                })
-                .collect(),
+            currencies: self.options.currencies_at(shown).iter().map(CurrencySpec::to_proto).collect(),
+            session_caps_from: self.options.caps_from_at(shown),
             default_class: settings.class.into(),
             business_date: self.days.date_at(shown).to_string(),
             hash_algorithm: self.creation.algorithm.into(),
@@ -301,7 +368,7 @@ impl Journal {
             group: self.creation.group,
             created_at_us: self.creation.created_at_us,
             creation_record: self.record.clone(),
-            plain_names: self.plain_names,
+            plain_names: self.options.plain_names,
             ..v1::Journal::default()
         };
         settings.rules.to_proto(&mut journal);

@@ -16,6 +16,18 @@ pub(super) trait Stored: Clone {
     fn decode(value: &[u8]) -> Result<Self, LedgerError>;
 }
 
+/// The values that a checkpoint has taken, whatever their type.
+pub(super) trait Taken: Send + Sync {
+    /// Each number with the bytes of its value.
+    fn encoded(&self) -> Vec<(u64, Vec<u8>)>;
+}
+
+impl<V: Stored + Send + Sync> Taken for BTreeMap<u64, V> {
+    fn encoded(&self) -> Vec<(u64, Vec<u8>)> {
+        self.iter().map(|(number, value)| (*number, value.encode())).collect()
+    }
+}
+
 /// See the module's description.
 pub(super) struct Kept<V> {
     hot: BTreeMap<u64, V>,

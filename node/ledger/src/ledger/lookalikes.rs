@@ -188,7 +188,7 @@ impl Known<'_> {
         mut earlier: Option<&mut Earlier<'c>>,
     ) -> Result<Option<Refusal>, LedgerError> {
         for (place, name) in names_in(entry) {
-            if self.journal.plain_names && !is_plain(name) {
+            if self.journal.options.plain_names && !is_plain(name) {
                 return Ok(Some(refusal(place, name, None)));
             }
             let (kind, plain) = (place.kind(), plain_form(name));

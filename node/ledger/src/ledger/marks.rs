@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use tercet_proto::canonical::{
-    BusinessDate, CanonicalError, EntryResult, EntryView, Hash, chain, store_part,
+    BusinessDate, CanonicalError, EntryResult, EntryView, Hash, StorePart, chain, store_part,
 };
 use tercet_proto::v1;
 
@@ -282,6 +282,7 @@ impl StoredView<'_> {
             content_hash: bytes::Bytes::copy_from_slice(&self.content_hash),
             accounting_date: self.booking.date.map(|date| date.to_string()).unwrap_or_default(),
             undone: None,
+            fate: None,
         }
     }
 }
@@ -393,17 +394,72 @@ impl<'p> MarkEntries<'p> {
     }
 }
 
+/// An entry without its hashes, which are most of the cost of reading it.
+#[derive(Debug, Clone, Copy)]
+pub struct Unhashed<'p> {
+    /// Its sequence number.
+    pub seq: u64,
+    /// The client's part.
+    pub entry: EntryView<'p>,
+    /// When it was recorded, microseconds since 1970.
+    pub recorded_at_us: i64,
+    /// Where it lies.
+    pub booking: Booking,
+    /// Whether it is booked.
+    pub result: EntryResult,
+    /// Who has sent it.
+    pub author: &'p str,
+}
+
+impl Unhashed<'_> {
+    /// Its store part.
+    #[must_use]
+    pub fn store_part(&self) -> StorePart {
+        store_part(self.seq, self.recorded_at_us, self.booking.session, self.result, self.author)
+    }
+
+    /// SHA-256(content || store part).
+    #[must_use]
+    pub fn entry_hash(&self) -> Hash {
+        self.entry.hasher().entry_hash(&self.store_part())
+    }
+}
+
+impl<'p> MarkEntries<'p> {
+    /// The entries from `seq` on, without their hashes.
+    ///
+    /// # Errors
+    /// The payload holds fewer entries.
+    pub fn unhashed_from(
+        self,
+        seq: u64,
+    ) -> Result<impl Iterator<Item = Result<Unhashed<'p>, LedgerError>>, LedgerError> {
+        let count = u32::try_from(seq.saturating_sub(self.mark.first_seq)).unwrap_or(u32::MAX);
+        let mut rest = self.behind(Passed { count, chain: Hash::default() })?;
+        Ok(std::iter::from_fn(move || rest.next_unhashed()))
+    }
+
+    fn next_unhashed(&mut self) -> Option<Result<Unhashed<'p>, LedgerError>> {
+        Some(self.next_view()?.map(|(position, entry)| Unhashed {
+            seq: self.mark.first_seq + u64::from(position),
+            entry,
+            recorded_at_us: self.mark.recorded_at_us,
+            booking: self.mark.booking_of(position),
+            result: self.mark.result_of(position),
+            author: self.author,
+        }))
+    }
+}
+
 impl<'p> Iterator for MarkEntries<'p> {
     type Item = Result<StoredView<'p>, LedgerError>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        let (position, entry) = match self.next_view()? {
+        let Unhashed { seq, entry, recorded_at_us, booking, result, author } = match self.next_unhashed()? {
             Ok(next) => next,
             Err(error) => return Some(Err(error)),
         };
-        let (seq, recorded_at_us) = (self.mark.first_seq + u64::from(position), self.mark.recorded_at_us);
-        let (booking, result) = (self.mark.booking_of(position), self.mark.result_of(position));
-        let (hasher, author) = (entry.hasher(), self.author);
+        let hasher = entry.hasher();
         let content_hash = hasher.content_hash();
         let entry_hash = hasher.entry_hash(&store_part(seq, recorded_at_us, booking.session, result, author));
         self.chain = chain(&self.chain, &entry_hash);

@@ -9,11 +9,15 @@
 //!                                                  city watermark u64, geo watermark u64, alone through u64, tally u64 (tally.rs)
 //! J  journal id u32                                version=4 u8, created index u64, changed index u64, head seq u64, chain hash 32,
 //!                                                  business date u32, open, late and newest session u32 each (0: none), creation record
-//! O  journal id u32                                options u8: 1 plain names; none: the journal has no option
+//! O  journal id u32                                what is not in the creation record (options.rs); none: nothing
 //! A  journal id u32, account                       a declared account (accounts.rs)
 //! H  journal id u32, seq u64                       a hold of which something is left (checkpoint.rs)
 //! V  journal id u32, seq u64                       what has been undone of an entry (reversals.rs)
 //! S  journal id u32, session u32                   a session with its positions (days.rs)
+//! F  journal id u32, session u64                   how far a session is settled (settlements.rs)
+//! D  journal id u32, date u64                      a seal (seals.rs)
+//! Z  journal id u32, seq u64                       how a hold has ended (fates.rs)
+//! U  journal id u32, session u32, key as in B      under session caps, the net i128 of an unsettled session (balances/caps.rs)
 //! W  journal id u32, log index u64                 balances of a geo journal before a proposal that is not placed (balances.rs)
 //! B  journal id u32, account, 0, currency 3        debits u128, credits u128
 //! K  run u64, its block's first journal id and key  a block of keys (runs.rs)
@@ -41,6 +45,10 @@ pub(super) const TAG_ACCOUNT: u8 = b'A';
 pub(super) const TAG_HOLD: u8 = b'H';
 pub(super) const TAG_REVERSAL: u8 = b'V';
 pub(super) const TAG_SESSION: u8 = b'S';
+pub(super) const TAG_SETTLEMENT: u8 = b'F';
+pub(super) const TAG_SEAL: u8 = b'D';
+pub(super) const TAG_FATE: u8 = b'Z';
+pub(super) const TAG_NET: u8 = b'U';
 pub(super) const TAG_UNPLACED: u8 = b'W';
 pub(super) const TAG_KEY: u8 = b'K';
 pub(super) const TAG_MARK: u8 = b'P';

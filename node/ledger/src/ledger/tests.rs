@@ -2,6 +2,7 @@
 
 mod accounts;
 mod apply;
+mod day_files;
 mod links;
 mod lookalikes;
 mod model;

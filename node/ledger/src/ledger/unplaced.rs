@@ -60,6 +60,11 @@ impl<B> Unplaced<B> {
         changes.get(changes.partition_point(|(changed, _)| *changed <= log_index)).map(|(_, before)| before)
     }
 
+    /// The rows that have changed after a log index. One may come several times.
+    pub(super) fn changed_after(&self, log_index: u64) -> impl Iterator<Item = u32> {
+        self.changes.iter().filter(move |(changed, _)| *changed > log_index).map(|(_, row)| *row)
+    }
+
     /// Everything up to a log index may be shown.
     pub(super) fn placed(&mut self, log_index: u64) {
         self.placed_through = self.placed_through.max(log_index);

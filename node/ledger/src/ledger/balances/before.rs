@@ -12,6 +12,8 @@ pub(super) struct Before {
     pub(super) totals: Totals,
     /// None: nothing was held.
     held: Option<Box<HeldBefore>>,
+    /// The balance as session caps counted it. None: there were none.
+    pub(super) spendable: Option<i128>,
 }
 
 /// What was held, on the business date of the change and on the one before: the change may be the first one after a cut-off.
@@ -25,10 +27,10 @@ struct HeldBefore {
 pub(super) type Dates = [BusinessDate; 2];
 
 impl Before {
-    pub(super) fn new(slot: &Slot, dates: Dates) -> Self {
+    pub(super) fn new(slot: &Slot, dates: Dates, spendable: Option<i128>) -> Self {
         let held = slot.terms.as_ref().map(|terms| dates.map(|date| terms.held(date)));
         let held = held.filter(|on| *on != [Totals::default(); 2]);
-        Self { totals: slot.totals, held: held.map(|on| Box::new(HeldBefore { dates, on })) }
+        Self { totals: slot.totals, held: held.map(|on| Box::new(HeldBefore { dates, on })), spendable }
     }
 
     pub(super) fn held(&self, date: BusinessDate) -> Totals {
@@ -42,16 +44,18 @@ fn put_totals(out: &mut Vec<u8>, totals: Totals) {
     out.extend_from_slice(&totals.credits.to_le_bytes());
 }
 
-/// Writes a balance as it was: key u8 length + bytes, totals, held u8; if 1: two business dates u32 each, and the held totals on them.
+/// Writes a balance as it was: key u8 length + bytes, totals, flags u8; with 1: two business dates u32 each, and the held totals on them;
+/// with 2: what was spendable, i128.
 pub(super) fn put_before(out: &mut Vec<u8>, key: &[u8], before: &Before) {
     out.push(u8::try_from(key.len()).unwrap_or(u8::MAX));
     out.extend_from_slice(key);
     put_totals(out, before.totals);
-    out.push(u8::from(before.held.is_some()));
+    out.push(u8::from(before.held.is_some()) | u8::from(before.spendable.is_some()) << 1);
     if let Some(held) = &before.held {
         held.dates.iter().for_each(|date| out.extend_from_slice(&date.number().to_le_bytes()));
         held.on.iter().for_each(|totals| put_totals(out, *totals));
     }
+    out.extend(before.spendable.iter().flat_map(|spendable| spendable.to_le_bytes()));
 }
 
 /// Reads what [`put_before`] has written. None: it is malformed.
@@ -62,12 +66,16 @@ pub(super) fn read_before<'a>(reader: &mut Reader<'a>) -> Option<(&'a [u8], Befo
     }
     let length = reader.u8("balance").ok()?;
     let key = reader.bytes(length.into(), "balance").ok()?;
-    let mut before = Before { totals: totals(reader)?, held: None };
-    if reader.u8("held").ok()? == 1 {
+    let mut before = Before { totals: totals(reader)?, ..Before::default() };
+    let flags = reader.u8("held").ok()?;
+    if flags & 1 != 0 {
         let mut date = || BusinessDate::from_number(reader.u32("held").ok()?).ok();
         let dates = [date()?, date()?];
         let on = [totals(reader)?, totals(reader)?];
         before.held = Some(Box::new(HeldBefore { dates, on }));
+    }
+    if flags & 2 != 0 {
+        before.spendable = Some(i128::from_le_bytes(reader.array("balance").ok()?));
     }
     Some((key, before))
 }

@@ -10,6 +10,8 @@ use tercet_proto::canonical::{AccountLimit, BusinessDate};
 use tercet_proto::v1::account_rule::Status;
 use tercet_storage::mutants::Mutant;
 
+use super::BalanceRow;
+
 /// The sums of one account in one currency, in minor units. 2^64 entries of 2^63 fit into 128 bits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Totals {
@@ -101,6 +103,8 @@ pub(in crate::ledger) struct Terms {
     /// The number of the participant whose position the balance belongs to. 0: nobody's.
     pub(in crate::ledger) participant: u32,
     pub(super) held: Held,
+    /// Under session caps: the sums of its net debits and of its net credits in sessions that are not settled.
+    pub(super) unsettled: Totals,
     /// The sums of the entry that is being checked.
     pub(super) pending: Totals,
 }
@@ -117,6 +121,32 @@ impl Terms {
 
     pub(super) fn is_plain(&self) -> bool {
         self.limit.floor.is_none() && self.limit.ceiling.is_none()
+    }
+}
+
+/// A balance as a reader is shown it.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct State {
+    pub(super) totals: Totals,
+    pub(super) held: Totals,
+    pub(super) floor: Option<i64>,
+    /// The balance as session caps count it. None: there are none.
+    pub(super) spendable: Option<i128>,
+}
+
+impl State {
+    /// How much may still be debited. None: no floor limits it.
+    pub(super) fn available(&self) -> Option<i128> {
+        let floor = i128::from(self.floor?);
+        let by_cap = self.spendable.map_or(i128::MAX, |spendable| spendable - floor.min(0));
+        Some((self.totals.balance() - floor).min(by_cap) - signed(self.held.debits))
+    }
+
+    /// None: nothing was posted, and nothing is held.
+    pub(super) fn row(&self, account: &str, currency: &str) -> Option<BalanceRow> {
+        let Self { totals, held, floor, .. } = *self;
+        let row = || BalanceRow { account: account.into(), currency: currency.into(), totals, held, floor };
+        (totals != Totals::default() || held != Totals::default()).then(row)
     }
 }
 

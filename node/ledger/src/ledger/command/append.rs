@@ -5,14 +5,16 @@
 use std::sync::OnceLock;
 
 use prost::Message;
-use tercet_proto::canonical::{AUTHOR_BYTES_MAX, check_journal_name, encode_entry, encode_stored_entry};
+use tercet_proto::canonical::{
+    AUTHOR_BYTES_MAX, CurrencySpec, check_journal_name, encode_entry, encode_stored_entry,
+};
 use tercet_proto::limits::{
     MAX_REQUEST_BYTES, MAX_REQUEST_ENTRIES, MAX_TARGETS_BYTES, RESERVED_JOURNAL_PREFIX,
 };
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
 use tercet_proto::v1::append_request::OnRefusal;
-use tercet_proto::v1::entry::Kind;
+use tercet_proto::v1::entry::{Body, Kind};
 use tercet_proto::v1::{AppendRequest, DurabilityClass, Entry};
 
 use super::super::names::has_odd_names;
@@ -103,6 +105,7 @@ impl PreparedCommand {
         let on_refusal = check_on_refusal(request.on_refusal)?;
         let encoded_bytes = check_size(request)?;
         check_alone(request)?;
+        check_level_two(request)?;
         let count = u32::try_from(request.entries.len()).unwrap_or(u32::MAX);
         let mut bytes = Vec::with_capacity(encoded_bytes + 128);
         let mut fault = None;
@@ -221,4 +224,27 @@ fn check_alone(request: &AppendRequest) -> Result<(), Refusal> {
         }
         None => Ok(()),
     }
+}
+
+/// Entries of level 2 are judged by the state before their request, so they share it with nothing that changes that state.
+fn check_level_two(request: &AppendRequest) -> Result<(), Refusal> {
+    let Some(at) = request.entries.iter().position(|entry| entry.kind().needs_level_two()) else {
+        return Ok(());
+    };
+    let is_settlement = |entry: &Entry| entry.kind() == Kind::Settlement;
+    if request.entries.len() > 1 && !request.entries.iter().all(is_settlement) {
+        let message =
+            "a DAY_SEAL or AMENDMENT must be alone in its request, and a SETTLEMENT only with its like";
+        return Err(Refusal::new(Reason::KindInvalid, format!("entries[{at}].kind"), message));
+    }
+    let Some(Body::Amendment(amendment)) = &request.entries[at].body else { return Ok(()) };
+    for (number, currency) in amendment.add_currencies.iter().enumerate() {
+        let known = CurrencySpec::of_iso(&currency.code).map(|known| u32::from(known.digits));
+        if let Some((asked, known)) = currency.digits.zip(known).filter(|(asked, known)| asked != known) {
+            let field = format!("entries[{at}].amendment.add_currencies[{number}].digits");
+            let message = format!("{} has {known} digits (ISO 4217), not {asked}", currency.code);
+            return Err(Refusal::new(Reason::CurrencyConflict, field, message));
+        }
+    }
+    Ok(())
 }

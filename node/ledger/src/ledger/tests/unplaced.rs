@@ -169,3 +169,36 @@ fn a_page_looks_at_a_bounded_number_of_balances() {
         (0..15).map(|number| format!("A{number:02}")).chain(["SENDER".into()]).collect();
     assert_eq!((names, pages), (expected, 5), "6, 6, 3 of 10, none of 10, and the last of 9");
 }
+
+/// A snapshot lists the balances of its entry, whatever is applied and placed between its pages.
+#[test]
+fn the_pages_of_a_snapshot_show_one_entry() {
+    let proposals = proposals(40);
+    for (applied, shown) in [(10, 10), (16, 3), (25, 12)] {
+        let mut replica = of_geo_journal();
+        proposals[..applied].iter().for_each(|entries| append(&mut replica, entries.clone(), 0));
+        let journal = replica.ledger.journal("j").unwrap();
+        let expected = journal.balances(None, None, usize::MAX, shown);
+        let snapshot = journal.balance_snapshot(shown).unwrap();
+        let mut listed = Vec::new();
+        for (entries, placed) in proposals[applied..].iter().zip(applied as u64..) {
+            append(&mut replica, entries.clone(), placed);
+            let page = replica.ledger.journal("j").unwrap().snapshot_page(&snapshot, 2).unwrap();
+            listed.extend(page.rows.into_iter().map(|(row, _)| row));
+        }
+        assert_eq!(listed, expected, "{applied} applied, {shown} shown");
+        let journal = replica.ledger.journal("j").unwrap();
+        assert_ne!(journal.balances(None, None, usize::MAX, u64::MAX), expected);
+        assert!(journal.snapshot_page(&snapshot, 2).unwrap().is_last);
+    }
+}
+
+#[test]
+fn only_snapshots_that_are_in_use_count_against_their_limit() {
+    let replica = of_geo_journal();
+    let journal = replica.ledger.journal("j").unwrap();
+    let mut snapshots: Vec<_> = (0..100).map_while(|_| journal.balance_snapshot(0)).collect();
+    assert_eq!(snapshots.len(), 16);
+    snapshots.pop();
+    assert!(journal.balance_snapshot(0).is_some());
+}

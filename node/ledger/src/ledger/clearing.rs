@@ -1,0 +1,144 @@
+//! Applies the entries of level 2: SETTLEMENT, DAY_SEAL and AMENDMENT. Tells what they have done, and how holds have ended.
+//!
+//! Invariant: an entry is judged by the state before its request. Beside postings, nothing changes until the whole request is accepted, so
+//! there is nothing to take back.
+
+use std::sync::atomic::Ordering;
+
+use tercet_proto::canonical::{BodyView, BusinessDate, CurrencySpec, EntryView, SealView};
+use tercet_proto::refusal::Refusal;
+use tercet_proto::v1;
+use tercet_proto::v1::fate::State;
+
+use super::Ledger;
+use super::fates::Fate;
+use super::journal::Journal;
+use super::seals::Seal;
+use super::settlements::Settling;
+use super::store::{KeyIndex, LedgerError, TAG_FATE, TAG_SEAL, TAG_SETTLEMENT};
+
+/// What the entries of a request will change. Most requests have none of these kinds.
+#[derive(Default)]
+pub(super) struct Pending(Option<Box<Changes>>);
+
+#[derive(Default)]
+struct Changes {
+    settling: Settling,
+    seal: Option<(SealView, Seal)>,
+    /// The new currencies, and the first session with session caps if that is new.
+    amendment: Option<(Vec<CurrencySpec>, Option<u32>)>,
+}
+
+impl Pending {
+    /// Accepts an entry, or says why not. The refusal's field is relative to the entry.
+    pub(super) fn judge(
+        &mut self,
+        journal: &Journal,
+        index: &dyn KeyIndex,
+        (seq, recorded_at_us): (u64, i64),
+        entry: &EntryView<'_>,
+    ) -> Result<Result<(), Refusal>, LedgerError> {
+        let changes = self.0.get_or_insert_default();
+        Ok(match entry.extras().body {
+            Some(BodyView::Settlement(body)) => {
+                let settling = &mut changes.settling;
+                if !settling.knows(body.session) && journal.days.has_sessions() {
+                    let stages =
+                        journal.kept(&journal.settlements, (TAG_SETTLEMENT, body.session.into()), index)?;
+                    settling.learn(journal.session(body.session, index)?, stages.unwrap_or_default());
+                }
+                let has_currency = journal.currencies().iter().any(|known| known.code == body.currency);
+                let facts = (journal.days.has_sessions(), has_currency);
+                settling.judge(facts, &journal.accounts, (seq, &body), entry.postings())
+            }
+            Some(BodyView::DaySeal(body)) => {
+                changes.seal = Some((body, Seal { seq, recorded_at_us, day_hash: body.day_hash }));
+                Seal::judge(&body, journal.first_open_date(), journal.options.last_seal)
+            }
+            Some(BodyView::Amendment(body)) => {
+                let judged = journal.options.judge(&body, journal.days.first_without_postings());
+                judged.map(|amendment| changes.amendment = Some(amendment))
+            }
+            _ => Ok(()),
+        })
+    }
+
+    /// Checks what only the whole request can show.
+    pub(super) fn check(&self) -> Result<(), Refusal> {
+        self.0.as_ref().map_or(Ok(()), |changes| changes.settling.check())
+    }
+
+    /// The request is accepted.
+    pub(super) fn carry_out(self, journal: &mut Journal, log_index: u64) {
+        let Some(changes) = self.0 else { return };
+        journal.options.has_level_two_entries = true;
+        for (session, stages, settled) in changes.settling.finish() {
+            journal.settlements.set(session.into(), stages);
+            settled.into_iter().for_each(|currency| journal.balances.release_nets(session, currency));
+        }
+        if let Some((body, seal)) = changes.seal {
+            journal.seals.set(body.date.number().into(), seal);
+            journal.options.last_seal = Some((body.date, body.day_hash));
+        }
+        if let Some((currencies, caps_from)) = changes.amendment {
+            journal.options.amend(&currencies, caps_from, log_index);
+            journal.days.widen(journal.options.currencies.len());
+            journal.renew_caps();
+        }
+    }
+}
+
+impl Ledger {
+    /// How far a session is settled, by currency.
+    ///
+    /// # Errors
+    /// The index cannot be read.
+    pub fn settlements(
+        &self,
+        journal: &str,
+        session: u32,
+    ) -> Result<Vec<v1::SessionSettlement>, LedgerError> {
+        let Some(journal) = self.journal(journal) else { return Ok(Vec::new()) };
+        let stages =
+            journal.kept(&journal.settlements, (TAG_SETTLEMENT, session.into()), self.keys.index())?;
+        Ok(stages.unwrap_or_default().to_proto())
+    }
+
+    /// The seal of a date.
+    ///
+    /// # Errors
+    /// The index cannot be read.
+    pub fn seal(&self, journal: &str, date: BusinessDate) -> Result<Option<Seal>, LedgerError> {
+        let Some(journal) = self.journal(journal) else { return Ok(None) };
+        journal.kept(&journal.seals, (TAG_SEAL, date.number().into()), self.keys.index())
+    }
+
+    /// A number that grows with each seal that is applied.
+    #[must_use]
+    pub const fn seals_applied(&self) -> u64 {
+        self.seals_applied
+    }
+
+    /// What has become of the booked HOLD with this sequence number, as of the log index `shown`.
+    ///
+    /// # Errors
+    /// The index cannot be read.
+    pub fn fate(&self, name: &str, seq: u64, shown: u64) -> Result<v1::Fate, LedgerError> {
+        let only = |state: State| v1::Fate { state: state.into(), by_seq: 0 };
+        let (Some(journal), Some(head)) = (self.journal(name), self.head_at(name, shown)?) else {
+            return Ok(only(State::Unspecified));
+        };
+        let told = |fate: Fate| fate.to_proto(head.seq, journal.days.date_at(shown));
+        Ok(match journal.holds.get(seq) {
+            Some(hold) => hold.expires_on.map(Fate::Expired).map_or(only(State::Open), told),
+            None => journal
+                .kept(&journal.fates, (TAG_FATE, seq), self.keys.index())?
+                .map_or(only(State::Ended), told),
+        })
+    }
+
+    /// From here on, checkpoints store the fates of holds. That needs level 2.
+    pub fn keep_fates(&self) {
+        self.keeps_fates.store(true, Ordering::Relaxed);
+    }
+}

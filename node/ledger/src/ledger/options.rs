@@ -1,0 +1,147 @@
+//! What a journal has beyond its creation record, which never changes: plain names, amendments, and its last seal. All of it is level 2.
+//!
+//! Invariants: a currency keeps its digits and its place; session caps are never turned off; a journal without any of this stores nothing.
+
+use tercet_proto::canonical::{
+    AmendmentView, BusinessDate, CanonicalError, CurrencySpec, Hash, JournalSettings, Reader,
+};
+use tercet_proto::limits::MAX_CURRENCIES;
+use tercet_proto::reason::Reason;
+use tercet_proto::refusal::Refusal;
+
+use super::store::{self, LedgerError};
+use crate::level;
+
+const PLAIN_NAMES: u8 = 1;
+const LEVEL_TWO_ENTRIES: u8 = 2;
+
+/// See the module's description.
+pub(super) struct Options {
+    /// Whether the journal refuses every name that is not plain.
+    pub(super) plain_names: bool,
+    /// Whether it has a SETTLEMENT, DAY_SEAL or AMENDMENT entry.
+    pub(super) has_level_two_entries: bool,
+    /// All its currencies. Those that were added are at the end.
+    pub(super) currencies: Vec<CurrencySpec>,
+    /// The log index at which each of those was added.
+    added_at: Vec<u64>,
+    /// The first session with session caps, and the log index of the amendment.
+    caps: Option<(u32, u64)>,
+    pub(super) last_seal: Option<(BusinessDate, Hash)>,
+}
+
+impl Options {
+    pub(super) fn new(settings: &JournalSettings) -> Self {
+        Self {
+            plain_names: false,
+            has_level_two_entries: false,
+            currencies: settings.currencies.clone(),
+            added_at: Vec::new(),
+            caps: None,
+            last_seal: None,
+        }
+    }
+
+    pub(super) const fn needed_level(&self) -> u16 {
+        match (self.has_level_two_entries, self.plain_names) {
+            (true, _) => level::SETTLEMENT,
+            (false, true) => level::PLAIN_NAMES,
+            (false, false) => level::FIRST,
+        }
+    }
+
+    /// The currencies as of a log index.
+    pub(super) fn currencies_at(&self, log_index: u64) -> &[CurrencySpec] {
+        let later = self.added_at.iter().filter(|added| **added > log_index).count();
+        &self.currencies[..self.currencies.len() - later]
+    }
+
+    /// The first session with session caps, as of a log index. 0: none.
+    pub(super) fn caps_from_at(&self, log_index: u64) -> u32 {
+        self.caps.filter(|(_, amended)| *amended <= log_index).map_or(0, |(from, _)| from)
+    }
+
+    /// What is new in an amendment: currencies, and the first session with caps. `first_free` is the first session without postings.
+    pub(super) fn judge(
+        &self,
+        amendment: &AmendmentView<'_>,
+        first_free: Option<u32>,
+    ) -> Result<(Vec<CurrencySpec>, Option<u32>), Refusal> {
+        if amendment.session_caps && first_free.is_none() {
+            let reason = Reason::SessionsUnused;
+            return Err(Refusal::new(reason, "amendment.session_caps", reason.describe()));
+        }
+        let mut new = Vec::new();
+        for (at, currency) in amendment.currencies().enumerate() {
+            let why = match self.currencies.iter().find(|known| known.code == currency.code) {
+                Some(known) if known.digits == currency.digits => continue,
+                Some(known) => format!("{} has {} digits in this journal", known.code_text(), known.digits),
+                None if self.currencies.len() + new.len() >= MAX_CURRENCIES => {
+                    format!("a journal has at most {MAX_CURRENCIES} currencies")
+                }
+                None => {
+                    new.push(currency);
+                    continue;
+                }
+            };
+            return Err(Refusal::new(
+                Reason::CurrencyConflict,
+                format!("amendment.add_currencies[{at}]"),
+                why,
+            ));
+        }
+        Ok((new, first_free.filter(|_| amendment.session_caps && self.caps.is_none())))
+    }
+
+    /// Carries out what [`Options::judge`] has allowed.
+    pub(super) fn amend(&mut self, currencies: &[CurrencySpec], caps_from: Option<u32>, log_index: u64) {
+        self.currencies.extend(currencies);
+        self.added_at.extend(currencies.iter().map(|_| log_index));
+        self.caps = self.caps.or(caps_from.map(|from| (from, log_index)));
+    }
+
+    /// Flags u8 (1 plain names, 2 entries of level 2). With 2: first session with caps u32 (0: none), log index u64; last sealed date u32
+    /// (0: none), hash 32; for each added currency: code 3, digits u8, log index u64. None: there is nothing to store.
+    pub(super) fn encode(&self) -> Option<Vec<u8>> {
+        let flag = |is_set, flag| if is_set { flag } else { 0 };
+        let flags = flag(self.plain_names, PLAIN_NAMES) | flag(self.has_level_two_entries, LEVEL_TWO_ENTRIES);
+        let mut value = (flags != 0).then(|| vec![flags])?;
+        if self.has_level_two_entries {
+            let (from, amended) = self.caps.unwrap_or_default();
+            value.extend(from.to_le_bytes());
+            value.extend(amended.to_le_bytes());
+            let (date, hash) = self.last_seal.map(|(date, hash)| (date.number(), hash)).unwrap_or_default();
+            value.extend(date.to_le_bytes());
+            value.extend(hash);
+            let added = &self.currencies[self.currencies.len() - self.added_at.len()..];
+            for (currency, log_index) in added.iter().zip(&self.added_at) {
+                value.extend(currency.code);
+                value.push(currency.digits);
+                value.extend(log_index.to_le_bytes());
+            }
+        }
+        Some(value)
+    }
+
+    /// Adds what [`Options::encode`] has written to the options of a new journal.
+    pub(super) fn load(&mut self, value: &[u8]) -> Result<(), LedgerError> {
+        store::read_all(value, "options", |reader: &mut Reader<'_>| {
+            let flags = reader.u8("")?;
+            self.plain_names = flags & PLAIN_NAMES != 0;
+            self.has_level_two_entries = flags & LEVEL_TWO_ENTRIES != 0;
+            if self.has_level_two_entries {
+                self.caps = Some((reader.u32("")?, reader.u64("")?)).filter(|(from, _)| *from > 0);
+                self.last_seal = match (reader.u32("")?, reader.array("")?) {
+                    (0, _) => None,
+                    (date, hash) => Some((BusinessDate::from_number(date)?, hash)),
+                };
+                while !reader.is_empty() && self.currencies.len() < MAX_CURRENCIES {
+                    self.currencies.push(CurrencySpec { code: reader.array("")?, digits: reader.u8("")? });
+                    self.added_at.push(reader.u64("")?);
+                }
+            }
+            let is_known = (1..=PLAIN_NAMES | LEVEL_TWO_ENTRIES).contains(&flags);
+            if is_known { Ok(()) } else { Err(CanonicalError::Invalid { what: "options" }) }
+        })
+    }
+}

@@ -1,0 +1,234 @@
+//! Net settlement: how far closed sessions are settled, and the rules for SETTLEMENT entries.
+//!
+//! Invariants: a session is settled at most once in a currency, after it was prepared, and by one request that cancels every participant's
+//! position exactly; a stage never goes back.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use tercet_proto::canonical::{Postings, Reader, SettlementView};
+use tercet_proto::reason::Reason;
+use tercet_proto::refusal::Refusal;
+use tercet_proto::text::quote;
+use tercet_proto::v1;
+use tercet_proto::v1::account_rule::Role;
+use tercet_proto::v1::posting::Side;
+use tercet_proto::v1::settlement::Stage;
+use tercet_storage::mutants::Mutant;
+
+use super::accounts::Accounts;
+use super::days::SessionRecord;
+use super::kept::Stored;
+use super::store::{self, LedgerError};
+
+type Currency = [u8; 3];
+
+/// How far one session is settled, by currency.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Stages(BTreeMap<Currency, Reached>);
+
+#[derive(Debug, Clone, Default)]
+struct Reached {
+    prepared_seq: u64,
+    /// 0: it is only prepared.
+    final_seq: u64,
+    reference: String,
+}
+
+/// The sessions that a request is about.
+#[derive(Default)]
+pub(super) struct Settling(BTreeMap<u32, Session>);
+
+struct Session {
+    record: SessionRecord,
+    before: Stages,
+    after: Stages,
+    /// Of each currency with a FINAL entry: what is left of each participant's position.
+    left: BTreeMap<Currency, BTreeMap<Arc<str>, i128>>,
+}
+
+fn code(currency: &Currency) -> std::borrow::Cow<'_, str> {
+    String::from_utf8_lossy(currency)
+}
+
+impl Settling {
+    pub(super) fn knows(&self, session: u32) -> bool {
+        self.0.contains_key(&session)
+    }
+
+    /// Notes a session as it is before the request. None: there is none with the number.
+    pub(super) fn learn(&mut self, record: Option<SessionRecord>, before: Stages) {
+        if let Some(record) = record {
+            let (number, after) = (record.session.number, before.clone());
+            self.0.insert(number, Session { record, before, after, left: BTreeMap::new() });
+        }
+    }
+
+    /// Accepts the entry with number `seq`, or says why not.
+    pub(super) fn judge(
+        &mut self,
+        (has_sessions, has_currency): (bool, bool),
+        accounts: &Accounts,
+        (seq, body): (u64, &SettlementView<'_>),
+        postings: Postings<'_>,
+    ) -> Result<(), Refusal> {
+        let (number, currency) = (body.session, code(&body.currency));
+        let refuse =
+            |reason, field: &str, why: String| Err(Refusal::new(reason, format!("settlement.{field}"), why));
+        if !has_sessions {
+            return refuse(Reason::SessionsUnused, "session", Reason::SessionsUnused.describe().into());
+        }
+        if !has_currency {
+            return refuse(
+                Reason::CurrencyUnknown,
+                "currency",
+                format!("{currency} is not a currency of the journal"),
+            );
+        }
+        let Some(session) = self.0.get_mut(&number) else {
+            return refuse(
+                Reason::SessionNotFound,
+                "session",
+                format!("the journal has no session {number} yet"),
+            );
+        };
+        if !session.record.session.is_closed {
+            return refuse(
+                Reason::SessionOpen,
+                "session",
+                format!("session {number} is open: close it first"),
+            );
+        }
+        let before = session.before.0.get(&body.currency);
+        if let Some(done) = before.filter(|done| done.final_seq > 0 && !Mutant::SettledTwice.is_planted()) {
+            let (seq, reference) = (done.final_seq.to_string(), &done.reference);
+            let why =
+                format!("entry {seq} has settled session {number} in {currency}, as {}", quote(reference));
+            return refuse(Reason::SettledAlready, "session", why)
+                .map_err(|refusal| refusal.with("seq", seq).with("reference", reference));
+        }
+        match (body.stage, before) {
+            (Stage::Final, None) => refuse(
+                Reason::NotPrepared,
+                "stage",
+                format!("session {number} is not prepared in {currency}"),
+            ),
+            (Stage::Final, Some(_)) => session.take_final(accounts, (seq, body), postings),
+            _ => {
+                session
+                    .after
+                    .0
+                    .entry(body.currency)
+                    .or_insert(Reached { prepared_seq: seq, ..Reached::default() });
+                Ok(())
+            }
+        }
+    }
+
+    /// Checks that nothing is left of the positions that the request settles.
+    pub(super) fn check(&self) -> Result<(), Refusal> {
+        for (number, session) in &self.0 {
+            for (currency, left) in &session.left {
+                if let Some((participant, left)) = left.iter().find(|(_, left)| **left != 0) {
+                    let (name, currency) = (quote(participant), code(currency));
+                    let why = format!(
+                        "the request leaves {name} a position of {left} minor units of {currency} in session {number}"
+                    );
+                    return Err(Refusal::new(Reason::SettlementMismatch, "entries", why)
+                        .with("participant", &**participant)
+                        .with("left", left.to_string()));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Each session with its stages after the request, and the currencies that the request has settled.
+    pub(super) fn finish(self) -> impl Iterator<Item = (u32, Stages, Vec<Currency>)> {
+        self.0
+            .into_iter()
+            .map(|(number, session)| (number, session.after, session.left.into_keys().collect()))
+    }
+}
+
+impl Session {
+    fn take_final(
+        &mut self,
+        accounts: &Accounts,
+        (seq, body): (u64, &SettlementView<'_>),
+        postings: Postings<'_>,
+    ) -> Result<(), Refusal> {
+        let reached = self.after.0.entry(body.currency).or_default();
+        let left = self.left.entry(body.currency).or_insert_with(|| {
+            (reached.final_seq, reached.reference) = (seq, body.reference.to_owned());
+            let rows = self.record.positions.iter();
+            let rows = rows.filter(|row| row.currency == body.currency && !row.participant.is_empty());
+            rows.map(|row| (row.participant.clone(), row.totals.balance())).collect()
+        });
+        if reached.reference != body.reference {
+            let why = format!("an entry before it has the reference {}", quote(&reached.reference));
+            return Err(Refusal::new(Reason::SettlementMismatch, "settlement.reference", why));
+        }
+        for (at, posting) in postings.enumerate() {
+            match accounts.get(posting.account).map(|account| (account, account.role())) {
+                Some((_, Role::Settlement)) => {}
+                Some((account, Role::Position)) => {
+                    let amount = i128::from(posting.amount);
+                    let left = left.entry(accounts.participant_of(account).into()).or_default();
+                    *left = left.saturating_add(if posting.side == Side::Debit { -amount } else { amount });
+                }
+                _ => {
+                    let why =
+                        format!("{} is neither a POSITION nor a SETTLEMENT account", quote(posting.account));
+                    return Err(Refusal::new(
+                        Reason::SettlementMismatch,
+                        format!("postings[{at}].account"),
+                        why,
+                    ));
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Stages {
+    pub(super) fn to_proto(&self) -> Vec<v1::SessionSettlement> {
+        let message = |(currency, reached): (&Currency, &Reached)| v1::SessionSettlement {
+            currency: code(currency).into_owned(),
+            stage: if reached.final_seq == 0 { Stage::Prepared } else { Stage::Final }.into(),
+            reference: reached.reference.clone(),
+            prepared_seq: reached.prepared_seq,
+            final_seq: reached.final_seq,
+        };
+        self.0.iter().map(message).collect()
+    }
+}
+
+impl Stored for Stages {
+    /// For each currency: code 3, prepared seq u64, final seq u64 (0: none), reference text8.
+    fn encode(&self) -> Vec<u8> {
+        let mut value = Vec::new();
+        for (currency, reached) in &self.0 {
+            value.extend(currency);
+            value.extend([reached.prepared_seq, reached.final_seq].map(u64::to_le_bytes).as_flattened());
+            store::put_short(&mut value, &reached.reference);
+        }
+        value
+    }
+
+    fn decode(value: &[u8]) -> Result<Self, LedgerError> {
+        store::read_all(value, "settlement", |reader: &mut Reader<'_>| {
+            let mut stages = Self::default();
+            while !reader.is_empty() {
+                let (currency, prepared_seq, final_seq) =
+                    (reader.array("")?, reader.u64("")?, reader.u64("")?);
+                stages.0.insert(
+                    currency,
+                    Reached { prepared_seq, final_seq, reference: reader.short_text("")?.into() },
+                );
+            }
+            Ok(stages)
+        })
+    }
+}
