@@ -11,12 +11,17 @@
 //! | `regime` | reports the regime of the remote site |
 //! | `scrub`, `repair` | searches for rot; restores damaged records from the peers |
 //! | `compare` | checks that the replicas of a group hold the same entries |
+//! | `cursor` | finds a journal's entries in the log |
+//! | `days`, `build_days` | the frozen business dates that this node has computed; computes them |
 //! | `epochs` | the node's state in its epoch |
 //!
-//! Invariants: peers, time, free space and the receiver of events are passed in, so this module does not depend on gRPC, files or
-//! the wall clock; a group that has lost records does not take part until it is repaired.
+//! Invariants: peers, time, free space and the receiver of events are passed in, so this module does not depend on gRPC or
+//! the wall clock, and has files only if it is given a folder for them; a group that has lost records does not take part until it is repaired.
 
+mod build_days;
 pub mod compare;
+pub(crate) mod cursor;
+pub(crate) mod days;
 pub mod disk;
 pub mod epochs;
 pub mod exposure;
@@ -28,6 +33,7 @@ pub mod repair;
 pub mod scrub;
 
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
@@ -41,6 +47,7 @@ use tercet_storage::{LogError, SegmentLog};
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 
+use self::days::Days;
 use self::epochs::Epochs;
 use self::groups::{Groups, Held, Quarantine, Standing};
 use self::scrub::Scrubbed;
@@ -124,6 +131,7 @@ pub struct Replica {
     pub scrubbed: watch::Sender<Scrubbed>,
     /// Changes whenever rot is found while the node runs.
     damaged: watch::Sender<u64>,
+    pub(crate) days: Arc<Days>,
     expects_raise: AtomicBool,
     free_bytes: FreeBytes,
     reports: Arc<dyn Reports>,
@@ -160,6 +168,9 @@ impl Replica {
             room: Arc::new(DiskRoom::default()),
             proofs: parts.proofs,
         };
+        if topology.level() >= crate::level::SETTLEMENT {
+            ledgers.values().for_each(|ledger| ledger.keep_fates());
+        }
         let mut standings = Vec::new();
         for group in 0..topology.cluster.groups {
             standings.push(match held_by(&epoch) {
@@ -178,6 +189,7 @@ impl Replica {
             leaving: watch::Sender::new(false),
             scrubbed: watch::Sender::default(),
             damaged: watch::Sender::new(0),
+            days: Arc::default(),
             expects_raise,
             free_bytes,
             reports,
@@ -195,8 +207,11 @@ impl Replica {
     /// The background tasks that maintain the replica. Run them until the node stops.
     #[must_use]
     pub fn upkeep(self: &Arc<Self>) -> Vec<BoxFuture<'static, ()>> {
-        let mut tasks: Vec<BoxFuture<'static, ()>> =
-            vec![Box::pin(disk::watch(self.clone())), Box::pin(scrub::scrub(self.clone()))];
+        let mut tasks: Vec<BoxFuture<'static, ()>> = vec![
+            Box::pin(disk::watch(self.clone())),
+            Box::pin(scrub::scrub(self.clone())),
+            Box::pin(build_days::run(self.clone())),
+        ];
         for group in 0..self.groups.count() {
             tasks.push(Box::pin(repair::supervise(self.clone(), group)));
             tasks.push(Box::pin(compare::compare(self.clone(), group)));
@@ -204,6 +219,11 @@ impl Replica {
             tasks.push(Box::pin(regime::report(self.clone(), group)));
         }
         tasks
+    }
+
+    /// Keeps day files in the folder `days` of this data directory. Otherwise they stay in memory.
+    pub fn keep_days_in(&self, data_dir: &Path) {
+        self.days.files.keep_in(data_dir.join("days"));
     }
 
     /// The node's id.

@@ -11,18 +11,23 @@
 //! | `stream` | keeps the order of a stream's appends |
 //! | `read`, `balances`, `entries` | journals and single entries; balances; streams of entries |
 //! | `clearing` | accounts, holds, sessions, positions |
+//! | `days`, `statement`, `find`, `scan` | frozen dates; statements and look-ups; finds their entries through day files |
+//! | `all_balances`, `steps` | all balances at one seq; streams whose messages are made one by one |
 //! | `question`, `answer` | reads as values, to be passed on |
 //! | `reader` | reads entries from the log by position |
 //! | `asker`, `page`, `size` | turns and memory for reads; page tokens; the size of answers |
 //!
 //! Invariant: a request that may have been proposed is never refused as if it had not been.
 
+pub mod all_balances;
 pub mod answer;
 pub mod append;
 pub mod asker;
 pub mod balances;
 pub mod clearing;
+pub mod days;
 pub mod entries;
+pub mod find;
 pub mod forward;
 mod level;
 mod page;
@@ -30,7 +35,10 @@ pub mod question;
 pub mod read;
 pub mod reader;
 pub mod route;
+mod scan;
 pub mod size;
+pub mod statement;
+pub mod steps;
 pub mod stream;
 #[cfg(test)]
 mod tests;

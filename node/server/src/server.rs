@@ -460,6 +460,7 @@ async fn build_node(
     let incarnation = identity.incarnation();
     logs::resume(&log, own, &*identity).await.map_err(ServerError::Services)?;
     let number = identity.epoch_number();
+    let data_dir = dir.clone();
     let replica = Replica::start(Parts {
         node_id: own,
         name,
@@ -477,6 +478,7 @@ async fn build_node(
     });
     // Boxed, so that the caller's future does not carry its size.
     let replica = Box::pin(replica).await?;
+    replica.keep_days_in(&data_dir);
     let is_beyond = |group: &Arc<Group>| group.state().ledger().epoch() > number;
     if replica.groups.running().iter().any(is_beyond) {
         let why = fence::later_log(&replica.name, number);

@@ -169,7 +169,7 @@ async fn bad_input_is_refused_and_names_the_field() {
         (with(&|e| e.key = "a\nb".into()), Reason::KeyInvalid, "entries[1].key"),
         (
             with(&|e| e.kind = v1::entry::Kind::Settlement.into()),
-            Reason::KindUnimplemented,
+            Reason::KindInvalid,
             "entries[1].kind",
         ),
         (

@@ -4,6 +4,7 @@ mod answers;
 mod clocks;
 mod cluster;
 mod compat;
+mod days;
 mod fuzz;
 mod identity;
 mod input;

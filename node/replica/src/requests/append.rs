@@ -3,12 +3,13 @@
 //! Invariants: a request is validated and encoded once, before it is admitted; a request is applied completely or not at all.
 
 pub(super) mod bundle;
+mod create;
 mod receipts;
+mod seal;
 
 use std::collections::BTreeSet;
 use std::pin::pin;
 use std::sync::Arc;
-use std::time::Duration;
 
 use tercet_proto::canonical::{
     BusinessDate, CurrencySpec, JournalRules, JournalSettings, Refused, hidden_accounts,
@@ -24,9 +25,10 @@ use tercet_storage::mutants::Mutant;
 use tokio::sync::Semaphore;
 
 pub use self::bundle::append_bundle;
+pub use self::create::create_journal;
 use self::receipts::receipts;
-use super::level::{PLAIN_NAMES, at_level};
-use super::reader::{LOOK_UPS, Reader, journal_not_found, show_created};
+use super::level::{LEVEL_TWO_KINDS, at_level};
+use super::reader::{LOOK_UPS, Reader, journal_not_found};
 use super::route::{Effect, Local, REQUEST_TIMEOUT, route};
 use super::size::ensure_receipts_fit;
 use super::{Caller, Forward, refuse};
@@ -39,10 +41,6 @@ use crate::raft::proposer::Proposed;
 use crate::raft::runtime::run_blocking_in_turn;
 use crate::replica::Replica;
 
-/// How long the creation of a journal waits for the cluster to be formed.
-const FORMING_PATIENCE: Duration = Duration::from_secs(3);
-/// How long a node that gets a forwarded creation waits to learn the journal's group: a few heartbeats.
-const MAPPING_PATIENCE: Duration = Duration::from_secs(1);
 /// An entry with the most postings and references, without its payload.
 const LARGEST_TARGET_BYTES: usize = 11 << 10;
 /// How often a request is proposed for which witnesses were missing. What was missing is applied by the second time.
@@ -127,7 +125,30 @@ impl Admitted {
         let local = || append_here(&group, request, prepared.clone());
         let effect = Effect::Writes(prepared.len_bytes());
         let forward = |to| way.append(to, caller, request, effect);
-        route(replica, &group, caller.hops, effect, local, forward).await
+        if !self.needs_level_two() {
+            return route(replica, &group, caller.hops, effect, local, forward).await;
+        }
+        // Boxed, so that the futures of other requests do not carry its size.
+        Box::pin(async {
+            let zero = replica.group_zero().map_err(refuse)?;
+            if let Some(answer) = at_level(replica, &zero, caller.hops, LEVEL_TWO_KINDS, forward).await? {
+                return Ok(answer);
+            }
+            let checked = || async {
+                match seal::check(replica, &group, request).await {
+                    Ok(()) => local().await,
+                    Err(NoReadPoint::NotLeader(_)) => Local::NotLeader,
+                    Err(NoReadPoint::Refused(refusal)) => Local::Refused(refusal),
+                }
+            };
+            route(replica, &group, caller.hops, effect, checked, forward).await
+        })
+        .await
+    }
+
+    /// Such a request has no entries of other kinds.
+    fn needs_level_two(&self) -> bool {
+        self.request.entries.first().is_some_and(|entry| entry.kind().needs_level_two())
     }
 }
 
@@ -453,98 +474,4 @@ async fn ask_for_group<W: Forward>(
     let asked = &request;
     let forward = |to| async move { way.read(to, hops, asked).await.map(|found| found.group) };
     route(replica, zero, hops, Effect::Reads, local, forward).await
-}
-
-/// Creates a journal: first its mapping in group 0, then the journal in its group. Both steps can be repeated.
-///
-/// # Errors
-/// The reason for refusing the request.
-pub async fn create_journal<W: Forward>(
-    replica: &Replica,
-    way: &W,
-    caller: Caller,
-    request: v1::CreateJournalRequest,
-) -> Result<v1::Journal, W::Refused> {
-    let settings = JournalSettings::from_request(&request).map_err(refuse)?;
-    let prepare = |command: Command| PreparedCommand::new(&command).map(Arc::new).map_err(refuse);
-    let create =
-        if request.plain_names { Command::CreateJournalWithPlainNames } else { Command::CreateJournal };
-    let create = prepare(create(settings.clone()))?;
-    let _permit = replica.admission.admit(create.len_bytes()).map_err(refuse)?;
-    let zero = replica.group_zero().map_err(refuse)?;
-    let (effect, hops, asked) = (Effect::Writes(0), caller.hops, &request);
-    if request.plain_names {
-        let forward = |to| way.create_journal(to, hops, asked);
-        if let Some(made) = at_level(replica, &zero, hops, PLAIN_NAMES, forward).await? {
-            return Ok(made);
-        }
-    }
-    let group = match known_place(replica, &zero, hops, &settings.name).await {
-        Some(group) => group,
-        None => {
-            let map = prepare(Command::MapJournal { name: settings.name.clone() })?;
-            let local = || map_here(&zero, map.clone());
-            // The leader of group 0 does both steps.
-            let forward =
-                |to| async move { way.create_journal(to, hops, asked).await.map(|made| made.group) };
-            route(replica, &zero, hops, effect, local, forward).await?
-        }
-    };
-    let group = replica.group(group).map_err(refuse)?;
-    let local = || create_here(&group, &settings.name, create.clone());
-    route(replica, &group, hops, effect, local, |to| way.create_journal(to, hops, asked)).await
-}
-
-/// The group for a new journal, if this node knows it. A forwarded request that reaches a node other than group 0's leader comes
-/// from that leader, which has already mapped the journal. So this node waits until it learns of the mapping. It must not ask back:
-/// the request would have no hop left.
-async fn known_place(replica: &Replica, zero: &Group, hops: u32, journal: &str) -> Option<u32> {
-    if replica.groups.count() == 1 {
-        return Some(0);
-    }
-    let mut applied = zero.state().applied();
-    let learnt = async {
-        loop {
-            let known = zero.state().ledger().mapped_group(journal);
-            if known.is_some() || hops == 0 || zero.is_leader() || applied.changed().await.is_err() {
-                return known;
-            }
-        }
-    };
-    tokio::time::timeout(MAPPING_PATIENCE, learnt).await.unwrap_or_default()
-}
-
-/// Waits until the cluster is formed. Before that, the number of groups for the journals is unknown.
-async fn is_formed(zero: &Group) -> bool {
-    let mut applied = zero.state().applied();
-    let formed = async {
-        while zero.state().ledger().cluster_groups().is_none() {
-            if applied.changed().await.is_err() {
-                return std::future::pending().await;
-            }
-        }
-    };
-    tokio::time::timeout(FORMING_PATIENCE, formed).await.is_ok()
-}
-
-async fn map_here(zero: &Group, map: Arc<PreparedCommand>) -> Local<u32> {
-    if !is_formed(zero).await {
-        return Local::Refused(Refusal::new(Reason::Recovering, "", "the cluster is still being formed"));
-    }
-    match zero.propose(map).await {
-        Proposed::Done { outcome: Outcome::JournalMapped { group, .. }, .. } => Local::Done(group),
-        other => not_done(other),
-    }
-}
-
-async fn create_here(group: &Group, name: &str, create: Arc<PreparedCommand>) -> Local<v1::Journal> {
-    if let Err(refusal) = group.ensure_appendable(&create) {
-        return Local::Refused(refusal);
-    }
-    match group.propose(create).await {
-        Proposed::Done {
-            outcome: Outcome::JournalCreated { .. } | Outcome::JournalExisted { .. }, ..
-        } => show_created(group, name).map_or_else(Local::Refused, Local::Done),
-        other => not_done(other),
-    }
 }

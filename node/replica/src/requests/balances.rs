@@ -16,7 +16,7 @@ use super::reader::journal_not_found;
 use super::route::REQUEST_TIMEOUT;
 use super::{Forward, refuse};
 use crate::doors::Held;
-use crate::ledger::{BalancePage, BalanceRow, Totals};
+use crate::ledger::{BalancePage, BalanceRow, Journal, Ledger, Totals};
 use crate::placement::{Class, Watermarks};
 use crate::raft::group::Group;
 use crate::replica::Replica;
@@ -29,13 +29,20 @@ fn cursor_of((account, currency): (String, String)) -> String {
     format!("{account}\0{currency}")
 }
 
+/// Converts rows of a journal that were listed as of the log index `shown`.
+pub(super) fn messages(
+    journal: &Journal,
+    rows: Vec<BalanceRow>,
+    shown: u64,
+) -> impl Iterator<Item = v1::Balance> + use<> {
+    let available: Vec<_> = rows.iter().map(|row| journal.available(row, shown)).collect();
+    rows.into_iter().zip(available).map(message)
+}
+
 /// Converts a row.
-pub(super) fn message(row: BalanceRow) -> v1::Balance {
+pub(super) fn message((row, available): (BalanceRow, Option<i128>)) -> v1::Balance {
     let Totals { debits, credits } = row.totals;
     let sign = if credits < debits { "-" } else { "" };
-    // 128-bit sums of 63-bit amounts cannot overflow in practice.
-    let held = i128::try_from(row.held.debits).unwrap_or(i128::MAX);
-    let available = row.floor.map(|floor| row.totals.balance() - held - i128::from(floor));
     v1::Balance {
         account: row.account,
         currency: row.currency,
@@ -45,6 +52,14 @@ pub(super) fn message(row: BalanceRow) -> v1::Balance {
         held_debits: row.held.debits.to_string(),
         held_credits: row.held.credits.to_string(),
         available: available.map(|available| available.to_string()).unwrap_or_default(),
+    }
+}
+
+/// The log index as of which balances are shown; see [`page`].
+pub(super) fn shown_index(ledger: &Ledger, journal: &Journal, point: Watermarks) -> Result<u64, Refusal> {
+    match journal.class() {
+        Class::City => ledger.changed_at(journal.name(), u64::MAX).map_err(internal),
+        Class::Geo => Ok(point.geo.max(ledger.shown_from())),
     }
 }
 
@@ -66,18 +81,15 @@ fn page(
     let account = (!request.account.is_empty()).then_some(request.account.as_str());
     let after = after.and_then(|cursor| cursor.split_once('\0'));
     let class = journal.class();
-    let newest = ledger.changed_at(&request.journal, u64::MAX).map_err(internal)?;
-    let shown = match class {
-        Class::City => newest,
-        Class::Geo => point.geo.max(ledger.shown_from()),
-    };
+    let shown = shown_index(&ledger, journal, point)?;
     let as_of = if Mutant::BalancesUnplaced.is_planted() { u64::MAX } else { shown };
     let BalancePage { rows, last } = journal.balance_page(account, after, (size, ROWS_LOOKED_AT), as_of);
     let head = ledger.head_at(&request.journal, shown).map_err(internal)?;
     let as_of_seq = head.ok_or_else(|| journal_not_found(&request.journal))?.seq;
+    let balances = messages(journal, rows, as_of);
     drop(ledger);
     let next_page_token = last.map(|last| pages.token(&cursor_of(last))).unwrap_or_default();
-    let balances = rows.into_iter().map(message).collect();
+    let balances = balances.collect();
     Ok(((class, shown), v1::GetBalancesResponse { balances, next_page_token, as_of_seq }))
 }
 

@@ -11,7 +11,7 @@ use tercet_proto::text::quote;
 use tercet_proto::v1;
 
 use super::asker::Asker;
-use super::balances::{ROW_BYTES, message};
+use super::balances::{ROW_BYTES, messages};
 use super::page::{Pages, ROWS_LOOKED_AT};
 use super::read::{internal, page_size, read_state};
 use super::{Forward, refuse};
@@ -32,7 +32,8 @@ type Answered<T, E> = Result<(T, Option<Held>), E>;
 fn account_of(journal: &Journal, name: &str, account: &Account) -> v1::Account {
     v1::Account {
         rule: Some(journal.rule_of(name, account)),
-        balances: journal.balances(Some(name), None, usize::MAX, u64::MAX).into_iter().map(message).collect(),
+        balances: messages(journal, journal.balances(Some(name), None, usize::MAX, u64::MAX), u64::MAX)
+            .collect(),
         declared_seq: account.declared_seq,
         changed_seq: account.changed_seq,
     }
@@ -166,6 +167,15 @@ fn session_of(
     })
 }
 
+fn session_message(
+    ledger: &Ledger,
+    journal: &Journal,
+    record: &SessionRecord,
+) -> Result<v1::Session, Refusal> {
+    let settlements = ledger.settlements(journal.name(), record.session.number).map_err(internal)?;
+    Ok(v1::Session { settlements, ..record.session.to_proto() })
+}
+
 /// GetSession.
 ///
 /// # Errors
@@ -178,7 +188,7 @@ pub async fn get_session<W: Forward>(
 ) -> Answered<v1::Session, W::Refused> {
     let number = request.number;
     let show = move |ledger: &Ledger, journal: &Journal| {
-        session_of(ledger, journal, ("number", number)).map(|record| record.session.to_proto())
+        session_message(ledger, journal, &session_of(ledger, journal, ("number", number))?)
     };
     let asked = (request.journal.as_str(), request.consistency, RECORD_BYTES);
     read_state((replica, way, asker), request, asked, show).await
@@ -238,7 +248,7 @@ pub async fn get_positions<W: Forward>(
         let next = page.last().filter(|_| positions.next().is_some());
         let next = next.map(|row| Pages::of_positions(&asked).token(&cursor(row)));
         Ok(v1::GetPositionsResponse {
-            session: Some(record.session.to_proto()),
+            session: Some(session_message(ledger, journal, &record)?),
             positions: page.into_iter().map(position).collect(),
             next_page_token: next.unwrap_or_default(),
             as_of_seq: journal.head().seq,

@@ -19,6 +19,7 @@ use super::asker::Asker;
 use super::read::{consistency, get_journal, internal, local_point};
 use super::reader::{Opened, Reader, head_at};
 use super::route::REQUEST_TIMEOUT;
+use super::scan::Source;
 use super::size::{ENTRIES_BYTES_MAX, Filling};
 use super::{Forward, refuse};
 use crate::doors::{Connection, Held, overloaded};
@@ -165,6 +166,36 @@ async fn linearizable_head<W: Forward>(
     let request =
         v1::GetJournalRequest { name: journal.to_owned(), consistency: v1::Consistency::Linearizable.into() };
     Ok(get_journal(replica, way, asker, &request).await?.head.map_or(0, |head| head.seq))
+}
+
+/// A journal's group, once this node shows as much of the journal as the consistency demands.
+pub(super) async fn caught_up<W: Forward>(
+    replica: &Replica,
+    way: &W,
+    asker: &Asker,
+    (journal, wanted): (&str, i32),
+) -> Result<Arc<Group>, W::Refused> {
+    let wanted = consistency(wanted).map_err(refuse)?;
+    let group = group_of_journal(replica, way, asker.caller.hops, journal).await?;
+    if wanted == v1::Consistency::Linearizable {
+        let head = linearizable_head(replica, way, asker, journal).await?;
+        wait_for_seq(&group, asker, journal, head).await.map_err(refuse)?;
+    } else {
+        local_point(&group).map_err(refuse)?;
+    }
+    Ok(group)
+}
+
+/// A journal for a read of its business dates, which needs level 2.
+pub(super) async fn open_source<W: Forward>(
+    replica: &Replica,
+    way: &W,
+    asker: &Asker,
+    (journal, wanted): (&str, i32),
+) -> Result<Source, W::Refused> {
+    let group = caught_up(replica, way, asker, (journal, wanted)).await?;
+    replica.ensure_level(crate::level::SETTLEMENT, "").map_err(refuse)?;
+    Source::here(replica, asker, group, journal).await.map_err(refuse)
 }
 
 /// A chain hash says which entry the reader has read last only together with the number of the next one.

@@ -13,6 +13,9 @@ use crate::replica::Replica;
 /// The level that a journal with plain names needs, and the field that asks for it.
 pub(super) const PLAIN_NAMES: (u16, &str) = (crate::level::PLAIN_NAMES, "plain_names");
 
+/// The same for settlements, seals and amendments.
+pub(super) const LEVEL_TWO_KINDS: (u16, &str) = (crate::level::SETTLEMENT, "entries[0].kind");
+
 /// None: the cluster has the level that `field` needs, and the request goes on here. Otherwise the answer of the leader of group 0.
 pub(super) async fn at_level<T, E, F>(
     replica: &Replica,

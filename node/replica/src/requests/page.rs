@@ -69,6 +69,16 @@ impl<'a> Pages<'a> {
         }
     }
 
+    /// The rows of the day with this hash, in hexadecimal.
+    pub(super) fn of_day(request: &'a v1::GetDayRequest, day_hash: &'a str) -> Self {
+        Self {
+            method: "GetDay",
+            journal: &request.journal,
+            account: day_hash,
+            consistency: request.consistency,
+        }
+    }
+
     /// The token of the page after `cursor`.
     pub(super) fn token(&self, cursor: &str) -> String {
         let bytes = std::iter::once(VERSION).chain(self.check(cursor)).chain(cursor.bytes());

@@ -26,6 +26,7 @@ use crate::ledger::{JOURNALS_AT_ONCE, Journal, Ledger};
 use crate::placement::{Class, Watermarks};
 use crate::raft::group::{Group, NoReadPoint};
 use crate::replica::Replica;
+pub(super) use crate::replica::cursor::internal;
 
 /// Memory for making one journal of a listing: its settings, twice.
 const JOURNAL_BYTES: usize = 1_536;
@@ -135,10 +136,6 @@ where
     Ok((answer, room))
 }
 
-pub(super) fn internal(why: impl std::fmt::Display) -> Refusal {
-    Refusal::new(Reason::Internal, "", why.to_string())
-}
-
 /// GetJournal.
 ///
 /// # Errors
@@ -178,7 +175,13 @@ fn show_entry(
         let why = format!("journal {} has no entry {name}; its head is {head}", quote(journal));
         return Err(Refusal::new(Reason::EntryNotFound, field, why));
     };
-    let stored = Reader::new(group, journal).entry(seq)?;
+    let mut stored = Reader::new(group, journal).entry(seq)?;
+    if stored.refused.is_none()
+        && stored.entry.as_ref().is_some_and(|entry| entry.kind() == v1::entry::Kind::Hold)
+    {
+        let shown = point.of(group.class_of_journal(journal));
+        stored.fate = Some(group.state().ledger().fate(journal, seq, shown).map_err(internal)?);
+    }
     let Some(undone) = undone else { return Ok((0, stored)) };
     let undone = undone.to_proto(postings(&stored));
     let owed = if undone.by_seq > head { owed_for(group, journal, &stored, &undone)? } else { Some(0) };

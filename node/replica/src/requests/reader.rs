@@ -1,6 +1,6 @@
 //! Reads entries by position: finds the proposal in the log through the journal's marks, and decodes its entries.
 //!
-//! Invariants: this is the only module that reads entries; it returns nothing above the given head; hashes are recomputed from the
+//! Invariants: it returns nothing above the given head; hashes are recomputed from the
 //! stored bytes, never cached.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,7 +19,7 @@ use crate::ledger::{Booking, EntryOutcome, Head, Journal, Ledger, Mark, Passed, 
 use crate::placement::{Class, Watermarks};
 use crate::raft::group::Group;
 use crate::raft::runtime::run_blocking_in_turn;
-use crate::replica::not_read;
+use crate::replica::cursor::{self, internal};
 
 /// The data of an existing entry that a receipt needs.
 pub struct Original {
@@ -108,10 +108,6 @@ pub struct Reader<'a> {
     journal: &'a str,
 }
 
-fn internal(why: impl std::fmt::Display) -> Refusal {
-    Refusal::new(Reason::Internal, "", why.to_string())
-}
-
 /// JOURNAL_NOT_FOUND.
 #[must_use]
 pub fn journal_not_found(journal: &str) -> Refusal {
@@ -127,14 +123,7 @@ impl<'a> Reader<'a> {
 
     /// The proposal that holds the entry `seq`.
     fn proposal(&self, seq: u64) -> Result<(Mark, bytes::Bytes), Refusal> {
-        let mark = self.group.state().ledger().locate(self.journal, seq).map_err(internal)?;
-        let mark = mark.ok_or_else(|| {
-            let why = format!("journal {} has no entry {seq}", quote(self.journal));
-            Refusal::new(Reason::EntryNotFound, "seq", why)
-        })?;
-        let bytes = self.group.proposal_bytes(mark.log_index).map_err(|error| not_read(&error))?;
-        let bytes = bytes.ok_or_else(|| internal(format!("the log lacks index {}", mark.log_index)))?;
-        Ok((mark, bytes))
+        cursor::proposal(self.group, self.journal, seq)
     }
 
     /// The entries from `from` through `to` that are in the proposal of entry `from`: at least that entry, if it exists.
@@ -308,7 +297,7 @@ impl<'a> Reader<'a> {
 
     /// Passes entries to `take` by ascending sequence numbers, with the log indexes of their proposals. A proposal is read and hashed once,
     /// however many of its entries are wanted: repeating a large request costs about as much as the request itself.
-    fn look_up(
+    pub(super) fn look_up(
         &self,
         seqs: &[u64],
         mut take: impl FnMut(u64, StoredView<'_>) -> Result<(), Refusal>,
@@ -345,8 +334,7 @@ impl<'a> Reader<'a> {
             let journal = ledger.journal(self.journal).ok_or_else(|| journal_not_found(self.journal))?;
             return Ok(journal.creation_hash());
         }
-        let found = self.originals(&[seq])?.pop();
-        found.map(|original| original.chain_hash).ok_or_else(|| internal("an entry was not looked up"))
+        cursor::chain_hash(self.group, self.journal, seq)
     }
 
     /// Returns one entry.

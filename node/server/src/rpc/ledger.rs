@@ -100,9 +100,22 @@ macro_rules! read_of {
     }};
 }
 
+/// Answers a read of one journal whose messages are made step by step.
+macro_rules! steps_of {
+    ($service:ident, $request:ident, $read:path) => {{
+        let asker = asker_of(&$service.node, &$request, $service.from_peers)?;
+        $service.ensure(&$request, Act::Read, &$request.get_ref().journal)?;
+        let request = $request.into_inner();
+        let steps = $read(&$service.node, &*$service.node.peers, asker, &request).await;
+        $service.answer_in(&request.journal, steps.map(entries::steps))
+    }};
+}
+
 /// What an append needs to be allowed: as much as its strongest entry.
 fn act_of(request: &v1::AppendRequest) -> Act {
-    let is_control = |entry: &v1::Entry| matches!(entry.kind(), Kind::Account | Kind::Cutoff | Kind::Session);
+    let is_control = |entry: &v1::Entry| {
+        matches!(entry.kind(), Kind::Account | Kind::Cutoff | Kind::Session) || entry.kind().needs_level_two()
+    };
     if request.entries.iter().any(is_control) { Act::Clear } else { Act::Append }
 }
 
@@ -283,5 +296,39 @@ impl Ledger for LedgerService {
         request: Request<v1::GetPositionsRequest>,
     ) -> Result<Response<v1::GetPositionsResponse>, Status> {
         read_of!(self, request, clearing::get_positions)
+    }
+
+    async fn get_day(
+        &self,
+        request: Request<v1::GetDayRequest>,
+    ) -> Result<Response<v1::GetDayResponse>, Status> {
+        read_of!(self, request, requests::days::get_day)
+    }
+
+    type StreamBalancesStream = entries::Messages<v1::GetBalancesResponse>;
+
+    async fn stream_balances(
+        &self,
+        request: Request<v1::StreamBalancesRequest>,
+    ) -> Result<Response<Self::StreamBalancesStream>, Status> {
+        steps_of!(self, request, requests::all_balances::stream_balances)
+    }
+
+    type GetStatementStream = entries::Messages<v1::GetStatementResponse>;
+
+    async fn get_statement(
+        &self,
+        request: Request<v1::GetStatementRequest>,
+    ) -> Result<Response<Self::GetStatementStream>, Status> {
+        steps_of!(self, request, requests::statement::get_statement)
+    }
+
+    type FindEntriesStream = entries::Messages<v1::FindEntriesResponse>;
+
+    async fn find_entries(
+        &self,
+        request: Request<v1::FindEntriesRequest>,
+    ) -> Result<Response<Self::FindEntriesStream>, Status> {
+        steps_of!(self, request, requests::find::find_entries)
     }
 }

@@ -215,6 +215,9 @@ async fn propose(group: &Arc<Group>, term: u64, requests: &[Admitted]) -> v1::Pe
 
 /// What is proposed for a request. None: it is refused, or it may have to be proposed twice because the target of a link is not applied.
 async fn command_of(group: &Arc<Group>, one: &Admitted) -> Option<Arc<PreparedCommand>> {
+    if one.needs_level_two() {
+        return None;
+    }
     ensure_allowed(group, &one.prepared).await.ok()?;
     let links = one.request.entries.iter().filter(|entry| entry.link.is_some()).count();
     if links == 0 {

@@ -1,0 +1,85 @@
+//! Finds the proposal that holds an entry, and reads runs of entries without their hashes. Call it on a blocking thread.
+//!
+//! Invariants: this is the only module that fetches a journal's proposals from the log; the caller decides how far it may read.
+
+use std::ops::RangeInclusive;
+
+use bytes::Bytes;
+use tercet_proto::canonical::Hash;
+use tercet_proto::reason::Reason;
+use tercet_proto::refusal::Refusal;
+use tercet_proto::text::quote;
+
+use super::not_read;
+use crate::ledger::{Mark, Unhashed, entries_of};
+use crate::raft::group::Group;
+
+pub(crate) fn internal(why: impl std::fmt::Display) -> Refusal {
+    Refusal::new(Reason::Internal, "", why.to_string())
+}
+
+/// The proposal that holds the entry `seq`.
+pub(crate) fn proposal(group: &Group, journal: &str, seq: u64) -> Result<(Mark, Bytes), Refusal> {
+    let mark = group.state().ledger().locate(journal, seq).map_err(internal)?;
+    let mark = mark.ok_or_else(|| {
+        let why = format!("journal {} has no entry {seq}", quote(journal));
+        Refusal::new(Reason::EntryNotFound, "seq", why)
+    })?;
+    let bytes = group.proposal_bytes(mark.log_index).map_err(|error| not_read(&error))?;
+    let bytes = bytes.ok_or_else(|| internal(format!("the log lacks index {}", mark.log_index)))?;
+    Ok((mark, bytes))
+}
+
+/// The chain hash after the entry `seq`, which is not 0.
+pub(crate) fn chain_hash(group: &Group, journal: &str, seq: u64) -> Result<Hash, Refusal> {
+    let (mark, bytes) = proposal(group, journal, seq)?;
+    let mut entries = entries_of(&mark, &bytes, journal).map_err(internal)?;
+    let found =
+        entries.find(|stored| stored.as_ref().is_ok_and(|stored| stored.seq == seq)).and_then(Result::ok);
+    found.map(|stored| stored.chain_hash).ok_or_else(|| lacks(&mark, seq))
+}
+
+fn lacks(mark: &Mark, seq: u64) -> Refusal {
+    internal(format!("the proposal at index {} lacks entry {seq}", mark.log_index))
+}
+
+/// Reads runs of one journal's entries. Runs in the same proposal cost one read of the log.
+pub(crate) struct Cursor<'a> {
+    group: &'a Group,
+    journal: &'a str,
+    opened: Option<(Mark, Bytes)>,
+}
+
+impl<'a> Cursor<'a> {
+    pub(crate) const fn new(group: &'a Group, journal: &'a str) -> Self {
+        Self { group, journal, opened: None }
+    }
+
+    /// Passes the entries of a run to `take` until it returns false, which means that it wants no more. Returns the seq after the last one.
+    pub(crate) fn each(
+        &mut self,
+        run: RangeInclusive<u64>,
+        mut take: impl FnMut(&Unhashed<'_>) -> bool,
+    ) -> Result<u64, Refusal> {
+        let mut next = *run.start();
+        while run.contains(&next) {
+            let known =
+                self.opened.take().filter(|(mark, _)| (mark.first_seq..=mark.last_seq()).contains(&next));
+            let opened = known.map_or_else(|| proposal(self.group, self.journal, next), Ok)?;
+            let (mark, bytes) = &*self.opened.insert(opened);
+            let entries =
+                entries_of(mark, bytes, self.journal).and_then(|entries| entries.unhashed_from(next));
+            for stored in entries.map_err(internal)? {
+                let wants_more = take(&stored.map_err(internal)?);
+                next += 1;
+                if !wants_more || !run.contains(&next) {
+                    return Ok(next);
+                }
+            }
+            if next <= mark.last_seq() {
+                return Err(lacks(mark, next));
+            }
+        }
+        Ok(next)
+    }
+}

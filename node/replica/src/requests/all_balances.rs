@@ -1,0 +1,63 @@
+//! StreamBalances: all balances of a journal as of one entry, from this node.
+//!
+//! Invariant: nothing is sent before that entry is placed.
+
+use tercet_proto::reason::Reason;
+use tercet_proto::refusal::Refusal;
+use tercet_proto::v1;
+
+use super::asker::Asker;
+use super::balances::{message, shown_index};
+use super::entries::caught_up;
+use super::read::internal;
+use super::reader::journal_not_found;
+use super::route::REQUEST_TIMEOUT;
+use super::steps::Steps;
+use super::{Forward, refuse};
+use crate::ledger::SnapshotPage;
+use crate::level;
+use crate::replica::Replica;
+
+/// The balances that one message looks at.
+const PAGE_ROWS: usize = 1_024;
+
+fn too_many() -> Refusal {
+    Refusal::new(Reason::Overloaded, "", "too many listings of this journal's balances are under way")
+}
+
+/// StreamBalances.
+///
+/// # Errors
+/// The reason for refusing the request.
+pub async fn stream_balances<W: Forward>(
+    replica: &Replica,
+    way: &W,
+    asker: Asker,
+    request: &v1::StreamBalancesRequest,
+) -> Result<Steps<v1::GetBalancesResponse>, W::Refused> {
+    let group = caught_up(replica, way, &asker, (&request.journal, request.consistency)).await?;
+    // Not RECOVERING: the caller need not wait for a new cluster's raise, because GetBalances serves meanwhile.
+    let below_level = |refusal| refuse(Refusal { reason: Reason::LevelRefused, ..refusal });
+    replica.ensure_level(level::SETTLEMENT, "").map_err(below_level)?;
+    let (of_group, name, point) = (group.clone(), request.journal.clone(), group.visible());
+    let begin = move || {
+        let ledger = of_group.state().ledger();
+        let journal = ledger.journal(&name).ok_or_else(|| journal_not_found(&name))?;
+        let shown = shown_index(&ledger, journal, point)?;
+        let head = ledger.head_at(&name, shown).map_err(internal)?.ok_or_else(|| journal_not_found(&name))?;
+        Ok((journal.balance_snapshot(shown).ok_or_else(too_many)?, (journal.class(), shown), head.seq))
+    };
+    let (snapshot, (class, shown), as_of_seq) = asker.work(begin).await.map_err(refuse)?;
+    group.wait_placed(class, shown, REQUEST_TIMEOUT).await.map_err(refuse)?;
+    let name = request.journal.clone();
+    Ok(Steps::new(asker, move || {
+        let page = group
+            .state()
+            .ledger()
+            .journal(&name)
+            .and_then(|journal| journal.snapshot_page(&snapshot, PAGE_ROWS));
+        let SnapshotPage { rows, is_last } = page.ok_or_else(too_many)?;
+        let balances = rows.into_iter().map(message).collect();
+        Ok((v1::GetBalancesResponse { balances, next_page_token: String::new(), as_of_seq }, is_last))
+    }))
+}

@@ -1,0 +1,44 @@
+//! A stream whose messages are made on a blocking thread, each when the caller takes it.
+//!
+//! Invariants: a step takes a bounded time, so its message may be empty; memory for a message is reserved before it is made.
+
+use prost::Message;
+use tercet_proto::refusal::Refusal;
+
+use super::asker::Asker;
+use crate::doors::Held;
+
+/// Memory for making one message.
+const STEP_BYTES: usize = 512 << 10;
+
+/// Makes a message, and tells whether it is the last.
+type Step<M> = Box<dyn FnMut() -> Result<(M, bool), Refusal> + Send>;
+
+/// The messages for one caller.
+pub struct Steps<M> {
+    asker: Asker,
+    /// None: the stream has ended.
+    step: Option<Step<M>>,
+}
+
+impl<M: Message + 'static> Steps<M> {
+    pub(super) fn new(
+        asker: Asker,
+        step: impl FnMut() -> Result<(M, bool), Refusal> + Send + 'static,
+    ) -> Self {
+        Self { asker, step: Some(Box::new(step)) }
+    }
+
+    /// The next message, with its reserved memory. None: the stream is complete, or was refused.
+    pub async fn next(&mut self) -> Option<Result<(M, Option<Held>), Refusal>> {
+        let mut step = self.step.take()?;
+        let made = async {
+            let room = self.asker.room(STEP_BYTES).await?;
+            let ((message, is_last), step) = self.asker.work(move || Ok((step()?, step))).await?;
+            self.step = (!is_last).then_some(step);
+            let room = room.map(|room| room.shrunk(message.encoded_len()));
+            Ok((message, room))
+        };
+        Some(made.await)
+    }
+}
