@@ -2,4 +2,5 @@
 
 pub mod message;
 pub mod read;
+pub mod table;
 pub mod write;

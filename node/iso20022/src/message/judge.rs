@@ -197,7 +197,7 @@ fn other_fault(message: &Message, transaction: &Transaction<'_>, date: &str) -> 
 }
 
 /// A UUID of version 4 in lower case, as a journal demands.
-fn is_uetr(text: &str) -> bool {
+pub(crate) fn is_uetr(text: &str) -> bool {
     text.len() == UETR_BYTES
         && text.bytes().enumerate().all(|(at, byte)| match at {
             8 | 13 | 18 | 23 => byte == b'-',

@@ -1,0 +1,186 @@
+//! Makes a table of the rows below a header, for CSV and xlsx alike: tells data from empty rows, notes, repeated headers and totals,
+//! and learns the order of dates and the decimal mark.
+//!
+//! Invariant: a row is left out only if it has no data in a used column, or repeats the header. All others are kept or are faults.
+
+use tercet_proto::limits::MAX_CURRENCY_DIGITS;
+
+use super::amount::Amount;
+use super::cell::{Cell, Value};
+use super::column::Kind;
+use super::date::Orders;
+use super::error::{Cause, Fault, Faults};
+use super::header::{Header, Wanted, folded};
+use super::options::Options;
+use super::rows::{CELL_END, Table};
+
+/// What a totals row calls itself, folded.
+const TOTAL_WORDS: [&str; 16] = [
+    "total",
+    "totals",
+    "subtotal",
+    "grandtotal",
+    "sum",
+    "summe",
+    "gesamt",
+    "gesamtsumme",
+    "zwischensumme",
+    "ergebnis",
+    "gesamtergebnis",
+    "celkem",
+    "合计",
+    "总计",
+    "小计",
+    "汇总",
+];
+
+/// A note beside the table has at most so many cells. More may be a row that has slipped out of the columns.
+const NOTE_CELLS: usize = 2;
+
+#[derive(Debug)]
+pub(super) struct Builder {
+    header: Header,
+    table: Table,
+    faults: Faults,
+}
+
+impl Builder {
+    pub(super) fn new(wanted: &[Wanted], header: Header, options: &Options) -> Self {
+        let table = Table {
+            wanted: wanted.to_vec(),
+            present: (0..wanted.len()).filter(|column| header.places[*column].is_some()).collect(),
+            cells: String::new(),
+            lines: Vec::new(),
+            totals: Vec::new(),
+            orders: Orders::new(options.date_order),
+            mark: options.decimal_mark,
+        };
+        Self { header, table, faults: Faults::default() }
+    }
+
+    /// The position and the kind of each used column.
+    pub(super) fn used(&self) -> impl Iterator<Item = (u32, Kind)> {
+        let places = self.header.places.iter().zip(&self.table.wanted);
+        places.filter_map(|(place, one)| Some((place.as_ref()?.0, one.column.kind)))
+    }
+
+    pub(super) fn refuse(&mut self, line: u32, cause: Cause) {
+        self.faults.add(Fault::of_row(line, cause));
+    }
+
+    /// Takes a row's cells that are not empty, from left to right.
+    pub(super) fn push(&mut self, line: u32, cells: &[Cell<'_>]) {
+        if cells.is_empty() || self.is_header(cells) {
+            return;
+        }
+        let (start, is_total) = (self.table.cells.len(), self.is_total(cells));
+        for &column in &self.table.present {
+            let (Some((at, _)), wanted) = (&self.header.places[column], self.table.wanted[column].column)
+            else {
+                continue;
+            };
+            let value = value_at(cells, *at).filter(|value| {
+                !is_total
+                    || matches!(wanted.kind, Kind::Amount | Kind::Currency)
+                        && !matches!(value, Value::Uncalculated)
+            });
+            if let Some(value) = value
+                && let Err(cause) = value.clean_into(wanted.kind, &mut self.table.cells)
+            {
+                self.table.cells.truncate(start);
+                return self.faults.add(Fault { line, column: wanted.name, text: value.shown(), cause });
+            }
+            self.table.cells.push(CELL_END);
+        }
+        if self.table.cells.len() - start == self.table.present.len() && (is_total || is_note(cells)) {
+            return self.table.cells.truncate(start);
+        }
+        self.table.lines.push(line);
+        self.table.totals.extend(is_total.then_some(line));
+        for (text, &column) in self.table.cells[start..].split(CELL_END).zip(&self.table.present) {
+            match self.table.wanted[column].column.kind {
+                Kind::Date => self.table.orders.learn(text),
+                Kind::Amount if self.table.mark.is_none() => {
+                    self.table.mark = Amount::parse(text).and_then(Amount::shown_mark);
+                }
+                _ => {}
+            }
+        }
+    }
+
+    /// Whether the row repeats the header, as at the top of each page or where two files were joined.
+    fn is_header(&self, cells: &[Cell<'_>]) -> bool {
+        let repeats = |(at, header): &(u32, String)| match value_at(cells, *at) {
+            // Nearly every row is told by this, without folding anything.
+            Some(Value::Bytes(bytes, _)) if bytes.first().is_some_and(u8::is_ascii_digit) => {
+                bytes[..] == *header.as_bytes()
+            }
+            Some(value) => value.readings().iter().any(|text| folded(text) == *header),
+            None => header.is_empty(),
+        };
+        self.header.places.iter().flatten().all(repeats)
+    }
+
+    /// Whether the row begins with a word such as "Total", and has neither a date nor a name, nor all that a row needs.
+    fn is_total(&self, cells: &[Cell<'_>]) -> bool {
+        let Some((label, others)) = cells.split_first() else { return false };
+        let mut lacks = false;
+        for (place, one) in self.header.places.iter().zip(&self.table.wanted) {
+            let is_filled = place.as_ref().map(|(at, _)| value_at(others, *at).is_some());
+            match (one.column.kind, is_filled) {
+                (Kind::Text | Kind::Name | Kind::Date, Some(true)) => return false,
+                (Kind::Text | Kind::Name | Kind::Date | Kind::Reference, Some(false)) => {
+                    lacks |= one.column.required && one.value.is_none();
+                }
+                _ => {}
+            }
+        }
+        lacks && label.value.readings().iter().any(|text| TOTAL_WORDS.contains(&folded(text).as_str()))
+    }
+
+    /// The table, and the faults of the rows that it lacks or that contradict `--set`.
+    pub(super) fn finish(mut self) -> (Table, Faults) {
+        let table = self.table;
+        let digits = u8::try_from(MAX_CURRENCY_DIGITS).unwrap_or(u8::MAX);
+        for &column in &table.present {
+            let Wanted { column: wanted, value: Some(value), .. } = &table.wanted[column] else { continue };
+            for row in table.rows() {
+                let mut as_set = row;
+                as_set.cells[column] = value;
+                let differs = match wanted.kind {
+                    Kind::Date => row.date(column).is_ok_and(|date| as_set.date(column) != Ok(date)),
+                    Kind::Amount => {
+                        row.amount(column, digits).is_ok_and(|sum| as_set.amount(column, digits) != Ok(sum))
+                    }
+                    _ => row.text(column) != value,
+                };
+                if differs {
+                    self.faults.add(row.fault(column, Cause::NotAsSet));
+                }
+            }
+        }
+        (table, self.faults)
+    }
+}
+
+pub(super) fn value_at<'c, 'a>(cells: &'c [Cell<'a>], at: u32) -> Option<&'c Value<'a>> {
+    // Without empty cells before it, a cell is at its position.
+    let direct = cells.get(at as usize).filter(|cell| cell.at == at);
+    direct
+        .or_else(|| cells.get(cells.binary_search_by_key(&at, |cell| cell.at).ok()?))
+        .map(|cell| &cell.value)
+}
+
+/// Whether a row without used cells is blank or a remark. One with another separator has all its data in the first cell.
+fn is_note(cells: &[Cell<'_>]) -> bool {
+    let texts: Vec<_> = cells
+        .iter()
+        .filter_map(|cell| match cell.value {
+            Value::Uncalculated => Some("=".to_owned()),
+            ref value => Some(value.shown()).filter(|text| !text.is_empty()),
+        })
+        .take(NOTE_CELLS + 1)
+        .collect();
+    let has_cells = |text: &String| text.matches([',', ';', '\t', '|']).count() >= NOTE_CELLS;
+    texts.len() <= NOTE_CELLS && !(cells[0].at == 0 && texts.first().is_some_and(has_cells))
+}

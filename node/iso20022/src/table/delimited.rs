@@ -1,0 +1,238 @@
+//! Splits a CSV file into rows and cells, and refuses what would shift or swallow them.
+//!
+//! The `csv` crate is not used to read: it takes an unclosed quote to the end of the file, which drops rows without a word, and it
+//! knows neither a blank before a quote nor the line numbers of a file whose lines end in CR.
+
+use std::borrow::Cow;
+
+use super::amount::Amount;
+use super::builder::{Builder, value_at};
+use super::cell::{Cell, MAX_CELL_BYTES, MAX_CELLS, Value};
+use super::column::Kind;
+use super::encoding::{self, Charset};
+use super::error::{Cause, Fault, Limit, TableError};
+use super::header::{Header, LAST_HEADER_LINE, Search, Wanted};
+use super::options::Options;
+
+/// Each is tried, so the line `sep=;` is just a title.
+const SEPARATORS: [u8; 3] = [b',', b';', b'\t'];
+
+pub(super) fn read(file: &[u8], wanted: &[Wanted], options: &Options) -> Result<Builder, TableError> {
+    let (body, charset) = encoding::detect(file, options.encoding.map(|encoding| encoding.0))?;
+    let (mut rows, header) = find_header(&body, charset, wanted)?;
+    let (width, mut builder) = (rows.width, Builder::new(wanted, header, options));
+    let last_used = builder.used().map(|(at, _)| at).max().unwrap_or(0);
+    let amounts: Vec<_> =
+        builder.used().filter(|(_, kind)| *kind == Kind::Amount).map(|(at, _)| at).collect();
+    // Without the empty cells that a separator at the header's end makes.
+    let named = rows.cells.last().map_or(0, |cell| cell.at + 1);
+    let mut had_short_row = false;
+    while rows.advance()? {
+        let Some(last) = rows.cells.last() else { continue };
+        // The last cell that is there may have lost its end, too.
+        let is_cut =
+            !rows.has_line_end && rows.width < named && rows.width <= last_used + 1 && !had_short_row;
+        let is_blank = |cell: &Cell<'_>| cell.value.shown().is_empty();
+        let is_wide = last.at >= width && !rows.cells.iter().filter(|cell| cell.at >= width).all(is_blank);
+        let is_odd = rows.width != width || last.at >= named;
+        if is_wide || is_odd && amounts.iter().any(|at| rows.splits_amount(*at)) {
+            builder.refuse(rows.line, Cause::RowWidth { cells: rows.width, header: width });
+        } else if is_cut && rows.width > 1 && !rows.cells.iter().all(is_blank) {
+            builder.refuse(rows.line, Cause::CutShort);
+        } else if rows.next_line > rows.line + 1 && amounts.iter().any(|at| rows.swallows_row(*at, last_used))
+        {
+            builder.refuse(rows.line, Cause::UnclosedQuote);
+        } else {
+            builder.push(rows.line, &rows.cells);
+        }
+        had_short_row |= rows.width < named;
+    }
+    Ok(builder)
+}
+
+/// The first row that is a header with any separator, and the reader that has just read it.
+fn find_header<'a>(
+    body: &'a [u8],
+    charset: Charset,
+    wanted: &[Wanted],
+) -> Result<(Rows<'a>, Header), TableError> {
+    let mut search = Search::new(wanted);
+    let mut readers: Vec<_> =
+        SEPARATORS.iter().map(|&separator| Rows::new(body, charset, separator)).collect();
+    let mut first_error = None;
+    // Side by side, so that a wrong separator reads no further than the right one.
+    while let Some(at) = (0..readers.len()).min_by_key(|at| readers[*at].next_line) {
+        let rows = &mut readers[at];
+        match rows.advance() {
+            Ok(true) if rows.line <= LAST_HEADER_LINE => {
+                if let Some(header) = search.try_row(rows.line, &rows.cells)? {
+                    return Ok((readers.remove(at), header));
+                }
+                continue;
+            }
+            Ok(_) => {}
+            Err(error) => first_error = first_error.or(Some(error)),
+        }
+        readers.remove(at);
+    }
+    encoding::check_is_text(body)?;
+    match (search.give_up(), first_error) {
+        (TableError::Empty, Some(error)) => Err(error),
+        (error, _) => Err(error),
+    }
+}
+
+/// A reader that holds one row.
+struct Rows<'a> {
+    rest: &'a [u8],
+    charset: Charset,
+    separator: u8,
+    next_line: u32,
+    line: u32,
+    cells: Vec<Cell<'a>>,
+    /// The number of cells, with the empty ones.
+    width: u32,
+    has_line_end: bool,
+}
+
+impl<'a> Rows<'a> {
+    fn new(rest: &'a [u8], charset: Charset, separator: u8) -> Self {
+        Self {
+            rest,
+            charset,
+            separator,
+            next_line: 1,
+            line: 0,
+            cells: Vec::new(),
+            width: 0,
+            has_line_end: false,
+        }
+    }
+
+    /// Reads the next row. False: there is none.
+    fn advance(&mut self) -> Result<bool, TableError> {
+        if self.rest.is_empty() {
+            return Ok(false);
+        }
+        self.cells.clear();
+        (self.line, self.width) = (self.next_line, 0);
+        loop {
+            let bytes = self.take_cell()?;
+            if !bytes.trim_ascii().is_empty() {
+                self.cells.push(Cell { at: self.width, value: Value::Bytes(bytes, self.charset) });
+            }
+            self.width += 1;
+            match self.rest {
+                [byte, rest @ ..] if *byte == self.separator => self.rest = rest,
+                [b'\r', b'\n', rest @ ..] | [_, rest @ ..] => {
+                    (self.rest, self.has_line_end) = (rest, true);
+                    break;
+                }
+                [] => {
+                    self.has_line_end = false;
+                    break;
+                }
+            }
+            if self.width >= MAX_CELLS {
+                return Err(Limit::Cells.at(Some(self.line)));
+            }
+        }
+        self.next_line += 1;
+        Ok(true)
+    }
+
+    /// Takes a cell, up to the separator or the line's end.
+    fn take_cell(&mut self) -> Result<Cow<'a, [u8]>, TableError> {
+        let all = self.rest;
+        // Nothing looks further than a cell may be long.
+        let text = &all[..all.len().min(MAX_CELL_BYTES + 8)];
+        let separator = self.separator;
+        let end_from = |start: usize| {
+            let length =
+                text[start..].iter().position(|&byte| byte == separator || byte == b'\n' || byte == b'\r');
+            length.map_or(text.len(), |length| start + length)
+        };
+        let blanks =
+            text.iter().take_while(|&&byte| byte == b' ' || byte == b'\t' && separator != b'\t').count();
+        let unclosed = Fault::of_row(self.next_line, Cause::UnclosedQuote);
+        let (cell, end) = if text.get(blanks) == Some(&b'"') {
+            let Some(length) = quoted_length(&text[blanks + 1..]) else {
+                let is_long = text.len() < all.len() && encoding::line_ends(text) == 0;
+                return Err(if is_long { Limit::CellBytes.at(Some(self.line)) } else { unclosed.into() });
+            };
+            let (inner, after) = (&text[blanks + 1..][..length], blanks + length + 2);
+            let (end, line_ends) = (end_from(after), encoding::line_ends(inner));
+            self.next_line += line_ends;
+            match (text[after..end].iter().all(|byte| *byte <= b' '), line_ends) {
+                (true, _) => (unquoted(inner), end),
+                // The quotes are part of the text, as in `"Star" Bank`.
+                (false, 0) => (Cow::Borrowed(&text[..end]), end),
+                (false, _) => return Err(unclosed.into()),
+            }
+        } else {
+            let end = end_from(blanks);
+            (Cow::Borrowed(&text[..end]), end)
+        };
+        if cell.len() > MAX_CELL_BYTES || end == text.len() && end < all.len() {
+            return Err(Limit::CellBytes.at(Some(self.line)));
+        }
+        self.rest = &all[end..];
+        Ok(cell)
+    }
+
+    fn bytes_at(&self, at: u32) -> &[u8] {
+        match value_at(&self.cells, at) {
+            Some(Value::Bytes(bytes, _)) => bytes,
+            _ => &[],
+        }
+    }
+
+    /// Whether this cell and the next may be one amount whose comma has no quotes: `12,50`, `1,200.50`, `1.200,50`.
+    fn splits_amount(&self, at: u32) -> bool {
+        let (left, right) = (self.bytes_at(at), self.bytes_at(at + 1).trim_ascii_end());
+        let joined = [left.trim_ascii_start(), b",", right].concat();
+        self.separator == b','
+            && right.first().is_some_and(u8::is_ascii_digit)
+            && right.iter().take_while(|byte| byte.is_ascii_digit()).count() <= 4
+            && str::from_utf8(&joined).is_ok_and(|joined| Amount::parse(joined).is_some())
+    }
+
+    /// Whether a line inside quotes is a whole row with an amount. Two stray quotes, rows apart, look like that.
+    fn swallows_row(&self, amount_at: u32, last_used: u32) -> bool {
+        self.cells.iter().any(|cell| {
+            self.bytes_at(cell.at).split(|byte| matches!(byte, b'\n' | b'\r')).skip(1).any(|line| {
+                let mut cells = line.split(|byte| *byte == self.separator);
+                let amount = || {
+                    str::from_utf8(line.split(|byte| *byte == self.separator).nth(amount_at as usize)?).ok()
+                };
+                cells.nth(last_used.max(cell.at) as usize).is_some()
+                    && amount().is_some_and(|text| Amount::parse(text.trim()).is_some())
+            })
+        })
+    }
+}
+
+/// The number of bytes before the closing quote.
+fn quoted_length(text: &[u8]) -> Option<usize> {
+    let mut at = 0;
+    loop {
+        at += text[at..].iter().position(|byte| *byte == b'"')?;
+        if text.get(at + 1) != Some(&b'"') {
+            return Some(at);
+        }
+        at += 2;
+    }
+}
+
+/// With one quote for each pair.
+fn unquoted(inner: &[u8]) -> Cow<'_, [u8]> {
+    if !inner.contains(&b'"') {
+        return Cow::Borrowed(inner);
+    }
+    let mut is_second = true;
+    let keeps = |byte: &u8| {
+        is_second ^= *byte == b'"';
+        *byte != b'"' || is_second
+    };
+    Cow::Owned(inner.iter().copied().filter(keeps).collect())
+}

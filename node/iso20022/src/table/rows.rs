@@ -1,0 +1,152 @@
+//! The used cells of a file, packed into one text, and their values by the conventions that the whole file shows.
+//!
+//! A row is parsed each time that it is asked for. So a table takes little more memory than its used cells take in the file.
+
+use tercet_proto::canonical::{BusinessDate, CurrencySpec};
+
+use super::amount::{Amount, EXACT};
+use super::column::{Kind, MAX_USED_COLUMNS};
+use super::date::Orders;
+use super::error::{Cause, Fault};
+use super::header::Wanted;
+use super::options::DecimalMark;
+
+/// Ends each cell of [`Table::cells`].
+pub(super) const CELL_END: char = '\0';
+
+/// The rows of a file below its header. Columns are addressed by their index in the list that was asked for.
+#[derive(Debug, Clone)]
+pub struct Table {
+    pub(super) wanted: Vec<Wanted>,
+    /// The indices of the columns that the file has.
+    pub(super) present: Vec<usize>,
+    /// Row by row, the clean text of each present column.
+    pub(super) cells: String,
+    pub(super) lines: Vec<u32>,
+    /// The lines of the rows that call themselves a total, ascending.
+    pub(super) totals: Vec<u32>,
+    pub(super) orders: Orders,
+    pub(super) mark: Option<DecimalMark>,
+}
+
+impl Table {
+    /// Whether the file has this column, or `--set` supplies it.
+    #[must_use]
+    pub fn has(&self, column: usize) -> bool {
+        self.present.contains(&column) || self.wanted.get(column).is_some_and(|one| one.value.is_some())
+    }
+
+    /// The number of rows.
+    #[must_use]
+    pub fn len(&self) -> usize {
+        self.lines.len() - self.totals.len()
+    }
+
+    /// Whether there is only a header.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
+    /// The rows, without empty ones, repeated headers and those that call themselves a total.
+    pub fn rows(&self) -> impl Iterator<Item = Row<'_>> + Send {
+        self.rows_and_totals().filter(|row| !row.is_named_total())
+    }
+
+    pub(super) fn rows_and_totals(&self) -> impl Iterator<Item = Row<'_>> + Send {
+        let mut texts = self.cells.split(CELL_END);
+        self.lines.iter().map(move |&line| {
+            let mut cells = [""; MAX_USED_COLUMNS];
+            for &column in &self.present {
+                cells[column] = texts.next().unwrap_or_default();
+            }
+            Row { table: self, line, cells }
+        })
+    }
+}
+
+/// A row of a [`Table`].
+#[derive(Debug, Clone, Copy)]
+pub struct Row<'a> {
+    table: &'a Table,
+    line: u32,
+    /// As the file has them, without the values of `--set`.
+    pub(super) cells: [&'a str; MAX_USED_COLUMNS],
+}
+
+impl<'a> Row<'a> {
+    /// The line on which it begins, from 1. In a workbook, the row's number.
+    #[must_use]
+    pub fn line(&self) -> u32 {
+        self.line
+    }
+
+    /// The cell without padding, and without the apostrophe that guards a formula. Empty if there is none.
+    #[must_use]
+    pub fn text(&self, column: usize) -> &'a str {
+        self.stored(column).trim_start_matches(EXACT)
+    }
+
+    /// The cell as a date. None: it is empty.
+    ///
+    /// # Errors
+    /// It is no date, or the file leaves open which.
+    pub fn date(&self, column: usize) -> Result<Option<BusinessDate>, Fault> {
+        self.parsed(column, |text| self.table.orders.parse(text))
+    }
+
+    /// The cell in minor units of a currency with so many digits, with its sign. None: it is empty.
+    ///
+    /// # Errors
+    /// It is no amount of the row's currency, or the file leaves open which.
+    pub fn amount(&self, column: usize, digits: u8) -> Result<Option<i128>, Fault> {
+        let currency = self.table.wanted.iter().position(|one| one.column.kind == Kind::Currency);
+        self.parsed(column, |text| {
+            let amount = Amount::parse(text).ok_or(Cause::NotAmount)?;
+            amount.check_unit(currency.map_or("", |currency| self.text(currency)))?;
+            amount.minor_units(self.table.mark, digits)
+        })
+    }
+
+    /// The cell as one of the `known` currencies, or else of ISO 4217. None: it is empty.
+    ///
+    /// # Errors
+    /// It is neither.
+    pub fn currency(&self, column: usize, known: &[CurrencySpec]) -> Result<Option<CurrencySpec>, Fault> {
+        self.parsed(column, |code| {
+            let known = known.iter().find(|known| known.code == code.as_bytes()).copied();
+            known.or_else(|| CurrencySpec::of_iso(code)).ok_or(Cause::NotCurrency)
+        })
+    }
+
+    /// A fault of this cell.
+    #[must_use]
+    pub fn fault(&self, column: usize, cause: Cause) -> Fault {
+        let name = self.table.wanted.get(column).map_or("", |one| one.column.name);
+        Fault { line: self.line, column: name, text: self.text(column).to_owned(), cause }
+    }
+
+    pub(super) fn is_named_total(&self) -> bool {
+        self.table.totals.binary_search(&self.line).is_ok()
+    }
+
+    fn stored(&self, column: usize) -> &'a str {
+        match self.cells.get(column) {
+            Some(&"") | None => {
+                self.table.wanted.get(column).and_then(|one| one.value.as_deref()).unwrap_or_default()
+            }
+            Some(text) => text,
+        }
+    }
+
+    fn parsed<T>(
+        &self,
+        column: usize,
+        parse: impl FnOnce(&str) -> Result<T, Cause>,
+    ) -> Result<Option<T>, Fault> {
+        match self.stored(column) {
+            "" => Ok(None),
+            text => parse(text).map(Some).map_err(|cause| self.fault(column, cause)),
+        }
+    }
+}
