@@ -1,0 +1,44 @@
+//! Writes a camt.054.001.08, a notification of debits and credits.
+
+use std::io::Write;
+
+use tercet_proto::v1;
+
+use super::WriteError;
+use super::camt::{self, Account};
+use super::xml::{Definition, Heading};
+
+const DEFINITION: Definition = Definition { name: "camt.054.001.08", root: "BkToCstmrDbtCdtNtfctn" };
+
+/// What was booked on one account in one currency.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Notification<'a> {
+    /// The account.
+    pub account: Account<'a>,
+    /// Its postings; there may be none. Their `balance` is not used.
+    pub lines: Vec<v1::StatementLine>,
+}
+
+/// Writes a whole message.
+///
+/// # Errors
+/// See [`WriteError`].
+pub fn write(
+    out: &mut impl Write,
+    heading: &Heading<'_>,
+    notifications: &[Notification<'_>],
+) -> Result<(), WriteError> {
+    if notifications.is_empty() {
+        return Err(WriteError::Empty);
+    }
+    let mut xml = camt::begin(DEFINITION, heading)?;
+    for Notification { account, lines } in notifications {
+        account.open(&mut xml, "Ntfctn", heading)?;
+        account.write(&mut xml, heading.from);
+        for line in lines {
+            camt::entry(&mut xml, line, account.digits)?;
+        }
+        xml.close("Ntfctn").write_to(out)?;
+    }
+    xml.end(DEFINITION, heading).write_to(out)
+}
