@@ -1,0 +1,326 @@
+//! Finds the booked payment of a return: by its key, or else by a search for its references.
+//!
+//! Invariants: a return is booked only against a payment between its banks; of several such payments none is guessed, and the one for which the
+//! return has an entry already comes first.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+
+use bytes::Bytes;
+use futures::{StreamExt, TryStreamExt, stream};
+use tercet_iso20022::message::{MessageType, Transaction};
+use tercet_proto::canonical::BusinessDate;
+use tercet_proto::client::{ClientError, Found};
+use tercet_proto::limits::{DEFAULT_FIND_DATES, MAX_FIND_REFERENCES};
+use tercet_proto::reason::Reason;
+use tercet_proto::v1;
+use tercet_proto::v1::entry::Kind;
+use tercet_proto::v1::posting::Side;
+
+use super::banks::Banks;
+use super::books::{Books, LOOKUPS_IN_FLIGHT, is_refused_as};
+use super::keys::{Key, LAST_ATTEMPT, is_given};
+use super::verdict::Cause;
+
+/// The most returns of one call of [`find`]. Each is searched by two references at most.
+pub(super) const MAX_RETURNS: usize = MAX_FIND_REFERENCES / 2;
+
+/// A booked payment from one account to another.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) struct Paid {
+    pub(super) key: String,
+    pub(super) content_hash: Bytes,
+    pub(super) debited: String,
+    pub(super) credited: String,
+    pub(super) references: v1::References,
+    /// Its own business date, and the one in which it lies.
+    dates: [Option<BusinessDate>; 2],
+    /// Its message type, if its key has shown it.
+    kind: Option<MessageType>,
+}
+
+impl Paid {
+    fn of(stored: v1::StoredEntry) -> Option<Self> {
+        let entry = stored.entry.filter(|entry| matches!(entry.kind(), Kind::Payment | Kind::Post))?;
+        let account =
+            |side| entry.postings.iter().find(|posting| posting.side() == side).map(|it| it.account.clone());
+        if stored.refused.is_some() || entry.postings.len() != 2 {
+            return None;
+        }
+        Some(Self {
+            debited: account(Side::Debit)?,
+            credited: account(Side::Credit)?,
+            dates: [&entry.business_date, &stored.accounting_date].map(|date| BusinessDate::parse(date)),
+            content_hash: Bytes::copy_from_slice(&stored.content_hash),
+            references: entry.references.unwrap_or_default(),
+            key: entry.key,
+            kind: None,
+        })
+    }
+
+    /// A UETR is unique. Other references are used again, so the dates and all of them have to agree.
+    fn is_named_by(&self, back: &Transaction<'_>) -> bool {
+        let agrees =
+            |ours: &str, theirs: &str| (is_given(ours) && is_given(theirs)).then_some(ours == theirs);
+        let references = &self.references;
+        agrees(&references.uetr, back.uetr).unwrap_or_else(|| {
+            let ids = [
+                agrees(&references.transaction_id, back.tx_id),
+                agrees(&references.end_to_end_id, back.end_to_end_id),
+            ];
+            let is_of_date = back.original.date.is_none() || self.dates.contains(&back.original.date);
+            ids.contains(&Some(true))
+                && !ids.contains(&Some(false))
+                && is_of_date
+                && self.dates[0] <= back.date
+        })
+    }
+}
+
+/// The payment of each return, which comes with its message's id.
+pub(super) async fn find(
+    books: &Books,
+    returns: &[(&str, &Transaction<'_>)],
+) -> Result<Vec<Result<Paid, Cause>>, ClientError> {
+    let keyed = stream::iter(returns).map(|(_, back)| by_key(books, back)).buffered(LOOKUPS_IN_FLIGHT);
+    let keyed: Vec<Vec<Paid>> = keyed.try_collect().await?;
+    let is_found = |back, keyed: &[Paid]| fitting(back, keyed.iter(), &books.banks).is_ok();
+    let lost = returns.iter().zip(&keyed).filter(|((_, back), keyed)| !is_found(back, keyed));
+    let searched = search(books, &lost.map(|((_, back), _)| *back).collect::<Vec<_>>()).await?;
+    let mut payments = Vec::with_capacity(returns.len());
+    for ((message_id, back), keyed) in returns.iter().zip(&keyed) {
+        let mut candidates: BTreeMap<&str, &Paid> =
+            keyed.iter().map(|paid| (paid.key.as_str(), paid)).collect();
+        if let Some(searched) = searched.as_ref().filter(|_| !is_found(back, keyed)) {
+            for paid in searched_references(back).filter_map(|reference| searched.get(reference)).flatten() {
+                candidates.entry(&paid.key).or_insert(paid);
+            }
+        }
+        payments.push(match fitting(back, candidates.into_values(), &books.banks) {
+            Ok(fitting) => one_of(books, message_id, back, fitting).await?,
+            Err(Cause::NoPayment) if searched.is_none() => Err(Cause::NoSearch),
+            Err(cause) => Err(cause),
+        });
+    }
+    Ok(payments)
+}
+
+/// The booked payments under the keys that an import would have given the payment.
+async fn by_key(books: &Books, back: &Transaction<'_>) -> Result<Vec<Paid>, ClientError> {
+    let mut found = Vec::new();
+    for (kind, key) in possible_keys(back) {
+        for attempt in 1..=LAST_ATTEMPT {
+            let Some(stored) = books.entry(key.text(attempt)).await? else { break };
+            if stored.refused.is_none() {
+                found.extend(Paid::of(stored).map(|paid| Paid { kind: Some(kind), ..paid }));
+                break;
+            }
+        }
+    }
+    Ok(found)
+}
+
+/// Both types are tried whichever the return names: a pacs.009 that covers a pacs.008 has the same UETR, and may be booked after the return.
+fn possible_keys(back: &Transaction<'_>) -> Vec<(MessageType, Key)> {
+    let payers = BTreeSet::from([back.credited_agent, back.original.debtor_agent]);
+    let date = back.original.date.filter(|_| is_given(back.tx_id));
+    let mut keys = Vec::new();
+    for kind in [MessageType::Pacs008, MessageType::Pacs009] {
+        for payer in payers.iter().filter(|payer| !payer.is_empty()) {
+            keys.extend(is_given(back.uetr).then(|| (kind, Key::by_uetr(kind, payer, back.uetr))));
+            keys.extend(date.map(|date| (kind, Key::by_tx_id(kind, payer, date, back.tx_id))));
+        }
+    }
+    keys
+}
+
+fn searched_references<'a>(back: &Transaction<'a>) -> impl Iterator<Item = &'a str> {
+    [back.uetr, back.tx_id, back.end_to_end_id].into_iter().filter(|reference| is_given(reference)).take(2)
+}
+
+/// The booked payments that have a reference of the returns, by each of their references. None: the cluster's level has no search.
+async fn search(
+    books: &Books,
+    returns: &[&Transaction<'_>],
+) -> Result<Option<HashMap<String, Vec<Paid>>>, ClientError> {
+    let recent = match search_dates(books, (None, None), returns).await {
+        Err(error) if needs_level(&error) => return Ok(None),
+        found => found?,
+    };
+    let mut entries = recent.entries;
+    if recent.period.dates.len() >= DEFAULT_FIND_DATES {
+        // There may be older dates. A return reaches the date that it names, and as far back as on its own date.
+        let first = BusinessDate::parse(&recent.period.from_date);
+        let mut older: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for back in returns {
+            let dates = match back.original.date {
+                date @ Some(_) if date < first => (date, date),
+                None if back.date < books.date => (None, back.date),
+                _ => continue,
+            };
+            older.entry(dates).or_default().push(*back);
+        }
+        for (dates, returns) in older {
+            entries.extend(search_dates(books, dates, &returns).await?.entries);
+        }
+    }
+    let mut payments: HashMap<String, Vec<Paid>> = HashMap::new();
+    for paid in entries.into_iter().filter_map(Paid::of) {
+        let v1::References { uetr, transaction_id, end_to_end_id, .. } = &paid.references;
+        for reference in [uetr, transaction_id, end_to_end_id].into_iter().filter(|it| is_given(it)) {
+            payments.entry(reference.clone()).or_default().push(paid.clone());
+        }
+    }
+    Ok(Some(payments))
+}
+
+/// Whether the cluster is at level 1, or runs a version that has no other level.
+fn needs_level(error: &ClientError) -> bool {
+    is_refused_as(error, Reason::LevelRefused) || is_refused_as(error, Reason::MethodUnknown)
+}
+
+async fn search_dates(
+    books: &Books,
+    (from, to): (Option<BusinessDate>, Option<BusinessDate>),
+    returns: &[&Transaction<'_>],
+) -> Result<Found, ClientError> {
+    let references: BTreeSet<&str> = returns.iter().flat_map(|back| searched_references(back)).collect();
+    if references.is_empty() {
+        return Ok(Found::default());
+    }
+    let text = |date: Option<BusinessDate>| date.map(|date| date.to_string()).unwrap_or_default();
+    let request = v1::FindEntriesRequest {
+        journal: books.journal.clone(),
+        references: references.into_iter().map(str::to_owned).collect(),
+        from_date: text(from),
+        to_date: text(to),
+        ..Default::default()
+    };
+    match books.client.find_entries(&request, &|_| {}).await {
+        Err(error) if is_refused_as(&error, Reason::DayNotFound) => Ok(Found::default()),
+        found => found,
+    }
+}
+
+/// The candidates that the return names, and that were paid to its sender by its receiver: at least one. A receiver without an account,
+/// such as the clearing house, stands for any bank.
+fn fitting<'p>(
+    back: &Transaction<'_>,
+    candidates: impl Iterator<Item = &'p Paid>,
+    banks: &Banks,
+) -> Result<Vec<&'p Paid>, Cause> {
+    let (sender, receiver) = (back.debited_agent, back.credited_agent);
+    let was_paid = |paid: &Paid| sender.is_empty() || banks.owns(sender, &paid.credited);
+    let has_paid = |paid: &Paid| banks.account(receiver).is_none() || banks.owns(receiver, &paid.debited);
+    let named = candidates.filter(|paid| paid.is_named_by(back));
+    let (fitting, others): (Vec<_>, Vec<_>) = named.partition(|paid| was_paid(paid) && has_paid(paid));
+    if !fitting.is_empty() {
+        Ok(fitting)
+    } else if others.iter().any(|paid| has_paid(paid) || banks.owns(sender, &paid.debited)) {
+        Err(Cause::NotPaid)
+    } else {
+        // Each step of a chain of banks has the same references, and this return's step may be yet to come.
+        Err(Cause::NoPayment)
+    }
+}
+
+/// Of several payments, the one that this return has been recorded for, or else the only one of the type or the message that it names.
+async fn one_of(
+    books: &Books,
+    message_id: &str,
+    back: &Transaction<'_>,
+    mut payments: Vec<&Paid>,
+) -> Result<Result<Paid, Cause>, ClientError> {
+    if payments.len() > 1 {
+        let keys = payments.iter().map(|paid| Key::of_return(&paid.key, message_id, back).text(1));
+        let earlier = stream::iter(keys).map(|key| books.entry(key)).buffered(LOOKUPS_IN_FLIGHT);
+        let earlier: Vec<Option<v1::StoredEntry>> = earlier.try_collect().await?;
+        // Another return of another payment may have the same RtrId.
+        let is_ours = |stored: &v1::StoredEntry| {
+            stored.entry.iter().flat_map(|entry| &entry.references).any(|it| it.message_id == message_id)
+        };
+        if let Some(at) = earlier.iter().position(|stored| stored.as_ref().is_some_and(is_ours)) {
+            payments = vec![payments[at]];
+        }
+    }
+    let named = back.original;
+    let is_of_type = |paid: &&Paid| paid.kind.is_some_and(|kind| named.message_type.starts_with(kind.name()));
+    if payments.iter().any(is_of_type) {
+        payments.retain(is_of_type);
+    }
+    if payments.len() > 1 {
+        payments.retain(|paid| is_given(named.message_id) && paid.references.message_id == named.message_id);
+    }
+    Ok(match payments[..] {
+        [only] => Ok(only.clone()),
+        _ => Err(Cause::SeveralPayments),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use tercet_iso20022::message::Original;
+
+    use super::super::input::example;
+    use super::*;
+
+    fn paid() -> Paid {
+        let (uetr, transaction_id, end_to_end_id) = ("u".into(), "T1".into(), "E1".into());
+        Paid {
+            debited: "A".into(),
+            credited: "B".into(),
+            references: v1::References { uetr, transaction_id, end_to_end_id, ..Default::default() },
+            dates: ["2026-01-04", "2026-01-05"].map(BusinessDate::parse),
+            ..Paid::default()
+        }
+    }
+
+    #[test]
+    fn a_uetr_decides_alone_and_other_references_only_together() {
+        for (uetr, tx_id, end_to_end_id, original, date, is_named) in [
+            ("u", "T2", "E2", "2025-01-01", "2026-01-05", true),
+            ("v", "T1", "E1", "", "2026-01-05", false),
+            ("", "T1", "NOTPROVIDED", "", "2026-01-05", true),
+            ("", "", "E1", "2026-01-04", "2026-01-05", true),
+            ("", "T1", "E1", "2026-01-05", "2026-01-05", true),
+            ("", "T1", "E2", "", "2026-01-05", false),
+            ("", "T1", "E1", "2026-01-03", "2026-01-05", false),
+            ("", "T1", "E1", "", "2026-01-03", false),
+            ("", "", "NOTPROVIDED", "", "2026-01-05", false),
+        ] {
+            let original = Original { date: BusinessDate::parse(original), ..Original::default() };
+            let back = Transaction {
+                uetr,
+                tx_id,
+                end_to_end_id,
+                original,
+                date: BusinessDate::parse(date),
+                ..example()
+            };
+            assert_eq!(paid().is_named_by(&back), is_named, "{back:?}");
+        }
+    }
+
+    #[test]
+    fn only_the_bank_that_was_paid_returns_a_payment() {
+        let accounts = ["A", "B", "C"].map(|name| {
+            let (account, participant) = (name.to_owned(), name.to_owned());
+            let role = v1::account_rule::Role::Position.into();
+            let rule = v1::AccountRule { account, participant, role, ..Default::default() };
+            v1::Account { rule: Some(rule), ..Default::default() }
+        });
+        for (debited_agent, credited_agent, cause) in [
+            ("B", "A", None),
+            ("B", "TERCET", None),
+            ("", "", None),
+            ("C", "A", Some(Cause::NotPaid)),
+            ("C", "", Some(Cause::NotPaid)),
+            ("A", "B", Some(Cause::NotPaid)),
+            ("B", "C", Some(Cause::NoPayment)),
+            ("C", "B", Some(Cause::NoPayment)),
+        ] {
+            let back = Transaction { debited_agent, credited_agent, ..example() };
+            let found = fitting(&back, [paid()].iter(), &Banks::new(&accounts)).err();
+            assert_eq!(found, cause, "{debited_agent} to {credited_agent}");
+        }
+    }
+}
