@@ -3,19 +3,23 @@
 //! The ledger decides the same with numbered balances, checkpoints and changes that can be taken back. Tests and the checker compare the two.
 //!
 //! Invariants: nothing here shares code with the ledger but the data model; a refused entry leaves everything as it was. To refuse a whole
-//! request, go back to a clone.
+//! request, go back to a clone. A request with SETTLEMENT entries ends with [`Oracle::end_request`].
 
 mod affected;
+mod amendments;
+mod caps;
+mod links;
+mod seals;
+mod settlement;
 
 use std::collections::BTreeMap;
 
-use tercet_proto::canonical::{BusinessDate, EntryHasher, JournalSettings, Refused};
+use tercet_proto::canonical::{BusinessDate, JournalSettings, Refused};
 use tercet_proto::reason::Reason;
 use tercet_proto::v1::account_rule::{Role, Status};
 use tercet_proto::v1::entry::{Body, Kind};
-use tercet_proto::v1::link::Relation;
 use tercet_proto::v1::posting::Side;
-use tercet_proto::v1::{AccountRule, Entry, Limit, Posting};
+use tercet_proto::v1::{AccountRule, DaySeal, Entry, Fate, Limit, Posting, SessionSettlement};
 
 /// Account and currency.
 type Account = (String, String);
@@ -58,6 +62,7 @@ struct Session {
 /// See the module's description.
 #[derive(Debug, Clone)]
 pub struct Oracle {
+    /// With the currencies that amendments have added.
     settings: JournalSettings,
     date: BusinessDate,
     known: BTreeMap<String, Known>,
@@ -72,6 +77,17 @@ pub struct Oracle {
     /// Session 1 is the first.
     sessions: Vec<Session>,
     positions: BTreeMap<Place, i128>,
+    /// By key: the holds that an entry has ended.
+    fates: BTreeMap<String, Fate>,
+    /// Credits less debits of each account, by session. Settlements do not count.
+    nets: BTreeMap<Account, BTreeMap<u32, i128>>,
+    /// The first session with session caps.
+    caps_from: Option<u32>,
+    /// By session and currency, as of the end of the last request.
+    settlements: BTreeMap<(u32, String), SessionSettlement>,
+    /// The SETTLEMENT entries of the request that has not ended, with their seqs.
+    settling: Vec<(u64, Entry)>,
+    last_seal: Option<DaySeal>,
 }
 
 fn account(posting: &Posting) -> Account {
@@ -85,10 +101,6 @@ fn net(posting: &Posting) -> i128 {
 
 fn is_expired(expires_on: &str, date: BusinessDate) -> bool {
     BusinessDate::parse(expires_on).is_some_and(|expires_on| expires_on < date)
-}
-
-fn opposite(side: Side) -> Side {
-    if side == Side::Debit { Side::Credit } else { Side::Debit }
 }
 
 /// The number of the session at a position.
@@ -116,13 +128,30 @@ impl Oracle {
             undone: BTreeMap::new(),
             sessions: vec![Session { date, is_late: false, is_closed: false }],
             positions: BTreeMap::new(),
+            fates: BTreeMap::new(),
+            nets: BTreeMap::new(),
+            caps_from: None,
+            settlements: BTreeMap::new(),
+            settling: Vec::new(),
+            last_seal: None,
         }
     }
 
     /// Takes a new entry with number `seq`. `head` is the newest entry before its request, and `witnessed` tells whether the content of the
     /// entry with a key came with the request.
     pub fn take(&mut self, seq: u64, entry: &Entry, head: u64, witnessed: impl Fn(&str) -> bool) -> Verdict {
-        let verdict = match self.judge(seq, entry, head, witnessed) {
+        let open = self.open();
+        let in_open = |judged: Result<(), Reason>| {
+            judged.map(|()| open).map_err(|reason| Verdict::Refused(Refused::new(reason)))
+        };
+        // The first three lie in the open session, whatever their date.
+        let judged = match &entry.body {
+            Some(Body::Settlement(body)) => in_open(self.settle(seq, entry, body)),
+            Some(Body::DaySeal(body)) => in_open(self.seal(body)),
+            Some(Body::Amendment(body)) => in_open(self.amend(body)),
+            _ => self.judge(seq, entry, head, witnessed),
+        };
+        let verdict = match judged {
             Ok((session, date)) => Verdict::Booked(session, date),
             Err(verdict) => verdict,
         };
@@ -227,6 +256,7 @@ impl Oracle {
             }
         }
         let (before, ranges) = (self.affected(entry, session), self.ranges(entry));
+        let excesses = self.excesses(entry);
         let changed = match entry.kind() {
             Kind::Account => self.declare(entry),
             Kind::Hold if self.is_expired(&entry.expires_on) => {
@@ -249,7 +279,7 @@ impl Oracle {
             self.book(entry, session);
         }
         // What a POST books was held before, so it never moves an account towards a limit.
-        if let Some(refused) = self.beyond(entry, &ranges) {
+        if let Some(refused) = self.beyond(entry, &ranges, &excesses) {
             self.restore(before);
             return refuse(refused);
         }
@@ -377,104 +407,12 @@ impl Oracle {
         Ok(())
     }
 
-    /// The entry that a link leads to.
-    fn target(&self, entry: &Entry, head: u64) -> Result<Entry, Verdict> {
-        let refuse = |reason| Err(Verdict::Refused(Refused::new(reason)));
-        let link = entry.link.clone().unwrap_or_default();
-        let Some(target) = self.known.get(&link.key).filter(|known| known.seq <= head).cloned() else {
-            return refuse(Reason::TargetNotFound);
-        };
-        let content = EntryHasher::of(&target.entry).map(|hasher| hasher.content_hash());
-        if !content.is_ok_and(|content| content.as_slice() == &link.content_hash[..]) {
-            return refuse(Reason::TargetMismatch);
-        }
-        if target.session.is_none() {
-            return refuse(Reason::TargetKind);
-        }
-        Ok(target.entry)
-    }
-
-    /// A REVERSAL, POST or VOID entry.
-    fn resolve(&mut self, seq: u64, entry: &Entry, target: &Entry) -> Result<(), Verdict> {
-        let refuse = |reason| Err(Verdict::Refused(Refused::new(reason)));
-        let link = entry.link.clone().unwrap_or_default();
-        let kind = target.kind();
-        if entry.kind() == Kind::Reversal {
-            if !matches!(kind, Kind::Payment | Kind::Adjustment | Kind::Post) {
-                return refuse(Reason::TargetKind);
-            }
-            return self.undo(seq, entry, target, link.relation()).map_err(Verdict::Refused);
-        }
-        if kind != Kind::Hold {
-            return refuse(Reason::TargetKind);
-        }
-        if self.is_expired(&target.expires_on) {
-            return refuse(Reason::HoldExpired);
-        }
-        let Some((expires_on, mut held)) = self.holds.get(&link.key).cloned() else {
-            return refuse(Reason::HoldResolved);
-        };
-        for (at, posting) in entry.postings.iter().enumerate() {
-            let mut missing = posting.amount;
-            for one in
-                held.iter_mut().filter(|one| account(one) == account(posting) && one.side == posting.side)
-            {
-                let taken = missing.min(one.amount);
-                (one.amount, missing) = (one.amount - taken, missing - taken);
-            }
-            if missing > 0 {
-                let left = left(i128::from(posting.amount - missing));
-                return Err(Verdict::Refused(Refused::at(Reason::HoldExceeded, at).with(left)));
-            }
-        }
-        let is_gone = entry.kind() == Kind::Void || held.iter().all(|one| one.amount == 0);
-        self.set_hold(link.key, (!is_gone).then_some((expires_on, held)));
-        Ok(())
-    }
-
-    fn undo(&mut self, seq: u64, entry: &Entry, target: &Entry, relation: Relation) -> Result<(), Refused> {
-        let mut total = Sums::new();
-        for posting in &target.postings {
-            *total.entry((account(posting), posting.side())).or_default() += i128::from(posting.amount);
-        }
-        let (by_seq, undone) = self.undone.entry(target.key.clone()).or_default();
-        if total == *undone {
-            return Err(Refused::new(Reason::ReversedAlready).with(*by_seq));
-        }
-        for (at, posting) in entry.postings.iter().enumerate() {
-            let place = (account(posting), opposite(posting.side()));
-            let rest = total.get(&place).map_or(0, |total| total - undone.get(&place).unwrap_or(&0));
-            if i128::from(posting.amount) > rest {
-                return Err(Refused::at(Reason::ReversalExceeds, at).with(left(rest)));
-            }
-            *undone.entry(place).or_default() += i128::from(posting.amount);
-        }
-        *by_seq = seq;
-        if relation != Relation::Reverses {
-            return Ok(());
-        }
-        // A REVERSES must undo all that is left. The first of its postings that is too small counts.
-        let rest = |place: &(Account, Side)| {
-            total.get(place).map_or(0, |total| total - undone.get(place).unwrap_or(&0))
-        };
-        let undoes = |one: &Posting| (account(one), opposite(one.side()));
-        if total.keys().all(|place| rest(place) == 0) {
-            return Ok(());
-        }
-        let Some(at) = entry.postings.iter().position(|one| rest(&undoes(one)) > 0) else {
-            return Err(Refused::new(Reason::ReversalExceeds));
-        };
-        let place = undoes(&entry.postings[at]);
-        let here = entry.postings.iter().filter(|one| undoes(one) == place);
-        let here: i128 = here.map(|one| i128::from(one.amount)).sum();
-        Err(Refused::at(Reason::ReversalExceeds, at).with(left(rest(&place) + here)))
-    }
-
     fn book(&mut self, entry: &Entry, session: u32) {
         for posting in &entry.postings {
             *self.balances.entry(account(posting)).or_default() += net(posting);
             let place = self.position(posting, session);
             *self.positions.entry(place).or_default() += net(posting);
+            *self.nets.entry(account(posting)).or_default().entry(session).or_default() += net(posting);
         }
     }
 
@@ -526,16 +464,19 @@ impl Oracle {
         }
     }
 
-    /// The first posting whose account an entry has moved beyond its limit. `before` are the ranges before it.
-    fn beyond(&self, entry: &Entry, before: &[(i128, i128)]) -> Option<Refused> {
-        let after = self.ranges(entry);
+    /// The first posting whose account an entry has moved beyond its limit. `before` are the ranges before it, and `excesses` what
+    /// was owed beyond the session caps.
+    fn beyond(&self, entry: &Entry, before: &[(i128, i128)], excesses: &[Option<i128>]) -> Option<Refused> {
+        let (after, excesses_after) = (self.ranges(entry), self.excesses(entry));
         entry.postings.iter().enumerate().find_map(|(at, posting)| {
             let rule = self.accounts.get(&posting.account)?;
             let limit = rule.limits.iter().find(|limit| limit.currency == posting.currency)?;
             let ((lowest, highest), (lower, higher)) = (before[at], after[at]);
             let under = limit.floor.map(i128::from).filter(|floor| lower < lowest && lower < *floor);
             let over = limit.ceiling.map(i128::from).filter(|ceiling| higher > highest && higher > *ceiling);
-            let short_by = under.map(|floor| floor - lower).or(over.map(|ceiling| higher - ceiling))?;
+            let short_by = under.map(|floor| floor - lower).or(over.map(|ceiling| higher - ceiling));
+            let excess = excesses_after[at].filter(|excess| *excess > 0 && Some(*excess) > excesses[at]);
+            let short_by = short_by.max(excess)?;
             Some(Refused::at(Reason::LimitExceeded, at).with(left(short_by)))
         })
     }

@@ -1,11 +1,11 @@
 //! What an entry changes in the model, to take it back if the entry is refused.
 //!
-//! Invariant: an entry changes nothing but what [`Affected`] lists.
+//! Invariant: an entry that is refused halfway has changed nothing but what [`Affected`] lists.
 
 use std::collections::BTreeMap;
 
 use tercet_proto::v1::entry::Body;
-use tercet_proto::v1::{AccountRule, Entry};
+use tercet_proto::v1::{AccountRule, Entry, Fate};
 
 use super::{Account, Hold, Oracle, Place, Sums, account};
 
@@ -19,6 +19,8 @@ pub(super) struct Affected {
     accounts: Values<String, AccountRule>,
     balances: Values<Account, i128>,
     positions: Values<Place, i128>,
+    fates: Values<String, Fate>,
+    nets: Values<Account, BTreeMap<u32, i128>>,
 }
 
 impl Oracle {
@@ -32,7 +34,9 @@ impl Oracle {
         let positions = entry.postings.iter().map(|posting| self.position(posting, session));
         Affected {
             holds: values(&self.holds, [entry.key.clone(), link.clone()]),
+            fates: values(&self.fates, [link.clone()]),
             undone: values(&self.undone, [link]),
+            nets: values(&self.nets, entry.postings.iter().map(account)),
             accounts: values(&self.accounts, [rule]),
             balances: values(&self.balances, entry.postings.iter().map(account)),
             positions: values(&self.positions, positions),
@@ -45,6 +49,8 @@ impl Oracle {
         put_back(&mut self.accounts, before.accounts);
         put_back(&mut self.balances, before.balances);
         put_back(&mut self.positions, before.positions);
+        put_back(&mut self.fates, before.fates);
+        put_back(&mut self.nets, before.nets);
     }
 }
 
