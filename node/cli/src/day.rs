@@ -3,6 +3,9 @@
 //! Invariant: nothing ends twice, because each entry names the date or the session that has to be open. So a cut-off over several journals that
 //! stopped half-way is simply repeated, and gets the receipts of what has ended.
 
+pub mod seal;
+mod show;
+
 use clap::{Args, Subcommand};
 use tercet_proto::canonical::encode_entry;
 use tercet_proto::client::{Client, ClientError};
@@ -28,6 +31,10 @@ const SESSIONS_SHOWN: u32 = 20;
 pub(crate) enum DayCommand {
     /// Ends the business date of one or more journals
     Cut(CutArgs),
+    /// Fixes the hash of a frozen business date in the journal
+    Seal(seal::SealArgs),
+    /// Shows the record, seal and balances of a frozen business date
+    Show(show::ShowArgs),
 }
 
 /// Verbs of `tercet session`.
@@ -111,7 +118,11 @@ pub(crate) struct ListArgs {
 /// # Errors
 /// What the cluster refused, or why it cannot be reached.
 pub(crate) async fn day(command: DayCommand) -> Result<(), Failure> {
-    let DayCommand::Cut(args) = command;
+    let args = match command {
+        DayCommand::Cut(args) => args,
+        DayCommand::Seal(args) => return seal::seal(args).await,
+        DayCommand::Show(args) => return Box::pin(show::show(args)).await,
+    };
     let entry = cutoff_entry(&args.closing, &args.next);
     encode_entry(&entry, &mut Vec::new()).map_err(|refusal| Failure {
         exit: Exit::Input,
@@ -303,7 +314,10 @@ async fn list(args: ListArgs) -> Result<(), Failure> {
         Column::Text("state"),
         Column::Number("entries"),
         Column::Number("refused"),
+        Column::Text("settlement"),
     ];
+    let has_stages = sessions.iter().any(|session| !session.settlements.is_empty());
+    let columns = &columns[..columns.len() - usize::from(!has_stages)];
     let row = |session: &v1::Session| {
         vec![
             session.number.to_string(),
@@ -312,9 +326,10 @@ async fn list(args: ListArgs) -> Result<(), Failure> {
             if session.closed { "closed" } else { "open" }.to_owned(),
             session.entries.to_string(),
             session.refused.to_string(),
+            crate::positions::stages_text(session),
         ]
     };
-    print(&table(&columns, &sessions.iter().map(row).collect::<Vec<_>>()))
+    print(&table(columns, &sessions.iter().map(row).collect::<Vec<_>>()))
 }
 
 /// The newest sessions, oldest first.
