@@ -12,7 +12,13 @@
 //! | `rejoin`, `failback` | bring the city's nodes back |
 //! | `salvage` | finds what only the lost city's disks hold |
 //! | `journal`, `append`, `read`, `balance` | use a cluster |
+//! | `import` | books and answers ISO 20022, CSV and xlsx files |
 //! | `account`, `hold`, `reverse`, `day`, `positions` | clear: limits, holds, reversals, sessions, cut-offs |
+//! | `settle` | net settlement, with its instructions and notices |
+//! | `statement`, `find`, `entry` | statements and look-ups |
+//! | `reconcile` | compares a bank's file with its statement |
+//! | `prove`, `pack` | what an auditor verifies offline |
+//! | `frozen`, `geo`, `hashed`, `inclusion` | code that these verbs and `day` share |
 //! | `verify` | recomputes a journal on every replica |
 //! | `inspect`, `epoch` | read a node's data directory offline |
 //! | `migrate` | carries a stopped cluster of commit 0160162 over |
@@ -34,10 +40,17 @@ mod checks;
 mod connect;
 mod day;
 mod drill;
+mod entry;
 mod epoch;
 pub mod exit;
 mod failback;
+mod find;
+mod frozen;
+mod geo;
+mod hashed;
 mod hold;
+mod import;
+mod inclusion;
 mod inspect;
 pub mod journal;
 mod level;
@@ -47,16 +60,22 @@ mod migrate;
 pub mod money;
 mod once;
 pub mod output;
+mod pack;
 mod policy;
 pub mod positions;
 mod premises;
+mod prove;
 mod read;
+mod reconcile;
 mod rejoin;
 pub mod reverse;
 mod salvage;
 pub mod sample;
+pub mod settle;
+mod statement;
 pub mod status;
 mod switchover;
+mod table_args;
 mod takeover;
 mod topology;
 mod transfer;
@@ -64,6 +83,7 @@ pub mod verify;
 
 use clap::Subcommand;
 
+pub use day::seal;
 use exit::Failure;
 
 /// A subcommand with its arguments.
@@ -75,11 +95,13 @@ pub enum Verb {
     Topology(topology::TopologyCommand),
     /// Shows every node of the cluster
     Status(status::StatusArgs),
-    /// Makes and shows journals
+    /// Makes, amends and shows journals
     #[command(subcommand)]
     Journal(journal::JournalCommand),
     /// Appends entries from NDJSON
     Append(append::AppendArgs),
+    /// Books the payments of ISO 20022, CSV and xlsx files, and answers them
+    Import(import::ImportArgs),
     /// Writes a range of entries as NDJSON
     Read(read::ReadArgs),
     /// Writes entries as NDJSON as they are appended
@@ -102,6 +124,22 @@ pub enum Verb {
     Day(day::DayCommand),
     /// Shows what participants owe and get in a session
     Positions(positions::PositionsArgs),
+    /// Settles the net positions of a closed session
+    #[command(subcommand)]
+    Settle(settle::SettleCommand),
+    /// Shows an account's postings and balances, as a table, CSV or camt.053
+    Statement(statement::StatementArgs),
+    /// Compares a camt.053, camt.054, CSV or xlsx file with an account's statement
+    Reconcile(reconcile::ReconcileArgs),
+    /// Finds entries by UETR, end-to-end id, transaction id or key
+    Find(find::FindArgs),
+    /// Shows the entry with a key or seq, and what has become of it
+    Entry(entry::EntryArgs),
+    /// Writes the proof that an entry belongs to its business date
+    Prove(prove::ProveArgs),
+    /// Makes and verifies the files of a sealed day, for banks and auditors
+    #[command(subcommand)]
+    Pack(pack::PackCommand),
     /// Shows and changes who may do what
     #[command(subcommand)]
     Access(access::AccessCommand),
@@ -164,6 +202,7 @@ pub async fn run(verb: Verb) -> Result<(), Failure> {
         Verb::Status(args) => status::status(args).await,
         Verb::Journal(command) => journal::journal(command).await,
         Verb::Append(args) => append::append(args).await,
+        Verb::Import(args) => import::import(args).await,
         Verb::Read(args) => read::read(args).await,
         Verb::Tail(args) => read::tail(args).await,
         Verb::Balance(args) => balance::balance(args).await,
@@ -173,6 +212,13 @@ pub async fn run(verb: Verb) -> Result<(), Failure> {
         Verb::Session(command) => day::session(command).await,
         Verb::Day(command) => day::day(command).await,
         Verb::Positions(args) => positions::positions(args).await,
+        Verb::Settle(command) => settle::settle(command).await,
+        Verb::Statement(args) => Box::pin(statement::statement(args)).await,
+        Verb::Reconcile(args) => Box::pin(reconcile::reconcile(args)).await,
+        Verb::Find(args) => Box::pin(find::find(args)).await,
+        Verb::Entry(args) => Box::pin(entry::entry(args)).await,
+        Verb::Prove(args) => Box::pin(prove::prove(args)).await,
+        Verb::Pack(command) => Box::pin(pack::pack(command)).await,
         Verb::Switchover(args) => switchover::switchover(args).await,
         Verb::Evacuate(args) => switchover::evacuate(args).await,
         Verb::Drill(command) => drill::drill(command).await,
