@@ -1,0 +1,373 @@
+//! Lists the differences between a file and the journal. It is pure.
+//!
+//! Invariants: one cause is one difference, so a balance is not listed for what is listed already. There is no difference only if all
+//! balances agree, and each item that is compared has an equal counterpart.
+
+use std::collections::{BTreeMap, HashSet};
+
+use serde::Serialize;
+use tercet_proto::canonical::BusinessDate;
+
+use super::item::{Claim, Edge, Item, Source, StatedBalance};
+use super::pairs::Pairs;
+
+/// How an item differs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Kind {
+    MissingInJournal,
+    MissingInFile,
+    TwiceInFile,
+    TwiceInJournal,
+    /// Or the currency.
+    Amount,
+    Date,
+    /// All else agrees, but a stronger reference than the one that they share does not.
+    Reference,
+    RunningBalance,
+    OpeningBalance,
+    ClosingBalance,
+}
+
+/// A difference in an item. At least one side has it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Difference<'a> {
+    pub(super) kind: Kind,
+    pub(super) file: Option<&'a Item>,
+    pub(super) journal: Option<&'a Item>,
+}
+
+/// A balance on both sides.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct ComparedBalance {
+    pub(super) stated: StatedBalance,
+    pub(super) journal: i128,
+    /// They differ, and the differences before it do not explain that.
+    pub(super) is_difference: bool,
+}
+
+/// The journal's side.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) struct Books {
+    /// The postings of the period, and perhaps those of the dates around it.
+    pub(super) items: Vec<Item>,
+    /// The first and last date of the period.
+    pub(super) period: Option<(BusinessDate, BusinessDate)>,
+    /// The balances at its beginning.
+    pub(super) opening: BTreeMap<[u8; 3], i128>,
+}
+
+/// The result.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) struct Comparison<'a> {
+    /// The pairs that agree.
+    pub(super) matched: u64,
+    pub(super) differences: Vec<Difference<'a>>,
+    pub(super) balances: Vec<ComparedBalance>,
+    /// The items of the file that lie outside of what was asked for.
+    pub(super) left_out_of_file: u64,
+    /// The postings of the period that the file does not claim to have.
+    pub(super) left_out_of_journal: u64,
+}
+
+impl Comparison<'_> {
+    pub(super) fn count(&self) -> u64 {
+        (self.differences.len() + self.balances.iter().filter(|balance| balance.is_difference).count()) as u64
+    }
+}
+
+/// What two items share if one repeats the other. Without a UETR, a reference may come again on another date.
+fn identity(item: &Item) -> Option<impl std::hash::Hash + Eq> {
+    let (ids, is_bare) = (&item.references, item.references.strongest().is_none());
+    let own = is_bare.then_some((&item.key, &item.place));
+    let date = item.date.filter(|_| ids.uetr.is_empty());
+    let is_named = !is_bare || !item.key.is_empty() || !item.place.is_empty();
+    is_named.then_some((item.direction, item.currency.code, item.amount, ids, own, date))
+}
+
+/// How two counterparts differ.
+fn kinds(file: &Item, journal: &Item) -> impl Iterator<Item = Kind> {
+    let (own, other) = (&file.references, &journal.references);
+    let shared = [(&own.uetr, &other.uetr), (&own.transaction_id, &other.transaction_id)];
+    let strongest = shared.into_iter().find(|(own, other)| !own.is_empty() && !other.is_empty());
+    [
+        (Kind::Amount, (file.currency, file.amount) != (journal.currency, journal.amount)),
+        (Kind::Date, file.date.is_some() && file.date != journal.date),
+        (Kind::Reference, strongest.is_some_and(|(own, other)| own != other)),
+    ]
+    .into_iter()
+    .filter_map(|(kind, differs)| differs.then_some(kind))
+}
+
+/// Compares them.
+pub(super) fn compare<'a>(source: &'a Source, books: &'a Books) -> Comparison<'a> {
+    let pairs = Pairs::of(&source.items, &books.items);
+    let each =
+        || source.items.iter().zip(&pairs.of_file).map(|(item, at)| (item, at.map(|at| &books.items[at])));
+    let paired = || each().filter_map(|(item, other)| Some((item, other?)));
+    let mut result = Comparison::default();
+    let difference = |kind, file, journal| Difference { kind, file, journal };
+
+    let mut seen: HashSet<_> = paired().filter_map(|(item, _)| identity(item)).collect();
+    for (item, other) in each() {
+        match other {
+            _ if item.is_outside && other.is_none_or(|other| other.is_outside) => {
+                result.left_out_of_file += 1
+            }
+            Some(other) => {
+                let before = result.differences.len();
+                result
+                    .differences
+                    .extend(kinds(item, other).map(|kind| difference(kind, Some(item), Some(other))));
+                result.matched += u64::from(result.differences.len() == before);
+            }
+            None => {
+                let is_repeat = identity(item).is_some_and(|identity| !seen.insert(identity));
+                let kind = if is_repeat { Kind::TwiceInFile } else { Kind::MissingInJournal };
+                result.differences.push(difference(kind, Some(item), None));
+            }
+        }
+    }
+
+    // One wrong date must not make a whole day's postings missing, so it does not widen the period.
+    let is_dated_alike =
+        |(item, other): &(&Item, Option<&Item>)| other.is_none_or(|other| other.date == item.date);
+    let period =
+        source.period(each().filter(is_dated_alike).filter_map(|(item, _)| item.date)).or(books.period);
+    let is_notice = each().all(|(_, other)| other.is_some_and(|other| other.is_settlement));
+    let is_claimed = |item: &Item| match source.claim {
+        Claim::Statement => true,
+        Claim::Payments => !item.is_settlement,
+        Claim::Notification => !is_notice,
+        Claim::Part => false,
+    };
+    let mut seen: HashSet<_> = paired().filter_map(|(_, item)| identity(item)).collect();
+    for (item, _) in books.items.iter().zip(&pairs.is_paired).filter(|(_, is_paired)| !**is_paired) {
+        if !is_within(item, period) {
+            continue;
+        }
+        if item.is_outside || !is_claimed(item) {
+            result.left_out_of_journal += 1;
+            continue;
+        }
+        let is_repeat = identity(item).is_some_and(|identity| !seen.insert(identity));
+        let kind = if is_repeat { Kind::TwiceInJournal } else { Kind::MissingInFile };
+        result.differences.push(difference(kind, None, Some(item)));
+    }
+
+    result.balances = balances(source, books, !result.differences.is_empty());
+    // Any other difference may have moved all running balances behind it.
+    if result.count() == 0 {
+        let differs =
+            |(item, other): &(&Item, &Item)| item.balance.is_some() && item.balance != other.balance;
+        let wrong = paired().filter(|(item, _)| !item.is_outside).filter(differs);
+        result
+            .differences
+            .extend(wrong.map(|(item, other)| difference(Kind::RunningBalance, Some(item), Some(other))));
+        result.matched -= result.differences.len() as u64;
+    }
+    result
+}
+
+fn is_within(item: &Item, period: Option<(BusinessDate, BusinessDate)>) -> bool {
+    item.date.zip(period).is_none_or(|(date, (from, to))| (from..=to).contains(&date))
+}
+
+/// The sums of a period's items through each date, by currency. An item without a date comes first.
+struct Movements(BTreeMap<([u8; 3], Option<BusinessDate>), i128>);
+
+impl Movements {
+    fn of(items: &[Item], period: Option<(BusinessDate, BusinessDate)>) -> Self {
+        let mut sums = BTreeMap::new();
+        for item in items.iter().filter(|item| is_within(item, period)) {
+            let sum: &mut i128 = sums.entry((item.currency.code, item.date)).or_default();
+            *sum = sum.saturating_add(item.net());
+        }
+        let mut before = ([0; 3], 0);
+        for ((code, _), sum) in &mut sums {
+            *sum = sum.saturating_add(if before.0 == *code { before.1 } else { 0 });
+            before = (*code, *sum);
+        }
+        Self(sums)
+    }
+
+    fn up_to(&self, balance: &StatedBalance) -> i128 {
+        let (first, last) = ((balance.currency.code, None), (balance.currency.code, Some(balance.date)));
+        let mut sums = self.0.range(first..=last).rev();
+        sums.find(|(key, _)| balance.edge == Edge::Closing || **key < last).map_or(0, |(_, sum)| *sum)
+    }
+}
+
+/// Compares the balances that lie in the period. `has_differences`: items differ, which may explain a balance.
+fn balances(source: &Source, books: &Books, has_differences: bool) -> Vec<ComparedBalance> {
+    let is_compared = |stated: &&StatedBalance| {
+        source.has_currency(stated.currency)
+            && books.period.is_none_or(|(from, to)| (from..=to).contains(&stated.date))
+    };
+    let mut stated: Vec<&StatedBalance> = source.balances.iter().filter(is_compared).collect();
+    stated.sort_by_key(|stated| (stated.currency.code, stated.date, stated.edge));
+    let (in_file, in_journal) =
+        (Movements::of(&source.items, books.period), Movements::of(&books.items, books.period));
+    let mut unexplained = BTreeMap::new();
+    let compare = |stated: &StatedBalance| {
+        let opening = books.opening.get(&stated.currency.code).copied().unwrap_or(0);
+        let journal = opening.saturating_add(in_journal.up_to(stated));
+        let expected = if has_differences { opening.saturating_add(in_file.up_to(stated)) } else { journal };
+        let rest = stated.amount.saturating_sub(expected);
+        let is_new = unexplained.insert(stated.currency.code, rest).unwrap_or(0) != rest;
+        ComparedBalance { stated: *stated, journal, is_difference: stated.amount != journal && is_new }
+    };
+    stated.into_iter().map(compare).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use tercet_iso20022::message::Direction;
+    use tercet_proto::canonical::CurrencySpec;
+
+    use super::super::item::References;
+    use super::*;
+
+    const CNY: CurrencySpec = CurrencySpec { code: *b"CNY", digits: 2 };
+
+    fn day(number: u32) -> BusinessDate {
+        BusinessDate::from_number(20_260_100 + number).unwrap()
+    }
+
+    /// Items such as `-100 5 u/t/e`: the amount, the day in January, and UETR, TxId, end-to-end id and place. A `~` marks one outside of
+    /// the period, and a `!` a settlement.
+    fn items(text: &str) -> Vec<Item> {
+        let item = |(at, text): (u64, &str)| {
+            let words: Vec<&str> = text.split_whitespace().collect();
+            let (amount, ids): (i128, Vec<&str>) = (words[0].parse().unwrap(), words[2].split('/').collect());
+            let direction = if amount < 0 { Direction::Debit } else { Direction::Credit };
+            Item {
+                date: words[1].parse().ok().map(day),
+                references: References::new(ids[0], ids[1], ids[2]),
+                place: ids.get(3).copied().unwrap_or_default().to_owned(),
+                is_outside: words.contains(&"~"),
+                is_settlement: words.contains(&"!"),
+                ..Item::new(at, direction, CNY, amount.abs())
+            }
+        };
+        (1..).zip(text.split_terminator(',')).map(item).collect()
+    }
+
+    /// Each difference with its line and seq.
+    fn listed(source: &Source, journal: &str) -> String {
+        let period = source.period(source.items.iter().filter_map(|item| item.date));
+        let books = Books { items: items(journal), period, opening: [(CNY.code, 1_000)].into() };
+        let result = compare(source, &books);
+        let at = |item: Option<&Item>| item.map_or(0, |item| item.at);
+        let of_items = result
+            .differences
+            .iter()
+            .map(|one| format!("{:?} {} {}", one.kind, at(one.file), at(one.journal)));
+        let of_balances = result
+            .balances
+            .iter()
+            .filter(|one| one.is_difference)
+            .map(|one| format!("{:?}", one.stated.edge));
+        of_items.chain(of_balances).collect::<Vec<_>>().join(", ")
+    }
+
+    #[test]
+    fn each_difference_in_items_is_listed_once() {
+        for (file, journal, expected) in [
+            ("1 5 a//, 2 5 /b/, 3 5 //c", "3 5 z/y/c, 2 5 x/b/w, 1 5 a/v/u", ""),
+            ("1 5 a/x/y", "1 5 a/t/e", ""),
+            ("1 ? a//", "1 5 a//", ""),
+            ("1 5 a//, 2 5 b//", "1 5 a//", "MissingInJournal 2 0"),
+            ("1 5 a//", "1 5 a//, 2 5 b//", "MissingInFile 0 2"),
+            ("1 5 a//, 1 5 a//", "1 5 a//", "TwiceInFile 2 0"),
+            ("1 5 a//", "1 5 a//, 1 5 a//", "TwiceInJournal 0 2"),
+            ("1 5 a//, 1 5 a//", "", "MissingInJournal 1 0, TwiceInFile 2 0"),
+            ("9 5 a//", "1 5 a//", "Amount 1 1"),
+            ("9 5 a//, 2 6 b//", "1 6 a//, 2 6 b//", "Amount 1 1, Date 1 1"),
+            ("-1 5 a//", "1 5 a//", "MissingInJournal 1 0, MissingInFile 0 1"),
+            // A payment and its two partial returns have one UETR.
+            ("3 5 a//, -9 5 a//", "-9 5 a//, 2 5 a//, 3 5 a//", "MissingInFile 0 2"),
+            // Several banks use one id.
+            ("2 5 /1/, 9 5 /1/", "1 5 /1/, 2 5 /1/", "Amount 2 1"),
+            ("8 5 /1/b, 9 5 /1/a", "1 5 /1/a, 2 5 /1/b", "Amount 1 2, Amount 2 1"),
+            ("1 5 /1/", "1 5 /1/, 1 6 /1/, 5 6 /2/", ""),
+            // A weaker reference does not overrule a stronger one.
+            ("9 5 a//e", "1 5 b//e", "MissingInJournal 1 0, MissingInFile 0 1"),
+            ("1 5 a/t/", "1 5 b/t/", "Reference 1 1"),
+            ("1 5 //NOTPROVIDED", "1 5 a//NOTPROVIDED", "MissingInJournal 1 0, MissingInFile 0 1"),
+            ("9 5 //NOTPROVIDED", "1 5 //NOTPROVIDED", "MissingInJournal 1 0, MissingInFile 0 1"),
+            // Entries without references.
+            ("1 5 //, 1 5 //", "1 5 ///1-0, 1 5 ///2-0", ""),
+            ("9 5 ///2-0, 1 5 ///1-0", "1 5 ///1-0, 1 5 ///2-0", "Amount 1 2"),
+            ("1 5 ///1-0, 1 5 ///1-0", "1 5 ///1-0", "TwiceInFile 2 0"),
+            // A wrong date, and a payment that was rolled into the next date.
+            ("1 6 a//, 2 5 b//", "1 5 a//, 2 5 b//, 3 6 c//", "Date 1 1"),
+            ("1 5 a//", "1 6 a// ~, 3 6 c// ~", "Date 1 1"),
+            ("1 5 /t/", "2 6 /t/ ~", "MissingInJournal 1 0"),
+            ("1 5 /t/ ~, 1 6 /t/, 7 7 /x/ ~", "1 6 /t/", ""),
+        ] {
+            let source = Source { items: items(file), ..Source::default() };
+            assert_eq!(listed(&source, journal), expected, "{file} against {journal}");
+        }
+    }
+
+    #[test]
+    fn a_file_lacks_only_what_it_claims_to_have() {
+        for (claim, file, expected) in [
+            (Claim::Statement, "1 5 a//", "MissingInFile 0 2, MissingInFile 0 3"),
+            (Claim::Payments, "1 5 a//", "MissingInFile 0 2"),
+            (Claim::Notification, "1 5 a//", "MissingInFile 0 2, MissingInFile 0 3"),
+            (Claim::Notification, "-3 5 u///3-0", ""),
+            (Claim::Notification, "-4 5 ///3-0", "Amount 1 3"),
+            (Claim::Part, "1 5 a//", ""),
+        ] {
+            let source = Source { items: items(file), claim, ..Source::default() };
+            assert_eq!(listed(&source, "1 5 a//, 2 5 b//, -3 5 ///3-0 !"), expected, "{claim:?} {file}");
+        }
+    }
+
+    #[test]
+    fn a_balance_is_listed_only_for_what_nothing_else_explains() {
+        let whole = "10 5 a//, -3 6 b//";
+        for (file, amounts, expected) in [
+            (whole, [1_000, 1_010, 1_010, 1_007], ""),
+            (whole, [1_001, 1_010, 1_010, 1_007], "Opening"),
+            (whole, [1_000, 1_010, 1_010, 1_008], "Closing"),
+            (whole, [1_001, 1_011, 1_011, 1_008], "Opening"),
+            (whole, [1_001, 1_010, 1_010, 1_008], "Opening, Closing"),
+            ("-3 6 b//", [1_000, 1_010, 1_010, 1_007], "MissingInFile 0 1"),
+            ("-3 6 b//", [1_000, 1_000, 1_000, 997], "MissingInFile 0 1"),
+            ("-3 6 b//", [1_000, 1_000, 1_000, 998], "MissingInFile 0 1, Closing"),
+        ] {
+            let places = [(5, Edge::Opening), (5, Edge::Closing), (6, Edge::Opening), (6, Edge::Closing)];
+            let balance = |((date, edge), amount)| StatedBalance {
+                line: 1,
+                currency: CNY,
+                date: day(date),
+                edge,
+                amount,
+            };
+            let balances = places.into_iter().zip(amounts).map(balance).collect();
+            let source = Source {
+                items: items(file),
+                balances,
+                from: Some(day(5)),
+                to: Some(day(6)),
+                ..Source::default()
+            };
+            assert_eq!(listed(&source, whole), expected, "{file} {amounts:?}");
+        }
+    }
+
+    #[test]
+    fn a_running_balance_is_listed_if_all_else_agrees() {
+        let with = |balance| vec![Item { balance: Some(balance), ..items("1 5 a//").remove(0) }];
+        let (source, books) =
+            (Source { items: with(2), ..Source::default() }, Books { items: with(1), ..Books::default() });
+        let result = compare(&source, &books);
+        assert_eq!(
+            (result.matched, result.count(), result.differences[0].kind),
+            (0, 1, Kind::RunningBalance)
+        );
+    }
+}

@@ -1,0 +1,168 @@
+//! The two sides of a reconciliation, in one form.
+
+use tercet_iso20022::message::Direction;
+use tercet_proto::canonical::{BusinessDate, CurrencySpec};
+use tercet_proto::text::spelling::plain_form;
+
+/// What a sender writes who has no end-to-end id.
+const NOT_PROVIDED: &str = "NOTPROVIDED";
+
+/// A debit or credit of the account, in the file or in the journal.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Item {
+    /// Its line in the file, or its seq in the journal.
+    pub(super) at: u64,
+    pub(super) direction: Direction,
+    pub(super) currency: CurrencySpec,
+    /// Minor units, above zero.
+    pub(super) amount: i128,
+    /// An entry of a file may have none.
+    pub(super) date: Option<BusinessDate>,
+    pub(super) references: References,
+    /// The entry's key, or what a file has that may be it.
+    pub(super) key: String,
+    /// `AcctSvcrRef`. Tercet writes the seq and the posting's place there.
+    pub(super) place: String,
+    /// The running balance. Of files, only Tercet's own CSV has it.
+    pub(super) balance: Option<i128>,
+    pub(super) is_settlement: bool,
+    /// It lies outside of the dates or currencies that are compared: it may be the counterpart of another, but is not missed.
+    pub(super) is_outside: bool,
+}
+
+impl Item {
+    pub(super) fn new(at: u64, direction: Direction, currency: CurrencySpec, amount: i128) -> Self {
+        Self {
+            at,
+            direction,
+            currency,
+            amount,
+            date: None,
+            references: References::default(),
+            key: String::new(),
+            place: String::new(),
+            balance: None,
+            is_settlement: false,
+            is_outside: false,
+        }
+    }
+
+    /// What it adds to the balance.
+    pub(super) fn net(&self) -> i128 {
+        if self.direction == Direction::Debit { -self.amount } else { self.amount }
+    }
+}
+
+/// The references that identify a payment, the strongest first. A missing one is empty.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
+pub(super) struct References {
+    pub(super) uetr: String,
+    pub(super) transaction_id: String,
+    pub(super) end_to_end_id: String,
+}
+
+impl References {
+    /// Both sides are spelled alike, because the readers of files drop blanks at the ends.
+    pub(super) fn new(uetr: &str, transaction_id: &str, end_to_end_id: &str) -> Self {
+        let plain = |text: &str| plain_form(text.trim()).into_owned();
+        let is_provided = !end_to_end_id.trim().eq_ignore_ascii_case(NOT_PROVIDED);
+        Self {
+            uetr: uetr.to_owned(),
+            transaction_id: plain(transaction_id),
+            end_to_end_id: if is_provided { plain(end_to_end_id) } else { String::new() },
+        }
+    }
+
+    pub(super) fn strongest(&self) -> Option<&str> {
+        [&self.uetr, &self.transaction_id, &self.end_to_end_id]
+            .into_iter()
+            .map(String::as_str)
+            .find(|text| !text.is_empty())
+    }
+}
+
+/// An end of a business date.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Edge {
+    Opening,
+    Closing,
+}
+
+/// A balance that a file states.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct StatedBalance {
+    pub(super) line: u32,
+    pub(super) currency: CurrencySpec,
+    pub(super) date: BusinessDate,
+    pub(super) edge: Edge,
+    /// Credits less debits.
+    pub(super) amount: i128,
+}
+
+/// Which of the journal's postings a file must have.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum Claim {
+    /// All of its dates and currencies.
+    #[default]
+    Statement,
+    /// All but settlements.
+    Payments,
+    /// As a statement, unless it tells only of settlements, as the notices of `tercet settle final` do.
+    Notification,
+    /// None.
+    Part,
+}
+
+/// What a file says of one account.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) struct Source {
+    pub(super) items: Vec<Item>,
+    pub(super) balances: Vec<StatedBalance>,
+    pub(super) claim: Claim,
+    /// The first and last date, if the file or the user states them.
+    pub(super) from: Option<BusinessDate>,
+    pub(super) to: Option<BusinessDate>,
+    /// The first and last date of rows that are about other accounts.
+    pub(super) other_dates: Option<(BusinessDate, BusinessDate)>,
+    /// The currencies that it is about. None: all.
+    pub(super) currencies: Option<Vec<[u8; 3]>>,
+    /// The entries that are pending or only information.
+    pub(super) not_booked: u64,
+}
+
+impl Source {
+    /// Its first and last date: those that are stated, else those of `dates` and of other accounts' rows.
+    pub(super) fn period(
+        &self,
+        dates: impl Iterator<Item = BusinessDate>,
+    ) -> Option<(BusinessDate, BusinessDate)> {
+        let seen = dates.fold(self.other_dates, widened);
+        let (first, last) = (seen.map(|(first, _)| first), seen.map(|(_, last)| last));
+        let from = self.from.or([first, self.to].into_iter().flatten().min())?;
+        Some((from, self.to.or(last).map_or(from, |to| to.max(from))))
+    }
+
+    pub(super) fn has_currency(&self, currency: CurrencySpec) -> bool {
+        self.currencies.as_ref().is_none_or(|codes| codes.contains(&currency.code))
+    }
+}
+
+/// The first and last date, with one more date.
+pub(super) fn widened(
+    period: Option<(BusinessDate, BusinessDate)>,
+    date: BusinessDate,
+) -> Option<(BusinessDate, BusinessDate)> {
+    Some(period.map_or((date, date), |(first, last)| (first.min(date), last.max(date))))
+}
+
+/// The date so many days later, if the calendar has it.
+pub(super) fn shifted(date: BusinessDate, days: i64) -> Option<BusinessDate> {
+    let number = date.number();
+    let month = time::Month::try_from(u8::try_from(number / 100 % 100).ok()?).ok()?;
+    let day = time::Date::from_calendar_date(
+        (number / 10_000).try_into().ok()?,
+        month,
+        (number % 100).try_into().ok()?,
+    );
+    BusinessDate::parse(&day.ok()?.checked_add(time::Duration::days(days))?.to_string())
+}

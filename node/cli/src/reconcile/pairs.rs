@@ -1,0 +1,150 @@
+//! Finds each item's counterpart.
+//!
+//! Invariants: an item has at most one counterpart, of the same direction. Of several with one reference, those are paired first that
+//! agree in amount and date. The time grows with the number of items, however many share a reference.
+
+use std::collections::{HashMap, VecDeque};
+
+use super::item::Item;
+
+/// What two items must share.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Link {
+    /// All references and the key.
+    All,
+    Uetr,
+    /// Banks choose their transaction ids alone, so one id may serve several payments.
+    BothIds,
+    TransactionId,
+    EndToEndId,
+    /// The journal's entry has no reference, and the file names its key.
+    Key,
+    /// It has no reference, and the file names the posting as Tercet does.
+    Place,
+    /// Neither has a reference.
+    Nothing,
+}
+
+/// What else they must share.
+#[derive(Debug, Clone, Copy)]
+struct Likeness {
+    amount: bool,
+    date: bool,
+}
+
+const EQUAL: Likeness = Likeness { amount: true, date: true };
+const FROM_EQUAL_TO_UNLIKE: [Likeness; 4] = [
+    EQUAL,
+    Likeness { amount: true, date: false },
+    Likeness { amount: false, date: true },
+    Likeness { amount: false, date: false },
+];
+
+/// Whether two items may have different values of a stronger reference.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Conflict {
+    Refused,
+    Allowed,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Side {
+    File,
+    Journal,
+}
+
+impl Link {
+    /// The texts to share. None: the item cannot be linked like this.
+    fn texts(self, item: &Item, side: Side) -> Option<[&str; 4]> {
+        let ids = &item.references;
+        let is_bare = ids.strongest().is_none();
+        let one = |text| Some([text, "", "", ""]).filter(|_| !str::is_empty(text));
+        match self {
+            Self::All => Some([&*ids.uetr, &ids.transaction_id, &ids.end_to_end_id, &item.key]),
+            Self::Uetr => one(&ids.uetr),
+            Self::BothIds => {
+                one(&ids.transaction_id).map(|_| [&*ids.transaction_id, &ids.end_to_end_id, "", ""])
+            }
+            Self::TransactionId => one(&ids.transaction_id),
+            Self::EndToEndId => one(&ids.end_to_end_id),
+            Self::Key => one(&item.key).filter(|_| is_bare || side == Side::File),
+            Self::Place => one(&item.place).filter(|_| is_bare || side == Side::File),
+            Self::Nothing => is_bare.then_some([""; 4]),
+        }
+    }
+
+    /// A bit for each stronger reference that the item has. If two items that are left over both have one, it differs.
+    fn stronger(self, item: &Item) -> u8 {
+        let uetr = u8::from(!item.references.uetr.is_empty());
+        match self {
+            Self::BothIds | Self::TransactionId => uetr,
+            Self::EndToEndId => uetr | u8::from(!item.references.transaction_id.is_empty()) << 1,
+            _ => 0,
+        }
+    }
+}
+
+/// The counterparts of a file's items.
+#[derive(Debug)]
+pub(super) struct Pairs {
+    /// For each item of the file, the index of the journal's.
+    pub(super) of_file: Vec<Option<usize>>,
+    /// For each item of the journal, whether it has one.
+    pub(super) is_paired: Vec<bool>,
+}
+
+impl Pairs {
+    pub(super) fn of(file: &[Item], journal: &[Item]) -> Self {
+        let mut pairs = Self { of_file: vec![None; file.len()], is_paired: vec![false; journal.len()] };
+        let mut pass = |link, likeness, conflict| pairs.pass(file, journal, link, likeness, conflict);
+        pass(Link::All, EQUAL, Conflict::Refused);
+        for likeness in FROM_EQUAL_TO_UNLIKE {
+            pass(Link::Uetr, likeness, Conflict::Refused);
+        }
+        for likeness in FROM_EQUAL_TO_UNLIKE {
+            for link in [Link::BothIds, Link::TransactionId, Link::EndToEndId, Link::Key, Link::Place] {
+                pass(link, likeness, Conflict::Refused);
+            }
+        }
+        for link in [Link::TransactionId, Link::EndToEndId, Link::Nothing] {
+            pass(link, EQUAL, Conflict::Allowed);
+        }
+        pairs
+    }
+
+    fn pass(&mut self, file: &[Item], journal: &[Item], link: Link, likeness: Likeness, conflict: Conflict) {
+        if self.of_file.iter().all(Option::is_some) {
+            return;
+        }
+        let stronger = |item| if conflict == Conflict::Allowed { 0 } else { link.stronger(item) };
+        let key = |item, side| {
+            let texts = link.texts(item, side)?;
+            // References come again on other dates. So an item outside of the period must at least have the amount.
+            let amount = likeness.amount.then_some((item.currency.code, item.amount));
+            let date = item.date.filter(|_| likeness.date);
+            (likeness.amount || !item.is_outside).then_some((item.direction, texts, amount, date))
+        };
+        let mut waiting: HashMap<_, VecDeque<usize>> = HashMap::new();
+        for (at, item) in journal.iter().enumerate().filter(|(at, _)| !self.is_paired[*at]) {
+            if let Some(key) = key(item, Side::Journal) {
+                waiting.entry((key, stronger(item), item.is_outside)).or_default().push_back(at);
+            }
+        }
+        for is_outside in [false, true] {
+            let open = file.iter().zip(&mut self.of_file);
+            for (item, paired) in
+                open.filter(|(item, paired)| paired.is_none() && item.is_outside == is_outside)
+            {
+                let Some(key) = key(item, Side::File) else { continue };
+                let kinds =
+                    [false, true].into_iter().flat_map(|outside| (0..4).map(move |bits| (bits, outside)));
+                *paired = kinds
+                    .filter(|(bits, _)| bits & stronger(item) == 0)
+                    .find_map(|(bits, outside)| waiting.get_mut(&(key, bits, outside))?.pop_front());
+                if let Some(at) = *paired {
+                    self.is_paired[at] = true;
+                }
+            }
+        }
+    }
+}
