@@ -23,8 +23,9 @@ Examples:
   tercet balance --journal interbank AB
   tercet balance --journal interbank --json | jq -r '[.account,.balance]|@tsv'
 
-The table shows decimals as the journal's currencies have them; JSON holds minor units, as strings. More than 10,000 balances come in
-pages. If entries were appended between them, a warning says so, and each line of JSON has its `asOfSeq`.")]
+The table shows decimals as the journal's currencies have them; JSON holds minor units, as strings. All balances are those of one seq.
+Below level 2, more than 10,000 come in pages. If entries were appended between them, a warning says so, and each line of JSON has its
+`asOfSeq`.")]
 pub(crate) struct BalanceArgs {
     #[command(flatten)]
     endpoint: EndpointArgs,
@@ -46,7 +47,10 @@ pub(crate) struct BalanceArgs {
 pub(crate) async fn balance(args: BalanceArgs) -> Result<(), Failure> {
     let client = args.endpoint.connect()?;
     warn_if_odd(args.account.as_deref().unwrap_or_default());
-    let balances = client.balance_listing(&args.journal, args.account.as_deref()).await?;
+    let balances = match &args.account {
+        Some(account) => client.balance_listing(&args.journal, Some(account)).await?,
+        None => client.balances_at_one_seq(&args.journal, Consistency::Linearizable).await?,
+    };
     if args.json {
         return print_json(&balances, BALANCE);
     }

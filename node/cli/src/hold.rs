@@ -4,12 +4,13 @@
 //! has ended it.
 
 use clap::{Args, Subcommand};
-use futures::TryStreamExt;
-use tercet_proto::client::Client;
+use futures::{Stream, TryStreamExt, stream};
+use tercet_proto::client::{Client, ClientError};
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
 use tercet_proto::v1;
 use tercet_proto::v1::entry::{Body, Kind};
+use tercet_proto::v1::fate::State;
 use tercet_proto::v1::get_entry_request::By;
 use tercet_proto::v1::link::Relation;
 use tercet_proto::v1::posting::Side;
@@ -43,6 +44,8 @@ pub(crate) enum HoldCommand {
 Examples:
   tercet hold post --journal interbank hold-1
   tercet hold void --journal interbank hold-1
+
+A repetition prints the first result. A hold that has ended in another way is refused, with its fate: posted, voided or expired.
 
 A part is booked with `tercet append`: a POST entry whose link names the hold.")]
 pub(crate) struct OneArgs {
@@ -107,12 +110,11 @@ async fn resolve(args: OneArgs, relation: Relation) -> Result<(), Failure> {
     }
     let kind = if relation == Relation::Posts { Kind::Post } else { Kind::Void };
     let own_key = format!("{}-{:.32}", kind.as_str_name().to_lowercase(), hex(&stored.content_hash));
-    let account = held.postings.first().map(|posting| posting.account.as_str());
-    let mut left = client.holds(journal, account).await?.into_iter().find(|hold| hold.seq == stored.seq);
-    // Of a hold with more than two postings, others may be left when the first is used up.
-    if left.is_none() && held.postings.len() > 2 {
-        left = client.holds(journal, None).await?.into_iter().find(|hold| hold.seq == stored.seq);
-    }
+    // A node of an older version tells no fate.
+    let left = match stored.fate.unwrap_or_default().state() {
+        State::Open | State::Unspecified => left_of(&client, journal, stored.seq, &held).await?,
+        _ => None,
+    };
     let receipt = if let Some(left) = left {
         let link =
             Link { relation: relation.into(), key: key.clone(), content_hash: stored.content_hash.clone() };
@@ -126,15 +128,14 @@ async fn resolve(args: OneArgs, relation: Relation) -> Result<(), Failure> {
         };
         append_named(entry, |entry| append(&client, journal, entry)).await?
     } else {
-        let Some(end) = end_of(&client, journal, (stored.seq, &held), &own_key).await? else {
+        let Some(end) = end_of(&client, journal, (&stored, &held), &own_key).await? else {
             return refuse(Reason::HoldExpired, "it has expired");
         };
         let ended_as = end.entry.as_ref().map_or(Kind::Unspecified, v1::Entry::kind);
         if ended_as != kind {
-            return refuse(
-                Reason::HoldResolved,
-                &format!("what was left {} by seq {}", done(ended_as), end.seq),
-            );
+            let fate = if ended_as == Kind::Post { "posted" } else { "voided" };
+            let why = format!("it was {fate}: what was left {} by seq {}", done(ended_as), end.seq);
+            return refuse(Reason::HoldResolved, &why);
         }
         once::receipt_of(&client, journal, end).await?
     };
@@ -149,27 +150,75 @@ fn done(kind: Kind) -> &'static str {
     if kind == Kind::Post { "is booked" } else { "is freed" }
 }
 
-/// The entry that has used up or freed a hold of which nothing is left. None: it has expired. Unless that entry has `own_key`, this reads the
-/// journal from the hold on.
+/// What is left of a hold, if anything is.
+async fn left_of(
+    client: &Client,
+    journal: &str,
+    seq: u64,
+    held: &v1::Entry,
+) -> Result<Option<v1::Hold>, Failure> {
+    let account = held.postings.first().map(|posting| posting.account.as_str());
+    let left = client.holds(journal, account).await?.into_iter().find(|hold| hold.seq == seq);
+    // Of a hold with more than two postings, others may be left when the first is used up.
+    if left.is_none() && held.postings.len() > 2 {
+        return Ok(client.holds(journal, None).await?.into_iter().find(|hold| hold.seq == seq));
+    }
+    Ok(left)
+}
+
+fn is_about(entry: &v1::Entry, held: &v1::Entry) -> bool {
+    entry.link.as_ref().is_some_and(|link| link.key == held.key)
+}
+
+/// The entry that has used up or freed a hold of which nothing is left. None: it has expired. Unless its fate names that entry or it has
+/// `own_key`, it is looked up by the hold's key, or below level 2 by reading the journal from the hold on.
 async fn end_of(
     client: &Client,
     journal: &str,
-    (seq, held): (u64, &v1::Entry),
+    (stored, held): (&v1::StoredEntry, &v1::Entry),
     own_key: &str,
 ) -> Result<Option<v1::StoredEntry>, Failure> {
-    let is_about_it = |entry: &v1::Entry| entry.link.as_ref().is_some_and(|link| link.key == held.key);
+    let fate = stored.fate.unwrap_or_default();
+    if fate.state() == State::Expired {
+        return Ok(None);
+    }
+    if fate.by_seq > 0 {
+        return Ok(Some(once::get(client, journal, By::Seq(fate.by_seq)).await?));
+    }
     let own = once::booked(client, journal, own_key).await?;
-    if let Some(own) = own.filter(|own| own.entry.as_ref().is_some_and(is_about_it)) {
+    if let Some(own) = own.filter(|own| own.entry.as_ref().is_some_and(|entry| is_about(entry, held))) {
         return Ok(Some(own));
     }
+    // Without sessions, an entry does not say in which business date it lies.
+    if fate.state() == State::Ended && !stored.accounting_date.is_empty() {
+        let request = v1::FindEntriesRequest {
+            journal: journal.to_owned(),
+            references: vec![held.key.clone()],
+            from_date: stored.accounting_date.clone(),
+            ..Default::default()
+        };
+        match client.find_entries(&request, &|_| ()).await {
+            Ok(found) => return end_among(stream::iter(found.entries.into_iter().map(Ok)), held).await,
+            Err(ClientError::Refused(refusal))
+                if matches!(refusal.reason, Reason::LevelRefused | Reason::MethodUnknown) => {}
+            Err(error) => return Err(error.into()),
+        }
+    }
+    let request = v1::ReadRequest { journal: journal.to_owned(), from_seq: stored.seq, ..Default::default() };
+    end_among(client.read(request), held).await
+}
+
+/// The entry that ends a hold, among entries in their order that include all those about it.
+async fn end_among(
+    mut entries: impl Stream<Item = Result<v1::StoredEntry, ClientError>> + Unpin,
+    held: &v1::Entry,
+) -> Result<Option<v1::StoredEntry>, Failure> {
     let sum =
         |entry: &v1::Entry| entry.postings.iter().map(|posting| i128::from(posting.amount)).sum::<i128>();
     let mut left = sum(held);
-    let mut entries =
-        client.read(v1::ReadRequest { journal: journal.to_owned(), from_seq: seq, ..Default::default() });
     while let Some(stored) = entries.try_next().await? {
         let Some(entry) = stored.entry.as_ref().filter(|_| stored.refused.is_none()) else { continue };
-        if is_about_it(entry) {
+        if is_about(entry, held) {
             left -= sum(entry);
             if entry.kind() == Kind::Void || left == 0 {
                 return Ok(Some(stored));

@@ -1,16 +1,19 @@
-//! `tercet journal`: creates and shows journals.
+//! `tercet journal`: creates, amends and shows journals.
 
 use clap::{Args, Subcommand, ValueEnum};
 use tercet_ledger::level;
+use tercet_proto::canonical::{encode_entry, sha256};
 use tercet_proto::client::Client;
 use tercet_proto::json::to_json;
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
 use tercet_proto::v1;
+use tercet_proto::v1::entry::{Body, Kind};
 use tercet_proto::v1::{AccountsRule, Consistency, DaysRule, DurabilityClass, HashAlgorithm, LateRule};
 
 use super::connect::EndpointArgs;
 use super::exit::{Exit, Failure};
+use super::once::{append, append_named};
 use super::output::{Column, hex, print, printable, table, utc};
 
 /// Full name of [`v1::Journal`].
@@ -21,6 +24,8 @@ const JOURNAL: &str = "tercet.v1.Journal";
 pub(crate) enum JournalCommand {
     /// Makes a journal; the same name with the same settings is the journal that exists
     Create(CreateArgs),
+    /// Adds a currency to a journal, or turns session caps on, for good
+    Amend(AmendArgs),
     /// Lists all journals
     List(ListArgs),
     /// Shows one journal
@@ -84,6 +89,35 @@ pub(crate) struct CreateArgs {
     json: bool,
 }
 
+/// Arguments of `tercet journal amend`.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  tercet journal amend --journal interbank --add-currency USD
+  tercet journal amend --journal interbank --session-caps
+
+Neither can be undone, and both need level 2. A journal has at most 16 currencies. If all is so already, nothing is appended.")]
+pub(crate) struct AmendArgs {
+    #[command(flatten)]
+    endpoint: EndpointArgs,
+    /// The journal; `--journal NAME` says the same
+    #[arg(value_name = "NAME", required_unless_present = "journal", conflicts_with = "journal")]
+    name: Option<String>,
+    /// The journal
+    #[arg(long, value_name = "NAME")]
+    journal: Option<String>,
+    /// ISO 4217 code; may be given several times. Other currencies need their minor-unit digits, too: ABC:2
+    #[arg(long = "add-currency", value_name = "CODE[:DIGITS]", value_delimiter = ',', value_parser = parse_currency)]
+    #[arg(required_unless_present = "session_caps")]
+    currencies: Vec<v1::Currency>,
+    /// Lets a bank's credits count against its cap only within their own session, from the first session without postings
+    #[arg(long)]
+    session_caps: bool,
+    /// Prints the journal as one line of JSON
+    #[arg(long)]
+    json: bool,
+}
+
 /// Arguments of `tercet journal list`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -134,7 +168,7 @@ pub(crate) async fn journal(command: JournalCommand) -> Result<(), Failure> {
                 plain_names: args.plain_names,
             };
             if args.plain_names {
-                ensure_no_old_node(&client).await?;
+                ensure_no_old_node(&client, "plain_names").await?;
             }
             let journal = client.create_journal(request).await?;
             if args.plain_names && !journal.plain_names {
@@ -143,6 +177,7 @@ pub(crate) async fn journal(command: JournalCommand) -> Result<(), Failure> {
             }
             show_one(&journal, args.json)
         }
+        JournalCommand::Amend(args) => amend(args).await,
         JournalCommand::List(args) => {
             let client = args.endpoint.connect()?;
             let journals = client.list_journals(Consistency::Linearizable).await?;
@@ -158,8 +193,62 @@ pub(crate) async fn journal(command: JournalCommand) -> Result<(), Failure> {
     }
 }
 
-/// A node that speaks only level 1 would make the journal without the option, which it does not know.
-async fn ensure_no_old_node(client: &Client) -> Result<(), Failure> {
+async fn amend(args: AmendArgs) -> Result<(), Failure> {
+    let client = args.endpoint.connect()?;
+    let name = args.journal.or(args.name).unwrap_or_default();
+    let mut journal = client.get_journal(&name, Consistency::Linearizable).await?;
+    let mut done = "it was done before".to_owned();
+    if let Some(amendment) = still_to_amend(&journal, args.currencies, args.session_caps) {
+        let mut entry = v1::Entry {
+            key: "amendment".to_owned(),
+            kind: Kind::Amendment.into(),
+            business_date: journal.business_date,
+            body: Some(Body::Amendment(Box::new(amendment))),
+            ..v1::Entry::default()
+        };
+        let mut bytes = Vec::new();
+        encode_entry(&entry, &mut bytes)
+            .map_err(|refusal| Failure { exit: Exit::Input, ..Failure::refused(refusal) })?;
+        entry.key = format!("amendment-{:.32}", hex(&sha256(&bytes)));
+        ensure_no_old_node(&client, "").await?;
+        let receipt = append_named(entry, |entry| append(&client, &name, entry)).await?;
+        done = format!("amended by seq {}", receipt.seq);
+        journal = client.get_journal(&name, Consistency::Linearizable).await?;
+    }
+    if args.json {
+        return show_one(&journal, true);
+    }
+    print(&format!(
+        "{name}: currencies {}; rules: {} ({done})",
+        currencies_text(&journal),
+        rules_text(&journal)
+    ))
+}
+
+/// What a journal lacks of what is asked for. A known code with other digits is left in, for the cluster to refuse.
+fn still_to_amend(
+    journal: &v1::Journal,
+    currencies: Vec<v1::Currency>,
+    session_caps: bool,
+) -> Option<v1::Amendment> {
+    let mut add_currencies = Vec::new();
+    for asked in currencies {
+        let is_it = |known: &v1::Currency| {
+            known.code == asked.code && (asked.digits.is_none() || asked.digits == known.digits)
+        };
+        if !journal.currencies.iter().chain(&add_currencies).any(is_it) {
+            add_currencies.push(asked);
+        }
+    }
+    let session_caps = session_caps && journal.session_caps_from == 0;
+    (session_caps || !add_currencies.is_empty()).then_some(v1::Amendment { add_currencies, session_caps })
+}
+
+/// Refuses what needs level 2 while a node speaks only level 1. That node would ignore a new option, and call a new kind invalid.
+///
+/// # Errors
+/// LEVEL_REFUSED for `field`, or why the cluster cannot be reached.
+pub(crate) async fn ensure_no_old_node(client: &Client, field: &str) -> Result<(), Failure> {
     let topology = client.topology().await?;
     let needed = u32::from(level::PLAIN_NAMES);
     match topology.nodes.iter().find(|node| topology.level < needed && (1..needed).contains(&node.speaks)) {
@@ -168,7 +257,7 @@ async fn ensure_no_old_node(client: &Client) -> Result<(), Failure> {
                 "this needs level {needed}, and {} speaks level {}: upgrade every node, then run `tercet level raise`",
                 old.name, old.speaks
             );
-            Err(Failure::refused(Refusal::new(Reason::LevelRefused, "plain_names", why)))
+            Err(Failure::refused(Refusal::new(Reason::LevelRefused, field, why)))
         }
         None => Ok(()),
     }
@@ -233,13 +322,15 @@ fn describe(journal: &v1::Journal) -> String {
     lines.join("\n")
 }
 
-/// The clearing rules that the journal was made with.
+/// The journal's clearing rules.
 fn rules_text(journal: &v1::Journal) -> String {
+    let caps = format!("session caps from session {}", journal.session_caps_from);
     let rules = [
         (journal.accounts() == AccountsRule::Declared, "declared accounts"),
         (journal.days() == DaysRule::Sessions, "sessions"),
         (journal.late() == LateRule::Roll, "late payments roll"),
         (journal.plain_names, "plain names"),
+        (journal.session_caps_from > 0, caps.as_str()),
     ];
     let rules: Vec<&str> = rules.into_iter().filter(|(is_set, _)| *is_set).map(|(_, name)| name).collect();
     if rules.is_empty() { "-".to_owned() } else { rules.join(", ") }
@@ -300,6 +391,24 @@ mod tests {
         assert_eq!(parse_currency("CZK"), Ok(v1::Currency { code: "CZK".to_owned(), digits: None }));
         for wrong in ["CZK:", "CZK:x", "CZK:-1"] {
             assert!(parse_currency(wrong).is_err(), "{wrong}");
+        }
+    }
+
+    #[test]
+    fn an_amendment_has_only_what_the_journal_lacks() {
+        let capped = v1::Journal { session_caps_from: 1, ..interbank() };
+        for (journal, asked, caps, expected) in [
+            (&capped, "CZK JPY:0", true, None),
+            (&capped, "CZK USD USD", true, Some(("USD", false))),
+            (&capped, "CZK:3", false, Some(("CZK:3", false))),
+            (&interbank(), "CZK", true, Some(("", true))),
+        ] {
+            let list = |text: &str| {
+                text.split_whitespace().map(|one| parse_currency(one).expect("a currency")).collect()
+            };
+            let expected = expected
+                .map(|(added, session_caps)| v1::Amendment { add_currencies: list(added), session_caps });
+            assert_eq!(still_to_amend(journal, list(asked), caps), expected, "{asked}");
         }
     }
 

@@ -36,8 +36,21 @@ pub(crate) async fn append(
     journal: &str,
     entry: v1::Entry,
 ) -> Result<v1::Receipt, ClientError> {
-    let request =
-        v1::AppendRequest { journal: journal.to_owned(), entries: vec![entry], ..Default::default() };
+    append_as(client, journal, entry, v1::DurabilityClass::Unspecified).await
+}
+
+/// Appends one entry as a class, or as the journal's if that is stronger.
+///
+/// # Errors
+/// As [`append`].
+pub(crate) async fn append_as(
+    client: &Client,
+    journal: &str,
+    entry: v1::Entry,
+    class: v1::DurabilityClass,
+) -> Result<v1::Receipt, ClientError> {
+    let (journal, durability_class) = (journal.to_owned(), class.into());
+    let request = v1::AppendRequest { journal, entries: vec![entry], durability_class, ..Default::default() };
     let receipt = client.append(request).await?.receipts.into_iter().next();
     receipt.ok_or_else(|| ClientError::Unknown {
         message: "the cluster sent no receipt".to_owned(),

@@ -49,7 +49,10 @@ pub(crate) async fn positions(args: PositionsArgs) -> Result<(), Failure> {
         return print_json(&positions, POSITION);
     }
     let journal = client.get_journal(&args.journal, Consistency::Linearizable).await?;
-    let state = if session.closed { "closed" } else { "open" };
+    let mut state = if session.closed { "closed" } else { "open" }.to_owned();
+    if !session.settlements.is_empty() {
+        state.push_str(&format!(", {}", printable(&stages_text(&session))));
+    }
     print(&format!(
         "{}: session {} of {}, {state}",
         printable(&args.journal),
@@ -57,6 +60,15 @@ pub(crate) async fn positions(args: PositionsArgs) -> Result<(), Failure> {
         session.business_date
     ))?;
     print_table(&positions, &positions_table(&positions.rows, &journal)?)
+}
+
+/// How far a session is settled, for example `CNY settled as RTGS-4711, USD prepared`.
+pub(crate) fn stages_text(session: &v1::Session) -> String {
+    let stage = |one: &v1::SessionSettlement| match one.stage() {
+        v1::settlement::Stage::Final => format!("{} settled as {}", one.currency, one.reference),
+        _ => format!("{} prepared", one.currency),
+    };
+    session.settlements.iter().map(stage).collect::<Vec<_>>().join(", ")
 }
 
 /// Positions as a table.

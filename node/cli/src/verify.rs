@@ -227,6 +227,7 @@ async fn verify_replica(
         )));
     }
     let balances = compare_balances(&client, &head.name, &mut recomputed).await?;
+    recomputed.compare_currencies(&local)?;
     Ok(Finding::Verified { seq: target.seq, chain_hash, balances })
 }
 

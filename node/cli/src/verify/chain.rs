@@ -8,7 +8,7 @@ use std::ops::Bound;
 
 use tercet_proto::canonical::{self, CreationRecord, EntryHasher, EntryResult, Hash, sha256};
 use tercet_proto::v1;
-use tercet_proto::v1::entry::Kind;
+use tercet_proto::v1::entry::Body;
 use tercet_proto::v1::posting::Side;
 
 use crate::output::hex;
@@ -19,6 +19,14 @@ pub(crate) enum Fault {
     /// The creation record is invalid or does not match the journal.
     #[error("creation record: {0}")]
     Creation(String),
+    /// The journal lists other added currencies than its amendments have.
+    #[error("the journal has added the currencies [{stated}], its amendments give [{computed}]")]
+    Currencies {
+        /// Codes and digits, as the replica states them.
+        stated: String,
+        /// Those of the amendments.
+        computed: String,
+    },
     /// A gap, a repetition or a wrong order.
     #[error("seq {found} stands where seq {expected} must be")]
     Seq {
@@ -84,7 +92,8 @@ type AccountKey = (String, String);
 /// A journal that is recomputed up to some entry.
 #[derive(Debug, Clone)]
 pub(crate) struct Recomputed {
-    currencies: Vec<String>,
+    /// Each with the seq that has added it; 0 is the creation record.
+    currencies: Vec<(v1::Currency, u64)>,
     seq: u64,
     chain_hash: Hash,
     recorded_at_us: i64,
@@ -101,7 +110,7 @@ impl Recomputed {
             .map_err(|error| Fault::Creation(error.to_string()))?;
         check_creation(&record, journal)?;
         Ok(Self {
-            currencies: record.settings.currencies.iter().map(|currency| currency.code_text()).collect(),
+            currencies: record.settings.currencies.iter().map(|currency| (currency.to_proto(), 0)).collect(),
             seq: 0,
             chain_hash: sha256(&journal.creation_record),
             recorded_at_us: record.created_at_us,
@@ -145,8 +154,11 @@ impl Recomputed {
         check_hash(expected, "entry_hash", &stored.entry_hash, &entry_hash)?;
         let chain_hash = canonical::chain(&self.chain_hash, &entry_hash);
         check_hash(expected, "chain_hash", &stored.chain_hash, &chain_hash)?;
-        if result.is_booked() && entry.kind() != Kind::Hold {
+        if result.is_booked() && entry.kind().moves_balances() {
             self.post(entry).map_err(content)?;
+        }
+        if let (Some(Body::Amendment(amendment)), true) = (&entry.body, result.is_booked()) {
+            self.amend(amendment, expected).map_err(content)?;
         }
         self.seq = expected;
         self.chain_hash = chain_hash;
@@ -154,9 +166,37 @@ impl Recomputed {
         Ok(())
     }
 
+    fn amend(&mut self, amendment: &v1::Amendment, seq: u64) -> Result<(), String> {
+        for added in &amendment.add_currencies {
+            match self.currencies.iter().find(|(known, _)| known.code == added.code) {
+                None => self.currencies.push((added.clone(), seq)),
+                Some((known, _)) if known == added => {}
+                Some(_) => return Err(format!("adds {} with other digits than the journal's", added.code)),
+            }
+        }
+        Ok(())
+    }
+
+    /// Compares the currencies that a journal lists behind those of its creation record, once its head is reached.
+    ///
+    /// # Errors
+    /// [`Fault::Currencies`].
+    pub(crate) fn compare_currencies(&self, journal: &v1::Journal) -> Result<(), Fault> {
+        let head = journal.head.as_ref().map_or(0, |head| head.seq);
+        let text = |currency: &v1::Currency| format!("{}:{}", currency.code, currency.digits());
+        let created = self.currencies.iter().filter(|(_, seq)| *seq == 0).count();
+        let added = self.currencies[created..].iter().filter(|(_, seq)| *seq <= head);
+        let computed: Vec<String> = added.map(|(currency, _)| text(currency)).collect();
+        let stated: Vec<String> = journal.currencies.iter().skip(created).map(text).collect();
+        if stated == computed {
+            return Ok(());
+        }
+        Err(Fault::Currencies { stated: stated.join(" "), computed: computed.join(" ") })
+    }
+
     fn post(&mut self, entry: &v1::Entry) -> Result<(), String> {
         for posting in &entry.postings {
-            if !self.currencies.contains(&posting.currency) {
+            if !self.currencies.iter().any(|(known, _)| known.code == posting.currency) {
                 return Err(format!("currency {} is not one of the journal's", posting.currency));
             }
             let totals =
@@ -252,8 +292,10 @@ fn check_hash(seq: u64, which: &'static str, stated: &[u8], computed: &Hash) -> 
 /// Checks the journal's other fields against the creation record, because only the record is hashed.
 fn check_creation(record: &CreationRecord, journal: &v1::Journal) -> Result<(), Fault> {
     let settings = &record.settings;
+    // Amendments add currencies behind these.
+    let created = journal.currencies.iter().take(settings.currencies.len());
     let mut currencies: Vec<(String, u32)> =
-        journal.currencies.iter().map(|currency| (currency.code.clone(), currency.digits())).collect();
+        created.map(|currency| (currency.code.clone(), currency.digits())).collect();
     currencies.sort_unstable();
     let recorded: Vec<(String, u32)> = settings
         .currencies
@@ -443,6 +485,35 @@ mod tests {
         ] {
             let fault = recomputed.compare_balances(page, None, true).expect_err("a fault");
             assert!(matches!(&fault, Fault::Balance { account: found, .. } if found == account), "{fault}");
+        }
+    }
+
+    #[test]
+    fn a_currency_counts_from_its_amendment_on() {
+        let usd = |digits| v1::Currency { code: "USD".to_owned(), digits: Some(digits) };
+        let amendment = |key: &str, digits| v1::Entry {
+            kind: Kind::Amendment.into(),
+            postings: Vec::new(),
+            body: Some(Body::Amendment(Box::new(v1::Amendment {
+                add_currencies: vec![usd(digits)],
+                session_caps: false,
+            }))),
+            ..entry(key, "AB", 1)
+        };
+        let mut paid = entry("1", "AB", 100);
+        paid.postings.iter_mut().for_each(|posting| posting.currency = "USD".to_owned());
+        assert!(recompute(&stored(vec![paid.clone(), amendment("a", 2)])).is_err());
+        assert!(recompute(&stored(vec![amendment("a", 2), amendment("b", 3)])).is_err());
+        let recomputed =
+            recompute(&stored(vec![amendment("a", 2), amendment("b", 2), paid])).expect("no fault");
+        for (head, added, is_right) in
+            [(3, Some(2), true), (0, None, true), (3, None, false), (3, Some(3), false), (0, Some(2), false)]
+        {
+            let mut stated =
+                v1::Journal { head: Some(v1::Head { seq: head, ..Default::default() }), ..journal() };
+            stated.currencies.extend(added.map(usd));
+            Recomputed::from_creation(&stated).expect("its creation record");
+            assert_eq!(recomputed.compare_currencies(&stated).is_ok(), is_right, "{head} {added:?}");
         }
     }
 
