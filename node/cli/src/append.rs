@@ -29,7 +29,7 @@ use super::exit::{Exit, Failure, describe_refusal};
 use super::journal::ClassArg;
 use super::money::format_count;
 use super::output::{Lines, even_unread, hex, print, progress_bytes, progress_counter, warn};
-use super::salvage::line::Salvaged;
+use super::salvage::line::{IMPORT_AGAIN, Salvaged};
 
 mod input;
 mod records;
@@ -228,8 +228,10 @@ pub(crate) async fn append(args: AppendArgs) -> Result<(), Failure> {
 
 /// The salvaged entries that are not appended, by what `tercet salvage` says of them.
 fn left_out(counts: &BTreeMap<&str, u64>) -> String {
+    let advice =
+        if counts.contains_key(IMPORT_AGAIN) { "; run `tercet import` on their files again" } else { "" };
     let counts = counts.iter().map(|(why, count)| format!("{} {why}", format_count(*count)));
-    format!("left out: {}", counts.collect::<Vec<_>>().join(", "))
+    format!("left out: {}{advice}", counts.collect::<Vec<_>>().join(", "))
 }
 
 async fn append_all(

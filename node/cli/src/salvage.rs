@@ -5,14 +5,17 @@
 //! | `disks` | opens the data directories for reading |
 //! | `now` | decides what an append of an entry would find (pure) |
 //! | `line` | the line that `tercet append` takes |
+//! | `repeat` | the commands for lost settlements and seals, which get no lines |
 //!
 //! [`tercet_replica::succession::salvage`] finds the entries in their logs.
 //!
-//! Invariants: no directory is changed, and nothing is appended; every entry behind the position is written once.
+//! Invariants: no directory is changed, and nothing is appended; every entry behind the position is written once, as a
+//! line or as a command.
 
 mod disks;
 pub(super) mod line;
 mod now;
+mod repeat;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -33,7 +36,8 @@ use tercet_proto::v1::{DaysRule, LateRule};
 
 use self::disks::Scratch;
 use self::line::Salvaged;
-use self::now::{Dates, Now, now};
+use self::now::{Dates, Now, has_import_suffix, now};
+use self::repeat::{Repeat, Repeats, is_repeated};
 use super::certificate::record_in;
 use super::connect::EndpointArgs;
 use super::day::open_late_session;
@@ -58,8 +62,9 @@ Examples:
 
 Give all directories that are left, with their nodes stopped. They are not changed. Each line is an entry that the takeover has not carried
 on. `evidence` says whether its client can have a receipt: acknowledged, possible, not_acknowledged, or refused. `now` says what an append
-would find: new, present (sent again meanwhile), conflict, date_closed or no_journal. That takes a certificate that may read every journal.
-The sums go to standard error, and so does what is LOST: what no given directory can read.")]
+would find: new, present (sent again meanwhile), conflict, date_closed, no_journal, or import_again (only `tercet import` may send it). That
+takes a certificate that may read every journal. Settlements and seals get no lines. The commands that repeat them go to standard error, and so
+do the sums and what is LOST: what no given directory can read.")]
 pub(crate) struct SalvageArgs {
     /// The data directories of the lost city's nodes
     #[arg(value_name = "DIR", required = true)]
@@ -109,8 +114,8 @@ pub(crate) async fn salvage(args: SalvageArgs) -> Result<(), Failure> {
     let record = disks.seen(&record);
     let histories = histories(&record, &disks.logs, &places, &scratch.index)?;
 
-    let sums = write_lines(&client, &dates, &histories).await?;
-    conclude(&histories, &sums, args.json);
+    let (sums, repeats) = write_lines(&client, &dates, &histories).await?;
+    conclude(&histories, &sums, &repeats, args.json);
     Ok(())
 }
 
@@ -141,20 +146,27 @@ async fn write_lines(
     client: &Client,
     journals: &BTreeMap<String, Dates>,
     histories: &[History<'_>],
-) -> Result<BTreeMap<Kind, Sum>, Failure> {
+) -> Result<(BTreeMap<Kind, Sum>, Repeats), Failure> {
+    let mut repeats = Repeats::default();
     let mut sums: BTreeMap<Kind, Sum> = BTreeMap::new();
     let entries = histories.iter().flat_map(History::entries);
     let mut looked_up = stream::iter(entries).map(|found| look_up(client, journals, found)).buffered(LOOKUPS);
     let mut lines = Lines::new();
     while let Some(line) = looked_up.next().await {
         let (entry, salvaged) = line?;
+        if is_repeated(&entry) {
+            if salvaged.evidence != Evidence::Refused && salvaged.now != Now::Present {
+                repeats.add(&salvaged.journal, &entry);
+            }
+            continue;
+        }
         let failed = |error: &dyn std::fmt::Display| Failure::failed(error.to_string());
         let text = to_json(&entry, ENTRY).map_err(|error| failed(&error))?;
         lines.line(&salvaged.to_line(&text).map_err(|error| failed(&error))?)?;
         sums.entry((salvaged.journal, salvaged.evidence, salvaged.now)).or_default().add(&entry);
     }
     lines.flush()?;
-    Ok(sums)
+    Ok((sums, repeats))
 }
 
 /// Looks an entry up in the new history.
@@ -166,13 +178,21 @@ async fn look_up(
     let found = found?;
     let dates = journals.get(&found.journal);
     let there = match dates {
-        Some(_) => entry_of(client, &found).await?,
+        Some(_) => entry_of(client, &found.journal, &found.entry.key).await?,
         None => None,
     };
     let has_same_content = there.as_ref().map(|there| {
         let content = there.entry.as_ref().and_then(|entry| EntryHasher::of(entry).ok());
         content.is_some_and(|content| content.content_hash() == found.content_hash)
     });
+    let mut now = now(dates, &found.entry, has_same_content);
+    // An imported return names its payment's key, which may be another one once that is imported again.
+    let target = found.entry.link.as_ref().map(|link| &link.key).filter(|key| has_import_suffix(key));
+    if let Some(key) = target.filter(|_| now == Now::New && found.entry.key.starts_with("iso:"))
+        && entry_of(client, &found.journal, key).await?.is_none()
+    {
+        now = Now::ImportAgain;
+    }
     let salvaged = Salvaged {
         seq: found.receipt.map(|(seq, _)| seq),
         entry_hash: found.receipt.map(|(_, hash)| hex(&hash)),
@@ -180,17 +200,17 @@ async fn look_up(
         recorded_at: utc(found.recorded_at_us),
         class: found.class.to_string(),
         evidence: found.evidence,
-        now: now(dates, &found.entry, has_same_content),
+        now,
         now_seq: there.map(|there| there.seq),
         journal: found.journal,
     };
     Ok((found.entry, salvaged))
 }
 
-async fn entry_of(client: &Client, found: &Found) -> Result<Option<v1::StoredEntry>, Failure> {
+async fn entry_of(client: &Client, journal: &str, key: &str) -> Result<Option<v1::StoredEntry>, Failure> {
     let request = v1::GetEntryRequest {
-        journal: found.journal.clone(),
-        by: Some(By::Key(found.entry.key.clone())),
+        journal: journal.to_owned(),
+        by: Some(By::Key(key.to_owned())),
         consistency: Consistency::Linearizable.into(),
     };
     match client.get_entry(request).await {
@@ -240,10 +260,16 @@ fn in_words(note: &Note) -> String {
     }
 }
 
-/// Writes the sums, and what is only listed, to standard error.
-fn conclude(histories: &[History<'_>], sums: &BTreeMap<Kind, Sum>, as_json: bool) {
+/// Writes the sums, the commands to repeat, and what is only listed, to standard error.
+fn conclude(histories: &[History<'_>], sums: &BTreeMap<Kind, Sum>, repeats: &Repeats, as_json: bool) {
     for history in histories {
         history.notes.iter().for_each(|note| notice(&in_words(note)));
+    }
+    for Repeat { journal, command, advice } in repeats.iter() {
+        notice(&match as_json {
+            true => json!({ "journal": journal, "repeat": command, "advice": advice }).to_string(),
+            false => format!("REPEAT: {command}\n  {advice}."),
+        });
     }
     if as_json {
         for ((journal, evidence, now), Sum { entries, amounts }) in sums {
@@ -257,7 +283,9 @@ fn conclude(histories: &[History<'_>], sums: &BTreeMap<Kind, Sum>, as_json: bool
         return;
     }
     if sums.is_empty() {
-        notice("what can be read of the old disks holds nothing that the takeover has not carried on");
+        if repeats.iter().next().is_none() {
+            notice("what can be read of the old disks holds nothing that the takeover has not carried on");
+        }
         return;
     }
     let word = |value: Value| value.as_str().unwrap_or_default().to_owned();

@@ -11,7 +11,7 @@ use std::io::BufRead;
 use prost::Message;
 use tercet_proto::limits::{MAX_JOURNAL_NAME_BYTES, MAX_REQUEST_BYTES};
 use tercet_proto::text::spelling::OddCharacter;
-use tercet_proto::v1::entry::Kind;
+use tercet_proto::v1::entry::{Body, Kind};
 use tercet_proto::{canonical, json, v1};
 
 use super::records::{RecordError, Records};
@@ -89,13 +89,19 @@ impl Batch {
         found
     }
 
-    /// Whether an entry may be in the same request as those before it. What ends a session comes alone, and no entry is about another one of its
-    /// request.
+    /// Whether an entry may be in the same request as those before it. What ends a session, a seal and an amendment come alone, a stage
+    /// of a settlement has a request of its own, and no entry is about another one of its request.
     fn goes_on_with(&self, entry: &v1::Entry) -> bool {
-        let ends = |entry: &v1::Entry| matches!(entry.kind(), Kind::Cutoff | Kind::Session);
+        let is_alone = |entry: &v1::Entry| {
+            matches!(entry.kind(), Kind::Cutoff | Kind::Session | Kind::DaySeal | Kind::Amendment)
+        };
+        let stage = |entry: &v1::Entry| match &entry.body {
+            Some(Body::Settlement(one)) => Some((one.session, one.currency.clone(), one.stage)),
+            _ => None,
+        };
         let is_about_one = |link: &v1::Link| self.entries.iter().any(|before| before.key == link.key);
-        !(ends(entry)
-            || self.entries.first().is_some_and(ends)
+        !(is_alone(entry)
+            || self.entries.first().is_some_and(|first| is_alone(first) || stage(first) != stage(entry))
             || entry.link.as_deref().is_some_and(is_about_one))
     }
 
@@ -308,6 +314,24 @@ mod tests {
             lines.push(batch.lines);
         }
         assert_eq!(lines, [vec![1], vec![2], vec![3, 4]]);
+    }
+
+    #[test]
+    fn an_amendment_and_each_stage_of_a_settlement_have_their_own_request() {
+        let amendment =
+            r#"{"key":"a","kind":"AMENDMENT","businessDate":"1999-01-04","amendment":{"sessionCaps":true}}"#;
+        let stage = |key: &str, stage: &str| {
+            let body = format!(r#"{{"session":1,"currency":"CZK","stage":"{stage}","reference":"R"}}"#);
+            format!(
+                r#"{{"key":"{key}","kind":"SETTLEMENT","businessDate":"1999-01-04","settlement":{body}}}"#
+            )
+        };
+        let (prepared, first, second) = (stage("p", "PREPARED"), stage("f1", "FINAL"), stage("f2", "FINAL"));
+        let text = [amendment, &line("1", "100"), &prepared, &first, &second, &line("2", "100")].join("\n");
+        let mut input = batches(&text, 100);
+        let lines: Vec<_> =
+            std::iter::from_fn(|| input.next_batch().expect("valid")).map(|batch| batch.lines).collect();
+        assert_eq!(lines, [vec![1], vec![2], vec![3], vec![4, 5], vec![6]]);
     }
 
     #[test]

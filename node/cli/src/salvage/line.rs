@@ -6,6 +6,9 @@ use serde_json::Value;
 use super::now::Now;
 use tercet_replica::succession::salvage::Evidence;
 
+/// Why an entry is left out that only `tercet import` may send again.
+pub(crate) const IMPORT_AGAIN: &str = "import_again";
+
 /// What is known of an entry of the lost city.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Salvaged {
@@ -58,6 +61,7 @@ impl Salvaged {
             (_, Now::Conflict) => Some("conflict"),
             (_, Now::DateClosed) => Some("date_closed"),
             (_, Now::NoJournal) => Some("no_journal"),
+            (_, Now::ImportAgain) => Some(IMPORT_AGAIN),
         }
     }
 }
@@ -89,7 +93,7 @@ mod tests {
         assert_eq!(Salvaged::read_line(r#"{"key":"k"}"#), None);
         let why = |evidence, now| salvaged(evidence, now).why_left_out();
         assert_eq!((new.why_left_out(), why(Evidence::Acknowledged, Now::Present)), (None, None));
-        for now in [Now::Conflict, Now::DateClosed, Now::NoJournal] {
+        for now in [Now::Conflict, Now::DateClosed, Now::NoJournal, Now::ImportAgain] {
             let word = serde_json::to_value(now).expect("JSON");
             assert_eq!(why(Evidence::Acknowledged, now), word.as_str(), "as in the line");
         }

@@ -18,6 +18,15 @@ pub(crate) enum Now {
     DateClosed,
     /// There is no such journal.
     NoJournal,
+    /// `tercet import` gave it a key with a suffix, because refused entries had those before it. The takeover may have freed one of them,
+    /// under which a later import would book the payment a second time.
+    ImportAgain,
+}
+
+/// Whether a key is `iso:HASH:N`.
+pub(super) fn has_import_suffix(key: &str) -> bool {
+    let parts = key.strip_prefix("iso:").and_then(|rest| rest.rsplit_once(':'));
+    parts.is_some_and(|(_, suffix)| matches!(suffix.as_bytes(), [b'2'..=b'9']))
 }
 
 /// The business dates that a journal takes entries of.
@@ -50,7 +59,10 @@ pub(super) fn now(dates: Option<&Dates>, entry: &v1::Entry, has_same_content: Op
     match (dates, has_same_content) {
         (None, _) => Now::NoJournal,
         (_, Some(true)) => Now::Present,
+        _ if has_import_suffix(&entry.key) => Now::ImportAgain,
         (_, Some(false)) => Now::Conflict,
+        // It lies in the open session, whatever its date.
+        _ if entry.kind() == Kind::Amendment => Now::New,
         // Dates are written as YYYY-MM-DD.
         (Some(dates), None) if entry.business_date < dates.open && !dates.takes_late(entry) => {
             Now::DateClosed
@@ -76,6 +88,22 @@ mod tests {
         ];
         for (open, date, same, expected) in rows {
             assert_eq!(now(open, &entry(Kind::Payment, date), same), expected, "{open:?} {date} {same:?}");
+        }
+    }
+
+    #[test]
+    fn an_amendment_has_no_closed_date_and_a_suffix_is_imported_again() {
+        let dates = Dates { open: "2026-01-05".into(), ..Dates::default() };
+        assert_eq!(now(Some(&dates), &entry(Kind::Amendment, "2026-01-02"), None), Now::New);
+        for (key, same, expected) in [
+            ("iso:ab12", None, Now::New),
+            ("ord:2", None, Now::New),
+            ("iso:ab12:2", None, Now::ImportAgain),
+            ("iso:ab12:9", Some(false), Now::ImportAgain),
+            ("iso:ab12:2", Some(true), Now::Present),
+        ] {
+            let entry = v1::Entry { key: key.into(), ..entry(Kind::Payment, "2026-01-05") };
+            assert_eq!(now(Some(&dates), &entry, same), expected, "{key}");
         }
     }
 

@@ -441,7 +441,7 @@ impl<'a> History<'a> {
 
     /// The minor-unit digits of a currency in a journal.
     pub fn digits(&self, journal: &str, currency: &str) -> Option<u32> {
-        let currencies = &self.ledger.journal(journal)?.settings().currencies;
+        let currencies = self.ledger.journal(journal)?.currencies();
         let known = currencies.iter().find(|known| known.code_text() == currency)?;
         Some(known.digits.into())
     }
