@@ -1,0 +1,259 @@
+//! The entries and instructions of a settlement, from a session's positions. Pure.
+//!
+//! Invariants: the same positions give the same keys, ids and entries; every amount fits an ISO 20022 message, because a larger one is
+//! split.
+
+use std::collections::BTreeMap;
+
+use tercet_iso20022::write::pacs009::Transfer;
+use tercet_iso20022::write::xml::MAX_AMOUNT;
+use tercet_iso20022::write::{derived_id, derived_uetr};
+use tercet_proto::canonical::Hash;
+use tercet_proto::limits::MAX_POSTINGS;
+use tercet_proto::v1;
+use tercet_proto::v1::entry::{Body, Kind};
+use tercet_proto::v1::posting::Side;
+use tercet_proto::v1::settlement::Stage;
+
+/// So many postings to POSITION accounts, in so many entries, fit into one request with the longest names.
+pub(super) const MAX_PARTS: u128 = 30_000;
+pub(super) const MAX_ENTRIES: usize = 1_000;
+
+/// Credits less debits in one session and currency, by participant or by account. None is zero.
+pub(super) type Nets = BTreeMap<String, i128>;
+
+/// One session in one currency.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Subject<'a> {
+    pub(super) creation_hash: &'a Hash,
+    pub(super) session: u32,
+    /// The session's business date.
+    pub(super) date: &'a str,
+    pub(super) currency: &'a str,
+}
+
+/// The two messages of a settlement.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Leg {
+    /// Net debtors pay the clearing house.
+    PayIn,
+    /// It pays net creditors.
+    PayOut,
+}
+
+impl Leg {
+    pub(super) const BOTH: [Self; 2] = [Self::PayIn, Self::PayOut];
+
+    pub(super) const fn name(self) -> &'static str {
+        match self {
+            Self::PayIn => "pay-in",
+            Self::PayOut => "pay-out",
+        }
+    }
+
+    pub(super) const fn of(net: i128) -> Self {
+        if net < 0 { Self::PayIn } else { Self::PayOut }
+    }
+}
+
+/// The amounts into which a net is split.
+fn parts(net: i128) -> impl Iterator<Item = i64> {
+    let mut left = net.unsigned_abs();
+    std::iter::from_fn(move || {
+        let part = i64::try_from(left).unwrap_or(MAX_AMOUNT).min(MAX_AMOUNT);
+        left -= u128::from(part.unsigned_abs());
+        (part > 0).then_some(part)
+    })
+}
+
+/// How many postings or transfers these nets take.
+pub(super) fn count_parts(nets: &Nets) -> u128 {
+    nets.values().map(|net| net.unsigned_abs().div_ceil(MAX_AMOUNT.unsigned_abs().into())).sum()
+}
+
+impl Subject<'_> {
+    fn derive(&self, how: fn(&[&[u8]]) -> String, what: &str, whose: &str, part: usize) -> String {
+        let (session, part) = (self.session.to_le_bytes(), (part as u64).to_le_bytes());
+        how(&[
+            self.creation_hash,
+            &session,
+            self.currency.as_bytes(),
+            what.as_bytes(),
+            whose.as_bytes(),
+            &part,
+        ])
+    }
+
+    /// The `MsgId` of a pacs.009.
+    pub(super) fn message_id(&self, leg: Leg) -> String {
+        self.derive(derived_id, leg.name(), "", 0)
+    }
+
+    /// The `MsgId` of a participant's camt.054.
+    pub(super) fn notice_id(&self, participant: &str) -> String {
+        self.derive(derived_id, "notice", participant, 0)
+    }
+
+    /// What moves a participant's position between it and the clearing house. Neither amount nor direction changes the ids.
+    pub(super) fn transfers_of(&self, participant: &str, net: i128, house: &str) -> Vec<Transfer> {
+        let (debtor, creditor) = if net < 0 { (participant, house) } else { (house, participant) };
+        let transfer = |(part, amount): (usize, i64)| Transfer {
+            id: self.derive(derived_id, "transfer", participant, part),
+            uetr: self.derive(derived_uetr, "transfer", participant, part),
+            debtor: debtor.to_owned(),
+            creditor: creditor.to_owned(),
+            amount: amount.unsigned_abs(),
+        };
+        parts(net).enumerate().map(transfer).collect()
+    }
+
+    /// The transactions of one message.
+    pub(super) fn transfers(&self, leg: Leg, by_participant: &Nets, house: &str) -> Vec<Transfer> {
+        let of_leg = by_participant.iter().filter(|(_, net)| Leg::of(**net) == leg);
+        of_leg.flat_map(|(participant, net)| self.transfers_of(participant, *net, house)).collect()
+    }
+
+    fn entry(&self, key_end: &str, stage: Stage, reference: &str) -> v1::Entry {
+        let (session, currency) = (self.session, self.currency.to_owned());
+        let key = format!("settle-{session}-{currency}-{key_end}");
+        let body = v1::Settlement { session, currency, stage: stage.into(), reference: reference.to_owned() };
+        v1::Entry {
+            key,
+            kind: Kind::Settlement.into(),
+            business_date: self.date.to_owned(),
+            body: Some(Body::Settlement(Box::new(body))),
+            ..v1::Entry::default()
+        }
+    }
+
+    /// The entry of the stage PREPARED.
+    pub(super) fn prepared_entry(&self) -> v1::Entry {
+        self.entry("prepared", Stage::Prepared, "")
+    }
+
+    /// The entries of the stage FINAL: at least one. What the postings of an entry leave over goes to `settlement_account`.
+    ///
+    /// Debits and credits take turns, so that what is left over is never more than one posting may have.
+    pub(super) fn final_entries(
+        &self,
+        by_account: &Nets,
+        settlement_account: &str,
+        reference: &str,
+    ) -> Vec<v1::Entry> {
+        let posting = |account: &str, credit: i64| v1::Posting {
+            account: account.to_owned(),
+            side: if credit < 0 { Side::Debit } else { Side::Credit }.into(),
+            amount: credit.abs(),
+            currency: self.currency.to_owned(),
+        };
+        let side = |leg: Leg, sign: i64| {
+            let nets = by_account.iter().filter(move |(_, net)| Leg::of(**net) == leg);
+            nets.flat_map(move |(account, net)| parts(*net).map(move |part| (account, sign * part)))
+        };
+        let (mut credits, mut debits) = (side(Leg::PayIn, 1), side(Leg::PayOut, -1));
+        let (mut entries, mut postings, mut left_over) = (Vec::new(), Vec::new(), 0_i64);
+        let mut close = |postings: &mut Vec<v1::Posting>, left_over: &mut i64| {
+            postings.extend((*left_over != 0).then(|| posting(settlement_account, -*left_over)));
+            let number = entries.len() + 1;
+            let references = v1::References {
+                end_to_end_id: reference.to_owned(),
+                transaction_id: self.derive(derived_id, "entry", "", number),
+                ..v1::References::default()
+            };
+            let entry = self.entry(&format!("final-{number}"), Stage::Final, reference);
+            entries.push(v1::Entry {
+                postings: std::mem::take(postings),
+                references: Some(references),
+                ..entry
+            });
+            *left_over = 0;
+        };
+        loop {
+            let next = match left_over > 0 {
+                true => debits.next().or_else(|| credits.next()),
+                false => credits.next().or_else(|| debits.next()),
+            };
+            let Some((account, credit)) = next else { break };
+            if postings.len() == MAX_POSTINGS - 1 || (left_over + credit).abs() > MAX_AMOUNT {
+                close(&mut postings, &mut left_over);
+            }
+            postings.push(posting(account, credit));
+            left_over += credit;
+        }
+        close(&mut postings, &mut left_over);
+        entries
+    }
+}
+
+/// What a posting adds to its account's balance.
+pub(super) fn credit_of(posting: &v1::Posting) -> i128 {
+    if posting.side() == Side::Debit { -i128::from(posting.amount) } else { posting.amount.into() }
+}
+
+#[cfg(test)]
+mod tests {
+    use tercet_proto::canonical::encode_entry;
+
+    use super::*;
+
+    const SUBJECT: Subject<'_> =
+        Subject { creation_hash: &[7; 32], session: 3, date: "2026-01-05", currency: "CNY" };
+
+    fn nets(amounts: impl IntoIterator<Item = i128>) -> Nets {
+        amounts.into_iter().enumerate().map(|(at, net)| (format!("B{at:03}"), net)).collect()
+    }
+
+    #[test]
+    fn final_entries_are_valid_and_cancel_every_account() {
+        let huge = 5 * i128::from(i64::MAX);
+        for (nets, count) in [
+            (nets([]), 1),
+            (nets([-700, 700]), 1),
+            (nets([100]), 1),
+            (nets((1..=250).flat_map(|amount| [amount * 3, -amount])), 4),
+            (nets([huge, -huge + 1, -1]), 1),
+            (nets([-huge]), 47),
+        ] {
+            let entries = SUBJECT.final_entries(&nets, "HOUSE", "R1");
+            let mut left = nets.clone();
+            for entry in &entries {
+                encode_entry(entry, &mut Vec::new()).unwrap();
+                for posting in &entry.postings {
+                    assert!(posting.amount <= MAX_AMOUNT);
+                    *left.entry(posting.account.clone()).or_default() += credit_of(posting);
+                }
+            }
+            assert_eq!(left.remove("HOUSE").unwrap_or(0), nets.values().sum::<i128>());
+            assert!(left.values().all(|net| *net == 0), "{left:?}");
+            assert_eq!(entries.len(), count, "{nets:?}");
+        }
+    }
+
+    #[test]
+    fn debtors_pay_in_and_creditors_are_paid_in_parts_that_fit() {
+        let positions = nets([-i128::from(MAX_AMOUNT) - 5, 9]);
+        let told = |leg| {
+            let transfers = SUBJECT.transfers(leg, &positions, "HOUSE").into_iter();
+            transfers.map(|one| format!("{} {} {}", one.debtor, one.creditor, one.amount)).collect::<Vec<_>>()
+        };
+        assert_eq!(told(Leg::PayIn), ["B000 HOUSE 999999999999999999", "B000 HOUSE 5"]);
+        assert_eq!(told(Leg::PayOut), ["HOUSE B001 9"]);
+        assert_eq!(count_parts(&positions), 3);
+    }
+
+    /// The central bank must refuse a second instruction for the same session, whatever has become of the position.
+    #[test]
+    fn ids_depend_on_journal_session_currency_and_participant_only() {
+        let uetr = |subject: Subject<'_>, bank, net| subject.transfers_of(bank, net, "H").remove(0).uetr;
+        let first = uetr(SUBJECT, "A", 1);
+        assert_eq!(uetr(SUBJECT, "A", -2), first);
+        assert_ne!(uetr(SUBJECT, "B", 1), first);
+        for other in [
+            Subject { creation_hash: &[8; 32], ..SUBJECT },
+            Subject { session: 4, ..SUBJECT },
+            Subject { currency: "USD", ..SUBJECT },
+        ] {
+            assert_ne!(uetr(other, "A", 1), first);
+        }
+    }
+}
