@@ -58,6 +58,12 @@ impl Builder {
         Self { header, table, faults: Faults::default() }
     }
 
+    /// Makes room for the cells of so many bytes of CSV. Unused room takes no memory, while growing would hold the cells twice.
+    pub(super) fn reserve(&mut self, bytes: usize) {
+        // Two bytes of GB18030 are three of UTF-8.
+        self.table.cells.reserve(bytes + bytes / 2);
+    }
+
     /// The position and the kind of each used column.
     pub(super) fn used(&self) -> impl Iterator<Item = (u32, Kind)> {
         let places = self.header.places.iter().zip(&self.table.wanted);
@@ -110,15 +116,20 @@ impl Builder {
 
     /// Whether the row repeats the header, as at the top of each page or where two files were joined.
     fn is_header(&self, cells: &[Cell<'_>]) -> bool {
-        let repeats = |(at, header): &(u32, String)| match value_at(cells, *at) {
-            // Nearly every row is told by this, without folding anything.
-            Some(Value::Bytes(bytes, _)) if bytes.first().is_some_and(u8::is_ascii_digit) => {
-                bytes[..] == *header.as_bytes()
-            }
-            Some(value) => value.readings().iter().any(|text| folded(text) == *header),
-            None => header.is_empty(),
+        let places =
+            || self.header.places.iter().flatten().map(|(at, header)| (value_at(cells, *at), header));
+        // A date or an amount tells nearly every row, without folding anything.
+        let is_figure = |(value, header): (Option<&Value<'_>>, &String)| match value {
+            _ if header.starts_with(|letter: char| letter.is_ascii_digit()) => false,
+            Some(Value::Bytes(bytes, _)) => bytes.first().is_some_and(u8::is_ascii_digit),
+            value => matches!(value, Some(Value::Number { .. } | Value::Date(..))),
         };
-        self.header.places.iter().flatten().all(repeats)
+        !places().any(is_figure)
+            && places().all(|(value, header)| {
+                value.map_or(header.is_empty(), |value| {
+                    value.readings().iter().any(|text| folded(text) == *header)
+                })
+            })
     }
 
     /// Whether the row begins with a word such as "Total", and has neither a date nor a name, nor all that a row needs.

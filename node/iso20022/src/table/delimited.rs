@@ -21,6 +21,7 @@ pub(super) fn read(file: &[u8], wanted: &[Wanted], options: &Options) -> Result<
     let (body, charset) = encoding::detect(file, options.encoding.map(|encoding| encoding.0))?;
     let (mut rows, header) = find_header(&body, charset, wanted)?;
     let (width, mut builder) = (rows.width, Builder::new(wanted, header, options));
+    builder.reserve(rows.rest.len());
     let last_used = builder.used().map(|(at, _)| at).max().unwrap_or(0);
     let amounts: Vec<_> =
         builder.used().filter(|(_, kind)| *kind == Kind::Amount).map(|(at, _)| at).collect();

@@ -78,7 +78,8 @@ fn unmarked_utf16(file: &[u8]) -> Option<&'static Encoding> {
 
 fn transcode(mut body: &[u8], encoding: &'static Encoding) -> Result<Vec<u8>, Fault> {
     let mut decoder = encoding.new_decoder_without_bom_handling();
-    let (mut text, mut piece) = (Vec::with_capacity(body.len() / 2), [0; 8192]);
+    // Room for the most that it can become: what stays unused takes no memory.
+    let (mut text, mut piece) = (Vec::with_capacity(body.len() + body.len() / 2), [0; 8192]);
     loop {
         let (result, read, written) = decoder.decode_to_utf8_without_replacement(body, &mut piece, true);
         text.extend_from_slice(&piece[..written]);
