@@ -18,7 +18,7 @@
 //! | `statement`, `find`, `entry` | statements and look-ups |
 //! | `reconcile` | compares a bank's file with its statement |
 //! | `prove`, `pack` | what an auditor verifies offline |
-//! | `frozen`, `geo`, `hashed`, `inclusion` | code that these verbs and `day` share |
+//! | `frozen`, `geo`, `hashed`, `house`, `inclusion` | code that these verbs and `day` share |
 //! | `verify` | recomputes a journal on every replica |
 //! | `inspect`, `epoch` | read a node's data directory offline |
 //! | `migrate` | carries a stopped cluster of commit 0160162 over |
@@ -49,6 +49,7 @@ mod frozen;
 mod geo;
 mod hashed;
 mod hold;
+mod house;
 mod import;
 mod inclusion;
 mod inspect;

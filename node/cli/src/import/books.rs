@@ -9,15 +9,12 @@ use tercet_proto::refusal::Refusal;
 use tercet_proto::text::quote;
 use tercet_proto::v1;
 use tercet_proto::v1::Consistency;
-use tercet_proto::v1::account_rule::Role;
 use tercet_proto::v1::get_entry_request::By;
 
 use super::banks::Banks;
 use crate::exit::Failure;
+use crate::house::{DEFAULT_HOUSE, settlement_participants};
 use crate::once;
-
-/// The clearing house's name, unless the user or the journal has another one.
-const DEFAULT_SYSTEM: &str = "TERCET";
 
 /// So many look-ups are in flight at a time.
 pub(super) const LOOKUPS_IN_FLIGHT: usize = 32;
@@ -105,14 +102,6 @@ pub(super) fn is_refused_as(error: &ClientError, reason: Reason) -> bool {
     error.refusal().is_some_and(|refusal| refusal.reason == reason)
 }
 
-/// The participants of the SETTLEMENT accounts, oldest first. Such an account need not have one.
-fn settlement_participants(accounts: &[v1::Account]) -> Vec<&str> {
-    let rules = accounts.iter().filter_map(|account| Some((account.declared_seq, account.rule.as_ref()?)));
-    let mut rules: Vec<_> = rules.filter(|(_, rule)| rule.role() == Role::Settlement).collect();
-    rules.sort_by_key(|(seq, _)| *seq);
-    rules.into_iter().map(|(_, rule)| rule.participant.as_str()).collect()
-}
-
 /// All messages of a journal name one clearing house, so the user cannot contradict its SETTLEMENT account.
 fn system_name(asked: Option<String>, declared: &[&str]) -> Result<String, Refusal> {
     match (asked, declared.iter().find(|name| !name.is_empty())) {
@@ -124,7 +113,7 @@ fn system_name(asked: Option<String>, declared: &[&str]) -> Result<String, Refus
             Err(Refusal::new(Reason::AccountConflict, "--system", why))
         }
         (Some(asked), _) => Ok(asked),
-        (None, first) => Ok(first.map_or(DEFAULT_SYSTEM, |first| first).to_owned()),
+        (None, first) => Ok(first.map_or(DEFAULT_HOUSE, |first| first).to_owned()),
     }
 }
 

@@ -20,11 +20,10 @@ use tercet_proto::v1::settlement::Stage;
 use super::plan::{MAX_ENTRIES, MAX_PARTS, Nets, Subject, count_parts, credit_of};
 use crate::balance::minor_units;
 use crate::exit::{Exit, Failure};
+use crate::house::{DEFAULT_HOUSE, house_name};
 use crate::journal::ensure_no_old_node;
 use crate::once;
 
-/// The clearing house, if the SETTLEMENT account names no participant.
-const DEFAULT_HOUSE: &str = "TERCET";
 /// A session is read backwards, so many entries at a time.
 const READ_STEP: u64 = 10_000;
 
@@ -130,7 +129,7 @@ impl<'a> Books<'a> {
 
     /// The name of the clearing house in messages.
     pub(super) fn house(&self) -> &str {
-        self.houses.first().map(participant_of).filter(|name| !name.is_empty()).unwrap_or(DEFAULT_HOUSE)
+        house_name(&self.houses)
     }
 
     /// What FINAL has to cancel, by account. Refuses what it could not book, so that no instruction goes out for that.

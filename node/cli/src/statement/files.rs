@@ -10,6 +10,8 @@ use tercet_iso20022::write::xml::{Heading, date_time};
 use tercet_proto::client::{Client, ClientError};
 use tercet_proto::v1;
 
+use crate::house::house_name;
+
 const COLUMNS: [&str; 16] = [
     "type",
     "account",
@@ -29,9 +31,6 @@ const COLUMNS: [&str; 16] = [
     "key",
 ];
 const BALANCE_COLUMN: usize = 10;
-
-/// The clearing house, if no SETTLEMENT account names it.
-const DEFAULT_HOUSE: &str = "TERCET";
 
 /// The part of a statement that is about one account and currency.
 #[derive(Debug, Clone, Copy)]
@@ -104,13 +103,9 @@ impl<W: Write> StatementCsv<W> {
     }
 }
 
-/// The participant of the first SETTLEMENT account. Only accounts that were declared up to `seq` count, so that a later one changes no pack.
+/// The clearing house's name. Only accounts that were declared up to `seq` count, so that a later one changes no pack.
 pub(crate) async fn clearing_house(client: &Client, journal: &str, seq: u64) -> Result<String, ClientError> {
     let mut accounts = client.accounts(journal, None).await?;
-    accounts.sort_by_key(|account| account.declared_seq);
-    let mut rules =
-        accounts.into_iter().filter(|account| account.declared_seq <= seq).filter_map(|account| account.rule);
-    let name =
-        rules.find(|rule| rule.role() == v1::account_rule::Role::Settlement).map(|rule| rule.participant);
-    Ok(name.filter(|name| !name.is_empty()).unwrap_or_else(|| DEFAULT_HOUSE.to_owned()))
+    accounts.retain(|account| account.declared_seq <= seq);
+    Ok(house_name(&accounts).to_owned())
 }
