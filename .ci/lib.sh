@@ -245,6 +245,7 @@ check_sample() {
         1,486,419.30 1,728,170.30 1,690,662.70 1,675,704.20 1,730,775.70 1,636,982.80 21,228,993.60; do
         grep -qF "$figure" "$1" || fail "dev does not show $figure"
     done
+    grep -q "^day 2 .* brought it to 0.00 CZK" "$1" || fail "dev does not show the settlement"
 }
 
 # run_trial NAME: runs chaos/acceptance/NAME.py.

@@ -15,6 +15,7 @@ use self::cluster::DevCluster;
 use self::delay::LinkDelay;
 use self::pki::Pki;
 use super::serve::{FormingArgs, StopSignals};
+use crate::level;
 use tercet_cli::exit::{Exit, Failure};
 use tercet_cli::money::format_count;
 use tercet_cli::output::{notice, print_aside};
@@ -26,6 +27,7 @@ mod delay;
 mod load;
 mod migrated;
 mod pki;
+mod second_day;
 
 /// The base port with which the ports are those of the repository's `topology.toml`.
 const DEFAULT_BASE_PORT: u16 = 7_000;
@@ -43,8 +45,8 @@ Examples:
   tercet dev --base-port 8000 --link-delay west=15ms
 
 Starts five nodes in three zones, appends 6,471 real payment orders to the journal `interbank`, shows a receipt, the
-balances and the status, verifies the journal on all replicas, and serves until Ctrl-C. To a cluster that
-`tercet migrate` has written it appends nothing.")]
+balances, their settlement, the next day and the status, verifies the journal on all replicas, and serves until
+Ctrl-C. To a cluster that `tercet migrate` has written it appends nothing.")]
 pub(crate) struct DevArgs {
     /// Ends after the verification instead of serving
     #[arg(long)]
@@ -97,7 +99,7 @@ pub(crate) async fn dev(args: DevArgs) -> Result<(), Failure> {
         notice(&format!("tercet: {line}"));
     }
     let shown = tokio::select! {
-        shown = Box::pin(show(&cluster, pki.as_ref(), is_migrated)) => shown,
+        shown = Box::pin(show(&cluster, pki.as_ref(), is_migrated, args.forming.form_level)) => shown,
         signal = stop.wait() => Err(Failure::failed(format!("{signal} before everything was shown and verified"))),
         failed = cluster.failed() => Err(storage_failed(failed)),
     };
@@ -135,7 +137,12 @@ fn say_disk(topology: &Topology) {
 }
 
 /// Loads the sample and shows everything, through the endpoints of the cluster.
-async fn show(cluster: &DevCluster, pki: Option<&Pki>, is_migrated: bool) -> Result<(), Failure> {
+async fn show(
+    cluster: &DevCluster,
+    pki: Option<&Pki>,
+    is_migrated: bool,
+    form_level: u16,
+) -> Result<(), Failure> {
     let certs = pki.map(Pki::client).transpose()?;
     let options = ClientOptions { deadline: DEADLINE, certs, ..ClientOptions::default() };
     let client = Client::connect(cluster.endpoints(), options)?;
@@ -161,6 +168,14 @@ async fn show(cluster: &DevCluster, pki: Option<&Pki>, is_migrated: bool) -> Res
     if let (Some(from), Some(to)) = (names.next(), names.next()) {
         print_aside(format!("{}\n", day::end(&client, (from, to)).await?)).await?;
     }
+    // A cluster from an earlier start may be at level 1, and its user may have done anything to the journal.
+    let may_refuse = loaded.known > 0 || form_level < level::SETTLEMENT;
+    match second_day::run(&client, &orders).await {
+        Err(failure) if may_refuse && failure.exit == Exit::Refused => {
+            notice(&format!("tercet: the settlement and the second day are left out: {failure}"));
+        }
+        shown => print_aside(format!("{}\n", shown?)).await?,
+    }
     print_aside(format!("{}\n", status::describe(&status::gather(&client).await?))).await?;
     let verdicts = verify::verify_all(&client, sample::JOURNAL, VERIFY_WAIT).await?;
     for verdict in &verdicts {
@@ -184,6 +199,7 @@ fn how_to_talk(endpoints: &[String], certs: Option<&Path>) -> String {
     format!(
         "\ntercet: serving until Ctrl-C on {}\n\
          \n  export TERCET_ENDPOINT={}\n{export}  tercet balance --journal {journal}\n  tercet read --journal {journal} --to 3\n  \
+         tercet statement AB --journal {journal}\n  \
          grpcurl {grpcurl} -d '{{\"journal\":\"{journal}\",\"to_seq\":\"3\"}}' {address} tercet.v1.Ledger/Read\n",
         endpoints.join(" "),
         endpoints.join(","),

@@ -23,7 +23,7 @@ const ASIDE: &str = "demo-";
 /// What a bank may owe at most: 1,000,000.00.
 const DEBIT_CAP: i64 = 100_000_000;
 /// The business date after the sample's.
-const NEXT_DATE: &str = "1999-01-05";
+pub(super) const NEXT_DATE: &str = "1999-01-05";
 /// The amounts of the payment that is reversed, and of the one that is refused: 1,000.00 and 5,000,000.00.
 const WRONG: i64 = 100_000;
 const TOO_LARGE: i64 = 500_000_000;
@@ -43,8 +43,8 @@ fn entry(name: &str, kind: Kind) -> v1::Entry {
     v1::Entry { key, kind: kind.into(), business_date: BUSINESS_DATE.to_owned(), ..v1::Entry::default() }
 }
 
-/// A payment between the first two banks.
-fn payment(name: &str, (from, to): (&str, &str), amount: i64) -> v1::Entry {
+/// A payment between two banks.
+pub(super) fn payment(name: &str, (from, to): (&str, &str), amount: i64) -> v1::Entry {
     let posting = |account: &str, side: Side| Posting {
         account: account.to_owned(),
         side: side.into(),

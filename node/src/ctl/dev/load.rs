@@ -19,6 +19,8 @@ use tercet_cli::money::{format_amount, format_count};
 use tercet_cli::output::{Column, hex, progress_bar, table, utc};
 use tercet_cli::sample::{self, BUSINESS_DATE, BankTotal, CURRENCY, CURRENCY_DIGITS, JOURNAL, Order};
 
+/// The session of the orders.
+pub(super) const SESSION: u32 = 1;
 /// Number of orders per request.
 const BATCH_ORDERS: usize = 500;
 
@@ -96,15 +98,15 @@ async fn append(client: &Client, orders: &[&Order]) -> Result<Vec<v1::Receipt>, 
 /// All keys of the journal. If the journal is empty, nothing is read.
 pub(super) async fn keys(client: &Client) -> Result<HashSet<String>, Failure> {
     let mut keys = HashSet::new();
-    each_entry(client, |entry| {
+    each_entry(client, |_, entry| {
         keys.insert(entry.key);
     })
     .await?;
     Ok(keys)
 }
 
-/// Calls `each` with every entry up to the current head.
-async fn each_entry(client: &Client, mut each: impl FnMut(v1::Entry)) -> Result<(), Failure> {
+/// Calls `each` with every entry up to the current head, and with its session.
+async fn each_entry(client: &Client, mut each: impl FnMut(u32, v1::Entry)) -> Result<(), Failure> {
     let journal = client.get_journal(JOURNAL, Consistency::Linearizable).await?;
     let head_seq = journal.head.map_or(0, |head| head.seq);
     if head_seq == 0 {
@@ -118,21 +120,24 @@ async fn each_entry(client: &Client, mut each: impl FnMut(v1::Entry)) -> Result<
         ..Default::default()
     });
     while let Some(stored) = entries.next().await {
-        if let Some(entry) = stored?.entry {
-            each(entry);
+        if let v1::StoredEntry { session, entry: Some(entry), .. } = stored? {
+            each(session, entry);
         }
     }
     Ok(())
 }
 
-/// The payments to each account and its balance, as the cluster reports them. Also returns the number of entries that somebody else has
-/// appended, apart from payments.
+/// The payments to each account in the first session, and its balance from them, as the cluster reports them. Also returns the number of
+/// entries that somebody else has appended there, apart from payments.
 ///
 /// # Errors
 /// The cluster's refusal, or why it does not answer.
 pub(crate) async fn banks(client: &Client) -> Result<(BTreeMap<String, BankTotal>, u64), Failure> {
     let (mut banks, mut others): (BTreeMap<String, BankTotal>, u64) = Default::default();
-    each_entry(client, |entry| {
+    each_entry(client, |session, entry| {
+        if session != SESSION {
+            return;
+        }
         if !day::is_order(&entry) {
             others += u64::from(!day::is_aside(&entry));
             return;
@@ -142,12 +147,23 @@ pub(crate) async fn banks(client: &Client) -> Result<(BTreeMap<String, BankTotal
         }
     })
     .await?;
-    for balance in client.balances(JOURNAL, None).await? {
+    // A settlement changes balances, but not positions. A migrated journal has only balances.
+    let sums: Vec<_> =
+        if client.get_journal(JOURNAL, Consistency::Linearizable).await?.days() == DaysRule::Sessions {
+            let positions = client.positions(JOURNAL, SESSION).await?.1.into_iter();
+            positions.map(|row| (row.participant, row.currency, row.position)).collect()
+        } else {
+            client
+                .balances(JOURNAL, None)
+                .await?
+                .into_iter()
+                .map(|row| (row.account, row.currency, row.balance))
+                .collect()
+        };
+    for (name, currency, sum) in sums {
         // An account that only ever paid, like the sender's, is not a receiving bank.
-        if let Some(bank) = banks.get_mut(&balance.account)
-            && balance.currency == CURRENCY
-        {
-            bank.amount = minor_units(&balance.balance)?;
+        if let Some(bank) = banks.get_mut(&name).filter(|_| currency == CURRENCY) {
+            bank.amount = minor_units(&sum)?;
         }
     }
     Ok((banks, others))
