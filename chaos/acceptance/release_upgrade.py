@@ -38,6 +38,8 @@ class Place(NamedTuple):
 OLD = Version(Path(os.environ.get("TERCET_RELEASED_BIN", "")), speaks=1)
 NEW = Version(TERCET, speaks=2)
 JOURNAL = "load"
+# A journal, and its date that the released version closes.
+CLOSED, DAY = "closed", "2026-01-05"
 EXIT_REFUSED, EXIT_DIRECTORY = 3, 78
 LOCAL = 1
 # a1 changes first and a2 last. Both are in the preferred zone, so in between a node of either version can lead and stay the leader.
@@ -350,6 +352,67 @@ def use_released_cli(cluster: Cluster, journal: str, level: int) -> None:
     old("transfer", "--to", "a2" if cluster.leader().name == "a1" else "a1")
 
 
+def close_a_date(cluster: Cluster) -> None:
+    """The released version ends three holds, rolls a payment, books in the late session, and freezes the date."""
+    node, file = cluster["b2"], cluster.dir / "closed.ndjson"
+
+    def old(*arguments: str) -> str:
+        return cli(OLD, node, *arguments, "--journal", CLOSED)
+
+    def append(*lines: str) -> list[Any]:
+        file.write_text("".join(lines))
+        return json_lines(old("append", "--file", str(file), "--json"))
+
+    cli(OLD, node, "journal", "create", CLOSED, "--currency", "CNY", "--business-date", DAY, "--sessions", "--roll-late")
+    for name, role in (("PAYER", "position"), ("PAYEE", "position"), ("HOUSE", "settlement")):
+        old("account", "declare", name, "--role", role, "--participant", name)
+    holds = append(*(payment(key, "HOLD", 500) for key in ("posted", "voided", "expired")))
+    # Under keys of a program's own, which `hold post` and `hold void` cannot guess.
+    ends = [json.loads(payment("end-1", "POST", 500)), {"key": "end-2", "kind": "VOID", "businessDate": DAY}]
+    for end, hold in zip(ends, holds, strict=False):
+        append(json.dumps({**end, "link": {"relation": end["kind"] + "S", "key": hold["key"], "contentHash": hold["contentHash"]}}))
+    old("day", "cut", "--closing", DAY, "--next", "2026-01-06")
+    receipts = append(payment("rolled", "PAYMENT", 30), payment("late", "ADJUSTMENT", 7))
+    assert [receipt["accountingDate"] for receipt in receipts] == ["2026-01-06", DAY], receipts
+    old("day", "cut", "--closing", "2026-01-06", "--next", "2026-01-07")
+
+
+def expect_fates(node: Node) -> None:
+    """The holds of `close_a_date`."""
+    for key, verb, other, end in (("posted", "post", "void", "end-1"), ("voided", "void", "post", "end-2")):
+        receipt = json.loads(cli(NEW, node, "hold", verb, key, "--journal", CLOSED, "--json"))
+        assert (receipt["key"], receipt["replayed"]) == (end, True), receipt
+        assert f"it was {key}" in cli(NEW, node, "hold", other, key, "--journal", CLOSED, code=EXIT_REFUSED)
+        assert "it has expired" in cli(NEW, node, "hold", verb, "expired", "--journal", CLOSED, code=EXIT_REFUSED)
+
+
+def expect_refused_settlement(cluster: Cluster) -> None:
+    """At level 1, the new kinds and reads name the way on, and leave no trace."""
+    node, file = cluster["b2"], cluster.dir / "seal.ndjson"
+    seal = {"date": DAY, "dayHash": "B" * 42 + "A=", "previousDayHash": "A" * 43 + "="}
+    file.write_text(json.dumps({"key": "seal", "kind": "DAY_SEAL", "businessDate": DAY, "daySeal": seal}))
+    before = cli(NEW, node, "read", "--journal", CLOSED)
+    kinds = [["settle", "prepare", "1"], ["journal", "amend", "--add-currency", "USD"], ["append", "--file", str(file)], ["day", "seal", DAY]]
+    for arguments in [*kinds, ["day", "show", DAY], ["statement", "PAYER"], ["find", "late"], ["prove", "late"]]:
+        said = cli(NEW, node, *arguments, "--journal", CLOSED, code=EXIT_REFUSED)
+        assert "tercet level raise" in said, (arguments, said)
+    expect_fates(node)
+    assert "5.37" in cli(NEW, node, "balance", "--journal", CLOSED)
+    assert cli(NEW, node, "read", "--journal", CLOSED) == before
+    assert not any((each.dir / "days").exists() for each in cluster)
+
+
+def seal_the_closed_date(cluster: Cluster) -> None:
+    """The date has the posted hold and the late adjustment, and not the rolled payment."""
+    sealed = json.loads(cli(NEW, cluster["b2"], "day", "seal", DAY, "--journal", CLOSED, "--wait", "60", "--json"))
+    assert sorted(sealed["agreed"]) == sorted(ORDER), sealed
+    for node in cluster:
+        shown = json.loads(cli(NEW, node, "day", "show", DAY, "--journal", CLOSED, "--local", "--balances", "--json"))
+        closings = {row["account"]: row["closing"] for row in shown["balances"]}
+        assert (shown["day_hash"], closings) == (sealed["day_hash"], {"PAYEE": "507", "PAYER": "-507"}), shown
+    expect_fates(cluster["b2"])
+
+
 def expect_refused_directory(mixed: MixedCluster, name: str) -> None:
     """The released version refuses a raised node's directory, and leaves it fit for this one."""
     node = mixed.cluster[name]
@@ -379,11 +442,13 @@ def upgrade(dir: Path) -> int:
             mixed.diverge(name)
             mixed.verify()
 
+        close_a_date(mixed.cluster)
         mixed.roll(NEW, alone=catch_up)
         # A leader of the new version does not raise an existing cluster.
         mixed.replicate_from("a1")
         mixed.expect_level(OLD.speaks)
         use_released_cli(mixed.cluster, "before-the-way-back", OLD.speaks)
+        expect_refused_settlement(mixed.cluster)
         mixed.roll(OLD)
         mixed.verify()
 
@@ -391,6 +456,7 @@ def upgrade(dir: Path) -> int:
         use_released_cli(mixed.cluster, "before-the-raise", OLD.speaks)
         mixed.raise_level()
         use_released_cli(mixed.cluster, "after-the-raise", NEW.speaks)
+        seal_the_closed_date(mixed.cluster)
         for name in ORDER:
             expect_refused_directory(mixed, name)
     return len(mixed.writers.receipts)
