@@ -205,12 +205,12 @@ def keys(cluster: Any) -> None:
     journal.run("account", "freeze", C)
     stranger = "EEEECNBJ"
     odd = [pay("7", B, D, 1), pay("8", B, C, 1), pay("9", B, A, 1, currency="USD"), pay("10", B, A, 1, date="2026-01-04")]
-    odd += [pay("11", stranger, A, 1), pay("12", B, stranger, 1), pay("13", B, A, 1, date=NEXT, currency="EUR")]
+    odd += [pay("11", stranger, A, 1), pay("12", B, stranger, 1), pay("13", B, A, 1, date=NEXT, currency="EUR"), pay("12", B, A, 1)]
     rejected = ["RJCT AM23", "RJCT AC06", "RJCT AM03", "RJCT TM01"]
-    journal.expect([message("O", *odd)], [*rejected, "PDNG DNOR", "PDNG CNOR", "PDNG DT04"])
-    journal.expect([message("O", *odd)], [*rejected, "ACSP", "ACSP", "PDNG DT04"], "--init")
+    journal.expect([message("O", *odd)], [*rejected, "PDNG DNOR", "PDNG CNOR", "PDNG DT04", "RJCT AM05"])
+    journal.expect([message("O", *odd)], [*rejected, "ACSP", "ACSP", "PDNG DT04", "RJCT AM05"], "--init")
     journal.run("day", "cut", "--closing", DAY, "--next", NEXT)
-    journal.expect([message("O", *odd)], [*rejected, "ACSP", "ACSP", "ACSP"])
+    journal.expect([message("O", *odd)], [*rejected, "ACSP", "ACSP", "ACSP", "RJCT AM05"])
     journal.run("import", journal.inbox(first), "--init", "--system", "OTHER", code=3)
     assert {report.grp_hdr.instg_agt.fin_instn_id.clr_sys_mmb_id.mmb_id for report in journal.reports()} == {"HOUSE"}
 

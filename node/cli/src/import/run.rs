@@ -129,10 +129,19 @@ impl Run<'_> {
         while left > 0 {
             let chunk = next_chunk(&mut orders, if pass == Pass::Returns { MAX_RETURNS } else { MAX_DRAFTS });
             let drafts = self.drafts(pass, parts, &chunk).await?;
-            let slots = drafts.into_iter().zip(&chunk).map(|(draft, (at, _))| match draft {
-                Ok(draft) if seen.is_new(*at, draft.key) => Slot::Waiting(Box::new(draft)),
-                Ok(_) => Slot::Decided(Cause::Repeated.into()),
-                Err(cause) => Slot::Decided(cause.into()),
+            let slots = drafts.into_iter().zip(&chunk).map(|(draft, (at, it))| {
+                let part = &parts[*at];
+                // A pending payment keeps its key, or a later import would reject the one that was booked in its place.
+                let date = it.date.filter(|_| pass == Pass::Payments && it.fault.is_none());
+                let pending = || date.map(|date| Key::of_payment(part.kind(), part.id(), it, date));
+                let key = draft.as_ref().map_or_else(|_| pending(), |draft| Some(draft.key));
+                match draft {
+                    _ if key.is_some_and(|key| !seen.is_new(*at, key)) => {
+                        Slot::Decided(Cause::Repeated.into())
+                    }
+                    Ok(draft) => Slot::Waiting(Box::new(draft)),
+                    Err(cause) => Slot::Decided(cause.into()),
+                }
             });
             let mut slots: Vec<Slot<'_>> = slots.collect();
             let sent = self.sender.send(&mut slots).await;
