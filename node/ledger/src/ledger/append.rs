@@ -225,7 +225,7 @@ impl<'a, 'p> Attempt<'a, 'p> {
                 Refusal::new(Reason::KeyRepeated, format!("entries[{number}].key"), message)
                     .with("key", entry.key())
             }),
-            Some(known) if records_refusals => {
+            Some(known) if records_refusals && !entry.kind().needs_level_two() => {
                 self.skip(number, EntryOutcome::Conflict { seq: known.seq() });
             }
             Some(known) => {
