@@ -83,6 +83,8 @@ pub struct Oracle {
     nets: BTreeMap<Account, BTreeMap<u32, i128>>,
     /// The first session with session caps.
     caps_from: Option<u32>,
+    /// The nets when they were turned on. A late session has a higher number than the open one, and may have had postings by then.
+    nets_before_caps: BTreeMap<Account, BTreeMap<u32, i128>>,
     /// By session and currency, as of the end of the last request.
     settlements: BTreeMap<(u32, String), SessionSettlement>,
     /// The SETTLEMENT entries of the request that has not ended, with their seqs.
@@ -131,6 +133,7 @@ impl Oracle {
             fates: BTreeMap::new(),
             nets: BTreeMap::new(),
             caps_from: None,
+            nets_before_caps: BTreeMap::new(),
             settlements: BTreeMap::new(),
             settling: Vec::new(),
             last_seal: None,

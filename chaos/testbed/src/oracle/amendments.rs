@@ -46,6 +46,7 @@ impl Oracle {
             let (open, _) = self.open();
             let has_postings = self.positions.keys().any(|(session, ..)| *session == open);
             self.caps_from = Some(if has_postings { number(self.sessions.len()) } else { open });
+            self.nets_before_caps = self.nets.clone();
         }
         Ok(())
     }

@@ -29,7 +29,8 @@ impl Oracle {
         let cap = (-self.floor(place)?).max(0);
         let nets = self.nets.get(place).into_iter().flatten();
         let unsettled = nets.filter(|(session, _)| **session >= from && !self.is_final(**session, &place.1));
-        let nets: Vec<i128> = unsettled.map(|(_, net)| *net).collect();
+        let before = |session| self.nets_before_caps.get(place).and_then(|nets| nets.get(session));
+        let nets: Vec<i128> = unsettled.map(|(session, net)| net - before(session).unwrap_or(&0)).collect();
         let base = self.balance(place) - nets.iter().sum::<i128>();
         let debts: i128 = nets.iter().chain([&base]).map(|net| (-net).max(0)).sum();
         Some(debts + self.held(place).0 - cap)

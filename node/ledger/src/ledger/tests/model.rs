@@ -2,7 +2,10 @@
 //!
 //! The seed is fixed, so every run finds the same faults. `PROPTEST_RNG_SEED` and `PROPTEST_CASES` search further.
 
-use std::collections::{BTreeMap, HashMap};
+mod caps;
+mod clearing;
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
@@ -45,6 +48,7 @@ struct Draft {
 #[derive(Debug, Clone)]
 enum Step {
     Append { journal: usize, drafts: Vec<Draft>, records: bool },
+    Clear { journal: usize, draft: clearing::Clearing, records: bool },
     Create { journal: usize, other_settings: bool },
     Map { journal: usize },
     Form { groups: u32 },
@@ -109,9 +113,9 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-fn event() -> impl Strategy<Value = Event> {
+fn event(step: impl Strategy<Value = Step> + 'static) -> impl Strategy<Value = Event> {
     prop_oneof![
-        10 => (0..1_000_i64, prop::collection::vec(step(), 1..5))
+        10 => (0..1_000_i64, prop::collection::vec(step, 1..5))
             .prop_map(|(clock_us, steps)| Event::Proposal { clock_us, steps }),
         1 => Just(Event::Blank),
         2 => Just(Event::BeginCheckpoint),
@@ -308,6 +312,8 @@ impl ModelJournal {
 struct Model {
     journals: HashMap<&'static str, ModelJournal>,
     recorded_at_us: i64,
+    /// What became of the first entries of requests: their kinds, with the reason if they were refused.
+    verdicts: BTreeSet<(Kind, Option<Reason>)>,
 }
 
 /// The expected result of an append.
@@ -343,17 +349,18 @@ impl Model {
         };
         let (before, oracle) = (journal.entries.len(), journal.oracle.clone());
         let (mut told, mut conflict, mut other) = (Vec::new(), false, None);
+        let records = sent.records && !sent.entries[0].kind().needs_level_two();
         for entry in &sent.entries {
             let known = journal.entries.iter().position(|known| known.entry.key == entry.key);
             match known {
                 Some(at) if journal.entries[at].entry == *entry => {
-                    if journal.entries[at].refused.is_some() && !sent.records {
+                    if journal.entries[at].refused.is_some() && !records {
                         other = other.or(Some(Expected::Refused(Reason::EntryRefused)));
                     }
                     told.push(Told::Replayed(at as u64 + 1));
                 }
                 Some(at) if at >= before => other = other.or(Some(Expected::Refused(Reason::KeyRepeated))),
-                Some(at) if sent.records => told.push(Told::Conflict(at as u64 + 1)),
+                Some(at) if records => told.push(Told::Conflict(at as u64 + 1)),
                 Some(_) => conflict = true,
                 None => {
                     let seq = journal.entries.len() as u64 + 1;
@@ -370,7 +377,7 @@ impl Model {
                         let witnessed = |key: &str| sent.witnessed.iter().any(|known| known == key);
                         match journal.oracle.take(seq, entry, before as u64, witnessed) {
                             Verdict::Booked(session, date) => (known.session, known.date) = (session, date),
-                            Verdict::Refused(refused) if sent.records => known.refused = Some(refused),
+                            Verdict::Refused(refused) if records => known.refused = Some(refused),
                             Verdict::Refused(refused) => other = Some(Expected::Refused(refused.reason)),
                             Verdict::Unwitnessed => other = Some(Expected::Unwitnessed),
                         }
@@ -380,6 +387,7 @@ impl Model {
                 }
             }
         }
+        let other = other.or_else(|| Some(Expected::Refused(journal.oracle.end_request().err()?.reason)));
         if !conflict && other.is_none() {
             if journal.oracle.date() != oracle.date() {
                 journal.date_before = oracle.date();
@@ -455,6 +463,14 @@ fn apply(replica: &mut Replica, model: &mut Model, clock_us: i64, steps: &[Step]
     let mut all = Vec::new();
     for step in steps {
         match step {
+            Step::Clear { journal, draft, records } => {
+                let (journal, records) = (JOURNALS[*journal], *records);
+                let entries = draft.entries(&model.journals[journal].oracle);
+                let sent = Sent { journal, entries, records, witnessed: Vec::new() };
+                builder.push_prepared(&command_of(model, &sent));
+                all.push(Some(sent));
+                continue;
+            }
             Step::Append { journal, drafts, records } => {
                 let journal = JOURNALS[*journal];
                 let before = all.iter().flatten().filter(|sent: &&Sent| sent.journal == journal);
@@ -489,7 +505,14 @@ fn apply(replica: &mut Replica, model: &mut Model, clock_us: i64, steps: &[Step]
     assert_eq!(outcomes.len(), steps.len());
     for ((step, sent), outcome) in steps.iter().zip(&all).zip(&outcomes) {
         if let Some(sent) = sent {
-            assert_eq!(seen(outcome), model.append(sent, log_index), "{:#?}", sent.entries);
+            let expected = model.append(sent, log_index);
+            assert_eq!(seen(outcome), expected, "{:#?}", sent.entries);
+            let reason = match expected {
+                Expected::Refused(reason) => Some(Some(reason)),
+                Expected::Entries(told) if matches!(told[0], Told::New(.., None)) => Some(None),
+                _ => None,
+            };
+            model.verdicts.extend(reason.map(|reason| (sent.entries[0].kind(), reason)));
         }
         if let Step::Create { journal, .. } = step {
             let name = JOURNALS[*journal];
@@ -535,13 +558,47 @@ fn check(replica: &Replica, model: &Model) {
         assert_eq!(journal.head().chain_hash, previous);
         assert_eq!(journal.business_date(), expected.oracle.date());
         check_balances(replica, name, &expected.oracle);
+        check_shown(replica, (name, expected), &expected.oracle, u64::MAX);
+        assert_eq!(journal.currencies(), expected.oracle.currencies());
+        let sealed = journal.last_sealed().map(|date| date.to_string());
+        assert_eq!(sealed, expected.oracle.last_seal().map(|seal| seal.date.clone()));
+        for session in 1..=u32::try_from(expected.oracle.session_count()).unwrap() {
+            let settlements = replica.ledger.settlements(name, session).unwrap();
+            assert_eq!(settlements, expected.oracle.settlements(session), "session {session}");
+        }
+    }
+}
+
+/// Compares what is available, and the fates of holds, as of the log index `shown`, after which the model was `oracle`.
+fn check_shown(replica: &Replica, (name, expected): (&str, &ModelJournal), oracle: &Oracle, shown: u64) {
+    let journal = replica.ledger.journal(name).unwrap();
+    // Floors, caps and the open session are always the newest ones.
+    let sets_terms = |kind| matches!(kind, Kind::Account | Kind::Amendment | Kind::Session | Kind::Cutoff);
+    let later = expected.entries.iter().filter(|known| known.log_index > shown && known.refused.is_none());
+    let has_same_terms = !later.clone().any(|known| sets_terms(known.entry.kind()));
+    // The ledger keeps one date before the newest.
+    if later.filter(|known| known.entry.kind() == Kind::Cutoff).count() > 1 {
+        return;
+    }
+    for row in journal.balances(None, None, usize::MAX, shown).into_iter().filter(|_| has_same_terms) {
+        let available = oracle.available(&(row.account.clone(), row.currency.clone()));
+        assert_eq!(journal.available(&row, shown), available, "{name} as of {shown}: {row:?}");
+    }
+    for (seq, known) in (1..).zip(&expected.entries) {
+        if let Some(fate) = oracle.fate(&known.entry.key) {
+            assert_eq!(
+                replica.ledger.fate(name, seq, shown).unwrap(),
+                fate,
+                "{name} as of {shown}: seq {seq}"
+            );
+        }
     }
 }
 
 fn check_balances(replica: &Replica, name: &str, oracle: &Oracle) {
     let journal = replica.ledger.journal(name).unwrap();
     let rows = journal.balances(None, None, usize::MAX, u64::MAX);
-    for currency in CURRENCIES {
+    for currency in ["CZK", "EUR", "USD"] {
         for account in (0..6).map(account) {
             let row = rows.iter().find(|row| row.account == account && row.currency == currency);
             let (row, place) = (row.cloned().unwrap_or_default(), (account, currency.to_owned()));
@@ -592,63 +649,85 @@ fn prelude() -> Vec<Vec<Step>> {
     vec![create.collect(), vec![Step::Append { journal: 1, drafts, records: false }]]
 }
 
+/// Applies the events to a replica that never stops and to one that restarts, and compares both with the model. Returns the model.
+fn run(prelude: &[Vec<Step>], events: &[Event]) -> Result<Model, TestCaseError> {
+    let mut steady = Replica::new();
+    let mut restarted = Replica::new();
+    restarted.ledger.keep_fates();
+    let restart = |replica: &mut Replica| {
+        replica.restart();
+        replica.ledger.keep_fates();
+    };
+    let (mut model, mut again) = (Model::default(), Model::default());
+    for steps in prelude {
+        apply(&mut steady, &mut model, 1, steps);
+        apply(&mut restarted, &mut again, 1, steps);
+    }
+    let mut writing = None;
+    // The journal of class `geo` after each proposal. None of them is placed, so each can still be shown.
+    let mut unplaced = Vec::new();
+    for event in events {
+        match event {
+            Event::Proposal { clock_us, steps } => {
+                apply(&mut steady, &mut model, *clock_us, steps);
+                apply(&mut restarted, &mut again, *clock_us, steps);
+                // A later void or cut-off may hide what is wrong here.
+                for (name, expected) in &model.journals {
+                    check_balances(&steady, name, &expected.oracle);
+                    check_shown(&steady, (name, expected), &expected.oracle, u64::MAX);
+                }
+                unplaced.push((steady.log.len() as u64 - 1, model.journals["gamma"].oracle.clone()));
+            }
+            Event::Blank => {
+                steady.apply(None);
+                restarted.apply(None);
+            }
+            Event::BeginCheckpoint => {
+                if writing.is_none() {
+                    writing = restarted.ledger.begin_checkpoint();
+                }
+            }
+            Event::FinishCheckpoint => {
+                if let Some(mut checkpoint) = writing.take() {
+                    // What was applied since it began does not belong to it.
+                    while restarted.ledger.fill_checkpoint(&mut checkpoint) {}
+                    restarted.index.commit(checkpoint.to_writes());
+                    restarted.ledger.finish_checkpoint();
+                }
+            }
+            Event::Restart => {
+                // A checkpoint that was being written is lost.
+                writing = None;
+                restart(&mut restarted);
+            }
+        }
+        prop_assert_eq!(steady.ledger.digest().unwrap(), restarted.ledger.digest().unwrap());
+    }
+    let check_unplaced = |replica: &Replica| {
+        for (shown, oracle) in unplaced.iter().filter(|(shown, _)| *shown >= replica.ledger.shown_from()) {
+            check_shown(replica, ("gamma", &model.journals["gamma"]), oracle, *shown);
+        }
+    };
+    check(&steady, &model);
+    check_unplaced(&steady);
+    check(&restarted, &model);
+    restart(&mut restarted);
+    check(&restarted, &model);
+    restarted.checkpoint();
+    restart(&mut restarted);
+    prop_assert_eq!(steady.ledger.digest().unwrap(), restarted.ledger.digest().unwrap());
+    check(&restarted, &model);
+    check_unplaced(&restarted);
+    Ok(model)
+}
+
 proptest! {
     #![proptest_config(ProptestConfig { cases: 256, rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
 
     #[test]
     fn random_logs_agree_with_the_model_and_restarts_change_nothing(
-        events in prop::collection::vec(event(), 1..40)
+        events in prop::collection::vec(event(step()), 1..40)
     ) {
-        let mut steady = Replica::new();
-        let mut restarted = Replica::new();
-        let (mut model, mut again) = (Model::default(), Model::default());
-        for steps in prelude() {
-            apply(&mut steady, &mut model, 1, &steps);
-            apply(&mut restarted, &mut again, 1, &steps);
-        }
-        let mut writing = None;
-        for event in &events {
-            match event {
-                Event::Proposal { clock_us, steps } => {
-                    apply(&mut steady, &mut model, *clock_us, steps);
-                    apply(&mut restarted, &mut again, *clock_us, steps);
-                    // A later void or cut-off may hide what is wrong here.
-                    for (name, expected) in &model.journals {
-                        check_balances(&steady, name, &expected.oracle);
-                    }
-                }
-                Event::Blank => {
-                    steady.apply(None);
-                    restarted.apply(None);
-                }
-                Event::BeginCheckpoint => {
-                    if writing.is_none() {
-                        writing = restarted.ledger.begin_checkpoint();
-                    }
-                }
-                Event::FinishCheckpoint => {
-                    if let Some(mut checkpoint) = writing.take() {
-                        // What was applied since it began does not belong to it.
-                        while restarted.ledger.fill_checkpoint(&mut checkpoint) {}
-                        restarted.index.commit(checkpoint.to_writes());
-                        restarted.ledger.finish_checkpoint();
-                    }
-                }
-                Event::Restart => {
-                    // A checkpoint that was being written is lost.
-                    writing = None;
-                    restarted.restart();
-                }
-            }
-            prop_assert_eq!(steady.ledger.digest().unwrap(), restarted.ledger.digest().unwrap());
-        }
-        check(&steady, &model);
-        check(&restarted, &model);
-        restarted.restart();
-        check(&restarted, &model);
-        restarted.checkpoint();
-        restarted.restart();
-        prop_assert_eq!(steady.ledger.digest().unwrap(), restarted.ledger.digest().unwrap());
-        check(&restarted, &model);
+        run(&prelude(), &events)?;
     }
 }
