@@ -23,6 +23,7 @@
 //! | [`reads`] | every read returned a part of F's prefix |
 //! | [`balances`] | every entry and every currency sum to zero; stated balances are those of F |
 //! | [`rules`] | every entry was booked or refused, and lies, as a naive model of the ledger has it; so do positions |
+//! | [`seals`] | every seal has the hashes that F gives its date and the date before |
 //! | [`limits`] | no entry has moved a balance beyond a limit |
 //! | [`answers`] | the journal's rules refuse a request only where they may |
 //! | [`placement`] | receipts state, and replicas hold, what the class demands |
@@ -51,6 +52,7 @@ mod rules;
 mod salvaged;
 #[cfg(test)]
 mod sample;
+mod seals;
 mod streams;
 #[cfg(test)]
 mod tests;
@@ -85,6 +87,7 @@ const INVARIANTS: &[(&str, Invariant)] = &[
     ("reads", reads::check),
     ("balances", balances::check),
     ("rules", rules::check),
+    ("seals", seals::check),
     ("limits", limits::check),
     ("answers", answers::check),
     ("placement", placement::check),

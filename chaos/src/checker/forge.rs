@@ -1,8 +1,8 @@
 //! Builds histories and final logs for tests: correct ones by default, and any others by hand.
 
 use tercet_proto::canonical::{
-    BusinessDate, CreationRecord, CurrencySpec, EntryHasher, EntryResult, EntryView, JournalSettings, chain,
-    encode_entry, sha256, store_part,
+    BusinessDate, CreationRecord, CurrencySpec, EntryHasher, EntryResult, EntryView, JournalRules,
+    JournalSettings, chain, encode_entry, sha256, store_part,
 };
 use tercet_proto::v1;
 use tercet_proto::v1::entry::Kind;
@@ -59,13 +59,17 @@ pub(super) struct Forge {
 
 impl Forge {
     pub(super) fn new() -> Self {
+        Self::with_rules(JournalRules::default())
+    }
+
+    pub(super) fn with_rules(rules: JournalRules) -> Self {
         let record = CreationRecord {
             settings: JournalSettings {
                 name: JOURNAL.into(),
                 currencies: vec![CurrencySpec { code: *b"CZK", digits: 2 }],
                 class: v1::DurabilityClass::City,
                 business_date: BusinessDate::parse("2026-01-05").unwrap(),
-                rules: Default::default(),
+                rules,
             },
             algorithm: v1::HashAlgorithm::Sha256,
             group: 0,

@@ -1,5 +1,6 @@
 //! No prefix of F breaks a limit: no booked entry moves a balance towards the floor or the ceiling of its account, and beyond it. This needs no
-//! model of the other rules. A part of a hold may move it, because the limit may be newer than the hold.
+//! model of the other rules. A part of a hold may move it, because the limit may be newer than the hold. So may a settlement, because
+//! the money has moved already.
 
 use std::collections::BTreeMap;
 
@@ -36,7 +37,7 @@ pub(super) fn check(evidence: &Evidence<'_>, findings: &mut Findings) {
             let (floor, ceiling) = limits.get(&place).copied().unwrap_or_default();
             let is_under = change < 0 && floor.is_some_and(|floor| *balance < i128::from(floor));
             let is_over = change > 0 && ceiling.is_some_and(|ceiling| *balance > i128::from(ceiling));
-            if (is_under || is_over) && view.kind() != Kind::Post {
+            if (is_under || is_over) && !matches!(view.kind(), Kind::Post | Kind::Settlement) {
                 findings.add(format!(
                     "seq {} moves {} by {change} to {balance}, between {floor:?} and {ceiling:?}",
                     logged.entry.seq, place.0

@@ -1,11 +1,14 @@
 //! Every entry of F was booked or refused as a naive model of the ledger demands after those before it, and lies in the right session. The
-//! positions that replicas state are the model's, and those of each session and currency sum to zero.
+//! positions that replicas state are the model's, and those of each session and currency sum to zero. The FINAL entries of a request
+//! cancel them.
 
 use std::collections::BTreeMap;
 
 use tercet_proto::canonical::CreationRecord;
+use tercet_proto::v1::entry::Kind;
 use tercet_testbed::oracle::{Oracle, Verdict};
 
+use super::evidence::Logged;
 use super::{Evidence, Findings};
 
 pub(super) fn check(evidence: &Evidence<'_>, findings: &mut Findings) {
@@ -13,7 +16,7 @@ pub(super) fn check(evidence: &Evidence<'_>, findings: &mut Findings) {
     let record = evidence.finals.first().map(|log| CreationRecord::parse(&log.creation_record.0));
     let Some(Ok(record)) = record else { return };
     let mut oracle = Oracle::new(record.settings);
-    for logged in &evidence.log {
+    for (at, logged) in evidence.log.iter().enumerate() {
         let (entry, Ok(view)) = (logged.entry, &logged.view) else { continue };
         let Some(result) = entry.result() else {
             findings.add(format!("seq {}: {:?} is no refusal", entry.seq, entry.refused));
@@ -36,8 +39,28 @@ pub(super) fn check(evidence: &Evidence<'_>, findings: &mut Findings) {
                 view.kind()
             ));
         }
+        let goes_on =
+            || evidence.log.get(at + 1).is_some_and(|next| are_sent_together(evidence, logged, next));
+        if view.kind() == Kind::Settlement
+            && !goes_on()
+            && let Err(refused) = oracle.end_request()
+        {
+            findings.add(format!("seq {} ends a request that the rules refuse: {refused:?}", entry.seq));
+        }
     }
     check_positions(evidence, &oracle, findings);
+}
+
+/// Whether a request had both entries.
+fn are_sent_together(evidence: &Evidence<'_>, one: &Logged<'_>, other: &Logged<'_>) -> bool {
+    let operations = |logged: &Logged<'_>| -> Vec<u64> {
+        let attempts = logged.view.as_ref().ok().and_then(|view| evidence.attempts(view.key()));
+        let all = attempts.iter().flat_map(|attempts| &attempts.all);
+        let possible = all.filter(|attempt| attempt.content == logged.content && !attempt.refused());
+        possible.map(|attempt| attempt.operation.op).collect()
+    };
+    let of_other = operations(other);
+    operations(one).iter().any(|op| of_other.contains(op))
 }
 
 fn check_positions(evidence: &Evidence<'_>, oracle: &Oracle, findings: &mut Findings) {

@@ -1,5 +1,6 @@
 //! Forged histories that must be rejected, each by the invariant that should catch it, and correct ones that must pass.
 
+mod clearing;
 mod log;
 mod order;
 mod placement;
