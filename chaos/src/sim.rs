@@ -13,6 +13,7 @@
 
 mod auditor;
 pub mod carrier;
+mod clearing;
 pub mod client;
 pub mod cluster;
 pub mod command;
@@ -48,6 +49,7 @@ use tercet_replica::succession::salvage::{Evidence, Found};
 use tokio::time::{Instant, sleep};
 
 use self::auditor::Auditor;
+use self::clearing::{Clearing, Tally};
 use self::cluster::Cluster;
 use self::fault::{NODES, node_id};
 use self::plan::Plan;
@@ -63,7 +65,7 @@ const CLIENT_PATIENCE: Duration = Duration::from_secs(2);
 const LIVENESS: Duration = Duration::from_secs(15);
 /// Rot must be repaired this soon after everything is healed; latent rot is found within two rounds of the scrubber.
 const MENDED: Duration = Duration::from_secs(60);
-/// All replicas must be equal this soon after everything is healed.
+/// All replicas must be equal, and all that has ended be settled and sealed, this soon after everything is healed.
 const SETTLE: Duration = Duration::from_secs(60);
 
 /// The result of a run.
@@ -90,6 +92,23 @@ pub struct Outcome {
 /// # Errors
 /// The runtime or the file cannot be made.
 pub fn run(plan: &Plan, trace_file: Option<&Path>) -> anyhow::Result<Outcome> {
+    Ok(run_tallied(plan, trace_file)?.outcome)
+}
+
+/// The result of a run, with what the summary of several runs counts.
+#[derive(Debug)]
+struct Tallied {
+    outcome: Outcome,
+    tally: Tally,
+}
+
+impl From<Outcome> for Tallied {
+    fn from(outcome: Outcome) -> Self {
+        Self { outcome, tally: Tally::default() }
+    }
+}
+
+fn run_tallied(plan: &Plan, trace_file: Option<&Path>) -> anyhow::Result<Tallied> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build()?;
     let (outcome, trace) = runtime.block_on(async {
         let trace = Arc::new(Trace::new(trace_file)?);
@@ -112,7 +131,7 @@ fn write_history(lines: &[Line], file: &Path) -> anyhow::Result<()> {
     std::fs::write(file, text).with_context(|| file.display().to_string())
 }
 
-async fn run_here(plan: &Plan, trace_file: Option<&Path>, trace: &Arc<Trace>) -> anyhow::Result<Outcome> {
+async fn run_here(plan: &Plan, trace_file: Option<&Path>, trace: &Arc<Trace>) -> anyhow::Result<Tallied> {
     panics::watch();
     let cluster = Arc::new(Cluster::new(plan, trace.clone())?);
     let witness = cluster.common.witness.clone();
@@ -122,7 +141,7 @@ async fn run_here(plan: &Plan, trace_file: Option<&Path>, trace: &Arc<Trace>) ->
         happened = happen(&cluster, plan) => Some(happened),
     };
     let mut violations = witness.violations();
-    let (mut liveness_ms, mut judgements) = (None, Vec::new());
+    let (mut liveness_ms, mut judgements, mut tally) = (None, Vec::new(), Tally::default());
     match happened {
         None => {}
         Some(Err(why)) => violations.push(why),
@@ -136,6 +155,9 @@ async fn run_here(plan: &Plan, trace_file: Option<&Path>, trace: &Arc<Trace>) ->
                 }
                 let history = History::from_lines(lines)?;
                 let judged = check(&history, finals);
+                if let Some(log) = finals.first() {
+                    tally.add(Tally::of(&history, log));
+                }
                 if let Some(found) = &salvaged {
                     violations.extend(check_salvaged(&history, finals, &of_journal(found, journal)));
                 }
@@ -151,7 +173,8 @@ async fn run_here(plan: &Plan, trace_file: Option<&Path>, trace: &Arc<Trace>) ->
     }
     let entries: u64 = judgements.iter().map(|judgement| judgement.final_entries).sum();
     trace.event(format_args!("the end: {entries} entries, {} violations", violations.len()));
-    Ok(Outcome {
+    trace.event(format_args!("{tally}"));
+    let outcome = Outcome {
         seed: plan.seed,
         trace: trace.hash(),
         events: trace.events(),
@@ -159,7 +182,8 @@ async fn run_here(plan: &Plan, trace_file: Option<&Path>, trace: &Arc<Trace>) ->
         liveness_ms,
         judgements,
         violations,
-    })
+    };
+    Ok(Tallied { outcome, tally })
 }
 
 struct Happened {
@@ -180,6 +204,7 @@ fn of_journal(found: &[Found], journal: &str) -> Salvaged {
 struct Clients {
     workload: Workload,
     auditor: Auditor,
+    clearing: Clearing,
 }
 
 impl Clients {
@@ -192,7 +217,8 @@ impl Clients {
                 (0..clients).map(|client| cluster.ledger(client + group, CLIENT_PATIENCE)).collect();
             let workload = Workload::start(&workload_plan(plan), journal, ledgers, recorder, seed);
             let auditor = cluster.ledger(0, CLIENT_PATIENCE);
-            Self { workload, auditor: Auditor::start(auditor, journal, seed, cluster.common.begun) }
+            let clearing = Clearing::start(cluster.ledger(0, CLIENT_PATIENCE), journal, recorder, plan, seed);
+            Self { workload, clearing, auditor: Auditor::start(auditor, journal, seed, cluster.common.begun) }
         };
         (0..).zip(cluster.journals()).zip(&cluster.recorders).map(of_journal).collect()
     }
@@ -209,12 +235,17 @@ async fn happen(cluster: &Arc<Cluster>, plan: &Plan) -> Result<Happened, String>
         cluster.mended(MENDED).await?;
     }
     let liveness = heal(cluster, plan, &clients).await?;
+    let catch_up = || clients.iter().for_each(|clients| clients.clearing.catch_up());
+    if plan.takeover.is_none() {
+        catch_up();
+    }
     sleep(Duration::from_secs(2)).await;
     let mut voters = cluster.first_voters();
     let (mut carried_on, mut salvaged) = (vec![None; clients.len()], None);
     if let Some(plan) = &plan.takeover {
-        let mut takeovers = takeover::take_over(cluster, plan).await?;
+        let mut takeovers = takeover::take_over(cluster, plan, catch_up).await?;
         acknowledgement(cluster, &clients).await?;
+        catch_up();
         takeover::come_back(cluster, plan).await?;
         let is_lost_again = second_loss::is_drawn(cluster.common.seed);
         match &plan.rejoin {
@@ -227,6 +258,7 @@ async fn happen(cluster: &Arc<Cluster>, plan: &Plan) -> Result<Happened, String>
         if is_lost_again {
             takeovers = second_loss::take_back(cluster, &takeovers).await?;
             acknowledgement(cluster, &clients).await?;
+            catch_up();
             // The salvage was before the second loss, and cannot have found what that took.
             (voters, salvaged) = (second_loss::city(cluster), None);
         }
@@ -238,13 +270,16 @@ async fn happen(cluster: &Arc<Cluster>, plan: &Plan) -> Result<Happened, String>
         carried_on = takeovers.into_iter().map(Some).collect();
     }
     let mut auditors = Vec::new();
-    for Clients { workload, auditor } in clients {
+    let mut cleared = Ok(());
+    for Clients { workload, auditor, clearing } in clients {
         workload.stop(CLIENT_PATIENCE * 2).await;
+        cleared = cleared.and(clearing.finish(SETTLE).await);
         auditors.push(auditor);
     }
     if let Some(why) = cluster.stopped() {
         return Err(format!("stopped: {why}"));
     }
+    cleared?;
     let mut finals = Vec::new();
     for (group, (auditor, carried_on)) in (0..).zip(auditors.iter().zip(carried_on)) {
         let logs = cluster.settled(group, &voters, SETTLE).await?;

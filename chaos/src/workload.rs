@@ -29,6 +29,7 @@ use crate::scenario::WorkloadPlan;
 use client::WorkloadClient;
 use common::Common;
 pub use entries::journal;
+pub(crate) use entries::sent;
 pub use remote::{Remote, Seat};
 pub(crate) use remote::{appended, hash, head_seen};
 use streams::StreamClient;

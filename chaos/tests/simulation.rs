@@ -4,6 +4,7 @@ use std::path::Path;
 use std::process::{Command, Output};
 
 use tercet_chaos::sim::fault::{Fault, FaultKind};
+use tercet_chaos::sim::geo::{City, TakeoverPlan};
 use tercet_chaos::sim::plan::Plan;
 
 /// Enough for crashes and cuts, short enough for a build without optimisation.
@@ -120,6 +121,29 @@ fn a_leader_whose_disk_fails_stops_and_others_go_on() {
         let (meanwhile, _) = ended.split_once(" is over").expect("the fault ends");
         assert!(meanwhile.contains("a client hears Appended"), "another node leads");
     }
+}
+
+/// The run passes only if the clearing client has settled and sealed everything in the end, and the checker agrees with all of it.
+#[test]
+fn a_settlement_and_a_seal_that_a_takeover_loses_are_repeated() {
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let takeover = TakeoverPlan {
+        city: City::Dead,
+        after_ms: 500,
+        lag_ms: 0,
+        unmapped: true,
+        race: false,
+        kills: Vec::new(),
+        rejoin: None,
+    };
+    let (faults, takeover) = (Vec::new(), Some(takeover));
+    let plan = Plan { faulty_ms: 8_000, geo_percent: 0, faults, takeover, ..Plan::of_seed(16) };
+    let trace = dir.path().join("trace");
+    let outcome = tercet_chaos::sim::run(&plan, Some(&trace)).expect("it runs");
+    assert_eq!(outcome.violations, [""; 0]);
+    let events = std::fs::read_to_string(&trace).expect("a trace");
+    let tally = events.lines().last().expect("the last event");
+    assert!(tally.contains(" takeovers lost ") && !tally.contains(" 0 "), "{tally}");
 }
 
 #[test]

@@ -1,15 +1,18 @@
 //! A client that reads balances from any node during the faults, linearizable or local, and compares them with the log in the end.
 //!
 //! Invariants: a page of balances is the sum of the entries up to its `as_of_seq`, whichever node returned it; a linearizable one
-//! is not older than one that was read before.
+//! is not older than one that was read before; in a journal of class `city`, what it calls available is what the naive model
+//! finds after those entries. (In one of class `geo`, limits and sessions may be newer than the page.)
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
-use tercet_proto::canonical::EntryView;
+use tercet_proto::canonical::{BodyView, CreationRecord, EntryView};
+use tercet_proto::v1::settlement::Stage;
 use tercet_proto::v1::{self, Consistency};
+use tercet_testbed::oracle::Oracle;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
@@ -63,13 +66,34 @@ impl Auditor {
         }
         pages.sort_by_key(|page| page.shown.as_of_seq);
         let (mut books, mut entries) = (Books::default(), log.entries.iter().peekable());
+        let record = CreationRecord::parse(&log.creation_record.0).map_err(|error| error.to_string())?;
+        let is_city = record.settings.class == v1::DurabilityClass::City;
+        let mut oracle = is_city.then(|| Oracle::new(record.settings));
+        let mut was_final = false;
         for page in pages.iter() {
             while let Some(entry) = entries.next_if(|entry| entry.seq <= page.shown.as_of_seq) {
                 let (view, _) = EntryView::parse(&entry.client_part.0).map_err(|error| error.to_string())?;
                 books.enter(entry, &view);
+                let Some(oracle) = &mut oracle else { continue };
+                // Consecutive FINAL entries pass for one request here. The checker knows the requests, and judges them.
+                let is_final = matches!(view.extras().body, Some(BodyView::Settlement(body)) if body.stage == Stage::Final);
+                if !(std::mem::replace(&mut was_final, is_final) && is_final) {
+                    let _judged = oracle.end_request();
+                }
+                oracle.take(entry.seq, &view.to_proto(), entry.seq.saturating_sub(1), |_| true);
             }
             if let Some(difference) = books.differences(&page.rows()).first() {
                 return Err(page.wrong(difference));
+            }
+            let Some(oracle) = &mut oracle else { continue };
+            let _judged = oracle.end_request();
+            for row in &page.shown.balances {
+                let available = oracle.available(&(row.account.clone(), row.currency.clone()));
+                if available != row.available.parse().ok() {
+                    return Err(
+                        page.wrong(&format!("stated {row:?}, and {available:?} is available by the rules"))
+                    );
+                }
             }
         }
         Ok(())

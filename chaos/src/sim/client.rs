@@ -19,12 +19,12 @@ use tercet_replica::replica::Replica;
 use tercet_replica::requests::answer::answer;
 use tercet_replica::requests::append::{append, append_bundle, create_journal};
 use tercet_replica::requests::asker::Asker;
-use tercet_replica::requests::question::{self, Question};
+use tercet_replica::requests::question::{self, Asks, Question};
 use tercet_replica::requests::reader::Reader;
 use tercet_replica::requests::route::{Effect, REQUEST_TIMEOUT};
 use tercet_replica::requests::stream::StreamOrder;
 use tercet_replica::requests::{
-    Caller, Forward, ForwardBundle, Forwarded, StreamAnswer, Unanswered, balances, entries, read,
+    Caller, Forward, ForwardBundle, Forwarded, StreamAnswer, Unanswered, balances, days, entries, read,
 };
 use tokio::time::{Instant, sleep, timeout};
 
@@ -115,6 +115,34 @@ impl SimLedger {
         let shown = timeout(self.patience, asked).await.ok()?.ok()?.ok()?;
         self.net.trace().event(format_args!("{name} shows {consistency:?} balances: {shown:?}"));
         Some((name, shown))
+    }
+
+    /// One attempt of a read whose answer is one message.
+    pub(super) async fn read<Q: Asks>(&self, request: &Q) -> Result<Q::Answer, Refusal> {
+        let answer = Q::answer(self.call(&request.question(), answered).await?);
+        answer.ok_or_else(|| Refusal::new(Reason::Internal, "", "the answer to another question"))
+    }
+
+    /// One attempt to read a frozen date.
+    pub(super) async fn read_day(&self, request: &v1::GetDayRequest) -> Result<v1::GetDayResponse, Refusal> {
+        self.call(request, day).await
+    }
+
+    async fn call<M: Clone + Send + 'static, T: Send + 'static>(
+        &self,
+        request: &M,
+        work: fn(Desk, M) -> Answer<T>,
+    ) -> Result<T, Refusal> {
+        let (net, witness, request) = (self.net.clone(), self.witness.clone(), request.clone());
+        let asked = self.net.ask_replica(CLIENTS, self.node().0, "client's request", move |replica| {
+            work(Desk::new(replica, &net, &witness, 0), request.clone())
+        });
+        let answer = timeout(self.patience, asked).await.unwrap_or_else(|_| Err("no answer in time".into()));
+        let answer = answer.unwrap_or_else(|why| Err(Refusal::new(Reason::NoLeader, "", why)));
+        if let Err(refusal) = &answer {
+            self.net.trace().event(format_args!("a read is refused: {refusal}"));
+        }
+        answer
     }
 
     fn node(&self) -> (u64, String) {
@@ -362,6 +390,10 @@ fn answered(desk: Desk, question: Question) -> Answer<question::Answer> {
 fn balance_page(desk: Desk, request: v1::GetBalancesRequest) -> Answer<v1::GetBalancesResponse> {
     async move { Ok(balances::get_balances(&desk.replica, &desk.way, &desk.asker(), &request).await?.0) }
         .boxed()
+}
+
+fn day(desk: Desk, request: v1::GetDayRequest) -> Answer<v1::GetDayResponse> {
+    async move { Ok(days::get_day(&desk.replica, &desk.way, &desk.asker(), &request).await?.0) }.boxed()
 }
 
 impl Way {

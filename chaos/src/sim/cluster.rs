@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use tercet_ledger::ledger::{Command, Ledger, PreparedCommand, Registered, Totals};
 use tercet_proto::v1;
+use tercet_replica::level::SPOKEN;
 use tercet_replica::raft::group::{Group, Members};
 use tercet_replica::raft::proposer::Proposed;
 use tercet_replica::requests::reader::Reader;
@@ -196,7 +197,7 @@ impl Cluster {
         self.trace().event(format_args!("leadership of group {group} is moved to {to}: {moved}"));
     }
 
-    /// Starts all nodes, forms the cluster and creates the journals.
+    /// Starts all nodes, forms the cluster, raises its level and creates the journals.
     ///
     /// # Errors
     /// This does not succeed in time.
@@ -217,10 +218,14 @@ impl Cluster {
         });
         formed.await.map_err(|_| format!("the cluster is not formed in {FORMING:?} without any fault"))?;
         for node_id in self.ids() {
-            let registered = Registered { incarnation: FIRST_INCARNATION, ..Registered::default() };
+            let registered =
+                Registered { incarnation: FIRST_INCARNATION, level: SPOKEN, ..Registered::default() };
             if !self.propose(&Command::RegisterNode { node_id, registered }).await {
                 return Err(format!("node {node_id} is not registered without any fault"));
             }
+        }
+        if !self.propose(&Command::RaiseLevel { level: SPOKEN, outside: Vec::new() }).await {
+            return Err("the level is not raised without any fault".into());
         }
         for journal in self.journals() {
             self.make_journal(journal, self.class).await?;

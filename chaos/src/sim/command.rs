@@ -15,8 +15,9 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result};
 use tercet_storage::mutants::{self, Mutant};
 
+use super::clearing::Tally;
 use super::plan::Plan;
-use super::{Outcome, run};
+use super::{Outcome, Tallied, run, run_tallied};
 use crate::output::{notice, print};
 use crate::report::Verdict;
 
@@ -136,11 +137,13 @@ struct Sum {
     unknown: u64,
     entries: u64,
     slowest_liveness_ms: u64,
+    tally: Tally,
 }
 
 impl Sum {
-    fn add(&mut self, outcome: &Outcome) {
+    fn add(&mut self, outcome: &Outcome, tally: Tally) {
         self.seeds += 1;
+        self.tally.add(tally);
         self.simulated_seconds += outcome.simulated_seconds;
         self.slowest_liveness_ms = self.slowest_liveness_ms.max(outcome.liveness_ms.unwrap_or(0));
         for judgement in &outcome.judgements {
@@ -162,6 +165,7 @@ impl Sum {
             simulated_seconds / 3_600.0,
             self.slowest_liveness_ms
         ));
+        notice(self.tally.to_string());
         let cpu = cpu.map_or_else(String::new, |cpu| {
             format!(
                 ", {:.1} CPU seconds, {:.0} simulated seconds per CPU second",
@@ -180,13 +184,13 @@ impl Sum {
 pub fn sim(args: &SimArgs) -> Result<Verdict> {
     let (begun, cpu) = (Instant::now(), cpu_time());
     let mut sum = Sum::default();
-    each_seed(args.seeds.clone(), args.jobs, None, |outcome| {
-        let outcome = outcome?;
+    each_seed(args.seeds.clone(), args.jobs, None, |ran| {
+        let Tallied { outcome, tally } = ran?;
         print_one(&outcome, args.json)?;
         if !outcome.violations.is_empty() {
             say_failed(&outcome, &args.out)?;
         }
-        sum.add(&outcome);
+        sum.add(&outcome, tally);
         Ok(true)
     })?;
     let cpu = cpu_time().zip(cpu).map(|(now, before)| now.saturating_sub(before));
@@ -212,10 +216,10 @@ fn say_failed(outcome: &Outcome, out: &Path) -> Result<()> {
 }
 
 /// A panic of the simulation is a violation, too. (tokio catches a panic of a node's task; [`super::panics`] counts it.)
-fn run_guarded(seed: u64) -> Result<Outcome> {
-    let ran = std::panic::catch_unwind(|| run(&Plan::of_seed(seed), None));
+fn run_guarded(seed: u64) -> Result<Tallied> {
+    let ran = std::panic::catch_unwind(|| run_tallied(&Plan::of_seed(seed), None));
     let outcome = ran.unwrap_or_else(|_| {
-        Ok(Outcome { seed, violations: vec!["the simulation panicked".into()], ..Outcome::default() })
+        Ok(Outcome { seed, violations: vec!["the simulation panicked".into()], ..Outcome::default() }.into())
     });
     outcome.with_context(|| format!("seed {seed}"))
 }
@@ -225,7 +229,7 @@ fn each_seed(
     seeds: Range<u64>,
     jobs: usize,
     mutant: Option<Mutant>,
-    take: impl FnMut(Result<Outcome>) -> Result<bool>,
+    take: impl FnMut(Result<Tallied>) -> Result<bool>,
 ) -> Result<()> {
     let run = move |seed| {
         mutants::plant(mutant);
@@ -247,7 +251,7 @@ impl Seeds {
         self.begun.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn work(&self, run: impl Fn(u64) -> Result<Outcome>, done: &mpsc::Sender<(u64, Result<Outcome>)>) {
+    fn work(&self, run: impl Fn(u64) -> Result<Tallied>, done: &mpsc::Sender<(u64, Result<Tallied>)>) {
         loop {
             let seed = self.next.fetch_add(1, Ordering::Relaxed);
             if seed >= self.end {
@@ -273,8 +277,8 @@ fn spread(
     seeds: Range<u64>,
     jobs: usize,
     patience: Duration,
-    run: impl Fn(u64) -> Result<Outcome> + Copy + Send + 'static,
-    mut take: impl FnMut(Result<Outcome>) -> Result<bool>,
+    run: impl Fn(u64) -> Result<Tallied> + Copy + Send + 'static,
+    mut take: impl FnMut(Result<Tallied>) -> Result<bool>,
 ) -> Result<()> {
     let mut due = seeds.start;
     let seeds = Arc::new(Seeds { end: seeds.end, next: AtomicU64::new(due), begun: Mutex::default() });
@@ -309,7 +313,7 @@ fn spread(
                 }
             }
             let violations = vec![format!("the simulation is stuck: it has not ended within {patience:?}")];
-            return take(Ok(Outcome { seed, violations, ..Outcome::default() })).map(drop);
+            return take(Ok(Outcome { seed, violations, ..Outcome::default() }.into())).map(drop);
         }
     }
 }
@@ -338,7 +342,7 @@ pub fn mutants(args: &MutantsArgs) -> Result<Verdict> {
         let (name, what) = (mutant.name(), mutant.what());
         let mut killed = None;
         each_seed(0..args.limit, args.jobs, Some(mutant), |outcome| {
-            let outcome = outcome?;
+            let outcome = outcome?.outcome;
             let mut counted = outcome.violations.iter().filter(|violation| counts(violation));
             killed = counted.next().map(|first| (outcome.seed, first.clone()));
             Ok(killed.is_none())
@@ -392,11 +396,11 @@ mod tests {
                     std::thread::park();
                 }
             }
-            Ok(Outcome { seed, ..Outcome::default() })
+            Ok(Outcome { seed, ..Outcome::default() }.into())
         };
         let mut taken = Vec::new();
-        let take = |outcome: Result<Outcome>| {
-            taken.push(outcome?);
+        let take = |outcome: Result<Tallied>| {
+            taken.push(outcome?.outcome);
             Ok(true)
         };
         spread(7..10, 2, Duration::from_secs(1), run, take).unwrap();

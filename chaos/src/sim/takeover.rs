@@ -60,11 +60,16 @@ fn fall_behind(cluster: &Cluster, plan: &TakeoverPlan, by: i32) {
     }
 }
 
-/// Loses the city and makes the remote site take over; returns what it has carried on of each journal.
+/// Loses the city and makes the remote site take over; returns what it has carried on of each journal. `on_behind` is called when the
+/// remote site begins to fall behind.
 ///
 /// # Errors
 /// The takeover fails.
-pub(super) async fn take_over(cluster: &Arc<Cluster>, plan: &TakeoverPlan) -> Result<Vec<Takeover>, Unmet> {
+pub(super) async fn take_over(
+    cluster: &Arc<Cluster>,
+    plan: &TakeoverPlan,
+    on_behind: impl FnOnce(),
+) -> Result<Vec<Takeover>, Unmet> {
     let (remote, others) = sites(cluster);
     if plan.unmapped {
         for (group, zone) in cluster.common.groups().zip([FIRST_ZONE, SECOND_ZONE]) {
@@ -72,6 +77,7 @@ pub(super) async fn take_over(cluster: &Arc<Cluster>, plan: &TakeoverPlan) -> Re
         }
     }
     fall_behind(cluster, plan, 1);
+    on_behind();
     if plan.unmapped {
         for journal in UNMAPPED {
             cluster.make_journal(journal, v1::DurabilityClass::City).await?;

@@ -172,7 +172,7 @@ fn transfer(postings: &mut Vec<v1::Posting>, common: &Common, random: &mut impl 
 ///
 /// # Errors
 /// The entry is not valid.
-pub(super) fn sent(entry: &v1::Entry) -> Result<Sent, Refusal> {
+pub(crate) fn sent(entry: &v1::Entry) -> Result<Sent, Refusal> {
     Ok(Sent { key: entry.key.clone(), content: Hash32(EntryHasher::of(entry)?.content_hash()) })
 }
 
