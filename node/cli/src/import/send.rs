@@ -34,6 +34,8 @@ pub(super) const PAYLOAD_BYTES: usize = 1 << 20;
 
 /// So many requests may decide nothing before their entries are given up.
 const MAX_RETRIES: u32 = 8;
+/// So many entries are read in a row for each key that is taken, before the others are looked up one by one.
+const READ_AHEAD: u64 = 16;
 /// After an unknown outcome, the import goes on only if the journal answers a read in this time.
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -251,7 +253,7 @@ impl<'b> Sender<'b> {
         Ok(!holders.is_empty())
     }
 
-    /// Entries that have keys of the slots. Those of a file that was saved again lie in a row, and one read gets them all.
+    /// Entries that have keys of the slots. Those of one earlier file lie close together, and one read gets them all.
     async fn holders(
         &self,
         slots: &[Slot<'_>],
@@ -262,12 +264,14 @@ impl<'b> Sender<'b> {
         let (from_seq, count): (u64, u64) = (number("seq"), number("conflict_count"));
         let mut keys: HashSet<&str> =
             slots.iter().filter_map(Slot::draft).map(|it| it.entry.key.as_str()).collect();
-        let to_seq = from_seq.saturating_add(count).saturating_sub(1);
+        let to_seq = from_seq.saturating_add(count.saturating_sub(1).saturating_mul(READ_AHEAD));
         let journal = self.books.journal.clone();
         let mut row =
             self.books.client.read(v1::ReadRequest { journal, from_seq, to_seq, ..Default::default() });
         let mut holders = HashMap::new();
-        while let Some(stored) = row.try_next().await? {
+        while (holders.len() as u64) < count
+            && let Some(stored) = row.try_next().await?
+        {
             if let Some(key) = stored.entry.as_ref().and_then(|entry| keys.take(entry.key.as_str())) {
                 holders.insert(key.to_owned(), without_payload(stored));
             }
