@@ -167,11 +167,7 @@ async fn bad_input_is_refused_and_names_the_field() {
         ),
         (with(&|e| e.key = String::new()), Reason::KeyInvalid, "entries[1].key"),
         (with(&|e| e.key = "a\nb".into()), Reason::KeyInvalid, "entries[1].key"),
-        (
-            with(&|e| e.kind = v1::entry::Kind::Settlement.into()),
-            Reason::KindInvalid,
-            "entries[1].kind",
-        ),
+        (with(&|e| e.kind = v1::entry::Kind::Settlement.into()), Reason::KindInvalid, "entries[1].kind"),
         (
             with(&|e| e.business_date = "2026-02-30".into()),
             Reason::BusinessDateInvalid,
