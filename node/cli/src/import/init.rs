@@ -29,10 +29,12 @@ use super::send::refused_entry;
 use crate::exit::Failure;
 use crate::money::format_count;
 use crate::once::{append, append_named};
-use crate::output::{progress_bytes, warn};
+use crate::output::{notice, progress_bytes, warn};
 
 /// So many accounts are declared in one request.
 const DECLARATIONS: usize = 1_000;
+/// So many new banks are named.
+const BANKS_SHOWN: usize = 20;
 /// How long a new cluster is given to raise its level.
 const RAISE_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -151,7 +153,26 @@ pub(super) async fn init<'f>(
     for accounts in accounts.chunks(DECLARATIONS) {
         declare(&books.client, &journal, accounts.to_vec()).await?;
     }
+    tell_what_is_new(&books, &journal, &currencies, &banks);
     Books::open(books.client, books.journal, system).await
+}
+
+/// None of it can be undone, and a mistyped name or date shows nowhere else.
+fn tell_what_is_new(books: &Books, journal: &v1::Journal, currencies: &[CurrencySpec], banks: &[&str]) {
+    if books.date.is_none() {
+        notice(&format!("tercet: --init: journal {} begins on {}", journal.name, journal.business_date));
+    } else if !currencies.is_empty() {
+        notice(&format!("tercet: --init: no bank has a cap yet in the new {}", codes(currencies)));
+    }
+    if !banks.is_empty() {
+        let shown: Vec<String> = banks.iter().take(BANKS_SHOWN).map(|bank| quote(bank)).collect();
+        let more = if banks.len() > shown.len() {
+            format!(" and {} more", banks.len() - shown.len())
+        } else {
+            String::new()
+        };
+        notice(&format!("tercet: --init: new banks, without a cap: {}{more}", shown.join(", ")));
+    }
 }
 
 /// Payments in a journal without sessions could never be settled.

@@ -202,6 +202,9 @@ impl Report {
                 Some(Cause::UnknownPayee) => {
                     format!("; --init declares one for {}", printable(it.credited_agent))
                 }
+                _ if outcome.is_known => {
+                    "; that was its first answer, and is final: send it under a new MsgId or id".to_owned()
+                }
                 _ => String::new(),
             };
             let more = if count == FAULTS_SHOWN { "; further ones get no warning" } else { "" };
