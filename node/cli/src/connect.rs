@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
-use tercet_proto::client::{Client, ClientOptions};
+use tercet_proto::client::{Client, ClientError, ClientOptions};
 use tercet_proto::tls::Certs;
 use tercet_proto::v1;
 
@@ -75,7 +75,12 @@ impl EndpointArgs {
             client: self.endpoints.first().cloned().unwrap_or_default(),
             ..Default::default()
         };
-        let status = client.status(&client.endpoint_of(&first)).await?;
+        let endpoint = client.endpoint_of(&first);
+        // A status is asked for once, and a connection that breaks must not end a takeover.
+        let status = match client.status(&endpoint).await {
+            Err(ClientError::Unreachable { .. }) => client.status(&endpoint).await?,
+            answer => answer?,
+        };
         Ok((status.cluster_id, status.epoch))
     }
 }
