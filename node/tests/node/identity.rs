@@ -93,7 +93,11 @@ impl Sources {
             let before = cluster.status_of("c1").await.expect("its status").groups[0].last_index;
             let keys = u32::try_from(round).expect("small") * 10;
             append(&cluster, keys..keys + 10, v1::DurabilityClass::Geo).await;
+            let next_key = std::cell::Cell::new(100 + keys * 10_000);
             wait_for("c1 has kept a newer proof", || async {
+                // A proof names only what the present leader has acknowledged, and leadership may have moved.
+                let key = next_key.replace(next_key.get() + 1);
+                append(&cluster, key..key + 1, v1::DurabilityClass::Geo).await;
                 let proof = proof::read(&c1, 0).expect("readable")?;
                 (proof.geo_acked > before).then_some(())
             })
