@@ -80,7 +80,7 @@ def while_forming(cluster: Any) -> None:
 
 
 def listings(node: Any) -> None:
-    """A listing says so if, and only if, entries were appended between its pages."""
+    """A listing says so if, and only if, entries were appended between its pages. All balances are of one seq."""
     client = node.client
     client.create_journal("many")
     request = client.type("AppendRequest")(journal="many")
@@ -119,7 +119,11 @@ def listings(node: Any) -> None:
     writer = threading.Thread(target=write)
     writer.start()
     try:
-        for verb in verbs:
+        for _ in range(5):
+            whole = listed("balance", "--json")
+            total = sum(int(json.loads(line)["balance"]) for line in whole.stdout.splitlines())
+            assert not whole.stderr and total == 0, (whole.stderr, total)
+        for verb in verbs[1:]:
             assert re.search(r"different seqs, from \d+ to \d+\)$", mixed(*verb).stdout)
             done = mixed(*verb, "--json")
             assert "different seqs" in json.loads(done.stderr)["warning"]["message"]

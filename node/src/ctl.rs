@@ -221,7 +221,7 @@ mod tests {
         assert!(lines.len() > 100, "{}", lines.len());
         for line in lines {
             assert!(!line.contains("http://"), "{line}");
-            match Cli::try_parse_from(words(line)) {
+            match Cli::try_parse_from(words(&line.replace("DAY_HASH", &"0".repeat(64)))) {
                 // It may come from the environment.
                 Err(error) if !error.to_string().contains("--certs <DIR>") => panic!("{line}: {error}"),
                 _ => {}
