@@ -29,7 +29,7 @@ use super::send::refused_entry;
 use crate::exit::Failure;
 use crate::money::format_count;
 use crate::once::{append, append_named};
-use crate::output::{notice, progress_bytes, warn};
+use crate::output::{progress_bytes, warn};
 
 /// So many accounts are declared in one request.
 const DECLARATIONS: usize = 1_000;
@@ -160,9 +160,9 @@ pub(super) async fn init<'f>(
 /// None of it can be undone, and a mistyped name or date shows nowhere else.
 fn tell_what_is_new(books: &Books, journal: &v1::Journal, currencies: &[CurrencySpec], banks: &[&str]) {
     if books.date.is_none() {
-        notice(&format!("tercet: --init: journal {} begins on {}", journal.name, journal.business_date));
+        warn(&format!("--init: journal {} begins on {}", journal.name, journal.business_date));
     } else if !currencies.is_empty() {
-        notice(&format!("tercet: --init: no bank has a cap yet in the new {}", codes(currencies)));
+        warn(&format!("--init: no bank has a cap yet in the new {}", codes(currencies)));
     }
     if !banks.is_empty() {
         let shown: Vec<String> = banks.iter().take(BANKS_SHOWN).map(|bank| quote(bank)).collect();
@@ -171,7 +171,7 @@ fn tell_what_is_new(books: &Books, journal: &v1::Journal, currencies: &[Currency
         } else {
             String::new()
         };
-        notice(&format!("tercet: --init: new banks, without a cap: {}{more}", shown.join(", ")));
+        warn(&format!("--init: new banks, without a cap: {}{more}", shown.join(", ")));
     }
 }
 
