@@ -89,21 +89,6 @@ struct Sealing<'a> {
     progress: Progress<'a>,
 }
 
-/// Closes a date's late session if that is open, and seals the date after all older ones. Returns them, oldest first.
-///
-/// # Errors
-/// As `tercet day seal --close-late`.
-pub async fn seal_day(
-    client: &Client,
-    journal: &str,
-    date: &str,
-    anyway: bool,
-) -> Result<Vec<Sealed>, Failure> {
-    let wait = Duration::from_secs(DEFAULT_WAIT);
-    let sealing = Sealing { client, journal, close_late: true, anyway, wait, progress: &|_| () };
-    Box::pin(sealing.through(date, |_| Ok(()))).await
-}
-
 /// Says that a date is sealed, with its day hash on a second line.
 pub fn describe(journal: &str, sealed: &Sealed) -> String {
     let Sealed { record, seq, .. } = sealed;
