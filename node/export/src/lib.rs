@@ -1,0 +1,1 @@
+//! Exports a journal as Parquet files.
