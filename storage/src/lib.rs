@@ -11,6 +11,7 @@
 pub mod disk;
 mod error;
 pub mod files;
+pub mod folder;
 pub mod format;
 pub mod index;
 pub mod inspect;

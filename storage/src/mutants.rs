@@ -80,6 +80,18 @@ mutants! {
     SettledTwice "settled-twice": "a session that is settled can be settled again",
     CreditCarried "credit-carried": "under session caps, a credit of one session covers debits of another",
     SealUnchained "seal-unchained": "a seal need not follow the last one",
+    PurgeBeforeSync "purge-before-sync": "records are purged although their unit is not synced",
+    UncommittedArchived "uncommitted-archived": "a unit takes records that are flushed, committed or not",
+    QuietNeverCut "quiet-never-cut": "a group that writes little is never cut",
+    RowLostInMerge "row-lost-in-merge": "a merge of tables loses a key, and its result is not compared",
+    BadPageIsNew "bad-page-is-new": "a key whose page cannot be read counts as new",
+    TableListedEarly "table-listed-early": "a table is listed although it is not synced",
+    RunDeletedEarly "run-deleted-early": "a run of keys is deleted before its table is in use",
+    UnreadableUnitAbsent "unreadable-unit-absent": "a node that is asked for an entry of an unreadable unit says that it never had it",
+    ReadyIgnored "ready-ignored": "a start does not finish a copy that is ready",
+    CopyBeforeFloor "copy-before-floor": "an empty node copies a group before its floor is set",
+    CopyOfOlderEpoch "copy-of-older-epoch": "a copy is installed although its offer is of an older epoch",
+    FollowerLeftWaiting "follower-left-waiting": "a leader waits for a unit that its follower does not need",
 }
 
 #[cfg(feature = "mutants")]
