@@ -10,6 +10,7 @@
 //! one.
 
 use std::path::Path;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -108,6 +109,8 @@ pub struct DiskRoom {
     state: watch::Sender<DiskState>,
     progress: Mutex<Progress>,
     assumed: Mutex<Assumed>,
+    /// The space that moving the log's records into units would take now.
+    archiving_bytes: AtomicU64,
 }
 
 impl DiskRoom {
@@ -174,8 +177,9 @@ impl DiskRoom {
             let seen = lock(&self.progress).look(&stats, now);
             (assumed.free_bytes.or(free), assumed.still.unwrap_or(seen))
         };
+        let for_units = || why_no_room_to_archive(free, reserve_bytes, self.archiving_bytes.load(Ordering::Relaxed));
         let now = DiskState {
-            tight: why_tight(&stats, free, reserve_bytes),
+            tight: why_tight(&stats, free, reserve_bytes).or_else(for_units),
             still: Some(still).filter(|still| *still >= STILL_AFTER),
         };
         self.state.send_if_modified(|known| {
@@ -183,6 +187,11 @@ impl DiskRoom {
             *known = now;
             changed
         });
+    }
+
+    /// From the next check on, clients must leave this much more space: segments are freed only after their records are in units.
+    pub fn keep_for_archiving(&self, bytes: u64) {
+        self.archiving_bytes.store(bytes, Ordering::Relaxed);
     }
 
     /// For tests: from the next check on, assumes this many free bytes on the file system. None: the real value. A test can so fill
@@ -237,6 +246,14 @@ fn why_tight(stats: &LogStats, free: Option<u64>, reserve_bytes: u64) -> Option<
     };
     let last = stats.last_segment_room_bytes.filter(|room| *room < MARGIN_BYTES);
     last.map(|room| no_next_segment(Some(room), shortage)).or_else(below_reserve)
+}
+
+fn why_no_room_to_archive(free: Option<u64>, reserve_bytes: u64, archiving_bytes: u64) -> Option<String> {
+    let free = free.filter(|free| *free < reserve_bytes.saturating_add(archiving_bytes))? >> 20;
+    let (reserve, archiving) = (reserve_bytes >> 20, archiving_bytes.div_ceil(1 << 20));
+    Some(format!(
+        "{free} MiB are free, below limits.disk_reserve_bytes, {reserve} MiB, and the {archiving} MiB that archiving the log needs"
+    ))
 }
 
 /// The bytes that this process may still write to the file system of `dir`. None if the system does not report them.

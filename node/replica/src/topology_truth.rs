@@ -109,6 +109,7 @@ struct Known {
     cluster: Option<Arc<Cluster>>,
     /// The version in `TOPOLOGY`. 0: none.
     kept: u64,
+    kept_level: u16,
     /// Why a newer version could not be written there.
     not_kept: Option<String>,
     /// Before the cluster is formed: how the files of the other nodes differ from this node's.
@@ -142,8 +143,9 @@ impl Truth {
                 Version { topology, agreed, preference: Preference::default(), next: OnceLock::new() }
             }
         };
-        let kept = cluster.as_ref().filter(|_| kept).map_or(0, |cluster| cluster.version);
-        let known = Known { cluster: cluster.map(Arc::new), kept, ..Known::default() };
+        let (kept, kept_level) =
+            cluster.as_ref().filter(|_| kept).map_or((0, 0), |cluster| (cluster.version, cluster.level));
+        let known = Known { cluster: cluster.map(Arc::new), kept, kept_level, ..Known::default() };
         let timing = first.topology.timing();
         Ok(Self {
             dir: dir.to_path_buf(),
@@ -225,6 +227,18 @@ impl Truth {
         self.known().cluster.as_ref().map_or(level::FIRST, |cluster| cluster.level)
     }
 
+    /// The level that `TOPOLOGY` states. A version that does not speak it refuses the directory.
+    #[must_use]
+    pub fn kept_level(&self) -> u16 {
+        self.known().kept_level.max(level::FIRST)
+    }
+
+    /// For a simulation, which writes no `TOPOLOGY`: what was learnt counts as kept.
+    pub fn assume_kept(&self) {
+        let level = self.level();
+        self.known().kept_level = level;
+    }
+
     /// Whether the newest copy is stored. False if it could not be written.
     #[must_use]
     pub fn is_kept(&self) -> bool {
@@ -269,7 +283,9 @@ impl Truth {
         let is_old = known.cluster.as_ref().is_some_and(|old| old.version > cluster.version);
         if applied && known.kept < cluster.version {
             match write(&self.dir, &cluster) {
-                Ok(()) => (known.kept, known.not_kept) = (cluster.version, None),
+                Ok(()) => {
+                    (known.kept, known.kept_level, known.not_kept) = (cluster.version, cluster.level, None);
+                }
                 // The older copy is sufficient, because the log has the later changes. A full disk must not end all nodes.
                 Err(error) if known.kept > 0 => {
                     tracing::warn!(%error, "the newest topology is not kept: tried again");

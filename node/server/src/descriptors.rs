@@ -5,7 +5,7 @@
 //! [`Descriptors::connections_max`].
 //!
 //! Invariant: the number of files that a node opens by itself is bounded, whatever the length of its log, and fits into
-//! [`DESCRIPTORS_NEEDED`].
+//! [`DESCRIPTORS_NEEDED`] and an eighth of the rest, which units and tables share.
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tercet_storage::disk::LOG_DESCRIPTORS;
@@ -24,6 +24,21 @@ const FOR_CALLERS_MIN: u64 = 8;
 
 /// The descriptors that a node needs besides its callers' connections.
 pub const DESCRIPTORS_NEEDED: u64 = LOG_DESCRIPTORS + INDEX_DESCRIPTORS + FOR_NODE + FOR_PEERS;
+
+/// How many units and tables stay open at least, which the spare descriptors cover, and at most.
+const FILES_MIN: u64 = 4;
+const FILES_MAX: u64 = 512;
+
+/// How many units and tables may stay open under a limit. A file beyond that is opened for each read.
+fn for_files(limit: u64) -> u64 {
+    (limit.saturating_sub(DESCRIPTORS_NEEDED) / 8).clamp(FILES_MIN, FILES_MAX)
+}
+
+/// How many units and tables may stay open in this process.
+pub(crate) fn open_files_max() -> usize {
+    let limit = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
+    usize::try_from(for_files(limit)).unwrap_or(usize::MAX)
+}
 
 /// The process' descriptors.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,7 +68,8 @@ impl Descriptors {
     /// # Errors
     /// The limit is too low.
     pub fn claim() -> Result<Self, TooFewDescriptors> {
-        Self::enough(raise(), open_now())
+        let Self { limit, reserved } = Self::enough(raise(), open_now())?;
+        Ok(Self { limit, reserved: reserved + for_files(limit) - FILES_MIN })
     }
 
     /// Checks whether the limit is enough for one more node. Pure.

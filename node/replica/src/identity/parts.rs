@@ -9,6 +9,7 @@
 //! | NODE | the log's id; the number of starts; a batch that was durable in the log |
 //! | log | its own id, in every batch and in STORE |
 //! | index | the log's id; the index up to which it was applied (no checkpoint covers more than what is flushed) |
+//! | archive | the incarnation; the records that the log has purged |
 //! | proof | the incarnation; the leader's term, and what had been flushed then |
 //!
 //! Invariants: NODE is written before the log is created, and counts a start after the log has been opened and before the node

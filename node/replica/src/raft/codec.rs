@@ -13,6 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use openraft::vote::RaftLeaderId;
 use tercet_proto::v1;
+use tercet_storage::archive::Cuts;
 use tercet_storage::{LogPoint, LogRecord};
 
 use super::types::{Entry, EntryPayload, LeaderId, LogId, Membership, Proposal, Vote, log_id, term_of};
@@ -25,6 +26,17 @@ pub const TAG_PROPOSAL: u8 = 1;
 pub const TAG_MEMBERSHIP: u8 = 2;
 
 const VERSION: u8 = 1;
+
+/// The size of a proposal without commands.
+const CUT_BYTES: usize = 37;
+/// How the archive recognises cuts.
+pub const CUTS: Cuts = Cuts { most_bytes: CUT_BYTES, is_cut };
+
+/// Whether a record is a cut: a proposal without commands, which ends a unit of the archive.
+#[must_use]
+pub fn is_cut(record: &LogRecord) -> bool {
+    record.tag == TAG_PROPOSAL && record.payload.len() == CUT_BYTES
+}
 
 /// Bytes that this codec did not write.
 #[derive(Debug, Clone, thiserror::Error)]

@@ -6,12 +6,15 @@
 //! replicated, and votes overtake them). A vote or a truncation that does not even fit into the log's reserve is retried until
 //! there is room or the group stops.
 //!
+//! openraft never learns of a purge: the archive's units and the segments together are its log. Replication waits for a unit that
+//! cannot be read, because an error would end the group, and an empty read would break openraft's contract.
+//!
 //! When a vote overtakes waiting appends, openraft takes those appends for flushed too, because it orders its flush marks by term.
 //! So call [`LogStore::is_durable`] before acknowledging entries to a leader.
 
 use std::fmt::Debug;
 use std::io;
-use std::ops::{Bound, Range, RangeBounds};
+use std::ops::{Bound, Range, RangeBounds, RangeInclusive};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,7 +22,7 @@ use futures::{Stream, TryStreamExt as _, stream};
 use openraft::OptionalSend;
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use tercet_storage::mutants::Mutant;
-use tercet_storage::{Done, GroupId, GroupState, LogError, LogPoint, SegmentLog};
+use tercet_storage::{Done, GroupId, GroupState, LogError, LogPoint, LogRecord, SegmentLog};
 use tokio::sync::oneshot;
 
 use super::codec::{decode_vote, encode_vote, from_point, from_record, to_point, to_record};
@@ -33,6 +36,18 @@ const FULL_RETRY: Duration = Duration::from_millis(50);
 /// How long a read of a damaged entry is held back before openraft gets the error and shuts the group down. Longer than a leader
 /// takes to hand over.
 const DAMAGE_PATIENCE: Duration = Duration::from_secs(5);
+
+/// Delay before a unit that could not be read is tried again.
+const UNIT_RETRY: Duration = Duration::from_millis(200);
+
+/// What a read does if its unit cannot be read.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum BadUnit {
+    /// A group's start, which must not wait for a repair that begins after it.
+    Fails,
+    /// A running group's replication, in which only that follower waits.
+    Waits,
+}
 
 /// Called with every flushed index of the group, on the committer's thread.
 pub type FlushObserver = Arc<dyn Fn(u64) + Send + Sync>;
@@ -79,10 +94,15 @@ impl LogStore {
     /// Reads for openraft, which shuts the group down on any error. So the read waits out a shortage of descriptors. On damage it
     /// waits for a while, too: the group's supervisor has been notified, and needs a running Raft to hand over the leadership
     /// before it stops the group.
-    async fn read_range(&self, range: Range<u64>, max_bytes: usize) -> io::Result<Vec<Entry>> {
+    async fn read_range(
+        &self,
+        range: Range<u64>,
+        max_bytes: usize,
+        bad_unit: BadUnit,
+    ) -> io::Result<Vec<Entry>> {
         let mut stopping = self.progress.stopping.subscribe();
         loop {
-            let error = match self.log.read(self.group, range.clone(), max_bytes) {
+            let error = match self.read_records(&range, max_bytes) {
                 Ok(records) => {
                     return records
                         .into_iter()
@@ -91,16 +111,49 @@ impl LogStore {
                 }
                 Err(error) => error,
             };
-            let patience = match &error {
-                LogError::Rot { .. } => DAMAGE_PATIENCE,
-                error if error.is_shortage() => FULL_RETRY,
+            let (patience, retries) = match &error {
+                LogError::Rot { index, .. } if self.log.is_archived(self.group, *index) => match bad_unit {
+                    BadUnit::Fails => return Err(io_error(error)),
+                    BadUnit::Waits => (UNIT_RETRY, true),
+                },
+                LogError::Rot { .. } => (DAMAGE_PATIENCE, false),
+                error if error.is_shortage() => (FULL_RETRY, true),
                 _ => return Err(io_error(error)),
             };
             let stops = tokio::time::timeout(patience, stopping.wait_for(|stopping| *stopping)).await.is_ok();
-            if stops || !error.is_shortage() {
+            if stops || !retries {
                 return Err(io_error(error));
             }
         }
+    }
+
+    fn read_records(&self, range: &Range<u64>, max_bytes: usize) -> Result<Vec<LogRecord>, LogError> {
+        // Each start asks for record 0, which the archive knows without a unit.
+        if *range == (0..1)
+            && let Some(first) = self.log.archive().and_then(|archive| archive.first_record(self.group))
+        {
+            return Ok(vec![first]);
+        }
+        self.log.read(self.group, range.clone(), max_bytes)
+    }
+
+    /// The last entry of each term from `first` to `last`. It is found by bisection, from terms that are in memory.
+    fn last_of_each_term(&self, mut first: LogPoint, last: LogPoint) -> io::Result<Vec<LogId>> {
+        let point = |index| {
+            let unknown = || io::Error::other(format!("group {}: the term of entry {index} is unknown", self.group));
+            self.log.point(self.group, index).ok_or_else(unknown)
+        };
+        let mut ends = Vec::new();
+        while first.term != last.term {
+            let mut later = last;
+            while first.index + 1 < later.index {
+                let middle = point(first.index.midpoint(later.index))?;
+                *if middle.term == first.term { &mut first } else { &mut later } = middle;
+            }
+            ends.push(from_point(std::mem::replace(&mut first, later)));
+        }
+        ends.push(from_point(last));
+        Ok(ends)
     }
 
     /// Submits an operation to the log and waits until it is durable. Retries while a full disk has no room for it.
@@ -176,7 +229,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
                 if rest.is_empty() {
                     return Ok(None);
                 }
-                let entries = store.read_range(rest.clone(), READ_BYTES_MAX).await?;
+                let entries = store.read_range(rest.clone(), READ_BYTES_MAX, BadUnit::Waits).await?;
                 let Some(last) = entries.last() else { return Ok(None) };
                 rest.start = last.log_id.index.saturating_add(1);
                 Ok::<_, io::Error>(Some((stream::iter(entries.into_iter().map(Ok)), rest)))
@@ -193,7 +246,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
         if range.is_empty() {
             return Ok(Vec::new());
         }
-        self.read_range(range, usize::MAX).await
+        self.read_range(range, usize::MAX, BadUnit::Fails).await
     }
 
     async fn read_vote(&mut self) -> Result<Option<Vote>, io::Error> {
@@ -201,7 +254,12 @@ impl RaftLogReader<TypeConfig> for LogStore {
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<Entry>, io::Error> {
-        self.read_range(start..end, READ_BYTES_MAX).await
+        self.read_range(start..end, READ_BYTES_MAX, BadUnit::Waits).await
+    }
+
+    /// Like openraft's default, and unlike the example in its documentation, this gives each term's last entry.
+    async fn get_key_log_ids(&mut self, range: RangeInclusive<LogId>) -> Result<Vec<LogId>, io::Error> {
+        self.last_of_each_term(to_point(range.start()), to_point(range.end()))
     }
 }
 
@@ -218,7 +276,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             state = self.log.state(self.group);
         }
         let purged = state.purged.map(from_point);
-        Ok(LogState { last_purged_log_id: purged, last_log_id: state.last.map(from_point).or(purged) })
+        let last_purged_log_id = purged.filter(|_| self.log.archive().is_none());
+        Ok(LogState { last_purged_log_id, last_log_id: state.last.map(from_point).or(purged) })
     }
 
     async fn get_log_reader(&mut self) -> Self::LogReader {
@@ -243,10 +302,13 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn read_committed(&mut self) -> Result<Option<LogId>, io::Error> {
         let state = self.log.state(self.group);
+        // Only committed records are archived, and the committed index may have been written later than their unit.
+        let archived = self.log.archive().and_then(|archive| archive.end(self.group)).max(state.purged);
+        let archived = archived.filter(|end| self.log.archive().is_some() && Some(*end) <= state.last);
         // The committed index is written with later batches, and a truncation does not lower it: never report more than the log
         // has.
         let (Some(committed), Some(last)) = (state.committed, state.last.or(state.purged)) else {
-            return Ok(None);
+            return Ok(archived.map(from_point));
         };
         let held = if committed.index <= last.index {
             Some(committed)
@@ -255,7 +317,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             // commits it, too. Of another term's entry this is not known.
             Some(last).filter(|last| last.term == committed.term)
         };
-        Ok(held.map(from_point))
+        Ok(held.max(archived).map(from_point))
     }
 
     async fn append<I>(&mut self, entries: I, callback: IOFlushed<TypeConfig>) -> Result<(), io::Error>

@@ -13,6 +13,7 @@ use futures::stream::FuturesUnordered;
 use futures::{StreamExt, TryFutureExt};
 use openraft::errors::{ClientWriteError, ForwardReason, ForwardToLeader, RaftError};
 use openraft::impls::ProgressResponder;
+use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
 use tercet_proto::v1;
 use tercet_storage::SegmentLog;
@@ -94,6 +95,7 @@ impl Request {
 pub struct Proposer {
     requests: mpsc::UnboundedSender<Request>,
     load: Arc<Load>,
+    times: Arc<Times>,
 }
 
 /// The proposer's current load.
@@ -153,7 +155,7 @@ impl Proposer {
             raft,
             state,
             gate,
-            times,
+            times: times.clone(),
             log,
             room,
             load: load.clone(),
@@ -161,7 +163,7 @@ impl Proposer {
             proposals: 0,
             waiting: None,
         };
-        (Self { requests, load }, task.run(queue))
+        (Self { requests, load, times }, task.run(queue))
     }
 
     /// Stops proposing until the returned guard is dropped.
@@ -184,6 +186,22 @@ impl Proposer {
             return Proposed::NotLeader(None);
         }
         answer.await
+    }
+
+    /// Proposes a cut, and returns its index when it is applied. It has no commands, so it need not wait in line.
+    pub(super) async fn cut(&self, raft: &Raft, leader: u64, gate: &Gate) -> Result<u64, Refusal> {
+        self.load.in_flight.fetch_add(1, Ordering::AcqRel);
+        let _in_flight = InFlight(self.load.clone());
+        let written = if self.load.pauses.load(Ordering::Acquire) > 0 {
+            Err(NotDone::NotLeader(None))
+        } else {
+            let cut = ProposalBuilder::new(header(leader, gate, &self.times)).finish();
+            write(raft, Proposal(cut), None, &self.times).await
+        };
+        written.map(|(_, index, _)| index).map_err(|not_done| match not_done {
+            NotDone::NotLeader(_) => Refusal::new(Reason::NoLeader, "", "this node does not lead the group"),
+            NotDone::Unknown(why) => Refusal::new(Reason::OutcomeUnknown, "", why),
+        })
     }
 
     /// Proposes commands in one proposal, which is written in `term` or never. Returns the outcome of each, or none if nothing is proposed.
@@ -262,13 +280,7 @@ impl Task {
     ) -> impl Future<Output = u64> + Send + use<> {
         self.proposals += 1;
         let number = self.proposals;
-        let placed = self.gate.placed().known;
-        let mut builder = ProposalBuilder::new(ProposalHeader {
-            leader: self.node_id,
-            leader_clock_us: self.times.recorded_at_us(),
-            city_watermark: placed.city,
-            geo_watermark: placed.geo,
-        });
+        let mut builder = ProposalBuilder::new(header(self.node_id, &self.gate, &self.times));
         let of_regime = self.times.of_regime();
         of_regime.iter().for_each(|command| builder.push_prepared(command));
         let own_commands = of_regime.iter().count();
@@ -344,6 +356,16 @@ impl Task {
             drop(geo_under_way);
             number
         }
+    }
+}
+
+fn header(leader: u64, gate: &Gate, times: &Times) -> ProposalHeader {
+    let placed = gate.placed().known;
+    ProposalHeader {
+        leader,
+        leader_clock_us: times.recorded_at_us(),
+        city_watermark: placed.city,
+        geo_watermark: placed.geo,
     }
 }
 

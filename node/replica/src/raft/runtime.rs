@@ -165,6 +165,22 @@ pub async fn run_blocking<T: Send + 'static>(
     }
 }
 
+/// Like [`run_blocking`], on a thread that gets a core only when nothing else wants it. None: the work panicked, or there is no
+/// thread for it.
+pub async fn run_idle<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Option<T> {
+    if current_scope().is_some() {
+        return Some(work());
+    }
+    let (tell, done) = tokio::sync::oneshot::channel();
+    let idle = move || {
+        // Linux gives each thread a priority of its own. If it is refused, the work only competes more.
+        let _ = rustix::process::setpriority_process(Some(rustix::thread::gettid()), 19);
+        drop(tell.send(work()));
+    };
+    std::thread::Builder::new().name("idle".to_owned()).spawn(idle).ok()?;
+    done.await.ok()
+}
+
 /// Like [`run_blocking`], with at most as many at once as `turns` has permits. A simulation needs no permit, and must not wait for
 /// another simulation's.
 ///

@@ -21,6 +21,12 @@ impl Replica {
         self.expects_raise.store(false, Ordering::Release);
     }
 
+    /// Whether this node may write units and tables: its directory says that it is at their level, so older versions refuse it.
+    #[must_use]
+    pub fn archives(&self) -> bool {
+        self.topology.kept_level() >= crate::level::SETTLEMENT
+    }
+
     /// Whether every voter is known to speak a level. Then the cluster may be at it, although this node has not heard so yet.
     #[must_use]
     pub fn voters_speak(&self, level: u16) -> bool {

@@ -133,6 +133,18 @@ impl Group {
         self.proposer.propose_together(term, commands)
     }
 
+    /// Proposes a cut, which ends the group's current unit on every node. Returns its index when it is applied here.
+    ///
+    /// # Errors
+    /// NO_LEADER if this node does not lead; REPLICAS_DIFFER; OUTCOME_UNKNOWN.
+    pub async fn cut(&self) -> Result<u64, Refusal> {
+        if !self.is_opened() {
+            return Err(Refusal::new(Reason::NoLeader, "", "the group's epoch is about to begin"));
+        }
+        self.ensure_undisputed()?;
+        self.proposer.cut(&self.raft, self.params.node_id, &self.gate).await
+    }
+
     /// The term of this node's vote. Right after the start it may still be unknown: 0.
     #[must_use]
     pub fn term(&self) -> u64 {

@@ -1,0 +1,105 @@
+//! The archiver's decisions: when a group is cut, how a unit is written, and how much space is kept for it. Pure.
+
+use tercet_storage::archive::Codec;
+use tercet_storage::mutants::Mutant;
+
+/// A group is cut when its oldest uncut record is this many segments old. With the current segment and the spare one, that leaves
+/// three more for what arrives while the unit is written.
+const CUT_AGE: u32 = 3;
+/// The segments of a log whose archiver keeps up.
+const BOUND_SEGMENTS: u32 = 8;
+/// Above this many groups both figures grow in proportion, so that units do not get ever smaller.
+const GROUPS_PER_BOUND: u32 = 16;
+/// Clients leave room to archive at most this many segments.
+const KEPT_SEGMENTS: u64 = 4;
+
+fn scaled(segments: u32, groups: u32) -> u32 {
+    (segments * groups / GROUPS_PER_BOUND).max(segments)
+}
+
+/// How many segments the log of a node with this many groups has at most, while its archiver keeps up.
+#[must_use]
+pub fn log_bound_segments(groups: u32) -> u32 {
+    scaled(BOUND_SEGMENTS, groups)
+}
+
+/// Whether a leader cuts a group whose oldest uncut record has this age. A tight disk wants every segment back that is not written to.
+pub(super) fn is_cut_due(age: u32, groups: u32, is_tight: bool) -> bool {
+    age >= if is_tight { 1 } else { scaled(CUT_AGE, groups) } && !Mutant::QuietNeverCut.is_planted()
+}
+
+/// Whether records of this age are a history from before the archive, which is worked off without haste.
+pub(super) fn is_backlog(age: u32, groups: u32) -> bool {
+    age > 2 * log_bound_segments(groups)
+}
+
+/// The space on a node's disk.
+#[derive(Clone, Copy)]
+pub(super) struct Space {
+    /// None: unknown.
+    pub(super) free_bytes: Option<u64>,
+    pub(super) reserve_bytes: u64,
+    pub(super) segment_bytes: u64,
+}
+
+impl Space {
+    /// Whether clients are refused, or soon will be.
+    pub(super) fn is_short(self) -> bool {
+        let enough = self.reserve_bytes.saturating_add(2 * KEPT_SEGMENTS * self.segment_bytes);
+        self.free_bytes.is_some_and(|free| free < enough)
+    }
+
+    /// Whether what is left belongs to the index.
+    pub(super) fn is_exhausted(self) -> bool {
+        self.free_bytes.is_some_and(|free| free < self.reserve_bytes / 4)
+    }
+
+    /// Compressing costs about as much as applying, so it is left to idle time while there is room.
+    pub(super) fn codec(self) -> Codec {
+        if self.is_short() { Codec::Zstd } else { Codec::Plain }
+    }
+
+    /// The bytes that clients must leave beside the reserve, if `waiting` bytes of payload are in no unit.
+    pub(super) fn to_keep(self, waiting: impl FnOnce() -> u64) -> u64 {
+        if self.is_short() { waiting().min(KEPT_SEGMENTS * self.segment_bytes) } else { 0 }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_cut_comes_early_enough_to_keep_the_bound() {
+        for (age, groups, is_tight, is_due) in [
+            (2, 1, false, false),
+            (3, 1, false, true),
+            (3, 16, false, true),
+            (11, 64, false, false),
+            (12, 64, false, true),
+            (0, 64, true, false),
+            (1, 64, true, true),
+        ] {
+            assert_eq!(is_cut_due(age, groups, is_tight), is_due, "{age} {groups} {is_tight}");
+        }
+        for groups in 1..=1_024 {
+            assert!(is_cut_due(log_bound_segments(groups) - 5, groups, false), "{groups}");
+        }
+    }
+
+    #[test]
+    fn a_short_disk_gets_compressed_units_and_keeps_room_for_them() {
+        for (free_mib, waiting_mib, codec, kept_mib, is_exhausted) in [
+            (None, 900, Codec::Plain, 0, false),
+            (Some(576), 900, Codec::Plain, 0, false),
+            (Some(575), 900, Codec::Zstd, 256, false),
+            (Some(16), 3, Codec::Zstd, 3, false),
+            (Some(15), 3, Codec::Zstd, 3, true),
+        ] {
+            let free_bytes = free_mib.map(|mib: u64| mib << 20);
+            let space = Space { free_bytes, reserve_bytes: 64 << 20, segment_bytes: 64 << 20 };
+            let found = (space.codec(), space.to_keep(|| waiting_mib << 20) >> 20, space.is_exhausted());
+            assert_eq!(found, (codec, kept_mib, is_exhausted), "{free_mib:?}");
+        }
+    }
+}
