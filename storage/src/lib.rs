@@ -8,6 +8,7 @@
 //! with `RWF_DSYNC`, have completed); a failed write or fsync ends the log for good; bytes with a wrong checksum are never
 //! returned.
 
+pub mod archive;
 pub mod disk;
 mod error;
 pub mod files;
@@ -17,6 +18,7 @@ pub mod index;
 pub mod inspect;
 pub mod log;
 pub mod mutants;
+pub mod table;
 mod types;
 
 pub use error::LogError;
@@ -24,5 +26,6 @@ pub use log::finding::{Finding, LostRecord, RotReason, Verdict};
 pub use log::recover::{Cut, RecoveryReport, Vet};
 pub use log::{
     ClosedLog, Done, Held, LogDriver, LogOptions, LogStats, ScrubFinding, ScrubProgress, Scrubber, SegmentLog,
+    UnitScan,
 };
 pub use types::{GroupId, GroupState, LogPoint, LogRecord, StoreId};

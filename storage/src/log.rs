@@ -11,6 +11,7 @@
 //! Invariants: a record can be read as soon as it was handed in; its callback runs when it is durable, in order; the first failed
 //! write or fsync ends the log (G9); damaged bytes are never returned (G8).
 
+mod archived;
 mod closed;
 mod committer;
 mod draft;
@@ -31,18 +32,20 @@ mod window;
 
 use std::collections::VecDeque;
 use std::ops::Range;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::thread::{JoinHandle, ThreadId};
 use std::time::Instant;
 
 use bytes::Bytes;
 
+pub use archived::UnitScan;
 pub use closed::ClosedLog;
 pub use options::LogOptions;
 pub use repair::Held;
 pub use scrub::{ScrubFinding, ScrubProgress, Scrubber};
 pub use stats::LogStats;
 
+use crate::archive::Archive;
 use crate::disk::{Disk, DiskError, Wait};
 use crate::error::LogError;
 use crate::format::{NO_TERM, NUMBER_LIMIT};
@@ -78,6 +81,7 @@ pub struct SegmentLog(Arc<Inner>);
 struct Inner {
     shared: Arc<Shared>,
     threads: Mutex<Threads>,
+    archive: OnceLock<Arc<Archive>>,
 }
 
 #[derive(Default)]
@@ -133,7 +137,7 @@ impl SegmentLog {
     }
 
     fn over(shared: Arc<Shared>, threads: Threads) -> SegmentLog {
-        SegmentLog(Arc::new(Inner { shared, threads: Mutex::new(threads) }))
+        SegmentLog(Arc::new(Inner { shared, threads: Mutex::new(threads), archive: OnceLock::new() }))
     }
 
     /// The groups with at least one record in the log.
@@ -328,28 +332,17 @@ impl SegmentLog {
 
     /// Reads the entries of a range that the log has, in order. Returns at least one if there is one, and stops after `max_bytes`
     /// of payload. They come from memory or from the file, with their CRC checked; a damaged entry gives [`LogError::Rot`].
+    /// Purged entries come from the archive, if one is attached.
     pub fn read(
         &self,
         group: GroupId,
         range: Range<u64>,
         max_bytes: usize,
     ) -> Result<Vec<LogRecord>, LogError> {
-        reading::read(&self.0.shared, group, range, max_bytes)
-    }
-
-    /// The point at an index, for an entry or the purge point. `None` also if rot has taken the term.
-    pub fn point(&self, group: GroupId, index: u64) -> Option<LogPoint> {
-        self.0.shared.lock().groups.get(&group).and_then(|log| log.point(index))
-    }
-
-    /// The total payload of the entries in a range, as far as the log holds them.
-    pub fn payload_bytes(&self, group: GroupId, range: Range<u64>) -> u64 {
-        reading::payload_bytes(&self.0.shared, group, range)
-    }
-
-    /// Whether the log holds this entry and it is durable, or has purged it.
-    pub fn is_durable(&self, group: GroupId, point: LogPoint) -> bool {
-        self.0.shared.lock().groups.get(&group).is_some_and(|log| log.is_durable(point))
+        match self.archive() {
+            Some(archive) => self.read_through(archive, group, range, max_bytes),
+            None => reading::read(&self.0.shared, group, range, max_bytes),
+        }
     }
 
     /// The log's counters.

@@ -23,7 +23,7 @@ const ROOMS: &[(&str, &[&str])] = &[
     ),
     ("rustls::", &["proto/src/tls*"]),
     ("rcgen::", &["proto/src/tls/issue*", "node/tests/node/security*"]),
-    ("aws_lc_rs::digest", &["proto/src/canonical/hash.rs"]),
+    ("aws_lc_rs::digest", &["storage/src/archive/types.rs", "proto/src/canonical/hash.rs"]),
     ("tape_sha256::", &["proto/src/canonical/lanes.rs"]),
     ("sled::", &["storage/src/index*"]),
     ("io_uring::", &["storage/src/disk/uring.rs"]),

@@ -1,17 +1,21 @@
 //! Reads the entries of a log that nobody has open: offline, and without changing anything.
 //!
-//! Invariant: the log holds what recovery would keep at the next start.
+//! Invariant: the log holds what recovery would keep at the next start; an archive is read only up to the log's own purge point.
 
 use std::collections::BTreeMap;
 use std::path::Path;
+use std::sync::Arc;
 
+use super::archived::{log_error, purge_points};
 use super::finding::Verdict;
 use super::group::{GroupLog, Slot};
 use super::options::LogOptions;
 use super::reading::read_closed;
 use super::recover::{self, RecoveryReport};
-use crate::disk::{Disk, open_read_only};
+use crate::archive::{self, Archive};
+use crate::disk::{Disk, DiskError, open_read_only};
 use crate::error::LogError;
+use crate::folder::DirFolder;
 use crate::types::{GroupId, GroupState, LogPoint, LogRecord};
 
 /// A log directory that is only read.
@@ -19,12 +23,44 @@ pub struct ClosedLog {
     disk: Box<dyn Disk>,
     groups: BTreeMap<GroupId, GroupLog>,
     report: RecoveryReport,
+    archive: Option<Arc<Archive>>,
 }
 
 impl ClosedLog {
-    /// Reads a log directory from its beginning to its end. `None` = no store has been made there.
+    /// Reads a log directory from its beginning to its end, and attaches the archive beside it. `None` = no store has been made there.
     pub fn read_dir(dir: &Path) -> Result<Option<ClosedLog>, LogError> {
-        Self::read_disk(open_read_only(dir)?)
+        let Some(mut log) = Self::read_disk(open_read_only(dir)?)? else { return Ok(None) };
+        let (data_dir, purged) = (dir.parent().unwrap_or(dir), purge_points(&log.groups));
+        if !purged.is_empty() || data_dir.join(archive::DIR).exists() {
+            let unreadable = |error: archive::ArchiveError| DiskError::Io {
+                operation: "read the archive of",
+                subject: data_dir.display().to_string(),
+                errno: None,
+                message: error.to_string(),
+            };
+            let archive = Archive::read_only(Arc::new(DirFolder::new(data_dir))).map_err(unreadable)?;
+            match archive.cover(&purged) {
+                // All of its units count as missing.
+                Ok(()) | Err(archive::ArchiveError::Missing) => log.attach(archive),
+                Err(error) => return Err(unreadable(error).into()),
+            }
+        }
+        Ok(Some(log))
+    }
+
+    /// Lets the log answer for purged entries from this archive, in place of any other.
+    pub fn attach(&mut self, archive: Arc<Archive>) {
+        self.archive = Some(archive);
+    }
+
+    /// The archive that is attached.
+    pub fn archive(&self) -> Option<&Arc<Archive>> {
+        self.archive.as_ref()
+    }
+
+    /// The archive, if an entry is to be read from it.
+    fn archive_of(&self, group: GroupId, index: u64) -> Option<&Arc<Archive>> {
+        self.archive().filter(|_| self.groups.get(&group).is_some_and(|log| log.has_purged(index)))
     }
 
     /// Reads the log on a disk that nobody writes to.
@@ -35,6 +71,7 @@ impl ClosedLog {
             report: walked.report(store),
             groups: walked.groups,
             disk,
+            archive: None,
         }))
     }
 
@@ -60,24 +97,37 @@ impl ClosedLog {
         self.groups.get(&group).map(GroupLog::state).unwrap_or_default()
     }
 
-    /// The tag of an entry, without reading it. `None` = it is lost, or the log does not hold it.
+    /// The tag of an entry, which is read only if it is archived. `None` = it is lost, or the log does not hold it.
     pub fn tag(&self, group: GroupId, index: u64) -> Option<u8> {
+        if self.archive_of(group, index).is_some() {
+            return self.read(group, index).ok()?.map(|record| record.tag);
+        }
         self.groups.get(&group)?.slot(index).filter(Slot::is_on_disk).map(|slot| slot.tag)
     }
 
-    /// The first and the last index of a group's entries. `None` = it has none.
+    /// The first and the last index of a group's entries, including archived ones. `None` = it has none.
     pub fn range(&self, group: GroupId) -> Option<(u64, u64)> {
         let (first, end) = self.groups.get(&group)?.range();
+        let first = if self.archive_of(group, 0).is_some() { 0 } else { first };
         (first < end).then(|| (first, end - 1))
     }
 
     /// The point at an index. `None` = the log does not hold it, or its term is not certain.
     pub fn point(&self, group: GroupId, index: u64) -> Option<LogPoint> {
-        self.groups.get(&group)?.point(index)
+        self.groups.get(&group)?.point(index).or_else(|| self.archive_of(group, index)?.point(group, index))
     }
 
     /// Reads one entry. `None` = it is lost, or the log does not hold it.
     pub fn read(&self, group: GroupId, index: u64) -> Result<Option<LogRecord>, LogError> {
+        if let Some(archive) = self.archive_of(group, index) {
+            return match archive
+                .read(group, index..index + 1, 0)
+                .map_err(|error| log_error(group, index, error))
+            {
+                Err(LogError::Rot { .. }) => Ok(None),
+                read => Ok(read?.pop()),
+            };
+        }
         self.groups.get(&group).map_or(Ok(None), |log| read_closed(&*self.disk, group, log, index))
     }
 }

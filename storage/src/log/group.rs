@@ -21,6 +21,9 @@ use bytes::Bytes;
 use crate::format::{CheckpointState, NO_TERM};
 use crate::types::{GroupId, GroupState, LogPoint, LogRecord};
 
+/// So many slots are not worth giving back, and can be searched without holding up appends.
+const KEPT_SLOTS: usize = 4096;
+
 /// The place of one entry. 20 bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Slot {
@@ -354,7 +357,24 @@ impl GroupLog {
             self.pop_recent_front();
         }
         self.purged = self.purged.max_by_index(Some(upto));
+        self.has_repairs &= !is_empty;
+        // With room to spare, so that a log of a steady length is not copied by every purge.
+        if self.slots.capacity() / 4 > self.slots.len().max(KEPT_SLOTS) {
+            self.slots.shrink_to(2 * self.slots.len().max(KEPT_SLOTS));
+        }
         released
+    }
+
+    pub(crate) fn has_purged(&self, index: u64) -> bool {
+        self.purged.is_some_and(|purged| index <= purged.index)
+    }
+
+    /// The oldest segment that the entries from this one on use; `u32::MAX` = none yet. `None` = the log does not hold the entry.
+    pub(crate) fn oldest_segment_from(&self, index: u64) -> Option<u32> {
+        // A repaired entry lies after later ones.
+        let slots =
+            self.slots.range(self.position(index)?..).take(if self.has_repairs { KEPT_SLOTS } else { 1 });
+        slots.map(|slot| if slot.place == Place::Memory { u32::MAX } else { slot.segment }).min()
     }
 
     /// The bytes of an entry, if they are in memory.

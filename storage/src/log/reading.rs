@@ -28,18 +28,46 @@ type Located = (u64, u64, u64, Slot);
 /// Reads of adjacent entries are merged up to this size.
 const MERGE_BYTES: usize = 1 << 20;
 
-/// See [`super::SegmentLog::read`].
+/// The result of a read that does not skip what is purged.
+pub(super) enum Unpurged {
+    Records(Vec<LogRecord>),
+    /// The range begins with a purged entry. This is the index after the purge point.
+    BeginsAt(u64),
+}
+
+/// See [`super::SegmentLog::read`]. Purged entries are skipped.
 pub(crate) fn read(
+    shared: &Shared,
+    group: GroupId,
+    mut range: Range<u64>,
+    max_bytes: usize,
+) -> Result<Vec<LogRecord>, LogError> {
+    loop {
+        match read_unpurged(shared, group, range.clone(), max_bytes)? {
+            Unpurged::Records(records) => return Ok(records),
+            Unpurged::BeginsAt(first) => range.start = first,
+        }
+    }
+}
+
+pub(super) fn read_unpurged(
     shared: &Shared,
     group: GroupId,
     range: Range<u64>,
     max_bytes: usize,
-) -> Result<Vec<LogRecord>, LogError> {
+) -> Result<Unpurged, LogError> {
     let mut tries = 0;
     loop {
-        let found = find(&shared.lock(), group, range.clone(), max_bytes)?;
+        let found = {
+            let state = shared.lock();
+            let purged = state.groups.get(&group).and_then(|log| log.purged);
+            if let Some(purged) = purged.filter(|purged| range.start <= purged.index) {
+                return Ok(Unpurged::BeginsAt(purged.index + 1));
+            }
+            find(&state, group, range.clone(), max_bytes)?
+        };
         match load(&*shared.disk, group, found) {
-            Ok(records) => return Ok(records),
+            Ok(records) => return Ok(Unpurged::Records(records)),
             Err(misread) => {
                 tries += 1;
                 if is_still_there(shared, group, &misread) || tries > 8 {

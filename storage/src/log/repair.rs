@@ -29,6 +29,7 @@ use super::reading;
 use super::shared::{QueuedEntry, State, Work};
 use crate::error::LogError;
 use crate::format::NO_TERM;
+use crate::mutants::Mutant;
 use crate::types::{GroupId, LogRecord};
 
 /// The answer to a peer that has lost an entry.
@@ -40,7 +41,7 @@ pub enum Held {
     Absent,
     /// It is damaged here too, or a lost record may have been this entry: this log cannot tell.
     Faulty,
-    /// It has been purged: the entry there was committed, and a snapshot contains its effect.
+    /// It has been purged, and no archive is attached: the entry there was committed, and a snapshot contains its effect.
     Purged,
 }
 
@@ -64,6 +65,27 @@ impl SegmentLog {
     /// What this log has at an index: the entry with the given term or, without a term, any entry. Also works for damaged groups:
     /// then it never returns [`Held::Absent`] for an entry that may have been lost.
     pub fn held(&self, group: GroupId, index: u64, term: Option<u64>) -> Result<Held, LogError> {
+        match (self.held_in_segments(group, index, term)?, self.archive()) {
+            (Held::Purged, Some(_)) => self.held_in_units(group, index, term),
+            (held, _) => Ok(held),
+        }
+    }
+
+    fn held_in_units(&self, group: GroupId, index: u64, term: Option<u64>) -> Result<Held, LogError> {
+        let is_other = |found: u64| term.is_some_and(|term| term != found);
+        if self.point(group, index).is_some_and(|point| is_other(point.term)) {
+            return Ok(Held::Absent);
+        }
+        match self.read(group, index..index + 1, 0).map(|mut records| records.pop()) {
+            Ok(Some(record)) if is_other(record.term) => Ok(Held::Absent),
+            Ok(Some(record)) => Ok(Held::Intact(record)),
+            Err(LogError::Rot { .. }) if Mutant::UnreadableUnitAbsent.is_planted() => Ok(Held::Absent),
+            Ok(None) | Err(LogError::Rot { .. }) => Ok(Held::Faulty),
+            Err(error) => Err(error),
+        }
+    }
+
+    fn held_in_segments(&self, group: GroupId, index: u64, term: Option<u64>) -> Result<Held, LogError> {
         let answer = classify(&self.0.shared.lock(), group, index, term);
         if let Some(answer) = answer {
             return Ok(answer);
