@@ -19,6 +19,7 @@
 //! | `fates` | how holds have ended |
 //! | `day_builder`, `day_file` | a frozen business date, computed from its entries and never by applying |
 //! | `keys`, `table`, `filter` | the known idempotency keys |
+//! | `tables`, `runs`, `conversion` | stored keys and marks: in tables; below level 2 in the index; on their way from there into tables |
 //! | `names`, `odd_names`, `lookalikes` | the names of an entry; the known ones that are not plain; a leader's check for names that look like others |
 //! | `policies` | the operators' settings for class `geo` |
 //! | `access` | the access table |
@@ -26,7 +27,7 @@
 //! | `regime` | whether appends wait for the remote site, and how much was acknowledged without it |
 //! | `marks` | find an entry by its sequence number |
 //! | `unplaced` | what balances were before entries that are not placed yet |
-//! | `tally` | compares what replicas have made of the log |
+//! | `tally`, `digest` | compare what replicas have made of the log |
 //! | `checkpoint`, `store`, `kept` | the state as the index stores it |
 //! | `turn` | when a replica writes a checkpoint |
 
@@ -39,9 +40,11 @@ mod catalog;
 mod checkpoint;
 mod clearing;
 mod command;
+mod conversion;
 mod day_builder;
 mod day_file;
 mod days;
+mod digest;
 mod fates;
 mod filter;
 mod hashing;
@@ -63,6 +66,7 @@ mod seals;
 mod settlements;
 mod store;
 mod table;
+mod tables;
 mod tally;
 #[cfg(test)]
 mod tests;
@@ -89,6 +93,7 @@ pub use command::{
     AppendView, Command, CommandView, Commands, Entries, PROPOSAL_VERSION, PreparedCommand, ProposalBuilder,
     ProposalHeader, ProposalView,
 };
+pub use conversion::{Converted, Portion};
 pub use day_builder::DayBuilder;
 pub use day_file::{BLOCK_ENTRIES, DayBlock, DayHeader, DayPage, DaySummary, Part, Term};
 pub use days::{Booking, PositionRow, Session, SessionRecord};
@@ -102,12 +107,14 @@ pub use regime::{Degraded, RegimeState, budget_spent, budget_too_small};
 pub use reversals::Undone;
 pub use seals::Seal;
 pub use store::{IndexFault, KeyIndex, LedgerError, Pair};
+pub use tables::{NewTable, TableSet, listed_table, listed_tables};
 pub use turn::CheckpointTurn;
 
 use append::Declined;
 use booking::Effects;
 use catalog::Catalog;
 pub use catalog::{Cluster, OpenedEpoch, Registered};
+use conversion::Conversion;
 use hashing::Unchained;
 use keys::Keys;
 use marks::{MarkReader, WHOLE_COMMAND};
@@ -215,6 +222,7 @@ pub struct Ledger {
     /// The accounts of all journals. Nothing ever frees one.
     accounts: usize,
     keys: Keys,
+    conversion: Conversion,
     odd_names: OddNames,
     catalog: Catalog,
     policies: Policies,
@@ -224,6 +232,8 @@ pub struct Ledger {
     checkpointed: Option<(u64, u64)>,
     /// The number of entries when the last checkpoint began.
     checkpointed_entries: u64,
+    /// The bytes of the proposals that were applied since then.
+    bytes_since_checkpoint: u64,
     /// Whether an error has left the state half-applied.
     failed: bool,
     /// Whether checkpoints store the fates of holds. It is this replica's own matter, like the next.
@@ -268,7 +278,8 @@ impl Ledger {
             journals: Vec::new(),
             by_name: BTreeMap::new(),
             accounts: 0,
-            keys: Keys::new(group, keys, 0),
+            keys: Keys::new(group, keys),
+            conversion: Conversion::default(),
             odd_names: OddNames::default(),
             catalog: Catalog::default(),
             policies: Policies::default(),
@@ -277,6 +288,7 @@ impl Ledger {
             checkpointing: false,
             checkpointed: None,
             checkpointed_entries: 0,
+            bytes_since_checkpoint: 0,
             failed: false,
             keeps_fates: AtomicBool::new(false),
             seals_applied: 0,
@@ -300,6 +312,7 @@ impl Ledger {
         self.failed = true;
         let outcomes = self.apply_proposal(index, payload)?;
         self.failed = false;
+        self.bytes_since_checkpoint += payload.len() as u64;
         self.passed(term, index);
         Ok(outcomes)
     }
@@ -309,9 +322,7 @@ impl Ledger {
     /// # Errors
     /// The index is not above the applied one.
     pub fn apply_other(&mut self, term: u64, index: u64) -> Result<(), LedgerError> {
-        if self.failed {
-            return Err(LedgerError::Failed);
-        }
+        self.ensure_whole()?;
         // Gaps are allowed, because a snapshot may end at one.
         if let Some((_, applied)) = self.applied.filter(|(_, applied)| *applied >= index) {
             return Err(LedgerError::NotNext { applied: Some(applied), got: index });
@@ -325,10 +336,14 @@ impl Ledger {
         self.applied = Some((term, index));
     }
 
+    /// Refuses to go on with a state that may be half-applied, or that lacks keys. Lookups ask, too: the node keeps serving after a lost table.
+    fn ensure_whole(&self) -> Result<(), LedgerError> {
+        self.keys.tables.ensure_whole()?;
+        if self.failed { Err(LedgerError::Failed) } else { Ok(()) }
+    }
+
     fn check_next(&self, index: u64) -> Result<(), LedgerError> {
-        if self.failed {
-            return Err(LedgerError::Failed);
-        }
+        self.ensure_whole()?;
         match self.applied {
             Some((_, applied)) if applied.checked_add(1) != Some(index) => {
                 Err(LedgerError::NotNext { applied: Some(applied), got: index })
@@ -664,6 +679,7 @@ impl Ledger {
     /// # Errors
     /// The index cannot be read.
     pub fn changed_at(&self, journal: &str, log_index: u64) -> Result<u64, LedgerError> {
+        self.ensure_whole()?;
         let Some(journal) = self.journal(journal).filter(|journal| journal.created_index <= log_index) else {
             return Ok(0);
         };
@@ -709,6 +725,7 @@ impl Ledger {
     /// # Errors
     /// The index cannot be read.
     pub fn locate(&self, journal: &str, seq: u64) -> Result<Option<Mark>, LedgerError> {
+        self.ensure_whole()?;
         self.journal(journal).map_or(Ok(None), |journal| self.marks_of(journal).locate(seq))
     }
 
@@ -717,6 +734,7 @@ impl Ledger {
     /// # Errors
     /// The index cannot be read.
     pub fn locate_key(&self, journal: &str, key: &str) -> Result<Option<u64>, LedgerError> {
+        self.ensure_whole()?;
         let Some(key) = self.journal(journal).and_then(|journal| self.keys.journal_key(journal.id, key))
         else {
             return Ok(None);
@@ -730,6 +748,7 @@ impl Ledger {
     /// # Errors
     /// The index cannot be read.
     pub fn head_at(&self, journal: &str, log_index: u64) -> Result<Option<Head>, LedgerError> {
+        self.ensure_whole()?;
         let Some(journal) = self.journal(journal).filter(|journal| journal.created_index <= log_index) else {
             return Ok(None);
         };
@@ -751,6 +770,7 @@ impl Ledger {
     /// # Errors
     /// The index cannot be read.
     pub fn session(&self, journal: &str, number: u32) -> Result<Option<SessionRecord>, LedgerError> {
+        self.ensure_whole()?;
         self.journal(journal).map_or(Ok(None), |journal| journal.session(number, self.keys.index()))
     }
 
@@ -759,11 +779,23 @@ impl Ledger {
     /// # Errors
     /// The index cannot be read.
     pub fn undone(&self, journal: &str, seq: u64) -> Result<Option<Undone>, LedgerError> {
+        self.ensure_whole()?;
         self.journal(journal).map_or(Ok(None), |journal| journal.undone(seq, self.keys.index()))
     }
 
     fn marks_of<'a>(&'a self, journal: &'a Journal) -> MarkReader<'a> {
-        journal.mark_reader(self.keys.index())
+        journal.mark_reader(&self.keys)
+    }
+
+    /// The tables that hold its older keys and marks.
+    #[must_use]
+    pub const fn tables(&self) -> &TableSet {
+        &self.keys.tables
+    }
+
+    /// The tables, for whoever merges them and loads their filters.
+    pub const fn tables_mut(&mut self) -> &mut TableSet {
+        &mut self.keys.tables
     }
 
     /// Whether entries count without the zones that the last takeover has given up.

@@ -15,12 +15,9 @@ use super::clearing::Pending;
 use super::command::AppendView;
 use super::days::Booking;
 use super::journal::Journal;
-use super::keys::{JournalKey, Keys};
+use super::keys::{JournalKey, Keys, READ_AHEAD};
 use super::runs::{CONTENT_BYTES, KeyRecord};
 use super::store::LedgerError;
-
-/// The keys and balances of so many entries are fetched before the first of them is applied. They stay in the processor's first cache meanwhile.
-const READ_AHEAD: usize = 32;
 
 /// Only a mutant uses it.
 const DAY_US: i64 = 86_400_000_000;
@@ -192,7 +189,7 @@ impl<'a, 'p> Attempt<'a, 'p> {
                 let key = self.keys.journal_key(self.journal.id, entry.view.key());
                 keys.push(key.ok_or(LedgerError::Corrupt("a key is longer than keys can be"))?);
             }
-            keys.iter().for_each(|key| self.keys.prefetch(key));
+            self.keys.prefetch(&keys);
             if ahead.len() > 1 {
                 self.journal.balances.prefetch(ahead.iter().map(|entry| &entry.view));
             }
@@ -344,7 +341,7 @@ impl<'a, 'p> Attempt<'a, 'p> {
         let is_late = self.journal.days.late_date() == Some(entry.business_date());
         // The target has a mark: a leader has a witness only of what an earlier proposal has added.
         let booking = if is_late && entry.kind() == Kind::Reversal {
-            self.journal.mark_reader(index).booking_of(seq)?
+            self.journal.mark_reader(self.keys).booking_of(seq)?
         } else {
             None
         };

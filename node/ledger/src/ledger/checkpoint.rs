@@ -11,7 +11,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use tercet_proto::canonical::{BusinessDate, CanonicalError, Hash, Reader, Sha256};
+use tercet_proto::canonical::{BusinessDate, CanonicalError, Reader};
+use tercet_storage::table::TableError;
 
 use super::Ledger;
 use super::balances::{Line, Terms, Totals, split};
@@ -20,20 +21,17 @@ use super::days::SessionRecord;
 use super::holds::Hold;
 use super::journal::Journal;
 use super::kept::{Kept, Stored, Taken};
-use super::keys::{Frozen, Keys};
+use super::keys::Frozen;
 use super::marks::Mark;
 use super::policies::Policies;
 use super::regime::{RegimeState, put_text, read_text};
 use super::store::{self, KeyIndex, LedgerError, Pair, VALUE_VERSION};
 use super::store::{
-    TAG_ACCOUNT, TAG_BALANCE, TAG_FATE, TAG_HOLD, TAG_JOURNAL, TAG_KEY, TAG_MARK, TAG_META, TAG_NET,
-    TAG_OPTIONS, TAG_POLICIES, TAG_REGIME, TAG_REVERSAL, TAG_SEAL, TAG_SESSION, TAG_SETTLEMENT, TAG_UNPLACED,
+    TAG_ACCOUNT, TAG_BALANCE, TAG_FATE, TAG_HOLD, TAG_JOURNAL, TAG_MARK, TAG_META, TAG_NET, TAG_OPTIONS,
+    TAG_POLICIES, TAG_REGIME, TAG_REVERSAL, TAG_SEAL, TAG_SESSION, TAG_SETTLEMENT, TAG_UNPLACED,
 };
 use super::tally::Tally;
 use super::turn::CheckpointTurn;
-
-/// Upper limit for the number of keys that a checkpoint states. The filter grows if there are more.
-const EXPECTED_KEYS_MAX: usize = 1 << 22;
 
 /// How many balances, accounts or holds a checkpoint takes at once, in about a millisecond.
 const ROWS_AT_ONCE: usize = 2_048;
@@ -41,8 +39,8 @@ const ROWS_AT_ONCE: usize = 2_048;
 /// Loads a pair of a journal: the part of its key behind the journal's id, and its value.
 type Load<'l> = dyn FnMut(&mut Journal, &[u8], &[u8]) -> Result<(), LedgerError> + 'l;
 
-/// The content of one checkpoint. Making it is cheap. [`Ledger::fill_checkpoint`] and then [`Checkpoint::to_writes`] do the work, so call them in
-/// the background.
+/// The content of one checkpoint. Making it is cheap. [`Ledger::fill_checkpoint`], [`Checkpoint::write_table`] and then
+/// [`Checkpoint::to_writes`] do the work, so call them in the background.
 pub struct Checkpoint {
     /// (term, index) of the last log entry in it.
     pub applied: (u64, u64),
@@ -59,13 +57,24 @@ pub struct Checkpoint {
 }
 
 impl Checkpoint {
+    /// Writes its keys and marks as a durable table, if its index has [tables](KeyIndex::tables) that may be written. Once that has succeeded, a
+    /// further call does nothing.
+    ///
+    /// # Errors
+    /// The table cannot be written. Nothing is lost: call it again.
+    pub fn write_table(&self) -> Result<(), TableError> {
+        let marks = self.marks.iter();
+        self.keys
+            .write_table(marks.flat_map(|(journal, marks)| marks.iter().map(|mark| mark.to_row(*journal))))
+    }
+
     /// The index writes, sorted by key. Commit them together.
     #[must_use]
     pub fn to_writes(&self) -> Vec<(Vec<u8>, Option<Vec<u8>>)> {
         assert!(self.unfilled.is_empty(), "a checkpoint is written before it is filled");
         let mut writes = self.writes.clone();
-        writes.extend(self.keys.encode(self.group).into_iter().map(|(key, block)| (key, Some(block))));
-        for (journal, marks) in &self.marks {
+        writes.extend(self.keys.to_writes(self.group));
+        for (journal, marks) in self.marks.iter().filter(|_| !self.keys.is_table()) {
             for mark in marks.iter() {
                 let (key, value) = mark_pair(self.group, *journal, mark);
                 writes.push((key, Some(value)));
@@ -95,14 +104,22 @@ impl Ledger {
     /// [`Ledger::finish_checkpoint`]. No other checkpoint contains these changes: the next one has only later ones.
     pub fn begin_checkpoint(&mut self) -> Option<Checkpoint> {
         let applied = self.applied?;
-        if self.checkpointing || self.failed || self.checkpointed == self.applied {
+        let writes_tables = self.keys.writes_tables();
+        let has_changes = self.checkpointed != self.applied || writes_tables && !self.keys.is_seed_stored;
+        if self.checkpointing || self.ensure_whole().is_err() || !has_changes {
             return None;
         }
+        let meta = self.encode_meta(applied);
+        let name = [[TAG_META].as_slice(), &meta, &self.checkpointed_entries.to_le_bytes()].concat();
         self.checkpointing = true;
         self.checkpointed = self.applied;
         self.checkpointed_entries = self.entry_count();
+        self.bytes_since_checkpoint = 0;
         let mut pairs = self.catalog.take_changed();
-        pairs.push((store::prefix(self.group, TAG_META), self.encode_meta(applied)));
+        pairs.push((store::prefix(self.group, TAG_META), meta));
+        if writes_tables {
+            pairs.extend(self.odd_names.take_rows(self.group));
+        }
         if let Some(policies) = self.policies.take_changed() {
             pairs.push((store::prefix(self.group, TAG_POLICIES), policies));
         }
@@ -137,7 +154,7 @@ impl Ledger {
             );
             sessions.extend(journal.days.closed.freeze().map(|frozen| (journal.id, frozen)));
         }
-        let (group, keys) = (self.group, self.keys.freeze());
+        let (group, keys) = (self.group, self.keys.freeze(&name));
         Some(Checkpoint { applied, group, writes, keys, marks, numbered, sessions, unfilled })
     }
 
@@ -180,7 +197,23 @@ impl Ledger {
     pub fn is_checkpoint_due(&self, turn: CheckpointTurn) -> bool {
         // This is asked after each proposal, and counting all entries would visit every journal.
         let waiting = self.entries_since_checkpoint();
-        !self.checkpointing && turn.is_due(self.checkpointed_entries.saturating_add(waiting), waiting)
+        let entries = self.checkpointed_entries.saturating_add(waiting);
+        match self.keys.tables.files().filter(|_| self.keys.writes_tables()) {
+            _ if self.checkpointing => false,
+            None => turn.is_due(entries, waiting),
+            Some(files) => {
+                turn.is_table_due(entries, waiting)
+                    || turn.is_due_by_bytes(self.bytes_since_checkpoint, files.options().checkpoint_bytes)
+                    // The conversion begins with a checkpoint.
+                    || !self.keys.is_seed_stored && self.is_converting()
+            }
+        }
+    }
+
+    /// (term, index) of the last log entry in the newest checkpoint that has begun.
+    #[must_use]
+    pub const fn checkpointed(&self) -> Option<(u64, u64)> {
+        self.checkpointed
     }
 
     /// The number of entries that the next checkpoint would contain.
@@ -189,7 +222,7 @@ impl Ledger {
         self.keys.hot_len() as u64
     }
 
-    fn encode_meta(&self, (term, index): (u64, u64)) -> Vec<u8> {
+    pub(super) fn encode_meta(&self, (term, index): (u64, u64)) -> Vec<u8> {
         let mut value = vec![VALUE_VERSION];
         value.extend_from_slice(&term.to_le_bytes());
         value.extend_from_slice(&index.to_le_bytes());
@@ -208,7 +241,8 @@ impl Ledger {
         meta.first().copied().filter(|version| *version > VALUE_VERSION)
     }
 
-    /// Restores the state of the last checkpoint in `keys`, or that of an empty log if there is none.
+    /// Restores the state of the last checkpoint in `keys`, or that of an empty log if there is none. It reads no key that is in a table. If a
+    /// table is missing or bad, the state is restored all the same, and its [tables](Ledger::tables) are lost.
     ///
     /// # Errors
     /// The index cannot be read, or was not written by a checkpoint: rebuild it from the log.
@@ -247,11 +281,10 @@ impl Ledger {
         ledger.restore_journals(keys.as_ref())?;
         ledger.accounts = ledger.journals.iter().map(Journal::account_count).sum();
         ledger.checkpointed_entries = ledger.entry_count();
-        let expected =
-            usize::try_from(ledger.checkpointed_entries).unwrap_or(usize::MAX).min(EXPECTED_KEYS_MAX);
-        ledger.keys = Keys::new(group, keys, expected + expected / 2);
         ledger.journals.iter().for_each(|journal| ledger.odd_names.note_accounts(journal));
-        ledger.keys.load(&mut |journal, key| ledger.odd_names.note_key(journal, key))?;
+        let entries = ledger.checkpointed_entries;
+        ledger.keys.restore(entries, &mut |journal, key| ledger.odd_names.note_key(journal, key))?;
+        ledger.odd_names.load_rows(group, keys.as_ref())?;
         Ok(ledger)
     }
 
@@ -323,60 +356,6 @@ impl Ledger {
             load(journal, rest, value)
         })
     }
-
-    /// A hash over the whole logical state. It is equal on every replica that has applied the same log. Reads all keys and marks,
-    /// so it is for tests and checks, not for the append path.
-    ///
-    /// # Errors
-    /// The index cannot be read.
-    pub fn digest(&self) -> Result<Hash, LedgerError> {
-        let group = self.group;
-        let mut pairs: BTreeMap<Vec<u8>, Vec<u8>> = self.catalog.pairs(group).collect();
-        pairs.insert(store::prefix(group, TAG_REGIME), self.regime.encode());
-        pairs.insert(store::prefix(group, TAG_POLICIES), self.policies.encode());
-        if let Some(applied) = self.applied {
-            pairs.insert(store::prefix(group, TAG_META), self.encode_meta(applied));
-        }
-        for journal in &self.journals {
-            pairs.extend(journal_pairs(group, journal));
-            pairs.extend(
-                journal.balances.iter().map(|(key, totals)| balance_pair(group, journal.id, key, totals)),
-            );
-            let accounts = journal.accounts.values();
-            pairs.extend(accounts.map(|(name, value)| (journal.key(TAG_ACCOUNT, name.as_bytes()), value)));
-            pairs.extend(journal.holds.after(0).map(|(seq, hold)| hold_pair(journal, seq, hold)));
-            pairs.extend(journal.balances.nets().map(|(key, net)| (journal.key(TAG_NET, &key), net)));
-        }
-        // What is in memory is newer.
-        for tag in [TAG_MARK, TAG_REVERSAL, TAG_SESSION, TAG_SETTLEMENT, TAG_SEAL] {
-            self.keys.index().scan_prefix(&store::prefix(group, tag), &mut |key, value| {
-                pairs.insert(key.to_vec(), value.to_vec());
-                true
-            })?;
-        }
-        for journal in &self.journals {
-            pairs.extend(journal.marks.in_memory().map(|mark| mark_pair(group, journal.id, mark)));
-            pairs.extend(numbered_pairs(journal, TAG_REVERSAL, &journal.reversals));
-            pairs.extend(numbered_pairs(journal, TAG_SETTLEMENT, &journal.settlements));
-            pairs.extend(numbered_pairs(journal, TAG_SEAL, &journal.seals));
-            let closed = journal.days.closed.in_memory().map(|(_, record)| record.clone());
-            pairs.extend(
-                closed.chain(open_sessions(journal)).map(|record| session_pair(group, journal.id, &record)),
-            );
-        }
-        self.keys.for_each(&mut |key, record| {
-            let key = [store::prefix(group, TAG_KEY).as_slice(), key].concat();
-            pairs.insert(key, record.to_bytes());
-        })?;
-        let mut hasher = Sha256::default();
-        for (key, value) in &pairs {
-            hasher.update((key.len() as u64).to_le_bytes());
-            hasher.update(key);
-            hasher.update((value.len() as u64).to_le_bytes());
-            hasher.update(value);
-        }
-        Ok(hasher.finalize())
-    }
 }
 
 /// Takes the next portion of a journal's balances, accounts or holds. False: there is none.
@@ -414,23 +393,14 @@ fn take_changed(journal: &mut Journal, writes: &mut Vec<(Vec<u8>, Option<Vec<u8>
     }
 }
 
-/// The values in memory of one part of a journal.
-fn numbered_pairs<'j, V: Stored>(
-    journal: &'j Journal,
-    tag: u8,
-    part: &'j Kept<V>,
-) -> impl Iterator<Item = Pair> + 'j {
-    part.in_memory().map(move |(number, value)| (journal.key(tag, &number.to_be_bytes()), value.encode()))
-}
-
 /// The open session and the late one.
-fn open_sessions(journal: &Journal) -> impl Iterator<Item = SessionRecord> {
+pub(super) fn open_sessions(journal: &Journal) -> impl Iterator<Item = SessionRecord> {
     let (open, late) = journal.days.open_numbers().map_or((None, None), |(open, late)| (Some(open), late));
     let names = journal.names();
     open.into_iter().chain(late).filter_map(move |number| journal.days.open_record(number, &names))
 }
 
-fn session_pair(group: u32, journal: u32, record: &SessionRecord) -> Pair {
+pub(super) fn session_pair(group: u32, journal: u32, record: &SessionRecord) -> Pair {
     (store::journal_key(group, TAG_SESSION, journal, &record.session.number.to_be_bytes()), record.encode())
 }
 
@@ -459,7 +429,7 @@ fn terms_of(journal: &Journal, balance: &[u8]) -> Option<Terms> {
 }
 
 /// Key text16, expiry date u32 (0: none), postings u8 count, each: debit u8, left u64, account text8, currency 3.
-fn hold_pair(journal: &Journal, seq: u64, hold: &Hold) -> Pair {
+pub(super) fn hold_pair(journal: &Journal, seq: u64, hold: &Hold) -> Pair {
     let mut value = Vec::with_capacity(96);
     put_text(&mut value, &hold.key);
     value.extend_from_slice(&hold.expires_on.map_or(0, BusinessDate::number).to_le_bytes());
@@ -503,17 +473,17 @@ fn load_hold(journal: &mut Journal, seq: u64, value: &[u8]) -> Result<(), Ledger
 }
 
 /// A journal's own record, and its options.
-fn journal_pairs(group: u32, journal: &Journal) -> impl Iterator<Item = Pair> {
+pub(super) fn journal_pairs(group: u32, journal: &Journal) -> impl Iterator<Item = Pair> {
     let key = |tag| store::journal_key(group, tag, journal.id, &[]);
     let options = journal.options.encode().map(|value| (key(TAG_OPTIONS), value));
     std::iter::once((key(TAG_JOURNAL), journal.encode())).chain(options)
 }
 
-fn balance_pair(group: u32, journal: u32, balance: &[u8], totals: Totals) -> Pair {
+pub(super) fn balance_pair(group: u32, journal: u32, balance: &[u8], totals: Totals) -> Pair {
     let value = [totals.debits.to_le_bytes(), totals.credits.to_le_bytes()].concat();
     (store::journal_key(group, TAG_BALANCE, journal, balance), value)
 }
 
-fn mark_pair(group: u32, journal: u32, mark: &Mark) -> Pair {
+pub(super) fn mark_pair(group: u32, journal: u32, mark: &Mark) -> Pair {
     (store::journal_key(group, TAG_MARK, journal, &mark.first_seq.to_be_bytes()), mark.encode())
 }

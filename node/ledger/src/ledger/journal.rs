@@ -17,12 +17,13 @@ use super::days::{Days, Names, SessionRecord};
 use super::fates::Fate;
 use super::holds::Holds;
 use super::kept::{Kept, Stored};
+use super::keys::Keys;
 use super::marks::{MarkReader, Marks};
 use super::options::Options;
 use super::reversals::Undone;
 use super::seals::Seal;
 use super::settlements::Stages;
-use super::store::{self, KeyIndex, LedgerError, TAG_MARK, TAG_REVERSAL, TAG_SESSION, VALUE_VERSION};
+use super::store::{self, KeyIndex, LedgerError, TAG_REVERSAL, TAG_SESSION, VALUE_VERSION};
 use crate::placement::Class;
 
 /// How many journals a reader of all may look at in one go. Applying entries waits meanwhile.
@@ -316,9 +317,8 @@ impl Journal {
     }
 
     /// Reads where its entries are.
-    pub(super) fn mark_reader<'a>(&'a self, index: &'a dyn KeyIndex) -> MarkReader<'a> {
-        let prefix = self.key(TAG_MARK, &[]);
-        MarkReader { marks: &self.marks, index, prefix, head_seq: self.head.seq }
+    pub(super) fn mark_reader<'a>(&'a self, keys: &'a Keys) -> MarkReader<'a> {
+        MarkReader { marks: &self.marks, keys, journal: self.id, head_seq: self.head.seq }
     }
 
     /// A session with its positions. 0: the open one. None: the journal has no such session.

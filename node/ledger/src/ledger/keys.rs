@@ -1,24 +1,34 @@
-//! The keys that a group knows (G3). They make appends exactly-once for the journal's whole life, without reading the index for new
-//! keys.
+//! The keys that a group knows (G3). They make appends exactly-once for the journal's whole life.
 //!
-//! A key is in one of three places: the hot table (since the last checkpoint), the frozen table (while a checkpoint writes it), or
-//! a run of the index (older, `runs.rs`). The filter contains every key of all three. A key that the filter denies is new.
+//! A key is hot (since the last checkpoint), frozen (while a checkpoint writes it), or stored: in a table (`tables.rs`), or below level 2 in a run of
+//! the index (`runs.rs`). It is hashed once, with the group's secret seed, for all of these places.
 //!
-//! Invariants: a key is in the filter before it leaves the hot table; a lookup answers from the newest place that has the key;
-//! outcomes never depend on the hash seed or on the filter's false positives, which only cost a lookup.
+//! Invariants: a key is in exactly one place that lookups use; the filter in front of the runs has all their keys, and while checkpoints write runs,
+//! the frozen keys, too; outcomes never depend on the seed or on a filter's false positives, which only cost a lookup.
 
-use std::sync::{Arc, OnceLock};
+use std::hash::{BuildHasher, RandomState};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+
+use tercet_storage::index::SortedChanges;
+use tercet_storage::table::{KeyHash, MarkRow, Row, Seed, TableError};
 
 use super::filter::GrowingFilter;
 use super::runs::{self, KeyRecord, Range, Run, Runs};
-use super::store::{KeyIndex, LedgerError, Pair};
-use super::table::{ByteTable, Seed};
+use super::store::{self, KeyIndex, LedgerError, TAG_TABLE};
+use super::table::ByteTable;
+use super::tables::{NewTable, Planned, TableSet, listed_tables, listing};
 
-/// A key of a journal in the form that tables and the index use: journal id (big-endian), key.
+/// The keys of so many entries are fetched before the first of them is applied. They stay in the processor's first cache meanwhile.
+pub(super) const READ_AHEAD: usize = 32;
+
+/// Upper limit for the number of keys that the filter in front of the runs is made for. It grows if there are more.
+const EXPECTED_KEYS_MAX: usize = 1 << 22;
+
+/// A key of a journal in the form that the hot table and runs use: journal id (big-endian), key.
 pub(super) struct JournalKey {
     bytes: [u8; Self::MAX_BYTES],
     len: usize,
-    hash: u64,
+    hash: KeyHash,
 }
 
 impl JournalKey {
@@ -29,41 +39,113 @@ impl JournalKey {
     }
 }
 
-/// The keys of a group.
-pub(super) struct Keys {
-    group: u32,
-    index: Arc<dyn KeyIndex>,
-    seed: Seed,
-    hot: ByteTable<KeyRecord>,
-    frozen: Option<Arc<Frozen>>,
-    runs: Runs,
+/// The half of a hash that the hot table and the runs' filters use.
+#[expect(clippy::cast_possible_truncation, reason = "the lower half")]
+const fn lower(hash: KeyHash) -> u64 {
+    hash.0 as u64
+}
+
+/// What the hot table has of a key besides its text and the lower half of its hash.
+#[derive(Clone, Copy)]
+struct Hot {
+    upper: u64,
+    record: KeyRecord,
+}
+
+/// Where a group's checkpoints put keys and marks. It passes through these in their order, and skips the second if it has stored nothing.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Stage {
+    /// Into the index.
+    Runs,
+    /// Into tables. Older ones are still in the index (`conversion.rs`).
+    Converting,
+    /// Into tables, which have all of them.
+    Tables,
+}
+
+/// The keys in the index.
+pub(super) struct InIndex {
+    pub(super) runs: Runs,
     filter: GrowingFilter,
 }
 
-/// The keys that a checkpoint writes as one run.
+/// The keys of a group.
+pub(super) struct Keys {
+    pub(super) group: u32,
+    pub(super) index: Arc<dyn KeyIndex>,
+    pub(super) seed: Seed,
+    pub(super) stage: Stage,
+    /// Whether the index has the seed. No table is listed without it.
+    pub(super) is_seed_stored: bool,
+    hot: ByteTable<Hot>,
+    frozen: Option<Arc<Frozen>>,
+    pub(super) in_index: Option<InIndex>,
+    pub(super) tables: TableSet,
+}
+
+/// The keys that a checkpoint writes.
 pub(super) struct Frozen {
-    number: u64,
-    table: ByteTable<KeyRecord>,
-    /// Set by the thread that writes the checkpoint, in parallel with appends.
-    run: OnceLock<Arc<Run>>,
+    table: ByteTable<Hot>,
+    target: Target,
+}
+
+/// What becomes of frozen keys. The thread that writes the checkpoint fills it in, in parallel with appends.
+enum Target {
+    Run { number: u64, run: OnceLock<Arc<Run>> },
+    Table { planned: Planned, seed_row: Option<(Vec<u8>, Option<Vec<u8>>)>, written: Box<Mutex<Written>> },
+}
+
+#[derive(Default)]
+struct Written {
+    is_done: bool,
+    table: Option<NewTable>,
+}
+
+fn lock(written: &Mutex<Written>) -> MutexGuard<'_, Written> {
+    written.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Frozen {
-    /// The number of keys.
-    pub(super) fn len(&self) -> usize {
-        self.table.len()
+    /// Whether they go into a table, and the checkpoint's marks with them.
+    pub(super) const fn is_table(&self) -> bool {
+        matches!(self.target, Target::Table { .. })
     }
 
-    /// The index pairs of the run, ascending.
-    pub(super) fn encode(&self, group: u32) -> Vec<Pair> {
-        let order = self.table.order();
-        self.run.get_or_init(|| self.describe(&order));
-        runs::encode(group, self.number, order.iter().map(|at| (self.table.key(*at), self.table.value(*at))))
+    /// Writes their table, unless they have none or that is done.
+    pub(super) fn write_table(&self, marks: impl Iterator<Item = MarkRow>) -> Result<(), TableError> {
+        let Target::Table { planned, written, .. } = &self.target else { return Ok(()) };
+        let mut written = lock(written);
+        if !written.is_done {
+            let row = |(lower, (_, hot)): (u64, (_, &Hot))| Row {
+                hash: KeyHash(u128::from(hot.upper) << u64::BITS | u128::from(lower)),
+                record: hot.record.to_bytes(),
+            };
+            let rows: Vec<Row> = self.table.hashes_from(0).zip(self.table.iter()).map(row).collect();
+            *written = Written { table: planned.write(&rows, &marks.collect::<Vec<_>>())?, is_done: true };
+        }
+        Ok(())
     }
 
-    /// The run's range and filter, which can be used without reading the run.
-    fn known(&self) -> &Arc<Run> {
-        self.run.get_or_init(|| self.describe(&self.table.order()))
+    /// What the index gets of them: the run, or the row that lists the table.
+    pub(super) fn to_writes(&self, group: u32) -> SortedChanges {
+        match &self.target {
+            Target::Run { number, run } => {
+                let order = self.table.order();
+                run.get_or_init(|| self.describe(&order));
+                let records = order.iter().map(|at| (self.table.key(*at), &self.table.value(*at).record));
+                let blocks = runs::encode(group, *number, records);
+                blocks.into_iter().map(|(key, block)| (key, Some(block))).collect()
+            }
+            Target::Table { seed_row, written, .. } => {
+                let written = lock(written);
+                assert!(
+                    written.is_done,
+                    "group {group}: a checkpoint is committed before its table is written"
+                );
+                let listed = written.table.iter().map(|new| listing(group, new.table.info()));
+                seed_row.iter().cloned().chain(listed).collect()
+            }
+        }
     }
 
     fn describe(&self, order: &[usize]) -> Arc<Run> {
@@ -73,59 +155,135 @@ impl Frozen {
     }
 }
 
+/// A seed for a ledger whose index has no tables. It is never stored.
+fn passing_seed() -> Seed {
+    let random = RandomState::new();
+    Seed((u128::from(random.hash_one(0_u8)) << u64::BITS | u128::from(random.hash_one(1_u8))).to_le_bytes())
+}
+
 impl Keys {
-    pub(super) fn new(group: u32, index: Arc<dyn KeyIndex>, expected_keys: usize) -> Self {
+    pub(super) fn new(group: u32, index: Arc<dyn KeyIndex>) -> Self {
+        let files = index.tables();
         Self {
             group,
             index,
-            seed: Seed::default(),
+            seed: files.as_ref().map_or_else(passing_seed, |files| files.new_seed()),
+            stage: Stage::Runs,
+            is_seed_stored: false,
             hot: ByteTable::default(),
             frozen: None,
-            runs: Runs::default(),
-            filter: GrowingFilter::new(expected_keys),
+            in_index: None,
+            tables: TableSet::new(group, files),
         }
+    }
+
+    /// Opens the tables of a checkpoint with so many entries, and reads the runs that are left. `each` sees the keys of a group that has only runs,
+    /// with their journals' ids, oldest run first.
+    pub(super) fn restore(
+        &mut self,
+        entries: u64,
+        each: &mut dyn FnMut(u32, &str),
+    ) -> Result<(), LedgerError> {
+        let listed = listed_tables(self.group, self.index())?;
+        if let Some(value) = self.index.get(&store::prefix(self.group, TAG_TABLE))? {
+            let read = store::read_all(&value, "seed", |reader| Ok((reader.u8("")?, reader.array("")?)))?;
+            (self.stage, self.seed) = match read {
+                (1, seed) => (Stage::Converting, Seed(seed)),
+                (2, seed) => (Stage::Tables, Seed(seed)),
+                _ => return Err(LedgerError::Corrupt("seed")),
+            };
+            self.is_seed_stored = true;
+            self.tables.open(&listed)?;
+        } else if !listed.is_empty() {
+            return Err(LedgerError::Corrupt("the seed of the tables is missing"));
+        }
+        if self.stage == Stage::Tables || self.tables.lost().is_some() {
+            return Ok(());
+        }
+        let expected = usize::try_from(entries).unwrap_or(usize::MAX).min(EXPECTED_KEYS_MAX);
+        let mut filter = GrowingFilter::new(expected + expected / 2);
+        let runs = Runs::restore(self.group, self.index(), &mut |key| {
+            let (journal, key) = runs::split(key);
+            let hash = lower(self.seed.hash(journal, key));
+            filter.insert(hash);
+            if self.stage == Stage::Runs
+                && let Ok(key) = str::from_utf8(key)
+            {
+                each(journal, key);
+            }
+            hash
+        })?;
+        self.in_index = (runs.count() > 0).then_some(InIndex { runs, filter });
+        Ok(())
+    }
+
+    /// The row of the index that has the seed: 1 while older keys or marks are in the index, otherwise 2; then the seed.
+    pub(super) fn seed_row(&self, stage: Stage) -> (Vec<u8>, Option<Vec<u8>>) {
+        let stage = if stage == Stage::Tables { 2 } else { 1 };
+        (store::prefix(self.group, TAG_TABLE), Some([[stage].as_slice(), &self.seed.0].concat()))
     }
 
     pub(super) fn index(&self) -> &dyn KeyIndex {
         self.index.as_ref()
     }
 
-    /// Converts a key for the tables. None for a key that is longer than any stored one.
+    /// Whether the next checkpoint writes a table.
+    pub(super) fn writes_tables(&self) -> bool {
+        self.stage != Stage::Runs || self.tables.files().is_some_and(|files| files.is_writing())
+    }
+
+    /// The number of runs.
+    pub(super) fn run_count(&self) -> u64 {
+        self.in_index.as_ref().map_or(0, |old| old.runs.count())
+    }
+
+    /// Converts a key for lookups. None for a key that is longer than any stored one.
     pub(super) fn journal_key(&self, journal: u32, key: &str) -> Option<JournalKey> {
         let len = 4 + key.len();
         let mut bytes = [0; JournalKey::MAX_BYTES];
         bytes[..4].copy_from_slice(&journal.to_be_bytes());
         bytes.get_mut(4..len)?.copy_from_slice(key.as_bytes());
-        let hash = self.seed.hash(key.as_bytes(), &journal.to_be_bytes());
-        Some(JournalKey { bytes, len, hash })
+        Some(JournalKey { bytes, len, hash: self.seed.hash(journal, key.as_bytes()) })
     }
 
-    /// Prepares the look-up of a key. Table and filter are far larger than the processor's cache. If many keys are prepared in a row, the
-    /// processor waits for the memory of all of them at once.
-    pub(super) fn prefetch(&self, key: &JournalKey) {
-        self.hot.prefetch(key.hash);
-        self.filter.prefetch(key.hash);
+    /// Prepares the look-up of up to [`READ_AHEAD`] keys. Tables and filters are far larger than the processor's cache. So the processor waits for
+    /// the memory of all of them at once.
+    pub(super) fn prefetch(&self, keys: &[JournalKey]) {
+        let mut hashes = [KeyHash(0); READ_AHEAD];
+        for (hash, key) in hashes.iter_mut().zip(keys) {
+            *hash = key.hash;
+            self.hot.prefetch(lower(key.hash));
+            self.in_index.iter().for_each(|old| old.filter.prefetch(lower(key.hash)));
+            self.frozen.iter().for_each(|frozen| frozen.table.prefetch(lower(key.hash)));
+        }
+        self.tables.prefetch(&hashes[..keys.len().min(READ_AHEAD)]);
     }
 
     /// Looks up the record of a key.
     pub(super) fn find(&self, key: &JournalKey) -> Result<Option<KeyRecord>, LedgerError> {
-        if let Some(number) = self.hot.find(key.hash, key.as_bytes()) {
-            return Ok(Some(*self.hot.value(number)));
+        let (hash, bytes) = (lower(key.hash), key.as_bytes());
+        if let Some(number) = self.hot.find(hash, bytes) {
+            return Ok(Some(self.hot.value(number).record));
         }
-        if !self.filter.may_contain(key.hash) {
+        let old = self.in_index.as_ref().filter(|old| old.filter.may_contain(hash));
+        if self.stage == Stage::Runs && old.is_none() {
             return Ok(None);
         }
         if let Some(frozen) = &self.frozen
-            && let Some(number) = frozen.table.find(key.hash, key.as_bytes())
+            && let Some(number) = frozen.table.find(hash, bytes)
         {
-            return Ok(Some(*frozen.table.value(number)));
+            return Ok(Some(frozen.table.value(number).record));
         }
-        self.runs.find(self.group, self.index.as_ref(), (key.hash, key.as_bytes()))
+        match (self.tables.find(key.hash)?, old) {
+            (None, Some(old)) => old.runs.find(self.group, self.index(), (hash, bytes)),
+            (found, _) => Ok(found),
+        }
     }
 
     /// Inserts a new key provisionally: [`Keys::keep`] or [`Keys::forget`] must follow.
     pub(super) fn insert(&mut self, key: &JournalKey, record: KeyRecord) {
-        self.hot.insert(key.hash, key.as_bytes(), record);
+        let upper = lower(KeyHash(key.hash.0 >> u64::BITS));
+        self.hot.insert(lower(key.hash), key.as_bytes(), Hot { upper, record });
     }
 
     /// The current position in the hot table, for [`Keys::keep`] and [`Keys::forget`].
@@ -135,8 +293,10 @@ impl Keys {
 
     /// Confirms the keys that were inserted since `mark`.
     pub(super) fn keep(&mut self, mark: usize) {
-        for hash in self.hot.hashes_from(mark) {
-            self.filter.insert(hash);
+        if self.stage == Stage::Runs {
+            let first = || InIndex { runs: Runs::default(), filter: GrowingFilter::new(0) };
+            let filter = &mut self.in_index.get_or_insert_with(first).filter;
+            self.hot.hashes_from(mark).for_each(|hash| filter.insert(hash));
         }
     }
 
@@ -150,56 +310,57 @@ impl Keys {
         self.hot.len()
     }
 
-    /// Passes the hot keys to a checkpoint. Lookups still find them.
-    pub(super) fn freeze(&mut self) -> Arc<Frozen> {
+    /// Passes the hot keys to a checkpoint. Lookups still find them. `name` tells the checkpoint from every other one.
+    pub(super) fn freeze(&mut self, name: &[u8]) -> Arc<Frozen> {
         // Otherwise the keys of the other one would be forgotten, and could be appended again.
-        let waiting = self.frozen.as_ref().map(|frozen| frozen.number);
-        assert!(waiting.is_none(), "group {}: run {waiting:?} of keys is not written yet", self.group);
+        assert!(self.frozen.is_none(), "group {}: the keys of a checkpoint are not written yet", self.group);
+        if self.stage == Stage::Runs && self.writes_tables() {
+            self.in_index = self.in_index.take().filter(|old| old.runs.count() > 0);
+            self.stage = if self.in_index.is_some() { Stage::Converting } else { Stage::Tables };
+        }
+        let target = match self.tables.files().filter(|_| self.stage != Stage::Runs) {
+            None => Target::Run { number: self.run_count() + 1, run: OnceLock::new() },
+            Some(files) => Target::Table {
+                planned: Planned::new(files.clone(), self.group, &self.seed, name),
+                seed_row: (!self.is_seed_stored).then(|| self.seed_row(self.stage)),
+                written: Box::default(),
+            },
+        };
         // The next checkpoint is likely to have as many keys.
         let empty = ByteTable::with_room_like(&self.hot);
-        let frozen = Arc::new(Frozen {
-            number: self.runs.next_number(),
-            table: std::mem::replace(&mut self.hot, empty),
-            run: OnceLock::new(),
-        });
+        let frozen = Arc::new(Frozen { table: std::mem::replace(&mut self.hot, empty), target });
         self.frozen = Some(frozen.clone());
         frozen
     }
 
-    /// The checkpoint's keys are in the index now, so the frozen table is dropped.
+    /// The checkpoint is committed, so its keys are looked up where it has put them.
     pub(super) fn thaw(&mut self) {
-        // A checkpoint without keys writes no run.
-        if let Some(frozen) = self.frozen.take()
-            && frozen.len() > 0
-        {
-            let next = self.runs.next_number();
-            assert!(frozen.number == next, "run {} of keys was written in place of {next}", frozen.number);
-            self.runs.push(frozen.known().clone());
-        }
-    }
-
-    /// Loads the runs of the index, and adds their keys to the filter. `each` sees every key with its journal's id, oldest run first.
-    pub(super) fn load(&mut self, each: &mut dyn FnMut(u32, &str)) -> Result<(), LedgerError> {
-        let (seed, filter) = (&self.seed, &mut self.filter);
-        self.runs = Runs::restore(self.group, self.index.as_ref(), &mut |key| {
-            let (journal, key) = key.split_at_checked(4).unwrap_or_default();
-            let hash = seed.hash(key, journal);
-            filter.insert(hash);
-            if let (Ok(journal), Ok(key)) = (journal.try_into(), str::from_utf8(key)) {
-                each(u32::from_be_bytes(journal), key);
+        let Some(frozen) = self.frozen.take() else { return };
+        match &frozen.target {
+            Target::Run { number, run } => {
+                // A checkpoint without keys writes no run.
+                let Some(old) = self.in_index.as_mut().filter(|_| frozen.table.len() > 0) else { return };
+                let next = old.runs.next_number();
+                assert!(*number == next, "run {number} of keys was written in place of {next}");
+                old.runs.push(run.get_or_init(|| frozen.describe(&frozen.table.order())).clone());
             }
-            hash
-        })?;
-        Ok(())
+            Target::Table { written, .. } => {
+                let mut written = lock(written);
+                assert!(written.is_done, "group {}: a checkpoint ends without its table", self.group);
+                written.table.take().into_iter().for_each(|table| self.tables.add(table));
+                self.is_seed_stored = true;
+            }
+        }
     }
 
-    /// Visits all known keys with their records, from all places, sorted by key. Used for the digest.
-    pub(super) fn for_each(&self, each: &mut dyn FnMut(&[u8], KeyRecord)) -> Result<(), LedgerError> {
-        runs::scan(self.group, self.index.as_ref(), &mut |_, key, record| each(key, record))?;
-        let frozen = self.frozen.iter().map(|frozen| &frozen.table);
-        for table in frozen.chain([&self.hot]) {
-            table.iter().for_each(|(key, record)| each(key, *record));
+    /// Visits the record of each known key once, in no certain order. Used for the digest.
+    pub(super) fn each_record(&self, each: &mut dyn FnMut(KeyRecord)) -> Result<(), LedgerError> {
+        for number in 1..=self.run_count() {
+            runs::scan_run(self.group, self.index(), number, &mut |_, record| each(record))?;
         }
+        self.tables.each_record(each)?;
+        let frozen = self.frozen.iter().map(|frozen| &frozen.table);
+        frozen.chain([&self.hot]).flat_map(ByteTable::iter).for_each(|(_, hot)| each(hot.record));
         Ok(())
     }
 }

@@ -97,8 +97,7 @@ impl NamesInFlight {
             Ok(None) if is_concerned => self.wait_or_pass(known, command),
             other => other.map(|_| Screened::Pass),
         };
-        screened
-            .unwrap_or_else(|error| Screened::Refuse(Refusal::new(Reason::Internal, "", error.to_string())))
+        screened.unwrap_or_else(|error| Screened::Refuse(error.into()))
     }
 
     fn wait_or_pass(&mut self, known: Known<'_>, command: &PreparedCommand) -> Result<Screened, LedgerError> {

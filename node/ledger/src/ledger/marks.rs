@@ -10,10 +10,12 @@ use tercet_proto::canonical::{
     BusinessDate, CanonicalError, EntryResult, EntryView, Hash, StorePart, chain, store_part,
 };
 use tercet_proto::v1;
+use tercet_storage::table::MarkRow;
 
 use super::command::{CommandView, Commands, Entries, ProposalView};
 use super::days::Booking;
-use super::store::{self, KeyIndex, LedgerError};
+use super::keys::{Keys, Stage};
+use super::store::{self, LedgerError, TAG_MARK};
 
 /// Stands in place of an entry's number if the whole command added nothing.
 pub(super) const WHOLE_COMMAND: u32 = u32::MAX;
@@ -94,6 +96,15 @@ impl Mark {
         value
     }
 
+    /// The mark as a table has it.
+    pub(super) fn to_row(&self, journal: u32) -> MarkRow {
+        MarkRow { journal, first_seq: self.first_seq, log_index: self.log_index, value: self.encode() }
+    }
+
+    fn of_row(row: &MarkRow) -> Result<Self, LedgerError> {
+        Self::decode(&row.first_seq.to_be_bytes(), &row.value)
+    }
+
     pub(super) fn decode(key: &[u8], value: &[u8]) -> Result<Self, LedgerError> {
         let first_seq =
             key.last_chunk().map(|seq| u64::from_be_bytes(*seq)).ok_or(LedgerError::Corrupt("mark"))?;
@@ -128,7 +139,7 @@ impl Mark {
     }
 }
 
-/// The marks of one journal that are not in the index yet.
+/// The marks of one journal that are not stored yet.
 #[derive(Default)]
 pub(super) struct Marks {
     hot: Vec<Mark>,
@@ -178,12 +189,11 @@ impl Marks {
     }
 }
 
-/// Reads the marks of one journal, from memory or from the index.
+/// Reads the marks of one journal, from memory or from where the keys are stored.
 pub(super) struct MarkReader<'a> {
     pub(super) marks: &'a Marks,
-    pub(super) index: &'a dyn KeyIndex,
-    /// The prefix of this journal's marks in the index.
-    pub(super) prefix: Vec<u8>,
+    pub(super) keys: &'a Keys,
+    pub(super) journal: u32,
     pub(super) head_seq: u64,
 }
 
@@ -215,7 +225,11 @@ impl MarkReader<'_> {
         if let Some(mark) = self.marks.newest(|mark| mark.log_index <= log_index) {
             return Ok(Some(mark.clone()));
         }
-        // Marks in the index ascend by sequence number and by log index, so this is a binary search over the sequence numbers.
+        if self.keys.stage == Stage::Tables {
+            let row = self.keys.tables.mark_by_log_index(self.journal, log_index)?;
+            return row.as_ref().map(Mark::of_row).transpose();
+        }
+        // Stored marks ascend by sequence number and by log index, so this is a binary search over the sequence numbers.
         let oldest_in_memory = self.marks.in_memory().next().map_or(self.head_seq + 1, |mark| mark.first_seq);
         let (mut below, mut above, mut best) = (1, oldest_in_memory, None);
         while below < above {
@@ -234,9 +248,13 @@ impl MarkReader<'_> {
     }
 
     fn stored(&self, seq: u64) -> Result<Option<Mark>, LedgerError> {
-        let mut key = self.prefix.clone();
-        key.extend_from_slice(&seq.to_be_bytes());
-        let found = self.index.floor(&self.prefix, &key)?;
+        let covers = |row: &MarkRow| Ok(Some(Mark::of_row(row)?).filter(|mark| mark.last_seq() >= seq));
+        let found = self.keys.tables.mark_by_seq((self.journal, seq), covers)?;
+        if found.is_some() || self.keys.stage == Stage::Tables {
+            return Ok(found);
+        }
+        let prefix = store::journal_key(self.keys.group, TAG_MARK, self.journal, &[]);
+        let found = self.keys.index().floor(&prefix, &[prefix.as_slice(), &seq.to_be_bytes()].concat())?;
         found.map(|(key, value)| Mark::decode(&key, &value)).transpose()
     }
 }

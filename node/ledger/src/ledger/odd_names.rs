@@ -1,21 +1,33 @@
 //! The names of a group's journals that are not [plain](tercet_proto::text::spelling), by their plain forms.
 //!
-//! Invariants: applying only notes names here and never reads them, so no outcome, checkpoint or digest depends on them; a start finds them
-//! again in the restored state; the memory for keys is bounded.
+//! Invariants: applying only notes names here and never reads them, so no outcome or digest depends on them; a start finds them again; the
+//! memory for keys is bounded, and so are their rows in the index.
+//!
+//! A start finds accounts in the restored state, and below level 2 keys in the runs. Tables have only the hashes of keys, so a checkpoint that writes
+//! one stores the odd keys, too, in a ring of rows.
+//!
+//! ```text
+//! row: its number u64, then for each key: journal id u32, key text8
+//! ```
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::hash::{BuildHasher, RandomState};
 
-use tercet_proto::canonical::HashedEntry;
+use tercet_proto::canonical::{CanonicalError, HashedEntry};
 use tercet_proto::text::spelling::{is_plain, plain_form};
 use tercet_proto::v1::entry::Kind;
 
 use super::append::EntryOutcome;
+use super::catalog::each;
 use super::journal::Journal;
 use super::names::{NameKind, names_in};
+use super::store::{self, KeyIndex, LedgerError, Pair, TAG_ODD_KEYS};
 
 /// A group keeps between one and two times so many of its newest odd keys. A program that pads every key makes them without end.
 const KEYS_KEPT: usize = 100_000;
+/// The keys in a full row, and the rows of the ring.
+const ROW_KEYS: usize = 100;
+const ROWS: usize = 2 * KEYS_KEPT / ROW_KEYS;
 
 /// One odd spelling for each hash of journal, kind and plain form.
 type Spellings = HashMap<u64, Box<str>>;
@@ -30,6 +42,10 @@ pub(super) struct OddNames {
     accounts: Spellings,
     keys: Spellings,
     older_keys: Spellings,
+    /// The keys from the beginning of row `first_row` on, with their journals: those that are not stored, behind those that share a row with them.
+    unstored: VecDeque<(u32, Box<str>)>,
+    first_row: u64,
+    has_new_keys: bool,
 }
 
 impl OddNames {
@@ -86,7 +102,63 @@ impl OddNames {
 
     #[inline]
     pub(super) fn note_key(&mut self, journal: u32, key: &str) {
-        self.note(journal, NameKind::Key, key);
+        if !is_plain(key) {
+            self.insert_key(journal, key);
+        }
+    }
+
+    #[cold]
+    fn insert_key(&mut self, journal: u32, key: &str) {
+        self.insert(journal, NameKind::Key, key);
+        if self.unstored.len() == ROWS * ROW_KEYS {
+            self.unstored.drain(..ROW_KEYS);
+            self.first_row += 1;
+        }
+        self.unstored.push_back((journal, key.into()));
+        self.has_new_keys = true;
+    }
+
+    /// The rows that have changed since the last call.
+    pub(super) fn take_rows(&mut self, group: u32) -> Vec<Pair> {
+        if !std::mem::take(&mut self.has_new_keys) {
+            return Vec::new();
+        }
+        let row = |(keys, number): (&[(u32, Box<str>)], u64)| {
+            let mut value = number.to_le_bytes().to_vec();
+            for (journal, key) in keys {
+                value.extend_from_slice(&journal.to_le_bytes());
+                store::put_short(&mut value, key);
+            }
+            let place = u16::try_from(number % ROWS as u64).unwrap_or(u16::MAX);
+            ([store::prefix(group, TAG_ODD_KEYS).as_slice(), &place.to_be_bytes()].concat(), value)
+        };
+        let rows = self.unstored.make_contiguous().chunks(ROW_KEYS).zip(self.first_row..).map(row).collect();
+        let full = self.unstored.len() / ROW_KEYS;
+        self.unstored.drain(..full * ROW_KEYS);
+        self.unstored.shrink_to(ROW_KEYS);
+        self.first_row += full as u64;
+        rows
+    }
+
+    /// Notes the stored keys, oldest first.
+    pub(super) fn load_rows(&mut self, group: u32, index: &dyn KeyIndex) -> Result<(), LedgerError> {
+        let mut rows = BTreeMap::new();
+        each(group, TAG_ODD_KEYS, index, &mut |_, value| {
+            store::read_all(value, "odd keys", |reader| {
+                let (number, mut keys) = (reader.u64("")?, VecDeque::new());
+                while !reader.is_empty() {
+                    keys.push_back((reader.u32("")?, Box::<str>::from(reader.short_text("")?)));
+                }
+                let is_valid = keys.len() <= ROW_KEYS && number < u64::MAX / 2;
+                rows.insert(number, keys);
+                if is_valid { Ok(()) } else { Err(CanonicalError::Invalid { what: "odd keys" }) }
+            })
+        })?;
+        rows.values().flatten().for_each(|(journal, key)| self.insert(*journal, NameKind::Key, key));
+        if let Some(newest) = rows.pop_last() {
+            (self.first_row, self.unstored) = newest;
+        }
+        Ok(())
     }
 
     #[inline]

@@ -1,4 +1,4 @@
-//! The keys in the index. Each checkpoint writes one *run*: its keys, sorted, in blocks of a few KiB, which never change
+//! The keys in the index. Below level 2 each checkpoint writes one *run*: its keys, sorted, in blocks of a few KiB, which never change
 //! afterwards.
 //!
 //! A separate index entry for every key would be expensive. Keys are as random as clients make them, so a checkpoint would touch
@@ -7,7 +7,7 @@
 //! whose range and filter may contain it. That is almost always only the run that does.
 //!
 //! Invariants: a key is in at most one run; within a run records ascend by key, and no block is empty; runs are numbered from 1 in
-//! the order of their checkpoints, and none is ever removed; a run's filter contains all its keys.
+//! the order of their checkpoints, and only the newest is ever removed (`conversion.rs`); a run's filter contains all its keys.
 //!
 //! ```text
 //! block: record*, at least one; the first shares nothing
@@ -25,6 +25,7 @@ use super::store::{self, KeyIndex, LedgerError, Pair, TAG_KEY};
 
 /// How many bytes of the content hash are stored per key.
 pub(super) const CONTENT_BYTES: usize = 16;
+const RECORD_BYTES: usize = size_of::<u64>() + CONTENT_BYTES;
 
 /// Set in the number of an entry that was refused. No journal has so many entries.
 const REFUSED: u64 = 1 << 63;
@@ -53,9 +54,19 @@ impl KeyRecord {
         self.marked_seq & REFUSED != 0
     }
 
-    /// Number and content, as the digest has them.
-    pub(super) fn to_bytes(self) -> Vec<u8> {
-        [self.marked_seq.to_le_bytes().as_slice(), &self.content].concat()
+    /// Number (little-endian) and content, as tables and the digest have them.
+    pub(super) fn to_bytes(self) -> [u8; RECORD_BYTES] {
+        let mut bytes = [0; RECORD_BYTES];
+        let (seq, content) = bytes.split_at_mut(size_of::<u64>());
+        seq.copy_from_slice(&self.marked_seq.to_le_bytes());
+        content.copy_from_slice(&self.content);
+        bytes
+    }
+
+    /// Reverses [`KeyRecord::to_bytes`].
+    pub(super) fn from_bytes(bytes: [u8; RECORD_BYTES]) -> Self {
+        let [s0, s1, s2, s3, s4, s5, s6, s7, content @ ..] = bytes;
+        Self { marked_seq: u64::from_le_bytes([s0, s1, s2, s3, s4, s5, s6, s7]), content }
     }
 }
 
@@ -96,14 +107,16 @@ impl Range {
 pub(super) struct Run {
     range: Range,
     filter: Filter,
+    keys: usize,
 }
 
 impl Run {
     /// Describes a run whose keys are in this range and have these hashes.
     pub(super) fn new(range: Range, hashes: impl ExactSizeIterator<Item = u64>) -> Self {
-        let mut filter = Filter::new(hashes.len(), FILTER_BITS_PER_KEY);
+        let keys = hashes.len();
+        let mut filter = Filter::new(keys, FILTER_BITS_PER_KEY);
         hashes.for_each(|hash| filter.insert(hash));
-        Self { range, filter }
+        Self { range, filter, keys }
     }
 
     fn may_hold(&self, hash: u64, key: &[u8]) -> bool {
@@ -118,9 +131,24 @@ pub(super) struct Runs {
 }
 
 impl Runs {
+    /// How many there are.
+    pub(super) fn count(&self) -> u64 {
+        self.known.len() as u64
+    }
+
     /// The number of the next run.
     pub(super) fn next_number(&self) -> u64 {
-        self.known.len() as u64 + 1
+        self.count() + 1
+    }
+
+    /// The number of their keys.
+    pub(super) fn keys(&self) -> u64 {
+        self.known.iter().map(|run| run.keys as u64).sum()
+    }
+
+    /// Stops searching the newest run.
+    pub(super) fn pop(&mut self) {
+        self.known.pop();
     }
 
     /// Adds a run that was written to the index with the next number.
@@ -197,6 +225,27 @@ pub(super) fn scan(
         read.is_ok()
     })?;
     read
+}
+
+/// Visits every key of one run, with its record. Returns the index keys of the run's blocks, ascending.
+pub(super) fn scan_run(
+    group: u32,
+    index: &dyn KeyIndex,
+    number: u64,
+    each: &mut dyn FnMut(&[u8], KeyRecord),
+) -> Result<Vec<Vec<u8>>, LedgerError> {
+    let (mut blocks, mut read) = (Vec::new(), Err(CORRUPT));
+    index.scan_prefix(&run_prefix(group, number), &mut |key, block| {
+        blocks.push(key.to_vec());
+        read = for_each_record(block, each);
+        read.is_ok()
+    })?;
+    read.map(|()| blocks)
+}
+
+/// The journal's id at the beginning of a stored key, and the rest.
+pub(super) fn split(key: &[u8]) -> (u32, &[u8]) {
+    key.split_first_chunk().map_or((0, key), |(journal, rest)| (u32::from_be_bytes(*journal), rest))
 }
 
 fn run_prefix(group: u32, number: u64) -> Vec<u8> {

@@ -25,6 +25,9 @@
 //!                                                  skipped u32 count, each: command u32, entry u32;
 //!                                                  refused u32 count, each: position u32, result;
 //!                                                  sessions u32 count, each: first position u32, session u32, date u32
+//! T  -                                             1 (some K or P are left) or 2 u8, the seed of the keys' hashes 16 (keys.rs)
+//! T  table id u128                                 a table, which has keys and marks in place of K and P (tables.rs)
+//! Y  place u16                                     some of the newest keys that are not plain (odd_names.rs)
 //! C  -                                             cluster id 16, version u64, level u16, operations (operations.rs),
 //!                                                  topology                                     (group 0)
 //! X  -                                             access table: version u64, text16             (group 0)
@@ -35,7 +38,12 @@
 //! G  -                                             the regime of the remote site (regime.rs); none: normal, nothing waits
 //! ```
 
+use std::sync::Arc;
+
 use tercet_proto::canonical::{CanonicalError, Reader};
+use tercet_proto::reason::Reason;
+use tercet_proto::refusal::Refusal;
+use tercet_storage::index::Tables;
 
 pub(super) const TAG_META: u8 = b'M';
 pub(super) const TAG_JOURNAL: u8 = b'J';
@@ -52,6 +60,8 @@ pub(super) const TAG_NET: u8 = b'U';
 pub(super) const TAG_UNPLACED: u8 = b'W';
 pub(super) const TAG_KEY: u8 = b'K';
 pub(super) const TAG_MARK: u8 = b'P';
+pub(super) const TAG_TABLE: u8 = b'T';
+pub(super) const TAG_ODD_KEYS: u8 = b'Y';
 pub(super) const TAG_CLUSTER: u8 = b'C';
 pub(super) const TAG_ACCESS: u8 = b'X';
 pub(super) const TAG_NAME: u8 = b'N';
@@ -94,6 +104,24 @@ pub trait KeyIndex: Send + Sync {
         prefix: &[u8],
         each: &mut dyn FnMut(&[u8], &[u8]) -> bool,
     ) -> Result<(), IndexFault>;
+
+    /// Like [`KeyIndex::scan_prefix`], without the keys below `from`.
+    ///
+    /// # Errors
+    /// The index cannot be read.
+    fn scan_from(
+        &self,
+        prefix: &[u8],
+        from: &[u8],
+        each: &mut dyn FnMut(&[u8], &[u8]) -> bool,
+    ) -> Result<(), IndexFault> {
+        self.scan_prefix(prefix, &mut |key, value| key < from || each(key, value))
+    }
+
+    /// Where the index keeps tables. None: it keeps all keys and marks itself.
+    fn tables(&self) -> Option<Arc<Tables>> {
+        None
+    }
 }
 
 /// Why the ledger cannot continue. None of these errors is a client's fault, and each one ends the group on this node.
@@ -125,6 +153,14 @@ pub enum LedgerError {
     /// An earlier error left the state half-applied.
     #[error("the ledger has failed earlier and takes nothing more")]
     Failed,
+}
+
+/// What a caller is told whose lookup has failed. If this node's index is at fault, another node can answer, or this one later.
+impl From<LedgerError> for Refusal {
+    fn from(error: LedgerError) -> Self {
+        let is_passing = matches!(error, LedgerError::Index(_) | LedgerError::Failed);
+        Self::new(if is_passing { Reason::Recovering } else { Reason::Internal }, "", error.to_string())
+    }
 }
 
 impl From<IndexFault> for LedgerError {

@@ -11,4 +11,5 @@ mod regime;
 mod restart;
 mod runs;
 mod support;
+mod tables;
 mod unplaced;

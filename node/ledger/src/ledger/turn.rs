@@ -7,7 +7,7 @@
 //! Invariants: turns depend on the ledger's size and the node id only, so they stay apart over restarts; a checkpoint that is due
 //! holds at least half a step of entries and at most one and a half.
 
-/// The number of entries between two checkpoints of a small ledger ...
+/// The number of entries between two checkpoints that write tables, and between those of a small ledger that write runs ...
 const STEP_MIN: u64 = 50_000;
 /// ... and of the largest: they are kept in memory until then, and applied again after a crash.
 const STEP_MAX: u64 = 400_000;
@@ -27,9 +27,24 @@ impl CheckpointTurn {
         Self((node_id as u32).wrapping_mul(0x9E37_79B9))
     }
 
-    /// Whether a checkpoint is due in a ledger with `entries` entries, `waiting` of which are in no checkpoint yet.
+    /// Whether a checkpoint that writes a run is due in a ledger with `entries` entries, `waiting` of which are in no checkpoint yet.
     pub(super) fn is_due(self, entries: u64, waiting: u64) -> bool {
-        let step = step(entries);
+        self.has_come(step(entries), entries, waiting)
+    }
+
+    /// The same for one that writes a table. Tables are merged, so their step does not grow.
+    pub(super) fn is_table_due(self, entries: u64, waiting: u64) -> bool {
+        self.has_come(STEP_MIN, entries, waiting)
+    }
+
+    /// Whether a checkpoint is due after so many bytes of proposals, because a start would apply them again: between three quarters of `limit`
+    /// and all of it.
+    pub(super) fn is_due_by_bytes(self, bytes: u64, limit: u64) -> bool {
+        let earlier = (u128::from(limit / 4) * u128::from(self.0)) >> u32::BITS;
+        bytes > 0 && u128::from(bytes) + earlier >= u128::from(limit)
+    }
+
+    fn has_come(self, step: u64, entries: u64, waiting: u64) -> bool {
         let shift = (step * u64::from(self.0)) >> u32::BITS;
         // Both are counted from this replica's last turn. A turn soon after a checkpoint is left out.
         let since = (entries + shift) % step;
@@ -70,6 +85,12 @@ mod tests {
         all.sort_unstable();
         assert!(all.len() as u64 >= 5 * (end / STEP_MIN - 1));
         assert!(all.windows(2).all(|pair| pair[1] - pair[0] >= STEP_MIN / 8), "{all:?}");
+    }
+
+    #[test]
+    fn the_step_of_tables_does_not_grow() {
+        let (turn, entries) = (CheckpointTurn::default(), 10_000_050_000);
+        assert!(turn.is_table_due(entries, STEP_MIN) && !turn.is_due(entries, STEP_MIN));
     }
 
     #[test]

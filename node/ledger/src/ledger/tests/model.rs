@@ -649,7 +649,8 @@ fn prelude() -> Vec<Vec<Step>> {
     vec![create.collect(), vec![Step::Append { journal: 1, drafts, records: false }]]
 }
 
-/// Applies the events to a replica that never stops and to one that restarts, and compares both with the model. Returns the model.
+/// Applies the events to a replica that never stops and to one that restarts, and compares both with the model. Returns the model. In two runs of
+/// three the second one is raised on the way, and from then on converts and merges between the events.
 fn run(prelude: &[Vec<Step>], events: &[Event]) -> Result<Model, TestCaseError> {
     let mut steady = Replica::new();
     let mut restarted = Replica::new();
@@ -666,7 +667,14 @@ fn run(prelude: &[Vec<Step>], events: &[Event]) -> Result<Model, TestCaseError> 
     let mut writing = None;
     // The journal of class `geo` after each proposal. None of them is placed, so each can still be shown.
     let mut unplaced = Vec::new();
-    for event in events {
+    for (number, event) in events.iter().enumerate() {
+        if number == events.len() / 4 && !events.len().is_multiple_of(3) {
+            restarted.checkpoint();
+            restarted.raise();
+            restarted.checkpoint();
+        }
+        restarted.convert();
+        restarted.merge();
         match event {
             Event::Proposal { clock_us, steps } => {
                 apply(&mut steady, &mut model, *clock_us, steps);
@@ -691,6 +699,7 @@ fn run(prelude: &[Vec<Step>], events: &[Event]) -> Result<Model, TestCaseError> 
                 if let Some(mut checkpoint) = writing.take() {
                     // What was applied since it began does not belong to it.
                     while restarted.ledger.fill_checkpoint(&mut checkpoint) {}
+                    checkpoint.write_table().unwrap();
                     restarted.index.commit(checkpoint.to_writes());
                     restarted.ledger.finish_checkpoint();
                 }
@@ -714,6 +723,7 @@ fn run(prelude: &[Vec<Step>], events: &[Event]) -> Result<Model, TestCaseError> 
     restart(&mut restarted);
     check(&restarted, &model);
     restarted.checkpoint();
+    while restarted.convert() {}
     restart(&mut restarted);
     prop_assert_eq!(steady.ledger.digest().unwrap(), restarted.ledger.digest().unwrap());
     check(&restarted, &model);

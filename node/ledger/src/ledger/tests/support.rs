@@ -3,18 +3,21 @@
 use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use bytes::Bytes;
 use tercet_proto::canonical::{BusinessDate, CurrencySpec, JournalSettings};
 use tercet_proto::v1::entry::Kind;
 use tercet_proto::v1::posting::Side;
 use tercet_proto::v1::{AppendRequest, DurabilityClass, Entry, Posting};
+use tercet_storage::folder::SimFolder;
+use tercet_storage::index::{TableOptions, Tables};
+use tercet_storage::table::{Merge, Table, TableId, path_of};
 
 use crate::epoch::{Epoch, Record};
 use crate::ledger::{
-    Command, IndexFault, KeyIndex, Ledger, LedgerError, Outcome, Pair, PreparedCommand, ProposalBuilder,
-    ProposalHeader, Registered,
+    Command, IndexFault, KeyIndex, Ledger, LedgerError, NewTable, Outcome, Pair, PreparedCommand,
+    ProposalBuilder, ProposalHeader, Registered,
 };
 
 /// Binds a node id to a directory without any start.
@@ -28,6 +31,7 @@ pub(super) struct MapIndex {
     pairs: Mutex<BTreeMap<Vec<u8>, Vec<u8>>>,
     pub(super) gets: AtomicUsize,
     pub(super) broken: std::sync::atomic::AtomicBool,
+    tables: OnceLock<(SimFolder, Arc<Tables>)>,
 }
 
 impl MapIndex {
@@ -44,6 +48,16 @@ impl MapIndex {
 
     pub(super) fn pairs(&self) -> BTreeMap<Vec<u8>, Vec<u8>> {
         self.pairs.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// The folder of its tables, and what they share.
+    pub(super) fn files(&self) -> &(SimFolder, Arc<Tables>) {
+        self.tables.get_or_init(|| {
+            let folder = SimFolder::new(1);
+            // Some tables have their filters in memory, and others do not.
+            let options = TableOptions { filter_bytes: 10_000, marks_at_once: 3, ..TableOptions::default() };
+            (folder.clone(), tercet_storage::index::Index::in_memory().attach(Arc::new(folder), options))
+        })
     }
 
     fn check(&self) -> Result<(), IndexFault> {
@@ -78,6 +92,10 @@ impl KeyIndex for MapIndex {
             }
         }
         Ok(())
+    }
+
+    fn tables(&self) -> Option<Arc<Tables>> {
+        Some(self.files().1.clone())
     }
 }
 
@@ -151,9 +169,39 @@ impl Replica {
     /// Writes a whole checkpoint.
     pub(super) fn checkpoint(&mut self) {
         if let Some(checkpoint) = self.ledger.whole_checkpoint() {
+            checkpoint.write_table().unwrap();
             self.index.commit(checkpoint.to_writes());
             self.ledger.finish_checkpoint();
         }
+    }
+
+    /// From here on its checkpoints write tables.
+    pub(super) fn raise(&self) {
+        self.index.files().1.allow_writing();
+    }
+
+    /// Does the next step of the conversion. False: there is none.
+    pub(super) fn convert(&mut self) -> bool {
+        if let Some(writes) = self.ledger.portion_commit() {
+            self.index.commit(writes.clone());
+            self.ledger.finish_portion();
+            return true;
+        }
+        let portion = self.ledger.next_portion();
+        portion.map(|portion| self.ledger.use_portion(portion.write().unwrap())).is_some()
+    }
+
+    /// Merges the first and the last table, if there are at least three.
+    pub(super) fn merge(&mut self) {
+        let is_listed = |table: &&Table| self.ledger.unlisted_table() != Some(table.info().id);
+        let listed: Vec<Table> = self.ledger.tables().list().iter().filter(is_listed).cloned().collect();
+        let [first, _, .., last] = listed.as_slice() else { return };
+        let (inputs, infos) = ([first.clone(), last.clone()], [*first.info(), *last.info()]);
+        let (files, group, id) = (&self.index.files().1, self.ledger.group(), TableId::merged(&inputs));
+        let mut merge = Merge::begin(&inputs, files.folder().clone(), &path_of(group, id), id).unwrap();
+        let output = NewTable::of(merge.step(u64::MAX).unwrap().unwrap(), files).unwrap();
+        self.index.commit(output.replacing(group, &infos));
+        self.ledger.tables_mut().replace(&infos, output).iter().for_each(|input| files.remove(input.path()));
     }
 
     /// Keeps only the index and the log, restores the state, and applies the log after the checkpoint.

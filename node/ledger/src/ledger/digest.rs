@@ -1,0 +1,88 @@
+//! A hash over a ledger's whole state, for tests and checks.
+//!
+//! Invariant: it depends on the applied log alone: not on where the checkpoints lie, on whether keys are in runs or in tables, or on the seed of their
+//! hashes. So a key counts by its record, whose content hash covers the key's text.
+
+use std::collections::BTreeMap;
+
+use tercet_proto::canonical::{Hash, Sha256};
+
+use super::Ledger;
+use super::checkpoint::{balance_pair, hold_pair, journal_pairs, mark_pair, open_sessions, session_pair};
+use super::journal::Journal;
+use super::kept::{Kept, Stored};
+use super::store::{
+    self, LedgerError, Pair, TAG_ACCOUNT, TAG_KEY, TAG_MARK, TAG_META, TAG_NET, TAG_POLICIES, TAG_REGIME,
+    TAG_REVERSAL, TAG_SEAL, TAG_SESSION, TAG_SETTLEMENT,
+};
+
+impl Ledger {
+    /// A hash over the whole logical state. It is equal on every replica that has applied the same log. Reads all keys and marks,
+    /// so it is for tests and checks, not for the append path.
+    ///
+    /// # Errors
+    /// The index cannot be read.
+    pub fn digest(&self) -> Result<Hash, LedgerError> {
+        let group = self.group;
+        let mut pairs: BTreeMap<Vec<u8>, Vec<u8>> = self.catalog.pairs(group).collect();
+        pairs.insert(store::prefix(group, TAG_REGIME), self.regime.encode());
+        pairs.insert(store::prefix(group, TAG_POLICIES), self.policies.encode());
+        if let Some(applied) = self.applied {
+            pairs.insert(store::prefix(group, TAG_META), self.encode_meta(applied));
+        }
+        for journal in &self.journals {
+            pairs.extend(journal_pairs(group, journal));
+            pairs.extend(
+                journal.balances.iter().map(|(key, totals)| balance_pair(group, journal.id, key, totals)),
+            );
+            let accounts = journal.accounts.values();
+            pairs.extend(accounts.map(|(name, value)| (journal.key(TAG_ACCOUNT, name.as_bytes()), value)));
+            pairs.extend(journal.holds.after(0).map(|(seq, hold)| hold_pair(journal, seq, hold)));
+            pairs.extend(journal.balances.nets().map(|(key, net)| (journal.key(TAG_NET, &key), net)));
+        }
+        // What is in memory is newer.
+        for tag in [TAG_MARK, TAG_REVERSAL, TAG_SESSION, TAG_SETTLEMENT, TAG_SEAL] {
+            self.keys.index().scan_prefix(&store::prefix(group, tag), &mut |key, value| {
+                pairs.insert(key.to_vec(), value.to_vec());
+                true
+            })?;
+        }
+        for journal in &self.journals {
+            pairs.extend(journal.marks.in_memory().map(|mark| mark_pair(group, journal.id, mark)));
+            pairs.extend(numbered_pairs(journal, TAG_REVERSAL, &journal.reversals));
+            pairs.extend(numbered_pairs(journal, TAG_SETTLEMENT, &journal.settlements));
+            pairs.extend(numbered_pairs(journal, TAG_SEAL, &journal.seals));
+            let closed = journal.days.closed.in_memory().map(|(_, record)| record.clone());
+            pairs.extend(
+                closed.chain(open_sessions(journal)).map(|record| session_pair(group, journal.id, &record)),
+            );
+        }
+        self.keys.tables.each_mark(&mut |mark| {
+            pairs.insert(
+                store::journal_key(group, TAG_MARK, mark.journal, &mark.first_seq.to_be_bytes()),
+                mark.value,
+            );
+        })?;
+        let mut records = Vec::new();
+        self.keys.each_record(&mut |record| records.push(record.to_bytes()))?;
+        records.sort_unstable();
+        pairs.insert(store::prefix(group, TAG_KEY), records.into_flattened());
+        let mut hasher = Sha256::default();
+        for (key, value) in &pairs {
+            hasher.update((key.len() as u64).to_le_bytes());
+            hasher.update(key);
+            hasher.update((value.len() as u64).to_le_bytes());
+            hasher.update(value);
+        }
+        Ok(hasher.finalize())
+    }
+}
+
+/// The values in memory of one part of a journal.
+fn numbered_pairs<'j, V: Stored>(
+    journal: &'j Journal,
+    tag: u8,
+    part: &'j Kept<V>,
+) -> impl Iterator<Item = Pair> + 'j {
+    part.in_memory().map(move |(number, value)| (journal.key(tag, &number.to_be_bytes()), value.encode()))
+}
