@@ -198,3 +198,55 @@ fn put_sums_right(bytes: &mut [u8]) {
     let sum = crc32fast::hash(&bytes[12..HEADER_BYTES]);
     bytes[8..12].copy_from_slice(&sum.to_le_bytes());
 }
+
+/// Reads a table of keys and marks in every way: as it is, and with every checksum put right. One that passes its check finds all that
+/// it holds, and a merge of it has the same content.
+pub(crate) fn table_file(bytes: &[u8]) {
+    let mut bytes = bytes[..bytes.len().min(LIMIT_BYTES)].to_vec();
+    read_table(&bytes);
+    put_page_sums_right(&mut bytes);
+    read_table(&bytes);
+}
+
+fn read_table(bytes: &[u8]) {
+    use tercet_storage::folder::{Folder, SimFolder};
+    use tercet_storage::table::{KeyHash, Merge, Table, TableId, TableInfo};
+
+    let folder = std::sync::Arc::new(SimFolder::new(0));
+    folder.replace("table", bytes).expect("there is room");
+    let Ok(plain) = Table::open_unlisted(folder.clone(), "table") else { return };
+    assert_eq!(TableInfo::decode(&plain.info().encode()).as_ref(), Some(plain.info()));
+    let is_sound = plain.check().step(u64::MAX).is_ok();
+    let mut loaded = plain.clone();
+    loaded.set_filter(plain.load_filter().step(u64::MAX).ok().flatten());
+    let rows: Vec<_> = plain.rows().flatten().collect();
+    let marks: Vec<_> = plain.marks().flatten().collect();
+    for table in [&plain, &loaded] {
+        drop([0, u128::MAX].map(|hash| table.find(KeyHash(hash))));
+        for row in rows.iter().step_by(16) {
+            let found = table.find(row.hash).ok().flatten();
+            assert!(!is_sound || found == Some(row.record));
+        }
+    }
+    for mark in marks.iter().step_by(3) {
+        let found = [
+            plain.mark_by_seq(mark.journal, mark.first_seq),
+            plain.mark_by_log_index(mark.journal, mark.log_index),
+        ];
+        assert!(!is_sound || found.into_iter().all(|found| found.ok().flatten().as_ref() == Some(mark)));
+    }
+    match Merge::begin(&[plain], folder, "merged", TableId(1)).and_then(|mut merge| merge.step(u64::MAX)) {
+        Ok(Some(merged)) => assert!(merged.rows().flatten().eq(rows) && merged.marks().flatten().eq(marks)),
+        failed => assert!(!is_sound, "{failed:?}"),
+    }
+}
+
+/// Gives each page of a table the checksum for the id that its last page states.
+pub(crate) fn put_page_sums_right(bytes: &mut [u8]) {
+    let (pages, _) = bytes.as_chunks_mut::<{ tercet_storage::table::PAGE_BYTES }>();
+    let Some(id) = pages.last().map(|head| head[8..24].to_vec()) else { return };
+    for (number, page) in (0_u64..).zip(pages) {
+        let sum = crc32fast::hash(&[&id[..], &number.to_le_bytes(), &page[..4_092]].concat());
+        page[4_092..].copy_from_slice(&sum.to_le_bytes());
+    }
+}

@@ -1,7 +1,7 @@
 //! The bodies of the fuzz targets over a corpus made from seeds: valid images, mutated, cut short, spliced.
 
 #[path = "../../fuzz/bodies.rs"]
-mod bodies;
+pub(crate) mod bodies;
 
 use bytes::Bytes;
 use rand::rngs::StdRng;
@@ -174,4 +174,23 @@ fn segments() {
 #[test]
 fn segments_with_right_sums() {
     run(&images(), 1_000, bodies::segments_with_right_sums);
+}
+
+#[test]
+fn table_files() {
+    let images = crate::tables::images();
+    run(&images, 100, bodies::table_file);
+    // The numbers that say where things are: each byte of the head, and of the fronts and trailers of the other pages.
+    for at in (0..images[0].len()).filter(|at| !(8..4_064).contains(&(at % 4_096)) && at % 4_096 < 4_084) {
+        let mut bytes = images[0].clone();
+        bytes[at] = bytes[at].wrapping_add(1);
+        bodies::table_file(&bytes);
+    }
+    for image in &images[1..] {
+        for (at, value) in (0..136).flat_map(|at| [(at, 0), (at, 0xff)]) {
+            let mut bytes = image.clone();
+            bytes[image.len() - 4_096 + at] = value;
+            bodies::table_file(&bytes);
+        }
+    }
 }

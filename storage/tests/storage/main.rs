@@ -14,4 +14,5 @@ mod oracle;
 mod repair;
 mod scrub;
 mod shortage;
+mod tables;
 mod verdicts;
