@@ -1,6 +1,6 @@
 //! The index: a sorted map on disk that holds only data that can be rebuilt from the log.
 //!
-//! This is the only file that uses sled. It has one tree, and one writer at a time. What sled's source (1.0.0-alpha.124) shows:
+//! This is the only module that uses sled. It has one tree, and one writer at a time. What sled's source (1.0.0-alpha.124) shows:
 //! - `flush` fsyncs the heap files, then appends one checksummed frame of metadata and fsyncs it. So after a crash, everything
 //!   since the last flush becomes visible together. The background flusher is switched off, so one [`Index::commit`] is atomic, although it
 //!   is applied in portions, so that readers need not wait long.
@@ -22,21 +22,26 @@
 //! permission for it. After [`Index::commit`] has returned without an error, its changes are durable. After an error, a later
 //! opening finds all of them or none.
 
+mod exchange;
 mod faults;
 mod precheck;
+mod scans;
 mod syncing;
+mod tables;
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::panic::AssertUnwindSafe;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard};
 use std::time::{Duration, Instant};
 
 pub use self::faults::IndexError;
 use self::faults::{guarded, not_opened, panicked, reading_leaves};
 use self::syncing::Syncing;
+pub use self::tables::{FilterLease, TableOptions, Tables};
+use crate::folder::Folder;
 use crate::types::StoreId;
 
 /// Maximum memory for sled's pages, in bytes.
@@ -83,6 +88,7 @@ pub type KeyValue = (Vec<u8>, Vec<u8>);
 pub struct Index {
     store: Store,
     moved_aside: Option<PathBuf>,
+    tables: RwLock<Option<Arc<Tables>>>,
 }
 
 enum Store {
@@ -104,6 +110,8 @@ struct SledStore {
     spare_bytes: AtomicU64,
     /// Bytes committed since it was opened.
     written_bytes: AtomicUsize,
+    /// Removals that are not noted yet.
+    removals: AtomicU64,
     syncing: Syncing,
 }
 
@@ -133,7 +141,7 @@ impl Index {
     }
 
     /// Like [`Index::open`], for the log with this id. An index that does not name this log is moved aside (`<name>.other-<n>`),
-    /// because its content belongs to another log.
+    /// because its content belongs to another log. After many removals it is exchanged for a fresh copy.
     pub fn open_of(dir: &Path, store: StoreId) -> Result<Index, IndexError> {
         let io = |error: std::io::Error| IndexError::Io { operation: "open", message: error.to_string() };
         let mut other = None;
@@ -143,7 +151,7 @@ impl Index {
             other = Some(aside);
         }
         precheck::note_store(dir, store).map_err(io)?;
-        let mut index = Index::open(dir)?;
+        let mut index = exchange::if_due(Index::open(dir)?, dir, store)?;
         if index.moved_aside.is_some() {
             precheck::note_store(dir, store).map_err(io)?;
         } else {
@@ -154,7 +162,7 @@ impl Index {
 
     /// An index in memory, for the simulation.
     pub fn in_memory() -> Index {
-        Index { store: Store::Memory(RwLock::default()), moved_aside: None }
+        Index { store: Store::Memory(RwLock::default()), moved_aside: None, tables: RwLock::default() }
     }
 
     fn over(db: Db, dir: &Path, moved_aside: Option<PathBuf>) -> Index {
@@ -165,9 +173,22 @@ impl Index {
             spent: Mutex::default(),
             spare_bytes: AtomicU64::new(SPARE_BYTES),
             written_bytes: AtomicUsize::new(0),
+            removals: AtomicU64::new(0),
             syncing: Syncing::new(syncing::sync, SYNC_PATIENCE),
         };
-        Index { store: Store::Sled(Box::new(store)), moved_aside }
+        Index { store: Store::Sled(Box::new(store)), moved_aside, tables: RwLock::default() }
+    }
+
+    /// Gives the index a folder for the tables that it lists, in place of any other. It touches no file.
+    pub fn attach(&self, folder: Arc<dyn Folder>, options: TableOptions) -> Arc<Tables> {
+        let tables = Arc::new(Tables::new(folder, options));
+        *self.tables.write().unwrap_or_else(PoisonError::into_inner) = Some(tables.clone());
+        tables
+    }
+
+    /// What [`Index::attach`] has attached.
+    pub fn tables(&self) -> Option<Arc<Tables>> {
+        reading(&self.tables).clone()
     }
 
     /// The path to which a damaged index, or that of another log, was moved when this one was opened.
@@ -220,34 +241,13 @@ impl Index {
         Ok(found.filter(|(key, _)| key.starts_with(prefix)))
     }
 
-    /// Calls `each` with every key that begins with `prefix`, in order, until it returns `false`. `each` must not use the index.
+    /// Calls `each` with every key that begins with `prefix`, in order, until it returns `false`. Commits and other readers go on meanwhile.
     pub fn scan_prefix(
         &self,
         prefix: &[u8],
         each: &mut dyn FnMut(&[u8], &[u8]) -> bool,
     ) -> Result<(), IndexError> {
-        match &self.store {
-            Store::Memory(map) => {
-                for (key, value) in reading(map).range::<[u8], _>((Bound::Included(prefix), Bound::Unbounded))
-                {
-                    if !key.starts_with(prefix) || !each(key, value) {
-                        break;
-                    }
-                }
-                Ok(())
-            }
-            Store::Sled(store) => store.read("scan", |db| {
-                store.iterate(db.scan_prefix(prefix), |items| {
-                    for item in items {
-                        let (key, value) = item?;
-                        if !each(&key, &value) {
-                            break;
-                        }
-                    }
-                    Ok(())
-                })
-            }),
-        }
+        self.scan_from(prefix, prefix, each)
     }
 
     /// Applies changes as one atomic batch, which is durable when this returns. The keys must be in strictly ascending order, which
@@ -310,6 +310,7 @@ impl SledStore {
             sorted.iter().map(|(key, value)| key.len() + value.as_ref().map_or(0, Vec::len)).sum();
         find_room(free_bytes(&self.dir), bytes as u64, self.spare_bytes.load(Ordering::Relaxed))?;
         find_descriptors(&self.dir, DESCRIPTORS_OF_A_COMMIT)?;
+        let removals = sorted.iter().filter(|(_, value)| value.is_none()).count() as u64;
         self.keep_spent(true);
         let written = self.write(sorted);
         let spent = self.keep_spent(false);
@@ -322,6 +323,10 @@ impl SledStore {
         // An older note is also valid: it only demands less.
         if let Err(error) = precheck::note_committed(&self.dir) {
             tracing::warn!(%error, "how far the index reaches is not noted");
+        }
+        let removals = self.removals.fetch_add(removals, Ordering::Relaxed) + removals;
+        if removals >= exchange::NOTED_AT_ONCE && exchange::note_removals(&self.dir, removals).is_ok() {
+            self.removals.store(0, Ordering::Relaxed);
         }
         // Closing frees more descriptors than opening needs, but another thread may take them first.
         let is_due = self.written_bytes.fetch_add(bytes, Ordering::Relaxed) + bytes >= REOPEN_BYTES;
@@ -452,8 +457,8 @@ fn reading<T>(lock: &RwLock<T>) -> RwLockReadGuard<'_, T> {
 }
 
 /// Waits until a handle that was closed has released the directory. Its locks outlast it for a moment: in sled's own thread, and in every
-/// child process that another thread is starting, such as `sync`. If they stay, sled says so.
-fn wait_for_locks(dir: &Path) {
+/// child process that another thread is starting, such as `sync`. If they stay, this returns false, and sled says so.
+fn wait_for_locks(dir: &Path) -> bool {
     let begun = Instant::now();
     for locked in [dir.to_path_buf(), dir.join("metadata")] {
         let Ok(file) = std::fs::File::open(locked) else { continue };
@@ -465,6 +470,7 @@ fn wait_for_locks(dir: &Path) {
         // Closing would leave this lock to a child, too.
         drop(file.unlock());
     }
+    begun.elapsed() < LOCK_PATIENCE
 }
 
 fn open_sled(dir: &Path) -> Result<Db, IndexError> {
