@@ -72,6 +72,9 @@ pub(crate) struct SalvageArgs {
     /// What `tercet certificate show --json` has printed of the takeover
     #[arg(long, value_name = "FILE")]
     certificate: PathBuf,
+    /// Where the old ledgers' keys are kept while it runs: about 100 bytes an entry, or 300 for lone appends [default: the system's temporary files]
+    #[arg(long, value_name = "DIR")]
+    scratch: Option<PathBuf>,
     #[command(flatten)]
     endpoint: EndpointArgs,
     /// Prints the sums as JSON, one object a line
@@ -110,9 +113,11 @@ pub(crate) async fn salvage(args: SalvageArgs) -> Result<(), Failure> {
     let dates = dates.try_collect().await?;
     ensure_shown(&certified, &dates)?;
 
-    let (disks, scratch) = (disks::open(&args.dirs, &record)?, Scratch::new()?);
+    let (disks, scratch) =
+        (disks::open(&args.dirs, &record)?, Scratch::new(args.scratch.as_deref(), &args.dirs)?);
     let record = disks.seen(&record);
     let histories = histories(&record, &disks.logs, &places, &scratch.index)?;
+    disks.tell_damaged_units();
 
     let (sums, repeats) = write_lines(&client, &dates, &histories).await?;
     conclude(&histories, &sums, &repeats, args.json);

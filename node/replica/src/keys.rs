@@ -1,14 +1,23 @@
-//! Connects the ledger to the storage crate's index.
+//! Connects the ledger to the storage crate's index, and to the tables that are attached to it.
+//!
+//! `tender` merges tables, loads their filters and converts an older index. `check` reads the tables of a stopped node.
 //!
 //! Invariant: a search may take long, because the index is opened anew now and then; it holds up nothing but its caller.
 
+mod check;
+mod tender;
+
+use std::cell::RefCell;
 use std::sync::Arc;
 
-use tercet_storage::index::{Index, IndexError};
+use tercet_storage::index::{Index, IndexError, Tables};
 use tercet_storage::mutants::Mutant;
 
+pub use self::check::{TablesChecked, check_tables};
+pub use self::tender::TendError;
+pub(crate) use self::tender::{Allowance, Did, Owner, Tender};
 use crate::blocking::wait_for;
-use crate::ledger::{IndexFault, KeyIndex};
+use crate::ledger::{IndexFault, KeyIndex, Ledger};
 
 /// Implements the ledger's key index with the storage crate's index.
 pub struct SledKeys(pub Arc<Index>);
@@ -44,4 +53,43 @@ impl KeyIndex for SledKeys {
     ) -> Result<(), IndexFault> {
         self.0.scan_prefix(prefix, each).map_err(fault)
     }
+
+    fn scan_from(
+        &self,
+        prefix: &[u8],
+        from: &[u8],
+        each: &mut dyn FnMut(&[u8], &[u8]) -> bool,
+    ) -> Result<(), IndexFault> {
+        self.0.scan_from(prefix, from, each).map_err(fault)
+    }
+
+    fn tables(&self) -> Option<Arc<Tables>> {
+        self.0.tables()
+    }
+}
+
+/// Which table a group has lost, and how. Such a group does not run: it is copied from a peer, or its start replays the whole log.
+#[must_use]
+pub fn lost_tables(index: &Index, group: u32) -> Option<String> {
+    index.tables()?.lost(group)
+}
+
+/// Writes a checkpoint of a ledger that nobody else uses. Then it merges its tables, as far as there is room.
+///
+/// # Errors
+/// The checkpoint cannot be written, or a merge fails. The ledger must be given up.
+pub fn checkpoint_offline(ledger: &mut Ledger, index: &Index) -> Result<(), TendError> {
+    if let Some(checkpoint) = ledger.whole_checkpoint() {
+        checkpoint.write_table()?;
+        index.commit(checkpoint.to_writes())?;
+        ledger.finish_checkpoint();
+    }
+    let Some(files) = index.tables() else { return Ok(()) };
+    let free = files.folder().free_bytes().unwrap_or(u64::MAX);
+    let room = free.saturating_sub(files.options().spare_bytes);
+    let (mut tender, owner) = (Tender::new(files), (RefCell::new(ledger), index));
+    while tender.step(&[&owner], Allowance { room, filter_bytes: u64::MAX, may_convert: true })?
+        != Did::Nothing
+    {}
+    Ok(())
 }

@@ -194,6 +194,12 @@ impl DiskRoom {
         self.archiving_bytes.store(bytes, Ordering::Relaxed);
     }
 
+    /// What [`DiskRoom::keep_for_archiving`] has set.
+    #[must_use]
+    pub fn archiving_bytes(&self) -> u64 {
+        self.archiving_bytes.load(Ordering::Relaxed)
+    }
+
     /// For tests: from the next check on, assumes this many free bytes on the file system. None: the real value. A test can so fill
     /// the disk of a single node.
     pub fn assume_free(&self, bytes: Option<u64>) {

@@ -7,6 +7,7 @@
 
 mod agreement;
 mod copying;
+mod intake;
 mod leadership;
 mod membership;
 mod peer;
@@ -18,24 +19,24 @@ mod read;
 mod regime;
 mod seats;
 mod standing;
+mod status;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, RwLock};
 use std::time::Duration;
 
-use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::RaftError;
-use openraft::{Config, ServerState, SnapshotPolicy};
+use openraft::{Config, SnapshotPolicy};
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
 use tercet_proto::topology::Timing;
-use tercet_proto::v1;
 use tercet_storage::index::Index;
 use tercet_storage::mutants::Mutant;
 use tercet_storage::{LogError, LogPoint, SegmentLog};
 
 use agreement::Compared;
+use intake::Intake;
 pub use leadership::Leadership;
 pub use membership::{MemberChange, Members};
 pub use read::NoReadPoint;
@@ -43,7 +44,6 @@ pub use regime::RegimeNote;
 use seats::Seats;
 use standing::Contact;
 
-use super::codec::{decode_vote, from_point};
 use super::gate::{Gate, GateParams};
 use super::log_store::LogStore;
 use super::network::NetworkFactory;
@@ -51,7 +51,7 @@ use super::proposer::{Proposed, Proposer};
 use super::runtime::{self, watch};
 use super::state_machine::{GroupState, StateMachine, watch_flushes};
 use super::times::Times;
-use super::types::{LogId, Raft};
+use super::types::Raft;
 use crate::epoch::Epoch;
 use crate::keys::SledKeys;
 use crate::ledger::{CheckpointTurn, Command, Ledger, LedgerError, Outcome, PreparedCommand};
@@ -112,6 +112,7 @@ pub struct Group {
     leadership: watch::Sender<Leadership>,
     contact: Contact,
     compared: Compared,
+    intake: Intake,
     /// A membership without this node, as reported by other nodes.
     removal: Mutex<Option<quorum::Removal>>,
     /// The node is stopping: it must not become the leader any more.
@@ -172,15 +173,19 @@ fn config(cluster_name: &str, timing: Timing) -> Config {
 
 impl Group {
     /// Compares the index with the log. An unreadable index is rebuilt. If the index is ahead, the log has lost entries: a
-    /// checkpoint only covers flushed ones.
+    /// checkpoint only covers flushed ones. An index that has lost a table still fits, and is [marked](crate::keys::lost_tables).
     #[must_use]
     pub fn index_fit(group: u32, index: &Arc<Index>, log: &SegmentLog) -> IndexFit {
         let Ok(ledger) = Ledger::restore(group, Arc::new(SledKeys(index.clone()))) else {
             return IndexFit::Unreadable;
         };
-        let is_held = |(term, applied)| {
-            log.state(group).purged.is_some_and(|purged| purged.index >= applied)
-                || log.point(group, applied).is_some_and(|point| point.term == term)
+        if let Some((files, why)) = index.tables().zip(ledger.tables().lost()) {
+            files.mark_lost(group, why);
+        }
+        let is_held = |(term, applied)| match log.point(group, applied) {
+            Some(point) => point.term == term,
+            // The term of a purged entry is unknown while its unit is being repaired.
+            None => log.state(group).purged.is_some_and(|purged| purged.index >= applied),
         };
         match ledger.applied() {
             Some(last) if !is_held(last) => IndexFit::Ahead(last.1),
@@ -188,7 +193,8 @@ impl Group {
         }
     }
 
-    /// Starts Raft with the group's state. `restored` is what [`Group::index_fit`] has read; without it, the index is read again.
+    /// Starts Raft with the group's state. `restored` is what [`Group::index_fit`] has read; without it, the index is read again. If it has
+    /// lost a table, the whole log is replayed here.
     ///
     /// # Errors
     /// The state cannot be restored, or openraft does not start.
@@ -197,10 +203,8 @@ impl Group {
         let (flushes, flushed) = watch_flushes(&params.log);
         let (index, log) = (params.index.clone(), params.log.clone());
         // Reading a large checkpoint takes a while and must not block the runtime.
-        let restored = runtime::run_blocking(move || match restored {
-            Some(ledger) => GroupState::of_ledger(group, *ledger, index, log, flushed),
-            None => GroupState::restore(group, index, log, flushed),
-        });
+        let restored =
+            runtime::run_blocking(move || GroupState::for_start(group, restored, (index, log), flushed));
         let state = restored
             .await
             .map_err(|error| GroupError::Raft { group, why: error.to_string() })?
@@ -268,10 +272,16 @@ impl Group {
                 .validate()
                 .map_err(|error| raft_error(error.to_string()))?,
         );
-        let machine = StateMachine::new(state.clone(), CheckpointTurn::of_node(params.node_id));
-        let raft = Raft::new(params.node_id, config, network, store.clone(), machine)
-            .await
-            .map_err(|error| raft_error(error.to_string()))?;
+        let turn = CheckpointTurn::of_node(params.node_id);
+        let machine = StateMachine::for_start(state.clone(), turn, has_epoch_moved(&params));
+        let raft = match Raft::new(params.node_id, config, network, store.clone(), machine).await {
+            Ok(raft) => raft,
+            Err(error) => {
+                close(&state).await;
+                return Err(raft_error(error.to_string()));
+            }
+        };
+        state.set_started();
         let (proposer, proposing) =
             Proposer::with_hint(&params, (raft.clone(), state.clone()), (gate.clone(), times), has_odd_names);
         let leadership = watch::Sender::new(Leadership::default());
@@ -289,6 +299,7 @@ impl Group {
             leadership,
             contact: Contact::new(),
             compared: Compared::default(),
+            intake: Intake::new(),
             removal: Mutex::default(),
             leaving: AtomicBool::new(false),
             asked_term: AtomicU64::new(0),
@@ -450,6 +461,19 @@ impl Group {
             tracing::warn!(group = self.params.group, %error, "Raft did not stop cleanly");
         }
         self.gate.demote(u64::MAX);
+        self.last_checkpoint().await;
+        close(&self.state).await;
+    }
+
+    /// Has a checkpoint written in the background if one is due. Applying does that, too.
+    pub fn checkpoint_if_due(&self) {
+        self.state.checkpoint_if_due(CheckpointTurn::of_node(self.params.node_id));
+    }
+
+    async fn last_checkpoint(&self) {
+        if self.state.is_closed() {
+            return;
+        }
         if matches!(self.agreement(), Agreement::Outvoted(_)) {
             // This state is known to be wrong, so it is not kept. The next start rebuilds it from the log, as far as it can.
             return;
@@ -462,83 +486,28 @@ impl Group {
             Err(error) => tracing::warn!(group = self.params.group, %error, "no last checkpoint"),
         }
     }
+}
 
-    /// The group's status as this node sees it. The caller fills in the node names.
-    #[must_use]
-    pub fn status(&self) -> v1::GroupStatus {
-        let metrics = self.raft.metrics().borrow_watched().clone();
-        let log = self.params.log.state(self.params.group);
-        let index_of = |id: Option<LogId>| id.map_or(0, |id| id.index);
-        let (role, message) = match &metrics.running_state {
-            Ok(()) => (role_name(metrics.state), self.half_way().unwrap_or_default()),
-            Err(fatal) => ("stopped", fatal.to_string()),
-        };
-        // Right after the start openraft's metrics do not know the vote yet.
-        let voted = log.vote.as_ref().and_then(|bytes| decode_vote(bytes).ok());
-        let voted = voted.map_or(0, |vote| vote.leader_id.term);
-        // Later they may lag behind it: the leader of the term in the metrics does not lead the newer term of this node's vote.
-        let deposed = voted > metrics.current_term;
-        let role = if deposed && role == "leader" { "follower" } else { role };
-        let role = if self.is_removed() { "removed" } else { role };
-        let without_quorum = self.without_quorum();
-        // A leader that has been silent for long is not reported as the leader.
-        let is_led = role == "leader" || self.quorum_lost().is_none();
-        let classes = self.class_statuses();
-        let ledger = self.state.ledger();
-        let placed = self.gate.placed().known;
-        let refusals = self.gate.refusals();
-        v1::GroupStatus {
-            classes,
-            losses: Vec::new(),
-            geo_regime: self.gate.policy().as_str().into(),
-            group: self.params.group,
-            role: role.into(),
-            term: metrics.current_term.max(voted),
-            leader_id: metrics.current_leader.filter(|_| !deposed && is_led).unwrap_or(0),
-            alone: self.params.is_alone && ledger.is_alone(),
-            without_quorum_ms: u64::try_from(without_quorum.as_millis()).unwrap_or(u64::MAX),
-            leader: String::new(),
-            last_index: metrics.last_log_index.unwrap_or(0),
-            flushed_index: log.durable_last.map_or(0, |point| point.index),
-            committed_index: index_of(metrics.local_committed.max(log.committed.map(from_point))),
-            applied_index: index_of(metrics.last_applied),
-            city_watermark: placed.city,
-            geo_watermark: placed.geo,
-            replicas: self
-                .gate
-                .replicas()
-                .into_iter()
-                .map(|(node_id, matched_index, contact)| v1::ReplicaStatus {
-                    node_id,
-                    matched_index,
-                    takes_no_entries: refusals.get(&node_id).cloned().unwrap_or_default(),
-                    clock: self.clock_of(node_id),
-                    last_contact_ms: contact.map(|age| u64::try_from(age.as_millis()).unwrap_or(u64::MAX)),
-                    ..Default::default()
-                })
-                .chain(self.learners())
-                .collect(),
-            journals: ledger.journal_count(),
-            entries: ledger.entry_count(),
-            accounts: ledger.account_count() as u64,
-            voter_ids: metrics.membership_config.membership().voter_ids().collect(),
-            message,
-        }
-    }
+/// Tells whether the node has pledged to a takeover, or has gone through one, from now on. Then the takeover starts the group.
+fn has_epoch_moved(params: &GroupParams) -> Box<dyn Fn() -> bool + Send + Sync> {
+    let epochs = params.epochs.clone();
+    let place = move || {
+        let state = epochs.state();
+        (state.epoch, state.standing, state.ballot)
+    };
+    let first = place();
+    Box::new(move || place() != first)
+}
+
+/// Leaves the group's rows and tables to whoever starts or replaces it next.
+async fn close(state: &Arc<GroupState>) {
+    let state = state.clone();
+    // A panic there has been logged.
+    drop(runtime::run_blocking(move || state.close()).await);
 }
 
 fn recovering(why: &str) -> Refusal {
     Refusal::new(Reason::Recovering, "", why)
-}
-
-fn role_name(state: ServerState) -> &'static str {
-    match state {
-        ServerState::Leader => "leader",
-        ServerState::Follower => "follower",
-        ServerState::Candidate => "candidate",
-        ServerState::Learner => "learner",
-        _ => "stopped",
-    }
 }
 
 #[cfg(test)]

@@ -3,9 +3,15 @@
 //! Invariants: `apply` is the only writer of the ledger; a checkpoint never covers an entry that this node has not flushed
 //! (openraft may apply before the local flush); the index can always be rebuilt from the log; a checkpoint that could not be
 //! written is kept, and is written before any newer one.
+//!
+//! `background` writes checkpoints when they are due, `service` has the start and the end of a state, and `rows` exports and replaces it.
+
+mod background;
+mod rows;
+mod service;
 
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, TryLockError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use futures::{Stream, StreamExt};
@@ -18,10 +24,11 @@ use tercet_storage::{LogPoint, SegmentLog};
 use tokio::sync::watch as flush_watch;
 use tokio::time::Instant;
 
+pub use self::rows::{ExportError, Exported, replace_rows, table_name};
+use self::service::{IsCalledOff, Replay, Service};
 use super::runtime::watch;
 use super::snapshot::{
-    Snapshot, SnapshotData, SnapshotMeta, decode_pairs, decode_stored_membership, encode_pairs,
-    encode_stored_membership, ensure_within,
+    Snapshot, SnapshotData, SnapshotMeta, decode_stored_membership, encode_stored_membership,
 };
 use super::types::{Applied, LogId, Proposal, StoredMembership, TypeConfig, log_id, term_of};
 use crate::blocking::wait_for;
@@ -51,6 +58,7 @@ pub struct GroupState {
     current: Mutex<Option<Snapshot>>,
     /// Called with the ledger after each applied proposal, before any client gets its answer.
     on_applied: OnceLock<OnApplied>,
+    service: Service,
 }
 
 /// The ledger's lock is usually free before that. Moving the other tasks of a thread costs more than such a wait.
@@ -141,6 +149,7 @@ impl GroupState {
             failing: Mutex::default(),
             current: Mutex::new(None),
             on_applied: OnceLock::new(),
+            service: Service::default(),
         }))
     }
 
@@ -188,27 +197,24 @@ impl GroupState {
     /// # Errors
     /// The index cannot be written. Nothing is lost: the checkpoint is retried when it is due, or with the next call.
     pub fn checkpoint(&self) -> io::Result<()> {
-        self.checkpoint_after(&mut self.checkpointing.lock().unwrap_or_else(PoisonError::into_inner))
+        self.checkpoint_after(&mut self.checkpointing())
     }
 
-    /// Writes a checkpoint if it is due and none is being written.
-    fn checkpoint_in_turn(&self, turn: CheckpointTurn) {
-        let mut unfinished = match self.checkpointing.try_lock() {
-            Ok(unfinished) => unfinished,
-            Err(TryLockError::Poisoned(unfinished)) => unfinished.into_inner(),
-            Err(TryLockError::WouldBlock) => return,
-        };
-        if self.failed_checkpoints() > 0 || self.ledger().is_checkpoint_due(turn) {
-            // It logs its own failures.
-            drop(self.checkpoint_after(&mut unfinished));
-        }
+    fn checkpointing(&self) -> MutexGuard<'_, Option<Taken>> {
+        self.checkpointing.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Writes a checkpoint after the one that could not be written yet.
     fn checkpoint_after(&self, unfinished: &mut Option<Taken>) -> io::Result<()> {
         let result = self.checkpoint_from(unfinished);
+        self.note(&result);
+        result
+    }
+
+    /// Logs the first of some failures and their end, and sets the time of the next try.
+    fn note(&self, result: &io::Result<()>) {
         let mut failing = self.failing();
-        match &result {
+        match result {
             Ok(()) if failing.failures > 0 => {
                 tracing::info!(
                     group = self.group,
@@ -228,7 +234,6 @@ impl GroupState {
                 failing.next_try = Some(Instant::now() + delay);
             }
         }
-        result
     }
 
     fn checkpoint_from(&self, unfinished: &mut Option<Taken>) -> io::Result<()> {
@@ -262,7 +267,7 @@ impl GroupState {
 
     /// The first half of [`GroupState::checkpoint`], for a simulation, in which the log and other tasks must go on before the second.
     pub fn begin_checkpoint(&self) {
-        self.take(&mut self.checkpointing.lock().unwrap_or_else(PoisonError::into_inner));
+        self.take(&mut self.checkpointing());
     }
 
     /// The second half: writes the checkpoint that was begun.
@@ -270,12 +275,14 @@ impl GroupState {
     /// # Errors
     /// The index cannot be written.
     pub fn finish_checkpoint(&self) -> io::Result<()> {
-        self.write_taken(&mut self.checkpointing.lock().unwrap_or_else(PoisonError::into_inner))
+        self.write_taken(&mut self.checkpointing())
     }
 
     fn write_checkpoint(&self, taken: &Taken) -> io::Result<()> {
         let (_, applied) = taken.checkpoint.applied;
+        self.ensure_open()?;
         self.wait_flushed(applied)?;
+        taken.checkpoint.write_table().map_err(io::Error::other)?;
         let bytes = encode_stored_membership(&taken.membership).map_err(invalid)?;
         let mut writes = taken.checkpoint.to_writes();
         // The writes are sorted. Group numbers are four binary bytes, so this textual key can belong anywhere among them.
@@ -326,8 +333,13 @@ impl GroupState {
 
     /// Waits until everything applied is flushed, or the log has failed or stopped. After that a checkpoint does not block.
     pub async fn flushed(&self) {
-        let (mut flushed, applied) = (self.flushed.clone(), *self.applied.borrow());
-        while self.is_unflushed(applied) && self.log.failure().is_none() && flushed.changed().await.is_ok() {}
+        let applied = *self.applied.borrow();
+        self.flushed_through(applied).await;
+    }
+
+    async fn flushed_through(&self, index: u64) {
+        let mut flushed = self.flushed.clone();
+        while self.is_unflushed(index) && self.log.failure().is_none() && flushed.changed().await.is_ok() {}
     }
 
     /// Blocks until the log is flushed through `index`, or has failed or stopped.
@@ -343,66 +355,8 @@ impl GroupState {
         Ok(())
     }
 
-    fn snapshot(&self) -> io::Result<Snapshot> {
-        self.checkpoint()?;
-        // No checkpoint may change the index while it is read.
-        let _one = self.checkpointing.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut pairs = Vec::new();
-        self.index
-            .scan_prefix(&Ledger::key_prefix(self.group), &mut |key, value| {
-                pairs.push((key.to_vec(), value.to_vec()));
-                true
-            })
-            .map_err(io::Error::other)?;
-        // The index holds the state as of the checkpoint, which may be behind the ledger in memory.
-        let stored = Ledger::restore(self.group, Arc::new(SledKeys(self.index.clone()))).map_err(invalid)?;
-        let bytes = self.index.get(&membership_key(self.group)).map_err(io::Error::other)?;
-        let last_membership = match bytes {
-            Some(bytes) => decode_stored_membership(&bytes).map_err(invalid)?,
-            None => StoredMembership::default(),
-        };
-        let meta = SnapshotMeta {
-            last_log_id: stored.applied().map(|(term, index)| log_id(term, index)),
-            last_membership,
-        };
-        let snapshot = Snapshot { meta, snapshot: encode_pairs(&pairs).map_err(invalid)? };
-        self.keep(snapshot.clone());
-        Ok(snapshot)
-    }
-
     fn keep(&self, snapshot: Snapshot) {
         *self.current.lock().unwrap_or_else(PoisonError::into_inner) = Some(snapshot);
-    }
-
-    fn install(&self, meta: &SnapshotMeta, data: &SnapshotData) -> io::Result<()> {
-        ensure_within(data, &Ledger::key_prefix(self.group)).map_err(invalid)?;
-        let mut unfinished = self.checkpointing.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut writes: std::collections::BTreeMap<Vec<u8>, Option<Vec<u8>>> =
-            std::collections::BTreeMap::new();
-        self.index
-            .scan_prefix(&Ledger::key_prefix(self.group), &mut |key, _| {
-                writes.insert(key.to_vec(), None);
-                true
-            })
-            .map_err(io::Error::other)?;
-        for (key, value) in decode_pairs(data).map_err(invalid)? {
-            writes.insert(key, Some(value));
-        }
-        let membership = encode_stored_membership(&meta.last_membership).map_err(invalid)?;
-        writes.insert(membership_key(self.group), Some(membership));
-        self.index.commit(writes.into_iter().collect()).map_err(io::Error::other)?;
-        // The unfinished checkpoint is older than the state that was just installed.
-        *unfinished = None;
-        *self.failing() = Failing::default();
-        let restored =
-            Ledger::restore(self.group, Arc::new(SledKeys(self.index.clone()))).map_err(invalid)?;
-        let applied = restored.applied().map_or(0, |(_, index)| index);
-        self.show(&restored);
-        *self.ledger_mut() = restored;
-        *self.membership() = meta.last_membership.clone();
-        self.applied.send_replace(applied);
-        self.keep(Snapshot { meta: meta.clone(), snapshot: data.clone() });
-        Ok(())
     }
 
     /// Applies one entry.
@@ -435,6 +389,7 @@ pub struct StateMachine {
     state: Arc<GroupState>,
     turn: CheckpointTurn,
     rebuild: Option<Rebuild>,
+    replay: Option<Replay>,
 }
 
 /// Tells how far a start has come that applies many entries: without an index, all of them. The node serves nothing until that is done.
@@ -466,7 +421,16 @@ impl StateMachine {
     #[must_use]
     pub fn new(state: Arc<GroupState>, turn: CheckpointTurn) -> Self {
         let rebuild = Some(Rebuild::new(&state));
-        Self { state, turn, rebuild }
+        Self { state, turn, rebuild, replay: None }
+    }
+
+    /// Like [`StateMachine::new`]. Until [`GroupState::set_started`] it looks after the tables, and fails if the start is called off.
+    pub(super) fn for_start(
+        state: Arc<GroupState>,
+        turn: CheckpointTurn,
+        is_called_off: IsCalledOff,
+    ) -> Self {
+        Self { replay: Replay::new(&state, is_called_off), ..Self::new(state, turn) }
     }
 
     fn tell_rebuild(&mut self) {
@@ -478,15 +442,6 @@ impl StateMachine {
         if applied >= of {
             self.rebuild = None;
         }
-    }
-
-    fn checkpoint_if_due(&self) {
-        let turn = self.turn;
-        if !self.state.claim_checkpoint(turn, Instant::now()) {
-            return;
-        }
-        let state = self.state.clone();
-        tokio::task::spawn_blocking(move || state.checkpoint_in_turn(turn));
     }
 }
 
@@ -514,15 +469,27 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     where
         Strm: Stream<Item = Result<EntryResponder<TypeConfig>, io::Error>> + Unpin + OptionalSend,
     {
+        let mut bytes = 0;
         while let Some(item) = entries.next().await {
             let (entry, responder) = item?;
+            if let EntryPayload::Normal(Proposal(proposal)) = &entry.payload {
+                bytes += proposal.len() as u64;
+            }
             let applied = self.state.apply_entry(&entry.log_id, entry.payload)?;
             self.state.applied.send_replace(entry.log_id.index);
             if let Some(responder) = responder {
                 responder.send(applied);
             }
         }
-        self.checkpoint_if_due();
+        if self.state.checkpoint_if_due(self.turn) {
+            // Catching up may never wait for anything, and the checkpoint's task would not begin.
+            tokio::task::yield_now().await;
+        }
+        if let Some(replay) = &mut self.replay
+            && !replay.follow(&self.state, bytes)?
+        {
+            self.replay = None;
+        }
         self.tell_rebuild();
         Ok(())
     }

@@ -20,7 +20,7 @@ pub(crate) fn internal(why: impl std::fmt::Display) -> Refusal {
 
 /// The proposal that holds the entry `seq`.
 pub(crate) fn proposal(group: &Group, journal: &str, seq: u64) -> Result<(Mark, Bytes), Refusal> {
-    let mark = group.state().ledger().locate(journal, seq).map_err(internal)?;
+    let mark = group.state().ledger().locate(journal, seq)?;
     let mark = mark.ok_or_else(|| {
         let why = format!("journal {} has no entry {seq}", quote(journal));
         Refusal::new(Reason::EntryNotFound, "seq", why)

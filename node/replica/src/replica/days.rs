@@ -18,7 +18,6 @@ use tokio::time::{Instant, timeout_at};
 
 use self::files::Files;
 pub(crate) use self::files::{DayFile, Unread};
-use super::cursor::internal;
 use crate::ledger::DaySummary;
 use crate::raft::group::Group;
 
@@ -54,7 +53,7 @@ impl Dates {
             first_open: journal.first_open_date(),
             newest: journal.business_date(),
             last_sealed: journal.last_sealed(),
-            head: ledger.head_at(name, shown).map_err(internal)?.map_or(0, |head| head.seq),
+            head: ledger.head_at(name, shown)?.map_or(0, |head| head.seq),
         })
     }
 }

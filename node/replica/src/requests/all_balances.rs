@@ -9,7 +9,6 @@ use tercet_proto::v1;
 use super::asker::Asker;
 use super::balances::{message, shown_index};
 use super::entries::caught_up;
-use super::read::internal;
 use super::reader::journal_not_found;
 use super::route::REQUEST_TIMEOUT;
 use super::steps::Steps;
@@ -44,7 +43,7 @@ pub async fn stream_balances<W: Forward>(
         let ledger = of_group.state().ledger();
         let journal = ledger.journal(&name).ok_or_else(|| journal_not_found(&name))?;
         let shown = shown_index(&ledger, journal, point)?;
-        let head = ledger.head_at(&name, shown).map_err(internal)?.ok_or_else(|| journal_not_found(&name))?;
+        let head = ledger.head_at(&name, shown)?.ok_or_else(|| journal_not_found(&name))?;
         Ok((journal.balance_snapshot(shown).ok_or_else(too_many)?, (journal.class(), shown), head.seq))
     };
     let (snapshot, (class, shown), as_of_seq) = asker.work(begin).await.map_err(refuse)?;

@@ -11,7 +11,7 @@ use tercet_storage::mutants::Mutant;
 use super::append::group_of_journal;
 use super::asker::Asker;
 use super::page::{Pages, ROWS_LOOKED_AT};
-use super::read::{Asked, consistency, internal, page_size, read_at};
+use super::read::{Asked, consistency, page_size, read_at};
 use super::reader::journal_not_found;
 use super::route::REQUEST_TIMEOUT;
 use super::{Forward, refuse};
@@ -58,7 +58,7 @@ pub(super) fn message((row, available): (BalanceRow, Option<i128>)) -> v1::Balan
 /// The log index as of which balances are shown; see [`page`].
 pub(super) fn shown_index(ledger: &Ledger, journal: &Journal, point: Watermarks) -> Result<u64, Refusal> {
     match journal.class() {
-        Class::City => ledger.changed_at(journal.name(), u64::MAX).map_err(internal),
+        Class::City => ledger.changed_at(journal.name(), u64::MAX).map_err(Refusal::from),
         Class::Geo => Ok(point.geo.max(ledger.shown_from())),
     }
 }
@@ -84,7 +84,7 @@ fn page(
     let shown = shown_index(&ledger, journal, point)?;
     let as_of = if Mutant::BalancesUnplaced.is_planted() { u64::MAX } else { shown };
     let BalancePage { rows, last } = journal.balance_page(account, after, (size, ROWS_LOOKED_AT), as_of);
-    let head = ledger.head_at(&request.journal, shown).map_err(internal)?;
+    let head = ledger.head_at(&request.journal, shown)?;
     let as_of_seq = head.ok_or_else(|| journal_not_found(&request.journal))?.seq;
     let balances = messages(journal, rows, as_of);
     drop(ledger);

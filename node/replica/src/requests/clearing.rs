@@ -13,7 +13,7 @@ use tercet_proto::v1;
 use super::asker::Asker;
 use super::balances::{ROW_BYTES, messages};
 use super::page::{Pages, ROWS_LOOKED_AT};
-use super::read::{internal, page_size, read_state};
+use super::read::{page_size, read_state};
 use super::{Forward, refuse};
 use crate::doors::Held;
 use crate::ledger::{Account, Journal, Ledger, PositionRow, SessionRecord};
@@ -160,7 +160,7 @@ fn session_of(
     if !journal.settings().rules.has_sessions {
         return Err(Refusal::new(Reason::SessionsUnused, "journal", Reason::SessionsUnused.describe()));
     }
-    let found = ledger.session(journal.name(), number).map_err(internal)?;
+    let found = ledger.session(journal.name(), number)?;
     found.ok_or_else(|| {
         let why = format!("journal {} has no session {number} yet", quote(journal.name()));
         Refusal::new(Reason::SessionNotFound, field, why)
@@ -172,7 +172,7 @@ fn session_message(
     journal: &Journal,
     record: &SessionRecord,
 ) -> Result<v1::Session, Refusal> {
-    let settlements = ledger.settlements(journal.name(), record.session.number).map_err(internal)?;
+    let settlements = ledger.settlements(journal.name(), record.session.number)?;
     Ok(v1::Session { settlements, ..record.session.to_proto() })
 }
 

@@ -90,7 +90,7 @@ fn answer(
     request: &v1::GetDayRequest,
 ) -> Result<v1::GetDayResponse, Refusal> {
     let (day, before) = days.split_last().ok_or_else(|| internal("no date"))?;
-    let seal = source.group.state().ledger().seal(&source.journal, day.record.date).map_err(internal)?;
+    let seal = source.group.state().ledger().seal(&source.journal, day.record.date)?;
     let seal = seal.filter(|seal| seal.seq <= source.dates.head && seal.day_hash == day.record.hash());
     let told = v1::Day {
         previous_date: before.last().map(|before| before.record.date.to_string()).unwrap_or_default(),

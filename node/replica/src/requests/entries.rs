@@ -152,7 +152,7 @@ async fn isolated(group: &Group) {
 /// The last entry of a journal that may be shown now.
 fn shown_head(group: &Group, journal: &str) -> Result<u64, Refusal> {
     let visible = group.visible().of(group.class_of_journal(journal));
-    let head = group.state().ledger().head_at(journal, visible).map_err(internal)?;
+    let head = group.state().ledger().head_at(journal, visible)?;
     Ok(head.map_or(0, |head| head.seq))
 }
 

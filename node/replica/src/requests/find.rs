@@ -11,7 +11,6 @@ use tercet_proto::v1;
 
 use super::asker::Asker;
 use super::entries::open_source;
-use super::read::internal;
 use super::reader::Reader;
 use super::scan::{Scan, Source, Wanted};
 use super::steps::Steps;
@@ -46,7 +45,7 @@ fn references_of(request: &v1::FindEntriesRequest) -> Result<HashSet<String>, Re
 fn seqs_of_keys(source: &Source, references: &HashSet<String>) -> Result<Vec<u64>, Refusal> {
     // Locked for one key at a time: applying entries waits meanwhile.
     let locate = |key: &String| source.group.state().ledger().locate_key(&source.journal, key).transpose();
-    references.iter().filter_map(locate).collect::<Result<_, _>>().map_err(internal)
+    references.iter().filter_map(locate).collect::<Result<_, _>>().map_err(Refusal::from)
 }
 
 /// FindEntries.

@@ -124,7 +124,7 @@ where
     let show = move |_: Watermarks| {
         let ledger = shown.state().ledger();
         let journal = ledger.journal(&shown_name).ok_or_else(|| journal_not_found(&shown_name))?;
-        let newest = ledger.changed_at(&shown_name, u64::MAX).map_err(internal)?;
+        let newest = ledger.changed_at(&shown_name, u64::MAX)?;
         Ok(((journal.class(), newest), show(&ledger, journal)?))
     };
     // The node that answers has already waited for the placement.
@@ -166,10 +166,10 @@ fn show_entry(
     let head = head_at(&ledger, journal, point)?.seq;
     let (seq, field, name) = match by {
         By::Seq(seq) => (Some(*seq), "seq", seq.to_string()),
-        By::Key(key) => (ledger.locate_key(journal, key).map_err(internal)?, "key", quote(key)),
+        By::Key(key) => (ledger.locate_key(journal, key)?, "key", quote(key)),
     };
     let seq = seq.filter(|seq| (1..=head).contains(seq));
-    let undone = seq.map_or(Ok(None), |seq| ledger.undone(journal, seq)).map_err(internal)?;
+    let undone = seq.map_or(Ok(None), |seq| ledger.undone(journal, seq))?;
     drop(ledger);
     let Some(seq) = seq else {
         let why = format!("journal {} has no entry {name}; its head is {head}", quote(journal));
@@ -180,7 +180,7 @@ fn show_entry(
         && stored.entry.as_ref().is_some_and(|entry| entry.kind() == v1::entry::Kind::Hold)
     {
         let shown = point.of(group.class_of_journal(journal));
-        stored.fate = Some(group.state().ledger().fate(journal, seq, shown).map_err(internal)?);
+        stored.fate = Some(group.state().ledger().fate(journal, seq, shown)?);
     }
     let Some(undone) = undone else { return Ok((0, stored)) };
     let undone = undone.to_proto(postings(&stored));
@@ -201,7 +201,7 @@ fn owed_for(
     if sum(postings(stored)) - sum(&undone.left) == sum(postings(&last)) {
         return Ok(None);
     }
-    let mark = group.state().ledger().locate(journal, undone.by_seq).map_err(internal)?;
+    let mark = group.state().ledger().locate(journal, undone.by_seq)?;
     Ok(mark.map(|mark| mark.log_index))
 }
 
@@ -262,7 +262,7 @@ fn show_journals(
         let mut last = None;
         for journal in ledger.journals(behind.as_deref()).take(JOURNALS_AT_ONCE) {
             let at = point.of(journal.class());
-            if let Some(head) = ledger.head_at(journal.name(), at).map_err(internal)? {
+            if let Some(head) = ledger.head_at(journal.name(), at)? {
                 shown.push(journal.to_proto(head, at));
             }
             last = Some(journal.name().clone());

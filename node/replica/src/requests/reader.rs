@@ -98,7 +98,7 @@ pub(super) fn show_created(group: &Group, name: &str) -> Result<v1::Journal, Ref
 /// The head of a journal that may be shown at `point`.
 pub(super) fn head_at(ledger: &Ledger, name: &str, point: Watermarks) -> Result<Head, Refusal> {
     let journal = ledger.journal(name).ok_or_else(|| journal_not_found(name))?;
-    let head = ledger.head_at(name, point.of(journal.class())).map_err(internal)?;
+    let head = ledger.head_at(name, point.of(journal.class()))?;
     head.ok_or_else(|| journal_not_found(name))
 }
 
@@ -272,7 +272,7 @@ impl<'a> Reader<'a> {
         for (at, key) in (0..).zip(links) {
             let Some(key) = key else { continue };
             // Locked for one key at a time: an old one is read from the index, and applying entries waits meanwhile.
-            let found = self.group.state().ledger().locate_key(self.journal, key).map_err(internal)?;
+            let found = self.group.state().ledger().locate_key(self.journal, key)?;
             if let Some(seq) = found {
                 wanted.entry(seq).or_default().push(at);
             }

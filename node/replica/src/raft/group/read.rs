@@ -67,9 +67,9 @@ impl Group {
             Class::Geo => {
                 let inherited = self.gate.inherited().ok_or(NoReadPoint::NotLeader(None))?;
                 let ledger = self.state.ledger();
-                ledger.changed_at(journal.unwrap_or_default(), inherited).map_err(|error| {
-                    NoReadPoint::Refused(Refusal::new(Reason::Internal, "", error.to_string()))
-                })?
+                ledger
+                    .changed_at(journal.unwrap_or_default(), inherited)
+                    .map_err(|error| NoReadPoint::Refused(error.into()))?
             }
         };
         self.wait_placed(class, owed, timeout).await.map_err(NoReadPoint::Refused)?;

@@ -1,0 +1,91 @@
+//! Checks the tables of a data directory whose node is stopped.
+//!
+//! Invariant: the directory is not changed. Opening an index writes to it, so a copy is opened.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::{fs, io};
+
+use tercet_storage::folder::{DirFolder, Folder};
+use tercet_storage::index::Index;
+use tercet_storage::table::{Table, TableError, TableInfo, path_of};
+
+use super::SledKeys;
+use crate::ledger::listed_tables;
+
+/// What [`check_tables`] has found.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct TablesChecked {
+    /// The number of tables that the index lists.
+    pub tables: u64,
+    /// Their size.
+    pub bytes: u64,
+    /// What is missing or damaged. Each names its file.
+    pub faults: Vec<String>,
+}
+
+/// Reads every table that the index lists. `scratch` is an empty directory for the index's copy.
+///
+/// # Errors
+/// The index cannot be copied or opened, or the process lacks descriptors.
+pub fn check_tables(data_dir: &Path, scratch: &Path) -> io::Result<TablesChecked> {
+    let mut checked = TablesChecked::default();
+    let (original, copy) = (data_dir.join("index"), scratch.join("index"));
+    if !original.try_exists()? {
+        return Ok(checked);
+    }
+    copy_dir(&original, &copy)?;
+    let index = Arc::new(Index::open(&copy).map_err(io::Error::other)?);
+    let listed = match index.moved_aside() {
+        Some(_) => Err("it is damaged".to_owned()),
+        None => all_listed(&index).map_err(|error| error.to_string()),
+    };
+    let folder: Arc<dyn Folder> = Arc::new(DirFolder::new(data_dir));
+    let unlisted =
+        |why| checked.faults.push(format!("index: {why}; the next start builds it and its tables anew"));
+    for (group, info) in listed.map_err(unlisted).unwrap_or_default() {
+        (checked.tables, checked.bytes) = (checked.tables + 1, checked.bytes + info.bytes());
+        match read_whole(&folder, group, &info) {
+            Ok(()) => {}
+            Err(error) if error.damaged_path().is_some() => checked.faults.push(error.to_string()),
+            Err(error) => return Err(io::Error::other(error)),
+        }
+    }
+    Ok(checked)
+}
+
+fn read_whole(folder: &Arc<dyn Folder>, group: u32, info: &TableInfo) -> Result<(), TableError> {
+    let mut check = Table::open(folder.clone(), &path_of(group, info.id), info)?.check();
+    while !check.step(u64::MAX)? {}
+    Ok(())
+}
+
+/// The tables of all groups that have rows.
+fn all_listed(index: &Arc<Index>) -> Result<Vec<(u32, TableInfo)>, Box<dyn std::error::Error>> {
+    let (mut listed, mut from) = (Vec::new(), Some(0_u32));
+    while let Some(first) = from {
+        let mut found = None;
+        index.scan_from(&[], &first.to_be_bytes(), &mut |key, _| {
+            found = key.first_chunk().copied().map(u32::from_be_bytes);
+            false
+        })?;
+        let Some(group) = found else { break };
+        listed.extend(listed_tables(group, &SledKeys(index.clone()))?.into_iter().map(|info| (group, info)));
+        from = group.checked_add(1);
+    }
+    Ok(listed)
+}
+
+fn copy_dir(from: &Path, to: &Path) -> io::Result<()> {
+    fs::create_dir(to)?;
+    for entry in fs::read_dir(from)? {
+        let entry = entry?;
+        let (kind, target) = (entry.file_type()?, to.join(entry.file_name()));
+        if kind.is_dir() {
+            copy_dir(&entry.path(), &target)?;
+        } else if kind.is_file() {
+            fs::copy(entry.path(), target)?;
+        }
+    }
+    Ok(())
+}

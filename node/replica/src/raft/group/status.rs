@@ -1,0 +1,86 @@
+//! A group's status as this node sees it.
+
+use openraft::ServerState;
+use openraft::async_runtime::watch::WatchReceiver;
+use tercet_proto::v1;
+
+use super::Group;
+use crate::raft::codec::{decode_vote, from_point};
+use crate::raft::types::LogId;
+
+impl Group {
+    /// The group's status as this node sees it. The caller fills in the node names.
+    #[must_use]
+    pub fn status(&self) -> v1::GroupStatus {
+        let metrics = self.raft.metrics().borrow_watched().clone();
+        let log = self.params.log.state(self.params.group);
+        let index_of = |id: Option<LogId>| id.map_or(0, |id| id.index);
+        let (role, message) = match &metrics.running_state {
+            Ok(()) => (role_name(metrics.state), self.half_way().unwrap_or_default()),
+            Err(fatal) => ("stopped", fatal.to_string()),
+        };
+        // Right after the start openraft's metrics do not know the vote yet.
+        let voted = log.vote.as_ref().and_then(|bytes| decode_vote(bytes).ok());
+        let voted = voted.map_or(0, |vote| vote.leader_id.term);
+        // Later they may lag behind it: the leader of the term in the metrics does not lead the newer term of this node's vote.
+        let deposed = voted > metrics.current_term;
+        let role = if deposed && role == "leader" { "follower" } else { role };
+        let role = if self.is_removed() { "removed" } else { role };
+        let without_quorum = self.without_quorum();
+        // A leader that has been silent for long is not reported as the leader.
+        let is_led = role == "leader" || self.quorum_lost().is_none();
+        let classes = self.class_statuses();
+        let ledger = self.state.ledger();
+        let placed = self.gate.placed().known;
+        let refusals = self.gate.refusals();
+        v1::GroupStatus {
+            classes,
+            losses: Vec::new(),
+            archive: None,
+            copy: None,
+            geo_regime: self.gate.policy().as_str().into(),
+            group: self.params.group,
+            role: role.into(),
+            term: metrics.current_term.max(voted),
+            leader_id: metrics.current_leader.filter(|_| !deposed && is_led).unwrap_or(0),
+            alone: self.params.is_alone && ledger.is_alone(),
+            without_quorum_ms: u64::try_from(without_quorum.as_millis()).unwrap_or(u64::MAX),
+            leader: String::new(),
+            last_index: metrics.last_log_index.unwrap_or(0),
+            flushed_index: log.durable_last.map_or(0, |point| point.index),
+            committed_index: index_of(metrics.local_committed.max(log.committed.map(from_point))),
+            applied_index: index_of(metrics.last_applied),
+            city_watermark: placed.city,
+            geo_watermark: placed.geo,
+            replicas: self
+                .gate
+                .replicas()
+                .into_iter()
+                .map(|(node_id, matched_index, contact)| v1::ReplicaStatus {
+                    node_id,
+                    matched_index,
+                    takes_no_entries: refusals.get(&node_id).cloned().unwrap_or_default(),
+                    clock: self.clock_of(node_id),
+                    last_contact_ms: contact.map(|age| u64::try_from(age.as_millis()).unwrap_or(u64::MAX)),
+                    ..Default::default()
+                })
+                .chain(self.learners())
+                .collect(),
+            journals: ledger.journal_count(),
+            entries: ledger.entry_count(),
+            accounts: ledger.account_count() as u64,
+            voter_ids: metrics.membership_config.membership().voter_ids().collect(),
+            message,
+        }
+    }
+}
+
+fn role_name(state: ServerState) -> &'static str {
+    match state {
+        ServerState::Leader => "leader",
+        ServerState::Follower => "follower",
+        ServerState::Candidate => "candidate",
+        ServerState::Learner => "learner",
+        _ => "stopped",
+    }
+}

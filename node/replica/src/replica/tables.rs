@@ -1,0 +1,194 @@
+//! Looks after the tables of the running groups: has them written from level 2 on, loads their filters, merges, converts and scrubs them.
+//!
+//! Invariants: merges and conversions take no space that appends need; a failure here stops nothing, and is tried again.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tercet_storage::table::{Check, TableId, TableInfo};
+use tokio::time::Instant;
+
+use super::Replica;
+use crate::blocking::wait_for;
+use crate::keys::{Allowance, Did, Tender, lost_tables};
+use crate::raft::group::Group;
+
+/// The pause when there is nothing to do, between two steps, and after a failure.
+const IDLE: Duration = Duration::from_millis(250);
+const PAUSE: Duration = Duration::from_millis(1);
+const RETRY: Duration = Duration::from_secs(5);
+
+/// The size of a table's page.
+const PAGE_BYTES: u64 = 4 << 10;
+
+/// The tables of one group on this node.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct TableStatus {
+    /// How many there are.
+    pub tables: u64,
+    /// The keys in them.
+    pub keys: u64,
+    /// The marks in them.
+    pub marks: u64,
+    /// The size of their files.
+    pub bytes: u64,
+    /// The size of all their filters.
+    pub filter_bytes: u64,
+    /// The size of those that are in memory.
+    pub loaded_filter_bytes: u64,
+    /// Whether keys or marks are being moved from the index into tables.
+    pub is_converting: bool,
+    /// The keys that are in the index.
+    pub unconverted_keys: u64,
+    /// Why the group's index counts as lost.
+    pub lost: Option<String>,
+}
+
+impl Replica {
+    /// The tables of a group. While it does not run, only `lost` is known.
+    #[must_use]
+    pub fn table_status(&self, group: u32) -> TableStatus {
+        let lost = lost_tables(&self.params.index, group);
+        let Ok(running) = self.group(group) else { return TableStatus { lost, ..TableStatus::default() } };
+        let ledger = running.state().ledger();
+        let tables = ledger.tables().list();
+        let sum = |of: fn(&TableInfo) -> u64| tables.iter().map(|table| of(table.info())).sum();
+        let loaded = tables.iter().filter(|table| table.has_filter());
+        TableStatus {
+            tables: tables.len() as u64,
+            keys: sum(|info| info.keys),
+            marks: sum(|info| info.marks),
+            bytes: sum(TableInfo::bytes),
+            filter_bytes: sum(TableInfo::filter_bytes),
+            loaded_filter_bytes: loaded.map(|table| table.info().filter_bytes()).sum(),
+            is_converting: ledger.is_converting(),
+            unconverted_keys: ledger.unconverted_keys(),
+            lost,
+        }
+    }
+
+    /// How often a group has lost a table since the start, and why the last time.
+    #[must_use]
+    pub fn bad_tables(&self) -> (u64, Option<String>) {
+        self.params.index.tables().map(|files| files.loss_count()).unwrap_or_default()
+    }
+
+    /// The memory that the filters of all groups may take.
+    #[must_use]
+    pub fn key_filter_cap(&self) -> u64 {
+        self.params.index.tables().map_or(0, |files| files.options().filter_bytes)
+    }
+
+    /// The space for merges and conversions: half of what appends leave, because they go on meanwhile.
+    fn room_for_tables(&self) -> u64 {
+        if self.room().state().tight.is_some() {
+            return 0;
+        }
+        let kept = self.topology.limits.disk_reserve_bytes.saturating_add(self.room().archiving_bytes());
+        (self.free_bytes)().map_or(u64::MAX, |free| free.saturating_sub(kept) / 2)
+    }
+}
+
+/// Looks after the tables until the future is dropped.
+pub(super) async fn run(replica: Arc<Replica>) {
+    let Some(files) = replica.params.index.tables() else { return };
+    while !replica.archives() {
+        tokio::time::sleep(IDLE).await;
+    }
+    files.allow_writing();
+    let (mut tender, mut is_failing) = (Tender::new(files), false);
+    loop {
+        let running = replica.groups.running();
+        // A group that applies nothing would not begin its conversion, nor repeat a checkpoint that has failed.
+        running.iter().for_each(|group| group.checkpoint_if_due());
+        let states: Vec<_> = running.iter().map(|group| group.state()).collect();
+        let allowed =
+            Allowance { room: replica.room_for_tables(), filter_bytes: u64::MAX, may_convert: true };
+        let began = Instant::now();
+        let did = wait_for(|| tender.step(&states, allowed));
+        drop(running);
+        let was_failing = std::mem::replace(&mut is_failing, did.is_err());
+        let pause = match did {
+            Ok(Did::Nothing) => IDLE,
+            Ok(Did::Tended) => PAUSE,
+            // Nothing waits for a conversion, so it leaves the index to others for half of the time.
+            Ok(Did::Converted) => began.elapsed().max(PAUSE),
+            Ok(Did::ConvertedAll(group)) => {
+                let what = format!("node {}: all stored keys of group {group} are in tables", replica.name);
+                replica.event(group, "tables_converted", what);
+                PAUSE
+            }
+            Err(error) => {
+                if !was_failing {
+                    tracing::warn!(%error, "tables are not merged or converted: it is tried again");
+                }
+                RETRY
+            }
+        };
+        tokio::time::sleep(pause).await;
+    }
+}
+
+/// What one step of a [`Scrubber`] has done.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Step {
+    /// About so many bytes were read.
+    pub bytes: u64,
+    /// Whether all tables have had their turn. The next step begins with the first again.
+    pub is_round_over: bool,
+    /// The damage that was found. Its group's index counts as lost.
+    pub finding: Option<String>,
+}
+
+/// Reads the tables of the running groups again and again.
+#[derive(Default)]
+pub struct Scrubber {
+    /// The group and the id of the table whose turn it is, or was last.
+    at: Option<(u32, u128)>,
+    /// Its check, with the number of its pages that are left.
+    check: Option<(Check, u64)>,
+}
+
+impl Scrubber {
+    /// Reads about so many bytes. It blocks.
+    pub fn step(&mut self, replica: &Replica, bytes: u64) -> Step {
+        let running = replica.groups.running();
+        let group_of = |(group, id): (u32, u128)| {
+            running.iter().find(|one| one.id() == group && one.state().ledger().tables().has(TableId(id)))
+        };
+        if self.check.is_none() || self.at.and_then(group_of).is_none() {
+            self.advance(&running);
+        }
+        let (Some(group), Some((mut check, left))) = (self.at.and_then(group_of), self.check.take()) else {
+            return Step { is_round_over: self.at.is_none(), ..Step::default() };
+        };
+        let pages = (bytes / PAGE_BYTES).max(1);
+        let mut step = Step { bytes: pages.min(left) * PAGE_BYTES, ..Step::default() };
+        match check.step(pages) {
+            Ok(true) => {}
+            Ok(false) => self.check = Some((check, left.saturating_sub(pages))),
+            // A table that was merged meanwhile is gone, and is no finding.
+            Err(error) => {
+                step.finding = group.state().ledger().tables().report(&error).then(|| error.to_string())
+            }
+        }
+        step
+    }
+
+    /// Goes on to the next table, or to the end of the round.
+    fn advance(&mut self, running: &[Arc<Group>]) {
+        let mut later = Vec::new();
+        for group in running {
+            let ledger = group.state().ledger();
+            let whole = ledger.tables().list().iter().filter(|_| ledger.tables().lost().is_none());
+            let placed = whole.map(|table| ((group.id(), table.info().id.0), table));
+            later.extend(placed.filter(|(at, _)| Some(*at) > self.at).map(|(at, table)| (at, table.clone())));
+        }
+        let next = later.into_iter().min_by_key(|(at, _)| *at);
+        self.at = next.as_ref().map(|(at, _)| *at);
+        self.check = next.map(|(_, mut table)| {
+            table.set_filter(None);
+            (table.check(), table.info().bytes() / PAGE_BYTES)
+        });
+    }
+}
