@@ -1,7 +1,8 @@
 //! The simulation: six nodes in one thread, with a clock that jumps, and with all faults drawn from a seed.
 //!
 //! ```text
-//! real: requests, openraft, state machine, ledger, gate, proposer, codecs, log, recovery, repair     simulated: network, disk, clocks, index
+//! real: requests, openraft, state machine, ledger, gate, proposer, codecs, log, recovery, repair, archive
+//! simulated: network, disk, folder, clocks, index
 //! ```
 //!
 //! A run forms one or two groups, lets clients work during the plan's faults (safety), heals a core of the nodes and demands that writes
@@ -11,6 +12,7 @@
 //!
 //! Invariants: the plan decides everything; equal plans give equal traces, in any process under any load.
 
+pub mod archive;
 mod auditor;
 pub mod carrier;
 mod clearing;
@@ -45,9 +47,12 @@ use std::time::Duration;
 use anyhow::Context;
 
 use serde::Serialize;
+use tercet_replica::level;
 use tercet_replica::succession::salvage::{Evidence, Found};
 use tokio::time::{Instant, sleep};
 
+use self::archive::counts::Counts;
+use self::archive::plan::ArchivePlan;
 use self::auditor::Auditor;
 use self::clearing::{Clearing, Tally};
 use self::cluster::Cluster;
@@ -87,12 +92,24 @@ pub struct Outcome {
     pub violations: Vec<String>,
 }
 
-/// Runs a plan. Its events also go to `trace_file`.
+/// Runs a plan, with no fault of the archive's files. Its events also go to `trace_file`.
 ///
 /// # Errors
 /// The runtime or the file cannot be made.
 pub fn run(plan: &Plan, trace_file: Option<&Path>) -> anyhow::Result<Outcome> {
-    Ok(run_tallied(plan, trace_file)?.outcome)
+    Ok(run_tallied(plan, &ArchivePlan::default(), trace_file)?.outcome)
+}
+
+/// Like [`run`], with a plan for the archive. Also returns what the archive has done.
+///
+/// # Errors
+/// As [`run`].
+pub fn run_with_archive(
+    plan: &Plan,
+    archive: &ArchivePlan,
+    trace_file: Option<&Path>,
+) -> anyhow::Result<(Outcome, Counts)> {
+    run_tallied(plan, archive, trace_file).map(|ran| (ran.outcome, ran.counts))
 }
 
 /// The result of a run, with what the summary of several runs counts.
@@ -100,19 +117,20 @@ pub fn run(plan: &Plan, trace_file: Option<&Path>) -> anyhow::Result<Outcome> {
 struct Tallied {
     outcome: Outcome,
     tally: Tally,
+    counts: Counts,
 }
 
 impl From<Outcome> for Tallied {
     fn from(outcome: Outcome) -> Self {
-        Self { outcome, tally: Tally::default() }
+        Self { outcome, tally: Tally::default(), counts: Counts::default() }
     }
 }
 
-fn run_tallied(plan: &Plan, trace_file: Option<&Path>) -> anyhow::Result<Tallied> {
+fn run_tallied(plan: &Plan, archive: &ArchivePlan, trace_file: Option<&Path>) -> anyhow::Result<Tallied> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build()?;
     let (outcome, trace) = runtime.block_on(async {
         let trace = Arc::new(Trace::new(trace_file)?);
-        let outcome = run_here(plan, trace_file, &trace).await?;
+        let outcome = run_here(plan, archive, trace_file, &trace).await?;
         anyhow::Ok((outcome, Arc::downgrade(&trace)))
     })?;
     // Ends all remaining tasks. Disks, networks and nodes hold the trace; one that is still alive afterwards is in a reference
@@ -131,14 +149,19 @@ fn write_history(lines: &[Line], file: &Path) -> anyhow::Result<()> {
     std::fs::write(file, text).with_context(|| file.display().to_string())
 }
 
-async fn run_here(plan: &Plan, trace_file: Option<&Path>, trace: &Arc<Trace>) -> anyhow::Result<Tallied> {
+async fn run_here(
+    plan: &Plan,
+    archive: &ArchivePlan,
+    trace_file: Option<&Path>,
+    trace: &Arc<Trace>,
+) -> anyhow::Result<Tallied> {
     panics::watch();
-    let cluster = Arc::new(Cluster::new(plan, trace.clone())?);
+    let cluster = Arc::new(Cluster::with_archive(plan, archive, trace.clone())?);
     let witness = cluster.common.witness.clone();
     let happened = tokio::select! {
         biased;
         () = witness.broken() => None,
-        happened = happen(&cluster, plan) => Some(happened),
+        happened = happen(&cluster, plan, archive) => Some(happened),
     };
     let mut violations = witness.violations();
     let (mut liveness_ms, mut judgements, mut tally) = (None, Vec::new(), Tally::default());
@@ -173,6 +196,8 @@ async fn run_here(plan: &Plan, trace_file: Option<&Path>, trace: &Arc<Trace>) ->
     }
     let entries: u64 = judgements.iter().map(|judgement| judgement.final_entries).sum();
     trace.event(format_args!("the end: {entries} entries, {} violations", violations.len()));
+    let counts = witness.counts();
+    trace.event(format_args!("{counts}"));
     trace.event(format_args!("{tally}"));
     let outcome = Outcome {
         seed: plan.seed,
@@ -183,7 +208,7 @@ async fn run_here(plan: &Plan, trace_file: Option<&Path>, trace: &Arc<Trace>) ->
         judgements,
         violations,
     };
-    Ok(Tallied { outcome, tally })
+    Ok(Tallied { outcome, tally, counts })
 }
 
 struct Happened {
@@ -224,9 +249,10 @@ impl Clients {
     }
 }
 
-async fn happen(cluster: &Arc<Cluster>, plan: &Plan) -> Result<Happened, String> {
-    cluster.form().await?;
+async fn happen(cluster: &Arc<Cluster>, plan: &Plan, archive: &ArchivePlan) -> Result<Happened, String> {
+    cluster.form_at(if archive.raise_at_ms == 0 { level::SPOKEN } else { level::FIRST }).await?;
     let clients = Clients::start(cluster, plan);
+    archive::faults::start(cluster, archive, plan.faulty_ms);
     faults::drive(cluster, plan).await;
     // Data that a replica has lost may exist only on the others, so all of them help before some are cut off again.
     if !cluster.is_whole() {
@@ -235,6 +261,10 @@ async fn happen(cluster: &Arc<Cluster>, plan: &Plan) -> Result<Happened, String>
         cluster.mended(MENDED).await?;
     }
     let liveness = heal(cluster, plan, &clients).await?;
+    archive::end::raised(cluster, &cluster.first_voters()).await?;
+    if archive.lead_without_units {
+        archive::end::lead_without_units(cluster, &cluster.first_voters()).await?;
+    }
     let catch_up = || clients.iter().for_each(|clients| clients.clearing.catch_up());
     if plan.takeover.is_none() {
         catch_up();
@@ -243,7 +273,18 @@ async fn happen(cluster: &Arc<Cluster>, plan: &Plan) -> Result<Happened, String>
     let mut voters = cluster.first_voters();
     let (mut carried_on, mut salvaged) = (vec![None; clients.len()], None);
     if let Some(plan) = &plan.takeover {
-        let mut takeovers = takeover::take_over(cluster, plan, catch_up).await?;
+        let on_behind = || {
+            catch_up();
+            if archive.copy_before_loss_ms > 0 {
+                let after_ms = (plan.lag_ms + plan.after_ms).saturating_sub(archive.copy_before_loss_ms);
+                archive::faults::lose_index(
+                    cluster,
+                    takeover::sites(cluster).0[0],
+                    Duration::from_millis(after_ms),
+                );
+            }
+        };
+        let mut takeovers = takeover::take_over(cluster, plan, on_behind).await?;
         acknowledgement(cluster, &clients).await?;
         catch_up();
         takeover::come_back(cluster, plan).await?;
@@ -280,11 +321,13 @@ async fn happen(cluster: &Arc<Cluster>, plan: &Plan) -> Result<Happened, String>
         return Err(format!("stopped: {why}"));
     }
     cleared?;
+    archive::end::worked_off(cluster, &voters).await?;
     let mut finals = Vec::new();
     for (group, (auditor, carried_on)) in (0..).zip(auditors.iter().zip(carried_on)) {
         let logs = cluster.settled(group, &voters, SETTLE).await?;
         if let Some(log) = logs.first() {
             auditor.judge(log, carried_on)?;
+            archive::end::check_keys(cluster, group, &voters, log)?;
         }
         finals.push(logs);
     }

@@ -3,8 +3,10 @@
 use std::path::Path;
 use std::process::{Command, Output};
 
+use tercet_chaos::sim::archive::counts::Counted;
+use tercet_chaos::sim::archive::plan::ArchivePlan;
 use tercet_chaos::sim::fault::{Fault, FaultKind};
-use tercet_chaos::sim::geo::{City, TakeoverPlan};
+use tercet_chaos::sim::geo::{City, GeoPlan, TakeoverPlan};
 use tercet_chaos::sim::plan::Plan;
 
 /// Enough for crashes and cuts, short enough for a build without optimisation.
@@ -21,7 +23,8 @@ fn short_plan(seed: u64, dir: &Path) -> std::path::PathBuf {
     }
     plan.faults.retain(|fault| fault.at_ms + fault.for_ms < FAULTY_MS);
     let file = dir.join(format!("{seed}.toml"));
-    std::fs::write(&file, plan.text().expect("a plan is TOML")).expect("a writable directory");
+    let text = plan.text().expect("a plan is TOML") + &plan.archive().text().expect("a plan is TOML");
+    std::fs::write(&file, text).expect("a writable directory");
     file
 }
 
@@ -144,6 +147,44 @@ fn a_settlement_and_a_seal_that_a_takeover_loses_are_repeated() {
     let events = std::fs::read_to_string(&trace).expect("a trace");
     let tally = events.lines().last().expect("the last event");
     assert!(tally.contains(" takeovers lost ") && !tally.contains(" 0 "), "{tally}");
+}
+
+/// A cluster grows at level 1 and is raised. Then a unit and a table rot, a node ends within a step, and one comes back without its index.
+#[test]
+fn a_run_reaches_every_path_of_the_archive() {
+    let archive = r#"
+[archive]
+unit_bytes = 2048
+block_bytes = 512
+checkpoint_bytes = 4096
+raise_at_ms = 1500
+lead_without_units = true
+faults = [
+    { at_ms = 3000, for_ms = 1500, kind = "power-loss-at-step", nodes = ["a2"], path = "archive", amount = 5 },
+    { at_ms = 4000, for_ms = 0, kind = "file-rot", nodes = ["b1"], path = "archive/0/0-", amount = 1 },
+    { at_ms = 4500, for_ms = 0, kind = "file-lost", nodes = ["b2"], path = "tables", amount = 1 },
+    { at_ms = 5000, for_ms = 500, kind = "away-without-index", nodes = ["c1"] },
+]"#;
+    let archive = ArchivePlan::parse(archive).expect("a plan");
+    let (faults, geo) = (Vec::new(), GeoPlan::default());
+    let core = ["a1", "a2", "b1"].map(String::from).into();
+    let plan = Plan {
+        faulty_ms: 7_000,
+        clients: 3,
+        think_ms: 100,
+        groups: 1,
+        core,
+        geo,
+        faults,
+        takeover: None,
+        ..Plan::of_seed(1)
+    };
+    let (outcome, counts) = tercet_chaos::sim::run_with_archive(&plan, &archive, None).expect("it runs");
+    assert_eq!(outcome.violations, [""; 0]);
+    use Counted::{Conversion, Copy, Crash, Damage, Merge, Purge, Repair, Table, Unit};
+    for what in [Unit, Purge, Table, Merge, Conversion, Copy, Crash, Damage, Repair] {
+        assert!(counts.of(what) > 0, "{what:?}: {counts}");
+    }
 }
 
 #[test]

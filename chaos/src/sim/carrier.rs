@@ -8,11 +8,12 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::{BoxFuture, join_all};
+use tercet_proto::refusal::Refusal;
 use tercet_proto::v1;
 use tercet_replica::epoch::Keeper;
 use tercet_replica::raft::network::carrier::{CarriedAnswers, Carrier};
-use tercet_replica::replica::compare;
 use tercet_replica::replica::repair::answer;
+use tercet_replica::replica::{Replica, compare, copy};
 use tercet_replica::succession::{complete_answer, fence, takeover};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
@@ -87,6 +88,31 @@ impl SimCarrier {
             Ok(answer)
         }
         .boxed()
+    }
+
+    /// Asks a node of the same epoch for something on its disk. Its groups need not take part.
+    fn fetch<T, F, FF>(
+        &self,
+        to_node: u64,
+        what: &'static str,
+        handle: F,
+    ) -> BoxFuture<'static, Result<T, String>>
+    where
+        T: Send + 'static,
+        F: Fn(Arc<Replica>) -> FF + Send + 'static,
+        FF: Future<Output = Result<T, Refusal>> + Send + 'static,
+    {
+        let (sent, is_withheld) = (self.header(to_node, 0), self.net.withholds_records(self.node));
+        let asked = self.net.ask_replica(self.node, to_node, what, move |replica| {
+            let working = counts_at(Some(&sent), &replica).map(|()| handle(replica).boxed());
+            async move {
+                if is_withheld {
+                    return Err("connection refused".to_owned());
+                }
+                working?.await.map_err(|refusal| refusal.to_string())
+            }
+        });
+        asked.map(flat).boxed()
     }
 }
 
@@ -198,17 +224,49 @@ impl Carrier for SimCarrier {
         to_node: u64,
         request: v1::FetchRecordsRequest,
     ) -> BoxFuture<'static, Result<v1::FetchRecordsResponse, String>> {
-        let (sent, witness) = (self.header(to_node, 0), self.witness.clone());
-        let asked = self.net.ask_replica(self.node, to_node, "asks for records", move |replica| {
-            let (request, sent, witness) = (request.clone(), sent.clone(), witness.clone());
+        let witness = self.witness.clone();
+        self.fetch(to_node, "asks for records", move |replica| {
+            let (request, witness) = (request.clone(), witness.clone());
             async move {
-                counts_at(Some(&sent), &replica)?;
-                let said = answer(&replica, &request).map_err(|refusal| refusal.to_string())?;
-                witness.told((group_of(request.header.as_ref()), to_node), &request, &said);
+                let said = answer(&replica, &request)?;
+                let group = group_of(request.header.as_ref());
+                witness.told((group, to_node), &request, &said);
+                if let Some(purged) = replica.log().state(group).purged {
+                    witness.check_archived((group, to_node), purged.index, &request, &said);
+                }
                 Ok(said)
             }
-        });
-        asked.map(flat).boxed()
+        })
+    }
+
+    fn offer_copy(
+        &self,
+        to_node: u64,
+        request: v1::OfferCopyRequest,
+    ) -> BoxFuture<'static, Result<v1::OfferCopyResponse, String>> {
+        let from_node = self.node;
+        self.fetch(to_node, "asks for a copy", move |replica| {
+            let request = request.clone();
+            async move {
+                let offer = copy::offer(&replica, &request).await?;
+                Ok(v1::OfferCopyResponse { header: Some(header_of(&replica, from_node)), ..offer })
+            }
+        })
+    }
+
+    fn fetch_file(
+        &self,
+        to_node: u64,
+        request: v1::FetchFileRequest,
+    ) -> BoxFuture<'static, Result<v1::FetchFileResponse, String>> {
+        let from_node = self.node;
+        self.fetch(to_node, "asks for a file", move |replica| {
+            let request = request.clone();
+            async move {
+                let piece = copy::fetch_file(&replica, &request).await?;
+                Ok(v1::FetchFileResponse { header: Some(header_of(&replica, from_node)), ..piece })
+            }
+        })
     }
 
     fn compare(

@@ -16,6 +16,8 @@ use tercet_storage::LogOptions;
 use tokio::sync::RwLock;
 use tokio::time::{Instant, sleep, timeout};
 
+use super::archive::folder::Directory;
+use super::archive::plan::ArchivePlan;
 use super::client::{Contacts, SimLedger};
 use super::common::Common;
 use super::epochs::CLUSTER;
@@ -73,6 +75,14 @@ impl Cluster {
     /// # Errors
     /// The plan's topology is invalid.
     pub fn new(plan: &Plan, trace: Arc<Trace>) -> anyhow::Result<Self> {
+        Self::with_archive(plan, &ArchivePlan::default(), trace)
+    }
+
+    pub(super) fn with_archive(
+        plan: &Plan,
+        archive: &ArchivePlan,
+        trace: Arc<Trace>,
+    ) -> anyhow::Result<Self> {
         let topology = plan.topology()?;
         let zone_of: BTreeMap<u64, String> =
             NODES.iter().zip(1..).map(|((_, zone), id)| (id, (*zone).to_owned())).collect();
@@ -98,9 +108,11 @@ impl Cluster {
             takes_over: plan.takeover.is_some(),
             seed: plan.seed,
         };
-        let nodes =
-            NODES.iter().zip(1..).map(|((name, _), id)| Arc::new(SimNode::new(id, name, common.clone())));
-        let nodes: Vec<_> = nodes.collect();
+        let directory = Directory::default();
+        let node = |id, name| {
+            Arc::new(SimNode::new(id, name, common.clone()).with_archive(archive, directory.beside()))
+        };
+        let nodes: Vec<_> = NODES.iter().zip(1..).map(|((name, _), id)| node(id, name)).collect();
         let contacts = Arc::new(Mutex::new(nodes.iter().map(|node| (node.id, node.name.clone())).collect()));
         // If members change, there may be fewer voters.
         let most_ailing = if plan.changes_members() { 1 } else { (common.voters.len() - 1) / 2 };
@@ -202,6 +214,10 @@ impl Cluster {
     /// # Errors
     /// This does not succeed in time.
     pub async fn form(&self) -> Result<(), Unmet> {
+        self.form_at(SPOKEN).await
+    }
+
+    pub(super) async fn form_at(&self, level: u16) -> Result<(), Unmet> {
         for node in &self.nodes {
             self.start_node(node.id).await;
         }
@@ -224,13 +240,18 @@ impl Cluster {
                 return Err(format!("node {node_id} is not registered without any fault"));
             }
         }
-        if !self.propose(&Command::RaiseLevel { level: SPOKEN, outside: Vec::new() }).await {
+        if level == SPOKEN && !self.raise_level().await {
             return Err("the level is not raised without any fault".into());
         }
         for journal in self.journals() {
             self.make_journal(journal, self.class).await?;
         }
         Ok(())
+    }
+
+    /// Proposes the newest level, and returns whether that is carried out.
+    pub(super) async fn raise_level(&self) -> bool {
+        self.propose(&Command::RaiseLevel { level: SPOKEN, outside: Vec::new() }).await
     }
 
     /// Tells group 0 of the topology, as the controller does.

@@ -15,9 +15,11 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result};
 use tercet_storage::mutants::{self, Mutant};
 
+use super::archive::counts::Counts;
+use super::archive::plan::ArchivePlan;
 use super::clearing::Tally;
 use super::plan::Plan;
-use super::{Outcome, Tallied, run, run_tallied};
+use super::{Outcome, Tallied, run_tallied};
 use crate::output::{notice, print};
 use crate::report::Verdict;
 
@@ -96,8 +98,13 @@ fn parse_seeds(text: &str) -> Result<Range<u64>, String> {
 /// # Errors
 /// It cannot be written as TOML.
 pub fn plan(args: &PlanArgs) -> Result<Verdict> {
-    print(Plan::of_seed(args.seed).text()?.trim_end())?;
+    print(text_of(args.seed)?.trim_end())?;
     Ok(Verdict::Pass)
+}
+
+fn text_of(seed: u64) -> Result<String> {
+    let plan = Plan::of_seed(seed);
+    Ok(plan.text()? + &plan.archive().text()?)
 }
 
 /// Runs one plan from a file.
@@ -105,8 +112,10 @@ pub fn plan(args: &PlanArgs) -> Result<Verdict> {
 /// # Errors
 /// The file is no plan, or the harness could not run it.
 pub fn replay(args: &ReplayArgs) -> Result<Verdict> {
-    let plan = Plan::load(&args.plan).with_context(|| args.plan.display().to_string())?;
-    let outcome = run(&plan, args.trace.as_deref())?;
+    let load =
+        || anyhow::Ok((Plan::load(&args.plan)?, ArchivePlan::parse(&std::fs::read_to_string(&args.plan)?)?));
+    let (plan, archive) = load().with_context(|| args.plan.display().to_string())?;
+    let outcome = run_tallied(&plan, &archive, args.trace.as_deref())?.outcome;
     print_one(&outcome, args.json)?;
     for violation in &outcome.violations {
         notice(violation);
@@ -138,6 +147,7 @@ struct Sum {
     entries: u64,
     slowest_liveness_ms: u64,
     tally: Tally,
+    counts: Counts,
 }
 
 impl Sum {
@@ -166,6 +176,7 @@ impl Sum {
             self.slowest_liveness_ms
         ));
         notice(self.tally.to_string());
+        notice(self.counts.to_string());
         let cpu = cpu.map_or_else(String::new, |cpu| {
             format!(
                 ", {:.1} CPU seconds, {:.0} simulated seconds per CPU second",
@@ -185,7 +196,8 @@ pub fn sim(args: &SimArgs) -> Result<Verdict> {
     let (begun, cpu) = (Instant::now(), cpu_time());
     let mut sum = Sum::default();
     each_seed(args.seeds.clone(), args.jobs, None, |ran| {
-        let Tallied { outcome, tally } = ran?;
+        let Tallied { outcome, tally, counts } = ran?;
+        sum.counts.add(&counts);
         print_one(&outcome, args.json)?;
         if !outcome.violations.is_empty() {
             say_failed(&outcome, &args.out)?;
@@ -201,7 +213,7 @@ pub fn sim(args: &SimArgs) -> Result<Verdict> {
 fn say_failed(outcome: &Outcome, out: &Path) -> Result<()> {
     std::fs::create_dir_all(out).with_context(|| out.display().to_string())?;
     let file = out.join(format!("plan-{}.toml", outcome.seed));
-    let text = Plan::of_seed(outcome.seed).text()?;
+    let text = text_of(outcome.seed)?;
     std::fs::write(&file, text).with_context(|| file.display().to_string())?;
     notice(format!("seed {}:", outcome.seed));
     for violation in &outcome.violations {
@@ -217,7 +229,8 @@ fn say_failed(outcome: &Outcome, out: &Path) -> Result<()> {
 
 /// A panic of the simulation is a violation, too. (tokio catches a panic of a node's task; [`super::panics`] counts it.)
 fn run_guarded(seed: u64) -> Result<Tallied> {
-    let ran = std::panic::catch_unwind(|| run_tallied(&Plan::of_seed(seed), None));
+    let plan = Plan::of_seed(seed);
+    let ran = std::panic::catch_unwind(|| run_tallied(&plan, &plan.archive(), None));
     let outcome = ran.unwrap_or_else(|_| {
         Ok(Outcome { seed, violations: vec!["the simulation panicked".into()], ..Outcome::default() }.into())
     });

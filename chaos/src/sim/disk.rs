@@ -11,6 +11,7 @@ use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 use tercet_replica::raft::codec::decode_vote;
 use tercet_storage::LogDriver;
+use tercet_storage::archive::TermSpan;
 use tercet_storage::disk::{Completion, Disk, DiskError, SegmentFile, SegmentWrite, SimDisk, Wait};
 use tercet_storage::format::{BatchHeader, HEADER_BYTES, Kind, Row, Tag, decode_table};
 use tokio::sync::Notify;
@@ -76,6 +77,10 @@ impl Durable {
                 self.terms.insert(index, term);
                 self.rotten.remove(&index);
             }
+            Change::Archived(TermSpan { term, first, last }) => {
+                (first..=last).for_each(|index| self.apply(&Change::Entry { term, index }));
+            }
+            Change::Purge { .. } => {}
             Change::Truncate { kept } => {
                 self.rotten.split_off(&(kept + 1));
                 let dropped = self.terms.split_off(&(kept + 1));
@@ -92,10 +97,26 @@ impl Durable {
 
 #[derive(Debug, Clone, Copy)]
 enum Change {
-    Entry { term: u64, index: u64 },
-    Truncate { kept: u64 },
-    Vote { number: u64, term: u64, voted_for: u64 },
+    Entry {
+        term: u64,
+        index: u64,
+    },
+    Truncate {
+        kept: u64,
+    },
+    Purge {
+        upto: u64,
+    },
+    /// Entries of the units that a purge hands the log over to. After a copy, no batch has ever held them.
+    Archived(TermSpan),
+    Vote {
+        number: u64,
+        term: u64,
+        voted_for: u64,
+    },
 }
+
+type OnPurge = Arc<dyn Fn(u32, u64) -> Vec<TermSpan> + Send + Sync>;
 
 struct Pace {
     rng: SmallRng,
@@ -124,6 +145,7 @@ pub struct PacedDisk {
     disk: SimDisk,
     pace: Arc<Mutex<Pace>>,
     wake: Arc<Notify>,
+    on_purge: Option<OnPurge>,
     trace: Arc<Trace>,
 }
 
@@ -144,8 +166,27 @@ impl PacedDisk {
             disk,
             pace: Arc::new(Mutex::new(pace)),
             wake: Arc::new(Notify::new()),
+            on_purge: None,
             trace,
         }
+    }
+
+    /// Calls `check` with the group and the last index of each purge, before that can reach the disk. It returns the terms of the units
+    /// that take the entries' place.
+    pub(super) fn on_purge(self, check: impl Fn(u32, u64) -> Vec<TermSpan> + Send + Sync + 'static) -> Self {
+        Self { on_purge: Some(Arc::new(check)), ..self }
+    }
+
+    /// The changes that a batch makes once it is durable, those of its purges included.
+    fn changes(&self, bytes: &[u8]) -> Vec<(u32, Change)> {
+        let mut all = Vec::new();
+        for (group, change) in changes(bytes) {
+            if let (Change::Purge { upto }, Some(check)) = (change, &self.on_purge) {
+                all.extend(check(group, upto).into_iter().map(|span| (group, Change::Archived(span))));
+            }
+            all.push((group, change));
+        }
+        all
     }
 
     /// The handle of another group.
@@ -264,6 +305,7 @@ fn change(row: &Row, bytes: &[u8]) -> Option<Change> {
         Kind::Entry | Kind::Repair => Some(Change::Entry { term: row.term, index: row.index }),
         Kind::Truncate if row.tag == Tag::KEEPS_NOTHING => Some(Change::Truncate { kept: 0 }),
         Kind::Truncate => Some(Change::Truncate { kept: row.index }),
+        Kind::Purge => Some(Change::Purge { upto: row.index }),
         Kind::Vote => {
             let from = row.offset as usize;
             let payload = bytes.get(from..from + row.length as usize)?;
@@ -323,8 +365,9 @@ impl Disk for PacedDisk {
 
     fn submit(&self, write: SegmentWrite) -> Result<(), DiskError> {
         {
+            let changes = self.changes(write.buffer.as_slice());
             let mut pace = self.pace();
-            pace.batches.insert(write.token, (false, changes(write.buffer.as_slice())));
+            pace.batches.insert(write.token, (false, changes));
             pace.pending += 1;
             if pace.next.is_none() {
                 let takes = pace.draw();

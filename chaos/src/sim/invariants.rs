@@ -18,6 +18,7 @@
 //! | [`committed`] | applied logs are equal, and no applied entry is taken back |
 //! | [`quarantine`] | entries lost by rot are named, also to others that ask for them, and a node that lacks something is silent |
 //! | [`epochs`] | an epoch never falls and is the same for all its nodes, and a fenced node is silent |
+//! | [`units`] | a unit holds committed entries, continues the one before, is the same everywhere, and its entries are not denied |
 //! | [`balances`] | every currency sums to zero, on every replica at every moment |
 
 mod acknowledged;
@@ -32,6 +33,7 @@ mod matched;
 mod quarantine;
 mod shown;
 mod tuple;
+mod units;
 mod votes;
 mod watermarks;
 
@@ -48,6 +50,8 @@ use tercet_replica::raft::runtime::watch;
 use tercet_storage::{LogPoint, LostRecord, SegmentLog};
 use tokio::time::Instant;
 
+pub(super) use self::units::Unit;
+use crate::sim::archive::counts::{Counted, Counts};
 use crate::sim::disk::{Durable, PacedDisk};
 use crate::sim::trace::{EPOCH_US, Trace};
 
@@ -61,6 +65,7 @@ pub struct Witness {
     groups: Vec<Mutex<Watched>>,
     epochs: Mutex<epochs::Epochs>,
     violations: Mutex<Vec<String>>,
+    counts: Mutex<Counts>,
     /// No node's wall clock is ever skewed.
     clocks_agree: bool,
     /// Set with the first violation.
@@ -84,6 +89,7 @@ struct Watched {
     votes: votes::Votes,
     committed: committed::Committed,
     quarantine: quarantine::Quarantine,
+    units: units::Units,
 }
 
 fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -110,12 +116,14 @@ impl Witness {
             votes: votes::Votes::default(),
             quarantine: quarantine::Quarantine::default(),
             committed: committed::Committed::default(),
+            units: units::Units::default(),
         };
         Self {
             trace,
             groups: (0..groups).map(|group| Mutex::new(watched(group))).collect(),
             epochs: Mutex::default(),
             violations: Mutex::default(),
+            counts: Mutex::default(),
             clocks_agree,
             broken: watch::Sender::new(false),
             changes: watch::Sender::new(Vec::new()),
@@ -158,6 +166,7 @@ impl Witness {
                 group.electorates.take_over(survivors);
                 group.committed.take_over(start.committed);
                 group.watermarks.take_over(start.committed);
+                group.units.take_over(start.committed);
                 self.trace.event(format_args!("node {node} has taken over from {}", start.last));
             }
         });
@@ -264,6 +273,35 @@ impl Witness {
         let Some(disk) = watched.disks.now.get(&node) else { return };
         let judgement = disk.durable(|durable| quarantine::told(node, wanted, answer, durable));
         self.judge(judgement);
+    }
+
+    /// Like [`Witness::told`], for the entries that the node has purged, through `purged`.
+    pub(super) fn check_archived(
+        &self,
+        (group, node): Seat,
+        purged: u64,
+        wanted: &v1::FetchRecordsRequest,
+        answer: &v1::FetchRecordsResponse,
+    ) {
+        let Some(watched) = self.watching((group, node)) else { return };
+        let Some(disk) = watched.disks.now.get(&node) else { return };
+        self.judge(disk.durable(|durable| units::check_answer((node, purged), wanted, answer, durable)));
+    }
+
+    /// A unit has appeared in a node's archive.
+    pub(super) fn on_unit(&self, (group, node): Seat, unit: Unit) {
+        let Some(mut watched) = self.watching((group, node)) else { return };
+        let Watched { disks, electorates, units, .. } = &mut *watched;
+        self.judge(units.on_unit(node, unit, disks, electorates));
+    }
+
+    pub(super) fn count(&self, what: Counted) {
+        locked(&self.counts).count(what);
+    }
+
+    /// What the archive has done so far.
+    pub fn counts(&self) -> Counts {
+        locked(&self.counts).clone()
     }
 
     /// A node's group begins to take part. `is_damaged`: it does so although some of its data is lost.

@@ -79,6 +79,8 @@ struct State {
     doors: BTreeMap<u64, Door>,
     /// Nodes of different epochs refuse each other's greetings, as after a change of authorities.
     distrust: bool,
+    /// The node that gets no records and no files from the others.
+    withheld: Option<u64>,
 }
 
 /// The network. Clones of the handle share it.
@@ -102,6 +104,7 @@ impl Net {
             targets: BTreeMap::new(),
             doors: BTreeMap::new(),
             distrust: false,
+            withheld: None,
         };
         Self(Arc::new(Inner { state: Mutex::new(state), zone_of, healed: watch::Sender::new(0), trace }))
     }
@@ -118,6 +121,15 @@ impl Net {
     /// Whether nodes of different epochs refuse each other's greetings.
     pub(super) fn has_distrust(&self) -> bool {
         self.state().distrust
+    }
+
+    /// Makes this node's requests for records and files fail, so that it can repair nothing; or (none) ends that.
+    pub(super) fn withhold_records(&self, node: Option<u64>) {
+        self.state().withheld = node;
+    }
+
+    pub(super) fn withholds_records(&self, node: u64) -> bool {
+        self.state().withheld == Some(node)
     }
 
     /// The trace that events go to.

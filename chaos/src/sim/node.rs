@@ -1,57 +1,55 @@
-//! One simulated node: the real replica and the real log, over a simulated disk and the simulated network.
+//! One simulated node: the real replica and the real log, over a simulated disk and folder, and the simulated network.
 //!
-//! Invariants: everything that a killed process loses is in the node's scope or ends with it; the disk and the index remain, in the
-//! state in which the fault left them.
+//! Invariants: everything that a killed process loses is in the node's scope or ends with it; the disk, the folder and the index
+//! remain, in the state in which the fault left them.
 
 mod failing;
+mod files;
+mod start;
 
 use std::collections::BTreeMap;
-use std::path::Path;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use futures::FutureExt as _;
 use rand::SeedableRng;
 use rand::rngs::SmallRng;
-use tercet_proto::topology::Topology;
-use tercet_replica::proof::ProofSink as _;
-use tercet_replica::raft::codec::decode_vote;
-use tercet_replica::raft::group::{Group, IndexFit};
-use tercet_replica::raft::network::transport::Transport;
+use tercet_replica::raft::group::Group;
 use tercet_replica::raft::runtime::Scope;
+use tercet_replica::replica::Replica;
 use tercet_replica::replica::groups::Standing;
-use tercet_replica::replica::{Ledgers, Parts, Replica, Reports as _, settle_groups};
 use tercet_replica::succession::salvage::OldLog;
-use tercet_replica::succession::{fence, greet_own, logs};
-use tercet_replica::topology_truth::Truth;
-use tercet_storage::disk::{Disk as _, PowerLoss, SimDisk};
+use tercet_storage::archive::Archive;
+use tercet_storage::disk::{PowerLoss, SimDisk};
+use tercet_storage::folder::SimFolder;
 use tercet_storage::index::Index;
-use tercet_storage::{ClosedLog, LostRecord, SegmentLog, StoreId};
+use tercet_storage::{ClosedLog, SegmentLog};
 use tokio::time::sleep;
 
-use super::carrier::SimCarrier;
-use super::disk::{Durable, PacedDisk, drive};
+use super::archive::folder::{Directory, Noted, WatchedFolder};
+use super::archive::plan::ArchivePlan;
+use super::disk::{Durable, PacedDisk};
 use super::epochs::KeptEpoch;
-use super::net::{Door, Target};
+use super::net::Target;
 use super::proofs::KeptProofs;
 use super::rot::{self, Reach};
-use super::standing::Standings;
-use failing::{Failing, Told};
+use failing::Failing;
 
 // Their paths in commit 0160162.
 pub use super::common::Common;
 pub use super::trace::EPOCH_US;
 
-/// How often nodes greet each other, whatever their state.
-const GREETING_PAUSE: Duration = Duration::from_secs(2);
 /// The number of a node's first data directory.
 pub const FIRST_INCARNATION: u64 = 1;
 
 /// One run of a node, from a start to a crash.
+#[derive(Clone)]
 struct Life {
     scope: Arc<Scope>,
     log: SegmentLog,
     disk: PacedDisk,
+    folder: WatchedFolder,
     failing: Arc<Failing>,
     /// None while it starts.
     replica: Option<Arc<Replica>>,
@@ -73,6 +71,8 @@ pub struct SimNode {
     /// Its name.
     pub name: String,
     common: Common,
+    archive: ArchivePlan,
+    directory: Arc<Directory>,
     /// Added to its wall clock.
     skew_us: Arc<AtomicI64>,
     state: Mutex<State>,
@@ -82,9 +82,8 @@ struct State {
     life: Option<Life>,
     /// The disk of a node that is down.
     disk: SimDisk,
+    folder: SimFolder,
     index: Arc<Index>,
-    /// What was restored from it for the next start.
-    ledgers: Ledgers,
     proofs: Arc<KeptProofs>,
     epochs: Arc<KeptEpoch>,
     /// The durable data when it stopped, by group.
@@ -99,6 +98,7 @@ impl SimNode {
     /// A node that has never run.
     pub fn new(id: u64, name: &str, common: Common) -> Self {
         let disk = SimDisk::new(mix(common.seed, id, 0));
+        let folder = SimFolder::new(mix(common.seed, id, 0));
         let index = Arc::new(Index::in_memory());
         let proofs = Arc::new(KeptProofs::new(id, common.witness.clone()));
         let epochs = Arc::new(KeptEpoch::new(id, common.witness.clone()));
@@ -106,12 +106,14 @@ impl SimNode {
             id,
             name: name.to_owned(),
             common,
+            archive: ArchivePlan::default(),
+            directory: Arc::default(),
             skew_us: Arc::new(AtomicI64::new(0)),
             state: Mutex::new(State {
                 life: None,
                 disk,
+                folder,
                 index,
-                ledgers: Ledgers::new(),
                 proofs,
                 epochs,
                 incarnation: FIRST_INCARNATION,
@@ -123,193 +125,27 @@ impl SimNode {
         }
     }
 
+    /// Gives it the limits of this plan, and a directory.
+    pub(super) fn with_archive(self, archive: &ArchivePlan, directory: Directory) -> Self {
+        Self { archive: archive.clone(), directory: Arc::new(directory), ..self }
+    }
+
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Opens the log and starts the replica; returns when the node serves, or is being repaired.
-    ///
-    /// # Errors
-    /// The log cannot be opened or is damaged although no bit has flipped, or the group does not start.
-    pub async fn start(&self) -> Result<(), String> {
-        let (scope, parts) = {
-            let mut state = self.state();
-            if state.life.is_some() {
-                return Ok(());
-            }
-            state.lives += 1;
-            let life = self.open(&mut state)?;
-            let parts = self.parts(&mut state, &life)?;
-            let scope = life.scope.clone();
-            state.life = Some(life);
-            (scope, parts)
-        };
-        let starting = scope.spawn(async move {
-            let settled = settle_groups(parts.log.clone(), parts.topology.cluster.groups).await;
-            settled.map_err(|error| error.to_string())?;
-            logs::resume(&parts.log, parts.node_id, &*parts.epochs).await?;
-            Replica::start(parts).await.map_err(|error| error.to_string())
-        });
-        let replica = match starting.await {
-            Ok(started) => started.map_err(|why| format!("{}: it does not start: {why}", self.name))?,
-            // The node was killed while it was starting.
-            Err(error) if error.is_cancelled() => return Ok(()),
-            Err(error) => return Err(format!("{}: starting: {error}", self.name)),
-        };
-        let is_present = {
-            let mut state = self.state();
-            let life = state.life.as_mut().filter(|life| Arc::ptr_eq(&life.scope, &scope));
-            life.map(|life| life.replica = Some(replica.clone())).is_some()
-        };
-        if is_present {
-            self.serve(&scope, &replica);
-        }
-        Ok(())
-    }
-
-    /// Makes the node reachable, starts its maintenance tasks, and follows the state of its group.
-    fn serve(&self, scope: &Arc<Scope>, replica: &Arc<Replica>) {
-        let door = Door { scope: scope.clone(), replica: replica.clone() };
-        self.common.net.open(self.id, door);
-        for group in self.common.groups() {
-            let (common, scope, replica) = (self.common.clone(), scope.clone(), replica.clone());
-            let standing = Standings { id: self.id, group, common, scope: scope.clone(), replica };
-            standing.tell();
-            scope.spawn(standing.follow());
-        }
-        let replica = replica.clone();
-        for task in replica.upkeep() {
-            scope.spawn(task);
-        }
-        if self.common.takes_over {
-            scope.spawn(fence::open(replica.clone()));
-            scope.spawn(fence::heed(replica.clone()));
-            scope.spawn(fence::announce(replica.clone()));
-            scope.spawn(async move {
-                loop {
-                    sleep(GREETING_PAUSE).await;
-                    drop(greet_own(&replica).await);
-                }
-            });
-        }
-    }
-
-    fn open(&self, state: &mut State) -> Result<Life, String> {
-        let seed = mix(self.common.seed, self.id, state.lives);
-        let fail = |why: String| format!("{}: {why}", self.name);
-        let trace = self.common.net.trace_handle();
-        let disk = PacedDisk::new(&self.name, state.disk.clone(), Durable::default(), seed, trace.clone());
-        disk.slow_down(state.slow);
-        let mut options = self.common.log_options.clone();
-        let id = u128::from(self.common.seed) << 64 | u128::from(state.incarnation << 32 | self.id);
-        options.store = Some(StoreId(id.to_be_bytes()));
-        let (log, driver, report) = SegmentLog::open_stepped(Box::new(disk.clone()), options)
-            .map_err(|error| fail(format!("the log cannot be opened: {error}")))?;
-        let findings: Vec<String> = report.findings.iter().map(|found| found.verdict.to_string()).collect();
-        trace.event(format_args!("{} finds {findings:?}", self.name));
-        state.ledgers.clear();
-        for group in self.common.groups() {
-            self.recover(state, group, (&log, disk.of_group(group))).map_err(fail)?;
-        }
-        let scope = Scope::new(seed);
-        scope.spawn(drive(driver, disk.clone(), self.common.begun));
-        Ok(Life { scope, log, disk, failing: Arc::default(), replica: None })
-    }
-
-    /// Shows the witness what recovery has found of a group, and drops an index that does not fit.
-    fn recover(
-        &self,
-        state: &mut State,
-        group: u32,
-        (log, disk): (&SegmentLog, PacedDisk),
-    ) -> Result<(), String> {
-        let is_damaged = log.is_damaged(group) || log.unsettled_batches() > 0;
-        let mut lost = log.lost(group);
-        if is_damaged && state.rotten.is_none() {
-            return Err(format!("after a crash without rot the log of group {group} is damaged: {lost:?}"));
-        }
-        if log.unsettled_batches() > 0 && !log.groups().contains(&group) {
-            // The replica will be told that this group may have been in the data that was lost with its tables.
-            lost = vec![LostRecord::Tail { after: None }, LostRecord::Vote];
-        }
-        let durable = state.durable.entry(group).or_default().followed_by(recovered(log, group, &lost));
-        self.common.net.trace().event(format_args!(
-            "{} recovers {} entries of group {group}, vote {:?}, lost {lost:?}",
-            self.name,
-            durable.terms.len(),
-            durable.vote
-        ));
-        disk.recovered(durable.clone());
-        let kept = state.proofs.kept(group);
-        self.common.witness.started((group, self.id), disk, &durable, &lost, kept.as_ref());
-        if log.is_damaged(group) {
-            return Ok(());
-        }
-        match Group::index_fit(group, &state.index, log) {
-            IndexFit::Fits(ledger) => drop(state.ledgers.insert(group, ledger)),
-            // As in the server: the log has lost flushed data, and only rot that looks exactly like a torn write may cause that.
-            IndexFit::Ahead(applied) if state.rotten.is_none() => {
-                return Err(format!(
-                    "the index is ahead of the log: group {group} applied through {applied}"
-                ));
-            }
-            IndexFit::Ahead(_) | IndexFit::Unreadable => {
-                state.index = Arc::new(Index::in_memory());
-                state.ledgers.clear();
-            }
-        }
-        Ok(())
-    }
-
-    fn parts(&self, state: &mut State, life: &Life) -> Result<Parts, String> {
-        let (common, disk) = (&self.common, life.disk.clone());
-        let topology = Truth::new(Path::new(""), Topology::clone(&common.topology), None, false);
-        let carrier = SimCarrier {
-            node: self.id,
-            net: common.net.clone(),
-            witness: common.witness.clone(),
-            epochs: state.epochs.clone(),
-            incarnation: state.incarnation,
-            silence: Duration::from_millis(common.topology.timing().election_max_ms * 5),
-        };
-        let (begun, skew_us) = (common.begun, self.skew_us.clone());
-        let reports = Arc::new(Told {
-            name: self.name.clone(),
-            trace: common.net.trace_handle(),
-            witness: common.witness.clone(),
-            failing: life.failing.clone(),
-        });
-        let failed = reports.clone();
-        life.log.on_failure(Box::new(move |error| failed.fail(error.to_string())));
-        Ok(Parts {
-            node_id: self.id,
-            name: self.name.clone(),
-            incarnation: state.incarnation,
-            topology: topology.map_err(|error| format!("{}: {error}", self.name))?,
-            log: life.log.clone(),
-            index: state.index.clone(),
-            ledgers: std::mem::take(&mut state.ledgers),
-            proofs: state.proofs.clone(),
-            peers: Transport::Carried(Arc::new(carrier)),
-            clock: Arc::new(move || {
-                let elapsed_us = i64::try_from(begun.elapsed().as_micros()).unwrap_or(i64::MAX);
-                EPOCH_US + elapsed_us + skew_us.load(Ordering::Relaxed)
-            }),
-            free_bytes: Arc::new(move || disk.free_bytes()),
-            reports,
-            epochs: state.epochs.clone(),
-        })
-    }
-
     /// Ends the node immediately. `loss` says what happens to data that was not durable. If the node is down already, only its disk
-    /// is affected: after a mere kill, writes may still wait there for their flush.
+    /// and folder are affected: after a mere kill, writes may still wait there for their flush.
     pub fn kill(&self, loss: PowerLoss) {
         let mut state = self.state();
         let seed = mix(self.common.seed, self.id + 1_000, state.lives);
+        let is_kill = loss == PowerLoss::KeepsAll;
+        state.folder = if is_kill { state.folder.after_kill() } else { state.folder.after_power_loss() };
         let Some(life) = state.life.take() else {
             state.disk = after(&state.disk, seed, loss);
             return;
         };
+        life.folder.end();
         self.common.net.shut(self.id);
         life.scope.end();
         state.epochs.killed();
@@ -331,7 +167,8 @@ impl SimNode {
     pub fn old_log(&self) -> Option<OldLog> {
         let state = self.state();
         let disk = state.life.is_none().then(|| state.disk.clone())?;
-        let log = ClosedLog::read_disk(Box::new(disk)).ok()??;
+        let mut log = ClosedLog::read_disk(Box::new(disk)).ok()??;
+        log.attach(Archive::read_only(Arc::new(state.folder.clone())).ok()?);
         Some(OldLog { node_id: self.id, name: self.name.clone(), incarnation: state.incarnation, log })
     }
 
@@ -342,6 +179,8 @@ impl SimNode {
             state.incarnation += 1;
             (state.durable, state.rotten) = (BTreeMap::new(), None);
             state.disk = SimDisk::new(mix(self.common.seed, self.id + 2_000, state.incarnation));
+            state.folder = SimFolder::new(mix(self.common.seed, self.id + 2_000, state.incarnation));
+            *self.directory.noted() = Noted::default();
             state.index = Arc::new(Index::in_memory());
             state.proofs = Arc::new(KeptProofs::new(self.id, self.common.witness.clone()));
             state.epochs = Arc::new(KeptEpoch::new(self.id, self.common.witness.clone()));
@@ -358,8 +197,11 @@ impl SimNode {
                 let (number, state) = (group.id(), group.state());
                 let applied = *state.applied().borrow();
                 state.begin_checkpoint();
-                state.flushed().await;
                 sleep(takes).await;
+                // The node may have written this checkpoint by itself, and have begun another. Waiting for its flush would block the thread.
+                while state.flushed().now_or_never().is_none() {
+                    state.flushed().await;
+                }
                 let written = state.finish_checkpoint().is_ok();
                 trace.event(format_args!("{name} has checkpointed {applied} of group {number}: {written}"));
             });
@@ -467,6 +309,10 @@ impl SimNode {
 
     /// Why it may lack data that it once held; none: it is complete.
     pub fn ails(&self) -> Option<String> {
+        self.damaged_file().or_else(|| self.rotten_log())
+    }
+
+    fn rotten_log(&self) -> Option<String> {
         let rotten = self.state().rotten?;
         let Some(replica) = self.replica() else { return Some("it is down, and its disk has rotted".into()) };
         let lacks = |(_, standing)| match standing {
@@ -513,23 +359,9 @@ pub fn mix(seed: u64, a: u64, b: u64) -> u64 {
     z ^ (z >> 31)
 }
 
-/// A group's data that recovery has found on the disk.
-fn recovered(log: &SegmentLog, group: u32, lost: &[LostRecord]) -> Durable {
-    let state = log.state(group);
-    let last = state.last.map_or(0, |last| last.index);
-    // The term of a lost entry may be known.
-    let is_lost =
-        |index| lost.iter().any(|lost| matches!(*lost, LostRecord::Entry { index: at, .. } if at == index));
-    let there = (0..=last).filter(|index| !is_lost(*index));
-    let terms = there.filter_map(|index| log.point(group, index).map(|point| (index, point.term))).collect();
-    let vote = state.vote.as_ref().and_then(|bytes| decode_vote(bytes).ok());
-    let vote = vote.map(|vote| (0, vote.leader_id.term, vote.leader_id.voted_for));
-    Durable { terms, vote, ..Durable::default() }
-}
-
 #[cfg(test)]
 mod tests {
-    use tercet_storage::disk::{AlignedBuffer, BLOCK_BYTES, SegmentWrite, Wait};
+    use tercet_storage::disk::{AlignedBuffer, BLOCK_BYTES, Disk as _, SegmentWrite, Wait};
 
     use super::*;
 

@@ -11,6 +11,7 @@ use rand::{Rng, SeedableRng};
 use serde::{Deserialize, Serialize};
 use tercet_proto::topology::{GroupSettings, Topology};
 
+use super::archive::plan::ArchivePlan;
 use super::fault::Nodes;
 use super::geo::{GeoPlan, TakeoverPlan};
 use super::together;
@@ -95,6 +96,12 @@ impl Plan {
         }
     }
 
+    /// The part about the archive that belongs to the seed.
+    #[must_use]
+    pub fn archive(&self) -> ArchivePlan {
+        ArchivePlan::draw(self.seed, self.faulty_ms, self.geo.voters())
+    }
+
     /// Builds the topology. The last of several groups prefers a leader in zone `b`.
     ///
     /// # Errors
@@ -114,14 +121,15 @@ impl Plan {
         self.faults.iter().any(|fault| change.contains(&fault.kind))
     }
 
-    /// Reads a file.
+    /// Reads a file, without its part about the archive.
     ///
     /// # Errors
     /// It cannot be read or is no plan.
     pub fn load(path: &Path) -> anyhow::Result<Self> {
         let text = std::fs::read_to_string(path)?;
-        let plan: Self = toml::from_str(&text)
-            .map_err(|error| anyhow::anyhow!(tercet_proto::text::spelling::explain_toml(&text, error)))?;
+        let (text, _) = ArchivePlan::split(&text);
+        let plan: Self = toml::from_str(text)
+            .map_err(|error| anyhow::anyhow!(tercet_proto::text::spelling::explain_toml(text, error)))?;
         for fault in &plan.faults {
             for name in &fault.nodes {
                 anyhow::ensure!(name == "leader" || node_id(name).is_some(), "there is no node {name:?}");

@@ -10,6 +10,7 @@ use tercet_replica::raft::runtime::Scope;
 use tercet_replica::replica::Replica;
 use tercet_replica::replica::groups::Standing;
 
+use super::archive::counts::Counted;
 use super::common::Common;
 use super::net::Target;
 
@@ -95,7 +96,12 @@ impl Standings {
         let (group, log) = (group.clone(), self.replica.log().clone());
         self.scope.spawn(async move {
             let watched = async {
+                let mut tables = 0;
                 for round in 0_u32.. {
+                    let now = group.state().ledger().tables().list().len();
+                    if now < std::mem::replace(&mut tables, now) {
+                        witness.count(Counted::Merge);
+                    }
                     witness.shows(id, &group, &log);
                     witness.applied(id, &group, &log);
                     if round.is_multiple_of(BALANCES_EVERY) {

@@ -168,6 +168,14 @@ impl SimFolder {
         self.lock().names.keys().cloned().collect()
     }
 
+    /// Whether a complete file has this name, whatever a power loss takes.
+    pub fn is_durable(&self, path: &str) -> bool {
+        let state = self.lock();
+        let is_synced = |inode| state.files.get(&inode).is_some_and(|file| file.synced == file.bytes.len());
+        let pending = state.unsynced.iter().flatten().filter(|(name, _)| name == path).map(|(_, inode)| *inode);
+        pending.chain([state.durable_names.get(path).copied()]).all(|inode| inode.is_some_and(is_synced))
+    }
+
     /// Changes a file on the disk, behind everybody's back.
     pub fn damage(&self, path: &str, change: impl FnOnce(&mut Vec<u8>)) -> io::Result<()> {
         let mut state = self.lock();

@@ -27,7 +27,7 @@ impl ProcessCluster {
         Ok(statuses.into_iter().flatten().map(|status| (status.node, status.incarnation)).collect())
     }
 
-    /// Every vote in the logs of the remaining nodes, which must have stopped.
+    /// Every vote that is still in the logs of the remaining nodes, which must have stopped.
     ///
     /// # Errors
     /// A log cannot be listed.
@@ -55,9 +55,10 @@ impl ProcessCluster {
         if !output.status.success() {
             return Err(harness(String::from_utf8_lossy(&output.stderr).trim().to_owned()));
         }
-        let mut votes = Vec::new();
+        let (mut votes, mut is_purged) = (Vec::new(), false);
         for line in String::from_utf8_lossy(&output.stdout).lines() {
             let batch: Value = serde_json::from_str(line).map_err(|error| harness(error.to_string()))?;
+            is_purged |= batch["type"] == "group" && batch["has_vote"] == true && !batch["purged"].is_null();
             let records = batch["records"].as_array().into_iter().flatten();
             votes.extend(records.filter_map(|record| {
                 let vote = &record["vote"];
@@ -71,7 +72,8 @@ impl ProcessCluster {
                 })
             }));
         }
-        if votes.is_empty() {
+        // The votes of purged segments are gone, except for the last, which each segment repeats in its first batch.
+        if votes.is_empty() && !is_purged {
             return Err(harness("there is none in its log".into()));
         }
         Ok(votes)

@@ -77,6 +77,11 @@ impl Electorates {
         })
     }
 
+    /// Whether these nodes are a majority of any voters that were ever in force. Otherwise an entry that only they hold is not committed.
+    pub(super) fn had_majority(&self, holders: &BTreeSet<u64>) -> bool {
+        self.named.iter().any(|(_, voters)| is_majority(voters, holders))
+    }
+
     /// Whether these voters place an entry on `holders` as `class` demands, with no zone given up.
     pub(super) fn satisfies(&self, class: Class, voters: &BTreeSet<u64>, holders: &BTreeSet<u64>) -> bool {
         let holding: Vec<&Voter> =

@@ -10,6 +10,8 @@ use tokio::sync::Notify;
 use tokio::time::sleep;
 
 use super::SimNode;
+use crate::sim::archive::counts::Counted;
+use crate::sim::archive::folder::WatchedFolder;
 use crate::sim::fault::FaultKind;
 use crate::sim::invariants::Witness;
 use crate::sim::trace::Trace;
@@ -27,14 +29,23 @@ pub(super) struct Told {
     pub(super) trace: Arc<Trace>,
     pub(super) witness: Arc<Witness>,
     pub(super) failing: Arc<Failing>,
+    pub(super) folder: WatchedFolder,
 }
 
 impl Reports for Told {
-    fn event(&self, _group: u32, kind: &str, message: String) {
+    fn event(&self, group: u32, kind: &str, message: String) {
         self.trace.event(format_args!("{kind}: {message}"));
+        match kind {
+            "tables_converted" => self.witness.count(Counted::Conversion),
+            "copy_begun" => self.folder.on_copy_begun(group),
+            _ => {}
+        }
     }
 
     fn fail(&self, why: String) {
+        if self.folder.has_ended() {
+            return;
+        }
         if !self.failing.is_allowed.load(Ordering::Relaxed) {
             return self.witness.violated(format!("stopped: {}: {why}", self.name));
         }
