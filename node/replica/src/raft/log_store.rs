@@ -6,8 +6,9 @@
 //! replicated, and votes overtake them). A vote or a truncation that does not even fit into the log's reserve is retried until
 //! there is room or the group stops.
 //!
-//! openraft never learns of a purge: the archive's units and the segments together are its log. Replication waits for a unit that
-//! cannot be read, because an error would end the group, and an empty read would break openraft's contract.
+//! openraft never learns of a purge: the archive's units and the segments together are its log. A unit that cannot be read is no
+//! error for a running group, which that would end. Replication reads nothing instead, and the pinned openraft then sends its
+//! request without entries. So a new leader's search goes on, and only a follower that needs the unit waits.
 //!
 //! When a vote overtakes waiting appends, openraft takes those appends for flushed too, because it orders its flush marks by term.
 //! So call [`LogStore::is_durable`] before acknowledging entries to a leader.
@@ -40,12 +41,15 @@ const DAMAGE_PATIENCE: Duration = Duration::from_secs(5);
 /// Delay before a unit that could not be read is tried again.
 const UNIT_RETRY: Duration = Duration::from_millis(200);
 
+/// How long replication waits for a unit when it asks for the same entry again.
+const UNIT_PATIENCE: Duration = Duration::from_secs(1);
+
 /// What a read does if its unit cannot be read.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum BadUnit {
     /// A group's start, which must not wait for a repair that begins after it.
     Fails,
-    /// A running group's replication, in which only that follower waits.
+    /// A running group, while the unit is repaired.
     Waits,
 }
 
@@ -59,6 +63,8 @@ pub struct LogStore {
     group: GroupId,
     on_flush: FlushObserver,
     progress: Arc<Progress>,
+    /// The index after the last read for replication. Each follower has a clone of its own.
+    read_upto: Option<u64>,
 }
 
 /// State shared by the clones of a store.
@@ -73,7 +79,7 @@ impl LogStore {
     #[must_use]
     pub fn new(log: SegmentLog, group: GroupId, on_flush: FlushObserver) -> Self {
         let progress = Progress { answered: watch::Sender::new(0), stopping: watch::Sender::new(false) };
-        Self { log, group, on_flush, progress: Arc::new(progress) }
+        Self { log, group, on_flush, progress: Arc::new(progress), read_upto: None }
     }
 
     /// Stops waiting for a full disk: waiting operations fail. Call this before Raft is shut down.
@@ -140,7 +146,8 @@ impl LogStore {
     /// The last entry of each term from `first` to `last`. It is found by bisection, from terms that are in memory.
     fn last_of_each_term(&self, mut first: LogPoint, last: LogPoint) -> io::Result<Vec<LogId>> {
         let point = |index| {
-            let unknown = || io::Error::other(format!("group {}: the term of entry {index} is unknown", self.group));
+            let unknown =
+                || io::Error::other(format!("group {}: the term of entry {index} is unknown", self.group));
             self.log.point(self.group, index).ok_or_else(unknown)
         };
         let mut ends = Vec::new();
@@ -254,7 +261,19 @@ impl RaftLogReader<TypeConfig> for LogStore {
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<Entry>, io::Error> {
-        self.read_range(start..end, READ_BYTES_MAX, BadUnit::Waits).await
+        // A read that does not continue the last one is a step of a search, for which one entry will do, or none.
+        let is_probe = self.read_upto != Some(start);
+        let entries = if self.log.is_archived(self.group, start) && !Mutant::FollowerLeftWaiting.is_planted()
+        {
+            let (bytes, patience) =
+                if is_probe { (0, Duration::ZERO) } else { (READ_BYTES_MAX, UNIT_PATIENCE) };
+            let read = self.read_range(start..end, bytes, BadUnit::Waits);
+            tokio::time::timeout(patience, read).await.unwrap_or(Ok(Vec::new()))?
+        } else {
+            self.read_range(start..end, READ_BYTES_MAX, BadUnit::Waits).await?
+        };
+        self.read_upto = Some(start + entries.len() as u64);
+        Ok(entries)
     }
 
     /// Like openraft's default, and unlike the example in its documentation, this gives each term's last entry.
@@ -381,7 +400,9 @@ mod tests {
 
     use bytes::Bytes;
     use openraft::EntryPayload;
+    use tercet_storage::archive::{Archive, Cluster, Codec, Limits, Progress, unit_path};
     use tercet_storage::disk::SimDisk;
+    use tercet_storage::folder::{Folder as _, SimFolder};
     use tercet_storage::{LogDriver, LogOptions};
 
     use super::*;
@@ -544,6 +565,36 @@ mod tests {
             let told = bed.store.read_committed().await.unwrap();
             assert_eq!(told, expected.map(|(term, index)| log_id(term, index)), "{committed:?}");
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_search_passes_a_missing_unit_at_once_and_whoever_needs_it_waits() {
+        let (mut bed, folder) = (Bed::new(LARGE, None), Arc::new(SimFolder::new(1)));
+        let (log, archive) =
+            (bed.store.log.clone(), Archive::open(folder.clone(), Limits::default(), "1").unwrap());
+        log.attach(archive.clone()).and_then(|()| archive.claim(Cluster::named(b"c"))).unwrap();
+        for index in 0..30 {
+            bed.append(index, 100).await;
+        }
+        for last in [9, 19] {
+            let mut job = archive.write_next(0, last, Codec::Plain).unwrap();
+            while !matches!(job.step().unwrap(), Progress::Done(_)) {
+                log.feed(&mut job).unwrap();
+            }
+        }
+        log.purge(0, archive.end(0).unwrap(), Box::new(drop)).unwrap();
+        folder.remove(&unit_path(0, 0, 9)).unwrap();
+        for (start, entries, waits) in
+            [(4, 0, false), (4, 0, true), (12, 1, false), (13, 17, false), (22, 8, false)]
+        {
+            let began = tokio::time::Instant::now();
+            let read = bed.store.limited_get_log_entries(start, 30).await.unwrap();
+            assert_eq!((read.len(), began.elapsed() >= UNIT_PATIENCE), (entries, waits), "from {start}");
+        }
+        assert!(
+            bed.store.try_get_log_entries(4..6).await.is_err() && !log.is_damaged(0),
+            "a start does not wait"
+        );
     }
 
     /// Regression: all entries that were to be applied were read into memory first.

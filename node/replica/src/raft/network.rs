@@ -11,6 +11,7 @@
 //! | `seeding` | limits the leader's effort for a node without a vote |
 //! | `hold` | delays commit notices, so that they travel with the next entries |
 //! | `voted` | remembers where a voter's log ends, so that a new leader need not search |
+//! | `leap` | passes over entries that a follower holds already |
 //! | `link`, `pace`, `pieces` | a stream of requests, paced to the line and cut into pieces on a slow one |
 //! | `upload` | large appends of clients that are forwarded to the leader |
 //! | `line` | a line to a peer, on which a drill can impose a fault |
@@ -20,6 +21,7 @@ pub mod carrier;
 mod exchange;
 mod hold;
 pub mod lane;
+mod leap;
 pub mod line;
 pub mod link;
 mod pace;
@@ -56,9 +58,10 @@ use self::voted::Votes;
 use super::codec::{
     CodecError, entry_to_wire, log_id_from_wire, log_id_to_wire, vote_from_wire, vote_to_wire,
 };
+use super::copy_advice::copy_below;
 use super::gate::Gate;
 use super::snapshot::{Snapshot, SnapshotData, snapshot_chunks};
-use super::types::{TypeConfig, Vote};
+use super::types::{LogId, TypeConfig, Vote};
 
 /// Minimum time-out of a unary call to a peer, even if openraft allows less.
 const UNARY_TIMEOUT_MIN: Duration = Duration::from_millis(100);
@@ -108,6 +111,7 @@ impl NetworkFactory {
             log: self.log.clone(),
             votes: self.votes.clone(),
             term: 0,
+            probed: None,
         }
     }
 }
@@ -125,6 +129,8 @@ pub struct Network {
     votes: Votes,
     /// The leader's term, the same in all its requests; 0 before the first one.
     term: u64,
+    /// The index that the last session could not read, if it was a probe.
+    probed: Option<u64>,
 }
 
 fn unreachable(why: impl std::fmt::Display) -> RPCError<TypeConfig> {
@@ -170,8 +176,16 @@ impl Network {
             without_quorum_ms: u64::try_from(without_quorum.as_millis()).unwrap_or(u64::MAX),
             acknowledged,
             acknowledged_incarnation,
+            copy_below: self.copy_below(rpc.prev_log_id, rpc.leader_commit),
             ..Default::default()
         })
+    }
+
+    /// The advice to copy, for a request that begins among the archived entries. Others pay next to nothing for it.
+    fn copy_below(&self, prev: Option<LogId>, committed: Option<LogId>) -> u64 {
+        let next = prev.map_or(0, |prev| prev.index + 1);
+        let archive = self.log.archive().filter(|archive| prev < committed && next < archive.next_index(self.group));
+        archive.map_or(0, |archive| copy_below(archive, self.group))
     }
 
     /// What a node in another site needs to prove this leader's state after the loss of this site.

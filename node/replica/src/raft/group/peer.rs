@@ -17,7 +17,8 @@ use super::Group;
 use crate::ledger::Ledger;
 use crate::placement::Watermarks;
 use crate::raft::codec::{
-    CodecError, entry_from_wire, log_id_from_wire, log_id_to_wire, to_point, vote_from_wire, vote_to_wire,
+    CodecError, decode_vote, entry_from_wire, log_id_from_wire, log_id_to_wire, to_point, vote_from_wire,
+    vote_to_wire,
 };
 use crate::raft::network::payload_bytes;
 use crate::raft::snapshot::{Snapshot, decode_meta, ensure_within};
@@ -38,11 +39,25 @@ impl Group {
         let takes_no_entries = why.map(|why| format!("{} takes no entries: {why}", self.params.name));
         let takes_no_entries = takes_no_entries.or_else(|| self.contradicted(&vote));
         Ok(v1::PeerAppendResponse {
+            flushed: self.flushed_beyond(&vote, &answer),
             result: Some(answer),
             takes_no_entries: takes_no_entries.unwrap_or_default(),
             clock_us: (self.params.clock)(),
             ..Default::default()
         })
+    }
+
+    /// The durable end of the log, if it lies beyond a match, and no later leader can have written it (`network/leap.rs`).
+    fn flushed_beyond(
+        &self,
+        vote: &Vote,
+        answer: &v1::peer_append_response::Result,
+    ) -> Option<v1::PeerLogId> {
+        let v1::peer_append_response::Result::Matched(matched) = answer else { return None };
+        let state = self.params.log.state(self.params.group);
+        let end = state.durable_last.filter(|end| Some(end.index) > matched.log_id.map(|id| id.index))?;
+        let is_led = decode_vote(&state.vote?).is_ok_and(|voted| voted == *vote);
+        is_led.then_some(v1::PeerLogId { term: end.term, index: end.index })
     }
 
     async fn answer_append(
@@ -69,6 +84,9 @@ impl Group {
         }
         let last = entries.last().map(|entry| entry.log_id).or(prev);
         let committed = log_id_from_wire(request.committed);
+        if let Some(why) = self.follow_advice(request.copy_below, (vote, prev, committed), &entries).await {
+            return Ok(Answer::Fatal(why));
+        }
         if let Err(error) = self.begin_copy(prev, &entries, committed) {
             return Ok(Answer::Fatal(format!("how far the log has to be copied cannot be stored: {error}")));
         }

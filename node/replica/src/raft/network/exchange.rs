@@ -9,7 +9,8 @@
 //! Invariants: answers are returned in the order of the requests; a near follower has one request in flight, a far one at most
 //! [`REQUESTS_IN_FLIGHT_MAX`], and entries that arrive meanwhile travel together in the next one; the gate sees every
 //! acknowledgement together with the term in which it was given; the session ends after an error; a request is answered locally,
-//! without sending it, only from what the follower's vote has revealed (`voted`), and only while no message is unanswered.
+//! without sending it, only from what the follower's vote has revealed (`voted`), and only while no message is unanswered; an answer
+//! is changed only as `leap` decides.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -20,17 +21,19 @@ use openraft::errors::RPCError;
 use openraft::raft::{AppendEntriesRequest, StreamAppendError, StreamAppendResult};
 use openraft::{EntryPayload, LogIdOptionExt};
 use tercet_proto::v1;
+use tercet_storage::mutants::Mutant;
 use tokio::time::Instant;
 
 use super::hold::hold_commits;
 use super::lane::Traffic;
+use super::leap::{Leap, Sent};
 use super::link::{Heard, LinkError};
 use super::seeding::Seeding;
 use super::voted::Step;
 use super::{Network, broken, codec_error, link_error};
 use crate::raft::codec::{log_id_from_wire, to_point, vote_from_wire};
 use crate::raft::gate::Gate;
-use crate::raft::types::{Entry, LogId, TypeConfig};
+use crate::raft::types::{Entry, LogId, TypeConfig, log_id};
 
 /// Maximum append requests in flight to one follower. On a slow line this many pieces fill it.
 const REQUESTS_IN_FLIGHT_MAX: usize = 8;
@@ -66,6 +69,7 @@ where
         rest: None,
         has_failed: false,
         sent: VecDeque::new(),
+        so_far: Sent::default(),
         rests_until: None,
         seeding: None,
         nonce: 0,
@@ -88,6 +92,7 @@ struct Exchange<'s> {
     has_failed: bool,
     /// When the unanswered requests were sent.
     sent: VecDeque<Instant>,
+    so_far: Sent,
     /// No request is sent before this time if the follower is spare or has no vote.
     rests_until: Option<Instant>,
     /// Set while the follower has no vote.
@@ -102,7 +107,9 @@ impl Exchange<'_> {
     async fn next(&mut self) -> Option<Outcome> {
         while !self.has_failed {
             let unanswered = self.network.link.unanswered();
-            let most = if self.is_slowed() { SEEDING_IN_FLIGHT_MAX } else { REQUESTS_IN_FLIGHT_MAX };
+            // Requests that lack their entries all end at the same index: openraft would take one answer for all of them.
+            let is_single = self.is_slowed() || self.so_far.is_unread();
+            let most = if is_single { SEEDING_IN_FLIGHT_MAX } else { REQUESTS_IN_FLIGHT_MAX };
             let takes_more = unanswered < most && self.network.link.has_room();
             if takes_more && let Some(rest) = self.rest.take() {
                 if let Err(error) = self.send(rest) {
@@ -112,6 +119,7 @@ impl Exchange<'_> {
             }
             let not_before = self.sent.front().map(|sent| *sent + NEAR).max(self.rest());
             if self.input.is_none() && self.rest.is_none() && unanswered == 0 {
+                self.network.probed = self.so_far.unread_probe();
                 return None;
             }
             tokio::select! {
@@ -131,7 +139,10 @@ impl Exchange<'_> {
                         self.measure(sent, answer.clock_us);
                     }
                     let answer = answer.map_err(|error| self.failed(error));
-                    let outcome = answer.and_then(|answer| self.outcome(&answer, sent));
+                    let outcome = answer.and_then(|answer| {
+                        let outcome = self.outcome(&answer, sent)?;
+                        Ok(outcome.and_then(|matched| self.leap(matched, log_id_from_wire(answer.flushed))))
+                    });
                     if let Ok(Ok(matched)) = &outcome {
                         self.answered(matched.index());
                     }
@@ -139,9 +150,12 @@ impl Exchange<'_> {
                 }
                 request = next_of(&mut self.input, not_before), if takes_more && self.input.is_some() => match request {
                     Some(request) => {
-                        if let Some(known) = self.known(&request) {
+                        let next = request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id).next_index();
+                        let is_archived = self.is_archived(next);
+                        if let Some(known) = self.known(&request, is_archived) {
                             return Some(known);
                         }
+                        self.so_far.add(next, is_archived, request.entries.is_empty());
                         if let Err(error) = self.send(request) {
                             return Some(Err(error));
                         }
@@ -191,9 +205,33 @@ impl Exchange<'_> {
         self.seeding.as_ref().is_some_and(Seeding::is_slowed) && !self.network.link.is_thin()
     }
 
-    /// Answers a step of openraft's search for the matching log position, if the follower's vote has already revealed it.
-    fn known(&self, request: &Request) -> Option<Outcome> {
-        if request.entries.is_empty() {
+    /// Whether replication has to read this entry from a unit. Heartbeats read nothing.
+    fn is_archived(&self, index: u64) -> bool {
+        self.network.traffic == Traffic::Entries && self.network.log.is_archived(self.network.group, index)
+    }
+
+    /// What openraft is told of a match, if the follower's log ends durably at `flushed`.
+    fn leap(&mut self, matched: Option<LogId>, flushed: Option<LogId>) -> StreamAppendResult<TypeConfig> {
+        let Network { log, group, link, probed, .. } = &mut *self.network;
+        let probed = probed.take();
+        let Some(flushed) = flushed.filter(|_| !Mutant::FollowerLeftWaiting.is_planted()) else {
+            return Ok(matched);
+        };
+        let told = match self.so_far.leap(flushed.index, link.unanswered() == 0, probed) {
+            Leap::No => return Ok(matched),
+            _ if log.point(*group, flushed.index) != Some(to_point(&flushed)) => return Ok(matched),
+            Leap::EndSearch(index) => return Err(StreamAppendError::Conflict(log_id(0, index))),
+            Leap::Soon => matched,
+            Leap::Now => Some(flushed),
+        };
+        (self.input, self.rest) = (None, None);
+        Ok(told)
+    }
+
+    /// Answers a step of openraft's search for the matching log position, if the follower's vote has already revealed it. A step in
+    /// the archive may lack its entries.
+    fn known(&self, request: &Request, is_archived: bool) -> Option<Outcome> {
+        if request.entries.is_empty() && !is_archived {
             return None;
         }
         let Network { votes, log, group, target, link, .. } = &*self.network;
@@ -330,7 +368,7 @@ fn append_result(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::raft::types::{Proposal, Vote, log_id};
+    use crate::raft::types::{Proposal, Vote};
 
     #[test]
     fn a_request_is_split_between_entries_and_nothing_is_lost() {
