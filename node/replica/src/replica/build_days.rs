@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tercet_proto::canonical::{BusinessDate, CreationRecord, DayRow};
+use tercet_proto::canonical::{BusinessDate, CreationRecord, DayRecord, DayRow};
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
 use tokio::time::{Instant, sleep, timeout};
@@ -140,8 +140,9 @@ impl Work {
     /// A date whose hash is not its seal's is built once more. If it differs again, this node does not answer for it.
     async fn compare(&self, replica: &Replica, day: Arc<DaySummary>) -> Result<(), Refusal> {
         let date = day.record.date;
-        let seal = self
-            .blocking(move |work| work.group.state().ledger().seal(&work.journal, date).map_err(internal));
+        let seal = self.blocking(move |work| {
+            work.group.state().ledger().seal(&work.journal, date).map_err(Refusal::from)
+        });
         let is_equal = seal.await?.is_none_or(|seal| seal.day_hash == day.record.hash());
         let differs_twice = self.days.calendar(&self.journal, |calendar| {
             if calendar.days.get(calendar.compared) != Some(&day) {
@@ -173,10 +174,19 @@ impl Work {
         let (found, due) = (&file.header.summary.record, builder.record());
         let follows = (found.journal_hash, found.date, found.previous_day_hash)
             == (due.journal_hash, due.date, due.previous_day_hash);
-        let is_ours = follows
-            && found.frozen_seq <= self.dates()?.head
-            && chain_hash(&self.group, &self.journal, found.frozen_seq)? == found.chain_after;
+        let is_ours = follows && found.frozen_seq <= self.dates()?.head && self.ends_in_chain(found)?;
         Ok(is_ours.then_some(file.header.summary))
+    }
+
+    /// While the date's last entry is damaged here, its seal vouches for it. Otherwise one old unit would hold up every later date.
+    fn ends_in_chain(&self, day: &DayRecord) -> Result<bool, Refusal> {
+        match chain_hash(&self.group, &self.journal, day.frozen_seq) {
+            Err(refusal) if refusal.reason == Reason::Recovering => {
+                let seal = self.group.state().ledger().seal(&self.journal, day.date).ok().flatten();
+                seal.filter(|seal| seal.day_hash == day.hash()).map(|_| true).ok_or(refusal)
+            }
+            found => Ok(found? == day.chain_after),
+        }
     }
 
     async fn build(
@@ -226,8 +236,9 @@ impl Work {
         if head >= seq {
             return Ok(head);
         }
-        let mark = self
-            .blocking(move |work| work.group.state().ledger().locate(&work.journal, seq).map_err(internal));
+        let mark = self.blocking(move |work| {
+            work.group.state().ledger().locate(&work.journal, seq).map_err(Refusal::from)
+        });
         let mark = mark.await?.ok_or_else(|| internal("the journal ends before its date is frozen"))?;
         self.group
             .wait_placed(self.group.class_of_journal(&self.journal), mark.log_index, PLACEMENT_TIMEOUT)

@@ -5,6 +5,9 @@
 //! some seconds. By then two processes with copies of one directory are told apart, and the nodes' statements refer to the same
 //! moment.
 //!
+//! An answer also names the newest unit. All nodes cut alike, so whoever has archived as far must have the same id there. If not, that
+//! is a warning: the replicas' content decides who stops.
+//!
 //! Invariants: only its own comparison stops a node; no part of this is on the path of an append.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,6 +16,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use tercet_proto::v1;
+use tercet_storage::archive::{UnitId, UnitInfo};
 use tokio::time::Instant;
 
 use super::Replica;
@@ -101,11 +105,39 @@ async fn ask(replica: &Replica, group: &Group) -> BTreeMap<u64, Answered> {
         let request =
             v1::PeerCompareRequest { header: Some(peers.header(other, group.id())), applied: newest.index };
         let answer = tokio::time::timeout(PATIENCE, peers.compare(other, request)).await.ok()?.ok()?;
+        compare_units(replica, group, other, answer.newest_unit.as_ref());
         let held = answer.held.map(|held| Held { index: held.index, term: held.term, tally: held.tally });
         let is_same = held.and_then(|held| group.held(held.index)?.is_same(&held));
         Some((other, Answered { is_same, agree: answer.agree.into_iter().collect() }))
     });
     join_all(answers).await.into_iter().flatten().collect()
+}
+
+fn compare_units(replica: &Replica, group: &Group, other: u64, newest: Option<&v1::PeerNewestUnit>) {
+    let Some(archive) = replica.log().archive() else { return };
+    // Of lost units whose terms are lost, too, not even the ends are known.
+    let own = |last| archive.point(group.id(), last).and(archive.unit_at(group.id(), last));
+    let Some(differ) = newest.map_or(Some(false), |newest| units_differ(own(newest.last), newest)) else {
+        return;
+    };
+    if group.compared_units(other, differ) && differ {
+        let what = describe_units(group.id(), &replica.name_of(other));
+        replica.event(group.id(), "units_differ", format!("node {}: {what}", replica.name));
+    }
+}
+
+/// Compares another node's newest unit with the one here that holds its last record. None: that cannot be told.
+fn units_differ(own: Option<UnitInfo>, other: &v1::PeerNewestUnit) -> Option<bool> {
+    let (own, id) = (own?, UnitId::from_slice(&other.id)?);
+    Some(own.last != other.last || own.id? != id)
+}
+
+/// Describes, for events and status, that a node's units differ from this one's.
+#[must_use]
+pub fn describe_units(group: u32, other: &str) -> String {
+    format!(
+        "group {group}: the units of {other} have other ids than those here: run `tercet verify`, and replace the node that differs from the rest"
+    )
 }
 
 /// Answers another replica's comparison.
@@ -116,6 +148,9 @@ pub fn answer(group: &Group, request: &v1::PeerCompareRequest) -> v1::PeerCompar
         header: None,
         held: held.map(|held| v1::PeerHeld { index: held.index, term: held.term, tally: held.tally }),
         agree: group.agree().into_iter().collect(),
+        newest_unit: group
+            .newest_unit()
+            .and_then(|unit| Some(v1::PeerNewestUnit { last: unit.last, id: unit.id?.0.to_vec().into() })),
     }
 }
 
@@ -160,5 +195,37 @@ pub fn describe(agreement: &Agreement, group: u32, name_of: impl Fn(u64) -> Stri
             "group {group}: other entries here than on a majority of the voters ({}): this node stops",
             names(majority)
         ),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn units_differ_by_their_ids_or_their_ends() {
+        let own = |last, id: Option<u8>| {
+            let id = id.map(|byte| UnitId([byte; 32]));
+            Some(UnitInfo {
+                group: 0,
+                first: 10,
+                last,
+                id,
+                payload_bytes: 1,
+                file_bytes: 1,
+                is_compressed: false,
+            })
+        };
+        let other = |id: &[u8]| v1::PeerNewestUnit { last: 19, id: id.to_vec().into() };
+        for (what, own, other, expected) in [
+            ("the same", own(19, Some(1)), other(&[1; 32]), Some(false)),
+            ("other records", own(19, Some(2)), other(&[1; 32]), Some(true)),
+            ("cut elsewhere", own(25, Some(1)), other(&[1; 32]), Some(true)),
+            ("not archived here yet", None, other(&[1; 32]), None),
+            ("the id is lost here", own(19, None), other(&[1; 32]), None),
+            ("no id was sent", own(19, Some(1)), other(&[1; 5]), None),
+        ] {
+            assert_eq!(units_differ(own, &other), expected, "{what}");
+        }
     }
 }

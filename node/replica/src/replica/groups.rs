@@ -58,13 +58,24 @@ pub struct Groups {
     slots: Vec<watch::Sender<Standing>>,
     /// The last repair of each group in this run, as text.
     repairs: Mutex<BTreeMap<u32, String>>,
+    starts: Vec<tokio::sync::Mutex<()>>,
 }
 
 impl Groups {
     /// The groups 0, 1, 2 ... with their initial states.
     #[must_use]
     pub fn new(standings: Vec<Standing>) -> Self {
-        Self { slots: standings.into_iter().map(watch::Sender::new).collect(), repairs: Mutex::default() }
+        let starts = standings.iter().map(|_| tokio::sync::Mutex::new(())).collect();
+        Self {
+            slots: standings.into_iter().map(watch::Sender::new).collect(),
+            repairs: Mutex::default(),
+            starts,
+        }
+    }
+
+    /// Held while a group starts. A start may replay the whole history, and a second one must not write the index meanwhile.
+    pub(super) async fn starting(&self, group: u32) -> Option<tokio::sync::MutexGuard<'_, ()>> {
+        Some(self.starts.get(group as usize)?.lock().await)
     }
 
     /// How many groups the cluster has.

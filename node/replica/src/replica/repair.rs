@@ -8,16 +8,17 @@
 //! ```
 //!
 //! Invariants: while records are lost, the group's Raft does not run here, so this node neither votes nor acknowledges for it; only
-//! [`judge()`] decides to drop an entry; every step is durable before the next one, so a crash only repeats work.
+//! [`judge()`] decides to drop an entry; every step is durable before the next one, so a crash only repeats work; what
+//! this node's own units hold is purged, not judged. [`units`] repairs the units themselves, while the group runs.
 
 pub mod judge;
 mod supervise;
 mod survey;
+pub(super) mod units;
 
 use std::time::Duration;
 
-use tercet_storage::{Done, LogError, LogPoint, LogRecord, LostRecord, SegmentLog};
-use tokio::sync::oneshot;
+use tercet_storage::{LogError, LogPoint, LogRecord, LostRecord, SegmentLog};
 
 pub(super) use supervise::supervise;
 pub use survey::answer;
@@ -25,7 +26,9 @@ pub use survey::answer;
 use self::judge::{Lost, Verdict, Why, is_another_leaders, judge};
 use self::survey::{Leader, Survey, Wanted, vote_term};
 use super::Replica;
+pub(crate) use super::durable;
 use super::groups::{Quarantine, Standing};
+use crate::keys::lost_tables;
 use crate::raft::vote_after_loss;
 
 // Their paths in commit 0160162.
@@ -112,17 +115,52 @@ pub fn describe(lost: &[LostRecord]) -> String {
     words.join(", ")
 }
 
-/// Waits until the log reports a change as durable.
-pub(crate) async fn durable(submit: impl FnOnce(Done) -> Result<(), LogError>) -> Result<(), LogError> {
-    let (tx, rx) = oneshot::channel();
-    submit(Box::new(move |result| drop(tx.send(result))))?;
-    rx.await.unwrap_or(Err(LogError::Closed))
+/// Describes what keeps a group out of service: lost records, a lost table, or else a damaged unit.
+fn what_is_lost(replica: &Replica, group: u32) -> String {
+    let records = Some(describe(&replica.log().lost(group))).filter(|words| !words.is_empty());
+    let lost: Vec<String> = records.into_iter().chain(lost_tables(&replica.params.index, group)).collect();
+    if lost.is_empty() { units::damaged(replica.log(), group).unwrap_or_default() } else { lost.join(", ") }
+}
+
+/// How far a group's units hold records that its log has not purged yet.
+fn archived(log: &SegmentLog, group: u32) -> Option<LogPoint> {
+    log.archive()?.purgeable(group, log.state(group).purged)
+}
+
+/// Purges a damaged log as far as this node's units hold its records, which are then not lost any more.
+///
+/// # Errors
+/// The log has failed, or has no room.
+pub async fn purge_archived(log: &SegmentLog, group: u32) -> Result<(), LogError> {
+    let Some(upto) = archived(log, group).filter(|_| log.is_damaged(group)) else { return Ok(()) };
+    durable(|done| log.purge(group, upto, done)).await
+}
+
+/// What a group has lost, and will still lack after [`purge_archived`].
+#[must_use]
+pub fn lost_for_good(log: &SegmentLog, group: u32) -> Vec<LostRecord> {
+    let (lost, end) = (log.lost(group), archived(log, group));
+    lost.into_iter().filter_map(|lost| end.map_or(Some(lost), |end| beyond(lost, end))).collect()
+}
+
+/// The part of a loss that lies after `end`.
+fn beyond(lost: LostRecord, end: LogPoint) -> Option<LostRecord> {
+    match lost {
+        LostRecord::Entry { index, .. } => (index > end.index).then_some(lost),
+        LostRecord::Entries { first, last } => {
+            (last > end.index).then_some(LostRecord::Entries { first: first.max(end.index + 1), last })
+        }
+        LostRecord::Tail { after } => {
+            Some(LostRecord::Tail { after: after.filter(|after| after.index > end.index).or(Some(end)) })
+        }
+        LostRecord::Vote => Some(lost),
+    }
 }
 
 impl Repair<'_> {
     /// Shows the progress. False: the group is no longer quarantined.
     fn tell(&self, waits_for: &str) -> bool {
-        let lost = describe(&self.log.lost(self.group));
+        let lost = what_is_lost(self.replica, self.group);
         let quarantine = Quarantine { lost, restored: self.restored, waits_for: waits_for.to_owned() };
         self.replica.groups.replace_quarantined(self.group, Standing::Quarantined(quarantine))
     }
@@ -131,6 +169,7 @@ impl Repair<'_> {
     /// remove the entries that differ from the leader's log, restore lost entries, copy the end of the log, and settle the vote
     /// last.
     async fn round(&mut self) -> Result<(), Halt> {
+        purge_archived(self.log, self.group).await?;
         let is_tail_lost =
             |lost: &[LostRecord]| lost.iter().any(|lost| matches!(lost, LostRecord::Tail { .. }));
         let mut leader = None;
@@ -177,7 +216,8 @@ impl Repair<'_> {
     }
 
     fn committed(&self) -> u64 {
-        self.log.state(self.group).committed.map_or(0, |point| point.index)
+        let state = self.log.state(self.group);
+        state.committed.into_iter().chain(state.purged).map(|point| point.index).max().unwrap_or(0)
     }
 
     /// The first lost entries, with their terms where they survive.
@@ -322,5 +362,31 @@ impl Repair<'_> {
         durable(|done| self.log.save_vote(self.group, vote, done)).await?;
         tracing::warn!(group = self.group, highest, "the lost vote is replaced");
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_the_units_hold_is_not_lost() {
+        let point = |index| LogPoint { term: 2, index };
+        let entry = |index| LostRecord::Entry { index, term: None, payload_crc: None };
+        let entries = |first, last| LostRecord::Entries { first, last };
+        let tail = |after: Option<u64>| LostRecord::Tail { after: after.map(point) };
+        for (lost, left) in [
+            (entry(50), None),
+            (entry(51), Some(entry(51))),
+            (entries(0, 50), None),
+            (entries(0, 60), Some(entries(51, 60))),
+            (entries(55, 60), Some(entries(55, 60))),
+            (tail(None), Some(tail(Some(50)))),
+            (tail(Some(40)), Some(tail(Some(50)))),
+            (tail(Some(70)), Some(tail(Some(70)))),
+            (LostRecord::Vote, Some(LostRecord::Vote)),
+        ] {
+            assert_eq!(beyond(lost, point(50)), left, "{lost:?}");
+        }
     }
 }

@@ -15,6 +15,7 @@ use std::time::Duration;
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
 use tercet_storage::LogPoint;
+use tercet_storage::archive::UnitInfo;
 use tokio::time::Instant;
 
 use super::Group;
@@ -42,6 +43,8 @@ struct Inner {
     agreement: Agreement,
     /// The term and the id of the leader whose log contradicts an applied entry.
     contradicted_by: Option<(u64, u64)>,
+    /// The nodes whose units have other ids than this node's.
+    other_units: BTreeSet<u64>,
 }
 
 impl Compared {
@@ -52,7 +55,7 @@ impl Compared {
 
 impl Group {
     /// What this replica held after it had applied the entry at `upto`, or at its newest applied entry if that is earlier. None:
-    /// nothing is applied here, or the entry is purged.
+    /// nothing is applied here, or the entry's term is lost.
     #[must_use]
     pub fn held(&self, upto: u64) -> Option<Held> {
         let ledger = self.state.ledger();
@@ -63,6 +66,11 @@ impl Group {
             false => self.params.log.point(self.params.group, index)?.term,
         };
         Some(Held { index, term, tally: ledger.tally_at(index) })
+    }
+
+    /// The last of this replica's units.
+    pub(crate) fn newest_unit(&self) -> Option<UnitInfo> {
+        self.params.log.archive()?.newest(self.params.group)
     }
 
     /// The voters that held the same content as this replica at the last comparison. Empty if that is too long ago.
@@ -82,6 +90,18 @@ impl Group {
     #[must_use]
     pub fn agreement(&self) -> Agreement {
         self.compared.lock().agreement.clone()
+    }
+
+    /// The nodes whose units had other ids than this node's, when they were compared last.
+    #[must_use]
+    pub fn other_units(&self) -> BTreeSet<u64> {
+        self.compared.lock().other_units.clone()
+    }
+
+    /// Records whether a node's units differ. Returns whether that is news.
+    pub(crate) fn compared_units(&self, node: u64, differ: bool) -> bool {
+        let nodes = &mut self.compared.lock().other_units;
+        if differ { nodes.insert(node) } else { nodes.remove(&node) }
     }
 
     /// Records a certain result.
@@ -154,7 +174,9 @@ impl Group {
 
     /// Whether the entry is applied here, or was before a restart.
     fn is_applied(&self, own: LogPoint) -> bool {
-        if own.index <= *self.state.applied().borrow() {
+        if own.index <= *self.state.applied().borrow()
+            || self.params.log.is_archived(self.params.group, own.index)
+        {
             return true;
         }
         let committed = self.params.log.state(self.params.group).committed;

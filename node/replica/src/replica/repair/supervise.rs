@@ -6,31 +6,45 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::{units, what_is_lost};
+use crate::epoch::State;
+use crate::keys::lost_tables;
 use crate::raft::group::{Group, IndexFit};
 use crate::raft::runtime::run_blocking;
-use crate::replica::groups::Standing;
-use crate::replica::{Replica, is_held_back};
+use crate::replica::groups::{Quarantine, Standing};
+use crate::replica::{Replica, copy, is_held_back};
 
 /// How long a leader with rot may take to hand over.
 const HAND_OVER: Duration = Duration::from_secs(2);
+/// How long a group that cannot start without a unit waits for its repair, before everything is tried again.
+const UNIT_PATIENCE: Duration = Duration::from_secs(30);
+/// The pause after a start that has failed for a lost index.
+const TABLES_PAUSE: Duration = Duration::from_secs(1);
 
 /// Supervises a group until the node stops.
 pub(in crate::replica) async fn supervise(replica: Arc<Replica>, group: u32) {
     let log = replica.log().clone();
+    let has_lost_tables = || lost_tables(&replica.params.index, group).is_some();
     loop {
         if let Ok(running) = replica.groups.get(group) {
             let mut damaged = replica.damaged.subscribe();
-            tokio::select! {
+            let arrived = tokio::select! {
                 biased;
                 // The whole node no longer takes part.
                 () = replica.groups.until_replaced(&running) => continue,
-                _ = damaged.wait_for(|_| is_held_back(&log, group)) => {}
+                _ = damaged.wait_for(|_| is_held_back(&log, group) || has_lost_tables()) => None,
                 why = running.given_up() => {
-                    if !log.is_damaged(group) {
+                    if !log.is_damaged(group) && !has_lost_tables() {
                         replica.fail(format!("Raft gave group {group} up: {why}"));
                         return;
                     }
+                    None
                 }
+                arrived = copy::fetch_when_advised(&replica, &running) => Some(arrived),
+            };
+            if let Some(arrived) = arrived {
+                copy::install(arrived).await;
+                continue;
             }
             take_out(&replica, &running).await;
         }
@@ -50,9 +64,9 @@ pub(in crate::replica) async fn supervise(replica: Arc<Replica>, group: u32) {
 /// Hands leadership over and stops the group's Raft.
 async fn take_out(replica: &Replica, running: &Arc<Group>) {
     let group = running.id();
-    let lost = super::describe(&replica.log().lost(group));
+    let lost = what_is_lost(replica, group);
     replica.event(group, "rot_found", format!("node {}: group {group}: rot took {lost}", replica.name));
-    if running.is_leader() {
+    if running.is_leader() && !running.has_stopped() {
         match running.hand_over(HAND_OVER).await {
             Ok(to) => {
                 replica.event(group, "handed_over", format!("leadership handed to {}", replica.name_of(to)));
@@ -65,8 +79,9 @@ async fn take_out(replica: &Replica, running: &Arc<Group>) {
 }
 
 /// Repairs and starts a group. False: the node cannot continue.
-async fn bring_back(replica: &Replica, group: u32) -> bool {
-    let lost = super::describe(&replica.log().lost(group));
+async fn bring_back(replica: &Arc<Replica>, group: u32) -> bool {
+    let lost = Some(what_is_lost(replica, group)).filter(|lost| !lost.is_empty());
+    let lost = lost.unwrap_or_else(|| "its index, which is behind its archive".to_owned());
     replica.event(
         group,
         "quarantined",
@@ -82,7 +97,9 @@ async fn bring_back(replica: &Replica, group: u32) -> bool {
     if !replica.groups.is_quarantined(group) {
         return true;
     }
-    let log = replica.log();
+    let one_at_a_time = replica.groups.starting(group).await;
+    let (log, before) = (replica.log(), replica.epochs.state());
+    let lacked_unit = units::damaged(log, group).is_some();
     let parts = (replica.params.index.clone(), log.clone());
     // Reading a large checkpoint takes a while and must not block the runtime.
     let ledger = match run_blocking(move || Group::index_fit(group, &parts.0, &parts.1)).await {
@@ -105,6 +122,18 @@ async fn bring_back(replica: &Replica, group: u32) -> bool {
             return false;
         }
     };
+    if let Some(wanted) = copy::wanted(replica, group, &ledger) {
+        drop((ledger, one_at_a_time));
+        copy::instead_of_replay(replica, group, wanted).await;
+        if replica.groups.get(group).is_ok() {
+            replica.event(
+                group,
+                "repaired",
+                format!("node {}: group {group} has its index again, and runs", replica.name),
+            );
+        }
+        return true;
+    }
     match Group::start(replica.params_of(group), Some(ledger)).await {
         Ok(running) => {
             if !replica.groups.replace_quarantined(group, Standing::Running(running.clone())) {
@@ -129,9 +158,41 @@ async fn bring_back(replica: &Replica, group: u32) -> bool {
             tracing::warn!(group, %error, "more has rotted: the repair goes on");
             true
         }
+        // A replay ends when a takeover begins.
+        Err(_) if has_changed(&before, &replica.epochs.state()) => true,
+        Err(error) if lacked_unit || units::damaged(log, group).is_some() => {
+            tracing::warn!(group, %error, "the group cannot start before a unit is repaired");
+            drop(one_at_a_time);
+            drop(tokio::time::timeout(UNIT_PATIENCE, until_units_are_whole(replica, group)).await);
+            true
+        }
+        // The start has met a bad table, or the disk has no room to clear the index.
+        Err(error) if lost_tables(&replica.params.index, group).is_some() => {
+            tracing::warn!(group, %error, "the group's index is lost: the repair goes on");
+            drop(one_at_a_time);
+            tokio::time::sleep(TABLES_PAUSE).await;
+            true
+        }
         Err(error) => {
             replica.fail(error.to_string());
             false
+        }
+    }
+}
+
+fn has_changed(before: &State, now: &State) -> bool {
+    (before.epoch, before.standing, before.ballot) != (now.epoch, now.standing, now.ballot)
+}
+
+/// Waits while the group is quarantined and has a damaged unit, and shows that in status.
+async fn until_units_are_whole(replica: &Replica, group: u32) {
+    loop {
+        tokio::time::sleep(super::PAUSE).await;
+        let Some(lost) = units::damaged(replica.log(), group) else { return };
+        let waits_for = "a peer that holds these records, or `tercet archive repair`".to_owned();
+        let quarantine = Quarantine { lost, restored: 0, waits_for };
+        if !replica.groups.replace_quarantined(group, Standing::Quarantined(quarantine)) {
+            return;
         }
     }
 }

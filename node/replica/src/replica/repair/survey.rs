@@ -115,6 +115,23 @@ fn records_of_leader(
     Some(intact.collect())
 }
 
+/// What a peer holds intact of committed entries, in the order of `wanted`. One whose term is not known counts only if the peer's
+/// log holds `voucher`. None: the peer does not answer.
+pub(super) async fn intact_at(
+    replica: &Replica,
+    peer: u64,
+    group: u32,
+    wanted: &[Wanted],
+    voucher: Option<LogPoint>,
+) -> Option<Vec<Option<LogRecord>>> {
+    let answer = ask(replica, peer, request(replica, peer, group, wanted, voucher)).await?;
+    let intact = |(fetched, wanted): (&v1::FetchedRecord, &Wanted)| {
+        let is_it = |record: &LogRecord| wanted.term.map_or(answer.vouched, |term| term == record.term);
+        record_of(fetched).filter(|record| record.index == wanted.index && is_it(record))
+    };
+    Some(answer.records.iter().zip(wanted).map(intact).collect())
+}
+
 impl Survey {
     /// Asks every other node.
     pub(super) async fn of(
