@@ -1,6 +1,6 @@
 //! Closed-loop driver: one thread keeps `depth` single-record appends to the log in flight.
 //!
-//! Invariant: nothing is purged during a turn, because `serve` purges nothing: segments are made, not recycled.
+//! Invariant: nothing is purged during a turn, so it measures the dearer case: segments are made, not recycled.
 
 use std::path::Path;
 use std::sync::mpsc::{Receiver, Sender, channel};

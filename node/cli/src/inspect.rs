@@ -2,6 +2,7 @@
 //!
 //! Invariants: nothing is changed or locked; damage is listed and never stops the listing; the verdicts are those of recovery.
 
+mod archive;
 mod meaning;
 mod proof;
 
@@ -31,8 +32,8 @@ Examples:
 
 Takes a node's data directory or the `log` directory in it. Changes nothing; meant for a node that is stopped: what a
 running one is writing looks like a torn tail. Verdicts are those that recovery would give at the next start. The batches come
-first, as they are read. With --json each line is an object whose `type` is batch (with its records), store, segment, group,
-finding, quarantined, or proof (what a node in another site than its leader's can prove; no_proof where nothing was ever kept).")]
+first, as they are read. Purged records are in the archive's units, which are counted and not read. With --json each line is an
+object whose `type` is batch (with its records), store, segment, group, finding, quarantined, archive, or proof (what a node in another site than its leader's can prove; no_proof where nothing was ever kept).")]
 pub(crate) struct InspectArgs {
     /// The node's data directory
     #[arg(value_name = "DIR")]
@@ -68,12 +69,17 @@ pub(crate) fn inspect(args: &InspectArgs) -> Result<(), Failure> {
         LogError::NewerFormat { .. } => FormatError::Newer(error.to_string()).of_dir(data_dir).into(),
         error => failed(&error),
     })?;
-    let proofs = proof::of(&dir, &report);
+    let (archives, mut proofs) = (archive::of(data_dir, &report), proof::of(&dir, &report));
+    for (group, index) in archives.iter().filter_map(|found| Some((found.group, found.first_lost?))) {
+        proofs.iter_mut().for_each(|proof| proof.lacks(group, index));
+    }
     if args.json {
         write_json(&report, &mut lines)?;
+        archives.iter().try_for_each(|found| lines.line(&found.to_json().to_string()))?;
         proofs.iter().try_for_each(|proof| lines.line(&proof.to_json().to_string()))?;
     } else {
         write_text(&report, &mut lines)?;
+        archives.iter().try_for_each(|found| lines.line(&format!("\n{found}")))?;
         proofs.iter().try_for_each(|proof| lines.line(&format!("\n{proof}")))?;
     }
     lines.flush()

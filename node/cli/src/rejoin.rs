@@ -9,6 +9,7 @@ use clap::Args;
 use tercet_proto::v1::change_member_request::Change;
 
 use super::approval::ApprovalArgs;
+use super::catch_up;
 use super::connect::{EndpointArgs, present_epoch};
 use super::exit::{Exit, Failure};
 use super::member::{calls, change_all, changes};
@@ -35,6 +36,9 @@ pub(crate) struct RejoinArgs {
     /// Deletes the old directory
     #[arg(long)]
     discard: bool,
+    /// Then shows the node's progress, and returns when it runs again and has caught up
+    #[arg(long)]
+    wait: bool,
 }
 
 /// Replaces the directory, and tells the cluster.
@@ -49,6 +53,11 @@ pub(crate) async fn rejoin(args: RejoinArgs) -> Result<(), Failure> {
         dispose(&kept, args.discard && is_empty)?;
     }
     if is_empty {
+        if args.wait {
+            notice(
+                "tercet: --wait: the directory names no node any more; `tercet failback` waits for all of them",
+            );
+        }
         return print(&format!("{} is empty already: start the node now", args.data_dir.display()));
     }
     let old = Resting::find(&args.data_dir)?;
@@ -80,7 +89,18 @@ pub(crate) async fn rejoin(args: RejoinArgs) -> Result<(), Failure> {
     drop(change_all(&client, changes, |_, _| Ok(())).await?);
     let kept = identity::set_aside(&args.data_dir, own.epoch.number)?;
     dispose(&kept, args.discard)?;
-    print(&format!("start {node} now, with --join; `tercet failback` lets it vote when it has caught up"))
+    if !args.discard && kept.join("archive").is_dir() {
+        notice(&format!(
+            "tercet: with `--reuse {}` the node fetches only the units that it lacks",
+            kept.display()
+        ));
+    }
+    print(&format!("start {node} now, with --join; `tercet failback` lets it vote when it has caught up"))?;
+    if args.wait {
+        catch_up::wait(&client, node, false).await?;
+        print(&format!("{node} has caught up"))?;
+    }
+    Ok(())
 }
 
 /// Says where the old directory is, or deletes it.

@@ -91,6 +91,13 @@ fn incarnation_of(data_dir: &Path) -> Option<u64> {
 }
 
 impl Proven {
+    /// Takes into account that a group's archive lacks this record.
+    pub(super) fn lacks(&mut self, group: GroupId, index: u64) {
+        if self.group == group {
+            self.whole_to = self.whole_to.min(index.saturating_sub(1));
+        }
+    }
+
     pub(super) fn to_json(&self) -> Value {
         let proof = match &self.proof {
             Ok(proof) => proof,

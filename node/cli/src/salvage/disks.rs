@@ -6,7 +6,9 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use tercet_storage::index::Index;
+use tercet_storage::archive::Archive;
+use tercet_storage::folder::DirFolder;
+use tercet_storage::index::{Index, TableOptions};
 use tercet_storage::{ClosedLog, LogError, files};
 
 use crate::exit::Failure;
@@ -14,7 +16,11 @@ use crate::output::{counted, hex, notice};
 use tercet_replica::epoch::{Record, State};
 use tercet_replica::identity::format::FormatError;
 use tercet_replica::identity::{IdentityError, Resting};
+use tercet_replica::replica::copy::READY;
 use tercet_replica::succession::salvage::OldLog;
+
+/// So many damaged units of a disk are named.
+const UNITS_NAMED: usize = 8;
 
 /// The directories, which no node can use meanwhile, and their logs.
 pub(super) struct OldDisks {
@@ -23,6 +29,20 @@ pub(super) struct OldDisks {
 }
 
 impl OldDisks {
+    /// Names the units that could not be read. Call it after the logs were applied.
+    pub(super) fn tell_damaged_units(&self) {
+        for disk in &self.logs {
+            let damage = disk.damaged_units();
+            damage
+                .iter()
+                .take(UNITS_NAMED)
+                .for_each(|damage| notice(&format!("node {}: {damage}", disk.name)));
+            if let Some(more @ 1..) = damage.len().checked_sub(UNITS_NAMED) {
+                notice(&format!("node {}: {more} more units are damaged or missing", disk.name));
+            }
+        }
+    }
+
     /// The takeover as these disks see it. If their history parted from the present one at an earlier takeover, the two logs are known to be
     /// equal only as far as they were then.
     pub(super) fn seen(&self, record: &Record) -> Record {
@@ -43,20 +63,32 @@ fn parted_at<'a>(state: &'a State, record: &Record) -> Option<&'a Record> {
     fenced_by.or(state.record.as_ref().filter(|own| own.follows == record.follows && *own != record))
 }
 
-/// The directory of the index that the old ledgers need while they are applied. It is removed at the end.
+/// The directory of the index and the tables that the old ledgers need while they are applied. It is removed at the end.
 pub(super) struct Scratch {
     dir: PathBuf,
     pub(super) index: Arc<Index>,
 }
 
 impl Scratch {
-    /// Makes it among the system's temporary files.
-    pub(super) fn new() -> Result<Self, Failure> {
-        let dir = std::env::temp_dir().join(format!("tercet-salvage-{:016x}", rand::random::<u64>()));
+    /// Makes it in `parent`, or among the system's temporary files. It must not lie in one of the directories that are read.
+    pub(super) fn new(parent: Option<&Path>, read: &[PathBuf]) -> Result<Self, Failure> {
+        let parent = parent.map_or_else(std::env::temp_dir, Path::to_path_buf);
+        let refused =
+            |why: &dyn std::fmt::Display| Failure::input(format!("--scratch: {}: {why}", parent.display()));
+        let existing = parent.ancestors().find_map(|dir| Path::new(".").join(dir).canonicalize().ok());
+        let holds = |dir: &&PathBuf| {
+            dir.canonicalize().is_ok_and(|dir| existing.iter().any(|it| it.starts_with(&dir)))
+        };
+        if let Some(dir) = read.iter().find(holds) {
+            return Err(refused(&format!("it lies in {}, which must not be changed", dir.display())));
+        }
+        std::fs::create_dir_all(&parent).map_err(|error| refused(&error))?;
+        let dir = parent.join(format!("tercet-salvage-{:016x}", rand::random::<u64>()));
         let failed = |error: &dyn std::fmt::Display| Failure::failed(format!("{}: {error}", dir.display()));
         // It shows every account, and the index makes files that everybody may read.
         files::make_dir(&dir).map_err(|error| failed(&error))?;
-        let index = Index::open(&dir).map_err(|error| failed(&error))?;
+        let index = Index::open(&dir.join("index")).map_err(|error| failed(&error))?;
+        index.attach(Arc::new(DirFolder::new(&dir)), TableOptions::default()).allow_writing();
         Ok(Self { dir, index: Arc::new(index) })
     }
 }
@@ -95,17 +127,17 @@ pub(super) fn open(dirs: &[PathBuf], record: &Record) -> Result<OldDisks, Failur
             return Err(Failure::input(format!("{}: {why}", dir.display())));
         }
         match ClosedLog::read_dir(&dir.join("log")) {
-            Ok(Some(log)) => {
-                let report = log.report();
-                if report.quarantined.is_empty() && report.unsettled_batches == 0 {
-                    let records = counted(report.records, "record", "records");
-                    notice(&format!("{}: node {}, {records}", dir.display(), node.node));
-                } else {
-                    let what = "its log is damaged: what it has lost counts as held";
-                    notice(&format!("{}: node {}, {what}", dir.display(), node.node));
+            Ok(Some(mut log)) => {
+                // A node may begin to install a copy before it has an archive.
+                if log.archive().is_none()
+                    && let Ok(empty) = Archive::read_only(Arc::new(DirFolder::new(dir)))
+                {
+                    log.attach(empty);
                 }
                 let (node_id, name, incarnation) = (node.node_id, node.node.clone(), node.incarnation);
-                logs.push(OldLog { node_id, name, incarnation, log });
+                let log = OldLog { node_id, name, incarnation, log };
+                notice(&format!("{}: node {}, {}", dir.display(), node.node, condition(&log)));
+                logs.push(log);
                 owners.push(node);
             }
             Ok(None) => unseen(dir, &"it holds no log"),
@@ -119,6 +151,29 @@ pub(super) fn open(dirs: &[PathBuf], record: &Record) -> Result<OldDisks, Failur
         return Err(Failure::failed("none of the directories can be read"));
     }
     Ok(OldDisks { logs, owners })
+}
+
+/// What a disk holds, or why it may have held more.
+fn condition(disk: &OldLog) -> String {
+    let report = disk.log.report();
+    if !report.quarantined.is_empty() || report.unsettled_batches > 0 {
+        return "its log is damaged: what it has lost counts as held".to_owned();
+    }
+    if disk.has_unfinished_copy() {
+        return format!(
+            "it counts as damaged, and may have held everything: {READY} shows a copy that was being installed"
+        );
+    }
+    if !disk.damaged_units().is_empty() {
+        return "its archive is damaged: what it has lost counts as held".to_owned();
+    }
+    let records = counted(report.records, "record", "records");
+    let units =
+        |archive: &Arc<Archive>| archive.groups().into_iter().map(|group| archive.totals(group).units).sum();
+    match disk.log.archive().map_or(0, units) {
+        0 => records,
+        units => format!("{records} and {}", counted(units, "unit", "units")),
+    }
 }
 
 fn unseen(dir: &Path, why: &dyn std::fmt::Display) {
@@ -153,8 +208,19 @@ mod tests {
     /// Regression: every user of the machine could read the bank's accounts there, also after an interrupt.
     #[test]
     fn only_its_owner_can_read_the_scratch_directory() {
-        let scratch = Scratch::new().expect("a directory");
+        let scratch = Scratch::new(None, &[]).expect("a directory");
         let mode = std::fs::metadata(&scratch.dir).expect("there").permissions().mode();
         assert_eq!(mode & 0o777, 0o700);
+    }
+
+    #[test]
+    fn the_scratch_directory_is_removed_and_never_lies_in_a_disk_that_is_read() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let (disk, parent) = (dir.path().join("a1"), dir.path().join("large/scratch"));
+        std::fs::create_dir(&disk).expect("a directory");
+        let read = [disk.clone()];
+        assert!(Scratch::new(Some(&disk.join("new")), &read).is_err());
+        assert!(Scratch::new(Some(&parent), &read).expect("a directory").dir.starts_with(&parent));
+        assert_eq!([disk, parent].map(|dir| std::fs::read_dir(dir).expect("there").count()), [0, 0]);
     }
 }

@@ -1,13 +1,15 @@
 //! Tests with the data directories of a small city, written by the log itself.
 
 use std::path::Path;
-use std::sync::mpsc;
+use std::sync::{Arc, mpsc};
 
 use bytes::Bytes;
 use tercet_proto::canonical::{BusinessDate, CurrencySpec, JournalSettings};
 use tercet_proto::v1::DurabilityClass;
 use tercet_proto::v1::append_request::OnRefusal;
+use tercet_storage::archive::{Archive, Cluster, Codec, Limits, Progress, unit_name};
 use tercet_storage::disk::{DiskChoice, open_directory};
+use tercet_storage::folder::DirFolder;
 use tercet_storage::{LogOptions, LogPoint, LogRecord, SegmentLog, StoreId};
 
 use super::*;
@@ -124,7 +126,7 @@ fn found_with_notes(dirs: &[PathBuf]) -> (Vec<Row>, Vec<String>) {
 }
 
 fn found_after(record: &Record, dirs: &[PathBuf]) -> (Vec<Row>, Vec<String>) {
-    let scratch = Scratch::new().expect("a directory");
+    let scratch = Scratch::new(None, &[]).expect("a directory");
     let disks = disks::open(dirs, record).expect("readable");
     let places = [(1, "a"), (2, "a"), (3, "b"), (4, "b"), (5, "c")];
     let places = places.map(|(id, zone)| Voter::new(id, zone, if zone == "c" { "west" } else { "east" }));
@@ -147,6 +149,48 @@ fn damage(dir: &Path, text: &str, how: fn(&mut [u8], usize)) {
         }
     }
     panic!("{text} is nowhere in the log");
+}
+
+/// Moves the beginning of a directory's log into units that end at these indexes.
+fn archive(dir: &Path, ends: &[u64]) {
+    let disk = open_directory(&dir.join("log"), DiskChoice::Portable).expect("a disk");
+    let options =
+        LogOptions { segment_bytes: 256 * 1024, batch_limit_bytes: 64 * 1024, ..LogOptions::default() };
+    let (log, _) = SegmentLog::open(disk, options).expect("a log");
+    let archive = Archive::open(Arc::new(DirFolder::new(dir)), Limits::default(), "1").expect("an archive");
+    log.attach(archive.clone()).and_then(|()| archive.claim(Cluster::named(&CLUSTER))).expect("claimed");
+    for end in ends {
+        let mut job = archive.write_next(0, *end, Codec::Zstd).expect("begun");
+        while !matches!(job.step().expect("written"), Progress::Done(_)) {
+            log.feed(&mut job).expect("read");
+        }
+    }
+    log.purge(0, archive.end(0).expect("a unit"), Box::new(drop)).expect("purged");
+    log.close();
+}
+
+#[test]
+fn units_are_read_like_the_log_and_a_disk_that_lacks_one_may_have_held_everything() {
+    let above = tempfile::tempdir().expect("a directory");
+    let written: &[Written] = &[(1, 0, &["both"]), (1, 0, &["placed"]), (1, 3, &["on one disk"])];
+    let dirs =
+        [(1, 3), (2, 2), (3, 2), (4, 2)].map(|(node, end)| data_dir(above.path(), node, &written[..end]));
+    dirs.iter().for_each(|dir| archive(dir, &[1, 3]));
+    let expected = |last| [row("placed", Some(2), Evidence::Acknowledged), row("on one disk", Some(3), last)];
+    assert_eq!(found(&dirs), expected(Evidence::NotAcknowledged));
+
+    // The disk that ends last has neither the records nor their terms.
+    std::fs::remove_dir_all(dirs[0].join("archive")).expect("removed");
+    assert_eq!(found(&dirs), expected(Evidence::NotAcknowledged));
+    let (alone, notes) = found_with_notes(&dirs[..1]);
+    assert_eq!(alone, [row("on one disk", None, Evidence::Possible)]);
+    assert!(notes.iter().any(|note| note.starts_with("LOST: entries 0 to 3")), "{notes:?}");
+
+    std::fs::remove_file(dirs[1].join("archive/0").join(unit_name(0, 1))).expect("removed");
+    assert_eq!(found(&dirs), expected(Evidence::NotAcknowledged), "two disks of one zone are too few");
+    std::fs::create_dir(dirs[2].join("incoming")).expect("made");
+    std::fs::write(dirs[2].join("incoming/READY"), "").expect("written");
+    assert_eq!(found(&dirs), expected(Evidence::Possible));
 }
 
 #[test]

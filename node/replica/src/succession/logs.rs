@@ -10,14 +10,14 @@
 use std::time::Duration;
 
 use tercet_storage::mutants::Mutant;
-use tercet_storage::{LogError, LogPoint, LogRecord, LostRecord, SegmentLog};
+use tercet_storage::{GroupState, LogError, LogPoint, LogRecord, LostRecord, SegmentLog};
 use tokio::time::Instant;
 
 use crate::epoch::{Contact, Keeper, Loss, Record, Standing, Start, State};
 use crate::raft::codec::{TAG_MEMBERSHIP, decode_vote, encode_vote, membership_of};
 use crate::raft::types::Vote;
 use crate::replica::Replica;
-use crate::replica::repair::{describe, durable};
+use crate::replica::repair::{describe, durable, lost_for_good, purge_archived};
 
 /// Distance to the terms of the lost city. The city may keep holding elections; its epoch is over in any case, and this only keeps
 /// the numbers apart.
@@ -33,6 +33,9 @@ const FLUSH_LOOK: Duration = Duration::from_millis(5);
 /// A group's log is damaged or empty, or it has failed: the reason as text.
 pub async fn survey(replica: &Replica) -> Result<Vec<Start>, String> {
     let (log, epoch) = (replica.log(), replica.epochs.state());
+    for group in 0..replica.groups.count() {
+        purge_archived(log, group).await.map_err(|error| error.to_string())?;
+    }
     ensure_whole(replica)?;
     let mut starts = Vec::new();
     for group in 0..replica.groups.count() {
@@ -45,7 +48,7 @@ pub async fn survey(replica: &Replica) -> Result<Vec<Start>, String> {
         let voted = state.vote.as_ref().and_then(|vote| decode_vote(vote).ok());
         let voted = voted.map_or(0, |vote| vote.leader_id.term);
         let known = state.committed.filter(|_| Mutant::TailCut.is_planted());
-        let committed = state.committed.map_or(0, |committed| committed.index.min(last.index));
+        let committed = committed_index(&state).min(last.index);
         // The epoch that went on without a fenced node has used terms of its own.
         let given_up = epoch.fenced_by().and_then(|record| record.groups.get(group as usize));
         starts.push(Start {
@@ -57,6 +60,12 @@ pub async fn survey(replica: &Replica) -> Result<Vec<Start>, String> {
         });
     }
     Ok(starts)
+}
+
+/// The last index that a log knows to be committed. Only committed records are purged, and the purge may be the newer of the two.
+#[must_use]
+pub fn committed_index(state: &GroupState) -> u64 {
+    state.committed.into_iter().chain(state.purged).map(|point| point.index).max().unwrap_or(0)
 }
 
 /// The index through which the committed part of this node's log is also that of the newest epoch. A fenced node's log parts from it where the
@@ -91,7 +100,7 @@ pub fn losses(log: &SegmentLog) -> Vec<Loss> {
 }
 
 /// The last entry before the first lost one. None: no entry is lost. (A lost vote does not matter: the node never votes in its old epoch
-/// again.)
+/// again. Nor does a damaged unit: a takeover reads none.)
 #[must_use]
 pub fn intact_through(log: &SegmentLog, group: u32) -> Option<u64> {
     let before = |lost: LostRecord| match lost {
@@ -101,11 +110,11 @@ pub fn intact_through(log: &SegmentLog, group: u32) -> Option<u64> {
         LostRecord::Tail { after } => Some(after.map_or(0, |last| last.index)),
         LostRecord::Vote => None,
     };
-    log.lost(group).into_iter().filter_map(before).min()
+    lost_for_good(log, group).into_iter().filter_map(before).min()
 }
 
 fn not_accepted(log: &SegmentLog, Loss { group, after }: Loss) -> String {
-    let lost = describe(&log.lost(group));
+    let lost = describe(&lost_for_good(log, group));
     format!(
         "group {group} has lost {lost}; if no other node is left to restore it from, everything after entry {after} has to be given up: \
          --accept-loss {group}:{after}"

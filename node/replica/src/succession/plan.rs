@@ -18,7 +18,7 @@ use crate::epoch::{Epoch, Loss, Record, Standing, State, Survivor};
 use crate::placement::Electorate;
 use crate::raft::electorate;
 use crate::replica::Replica;
-use crate::replica::repair::describe;
+use crate::replica::repair::{describe, lost_for_good};
 use crate::topology_truth::places;
 
 /// A leader that was heard within this many election time-outs is not lost.
@@ -33,7 +33,7 @@ pub(super) fn describe_copy(node: &Replica) -> v1::PeerCopy {
         let led = node.group(group).ok().filter(|group| group.out_of_contact() < limit);
         v1::PeerLog {
             last: last.map(|last| v1::PeerLogId { term: last.term, index: last.index }),
-            committed: state.committed.map_or(0, |committed| committed.index),
+            committed: logs::committed_index(&state),
             damaged: logs::intact_through(node.log(), group).is_some(),
             members: electorate::to_wire(&node.electorate(group)),
             leader: led.and_then(|group| group.leader()).unwrap_or(0),
@@ -284,7 +284,7 @@ impl<'a> Survey<'a> {
             group,
             last_index,
             committed_index: committed.min(last_index).min(logs::shared_through(&self.state, group)),
-            damaged: describe(&node.log().lost(group)),
+            damaged: describe(&lost_for_good(node.log(), group)),
             intact_index: logs::intact_through(node.log(), group),
             contact_us: contact.last_us(),
             geo_acked: contact.geo_acked,

@@ -18,10 +18,10 @@ use tercet_proto::canonical::{EntryView, Hash};
 use tercet_proto::limits::RESERVED_JOURNAL_PREFIX;
 use tercet_proto::v1;
 use tercet_storage::index::Index;
-use tercet_storage::{ClosedLog, LogPoint, LogRecord, LostRecord};
+use tercet_storage::{LogPoint, LogRecord, LostRecord};
 
 use crate::epoch::{Record, Start};
-use crate::keys::SledKeys;
+use crate::keys::{SledKeys, checkpoint_offline};
 use crate::ledger::{
     AppendView, CheckpointTurn, Command, CommandView, Journal, Ledger, Outcome, ProposalView, entries_of,
 };
@@ -29,9 +29,11 @@ use crate::placement::{Class, Placed, Voter, Watermarks};
 use crate::raft::codec::{TAG_MEMBERSHIP, TAG_PROPOSAL, decode_membership};
 
 mod evidence;
+mod old_log;
 
 pub use self::evidence::Evidence;
 use self::evidence::{Holders, evidence};
+pub use self::old_log::OldLog;
 
 /// A disk failed, or holds what this version cannot read.
 #[derive(Debug, thiserror::Error)]
@@ -41,35 +43,6 @@ pub struct SalvageError(String);
 impl SalvageError {
     fn new(why: impl std::fmt::Display) -> Self {
         Self(why.to_string())
-    }
-}
-
-/// The log of one of the lost city's nodes.
-pub struct OldLog {
-    /// Its owner.
-    pub node_id: u64,
-    /// The owner's name.
-    pub name: String,
-    /// The number of the owner's data directory.
-    pub incarnation: u64,
-    /// Its content.
-    pub log: ClosedLog,
-}
-
-impl OldLog {
-    /// The last entry of a group whose place is certain.
-    fn last(&self, group: u32) -> Option<LogPoint> {
-        let (first, last) = self.log.range(group)?;
-        (first..=last).rev().find_map(|index| self.log.point(group, index))
-    }
-
-    /// Up to which index its log is the same as another one. By Raft's rules, two logs with the same entry are the same before it.
-    fn same_as(&self, other: &Self, group: u32) -> Option<u64> {
-        let ((first, last), (_, other_last)) = (self.log.range(group)?, other.log.range(group)?);
-        let point = |disk: &Self, index| disk.log.point(group, index);
-        (first..=last.min(other_last))
-            .rev()
-            .find(|index| point(self, *index).is_some_and(|own| point(other, *index) == Some(own)))
     }
 }
 
@@ -189,7 +162,7 @@ impl<'a> Log<'a> {
         let is_cut = record.losses.iter().any(|loss| loss.group == self.group);
         let survivors = record.survivors.iter().filter(|_| !is_cut);
         let is_whole = |disk: &OldLog| {
-            bound.get(&disk.node_id) == Some(&disk.incarnation) && !disk.log.may_lack_entries(self.group)
+            bound.get(&disk.node_id) == Some(&disk.incarnation) && !disk.may_lack_entries(self.group)
         };
         let seen = self.disks.iter().filter(|(disk, _)| is_whole(disk));
         seen.map(|(disk, same)| (disk.node_id, *same))
@@ -199,7 +172,7 @@ impl<'a> Log<'a> {
 }
 
 /// Applies the logs of all groups, and decides what can have been acknowledged. `places`: the nodes of the new cluster. `scratch`: an
-/// empty index.
+/// empty index. With tables that may be written, memory does not grow with the history.
 ///
 /// # Errors
 /// A disk fails, or holds what this version cannot read.
@@ -260,17 +233,14 @@ impl<'a> History<'a> {
             outside: Vec::new(),
             notes: Vec::new(),
         };
-        // The log is kept whole, from the first membership on.
+        // Units and segments together are the whole log, from the first membership on.
         for index in 0..=history.log.last.index {
             history
                 .step(index)
                 .map_err(|error| SalvageError(format!("group {group}, entry {index}: {error}")))?;
-            if history.ledger.is_checkpoint_due(CheckpointTurn::default())
-                && let Some(checkpoint) = history.ledger.whole_checkpoint()
-            {
-                let written = scratch.commit(checkpoint.to_writes());
-                written.map_err(|error| fault(&"the index of the old ledger", &error))?;
-                history.ledger.finish_checkpoint();
+            if history.ledger.is_checkpoint_due(CheckpointTurn::default()) {
+                let written = checkpoint_offline(&mut history.ledger, scratch);
+                written.map_err(|error| fault(&"the scratch directory", &error))?;
             }
         }
         history.note_lost_ends();

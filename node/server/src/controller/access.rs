@@ -62,8 +62,17 @@ fn kept(node: &Node) -> Option<AccessText> {
     let committed = node.log().state(0).committed.map_or(0, |point| point.index);
     let mut next = ledger.applied().map_or(0, |(_, index)| index) + 1;
     while next <= committed {
-        // Nothing is known of what follows a lost entry.
-        let Ok(records) = node.log().read(0, next..committed + 1, PORTION_BYTES) else { break };
+        // Without an index this reads the whole history. A copy may be done long before.
+        if node.group_zero().is_ok() {
+            return None;
+        }
+        let records = match node.log().read(0, next..committed + 1, PORTION_BYTES) {
+            Ok(records) => records,
+            // The table before a damaged unit may be years old.
+            Err(_) if node.log().is_archived(0, next) => return None,
+            // Nothing is known of what follows a lost entry.
+            Err(_) => break,
+        };
         let Some(last) = records.last() else { break };
         next = last.index + 1;
         for record in &records {

@@ -1,7 +1,7 @@
 //! Gives up the damaged end of a log, if a takeover was confirmed with `--accept-loss` (docs/design/takeover.md).
 //!
 //! When the node starts again after its pledge, the log is copied up to its damage. The old log is kept as a whole, because it may hold later
-//! entries that can be salvaged.
+//! entries that can be salvaged. The archive stays where it is: the copy begins at the same purge point, and goes on with it.
 //!
 //! ```text
 //! copy to given-up-N/log  ->  EPOCH lowers the floors  ->  NODE names the copy  ->  the proofs move to given-up-N
@@ -21,10 +21,12 @@ use tercet_proto::topology::{DiskSetting, Topology};
 use tercet_storage::disk::open_directory;
 use tercet_storage::{Done, LogError, LogOptions, SegmentLog, StoreId, files};
 
-use super::{ServerError, disk_choice, open_log};
+use super::attach::attach_archive;
+use super::{ServerError, disk_choice, given_up, open_log};
 use crate::epoch::{Loss, Record};
 use crate::identity::Identity;
-use crate::succession::logs::{intact_through, losses};
+use crate::replica::repair::purge_archived;
+use crate::succession::logs::{committed_index, intact_through, losses};
 
 /// Payload bytes that are copied at once.
 const PORTION_BYTES: usize = 8 << 20;
@@ -51,6 +53,7 @@ pub(super) fn finish(
         return exchange(dir, copy).map_err(|error| failed(&error));
     }
     let (log, _) = open_log(dir, disk, topology, identity)?;
+    attach_archive(dir, &log, identity).map_err(|error| given_up(&log, dir, error))?;
     if !is_accepted(&losses(&log), &chosen.losses) {
         // The node starts as it is. If the disk has lost more than people know of, its answer to `tercet takeover` says so.
         log.close();
@@ -133,6 +136,14 @@ fn copy(
     };
     let (copy, _) = SegmentLog::open(open_directory(&aside.join("log"), disk_choice(disk))?, options)?;
     for group in log.groups() {
+        futures::executor::block_on(purge_archived(log, group))?;
+        // Otherwise the next epoch would write other entries where a unit has some.
+        let archived = log.archive().and_then(|archive| archive.newest(group));
+        if let Some(unit) = archived.filter(|unit| Some(unit.last) > kept_through(log, group)) {
+            return Err(
+                format!("{} is damaged, and holds entries that are to be given up", unit.path()).into()
+            );
+        }
         copy_group(log, &copy, group)?;
     }
     copy.close();
@@ -162,8 +173,11 @@ fn lower_floors(log: &SegmentLog, identity: &Identity) -> io::Result<()> {
 
 fn copy_group(log: &SegmentLog, copy: &SegmentLog, group: u32) -> Result<(), LogError> {
     let state = log.state(group);
-    if let Some(vote) = state.vote {
+    if let Some(vote) = state.vote.clone() {
         durable(|done| copy.save_vote(group, vote, done))?;
+    }
+    if let Some(purged) = state.purged {
+        durable(|done| copy.purge(group, purged, done))?;
     }
     let end = kept_through(log, group).map_or(0, |last| last + 1);
     let mut from = state.purged.map_or(0, |purged| purged.index + 1);
@@ -174,7 +188,8 @@ fn copy_group(log: &SegmentLog, copy: &SegmentLog, group: u32) -> Result<(), Log
         from = last.index + 1;
         durable(|done| copy.append(group, records, done))?;
     }
-    let committed = state.committed.map(|committed| committed.index.min(end.saturating_sub(1)));
+    let committed =
+        state.committed.or(state.purged).map(|_| committed_index(&state).min(end.saturating_sub(1)));
     match committed.and_then(|index| copy.point(group, index)) {
         Some(committed) => copy.save_committed(group, committed),
         None => Ok(()),
@@ -211,6 +226,7 @@ fn proofs(dir: &Path) -> io::Result<Vec<PathBuf>> {
 #[cfg(test)]
 mod tests {
     use tercet_storage::LogRecord;
+    use tercet_storage::archive::{Cluster, Codec, Progress};
 
     use super::*;
     use crate::epoch::{self, Epoch, Keeper, State};
@@ -303,6 +319,39 @@ mod tests {
             assert_eq!((stored.floor(0), identity.floor(0)), (lowered, lowered), "floor {floor}");
             assert_eq!(stored.standing, epoch::Standing::Pledged);
         }
+    }
+
+    /// Entries 0 to 2 are purged. A unit holds 3 to 5, and the node was killed before their purge.
+    #[test]
+    fn a_shortened_log_goes_on_from_its_archive_and_gives_up_nothing_that_a_unit_holds() {
+        let above = tempfile::tempdir().expect("a directory");
+        let dir = above.path();
+        let identity = pledged(dir);
+        let open = || {
+            let (log, _) = open_log(dir, DiskSetting::Portable, &topology(), &identity).expect("the log");
+            attach_archive(dir, &log, &identity).expect("its archive");
+            log
+        };
+        let log = open();
+        let archive = log.archive().expect("attached");
+        archive.claim(Cluster::named(b"c")).expect("claimed");
+        for last in [2, 5] {
+            let mut job = archive.write_next(0, last, Codec::Plain).expect("begun");
+            while !matches!(job.step().expect("written"), Progress::Done(_)) {
+                log.feed(&mut job).expect("read");
+            }
+        }
+        durable(|done| log.purge(0, log.point(0, 2).expect("held"), done)).expect("purged");
+        log.close();
+        drop(log);
+        flip_a_bit(dir, 4);
+        flip_a_bit(dir, 8);
+        finish(dir, DiskSetting::Portable, &topology(), &identity).expect("finished");
+        let log = open();
+        let read = log.read(0, 0..10, usize::MAX).expect("readable");
+        assert_eq!(read.iter().map(|record| record.index).collect::<Vec<_>>(), (0..8).collect::<Vec<_>>());
+        assert!(!log.is_damaged(0) && log.is_archived(0, 5) && dir.join("given-up-2/log").exists());
+        log.close();
     }
 
     /// A crash between the steps.
