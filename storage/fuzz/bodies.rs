@@ -250,3 +250,83 @@ pub(crate) fn put_page_sums_right(bytes: &mut [u8]) {
         page[4_092..].copy_from_slice(&sum.to_le_bytes());
     }
 }
+
+/// Reads a unit in every way: as it is, and with every checksum put right. One that passes its check has the id that a builder gives its
+/// records, and an archive serves no other records than a reader finds.
+pub(crate) fn unit(bytes: &[u8]) {
+    let mut bytes = bytes[..bytes.len().min(LIMIT_BYTES)].to_vec();
+    read_unit(&bytes);
+    put_unit_sums_right(&mut bytes);
+    read_unit(&bytes);
+}
+
+fn read_unit(bytes: &[u8]) {
+    use tercet_storage::archive::{Archive, Codec, Head, UnitBuilder, unit_path, verify_unit};
+    use tercet_storage::folder::{Folder, SimFolder};
+
+    let Ok(head) = Head::read(bytes) else { return };
+    let records: Vec<_> = head.blocks.iter().flat_map(|block| block.read(bytes)).flatten().collect();
+    if verify_unit(bytes).is_ok() && head.holes().is_empty() {
+        let mut builder = UnitBuilder::new(Vec::new(), head.start.clone(), Codec::Plain, 64).expect("memory");
+        records.iter().for_each(|record| builder.push(record).expect("they follow each other"));
+        let (_, again) = builder.finish().expect("memory");
+        assert_eq!((again.id, &again.terms), (head.id, &head.terms));
+    }
+    let (folder, group, first) = (SimFolder::new(0), head.start.group, head.start.first);
+    folder.replace(&unit_path(group, first, head.last), bytes).expect("there is room");
+    let archive = Archive::read_only(std::sync::Arc::new(folder)).expect("it opens");
+    let served = archive.read(group, first..u64::MAX, usize::MAX).unwrap_or_default();
+    assert!(records.starts_with(&served));
+    let mut scrub = archive.check(group, first);
+    while !scrub.step().expect("no shortage").is_done {}
+    assert!(archive.payload_bytes(group, 0..u64::MAX) == archive.totals(group).payload_bytes);
+}
+
+/// Gives both heads and every block of a unit their checksums, and the back head the blocks' headers.
+fn put_unit_sums_right(bytes: &mut [u8]) {
+    let number =
+        |bytes: &[u8], at: usize| u32::from_le_bytes(std::array::from_fn(|byte| bytes[at + byte])) as usize;
+    let put_sum = |bytes: &mut [u8], of: std::ops::Range<usize>, at: usize| {
+        let sum = crc32fast::hash(&bytes[of]);
+        bytes[at..at + 4].copy_from_slice(&sum.to_le_bytes());
+    };
+    let Some(trailer) = bytes.len().checked_sub(8).filter(|trailer| *trailer >= 76) else { return };
+    put_sum(bytes, 0..72, 72);
+    let Some(back) = bytes.len().checked_sub(number(bytes, trailer)).filter(|back| *back < trailer) else {
+        return;
+    };
+    let (mut block, mut listed) = (76, back + 136);
+    while block + 28 <= back && listed + 28 <= trailer {
+        let end = block + 28 + number(bytes, block + 24);
+        if end > back {
+            break;
+        }
+        put_sum(bytes, block + 4..end, block);
+        bytes.copy_within(block..block + 28, listed);
+        (block, listed) = (end, listed + 28);
+    }
+    put_sum(bytes, back..trailer + 4, trailer + 4);
+}
+
+/// Opens an archive whose `TERMS` has these bytes, with the checksum of every frame put right.
+pub(crate) fn terms(bytes: &[u8]) {
+    use tercet_storage::folder::{Folder, SimFolder};
+
+    let (mut bytes, mut frame) = (bytes[..bytes.len().min(LIMIT_BYTES)].to_vec(), 0);
+    while let Some(length) = bytes[frame..].first_chunk().map(|length| u32::from_le_bytes(*length) as usize)
+        && let Some(end) = Some(frame + 4 + length).filter(|end| end + 4 <= bytes.len())
+    {
+        let sum = crc32fast::hash(&bytes[frame..end]);
+        bytes[end..end + 4].copy_from_slice(&sum.to_le_bytes());
+        frame = end + 4;
+    }
+    let folder = SimFolder::new(0);
+    folder.replace("archive/7/TERMS", &bytes).expect("there is room");
+    let archive = tercet_storage::archive::Archive::read_only(std::sync::Arc::new(folder)).expect("it opens");
+    let terms = archive.terms(7).expect("a listed unit has terms");
+    assert_eq!(terms.last().map_or(0, |span| span.last + 1), archive.next_index(7));
+    assert!(
+        terms.iter().all(|span| archive.point(7, span.first).is_some_and(|point| point.term == span.term))
+    );
+    assert!(archive.damage().len() == archive.units(7).len() && archive.read(7, 0..1, 1).is_err());
+}

@@ -269,6 +269,11 @@ impl Damage {
     pub fn path(&self) -> String {
         unit_path(self.group, self.first, self.last)
     }
+
+    /// How many records are known to be unreadable.
+    pub fn unreadable_records(&self) -> u64 {
+        self.lost.iter().map(|range| range.end() - range.start() + 1).sum()
+    }
 }
 
 impl fmt::Display for Damage {
@@ -276,8 +281,7 @@ impl fmt::Display for Damage {
         write!(out, "{} {}", self.path(), self.fault)?;
         match (self.lost.first(), self.lost.last()) {
             (Some(oldest), Some(newest)) => {
-                let records: u64 = self.lost.iter().map(|range| range.end() - range.start() + 1).sum();
-                let (first, last) = (oldest.start(), newest.end());
+                let (records, first, last) = (self.unreadable_records(), oldest.start(), newest.end());
                 write!(out, " (unreadable: {records} of the records {first} to {last})")
             }
             _ => Ok(()),

@@ -12,7 +12,7 @@ use super::group::{GroupLog, Slot};
 use super::options::LogOptions;
 use super::reading::read_closed;
 use super::recover::{self, RecoveryReport};
-use crate::archive::{self, Archive};
+use crate::archive::{self, Archive, ArchiveError};
 use crate::disk::{Disk, DiskError, open_read_only};
 use crate::error::LogError;
 use crate::folder::DirFolder;
@@ -30,19 +30,16 @@ impl ClosedLog {
     /// Reads a log directory from its beginning to its end, and attaches the archive beside it. `None` = no store has been made there.
     pub fn read_dir(dir: &Path) -> Result<Option<ClosedLog>, LogError> {
         let Some(mut log) = Self::read_disk(open_read_only(dir)?)? else { return Ok(None) };
-        let (data_dir, purged) = (dir.parent().unwrap_or(dir), purge_points(&log.groups));
-        if !purged.is_empty() || data_dir.join(archive::DIR).exists() {
-            let unreadable = |error: archive::ArchiveError| DiskError::Io {
-                operation: "read the archive of",
-                subject: data_dir.display().to_string(),
-                errno: None,
-                message: error.to_string(),
-            };
-            let archive = Archive::read_only(Arc::new(DirFolder::new(data_dir))).map_err(unreadable)?;
-            match archive.cover(&purged) {
-                // All of its units count as missing.
-                Ok(()) | Err(archive::ArchiveError::Missing) => log.attach(archive),
-                Err(error) => return Err(unreadable(error).into()),
+        let data_dir = dir.parent().unwrap_or(dir);
+        if log.groups.values().any(|group| group.purged.is_some()) || data_dir.join(archive::DIR).exists() {
+            let archive = Archive::read_only(Arc::new(DirFolder::new(data_dir)));
+            match archive.and_then(|archive| log.attach_own(archive)) {
+                Ok(()) | Err(ArchiveError::Missing) => {}
+                Err(error) => {
+                    let (subject, message) = (data_dir.display().to_string(), error.to_string());
+                    let operation = "read the archive of";
+                    return Err(DiskError::Io { operation, subject, errno: None, message }.into());
+                }
             }
         }
         Ok(Some(log))
@@ -51,6 +48,12 @@ impl ClosedLog {
     /// Lets the log answer for purged entries from this archive, in place of any other.
     pub fn attach(&mut self, archive: Arc<Archive>) {
         self.archive = Some(archive);
+    }
+
+    /// Like [`ClosedLog::attach`], for an archive that no other log uses: purged entries that it lacks count as missing units in it.
+    /// It is attached even if it is missing as a whole, or holds another history.
+    pub fn attach_own(&mut self, archive: Arc<Archive>) -> Result<(), ArchiveError> {
+        self.archive.insert(archive).cover(&purge_points(&self.groups))
     }
 
     /// The archive that is attached.

@@ -194,3 +194,13 @@ fn table_files() {
         }
     }
 }
+
+#[test]
+fn units() {
+    run(&crate::units::images(), 3_000, bodies::unit);
+}
+
+#[test]
+fn terms() {
+    run(&[crate::units::terms_image()], 3_000, bodies::terms);
+}

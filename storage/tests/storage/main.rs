@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on should fail where it stands")]
 
+mod archive;
 mod behaviour;
 mod crash;
 mod damage;
@@ -15,4 +16,5 @@ mod repair;
 mod scrub;
 mod shortage;
 mod tables;
+mod units;
 mod verdicts;
