@@ -50,7 +50,7 @@ requests_per_second = 20
 HOLDERS = ["svc/reader", "svc/writer", "human/clearing", "human/operator", "human/security", "human/auditor", "svc/monitor", "svc/nobody"]
 LIMITED = "svc/limited"
 READS = "GetJournal ListJournals GetEntry Read Tail GetBalances GetAccount ListAccounts ListHolds GetSession GetPositions StreamBalances GetDay GetStatement FindEntries".split()
-OBSERVES = "WatchEvents GetPolicy PlanTakeover GetCertificate GetAccess".split()
+OBSERVES = "WatchEvents GetPolicy PlanTakeover GetCertificate GetAccess ListUnits".split()
 ALL_BUT_CLIENTS = {"human/clearing", "human/operator", "human/security", "human/auditor", "svc/monitor"}
 # Who may call what; every other cell must be refused. A method that is in none of these fails the trial.
 ALLOWED = {
@@ -62,7 +62,7 @@ ALLOWED = {
     "SetAccess": {"human/security"},
     "UseApproval": ALL_BUT_CLIENTS,
 }
-OPERATES = "TransferLeader SetOperation ChangeMember ApplyTopology RaiseLevel SetPolicy Takeover AbortTakeover InjectFault HealFaults RecordDrill ReloadCertificates"
+OPERATES = "TransferLeader SetOperation ChangeMember ApplyTopology RaiseLevel SetPolicy Takeover AbortTakeover InjectFault HealFaults RecordDrill ReloadCertificates CutArchive"
 ALLOWED |= dict.fromkeys(OPERATES.split(), {"human/operator"})
 
 

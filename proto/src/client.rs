@@ -16,6 +16,7 @@
 //! leader behind a silent network as soon as there is another one.
 
 mod appender;
+mod archive;
 mod attempt;
 mod backoff;
 mod days;

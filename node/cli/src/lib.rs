@@ -10,6 +10,7 @@
 //! | `takeover`, `certificate` | continue at the remote site after the loss of the city; prove what was carried on |
 //! | `drill` | rehearses failures, and proves what happened |
 //! | `rejoin`, `failback` | bring the city's nodes back |
+//! | `catch_up` | follows a member that copies files or is sent the log |
 //! | `salvage` | finds what only the lost city's disks hold |
 //! | `journal`, `append`, `read`, `balance` | use a cluster |
 //! | `import` | books and answers ISO 20022, CSV and xlsx files |
@@ -19,6 +20,7 @@
 //! | `reconcile` | compares a bank's file with its statement |
 //! | `prove`, `pack` | what an auditor verifies offline |
 //! | `frozen`, `geo`, `hashed`, `house`, `inclusion` | code that these verbs and `day` share |
+//! | `archive` | shows and cuts the archive; verifies and repairs its files offline |
 //! | `verify` | recomputes a journal on every replica |
 //! | `inspect`, `epoch` | read a node's data directory offline |
 //! | `migrate` | carries a stopped cluster of commit 0160162 over |
@@ -32,8 +34,10 @@ mod access;
 mod account;
 mod append;
 mod approval;
+mod archive;
 mod audit;
 pub mod balance;
+mod catch_up;
 mod certificate;
 mod certs;
 mod checks;
@@ -187,6 +191,9 @@ pub enum Verb {
     Transfer(transfer::TransferArgs),
     /// Recomputes a journal on every replica and compares them
     Verify(verify::VerifyArgs),
+    /// Shows, cuts, verifies and repairs the archive of old entries
+    #[command(subcommand)]
+    Archive(archive::ArchiveCommand),
     /// Shows what is in a node's data directory, offline and read-only
     Inspect(inspect::InspectArgs),
     /// Carries a stopped cluster of commit 0160162 over to today's format, offline
@@ -238,6 +245,7 @@ pub async fn run(verb: Verb) -> Result<(), Failure> {
         Verb::Salvage(args) => salvage::salvage(args).await,
         Verb::Epoch(command) => epoch::epoch(&command),
         Verb::Verify(args) => verify::verify(args).await,
+        Verb::Archive(command) => Box::pin(archive::archive(command)).await,
         Verb::Inspect(args) => inspect::inspect(&args),
         Verb::Migrate(args) => migrate::migrate(&args),
     }

@@ -26,6 +26,7 @@ pub struct Metrics {
     /// Time from a request's arrival to its end, in seconds.
     append_seconds: Histogram,
     pub(crate) group: IntGaugeVec,
+    pub(crate) archive: IntGaugeVec,
     pub(crate) log: IntGaugeVec,
     pub(crate) process: IntGaugeVec,
     pub(crate) door: IntGaugeVec,
@@ -51,6 +52,11 @@ impl Metrics {
                 .buckets(buckets),
         )?;
         let group = IntGaugeVec::new(Opts::new("tercet_group", "Raft group state"), &["group", "what"])?;
+        let archive = IntGaugeVec::new(
+            Opts::new("tercet_archive", "Units, tables and copies of a group"),
+            &["group", "what"],
+        )?;
+        registry.register(Box::new(archive.clone()))?;
         let log = IntGaugeVec::new(Opts::new("tercet_log", "Segment log, since start"), &["what"])?;
         let process = IntGaugeVec::new(Opts::new("tercet_process", "This process"), &["what"])?;
         registry.register(Box::new(appends.clone()))?;
@@ -75,6 +81,7 @@ impl Metrics {
             entries,
             append_seconds,
             group,
+            archive,
             log,
             process,
             door,

@@ -2,6 +2,7 @@
 //!
 //! Invariant: the status asks no other node, so it is available in a partition, too.
 
+pub(crate) mod archive;
 mod certificate;
 mod topology;
 
@@ -19,7 +20,7 @@ use crate::metrics::resident_bytes;
 use crate::node::Node;
 use crate::placement::Agreement;
 use crate::raft::codec::decode_vote;
-use crate::raft::group::Group;
+use crate::raft::group::{Group, Members};
 use crate::replica::compare;
 pub use crate::replica::exposure::ranked;
 use crate::replica::groups::Standing;
@@ -49,6 +50,10 @@ impl Node {
                     let losses = self.losses(&running);
                     warnings.extend(self.missing(&running));
                     warnings.extend(filling(&running));
+                    let Members { voters, learners, .. } = running.members();
+                    let differing = running.other_units().into_iter();
+                    let differing = differing.filter(|id| voters.contains(id) || learners.contains(id));
+                    warnings.extend(differing.map(|id| compare::describe_units(group, &self.name_of(id))));
                     warnings.extend(running.gate().clocks().wrong().map(|(id, ahead_us)| {
                         format!("group {group}: {}", describe_clock(&self.name_of(id), ahead_us))
                     }));
@@ -67,6 +72,11 @@ impl Node {
                     warnings.push(format!("group {group}: {}", quarantine.describe()));
                     groups.push(quarantined_status(self.log(), group, quarantine.describe()));
                 }
+            }
+        }
+        for status in &mut groups {
+            if let Some(copy) = self.copy_progress(status.group) {
+                (status.message, status.copy) = (copy.describe(), Some(copy.to_proto()));
             }
         }
         let fault = drills::describe(self);
@@ -140,7 +150,7 @@ impl Node {
         });
         let running =
             |running: Operation| v1::RunningOperation { what: running.what, until_us: running.until_us };
-        v1::NodeStatus {
+        self.with_archive(v1::NodeStatus {
             leader_preference: preference
                 .map(|Preference { first, avoided }| v1::LeaderPreference { first, avoided }),
             operation: self.operation().map(running),
@@ -169,7 +179,8 @@ impl Node {
                 .still
                 .map_or(0, |still| u64::try_from(still.as_millis()).unwrap_or(u64::MAX)),
             unflushed_bytes: self.log().unfinished_bytes(),
-        }
+            ..Default::default()
+        })
     }
 
     /// Whether the cluster's registry lacks this node's data directory, as far as this node has applied the log. That is also the

@@ -67,6 +67,11 @@ fn read_gauges(node: &Node, metrics: &Metrics) {
         set("replies_held", held(Class::City).saturating_add(held(Class::Geo)));
         set("replies_held_geo", held(Class::Geo));
     }
+    for group in &told.groups {
+        for (what, value) in crate::status::archive::gauges(group) {
+            metrics.archive.with_label_values(&[group.group.to_string().as_str(), what]).set(signed(value));
+        }
+    }
     let stats = node.log().stats();
     let set = |what: &str, value: u64| metrics.log.with_label_values(&[what]).set(signed(value));
     set("batches", stats.batches);
@@ -74,6 +79,10 @@ fn read_gauges(node: &Node, metrics: &Metrics) {
     set("payload_bytes", stats.payload_bytes);
     set("written_bytes", stats.written_bytes);
     set("segments", stats.segments);
+    set("bound_segments", told.log_bound_segments);
+    set("above_bound", u64::from(told.log_bound_segments > 0 && told.log_segments > told.log_bound_segments));
+    set("stray_files", told.stray_files.len() as u64);
+    set("bad_tables", node.bad_tables().0);
     let disk = node.room().state();
     set("disk_full", u64::from(disk.tight.is_some()));
     set("stalled_ms", disk.still.map_or(0, |still| u64::try_from(still.as_millis()).unwrap_or(u64::MAX)));

@@ -335,6 +335,39 @@ impl Admin for AdminService {
         Ok(Response::new(v1::RecordDrillResponse { receipt: appended.receipts.into_iter().next() }))
     }
 
+    async fn list_units(
+        &self,
+        request: Request<v1::ListUnitsRequest>,
+    ) -> Result<Response<v1::ListUnitsResponse>, Status> {
+        let request = request.into_inner();
+        if !self.node.archives() {
+            self.node.ensure_level(crate::level::SETTLEMENT, "group").map_err(refuse)?;
+        }
+        // A group that does not run has units, too.
+        if request.group >= self.node.groups.count() {
+            self.node.group(request.group).map_err(refuse)?;
+        }
+        Ok(Response::new(self.node.list_units(&request)))
+    }
+
+    async fn cut_archive(
+        &self,
+        request: Request<v1::CutArchiveRequest>,
+    ) -> Result<Response<v1::CutArchiveResponse>, Status> {
+        let caller = caller_of(&self.node, &request, self.from_peers)?;
+        let request = request.into_inner();
+        let group = self.node.group(request.group).map_err(refuse)?;
+        if !group.is_leader() {
+            // A leader of an older version would not know the call.
+            self.node.ensure_level(crate::level::SETTLEMENT, "group").map_err(refuse)?;
+            let send =
+                |mut leader: AdminClient<Channel>, request| async move { leader.cut_archive(request).await };
+            return self.at_leader(&group, caller, request, send).await;
+        }
+        let index = self.node.cut(request.group).await.map_err(refuse)?;
+        Ok(Response::new(v1::CutArchiveResponse { index }))
+    }
+
     async fn raise_level(
         &self,
         request: Request<v1::RaiseLevelRequest>,

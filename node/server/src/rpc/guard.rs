@@ -47,13 +47,13 @@ pub(super) fn act_of(path: &str) -> Option<Act> {
         ("tercet.v1.Admin", "GetStatus" | "GetTopology") => Act::Enter,
         (
             "tercet.v1.Admin",
-            "WatchEvents" | "GetPolicy" | "PlanTakeover" | "GetCertificate" | "GetAccess",
+            "WatchEvents" | "GetPolicy" | "PlanTakeover" | "GetCertificate" | "GetAccess" | "ListUnits",
         ) => Act::Observe,
         (
             "tercet.v1.Admin",
             "TransferLeader" | "SetOperation" | "ChangeMember" | "ApplyTopology" | "RaiseLevel" | "SetPolicy"
             | "Takeover" | "AbortTakeover" | "InjectFault" | "HealFaults" | "RecordDrill"
-            | "ReloadCertificates",
+            | "ReloadCertificates" | "CutArchive",
         ) => Act::Operate,
         // The approval says itself what it is for, and who may use it.
         ("tercet.v1.Admin", "UseApproval") => Act::Observe,

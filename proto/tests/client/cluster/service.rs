@@ -529,6 +529,20 @@ impl v1::admin_server::Admin for Node {
         Err(Status::unimplemented("not used here"))
     }
 
+    async fn list_units(
+        &self,
+        _: Request<v1::ListUnitsRequest>,
+    ) -> Result<Response<v1::ListUnitsResponse>, Status> {
+        Err(Status::unimplemented("not used here"))
+    }
+
+    async fn cut_archive(
+        &self,
+        _: Request<v1::CutArchiveRequest>,
+    ) -> Result<Response<v1::CutArchiveResponse>, Status> {
+        Err(Status::unimplemented("not used here"))
+    }
+
     async fn raise_level(
         &self,
         _: Request<v1::RaiseLevelRequest>,
