@@ -4,6 +4,7 @@
 //! openraft's callbacks run only when the bytes are on stable media; a restarted leader leads again only after an election.
 
 pub mod codec;
+pub(crate) mod copy_advice;
 pub mod electorate;
 pub mod gate;
 pub mod group;

@@ -10,6 +10,9 @@
 //! | `level` | refuses requests that need a higher level |
 //! | `regime` | reports the regime of the remote site |
 //! | `scrub`, `repair` | searches for rot; restores damaged records from the peers |
+//! | `archive` | moves the log into units, and purges it |
+//! | `tables` | merges the tables of keys, loads their filters, and converts an older index |
+//! | `copy` | copies a group's files from another node instead of applying its whole history |
 //! | `compare` | checks that the replicas of a group hold the same entries |
 //! | `cursor` | finds a journal's entries in the log |
 //! | `days`, `build_days` | the frozen business dates that this node has computed; computes them |
@@ -18,8 +21,10 @@
 //! Invariants: peers, time, free space and the receiver of events are passed in, so this module does not depend on gRPC or
 //! the wall clock, and has files only if it is given a folder for them; a group that has lost records does not take part until it is repaired.
 
+pub mod archive;
 mod build_days;
 pub mod compare;
+pub mod copy;
 pub(crate) mod cursor;
 pub(crate) mod days;
 pub mod disk;
@@ -31,6 +36,7 @@ mod level;
 pub mod regime;
 pub mod repair;
 pub mod scrub;
+pub mod tables;
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -43,7 +49,7 @@ use tercet_proto::refusal::Refusal;
 use tercet_proto::topology::{DegradedBudget, Durability, GeoRegime, Membership, Topology};
 use tercet_storage::index::Index;
 use tercet_storage::mutants::Mutant;
-use tercet_storage::{LogError, SegmentLog};
+use tercet_storage::{Done, LogError, SegmentLog};
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 
@@ -54,6 +60,7 @@ use self::scrub::Scrubbed;
 use crate::admission::Admission;
 use crate::clock::Clock;
 use crate::epoch::{self, Standing as InEpoch};
+use crate::keys::lost_tables;
 use crate::ledger::{Ledger, Operation};
 use crate::placement::{Budget, Electorate, Policy};
 use crate::proof::ProofSink;
@@ -132,6 +139,7 @@ pub struct Replica {
     /// Changes whenever rot is found while the node runs.
     damaged: watch::Sender<u64>,
     pub(crate) days: Arc<Days>,
+    copies: copy::Copies,
     expects_raise: AtomicBool,
     free_bytes: FreeBytes,
     reports: Arc<dyn Reports>,
@@ -171,6 +179,9 @@ impl Replica {
         if topology.level() >= crate::level::SETTLEMENT {
             ledgers.values().for_each(|ledger| ledger.keep_fates());
         }
+        if topology.kept_level() >= crate::level::SETTLEMENT {
+            params.index.tables().inspect(|tables| tables.allow_writing());
+        }
         let mut standings = Vec::new();
         for group in 0..topology.cluster.groups {
             standings.push(match held_by(&epoch) {
@@ -190,6 +201,7 @@ impl Replica {
             scrubbed: watch::Sender::default(),
             damaged: watch::Sender::new(0),
             days: Arc::default(),
+            copies: copy::Copies::default(),
             expects_raise,
             free_bytes,
             reports,
@@ -201,6 +213,10 @@ impl Replica {
                 replica.damaged.send_modify(|times| *times += 1);
             }
         }));
+        let (damaged, tables) = (Arc::downgrade(&replica), replica.params.index.tables());
+        let tell =
+            move || drop(damaged.upgrade().map(|replica| replica.damaged.send_modify(|times| *times += 1)));
+        tables.inspect(|tables| tables.on_loss(Box::new(tell)));
         Ok(replica)
     }
 
@@ -210,7 +226,13 @@ impl Replica {
         let mut tasks: Vec<BoxFuture<'static, ()>> = vec![
             Box::pin(disk::watch(self.clone())),
             Box::pin(scrub::scrub(self.clone())),
+            Box::pin(scrub::files::watch(self.clone())),
+            Box::pin(repair::units::run(self.clone())),
             Box::pin(build_days::run(self.clone())),
+            Box::pin(copy::tidy(self.clone())),
+            Box::pin(tables::run(self.clone())),
+            Box::pin(archive::run(self.clone())),
+            Box::pin(archive::compress(self.clone())),
         ];
         for group in 0..self.groups.count() {
             tasks.push(Box::pin(repair::supervise(self.clone(), group)));
@@ -298,6 +320,7 @@ impl Replica {
         let why = format!("this node begins to take part in epoch {}", self.epochs.state().epoch.number);
         self.stop_groups(&Held { reason: Reason::Recovering, why }).await;
         for group in 0..self.groups.count() {
+            let _one_at_a_time = self.groups.starting(group).await;
             self.groups.let_go(group, begin(self.params_of(group), None).await?);
         }
         Ok(())
@@ -372,15 +395,20 @@ fn held_by(epoch: &epoch::State) -> Option<Held> {
     Some(Held { reason, why })
 }
 
-/// Starts a group, or quarantines it if it has lost records.
+/// Starts a group, or quarantines it if it has lost records or a table, or had better copy its index than replay.
 async fn begin(params: GroupParams, restored: Option<Box<Ledger>>) -> Result<Standing, GroupError> {
-    let (log, group) = (params.log.clone(), params.group);
-    if is_held_back(&log, group) {
+    let (log, index, group) = (params.log.clone(), params.index.clone(), params.group);
+    let is_lost = || lost_tables(&index, group).is_some();
+    let applied = restored.as_ref().map(|ledger| ledger.applied().map(|(_, index)| index));
+    let may_copy = applied.is_some_and(|applied| copy::is_replay_long(&log, group, applied));
+    if is_held_back(&log, group) || is_lost() || may_copy && !params.rivals.is_empty() {
         return Ok(Standing::Quarantined(Quarantine::default()));
     }
+    let lacked_unit = repair::units::damaged(&log, group).is_some();
+    let lacks_unit = || lacked_unit || repair::units::damaged(&log, group).is_some();
     match Group::start(params, restored).await {
         Ok(running) => Ok(Standing::Running(running)),
-        Err(error) if log.is_damaged(group) => {
+        Err(error) if log.is_damaged(group) || is_lost() || lacks_unit() => {
             tracing::warn!(group, %error, "the start has found rot");
             Ok(Standing::Quarantined(Quarantine::default()))
         }
@@ -406,6 +434,13 @@ pub async fn settle_groups(log: SegmentLog, groups: u32) -> Result<(), LogError>
     let (tx, rx) = oneshot::channel();
     let all: Vec<u32> = (0..groups).collect();
     log.settle_groups(&all, Box::new(move |result| drop(tx.send(result))))?;
+    rx.await.unwrap_or(Err(LogError::Closed))
+}
+
+/// Waits until the log reports a change as durable.
+pub(crate) async fn durable(submit: impl FnOnce(Done) -> Result<(), LogError>) -> Result<(), LogError> {
+    let (tx, rx) = oneshot::channel();
+    submit(Box::new(move |result| drop(tx.send(result))))?;
     rx.await.unwrap_or(Err(LogError::Closed))
 }
 

@@ -235,8 +235,28 @@ impl Truth {
 
     /// For a simulation, which writes no `TOPOLOGY`: what was learnt counts as kept.
     pub fn assume_kept(&self) {
-        let level = self.level();
+        let level = self.level().max(self.kept_level());
         self.known().kept_level = level;
+    }
+
+    /// The cluster's copy, once it is known.
+    #[must_use]
+    pub fn cluster(&self) -> Option<Arc<Cluster>> {
+        self.known().cluster.clone()
+    }
+
+    /// Writes `TOPOLOGY` for a copy of group 0 that is about to be installed. The copied state has applied `cluster`, and its files
+    /// need that level. A simulation has no directory, and writes nothing.
+    pub(crate) fn keep_copied(&self, cluster: &Cluster) -> Result<(), TruthError> {
+        ensure_spoken(cluster.level)?;
+        let mut known = self.known();
+        if known.kept < cluster.version {
+            if !self.dir.as_os_str().is_empty() {
+                write(&self.dir, cluster)?;
+            }
+            (known.kept, known.kept_level) = (cluster.version, cluster.level);
+        }
+        Ok(())
     }
 
     /// Whether the newest copy is stored. False if it could not be written.

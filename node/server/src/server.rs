@@ -3,8 +3,10 @@
 //! Invariants: ports are bound before anything is written; a node whose write or fsync has failed stops, and does not restart by
 //! itself.
 
+mod attach;
 mod certs;
 mod listeners;
+mod options;
 mod parts;
 mod shorten;
 mod stop;
@@ -18,7 +20,7 @@ use std::time::Duration;
 use tercet_proto::tls::{Certs, Name, Port, Who};
 use tercet_proto::topology::{self, DiskSetting, Topology};
 use tercet_storage::disk::{DiskChoice, DiskError, open_directory};
-use tercet_storage::index::IndexError;
+use tercet_storage::index::{IndexError, TableOptions};
 use tercet_storage::{Finding, LogError, LogOptions, RecoveryReport, SegmentLog, StoreId, Verdict};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -50,6 +52,7 @@ use crate::succession::{fence, logs};
 use crate::telemetry;
 use crate::topology_truth::{Truth, TruthError, kept_timing};
 
+pub use self::options::StartOptions;
 pub use self::parts::{Opened, open_parts};
 
 /// The parameters for starting a node.
@@ -287,7 +290,7 @@ impl Server {
     /// # Errors
     /// As [`Server::start`].
     pub async fn start_with_clock(config: ServerConfig, clock: Clock) -> Result<Self, ServerError> {
-        Self::start_with(config, clock, crate::level::SPOKEN, None).await
+        Self::start_with(config, clock, StartOptions::default()).await
     }
 
     /// Like [`Server::start`], but a new cluster that this node forms raises itself no higher than to `form_level`.
@@ -308,15 +311,27 @@ impl Server {
         form_level: u16,
         bind: Option<IpAddr>,
     ) -> Result<Self, ServerError> {
-        Self::start_with(config, Arc::new(now_us), form_level, bind).await
+        Self::start_with_options(config, StartOptions { form_level, bind, ..StartOptions::default() }).await
+    }
+
+    /// Like [`Server::start`], with further settings.
+    ///
+    /// # Errors
+    /// As [`Server::start`].
+    pub async fn start_with_options(
+        config: ServerConfig,
+        options: StartOptions,
+    ) -> Result<Self, ServerError> {
+        Self::start_with(config, Arc::new(now_us), options).await
     }
 
     async fn start_with(
         config: ServerConfig,
         clock: Clock,
-        form_level: u16,
-        bind: Option<IpAddr>,
+        options: StartOptions,
     ) -> Result<Self, ServerError> {
+        let StartOptions { form_level, bind, key_filter_bytes, reuse } = options;
+        let tables = TableOptions { filter_bytes: key_filter_bytes, ..TableOptions::default() };
         let ServerConfig { topology, node: name, data_dir, disk, joins, certs, distances } = config;
         topology.validate()?;
         let entry = topology.node(&name).cloned().ok_or_else(|| ServerError::UnknownNode {
@@ -356,7 +371,9 @@ impl Server {
         identity.raise_level(topology.level());
         let (parts_of, owner) = (Topology::clone(&topology), identity.clone());
         // Recovery reads the log and must not block the runtime (with `dev`, four other nodes use it).
-        let opened = tokio::task::spawn_blocking(move || open_parts(&data_dir, disk, &parts_of, &owner));
+        let opened = tokio::task::spawn_blocking(move || {
+            parts::open_parts_with(&data_dir, disk, &parts_of, &owner, tables)
+        });
         let opened = opened.await.map_err(|error| ServerError::Services(error.to_string()))??;
         let (log, dir) = (opened.log.clone(), identity.dir().to_path_buf());
         let (stopping, stop) = watch::channel(false);
@@ -374,6 +391,7 @@ impl Server {
                 node.fail(error.to_string());
             }
         }));
+        reuse.inspect(|former| node.reuse_units(former, &dir));
         controller::start_forming_at(&node, form_level);
         let mut tasks = JoinSet::new();
         let client_address = listeners.client_address;

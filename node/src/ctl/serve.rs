@@ -3,7 +3,7 @@
 //! Invariant: a storage failure ends the process with its own exit code and is never retried here (G9).
 
 use std::net::IpAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::Args;
 use tercet_proto::tls::Certs;
@@ -14,7 +14,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use crate::identity::IdentityError;
 use crate::level;
 use crate::raft::runtime::{PANICKED, vital};
-use crate::server::{Server, ServerConfig, ServerError};
+use crate::server::{Server, ServerConfig, ServerError, StartOptions};
 use crate::topology_truth::TruthError;
 use tercet_cli::exit::{Exit, Failure};
 use tercet_cli::output::notice;
@@ -50,6 +50,12 @@ pub(crate) struct ServeArgs {
     /// Listens on this address, on the topology's ports; others still dial the topology's addresses. For NAT and containers
     #[arg(long, value_name = "IP")]
     bind: Option<IpAddr>,
+    /// The memory for filters of keys, of all groups together. A key takes 2 bytes. Beyond it, new keys cost reads from the disk
+    #[arg(long, value_name = "MIB", default_value_t = 256)]
+    key_filter_mib: u32,
+    /// A former data directory of this cluster, such as `tercet rejoin` leaves. A copy takes its units instead of fetching them
+    #[arg(long, value_name = "DIR")]
+    reuse: Option<PathBuf>,
     #[command(flatten)]
     forming: FormingArgs,
 }
@@ -81,9 +87,14 @@ pub(crate) async fn serve(args: ServeArgs) -> Result<(), Failure> {
              or set `[security] insecure = true` to serve everybody in clear"
         )));
     }
+    let reuse = args.reuse.map(|former| reusable(former, &args.data_dir)).transpose()?.flatten();
     let config =
         ServerConfig { joins: args.join, certs, ..ServerConfig::new(topology, args.node, args.data_dir) };
-    let server = Server::start_bound(config, args.forming.form_level, args.bind)
+    let mut options = StartOptions::default();
+    (options.form_level, options.bind) = (args.forming.form_level, args.bind);
+    options.key_filter_bytes = u64::from(args.key_filter_mib) << 20;
+    options.reuse = reuse;
+    let server = Server::start_with_options(config, options)
         .await
         .map_err(|error| Failure::new(exit_of(&error), error.to_string()))?;
     notice(&format!("tercet: node {} serving clients on {}", server.node(), server.client_address()));
@@ -121,6 +132,23 @@ pub(crate) async fn serve(args: ServeArgs) -> Result<(), Failure> {
             Err(Failure::new(Exit::Storage, message))
         }
     }
+}
+
+/// The directory of `--reuse`, if it has units. A node that has run before starts without it, so that the directory can be deleted
+/// while the flag stays.
+fn reusable(former: PathBuf, data_dir: &Path) -> Result<Option<PathBuf>, Failure> {
+    let found = former.canonicalize().ok().filter(|found| found.is_dir());
+    if found.is_some() && found == data_dir.canonicalize().ok() {
+        return Err(Failure::input("--reuse: it has to be another directory than --data-dir"));
+    }
+    if found.is_none() && !data_dir.join("NODE").exists() {
+        return Err(Failure::input(format!("--reuse: {} is not a directory", former.display())));
+    }
+    let found = found.filter(|found| found.join(tercet_storage::archive::DIR).is_dir());
+    if found.is_none() {
+        notice(&format!("tercet: --reuse: {} has no archive, so nothing is reused", former.display()));
+    }
+    Ok(found)
 }
 
 /// The exit code for a failed start.

@@ -35,7 +35,7 @@ use crate::node::Node;
 use crate::placement::{GoneBack, LogEnd, Remembered};
 use crate::raft::electorate;
 use crate::raft::group::Group;
-use crate::replica::{compare, repair};
+use crate::replica::{compare, copy, repair};
 use crate::succession::{complete_answer, fence, takeover};
 
 /// A larger snapshot is not read into memory. Only one is received at a time.
@@ -238,6 +238,13 @@ impl PeerService {
         Err(refuse(Refusal::new(Reason::WrongCluster, "header", why)))
     }
 
+    /// Accepts a request for records or files, and returns the answer's header. A node that asks for them may not take part yet.
+    fn accept_member(&self, header: Option<&v1::Header>) -> Result<Option<v1::Header>, Status> {
+        self.accept_greeting(header)?;
+        self.ensure_member(header)?;
+        Ok(self.header(header))
+    }
+
     fn header(&self, to: Option<&v1::Header>) -> Option<v1::Header> {
         to.map(|header| self.node.identity.answer_header(header.from_node, header.group))
     }
@@ -407,10 +414,7 @@ impl Peer for PeerService {
         request: Request<v1::FetchRecordsRequest>,
     ) -> Result<Response<Self::FetchRecordsStream>, Status> {
         let (this, request) = (self.of(&request), request.into_inner());
-        // A node that is being repaired does not take part.
-        this.accept_greeting(request.header.as_ref())?;
-        this.ensure_member(request.header.as_ref())?;
-        let (replica, header) = (this.node.replica.clone(), this.header(request.header.as_ref()));
+        let (replica, header) = (this.node.replica.clone(), this.accept_member(request.header.as_ref())?);
         // On a blocking thread, because it may read the disk.
         let answered = tokio::task::spawn_blocking(move || repair::answer(&replica, &request));
         let answer = answered.await.map_err(internal)?.map_err(refuse)?;
@@ -464,6 +468,20 @@ impl Peer for PeerService {
         Ok(Response::new(v1::PeerCompareResponse { header, ..compare::answer(&group, &request) }))
     }
 
+    async fn offer_copy(&self, request: Request<v1::OfferCopyRequest>) -> Result<Response<v1::OfferCopyResponse>, Status> {
+        let (this, request) = (self.of(&request), request.into_inner());
+        let header = this.accept_member(request.header.as_ref())?;
+        let answer = copy::offer(&this.node.replica, &request).await.map_err(refuse)?;
+        Ok(Response::new(v1::OfferCopyResponse { header, ..answer }))
+    }
+
+    async fn fetch_file(&self, request: Request<v1::FetchFileRequest>) -> Result<Response<v1::FetchFileResponse>, Status> {
+        let (this, request) = (self.of(&request), request.into_inner());
+        let header = this.accept_member(request.header.as_ref())?;
+        let answer = copy::fetch_file(&this.node.replica, &request).await.map_err(refuse)?;
+        Ok(Response::new(v1::FetchFileResponse { header, ..answer }))
+    }
+
     async fn install_snapshot(
         &self,
         request: Request<Streaming<v1::PeerSnapshotChunk>>,
@@ -479,6 +497,10 @@ impl Peer for PeerService {
             return Err(internal("the snapshot's meta record is too large"));
         }
         group.ensure_snapshot_fits(first.vote, &first.meta).map_err(internal)?;
+        if this.node.topology.level() >= crate::level::SETTLEMENT {
+            let why = "from level 2 on no snapshot is taken, because it would leave a gap in the archive";
+            return Err(refuse(Refusal::new(Reason::LevelRefused, "", why)));
+        }
         let _one = this.node.doors.snapshots.try_acquire().map_err(|_| {
             refuse(Refusal::new(
                 Reason::Overloaded,

@@ -8,8 +8,9 @@ use std::sync::Arc;
 
 use tercet_proto::topology::{DiskSetting, Topology};
 use tercet_storage::SegmentLog;
-use tercet_storage::index::Index;
+use tercet_storage::index::{Index, TableOptions};
 
+use super::attach::attach_archive;
 use super::{ServerError, given_up, open_log, shorten};
 use crate::clock::now_us;
 use crate::identity::Identity;
@@ -20,6 +21,7 @@ use crate::ledger::Ledger;
 use crate::proof::{ProofFiles, ProofSink as _};
 use crate::raft::codec::decode_vote;
 use crate::raft::group::{Group, IndexFit};
+use crate::replica::copy::{self, CopyError};
 use crate::replica::Ledgers;
 
 /// The open parts of a data directory.
@@ -41,15 +43,27 @@ fn open_beside(
     log: &SegmentLog,
     groups: u32,
     identity: &Identity,
+    tables: TableOptions,
 ) -> Result<(Arc<Index>, Ledgers), ServerError> {
     let path = dir.join("index");
     let fail = |source| ServerError::Index { dir: dir.to_path_buf(), source };
-    let mut index = Arc::new(Index::open_of(&path, log.store()).map_err(fail)?);
+    let open = || -> Result<Arc<Index>, ServerError> {
+        let index = Index::open_of(&path, log.store()).map_err(fail)?;
+        if let Some(archive) = log.archive() {
+            index.attach(archive.folder().clone(), tables);
+        }
+        Ok(Arc::new(index))
+    };
+    let mut index = open()?;
     let keys = SledKeys(index.clone());
     if let Some(version) = (0..groups).find_map(|group| Ledger::newer_checkpoint_version(group, &keys)) {
         return Err(FormatError::Newer(format!("its index has format version {version}")).of_dir(dir).into());
     }
     drop(keys);
+    futures::executor::block_on(copy::finish(log, &index, identity.node_id())).map_err(|error| match error {
+        CopyError::Log(source) => ServerError::Log { dir: dir.to_path_buf(), source },
+        error => ServerError::Services(format!("data directory {}: {error}", dir.display())),
+    })?;
     let read = |index: &Arc<Index>| -> BTreeMap<u32, IndexFit> {
         // A damaged group is checked after its repair.
         let whole = (0..groups).filter(|group| !log.is_damaged(*group));
@@ -63,7 +77,7 @@ fn open_beside(
         let aside = dir.join(format!("index.unreadable-{}", now_us()));
         std::fs::rename(&path, &aside)
             .map_err(|error| ServerError::Services(format!("{}: {error}", path.display())))?;
-        index = Arc::new(Index::open_of(&path, log.store()).map_err(fail)?);
+        index = open()?;
         fits = read(&index);
     }
     let proofs = ProofFiles { dir: dir.to_path_buf(), incarnation: identity.incarnation() };
@@ -105,10 +119,22 @@ pub fn open_parts(
     topology: &Topology,
     identity: &Identity,
 ) -> Result<Opened, ServerError> {
+    open_parts_with(dir, disk, topology, identity, TableOptions::default())
+}
+
+/// Like [`open_parts`], with other limits for the tables.
+pub(super) fn open_parts_with(
+    dir: &Path,
+    disk: DiskSetting,
+    topology: &Topology,
+    identity: &Identity,
+    tables: TableOptions,
+) -> Result<Opened, ServerError> {
     let groups = topology.cluster.groups;
     shorten::finish(dir, disk, topology, identity)?;
     let (log, disk) = open_log(dir, disk, topology, identity)?;
-    let (index, ledgers) =
-        open_beside(dir, &log, groups, identity).map_err(|error| given_up(&log, dir, error))?;
+    let (index, ledgers) = attach_archive(dir, &log, identity)
+        .and_then(|()| open_beside(dir, &log, groups, identity, tables))
+        .map_err(|error| given_up(&log, dir, error))?;
     Ok(Opened { log, index, ledgers, disk })
 }

@@ -32,7 +32,12 @@ impl Group {
         if self.params.log.state(group).last.is_some() || self.params.epochs.floor(group) >= committed.index {
             return Ok(());
         }
-        self.params.epochs.raise_floor(group, committed.index)?;
+        self.raise_floor(committed.index)
+    }
+
+    /// Keeps this node from standing for election until its log has reached `index`.
+    pub(super) fn raise_floor(&self, index: u64) -> io::Result<()> {
+        self.params.epochs.raise_floor(self.params.group, index)?;
         self.raft.runtime_config().elect(false);
         Ok(())
     }

@@ -62,6 +62,22 @@ pub trait Carrier: Send + Sync {
         to_node: u64,
         request: v1::PeerCompareRequest,
     ) -> BoxFuture<'static, Result<v1::PeerCompareResponse, String>>;
+    /// Asks for an offer of a group's files.
+    fn offer_copy(
+        &self,
+        _to_node: u64,
+        _request: v1::OfferCopyRequest,
+    ) -> BoxFuture<'static, Result<v1::OfferCopyResponse, String>> {
+        Box::pin(std::future::ready(Err("this network carries no copies".to_owned())))
+    }
+    /// Asks for a piece of a file.
+    fn fetch_file(
+        &self,
+        _to_node: u64,
+        _request: v1::FetchFileRequest,
+    ) -> BoxFuture<'static, Result<v1::FetchFileResponse, String>> {
+        Box::pin(std::future::ready(Err("this network carries no copies".to_owned())))
+    }
     /// Sends a snapshot.
     fn install_snapshot(
         &self,

@@ -187,6 +187,40 @@ impl Transport {
         Ok(answer)
     }
 
+    /// Asks for an offer of a group's files. The caller sets the time limit.
+    pub(crate) async fn offer_copy(
+        &self,
+        to_node: u64,
+        request: v1::OfferCopyRequest,
+    ) -> Result<v1::OfferCopyResponse, String> {
+        let peers = match self {
+            Self::Grpc(peers) => peers,
+            Self::Carried(carrier) => return carrier.offer_copy(to_node, request).await,
+        };
+        let mut client = peers.bulk_client(to_node).map_err(words)?;
+        let answer =
+            client.offer_copy(request).await.map_err(|status| status.message().to_owned())?.into_inner();
+        peers.accept_greeting_back(to_node, answer.header.as_ref())?;
+        Ok(answer)
+    }
+
+    /// Asks for a piece of a file. The caller sets the time limit.
+    pub(crate) async fn fetch_file(
+        &self,
+        to_node: u64,
+        request: v1::FetchFileRequest,
+    ) -> Result<v1::FetchFileResponse, String> {
+        let peers = match self {
+            Self::Grpc(peers) => peers,
+            Self::Carried(carrier) => return carrier.fetch_file(to_node, request).await,
+        };
+        let mut client = peers.bulk_client(to_node).map_err(words)?;
+        let answer =
+            client.fetch_file(request).await.map_err(|status| status.message().to_owned())?.into_inner();
+        peers.accept_greeting_back(to_node, answer.header.as_ref())?;
+        Ok(answer)
+    }
+
     pub(super) async fn install_snapshot(
         &self,
         to_node: u64,
