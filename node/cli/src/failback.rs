@@ -10,6 +10,7 @@ use tercet_proto::client::Client;
 use tercet_proto::v1;
 use tercet_proto::v1::change_member_request::Change;
 
+use super::catch_up::{Reporter, copying};
 use super::connect::EndpointArgs;
 use super::exit::Failure;
 use super::member::{change_all, changes};
@@ -95,6 +96,8 @@ struct Look {
     silent: Vec<String>,
     /// Whether there has been a takeover.
     was_taken_over: bool,
+    /// How far the nodes are that copy files.
+    copies: Vec<String>,
 }
 
 impl Look {
@@ -154,6 +157,7 @@ fn next(seats: &[Seat], alone: bool) -> Step {
 pub(crate) async fn failback(args: FailbackArgs) -> Result<(), Failure> {
     let client = args.endpoint.connect()?;
     let (mut said, mut leaderless, mut stuck) = (String::new(), None, None);
+    let mut reporter = Reporter::new(false);
     loop {
         let Some(seen) = look(&client, &args.nodes).await? else {
             // Leadership returns to the city meanwhile.
@@ -167,7 +171,7 @@ pub(crate) async fn failback(args: FailbackArgs) -> Result<(), Failure> {
         };
         leaderless = None;
         stuck = seen.waits_for_silent().then(|| stuck.unwrap_or_else(Instant::now));
-        let Look { step, alone, silent, was_taken_over } = seen;
+        let Look { step, alone, silent, was_taken_over, copies } = seen;
         let no_answer =
             if silent.is_empty() { String::new() } else { format!("; no answer from {}", silent.join(", ")) };
         if stuck.is_some_and(|since| since.elapsed() >= SILENT_MAX) {
@@ -181,6 +185,7 @@ pub(crate) async fn failback(args: FailbackArgs) -> Result<(), Failure> {
             notice(&format!("tercet: {text}"));
             said = text;
         }
+        reporter.report(copies.join("; "));
         match step {
             Step::Promote(nodes) => {
                 let Some((first, with)) = nodes.split_first() else { continue };
@@ -248,10 +253,19 @@ async fn look(client: &Client, chosen: &[String]) -> Result<Option<Look>, Failur
     let Some(groups) = status::groups(&views).into_iter().map(leader).collect::<Option<Vec<_>>>() else {
         return Ok(None);
     };
+    // A log of large batches lacks few entries although it lacks much.
+    let state_in = |node, status: &v1::GroupStatus| match state(node, status) {
+        State::CaughtUp if copying(&views, node, status.group).is_some() => State::Behind,
+        state => state,
+    };
+    let copies_of = |node: &v1::NodeInfo| {
+        let copies = groups.iter().filter_map(|status| copying(&views, node.id, status.group));
+        copies.map(|copy| format!("{}: group {} {}", node.name, copy.group, copy.message)).collect::<Vec<_>>()
+    };
     let seat = |node: &v1::NodeInfo| Seat {
         name: node.name.clone(),
         voter: Voter::new(node.id, node.zone.as_str(), node.site.as_str()),
-        state: groups.iter().map(|status| state(node.id, status)).max().unwrap_or(State::Absent),
+        state: groups.iter().map(|status| state_in(node.id, status)).max().unwrap_or(State::Absent),
     };
     let votes = |node: &v1::NodeInfo| groups.iter().any(|status| status.voter_ids.contains(&node.id));
     let is_wanted = |node: &&v1::NodeInfo| match chosen {
@@ -267,6 +281,7 @@ async fn look(client: &Client, chosen: &[String]) -> Result<Option<Look>, Failur
     Ok(Some(Look {
         step: next(&seats, alone),
         alone,
+        copies: views.iter().flat_map(|view| copies_of(&view.info)).collect(),
         silent: seats.iter().filter(is_silent).map(|seat| seat.name.clone()).collect(),
         was_taken_over: views
             .iter()

@@ -15,8 +15,8 @@ use tercet_proto::v1::change_member_request::Change;
 use super::approval::{ApprovalArgs, call, in_each_group};
 use super::connect::EndpointArgs;
 use super::exit::Failure;
-use super::output::{notice, print};
-use super::{checks, status};
+use super::output::{notice, print, printable};
+use super::{catch_up, checks, status};
 use tercet_ledger::approval::Call;
 
 /// How long a leader may take to hear from the members after a change.
@@ -59,6 +59,7 @@ pub(crate) struct ListArgs {
 Examples:
   tercet member add d1        then, when `tercet member list` shows that it has caught up:
   tercet member promote d1
+  tercet member add d1 --wait shows its progress, and returns when it has caught up
   tercet member remove b2
   tercet member replace a2    a2 has lost its disk; start it with an empty directory, then promote it
 
@@ -80,6 +81,9 @@ pub(crate) struct ChangeArgs {
     /// Also if the placement becomes weaker
     #[arg(long)]
     force: bool,
+    /// With add and replace: shows the node's progress, and returns when it runs and has caught up
+    #[arg(long)]
+    wait: bool,
     /// Prints one JSON object a group
     #[arg(long)]
     json: bool,
@@ -102,6 +106,11 @@ pub(crate) async fn member(command: MemberCommand) -> Result<(), Failure> {
 async fn change(args: ChangeArgs, change: Change) -> Result<(), Failure> {
     if change != Change::Promote && !args.with.is_empty() {
         return Err(Failure::input("--with: only `tercet member promote` takes more than one node"));
+    }
+    if args.wait && !matches!(change, Change::Add | Change::Replace) {
+        return Err(Failure::input(
+            "--wait: only `tercet member add` and `replace` leave a node to catch up",
+        ));
     }
     let client = args.endpoint.connect()?;
     let show = |group, members: v1::ChangeMemberResponse| {
@@ -126,6 +135,12 @@ async fn change(args: ChangeArgs, change: Change) -> Result<(), Failure> {
         said if said.is_empty() => {}
         said if args.json => notice(&format!("tercet: {said}")),
         said => print(&said)?,
+    }
+    if args.wait {
+        catch_up::wait(&client, &args.node, args.json).await?;
+        if !args.json {
+            print(&format!("{0} has caught up: `tercet member promote {0}` lets it vote", args.node))?;
+        }
     }
     Ok(())
 }
@@ -201,19 +216,28 @@ async fn list(args: ListArgs) -> Result<(), Failure> {
             let votes = status.voter_ids.contains(&replica.node_id);
             let behind = status.last_index.saturating_sub(replica.matched_index);
             let role = if votes { "voter" } else { "learner" };
+            let copying = catch_up::copying(&views, replica.node_id, group);
             if args.json {
+                let copy = copying.and_then(|status| status.copy.as_ref()).map(|copy| {
+                    json!({
+                        "stage": copy.stage, "from": copy.from,
+                        "copied_bytes": copy.copied_bytes, "total_bytes": copy.total_bytes,
+                    })
+                });
                 let line = json!({
                     "group": group, "node": replica.node, "zone": replica.zone, "role": role,
                     "matched_index": replica.matched_index, "last_index": status.last_index,
-                    "last_contact_ms": replica.last_contact_ms,
+                    "last_contact_ms": replica.last_contact_ms, "copy": copy,
                 });
                 print(&line.to_string())?;
             } else {
                 let contact = replica
                     .last_contact_ms
                     .map_or("never heard".to_owned(), |ms| format!("heard {ms} ms ago"));
+                let copy =
+                    copying.map(|status| format!("; it {}", printable(&status.message))).unwrap_or_default();
                 print(&format!(
-                    "group {group}: {} (zone {}) {role}, at {} of {}, {behind} behind, {contact}",
+                    "group {group}: {} (zone {}) {role}, at {} of {}, {behind} behind, {contact}{copy}",
                     replica.node, replica.zone, replica.matched_index, status.last_index
                 ))?;
             }
