@@ -35,6 +35,8 @@ const PATIENCE: Duration = Duration::from_secs(180);
 
 /// Arguments of `tercet-bench compare`.
 #[derive(Debug, Args)]
+// The other stores get numbered keys and one payload, too.
+#[command(mut_arg("load", |arg| arg.default_value("constant")))]
 pub(crate) struct CompareArgs {
     /// The other stores [default: all whose programs are installed]
     #[arg(long, value_enum, value_delimiter = ',', value_name = "STORE,...")]

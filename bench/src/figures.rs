@@ -270,6 +270,7 @@ mod tests {
             pace: Pace::Closed { clients: 4 },
             entries: 1_000,
             work: crate::load::Work {
+                load: crate::load::Load::Constant,
                 journals: vec!["bench".into()],
                 payload_bytes: 256,
                 class: tercet_proto::v1::DurabilityClass::City,

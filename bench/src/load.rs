@@ -5,6 +5,7 @@
 //! request counts as failed and never as a latency; a load that the cluster cannot carry ends all the same; every entry has its own key.
 
 mod callers;
+mod content;
 mod pace;
 mod recorder;
 mod requests;
@@ -19,7 +20,7 @@ use tercet_proto::v1;
 use tokio::task::JoinSet;
 
 pub(crate) use recorder::{Outcome, Recorder, Second};
-pub(crate) use requests::{BUSINESS_DATE, CURRENCY, Work};
+pub(crate) use requests::{BUSINESS_DATE, CURRENCY, Load, Work};
 
 use callers::{Callers, Trip};
 use pace::pace;
@@ -76,7 +77,7 @@ pub(crate) struct Case {
     pub(crate) warm_up: Duration,
     /// The measured time.
     pub(crate) measured: Duration,
-    /// The beginning of its keys, which no other case has, of this run or of another.
+    /// What its keys are made from, which no other case has, of this run or of another.
     pub(crate) prefix: String,
 }
 

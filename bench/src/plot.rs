@@ -95,6 +95,19 @@ pub(crate) fn throughput_and_latency(report: &Report, p99_limit_ms: f64) -> Plot
     }
 }
 
+/// Draws plots as one picture, two in a row.
+pub(crate) fn sheet<'p>(plots: impl ExactSizeIterator<Item = &'p Plot>) -> Result<String> {
+    let (width, height) = (2 * SIZE.0, u32::try_from(plots.len().div_ceil(2))? * SIZE.1);
+    let mut svg = format!(
+        "<svg xmlns=\"http://www.w3.org/2000/svg\" width=\"{width}\" height=\"{height}\">\n<rect width=\"100%\" height=\"100%\" fill=\"white\"/>\n"
+    );
+    for (number, plot) in (0..).zip(plots) {
+        let (x, y) = (number % 2 * SIZE.0, number / 2 * SIZE.1);
+        svg += &format!("<g transform=\"translate({x} {y})\">{}</g>\n", plot.svg()?);
+    }
+    Ok(svg + "</svg>\n")
+}
+
 impl Plot {
     /// Draws it.
     pub(crate) fn svg(&self) -> Result<String> {

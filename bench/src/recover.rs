@@ -1,17 +1,23 @@
 //! `tercet-bench recover`: how a node comes back as the ledger grows, and how much throughput the cluster loses meanwhile.
 //!
-//! It uses two clusters, one after the other, on the same disk. The first is filled up to each size in turn. At each size, one
-//! follower is stopped and started in each possible way (`start`). The second is filled up to the first size. There, a new node is
-//! seeded under load (`seed`), then one node after the other is down under load (`down`). These loads run for seconds, so on the
-//! first cluster they would change the sizes that are to be compared.
+//! It uses up to three clusters, one after the other, on the same disk. The first is filled with batches up to each size in turn, and
+//! the second with lone appends. At each size, one follower is stopped and started in each possible way (`start`), and the archive is
+//! measured (`archive`). The third is filled up to the first size. There, a new node is seeded under load (`seed`), then one node
+//! after the other is down under load (`down`). These loads run for seconds, so they would change the sizes that are to be compared.
 //!
 //! Invariant: nothing is left behind unless `--keep` is given or something failed.
 
+mod archive;
 mod cluster;
+mod copying;
+pub(crate) mod curves;
+mod disk;
 mod down;
+mod marks;
 mod pressure;
 pub(crate) mod report;
 mod seed;
+pub(crate) mod size;
 pub(crate) mod start;
 
 use std::path::{Path, PathBuf};
@@ -24,15 +30,17 @@ use tercet_testbed::program::find_tercet;
 use crate::WrongUsage;
 use crate::bed::DiskArg;
 use crate::kept::Kept;
-use crate::progress::note;
+use crate::plot;
+use crate::progress::{note, print_as};
 use crate::scratch::run_in;
 use crate::work::WorkArgs;
 use cluster::{Cluster, followers_to_lose};
+use disk::Disk;
 use down::{Down, Turn};
-use pressure::{Loads, fill};
+use pressure::{Appends, Loads, fill};
 use report::Report;
 use seed::Seeding;
-use start::Size;
+use size::Size;
 
 /// Arguments of `tercet-bench recover`.
 #[derive(Debug, Args)]
@@ -41,6 +49,15 @@ pub(crate) struct RecoverArgs {
     /// Sizes of the ledger, rising: at each size a follower is started several times
     #[arg(long, value_delimiter = ',', default_values_t = [1_000_000], value_name = "N,N...")]
     entries: Vec<u64>,
+    /// Sizes of a second ledger, rising, which one client fills with one entry a request
+    #[arg(long, value_delimiter = ',', value_name = "N,N...")]
+    lone: Vec<u64>,
+    /// Starts without the index and after missed entries only at the last size
+    #[arg(long)]
+    brief: bool,
+    /// How often a start after a kill or a clean stop is measured; the middle one counts
+    #[arg(long, default_value_t = 1, value_name = "N")]
+    repeats: usize,
     /// Only these parts
     #[arg(long, value_enum, value_delimiter = ',', value_name = "PART,...")]
     only: Vec<Part>,
@@ -76,6 +93,15 @@ pub(crate) struct RecoverArgs {
     /// The `tercet` executable [default: that of $TERCET_BIN, else beside this one, else target/release/tercet]
     #[arg(long, value_name = "FILE")]
     tercet: Option<PathBuf>,
+    /// The JSON of the same command with another build, whose throughput is compared
+    #[arg(long, value_name = "FILE")]
+    baseline: Option<PathBuf>,
+    /// Draw start, memory, log, disk and throughput against size as SVG
+    #[arg(long, value_name = "FILE")]
+    plot: Option<PathBuf>,
+    /// Write the JSON into this file, too
+    #[arg(long, value_name = "FILE")]
+    save: Option<PathBuf>,
     /// Keep the nodes' data and output
     #[arg(long)]
     keep: bool,
@@ -89,6 +115,8 @@ pub(crate) struct RecoverArgs {
 enum Part {
     /// A follower comes back at each size
     Start,
+    /// Units, tables and old entries at each size; a new node beside a plain copy at the last
+    Archive,
     /// A new node is seeded under load
     Seed,
     /// One node is down under load
@@ -97,13 +125,19 @@ enum Part {
 
 impl RecoverArgs {
     fn check(&self) -> Result<()> {
-        let rising = self.entries.windows(2).all(|pair| pair[0] < pair[1]);
-        if self.entries.is_empty() || self.entries.contains(&0) || !rising {
+        let rise = |sizes: &[u64]| !sizes.contains(&0) && sizes.is_sorted_by(|one, next| one < next);
+        if self.entries.is_empty() || !rise(&self.entries) {
             bail!("--entries: at least one size above 0, each above the one before");
         }
-        let counts = [self.clients, self.batch_clients, self.batch, self.channels, self.rounds];
+        if !rise(&self.lone) {
+            bail!("--lone: each size above 0, and above the one before");
+        }
+        if !self.grows() && (!self.lone.is_empty() || self.plot.is_some() || self.baseline.is_some()) {
+            bail!("--lone, --plot and --baseline need the part start or archive");
+        }
+        let counts = [self.clients, self.batch_clients, self.batch, self.channels, self.rounds, self.repeats];
         if counts.contains(&0) {
-            bail!("--clients, --batch-clients, --batch, --channels and --rounds: at least 1 each");
+            bail!("--clients, --batch-clients, --batch, --channels, --rounds and --repeats: at least 1 each");
         }
         if !(self.away > 0.0 && self.away <= 86_400.0) {
             bail!("--away {}: above 0, at most a day", self.away);
@@ -118,6 +152,38 @@ impl RecoverArgs {
         self.only.is_empty() || self.only.contains(&part)
     }
 
+    /// Whether a ledger is measured at each size.
+    fn grows(&self) -> bool {
+        self.does(Part::Start) || self.does(Part::Archive)
+    }
+
+    /// The loads in words.
+    fn describe(&self) -> String {
+        let Self { work, clients, batch_clients, batch, .. } = self;
+        let (class, load, payload) = (work.class_name(), work.load_name(), work.payload);
+        format!(
+            "class {class}, {load} load, payload {payload} bytes, {clients} clients with one entry a request, {batch_clients} with {batch}"
+        )
+    }
+
+    /// Reads the report of `--baseline`, which must be of the same loads.
+    fn baseline(&self) -> Result<Option<Box<Report>>> {
+        let Some(file) = &self.baseline else { return Ok(None) };
+        let read = || {
+            let mut report: Box<Report> = serde_json::from_slice(&std::fs::read(file)?)?;
+            if report.loads != self.describe() {
+                bail!("it has other loads: {}", report.loads);
+            }
+            let shares = |sizes: &[Size], goals: &[u64]| sizes.iter().any(|size| goals.contains(&size.goal));
+            if !shares(&report.sizes, &self.entries) && !shares(&report.lone_sizes, &self.lone) {
+                bail!("it has none of these sizes");
+            }
+            report.baseline = None;
+            Ok(Some(report))
+        };
+        read().with_context(|| format!("--baseline {}", file.display()))
+    }
+
     fn loads(&self) -> Loads<'_> {
         Loads::new(&self.work, self.clients, self.batch_clients, self.batch)
     }
@@ -125,56 +191,67 @@ impl RecoverArgs {
 
 /// Runs the benchmark and prints its figures.
 pub(crate) fn run(args: &RecoverArgs) -> Result<()> {
-    figures(args)?.print_as(args.json)
+    args.check().context(WrongUsage)?;
+    for file in args.plot.iter().chain(&args.save) {
+        // An early error is better than figures that are lost.
+        std::fs::OpenOptions::new()
+            .create(true)
+            .append(true)
+            .open(file)
+            .with_context(|| file.display().to_string())?;
+    }
+    let Kept { figures: report, ended } = figures(args)?;
+    let printed = print_as(args.json, &report);
+    let write =
+        |file: &Path, text: String| std::fs::write(file, text).with_context(|| file.display().to_string());
+    if let Some(file) = &args.save {
+        write(file, serde_json::to_string_pretty(&report)?)?;
+    }
+    if let Some(file) = &args.plot {
+        write(file, plot::sheet(curves::plots(&report.ledgers()).iter().map(|(plot, _)| plot))?)?;
+    }
+    printed.and(ended)
 }
 
 /// Measures all parts.
 pub(crate) fn figures(args: &RecoverArgs) -> Result<Kept<Report>> {
     args.check().context(WrongUsage)?;
+    let baseline = args.baseline().context(WrongUsage)?;
     let tercet = find_tercet(args.tercet.as_deref())?;
     let mut found = Found::default();
     let ended = run_in(&args.dir, "recover", args.keep, async |dir: &Path| {
         measure(args, &tercet, dir, &mut found).await
     });
-    let Found { sizes, seeding, turns } = found;
-    let loads = format!(
-        "class {}, payload {} bytes, {} clients with one entry a request, {} with {}",
-        args.work.class_name(),
-        args.work.payload,
-        args.clients,
-        args.batch_clients,
-        args.batch
-    );
+    let Found { sizes, lone_sizes, seeding, turns } = found;
     let has_figures = !sizes.is_empty() || seeding.is_some() || !turns.is_empty();
     let down = (!turns.is_empty()).then(|| Down::new(turns));
-    Kept::of(has_figures.then(|| Report::new(loads, sizes, seeding, down)), ended)
+    Kept::of(
+        has_figures.then(|| Report::new(args.describe(), [sizes, lone_sizes], seeding, down, baseline)),
+        ended,
+    )
 }
 
 /// What has been measured so far.
 #[derive(Default)]
 struct Found {
     sizes: Vec<Size>,
+    lone_sizes: Vec<Size>,
     seeding: Option<Seeding>,
     turns: Vec<Turn>,
 }
 
 async fn measure(args: &RecoverArgs, tercet: &Path, dir: &Path, found: &mut Found) -> Result<()> {
-    if args.does(Part::Start) {
-        let (mut cluster, leader) = begin(args, tercet, &dir.join("start")).await?;
-        let followers = followers_to_lose(cluster.topology(), &leader);
-        let follower = followers.first().context("no follower")?;
-        let loads = args.loads();
-        for &entries in &args.entries {
-            let away = Duration::from_secs_f64(args.away);
-            start::measure_at(&mut cluster, &loads, follower, entries, away, &mut found.sizes).await?;
-        }
-        end(args, cluster, &dir.join("start")).await?;
+    if args.grows() {
+        grow(args, tercet, &dir.join("start"), Appends::Batches, &mut found.sizes).await?;
+    }
+    if !args.lone.is_empty() {
+        grow(args, tercet, &dir.join("lone"), Appends::Lone, &mut found.lone_sizes).await?;
     }
     if args.does(Part::Seed) || args.does(Part::Down) {
         let (mut cluster, _) = begin(args, tercet, &dir.join("load")).await?;
         let loads = args.loads();
         let first = args.entries.first().context("no size")?;
-        fill(&mut cluster, &loads, *first).await?;
+        fill(&mut cluster, &loads, Appends::Batches, *first).await?;
         if args.does(Part::Seed) {
             found.seeding = Some(seed::measure(&mut cluster, &loads).await?);
         }
@@ -184,6 +261,48 @@ async fn measure(args: &RecoverArgs, tercet: &Path, dir: &Path, found: &mut Foun
         end(args, cluster, &dir.join("load")).await?;
     }
     Ok(())
+}
+
+/// Fills a new cluster up to each size in turn, and measures it there. What is measured stays in `sizes` if a later step fails.
+async fn grow(
+    args: &RecoverArgs,
+    tercet: &Path,
+    dir: &Path,
+    appends: Appends,
+    sizes: &mut Vec<Size>,
+) -> Result<()> {
+    let (mut cluster, leader) = begin(args, tercet, dir).await?;
+    let followers = followers_to_lose(cluster.topology(), &leader);
+    let node = followers.first().context("no follower")?;
+    let (loads, away) = (args.loads(), Duration::from_secs_f64(args.away));
+    let goals = if appends == Appends::Lone { &args.lone } else { &args.entries };
+    for &goal in goals {
+        let is_last = goals.last() == Some(&goal);
+        let (point, filling) = fill(&mut cluster, &loads, appends, goal).await?;
+        let status = cluster.status_of(node).await.with_context(|| format!("{node} does not answer"))?;
+        let size = sizes.push_mut(Size {
+            node: node.clone(),
+            goal,
+            entries: point.entries,
+            disk: Disk::of(&cluster.data_dir(node))?,
+            filter_cap_bytes: status.key_filter_cap_bytes,
+            filling,
+            ..Size::default()
+        });
+        // The starts come first, because the archive's cut leaves an unusually short log.
+        if args.does(Part::Start) {
+            let plan = start::Plan { is_brief: args.brief && !is_last, repeats: args.repeats, away, appends };
+            start::measure_all(&mut cluster, &loads, node, plan, &mut size.starts).await?;
+        }
+        if args.does(Part::Archive) {
+            size.archived = archive::measure(&mut cluster, node).await?;
+            size.reads = archive::read(&mut cluster, &loads, appends).await?;
+            if is_last {
+                size.copying = Some(copying::measure(&mut cluster, node).await?);
+            }
+        }
+    }
+    end(args, cluster, dir).await
 }
 
 /// Starts a cluster and creates its journals; returns it and its leader.
@@ -228,10 +347,24 @@ mod tests {
         args.check().unwrap();
         assert_eq!((args.work.seconds, args.work.warmup), (3.0, 1.0));
         assert_eq!(args.entries, [1_000_000]);
-        assert!([Part::Start, Part::Seed, Part::Down].iter().all(|part| args.does(*part)));
+        assert!([Part::Start, Part::Archive, Part::Seed, Part::Down].iter().all(|part| args.does(*part)));
         let args = parsed("--only seed --seconds 9");
         assert!(args.does(Part::Seed) && !args.does(Part::Start) && !args.does(Part::Down));
         assert!((args.work.seconds - 9.0).abs() < 1e-9);
+    }
+
+    #[test]
+    fn a_baseline_must_have_the_same_loads_and_one_of_the_sizes() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let sizes = vec![Size { goal: 5, ..Size::default() }];
+        let report = Report::new(parsed("").describe(), [sizes, Vec::new()], None, None, None);
+        serde_json::to_writer(&file, &report).unwrap();
+        let read =
+            |arguments| RecoverArgs { baseline: Some(file.path().into()), ..parsed(arguments) }.baseline();
+        assert!(read("--entries 5,6").unwrap().is_some());
+        for wrong in ["--entries 6", "--entries 5 --payload 0", "--entries 5 --load constant"] {
+            assert!(read(wrong).is_err(), "{wrong}");
+        }
     }
 
     #[test]
@@ -239,6 +372,9 @@ mod tests {
         parsed("--entries 1,2,3").check().unwrap();
         for wrong in ["--entries 2,1", "--entries 2,2", "--entries 0,1"] {
             assert!(parsed(wrong).check().unwrap_err().to_string().contains("--entries"));
+        }
+        for wrong in ["--lone 2,1", "--lone 0", "--lone 1 --only seed"] {
+            assert!(parsed(wrong).check().unwrap_err().to_string().contains("--lone"));
         }
         assert!(parsed("--reads 5").check().unwrap_err().to_string().contains("--reads"));
     }

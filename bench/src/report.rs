@@ -23,6 +23,9 @@ pub(crate) struct Report {
     pub(crate) leader: String,
     /// Payload bytes of each entry.
     pub(crate) payload_bytes: usize,
+    /// What entries consist of. A report that does not say so had a constant load.
+    #[serde(default = "constant_load")]
+    pub(crate) load: String,
     /// Durability class.
     pub(crate) class: String,
     /// The nodes in words.
@@ -66,6 +69,10 @@ pub(crate) fn median(mut values: Vec<f64>) -> f64 {
     }
 }
 
+fn constant_load() -> String {
+    "constant".to_owned()
+}
+
 /// The CPU time of all nodes and the load for one entry of a case.
 pub(crate) fn cpu_per_entry(case: &CaseFigures) -> String {
     case.cpu_us_per_entry.map_or("-".to_owned(), |us| format!("{us:.1} us"))
@@ -86,6 +93,7 @@ impl Report {
             disk: bed.disk.split(',').next().unwrap_or_default().to_owned(),
             leader: bed.leader.clone(),
             payload_bytes: work.payload,
+            load: work.load_name(),
             class: work.class_name(),
             nodes: bed.described.clone(),
             seconds: work.seconds,
@@ -217,8 +225,8 @@ impl fmt::Display for Report {
         writeln!(f, "{}{}", if is_elsewhere { "the load ran on: " } else { "" }, self.machine)?;
         writeln!(
             f,
-            "{}, leader {}, disk {}, class {}, payload {} bytes, {} s each",
-            self.nodes, self.leader, self.disk, self.class, self.payload_bytes, self.seconds
+            "{}, leader {}, disk {}, class {}, {} load, payload {} bytes, {} s each",
+            self.nodes, self.leader, self.disk, self.class, self.load, self.payload_bytes, self.seconds
         )?;
         write!(f, "{}", self.latency_table())?;
         for table in [self.usage_table(), self.disk_table()].into_iter().flatten() {
@@ -247,6 +255,7 @@ impl Report {
             disk: "io_uring".into(),
             leader: "a1".into(),
             payload_bytes: 256,
+            load: constant_load(),
             class: "city".into(),
             nodes: "five nodes (processes)".into(),
             seconds: 3.0,

@@ -17,12 +17,16 @@ use tercet_storage::disk::BLOCK_BYTES;
 
 use crate::bed::Bed;
 use crate::figures::{CaseFigures, Sample};
-use crate::load::{BUSINESS_DATE, CURRENCY, Case, Outcome, Pace, Recorder, Work, recorder, run as run_load};
+use crate::load::{
+    BUSINESS_DATE, CURRENCY, Case, Load, Outcome, Pace, Recorder, Work, recorder, run as run_load,
+};
 use crate::nodes::{Nodes, Usage, ready};
 use crate::progress;
 
 /// Bytes that a stored entry has besides its payload: key, two postings, dates, hashes' inputs.
 const ENTRY_OVERHEAD_BYTES: usize = 84;
+/// What a UUID and the longer names of a realistic load add to that.
+const REALISTIC_BYTES: usize = 20;
 /// A load that uses more than this share of a core could not send more.
 const BUSY: f64 = 0.9;
 const TICK: Duration = Duration::from_millis(250);
@@ -35,6 +39,9 @@ static RUN: LazyLock<String> =
 /// Arguments about requests.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct WorkArgs {
+    /// What entries consist of
+    #[arg(long, value_enum, default_value_t = Load::Realistic)]
+    load: Load,
     /// Payload bytes of an entry
     #[arg(long, default_value_t = 256, value_name = "BYTES")]
     pub(crate) payload: usize,
@@ -44,7 +51,7 @@ pub(crate) struct WorkArgs {
     /// Journals, used in turn
     #[arg(long, default_value_t = 1, value_name = "N")]
     journals: usize,
-    /// Payers, and as many payees
+    /// Accounts; with a constant load, payers and as many payees
     #[arg(long, default_value_t = 1_000, value_name = "N")]
     accounts: u64,
     /// Percentage of entries between one payer and one payee
@@ -96,7 +103,7 @@ impl WorkArgs {
 
     /// The approximate size of an entry in the log.
     pub(crate) fn entry_bytes(&self) -> usize {
-        self.payload + ENTRY_OVERHEAD_BYTES
+        self.payload + ENTRY_OVERHEAD_BYTES + if self.load == Load::Realistic { REALISTIC_BYTES } else { 0 }
     }
 
     /// What five nodes write into logs and indexes during a case, for each request per second, if every request of so many entries is a
@@ -118,8 +125,14 @@ impl WorkArgs {
         format!("{:?}", self.class).to_lowercase()
     }
 
+    /// The load's name.
+    pub(crate) fn load_name(&self) -> String {
+        format!("{:?}", self.load).to_lowercase()
+    }
+
     fn work(&self) -> Work {
         Work {
+            load: self.load,
             journals: (1..=self.journals).map(|number| format!("bench-{number}")).collect(),
             payload_bytes: self.payload,
             class: match self.class {

@@ -1,32 +1,46 @@
 //! The requests of a load: payments over many accounts, and reads of earlier entries.
 //!
-//! Invariants: every entry is balanced and has its own key; the number of the request determines accounts, journals and reads, so
-//! the loop needs no random generator.
+//! Invariants: every entry is balanced and has its own key; the number of the request determines journals and reads.
 
 use bytes::Bytes;
+use clap::ValueEnum;
 use tercet_proto::v1;
 use tercet_proto::v1::entry::Kind;
 use tercet_proto::v1::get_entry_request::By;
 use tercet_proto::v1::posting::Side;
 
 use super::Case;
+use super::content::Content;
 use super::recorder::Recorder;
 
 /// The journals' business date.
 pub(crate) const BUSINESS_DATE: &str = "2026-01-05";
 /// The journals' currency.
 pub(crate) const CURRENCY: &str = "CNY";
+/// The largest amount of a realistic payment, in minor units.
+const AMOUNT_MAX: u64 = 1_000_000;
+
+/// What entries consist of.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub(crate) enum Load {
+    /// UUIDs as keys; amounts and payloads differ; any account pays any other
+    Realistic,
+    /// Ascending keys; one amount and one payload; payers pay as many payees
+    Constant,
+}
 
 /// The kind of requests.
 #[derive(Debug, Clone)]
 pub(crate) struct Work {
+    /// What entries consist of.
+    pub(crate) load: Load,
     /// The journals, used in turn.
     pub(crate) journals: Vec<String>,
     /// Payload bytes of each entry.
     pub(crate) payload_bytes: usize,
     /// The durability class of appends.
     pub(crate) class: v1::DurabilityClass,
-    /// The number of payers, and of payees.
+    /// The number of accounts; in a constant load, of payers and of payees.
     pub(crate) accounts: u64,
     /// How many of 100 entries are between the first payer and the first payee.
     pub(crate) hot_percent: u64,
@@ -64,6 +78,7 @@ pub(super) struct Requests {
     entries: usize,
     payload: Bytes,
     prefix: String,
+    content: Content,
     made: u64,
     sent: u64,
 }
@@ -75,11 +90,13 @@ fn spread(number: u64) -> u64 {
 
 impl Requests {
     pub(super) fn new(case: &Case, client: usize) -> Self {
+        let prefix = format!("{}-{client}", case.prefix);
         Self {
             work: case.work.clone(),
             entries: case.entries,
             payload: Bytes::from(vec![0xa5; case.work.payload_bytes]),
-            prefix: format!("{}-{client}", case.prefix),
+            content: Content::new(&prefix, case.work.payload_bytes),
+            prefix,
             // Each client begins at a different journal.
             made: client as u64,
             sent: 0,
@@ -114,23 +131,40 @@ impl Requests {
         let spread = spread(self.sent);
         let accounts = self.work.accounts;
         let is_hot = spread % 100 < self.work.hot_percent;
-        let account = |choice: u64| if is_hot { 0 } else { choice % accounts };
+        let (key, payer, payee, amount, payload) = match self.work.load {
+            Load::Realistic => {
+                let (content, accounts) = (&mut self.content, if is_hot { 2 } else { accounts.max(2) });
+                let payer = if is_hot { 0 } else { content.below(accounts) };
+                let payee = (payer + 1 + content.below(accounts - 1)) % accounts;
+                let [payer, payee] = [payer, payee].map(|number| format!("account-{number}"));
+                (
+                    content.key(),
+                    payer,
+                    payee,
+                    1 + content.below(AMOUNT_MAX).cast_signed(),
+                    content.payload().into(),
+                )
+            }
+            Load::Constant => {
+                let account = |choice: u64| if is_hot { 0 } else { choice % accounts };
+                let (payer, payee) =
+                    (format!("payer-{}", account(spread)), format!("payee-{}", account(spread / accounts)));
+                (format!("{}-{}", self.prefix, self.sent), payer, payee, 100, self.payload.clone())
+            }
+        };
         let posting = |account: String, side: Side| v1::Posting {
             account,
             side: side.into(),
-            amount: 100,
+            amount,
             currency: CURRENCY.to_owned(),
         };
         v1::Entry {
-            key: format!("{}-{}", self.prefix, self.sent),
+            key,
             kind: Kind::Payment.into(),
             business_date: BUSINESS_DATE.to_owned(),
-            postings: vec![
-                posting(format!("payer-{}", account(spread)), Side::Debit),
-                posting(format!("payee-{}", account(spread / accounts)), Side::Credit),
-            ],
+            postings: vec![posting(payer, Side::Debit), posting(payee, Side::Credit)],
             references: None,
-            payload: self.payload.clone(),
+            payload,
             ..Default::default()
         }
     }
@@ -151,6 +185,7 @@ mod tests {
             pace: Pace::Closed { clients: 2 },
             entries: 100,
             work: Work {
+                load: Load::Realistic,
                 journals: vec!["bench".into(), "other".into()],
                 payload_bytes: 256,
                 class: v1::DurabilityClass::City,
@@ -169,20 +204,29 @@ mod tests {
     #[test]
     fn appends_are_valid_and_keys_are_unique() {
         let recorder = Recorder::new().unwrap();
-        let (mut keys, mut accounts, mut journals) = (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
-        for mut client in [Requests::new(&case(0, 0), 0), Requests::new(&case(0, 0), 1)] {
-            for _ in 0..3 {
-                let Request::Append(request) = client.next(&recorder) else { panic!("an append") };
-                journals.insert(request.journal);
-                for entry in request.entries {
-                    encode_entry(&entry, &mut Vec::new()).unwrap();
-                    keys.insert(entry.key);
-                    accounts.extend(entry.postings.into_iter().map(|posting| posting.account));
+        for (load, accounts_used, payloads_used) in
+            [(Load::Realistic, 600..1_001, 600), (Load::Constant, 200..2_001, 1)]
+        {
+            let mut case = case(0, 0);
+            case.work.load = load;
+            let (mut keys, mut accounts, mut journals) = (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
+            let mut payloads = BTreeSet::new();
+            for mut client in [Requests::new(&case, 0), Requests::new(&case, 1)] {
+                for _ in 0..3 {
+                    let Request::Append(request) = client.next(&recorder) else { panic!("an append") };
+                    journals.insert(request.journal);
+                    for entry in request.entries {
+                        encode_entry(&entry, &mut Vec::new()).unwrap();
+                        assert_ne!(entry.postings[0].account, entry.postings[1].account);
+                        keys.insert(entry.key);
+                        payloads.insert(entry.payload.to_vec());
+                        accounts.extend(entry.postings.into_iter().map(|posting| posting.account));
+                    }
                 }
             }
+            assert_eq!((keys.len(), journals.len(), payloads.len()), (600, 2, payloads_used));
+            assert!(accounts_used.contains(&accounts.len()), "{} accounts", accounts.len());
         }
-        assert_eq!((keys.len(), journals.len()), (600, 2));
-        assert!(accounts.len() > 200, "{} accounts", accounts.len());
     }
 
     #[test]
@@ -201,7 +245,7 @@ mod tests {
                 }
                 Request::Append(request) => {
                     entries += request.entries.len();
-                    hot += request.entries.iter().filter(|e| e.postings[0].account == "payer-0").count();
+                    hot += request.entries.iter().filter(|e| e.postings[0].account == "account-0").count();
                 }
             }
         }

@@ -145,7 +145,7 @@ fn reading() -> String {
         "p50 is the time within which half of all requests were answered, p99 that for 99 of 100. What clients complain about is the p99.",
         "All five nodes and the clients ran on this one machine, and shared its cores. On machines of their own, nodes carry more; over long lines between zones each answer takes a round trip longer.",
         "Nodes and clients spoke without TLS. A cluster over several machines speaks TLS, which needs more of the processors. To see how much: tercet-bench cluster --tls on,off",
-        "A payment is one debit and one credit with 256 bytes of text. It counts when it is on disk in two zones.",
+        "A payment is one debit and one credit with a random key and 256 bytes of text. It counts when it is on disk in two zones.",
         "A payment is also called an entry, and a request an append. It has one payment, or a batch of them.",
         "Where a step is marked as disturbed, the machine can do better: it carries more, and answers sooner. Repeat the step with its command.",
     ];

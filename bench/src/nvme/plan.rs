@@ -15,7 +15,10 @@ const CLUSTER_SECONDS: f64 = 3.0;
 /// What a million entries and the starts after it take.
 const RECOVER_SECONDS_PER_MILLION: f64 = 22.0;
 /// Starts, and what is appended meanwhile, at any size.
-const RECOVER_SECONDS: f64 = 16.0;
+const RECOVER_SECONDS: f64 = 19.0;
+/// The entries of the ledger that lone appends fill, and what that takes with its starts.
+const LONE_ENTRIES: u64 = 20_000;
+const LONE_SECONDS: f64 = 36.0;
 /// The smallest ledger whose starts tell anything.
 const ENTRIES_MIN: u64 = 50_000;
 /// Bytes of an entry on all five nodes together.
@@ -133,8 +136,16 @@ fn recover(entries: u64, seconds: f64, space: u64, less: &mut Vec<String>) -> (P
             "A node comes back at {held} entries and not at {entries}, because {why} for more."
         ));
     }
-    let seconds = RECOVER_SECONDS + RECOVER_SECONDS_PER_MILLION * held as f64 / 1e6;
-    (step(Kind::Recover, &format!("recover --only start --entries {held} --away 2"), seconds), held)
+    let mut sizes = vec![held / 4 / ENTRIES_MIN * ENTRIES_MIN, held / 2 / ENTRIES_MIN * ENTRIES_MIN, held];
+    sizes.dedup();
+    let sizes: Vec<String> = sizes.iter().filter(|size| **size > 0).map(u64::to_string).collect();
+    let mut command = format!("recover --only start --entries {} --brief --away 2", sizes.join(","));
+    let mut takes = RECOVER_SECONDS + RECOVER_SECONDS_PER_MILLION * held as f64 / 1e6;
+    if takes + LONE_SECONDS <= seconds {
+        command += &format!(" --lone {},{LONE_ENTRIES}", LONE_ENTRIES / 4);
+        takes += LONE_SECONDS;
+    }
+    (step(Kind::Recover, &command, takes), held)
 }
 
 fn cluster(seconds: f64) -> Planned {
@@ -224,6 +235,16 @@ mod tests {
         let full = plan(10, 1_000_000, ASKED, 1 << 30);
         assert_eq!(full.less.len(), 2, "{:?}", full.less);
         assert!(full.less.iter().all(|less| less.contains("disk")), "{:?}", full.less);
+    }
+
+    #[test]
+    fn a_node_comes_back_at_several_sizes() {
+        let command = |minutes, entries| plan(minutes, entries, ASKED, MUCH).steps[2].words.join(" ");
+        assert!(
+            command(10, 1_000_000)
+                .ends_with("--entries 250000,500000,1000000 --brief --away 2 --lone 5000,20000")
+        );
+        assert!(command(2, 100_000).ends_with("--entries 50000,100000 --brief --away 2"));
     }
 
     /// Regression: 4.4 GiB were said to be enough on a disk with 8 GiB, and the sweep filled it.

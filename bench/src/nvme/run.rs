@@ -149,7 +149,7 @@ pub(crate) enum Figures {
     /// `failover`
     Failover(failover::report::Report),
     /// `recover`
-    Recover(recover::report::Report),
+    Recover(Box<recover::report::Report>),
     /// `log`
     Log(log::figures::Report),
 }

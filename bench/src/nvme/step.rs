@@ -37,7 +37,7 @@ impl Command {
             Self::Cluster(args) => cluster::figures(args)?.map(Figures::Cluster),
             Self::Sweep(args) => sweep::figures(args)?.map(Figures::Sweep),
             Self::Failover(args) => failover::figures(args)?.map(Figures::Failover),
-            Self::Recover(args) => recover::figures(args)?.map(Figures::Recover),
+            Self::Recover(args) => recover::figures(args)?.map(Box::new).map(Figures::Recover),
             Self::Log(args) => log::figures(args)?.map(Figures::Log),
         })
     }

@@ -20,7 +20,7 @@ use crate::nodes::{NodeProcess, Usage, topology, workers_each, write_topology};
 /// The node that joins.
 pub(super) const NEWCOMER: &str = "c2";
 /// The only group.
-const GROUP: u32 = 0;
+pub(super) const GROUP: u32 = 0;
 /// How long the nodes may take until a measurement can begin.
 const SETTLE_PATIENCE: Duration = Duration::from_secs(300);
 /// How long a clean stop may take.
@@ -124,7 +124,7 @@ impl Cluster {
     /// Stops all nodes cleanly.
     pub(super) async fn stop(mut self) -> Result<()> {
         self.check()?;
-        let names: Vec<String> = self.running.keys().cloned().collect();
+        let names = self.running();
         // All at the same time; otherwise followers that lost their leader would begin an election.
         self.running.values_mut().try_for_each(NodeProcess::ask_to_stop)?;
         for name in names {
@@ -143,10 +143,19 @@ impl Cluster {
         self.running.values_mut().try_for_each(NodeProcess::check)
     }
 
+    /// The names of the nodes that run.
+    pub(super) fn running(&self) -> Vec<String> {
+        self.running.keys().cloned().collect()
+    }
+
+    /// A node's status, if it answers.
+    pub(super) async fn status_of(&self, name: &str) -> Option<v1::NodeStatus> {
+        self.observer.status(&self.topology.node(name)?.client).await.ok()
+    }
+
     /// A node's status of the group, if it answers.
     pub(super) async fn group_of(&self, name: &str) -> Option<v1::GroupStatus> {
-        let status = self.observer.status(&self.topology.node(name)?.client).await.ok()?;
-        status.groups.into_iter().find(|group| group.group == GROUP)
+        self.status_of(name).await?.groups.into_iter().find(|group| group.group == GROUP)
     }
 
     /// Waits until all running nodes are equal and in contact, led from the preferred zone, with no requests in flight; returns the

@@ -10,9 +10,12 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
 use indicatif::ProgressBar;
+use serde::{Deserialize, Serialize};
 use tercet_proto::client::Client;
 
 use super::cluster::{Cluster, Point};
+use super::disk::segments;
+use crate::figures::ratio;
 use crate::load::{Case, Outcome, Pace, Recorder, recorder, run as run_load};
 use crate::progress;
 use crate::work::WorkArgs;
@@ -22,6 +25,37 @@ const ENDLESS: Duration = Duration::from_secs(86_400);
 /// A load without an answer for this long counts as stalled.
 const STALLED: Duration = Duration::from_secs(60);
 const POLL: Duration = Duration::from_millis(20);
+/// How often the nodes' memory and logs are looked at.
+const SAMPLE: Duration = Duration::from_millis(250);
+
+/// How a ledger is filled.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Appends {
+    Batches,
+    /// One client with one entry a request, so that each entry is a proposal and a write of its own.
+    Lone,
+}
+
+/// The nodes while a ledger was filled up to a size.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Filling {
+    /// From half of that size on, or from the beginning of this load.
+    pub(crate) entries_per_second: f64,
+    /// The most memory that a node had.
+    pub(crate) resident_bytes: u64,
+    /// The most segment files that a node had.
+    pub(crate) segments: u64,
+}
+
+impl Filling {
+    fn look(&mut self, cluster: &Cluster) -> Result<()> {
+        for node in cluster.running() {
+            self.resident_bytes = self.resident_bytes.max(cluster.usage(&node)?.resident_bytes);
+            self.segments = self.segments.max(segments(&cluster.data_dir(&node))?);
+        }
+        Ok(())
+    }
+}
 
 /// The loads of a run.
 pub(super) struct Loads<'a> {
@@ -51,6 +85,14 @@ impl<'a> Loads<'a> {
         self.case(self.batch_clients, self.batch)
     }
 
+    /// The next case that fills a ledger.
+    pub(super) fn of(&self, appends: Appends) -> Case {
+        match appends {
+            Appends::Batches => self.batches(),
+            Appends::Lone => self.case(1, 1),
+        }
+    }
+
     fn case(&self, clients: usize, entries: usize) -> Case {
         let number = self.made.replace(self.made.get() + 1);
         self.work.case(number, Pace::Closed { clients }, entries)
@@ -77,21 +119,38 @@ where
     }
 }
 
-/// Appends batches until the ledger holds at least `goal` entries; returns its size then.
-pub(super) async fn fill(cluster: &mut Cluster, loads: &Loads<'_>, goal: u64) -> Result<Point> {
+/// Appends until the ledger holds at least `goal` entries; returns its size then, and the figures of the load if any was needed.
+pub(super) async fn fill(
+    cluster: &mut Cluster,
+    loads: &Loads<'_>,
+    appends: Appends,
+    goal: u64,
+) -> Result<(Point, Option<Filling>)> {
     let (_, before) = cluster.settled().await?;
     if before.entries >= goal {
-        return Ok(before);
+        return Ok((before, None));
     }
     let recorder = recorder()?;
     let bar = progress_bar(&format!("filling up to {goal} entries"), goal);
     let filling = async {
         let (mut seen, mut seen_at) = (0, Instant::now());
+        let (mut filling, mut looked_at) = (Filling::default(), Instant::now());
+        let (mut uncounted, mut counted_from) = (0, Instant::now());
         loop {
             let appended = recorder.entries_so_far();
             bar.set_position(before.entries + appended);
             if before.entries + appended >= goal {
-                return anyhow::Ok(());
+                filling.entries_per_second =
+                    ratio(appended - uncounted, counted_from.elapsed().as_secs_f64());
+                filling.look(cluster)?;
+                return anyhow::Ok(filling);
+            }
+            if before.entries + appended < goal / 2 {
+                (uncounted, counted_from) = (appended, Instant::now());
+            }
+            if looked_at.elapsed() >= SAMPLE {
+                filling.look(cluster)?;
+                looked_at = Instant::now();
             }
             if appended > seen {
                 (seen, seen_at) = (appended, Instant::now());
@@ -102,10 +161,10 @@ pub(super) async fn fill(cluster: &mut Cluster, loads: &Loads<'_>, goal: u64) ->
             tokio::time::sleep(POLL).await;
         }
     };
-    beside(cluster.channels(), loads.batches(), &recorder, filling).await?;
+    let filling = beside(cluster.channels(), loads.of(appends), &recorder, filling).await?;
     bar.finish_and_clear();
     answered(&recorder.outcome())?;
-    Ok(cluster.settled().await?.1)
+    Ok((cluster.settled().await?.1, Some(filling)))
 }
 
 /// An error if a request was not answered.

@@ -5,9 +5,12 @@ use std::fmt;
 use comfy_table::Table;
 use serde::{Deserialize, Serialize};
 
+use super::curves;
 use super::down::Down;
+use super::marks::{Mark, of_growth};
 use super::seed::{Progress, Seeding};
-use super::start::{After, Size, Start};
+use super::size::{Grown, Size};
+use super::start::{After, Start};
 use crate::machine::{Machine, mebibytes};
 use crate::report::{shown, table};
 
@@ -26,6 +29,11 @@ pub(crate) struct Report {
     pub(crate) loads: String,
     /// The sizes of the ledger, rising.
     pub(crate) sizes: Vec<Size>,
+    /// The sizes of the ledger that lone appends have filled, rising.
+    #[serde(default)]
+    pub(crate) lone_sizes: Vec<Size>,
+    /// The report of another build, with which throughput is compared.
+    pub(crate) baseline: Option<Box<Report>>,
     /// How the cost of the starts grows from the first size to the last.
     pub(crate) growth: Vec<Growth>,
     /// The seeding of a new node under load.
@@ -49,25 +57,40 @@ pub(crate) struct Growth {
     pub(crate) memory: f64,
 }
 
-/// A figure that an issue asks for.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Mark {
-    /// The mark in words.
-    pub(crate) what: String,
-    /// The measured value.
-    pub(crate) seen: f64,
-    /// The value must be below this.
-    pub(crate) below: f64,
-    /// `s` or `%`.
-    pub(crate) unit: String,
-}
-
 impl Report {
-    /// Computes the report from the measurements.
-    pub(super) fn new(loads: String, sizes: Vec<Size>, seeding: Option<Seeding>, down: Option<Down>) -> Self {
+    /// Computes the report from the measurements. `sizes` are those of batches, and of lone appends.
+    pub(super) fn new(
+        loads: String,
+        [sizes, lone_sizes]: [Vec<Size>; 2],
+        seeding: Option<Seeding>,
+        down: Option<Down>,
+        baseline: Option<Box<Self>>,
+    ) -> Self {
         let growth = growth(&sizes);
         let marks = marks(&sizes, seeding.as_ref(), down.as_ref());
-        Self { machine: Machine::this(), loads, sizes, growth, seeding, down, marks }
+        let mut report = Self {
+            machine: Machine::this(),
+            loads,
+            sizes,
+            lone_sizes,
+            baseline,
+            growth,
+            seeding,
+            down,
+            marks,
+        };
+        report.marks.extend(report.ledgers().map(of_growth).concat());
+        report
+    }
+
+    /// The two ledgers that have grown.
+    pub(crate) fn ledgers(&self) -> [Grown<'_>; 2] {
+        let (batches, lone) =
+            self.baseline.as_ref().map_or((&[][..], &[][..]), |other| (&other.sizes, &other.lone_sizes));
+        [
+            Grown { name: "batches", is_lone: false, sizes: &self.sizes, baseline: batches },
+            Grown { name: "lone appends", is_lone: true, sizes: &self.lone_sizes, baseline: lone },
+        ]
     }
 }
 
@@ -260,8 +283,18 @@ fn marks_table(marks: &[Mark]) -> Table {
     let mut rows = table(&["mark", "below", "seen", "met"]);
     for Mark { what, seen, below, unit } in marks {
         let met = if seen < below { "yes" } else { "NO" };
-        let seen = if unit == "s" { format!("{seen:.2} {unit}") } else { format!("{seen:.0} {unit}") };
-        rows.add_row([what.clone(), format!("{below:.0} {unit}"), seen, met.to_owned()]);
+        let [below_digits, digits] = match unit.as_str() {
+            "s" => [0, 2],
+            "x" => [1, 2],
+            "B" => [0, 1],
+            _ => [0, 0],
+        };
+        rows.add_row([
+            what.clone(),
+            format!("{below:.below_digits$} {unit}"),
+            format!("{seen:.digits$} {unit}"),
+            met.to_owned(),
+        ]);
     }
     rows
 }
@@ -270,21 +303,31 @@ impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "{}", self.machine)?;
         write!(f, "five nodes, {}", self.loads)?;
-        for size in &self.sizes {
-            let Size { node, entries, log_bytes, index_bytes, .. } = size;
-            let (log, index) = (mebibytes(*log_bytes), mebibytes(*index_bytes));
-            write!(
-                f,
-                "\n{entries} entries: {node} holds a log of {log:.0} MiB and an index of {index:.0} MiB"
-            )?;
+        for Grown { name, sizes, .. } in self.ledgers() {
+            for Size { node, entries, disk, .. } in sizes {
+                let [log, index, units, tables] =
+                    [disk.log_bytes, disk.index_bytes, disk.archive_bytes, disk.table_bytes].map(mebibytes);
+                write!(
+                    f,
+                    "\n{entries} entries of {name}: {node} holds a log of {log:.0} MiB, an index of {index:.0} MiB, {units:.0} MiB of units and {tables:.0} MiB of tables"
+                )?;
+            }
+            if sizes.iter().any(|size| !size.starts.is_empty()) {
+                write!(f, "\n{}", starts_table(sizes))?;
+            }
+            if sizes.iter().any(|size| size.start_seconds(After::Away).is_some()) {
+                write!(f, "\n{}", away_table(sizes))?;
+            }
         }
-        if !self.sizes.is_empty() {
-            write!(f, "\n{}\n{}", starts_table(&self.sizes), away_table(&self.sizes))?;
+        for (header, rows) in [curves::plotted(&self.ledgers()), curves::of_archive(&self.ledgers())] {
+            if !rows.is_empty() {
+                write!(f, "\n{}", table(&header).add_rows(rows))?;
+            }
         }
         for Growth { after, entries, time, memory } in &self.growth {
             let what = if *after == After::Away { "missed entries" } else { "entries" };
             let after = after.as_str();
-            write!(f, "\n{after}: {what} x {entries:.2}, time x {time:.2}, memory x {memory:.2}")?;
+            write!(f, "\nbatches, {after}: {what} x {entries:.2}, time x {time:.2}, memory x {memory:.2}")?;
         }
         if let Some(seeding) = &self.seeding {
             write!(f, "\n{}", seeding_table(seeding))?;
@@ -340,7 +383,7 @@ mod tests {
     }
 
     fn size(entries: u64, starts: Vec<Start>) -> Size {
-        Size { node: "b2".into(), entries, log_bytes: 1, index_bytes: 1, starts }
+        Size { node: "b2".into(), entries, starts, ..Size::default() }
     }
 
     fn two_sizes() -> [Size; 2] {
@@ -392,6 +435,28 @@ mod tests {
         assert_eq!(rows, [(2.5, 2.0), (2.0, 10.0)]);
         assert!(marks_table(&seen).to_string().contains("NO"));
         assert_eq!(marks(&[size(999_999, sizes[0].starts.clone())], None, None), []);
+    }
+
+    #[test]
+    fn a_size_keeps_its_fields_in_json_and_an_older_one_is_read() {
+        let size: Size =
+            serde_json::from_str(r#"{"node":"b2","entries":5,"log_bytes":7,"index_bytes":2,"starts":[]}"#)
+                .unwrap();
+        assert_eq!((size.entries, size.disk.bytes()), (5, 9));
+        assert_eq!(serde_json::to_value(&size).unwrap()["log_bytes"], 7);
+    }
+
+    #[test]
+    fn a_plot_has_a_line_for_each_ledger_and_its_baseline() {
+        let report = |baseline| {
+            Report::new(String::new(), [two_sizes().into(), two_sizes().into()], None, None, baseline)
+        };
+        let report = report(Some(Box::new(report(None))));
+        let plots = curves::plots(&report.ledgers());
+        let (start, _) = &plots[0];
+        assert_eq!((start.series.len(), start.series[3].name.as_str()), (4, "lone appends, baseline"));
+        assert_eq!(start.series[0].points, [(1e6, 2.0), (2e6, 3.0)]);
+        assert!(plots.iter().all(|(plot, _)| plot.y.name != "entries/s"), "no load was measured");
     }
 
     #[test]

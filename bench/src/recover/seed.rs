@@ -113,7 +113,7 @@ pub(super) async fn measure(cluster: &mut Cluster, loads: &Loads<'_>) -> Result<
         let began = Moment::now(&recorder);
         tokio::time::sleep(measured).await;
         let started = Moment::now(&recorder);
-        let (progress, peak_bytes) = seed(cluster, point).await?;
+        let (progress, peak_bytes) = seed(cluster, point, LAG_MAX).await?;
         let caught_up = Moment::now(&recorder);
         cluster.change_newcomer(Change::Remove).await?;
         cluster.stop_node(NEWCOMER).await?;
@@ -145,8 +145,8 @@ pub(super) async fn measure(cluster: &mut Cluster, loads: &Loads<'_>) -> Result<
     })
 }
 
-/// Starts the newcomer, adds it, and waits until it has caught up; returns its progress and its peak memory.
-async fn seed(cluster: &mut Cluster, from: Point) -> Result<(Vec<Progress>, u64)> {
+/// Starts the newcomer, adds it, and waits until it lags by fewer than `lag_max` proposals; returns its progress and its peak memory.
+pub(super) async fn seed(cluster: &mut Cluster, from: Point, lag_max: u64) -> Result<(Vec<Progress>, u64)> {
     let begin = Instant::now();
     cluster.start_node(NEWCOMER)?;
     while cluster.group_of(NEWCOMER).await.is_none() {
@@ -167,12 +167,12 @@ async fn seed(cluster: &mut Cluster, from: Point) -> Result<(Vec<Progress>, u64)
         if let Some(now) = look(cluster, begin).await {
             bar.set_length(from.entries.max(now.entries));
             bar.set_position(now.entries);
-            if now.has_caught_up()
+            if now.has_caught_up(lag_max)
                 || seen.last().is_none_or(|last| now.seconds >= last.seconds + NOTED_EVERY_SECONDS)
             {
                 seen.push(now);
             }
-            if now.has_caught_up() {
+            if now.has_caught_up(lag_max) {
                 bar.finish_and_clear();
                 note(&format!("{NEWCOMER} has caught up after {:.1} s", now.seconds));
                 return Ok((seen, cluster.usage(NEWCOMER)?.peak_bytes));
@@ -203,9 +203,9 @@ fn progress(own: &v1::GroupStatus, leads: &v1::GroupStatus, since: Duration) -> 
 }
 
 impl Progress {
-    fn has_caught_up(&self) -> bool {
+    fn has_caught_up(&self, lag_max: u64) -> bool {
         let lag = self.leader_index.saturating_sub(self.matched_index.min(self.applied_index));
-        self.matched_index > 0 && lag < LAG_MAX
+        self.matched_index > 0 && lag < lag_max
     }
 }
 
@@ -247,7 +247,7 @@ mod tests {
             ..v1::GroupStatus::default()
         };
         let caught_up = |applied, matched| {
-            progress(&own(applied), &leads(matched), Duration::from_secs(2)).unwrap().has_caught_up()
+            progress(&own(applied), &leads(matched), Duration::from_secs(2)).unwrap().has_caught_up(LAG_MAX)
         };
         assert!(caught_up(940, 1_000));
         assert!(!caught_up(936, 1_000) && !caught_up(1_000, 936) && !caught_up(0, 0));

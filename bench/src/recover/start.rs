@@ -11,9 +11,8 @@ use serde::{Deserialize, Serialize};
 use tercet_proto::v1;
 
 use super::cluster::{Cluster, Point};
-use super::pressure::{Loads, answered, beside, fill, progress_bar};
-use crate::load::recorder;
-use crate::nodes::bytes_below;
+use super::pressure::{Appends, Loads, answered, beside, progress_bar};
+use crate::load::{Case, recorder};
 use crate::progress::note;
 
 /// How long a start may take.
@@ -67,61 +66,49 @@ pub(crate) struct Start {
     pub(crate) peak_bytes: u64,
 }
 
-/// The starts at one size of the ledger.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct Size {
-    /// The node that was started repeatedly.
-    pub(crate) node: String,
-    /// Entries when the starts began.
-    pub(crate) entries: u64,
-    /// The size of its log then.
-    pub(crate) log_bytes: u64,
-    /// The size of its index then.
-    pub(crate) index_bytes: u64,
-    /// The starts, in their order.
-    pub(crate) starts: Vec<Start>,
+/// Which starts are measured at a size.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Plan {
+    /// Only after a kill and after a clean stop.
+    pub(super) is_brief: bool,
+    /// How often each of those two is measured. The middle one counts.
+    pub(super) repeats: usize,
+    /// How long the others go on while the node is away ...
+    pub(super) away: Duration,
+    /// ... and with what.
+    pub(super) appends: Appends,
 }
 
-/// Fills the cluster up to `goal` entries and measures every kind of start of `node` there. Adds them to `sizes`, also if a later one
-/// fails.
-pub(super) async fn measure_at(
+/// Measures the starts of `node`, and adds each to `starts`.
+pub(super) async fn measure_all(
     cluster: &mut Cluster,
     loads: &Loads<'_>,
     node: &str,
-    goal: u64,
-    away: Duration,
-    sizes: &mut Vec<Size>,
+    plan: Plan,
+    starts: &mut Vec<Start>,
 ) -> Result<()> {
-    let point = fill(cluster, loads, goal).await?;
-    let data_dir = cluster.data_dir(node);
-    let bytes_in = |part: &str| bytes_below(&data_dir.join(part));
-    let (log_bytes, index_bytes) = (bytes_in("log")?, bytes_in("index")?);
-    let node = node.to_owned();
-    let mut size = Size { node, entries: point.entries, log_bytes, index_bytes, starts: Vec::new() };
-    let ended = measure_all(cluster, loads, away, &mut size).await;
-    if !size.starts.is_empty() {
-        sizes.push(size);
-    }
-    ended
-}
-
-async fn measure_all(
-    cluster: &mut Cluster,
-    loads: &Loads<'_>,
-    away: Duration,
-    size: &mut Size,
-) -> Result<()> {
-    let node = &size.node;
+    let once = usize::from(!plan.is_brief);
     // The kill comes first, so that the entries since the last checkpoint have to be applied again, as after a real crash.
-    for after in [After::Kill, After::CleanStop, After::KillWithoutIndex, After::Away] {
-        let start = measure(cluster, loads, node, after, away).await?;
-        note(&format!(
-            "{} entries, {node} after {}: {:.2} s",
-            start.entries,
-            after.as_str(),
-            start.serves_seconds
-        ));
-        size.starts.push(start);
+    let kinds = [
+        (After::Kill, plan.repeats),
+        (After::CleanStop, plan.repeats),
+        (After::KillWithoutIndex, once),
+        (After::Away, once),
+    ];
+    for (after, repeats) in kinds {
+        let mut all = Vec::new();
+        for _ in 0..repeats {
+            let start = measure(cluster, loads, node, after, plan).await?;
+            note(&format!(
+                "{} entries, {node} after {}: {:.2} s",
+                start.entries,
+                after.as_str(),
+                start.serves_seconds
+            ));
+            all.push(start);
+        }
+        all.sort_by(|one, other| one.serves_seconds.total_cmp(&other.serves_seconds));
+        starts.extend(all.into_iter().nth(repeats / 2));
     }
     Ok(())
 }
@@ -131,7 +118,7 @@ async fn measure(
     loads: &Loads<'_>,
     node: &str,
     after: After,
-    away: Duration,
+    plan: Plan,
 ) -> Result<Start> {
     let (_, before) = cluster.settled().await?;
     let mut stop_seconds = None;
@@ -145,7 +132,7 @@ async fn measure(
         }
         After::Away => {
             cluster.kill(node)?;
-            append_for(cluster, loads, away).await?;
+            append_for(cluster, loads.of(plan.appends), plan.away).await?;
         }
     }
     let (_, now) = cluster.settled().await?;
@@ -165,14 +152,14 @@ async fn measure(
     })
 }
 
-/// Lets the rest of the cluster append batches for a while.
-async fn append_for(cluster: &Cluster, loads: &Loads<'_>, time: Duration) -> Result<()> {
+/// Lets the rest of the cluster append for a while.
+async fn append_for(cluster: &Cluster, case: Case, time: Duration) -> Result<()> {
     let recorder = recorder()?;
     let waiting = async {
         tokio::time::sleep(time).await;
         anyhow::Ok(())
     };
-    beside(cluster.channels(), loads.batches(), &recorder, waiting).await?;
+    beside(cluster.channels(), case, &recorder, waiting).await?;
     answered(&recorder.outcome())
 }
 

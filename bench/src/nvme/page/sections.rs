@@ -9,6 +9,7 @@ use crate::machine::mebibytes;
 use crate::nvme::disturbed;
 use crate::nvme::run::{Figures, Kind, Outcome, Run};
 use crate::plot::{Axis, Plot, Series, Shape, grouped, throughput_and_latency};
+use crate::recover::curves;
 use crate::recover::report::Report as Recover;
 use crate::report::{Report, cpu_per_entry};
 
@@ -237,15 +238,21 @@ fn recover(report: &Recover) -> String {
         })
         .collect();
     let sizes = report.sizes.iter().map(|size| {
+        let disk = size.disk;
+        let [log, index, archive] = [disk.log_bytes, disk.index_bytes, disk.archive_bytes + disk.table_bytes].map(mebibytes);
         text(&format!(
-            "With {} payments a node holds a log of {:.0} MiB and an index of {:.0} MiB.",
-            grouped(wide(size.entries)),
-            mebibytes(size.log_bytes),
-            mebibytes(size.index_bytes)
+            "With {} payments a node holds a log of {log:.0} MiB, an index of {index:.0} MiB and an archive of {archive:.0} MiB.",
+            grouped(wide(size.entries))
         ))
     });
+    let plots = curves::plots(&report.ledgers());
+    let figures: Vec<String> = plots.iter().map(|(plot, caption)| figure(plot, caption)).collect();
+    let (names, numbers) = curves::plotted(&report.ledgers());
     let header = ["start after", "payments", "missed", "answers", "serves", "CPU", "memory"];
-    table(&header, &rows) + &sizes.collect::<String>()
+    table(&header, &rows)
+        + &sizes.collect::<String>()
+        + &beside(&figures)
+        + &details("The numbers of these plots", &table(&names, &numbers))
 }
 
 fn log(report: &Log) -> String {
