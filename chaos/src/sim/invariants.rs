@@ -353,11 +353,18 @@ impl Witness {
     /// A node takes everything up to `known` for placed from now on. `by` is its group, unless it is gone since.
     pub fn placed(&self, seat: Seat, known: Watermarks, by: Option<&Group>, log: &SegmentLog) {
         let leading = by.and_then(|group| Some((group.leading_term()?, group.members().voters)));
-        let Some(mut watched) = self.watching(seat) else { return };
+        let is_left_behind = locked(&self.epochs).is_left_behind(seat.1);
+        let mut watched = self.group(seat.0);
         let Watched { disks, electorates, watermarks, .. } = &mut *watched;
+        let point_of = |index| log.point(seat.0, index);
+        if is_left_behind {
+            if let Some((term, voters)) = &leading {
+                watermarks.left_behind_says((*term, voters), known, point_of, disks, electorates);
+            }
+            return;
+        }
         let Some((term, voters)) = leading else { return watermarks.heard(known) };
         electorates.named(&voters);
-        let point_of = |index| log.point(seat.0, index);
         let judgement = watermarks.says((seat.1, term), known, point_of, disks, electorates);
         self.judge(judgement);
     }

@@ -77,7 +77,8 @@ impl Electorates {
         })
     }
 
-    fn satisfies(&self, class: Class, voters: &BTreeSet<u64>, holders: &BTreeSet<u64>) -> bool {
+    /// Whether these voters place an entry on `holders` as `class` demands, with no zone given up.
+    pub(super) fn satisfies(&self, class: Class, voters: &BTreeSet<u64>, holders: &BTreeSet<u64>) -> bool {
         let holding: Vec<&Voter> =
             voters.intersection(holders).filter_map(|node| self.places.get(node)).collect();
         let zones: BTreeSet<&str> = holding.iter().map(|place| place.zone.as_str()).collect();

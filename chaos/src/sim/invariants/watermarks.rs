@@ -2,7 +2,7 @@
 //! own term, unless a leader of that term has called it placed, too. An entry that was once called placed is the same in the log of
 //! every later leader.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use tercet_ledger::placement::{Class, Watermarks};
@@ -20,6 +20,8 @@ pub(super) struct Looked {
     known: Watermarks,
     /// With the term of the leader that was checked. A leader of an earlier term has been deposed and does not know it yet.
     placed: BTreeMap<Class, (u64, LogPoint)>,
+    /// By class and term: how far the term's leader has rightly called its entries placed after a takeover had left it behind.
+    left_behind: BTreeMap<(Class, u64), u64>,
 }
 
 impl Looked {
@@ -32,6 +34,25 @@ impl Looked {
     /// A node that does not lead has learnt that everything up to `known` is placed.
     pub(super) fn heard(&mut self, known: Watermarks) {
         self.known = self.known.max(known);
+    }
+
+    /// A leader that a takeover has left behind says that everything up to `known` is placed. It may be right, because answers that
+    /// the survivors gave before their pledge still arrive. Its proposals carry the watermarks, and if its nodes take over later,
+    /// their leader learns them from the log.
+    pub(super) fn left_behind_says(
+        &mut self,
+        (term, voters): (u64, &BTreeSet<u64>),
+        known: Watermarks,
+        point_of: impl Fn(u64) -> Option<LogPoint>,
+        disks: &Disks,
+        electorates: &Electorates,
+    ) {
+        for class in Class::ALL {
+            let Some(point) = point_of(known.of(class)).filter(|point| point.term == term) else { continue };
+            if electorates.satisfies(class, voters, &holders(point, disks, Instant::now())) {
+                self.left_behind.insert((class, term), point.index);
+            }
+        }
     }
 
     /// The leader of a term says that everything up to `known` is placed; `point_of` gives its entries.
@@ -55,7 +76,8 @@ impl Looked {
             }
             let index = known.of(class);
             let Some(point) = point_of(index).filter(|_| index > self.known.of(class)) else { continue };
-            if point.term < term {
+            let by_its_leader = self.left_behind.get(&(class, point.term));
+            if point.term < term && by_its_leader.is_none_or(|placed| *placed < index) {
                 // A majority may hold it, and it can still be replaced (Raft, section 5.4.2).
                 return Err(format!(
                     "watermarks: node {node}, which leads term {term}, is the first to call {point} placed as {class}"
@@ -112,6 +134,33 @@ mod tests {
         let mut looked = Looked::default();
         looked.heard(known);
         assert!(says(looked, 3, &disks).is_ok(), "its own leader has placed it");
+    }
+
+    #[test]
+    fn what_a_leader_rightly_placed_after_it_was_left_behind_may_be_learnt_from_the_log() {
+        let places = [(1, "a", "x"), (3, "b", "x"), (5, "c", "y")];
+        let places = places.map(|(node, zone, site)| Voter::new(node, zone, site));
+        let voters = BTreeSet::from([1, 3, 5]);
+        let on = |remote| Disks {
+            now: [(1, disk(true)), (3, disk(true)), (5, disk(remote))].into(),
+            wiped: Vec::new(),
+        };
+        let known = Watermarks { city: 7, geo: 7 };
+        let point_of = |index| Some(LogPoint { term: 2, index });
+        let may_repeat = |said: Option<(u64, Disks)>| {
+            let (mut looked, mut electorates) =
+                (Looked::default(), Electorates::new(&places, voters.clone()));
+            electorates.take_over(&[5].into());
+            if let Some((term, disks)) = said {
+                looked.left_behind_says((term, &voters), known, point_of, &disks, &electorates);
+            }
+            electorates.take_over(&[1, 3].into());
+            looked.says((1, 2002), known, point_of, &on(true), &electorates).is_ok()
+        };
+        assert!(may_repeat(Some((2, on(true)))));
+        assert!(!may_repeat(None), "nobody has called it placed");
+        assert!(!may_repeat(Some((2, on(false)))), "the remote site lacked it");
+        assert!(!may_repeat(Some((3, on(true)))), "it was not of that leader's term");
     }
 
     #[test]
