@@ -50,7 +50,7 @@ requests_per_second = 20
 HOLDERS = ["svc/reader", "svc/writer", "human/clearing", "human/operator", "human/security", "human/auditor", "svc/monitor", "svc/nobody"]
 LIMITED = "svc/limited"
 READS = "GetJournal ListJournals GetEntry Read Tail GetBalances GetAccount ListAccounts ListHolds GetSession GetPositions StreamBalances GetDay GetStatement FindEntries".split()
-OBSERVES = "WatchEvents GetPolicy PlanTakeover GetCertificate GetAccess".split()
+OBSERVES = "WatchEvents ListEvents GetPolicy PlanTakeover GetCertificate GetAccess".split()
 ALL_BUT_CLIENTS = {"human/clearing", "human/operator", "human/security", "human/auditor", "svc/monitor"}
 # Who may call what; every other cell must be refused. A method that is in none of these fails the trial.
 ALLOWED = {

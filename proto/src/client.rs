@@ -23,6 +23,7 @@ mod error;
 mod listing;
 mod lookout;
 mod options;
+mod pages;
 mod router;
 mod run;
 mod stream;
@@ -41,6 +42,7 @@ pub use days::{Found, Progress, Statement};
 pub use error::ClientError;
 pub use listing::Listing;
 pub use options::ClientOptions;
+pub use pages::Beginning;
 pub use stream::EntryStream;
 
 use crate::limits::{MAX_JOURNAL_PAGE, MAX_MESSAGE_BYTES};

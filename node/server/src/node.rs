@@ -2,8 +2,9 @@
 //!
 //! Invariant: every field is set once at the start; changing state is in the groups, the identity, the topology and the log.
 
+use std::collections::VecDeque;
 use std::ops::Deref;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use tercet_proto::v1;
 use tokio::sync::{broadcast, watch};
@@ -77,10 +78,16 @@ impl Deref for Node {
     }
 }
 
+/// How many events a node keeps for ListEvents.
+const KEPT_EVENTS: usize = 1_024;
+
 /// Publishes a node's events, and stores the reason why the node has to stop.
 pub struct Events {
     node: String,
     watchers: broadcast::Sender<v1::Event>,
+    started_us: i64,
+    /// The oldest first.
+    kept: Mutex<VecDeque<v1::Event>>,
     failure: watch::Sender<Option<String>>,
 }
 
@@ -88,7 +95,17 @@ impl Events {
     /// Makes the events of the node with this name.
     #[must_use]
     pub fn new(node: String) -> Self {
-        Self { node, watchers: broadcast::Sender::new(1_024), failure: watch::Sender::new(None) }
+        let (watchers, failure) = (broadcast::Sender::new(1_024), watch::Sender::new(None));
+        Self { node, watchers, started_us: now_us(), kept: Mutex::default(), failure }
+    }
+
+    /// The last events.
+    pub(crate) fn list(&self) -> v1::ListEventsResponse {
+        let events: Vec<_> =
+            self.kept.lock().unwrap_or_else(PoisonError::into_inner).iter().cloned().collect();
+        let oldest_of_many = events.first().filter(|_| events.len() == KEPT_EVENTS);
+        let complete_from_us = oldest_of_many.map_or(self.started_us, |oldest| oldest.at_us);
+        v1::ListEventsResponse { events, complete_from_us }
     }
 
     /// Subscribes to the events from now on.
@@ -108,11 +125,33 @@ impl Reports for Events {
     fn event(&self, group: u32, kind: &str, message: String) {
         tracing::info!(group, kind, message, "event");
         let event = v1::Event { at_us: now_us(), node: self.node.clone(), group, kind: kind.into(), message };
+        let mut kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
+        if kept.len() == KEPT_EVENTS {
+            kept.pop_front();
+        }
+        kept.push_back(event.clone());
+        drop(kept);
         // The send fails if there are no watchers.
         let _ = self.watchers.send(event);
     }
 
     fn fail(&self, why: String) {
         self.failure.send_replace(Some(why));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_last_events_are_kept_and_the_list_says_from_when_it_is_complete() {
+        let events = Events::new("a1".into());
+        events.event(0, "started", String::new());
+        assert_eq!(events.list().complete_from_us, events.started_us);
+        (0..KEPT_EVENTS).for_each(|number| events.event(0, "election", number.to_string()));
+        let listed = events.list();
+        assert_eq!((listed.events.len(), listed.events[0].message.as_str()), (KEPT_EVENTS, "0"));
+        assert_eq!(listed.complete_from_us, listed.events[0].at_us);
     }
 }

@@ -86,6 +86,17 @@ impl Admin for AdminService {
         Ok(Response::new(Box::pin(events.take_until(Box::pin(stop)))))
     }
 
+    async fn list_events(
+        &self,
+        _: Request<v1::ListEventsRequest>,
+    ) -> Result<Response<v1::ListEventsResponse>, Status> {
+        // A node whose group 0 does not run still knows the level, and its events say why it does not.
+        if self.node.topology.level() < crate::level::SETTLEMENT {
+            self.node.ensure_level(crate::level::SETTLEMENT, "").map_err(refuse)?;
+        }
+        Ok(Response::new(self.node.events.list()))
+    }
+
     async fn transfer_leader(
         &self,
         request: Request<v1::TransferLeaderRequest>,

@@ -47,7 +47,7 @@ pub(super) fn act_of(path: &str) -> Option<Act> {
         ("tercet.v1.Admin", "GetStatus" | "GetTopology") => Act::Enter,
         (
             "tercet.v1.Admin",
-            "WatchEvents" | "GetPolicy" | "PlanTakeover" | "GetCertificate" | "GetAccess",
+            "WatchEvents" | "ListEvents" | "GetPolicy" | "PlanTakeover" | "GetCertificate" | "GetAccess",
         ) => Act::Observe,
         (
             "tercet.v1.Admin",
