@@ -15,6 +15,8 @@
 //! | [`topology`] | sites, zones, nodes; the failures that a topology survives; Raft's timing |
 //! | [`json`] | protobuf JSON, one message per line |
 //! | [`client`] | the client, which follows the leader and repeats requests safely |
+//! | [`views`] | what the nodes' own views say together: who leads, who is missed |
+//! | [`money`] | amounts as people write and read them |
 //! | [`tls`] | mutual TLS: who a process is, and its certificates |
 
 pub mod canonical;
@@ -22,11 +24,13 @@ pub mod client;
 mod codec;
 pub mod json;
 pub mod limits;
+pub mod money;
 pub mod reason;
 pub mod refusal;
 pub mod text;
 pub mod tls;
 pub mod topology;
+pub mod views;
 
 /// Generated from `proto/tercet/v1/*.proto`, which contains the documentation.
 #[allow(missing_docs, unreachable_pub, clippy::all, clippy::cast_possible_truncation, clippy::large_futures)]

@@ -24,7 +24,7 @@ const SLICES: u64 = 200;
 const GAP: u64 = 500_000_000;
 
 const STYLE: &str = "\
-body{max-width:70rem}td,th{border:0}svg text{font:11px system-ui,sans-serif;fill:#1c2733}\
+main{max-width:70rem}td,th{border:0;padding-block:4px}svg text{font:11px system-ui,sans-serif;fill:#1c2733}\
 .fault{fill:#d9822b}.ack{fill:#2f6fb0}.gap{fill:#b3261e;opacity:.15}.grid{stroke:#d5dbe1;stroke-width:1}\
 .zone0{fill:#2f6fb0}.zone1{fill:#0a7a3d}.zone2{fill:#8a4fbf}.zone3{fill:#6b7785}.on{fill:#fff !important}";
 

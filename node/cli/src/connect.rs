@@ -49,6 +49,14 @@ impl EndpointArgs {
         })
     }
 
+    /// What a client is made of.
+    ///
+    /// # Errors
+    /// The certificates cannot be used.
+    pub(crate) fn endpoints_and_options(&self) -> Result<(Vec<String>, ClientOptions), Failure> {
+        Ok((self.endpoints.clone(), self.options()?))
+    }
+
     /// Makes a client that follows the leader.
     ///
     /// # Errors

@@ -115,6 +115,27 @@ pub(crate) struct VerifyArgs {
     report: PathBuf,
 }
 
+/// What the console shows of a report. None: the bytes are no report.
+pub(crate) fn summarise(json: &[u8]) -> Option<tercet_console::Drill> {
+    let report = Report::from_json(json).ok()?;
+    let begun = OffsetDateTime::parse(&report.begun, &time::format_description::well_known::Rfc3339).ok()?;
+    #[expect(clippy::cast_possible_truncation, reason = "the cast saturates")]
+    let recovery_ms = report.rto_ms.map(|ms| ms.round() as u64);
+    Some(tercet_console::Drill {
+        begun_us: begun.unix_timestamp().saturating_mul(1_000_000),
+        recovery_ms,
+        target_ms: u64::try_from(report.targets.rto.0.as_millis()).ok(),
+        missing: report.probed.map(|probed| probed.missing),
+        id: report.id,
+        verdict: report.verdict,
+    })
+}
+
+/// The page of a report. None: the bytes are no report.
+pub(crate) fn render(json: &[u8]) -> Option<String> {
+    Report::from_json(json).ok().as_ref().map(page::of)
+}
+
 /// Carries out a subcommand.
 ///
 /// # Errors

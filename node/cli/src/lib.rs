@@ -5,6 +5,7 @@
 //! |---|---|
 //! | `topology` | checks which failures a topology survives |
 //! | `status`, `transfer`, `switchover`, `member`, `level` | operate a cluster |
+//! | `console` | serves the web console |
 //! | `access`, `approval`, `audit` | who may do what, what others have approved, and who has done it |
 //! | `certs` | makes the cluster's certificates, and shows which are in use |
 //! | `takeover`, `certificate` | continue at the remote site after the loss of the city; prove what was carried on |
@@ -22,7 +23,7 @@
 //! | `verify` | recomputes a journal on every replica |
 //! | `inspect`, `epoch` | read a node's data directory offline |
 //! | `migrate` | carries a stopped cluster of commit 0160162 over |
-//! | `connect`, `exit`, `output`, `money`, `listing`, `once` | code that the verbs share |
+//! | `connect`, `exit`, `output`, `listing`, `once` | code that the verbs share |
 //! | `sample` | the payments that `tercet dev` loads |
 //!
 //! Invariants: data goes to standard output and everything else to standard error; every way to end has a documented exit code
@@ -38,11 +39,13 @@ mod certificate;
 mod certs;
 mod checks;
 mod connect;
+pub mod console;
 mod day;
 mod drill;
 mod entry;
 mod epoch;
 pub mod exit;
+mod export;
 mod failback;
 mod find;
 mod frozen;
@@ -58,7 +61,6 @@ mod level;
 mod listing;
 mod member;
 mod migrate;
-pub mod money;
 mod once;
 pub mod output;
 mod pack;
@@ -86,6 +88,7 @@ use clap::Subcommand;
 
 pub use day::seal;
 use exit::Failure;
+pub use tercet_proto::money;
 
 /// A subcommand with its arguments.
 #[derive(Debug, Subcommand)]
@@ -96,6 +99,8 @@ pub enum Verb {
     Topology(topology::TopologyCommand),
     /// Shows every node of the cluster
     Status(status::StatusArgs),
+    /// Serves a read-only web console on this machine
+    Console(console::ConsoleArgs),
     /// Makes, amends and shows journals
     #[command(subcommand)]
     Journal(journal::JournalCommand),
@@ -107,6 +112,8 @@ pub enum Verb {
     Read(read::ReadArgs),
     /// Writes entries as NDJSON as they are appended
     Tail(read::TailArgs),
+    /// Writes what is new in a journal as Parquet files, for DuckDB and Spark
+    Export(export::ExportArgs),
     /// Shows the balances of a journal
     Balance(balance::BalanceArgs),
     /// Declares accounts, limits and freezes them
@@ -201,11 +208,13 @@ pub async fn run(verb: Verb) -> Result<(), Failure> {
     match verb {
         Verb::Topology(command) => topology::topology(command).await,
         Verb::Status(args) => status::status(args).await,
+        Verb::Console(args) => Box::pin(console::console(args)).await,
         Verb::Journal(command) => journal::journal(command).await,
         Verb::Append(args) => append::append(args).await,
         Verb::Import(args) => import::import(args).await,
         Verb::Read(args) => read::read(args).await,
         Verb::Tail(args) => read::tail(args).await,
+        Verb::Export(args) => Box::pin(export::export(args)).await,
         Verb::Balance(args) => balance::balance(args).await,
         Verb::Account(command) => account::account(command).await,
         Verb::Hold(command) => hold::hold(command).await,

@@ -13,6 +13,9 @@ use serde_json::{Value, json};
 use tercet_proto::client::Client;
 use tercet_proto::json::to_json;
 use tercet_proto::v1;
+pub use tercet_proto::views::NodeView;
+use tercet_proto::views::{group_of, state, steering, warnings};
+pub(crate) use tercet_proto::views::{groups, has_left, is_member, leader_of};
 
 use super::connect::EndpointArgs;
 use super::exit::Failure;
@@ -41,18 +44,6 @@ pub(crate) struct StatusArgs {
     /// Prints one JSON object
     #[arg(long)]
     json: bool,
-}
-
-/// The state of a node that does not answer and belongs to no group.
-const NO_MEMBER: &str = "no member";
-
-/// A node of the topology with its answer.
-#[derive(Debug, Clone)]
-pub struct NodeView {
-    /// The node.
-    pub(crate) info: v1::NodeInfo,
-    /// Its status, or why it is missing.
-    pub(crate) status: Result<v1::NodeStatus, String>,
 }
 
 /// Shows the status of every node.
@@ -136,7 +127,7 @@ fn status_table(views: &[NodeView], groups: &[u32]) -> String {
                 group,
                 leader_of(views, group).map(|(_, leader)| leader.last_index),
             ));
-            row.push(state(views, view).to_owned());
+            row.push(state(views, view).as_str().to_owned());
             rows.push(row);
         }
     }
@@ -161,41 +152,6 @@ fn group_cells(view: &NodeView, group: u32, leader_last: Option<u64>) -> Vec<Str
     }
 }
 
-fn group_of(view: &NodeView, group: u32) -> Option<&v1::GroupStatus> {
-    view.status.as_ref().ok()?.groups.iter().find(|status| status.group == group)
-}
-
-/// All groups that the nodes know, and always group 0.
-pub(crate) fn groups(views: &[NodeView]) -> Vec<u32> {
-    let known = views.iter().filter_map(|view| view.status.as_ref().ok()).flat_map(|status| &status.groups);
-    let mut groups: Vec<u32> = known.map(|status| status.group).chain([0]).collect();
-    groups.sort_unstable();
-    groups.dedup();
-    groups
-}
-
-/// The highest epoch that any node is in.
-fn newest_epoch(views: &[NodeView]) -> u64 {
-    views.iter().filter_map(|view| Some(view.status.as_ref().ok()?.epoch)).max().unwrap_or(0)
-}
-
-/// The node that claims to lead in the highest term of the highest epoch.
-pub(crate) fn leader_of(views: &[NodeView], group: u32) -> Option<(&str, &v1::GroupStatus)> {
-    let newest = newest_epoch(views);
-    views
-        .iter()
-        .filter(|view| view.status.as_ref().is_ok_and(|status| status.epoch == newest))
-        .filter_map(|view| Some((view.info.name.as_str(), group_of(view, group)?)))
-        .filter(|(_, status)| status.role == "leader")
-        .max_by_key(|(_, status)| status.term)
-}
-
-/// The status of the node that leads group 0. It knows of planned operations first.
-fn steering(views: &[NodeView]) -> Option<&v1::NodeStatus> {
-    let (name, _) = leader_of(views, 0)?;
-    views.iter().find(|view| view.info.name == name)?.status.as_ref().ok()
-}
-
 /// Where operators want leadership to be.
 pub(crate) fn preference(views: &[NodeView]) -> v1::LeaderPreference {
     steering(views).and_then(|status| status.leader_preference.clone()).unwrap_or_default()
@@ -217,19 +173,6 @@ fn operation_lines(views: &[NodeView]) -> String {
     text
 }
 
-/// Whether a node belongs to a group according to the group's leader. True without a leader. The topology also has nodes that have
-/// left.
-pub(crate) fn is_member(views: &[NodeView], group: u32, node: u64) -> bool {
-    leader_of(views, group).is_none_or(|(_, status)| {
-        status.voter_ids.contains(&node) || status.replicas.iter().any(|replica| replica.node_id == node)
-    })
-}
-
-/// Whether a node belongs to no group any more. Nobody misses it if it does not answer.
-pub(crate) fn has_left(views: &[NodeView], info: &v1::NodeInfo) -> bool {
-    !groups(views).into_iter().any(|group| is_member(views, group, info.id))
-}
-
 /// Like [`gather`], without the nodes that belong to no group.
 ///
 /// # Errors
@@ -239,73 +182,13 @@ pub(crate) async fn gather_members(client: &Client) -> Result<Vec<NodeView>, Fai
     Ok(views.iter().filter(|view| !has_left(&views, &view.info)).cloned().collect())
 }
 
-/// Whether a node holds entries of an epoch that is over, and has not heard so.
-fn is_unfenced(views: &[NodeView], status: &v1::NodeStatus) -> bool {
-    status.epoch < newest_epoch(views)
-        && status.standing == "member"
-        && status.groups.iter().any(|group| group.last_index > 0)
-}
-
-/// The state to show for a node.
-fn state(views: &[NodeView], view: &NodeView) -> &'static str {
-    match &view.status {
-        Ok(status) if status.standing == "fenced" => "fenced",
-        Ok(status) if is_unfenced(views, status) => "not fenced",
-        Ok(_) => "up",
-        Err(_) if has_left(views, &view.info) => NO_MEMBER,
-        Err(_) => "unreachable",
-    }
-}
-
-fn warnings(views: &[NodeView]) -> Vec<String> {
-    let mut warnings = Vec::new();
-    let mut cluster_ids = Vec::new();
-    for NodeView { info, status } in views {
-        match status {
-            Err(_) if has_left(views, info) => {}
-            Err(why) => warnings.push(format!("{}: unreachable at {}: {why}", info.name, info.client)),
-            Ok(status) => {
-                if status.node != info.name {
-                    warnings
-                        .push(format!("{}: {} is served by node {}", info.name, info.client, status.node));
-                }
-                if is_unfenced(views, status) {
-                    warnings.push(format!(
-                        "{}: NOT FENCED: it goes on in epoch {}, and what it acknowledges is missing in epoch {}: stop it",
-                        info.name,
-                        status.epoch,
-                        newest_epoch(views)
-                    ));
-                }
-                warnings.extend(status.warnings.iter().map(|warning| format!("{}: {warning}", info.name)));
-                let is_news = |message: &String| !message.is_empty() && !status.warnings.contains(message);
-                let messages = status.groups.iter().filter(|group| is_news(&group.message));
-                warnings.extend(
-                    messages.map(|group| format!("{}: group {}: {}", info.name, group.group, group.message)),
-                );
-                if !status.cluster_id.is_empty() && !cluster_ids.contains(&status.cluster_id) {
-                    cluster_ids.push(status.cluster_id.clone());
-                }
-            }
-        }
-    }
-    if cluster_ids.len() > 1 {
-        warnings.push(format!(
-            "the nodes belong to {} clusters: {}",
-            cluster_ids.len(),
-            cluster_ids.join(", ")
-        ));
-    }
-    warnings
-}
-
 fn to_value(views: &[NodeView]) -> Result<Value, Failure> {
     let failed = |error: &dyn std::fmt::Display| Failure::failed(error.to_string());
     let mut nodes = Vec::with_capacity(views.len());
     for view @ NodeView { info, status } in views {
         let mut node = json!({
             "id": info.id, "name": info.name, "zone": info.zone, "site": info.site,
-            "client": info.client, "peer": info.peer, "member_role": info.role, "state": state(views, view),
+            "client": info.client, "peer": info.peer, "member_role": info.role, "state": state(views, view).as_str(),
         });
         match status {
             Ok(status) => {
@@ -417,7 +300,7 @@ mod tests {
             (status.epoch, status.standing) = (epoch, standing.into());
         }
         assert_eq!(leader_of(&views, 0).map(|(name, _)| name), Some("c1"));
-        assert_eq!(views.each_ref().map(|view| state(&views, view)), ["not fenced", "fenced", "up"]);
+        assert_eq!(views.each_ref().map(|view| state(&views, view).as_str()), ["not fenced", "fenced", "up"]);
         assert!(
             matches!(&warnings(&views)[..], [only] if only.starts_with("a1: NOT FENCED")),
             "{:?}",

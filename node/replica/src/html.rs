@@ -2,17 +2,23 @@
 //!
 //! Invariant: a page refers to nothing outside itself, and reads well on a phone, on a large screen and on paper.
 
-/// For text, tables and verdicts. Pages add what only they have.
+/// For text, tables and verdicts, in the console's light colours. Pages add what only they have.
 const STYLE: &str = "\
-:root{color-scheme:light}\
-body{font:16px/1.5 system-ui,sans-serif;max-width:60rem;margin:2rem auto;padding:0 1rem;color:#1c2733;background:#fff}\
-h1{font-size:1.5rem;line-height:1.25}h2{font-size:1.15rem;margin-top:2rem}\
-table{border-collapse:collapse}td,th{text-align:left;vertical-align:top;padding:.25rem .9rem .25rem 0;border-bottom:1px solid #d8dee6}\
-.num{text-align:right;font-variant-numeric:tabular-nums}\
-.good{color:#1a7f4b}.bad{color:#b3261e}\
-pre{white-space:pre-wrap;overflow-wrap:anywhere;background:#f4f6f8;padding:.7em}\
+:root{color-scheme:light;--page:#f3f5f9;--card:#fff;--ink:#16202c;--muted:#536071;--line:#dbe1e9;--blue:#1d5bbf;--blue-soft:#e7effc;\
+--amber:#855000;--amber-soft:#fff3d6;--red:#b3261e;--red-soft:#fdeceb}\
+*{box-sizing:border-box}\
+body{font:15px/1.6 system-ui,sans-serif;font-variant-numeric:tabular-nums;margin:0;color:var(--ink);background:var(--page)}\
+body>header{padding:16px max(16px,50% - 32rem);background:#111c2e;color:#fff;font-size:18px;font-weight:700}\
+main{max-width:64rem;margin:24px auto;padding:32px clamp(16px,4vw,40px);background:var(--card);border:1px solid var(--line);border-radius:8px}\
+h1{font-size:24px;line-height:32px;margin:0 0 16px;overflow-wrap:anywhere}h2{font-size:18px;line-height:24px;margin:40px 0 8px}\
+a{color:var(--blue)}\
+table{border-collapse:collapse}td,th{text-align:left;vertical-align:top;padding:8px 16px 8px 0;border-bottom:1px solid var(--line)}\
+th{color:var(--muted);font-weight:600}\
+.num{text-align:right}\
+.good{color:var(--blue)}.bad{color:var(--red)}\
+pre{white-space:pre-wrap;overflow-wrap:anywhere;background:var(--page);padding:16px;border-radius:8px}\
 svg{width:100%;height:auto}\
-@media print{body{margin:0;max-width:none}}";
+@media print{body{background:none}body>header{padding:0;background:none;color:inherit}main{max-width:none;margin:0;padding:0;border:0}}";
 
 /// Text as it must stand in a page, also in attributes.
 pub fn escaped(text: &str) -> String {
@@ -35,7 +41,8 @@ pub fn page(title: &str, style: &str, body: &str) -> String {
     format!(
         "<!doctype html>\n<html lang=\"en\"><head><meta charset=\"utf-8\">\
          <meta name=\"viewport\" content=\"width=device-width,initial-scale=1\">\
-         <title>{}</title><style>{STYLE}{style}</style></head>\n<body>\n{body}</body></html>\n",
+         <title>{}</title><style>{STYLE}{style}</style></head>\n\
+         <body><header>Tercet</header><main>\n{body}</main></body></html>\n",
         escaped(title)
     )
 }

@@ -19,7 +19,7 @@ use crate::level;
 use tercet_cli::exit::{Exit, Failure};
 use tercet_cli::money::format_count;
 use tercet_cli::output::{notice, print_aside};
-use tercet_cli::{sample, status, verify};
+use tercet_cli::{console, sample, status, verify};
 
 mod cluster;
 mod day;
@@ -41,6 +41,7 @@ const VERIFY_WAIT: Duration = Duration::from_secs(30);
 #[command(after_help = "\
 Examples:
   tercet dev
+  tercet dev --console
   tercet dev --once --data-dir /tmp/tercet-dev
   tercet dev --base-port 8000 --link-delay west=15ms
 
@@ -51,6 +52,12 @@ pub(crate) struct DevArgs {
     /// Ends after the verification instead of serving
     #[arg(long)]
     once: bool,
+    /// Also serves the web console, and prints its address
+    #[arg(long, conflicts_with = "once")]
+    console: bool,
+    /// For the console: the folder below which drills write their reports
+    #[arg(long, value_name = "DIR", requires = "console")]
+    reports: Option<PathBuf>,
     /// Where the nodes keep their data
     #[arg(long, value_name = "DIR", default_value = "./data/dev")]
     data_dir: PathBuf,
@@ -105,8 +112,9 @@ pub(crate) async fn dev(args: DevArgs) -> Result<(), Failure> {
     };
     let result = match shown {
         Ok(()) if !args.once => {
-            notice(&how_to_talk(&cluster.endpoints(), pki.map(|pki| pki.client_dir()).as_deref()));
+            notice(&how_to_talk(&cluster.endpoints(), pki.as_ref().map(Pki::client_dir).as_deref()));
             tokio::select! {
+                Err(failure) = serve_console(&cluster, pki.as_ref(), args.reports.as_deref()), if args.console => Err(failure),
                 signal = stop.wait() => {
                     notice(&format!("tercet: {signal}, stopping"));
                     Ok(())
@@ -119,6 +127,18 @@ pub(crate) async fn dev(args: DevArgs) -> Result<(), Failure> {
     cluster.stop().await;
     notice("tercet: all nodes stopped");
     result
+}
+
+/// Serves the console until it is dropped.
+async fn serve_console(
+    cluster: &DevCluster,
+    pki: Option<&Pki>,
+    reports: Option<&Path>,
+) -> Result<(), Failure> {
+    let options = ClientOptions { certs: pki.map(Pki::client).transpose()?, ..ClientOptions::default() };
+    let console = console::start(console::ANY_PORT, cluster.endpoints(), options, reports).await?;
+    print_aside(format!("console: {}", console.url())).await?;
+    std::future::pending().await
 }
 
 fn storage_failed((node, why): (String, String)) -> Failure {

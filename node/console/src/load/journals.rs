@@ -1,0 +1,118 @@
+//! Reads a page of journals, and of one journal its newest entries, its frozen days and an account's statement.
+
+use tercet_proto::reason::Reason;
+use tercet_proto::v1;
+
+use crate::figures::{now_us, rate};
+use crate::reader::{Problem, Reader, has_sessions, head, is_systems, together, unless};
+
+const CARDS: u32 = 24;
+/// Of entries and of accounts on a page.
+pub(crate) const ROWS: u32 = 50;
+const DAYS: usize = 10;
+const STATEMENT_LINES: usize = 500;
+
+/// A page of journals.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Cards {
+    pub(crate) cards: Vec<Card>,
+    pub(crate) next_page: String,
+    pub(crate) at_us: i64,
+}
+
+#[derive(Debug, Clone)]
+pub(crate) struct Card {
+    pub(crate) journal: v1::Journal,
+    pub(crate) session: Option<v1::Session>,
+    /// Entries a second since the page was read before.
+    pub(crate) rate: Option<u64>,
+}
+
+/// A statement, or its beginning.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Statement {
+    pub(crate) period: v1::Period,
+    /// With debits, credits and closing balances only if `is_whole`.
+    pub(crate) balances: Vec<v1::DayBalance>,
+    pub(crate) lines: Vec<v1::StatementLine>,
+    pub(crate) is_whole: bool,
+}
+
+pub(super) async fn cards(reader: &Reader, page: &str, before: Option<&Cards>) -> Result<Cards, Problem> {
+    let listed = reader.journals(page, CARDS).await?;
+    let at_us = now_us();
+    let mut calls = Vec::new();
+    for journal in listed.journals {
+        let counted = before.and_then(|before| {
+            let card = before.cards.iter().find(|card| card.journal.name == journal.name)?;
+            Some((head(&card.journal), before.at_us))
+        });
+        let rate = counted.and_then(|counted| rate(counted, (head(&journal), at_us)));
+        calls.push(async move {
+            let session =
+                if has_sessions(&journal) { reader.session(&journal.name, 0).await.ok() } else { None };
+            Card { journal, session, rate }
+        });
+    }
+    let mut cards = together(calls).await;
+    cards.sort_by_cached_key(|card| (is_systems(&card.journal), card.journal.name.clone()));
+    Ok(Cards { cards, next_page: listed.next_page_token, at_us })
+}
+
+/// The entries up to `to`, or for 0 the newest ones.
+pub(super) async fn entries(
+    reader: &Reader,
+    journal: &v1::Journal,
+    to: u64,
+) -> Result<Vec<v1::StoredEntry>, Problem> {
+    let to = if to == 0 { head(journal) } else { to.min(head(journal)) };
+    reader.newest(&journal.name, to, ROWS.into()).await
+}
+
+/// Frozen days from `date` backwards, or from the newest one.
+pub(super) async fn days(reader: &Reader, journal: &str, date: &str) -> Result<Vec<v1::Day>, Problem> {
+    let (journal, consistency) = (journal.to_owned(), reader.consistency());
+    let mut request = v1::GetDayRequest { journal, date: date.into(), consistency, ..Default::default() };
+    let mut days = Vec::new();
+    while days.len() < DAYS {
+        let answer = reader.client.day_if_ready(&request).await.map_err(Problem::from);
+        let answer = unless(Reason::DayOpen, unless(Reason::DayNotFound, answer))?.flatten();
+        let Some(day) = answer.and_then(|answer| answer.day) else { break };
+        request.date.clone_from(&day.previous_date);
+        days.push(day);
+        if request.date.is_empty() {
+            break;
+        }
+    }
+    Ok(days)
+}
+
+pub(super) async fn statement(
+    reader: &Reader,
+    journal: &str,
+    account: &str,
+    (from, to): (&str, &str),
+) -> Result<Statement, Problem> {
+    let request = v1::GetStatementRequest {
+        journal: journal.into(),
+        account: account.into(),
+        from_date: from.into(),
+        to_date: to.into(),
+        currency: String::new(),
+        consistency: reader.consistency(),
+    };
+    let read = reader.client.statement_beginning(&request, STATEMENT_LINES).await?;
+    let (mut statement, mut closing) =
+        (Statement { is_whole: read.is_whole, ..Default::default() }, Vec::new());
+    for message in read.messages {
+        statement.period = message.period.unwrap_or(statement.period);
+        statement.balances.extend(message.opening);
+        statement.lines.extend(message.lines);
+        closing.extend(message.closing);
+    }
+    statement.lines.truncate(STATEMENT_LINES);
+    if statement.is_whole {
+        statement.balances = closing;
+    }
+    Ok(statement)
+}

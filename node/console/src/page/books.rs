@@ -1,0 +1,188 @@
+//! A journal's accounts, an account's statement, and the frozen and sealed days.
+
+use maud::{Markup, html};
+use tercet_proto::money::format_count;
+use tercet_proto::v1;
+use tercet_proto::v1::posting::Side;
+
+use super::Context;
+use super::journals::heading;
+use super::parts::{badge, columns, command, fact, figure, notice, text};
+use crate::figures::{amount, hex, moment, total};
+use crate::load::journals::Statement;
+use crate::route::View;
+use crate::words::{Lang, Tone, say};
+
+pub(super) fn accounts(
+    context: &Context<'_>,
+    journal: &v1::Journal,
+    page: &v1::GetBalancesResponse,
+) -> Markup {
+    let (lang, seq) = (context.lang, page.as_of_seq);
+    let figures = [
+        lang.t("Debits", "借方发生额"),
+        lang.t("Credits", "贷方发生额"),
+        lang.t("Held debits", "圈存金额"),
+        lang.t("Available", "可用额度"),
+        lang.t("Balance", "余额"),
+    ];
+    html! {
+        (heading(context, journal))
+        section #accounts.card data-region {
+            h2 { (say!(lang, "Balances after entry #{seq}", "截至分录 #{seq} 的余额")) }
+            @if page.balances.is_empty() { p .muted { (lang.t("No account has a posting.", "暂无账户发生额。")) } } @else {
+                table .rows {
+                    (columns(&[lang.t("Account", "账户"), lang.t("Currency", "币种")], &figures))
+                    tbody { @for row in &page.balances { tr {
+                        th scope="row" { a href=(View::statement(&journal.name, &row.account, "").href(lang)) { (text(&row.account)) } }
+                        td { (row.currency) }
+                        @for (column, minor) in figures.iter().zip([&row.debits, &row.credits, &row.held_debits, &row.available, &row.balance]) {
+                            (figure(column, &total(lang, journal, if minor.is_empty() { "–" } else { minor }, &row.currency)))
+                        }
+                    } } }
+                }
+            }
+            @if !page.next_page_token.is_empty() {
+                a .button href=(View::Accounts { journal: journal.name.clone(), page: page.next_page_token.clone() }.href(lang)) {
+                    (lang.t("More accounts", "更多账户"))
+                }
+            }
+        }
+    }
+}
+
+/// Chooses the dates of a statement.
+pub(super) fn period_form(&Context { lang, view, .. }: &Context<'_>, period: Option<&v1::Period>) -> Markup {
+    let View::Statement { journal, account, from, to } = view else { return html! {} };
+    let (from, to) = period.map_or((from, to), |period| (&period.from_date, &period.to_date));
+    html! {
+        form .fields action="statement" {
+            @for (name, value) in [("journal", journal.as_str()), ("account", account.as_str()), ("lang", lang.code())] {
+                input type="hidden" name=(name) value=(value);
+            }
+            label { (lang.t("From", "起始日")) input type="date" name="from" value=(from); }
+            label { (lang.t("To", "截止日")) input type="date" name="to" value=(to); }
+            button .button { (lang.t("Show", "查询")) }
+        }
+    }
+}
+
+pub(super) fn statement(context: &Context<'_>, journal: &v1::Journal, statement: &Statement) -> Markup {
+    let View::Statement { account, .. } = context.view else { return html! {} };
+    let (lang, Statement { period, balances, lines, is_whole }) = (context.lang, statement);
+    let v1::Period { from_date: from, to_date: to, .. } = period;
+    let names = [
+        lang.t("Opening", "期初余额"),
+        lang.t("Debits", "借方发生额"),
+        lang.t("Credits", "贷方发生额"),
+        lang.t("Closing", "期末余额"),
+    ];
+    html! {
+        (heading(context, journal))
+        section #statement.card data-region {
+            div .title {
+                div {
+                    h2 { (lang.t("Statement of ", "对账单：")) (text(account)) }
+                    p .muted {
+                        (say!(lang, "{from} to {to}", "{from} 至 {to}")) " "
+                        @if period.frozen { (badge(Tone::Good, lang.t("Final", "已关账"))) }
+                        @else { (badge(Tone::Plain, lang.t("Provisional", "未关账"))) }
+                    }
+                }
+                (period_form(context, Some(period)))
+            }
+            @for row in balances {
+                dl .totals {
+                    @for (name, minor) in names.iter().zip([&row.opening, &row.debits, &row.credits, &row.closing]).take(if *is_whole { 4 } else { 1 }) {
+                        (fact(name, html! { (total(lang, journal, minor, &row.currency)) " " small { (row.currency) } }))
+                    }
+                }
+            }
+            @if !is_whole {
+                @let count = lines.len();
+                (notice(Tone::Warn, html! { (say!(lang, "Incomplete: only the first {count} lines are shown. For all of them:", "不完整：仅显示前 {count} 行。完整对账单请执行：")) }))
+                (command(&format!("tercet statement --journal {} --from {from} --to {to} -- '{}'", journal.name, account.replace('\'', r"'\''"))))
+            }
+            @if lines.is_empty() { p .muted { (lang.t("Nothing was booked on this account in these dates.", "该账户在此期间没有发生额。")) } }
+            @else { (statement_lines(lang, journal, lines)) }
+        }
+    }
+}
+
+fn statement_lines(lang: Lang, journal: &v1::Journal, lines: &[v1::StatementLine]) -> Markup {
+    let names = [
+        lang.t("Seq", "序号"),
+        lang.t("Date", "会计日"),
+        lang.t("Kind", "类型"),
+        lang.t("Key", "幂等键"),
+        lang.t("Counterparty", "对方账户"),
+        lang.t("Currency", "币种"),
+    ];
+    let figures = [lang.t("Debit", "借方"), lang.t("Credit", "贷方"), lang.t("Balance", "余额")];
+    html! {
+        table .rows {
+            (columns(&names, &figures))
+            tbody { @for line in lines { tr {
+                td .tight { a href=(View::entry(&journal.name, line.seq).href(lang)) { "#" (line.seq) } }
+                td .tight.muted { (line.date) }
+                td .tight { (lang.kind(&v1::Entry { kind: line.kind, link: line.link.clone().map(Box::new), ..Default::default() })) }
+                td .key.muted { (text(&line.key)) }
+                td { (text(&line.counterparty)) }
+                td { (line.currency) }
+                @for (column, side) in figures.iter().zip([Side::Debit, Side::Credit]) {
+                    (figure(column, &if line.side() == side { amount(lang, journal, line.amount.into(), &line.currency) } else { String::new() }))
+                }
+                (figure(figures[2], &total(lang, journal, &line.balance, &line.currency)))
+            } } }
+        }
+    }
+}
+
+pub(super) fn days(context: &Context<'_>, journal: &v1::Journal, days: &[v1::Day]) -> Markup {
+    let lang = context.lang;
+    html! {
+        (heading(context, journal))
+        @if days.is_empty() {
+            section .card { p { (lang.t(
+                "No business date is frozen here. A date freezes after its cut-off, when its late session is closed.",
+                "暂无已关账的营业日。日切之后，待补账场次关闭，该营业日即关账。",
+            )) } }
+        }
+        @for day in days { (day_card(lang, &journal.name, day)) }
+        @if let Some(last) = days.last().filter(|last| !last.previous_date.is_empty()) {
+            p { a .button href=(View::Days { journal: journal.name.clone(), date: last.previous_date.clone() }.href(lang)) { (lang.t("Older", "更早")) } }
+        }
+    }
+}
+
+fn day_card(lang: Lang, journal: &str, day: &v1::Day) -> Markup {
+    let entry = |seq: u64| html! { a href=(View::entry(journal, seq).href(lang)) { "#" (seq) } };
+    let is_sealed = day.seal_seq > 0;
+    html! {
+        article .card.day data-region {
+            div .title {
+                h2 { (day.date) }
+                @if is_sealed { (badge(Tone::Good, lang.t("Sealed", "已封账"))) }
+                @else { (badge(Tone::Plain, lang.t("Frozen, not sealed", "已关账，未封账"))) }
+            }
+            dl .grid {
+                (fact(lang.t("Booked", "已记账笔数"), html! { (format_count(day.booked)) }))
+                (fact(lang.t("Refused", "已拒绝笔数"), html! { (format_count(day.refused)) }))
+                (fact(lang.t("Cut-off", "日切"), entry(day.cutoff_seq)))
+                @if !day.sessions.is_empty() {
+                    (fact(lang.t("Sessions", "场次"), html! { @for &number in &day.sessions {
+                        a .apart href=(View::positions(journal, number).href(lang)) { (number) } " "
+                    } }))
+                }
+                @if is_sealed { (fact(lang.t("Seal", "封账"), html! { (entry(day.seal_seq)) " · " (moment(day.sealed_at_us)) })) }
+            }
+            dl .hashes {
+                (fact(lang.t("Day hash", "当日哈希"), html! { code { (hex(&day.day_hash)) } }))
+                (fact(lang.t("Previous day hash", "上日哈希"), html! { code { (hex(&day.previous_day_hash)) } }))
+            }
+            p .muted { (if is_sealed { lang.t("For an auditor to verify offline:", "生成供审计方离线核验的文件包：") } else { lang.t("To seal it:", "封账：") }) }
+            @if is_sealed { (command(&format!("tercet pack make {} --journal {journal} --out pack", day.date))) }
+            @else { (command(&format!("tercet day seal {} --journal {journal}", day.date))) }
+        }
+    }
+}

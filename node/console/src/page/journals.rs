@@ -1,0 +1,200 @@
+//! The journals as cards, and a journal's entries as a list.
+
+use maud::{Markup, html};
+use tercet_proto::money::format_count;
+use tercet_proto::v1;
+use tercet_proto::v1::entry::Body;
+use tercet_proto::v1::posting::Side;
+
+use super::Context;
+use super::parts::{badge, button_to, columns, command, fact, text};
+use crate::figures::{amount, moment};
+use crate::load::journals::{Card, Cards};
+use crate::reader::{has_sessions, head, is_systems};
+use crate::route::View;
+use crate::words::{Lang, Tone, reasons, say};
+
+pub(super) fn cards(&Context { lang, viewer, .. }: &Context<'_>, page: &Cards) -> Markup {
+    html! {
+        div .title { h1 { (lang.t("Journals", "账簿")) } }
+        div #journals.cards data-region { @for one in &page.cards { (card(lang, one)) } }
+        @if page.cards.is_empty() {
+            section .card data-region {
+                p {
+                    (lang.t("There is no journal here.", "暂无账簿。")) " "
+                    @if viewer.is_some() { (lang.t("The role reader sees only the journals of its grant.", "reader 角色只能看到获授权的账簿。")) }
+                }
+                (command("tercet journal create --help"))
+            }
+        }
+        @if !page.next_page.is_empty() {
+            p { a .button href=(View::Journals { page: page.next_page.clone() }.href(lang)) { (lang.t("More journals", "更多账簿")) } }
+        }
+    }
+}
+
+fn card(lang: Lang, Card { journal, session, rate }: &Card) -> Markup {
+    let currencies: Vec<&str> = journal.currencies.iter().map(|currency| currency.code.as_str()).collect();
+    let is_systems = is_systems(journal);
+    let none = || "–".to_owned();
+    html! {
+        article .card {
+            div .title {
+                h2 { a href=(View::entries(&journal.name).href(lang)) { (journal.name) } }
+                span .muted { @if is_systems { (lang.t("System", "系统账簿")) } @else { (currencies.join(" ")) } }
+            }
+            dl .facts {
+                (fact(lang.t("Business date", "营业日"), html! { @if is_systems { "–" } @else { (journal.business_date) } }))
+                (fact(lang.t("Session", "当前场次"), html! { (session.as_ref().map_or_else(none, |open| open.number.to_string())) }))
+                (fact(lang.t("Class", "持久化级别"), html! { (lang.class(journal.default_class())) }))
+                (fact(lang.t("Entries", "分录数"), html! { (format_count(head(journal))) }))
+                (fact(lang.t("Entries a second", "每秒分录数"), html! { (rate.map_or_else(none, format_count)) }))
+            }
+        }
+    }
+}
+
+/// A journal's name and its tabs.
+pub(super) fn heading(&Context { lang, view, .. }: &Context<'_>, journal: &v1::Journal) -> Markup {
+    let (name, date, class) = (&journal.name, &journal.business_date, lang.class(journal.default_class()));
+    let accounts = View::Accounts { journal: name.clone(), page: String::new() };
+    let days = View::Days { journal: name.clone(), date: String::new() };
+    let tabs = [
+        (
+            View::entries(name),
+            lang.t("Entries", "分录"),
+            matches!(view, View::Entries { .. } | View::Entry { .. }),
+        ),
+        (
+            accounts,
+            lang.t("Accounts", "账户"),
+            matches!(view, View::Accounts { .. } | View::Statement { .. }),
+        ),
+        (days, lang.t("Days", "日终"), matches!(view, View::Days { .. })),
+    ];
+    html! {
+        div .title {
+            div { h1 { (name) } p .muted { (say!(lang, "Business date {date} · class {class}", "营业日 {date} · {class}")) } }
+            nav .choice aria-label=(lang.t("Parts of the journal", "账簿内容")) {
+                @for (tab, word, is_shown) in tabs { a href=(tab.href(lang)) aria-current=[is_shown.then_some("true")] { (word) } }
+                @if has_sessions(journal) { a href=(View::positions(name, 0).href(lang)) { (lang.t("Positions", "头寸")) } }
+            }
+        }
+    }
+}
+
+pub(super) fn entries(context: &Context<'_>, journal: &v1::Journal, entries: &[v1::StoredEntry]) -> Markup {
+    let lang = context.lang;
+    let is_paused = matches!(context.view, View::Entries { to, .. } if *to > 0);
+    let until = |to| View::Entries { journal: journal.name.clone(), to };
+    let (newest, oldest) =
+        (entries.first().map_or(0, |one| one.seq), entries.last().map_or(0, |one| one.seq));
+    let newer = crate::figures::entries(lang, head(journal).saturating_sub(newest));
+    html! {
+        (heading(context, journal))
+        section .card {
+            div .title {
+                h2 { @if is_paused { (say!(lang, "Paused: {newer} newer", "已暂停：其后还有 {newer}")) } @else { (lang.t("Newest entries", "最新分录")) } }
+                @if newest > 0 {
+                    (button_to(lang, &until(if is_paused { 0 } else { newest }), html! {
+                        button .button { (if is_paused { lang.t("Resume", "继续") } else { lang.t("Pause", "暂停") }) }
+                    }))
+                }
+            }
+            div #entries data-region {
+                @if entries.is_empty() { p .muted { (lang.t("This journal has no entry yet.", "该账簿暂无分录。")) } }
+                @else { (table(lang, journal, entries, 0)) }
+            }
+            @if oldest > 1 { a .button href=(until(oldest - 1).href(lang)) { (lang.t("Older", "更早")) } }
+        }
+    }
+}
+
+/// Entries as "payer → payee, amount". The one with seq `chosen` stands out.
+pub(super) fn table(lang: Lang, journal: &v1::Journal, entries: &[v1::StoredEntry], chosen: u64) -> Markup {
+    let names = [
+        lang.t("Seq", "序号"),
+        lang.t("Time", "时间"),
+        lang.t("Kind", "类型"),
+        lang.t("Key", "幂等键"),
+        lang.t("Payer → payee", "付款方 → 收款方"),
+    ];
+    html! {
+        table .rows.entries {
+            (columns(&names, &[lang.t("Amount", "金额")]))
+            tbody { @for stored in entries { @if let Some(entry) = &stored.entry {
+                tr .chosen[stored.seq == chosen] .refused[stored.refused.is_some()] {
+                    td .tight { a href=(View::entry(&journal.name, stored.seq).href(lang)) { "#" (stored.seq) } }
+                    td .tight.muted { (moment(stored.recorded_at_us)) }
+                    td .tight { (lang.kind(entry)) }
+                    td .key.muted { (text(&entry.key)) }
+                    td .parties {
+                        (summary(lang, entry))
+                        @if let Some(refusal) = &stored.refused {
+                            @let why = reasons::describe(lang, &refusal.reason);
+                            " " (badge(Tone::Bad, &say!(lang, "Refused: {why}", "已拒绝：{why}")))
+                        }
+                    }
+                    td .num { @for (currency, sum) in sums(entry, Side::Debit) {
+                        span .amount { (amount(lang, journal, sum, currency)) " " small { (text(currency)) } }
+                    } }
+                }
+            } } }
+        }
+    }
+}
+
+/// The sum of one side in each currency.
+pub(super) fn sums(entry: &v1::Entry, side: Side) -> Vec<(&str, i128)> {
+    let mut sums = std::collections::BTreeMap::<&str, i128>::new();
+    for posting in entry.postings.iter().filter(|posting| posting.side() == side) {
+        *sums.entry(posting.currency.as_str()).or_default() += i128::from(posting.amount);
+    }
+    sums.into_iter().collect()
+}
+
+/// Who pays whom, or what an entry without postings says.
+pub(super) fn summary(lang: Lang, entry: &v1::Entry) -> Markup {
+    let side = |side: Side| {
+        let mut accounts =
+            entry.postings.iter().filter(|one| one.side() == side).map(|one| one.account.as_str());
+        let first = accounts.next().unwrap_or_default();
+        let others =
+            accounts.filter(|other| *other != first).collect::<std::collections::BTreeSet<_>>().len();
+        html! { (text(first)) @if others > 0 { " +" (others) } }
+    };
+    let said = match &entry.body {
+        Some(Body::Account(rule)) => rule.account.clone(),
+        Some(Body::Cutoff(cut)) => format!("{} → {}", cut.closing, cut.next),
+        Some(Body::Session(close)) => {
+            let number = close.number;
+            say!(lang, "Session {number}", "第 {number} 场")
+        }
+        Some(Body::Settlement(settlement)) => {
+            let (v1::Settlement { session, currency, reference, .. }, stage) =
+                (&**settlement, lang.stage(settlement.stage()));
+            say!(
+                lang,
+                "Session {session}, {currency} {stage} {reference}",
+                "第 {session} 场 {currency} {stage} {reference}"
+            )
+        }
+        Some(Body::DaySeal(seal)) => seal.date.clone(),
+        Some(Body::Amendment(change)) => {
+            let caps = change.session_caps.then(|| lang.t("session caps", "按场次限额").to_owned());
+            lang.list(
+                &change
+                    .add_currencies
+                    .iter()
+                    .map(|one| format!("+{}", one.code))
+                    .chain(caps)
+                    .collect::<Vec<_>>(),
+            )
+        }
+        None if entry.postings.is_empty() => {
+            entry.link.as_ref().map(|link| link.key.clone()).unwrap_or_default()
+        }
+        None => return html! { (side(Side::Debit)) " → " (side(Side::Credit)) },
+    };
+    text(&said)
+}

@@ -1,0 +1,178 @@
+//! The map of the overview: cities, their datacenters, a tile for each node, and the lines from the leader.
+//!
+//! Only the browser knows where the tiles lie, so the script gives each line its course.
+
+use maud::{Markup, html};
+use tercet_proto::money::format_count;
+use tercet_proto::v1;
+use tercet_proto::views::{self, NodeState, NodeView};
+
+use super::Context;
+use super::parts::{badge, bar, button_to};
+use crate::figures::{duration, ms_between};
+use crate::health::{self, working_leader};
+use crate::route::View;
+use crate::words::{Lang, Tone, say};
+
+/// The widest part that the style sheet knows, in tiles.
+const WIDEST: usize = 6;
+
+/// How an address names a loss.
+pub(super) fn id_of(loss: &v1::LossStatus) -> String {
+    format!("{}:{}", loss.kind, loss.name)
+}
+
+struct Map<'a> {
+    context: &'a Context<'a>,
+    group: u32,
+    leader: Option<(&'a str, &'a v1::GroupStatus)>,
+    /// The loss whose switch is on.
+    loss: Option<&'a v1::LossStatus>,
+}
+
+/// Nodes by one of their places, in the order in which these first occur.
+fn by_place<'a>(
+    nodes: &[&'a NodeView],
+    place: fn(&v1::NodeInfo) -> &str,
+) -> Vec<(&'a str, Vec<&'a NodeView>)> {
+    let mut places: Vec<(&str, Vec<&NodeView>)> = Vec::new();
+    for &node in nodes {
+        match places.iter_mut().find(|(name, _)| *name == place(&node.info)) {
+            Some((_, there)) => there.push(node),
+            None => places.push((place(&node.info), vec![node])),
+        }
+    }
+    places
+}
+
+pub(super) fn map(context: &Context<'_>, group: u32, loss: Option<&v1::LossStatus>) -> Markup {
+    let views = &context.cluster.views;
+    let map = Map { context, group, leader: working_leader(views, group), loss };
+    // A voter that a takeover has left out stays on the map. One that was removed does not.
+    let is_shown =
+        |view: &&NodeView| view.info.role != "former" || views::state(views, view) != NodeState::NoMember;
+    let nodes: Vec<&NodeView> = views.iter().filter(is_shown).collect();
+    let led = |view: &&&NodeView| {
+        map.leader.is_some_and(|(name, leader)| {
+            name != view.info.name && health::replica(leader, view.info.id).is_some()
+        })
+    };
+    html! {
+        section #map.map data-region aria-label=(context.lang.t("Cities, datacenters and nodes", "两地三中心拓扑")) {
+            @for (site, nodes) in by_place(&nodes, |info| &info.site) {
+                (map.area("site", site, &nodes, html! {
+                    @for (zone, nodes) in by_place(&nodes, |info| &info.zone) {
+                        (map.area("zone", zone, &nodes, html! { @for node in &nodes { (map.tile(node)) } }))
+                    }
+                }))
+            }
+            svg .wires aria-hidden="true" {
+                @for node in nodes.iter().filter(led) {
+                    path .lost[health::is_silent(views, group, node)] data-to=(node.info.name) {}
+                }
+            }
+        }
+    }
+}
+
+impl Map<'_> {
+    /// A city or a datacenter.
+    fn area(&self, kind: &str, name: &str, nodes: &[&NodeView], inside: Markup) -> Markup {
+        let (lang, views) = (self.context.lang, &self.context.cluster.views);
+        let id = format!("{kind}:{name}");
+        let is_on = self.loss.is_some_and(|loss| id_of(loss) == id);
+        let has_forecast =
+            self.leader.is_some_and(|(_, leader)| leader.losses.iter().any(|loss| id_of(loss) == id));
+        let is_down = nodes.iter().all(|node| !health::serves(views, node));
+        let title = if kind == "zone" {
+            say!(lang, "Datacenter {name}", "数据中心 {name}")
+        } else {
+            say!(lang, "City {name}", "城市 {name}")
+        };
+        let question = lang.t("What if it were lost now?", "假如此刻故障？");
+        let other =
+            View::Overview { group: self.group, lost: if is_on { String::new() } else { id.clone() } };
+        html! {
+            div class={ (kind) " w" (nodes.len().min(WIDEST)) @if is_on { " gone" } @if is_down { " down" } } data-area=(id) {
+                div .head {
+                    @if kind == "zone" { h3 { (title) } } @else { h2 { (title) } }
+                    span { @if is_down { (badge(Tone::Bad, lang.t("Down", "不可用"))) } }
+                    @if has_forecast {
+                        (button_to(lang, &other, html! {
+                            button .switch role="switch" aria-checked=(is_on) aria-label={ (question) " " (title) } { (question) }
+                        }))
+                    }
+                }
+                div .inside { (inside) }
+            }
+        }
+    }
+
+    /// What is to be said of a node first.
+    fn standing<'a>(&self, lang: Lang, view: &'a NodeView) -> (Tone, &'a str) {
+        let views = &self.context.cluster.views;
+        let role = views::group_of(view, self.group).map_or("stopped", |status| status.role.as_str());
+        let known = self.leader.and_then(|(_, leader)| health::replica(leader, view.info.id));
+        match views::state(views, view) {
+            NodeState::Unreachable => (Tone::Bad, lang.t("Unreachable", "无法连接")),
+            NodeState::NotFenced => (Tone::Bad, lang.t("Not fenced", "未隔离")),
+            NodeState::Fenced => (Tone::Warn, lang.role("fenced")),
+            NodeState::NoMember => (Tone::Warn, lang.t("No member", "非成员")),
+            NodeState::Up if ["stopped", "quarantined"].contains(&role) => (Tone::Bad, lang.role(role)),
+            NodeState::Up if health::is_silent(views, self.group, view) => {
+                (Tone::Bad, lang.t("Cut off", "与主节点失联"))
+            }
+            NodeState::Up if known.is_some_and(|known| !known.takes_no_entries.is_empty()) => {
+                (Tone::Warn, lang.t("Takes no entries", "暂停写入"))
+            }
+            NodeState::Up if self.leader.is_none() => (Tone::Warn, lang.t("No leader", "无主节点")),
+            NodeState::Up
+                if role == "leader" && self.leader.is_some_and(|(name, _)| name != view.info.name) =>
+            {
+                (Tone::Warn, lang.t("Former leader", "原主节点"))
+            }
+            NodeState::Up => (Tone::Plain, lang.role(role)),
+        }
+    }
+
+    fn tile(&self, view: &NodeView) -> Markup {
+        let Context { lang, cluster, now_us, .. } = *self.context;
+        let name = &view.info.name;
+        let leads = self.leader.filter(|(leader, _)| leader == name).map(|(_, status)| status);
+        let is_next = self.loss.is_some_and(|loss| loss.leader_nodes.contains(name));
+        let (tone, word) = self.standing(lang, view);
+        let known =
+            self.leader.and_then(|(_, leader)| Some((leader, health::replica(leader, view.info.id)?)));
+        let heard_ms = known.and_then(|(_, known)| known.last_contact_ms);
+        let heard_ms =
+            heard_ms.or_else(|| cluster.heard_us.get(name).map(|heard| ms_between(*heard, now_us)));
+        let index = views::group_of(view, self.group).map(|status| format_count(status.last_index));
+        html! {
+            div class={ "tile " (tone.class()) @if leads.is_some() { " leader" } @if is_next { " next" } } data-node=(name) {
+                p .name { strong { (name) } span { (word) } }
+                p .flag { @if is_next { (lang.t("Would lead", "接任主节点")) } }
+                @if let Some(&v1::GroupStatus { term, .. }) = leads {
+                    p { (say!(lang, "Term {term}", "任期 {term}")) }
+                } @else if let Some((leader, known)) = known {
+                    // A new leader knows nothing of a node that it has not heard.
+                    @let told = cluster.last_indexes.get(name).and_then(|told| told.get(&self.group).copied());
+                    @let held = if known.matched_index == 0 { told } else { Some(known.matched_index) };
+                    @let lag = leader.last_index.saturating_sub(held.unwrap_or(0));
+                    // By its digits: the bar is full at 100,000.
+                    (bar(tone.max(Tone::Good), ((lag as f64 + 1.0).log10() * 20.0).min(100.0)))
+                    @let lag = held.map_or_else(|| "?".to_owned(), |_| format_count(lag));
+                    p { (say!(lang, "Lag {lag}", "落后 {lag} 条")) }
+                }
+                @if let Some(index) = index.filter(|_| leads.is_some() || known.is_none()) {
+                    p { (say!(lang, "Index {index}", "日志序号 {index}")) }
+                }
+                @if leads.is_none() {
+                    p { (match heard_ms.map(|ms| duration(lang, ms)) {
+                        Some(ago) => say!(lang, "Heard {ago} ago", "{ago}前联系"),
+                        None => say!(lang, "Never heard", "从未联系"),
+                    }) }
+                }
+            }
+        }
+    }
+}

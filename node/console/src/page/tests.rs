@@ -1,0 +1,658 @@
+//! Renders every state in both languages.
+
+use std::sync::Arc;
+
+use tercet_proto::reason::Reason;
+use tercet_proto::v1;
+use tercet_proto::v1::DurabilityClass::{City, Geo};
+use tercet_proto::v1::posting::Side;
+use tercet_proto::views::NodeView;
+
+use super::*;
+use crate::history::{Sample, Span};
+use crate::load::drills::{Checked, Digest, Drill, Drills};
+use crate::load::journals::{Card, Cards, Statement};
+use crate::load::positions::{Cap, Positions, caps_of};
+use crate::load::search::{Found, Search, Searched, Voucher};
+use crate::reader::Problem;
+
+const NOW: i64 = 1_000_000 * SECOND;
+const ODD: &str = "<b>清算";
+const ESCAPED: &str = "&lt;b&gt;清算";
+const LARGEST: &str = "92,233,720,368,547,758.07";
+
+/// The default topology, led by a1.
+fn healthy() -> Cluster {
+    let names = ["a1", "a2", "b1", "b2", "c1"];
+    let loss = |kind: &str, name: &str, nodes: &[&str], entries| v1::LossStatus {
+        kind: kind.into(),
+        name: name.into(),
+        leader_zone: nodes.first().map_or("", |node| &node[..1]).into(),
+        leader_nodes: nodes.iter().map(|node| (*node).into()).collect(),
+        rpo: vec![v1::LossRpo { durability_class: City.into(), entries, milliseconds: 40 }],
+        city_writable: !nodes.is_empty(),
+        geo_writable: !nodes.is_empty(),
+    };
+    let view = |(id, name): (u64, &str)| {
+        let mut group = v1::GroupStatus {
+            role: if id == 1 { "leader" } else { "follower" }.into(),
+            leader_id: 1,
+            last_index: 1_200,
+            voter_ids: (1..=5).collect(),
+            geo_regime: "required".into(),
+            classes: [City, Geo]
+                .map(|class| v1::ClassStatus { durability_class: class.into(), ..Default::default() })
+                .into(),
+            ..Default::default()
+        };
+        if id == 1 {
+            let replica = |node_id| v1::ReplicaStatus {
+                node_id,
+                matched_index: 1_190,
+                last_contact_ms: Some(9),
+                ..Default::default()
+            };
+            group.replicas = (2..=5).map(replica).collect();
+            group.losses = vec![
+                loss("zone", "a", &["b1", "b2"], 0),
+                loss("zone", "b", &["a1", "a2"], 0),
+                loss("site", "east", &[], 1_234),
+            ];
+        }
+        let (zone, site) = (name[..1].into(), if id == 5 { "west" } else { "east" }.into());
+        let info = v1::NodeInfo {
+            id,
+            name: name.into(),
+            zone,
+            site,
+            client: format!("{name}:7201"),
+            ..Default::default()
+        };
+        let status = v1::NodeStatus {
+            node: name.into(),
+            epoch: 1,
+            standing: "member".into(),
+            groups: vec![group],
+            ..Default::default()
+        };
+        NodeView { info, status: Ok(status) }
+    };
+    let last_indexes = names.iter().map(|name| ((*name).to_owned(), [(0, 1_200)].into())).collect();
+    Cluster {
+        name: "tercet".into(),
+        level: 2,
+        views: (1..).zip(names).map(view).collect(),
+        last_indexes,
+        ..Cluster::default()
+    }
+}
+
+fn node(cluster: &mut Cluster, at: usize) -> &mut v1::NodeStatus {
+    cluster.views[at].status.as_mut().unwrap()
+}
+
+fn leader(cluster: &mut Cluster) -> &mut v1::GroupStatus {
+    &mut node(cluster, 0).groups[0]
+}
+
+/// These nodes stop answering, and the others have been without a majority for so long.
+fn lose(cluster: &mut Cluster, lost: std::ops::Range<usize>, without_quorum_ms: u64) {
+    cluster.views[lost].iter_mut().for_each(|view| view.status = Err(ODD.into()));
+    for status in cluster.views.iter_mut().filter_map(|view| view.status.as_mut().ok()) {
+        status.groups[0].without_quorum_ms = without_quorum_ms;
+    }
+}
+
+/// Checks that the English and the Chinese page have their texts, and that neither has users' markup. Returns the English one.
+#[track_caller]
+fn shows(cluster: &Cluster, history: &History, view: &View, known: &Known, texts: [&[&str]; 2]) -> String {
+    let pages = [Lang::English, Lang::Chinese].map(|lang| {
+        render(&Context { lang, view, cluster, viewer: Some("human/li.wei"), now_us: NOW }, history, known)
+            .into_string()
+    });
+    for (page, texts) in pages.iter().zip(texts) {
+        for text in texts {
+            assert!(page.contains(text), "no {text:?} in {page}");
+        }
+        assert!(!page.contains("<b>") && !page.contains(" style=") && !page.contains('\u{202e}'), "{page}");
+        assert_eq!(page.matches("<h1").count(), 1, "{page}");
+    }
+    pages[0].clone()
+}
+
+fn read(content: Content) -> Known {
+    Known { read: Some(Arc::new(Read { content, at_us: NOW, local: None })), problem: None }
+}
+
+#[track_caller]
+fn content_shows(view: &View, content: Content, texts: [&[&str]; 2]) -> String {
+    shows(&healthy(), &History::default(), view, &read(content), texts)
+}
+
+#[test]
+fn the_overview_says_each_state_in_a_sentence() {
+    type Row = (fn(&mut Cluster), &'static str, &'static [&'static str], &'static [&'static str]);
+    let rows: &[Row] = &[
+        (
+            |_| {},
+            "good",
+            &["Accepting payments.", "Any one datacenter can be lost without losing data.", "Lag 10"],
+            &["正常受理支付。", "任一数据中心"],
+        ),
+        (|all| node(all, 1).warnings.push(ODD.into()), "warn", &["1 warning", ESCAPED], &["1 条告警"]),
+        (
+            |all| lose(all, 1..2, 0),
+            "warn",
+            &["Node a2 is out of contact.", "Unreachable"],
+            &["节点 a2 已失联。"],
+        ),
+        (
+            |all| {
+                lose(all, 2..4, 0);
+                leader(all).losses[0].city_writable = false;
+            },
+            "warn",
+            &[
+                "Accepting payments.",
+                "Datacenter b is out of contact. Losing datacenter a would stop payments.",
+            ],
+            &["数据中心 b 已失联。若再失去数据中心 a，支付将中断。"],
+        ),
+        (
+            |all| leader(all).replicas[3].last_contact_ms = Some(9_000),
+            "warn",
+            &["Cut off", "class=\"lost\" data-to=\"c1\""],
+            &["与主节点失联"],
+        ),
+        (
+            |all| leader(all).losses[0].rpo[0].entries = 1,
+            "warn",
+            &["Losing datacenter a would lose data."],
+            &["将丢失数据"],
+        ),
+        (
+            |all| leader(all).classes[1].unreachable = ODD.into(),
+            "warn",
+            &["class city only."],
+            &["仅受理同城级"],
+        ),
+        (
+            |all| leader(all).classes[1].degraded = true,
+            "warn",
+            &["without the remote city"],
+            &["降级为同城确认"],
+        ),
+        (
+            |all| leader(all).classes[1].exhausted = "spent".into(),
+            "warn",
+            &["class city only."],
+            &["仅受理同城级"],
+        ),
+        (|all| leader(all).alone = true, "warn", &["go on alone"], &["独立运行"]),
+        (
+            |all| leader(all).classes[0].unreachable = "one zone".into(),
+            "bad",
+            &["Not accepting payments."],
+            &["无法受理支付。"],
+        ),
+        (
+            |all| node(all, 0).warnings.push("appends are refused (DISK_FULL)".into()),
+            "bad",
+            &["Not accepting"],
+            &["无法安全写入"],
+        ),
+        (|all| lose(all, 0..1, 100), "warn", &["The leader does not answer."], &["主节点无响应。"]),
+        (|all| lose(all, 0..2, 2_000), "bad", &["not elected a leader"], &["尚未选出主节点"]),
+        (
+            |all| lose(all, 0..4, 2_000),
+            "bad",
+            &[
+                "There is no quorum: 1 of 5 nodes answers.",
+                "tercet takeover --endpoint c1:7201 --plan",
+                "1,200",
+            ],
+            &["未达到多数派"],
+        ),
+        (
+            |all| lose(all, 2..5, 2_000),
+            "bad",
+            &["There is no quorum: 2 of 5", "--endpoint a1:7201"],
+            &["未达到多数派"],
+        ),
+        (
+            |all| leader(all).replicas.iter_mut().for_each(|one| one.matched_index = 0),
+            "good",
+            &["Lag 0"],
+            &["落后 0 条"],
+        ),
+        (|all| lose(all, 0..5, 0), "bad", &["No node answers this console."], &["无法连接任何节点"]),
+        (
+            |all| *all = Cluster { unheard: ODD.into(), ..Cluster::default() },
+            "bad",
+            &["No node answers", ESCAPED],
+            &["集群状态未知"],
+        ),
+        (
+            |all| node(all, 0).epoch = 2,
+            "bad",
+            &["former epoch still run", "Not fenced", "Epoch 2"],
+            &["旧纪元"],
+        ),
+        (|all| node(all, 4).standing = "fenced".into(), "warn", &["Fenced"], &["已隔离"]),
+        (
+            |all| {
+                node(all, 0).groups.push(v1::GroupStatus {
+                    group: 1,
+                    voter_ids: (1..=5).collect(),
+                    ..Default::default()
+                })
+            },
+            "bad",
+            &["Not accepting payments.", "Group 1"],
+            &["复制组 1"],
+        ),
+    ];
+    for (change, tone, english, chinese) in rows {
+        let mut cluster = healthy();
+        change(&mut cluster);
+        let page = shows(
+            &cluster,
+            &History::default(),
+            &View::of(Screen::Overview),
+            &Known::default(),
+            [english, chinese],
+        );
+        assert!(page.contains(&format!("class=\"headline {tone}\"")), "{english:?} is not {tone}");
+        assert!(
+            *tone != "bad" || !page.contains("Any one datacenter") || page.contains("Not fenced"),
+            "{english:?}"
+        );
+    }
+}
+
+#[test]
+fn a_switch_greys_its_area_and_says_what_the_leader_says() {
+    let mut history = History::default();
+    history.add_sample(Sample { at_us: NOW, entries_a_second: Some(12_345), ..Sample::default() });
+    let with = |lost: &str, texts| {
+        shows(&healthy(), &history, &View::Overview { group: 0, lost: lost.into() }, &Known::default(), texts)
+    };
+    let page = with(
+        "zone:a",
+        [&["b1 or b2 would lead.", "Still writable: city, geo.", "12,345"], &["将由 b1 或 b2 担任主节点。"]],
+    );
+    assert_eq!(
+        [" gone\"", " next\"", "aria-checked=\"true\""].map(|mark| page.matches(mark).count()),
+        [1, 2, 1]
+    );
+    with(
+        "site:east",
+        [&["nobody would lead", "Still writable: nothing.", "1,234 entries (40 ms)"], &["将丢失 1,234 笔"]],
+    );
+}
+
+#[test]
+fn events_have_lanes_and_a_list_or_name_the_role() {
+    let (mut cluster, mut history, view) = (healthy(), History::default(), View::of(Screen::Events));
+    shows(&cluster, &history, &view, &Known::default(), [&["No event is known."], &["暂无事件"]]);
+    for (node, kind) in [
+        ("a1", "leader_ready"),
+        ("a1", "fault_imposed"),
+        ("a1", "peer_lost"),
+        ("b1", "peer_lost"),
+        ("b1", "novel"),
+    ] {
+        history.observed.entry(node.into()).or_default().add(Span { from: NOW - 20 * SECOND, to: NOW });
+        history.add_event(v1::Event {
+            at_us: NOW - 9 * SECOND,
+            node: node.into(),
+            kind: kind.into(),
+            message: ODD.into(),
+            group: 0,
+        });
+    }
+    cluster.level = 1;
+    let english = [
+        "Contact lost",
+        "<td>a1 b1</td>",
+        "novel",
+        "class=\"led\" x=\"85.00%\"",
+        "class=\"drill\" x=\"85.00%\"",
+        "Below level 2",
+    ];
+    shows(&cluster, &history, &view, &Known::default(), [&english, &["节点失联", "演练故障注入"]]);
+    cluster.hides_events = true;
+    assert!(
+        !shows(&cluster, &history, &view, &Known::default(), [&["roles: monitor"], &["需要以下角色"]])
+            .contains("Contact lost")
+    );
+}
+
+#[test]
+fn drills_show_their_verdicts_and_what_is_known_of_their_digests() {
+    content_shows(
+        &View::Drills,
+        Content::Drills(Drills::default()),
+        [&["No drill is known", "--reports"], &["暂无演练"]],
+    );
+    for (verdict, digest, texts) in [
+        (
+            "passed",
+            Digest::Matches,
+            [&["Passed", "Digest matches", "2,001 ms", "Too slow"][..], &["摘要与 _drills 一致"]],
+        ),
+        ("failed: <b>", Digest::Differs, [&["Failed", "Digest differs", "Altered"], &["未通过", "不一致"]]),
+        ("aborted: x", Digest::NotRecorded, [&["Aborted", "Not recorded"], &["已中止"]]),
+        ("refused: x", Digest::AuditorOnly, [&["Refused", "Only an auditor"], &["仅审计员"]]),
+        ("observed: x", Digest::Unchecked, [&["Observed only", "not checked"], &["摘要未核验"]]),
+        ("", Digest::NoReport, [&["Unknown", "no report here"], &["此处无报告"]]),
+    ] {
+        let drill = Drill {
+            id: ODD.into(),
+            verdict: verdict.into(),
+            recovery_ms: Some(2_001),
+            target_ms: Some(2_000),
+            ..Drill::default()
+        };
+        let drills = vec![Checked { drill, sha256: Some("ab".into()), digest }];
+        content_shows(
+            &View::Drills,
+            Content::Drills(Drills { drills, unreadable: vec![ODD.into()], ..Drills::default() }),
+            texts,
+        );
+    }
+}
+
+fn journal() -> v1::Journal {
+    v1::Journal {
+        name: "cnaps".into(),
+        currencies: vec![v1::Currency { code: "CNY".into(), digits: Some(2) }],
+        business_date: "2026-01-05".into(),
+        head: Some(v1::Head { seq: 9, ..Default::default() }),
+        days: v1::DaysRule::Sessions.into(),
+        ..Default::default()
+    }
+}
+
+fn payment(seq: u64) -> v1::StoredEntry {
+    let posting = |account: &str, side: Side| v1::Posting {
+        account: account.into(),
+        side: side.into(),
+        amount: i64::MAX,
+        currency: "CNY".into(),
+    };
+    let postings = vec![posting(ODD, Side::Debit), posting("BANK-B", Side::Credit)];
+    let entry = v1::Entry {
+        key: "<b>\u{202e}".into(),
+        kind: v1::entry::Kind::Payment.into(),
+        postings,
+        payload: ODD.into(),
+        ..Default::default()
+    };
+    v1::StoredEntry {
+        seq,
+        entry: Some(entry),
+        accounting_date: "2026-01-05".into(),
+        author: ODD.into(),
+        ..Default::default()
+    }
+}
+
+fn refused(seq: u64) -> v1::StoredEntry {
+    let refusal = v1::Refusal { reason: "LIMIT_EXCEEDED".into(), message: ODD.into(), ..Default::default() };
+    v1::StoredEntry { refused: Some(refusal), ..payment(seq) }
+}
+
+#[test]
+fn journals_and_entries_are_exact_and_users_text_stays_text() {
+    let cards = Cards {
+        cards: vec![Card { journal: journal(), session: None, rate: Some(1_500) }],
+        next_page: ODD.into(),
+        at_us: NOW,
+    };
+    content_shows(
+        &View::of(Screen::Journals),
+        Content::Journals(cards),
+        [&["1,500", "More journals"], &["营业日"]],
+    );
+    content_shows(
+        &View::of(Screen::Journals),
+        Content::Journals(Cards::default()),
+        [&["no journal here"], &["暂无账簿"]],
+    );
+    let entries = || Content::Entries(journal(), vec![payment(7), refused(6)]);
+    let english = [LARGEST, ESCAPED, "Refused: A limit would be exceeded", "Pause", "to=5"];
+    content_shows(&View::entries("cnaps"), entries(), [&english, &["已拒绝：超出限额", LARGEST]]);
+    content_shows(
+        &View::Entries { journal: "cnaps".into(), to: 7 },
+        entries(),
+        [&["Paused: 2 entries newer", "Resume"], &["已暂停"]],
+    );
+    content_shows(
+        &View::entries("cnaps"),
+        Content::Entries(journal(), Vec::new()),
+        [&["no entry yet"], &["暂无分录"]],
+    );
+}
+
+#[test]
+fn a_voucher_says_what_has_become_of_its_entry_and_a_search_where_it_has_looked() {
+    let voucher = |stored: v1::StoredEntry| Voucher {
+        journal: journal(),
+        trail: vec![stored.clone(), refused(8)],
+        stored,
+        searched: Some(Ok(Searched::default())),
+    };
+    let undone = v1::StoredEntry { undone: Some(v1::Undone::default()), ..payment(7) };
+    let held = v1::StoredEntry {
+        fate: Some(v1::Fate { state: v1::fate::State::Voided.into(), by_seq: 8 }),
+        ..payment(7)
+    };
+    for (stored, texts) in [
+        (payment(7), [&["Booked", "Debit", LARGEST, "#8"][..], &["借方", "贷方", "已记账"]]),
+        (refused(7), [&["no effect on any balance"], &["不影响任何余额"]]),
+        (undone, [&["Undone"], &["已全额冲正"]]),
+        (held, [&["Voided"], &["已解圈"]]),
+    ] {
+        content_shows(&View::entry("cnaps", 7), Content::Entry(Box::new(voucher(stored))), texts);
+    }
+    let early = Voucher { searched: None, ..voucher(payment(7)) };
+    content_shows(
+        &View::entry("cnaps", 7),
+        Content::Entry(Box::new(early)),
+        [&["Looking for linked"], &["正在查找"]],
+    );
+    let view = View::Search { text: ODD.into(), journal: String::new(), from: String::new() };
+    let period =
+        v1::Period { from_date: "2026-01-02".into(), to_date: "2026-01-05".into(), ..Default::default() };
+    let nothing =
+        Found { journal: journal(), searched: Some(Searched { period, is_whole: true }), ..Found::default() };
+    let failed =
+        Found { problem: Some(Problem::Refused(Reason::LevelRefused, ODD.into())), ..nothing.clone() };
+    for (found, texts) in [
+        (
+            nothing.clone(),
+            [
+                &["Nothing was found.", "(1): cnaps", "from 2026-01-02 to 2026-01-05"][..],
+                &["未找到结果", "搜索范围"],
+            ],
+        ),
+        (failed, [&["cnaps was not searched completely", "higher cluster level"], &["未能完整搜索"]]),
+        (
+            Found { entries: vec![payment(7)], is_account: true, ..nothing },
+            [&["Found in cnaps", "Statement of"], &["对账单"]],
+        ),
+    ] {
+        content_shows(
+            &view,
+            Content::Search(Box::new(Search { journals: vec![found], ..Search::default() })),
+            texts,
+        );
+    }
+}
+
+#[test]
+fn accounts_statements_and_days_are_shown() {
+    let balance = v1::Balance {
+        account: ODD.into(),
+        currency: "CNY".into(),
+        balance: "-18446744073709551614".into(),
+        ..Default::default()
+    };
+    let page = v1::GetBalancesResponse { balances: vec![balance], ..Default::default() };
+    let view = View::Accounts { journal: "cnaps".into(), page: String::new() };
+    content_shows(
+        &view,
+        Content::Accounts(journal(), page),
+        [&["-184,467,440,737,095,516.14", ESCAPED], &["余额"]],
+    );
+    for (is_whole, texts) in [
+        (true, [&["Closing", "0.07", LARGEST][..], &["期末余额"]]),
+        (false, [&["Incomplete", "tercet statement"], &["不完整"]]),
+    ] {
+        let line = v1::StatementLine {
+            amount: i64::MAX,
+            side: Side::Debit.into(),
+            currency: "CNY".into(),
+            ..Default::default()
+        };
+        let balances =
+            vec![v1::DayBalance { currency: "CNY".into(), closing: "7".into(), ..Default::default() }];
+        let statement = Statement { balances, lines: vec![line], is_whole, ..Statement::default() };
+        let page = content_shows(
+            &View::statement("cnaps", ODD, ""),
+            Content::Statement(journal(), statement),
+            texts,
+        );
+        assert_eq!(page.contains("Closing"), is_whole);
+    }
+    let view = View::Days { journal: "cnaps".into(), date: String::new() };
+    let days = [0, 9].map(|seal_seq| v1::Day { date: "2026-01-05".into(), seal_seq, ..Default::default() });
+    content_shows(
+        &view,
+        Content::Days(journal(), days.into()),
+        [&["Sealed", "not sealed", "tercet day seal 2026-01-05"], &["已封账", "日切"]],
+    );
+    content_shows(
+        &view,
+        Content::Days(journal(), Vec::new()),
+        [&["No business date is frozen"], &["暂无已关账"]],
+    );
+}
+
+#[test]
+fn positions_are_sorted_and_their_sum_is_computed_from_all_rows() {
+    let view = View::positions("cnaps", 1);
+    let row = |participant: String, minor: i64| v1::Position {
+        participant,
+        currency: "CNY".into(),
+        position: minor.to_string(),
+        ..Default::default()
+    };
+    let settled = v1::SessionSettlement {
+        currency: "CNY".into(),
+        stage: v1::settlement::Stage::Final.into(),
+        reference: ODD.into(),
+        ..Default::default()
+    };
+    let session =
+        v1::Session { number: 1, round: 1, closed: true, settlements: vec![settled], ..Default::default() };
+    let whole = Positions {
+        journal: journal(),
+        near: vec![session.clone()],
+        session,
+        rows: (-50..=50).rev().map(|minor| row(format!("bank{minor}"), minor)).collect(),
+        is_whole: true,
+        caps: [1_000, 999, 10]
+            .map(|used| Cap {
+                account: ODD.into(),
+                currency: "CNY".into(),
+                cap: 1_000,
+                available: 1_000 - used,
+            })
+            .into(),
+        ..Positions::default()
+    };
+    let with = |read: Positions, texts| content_shows(&view, Content::Positions(Some(Box::new(read))), texts);
+    let page = with(
+        whole.clone(),
+        [
+            &["Sums to zero", "61 more", "CNY settled", "Used up", "Nearly used up", "99 %"],
+            &["轧差平衡", "已结算"],
+        ],
+    );
+    assert!(page.find("bank-50") < page.find("bank-49") && page.find("bank-49") < page.find("bank50"));
+    let mut uneven = whole.clone();
+    uneven.rows[50].position = "1".into();
+    with(uneven.clone(), [&["Does not sum to zero"], &["轧差不平"]]);
+    with(
+        Positions { is_whole: false, next_page: "p".into(), ..uneven },
+        [&["Not of one moment", "covers only"], &["非同一时点"]],
+    );
+    with(
+        Positions { rows: Vec::new(), caps: Vec::new(), ..whole },
+        [&["Nothing is booked", "has a debit cap"], &["暂无发生额"]],
+    );
+    content_shows(&view, Content::Positions(None), [&["no positions"], &["没有头寸"]]);
+}
+
+#[test]
+fn only_a_floor_below_zero_is_a_debit_cap() {
+    let limit = |currency: &str, floor| v1::Limit { currency: currency.into(), floor, ceiling: None };
+    let limits = vec![
+        limit("CNY", Some(-1_000)),
+        limit("USD", Some(i64::MIN)),
+        limit("EUR", Some(0)),
+        limit("JPY", None),
+    ];
+    let balances =
+        vec![v1::Balance { currency: "CNY".into(), available: "250".into(), ..Default::default() }];
+    let account = v1::Account {
+        rule: Some(v1::AccountRule { limits, ..Default::default() }),
+        balances,
+        ..Default::default()
+    };
+    assert_eq!(
+        caps_of(&account).iter().map(|cap| (cap.used(), cap.per_mille())).collect::<Vec<_>>(),
+        [(750, 750), (0, 0)]
+    );
+}
+
+#[test]
+fn data_that_is_missing_local_or_old_says_so() {
+    let view = View::entries("cnaps");
+    let with = |known: &Known, texts| shows(&healthy(), &History::default(), &view, known, texts);
+    let failed = |problem| Known { read: None, problem: Some(problem) };
+    with(&Known::default(), [&["Reading…"], &["正在读取"]]);
+    with(
+        &failed(Problem::Refused(Reason::PermissionDenied, ODD.into())),
+        [&["roles: reader"], &["无权查看"]],
+    );
+    with(
+        &failed(Problem::Refused(Reason::JournalNotFound, ODD.into())),
+        [&["roles: reader"], &["账簿不存在"]],
+    );
+    with(
+        &failed(Problem::Refused(Reason::DayNotReady, ODD.into())),
+        [&["preparing a day file"], &["日终文件"]],
+    );
+    with(&failed(Problem::Unanswered(ODD.into())), [&["No node has answered."], &["节点无响应"]]);
+    for (age, english, chinese) in
+        [(2, "Local read from c1.", "本地读取"), (4, "This data is 4 s old.", "4 秒前的数据")]
+    {
+        let read = Read {
+            content: Content::Entries(journal(), vec![payment(1)]),
+            at_us: NOW - age * SECOND,
+            local: Some("c1".into()),
+        };
+        let known = Known { read: Some(Arc::new(read)), problem: None };
+        let page = shows(&healthy(), &History::default(), &view, &known, [&[english], &[chinese]]);
+        assert_eq!(page.contains("screen stale"), age > 3);
+    }
+    let denied = Cluster { is_denied: true, ..healthy() };
+    let known = read(Content::Entries(journal(), vec![payment(1)]));
+    assert!(
+        !shows(&denied, &History::default(), &view, &known, [&["No access"], &["无权访问"]])
+            .contains(LARGEST)
+    );
+}

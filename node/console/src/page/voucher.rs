@@ -1,0 +1,183 @@
+//! One entry as a voucher: debits left, credits right, its facts, and the trail of the entries that it is linked with.
+
+use maud::{Markup, html};
+use tercet_proto::v1;
+use tercet_proto::v1::entry::Body;
+use tercet_proto::v1::fate::State;
+use tercet_proto::v1::posting::Side;
+
+use super::journals::{summary, sums, table};
+use super::parts::{badge, fact, notice, problem, text};
+use crate::figures::{amount, exact_moment, hex};
+use crate::load::search::Voucher;
+use crate::route::View;
+use crate::words::{Lang, Tone, reasons, say};
+
+/// Of a payload, so many bytes are shown.
+const PAYLOAD_BYTES: usize = 4_096;
+
+pub(super) fn voucher(lang: Lang, voucher: &Voucher) -> Markup {
+    let Voucher { journal, stored, .. } = voucher;
+    let Some(entry) = &stored.entry else { return html! {} };
+    html! {
+        article #voucher.card.voucher data-region {
+            div .title {
+                div {
+                    p .muted { (lang.t("Voucher", "记账凭证")) " · " a href=(View::entries(&journal.name).href(lang)) { (journal.name) } }
+                    h2 { (lang.kind(entry)) " #" (stored.seq) }
+                }
+                p { (standing(lang, stored)) }
+            }
+            @if let Some(refusal) = &stored.refused {
+                (notice(Tone::Bad, html! {
+                    strong { (reasons::describe(lang, &refusal.reason)) " (" (text(&refusal.reason)) ")" } " "
+                    (lang.t("It has no effect on any balance.", "本分录不影响任何余额。")) " " span lang="en" { (text(&refusal.message)) }
+                }))
+            }
+            @if entry.body.is_some() { p .subject { (summary(lang, entry)) } }
+            @if !entry.postings.is_empty() {
+                div .sides { (side(lang, voucher, entry, Side::Debit)) (side(lang, voucher, entry, Side::Credit)) }
+            }
+            (facts(lang, voucher, entry))
+            (folded(lang, stored, entry))
+        }
+        (trail(lang, voucher))
+    }
+}
+
+/// Whether it is booked, and what has become of it.
+fn standing(lang: Lang, stored: &v1::StoredEntry) -> Markup {
+    let fate = stored.fate.as_ref().map(|fate| match fate.state() {
+        State::Open => lang.t("Open", "圈存中"),
+        State::Posted => lang.t("Posted", "已入账"),
+        State::Voided => lang.t("Voided", "已解圈"),
+        State::Expired => lang.t("Expired", "已过期"),
+        State::Ended | State::Unspecified => lang.t("Ended", "已结束"),
+    });
+    html! {
+        @if stored.refused.is_some() { (badge(Tone::Bad, lang.t("Refused", "已拒绝"))) }
+        @else { (badge(Tone::Good, lang.t("Booked", "已记账"))) }
+        @if let Some(fate) = fate { " " (badge(Tone::Plain, fate)) }
+        @if let Some(undone) = &stored.undone {
+            " " (badge(Tone::Warn, if undone.left.is_empty() { lang.t("Undone", "已全额冲正") } else { lang.t("Undone in part", "已部分冲正") }))
+        }
+    }
+}
+
+fn side(lang: Lang, Voucher { journal, stored, .. }: &Voucher, entry: &v1::Entry, side: Side) -> Markup {
+    let name = if side == Side::Debit { lang.t("Debit", "借方") } else { lang.t("Credit", "贷方") };
+    let money = |minor: i128, currency: &str| html! { td .num { (amount(lang, journal, minor, currency)) " " small { (text(currency)) } } };
+    // Without sessions an entry has only its own date, which may be ahead of the journal's.
+    let date = if stored.accounting_date.is_empty() {
+        (&entry.business_date).min(&journal.business_date)
+    } else {
+        &stored.accounting_date
+    };
+    let postings: Vec<_> = entry.postings.iter().filter(|posting| posting.side() == side).collect();
+    html! {
+        table {
+            caption { (name) }
+            tbody { @for posting in &postings { tr {
+                th scope="row" {
+                    a href=(View::statement(&journal.name, &posting.account, date).href(lang)) { (text(&posting.account)) }
+                }
+                (money(posting.amount.into(), &posting.currency))
+            } } }
+            @if postings.len() > 1 {
+                tfoot { @for (currency, sum) in sums(entry, side) { tr { th scope="row" { (lang.t("Total", "合计")) } (money(sum, currency)) } } }
+            }
+        }
+    }
+}
+
+fn facts(lang: Lang, Voucher { journal, stored, .. }: &Voucher, entry: &v1::Entry) -> Markup {
+    let references = entry.references.clone().unwrap_or_default();
+    let author =
+        if stored.author.is_empty() { lang.t("No certificate", "未使用证书") } else { &stored.author };
+    let postings =
+        stored.undone.iter().flat_map(|undone| &undone.left).filter(|left| left.side() == Side::Debit);
+    let left: Vec<_> = postings
+        .map(|left| {
+            format!("{} {}", amount(lang, journal, left.amount.into(), &left.currency), left.currency)
+        })
+        .collect();
+    let limits = if let Some(Body::Account(rule)) = &entry.body { &rule.limits[..] } else { &[] };
+    let bounds = |of: fn(&v1::Limit) -> Option<i64>| {
+        let shown = |limit: &v1::Limit| {
+            Some(format!("{} {}", amount(lang, journal, of(limit)?.into(), &limit.currency), limit.currency))
+        };
+        limits.iter().filter_map(shown).collect::<Vec<_>>().join("; ")
+    };
+    let rows = [
+        (lang.t("Author", "提交者"), author.to_owned()),
+        (lang.t("Recorded", "记账时间"), format!("{} UTC", exact_moment(stored.recorded_at_us))),
+        (lang.t("Key", "幂等键"), entry.key.clone()),
+        (lang.t("Business date", "营业日"), entry.business_date.clone()),
+        (lang.t("Accounting date", "会计日"), stored.accounting_date.clone()),
+        (
+            lang.t("Linked key", "原分录幂等键"),
+            entry.link.as_ref().map(|link| link.key.clone()).unwrap_or_default(),
+        ),
+        (lang.t("Expires", "到期日"), entry.expires_on.clone()),
+        (lang.t("Not undone", "未冲正金额"), left.join("; ")),
+        (lang.t("Floor", "余额下限"), bounds(|limit| limit.floor)),
+        (lang.t("Ceiling", "余额上限"), bounds(|limit| limit.ceiling)),
+        ("UETR", references.uetr),
+        (lang.t("End-to-end id", "端到端标识"), references.end_to_end_id),
+        (lang.t("Transaction id", "交易标识"), references.transaction_id),
+        (lang.t("Instruction id", "指令标识"), references.instruction_id),
+        (lang.t("Message id", "报文标识"), references.message_id),
+        (lang.t("Clearing reference", "清算系统参考号"), references.clearing_system_reference),
+    ];
+    html! {
+        dl .grid {
+            @for (name, value) in rows.iter().filter(|(_, value)| !value.is_empty()) { (fact(name, text(value))) }
+            @if !stored.accounting_date.is_empty() {
+                (fact(lang.t("Session", "场次"), html! { a href=(View::positions(&journal.name, stored.session).href(lang)) { (stored.session) } }))
+            }
+        }
+    }
+}
+
+fn folded(lang: Lang, stored: &v1::StoredEntry, entry: &v1::Entry) -> Markup {
+    let (size, beginning) = (entry.payload.len(), &entry.payload[..entry.payload.len().min(PAYLOAD_BYTES)]);
+    let payload = if std::str::from_utf8(&entry.payload).is_ok() {
+        String::from_utf8_lossy(beginning).into_owned()
+    } else {
+        hex(beginning)
+    };
+    html! {
+        details {
+            summary { (lang.t("Hashes and payload", "哈希与附加数据")) }
+            dl .hashes {
+                (fact(lang.t("Content hash", "内容哈希"), html! { code { (hex(&stored.content_hash)) } }))
+                (fact(lang.t("Entry hash", "分录哈希"), html! { code { (hex(&stored.entry_hash)) } }))
+                (fact(lang.t("Chain hash", "链哈希"), html! { code { (hex(&stored.chain_hash)) } }))
+                @if size > 0 {
+                    (fact(&say!(lang, "Payload, {size} bytes", "附加数据（{size} 字节）"), html! { code { (text(&payload)) @if size > PAYLOAD_BYTES { "…" } } }))
+                }
+            }
+        }
+    }
+}
+
+fn trail(lang: Lang, Voucher { journal, stored, trail, searched }: &Voucher) -> Markup {
+    html! {
+        section #trail.card data-region {
+            h2 { (lang.t("Trail", "关联分录")) }
+            @if trail.len() > 1 { (table(lang, journal, trail, stored.seq)) }
+            @match searched {
+                None => { p .muted { (lang.t("Looking for linked entries…", "正在查找关联分录…")) } }
+                Some(Ok(searched)) => {
+                    @let v1::Period { from_date: from, to_date: to, .. } = &searched.period;
+                    p .muted {
+                        @if trail.len() == 1 { (lang.t("No other entry links to this one. ", "没有其他分录与之关联。")) }
+                        (say!(lang, "Links were looked for from {from} to {to}.", "已查找 {from} 至 {to} 的关联分录。"))
+                        @if !searched.is_whole { (lang.t(" There are more than these.", "还有更多关联分录未列出。")) }
+                    }
+                }
+                Some(Err(why)) => { (problem(lang, why)) }
+            }
+        }
+    }
+}
