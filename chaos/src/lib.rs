@@ -13,6 +13,7 @@
 //! | [`checker`] | the verdict, one file per invariant |
 //! | [`report`] | the results of a run |
 //! | [`run`] | runs a scenario from start to verdict |
+//! | [`clients`] | the conformance suite for client libraries (`chaos/CLIENTS.md`) |
 //! | [`output`] | what the commands print |
 //! | [`sim`] | the simulation: the same in one thread, from a seed |
 //!
@@ -20,6 +21,7 @@
 
 pub mod blow;
 pub mod checker;
+pub mod clients;
 pub mod cluster;
 pub mod error;
 pub mod faults;

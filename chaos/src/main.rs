@@ -41,6 +41,10 @@ enum Verb {
     Run(verbs::run::RunArgs),
     /// Judges a history from anywhere against the final log (formats: chaos/HISTORY.md)
     Check(verbs::check::CheckArgs),
+    /// Judges a client library through its adapter, against five real nodes behind faulty links (chaos/CLIENTS.md)
+    Clients(verbs::clients::ClientsArgs),
+    /// The adapter of the Rust client, for `clients`
+    Adapter(verbs::clients::AdapterArgs),
     /// Simulates six nodes in one thread, once for each seed; prints the seed and the hash of all events
     Sim(SimArgs),
     /// Runs a simulation's fault plan
@@ -69,6 +73,8 @@ fn main() -> ExitCode {
     let done = match verb {
         Verb::Run(args) => verbs::run::run_scenario(&args),
         Verb::Check(args) => verbs::check::check_files(&args),
+        Verb::Clients(args) => verbs::clients::judge_client(&args),
+        Verb::Adapter(args) => verbs::clients::serve_adapter(&args),
         Verb::Sim(args) => sim::sim(&args),
         Verb::Replay(args) => sim::replay(&args),
         Verb::Mutants(args) => sim::mutants(&args),

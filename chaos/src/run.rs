@@ -172,7 +172,7 @@ async fn happen(
     Ok(Happened { driven, finals, unmet: Vec::new(), packets_dropped })
 }
 
-fn places(members: &Members) -> Places {
+pub(crate) fn places(members: &Members) -> Places {
     let place = |member: &Member| Place { zone: member.zone.clone(), site: member.site.clone() };
     members.iter().map(|member| (member.name.clone(), place(member))).collect()
 }
@@ -264,7 +264,7 @@ fn observe(cluster: &Arc<ProcessCluster>, recorder: &Recorder) -> Observing {
 }
 
 /// Writes the final logs and reads them back, so that the stored files are judged.
-fn save_and_load(out: &Path, logs: &[FinalLog]) -> Result<Vec<FinalLog>> {
+pub(crate) fn save_and_load(out: &Path, logs: &[FinalLog]) -> Result<Vec<FinalLog>> {
     let mut loaded = Vec::new();
     for (at, log) in logs.iter().enumerate() {
         let name = match at {

@@ -1,4 +1,5 @@
 //! The subcommands of `tercet-chaos`.
 
 pub(crate) mod check;
+pub(crate) mod clients;
 pub(crate) mod run;

@@ -228,6 +228,11 @@ impl ProcessCluster {
         self.nodes.iter().map(|node| (&node.member, node.client_proxy.as_str()))
     }
 
+    /// Where each node itself listens for clients.
+    pub(crate) fn direct_addresses(&self) -> impl Iterator<Item = (&Member, &str)> {
+        self.nodes.iter().map(|node| (&node.member, node.real_client.as_str()))
+    }
+
     /// The clients' certificates, if the nodes speak TLS.
     pub fn certs(&self) -> Option<Arc<Certs>> {
         self.pki.as_ref().map(|pki| pki.clients.clone())

@@ -14,7 +14,7 @@ use tercet_testbed::program::find_tercet;
 use tokio::signal::unix::{SignalKind, signal};
 
 /// The nodes' data below `--out`. It is deleted before and after a run, so nothing else may have this name.
-const DATA: &str = "tercet-chaos-data";
+pub(super) const DATA: &str = "tercet-chaos-data";
 
 #[derive(clap::Args)]
 pub(crate) struct RunArgs {
@@ -71,19 +71,7 @@ pub(crate) fn run_scenario(args: &RunArgs) -> Result<Verdict> {
         }
     }
     tracing::info!(scenario = scenario.name, seed = options.seed, out = %out.display(), "run");
-    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
-    let report = runtime.block_on(async {
-        let (mut interrupt, mut terminate) =
-            (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
-        tokio::select! {
-            report = run(&scenario, &options) => report,
-            _ = interrupt.recv() => bail!("interrupted"),
-            _ = terminate.recv() => bail!("terminated"),
-        }
-    });
-    // Tasks that still run hold the cluster; its processes end with them.
-    drop(runtime);
-    let report = report?;
+    let report = until_signal(Box::pin(run(&scenario, &options)))?;
     print(&report)?;
     if args.keep.is_none() && report.verdict == Verdict::Pass {
         std::fs::remove_dir_all(&data).with_context(|| data.display().to_string())?;
@@ -93,8 +81,23 @@ pub(crate) fn run_scenario(args: &RunArgs) -> Result<Verdict> {
     Ok(report.verdict)
 }
 
+/// Runs `work` until it ends, or a signal ends it.
+pub(super) fn until_signal<T>(work: impl Future<Output = Result<T>>) -> Result<T> {
+    // Tasks that still run hold the cluster; its processes end with them, when the runtime is dropped.
+    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
+    runtime.block_on(async {
+        let (mut interrupt, mut terminate) =
+            (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
+        tokio::select! {
+            done = work => done,
+            _ = interrupt.recv() => bail!("interrupted"),
+            _ = terminate.recv() => bail!("terminated"),
+        }
+    })
+}
+
 /// Removes the results of an earlier run, so that none of them is taken for those of a run that fails, ends early or is skipped.
-fn remove_results(out: &Path) -> std::io::Result<()> {
+pub(super) fn remove_results(out: &Path) -> std::io::Result<()> {
     let entries = match std::fs::read_dir(out) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
         entries => entries?,
@@ -116,6 +119,6 @@ fn skipped(scenario: &Scenario, why: &str) -> Result<Verdict> {
     Ok(Verdict::Pass)
 }
 
-fn absolute(path: &Path) -> Result<PathBuf> {
+pub(super) fn absolute(path: &Path) -> Result<PathBuf> {
     std::path::absolute(path).with_context(|| path.display().to_string())
 }

@@ -19,6 +19,7 @@ const ROOMS: &[(&str, &[&str])] = &[
             "node/replica/src/requests/forward.rs",
             "node/replica/src/doors/visitor.rs",
             "bench/src/compare*",
+            "chaos/src/clients/gateway.rs",
         ],
     ),
     ("rustls::", &["proto/src/tls*"]),

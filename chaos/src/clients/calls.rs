@@ -1,0 +1,115 @@
+//! The case without faults: a small clearing session, and what the client shows of it.
+
+use anyhow::{Context, Result};
+use prost::Message;
+use tercet_proto::reason::Reason;
+use tercet_proto::v1;
+use tercet_proto::v1::account_rule::Role;
+use tercet_proto::v1::entry::{Body, Kind};
+
+use super::adapter::{Finding, require};
+use super::protocol::{Reply, encode};
+use super::reference;
+use super::stage::{DATE, PATIENT, Stage, payment, replied, request};
+use crate::workload::{JOURNAL, journal};
+
+/// The entry that declares a participant's position, whose balance may not fall below `floor`.
+pub(super) fn position(account: &str, floor: Option<i64>) -> v1::Entry {
+    let rule = v1::AccountRule {
+        account: account.to_owned(),
+        participant: account.to_owned(),
+        role: Role::Position.into(),
+        limits: vec![v1::Limit { currency: "CNY".to_owned(), floor, ceiling: None }],
+        ..Default::default()
+    };
+    v1::Entry {
+        key: format!("declare-{account}"),
+        kind: Kind::Account.into(),
+        business_date: DATE.to_owned(),
+        body: Some(Body::Account(Box::new(rule))),
+        ..Default::default()
+    }
+}
+
+pub(super) async fn calls(stage: &Stage<'_>) -> Result<()> {
+    stage.connect(PATIENT).await?;
+    let create = journal("second", v1::DurabilityClass::Geo);
+    same::<v1::Journal>(stage, "CreateJournal", &create, "Journal").await?;
+
+    stage.book(vec![position("ICBK", Some(-1_000)), position("清算", None)], "without a fault").await?;
+    let mut first = payment("first".to_owned(), "ICBK", "清算", 700);
+    first.references = Some(v1::References { end_to_end_id: "E2E/1".to_owned(), ..Default::default() });
+    let largest = payment("largest".to_owned(), "CD", "EF", i64::MAX);
+    stage.book(vec![first.clone(), largest], "without a fault").await?;
+    let again = stage.book(vec![first], "sent a second time").await?;
+    require!(again.iter().all(|receipt| receipt.replayed), "a second receipt is not marked as replayed");
+
+    refusals(stage).await?;
+    look_ups(stage).await?;
+
+    let head = stage.head().await?.seq;
+    let read = v1::ReadRequest { journal: JOURNAL.to_owned(), from_seq: 2, ..Default::default() };
+    stage.open("Read", &read).await?;
+    for seq in 2..=head {
+        stage.next_entry(seq, "without a fault").await?;
+    }
+    let last = stage.next().await?;
+    require!(last == Reply::End, "behind the head, a read gave {last}");
+    Ok(())
+}
+
+/// A refusal comes with its reason, its field and its metadata.
+async fn refusals(stage: &Stage<'_>) -> Result<()> {
+    let beyond = request(vec![payment("beyond".to_owned(), "ICBK", "清算", 305)]);
+    let reply = stage.append(&beyond).await?;
+    require!(reply.is_refusal(Reason::LimitExceeded), "a payment beyond a limit gave {reply}");
+    let is_whole = matches!(&reply, Reply::Refused { field, metadata, .. }
+        if field.starts_with("entries[0]") && metadata.get("short_by").is_some_and(|by| by == "5"));
+    require!(is_whole, "a refusal lacks its field or its metadata: {reply:?}");
+
+    let reply = stage.append(&request(vec![payment("first".to_owned(), "CD", "EF", 1)])).await?;
+    require!(reply.is_refusal(Reason::KeyConflict), "a used key with other content gave {reply}");
+
+    let nowhere = v1::GetJournalRequest { name: "nowhere".to_owned(), ..Default::default() };
+    let reply = stage.call("GetJournal", &nowhere).await?;
+    require!(reply.is_refusal(Reason::JournalNotFound), "a journal that does not exist gave {reply}");
+    Ok(())
+}
+
+async fn look_ups(stage: &Stage<'_>) -> Result<()> {
+    let journal = || JOURNAL.to_owned();
+    let asked = v1::GetJournalRequest { name: journal(), ..Default::default() };
+    same::<v1::Journal>(stage, "GetJournal", &asked, "Journal").await?;
+    let by = Some(v1::get_entry_request::By::Key("largest".to_owned()));
+    let asked = v1::GetEntryRequest { journal: journal(), by, ..Default::default() };
+    same::<v1::StoredEntry>(stage, "GetEntry", &asked, "StoredEntry").await?;
+    let asked = v1::GetBalancesRequest { journal: journal(), ..Default::default() };
+    same::<v1::GetBalancesResponse>(stage, "GetBalances", &asked, "GetBalancesResponse").await?;
+    let asked = v1::GetPositionsRequest { journal: journal(), ..Default::default() };
+    same::<v1::GetPositionsResponse>(stage, "GetPositions", &asked, "GetPositionsResponse").await?;
+    let asked =
+        v1::GetStatementRequest { journal: journal(), account: "清算".to_owned(), ..Default::default() };
+    same::<v1::GetStatementResponse>(stage, "GetStatement", &asked, "GetStatementResponse").await?;
+    let references = vec!["E2E/1".to_owned(), "largest".to_owned()];
+    let asked = v1::FindEntriesRequest { journal: journal(), references, ..Default::default() };
+    same::<v1::FindEntriesResponse>(stage, "FindEntries", &asked, "FindEntriesResponse").await
+}
+
+/// Requires that the client's answer has every field that the harness gets when it asks the nodes itself.
+async fn same<M: Message + Default>(
+    stage: &Stage<'_>,
+    method: &str,
+    request: &impl Message,
+    answer: &str,
+) -> Result<()> {
+    let got = match stage.call(method, request).await? {
+        Reply::Ok { response } => encode(&replied::<M>(&response, answer)?, answer)?,
+        reply => return Err(Finding(format!("{method} gave {reply}")).into()),
+    };
+    let request = encode(request, &format!("{method}Request"))?;
+    let wanted = reference::call(stage.cluster.observer(), method, &request).await?;
+    for (field, value) in wanted.as_object().context("an answer is no object")? {
+        require!(got[field] == *value, "{method} gave {field} {} instead of {value}", got[field]);
+    }
+    Ok(())
+}
