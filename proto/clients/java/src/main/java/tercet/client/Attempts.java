@@ -1,0 +1,51 @@
+package tercet.client;
+
+import java.util.LinkedHashMap;
+import java.util.Map;
+
+/**
+ * What the failed attempts of one call mean together. No clock and no network.
+ *
+ * <p>Invariant: once an attempt of a write may have been carried out, the call ends only with an answer, with a refusal that settles that
+ * attempt, or as unknown.
+ */
+final class Attempts {
+  private final boolean writes;
+  private final Map<String, String> texts = new LinkedHashMap<>();
+  private boolean inDoubt;
+  private Refused lastRefusal;
+
+  Attempts(boolean writes) {
+    this.writes = writes;
+  }
+
+  /** Returns the error if the call ends with this attempt, and otherwise null. */
+  TercetException note(String endpoint, Failure failure) {
+    texts.put(endpoint, endpoint + ": " + failure.getMessage());
+    switch (failure.kind) {
+      case NOT_SENT:
+        return null;
+      case REFUSED:
+        lastRefusal = failure.refusal;
+        if (lastRefusal.reason().rule == Reason.Rule.SETTLING) {
+          return lastRefusal;
+        }
+        return failure.isFinal() ? giveUp() : null;
+      case UNEXPECTED:
+        inDoubt = true;
+        return giveUp();
+      default:
+        inDoubt |= writes;
+        return null;
+    }
+  }
+
+  /** The error of a call that makes no further attempt. */
+  TercetException giveUp() {
+    String story = texts.isEmpty() ? "the client is closed" : String.join("; ", texts.values());
+    if (inDoubt) {
+      return new OutcomeUnknown("the outcome is unknown: " + story, lastRefusal);
+    }
+    return lastRefusal != null ? lastRefusal : new Unreachable("no node has answered: " + story);
+  }
+}

@@ -1,0 +1,271 @@
+package tercet.client;
+
+import com.google.protobuf.Empty;
+import com.google.protobuf.Message;
+import io.grpc.CallOptions;
+import io.grpc.ClientCall;
+import io.grpc.Metadata;
+import io.grpc.MethodDescriptor.MethodType;
+import io.grpc.Status;
+import java.time.Duration;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.ExecutionException;
+import java.util.concurrent.ThreadLocalRandom;
+import java.util.concurrent.TimeUnit;
+import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.function.BiConsumer;
+import tercet.client.Failure.Kind;
+
+/**
+ * Makes attempts until a call ends. All times are nanoseconds.
+ *
+ * <p>Invariants: a request counts as not sent only if it was never given to gRPC, whose errors do not tell a refused connection from a broken
+ * one: a node that has not just answered is probed first. A caller's future is never completed on a thread of the transport.
+ */
+final class Caller {
+  private static final Metadata.Key<String> LEADER = Metadata.Key.of("tercet-leader", Metadata.ASCII_STRING_MARSHALLER);
+  private static final Request<Empty> PROBE = new Request<>("grpc.health.v1.Health/Check", "", new byte[0], Empty.parser());
+  private static final long FIRST_PAUSE = TimeUnit.MILLISECONDS.toNanos(5);
+  private static final long LONGEST_PAUSE = TimeUnit.MILLISECONDS.toNanos(200);
+  /** A shorter attempt would only turn a definite outcome into an unknown one. */
+  private static final long SHORTEST_ATTEMPT = TimeUnit.MILLISECONDS.toNanos(100);
+  /** A large request gets the time that it needs at 32 kB a second, as it does at the node. */
+  private static final long NANOS_PER_BYTE = 31_250;
+
+  /** Starts one attempt, which has {@code left} at most. It calls {@code done} once, with its result or its failure, where that may block. */
+  interface Attempt<T> {
+    void start(Node node, long left, BiConsumer<T, Failure> done);
+  }
+
+  /** An attempt that blocks its thread. */
+  interface BlockingAttempt<T> {
+    T make(Node node, long left) throws Failure;
+  }
+
+  final Router router;
+  final long deadline;
+  final long attemptTimeout;
+  private final long connectTimeout;
+
+  Caller(Router router, Duration deadline, Duration attemptTimeout, Duration connectTimeout) {
+    this.router = router;
+    this.deadline = deadline.toNanos();
+    this.attemptTimeout = attemptTimeout.toNanos();
+    this.connectTimeout = Math.min(connectTimeout.toNanos(), this.attemptTimeout);
+  }
+
+  <R> CompletableFuture<R> write(Request<R> request) {
+    return unary(request, true);
+  }
+
+  <R> CompletableFuture<R> read(Request<R> request) {
+    return unary(request, false);
+  }
+
+  private <R> CompletableFuture<R> unary(Request<R> request, boolean writes) {
+    long patience = attemptTimeout + request.encoded.length * NANOS_PER_BYTE;
+    return new Call<R>(request.journal, writes, (node, left, done) -> exchange(node, request, Math.min(patience, left), done)).begin();
+  }
+
+  /** All messages of a stream, merged. One that breaks off is begun again, so the answer is whole and from one node. */
+  <R extends Message> CompletableFuture<R> collect(Request<R> request) {
+    return readBlocking(request.journal, (node, left) -> {
+      long end = System.nanoTime() + left;
+      R empty = request.decode(new byte[0]);
+      Message.Builder whole = empty.toBuilder();
+      try (Stream<R> stream = new Stream<>(this, node, request)) {
+        for (R part; (part = stream.take(Math.min(attemptTimeout, end - System.nanoTime()))) != null; ) {
+          whole.mergeFrom(part);
+        }
+      }
+      @SuppressWarnings("unchecked") // It is built by an R's builder.
+      R merged = (R) whole.build();
+      return merged;
+    });
+  }
+
+  <T> CompletableFuture<T> readBlocking(String journal, BlockingAttempt<T> attempt) {
+    return new Call<T>(journal, false, (node, left, done) -> Threads.POOL.execute(() -> finish(() -> attempt.make(node, left), done))).begin();
+  }
+
+  /** Waits for a call. An interrupt ends it, and leaves the thread's flag set. */
+  static <T> T await(CompletableFuture<T> call, boolean writes) throws TercetException {
+    try {
+      return call.get();
+    } catch (InterruptedException interrupt) {
+      call.cancel(false);
+      Thread.currentThread().interrupt();
+      throw writes ? new OutcomeUnknown("the outcome is unknown: the thread was interrupted", null) : new Unreachable("the thread was interrupted");
+    } catch (ExecutionException ended) {
+      // It was made on another thread, whose stack tells the caller nothing.
+      throw (TercetException) ended.getCause().fillInStackTrace();
+    }
+  }
+
+  private interface Step<T> {
+    T take() throws Failure;
+  }
+
+  /** Whatever goes wrong in an attempt, its call hears of it. */
+  private static <T> void finish(Step<T> step, BiConsumer<T, Failure> done) {
+    T result = null;
+    Failure failure = null;
+    try {
+      result = step.take();
+    } catch (Failure failed) {
+      failure = failed;
+    } catch (RuntimeException | Error error) {
+      failure = new Failure(Kind.UNEXPECTED, error.toString());
+    }
+    done.accept(result, failure);
+  }
+
+  private <R> void exchange(Node node, Request<R> request, long limit, BiConsumer<R, Failure> done) {
+    ClientCall.Listener<byte[]> listener = new ClientCall.Listener<byte[]>() {
+      private Metadata headers = new Metadata();
+      private byte[] answer;
+
+      @Override
+      public void onHeaders(Metadata received) {
+        headers = received;
+      }
+
+      @Override
+      public void onMessage(byte[] message) {
+        answer = message;
+      }
+
+      @Override
+      public void onClose(Status status, Metadata trailers) {
+        Threads.POOL.execute(() -> finish(() -> {
+          if (!status.isOk()) {
+            throw failed(node, status, headers, trailers);
+          }
+          answered(node, request.journal, headers);
+          if (answer == null) {
+            throw new Failure(Kind.LOST, "the answer has no message");
+          }
+          return request.decode(answer);
+        }, done));
+      }
+    };
+    try {
+      request.send(node, MethodType.UNARY, CallOptions.DEFAULT.withDeadlineAfter(limit, TimeUnit.NANOSECONDS), router.epoch(), listener);
+    } catch (RuntimeException error) {
+      listener.onClose(Status.UNKNOWN.withCause(error), new Metadata());
+    }
+  }
+
+  private static long epochIn(Metadata metadata) {
+    String text = metadata.get(Request.EPOCH);
+    try {
+      return text == null ? 0 : Math.max(Long.parseLong(text), 0);
+    } catch (NumberFormatException garbled) {
+      return 0;
+    }
+  }
+
+  private static Failure formerEpoch(long epoch) {
+    return new Failure(Kind.LOST, "it is in epoch " + epoch + ", which is over");
+  }
+
+  /** The meaning of a failed gRPC call. */
+  Failure failed(Node node, Status status, Metadata headers, Metadata trailers) {
+    Failure failure = Failure.of(status, trailers);
+    if (failure.refusal != null) {
+      node.onAnswer();
+    }
+    long epoch = Math.max(epochIn(headers), epochIn(trailers));
+    // "Not now" is true in any epoch. A judgement of the request rests on a journal that may be void.
+    return !router.isCurrent(epoch) && failure.isFinal() ? formerEpoch(epoch) : failure;
+  }
+
+  /** Takes note of an answer, and throws if it does not count. */
+  void answered(Node node, String journal, Metadata headers) throws Failure {
+    long epoch = epochIn(headers);
+    if (!router.isCurrent(epoch)) {
+      throw formerEpoch(epoch);
+    }
+    node.onAnswer();
+    router.follow(journal, headers.get(LEADER));
+  }
+
+  /** One call. Its steps follow each other: choose, probe if needed, attempt, then the end or a pause. */
+  private final class Call<T> {
+    private final CompletableFuture<T> result = new CompletableFuture<>();
+    private final long end = System.nanoTime() + deadline;
+    private final String journal;
+    private final Attempts attempts;
+    private final Attempt<T> attempt;
+    private long step = FIRST_PAUSE;
+
+    Call(String journal, boolean writes, Attempt<T> attempt) {
+      this.journal = journal;
+      this.attempts = new Attempts(writes);
+      this.attempt = attempt;
+    }
+
+    CompletableFuture<T> begin() {
+      probe(router.choose(journal));
+      return result;
+    }
+
+    private void probe(Node node) {
+      if (router.isClosed()) {
+        result.completeExceptionally(attempts.giveUp());
+      } else if (node.isFresh()) {
+        send(node);
+      } else if (!result.isDone()) {
+        node.redial();
+        exchange(node, PROBE, Math.min(connectTimeout, end - System.nanoTime()), once((answer, failure) -> {
+          if (failure != null && failure.kind == Kind.LOST) {
+            onFailure(node, new Failure(Kind.NOT_SENT, "cannot connect: " + failure.getMessage()));
+          } else {
+            send(node);
+          }
+        }));
+      }
+    }
+
+    private void send(Node node) {
+      long left = end - System.nanoTime();
+      if (left <= 0) {
+        onFailure(node, new Failure(Kind.NOT_SENT, "the deadline has passed while connecting"));
+      } else if (!result.isDone()) {
+        attempt.start(node, left, once((answer, failure) -> {
+          if (failure == null) {
+            result.complete(answer);
+          } else {
+            onFailure(node, failure);
+          }
+        }));
+      }
+    }
+
+    private void onFailure(Node node, Failure failure) {
+      // Another node would only begin to build the same day file.
+      boolean stays = failure.isFinal() || (failure.refusal != null && failure.refusal.reason() == Reason.DAY_NOT_READY);
+      if (!stays) {
+        router.leave(node, failure);
+      }
+      TercetException error = attempts.note(node.endpoint, failure);
+      long pause = ThreadLocalRandom.current().nextLong(step / 2, step);
+      step = Math.min(step * 2, LONGEST_PAUSE);
+      if (error == null && end - System.nanoTime() > pause + SHORTEST_ATTEMPT) {
+        Threads.after(pause, () -> probe(stays ? node : router.choose(journal)));
+      } else {
+        result.completeExceptionally(error != null ? error : attempts.giveUp());
+      }
+    }
+  }
+
+  /** A channel may both throw and close its listener. A call that went on twice could overlook a lost attempt. */
+  private static <T> BiConsumer<T, Failure> once(BiConsumer<T, Failure> done) {
+    AtomicBoolean called = new AtomicBoolean();
+    return (result, failure) -> {
+      if (!called.getAndSet(true)) {
+        done.accept(result, failure);
+      }
+    };
+  }
+}

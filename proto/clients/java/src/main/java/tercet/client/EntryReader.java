@@ -1,0 +1,183 @@
+package tercet.client;
+
+import java.util.ArrayDeque;
+import java.util.Queue;
+import java.util.concurrent.CancellationException;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.TimeUnit;
+import tercet.client.Failure.Kind;
+import tercet.v1.LedgerOuterClass.ReadRequest;
+import tercet.v1.LedgerOuterClass.ReadResponse;
+import tercet.v1.LedgerOuterClass.TailRequest;
+import tercet.v1.Types.StoredEntry;
+
+/**
+ * Entries as one sequence, over as many calls as it takes. One thread reads, and any thread may close it.
+ *
+ * <p>Invariants: seqs are consecutive; every call names the chain hash of the entry before, so a reader never slips into another history.
+ */
+public final class EntryReader implements AutoCloseable {
+  /** A tail that stays open for so long works, even if no entry comes. */
+  private static final long STEADY = TimeUnit.SECONDS.toNanos(1);
+
+  private final Caller caller;
+  private final String journal;
+  private final Queue<StoredEntry> waiting = new ArrayDeque<>();
+  /** Null: this is a tail. */
+  private ReadRequest read;
+  /** The last seq that a node has promised for this read. */
+  private long owed;
+  private volatile Cursor cursor;
+  private volatile Stream<ReadResponse> stream;
+  private volatile CompletableFuture<Void> opening;
+  private volatile boolean ended;
+
+  EntryReader(Caller caller, String journal, Cursor after, ReadRequest read) {
+    this.caller = caller;
+    this.journal = journal;
+    this.cursor = after;
+    this.read = read;
+  }
+
+  /**
+   * Waits for the next entry. Returns null behind the last one of a read, and once the reader is closed. After an exception it can be asked
+   * again, and goes on behind {@link #cursor}. An interrupt closes it, with {@link Unreachable}.
+   *
+   * @throws HistoryForked a takeover has gone on without the cursor's entry
+   */
+  public StoredEntry next() throws TercetException {
+    while (!ended) {
+      if (Thread.currentThread().isInterrupted()) {
+        close();
+        throw new Unreachable("the thread was interrupted");
+      }
+      StoredEntry entry = waiting.poll();
+      if (entry != null) {
+        cursor = Cursor.after(entry);
+        return entry;
+      }
+      if (read != null && read.getToSeq() > 0 && read.getToSeq() <= cursor.seq()) {
+        break;
+      }
+      fetch();
+    }
+    close();
+    return null;
+  }
+
+  /** The cursor of the entry that {@link #next} has returned last. */
+  public Cursor cursor() {
+    return cursor;
+  }
+
+  private void fetch() throws TercetException {
+    Stream<ReadResponse> open = stream;
+    if (open == null) {
+      reopen();
+      return;
+    }
+    try {
+      take(open, Math.min(caller.attemptTimeout, caller.deadline));
+    } catch (Failure failure) {
+      // A silent tail is opened again, too: that shows whether its node is still there. A refusal that stands comes again.
+      drop();
+      if (!ended && (read != null || failure.kind != Kind.SILENCE)) {
+        caller.router.leave(open.node, failure);
+      }
+    }
+  }
+
+  private void reopen() throws TercetException {
+    opening = caller.readBlocking(journal, this::open);
+    try {
+      Caller.await(opening, false);
+    } catch (CancellationException closed) {
+      // Only close() cancels it.
+    } finally {
+      // The attempt may still be running on its own thread.
+      if (opening.isCancelled()) {
+        close();
+      }
+    }
+  }
+
+  /** One attempt. It has succeeded when entries have come, a read has ended, or a tail is steady. */
+  private Void open(Node node, long left) throws Failure {
+    long end = System.nanoTime() + Math.min(caller.attemptTimeout, left);
+    Stream<ReadResponse> open = new Stream<>(caller, node, request());
+    stream = open;
+    try {
+      while (waiting.isEmpty() && !ended) {
+        try {
+          take(open, Math.min(STEADY, end - System.nanoTime()));
+        } catch (Failure failure) {
+          boolean isSilence = failure.kind == Kind.SILENCE;
+          if (isSilence && read == null && open.hasBegun()) {
+            break;
+          }
+          if (!isSilence || end - System.nanoTime() <= 0) {
+            throw failure;
+          }
+        }
+      }
+    } catch (Failure failure) {
+      drop();
+      if (!ended) {
+        throw failure;
+      }
+    }
+    if (ended) {
+      drop();
+    }
+    return null;
+  }
+
+  private Request<ReadResponse> request() {
+    long from = cursor.seq() + 1;
+    if (read == null) {
+      TailRequest tail = TailRequest.newBuilder().setJournal(journal).setFromSeq(from).setAfterChainHash(cursor.chainHash()).build();
+      return new Request<>("Tail", journal, tail, ReadResponse.parser());
+    }
+    return new Request<>("Read", journal, read.toBuilder().setFromSeq(from).setAfterChainHash(cursor.chainHash()).build(), ReadResponse.parser());
+  }
+
+  private void take(Stream<ReadResponse> open, long nanos) throws Failure {
+    ReadResponse message = open.take(nanos);
+    if (message == null) {
+      if (read == null || cursor.seq() < owed) {
+        throw new Failure(Kind.LOST, "the stream has ended early");
+      }
+      ended = true;
+      return;
+    }
+    long due = cursor.seq();
+    for (StoredEntry entry : message.getEntriesList()) {
+      if (entry.getSeq() != ++due) {
+        throw new Failure(Kind.UNEXPECTED, "it has sent seq " + entry.getSeq() + " where " + due + " was due");
+      }
+    }
+    if (read != null) {
+      read = read.getToSeq() != 0 ? read : read.toBuilder().setToSeq(message.getHeadSeq()).build();
+      owed = Math.max(owed, Math.min(read.getToSeq(), message.getHeadSeq()));
+    }
+    waiting.addAll(message.getEntriesList());
+  }
+
+  private void drop() {
+    Stream<ReadResponse> open = stream;
+    stream = null;
+    if (open != null) {
+      open.close();
+    }
+  }
+
+  /** Ends the reader, also in a thread that waits for an entry. */
+  @Override
+  public void close() {
+    ended = true;
+    if (opening != null) {
+      opening.cancel(false);
+    }
+    drop();
+  }
+}

@@ -1,0 +1,143 @@
+package tercet.client;
+
+import java.util.HashMap;
+import java.util.Map;
+
+/** Why a node has refused a call. proto/ERRORS.md explains each reason. */
+public enum Reason {
+  // BEGIN GENERATED from proto/src/reason.rs; proto/clients/README.md has the command.
+  UNBALANCED(Rule.SETTLING),
+  AMOUNT_INVALID(Rule.SETTLING),
+  CURRENCY_UNKNOWN(Rule.FINAL),
+  CURRENCY_INVALID(Rule.SETTLING),
+  POSTINGS_INVALID(Rule.SETTLING),
+  SIDE_INVALID(Rule.SETTLING),
+  ACCOUNT_INVALID(Rule.SETTLING),
+  KEY_INVALID(Rule.SETTLING),
+  KEY_REPEATED(Rule.SETTLING),
+  KIND_INVALID(Rule.SETTLING),
+  KIND_UNIMPLEMENTED(Rule.SETTLING),
+  BUSINESS_DATE_INVALID(Rule.SETTLING),
+  ENTRY_REFUSED(Rule.FINAL),
+  BUSINESS_DATE_CLOSED(Rule.SETTLING),
+  BUSINESS_DATE_NOT_OPEN(Rule.FINAL),
+  LINK_INVALID(Rule.SETTLING),
+  ACCOUNT_RULE_INVALID(Rule.SETTLING),
+  ACCOUNT_UNKNOWN(Rule.FINAL),
+  ACCOUNT_CONFLICT(Rule.FINAL),
+  ACCOUNT_FROZEN(Rule.FINAL),
+  ACCOUNT_CLOSED(Rule.FINAL),
+  ACCOUNT_NOT_EMPTY(Rule.FINAL),
+  LIMIT_EXCEEDED(Rule.FINAL),
+  TARGET_NOT_FOUND(Rule.FINAL),
+  TARGET_MISMATCH(Rule.FINAL),
+  TARGET_KIND(Rule.FINAL),
+  REVERSED_ALREADY(Rule.SETTLING),
+  REVERSAL_EXCEEDS(Rule.FINAL),
+  HOLD_RESOLVED(Rule.SETTLING),
+  HOLD_EXPIRED(Rule.SETTLING),
+  HOLD_EXCEEDED(Rule.FINAL),
+  HOLDS_FULL(Rule.REPEAT),
+  ACCOUNTS_FULL(Rule.FINAL),
+  CUTOFF_CONFLICT(Rule.FINAL),
+  SESSION_CLOSED(Rule.FINAL),
+  SESSIONS_UNUSED(Rule.SETTLING),
+  REFERENCE_INVALID(Rule.SETTLING),
+  PAYLOAD_TOO_LARGE(Rule.SETTLING),
+  REQUEST_EMPTY(Rule.SETTLING),
+  REQUEST_TOO_LARGE(Rule.SETTLING),
+  JOURNAL_NAME_INVALID(Rule.SETTLING),
+  JOURNAL_RESERVED(Rule.SETTLING),
+  CURRENCIES_INVALID(Rule.SETTLING),
+  CLASS_INVALID(Rule.SETTLING),
+  CONSISTENCY_INVALID(Rule.SETTLING),
+  PAGE_TOKEN_INVALID(Rule.SETTLING),
+  PAGE_SIZE_INVALID(Rule.SETTLING),
+  RANGE_INVALID(Rule.SETTLING),
+  HISTORY_FORKED(Rule.FINAL),
+  SELECTOR_MISSING(Rule.SETTLING),
+  REQUEST_MALFORMED(Rule.SETTLING),
+  METHOD_UNKNOWN(Rule.FINAL),
+  ENCODING_UNSUPPORTED(Rule.FINAL),
+  JOURNAL_NOT_FOUND(Rule.FINAL),
+  ENTRY_NOT_FOUND(Rule.FINAL),
+  ACCOUNT_NOT_FOUND(Rule.FINAL),
+  SESSION_NOT_FOUND(Rule.FINAL),
+  JOURNAL_EXISTS(Rule.SETTLING),
+  KEY_CONFLICT(Rule.SETTLING),
+  NODE_NOT_FOUND(Rule.FINAL),
+  GROUP_NOT_FOUND(Rule.FINAL),
+  TRANSFER_REFUSED(Rule.REPEAT),
+  OPERATION_RUNNING(Rule.REPEAT),
+  MEMBER_REFUSED(Rule.FINAL),
+  TOPOLOGY_REFUSED(Rule.FINAL),
+  LEVEL_REFUSED(Rule.FINAL),
+  DRILL_REFUSED(Rule.FINAL),
+  TAKEOVER_REFUSED(Rule.FINAL),
+  ACCESS_REFUSED(Rule.FINAL),
+  APPROVAL_NEEDED(Rule.FINAL),
+  RATE_LIMITED(Rule.REPEAT),
+  PERMISSION_DENIED(Rule.FINAL),
+  PEER_IDENTITY(Rule.FINAL),
+  FENCED(Rule.REPEAT),
+  EPOCH_AHEAD(Rule.REPEAT),
+  NO_LEADER(Rule.REPEAT),
+  NOT_A_MEMBER(Rule.REPEAT),
+  PLACEMENT_UNREACHABLE(Rule.REPEAT),
+  OVERLOADED(Rule.REPEAT),
+  CALLER_STALLED(Rule.REPEAT),
+  DISK_FULL(Rule.REPEAT),
+  DISK_STALLED(Rule.REPEAT),
+  REPLICAS_DIFFER(Rule.REPEAT),
+  RECOVERING(Rule.REPEAT),
+  SHUTTING_DOWN(Rule.REPEAT),
+  STORAGE_FAILED(Rule.REPEAT),
+  WRONG_CLUSTER(Rule.FINAL),
+  OUTCOME_UNKNOWN(Rule.UNKNOWN),
+  INTERNAL(Rule.UNKNOWN),
+  DEADLINE_EXCEEDED(Rule.UNKNOWN),
+  STREAM_ABORTED(Rule.REPEAT),
+  SESSION_OPEN(Rule.FINAL),
+  NOT_PREPARED(Rule.FINAL),
+  SETTLED_ALREADY(Rule.FINAL),
+  SETTLEMENT_MISMATCH(Rule.FINAL),
+  CURRENCY_CONFLICT(Rule.FINAL),
+  DAY_OPEN(Rule.FINAL),
+  DAY_NOT_FOUND(Rule.FINAL),
+  DAY_NOT_READY(Rule.REPEAT),
+  DAY_MISMATCH(Rule.FINAL),
+  SEAL_CONFLICT(Rule.FINAL),
+  // END GENERATED
+  ;
+
+  /** What a reason means for the call. */
+  enum Rule {
+    /** The attempt may have been carried out. Repeat it. */
+    UNKNOWN,
+    /** The attempt has had no effect, and a later one may succeed. */
+    REPEAT,
+    /** The attempt has had no effect, and the call ends. An earlier attempt may have got another answer. */
+    FINAL,
+    /** Every attempt with this content gets this answer, whenever it arrives. */
+    SETTLING
+  }
+
+  private static final Map<String, Reason> BY_NAME = new HashMap<>();
+
+  static {
+    for (Reason reason : values()) {
+      BY_NAME.put(reason.name(), reason);
+    }
+  }
+
+  final Rule rule;
+
+  Reason(Rule rule) {
+    this.rule = rule;
+  }
+
+  /** Returns null if this version does not know the name. */
+  static Reason parse(String name) {
+    return BY_NAME.get(name);
+  }
+}

@@ -1,0 +1,145 @@
+package tercet.client;
+
+import java.nio.file.Path;
+import java.util.ArrayList;
+import java.util.HashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.concurrent.Future;
+import java.util.concurrent.atomic.AtomicLong;
+import java.util.logging.Logger;
+
+/**
+ * The nodes of a client: their channels, which of them is asked next, and the highest epoch.
+ *
+ * <p>Invariants: only the given endpoints are dialled; a node that has failed is not followed as leader for a while, however many others
+ * name it; certificates that cannot be used never replace those in use.
+ */
+final class Router {
+  private static final Logger LOG = Logger.getLogger("tercet.client");
+  private static final int MAX_LEADERS = 4096;
+
+  private final List<Node> nodes = new ArrayList<>();
+  private final AtomicLong epoch = new AtomicLong();
+  private final Channels channels;
+  private final Path directory;
+  private final Future<?> renewals;
+  private volatile boolean closed;
+
+  // Guarded by this.
+  private final Map<String, Node> leaders = new HashMap<>();
+  private Node current;
+
+  // Guarded by nodes. No thread holds both locks.
+  private Certificates certificates;
+  private String complaint = "";
+
+  Router(List<String> endpoints, Path directory, Channels channels) {
+    this.channels = channels;
+    this.directory = directory;
+    for (String endpoint : endpoints) {
+      Node node = new Node(endpoint, directory != null);
+      if (nodes.stream().noneMatch(known -> known.endpoint.equals(node.endpoint))) {
+        nodes.add(node);
+      }
+    }
+    if (nodes.isEmpty()) {
+      throw new IllegalArgumentException("no endpoint is given");
+    }
+    current = nodes.get(0);
+    try {
+      open(directory == null ? null : new Certificates(directory));
+    } catch (RuntimeException error) {
+      shutDownChannels();
+      throw error;
+    }
+    renewals = directory == null ? null : Threads.everySecond(this::renew);
+  }
+
+  private void open(Certificates next) {
+    synchronized (nodes) {
+      if (closed) {
+        return;
+      }
+      for (Node node : nodes) {
+        node.use(channels.open(node.host, node.port, next));
+      }
+      certificates = next;
+    }
+  }
+
+  /** Uses the certificate files if they have changed. */
+  void renew() {
+    try {
+      Certificates next = new Certificates(directory);
+      synchronized (nodes) {
+        if (!next.isSameAs(certificates)) {
+          open(next);
+        }
+        complaint = "";
+      }
+    } catch (RuntimeException error) {
+      synchronized (nodes) {
+        if (!complaint.equals(error.toString())) {
+          LOG.warning("the certificates are not renewed: " + error.getMessage());
+        }
+        complaint = error.toString();
+      }
+    }
+  }
+
+  synchronized Node choose(String journal) {
+    return leaders.getOrDefault(journal, current);
+  }
+
+  /** Notes the leader that an answer names. Null: none. */
+  synchronized void follow(String journal, String leader) {
+    for (Node node : nodes) {
+      if (node.endpoint.equals(leader) && !node.isResting()) {
+        if (leaders.size() >= MAX_LEADERS) {
+          leaders.clear();
+        }
+        leaders.put(journal, node);
+        current = node;
+      }
+    }
+  }
+
+  /** Sends the next attempt elsewhere. */
+  synchronized void leave(Node node, Failure failure) {
+    if (failure.refusal == null) {
+      node.onSilence();
+    }
+    leaders.values().removeIf(leader -> leader == node);
+    if (current == node) {
+      current = nodes.get((nodes.indexOf(node) + 1) % nodes.size());
+    }
+  }
+
+  long epoch() {
+    return epoch.get();
+  }
+
+  /** Notes the epoch of an answer, 0 for none. False: a takeover has ended that epoch. */
+  boolean isCurrent(long answered) {
+    return answered == 0 || epoch.accumulateAndGet(answered, Math::max) == answered;
+  }
+
+  boolean isClosed() {
+    return closed;
+  }
+
+  void close() {
+    closed = true;
+    if (renewals != null) {
+      renewals.cancel(false);
+    }
+    shutDownChannels();
+  }
+
+  private void shutDownChannels() {
+    synchronized (nodes) {
+      nodes.stream().filter(node -> node.channel != null).forEach(node -> node.channel.shutdownNow());
+    }
+  }
+}

@@ -1,0 +1,321 @@
+package tercet.client;
+
+import java.nio.file.Path;
+import java.time.Duration;
+import java.util.ArrayList;
+import java.util.Arrays;
+import java.util.List;
+import java.util.Objects;
+import java.util.concurrent.CompletableFuture;
+import tercet.v1.LedgerOuterClass.AppendRequest;
+import tercet.v1.LedgerOuterClass.AppendResponse;
+import tercet.v1.LedgerOuterClass.CreateJournalRequest;
+import tercet.v1.LedgerOuterClass.FindEntriesRequest;
+import tercet.v1.LedgerOuterClass.FindEntriesResponse;
+import tercet.v1.LedgerOuterClass.GetAccountRequest;
+import tercet.v1.LedgerOuterClass.GetBalancesRequest;
+import tercet.v1.LedgerOuterClass.GetBalancesResponse;
+import tercet.v1.LedgerOuterClass.GetDayRequest;
+import tercet.v1.LedgerOuterClass.GetDayResponse;
+import tercet.v1.LedgerOuterClass.GetEntryRequest;
+import tercet.v1.LedgerOuterClass.GetJournalRequest;
+import tercet.v1.LedgerOuterClass.GetPositionsRequest;
+import tercet.v1.LedgerOuterClass.GetPositionsResponse;
+import tercet.v1.LedgerOuterClass.GetSessionRequest;
+import tercet.v1.LedgerOuterClass.GetStatementRequest;
+import tercet.v1.LedgerOuterClass.GetStatementResponse;
+import tercet.v1.LedgerOuterClass.ListAccountsRequest;
+import tercet.v1.LedgerOuterClass.ListAccountsResponse;
+import tercet.v1.LedgerOuterClass.ListHoldsRequest;
+import tercet.v1.LedgerOuterClass.ListHoldsResponse;
+import tercet.v1.LedgerOuterClass.ListJournalsRequest;
+import tercet.v1.LedgerOuterClass.ListJournalsResponse;
+import tercet.v1.LedgerOuterClass.ReadRequest;
+import tercet.v1.LedgerOuterClass.StreamBalancesRequest;
+import tercet.v1.Types.Account;
+import tercet.v1.Types.Currency;
+import tercet.v1.Types.Entry;
+import tercet.v1.Types.Head;
+import tercet.v1.Types.Journal;
+import tercet.v1.Types.Receipt;
+import tercet.v1.Types.Session;
+import tercet.v1.Types.StoredEntry;
+
+/**
+ * A handle to a cluster. Threads may share it.
+ *
+ * <p>A call returns its answer, or throws {@link Refused}, {@link Unreachable} or {@link OutcomeUnknown}, within the deadline. A future
+ * fails with the same exceptions. Cancelling one stops further attempts, and leaves the outcome of a write unknown.
+ */
+public final class TercetClient implements AutoCloseable {
+  private final Caller caller;
+
+  private TercetClient(Caller caller) {
+    this.caller = caller;
+  }
+
+  /** The client dials these nodes, each {@code host:port}, and no others. */
+  public static Builder builder(String... endpoints) {
+    return builder(Arrays.asList(endpoints));
+  }
+
+  public static Builder builder(List<String> endpoints) {
+    return new Builder(endpoints);
+  }
+
+  /** The settings of a client. */
+  public static final class Builder {
+    private final List<String> endpoints;
+    private Path certificates;
+    private Channels channels;
+    private Duration deadline = Duration.ofSeconds(30);
+    private Duration attemptTimeout = Duration.ofSeconds(6);
+    private Duration connectTimeout = Duration.ofSeconds(1);
+
+    private Builder(List<String> endpoints) {
+      this.endpoints = new ArrayList<>(endpoints);
+    }
+
+    /** A directory with cert.pem, key.pem and node-ca.pem, which may be renewed while the client runs. Without one there is no TLS. */
+    public Builder certificates(Path directory) {
+      certificates = directory.toAbsolutePath();
+      return this;
+    }
+
+    /** Who makes the channels. By default grpc-netty does. */
+    public Builder channels(Channels own) {
+      channels = Objects.requireNonNull(own);
+      return this;
+    }
+
+    /** How long a call is repeated. The default is 30 s. */
+    public Builder deadline(Duration limit) {
+      deadline = checked(limit);
+      return this;
+    }
+
+    /** How long one attempt may take; a large request gets more. The default is 6 s. */
+    public Builder attemptTimeout(Duration limit) {
+      attemptTimeout = checked(limit);
+      return this;
+    }
+
+    /** How long a node may take to show that it can be reached. The default is 1 s. */
+    public Builder connectTimeout(Duration limit) {
+      connectTimeout = checked(limit);
+      return this;
+    }
+
+    private static Duration checked(Duration limit) {
+      if (limit.isNegative() || limit.isZero() || limit.toDays() > 365) {
+        throw new IllegalArgumentException("a time limit is positive, and a year at most: " + limit);
+      }
+      return limit;
+    }
+
+    /**
+     * Opens no connection yet.
+     *
+     * @throws IllegalArgumentException an endpoint or a file cannot be used; the message names it
+     */
+    public TercetClient build() {
+      Router router = new Router(endpoints, certificates, channels != null ? channels : NettyChannels::open);
+      return new TercetClient(new Caller(router, deadline, attemptTimeout, connectTimeout));
+    }
+  }
+
+  /** Closes the connections. A write that is under way ends as unknown. */
+  @Override
+  public void close() {
+    caller.router.close();
+  }
+
+  /** Makes a journal with the default rules, and with the digits that ISO 4217 gives these currencies. */
+  public Journal createJournal(String name, String businessDate, String... currencies) throws TercetException {
+    CreateJournalRequest.Builder request = CreateJournalRequest.newBuilder().setName(name).setBusinessDate(businessDate);
+    for (String code : currencies) {
+      request.addCurrencies(Currency.newBuilder().setCode(code));
+    }
+    return createJournal(request.build());
+  }
+
+  /** Appends all entries or none, and returns a receipt for each. Sending them again is safe. */
+  public List<Receipt> append(String journal, Entry... entries) throws TercetException {
+    return append(AppendRequest.newBuilder().setJournal(journal).addAllEntries(Arrays.asList(entries)).build()).getReceiptsList();
+  }
+
+  /** The entries behind a cursor, up to the present head. */
+  public EntryReader read(String journal, Cursor after) {
+    return new EntryReader(caller, journal, Objects.requireNonNull(after), ReadRequest.newBuilder().setJournal(journal).build());
+  }
+
+  /** The entries of a range. */
+  public EntryReader read(ReadRequest request) {
+    if (request.getFromSeq() == 0 && !request.getAfterChainHash().isEmpty()) {
+      throw new IllegalArgumentException("after_chain_hash needs from_seq");
+    }
+    Cursor after = new Cursor(request.getFromSeq() == 0 ? 0 : request.getFromSeq() - 1, request.getAfterChainHash());
+    return new EntryReader(caller, request.getJournal(), after, request);
+  }
+
+  /** The entries behind a cursor, and all later ones until the reader is closed. */
+  public EntryReader tail(String journal, Cursor after) {
+    return new EntryReader(caller, Objects.requireNonNull(journal), Objects.requireNonNull(after), null);
+  }
+
+  /** The entries that are appended after this call. */
+  public EntryReader tail(String journal) throws TercetException {
+    Head head = getJournal(GetJournalRequest.newBuilder().setName(journal).build()).getHead();
+    return tail(journal, new Cursor(head.getSeq(), head.getChainHash()));
+  }
+
+  /** Makes a journal, or returns the one that exists with these settings. */
+  public Journal createJournal(CreateJournalRequest request) throws TercetException {
+    return Caller.await(createJournalAsync(request), true);
+  }
+
+  /** As {@link #createJournal(CreateJournalRequest)}, without blocking. */
+  public CompletableFuture<Journal> createJournalAsync(CreateJournalRequest request) {
+    return caller.write(new Request<>("CreateJournal", request.getName(), request, Journal.parser()));
+  }
+
+  /** A journal and its head. */
+  public Journal getJournal(GetJournalRequest request) throws TercetException {
+    return Caller.await(getJournalAsync(request), false);
+  }
+
+  /** As {@link #getJournal(GetJournalRequest)}, without blocking. */
+  public CompletableFuture<Journal> getJournalAsync(GetJournalRequest request) {
+    return caller.read(new Request<>("GetJournal", request.getName(), request, Journal.parser()));
+  }
+
+  /** One page of journals. */
+  public ListJournalsResponse listJournals(ListJournalsRequest request) throws TercetException {
+    return Caller.await(listJournalsAsync(request), false);
+  }
+
+  /** As {@link #listJournals(ListJournalsRequest)}, without blocking. */
+  public CompletableFuture<ListJournalsResponse> listJournalsAsync(ListJournalsRequest request) {
+    return caller.read(new Request<>("ListJournals", "", request, ListJournalsResponse.parser()));
+  }
+
+  /** Appends all entries or none, and returns a receipt for each. Sending them again is safe. */
+  public AppendResponse append(AppendRequest request) throws TercetException {
+    return Caller.await(appendAsync(request), true);
+  }
+
+  /** As {@link #append(AppendRequest)}, without blocking. */
+  public CompletableFuture<AppendResponse> appendAsync(AppendRequest request) {
+    return caller.write(new Request<>("Append", request.getJournal(), request, AppendResponse.parser()));
+  }
+
+  /** An entry by seq or key. ENTRY_NOT_FOUND does not settle an unknown outcome. */
+  public StoredEntry getEntry(GetEntryRequest request) throws TercetException {
+    return Caller.await(getEntryAsync(request), false);
+  }
+
+  /** As {@link #getEntry(GetEntryRequest)}, without blocking. */
+  public CompletableFuture<StoredEntry> getEntryAsync(GetEntryRequest request) {
+    return caller.read(new Request<>("GetEntry", request.getJournal(), request, StoredEntry.parser()));
+  }
+
+  /** One page of balances. */
+  public GetBalancesResponse getBalances(GetBalancesRequest request) throws TercetException {
+    return Caller.await(getBalancesAsync(request), false);
+  }
+
+  /** As {@link #getBalances(GetBalancesRequest)}, without blocking. */
+  public CompletableFuture<GetBalancesResponse> getBalancesAsync(GetBalancesRequest request) {
+    return caller.read(new Request<>("GetBalances", request.getJournal(), request, GetBalancesResponse.parser()));
+  }
+
+  /** A declared account, with its limits and balances. */
+  public Account getAccount(GetAccountRequest request) throws TercetException {
+    return Caller.await(getAccountAsync(request), false);
+  }
+
+  /** As {@link #getAccount(GetAccountRequest)}, without blocking. */
+  public CompletableFuture<Account> getAccountAsync(GetAccountRequest request) {
+    return caller.read(new Request<>("GetAccount", request.getJournal(), request, Account.parser()));
+  }
+
+  /** One page of declared accounts. */
+  public ListAccountsResponse listAccounts(ListAccountsRequest request) throws TercetException {
+    return Caller.await(listAccountsAsync(request), false);
+  }
+
+  /** As {@link #listAccounts(ListAccountsRequest)}, without blocking. */
+  public CompletableFuture<ListAccountsResponse> listAccountsAsync(ListAccountsRequest request) {
+    return caller.read(new Request<>("ListAccounts", request.getJournal(), request, ListAccountsResponse.parser()));
+  }
+
+  /** One page of open holds. */
+  public ListHoldsResponse listHolds(ListHoldsRequest request) throws TercetException {
+    return Caller.await(listHoldsAsync(request), false);
+  }
+
+  /** As {@link #listHolds(ListHoldsRequest)}, without blocking. */
+  public CompletableFuture<ListHoldsResponse> listHoldsAsync(ListHoldsRequest request) {
+    return caller.read(new Request<>("ListHolds", request.getJournal(), request, ListHoldsResponse.parser()));
+  }
+
+  /** A session, and how far it is settled. */
+  public Session getSession(GetSessionRequest request) throws TercetException {
+    return Caller.await(getSessionAsync(request), false);
+  }
+
+  /** As {@link #getSession(GetSessionRequest)}, without blocking. */
+  public CompletableFuture<Session> getSessionAsync(GetSessionRequest request) {
+    return caller.read(new Request<>("GetSession", request.getJournal(), request, Session.parser()));
+  }
+
+  /** One page of a session's net positions. */
+  public GetPositionsResponse getPositions(GetPositionsRequest request) throws TercetException {
+    return Caller.await(getPositionsAsync(request), false);
+  }
+
+  /** As {@link #getPositions(GetPositionsRequest)}, without blocking. */
+  public CompletableFuture<GetPositionsResponse> getPositionsAsync(GetPositionsRequest request) {
+    return caller.read(new Request<>("GetPositions", request.getJournal(), request, GetPositionsResponse.parser()));
+  }
+
+  /** A frozen business date, with its hash. */
+  public GetDayResponse getDay(GetDayRequest request) throws TercetException {
+    return Caller.await(getDayAsync(request), false);
+  }
+
+  /** As {@link #getDay(GetDayRequest)}, without blocking. */
+  public CompletableFuture<GetDayResponse> getDayAsync(GetDayRequest request) {
+    return caller.read(new Request<>("GetDay", request.getJournal(), request, GetDayResponse.parser()));
+  }
+
+  /** All balances, as of one seq. */
+  public GetBalancesResponse streamBalances(StreamBalancesRequest request) throws TercetException {
+    return Caller.await(streamBalancesAsync(request), false);
+  }
+
+  /** As {@link #streamBalances(StreamBalancesRequest)}, without blocking. */
+  public CompletableFuture<GetBalancesResponse> streamBalancesAsync(StreamBalancesRequest request) {
+    return caller.collect(new Request<>("StreamBalances", request.getJournal(), request, GetBalancesResponse.parser()));
+  }
+
+  /** An account's whole statement. */
+  public GetStatementResponse getStatement(GetStatementRequest request) throws TercetException {
+    return Caller.await(getStatementAsync(request), false);
+  }
+
+  /** As {@link #getStatement(GetStatementRequest)}, without blocking. */
+  public CompletableFuture<GetStatementResponse> getStatementAsync(GetStatementRequest request) {
+    return caller.collect(new Request<>("GetStatement", request.getJournal(), request, GetStatementResponse.parser()));
+  }
+
+  /** All entries with one of some references. */
+  public FindEntriesResponse findEntries(FindEntriesRequest request) throws TercetException {
+    return Caller.await(findEntriesAsync(request), false);
+  }
+
+  /** As {@link #findEntries(FindEntriesRequest)}, without blocking. */
+  public CompletableFuture<FindEntriesResponse> findEntriesAsync(FindEntriesRequest request) {
+    return caller.collect(new Request<>("FindEntries", request.getJournal(), request, FindEntriesResponse.parser()));
+  }
+}

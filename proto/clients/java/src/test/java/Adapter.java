@@ -1,0 +1,196 @@
+import com.google.gson.Gson;
+import com.google.gson.JsonElement;
+import com.google.gson.JsonObject;
+import com.google.gson.JsonParser;
+import com.google.protobuf.Message;
+import com.google.protobuf.util.JsonFormat;
+import java.io.BufferedReader;
+import java.io.IOException;
+import java.io.InputStreamReader;
+import java.io.PrintStream;
+import java.nio.charset.StandardCharsets;
+import java.nio.file.Paths;
+import java.time.Duration;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.ExecutionException;
+import java.util.concurrent.TimeUnit;
+import tercet.client.*;
+import tercet.v1.LedgerOuterClass.*;
+import tercet.v1.Types.Entry;
+import tercet.v1.Types.StoredEntry;
+
+/** The adapter through which `tercet-chaos clients` drives the Java client. chaos/CLIENTS.md describes its lines. */
+public final class Adapter {
+  private TercetClient client;
+  private EntryReader reader;
+
+  public static void main(String[] args) throws Exception {
+    Adapter adapter = new Adapter();
+    BufferedReader in = new BufferedReader(new InputStreamReader(System.in, StandardCharsets.UTF_8));
+    PrintStream out = new PrintStream(System.out, true, "UTF-8");
+    for (String line; (line = in.readLine()) != null; ) {
+      JsonObject reply;
+      try {
+        reply = adapter.carryOut(JsonParser.parseString(line).getAsJsonObject());
+      } catch (Refused refusal) {
+        reply = reply("refused", "metadata", new Gson().toJsonTree(refusal.metadata()));
+        reply.addProperty("reason", refusal.reason().name());
+        reply.addProperty("field", refusal.field());
+      } catch (Unreachable | OutcomeUnknown | IllegalArgumentException error) {
+        reply = reply(error instanceof Unreachable ? "unreachable" : error instanceof OutcomeUnknown ? "unknown" : "invalid");
+        reply.addProperty("message", error.getMessage());
+      }
+      out.println(reply);
+    }
+  }
+
+  private JsonObject carryOut(JsonObject command) throws Exception {
+    switch (command.get("op").getAsString()) {
+      case "connect":
+        connect(command);
+        return reply("ok");
+      case "call":
+        return reply("ok", "response", json(call(command)));
+      case "open":
+        open(command);
+        return reply("ok");
+      case "next":
+        return next();
+      case "load":
+        return reply("ok", "response", load(command));
+      default:
+        throw new IllegalArgumentException("no such command: " + command.get("op"));
+    }
+  }
+
+  private void connect(JsonObject command) {
+    closeReader();
+    if (client != null) {
+      client.close();
+    }
+    List<String> endpoints = new ArrayList<>();
+    command.getAsJsonArray("nodes").forEach(node -> endpoints.add(node.getAsJsonObject().get("endpoint").getAsString()));
+    TercetClient.Builder builder =
+        TercetClient.builder(endpoints)
+            .deadline(Duration.ofMillis(command.get("deadline_ms").getAsLong()))
+            .attemptTimeout(Duration.ofMillis(command.get("attempt_timeout_ms").getAsLong()));
+    if (!command.get("certs").isJsonNull()) {
+      builder.certificates(Paths.get(command.get("certs").getAsString()));
+    }
+    client = builder.build();
+  }
+
+  private Message call(JsonObject command) throws IOException, TercetException {
+    switch (command.get("method").getAsString()) {
+      case "CreateJournal":
+        return client.createJournal(request(command, CreateJournalRequest.newBuilder()).build());
+      case "GetJournal":
+        return client.getJournal(request(command, GetJournalRequest.newBuilder()).build());
+      case "Append":
+        return client.append(request(command, AppendRequest.newBuilder()).build());
+      case "GetEntry":
+        return client.getEntry(request(command, GetEntryRequest.newBuilder()).build());
+      case "GetBalances":
+        return client.getBalances(request(command, GetBalancesRequest.newBuilder()).build());
+      case "GetPositions":
+        return client.getPositions(request(command, GetPositionsRequest.newBuilder()).build());
+      case "GetStatement":
+        return client.getStatement(request(command, GetStatementRequest.newBuilder()).build());
+      case "FindEntries":
+        return client.findEntries(request(command, FindEntriesRequest.newBuilder()).build());
+      default:
+        throw new IllegalArgumentException("no such method: " + command.get("method"));
+    }
+  }
+
+  private void closeReader() {
+    if (reader != null) {
+      reader.close();
+    }
+  }
+
+  private void open(JsonObject command) throws IOException {
+    closeReader();
+    if (command.get("method").getAsString().equals("Tail")) {
+      TailRequest tail = request(command, TailRequest.newBuilder()).build();
+      reader = client.tail(tail.getJournal(), new Cursor(tail.getFromSeq() - 1, tail.getAfterChainHash()));
+    } else {
+      reader = client.read(request(command, ReadRequest.newBuilder()).build());
+    }
+  }
+
+  private JsonObject next() throws IOException, TercetException {
+    StoredEntry entry = reader.next();
+    if (entry == null) {
+      return reply("end");
+    }
+    JsonObject cursor = new JsonObject();
+    cursor.addProperty("seq", reader.cursor().seq());
+    cursor.addProperty("chain_hash", reader.cursor().toString().split(":")[1]);
+    JsonObject reply = reply("entry", "entry", json(entry));
+    reply.add("cursor", cursor);
+    return reply;
+  }
+
+  private JsonObject load(JsonObject command) throws Exception {
+    AppendRequest template = request(command, AppendRequest.newBuilder()).build();
+    long end = System.nanoTime() + TimeUnit.MILLISECONDS.toNanos(command.get("duration_ms").getAsLong());
+    List<CompletableFuture<Long>> callers = new ArrayList<>();
+    for (int caller = 0; caller < command.get("callers").getAsInt(); caller++) {
+      callers.add(new CompletableFuture<>());
+      appendUntil(end, template, caller, 0, callers.get(caller));
+    }
+    long requests = 0;
+    for (CompletableFuture<Long> caller : callers) {
+      try {
+        requests += caller.get();
+      } catch (ExecutionException failed) {
+        throw (Exception) failed.getCause();
+      }
+    }
+    JsonObject response = new JsonObject();
+    response.addProperty("requests", requests);
+    return response;
+  }
+
+  private void appendUntil(long end, AppendRequest template, int caller, long count, CompletableFuture<Long> done) {
+    if (System.nanoTime() - end >= 0) {
+      done.complete(count);
+      return;
+    }
+    AppendRequest.Builder request = template.toBuilder().clearEntries();
+    for (Entry entry : template.getEntriesList()) {
+      request.addEntries(entry.toBuilder().setKey(entry.getKey() + "-" + caller + "-" + count));
+    }
+    client.appendAsync(request.build()).whenComplete((response, error) -> {
+      if (error == null) {
+        appendUntil(end, template, caller, count + 1, done);
+      } else {
+        done.completeExceptionally(error);
+      }
+    });
+  }
+
+  private static <B extends Message.Builder> B request(JsonObject command, B builder) throws IOException {
+    JsonFormat.parser().merge(command.get("request").toString(), builder);
+    return builder;
+  }
+
+  private static JsonElement json(Message message) throws IOException {
+    return JsonParser.parseString(JsonFormat.printer().print(message));
+  }
+
+  private static JsonObject reply(String outcome) {
+    JsonObject reply = new JsonObject();
+    reply.addProperty("outcome", outcome);
+    return reply;
+  }
+
+  private static JsonObject reply(String outcome, String name, JsonElement value) {
+    JsonObject reply = reply(outcome);
+    reply.add(name, value);
+    return reply;
+  }
+}

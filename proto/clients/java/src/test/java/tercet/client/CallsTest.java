@@ -1,0 +1,227 @@
+package tercet.client;
+
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertInstanceOf;
+import static org.junit.jupiter.api.Assertions.assertNull;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import com.google.protobuf.ByteString;
+import com.google.protobuf.Message;
+import io.grpc.*;
+import io.grpc.inprocess.InProcessChannelBuilder;
+import io.grpc.inprocess.InProcessServerBuilder;
+import java.io.IOException;
+import java.time.Duration;
+import java.util.ArrayList;
+import java.util.Arrays;
+import java.util.List;
+import java.util.concurrent.*;
+import org.junit.jupiter.api.AfterEach;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.Timeout;
+import tercet.internal.StatusOuterClass;
+import tercet.internal.StatusOuterClass.Detail;
+import tercet.internal.StatusOuterClass.ErrorInfo;
+import tercet.v1.LedgerOuterClass.*;
+import tercet.v1.Types.*;
+
+/** What the conformance suite cannot make real nodes do, against scripted servers. The channels are the caller's own. */
+@Timeout(120)
+class CallsTest {
+  private static final Entry PAYMENT = Entries.payment("k", "2026-01-05", "A", "B", 1, "CNY");
+  private static final AppendRequest APPEND = AppendRequest.newBuilder().setJournal("j").addEntries(PAYMENT).build();
+
+  private final List<AutoCloseable> started = new ArrayList<>();
+  private final List<String> asked = new CopyOnWriteArrayList<>();
+
+  private interface Script {
+    void answer(byte[] request, ServerCall<byte[], byte[]> call) throws IOException;
+  }
+
+  @AfterEach
+  void stop() throws Exception {
+    for (AutoCloseable each : started) {
+      each.close();
+    }
+  }
+
+  private String serve(String method, Script script) throws IOException {
+    String name = InProcessServerBuilder.generateName();
+    MethodDescriptor<byte[], byte[]> described = MethodDescriptor.newBuilder(Request.BYTES, Request.BYTES)
+        .setType(MethodDescriptor.MethodType.SERVER_STREAMING).setFullMethodName("tercet.v1.Ledger/" + method).build();
+    ServerCallHandler<byte[], byte[]> handler = (call, headers) -> {
+      call.request(1);
+      return new ServerCall.Listener<byte[]>() {
+        @Override
+        public void onMessage(byte[] request) {
+          try {
+            script.answer(request, call);
+          } catch (IOException error) {
+            throw new AssertionError(error);
+          }
+        }
+      };
+    };
+    Server server = InProcessServerBuilder.forName(name)
+        .addService(ServerServiceDefinition.builder("tercet.v1.Ledger").addMethod(described, handler).build()).build().start();
+    started.add(server::shutdownNow);
+    return name + ":1";
+  }
+
+  private TercetClient client(long deadlineMs, String... endpoints) {
+    TercetClient client = TercetClient.builder(endpoints).deadline(Duration.ofMillis(deadlineMs))
+        .attemptTimeout(Duration.ofSeconds(30)).connectTimeout(Duration.ofSeconds(30))
+        .channels((host, port, certificates) -> InProcessChannelBuilder.forName(host).build()).build();
+    started.add(client);
+    return client;
+  }
+
+  private static void send(ServerCall<byte[], byte[]> call, Status end, Message... messages) {
+    call.sendHeaders(new Metadata());
+    for (Message message : messages) {
+      call.sendMessage(message.toByteArray());
+    }
+    if (end != null) {
+      call.close(end, new Metadata());
+    }
+  }
+
+  private static void refuse(ServerCall<byte[], byte[]> call, Reason reason) {
+    call.close(Status.UNAVAILABLE, trailersOf(reason));
+  }
+
+  private static Metadata trailersOf(Reason reason) {
+    ErrorInfo info = ErrorInfo.newBuilder().setReason(reason.name()).setDomain("tercet.v1").build();
+    Detail detail = Detail.newBuilder().setTypeUrl("type.googleapis.com/google.rpc.ErrorInfo").setValue(info.toByteString()).build();
+    Metadata trailers = new Metadata();
+    trailers.put(Failure.DETAILS, StatusOuterClass.Status.newBuilder().addDetails(detail).build().toByteArray());
+    return trailers;
+  }
+
+  private static ReadResponse entries(long head, long... seqs) {
+    ReadResponse.Builder message = ReadResponse.newBuilder().setHeadSeq(head);
+    for (long seq : seqs) {
+      message.addEntries(StoredEntry.newBuilder().setSeq(seq).setChainHash(ByteString.copyFromUtf8("hash" + seq)));
+    }
+    return message.build();
+  }
+
+  private static Script naming(long seq, String leader) {
+    return (request, call) -> {
+      Metadata headers = new Metadata();
+      headers.put(Metadata.Key.of("tercet-leader", Metadata.ASCII_STRING_MARSHALLER), leader);
+      call.sendHeaders(headers);
+      call.sendMessage(AppendResponse.newBuilder().addReceipts(Receipt.newBuilder().setSeq(seq)).build().toByteArray());
+      call.close(Status.OK, new Metadata());
+    };
+  }
+
+  @Test
+  void aLeaderIsFollowedOnlyToAGivenEndpoint() throws Exception {
+    String leader = serve("Append", naming(2, "none"));
+    String follower = serve("Append", naming(1, leader));
+    TercetClient both = client(60_000, follower, leader);
+    TercetClient one = client(60_000, follower);
+    for (long seq : new long[] {1, 2}) {
+      assertEquals(seq, both.append("j", PAYMENT).get(0).getSeq());
+      assertEquals(1, one.append("j", PAYMENT).get(0).getSeq());
+    }
+  }
+
+  @Test
+  void aCallbackMayBlockAndACancelledContextEndsNothing() throws Exception {
+    TercetClient client = client(60_000, serve("Append", naming(1, "none")));
+    Context.CancellableContext cancelled = Context.current().withCancellation();
+    cancelled.cancel(null);
+    assertEquals(1, cancelled.call(() -> client.appendAsync(APPEND).thenApply(first -> client.appendAsync(APPEND).join())).get().getReceiptsCount());
+  }
+
+  @Test
+  void closingAndInterruptingLeaveAWriteUnderWayUnknown() throws Exception {
+    Semaphore arrived = new Semaphore(0);
+    TercetClient client = client(60_000, serve("Append", (request, call) -> arrived.release()));
+    CompletableFuture<AppendResponse> call = client.appendAsync(APPEND);
+    arrived.acquire();
+    Thread.currentThread().interrupt();
+    assertThrows(OutcomeUnknown.class, () -> client.append(APPEND));
+    assertTrue(Thread.interrupted());
+    client.close();
+    assertInstanceOf(OutcomeUnknown.class, assertThrows(ExecutionException.class, call::get).getCause());
+    assertThrows(Unreachable.class, () -> client.append(APPEND));
+  }
+
+  @Test
+  void aStatementWaitsAtOneNodeAndIsBegunAgainAfterABreak() throws Exception {
+    GetStatementResponse line = GetStatementResponse.newBuilder().addLines(StatementLine.getDefaultInstance()).build();
+    String first = serve("GetStatement", (request, call) -> {
+      asked.add("first");
+      if (asked.size() < 3) {
+        refuse(call, Reason.DAY_NOT_READY);
+      } else {
+        send(call, Status.UNAVAILABLE, line);
+      }
+    });
+    String second = serve("GetStatement", (request, call) -> {
+      asked.add("second");
+      send(call, Status.OK, line, line);
+    });
+    assertEquals(2, client(60_000, first, second).getStatement(GetStatementRequest.getDefaultInstance()).getLinesCount());
+    assertEquals(Arrays.asList("first", "first", "first", "second"), asked);
+  }
+
+  @Test
+  void aReadDoesNotEndBeforeTheHeadThatItHasSeen() throws Exception {
+    ReadResponse[] answers = {entries(2, 1), entries(1), entries(9, 2)};
+    EntryReader reader = client(60_000, serve("Read", (encoded, call) -> {
+      ReadRequest request = ReadRequest.parseFrom(encoded);
+      asked.add(request.getFromSeq() + ".." + request.getToSeq() + " " + request.getAfterChainHash().toStringUtf8());
+      send(call, Status.OK, answers[asked.size() - 1]);
+    })).read("j", Cursor.START);
+    assertEquals(1, reader.next().getSeq());
+    assertEquals(2, reader.next().getSeq());
+    assertNull(reader.next());
+    assertEquals(Arrays.asList("1..0 ", "2..2 hash1", "2..2 hash1"), asked);
+  }
+
+  @Test
+  void aGapIsNeverPassedOn() throws Exception {
+    EntryReader reader = client(60_000, serve("Read", (request, call) -> send(call, Status.OK, entries(3, 1, 3)))).read("j", Cursor.START);
+    assertTrue(assertThrows(OutcomeUnknown.class, reader::next).getMessage().contains("seq 3 where 2"));
+  }
+
+  @Test
+  void aSilentReadEndsByTheDeadline() throws Exception {
+    assertThrows(Unreachable.class, client(300, serve("Read", (request, call) -> send(call, null))).read("j", Cursor.START)::next);
+  }
+
+  @Test
+  void anIdleTailOutlivesTheDeadlineAndEndsWhenItIsClosed() throws Exception {
+    Semaphore opened = new Semaphore(0);
+    EntryReader reader = client(2_500, serve("Tail", (request, call) -> {
+      send(call, null);
+      opened.release();
+    })).tail("j", Cursor.START);
+    FutureTask<StoredEntry> reading = new FutureTask<>(reader::next);
+    new Thread(reading).start();
+    opened.acquire(2);
+    reader.close();
+    assertNull(reading.get());
+  }
+
+  @Test
+  void aForkHasItsOwnException() throws Exception {
+    assertThrows(HistoryForked.class, client(60_000, serve("Tail", (request, call) -> refuse(call, Reason.HISTORY_FORKED))).tail("j", Cursor.START)::next);
+  }
+
+  @Test
+  void notNowUntilTheDeadlineIsARefusalUnlessAnAttemptWasLost() throws Exception {
+    Failure notNow = Failure.of(Status.UNAVAILABLE, trailersOf(Reason.NO_LEADER));
+    Attempts attempts = new Attempts(true);
+    assertNull(attempts.note("a1", notNow));
+    assertNull(attempts.note("a2", new Failure(Failure.Kind.NOT_SENT, "")));
+    assertEquals(Reason.NO_LEADER, assertInstanceOf(Refused.class, attempts.giveUp()).reason());
+    assertNull(attempts.note("b1", Failure.of(Status.DEADLINE_EXCEEDED, new Metadata())));
+    assertEquals(Reason.NO_LEADER, assertInstanceOf(OutcomeUnknown.class, attempts.giveUp()).lastRefusal().get().reason());
+  }
+}

@@ -1,0 +1,33 @@
+"""The client of Tercet, a replicated ledger store. The messages of its calls are in `tercet.v1`."""
+
+from tercet._amounts import decimal_amount, digits_of, minor_units
+from tercet._client import Client, pages
+from tercet._entries import close_session, cutoff, declare_position, hold, payment, post_hold, reversal, void_hold
+from tercet._errors import CertificateError, HistoryForked, OutcomeUnknown, Refused, TercetError, Unreachable
+from tercet._reader import Cursor, Reader
+from tercet._reason import Reason
+
+__all__ = [
+    "CertificateError",
+    "Client",
+    "Cursor",
+    "HistoryForked",
+    "OutcomeUnknown",
+    "Reader",
+    "Reason",
+    "Refused",
+    "TercetError",
+    "Unreachable",
+    "close_session",
+    "cutoff",
+    "decimal_amount",
+    "declare_position",
+    "digits_of",
+    "hold",
+    "minor_units",
+    "pages",
+    "payment",
+    "post_hold",
+    "reversal",
+    "void_hold",
+]

@@ -1,0 +1,222 @@
+"""Makes attempts until a call ends.
+
+Invariants: a request is encoded once, so every attempt has the same keys and content. A request counts as not sent only if it was never
+given to gRPC, whose errors do not tell a refused connection from a broken one: a node that has not just answered is probed first.
+"""
+
+from __future__ import annotations
+
+import queue
+import random
+import threading
+import time
+from collections.abc import Callable, Iterable
+from typing import Any, NamedTuple, TypeVar
+
+import grpc
+
+from tercet._attempts import Attempts, Failure, Kind, classify
+from tercet._reason import Reason
+from tercet._router import Node, Router
+
+T = TypeVar("T")
+
+LEDGER = "/tercet.v1.Ledger/"
+PROBE = "/grpc.health.v1.Health/Check"
+#: Seconds for which an answer shows that a node can be reached.
+FRESH = 1.0
+FIRST_PAUSE, LONGEST_PAUSE = 0.005, 0.2
+#: A shorter attempt would only turn a definite outcome into an unknown one.
+SHORTEST_ATTEMPT = 0.1
+#: Bytes a second. A large request gets the time that it needs on so slow a line, as it does at the node.
+SLOWEST_LINE = 32_000
+
+
+class Limits(NamedTuple):
+    """In seconds."""
+
+    deadline: float
+    attempt: float
+    connect: float
+
+
+class Silence(Failure):
+    """Nothing has come of a stream in time. It is still open."""
+
+    def __init__(self) -> None:
+        super().__init__(Kind.LOST, "the stream is silent")
+
+
+class Request(NamedTuple):
+    method: str
+    journal: str
+    encoded: bytes
+    #: Decodes a message of the answer.
+    decode: Callable[[bytes], Any]
+
+
+def _epoch(metadata: dict[str, Any]) -> int:
+    text = metadata.get("tercet-epoch", "")
+    return int(text) if text.isascii() and text.isdigit() else 0
+
+
+def _metadata(*parts: Iterable[tuple[str, Any]] | None) -> dict[str, Any]:
+    return {key: value for part in parts for key, value in part or ()}
+
+
+def _former_epoch(epoch: int) -> Failure:
+    return Failure(Kind.LOST, f"it is in epoch {epoch}, which is over")
+
+
+class Caller:
+    def __init__(self, router: Router, limits: Limits) -> None:
+        self.router = router
+        self.limits = limits
+
+    def run(self, journal: str, writes: bool, attempt: Callable[[Node, float], T]) -> T:
+        """Repeats `attempt(node, seconds left)`, which raises Failure, until it succeeds or the call has its error."""
+        deadline = time.monotonic() + self.limits.deadline
+        attempts = Attempts(writes)
+        node, step = self.router.choose(journal), FIRST_PAUSE
+        while not self.router.closed:
+            try:
+                self._probe(node, deadline)
+                left = deadline - time.monotonic()
+                if left <= 0:
+                    raise Failure(Kind.NOT_SENT, "the deadline has passed while connecting")
+                return attempt(node, left)
+            except Failure as failure:
+                # Another node would only begin to build the same day file.
+                stays = failure.is_final or (failure.refusal is not None and failure.refusal.reason is Reason.DAY_NOT_READY)
+                if not stays:
+                    self.router.leave(node, is_silent=failure.refusal is None)
+                error = attempts.note(node.endpoint, failure)
+                if error is not None:
+                    raise error from None
+            pause, step = step * random.uniform(0.5, 1), min(step * 2, LONGEST_PAUSE)
+            if time.monotonic() + pause + SHORTEST_ATTEMPT >= deadline:
+                break
+            time.sleep(pause)
+            node = node if stays else self.router.choose(journal)
+        raise attempts.give_up()
+
+    def _probe(self, node: Node, deadline: float) -> None:
+        now = time.monotonic()
+        if now - node.answered_at < FRESH:
+            return
+        try:
+            node.channel.unary_unary(PROBE)(b"", timeout=min(self.limits.connect, self.limits.attempt, deadline - now))
+        except grpc.RpcError as error:
+            failure = self._classify(error)
+            if failure.kind is Kind.LOST:
+                raise Failure(Kind.NOT_SENT, f"cannot connect: {failure}") from None
+        except ValueError as closed:
+            raise Failure(Kind.NOT_SENT, str(closed)) from None
+        node.answered_at = time.monotonic()
+
+    def headers(self) -> tuple[tuple[str, str]]:
+        return (("tercet-epoch", str(self.router.epoch)),)
+
+    @staticmethod
+    def _classify(error: Any) -> Failure:
+        details = _metadata(error.trailing_metadata()).get("grpc-status-details-bin", b"")
+        return classify(error.code().name, error.details() or "", details)
+
+    def failed(self, node: Node, error: Any) -> Failure:
+        """The meaning of a failed gRPC call."""
+        failure = self._classify(error)
+        if failure.refusal is not None:
+            node.answered_at = time.monotonic()
+        epoch = _epoch(_metadata(error.initial_metadata(), error.trailing_metadata()))
+        # "Not now" is true in any epoch. A judgement of the request rests on a journal that may be void.
+        if not self.router.is_current(epoch) and failure.is_final:
+            return _former_epoch(epoch)
+        return failure
+
+    def answered(self, node: Node, journal: str, metadata: dict[str, Any]) -> None:
+        """Takes note of an answer. Raises Failure if it does not count."""
+        if not self.router.is_current(_epoch(metadata)):
+            raise _former_epoch(_epoch(metadata))
+        node.answered_at = time.monotonic()
+        self.router.follow(journal, metadata.get("tercet-leader", ""))
+
+    def unary(self, request: Request, writes: bool) -> Any:
+        patience = self.limits.attempt + len(request.encoded) / SLOWEST_LINE
+
+        def attempt(node: Node, left: float) -> Any:
+            try:
+                method = node.channel.unary_unary(LEDGER + request.method, response_deserializer=request.decode)
+                response, call = method.with_call(request.encoded, timeout=min(patience, left), metadata=self.headers())
+            except grpc.RpcError as error:
+                raise self.failed(node, error) from None
+            except ValueError as closed:
+                raise Failure(Kind.LOST, str(closed)) from None
+            self.answered(node, request.journal, _metadata(call.initial_metadata()))
+            if response is None:
+                raise Failure(Kind.LOST, "the answer has no message")
+            return response
+
+        return self.run(request.journal, writes, attempt)
+
+    def collect(self, request: Request) -> Any:
+        """All messages of a stream, merged. One that breaks off is begun again, so the answer is whole and from one node."""
+
+        def attempt(node: Node, left: float) -> Any:
+            end, whole, stream = time.monotonic() + left, request.decode(b""), Stream(self, node, request)
+            try:
+                while (part := stream.take(min(self.limits.attempt, end - time.monotonic()))) is not None:
+                    whole.MergeFrom(part)
+                return whole
+            finally:
+                stream.close()
+
+        return self.run(request.journal, False, attempt)
+
+
+class Stream:
+    """A call with many answers. A thread receives them, one ahead, because gRPC cannot limit the wait for a single one."""
+
+    def __init__(self, caller: Caller, node: Node, request: Request) -> None:
+        self.node = node
+        #: The metadata of the answer, once the node has begun it.
+        self.metadata: dict[str, Any] | None = None
+        self._caller = caller
+        self._journal = request.journal
+        self._arrived: queue.SimpleQueue[Any] = queue.SimpleQueue()
+        self._wanted = threading.Semaphore(1)
+        try:
+            method = node.channel.unary_stream(LEDGER + request.method, response_deserializer=request.decode)
+            self._call = method(request.encoded, metadata=caller.headers())
+        except (grpc.RpcError, ValueError) as error:
+            raise Failure(Kind.LOST, str(error)) from None
+        threading.Thread(target=self._receive, name="tercet-stream", daemon=True).start()
+
+    def _receive(self) -> None:
+        try:
+            self.metadata = _metadata(self._call.initial_metadata())
+            for message in self._call:
+                self._arrived.put(message)
+                self._wanted.acquire()
+            self._arrived.put(None)
+        except grpc.RpcError as error:
+            self._arrived.put(self._caller.failed(self.node, error))
+        except ValueError as closed:
+            self._arrived.put(Failure(Kind.LOST, str(closed)))
+
+    def take(self, seconds: float) -> Any:
+        """The next message, or None behind the last one. Raises Failure."""
+        if seconds <= 0:
+            raise Silence
+        try:
+            message = self._arrived.get(timeout=seconds)
+        except queue.Empty:
+            raise Silence from None
+        if isinstance(message, Failure):
+            raise message
+        self._wanted.release()
+        self._caller.answered(self.node, self._journal, self.metadata or {})
+        return message
+
+    def close(self) -> None:
+        self._call.cancel()
+        self._wanted.release()

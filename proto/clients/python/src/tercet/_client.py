@@ -1,0 +1,163 @@
+"""The calls of the service tercet.v1.Ledger."""
+
+from __future__ import annotations
+
+import math
+import os
+from collections.abc import Callable, Iterator, Sequence
+from pathlib import Path
+from typing import Any, TypeVar
+
+import tercet.v1 as v1
+from tercet._caller import Caller, Limits, Request
+from tercet._reader import Cursor, Reader
+from tercet._router import Router
+
+Asked = TypeVar("Asked")
+Answer = TypeVar("Answer")
+
+START = Cursor()
+
+
+class Client:
+    """A handle to a cluster. Threads may share it.
+
+    A call returns its answer, or raises Refused, Unreachable or OutcomeUnknown, within `deadline` seconds.
+    """
+
+    def __init__(
+        self,
+        endpoints: Sequence[str] | str,
+        certs: str | os.PathLike[str] | None = None,
+        *,
+        deadline: float = 30.0,
+        attempt_timeout: float = 6.0,
+        connect_timeout: float = 1.0,
+    ) -> None:
+        """Opens no connection yet.
+
+        `endpoints` are the nodes as `host:port`, in a list or separated by commas. `certs` is a directory with cert.pem, key.pem and
+        node-ca.pem, which may be renewed while the client runs; without it there is no TLS.
+        """
+        limits = Limits(deadline, attempt_timeout, connect_timeout)
+        if not all(0 < limit < math.inf for limit in limits):
+            raise ValueError("a time limit is a positive number of seconds")
+        nodes = endpoints.split(",") if isinstance(endpoints, str) else endpoints
+        self._caller = Caller(Router(nodes, None if certs is None else Path(certs).absolute()), limits)
+
+    def close(self) -> None:
+        """Closes the connections. A write that is under way ends as unknown."""
+        self._caller.router.close()
+
+    def __enter__(self) -> Client:
+        return self
+
+    def __exit__(self, *exception: object) -> None:
+        self.close()
+
+    def _call(self, method: str, request: Any, answer: type[Answer], *, writes: bool = False, streams: bool = False) -> Answer:
+        # Another message would be decoded as this one, with whatever its fields mean there.
+        if not isinstance(request, getattr(v1, f"{method}Request")):
+            raise TypeError(f"{method} takes a tercet.v1.{method}Request, not a {type(request).__name__}")
+        journal = getattr(request, "journal", "") or getattr(request, "name", "")
+        message: Any = answer
+        encoded = Request(method, journal, request.SerializeToString(), message.FromString)
+        response: Answer = self._caller.collect(encoded) if streams else self._caller.unary(encoded, writes)
+        return response
+
+    def append(self, journal: str, *entries: v1.Entry, record_refusals: bool = False, geo: bool = False) -> list[v1.Receipt]:
+        """Appends all entries or none, and returns a receipt for each. Sending them again is safe.
+
+        With `record_refusals`, an entry that the journal's rules refuse is recorded, and its receipt has `refused`. `geo` waits for the
+        remote site, too.
+        """
+        request = v1.AppendRequest(journal=journal, entries=entries)
+        if record_refusals:
+            request.on_refusal = v1.AppendRequest.RECORD
+        if geo:
+            request.durability_class = v1.GEO
+        return list(self.append_request(request).receipts)
+
+    def read(self, journal: str, after: Cursor = START, *, to_seq: int = 0, local: bool = False) -> Reader:
+        """The entries behind `after`, up to `to_seq` or the present head. A `local` read works without a leader, and may lag."""
+        request = v1.ReadRequest(journal=journal, to_seq=to_seq, consistency=v1.LOCAL if local else v1.LINEARIZABLE)
+        return Reader(self._caller, journal, after, request)
+
+    def tail(self, journal: str, after: Cursor | None = None) -> Reader:
+        """The entries behind `after`, or behind the present head, and all later ones until the reader is closed."""
+        if after is None:
+            head = self.get_journal(v1.GetJournalRequest(name=journal)).head
+            after = Cursor(head.seq, head.chain_hash)
+        return Reader(self._caller, journal, after, None)
+
+    def create_journal(self, request: v1.CreateJournalRequest) -> v1.Journal:
+        """Makes a journal, or returns the one that exists with these settings."""
+        return self._call("CreateJournal", request, v1.Journal, writes=True)
+
+    def get_journal(self, request: v1.GetJournalRequest) -> v1.Journal:
+        """A journal and its head."""
+        return self._call("GetJournal", request, v1.Journal)
+
+    def list_journals(self, request: v1.ListJournalsRequest) -> v1.ListJournalsResponse:
+        """One page of journals."""
+        return self._call("ListJournals", request, v1.ListJournalsResponse)
+
+    def append_request(self, request: v1.AppendRequest) -> v1.AppendResponse:
+        """As `append`, for a request that is made already."""
+        return self._call("Append", request, v1.AppendResponse, writes=True)
+
+    def get_entry(self, request: v1.GetEntryRequest) -> v1.StoredEntry:
+        """An entry by seq or key. ENTRY_NOT_FOUND does not settle an unknown outcome."""
+        return self._call("GetEntry", request, v1.StoredEntry)
+
+    def get_balances(self, request: v1.GetBalancesRequest) -> v1.GetBalancesResponse:
+        """One page of balances."""
+        return self._call("GetBalances", request, v1.GetBalancesResponse)
+
+    def get_account(self, request: v1.GetAccountRequest) -> v1.Account:
+        """A declared account, with its limits and balances."""
+        return self._call("GetAccount", request, v1.Account)
+
+    def list_accounts(self, request: v1.ListAccountsRequest) -> v1.ListAccountsResponse:
+        """One page of declared accounts."""
+        return self._call("ListAccounts", request, v1.ListAccountsResponse)
+
+    def list_holds(self, request: v1.ListHoldsRequest) -> v1.ListHoldsResponse:
+        """One page of open holds."""
+        return self._call("ListHolds", request, v1.ListHoldsResponse)
+
+    def get_session(self, request: v1.GetSessionRequest) -> v1.Session:
+        """A session, and how far it is settled."""
+        return self._call("GetSession", request, v1.Session)
+
+    def get_positions(self, request: v1.GetPositionsRequest) -> v1.GetPositionsResponse:
+        """One page of a session's net positions."""
+        return self._call("GetPositions", request, v1.GetPositionsResponse)
+
+    def get_day(self, request: v1.GetDayRequest) -> v1.GetDayResponse:
+        """A frozen business date, with its hash."""
+        return self._call("GetDay", request, v1.GetDayResponse)
+
+    def stream_balances(self, request: v1.StreamBalancesRequest) -> v1.GetBalancesResponse:
+        """All balances, as of one seq."""
+        return self._call("StreamBalances", request, v1.GetBalancesResponse, streams=True)
+
+    def get_statement(self, request: v1.GetStatementRequest) -> v1.GetStatementResponse:
+        """An account's whole statement."""
+        return self._call("GetStatement", request, v1.GetStatementResponse, streams=True)
+
+    def find_entries(self, request: v1.FindEntriesRequest) -> v1.FindEntriesResponse:
+        """All entries with one of some references."""
+        return self._call("FindEntries", request, v1.FindEntriesResponse, streams=True)
+
+
+def pages(call: Callable[[Asked], Answer], request: Asked) -> Iterator[Answer]:
+    """Every page of a listing, as in `pages(client.list_accounts, request)`. The journal may grow between them: see `as_of_seq`."""
+    asked: Any = type(request)()
+    asked.CopyFrom(request)
+    while True:
+        page: Any = call(asked)
+        yield page
+        if not page.next_page_token:
+            return
+        asked.page_token = page.next_page_token

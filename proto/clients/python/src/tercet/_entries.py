@@ -1,0 +1,70 @@
+"""The usual entries of a clearing day. The caller gives every key, and may set more fields of the result. Amounts are minor units."""
+
+from __future__ import annotations
+
+import tercet.v1 as v1
+from tercet._amounts import MAX_AMOUNT
+
+
+def _units(amount: int, least: int) -> int:
+    if isinstance(amount, bool) or not isinstance(amount, int):
+        raise TypeError(f"an amount is an int of minor units, not a {type(amount).__name__}: see minor_units()")
+    if not least <= amount <= MAX_AMOUNT:
+        raise ValueError(f"{amount} is not between {least} and 2^63-1 minor units")
+    return amount
+
+
+def _link(relation: v1.Link.Relation, target: v1.StoredEntry) -> v1.Link:
+    return v1.Link(relation=relation, key=target.entry.key, content_hash=target.content_hash)
+
+
+def payment(key: str, business_date: str, payer: str, payee: str, amount: int, currency: str) -> v1.Entry:
+    """Debits the payer's account and credits the payee's."""
+    postings = [
+        v1.Posting(account=account, side=side, amount=_units(amount, 1), currency=currency)
+        for account, side in ((payer, v1.Posting.DEBIT), (payee, v1.Posting.CREDIT))
+    ]
+    return v1.Entry(key=key, kind=v1.Entry.PAYMENT, business_date=business_date, postings=postings)
+
+
+def hold(key: str, business_date: str, payer: str, payee: str, amount: int, currency: str, expires_on: str = "") -> v1.Entry:
+    """Reserves a payment without booking it."""
+    entry = payment(key, business_date, payer, payee, amount, currency)
+    entry.kind, entry.expires_on = v1.Entry.HOLD, expires_on
+    return entry
+
+
+def post_hold(key: str, business_date: str, held: v1.StoredEntry) -> v1.Entry:
+    """Books all that a hold has reserved. For a part, lower the amounts of the result."""
+    return v1.Entry(key=key, kind=v1.Entry.POST, business_date=business_date, link=_link(v1.Link.POSTS, held), postings=held.entry.postings)
+
+
+def void_hold(key: str, business_date: str, held: v1.StoredEntry) -> v1.Entry:
+    """Frees what is left of a hold."""
+    return v1.Entry(key=key, kind=v1.Entry.VOID, business_date=business_date, link=_link(v1.Link.VOIDS, held))
+
+
+def reversal(key: str, business_date: str, booked: v1.StoredEntry) -> v1.Entry:
+    """Undoes a whole entry."""
+    link = _link(v1.Link.REVERSES, booked)
+    entry = v1.Entry(key=key, kind=v1.Entry.REVERSAL, business_date=business_date, link=link, postings=booked.entry.postings)
+    for posting in entry.postings:
+        posting.side = v1.Posting.CREDIT if posting.side == v1.Posting.DEBIT else v1.Posting.DEBIT
+    return entry
+
+
+def declare_position(key: str, business_date: str, account: str, participant: str, currency: str, floor: int | None = None) -> v1.Entry:
+    """Declares a participant's POSITION account. `floor` is its lowest balance: a debit cap is negative."""
+    limits = [] if floor is None else [v1.Limit(currency=currency, floor=_units(floor, -MAX_AMOUNT))]
+    rule = v1.AccountRule(account=account, participant=participant, role=v1.AccountRule.POSITION, limits=limits)
+    return v1.Entry(key=key, kind=v1.Entry.ACCOUNT, business_date=business_date, account=rule)
+
+
+def close_session(key: str, business_date: str, number: int) -> v1.Entry:
+    """Ends a session. Append it alone."""
+    return v1.Entry(key=key, kind=v1.Entry.SESSION, business_date=business_date, session=v1.SessionClose(number=number))
+
+
+def cutoff(key: str, closing: str, next_date: str) -> v1.Entry:
+    """Ends the business date `closing` for good. Append it alone."""
+    return v1.Entry(key=key, kind=v1.Entry.CUTOFF, business_date=closing, cutoff=v1.Cutoff(closing=closing, next=next_date))

@@ -1,0 +1,145 @@
+"""Entries as one sequence, over as many calls as it takes.
+
+Invariants: seqs are consecutive; every call names the chain hash of the entry before, so a reader never slips into another history.
+"""
+
+from __future__ import annotations
+
+import re
+import time
+from collections import deque
+from typing import NamedTuple
+
+import tercet.v1 as v1
+from tercet._attempts import Failure, Kind
+from tercet._caller import Caller, Request, Silence, Stream
+from tercet._router import Node
+
+#: A tail that stays open for so many seconds works, even if no entry comes.
+STEADY = 1.0
+
+
+class Cursor(NamedTuple):
+    """The last entry that a reader has given. `Cursor()` is the beginning. Without a chain hash, a fork cannot be noticed."""
+
+    seq: int = 0
+    chain_hash: bytes = b""
+
+    def __str__(self) -> str:
+        return f"{self.seq}:{self.chain_hash.hex()}"
+
+    @classmethod
+    def parse(cls, text: str) -> Cursor:
+        """The reverse of `str`."""
+        parts = re.fullmatch(r"([0-9]{1,19}):([0-9a-f]{64})?", text)
+        if parts is None:
+            raise ValueError(f"{text!r} is not a cursor")
+        return cls(int(parts[1]), bytes.fromhex(parts[2] or ""))
+
+
+class Reader:
+    """Iterates over pairs of an entry and its cursor. One thread reads, and any thread may close it.
+
+    After an error it can be asked again, and goes on behind `cursor`.
+    """
+
+    def __init__(self, caller: Caller, journal: str, after: Cursor, read: v1.ReadRequest | None) -> None:
+        self._stream: Stream | None = None
+        #: Where it stands.
+        self.cursor = after
+        self._caller = caller
+        self._journal = journal
+        #: None: this is a tail.
+        self._read = read
+        #: The last seq that a node has promised for this read.
+        self._owed = 0
+        self._waiting: deque[v1.StoredEntry] = deque()
+        self._ended = False
+
+    def __iter__(self) -> Reader:
+        return self
+
+    def __next__(self) -> tuple[v1.StoredEntry, Cursor]:
+        while not self._ended:
+            if self._waiting:
+                entry = self._waiting.popleft()
+                self.cursor = Cursor(entry.seq, entry.chain_hash)
+                return entry, self.cursor
+            if self._read is not None and 0 < self._read.to_seq <= self.cursor.seq:
+                break
+            self._fetch()
+        self.close()
+        raise StopIteration
+
+    def _fetch(self) -> None:
+        stream, limits = self._stream, self._caller.limits
+        if stream is None:
+            self._caller.run(self._journal, False, self._open)
+            return
+        try:
+            self._take(stream, min(limits.attempt, limits.deadline))
+        except Failure as failure:
+            # A silent tail is opened again, too: that shows whether its node is still there. A refusal that stands comes again.
+            self._drop()
+            if not self._ended and (self._read is not None or not isinstance(failure, Silence)):
+                self._caller.router.leave(stream.node, is_silent=failure.refusal is None)
+
+    def _open(self, node: Node, left: float) -> None:
+        """One attempt. It has succeeded when entries have come, a read has ended, or a tail is steady."""
+        if self._ended:
+            return
+        from_seq, after = self.cursor.seq + 1, self.cursor.chain_hash
+        if self._read is None:
+            method, encoded = "Tail", v1.TailRequest(journal=self._journal, from_seq=from_seq, after_chain_hash=after).SerializeToString()
+        else:
+            self._read.from_seq, self._read.after_chain_hash = from_seq, after
+            method, encoded = "Read", self._read.SerializeToString()
+        end = time.monotonic() + min(self._caller.limits.attempt, left)
+        stream = self._stream = Stream(self._caller, node, Request(method, self._journal, encoded, v1.ReadResponse.FromString))
+        try:
+            while not self._waiting and not self._ended:
+                try:
+                    self._take(stream, min(STEADY, end - time.monotonic()))
+                except Silence:
+                    if self._read is None and stream.metadata is not None:
+                        return
+                    if time.monotonic() >= end:
+                        raise
+        except Failure:
+            self._drop()
+            if not self._ended:
+                raise
+
+    def _take(self, stream: Stream, seconds: float) -> None:
+        message = stream.take(seconds)
+        if message is None:
+            if self._read is None or self.cursor.seq < self._owed:
+                raise Failure(Kind.LOST, "the stream has ended early")
+            self._ended = True
+            return
+        for due, entry in enumerate(message.entries, self.cursor.seq + 1):
+            if entry.seq != due:
+                raise Failure(Kind.UNEXPECTED, f"it has sent seq {entry.seq} where {due} was due")
+        if self._read is not None:
+            self._read.to_seq = self._read.to_seq or message.head_seq
+            self._owed = max(self._owed, min(self._read.to_seq, message.head_seq))
+        self._waiting.extend(message.entries)
+
+    def _drop(self) -> None:
+        stream, self._stream = self._stream, None
+        if stream is not None:
+            stream.close()
+
+    def close(self) -> None:
+        """Ends the iteration, also in a thread that waits for an entry."""
+        self._ended = True
+        self._drop()
+
+    def __enter__(self) -> Reader:
+        return self
+
+    def __exit__(self, *exception: object) -> None:
+        self.close()
+
+    def __del__(self) -> None:
+        self._drop()

@@ -1,0 +1,144 @@
+"""The nodes of a client: their channels, which of them is asked next, and the highest epoch.
+
+Invariants: only the given endpoints are dialled; a node that has failed is not followed as leader for a while, however many others name it.
+"""
+
+from __future__ import annotations
+
+import logging
+import math
+import re
+import threading
+import time
+from collections.abc import Sequence
+from pathlib import Path
+
+import grpc
+
+from tercet import _certificates as certificates
+from tercet._errors import CertificateError
+
+#: Seconds for which a failed node is not followed as leader.
+REST = 5.0
+#: Seconds between two looks at the certificate files.
+LOOK = 1.0
+#: Seconds for which calls may go on with the certificates before a renewal.
+GRACE = 30.0
+MAX_LEADERS = 4096
+OPTIONS = [
+    ("grpc.keepalive_time_ms", 10_000),
+    ("grpc.keepalive_timeout_ms", 6_000),
+    ("grpc.http2.ping_timeout_ms", 6_000),
+    ("grpc.http2.max_pings_without_data", 0),
+    ("grpc.initial_reconnect_backoff_ms", 100),
+    ("grpc.max_reconnect_backoff_ms", 1_000),
+    ("grpc.max_receive_message_length", 16 << 20),
+    ("grpc.use_local_subchannel_pool", 1),
+    ("grpc.enable_http_proxy", 0),
+    # The client must see every attempt. A policy from DNS could hedge.
+    ("grpc.enable_retries", 0),
+    ("grpc.service_config_disable_resolution", 1),
+]
+
+log = logging.getLogger("tercet")
+
+
+def parse_endpoint(endpoint: str, tls: bool) -> str:
+    """Returns `host:port`."""
+    parts = re.fullmatch(r"(?:(https?)://)?((?:[\w.-]+|\[[0-9a-fA-F:.]+\]):(\d{1,5}))/?", endpoint.strip(), re.ASCII)
+    if parts is None or not 0 < int(parts[3]) < 65536:
+        raise ValueError(f"endpoint {endpoint!r} is not host:port")
+    if parts[1] == ("http" if tls else "https"):
+        raise ValueError(f"endpoint {endpoint!r}: https:// needs certificates, and http:// takes none")
+    return parts[2]
+
+
+class Node:
+    def __init__(self, endpoint: str, channel: grpc.Channel) -> None:
+        self.endpoint = endpoint
+        self.channel = channel
+        self.answered_at = -math.inf
+        self.failed_at = -math.inf
+
+
+class Router:
+    def __init__(self, endpoints: Sequence[str], directory: Path | None) -> None:
+        parsed = dict.fromkeys(parse_endpoint(endpoint, directory is not None) for endpoint in endpoints)
+        if not parsed:
+            raise ValueError("no endpoint is given")
+        self._directory = directory
+        self._certificates = None
+        if directory is not None:
+            self._certificates = certificates.read(directory)
+            certificates.check(directory, self._certificates)
+        self._looked_at = time.monotonic()
+        self._complaint = ""
+        self._retired: list[tuple[float, grpc.Channel]] = []
+        self._nodes = [Node(endpoint, self._open(endpoint)) for endpoint in parsed]
+        self._current = self._nodes[0]
+        self._leaders: dict[str, Node] = {}
+        self._lock = threading.Lock()
+        self.epoch = 0
+        self.closed = False
+
+    def _open(self, endpoint: str) -> grpc.Channel:
+        if self._certificates is None:
+            return grpc.insecure_channel(f"dns:///{endpoint}", OPTIONS)
+        return grpc.secure_channel(f"dns:///{endpoint}", grpc.ssl_channel_credentials(*self._certificates), OPTIONS)
+
+    def choose(self, journal: str) -> Node:
+        with self._lock:
+            self._renew(time.monotonic())
+            return self._leaders.get(journal, self._current)
+
+    def _renew(self, now: float) -> None:
+        if self._directory is None or self.closed or now - self._looked_at < LOOK:
+            return
+        self._looked_at = now
+        while self._retired and now - self._retired[0][0] > GRACE:
+            self._retired.pop(0)[1].close()
+        try:
+            files = certificates.read(self._directory)
+            if files == self._certificates:
+                return
+            certificates.check(self._directory, files)
+        except CertificateError as error:
+            if str(error) != self._complaint:
+                log.warning("the new certificates are not used: %s", error)
+            self._complaint = str(error)
+            return
+        self._certificates, self._complaint = files, ""
+        for node in self._nodes:
+            self._retired.append((now, node.channel))
+            node.channel, node.answered_at = self._open(node.endpoint), -math.inf
+
+    def is_current(self, epoch: int) -> bool:
+        """Notes the epoch of an answer, 0 for none. False: a takeover has ended that epoch."""
+        with self._lock:
+            self.epoch = max(self.epoch, epoch)
+            return epoch in (0, self.epoch)
+
+    def follow(self, journal: str, leader: str) -> None:
+        """Notes the leader that an answer names."""
+        with self._lock:
+            for node in self._nodes:
+                if node.endpoint == leader and time.monotonic() - node.failed_at > REST:
+                    if len(self._leaders) >= MAX_LEADERS:
+                        self._leaders.clear()
+                    self._leaders[journal] = self._current = node
+
+    def leave(self, node: Node, is_silent: bool) -> None:
+        """Sends the next attempt elsewhere. `is_silent`: the node has not even refused."""
+        with self._lock:
+            if is_silent:
+                node.answered_at, node.failed_at = -math.inf, time.monotonic()
+            self._leaders = {journal: leader for journal, leader in self._leaders.items() if leader is not node}
+            if self._current is node:
+                self._current = self._nodes[(self._nodes.index(node) + 1) % len(self._nodes)]
+
+    def close(self) -> None:
+        with self._lock:
+            self.closed = True
+            channels = [node.channel for node in self._nodes] + [channel for _, channel in self._retired]
+        for channel in channels:
+            channel.close()

@@ -1,0 +1,221 @@
+"""What the conformance suite cannot make real nodes do, against scripted servers on loopback. Run with the wheel installed."""
+
+from __future__ import annotations
+
+import pickle
+import shutil
+import subprocess
+import tempfile
+import threading
+import unittest
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from decimal import Decimal, localcontext
+from pathlib import Path
+from typing import Any
+
+import grpc
+import tercet.internal.status_pb2 as wire
+import tercet.v1 as v1
+
+import tercet
+
+PAYMENT = tercet.payment("k", "2026-01-05", "A", "B", 1, "CNY")
+
+
+def refuse(context: Any, reason: str) -> None:
+    info = wire.ErrorInfo(reason=reason, domain="tercet.v1", metadata={"field": "journal", "seq": "7"})
+    status = wire.Status(details=[wire.Detail(type_url="type.googleapis.com/google.rpc.ErrorInfo", value=info.SerializeToString())])
+    context.set_trailing_metadata([("grpc-status-details-bin", status.SerializeToString())])
+    context.abort(grpc.StatusCode.UNAVAILABLE, "no")
+
+
+def entries(*seqs: int, head: int = 0) -> Any:
+    return v1.ReadResponse(entries=[v1.StoredEntry(seq=seq, chain_hash=bytes([seq]) * 32) for seq in seqs], head_seq=head)
+
+
+def until_cancelled(context: Any) -> None:
+    ended = threading.Event()
+    if context.add_callback(ended.set):
+        ended.wait()
+
+
+class Calls(unittest.TestCase):
+    def serve(self, method: str, handler: Callable[[Any, Any], Iterator[Any]]) -> str:
+        request = getattr(v1, f"{method}Request")
+        handlers = {method: grpc.unary_stream_rpc_method_handler(handler, request.FromString, lambda answer: answer.SerializeToString())}
+        server = grpc.server(ThreadPoolExecutor(8), [grpc.method_handlers_generic_handler("tercet.v1.Ledger", handlers)])
+        port = server.add_insecure_port("127.0.0.1:0")
+        server.start()
+        self.addCleanup(lambda: server.stop(0).wait())
+        return f"127.0.0.1:{port}"
+
+    def client(self, *endpoints: str, deadline: float = 30, attempt_timeout: float = 10) -> tercet.Client:
+        client = tercet.Client(endpoints, deadline=deadline, attempt_timeout=attempt_timeout, connect_timeout=10)
+        self.addCleanup(client.close)
+        return client
+
+    def test_a_leader_is_followed_only_to_a_given_endpoint(self) -> None:
+        def naming(seq: int, leader: str) -> Callable[[Any, Any], Iterator[Any]]:
+            def append(_: Any, context: Any) -> Iterator[Any]:
+                context.send_initial_metadata([("tercet-leader", leader)])
+                yield v1.AppendResponse(receipts=[v1.Receipt(seq=seq)])
+
+            return append
+
+        leader = self.serve("Append", naming(2, ""))
+        follower = self.serve("Append", naming(1, leader))
+        for endpoints, seqs in (([follower, leader], [1, 2]), ([follower], [1, 1])):
+            client = self.client(*endpoints)
+            self.assertEqual([client.append("j", PAYMENT)[0].seq for _ in seqs], seqs)
+
+    def test_not_now_until_the_deadline_is_a_refusal(self) -> None:
+        def append(_: Any, context: Any) -> Iterator[Any]:
+            refuse(context, "NO_LEADER")
+            yield
+
+        # A busy machine may cut an attempt short, which rightly makes the outcome unknown.
+        for _ in range(10):
+            with self.assertRaises(tercet.TercetError) as raised:
+                self.client(self.serve("Append", append), deadline=0.5).append("j", PAYMENT)
+            if isinstance(raised.exception, tercet.Refused):
+                break
+        refusal = pickle.loads(pickle.dumps(raised.exception))
+        self.assertEqual((refusal.reason, refusal.field, refusal.metadata), ("NO_LEADER", "journal", {"seq": "7"}))
+
+    def test_closing_leaves_a_write_under_way_unknown(self) -> None:
+        arrived = threading.Event()
+
+        def append(_: Any, context: Any) -> Iterator[Any]:
+            arrived.set()
+            until_cancelled(context)
+            yield v1.AppendResponse()
+
+        client = self.client(self.serve("Append", append))
+        with ThreadPoolExecutor(1) as thread:
+            call = thread.submit(client.append, "j", PAYMENT)
+            self.assertTrue(arrived.wait(30))
+            client.close()
+            self.assertIsInstance(call.exception(), tercet.OutcomeUnknown)
+        self.assertRaises(tercet.Unreachable, client.append, "j", PAYMENT)
+
+    def test_a_statement_waits_at_one_node_and_is_begun_again_after_a_break(self) -> None:
+        asked = []
+
+        def first(_: Any, context: Any) -> Iterator[Any]:
+            asked.append("first")
+            if len(asked) < 3:
+                refuse(context, "DAY_NOT_READY")
+            yield v1.GetStatementResponse(lines=[v1.StatementLine(seq=1)])
+            context.abort(grpc.StatusCode.UNAVAILABLE, "reset")
+
+        def second(_: Any, __: Any) -> Iterator[Any]:
+            asked.append("second")
+            yield from (v1.GetStatementResponse(lines=[v1.StatementLine(seq=seq)]) for seq in (1, 2))
+
+        client = self.client(self.serve("GetStatement", first), self.serve("GetStatement", second))
+        self.assertEqual([line.seq for line in client.get_statement(v1.GetStatementRequest()).lines], [1, 2])
+        self.assertEqual(asked, ["first", "first", "first", "second"])
+
+    def test_a_read_does_not_end_before_the_head_that_it_has_seen(self) -> None:
+        asked = []
+
+        def read(request: Any, _: Any) -> Iterator[Any]:
+            asked.append((request.from_seq, request.to_seq, request.after_chain_hash[:1]))
+            yield {1: entries(1, head=2), 2: entries(head=1), 3: entries(2, head=9)}[len(asked)]
+
+        self.assertEqual([cursor.seq for _, cursor in self.client(self.serve("Read", read)).read("j")], [1, 2])
+        self.assertEqual(asked, [(1, 0, b""), (2, 2, b"\1"), (2, 2, b"\1")])
+
+    def test_a_gap_is_never_passed_on(self) -> None:
+        reader = self.client(self.serve("Read", lambda *_: iter([entries(1, 3, head=3)]))).read("j")
+        self.assertRaisesRegex(tercet.OutcomeUnknown, "seq 3 where 2", next, reader)
+
+    def test_a_silent_read_ends_by_the_deadline(self) -> None:
+        def read(_: Any, context: Any) -> Iterator[Any]:
+            context.send_initial_metadata([])
+            until_cancelled(context)
+            yield entries()
+
+        self.assertRaises(tercet.Unreachable, next, self.client(self.serve("Read", read), deadline=0.3).read("j"))
+
+    def test_an_idle_tail_outlives_the_deadline_and_ends_when_it_is_closed(self) -> None:
+        opened = threading.Semaphore(0)
+
+        def tail(_: Any, context: Any) -> Iterator[Any]:
+            context.send_initial_metadata([])
+            opened.release()
+            until_cancelled(context)
+            yield entries()
+
+        reader = self.client(self.serve("Tail", tail), deadline=1.5).tail("j", tercet.Cursor())
+        with ThreadPoolExecutor(1) as thread:
+            reading = thread.submit(lambda: list(reader))
+            is_reopened = opened.acquire(timeout=30) and opened.acquire(timeout=30)
+            reader.close()
+            self.assertEqual((is_reopened, reading.result()), (True, []))
+
+    def test_a_fork_has_its_own_error(self) -> None:
+        def tail(_: Any, context: Any) -> Iterator[Any]:
+            refuse(context, "HISTORY_FORKED")
+            yield
+
+        self.assertRaises(tercet.HistoryForked, next, self.client(self.serve("Tail", tail)).tail("j", tercet.Cursor(1)))
+
+
+class Input(unittest.TestCase):
+    def test_amounts_are_exact(self) -> None:
+        largest = "92233720368547758.07"
+        with localcontext() as context:
+            context.prec = 3
+            for amount, digits, units in (("1250.00", 2, 125000), (Decimal("0.1000"), 2, 10), (7, 0, 7), ("-1", 3, -1000), (largest, 2, 2**63 - 1)):
+                self.assertEqual(tercet.minor_units(amount, digits), units)  # type: ignore[arg-type, unused-ignore]
+            self.assertEqual(str(tercet.decimal_amount(str(-(2**100)), 2)), "-12676506002282294014967032053.76")
+        for text in ("1.005", "92233720368547758.08", "1e3", "1,000", "", " 1", "１", "NaN"):
+            self.assertRaises(ValueError, tercet.minor_units, text, 2)
+        for exact in (Decimal.from_float(0.1), Decimal("NaN"), Decimal("1E999999999"), Decimal("1E-999999999")):
+            self.assertRaises(ValueError, tercet.minor_units, exact, 2)
+        for wrong in (1.0, True, None):
+            self.assertRaises(TypeError, tercet.minor_units, wrong, 2)
+        for wrong_units in (1.0, True, Decimal(1), "1"):
+            self.assertRaises(TypeError, tercet.payment, "k", "2026-01-05", "A", "B", wrong_units, "CNY")
+        for beyond in (0, -1, 2**63):
+            self.assertRaises(ValueError, tercet.payment, "k", "2026-01-05", "A", "B", beyond, "CNY")
+
+    def test_endpoints_and_requests_are_checked(self) -> None:
+        for endpoints in ((), "", "127.0.0.1", "127.0.0.1:0", "127.0.0.1:70000", "https://127.0.0.1:1", "unix:/x"):
+            self.assertRaises(ValueError, tercet.Client, endpoints)
+        with tercet.Client("127.0.0.1:1, [::1]:2,http://localhost:3") as client:
+            self.assertRaises(TypeError, client.get_entry, v1.GetSessionRequest())
+
+    def test_a_cursor_survives_as_text(self) -> None:
+        for cursor in (tercet.Cursor(), tercet.Cursor(7, bytes(range(200, 232)))):
+            self.assertEqual(tercet.Cursor.parse(str(cursor)), cursor)
+        self.assertRaises(ValueError, tercet.Cursor.parse, "7:abc")
+
+    def test_an_unusable_file_is_named(self) -> None:
+        root = Path(tempfile.mkdtemp())
+        self.addCleanup(shutil.rmtree, root)
+
+        def issue(name: str, curve: str = "P-256", days: int = 1) -> Path:
+            folder = root / name
+            folder.mkdir()
+            script = f"""openssl req -new -newkey ec -pkeyopt ec_paramgen_curve:{curve} -nodes -keyout key.pem -subj /CN=x -out request.pem
+                openssl x509 -req -in request.pem -signkey key.pem -days {days} -out cert.pem && cp cert.pem node-ca.pem"""
+            subprocess.run(["sh", "-ec", script], cwd=folder, check=True, capture_output=True)
+            return folder
+
+        def fails(folder: Path, file: str, why: str) -> None:
+            self.assertRaisesRegex(tercet.CertificateError, f"^{folder / file}: .*{why}", tercet.Client, "127.0.0.1:1", folder)
+
+        good = issue("good")
+        tercet.Client("127.0.0.1:1", good).close()
+        fails(issue("expired", days=-1), "cert.pem", "expired")
+        fails(issue("large", curve="P-521"), "cert.pem", "P-521")
+        shutil.copy(good / "key.pem", issue("mixed"))
+        fails(root / "mixed", "key.pem", "not the private key")
+        for file in ("cert.pem", "key.pem", "node-ca.pem"):
+            (issue(file) / file).write_text("nothing")
+            fails(root / file, file, "")
+            (root / file / file).unlink()
+            fails(root / file, file, "No such file")
