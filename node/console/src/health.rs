@@ -142,8 +142,11 @@ impl Health {
             .into_iter()
             .partition(|view| serving.iter().any(|other| other.info.zone == view.info.zone));
         let leaders = groups.iter().filter_map(|group| working_leader(views, *group));
-        let losses: Vec<_> =
-            leaders.flat_map(|(_, leader)| &leader.losses).filter(|loss| loss.kind == "zone").collect();
+        // A zone that is gone already cannot be lost next.
+        let is_left = |loss: &&v1::LossStatus| {
+            loss.kind == "zone" && serving.iter().any(|view| view.info.zone == loss.name)
+        };
+        let losses: Vec<_> = leaders.flat_map(|(_, leader)| &leader.losses).filter(is_left).collect();
         let zones = |is_meant: fn(&v1::LossStatus) -> bool| {
             sorted(losses.iter().filter(|loss| is_meant(loss)).map(|loss| &loss.name))
         };

@@ -34,7 +34,7 @@ pub(crate) enum Content {
 }
 
 impl Content {
-    /// Whether a part is missing that the node is preparing.
+    /// Whether a part is missing that another read may bring.
     pub(crate) fn is_pending(&self) -> bool {
         match self {
             Self::Entry(voucher) => voucher.is_pending(),
@@ -79,7 +79,7 @@ pub(crate) async fn load(view: &View, sources: &Sources<'_>) -> Result<Content, 
         }
         View::Search { text, journal, from } => {
             let mut search = match kept {
-                Some(Content::Search(kept)) if !kept.waits_for_a_day() => kept.clone(),
+                Some(Content::Search(kept)) if !kept.is_unfinished() => kept.clone(),
                 _ => Box::new(Box::pin(search::search(reader()?, text.trim(), journal, from)).await?),
             };
             if let Some((journal, seq)) = search.meant(text.trim()) {

@@ -64,19 +64,20 @@ pub(crate) struct Search {
 
 impl Voucher {
     pub(super) fn is_pending(&self) -> bool {
-        self.searched
-            .as_ref()
-            .is_none_or(|searched| searched.as_ref().is_err_and(|why| why.is(Reason::DayNotReady)))
+        self.searched.as_ref().is_none_or(|searched| searched.as_ref().is_err_and(Problem::may_pass))
     }
 }
 
 impl Search {
     pub(super) fn is_pending(&self) -> bool {
-        self.waits_for_a_day() || self.voucher.as_ref().is_some_and(Voucher::is_pending)
+        self.is_unfinished() || self.voucher.as_ref().is_some_and(Voucher::is_pending)
     }
 
-    pub(super) fn waits_for_a_day(&self) -> bool {
-        self.journals.iter().filter_map(|found| found.problem.as_ref()).any(|why| why.is(Reason::DayNotReady))
+    /// Whether it is worth searching again at once. Many journals are searched again only for a day file that is being built.
+    pub(super) fn is_unfinished(&self) -> bool {
+        let is_small = self.journals.len() <= FEW_JOURNALS;
+        let mut problems = self.journals.iter().filter_map(|found| found.problem.as_ref());
+        problems.any(|why| why.is(Reason::DayNotReady) || is_small && why.may_pass())
     }
 
     /// The entry with this key, or else the first, if all that were found lie in one journal.

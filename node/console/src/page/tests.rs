@@ -149,7 +149,7 @@ fn the_overview_says_each_state_in_a_sentence() {
         (
             |all| {
                 lose(all, 2..4, 0);
-                leader(all).losses[0].city_writable = false;
+                leader(all).losses.iter_mut().for_each(|loss| loss.city_writable = false);
             },
             "warn",
             &[
