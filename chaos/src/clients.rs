@@ -109,18 +109,19 @@ pub async fn run(command: &[OsString], cases: &[Case], options: &RunOptions) -> 
     for (number, case) in (1..).zip(chosen) {
         let begun = Instant::now();
         recorder.fault_begins(number, &case.to_string());
-        let verdict = match Box::pin(case.run(&stage)).await.map_err(anyhow::Error::downcast::<Finding>) {
-            Ok(()) => "pass".to_owned(),
-            Err(Ok(finding)) => {
-                failed += 1;
-                stage.restart_adapter().await?;
-                format!("FAILED: {finding}")
-            }
+        let finding = match Box::pin(case.run(&stage)).await.map_err(anyhow::Error::downcast::<Finding>) {
+            Ok(()) => None,
+            Err(Ok(finding)) => Some(finding),
             Err(Err(error)) => return Err(error.context(format!("case {case}"))),
         };
         stage.heal(RECOVERY).await.with_context(|| format!("after case {case}"))?;
         recorder.fault_ended(number);
+        let verdict = finding.as_ref().map_or("pass".to_owned(), |finding| format!("FAILED: {finding}"));
         print(format!("{case:<20} {:>5.1} s  {verdict}", begun.elapsed().as_secs_f64()))?;
+        if finding.is_some() {
+            failed += 1;
+            stage.restart_adapter().await.context("starting the adapter again")?;
+        }
     }
     drop(stage);
 

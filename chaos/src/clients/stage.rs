@@ -125,15 +125,22 @@ impl<'a> Stage<'a> {
         let adapter = Mutex::new((Adapter::start(command, &log)?, PATIENT.deadline));
         let gateway = Gateway::start(cluster.observer().clone()).await.context("the gateway")?;
         let stage = Self { cluster, gateway, recorder, options, command, adapter, keys: AtomicU64::new(1) };
-        let connected = stage.connect(PATIENT).await;
-        connected.map_err(|error| anyhow!("the adapter makes no client: {error} ({})", log.display()))?;
+        let started = stage.warm_up().await;
+        started.map_err(|error| anyhow!("the adapter does not start: {error} ({})", log.display()))?;
         Ok(stage)
+    }
+
+    /// A first call may take long, while a runtime loads its code. No case pays for that, and no answer is judged yet.
+    async fn warm_up(&self) -> Result<()> {
+        self.connect(Limits { deadline: START, ..PATIENT }).await?;
+        let request = v1::GetJournalRequest { name: JOURNAL.to_owned(), ..Default::default() };
+        self.call("GetJournal", &request).await.map(drop)
     }
 
     /// After a finding, the adapter may still be busy with its last command.
     pub(super) async fn restart_adapter(&self) -> Result<()> {
         self.adapter.lock().await.0 = Adapter::start(self.command, &self.options.out.join("adapter.log"))?;
-        Ok(())
+        self.warm_up().await
     }
 
     /// Undoes every fault, and waits for the cluster.

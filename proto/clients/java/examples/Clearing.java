@@ -50,8 +50,8 @@ public class Clearing {
       client.append(JOURNAL, Entries.cutoff("cutoff", DATE, NEXT_DATE));
       System.out.println("tail: " + tail.next().getEntry().getKey());
     }
-    // The cut-off has opened session 2 for late entries of its date. Closing that freezes the date.
-    client.append(JOURNAL, Entries.closeSession("freeze", DATE, 2));
+    // The cut-off has opened session 2 for the next date, and session 3 for late entries. Closing that freezes the date.
+    client.append(JOURNAL, Entries.closeSession("freeze", DATE, 3));
   }
 
   static void report(TercetClient client, int digits) throws TercetException {

@@ -32,8 +32,8 @@ def pay(client: tercet.Client, digits: int) -> None:
         client.append(JOURNAL, tercet.cutoff("cutoff", DATE, NEXT_DATE))
         entry, _ = next(tail)
         print("tail:", entry.entry.key)
-    # The cut-off has opened session 2 for late entries of its date. Closing that freezes the date.
-    client.append(JOURNAL, tercet.close_session("freeze", DATE, 2))
+    # The cut-off has opened session 2 for the next date, and session 3 for late entries. Closing that freezes the date.
+    client.append(JOURNAL, tercet.close_session("freeze", DATE, 3))
 
 
 def report(client: tercet.Client, digits: int) -> None:

@@ -46,6 +46,7 @@ final class Caller {
   final long deadline;
   final long attemptTimeout;
   private final long connectTimeout;
+  private final Slots slots = new Slots();
 
   Caller(Router router, Duration deadline, Duration attemptTimeout, Duration connectTimeout) {
     this.router = router;
@@ -64,7 +65,7 @@ final class Caller {
 
   private <R> CompletableFuture<R> unary(Request<R> request, boolean writes) {
     long patience = attemptTimeout + request.encoded.length * NANOS_PER_BYTE;
-    return new Call<R>(request.journal, writes, (node, left, done) -> exchange(node, request, Math.min(patience, left), done)).begin();
+    return new Call<R>(request.journal, writes, (node, left, done) -> exchange(node, request, Math.min(patience, left), done)).beginInTurn();
   }
 
   /** All messages of a stream, merged. One that breaks off is begun again, so the answer is whole and from one node. */
@@ -190,14 +191,15 @@ final class Caller {
     router.follow(journal, headers.get(LEADER));
   }
 
-  /** One call. Its steps follow each other: choose, probe if needed, attempt, then the end or a pause. */
+  /** One call. Its steps follow each other: wait for a slot, choose, probe if needed, attempt, then the end or a pause. */
   private final class Call<T> {
     private final CompletableFuture<T> result = new CompletableFuture<>();
-    private final long end = System.nanoTime() + deadline;
+    private final long endsAt = System.nanoTime() + deadline;
     private final String journal;
     private final Attempts attempts;
     private final Attempt<T> attempt;
     private long step = FIRST_PAUSE;
+    private boolean hasSlot;
 
     Call(String journal, boolean writes, Attempt<T> attempt) {
       this.journal = journal;
@@ -210,14 +212,40 @@ final class Caller {
       return result;
     }
 
+    /** It needs no timer while it waits: the calls before it end by their deadlines, which are earlier. */
+    CompletableFuture<T> beginInTurn() {
+      hasSlot = true;
+      return slots.takeOr(this::onTurn) ? begin() : result;
+    }
+
+    private void onTurn() {
+      if (endsAt - System.nanoTime() < Math.min(attemptTimeout, deadline / 2)) {
+        end(null, new Unreachable("the call was not sent: it has waited too long behind others of this client"));
+      } else {
+        begin();
+      }
+    }
+
+    /** The slot is free before the caller's callbacks run, which may wait for another call. */
+    private void end(T answer, TercetException error) {
+      if (hasSlot) {
+        slots.release();
+      }
+      if (error == null) {
+        result.complete(answer);
+      } else {
+        result.completeExceptionally(error);
+      }
+    }
+
     private void probe(Node node) {
-      if (router.isClosed()) {
-        result.completeExceptionally(attempts.giveUp());
+      if (router.isClosed() || result.isDone()) {
+        end(null, attempts.giveUp());
       } else if (node.isFresh()) {
         send(node);
-      } else if (!result.isDone()) {
+      } else {
         node.redial();
-        exchange(node, PROBE, Math.min(connectTimeout, end - System.nanoTime()), once((answer, failure) -> {
+        exchange(node, PROBE, Math.min(connectTimeout, endsAt - System.nanoTime()), once((answer, failure) -> {
           if (failure != null && failure.kind == Kind.LOST) {
             onFailure(node, new Failure(Kind.NOT_SENT, "cannot connect: " + failure.getMessage()));
           } else {
@@ -228,13 +256,15 @@ final class Caller {
     }
 
     private void send(Node node) {
-      long left = end - System.nanoTime();
-      if (left <= 0) {
+      long left = endsAt - System.nanoTime();
+      if (result.isDone()) {
+        end(null, attempts.giveUp());
+      } else if (left <= 0) {
         onFailure(node, new Failure(Kind.NOT_SENT, "the deadline has passed while connecting"));
-      } else if (!result.isDone()) {
+      } else {
         attempt.start(node, left, once((answer, failure) -> {
           if (failure == null) {
-            result.complete(answer);
+            end(answer, null);
           } else {
             onFailure(node, failure);
           }
@@ -251,10 +281,10 @@ final class Caller {
       TercetException error = attempts.note(node.endpoint, failure);
       long pause = ThreadLocalRandom.current().nextLong(step / 2, step);
       step = Math.min(step * 2, LONGEST_PAUSE);
-      if (error == null && end - System.nanoTime() > pause + SHORTEST_ATTEMPT) {
+      if (error == null && endsAt - System.nanoTime() > pause + SHORTEST_ATTEMPT) {
         Threads.after(pause, () -> probe(stays ? node : router.choose(journal)));
       } else {
-        result.completeExceptionally(error != null ? error : attempts.giveUp());
+        end(null, error != null ? error : attempts.giveUp());
       }
     }
   }

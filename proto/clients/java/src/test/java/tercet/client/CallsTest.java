@@ -152,6 +152,28 @@ class CallsTest {
   }
 
   @Test
+  void callsBeyondTheLimitWaitAndAreNotSent() throws Exception {
+    Semaphore arrived = new Semaphore(0);
+    TercetClient client = client(60_000, serve("Append", (request, call) -> arrived.release()));
+    for (int call = 0; call < Slots.LIMIT; call++) {
+      client.appendAsync(APPEND);
+    }
+    CompletableFuture<AppendResponse> waiting = client.appendAsync(APPEND);
+    arrived.acquire(Slots.LIMIT);
+    client.close();
+    assertInstanceOf(Unreachable.class, assertThrows(ExecutionException.class, waiting::get).getCause());
+  }
+
+  @Test
+  void everyCallFreesItsSlot() throws Exception {
+    TercetClient client = client(60_000, serve("Append", naming(1, "none")));
+    for (int call = 0; call < 2 * Slots.LIMIT; call++) {
+      client.appendAsync(APPEND).cancel(false);
+    }
+    assertEquals(1, client.append(APPEND).getReceiptsCount());
+  }
+
+  @Test
   void aStatementWaitsAtOneNodeAndIsBegunAgainAfterABreak() throws Exception {
     GetStatementResponse line = GetStatementResponse.newBuilder().addLines(StatementLine.getDefaultInstance()).build();
     String first = serve("GetStatement", (request, call) -> {

@@ -1,0 +1,101 @@
+# shellcheck shell=bash disable=SC2154 # $scratch, $python and $chaos are those of lib.sh.
+# The clients in proto/clients, for .ci/run and .ci/release: their tools, their builds, their pages, and the conformance suite.
+
+clients=$PWD/proto/clients
+
+# The packages that a client's page tells its reader to install.
+packages_of() {
+    awk '/^apt-get install/ { on = 1 } on { print; if (!/\\$/) exit }' "$clients/$1/README.md" \
+        | tr -s '\\ ' '\n' | grep -vxE 'apt-get|install|-.*|'
+}
+
+# Installs them, and the database of the Java example. If that is impossible, it skips and returns 1.
+install_client_tools() {
+    local debs
+    mapfile -t debs < <(packages_of java; packages_of go; echo libh2-java)
+    dpkg -s "${debs[@]}" > /dev/null 2>&1 || install_packages "${debs[@]}"
+    if ! dpkg -s "${debs[@]}" > /dev/null 2>&1; then
+        skip "clients: Debian's packages for Java and Go are not installed"
+        return 1
+    fi
+    python_for clients
+}
+
+# Builds the wheel, and installs it where $python finds it.
+install_python_client() {
+    rm -rf "$clients/python/target"
+    "$python" -m pip -q --disable-pip-version-check wheel --no-deps -w "$scratch/wheel" "$clients/python"
+    "$python" -m pip -q --disable-pip-version-check install --no-deps --target "$scratch/site" "$scratch"/wheel/tercet-*-py3-none-any.whl
+    export PYTHONPATH=$scratch/site
+}
+
+# build_java GOAL... runs Maven. Maven's own code runs once, so optimising it would cost more than it gains.
+build_java() {
+    rm -rf "$clients/java/target"
+    MAVEN_OPTS="-XX:TieredStopAtLevel=1 -XX:+UseSerialGC" \
+        mvn -B -o -Pdebian -Dmaven.repo.local=/usr/share/maven-repo -f "$clients/java" "$@" > "$scratch/maven.out" 2>&1 \
+        || { tail -60 "$scratch/maven.out"; exit 1; }
+}
+
+# suite NAME CODE [OPTION...] -- ADAPTER...: runs the conformance suite, which must end with this exit code.
+suite() {
+    local name=$1 wanted=$2 code=0
+    shift 2
+    "$chaos" clients --out "$scratch/suite/$name" "$@" > "$scratch/$name.suite" 2>&1 || code=$?
+    printf '\n--- the suite: %s\n%s\n' "$name" "$(cat "$scratch/$name.suite")"
+    [ "$code" = "$wanted" ] || fail "the suite has ended with $code for $name, not $wanted: $(tail -20 "$scratch/suite/$name/adapter.log")"
+}
+
+# blocks_of LANGUAGE WHICH: the code on a client's page, for the ports of serve_dev. WHICH is `first` or `others`.
+blocks_of() {
+    awk -v fence='```'"$1" -v which="$2" '$0 == fence { on = 1; count++; next } /^```$/ { on = 0 } on && (count == 1) == (which == "first")' \
+        "$clients/$1/README.md" | sed 's/127.0.0.1:72/127.0.0.1:172/g'
+}
+
+# prints WANTED COMMAND...
+prints() {
+    local wanted=$1 said
+    shift
+    said=$("$@")
+    # shellcheck disable=SC2053 # WANTED is a pattern.
+    [[ $said == $wanted ]] || fail "$* has printed: $said"
+}
+
+# Each page's first payment is booked, and replayed the second time. That run goes on with the page's other code.
+client_pages() {
+    local language quick=(-XX:TieredStopAtLevel=1)
+    for language in python java go; do
+        blocks_of "$language" first > "$scratch/first.$language"
+        [ "$(wc -l < "$scratch/first.$language")" -le 10 ] || fail "the first payment in $language has more than ten lines"
+    done
+    prints "1 False" "$python" "$scratch/first.python"
+    { cat "$scratch/first.python"; blocks_of python others | sed 's/^/    /'; } > "$scratch/page.py"
+    prints $'1 True\norder-1 1:*' "$python" "$scratch/page.py"
+
+    prints "1 false" "$clients/java/run" "${quick[@]}" "$scratch/first.java"
+    {
+        head -n -3 "$scratch/first.java"
+        echo 'tercet.v1.Types.Entry payment = Entries.payment("order-1", "2026-01-05", "ICBK", "BKCH", 1, "CNY");'
+        blocks_of java others
+        tail -n 3 "$scratch/first.java"
+    } > "$scratch/Page.java"
+    prints $'1 true\nnot booked: KEY_CONFLICT *\norder-1 1:*' "$clients/java/run" "${quick[@]}" "$scratch/Page.java"
+
+    "$clients/go/build" "$scratch/first.go"
+    prints "1 false" "$clients/go/target/bin/first"
+    prints "1 true" "$clients/go/target/bin/first"
+    echo "the three pages run"
+}
+
+# The examples print the same on a new journal and on their own.
+client_examples() {
+    local copied nodes=127.0.0.1:17205,127.0.0.1:17201 java=("$clients/java/run" -XX:TieredStopAtLevel=1)
+    for copied in 12 0; do
+        "$python" "$clients/python/examples/clearing.py" "$nodes" | diff "$clients/clearing.expected" -
+        "${java[@]}" "$clients/java/examples/Clearing.java" "$nodes" | diff "$clients/clearing.expected" -
+        "$clients/go/target/bin/clearing" "$nodes" | diff "$clients/go/clearing.expected" -
+        CLASSPATH=/usr/share/java/h2.jar prints "copied $copied entries, up to 12" \
+            "${java[@]}" "$clients/java/examples/Consumer.java" "jdbc:h2:$scratch/consumer" clearing-java "$nodes"
+    done
+    echo "the examples run"
+}
