@@ -1,0 +1,187 @@
+// Looks at the console as its users do. console_browser.py starts it, and names the consoles and the nodes' processes.
+// It waits for conditions, never for time.
+"use strict";
+
+const assert = require("node:assert/strict");
+const { execFileSync } = require("node:child_process");
+const { source: axe } = require("axe-core");
+const { chromium } = require("playwright-core");
+
+const setting = JSON.parse(process.argv[2]);
+const PATIENCE_MS = 60_000;
+const LARGEST = "92,233,720,368,547,758.07";
+const faults = [];
+
+const tercet = (...words) => execFileSync(setting.tercet, [...words, "--endpoint", setting.endpoint], { encoding: "utf8" });
+const sees = (page, selector, text) => page.locator(selector, { hasText: text }).first().waitFor();
+
+// Opens a view, and waits until it has read its data.
+async function open(page, address, selector, text) {
+  await page.goto(address);
+  await sees(page, selector, text);
+}
+
+// The page fits its window at both widths, and axe-core finds no serious fault in it.
+async function review(page, name) {
+  await page.evaluate(axe);
+  for (const width of [390, 1440]) {
+    await page.setViewportSize({ width, height: 900 });
+    const found = await page.evaluate(async () => {
+      const { violations } = await axe.run({ resultTypes: ["violations"] });
+      const serious = violations.filter(({ impact }) => impact === "serious" || impact === "critical");
+      const isWide = document.documentElement.scrollWidth > innerWidth;
+      return [...serious.map(({ id, nodes }) => `${id} at ${nodes[0].target}`), ...(isWide ? ["it is wider than its window"] : [])];
+    });
+    faults.push(...found.map((fault) => `${name} at ${width} px: ${fault}`));
+    if (setting.pictures) await page.screenshot({ path: `${setting.pictures}/${name}-${width}.png`, fullPage: true });
+  }
+}
+
+async function screens(page) {
+  for (const [name, path, selector, english, chinese] of [
+    ["overview", "?", "h1", "Any one datacenter can be lost without losing data.", "任一数据中心"],
+    ["events", "events?", "#events", "Leader ready", "主节点就绪"],
+    ["drills", "drills?", "#drills", "Digest matches _drills", "摘要与 _drills 一致"],
+    ["journals", "journals?", "#journals", "cnaps", "营业日"],
+    ["positions", "positions?", ".positions", "Sums to zero", "轧差平衡"],
+    ["entries", "journal?journal=cnaps&", "#entries", "Refused: A limit would be exceeded"],
+    ["settled", "positions?journal=cnaps&session=1&", ".positions", "RTGS-4711"],
+    ["accounts", "accounts?journal=edge&", "#accounts", `-${LARGEST}`],
+    ["statement", "statement?journal=cnaps&account=ICBKCNBJ&from=2026-01-05&to=2026-01-05&", "#statement", "Settlement"],
+    ["days", "days?journal=cnaps&", ".day .badge", /^Sealed$/],
+  ]) {
+    await open(page, `${setting.auditor}${path}lang=en`, selector, english);
+    await review(page, name);
+    if (!chinese) continue;
+    await page.getByRole("link", { name: "中文" }).click();
+    await sees(page, selector, chinese);
+    await page.emulateMedia({ colorScheme: "dark" });
+    await review(page, `${name}-zh-dark`);
+    await page.emulateMedia({ colorScheme: "light" });
+  }
+  await open(page, `${setting.auditor}drills`, "#drills", "Digest differs from _drills");
+  await page.locator("article", { hasText: "Digest matches" }).getByRole("link").click();
+  await sees(page, "h1", "Drill zone-loss");
+  await review(page, "report");
+}
+
+// Each switch says what `tercet status` says. They are compared until they agree, because a busy machine may change its leader in between.
+async function forecasts(page) {
+  await page.goto(setting.auditor);
+  for (const area of ["zone:a", "zone:b", "zone:c", "site:east", "site:west"]) {
+    await page.locator(`[data-area="${area}"] > .head`).getByRole("switch").click();
+    await page.locator(`[data-area="${area}"].gone`).waitFor();
+    for (const deadline = Date.now() + PATIENCE_MS; ; ) {
+      const losses = JSON.parse(tercet("status", "--json")).nodes.flatMap((node) => node.status?.groups[0].losses ?? []);
+      const loss = losses.find(({ kind, name }) => `${kind}:${name}` === area) ?? {};
+      const leaders = loss.leaderNodes ?? [];
+      const writable = loss.cityWritable ? (loss.geoWritable ? "city, geo" : "city only") : "nothing";
+      const wanted = `${leaders.join(" or ") || "nobody"} would lead.*Still writable: ${writable}\\. Class city would lose ${loss.rpo?.[0].entries ?? 0} entr`;
+      const said = await page.locator("#what-if").innerText();
+      const outlined = await page.locator(".tile.next strong").allInnerTexts();
+      if (loss.name && new RegExp(wanted).test(said) && String(outlined) === String(leaders)) break;
+      assert(Date.now() < deadline, `${area}: the page says "${said}", and the status ${JSON.stringify(loss)}`);
+    }
+    if (area === "zone:a") await review(page, "what-if");
+  }
+}
+
+async function search(page) {
+  const find = async (text, selector, wanted) => {
+    await page.goto(setting.auditor);
+    await page.getByRole("searchbox").fill(text);
+    await page.keyboard.press("Enter");
+    await sees(page, selector, wanted);
+  };
+  await find("ord-1", "#voucher", setting.uetr);
+  await find(setting.uetr.toUpperCase(), "#voucher", "12,500.00");
+  await sees(page, "#trail", "Reversal");
+  await review(page, "voucher");
+  await find("no-such-key", "#searched", /cnaps, .*edge/);
+  await sees(page, "main", "Nothing was found.");
+  await find("largest", "#voucher", LARGEST);
+  await review(page, "largest");
+  await page.getByRole("link", { name: "<b>清算", exact: true }).click();
+  await sees(page, "#statement h2", "<b>清算");
+  assert.equal(await page.locator("b").count(), 0);
+}
+
+// The list follows the journal, unless it is paused or holds a selection.
+async function following(page) {
+  const append = (key) => {
+    const input = JSON.stringify({ key, kind: "NOTE", businessDate: "2026-01-05" });
+    execFileSync(setting.tercet, ["append", "--journal", "edge", "--file", "-", "--endpoint", setting.endpoint], { input, stdio: "pipe" });
+  };
+  await open(page, `${setting.auditor}journal?journal=edge`, "#entries", "largest");
+  await page.getByRole("button", { name: "Pause" }).click();
+  await sees(page, "h2", "Paused");
+  append("while-paused");
+  await sees(page, "h2", "Paused: 1 entry newer");
+  assert.doesNotMatch(await page.locator("#entries").innerText(), /while-paused/);
+  await page.getByRole("button", { name: "Resume" }).click();
+  await sees(page, "#entries", "while-paused");
+  await page.locator("#entries .key").first().selectText();
+  append("while-selected");
+  await page.locator("#entries[data-stale]").waitFor();
+  assert.equal(await page.evaluate(() => String(getSelection()).trim()), "while-paused");
+  await page.evaluate(() => getSelection().removeAllRanges());
+  await sees(page, "#entries", "while-selected");
+}
+
+async function withoutTheRole(page) {
+  for (const path of ["journals", "journal?journal=cnaps", "positions", "search?q=E2E-7", "entry?journal=cnaps&seq=9", "accounts?journal=cnaps", "days?journal=cnaps"]) {
+    await open(page, setting.operator + path, "main", "roles: reader");
+    assert.doesNotMatch(await page.content(), /ICBKCNBJ|2026-01-0|ord-1/, path);
+  }
+  await review(page, "denied");
+  await open(page, `${setting.operator}drills`, "#drills", "Only an auditor can check");
+  await open(page, setting.operator, "h1", "Accepting payments.");
+  process.kill(setting.operatorPid, "SIGTERM");
+  await page.locator("main[data-stale]").waitFor();
+  await page.getByRole("alert").waitFor();
+}
+
+// An open page shows each loss by itself, also while a switch has the focus.
+async function losses(page) {
+  const kill = (...names) => names.forEach((name) => process.kill(setting.pids[name], "SIGKILL"));
+  await open(page, setting.auditor, "h1", "Accepting payments.");
+  await page.getByRole("switch").first().focus();
+  kill("a1", "a2");
+  await sees(page, "h1", /Accepting payments\. Datacenter a is out of contact\. Losing datacenter b or c would stop/);
+  await page.locator('.wires .lost[data-to="a1"][d]').waitFor({ state: "attached" });
+  await review(page, "zone-lost");
+  kill("b1", "b2");
+  await sees(page, "h1", /Not accepting payments\..*1 of 5 nodes/);
+  await sees(page, "#recovery", /tercet takeover --endpoint 127\.0\.0\.1:\d+ --plan/);
+  await review(page, "city-lost");
+  for (const [name, path, selector, text] of [
+    ["events", "events", "#events", "Contact lost"],
+    ["entries", "journal?journal=cnaps", "#entries", "ICBKCNBJ"],
+    ["positions", "positions", ".positions", "Sums to zero"],
+    ["voucher", `search?q=${setting.uetr}`, "#voucher", "12,500.00"],
+  ]) {
+    await open(page, setting.auditor + path, selector, text);
+    if (name !== "events") await sees(page, "main", "Local read from c1.");
+    await review(page, `city-lost-${name}`);
+  }
+}
+
+async function main() {
+  const args = ["--disable-gpu", "--disable-quic", "--disable-background-networking", "--disable-component-update", "--disable-sync"];
+  const browser = await chromium.launch({ executablePath: setting.chromium, args });
+  const page = await browser.newPage({ locale: "en-GB", viewport: { width: 1440, height: 900 } });
+  page.setDefaultTimeout(PATIENCE_MS);
+  page.on("pageerror", (error) => faults.push(`${page.url()}: ${error}`));
+  page.on("console", (message) => /Content Security Policy/.test(message.text()) && faults.push(message.text()));
+  try {
+    for (const part of [screens, forecasts, search, following, withoutTheRole, losses]) await part(page);
+  } catch (error) {
+    console.error(await page.locator("body").innerText(), faults);
+    throw error;
+  } finally {
+    await browser.close();
+  }
+  assert.deepEqual(faults, []);
+}
+
+main();
