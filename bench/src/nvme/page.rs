@@ -15,11 +15,12 @@ use crate::preflight::{Finding, Level};
 use parts::{Verdict, details, list, table, text, verdict};
 
 const STYLE: &str = "\
-h2{border-top:1px solid #d8dee6;padding-top:1.2rem}h3{font-size:1rem;margin:1.5rem 0 .3rem}\
+h2{border-top:1px solid var(--line);padding-top:24px}h3{font-size:1rem;margin:1.5rem 0 .3rem}\
 .verdict{font-size:1.15rem;font-weight:600}.wide{overflow-x:auto}li,p{overflow-wrap:anywhere}td{overflow-wrap:break-word}td.num{white-space:nowrap}\
-figure{margin:1rem 0;max-width:36rem}.beside{display:grid;gap:0 1.5rem;grid-template-columns:repeat(auto-fit,minmax(min(100%,20rem),1fr))}figcaption,.small{font-size:.85rem;color:#4a5866}\
-details{margin:.5rem 0}summary{cursor:pointer;color:#1f5fa0}\
-code{overflow-wrap:anywhere;background:#f4f6f8;padding:.1em .3em}\
+figure{margin:1rem 0;max-width:36rem}.beside{display:grid;gap:0 1.5rem;grid-template-columns:repeat(auto-fit,minmax(min(100%,20rem),1fr))}figcaption,.small{font-size:.85rem;color:var(--muted)}\
+.disturbed{font-size:13px;padding:8px 16px;border-left:4px solid var(--amber);border-radius:8px;background:var(--amber-soft);color:var(--amber)}\
+details{margin:.5rem 0}summary{cursor:pointer;color:var(--blue)}\
+code{overflow-wrap:anywhere;background:var(--page);padding:.1em .3em}\
 @media(max-width:40rem){td,th{padding-right:.6rem;font-size:.9rem}}\
 @media print{details>*{display:block}details::details-content{content-visibility:visible;display:block}h2,figure,tr{break-inside:avoid}}";
 
@@ -36,6 +37,7 @@ pub(super) fn of(run: &Run) -> String {
             super::minutes(run.seconds)
         )),
         state(run),
+        plots(run),
         answers::all(run),
         warnings(run),
         machine(run),
@@ -58,6 +60,19 @@ fn state(run: &Run) -> String {
         }
     };
     verdict(Verdict::Bad, why) + &text("Missing:") + &list(&missing)
+}
+
+/// The first plot of each step.
+fn plots(run: &Run) -> String {
+    let plot = |step: &Step| {
+        let Outcome::Measured(measured) = &step.outcome else { return None };
+        let section = sections::of(run, step.kind, &measured.figures);
+        let (title, figure) = (html::escaped(step.kind.title()), parts::first_figure(&section)?);
+        Some(format!("<div><h3>{title}</h3>{figure}{}</div>\n", parts::mark(&disturbed::by(run, measured))))
+    };
+    let plots: Vec<String> = run.steps.iter().filter_map(plot).collect();
+    let void = run.void().map(|why| verdict(Verdict::Bad, &format!("These plots do not count. {why}")));
+    if plots.is_empty() { String::new() } else { void.unwrap_or_default() + &parts::beside(&plots) }
 }
 
 fn missing(step: &Step) -> Option<String> {
@@ -323,10 +338,22 @@ mod tests {
             run(State::Ended, steps.map(|(us, others)| (Kind::Sweep, sweep(cases(), us, others))).into());
         let page = of(&run);
         assert_eq!(page.matches("<p class=\"verdict bad\">Disturbed:").count(), 3);
+        assert_eq!(page.matches("class=\"disturbed\"").count(), 3, "at their plots");
         assert!(page.contains("other processes used 40 % of the CPU."));
         assert!(page.contains("the disk needed 200 us"));
         assert!(page.contains("the hypervisor took 3 % of the CPU, and its pauses"));
         assert!(page.contains("within 30 ms: no, it took 50.0 ms"));
+    }
+
+    #[test]
+    fn plots_come_first_and_a_disturbed_answer_is_marked_below_its_question() {
+        for (others_percent, is_marked) in [(2.0, false), (40.0, true)] {
+            let outcome = sweep(vec![case(20_000.0, 12_000.0, None)], 80.0, (others_percent, 0.0));
+            let page = of(&run(State::Ended, vec![(Kind::Sweep, outcome)]));
+            let parts: Vec<&str> = page.split("<h2>").collect();
+            assert!(parts[0].contains("<figure>") && parts[1].contains("yes, within 12.0 ms"));
+            assert_eq!(parts[1].contains("class=\"disturbed\""), is_marked);
+        }
     }
 
     /// Regression: "no" was said for 20,000 when nothing above 2,500 had been measured, on a machine that others used.

@@ -1,6 +1,6 @@
 //! The top of the page: what the machine carries, for readers who know nothing of the project.
 
-use super::parts::{Verdict, ms, table, text, verdict};
+use super::parts::{Verdict, mark, ms, table, text, verdict};
 use crate::failover::cluster::Fault;
 use crate::failover::report::Waits;
 use crate::figures::CaseFigures;
@@ -16,6 +16,11 @@ pub(super) fn all(run: &Run) -> String {
     [payments(run), waiting(run), returning(run), lost(run)].concat()
 }
 
+/// The mark of an answer that rests on a step of this kind.
+fn mark_of(run: &Run, kind: Kind) -> String {
+    run.measured(kind).map(|measured| mark(&disturbed::by(run, measured))).unwrap_or_default()
+}
+
 fn payments(run: &Run) -> String {
     let mut html = String::from("<h2>How many payments a second?</h2>\n");
     let Some(measured) = run.measured(Kind::Sweep) else {
@@ -26,6 +31,7 @@ fn payments(run: &Run) -> String {
     let disturbed = disturbed::by(run, measured);
     let (found, answer) = answer(run.asked, &rates, &disturbed, measured.neighbours, run.void());
     html += &verdict(found, &answer);
+    html += &mark(&disturbed);
     if run.void().is_none() {
         html += &text(&match report.highest_rate() {
             Some(rate) if rates.iter().all(|case| case.too_high.is_none()) => {
@@ -83,7 +89,7 @@ fn batches(run: &Run) -> String {
             grouped(count(case.entries_per_request)),
             grouped(case.entries_per_second),
             ms(case.latency.p99_us)
-        ))
+        )) + &mark_of(run, Kind::Growth)
     })
     .collect()
 }
@@ -165,6 +171,7 @@ fn waiting(run: &Run) -> String {
     let good = if is_open { Verdict::Open } else { Verdict::of(are_short) };
     let marks = if are_short { "" } else { " That is longer than it should be." };
     html += &verdict(good, &format!("{longest_ms:.0} ms at most.{marks}"));
+    html += &mark_of(run, Kind::Failover);
     html += &unmeasured.unwrap_or_default();
     html += &text(&format!(
         "The zone that leads was lost {} times. A client that writes without a pause was not answered for this long:",
@@ -193,6 +200,7 @@ fn returning(run: &Run) -> String {
     let Some(Figures::Recover(report)) = run.measured(Kind::Recover).map(|measured| &measured.figures) else {
         return html + &text("This has not been measured.");
     };
+    html += &mark_of(run, Kind::Recover);
     let starts = report.sizes.iter().flat_map(|size| &size.starts);
     let rows: Vec<Vec<String>> = starts
         .map(|start| {
@@ -224,5 +232,5 @@ fn lost(run: &Run) -> String {
     };
     let unmeasured = unmeasured_losses(run);
     let found = if lost == 0 && unmeasured.is_some() { Verdict::Open } else { Verdict::of(lost == 0) };
-    html + &verdict(found, &said) + &unmeasured.unwrap_or_default()
+    html + &verdict(found, &said) + &mark_of(run, Kind::Failover) + &unmeasured.unwrap_or_default()
 }

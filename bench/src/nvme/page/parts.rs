@@ -90,6 +90,19 @@ pub(super) fn figure(plot: &Plot, caption: &str) -> String {
     format!("<figure>{svg}<figcaption>{}</figcaption></figure>\n", escaped(caption))
 }
 
+/// The first figure in some HTML.
+pub(super) fn first_figure(html: &str) -> Option<&str> {
+    html.get(html.find("<figure>")?..html.find("</figure>")? + "</figure>".len())
+}
+
+/// Marks an answer or a plot as disturbed, and nothing if it was not.
+pub(super) fn mark(disturbed_by: &[String]) -> String {
+    if disturbed_by.is_empty() {
+        return String::new();
+    }
+    format!("<p class=\"disturbed\"><b>Disturbed:</b> {}.</p>\n", escaped(&disturbed_by.join("; ")))
+}
+
 /// Figures beside each other, where the screen is wide enough.
 pub(super) fn beside(figures: &[String]) -> String {
     format!("<div class=\"beside\">\n{}</div>\n", figures.concat())
