@@ -1,4 +1,4 @@
-"""A loaded cluster of the last release is upgraded to this build node by node, goes back, is upgraded again and raised.
+"""A loaded cluster of the last release is upgraded to this build node by node, goes back, is upgraded again, raised and converted.
 
     TERCET_RELEASED_BIN=... python release_upgrade.py
 
@@ -17,6 +17,7 @@ import sys
 import threading
 import traceback
 from collections.abc import Callable, Iterator
+from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -254,8 +255,41 @@ class MixedCluster:
     def raise_level(self) -> None:
         said = cli(NEW, self.cluster["b2"], "level", "raise", "--json")
         assert json.loads(said)["level"] == NEW.speaks, said
-        wait_for("every node knows the level", lambda: all(node.levels().level == NEW.speaks for node in self.cluster))
+        running = [node for node in self.cluster if node.is_running()]
+        wait_for("every node knows the level", lambda: all(node.levels().level == NEW.speaks for node in running))
         self.writers.wait_for_more(100)
+
+    @staticmethod
+    def has_converted(node: Node) -> bool:
+        """The released version's messages do not tell, so this version's CLI asks."""
+        command = [str(NEW.program), "status", "--json", "--endpoint", f"127.0.0.1:{node.client_port}"]
+        said = subprocess.run(command, capture_output=True, text=True, timeout=120, check=False).stdout
+        statuses = [other.get("status", {}) for other in json.loads(said or "{}").get("nodes", []) if other["name"] == node.name]
+        archives = [group.get("archive", {}) for status in statuses for group in status.get("groups", [])]
+        return any(int(archive.get("keys", 0)) > 0 and not archive.get("converting") for archive in archives)
+
+    def raise_and_convert(self) -> None:
+        """A follower is killed at its first table. In the end every node has its old keys in tables, and answers from them."""
+        assert not any((node.dir / "tables").exists() for node in self.cluster), "a table was written at level 1"
+        first = dict(self.writers.receipts)
+        late = self.cluster["c1"]
+        late.kill()
+        self.raise_level()
+        self.start(late)
+        wait_for(f"{late.name} writes a table", lambda: any(late.dir.glob("tables/*/*.table")), patience=120, pause=0.001)
+        late.kill()
+        self.start(late)
+        for node in self.cluster:
+            self.wait_until_caught_up(node)
+            wait_for(f"{node.name} has converted", partial(self.has_converted, node), patience=120)
+        self.expect_level(NEW.speaks)
+        # Lone appends of the writers, which have this payload.
+        keys = [f"k{number}" for number in range(100)]
+        for name in ("a1", "a2"):
+            self.cluster.transfer(name)
+            again = eventually(partial(self.cluster[name].client.append, JOURNAL, keys, payload=b"x" * 128))
+            assert all(receipt.replayed for receipt in again), f"{name} has taken an old key as new"
+            assert [Place(receipt.seq, receipt.chain_hash) for receipt in again] == [first[key] for key in keys], name
 
     def roll(self, version: Version, alone: Callable[[str], None] = lambda _: None) -> None:
         """Replaces every node. `alone` is called for a node that is the only one of its version: the first, and later the last."""
@@ -454,7 +488,7 @@ def upgrade(dir: Path) -> int:
 
         mixed.roll(NEW)
         use_released_cli(mixed.cluster, "before-the-raise", OLD.speaks)
-        mixed.raise_level()
+        mixed.raise_and_convert()
         use_released_cli(mixed.cluster, "after-the-raise", NEW.speaks)
         seal_the_closed_date(mixed.cluster)
         for name in ORDER:
