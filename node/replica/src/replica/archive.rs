@@ -16,8 +16,8 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use tercet_proto::refusal::Refusal;
-use tercet_storage::SegmentLog;
-use tercet_storage::archive::{Archive, ArchiveError, Cluster, Limits, UnitScan};
+use tercet_storage::{LogPoint, SegmentLog, UnitScan};
+use tercet_storage::archive::{Archive, ArchiveError, Cluster, Limits};
 use tercet_storage::folder::Folder;
 use tercet_storage::mutants::Mutant;
 use tokio::task::JoinHandle;
@@ -72,6 +72,11 @@ impl Replica {
         let Some((archive, cluster)) = archive.zip(self.topology.cluster()) else { return Ok(None) };
         crate::blocking::wait_for(|| archive.claim(Cluster::named(&cluster.id)))?;
         Ok(Some(archive.clone()))
+    }
+
+    /// Whether a unit that is being written may grow further.
+    pub(super) fn has_room_for_units(&self, archive: &Archive) -> bool {
+        !self.space(archive).is_exhausted()
     }
 
     fn space(&self, archive: &Archive) -> Space {
@@ -185,7 +190,9 @@ fn look(log: &SegmentLog, archive: &Archive, running: &Arc<Group>, watched: &mut
     }
     let group = running.id();
     let state = log.state(group);
-    if let Some(upto) = archive.purgeable(group, state.purged).filter(|_| !running.has_stopped()) {
+    // A unit that was put there by hand may end after the log, or hold another history. Raft's log must not change under it.
+    let is_held = |upto: &LogPoint| !running.has_stopped() && log.is_durable(group, *upto);
+    if let Some(upto) = archive.purgeable(group, state.purged).filter(is_held) {
         // A log that refuses the purge is asked again at the next look.
         drop(log.purge(group, upto, Box::new(drop)));
     }

@@ -8,6 +8,7 @@
 //! every other voter says that it lacks those records; what is lost is asked for again, and a hole is filled like any other damage.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io::ErrorKind;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +16,7 @@ use std::time::Duration;
 use tercet_storage::archive::{Archive, ArchiveError, Damage, Fault, Progress};
 use tercet_storage::{LogPoint, LogRecord, SegmentLog};
 use tokio::sync::Notify;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::WANTED_AT_ONCE;
 use super::survey::{Wanted, intact_at};
@@ -66,7 +67,8 @@ pub(in crate::replica) async fn run(replica: Arc<Replica>) {
         let places: BTreeSet<_> = damage.iter().map(|damage| (damage.group, damage.first)).collect();
         known.retain(|place, _| places.contains(place));
         if damage.is_empty() {
-            found.notified().await;
+            // A copy may bring a unit with a hole, which nothing reports.
+            drop(timeout(RETRY_INTERVAL_MAX, found.notified()).await);
             continue;
         }
         let (mut sources, mut has_gained) = (Sources::of(&replica), false);
@@ -133,6 +135,9 @@ async fn rebuild(sources: &mut Sources<'_>, archive: &Arc<Archive>, damage: &Dam
                     wait_for(|| job.supply(&records))?;
                 }
                 Fetched::Nowhere { through } => {
+                    if hole.is_none() && !wait_for(|| keep_damaged(archive, damage)) {
+                        return Err(Halt::NotFound(*range.start()));
+                    }
                     hole.get_or_insert(*range.start());
                     wait_for(|| job.give_up(through))?;
                 }
@@ -140,6 +145,17 @@ async fn rebuild(sources: &mut Sources<'_>, archive: &Arc<Archive>, damage: &Dam
             },
         }
     }
+}
+
+/// Keeps a damaged file as `PATH.bad` before a hole replaces it: it may have the last bytes of those records, or merely lack a
+/// permission. False: it cannot be kept.
+fn keep_damaged(archive: &Archive, damage: &Damage) -> bool {
+    let path = damage.path();
+    damage.fault == Fault::Hole
+        || match archive.folder().link(&path, &format!("{path}.bad")) {
+            Ok(()) => true,
+            Err(error) => matches!(error.kind(), ErrorKind::NotFound | ErrorKind::AlreadyExists),
+        }
 }
 
 /// What the nodes hold of the beginning of a range.
