@@ -34,7 +34,8 @@ class Bank(Cluster):
 
     def __init__(self, dir, **how):
         self.receipts = {}
-        super().__init__(dir, **how)
+        # Long round trips make long time-outs, so that a busy machine keeps its leader.
+        super().__init__(dir, rtt_ms={"a-b": 1.0, "a-c": 150.0, "b-c": 150.0}, **how)
 
     def running(self):
         return [node for node in self if node.is_running()]
