@@ -23,6 +23,7 @@ mod error;
 mod head;
 mod job;
 mod open;
+mod read_back;
 mod reading;
 mod scrub;
 mod source;

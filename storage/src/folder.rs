@@ -4,14 +4,15 @@
 //! `/` between its parts.
 //!
 //! Invariants: a file's content is durable only after [`Writer::sync`], and its name only after [`Folder::sync_dir`] of the directory
-//! that holds it; the number of open descriptors does not grow with the number of files ([`FOLDER_DESCRIPTORS`]).
+//! that holds it; the number of open descriptors does not grow with the number of files.
 
 mod dir;
+mod direct;
 mod sim;
 
 use std::io;
 
-pub use dir::{DirFolder, FOLDER_DESCRIPTORS};
+pub use dir::DirFolder;
 pub use sim::SimFolder;
 
 /// What a directory holds under one name.
@@ -23,7 +24,7 @@ pub struct Listed {
     pub bytes: Option<u64>,
 }
 
-/// A file that is being written, from its beginning to its end. It has no buffer.
+/// A file that is being written, from its beginning to its end. It has no buffer, unless [`Folder::create_uncached`] made it.
 pub trait Writer: io::Write + Send {
     /// Makes everything durable that was written.
     fn sync(&mut self) -> io::Result<()>;
@@ -53,6 +54,16 @@ pub trait Folder: Send + Sync {
     fn drop_cached(&self, path: &str);
     /// The space that is left; `None` = unknown.
     fn free_bytes(&self) -> Option<u64>;
+
+    /// Like [`Folder::create`], for a large file that should stay out of the page cache. Nothing need reach it before a sync.
+    fn create_uncached(&self, path: &str) -> io::Result<Box<dyn Writer>> {
+        self.create(path)
+    }
+
+    /// Reads a file from its beginning, from the disk and not from the page cache. Only a folder in memory may keep this default.
+    fn read_uncached(&self, path: &str) -> io::Result<Box<dyn io::Read + Send>> {
+        Ok(Box::new(io::Cursor::new(self.read(path)?)))
+    }
 
     /// Reads a whole file, which must be known to be small.
     fn read(&self, path: &str) -> io::Result<Vec<u8>> {

@@ -92,21 +92,29 @@ impl Block {
         UnitError::Block { first: self.first, last: self.last }
     }
 
-    /// Reads the header and the stored bytes into `whole`, and checks them.
-    pub(super) fn load(&self, source: &(impl Source + ?Sized), whole: &mut Vec<u8>) -> Result<(), UnitError> {
-        whole.resize(HEADER_BYTES + self.stored_bytes as usize, 0);
-        match source.read_at(self.offset, whole) {
-            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Err(self.damaged()),
-            read => read?,
-        }
-        let is_intact = whole[..HEADER_BYTES] == self.header() && crc32fast::hash(&whole[4..]) == self.crc;
+    /// The length of the header and the stored bytes.
+    pub(super) fn whole_bytes(&self) -> usize {
+        HEADER_BYTES + self.stored_bytes as usize
+    }
+
+    /// Checks the header and the stored bytes.
+    pub(super) fn check(&self, whole: &[u8]) -> Result<(), UnitError> {
+        let is_intact = whole.starts_with(&self.header()) && crc32fast::hash(&whole[4..]) == self.crc;
         if is_intact { Ok(()) } else { Err(self.damaged()) }
     }
 
     /// Reads its records.
     pub fn read(&self, source: &(impl Source + ?Sized)) -> Result<Vec<LogRecord>, UnitError> {
-        let mut whole = Vec::new();
-        self.load(source, &mut whole)?;
+        let mut whole = vec![0; self.whole_bytes()];
+        match source.read_at(self.offset, &mut whole) {
+            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Err(self.damaged()),
+            read => read.map_err(UnitError::from).and_then(|()| self.records(whole)),
+        }
+    }
+
+    /// Checks the header and the stored bytes, and decodes them.
+    pub(super) fn records(&self, whole: Vec<u8>) -> Result<Vec<LogRecord>, UnitError> {
+        self.check(&whole)?;
         let mut plain = match self.form {
             Form::Hole => return Err(UnitError::Hole { first: self.first, last: self.last }),
             Form::Plain => Bytes::from(whole).slice(HEADER_BYTES..),

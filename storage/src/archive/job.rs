@@ -1,20 +1,22 @@
 //! Writes a unit of the archive in bounded steps: a new one, or one in place of a plain or a damaged one.
 //!
 //! ```text
-//! Writing (records from the old file, or from the caller) -> sync -> ReadingBack -> rename, sync of the directory -> Ended
+//! Writing (records from the old file, or from the caller) -> Synced -> ReadingBack -> rename, sync of the directory -> Ended
 //! ```
 //!
 //! Invariants: the old file stays until the new one is complete; the new one has the id that is known for its place, unless it has
 //! a hole; a job that fails or is dropped leaves no file.
 
+use std::io::Write as _;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use super::block::{Block, Form};
+use super::block::Block;
 use super::builder::UnitBuilder;
 use super::catalog::Unit;
-use super::error::{ArchiveError, At as _, UnitError};
+use super::error::{ArchiveError, At as _};
 use super::head::{Head, Start};
+use super::read_back::ReadBack;
 use super::reading::block_at;
 use super::source::InFolder;
 use super::store::Archive;
@@ -39,7 +41,8 @@ pub enum Progress {
 
 enum Stage {
     Writing(Box<UnitBuilder<Box<dyn Writer>>>),
-    ReadingBack { head: Box<Head>, checked_blocks: usize },
+    Synced(Box<Head>),
+    ReadingBack(Box<ReadBack>),
     Ended,
 }
 
@@ -129,7 +132,7 @@ impl Archive {
             synced_bytes: 0,
         };
         let (start, path) = (Start { cluster, group, first, previous, origin }, &job.file.path);
-        let out = self.folder().create(path).at(path)?;
+        let out = self.folder().create_uncached(path).at(path)?;
         let builder = UnitBuilder::new(out, start, codec, self.limits().block_bytes).at(path)?;
         job.stage = Stage::Writing(Box::new(builder));
         Ok(job)
@@ -153,7 +156,7 @@ impl UnitJob {
         let stepped = match (&self.stage, self.unwritten()) {
             (Stage::Writing(_), Some(_)) => self.copy_old(),
             (Stage::Writing(_), None) => self.finish(),
-            (Stage::ReadingBack { .. }, _) => self.read_back(),
+            (Stage::Synced(_) | Stage::ReadingBack(_), _) => self.read_back(),
             (Stage::Ended, _) => Err(ArchiveError::Invalid("the job has ended".to_owned())),
         };
         self.end_on_failure(stepped)
@@ -301,43 +304,28 @@ impl UnitJob {
                 found: head.id,
             });
         }
-        if !Mutant::PurgeBeforeSync.is_planted() {
-            out.sync().at(&self.file.path)?;
-        }
-        self.file.folder.drop_cached(&self.file.path);
-        self.stage = Stage::ReadingBack { head: Box::new(head), checked_blocks: 0 };
+        let synced = if Mutant::PurgeBeforeSync.is_planted() { out.flush() } else { out.sync() };
+        synced.at(&self.file.path)?;
+        self.stage = Stage::Synced(Box::new(head));
         Ok(Progress::Working)
     }
 
     /// Compares the disk with what was written, and then gives the file its name.
     fn read_back(&mut self) -> Result<Progress, ArchiveError> {
-        let Stage::ReadingBack { head, checked_blocks } = &mut self.stage else {
+        let InFolder { folder, path } = &self.file;
+        if let Stage::Synced(head) = &self.stage {
+            let file = folder.read_uncached(path).at(path)?;
+            self.stage = Stage::ReadingBack(Box::new(ReadBack::new((**head).clone(), file)));
+        }
+        let Stage::ReadingBack(mut read_back) = std::mem::replace(&mut self.stage, Stage::Ended) else {
             return Ok(Progress::Working);
         };
-        let file = &self.file;
-        let failed = |error: UnitError| ArchiveError::of_unit(&file.path, &error);
-        let (mut bytes, mut whole) = (0, Vec::new());
-        while let Some(block) = head.blocks.get(*checked_blocks) {
-            if bytes >= STEP_BYTES {
-                return Ok(Progress::Working);
-            }
-            let read = if block.form == Form::Zstd {
-                block.read(file).map(drop)
-            } else {
-                block.load(file, &mut whole)
-            };
-            read.map_err(failed)?;
-            bytes += block.plain_bytes as usize;
-            *checked_blocks += 1;
-        }
-        head.check_front(file).map_err(failed)?;
-        if Head::read(file).map_err(failed)? != **head {
-            return Err(failed(UnitError::Head));
+        if !read_back.step().map_err(|error| ArchiveError::of_unit(path, &error))? {
+            self.stage = Stage::ReadingBack(read_back);
+            return Ok(Progress::Working);
         }
         let replaces = (!matches!(self.purpose, Purpose::Append)).then_some(self.place.generation);
-        let installed = self.archive.install(&file.path, head, replaces);
-        self.stage = Stage::Ended;
-        installed.map(Progress::Done)
+        self.archive.install(path, &read_back.head, replaces).map(Progress::Done)
     }
 }
 

@@ -11,13 +11,12 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use rustix::fs::{Advice, OFlags};
 
+use super::direct::Direct;
 use super::{Folder, Listed, Writer, is_within, parent};
 use crate::files;
 
-/// How many files stay open for reading.
-const READERS: usize = 96;
-/// The most descriptors that a node's folder uses: for reading, and some for files that are being written.
-pub const FOLDER_DESCRIPTORS: u64 = READERS as u64 + 12;
+/// How many files stay open for reading, unless the owner says otherwise.
+const READERS: usize = 64;
 
 /// The files that were read last, each with the number of its last use.
 #[derive(Default)]
@@ -30,12 +29,18 @@ struct Readers {
 pub struct DirFolder {
     root: PathBuf,
     readers: Mutex<Readers>,
+    readers_max: usize,
 }
 
 impl DirFolder {
     /// Touches nothing.
     pub fn new(root: &Path) -> Self {
-        Self { root: root.to_path_buf(), readers: Mutex::default() }
+        Self::with_readers(root, READERS)
+    }
+
+    /// Like [`DirFolder::new`], but at most this many files stay open for reading.
+    pub fn with_readers(root: &Path, readers_max: usize) -> Self {
+        Self { root: root.to_path_buf(), readers: Mutex::default(), readers_max }
     }
 
     fn at(&self, path: &str) -> io::Result<PathBuf> {
@@ -74,7 +79,7 @@ impl DirFolder {
             *used = now;
             return Ok(file.clone());
         }
-        if readers.open.len() >= READERS {
+        if readers.open.len() >= self.readers_max {
             let oldest = readers.open.values().map(|(_, used)| *used).min();
             readers.open.retain(|_, (_, used)| Some(*used) != oldest);
         }
@@ -114,6 +119,19 @@ impl Folder for DirFolder {
         let file = files::make_anew(&self.prepare(path)?, OFlags::empty());
         self.forget(path);
         Ok(Box::new(file?))
+    }
+
+    fn create_uncached(&self, path: &str) -> io::Result<Box<dyn Writer>> {
+        let file = files::make_anew(&self.prepare(path)?, OFlags::empty());
+        self.forget(path);
+        Ok(Box::new(Direct::new(file?)))
+    }
+
+    fn read_uncached(&self, path: &str) -> io::Result<Box<dyn io::Read + Send>> {
+        let file = files::options(OFlags::empty()).read(true).open(self.at(path)?)?;
+        // For a file system without direct I/O.
+        let _ = rustix::fs::fadvise(&file, 0, None, Advice::DontNeed);
+        Ok(Box::new(Direct::new(file)))
     }
 
     fn resume(&self, path: &str, keep: u64) -> io::Result<Box<dyn Writer>> {

@@ -477,3 +477,18 @@ fn only_units_that_continue_the_history_are_adopted() {
     assert_eq!((faults(&archive).len(), adopt(&own, SECOND)), (1, None));
     assert_eq!((faults(&archive), unreadable(&archive, 0..18)), (vec![], vec![]));
 }
+
+#[test]
+fn a_unit_of_several_steps_is_written_into_a_real_directory() {
+    let dir = tempfile::tempdir().unwrap();
+    let folder = Arc::new(tercet_storage::folder::DirFolder::new(dir.path()));
+    let archive = Archive::open(folder.clone(), Limits::default(), "1").unwrap();
+    archive.claim(Cluster::named(b"own")).unwrap();
+    let records = crate::harness::records(0..60, 1, 90_001);
+    let (plain, _) = complete(archive.write_next(GROUP, 59, Codec::Plain).unwrap(), &records).unwrap();
+    assert_eq!(Some(verify_unit(&folder.read(&plain.path()).unwrap()).unwrap().id), plain.id);
+    let (compressed, _) = complete(archive.compress(GROUP, 0).unwrap(), &[]).unwrap();
+    scrub(&archive);
+    assert!(compressed.file_bytes < plain.file_bytes / 10 && archive.damage().is_empty());
+    assert!(archive.read(GROUP, 0..60, usize::MAX).unwrap() == records);
+}
