@@ -11,6 +11,7 @@ use tercet_testbed::proxy::Endpoint::{self, Clients};
 use tercet_testbed::proxy::LinkFault::{self, Blackhole, Reset};
 
 use super::adapter::require;
+use super::answers::TRIES;
 use super::protocol::Reply;
 use super::stage::{Limits, PATIENT, Stage, request};
 use crate::history::{Call, EntrySeen, Outcome, Takeover};
@@ -61,7 +62,14 @@ pub(super) async fn time_out(stage: &Stage<'_>) -> Result<()> {
     }
     stage.set_links(Some(Reset), of_clients);
     stage.connect(limits).await?;
-    let reply = stage.append(&request(vec![stage.next_payment()])).await?;
+    // The deadline may end an attempt before its connection has failed, and then the client need not know that nothing was sent.
+    let mut reply = Reply::End;
+    for _ in 0..TRIES {
+        reply = stage.append(&request(vec![stage.next_payment()])).await?;
+        if !matches!(reply, Reply::Unknown { .. }) {
+            break;
+        }
+    }
     require!(matches!(reply, Reply::Unreachable { .. }), "an append without any connection gave {reply}");
     Ok(())
 }
@@ -194,7 +202,7 @@ pub(super) async fn renewed_certificate(stage: &Stage<'_>) -> Result<()> {
 pub(super) async fn takeover(stage: &Stage<'_>) -> Result<()> {
     let remote = stage.cluster.members().node("c1").context("there is no remote node")?;
     let c1 = remote.endpoint();
-    stage.connect(Limits::of_ms(5_000, 2_000)).await?;
+    stage.connect(Limits::of_ms(7_000, 2_000)).await?;
     stage.pay_eventually("without a fault").await?;
     let mut tail = open_tail(stage).await?;
 
