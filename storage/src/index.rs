@@ -391,6 +391,12 @@ impl SledStore {
 
     /// Returns the handle, and reopens it if it is closed. Only reopening makes sled release its memory.
     fn opened<'a>(&self, handle: &'a mut Handle) -> Result<&'a Db, IndexError> {
+        if let Handle::Closed = handle
+            && self.dir.join("metadata").try_exists().is_ok_and(|exists| !exists)
+        {
+            // Sled would make an empty index, in which everything reads as absent.
+            *handle = Handle::Failed("its files were removed while the node ran".to_owned());
+        }
         if let Handle::Closed = handle {
             let begun = Instant::now();
             let db = loop {
@@ -616,6 +622,18 @@ mod tests {
         );
         drop(index);
         assert_eq!(Index::open(&dir.path().join("index")).unwrap().get(b"k59").unwrap(), Some(value));
+    }
+
+    /// An index that is removed under a running node does not go on as an empty one.
+    #[test]
+    fn a_removed_index_is_not_opened_anew() {
+        let dir = tempfile::tempdir().unwrap();
+        let index = Index::open(&dir.path().join("index")).unwrap();
+        index.commit(vec![(b"k".to_vec(), Some(b"v".to_vec()))]).unwrap();
+        let Store::Sled(store) = &index.store else { panic!("not in memory") };
+        *store.handle() = Handle::Closed;
+        std::fs::rename(dir.path().join("index"), dir.path().join("removed")).unwrap();
+        assert!(matches!(index.get(b"k"), Err(IndexError::Failed { .. })));
     }
 
     /// Regression: sled waits for every file system of the machine when it opens an index. A network mount whose server had gone held up every
