@@ -312,7 +312,10 @@ impl Ledger {
         self.failed = true;
         let outcomes = self.apply_proposal(index, payload)?;
         self.failed = false;
-        self.bytes_since_checkpoint += payload.len() as u64;
+        // A cut counts as a quarter of a checkpoint's bytes. Otherwise a quiet group falls many units behind, and copies them after a kill.
+        let of_cut = || self.keys.tables.files().map_or(0, |files| files.options().checkpoint_bytes / 4);
+        let bytes = if outcomes.is_empty() { of_cut() } else { payload.len() as u64 };
+        self.bytes_since_checkpoint = self.bytes_since_checkpoint.saturating_add(bytes);
         self.passed(term, index);
         Ok(outcomes)
     }
