@@ -51,8 +51,8 @@ class Bank(Cluster):
         for _ in range(count):
             self.rounds += 1
             for journal in self.journals.values():
-                keys = [f"{self.rounds}-{n}" for n in range(20)]
-                self.append(journal, keys, random.Random(self.rounds).randbytes(10_000))
+                for key in (f"{self.rounds}-{n}" for n in range(4)):
+                    self.append(journal, [key], random.Random(key).randbytes(50_000))
             wait_for("a cut", lambda: self.leader().command("archive", "cut")[0])
         for node in self.running():
             wait_for(f"{node.name} archives", lambda node=node: len(units(node)) >= self.rounds * GROUPS)
