@@ -33,7 +33,9 @@ def finished(command: list[Any], code: int) -> subprocess.CompletedProcess[str]:
 
 
 def offline(*verb: Any, code: int = 0) -> Any:
-    return json.loads(finished([TERCET, "archive", *verb, "--json"], code).stdout)
+    done = finished([TERCET, "archive", *verb, "--json"], code)
+    assert all(line.startswith("{") for line in done.stderr.splitlines()), done.stderr
+    return json.loads(done.stdout)
 
 
 def online(node: Node, *verb: str) -> Any:

@@ -31,7 +31,12 @@ pub(crate) async fn archive(command: ArchiveCommand) -> Result<(), Failure> {
     match command {
         ArchiveCommand::Show(args) => show::show(args).await,
         ArchiveCommand::Cut(args) => cut::cut(args).await,
-        ArchiveCommand::Verify(args) => verify::verify(&args),
-        ArchiveCommand::Repair(args) => repair::repair(&args),
+        ArchiveCommand::Verify(args) => unlogged(|| verify::verify(&args)),
+        ArchiveCommand::Repair(args) => unlogged(|| repair::repair(&args)),
     }
+}
+
+/// Storage logs the damage that it finds. These verbs report it themselves, and under `--json` standard error holds only JSON.
+fn unlogged<T>(work: impl FnOnce() -> T) -> T {
+    tracing::dispatcher::with_default(&tracing::Dispatch::none(), work)
 }
