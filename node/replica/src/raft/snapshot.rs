@@ -1,6 +1,6 @@
 //! Snapshots: encodes the checkpointed state of a group, and cuts it into chunks for the network.
 //!
-//! `serve` keeps the whole log, so no snapshot is sent in operation. Only the conformance suite exercises purges and snapshots.
+//! `serve` keeps the whole log in units and segments, so no snapshot is sent in operation. Only the conformance suite exercises purges and snapshots.
 //!
 //! Invariants: the encoding is Tercet's own and versioned; decoding never panics; a snapshot is installed only when complete.
 //!
