@@ -5,6 +5,7 @@
 rot       Damaged units are repaired while the group runs. Units that every node lacks hold up no election and no append.
 city      The remote site is away while the city purges, and catches up. The city is lost: takeover, salvage, rejoin. Then it is lost
           again, and the remote log is damaged, too.
+hole      A follower needs a block that is lost on every node. It copies the rest, and the leader goes on behind that.
 behind    Of two survivors, one has missed all that the other has purged.
 full      The disks are smaller than what is appended, and then somebody fills them. It needs a namespace for small file systems.
 """
@@ -110,6 +111,12 @@ def flip_the_middle(unit):
         os.pwrite(file.fileno(), bytes([os.pread(file.fileno(), 1, at)[0] ^ 1]), at)
 
 
+def compressed(cluster):
+    """Compression replaces a file, and would take damage with it."""
+    largest = lambda: max(unit.stat().st_size for node in cluster.running() for unit in units(node))
+    wait_for("the units are compressed", lambda: largest() < 250_000)
+
+
 def repaired(node, unit):
     wait_for(f"{node.name} repairs {unit.name}", lambda: f"{unit.name} is repaired" in node.said())
 
@@ -127,8 +134,7 @@ def rot(dir):
         cluster.add_units("old", 6)
         cluster.append(["recent"], payload_bytes=2)
         cluster.agree()
-        # Compression replaces a file, and would take the damage with it.
-        wait_for("the units are compressed", lambda: all(unit.stat().st_size < 250_000 for node in cluster for unit in units(node)))
+        compressed(cluster)
 
         a1, a2, b1, b2, c1 = cluster
         harmed = {a1: units(a1)[1], a2: units(a2)[1], b1: units(b1)[-1], c1: units(c1)[0]}
@@ -184,6 +190,27 @@ def rot(dir):
         cluster.whole()
         stop(*cluster)
         verified(*cluster)
+
+
+def hole(dir):
+    with Bank(dir) as cluster:
+        late = cluster["b2"]
+        eventually(lambda: cluster["a1"].client.create_journal("j"))
+        cluster.add_units("first", 1)
+        stop(late)
+        cluster.add_units("missed", 3)
+        compressed(cluster)
+        for node in cluster.running():
+            flip_the_middle(units(node)[2])
+        for node in cluster.running():
+            wait_for(f"{node.name} finds it", lambda node=node: "is not repaired yet" in node.said())
+        leader = cluster.leader()
+        term = leader.group().term
+        start(late)
+        cluster.append(["behind the hole"])
+        wait_for("b2 follows", lambda: late.group().applied_index >= leader.group().last_index)
+        assert late.group().entries == leader.group().entries and leader.group().term == term
+        assert "copy_installed" in late.said() and history(late) is None, late.said()
 
 
 def salvaged(cluster, dir, lost):
@@ -349,7 +376,7 @@ def full(dir):
 
 
 def trial(dir):
-    stories = {story.__name__: story for story in (rot, city, behind, full)}
+    stories = {story.__name__: story for story in (rot, hole, city, behind, full)}
     chosen = sys.argv[1:] or list(stories)
     if "full" in chosen and INSIDE not in os.environ:
         print("SKIPPED full: no namespace for small file systems here")
