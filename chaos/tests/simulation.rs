@@ -157,7 +157,7 @@ fn a_run_reaches_every_path_of_the_archive() {
 unit_bytes = 2048
 block_bytes = 512
 checkpoint_bytes = 4096
-raise_at_ms = 1500
+raise_at_ms = 2000
 lead_without_units = true
 faults = [
     { at_ms = 3000, for_ms = 1500, kind = "power-loss-at-step", nodes = ["a2"], path = "archive", amount = 5 },

@@ -63,7 +63,9 @@ pub(super) async fn rejoin(
     }
     let copies = |id: &u64| {
         let node = cluster.node(*id);
-        cluster.common.groups().any(|group| node.and_then(|node| node.durable_last(group)).is_some())
+        let has_entries = |group| node.and_then(|node| node.durable_last(group)).is_some();
+        cluster.common.groups().any(has_entries)
+            || node.is_some_and(|node| !node.files("incoming/").is_empty())
     };
     while !nodes.iter().any(copies) {
         if Instant::now() > over {

@@ -11,6 +11,7 @@ use tercet_replica::replica::Replica;
 use tercet_replica::replica::groups::Standing;
 
 use super::archive::counts::Counted;
+use super::archive::keys::watch_conversion;
 use super::common::Common;
 use super::net::Target;
 
@@ -92,6 +93,7 @@ impl Standings {
             }
         });
         self.watch_gate(group);
+        self.scope.spawn(watch_conversion(self.replica.clone(), group.clone(), self.common.witness.clone()));
         let witness = self.common.witness.clone();
         let (group, log) = (group.clone(), self.replica.log().clone());
         self.scope.spawn(async move {

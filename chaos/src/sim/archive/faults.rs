@@ -6,10 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
+use tercet_replica::raft::group::Group;
 use tercet_storage::disk::PowerLoss;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::folder::CrashPoint;
+use super::folder::{CrashPoint, is_table};
+use super::keys::KnownKeys;
 use super::plan::{ArchivePlan, FileFault, FileFaultKind};
 use crate::sim::cluster::Cluster;
 use crate::sim::fault::node_id;
@@ -17,6 +19,8 @@ use crate::sim::node::SimNode;
 
 /// How long a node that has ended at a step stays down.
 const DOWN: Duration = Duration::from_millis(300);
+/// How many runs of keys a node writes before the raise.
+const RUNS: u32 = 5;
 /// The pause between two attempts to raise the level.
 const RAISE_PAUSE: Duration = Duration::from_millis(200);
 
@@ -26,6 +30,14 @@ pub(in crate::sim) fn start(cluster: &Arc<Cluster>, plan: &ArchivePlan, faulty_m
     if plan.raise_at_ms > 0 {
         let (cluster, at) = (cluster.clone(), begin + Duration::from_millis(plan.raise_at_ms.min(faulty_ms)));
         tokio::spawn(async move {
+            // Below level 2 a simulated ledger is too small for checkpoints of its own, and only those leave something to convert.
+            for run in 1..=RUNS {
+                sleep_until(begin + (at - begin) * run / (RUNS + 1)).await;
+                cluster
+                    .ids()
+                    .filter_map(|id| cluster.node(id))
+                    .for_each(|node| node.checkpoint(Duration::ZERO));
+            }
             sleep_until(at).await;
             while !cluster.raise_level().await {
                 sleep(RAISE_PAUSE).await;
@@ -84,7 +96,20 @@ async fn hit(cluster: &Cluster, node: &SimNode, fault: &FileFault, file: Option<
         FileFaultKind::FileRot | FileFaultKind::FileTruncated | FileFaultKind::FileLost => {
             let Some(file) = file.filter(|_| cluster.may_ail(node.id)) else { return };
             if fault.for_ms == 0 {
-                return node.damage_file(file, fault.kind, fault.amount);
+                // Otherwise the node is left to find the damage by itself.
+                let is_asked = is_table(file) && fault.amount.is_multiple_of(3);
+                let running =
+                    cluster.common.groups().filter_map(|group| node.group(group)).filter(|_| is_asked);
+                let known = |group: Arc<Group>| {
+                    let keys = KnownKeys::of(&group.state().ledger());
+                    (keys, group)
+                };
+                let known: Vec<_> = running.map(known).collect();
+                node.damage_file(file, fault.kind, fault.amount);
+                for (keys, group) in known {
+                    keys.check(&node.name, &group.state().ledger(), &cluster.common.witness);
+                }
+                return;
             }
             node.kill(PowerLoss::LosesAll);
             node.damage_file(file, fault.kind, fault.amount);
