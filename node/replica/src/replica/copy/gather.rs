@@ -34,6 +34,8 @@ const ASK_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a copy that has begun looks for another offer, and the pause between two looks.
 const NEXT_OFFER_WAIT: Duration = Duration::from_secs(5);
 const ASK_PAUSE: Duration = Duration::from_millis(300);
+/// After this time a request for an offer is repeated.
+const MAKE_INTERVAL: Duration = Duration::from_secs(4);
 
 /// What a group wants of a copy.
 #[derive(Clone, Copy)]
@@ -167,9 +169,24 @@ async fn survey(attempt: &Attempt, wanted: Wanted) -> (Vec<Source>, Vec<String>)
     (sources, declined)
 }
 
+/// Asks a node to make an offer, again and again while it is there: an answer may be lost, and the group takes no entries meanwhile.
+/// The node goes on with an offer that it has begun, and makes no second one.
+async fn ask_to_make(attempt: &Attempt, node: u64, wanted: Wanted) -> Result<v1::OfferCopyResponse, String> {
+    let began = Instant::now();
+    while began.elapsed() < STALL_TIMEOUT {
+        if let Ok(answer) =
+            timeout(MAKE_INTERVAL, ask(attempt, node, Step::Make, wanted, STALL_TIMEOUT)).await
+        {
+            return answer;
+        }
+        ask(attempt, node, Step::Unspecified, wanted, MAKE_INTERVAL).await?;
+    }
+    Err("no answer in time".into())
+}
+
 /// Has a node make an offer, and returns the part of it that this node lacks.
 async fn take_offer(attempt: &Attempt, node: u64, wanted: Wanted) -> Result<Manifest, String> {
-    let offer = ask(attempt, node, Step::Make, wanted, STALL_TIMEOUT).await?.offer.unwrap_or_default();
+    let offer = ask_to_make(attempt, node, wanted).await?.offer.unwrap_or_default();
     let (log, group) = (attempt.replica.log(), attempt.group);
     if (offer.from_node, offer.group, offer.epoch) != (node, group, attempt.epoch.number) {
         return Err("its offer is of another node, group or epoch".into());

@@ -138,6 +138,10 @@ impl Window {
         self.fastest = self.fastest.min(took);
         let queued = took - self.fastest;
         if queued > self.queue_max {
+            if asked.bytes <= self.block_bytes / 16 {
+                // The smallest window builds no queue: the line itself has become slower.
+                self.fastest = took;
+            }
             self.bytes = self.bytes.min(asked.bytes / 2).max(self.block_bytes / 16);
         } else if queued <= self.queue_max / 2 && bytes >= asked.next_piece().0 {
             self.bytes =
@@ -227,6 +231,17 @@ mod tests {
             assert_eq!(backoff(s(before), s(spent)), s(expected), "{before} {spent}");
         }
         assert_eq!([100, 12 << 20, 1 << 40].map(offer_wait), [s(0), s(3), s(10)]);
+    }
+
+    #[test]
+    fn the_window_grows_again_on_a_line_that_has_become_longer() {
+        let mut window = Window::new(64 << 10, true);
+        for round_trip_ms in [30, 200] {
+            for _ in 0..50 {
+                window.on_piece(window, window.next_piece().0, Duration::from_millis(round_trip_ms));
+            }
+            assert_eq!(window.next_piece(), (2 << 20, 1), "{round_trip_ms} ms");
+        }
     }
 
     #[test]
