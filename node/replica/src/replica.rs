@@ -214,8 +214,11 @@ impl Replica {
             }
         }));
         let (damaged, tables) = (Arc::downgrade(&replica), replica.params.index.tables());
-        let tell =
-            move || drop(damaged.upgrade().map(|replica| replica.damaged.send_modify(|times| *times += 1)));
+        let tell = move || {
+            if let Some(replica) = damaged.upgrade() {
+                replica.damaged.send_modify(|times| *times += 1);
+            }
+        };
         tables.inspect(|tables| tables.on_loss(Box::new(tell)));
         Ok(replica)
     }
