@@ -56,6 +56,8 @@ pub(super) enum Unusable {
     LogDamaged,
     #[error("the log does not reach entry {0}")]
     Gap(u64),
+    #[error("its units lack entry {0}, which this log holds")]
+    Hole(u64),
     #[error("its tail: {0}")]
     Tail(#[from] UnitError),
     #[error("its rows: {0}")]
@@ -137,7 +139,9 @@ pub(super) async fn complete(
         Err(Unusable::Log(error)) if error != LogError::DiskFull => return Err(error.into()),
         _ => {}
     }
-    for group in archive.groups() {
+    // Other groups may be running. An offer that cannot be read is found only at a start.
+    let copied = manifest.as_ref().ok().map(|manifest| manifest.offer.group);
+    for group in archive.groups().into_iter().filter(|group| copied.is_none_or(|copied| copied == *group)) {
         reach_archive(log, archive, group).await?;
     }
     wait_for(|| {
@@ -176,6 +180,7 @@ impl Install<'_> {
             durable(|done| log.truncate_after(group, Some(kept), done)).await?;
         }
         let units: Vec<String> = manifest.units.iter().map(|unit| unit.path.clone()).collect();
+        wait_for(|| units.iter().try_for_each(|unit| self.ensure_nothing_is_lost(unit)))?;
         wait_for(|| {
             archive.claim(Cluster::named(&manifest.offer.cluster_id))?;
             match archive.adopt(group, &units) {
@@ -200,6 +205,20 @@ impl Install<'_> {
             let rows = rows::read(&**archive.folder(), &manifest.rows.path, manifest.offer.rows_crc)?;
             replace_rows(index, group, rows, &dir_from(group, manifest.offer.from_node))
         })?)
+    }
+
+    /// Refuses a unit with a hole where this log has records: they may be the last ones, and the peers will ask for them.
+    fn ensure_nothing_is_lost(&self, unit: &str) -> Result<(), Unusable> {
+        let last = self.log.state(self.group).last.map(|last| last.index);
+        let file = InFolder { folder: self.archive.folder().clone(), path: unit.to_owned() };
+        // `adopt` judges a head that cannot be read.
+        let holes = Head::read(&file).map(|head| head.holes()).unwrap_or_default();
+        let is_held = |first: &u64| Some(*first) <= last && !self.log.is_archived(self.group, *first);
+        holes
+            .iter()
+            .map(|hole| *hole.start())
+            .find(is_held)
+            .map_or(Ok(()), |first| Err(Unusable::Hole(first)))
     }
 
     /// The vote is for this node, which does not stand in that term. So it is no second vote, and yields to that term's leader.
