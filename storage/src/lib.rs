@@ -25,7 +25,7 @@ pub use error::LogError;
 pub use log::finding::{Finding, LostRecord, RotReason, Verdict};
 pub use log::recover::{Cut, RecoveryReport, Vet};
 pub use log::{
-    ClosedLog, Done, Held, LogDriver, LogOptions, LogStats, ScrubFinding, ScrubProgress, Scrubber, SegmentLog,
-    UnitScan,
+    ClosedLog, Done, Held, LogDriver, LogOptions, LogStats, ScrubFinding, ScrubProgress, Scrubber,
+    SegmentLog, UnitScan,
 };
 pub use types::{GroupId, GroupState, LogPoint, LogRecord, StoreId};

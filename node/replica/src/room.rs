@@ -177,7 +177,8 @@ impl DiskRoom {
             let seen = lock(&self.progress).look(&stats, now);
             (assumed.free_bytes.or(free), assumed.still.unwrap_or(seen))
         };
-        let for_units = || why_no_room_to_archive(free, reserve_bytes, self.archiving_bytes.load(Ordering::Relaxed));
+        let for_units =
+            || why_no_room_to_archive(free, reserve_bytes, self.archiving_bytes.load(Ordering::Relaxed));
         let now = DiskState {
             tight: why_tight(&stats, free, reserve_bytes).or_else(for_units),
             still: Some(still).filter(|still| *still >= STILL_AFTER),

@@ -172,7 +172,8 @@ impl SimFolder {
     pub fn is_durable(&self, path: &str) -> bool {
         let state = self.lock();
         let is_synced = |inode| state.files.get(&inode).is_some_and(|file| file.synced == file.bytes.len());
-        let pending = state.unsynced.iter().flatten().filter(|(name, _)| name == path).map(|(_, inode)| *inode);
+        let pending =
+            state.unsynced.iter().flatten().filter(|(name, _)| name == path).map(|(_, inode)| *inode);
         pending.chain([state.durable_names.get(path).copied()]).all(|inode| inode.is_some_and(is_synced))
     }
 

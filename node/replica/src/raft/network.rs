@@ -184,7 +184,8 @@ impl Network {
     /// The advice to copy, for a request that begins among the archived entries. Others pay next to nothing for it.
     fn copy_below(&self, prev: Option<LogId>, committed: Option<LogId>) -> u64 {
         let next = prev.map_or(0, |prev| prev.index + 1);
-        let archive = self.log.archive().filter(|archive| prev < committed && next < archive.next_index(self.group));
+        let archive =
+            self.log.archive().filter(|archive| prev < committed && next < archive.next_index(self.group));
         archive.map_or(0, |archive| copy_below(archive, self.group))
     }
 

@@ -16,10 +16,10 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use tercet_proto::refusal::Refusal;
-use tercet_storage::{LogPoint, SegmentLog, UnitScan};
 use tercet_storage::archive::{Archive, ArchiveError, Cluster, Limits};
 use tercet_storage::folder::Folder;
 use tercet_storage::mutants::Mutant;
+use tercet_storage::{LogPoint, SegmentLog, UnitScan};
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
@@ -63,7 +63,11 @@ impl Replica {
         let running = self.group(group)?;
         let applied = *running.state().applied().borrow();
         let last = self.log().read(group, applied..applied + 1, 0).unwrap_or_default();
-        if last.first().is_some_and(is_cut) && running.is_leader() { Ok(applied) } else { running.cut().await }
+        if last.first().is_some_and(is_cut) && running.is_leader() {
+            Ok(applied)
+        } else {
+            running.cut().await
+        }
     }
 
     /// The archive, once this node may write into it.
@@ -157,7 +161,9 @@ async fn advance(replica: &Arc<Replica>, watched: &mut BTreeMap<u32, Watched>) -
     for (found, group) in found {
         match found {
             Found::Complete(unit) => complete.push(unit),
-            Found::Uncut { age } if group.is_leader() && is_cut_due(age, replica.groups.count(), is_tight) => {
+            Found::Uncut { age }
+                if group.is_leader() && is_cut_due(age, replica.groups.count(), is_tight) =>
+            {
                 let cut = &mut watched.entry(group.id()).or_default().cut;
                 *cut = Some(runtime::spawn(async move { drop(group.cut().await) }));
             }
@@ -179,7 +185,9 @@ async fn advance(replica: &Arc<Replica>, watched: &mut BTreeMap<u32, Watched>) -
 enum Found {
     Complete(Complete),
     /// The group has records after its last unit and cut. The oldest is this many segments old.
-    Uncut { age: u32 },
+    Uncut {
+        age: u32,
+    },
     Nothing,
 }
 

@@ -468,14 +468,20 @@ impl Peer for PeerService {
         Ok(Response::new(v1::PeerCompareResponse { header, ..compare::answer(&group, &request) }))
     }
 
-    async fn offer_copy(&self, request: Request<v1::OfferCopyRequest>) -> Result<Response<v1::OfferCopyResponse>, Status> {
+    async fn offer_copy(
+        &self,
+        request: Request<v1::OfferCopyRequest>,
+    ) -> Result<Response<v1::OfferCopyResponse>, Status> {
         let (this, request) = (self.of(&request), request.into_inner());
         let header = this.accept_member(request.header.as_ref())?;
         let answer = copy::offer(&this.node.replica, &request).await.map_err(refuse)?;
         Ok(Response::new(v1::OfferCopyResponse { header, ..answer }))
     }
 
-    async fn fetch_file(&self, request: Request<v1::FetchFileRequest>) -> Result<Response<v1::FetchFileResponse>, Status> {
+    async fn fetch_file(
+        &self,
+        request: Request<v1::FetchFileRequest>,
+    ) -> Result<Response<v1::FetchFileResponse>, Status> {
         let (this, request) = (self.of(&request), request.into_inner());
         let header = this.accept_member(request.header.as_ref())?;
         let answer = copy::fetch_file(&this.node.replica, &request).await.map_err(refuse)?;

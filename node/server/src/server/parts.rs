@@ -21,8 +21,8 @@ use crate::ledger::Ledger;
 use crate::proof::{ProofFiles, ProofSink as _};
 use crate::raft::codec::decode_vote;
 use crate::raft::group::{Group, IndexFit};
-use crate::replica::copy::{self, CopyError};
 use crate::replica::Ledgers;
+use crate::replica::copy::{self, CopyError};
 
 /// The open parts of a data directory.
 pub struct Opened {
@@ -60,10 +60,12 @@ fn open_beside(
         return Err(FormatError::Newer(format!("its index has format version {version}")).of_dir(dir).into());
     }
     drop(keys);
-    futures::executor::block_on(copy::finish(log, &index, identity.node_id())).map_err(|error| match error {
-        CopyError::Log(source) => ServerError::Log { dir: dir.to_path_buf(), source },
-        error => ServerError::Services(format!("data directory {}: {error}", dir.display())),
-    })?;
+    futures::executor::block_on(copy::finish(log, &index, identity.node_id())).map_err(
+        |error| match error {
+            CopyError::Log(source) => ServerError::Log { dir: dir.to_path_buf(), source },
+            error => ServerError::Services(format!("data directory {}: {error}", dir.display())),
+        },
+    )?;
     let read = |index: &Arc<Index>| -> BTreeMap<u32, IndexFit> {
         // A damaged group is checked after its repair.
         let whole = (0..groups).filter(|group| !log.is_damaged(*group));
