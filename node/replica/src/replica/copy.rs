@@ -65,6 +65,8 @@ use crate::raft::runtime::run_blocking;
 const SWEEP_INTERVAL: Duration = Duration::from_secs(10);
 /// The pause before a step is tried again, or a condition is looked at again.
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
+/// How long a copy waits for a group 0 that no leader talks to. The node may be no member of it yet.
+const UNLED_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long the planted fault keeps a complete copy for another epoch.
 const MUTANT_WAIT: Duration = Duration::from_secs(20);
 
@@ -216,9 +218,10 @@ fn give_up(attempt: &Attempt, why: &str) {
 async fn until_archiving(attempt: &Attempt) -> bool {
     let (replica, mut since) = (&attempt.replica, Instant::now());
     while attempt.group != 0 && !replica.archives() {
+        let is_unled = replica.group(0).is_ok_and(|zero| zero.leader().is_none());
         if replica.copy_progress(0).is_some_and(|zero| zero.stage != Stage::Asking) {
             since = Instant::now();
-        } else if since.elapsed() >= STALL_TIMEOUT {
+        } else if since.elapsed() >= if is_unled { UNLED_TIMEOUT } else { STALL_TIMEOUT } {
             return false;
         }
         attempt.show(|progress| progress.waits_for = "group 0, which holds the cluster's level".to_owned());
