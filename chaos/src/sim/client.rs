@@ -369,6 +369,8 @@ fn show(
         };
         match group.point_of(journal, receipt.seq) {
             Some(point) => witness.acknowledged(group, point, class, attestation, begun),
+            // The table that locates the entry was found damaged after the receipt was made. The checker still judges the receipt.
+            None if group.state().ledger().tables().lost().is_some() => {}
             None => witness.violated(format!("acknowledged: seq {} is not in its leader's log", receipt.seq)),
         }
     }

@@ -137,6 +137,7 @@ impl SimNode {
     /// Ends the node immediately. `loss` says what happens to data that was not durable. If the node is down already, only its disk
     /// and folder are affected: after a mere kill, writes may still wait there for their flush.
     pub fn kill(&self, loss: PowerLoss) {
+        self.check_tables();
         let mut state = self.state();
         let seed = mix(self.common.seed, self.id + 1_000, state.lives);
         let is_kill = loss == PowerLoss::KeepsAll;

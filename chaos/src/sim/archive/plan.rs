@@ -229,14 +229,17 @@ impl Draw {
         self.add(kind, (at_ms, 8_000), vec![node], path, amount);
     }
 
-    /// Units are equal on all nodes, so the same one may be hit on two.
+    /// Units are equal on all nodes, so the same one may be hit on both of a zone, which ask each other first.
     fn damage(&mut self, at_ms: u64, path: &str) {
         use FileFaultKind::{FileLost, FileRot, FileTruncated};
         let kind = *[FileRot, FileRot, FileTruncated, FileLost].choose(&mut self.rng).unwrap_or(&FileRot);
         let for_ms = if self.rng.random_ratio(1, 3) { self.rng.random_range(20..1_500) } else { 0 };
-        let count = if path == "archive" { self.rng.random_range(1..=2) } else { 1 };
-        let mut nodes: Vec<String> = (0..count).map(|_| self.node()).collect();
-        nodes.dedup();
+        let nodes = if path == "archive" && self.rng.random() {
+            let zone = self.nodes[self.rng.random_range(0..self.nodes.len())].1;
+            self.nodes.iter().filter(|(_, of)| *of == zone).map(|(name, _)| (*name).to_owned()).collect()
+        } else {
+            vec![self.node()]
+        };
         let amount = u64::from(self.rng.random::<u32>());
         self.add(kind, (at_ms, for_ms), nodes, path, amount);
     }

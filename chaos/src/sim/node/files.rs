@@ -88,6 +88,23 @@ impl SimNode {
         self.state().disk.segments().map_or(0, |segments| segments.len())
     }
 
+    /// A table in use must be durable. A node that finds one missing rebuilds its index, which would hide the fault.
+    pub(super) fn check_tables(&self) {
+        let Some(replica) = self.replica() else { return };
+        let folder = self.state().folder.clone();
+        for group in replica.groups.running() {
+            let ledger = group.state().ledger();
+            let is_at_risk =
+                |path: &&str| !folder.is_durable(path) && !self.directory.noted().damaged.contains(*path);
+            let mut paths = ledger.tables().list().iter().map(Table::path);
+            if let Some(path) = paths.find(is_at_risk).filter(|_| ledger.tables().lost().is_none()) {
+                self.common
+                    .witness
+                    .violated(format!("keys: {} uses {path}, which is not durable", self.name));
+            }
+        }
+    }
+
     /// A file that a fault has hit, and that is not whole again.
     pub(super) fn damaged_file(&self) -> Option<String> {
         let replica = self.replica();
