@@ -12,7 +12,8 @@
 //!
 //! Invariants: the plan decides everything; equal plans give equal traces, in any process under any load.
 
-pub mod archive;
+mod archive;
+pub mod archive_plan;
 mod auditor;
 pub mod carrier;
 mod clearing;
@@ -20,12 +21,15 @@ pub mod client;
 pub mod cluster;
 pub mod command;
 pub mod common;
+pub mod counts;
 pub mod disk;
 pub mod epochs;
 pub mod fault;
 pub mod faults;
+mod folder;
 pub mod geo;
 pub mod invariants;
+mod known_keys;
 mod members;
 pub mod net;
 pub mod node;
@@ -51,11 +55,11 @@ use tercet_replica::level;
 use tercet_replica::succession::salvage::{Evidence, Found};
 use tokio::time::{Instant, sleep};
 
-use self::archive::counts::Counts;
-use self::archive::plan::ArchivePlan;
+use self::archive_plan::ArchivePlan;
 use self::auditor::Auditor;
 use self::clearing::{Clearing, Tally};
 use self::cluster::Cluster;
+use self::counts::Counts;
 use self::fault::{NODES, node_id};
 use self::plan::Plan;
 use self::trace::Trace;

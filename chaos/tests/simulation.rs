@@ -3,8 +3,8 @@
 use std::path::Path;
 use std::process::{Command, Output};
 
-use tercet_chaos::sim::archive::counts::Counted;
-use tercet_chaos::sim::archive::plan::ArchivePlan;
+use tercet_chaos::sim::archive_plan::ArchivePlan;
+use tercet_chaos::sim::counts::Counted;
 use tercet_chaos::sim::fault::{Fault, FaultKind};
 use tercet_chaos::sim::geo::{City, GeoPlan, TakeoverPlan};
 use tercet_chaos::sim::plan::Plan;

@@ -207,6 +207,8 @@ mod tests {
             include_str!("../../docs/deployment.md"),
             include_str!("../../docs/operations.md"),
             include_str!("../../docs/console.md"),
+            include_str!("../../docs/archive.md"),
+            include_str!("../../docs/export.md"),
             include_str!("../../docs/monitoring.md"),
             include_str!("../../docs/disaster-recovery.md"),
             include_str!("../../docs/security.md"),

@@ -16,12 +16,12 @@ use tercet_storage::LogOptions;
 use tokio::sync::RwLock;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::archive::folder::Directory;
-use super::archive::plan::ArchivePlan;
+use super::archive_plan::ArchivePlan;
 use super::client::{Contacts, SimLedger};
 use super::common::Common;
 use super::epochs::CLUSTER;
 use super::fault::{FaultKind, NODES};
+use super::folder::Directory;
 use super::net::{Net, Target};
 use super::node::{FIRST_INCARNATION, SimNode};
 use super::plan::{GROUPS_MAX, Plan};

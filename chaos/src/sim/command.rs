@@ -15,9 +15,9 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result};
 use tercet_storage::mutants::{self, Mutant};
 
-use super::archive::counts::Counts;
-use super::archive::plan::ArchivePlan;
+use super::archive_plan::ArchivePlan;
 use super::clearing::Tally;
+use super::counts::Counts;
 use super::plan::Plan;
 use super::{Outcome, Tallied, run_tallied};
 use crate::output::{notice, print};

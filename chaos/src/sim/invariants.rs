@@ -51,7 +51,7 @@ use tercet_storage::{LogPoint, LostRecord, SegmentLog};
 use tokio::time::Instant;
 
 pub(super) use self::units::Unit;
-use crate::sim::archive::counts::{Counted, Counts};
+use crate::sim::counts::{Counted, Counts};
 use crate::sim::disk::{Durable, PacedDisk};
 use crate::sim::trace::{EPOCH_US, Trace};
 

@@ -27,10 +27,10 @@ use tercet_storage::index::Index;
 use tercet_storage::{ClosedLog, SegmentLog};
 use tokio::time::sleep;
 
-use super::archive::folder::{Directory, Noted, WatchedFolder};
-use super::archive::plan::ArchivePlan;
+use super::archive_plan::ArchivePlan;
 use super::disk::{Durable, PacedDisk};
 use super::epochs::KeptEpoch;
+use super::folder::{Directory, Noted, WatchedFolder};
 use super::net::Target;
 use super::proofs::KeptProofs;
 use super::rot::{self, Reach};

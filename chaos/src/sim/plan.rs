@@ -11,7 +11,7 @@ use rand::{Rng, SeedableRng};
 use serde::{Deserialize, Serialize};
 use tercet_proto::topology::{GroupSettings, Topology};
 
-use super::archive::plan::ArchivePlan;
+use super::archive_plan::ArchivePlan;
 use super::fault::Nodes;
 use super::geo::{GeoPlan, TakeoverPlan};
 use super::together;

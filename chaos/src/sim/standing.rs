@@ -10,9 +10,9 @@ use tercet_replica::raft::runtime::Scope;
 use tercet_replica::replica::Replica;
 use tercet_replica::replica::groups::Standing;
 
-use super::archive::counts::Counted;
-use super::archive::keys::watch_conversion;
 use super::common::Common;
+use super::counts::Counted;
+use super::known_keys::watch_conversion;
 use super::net::Target;
 
 /// How often a node's progress is compared with that of others.

@@ -59,7 +59,7 @@ pub(crate) struct ListArgs {
 Examples:
   tercet member add d1        then, when `tercet member list` shows that it has caught up:
   tercet member promote d1
-  tercet member add d1 --wait shows its progress, and returns when it has caught up
+  tercet member add d1 --wait   shows its progress, and returns when it has caught up
   tercet member remove b2
   tercet member replace a2    a2 has lost its disk; start it with an empty directory, then promote it
 

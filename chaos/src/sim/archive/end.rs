@@ -6,10 +6,10 @@ use tercet_proto::canonical::EntryView;
 use tercet_replica::replica::archive::log_bound_segments;
 use tokio::time::{Instant, sleep};
 
-use super::folder::unit_of;
-use super::plan::FileFaultKind;
 use crate::history::FinalLog;
+use crate::sim::archive_plan::FileFaultKind;
 use crate::sim::cluster::{Cluster, Unmet};
+use crate::sim::folder::unit_of;
 
 /// How long a healed cluster may take for each of these.
 const CATCH_UP: Duration = Duration::from_secs(15);

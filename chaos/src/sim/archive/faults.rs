@@ -10,11 +10,11 @@ use tercet_replica::raft::group::Group;
 use tercet_storage::disk::PowerLoss;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::folder::{CrashPoint, is_table};
-use super::keys::KnownKeys;
-use super::plan::{ArchivePlan, FileFault, FileFaultKind};
+use crate::sim::archive_plan::{ArchivePlan, FileFault, FileFaultKind};
 use crate::sim::cluster::Cluster;
 use crate::sim::fault::node_id;
+use crate::sim::folder::{CrashPoint, is_table};
+use crate::sim::known_keys::KnownKeys;
 use crate::sim::node::SimNode;
 
 /// How long a node that has ended at a step stays down.

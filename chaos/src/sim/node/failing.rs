@@ -10,9 +10,9 @@ use tokio::sync::Notify;
 use tokio::time::sleep;
 
 use super::SimNode;
-use crate::sim::archive::counts::Counted;
-use crate::sim::archive::folder::WatchedFolder;
+use crate::sim::counts::Counted;
 use crate::sim::fault::FaultKind;
+use crate::sim::folder::WatchedFolder;
 use crate::sim::invariants::Witness;
 use crate::sim::trace::Trace;
 

@@ -11,9 +11,9 @@ use tercet_storage::table::Table;
 use tokio::time::{Instant, timeout_at};
 
 use super::{Life, SimNode, mix};
-use crate::sim::archive::counts::Counted;
-use crate::sim::archive::folder::{CrashPoint, is_table, unit_of};
-use crate::sim::archive::plan::FileFaultKind;
+use crate::sim::archive_plan::FileFaultKind;
+use crate::sim::counts::Counted;
+use crate::sim::folder::{CrashPoint, is_table, unit_of};
 
 /// The memory for filters: none, that of a few tables, or enough.
 const FILTER_BYTES: [u64; 3] = [0, 8 << 10, 256 << 20];

@@ -25,9 +25,9 @@ use tokio::time::sleep;
 
 use super::failing::Told;
 use super::{EPOCH_US, Life, SimNode, State, mix};
-use crate::sim::archive::folder::{Directory, WatchedFolder};
 use crate::sim::carrier::SimCarrier;
 use crate::sim::disk::{Durable, PacedDisk, drive};
+use crate::sim::folder::{Directory, WatchedFolder};
 use crate::sim::net::Door;
 use crate::sim::standing::Standings;
 
