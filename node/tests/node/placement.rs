@@ -170,7 +170,8 @@ async fn people_decide_what_geo_does_and_the_remote_city_hears_of_it_first() {
 
     cluster.stop_node("c1").await;
     wait_for("c1 is out of contact", || async {
-        let refused = once(&cluster, "g", "refused").await.err()?;
+        // A key that an earlier try has brought into the log is not refused.
+        let refused = once(&cluster, "g", &format!("{:?}", Instant::now())).await.err()?;
         matches!(refused, ClientError::Refused(refusal) if refusal.reason == Reason::PlacementUnreachable)
             .then_some(())
     })

@@ -172,10 +172,10 @@ async fn one_flipped_bit_anywhere_is_repaired_from_the_peers() {
 async fn a_running_leader_that_finds_rot_hands_over_and_is_repaired() {
     let mut topology = topology();
     topology.storage.scrub_mib_per_second = 64;
-    // What has left the cache cannot be mended from memory.
+    // What has left the cache cannot be mended from memory. Three segments would be archived.
     let cluster = Cluster::start_with(topology).await;
     create_journal(&cluster.client()).await;
-    append(&cluster, 0, ENTRIES * 3).await;
+    append(&cluster, 0, ENTRIES * 2).await;
     let leader = cluster.leader().await;
     let dir = cluster.log_dir(&leader);
     let log = inspect(&dir).expect("the log");
@@ -188,7 +188,7 @@ async fn a_running_leader_that_finds_rot_hands_over_and_is_repaired() {
         leader_now().await.filter(|role| role != "leader")
     })
     .await;
-    append(&cluster, ENTRIES * 3, 3).await;
+    append(&cluster, ENTRIES * 2, 3).await;
     caught_up(&cluster, &leader, "sealed segment of the leader").await;
     cluster.stop().await;
 }
