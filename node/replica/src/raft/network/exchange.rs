@@ -210,10 +210,21 @@ impl Exchange<'_> {
         self.network.traffic == Traffic::Entries && self.network.log.is_archived(self.network.group, index)
     }
 
+    /// Whether openraft has no further request for this session.
+    fn has_input_ended(&mut self) -> bool {
+        let Some(mut input) = self.input.take() else { return true };
+        let next = futures::FutureExt::now_or_never(input.next());
+        if !matches!(next, Some(None)) {
+            self.input = Some(futures::stream::iter(next.flatten()).chain(input).boxed());
+        }
+        self.input.is_none()
+    }
+
     /// What openraft is told of a match, if the follower's log ends durably at `flushed`.
     fn leap(&mut self, matched: Option<LogId>, flushed: Option<LogId>) -> StreamAppendResult<TypeConfig> {
-        let Network { log, group, link, probed, .. } = &mut *self.network;
-        let probed = probed.take();
+        // A session that streams has no search to end: a conflict would only begin it again, for ever.
+        let probed = self.network.probed.take().filter(|_| self.has_input_ended());
+        let Network { log, group, link, .. } = &mut *self.network;
         let Some(flushed) = flushed.filter(|_| !Mutant::FollowerLeftWaiting.is_planted()) else {
             return Ok(matched);
         };
