@@ -337,6 +337,19 @@ impl GroupState {
         self.flushed_through(applied).await;
     }
 
+    /// Like [`GroupState::flushed`] for a group that goes on applying. True: at this moment everything applied is flushed.
+    pub(crate) async fn flush_catches_up(&self) -> bool {
+        const ROUNDS: usize = 64;
+        for _ in 0..ROUNDS {
+            let applied = *self.applied.borrow();
+            if !self.is_unflushed(applied) {
+                return true;
+            }
+            self.flushed_through(applied).await;
+        }
+        false
+    }
+
     async fn flushed_through(&self, index: u64) {
         let mut flushed = self.flushed.clone();
         while self.is_unflushed(index) && self.log.failure().is_none() && flushed.changed().await.is_ok() {}

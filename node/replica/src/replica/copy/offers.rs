@@ -216,7 +216,9 @@ async fn make(
     let running = ensure_fit(replica, asker.1, request.applied_min)?;
     // The clock tells the offers of two processes apart.
     *last_id = (*last_id + 1).max((replica.params.clock)().unsigned_abs());
-    running.state().flushed().await;
+    if !running.state().flush_catches_up().await {
+        return Err(Declined::Disk("its disk lags behind what it applies".to_owned()));
+    }
     let this = replica.clone();
     // It runs to its end if the asker goes away, so that the asker finds the offer when it returns.
     let made = run_blocking(move || {
