@@ -32,6 +32,10 @@ pub fn check_tables(data_dir: &Path, scratch: &Path) -> io::Result<TablesChecked
     let mut checked = TablesChecked::default();
     let (original, copy) = (data_dir.join("index"), scratch.join("index"));
     if !original.try_exists()? {
+        if data_dir.join(tercet_storage::table::DIR).try_exists()? {
+            let why = "index: it is missing, so no table can be checked; the next start builds both anew";
+            checked.faults.push(why.to_owned());
+        }
         return Ok(checked);
     }
     copy_dir(&original, &copy)?;

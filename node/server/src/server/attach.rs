@@ -21,6 +21,6 @@ pub(super) fn attach_archive(dir: &Path, log: &SegmentLog, identity: &Identity) 
         ArchiveError::Io { .. } => {
             ServerError::Services(format!("data directory {}: {error}", dir.display()))
         }
-        error => identity.damaged(error.to_string()).into(),
+        error => identity.damaged(format!("{error} (`tercet archive repair` can supply units)")).into(),
     })
 }
