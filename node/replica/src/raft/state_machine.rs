@@ -351,6 +351,10 @@ impl GroupState {
     }
 
     async fn flushed_through(&self, index: u64) {
+        if !self.is_unflushed(index) {
+            return;
+        }
+        let _alone = self.service.awaiting_flush.lock().await;
         let mut flushed = self.flushed.clone();
         while self.is_unflushed(index) && self.log.failure().is_none() && flushed.changed().await.is_ok() {}
     }

@@ -13,13 +13,14 @@ use tercet_proto::canonical::BusinessDate;
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
 use tercet_proto::text::quote;
-use tokio::sync::{Notify, watch};
+use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
 use self::files::Files;
 pub(crate) use self::files::{DayFile, Unread};
 use crate::ledger::DaySummary;
 use crate::raft::group::Group;
+use crate::raft::runtime::watch;
 
 /// How long a request waits for day files before it is told the progress. Less than a forwarding node waits.
 const READY_TIMEOUT: Duration = Duration::from_secs(2);

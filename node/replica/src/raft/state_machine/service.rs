@@ -30,6 +30,8 @@ pub(super) struct Service {
     is_closed: AtomicBool,
     /// Held for a step of work on the tables.
     tending: Mutex<()>,
+    /// Held while a task waits for the log's flush. That channel wakes several tasks in random order, which a simulation cannot repeat.
+    pub(super) awaiting_flush: tokio::sync::Mutex<()>,
 }
 
 impl GroupState {
