@@ -1,4 +1,4 @@
-//! The sample of `tercet dev`: real payment orders as entries of a journal (`node/data/README.md`).
+//! The sample of `tercet dev`: real payment orders as entries of a journal (`node/cli/data/README.md`).
 //!
 //! Invariants: amounts are parsed exactly; one order is one entry whose key is the order's number, so loading it again
 //! appends nothing; the same file always gives the same entries, byte for byte.
@@ -23,7 +23,7 @@ pub const BUSINESS_DATE: &str = "1999-01-04";
 /// The account of the sending bank, which every order debits.
 pub const SENDER: &str = "SENDER";
 
-const CSV: &str = include_str!("../../data/interbank-orders.csv");
+const CSV: &str = include_str!("../data/interbank-orders.csv");
 
 /// Why the sample cannot be read.
 #[derive(Debug, thiserror::Error)]
@@ -92,7 +92,7 @@ pub struct BankTotal {
 /// Every order of the sample, in the file's order.
 ///
 /// # Errors
-/// The file does not match `node/data/README.md`. The tests show that this cannot happen with the built-in file.
+/// The file does not match `node/cli/data/README.md`. The tests show that this cannot happen with the built-in file.
 pub fn orders() -> Result<Vec<Order>, SampleError> {
     parse(CSV)
 }
@@ -174,7 +174,7 @@ mod tests {
     use crate::money::format_amount;
     use tercet_proto::canonical;
 
-    /// The figures of node/data/README.md.
+    /// The figures of node/cli/data/README.md.
     const BANKS: [(&str, u64, &str); 13] = [
         ("AB", 519, "1,707,389.50"),
         ("CD", 458, "1,498,209.40"),
