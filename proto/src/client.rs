@@ -19,6 +19,7 @@ mod appender;
 mod archive;
 mod attempt;
 mod backoff;
+mod backup;
 mod days;
 mod error;
 mod listing;

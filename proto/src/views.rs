@@ -150,3 +150,9 @@ pub fn warnings(views: &[NodeView]) -> Vec<String> {
     }
     warnings
 }
+
+/// The youngest point of a backup that any node knows.
+pub fn backup(views: &[NodeView]) -> Option<&v1::BackupStatus> {
+    let up = views.iter().filter(|view| state(views, view) == NodeState::Up);
+    up.filter_map(|view| view.status.as_ref().ok()?.backup.as_ref()).min_by_key(|backup| backup.age_seconds)
+}

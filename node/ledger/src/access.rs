@@ -23,7 +23,7 @@
 //! ```
 //!
 //! Invariants: a table always leaves somebody who may replace it, and enough people for every approval; whoever replaces it can neither append
-//! nor audit; a name or pattern matches exactly, or by its beginning if it ends with `*`.
+//! nor audit nor read the log; a name or pattern matches exactly, or by its beginning if it ends with `*`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -52,6 +52,8 @@ pub enum Role {
     Auditor,
     /// Sees the state of the cluster.
     Monitor,
+    /// Reads the whole log, and reports the points of a backup.
+    Backup,
 }
 
 /// What a request does.
@@ -236,9 +238,10 @@ impl Table {
             return Err("nobody is security-admin: the table could never be replaced".into());
         }
         for (who, roles) in by_holder {
-            let separate = [Role::SecurityAdmin, Role::Auditor, Role::Writer, Role::ClearingOperator];
-            let held: Vec<Role> = separate.into_iter().filter(|role| roles.contains(role)).collect();
-            if held.len() > 1 && (is_secure(&roles) || roles.contains(&Role::Auditor)) {
+            let alone = [Role::SecurityAdmin, Role::Auditor, Role::Backup];
+            let separate = alone.into_iter().chain([Role::Writer, Role::ClearingOperator]);
+            let held: Vec<Role> = separate.filter(|role| roles.contains(role)).collect();
+            if held.len() > 1 && alone.iter().any(|role| roles.contains(role)) {
                 return Err(format!("{} is {held:?}: these belong to different people", who.text));
             }
         }
@@ -335,6 +338,18 @@ impl Table {
     #[must_use]
     pub fn allows(&self, who: &Who, act: Act) -> bool {
         self.grants_of(who).any(|grant| grant.roles.iter().any(|role| role.may(act)))
+    }
+
+    /// Whether somebody has this very role.
+    #[must_use]
+    pub fn grants(&self, who: &Who, role: Role) -> bool {
+        self.grants_of(who).any(|grant| grant.roles.contains(&role))
+    }
+
+    /// Whether any grant names this role.
+    #[must_use]
+    pub fn names(&self, role: Role) -> bool {
+        self.grants.iter().any(|grant| grant.roles.contains(&role))
     }
 
     /// Whether somebody may do this with a journal.
@@ -539,7 +554,7 @@ mod tests {
     #[test]
     fn each_role_may_do_exactly_this() {
         use Act::{Append, Clear, Create, Enter, Observe, Operate, Read, Secure};
-        let rows: [(&str, &[Act]); 7] = [
+        let rows: [(&str, &[Act]); 8] = [
             ("reader", &[Enter, Read]),
             ("writer", &[Enter, Append]),
             ("clearing-operator", &[Enter, Read, Append, Clear, Create, Observe]),
@@ -547,12 +562,16 @@ mod tests {
             ("security-admin", &[Enter, Observe, Secure]),
             ("auditor", &[Enter, Read, Observe]),
             ("monitor", &[Enter, Observe]),
+            ("backup", &[Enter, Observe]),
         ];
         for (role, expected) in rows {
             let table = table(&format!(r#"{{ who = "svc/a", roles = ["{role}"], journals = ["j"] }}"#));
             let mut acts = vec![Enter, Read, Append, Clear, Create, Observe, Operate, Secure];
             acts.retain(|act| table.allows(&who("svc/a"), *act));
             assert_eq!(acts, expected, "{role}");
+            let backs_up = (table.grants(&who("svc/a"), Role::Backup), table.names(Role::Backup));
+            assert_eq!(backs_up, (role == "backup", role == "backup"), "{role}");
+            assert!(!table.grants(&who("svc/b"), Role::Backup));
         }
     }
 
@@ -585,6 +604,9 @@ mod tests {
             ("auditor", "clearing-operator", false),
             ("writer", "clearing-operator", true),
             ("auditor", "reader", true),
+            ("backup", "writer", false),
+            ("backup", "clearing-operator", false),
+            ("backup", "reader", true),
         ] {
             let grant = format!(r#"{{ who = "svc/a", roles = ["{one}", "{other}"], journals = ["j"] }},"#);
             let parsed = Table::parse(&TABLE.replace("grants = [", &format!("grants = [{grant}")));

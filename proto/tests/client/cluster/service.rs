@@ -543,6 +543,20 @@ impl v1::admin_server::Admin for Node {
         Err(Status::unimplemented("not used here"))
     }
 
+    async fn read_log(
+        &self,
+        _: Request<v1::ReadLogRequest>,
+    ) -> Result<Response<v1::ReadLogResponse>, Status> {
+        Err(Status::unimplemented("not used here"))
+    }
+
+    async fn report_backup(
+        &self,
+        _: Request<v1::ReportBackupRequest>,
+    ) -> Result<Response<v1::BackupStatus>, Status> {
+        Err(Status::unimplemented("not used here"))
+    }
+
     async fn cut_archive(
         &self,
         _: Request<v1::CutArchiveRequest>,
