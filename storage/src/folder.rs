@@ -24,10 +24,16 @@ pub struct Listed {
     pub bytes: Option<u64>,
 }
 
-/// A file that is being written, from its beginning to its end. It has no buffer, unless [`Folder::create_uncached`] made it.
+/// A file that is being written, from its beginning to its end. It has no buffer, unless [`Folder::create_uncached`] made it
+/// or it is encrypted.
 pub trait Writer: io::Write + Send {
     /// Makes everything durable that was written.
     fn sync(&mut self) -> io::Result<()>;
+
+    /// Brings most of what was written to the disk, so that the last sync is short. It promises nothing.
+    fn write_back(&mut self) -> io::Result<()> {
+        self.sync()
+    }
 }
 
 /// A tree of files. A missing file gives [`io::ErrorKind::NotFound`], and a full disk [`io::ErrorKind::StorageFull`].

@@ -9,6 +9,7 @@
 //! returned.
 
 pub mod archive;
+pub mod cipher;
 pub mod disk;
 mod error;
 pub mod files;
