@@ -1,0 +1,189 @@
+# Alerts for Tercet. The label `job` tells clusters apart. A refusal is an answer, so no rule counts refusals.
+# `runbook_url` is a section of Tercet's manual: put the address of your copy in front of it.
+groups:
+  - name: tercet-service
+    rules:
+      - alert: TercetNodeDown
+        expr: up{job=~"tercet.*"} == 0 or (up == 0 and on (job, instance) last_over_time(tercet_node_info[7d]))
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} does not answer Prometheus."
+          runbook_url: docs/monitoring.md#a-node-or-a-zone-is-down
+      # A node that is down cannot say its zone, so its last answer does.
+      - alert: TercetZoneDown
+        expr: max by (job, cluster, site, zone) (last_over_time(tercet_node_info[7d]) * on (job, instance) group_left () up) == 0
+        for: 30s
+        labels:
+          severity: critical
+        annotations:
+          summary: "No node of zone {{ $labels.zone }} answers Prometheus."
+          runbook_url: docs/monitoring.md#a-node-or-a-zone-is-down
+      - alert: TercetNoQuorum
+        expr: min by (job, group) (tercet_group{what="without_quorum_ms"}) >= 2000
+        for: 20s
+        labels:
+          severity: critical
+        annotations:
+          summary: "Group {{ $labels.group }} has no leader with a majority. Ledger calls fail."
+          runbook_url: docs/disaster-recovery.md#what-is-left-and-what-to-run
+      - alert: TercetNodeCutOff
+        expr: tercet_group{what="without_quorum_ms"} >= 2000 unless on (job, group) min by (job, group) (tercet_group{what="without_quorum_ms"}) >= 2000
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.node }} does not hear the leader of group {{ $labels.group }}."
+          runbook_url: docs/monitoring.md#a-node-or-a-zone-is-down
+      # It waits longer than its window, so one failover does not fire it.
+      - alert: TercetUnknownOutcomes
+        expr: sum by (job) (rate(tercet_appends_total{outcome="unknown"}[2m])) > 0.01 * sum by (job) (rate(tercet_appends_total{outcome!="refused"}[2m]))
+        for: 3m
+        labels:
+          severity: critical
+        annotations:
+          summary: "More than 1 % of the appends end with an unknown outcome."
+          runbook_url: docs/monitoring.md#outcomes-are-unknown
+      - alert: TercetCertificateExpiring
+        expr: tercet_process{what="certificate_expires_in_seconds"} < 14 * 86400
+        for: 30s
+        labels:
+          severity: warning
+        annotations:
+          summary: "The certificate of {{ $labels.node }} expires within 14 days."
+          runbook_url: docs/security.md#renew-certificates
+      - alert: TercetClientAuthorityExpiring
+        expr: tercet_process{what="client_authority_expires_in_seconds"} < 30 * 86400
+        for: 30s
+        labels:
+          severity: warning
+        annotations:
+          summary: "The client CA that {{ $labels.node }} trusts expires within 30 days."
+          runbook_url: docs/security.md#replace-the-cas
+      - alert: TercetNodeWarns
+        expr: tercet_process{what="warnings"} > 0
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.node }} has had warnings for an hour."
+          runbook_url: docs/monitoring.md#a-node-warns
+  - name: tercet-recovery
+    rules:
+      # The youngest point that any node knows counts.
+      - alert: TercetBackupStale
+        expr: min by (job) (tercet_backup_age_seconds - tercet_backup_stale_after_seconds) >= 0
+        for: 30s
+        labels:
+          severity: critical
+        annotations:
+          summary: "The backup has stopped writing points."
+          runbook_url: docs/monitoring.md#the-backup-is-stale
+      - alert: TercetGeoDegraded
+        expr: max by (job, group) (tercet_group{what="geo_degraded"}) > 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Group {{ $labels.group }} acknowledges class geo without the remote site."
+          runbook_url: docs/operations.md#work-without-the-remote-site
+      - alert: TercetGeoBudgetSpent
+        expr: max by (job, group) (tercet_group{what="geo_budget_exhausted"}) > 0
+        for: 20s
+        labels:
+          severity: critical
+        annotations:
+          summary: "Group {{ $labels.group }} has spent its budget, and refuses class geo."
+          runbook_url: docs/operations.md#work-without-the-remote-site
+      - alert: TercetGeoBudgetShort
+        expr: max by (job, group) (tercet_group{what="geo_budget_short"}) > 0
+        for: 20s
+        labels:
+          severity: warning
+        annotations:
+          summary: "An append to group {{ $labels.group }} has exceeded the rest of the budget."
+          runbook_url: docs/operations.md#work-without-the-remote-site
+      - alert: TercetReplicaLags
+        expr: sum by (job, peer) (tercet_replica_lag_records) > 10000
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.peer }} lacks more than 10,000 log records."
+          runbook_url: docs/monitoring.md#a-replica-lags
+      - alert: TercetNodesNotFenced
+        expr: max by (job) (tercet_process{what="unfenced_nodes"}) > 0
+        for: 20s
+        labels:
+          severity: critical
+        annotations:
+          summary: "Nodes that a takeover gave up may still acknowledge entries."
+          runbook_url: docs/disaster-recovery.md#take-over
+  - name: tercet-disks
+    rules:
+      - alert: TercetDiskFull
+        expr: tercet_log{what="disk_full"} > 0
+        for: 20s
+        labels:
+          severity: critical
+        annotations:
+          summary: "The disk of {{ $labels.node }} is full."
+          runbook_url: docs/operations.md#a-disk-is-full
+      # What a node writes at its start is no trend.
+      - alert: TercetDiskFillingUp
+        expr: predict_linear(tercet_disk_free_bytes[6h], 3 * 86400) < 0 and on (job, instance) tercet_process{what="uptime_seconds"} > 6 * 3600
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: "At this rate the disk of {{ $labels.node }} is full within three days."
+          runbook_url: docs/operations.md#a-disk-is-full
+      - alert: TercetDiskStalled
+        expr: tercet_log{what="stalled_ms"} > 0
+        for: 20s
+        labels:
+          severity: critical
+        annotations:
+          summary: "The disk of {{ $labels.node }} completes no write."
+          runbook_url: docs/operations.md#a-disk-is-stalled
+      - alert: TercetLogAboveBound
+        expr: tercet_log{what="above_bound"} > 0
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: "Archiving on {{ $labels.node }} does not keep up with the log."
+          runbook_url: docs/monitoring.md#the-log-outgrows-its-bound
+      - alert: TercetReplicasDiffer
+        expr: tercet_group{what="disputed"} > 0
+        for: 20s
+        labels:
+          severity: critical
+        annotations:
+          summary: "The replicas of group {{ $labels.group }} differ. Ledger calls to {{ $labels.node }} fail."
+          runbook_url: docs/operations.md#data-is-damaged
+      - alert: TercetGroupQuarantined
+        expr: tercet_group{what="quarantined"} > 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Group {{ $labels.group }} is being repaired on {{ $labels.node }}."
+          runbook_url: docs/operations.md#data-is-damaged
+      - alert: TercetArchiveDamaged
+        expr: tercet_archive{what=~"damaged_units|index_lost"} > 0
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: "A unit or table of group {{ $labels.group }} on {{ $labels.node }} has not been repaired for an hour."
+          runbook_url: docs/archive.md#damage
+      - alert: TercetRecordsLost
+        expr: tercet_archive{what="holes"} > 0
+        for: 20s
+        labels:
+          severity: critical
+        annotations:
+          summary: "Old records of group {{ $labels.group }} are lost on every node."
+          runbook_url: docs/archive.md#repair-from-another-directory

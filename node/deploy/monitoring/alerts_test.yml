@@ -1,0 +1,178 @@
+# Run with `promtool test rules alerts_test.yml`. A sample is a minute.
+rule_files:
+  - alerts.yml
+
+tests:
+  - name: a healthy cluster with many refusals and one failover is quiet
+    interval: 1m
+    input_series:
+      - { series: 'up{job="tercet", instance="a1:7301"}', values: "1x90" }
+      - { series: 'tercet_node_info{job="tercet", instance="a1:7301", node="a1", cluster="clearing", site="east", zone="a", version="0.1.0"}', values: "1x90" }
+      - { series: 'tercet_appends_total{job="tercet", instance="a1:7301", node="a1", outcome="ok"}', values: "0+100x90" }
+      - { series: 'tercet_appends_total{job="tercet", instance="a1:7301", node="a1", outcome="refused"}', values: "0+9000x90" }
+      - { series: 'tercet_appends_total{job="tercet", instance="a1:7301", node="a1", outcome="unknown"}', values: "0x9 500x80" }
+      - { series: 'tercet_refusals_total{job="tercet", instance="a1:7301", node="a1", reason="KEY_CONFLICT"}', values: "0+9000x90" }
+      - { series: 'tercet_group{job="tercet", instance="a1:7301", node="a1", group="0", what="without_quorum_ms"}', values: "90x90" }
+      - { series: 'tercet_process{job="tercet", instance="a1:7301", node="a1", what="certificate_expires_in_seconds"}', values: "7776000-60x90" }
+      - { series: 'tercet_backup_age_seconds{job="tercet", instance="a1:7301", node="a1"}', values: "12x90" }
+      - { series: 'tercet_backup_stale_after_seconds{job="tercet", instance="a1:7301", node="a1"}', values: "60x90" }
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 11m
+        exp_samples: []
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 12m
+        exp_samples: []
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 13m
+        exp_samples: []
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 14m
+        exp_samples: []
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 90m
+        exp_samples: []
+
+  - name: a zone is down with its last node, also hours later
+    interval: 1m
+    input_series:
+      - { series: 'up{job="tercet", instance="a1:7301"}', values: "1 0x300" }
+      - { series: 'tercet_node_info{job="tercet", instance="a1:7301", node="a1", cluster="clearing", site="east", zone="a", version="0.1.0"}', values: "1 stale" }
+      - { series: 'up{job="tercet", instance="a2:7301"}', values: "1x9 0x290" }
+      - { series: 'tercet_node_info{job="tercet", instance="a2:7301", node="a2", cluster="clearing", site="east", zone="a", version="0.1.0"}', values: "1x9 stale" }
+      - { series: 'up{job="tercet", instance="b1:7301"}', values: "1x300" }
+      - { series: 'tercet_node_info{job="tercet", instance="b1:7301", node="b1", cluster="clearing", site="east", zone="b", version="0.1.0"}', values: "1x300" }
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 5m
+        exp_samples:
+          - { labels: '{alertname="TercetNodeDown", instance="a1:7301"}', value: 1 }
+      - expr: count by (alertname, instance, zone) (ALERTS{alertstate="firing"})
+        eval_time: 5h
+        exp_samples:
+          - { labels: '{alertname="TercetNodeDown", instance="a1:7301"}', value: 1 }
+          - { labels: '{alertname="TercetNodeDown", instance="a2:7301"}', value: 1 }
+          - { labels: '{alertname="TercetZoneDown", zone="a"}', value: 1 }
+
+  - name: a node that has never answered is down, and other programs are not ours
+    interval: 1m
+    input_series:
+      - { series: 'up{job="tercet", instance="a1:7301"}', values: "0x5" }
+      - { series: 'up{job="node", instance="a1:9100"}', values: "0x5" }
+    promql_expr_test:
+      - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
+        eval_time: 5m
+        exp_samples:
+          - { labels: '{alertname="TercetNodeDown", job="tercet"}', value: 1 }
+
+  - name: one node without a leader is cut off, and all of them have no quorum
+    interval: 1m
+    input_series:
+      - { series: 'tercet_group{job="tercet", instance="a1:7301", node="a1", group="0", what="without_quorum_ms"}', values: "9000x10" }
+      - { series: 'tercet_group{job="tercet", instance="b1:7301", node="b1", group="0", what="without_quorum_ms"}', values: "90x5 9000x5" }
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 5m
+        exp_samples:
+          - { labels: '{alertname="TercetNodeCutOff"}', value: 1 }
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 10m
+        exp_samples:
+          - { labels: '{alertname="TercetNoQuorum"}', value: 1 }
+
+  - name: refusals do not hide unknown outcomes
+    interval: 1m
+    input_series:
+      - { series: 'tercet_appends_total{job="tercet", instance="a1:7301", node="a1", outcome="ok"}', values: "0+100x10" }
+      - { series: 'tercet_appends_total{job="tercet", instance="a1:7301", node="a1", outcome="refused"}', values: "0+9000x10" }
+      - { series: 'tercet_appends_total{job="tercet", instance="a1:7301", node="a1", outcome="unknown"}', values: "0+5x10" }
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 10m
+        exp_samples:
+          - { labels: '{alertname="TercetUnknownOutcomes"}', value: 1 }
+
+  - name: the youngest point of the backup counts
+    interval: 1m
+    input_series:
+      - { series: 'tercet_backup_age_seconds{job="tercet", instance="a1:7301", node="a1"}', values: "0+60x10" }
+      - { series: 'tercet_backup_stale_after_seconds{job="tercet", instance="a1:7301", node="a1"}', values: "60x10" }
+      - { series: 'tercet_backup_age_seconds{job="tercet", instance="b1:7301", node="b1"}', values: "9x5 69+60x4" }
+      - { series: 'tercet_backup_stale_after_seconds{job="tercet", instance="b1:7301", node="b1"}', values: "60x10" }
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 5m
+        exp_samples: []
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 10m
+        exp_samples:
+          - { labels: '{alertname="TercetBackupStale"}', value: 1 }
+
+  - name: a disk fills up
+    interval: 1m
+    input_series:
+      - { series: 'tercet_disk_free_bytes{job="tercet", instance="a1:7301", node="a1"}', values: "2000000-1000x480" }
+      - { series: 'tercet_process{job="tercet", instance="a1:7301", node="a1", what="uptime_seconds"}', values: "0+60x480" }
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 5h
+        exp_samples: []
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 8h
+        exp_samples:
+          - { labels: '{alertname="TercetDiskFillingUp"}', value: 1 }
+
+  - name: each gauge has its alert, some only after a while
+    interval: 1m
+    input_series:
+      - { series: 'tercet_process{job="tercet", instance="a1:7301", node="a1", what="certificate_expires_in_seconds"}', values: "9999999 86400x70" }
+      - { series: 'tercet_process{job="tercet", instance="a1:7301", node="a1", what="client_authority_expires_in_seconds"}', values: "9999999 86400x70" }
+      - { series: 'tercet_process{job="tercet", instance="a1:7301", node="a1", what="warnings"}', values: "0 1x70" }
+      - { series: 'tercet_process{job="tercet", instance="a1:7301", node="a1", what="unfenced_nodes"}', values: "0 1x70" }
+      - { series: 'tercet_group{job="tercet", instance="a1:7301", node="a1", group="0", what="geo_degraded"}', values: "0 1x70" }
+      - { series: 'tercet_group{job="tercet", instance="a1:7301", node="a1", group="0", what="geo_budget_exhausted"}', values: "0 1x70" }
+      - { series: 'tercet_group{job="tercet", instance="a1:7301", node="a1", group="0", what="geo_budget_short"}', values: "0 1x70" }
+      - { series: 'tercet_group{job="tercet", instance="a1:7301", node="a1", group="0", what="disputed"}', values: "0 1x70" }
+      - { series: 'tercet_group{job="tercet", instance="a1:7301", node="a1", group="0", what="quarantined"}', values: "0 1x70" }
+      - { series: 'tercet_log{job="tercet", instance="a1:7301", node="a1", what="disk_full"}', values: "0 1x70" }
+      - { series: 'tercet_log{job="tercet", instance="a1:7301", node="a1", what="stalled_ms"}', values: "0 1x70" }
+      - { series: 'tercet_log{job="tercet", instance="a1:7301", node="a1", what="above_bound"}', values: "0 1x70" }
+      - { series: 'tercet_archive{job="tercet", instance="a1:7301", node="a1", group="0", what="damaged_units"}', values: "0 1x70" }
+      - { series: 'tercet_archive{job="tercet", instance="a1:7301", node="a1", group="0", what="holes"}', values: "0 1x70" }
+      - { series: 'tercet_replica_lag_records{job="tercet", instance="a1:7301", node="a1", peer="c1"}', values: "0 50000x70" }
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 0m
+        exp_samples: []
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 5m
+        exp_samples:
+          - { labels: '{alertname="TercetCertificateExpiring"}', value: 1 }
+          - { labels: '{alertname="TercetClientAuthorityExpiring"}', value: 1 }
+          - { labels: '{alertname="TercetGeoDegraded"}', value: 1 }
+          - { labels: '{alertname="TercetGeoBudgetSpent"}', value: 1 }
+          - { labels: '{alertname="TercetGeoBudgetShort"}', value: 1 }
+          - { labels: '{alertname="TercetNodesNotFenced"}', value: 1 }
+          - { labels: '{alertname="TercetDiskFull"}', value: 1 }
+          - { labels: '{alertname="TercetDiskStalled"}', value: 1 }
+          - { labels: '{alertname="TercetReplicasDiffer"}', value: 1 }
+          - { labels: '{alertname="TercetGroupQuarantined"}', value: 1 }
+          - { labels: '{alertname="TercetRecordsLost"}', value: 1 }
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 70m
+        exp_samples:
+          - { labels: '{alertname="TercetCertificateExpiring"}', value: 1 }
+          - { labels: '{alertname="TercetClientAuthorityExpiring"}', value: 1 }
+          - { labels: '{alertname="TercetGeoDegraded"}', value: 1 }
+          - { labels: '{alertname="TercetGeoBudgetSpent"}', value: 1 }
+          - { labels: '{alertname="TercetGeoBudgetShort"}', value: 1 }
+          - { labels: '{alertname="TercetNodesNotFenced"}', value: 1 }
+          - { labels: '{alertname="TercetDiskFull"}', value: 1 }
+          - { labels: '{alertname="TercetDiskStalled"}', value: 1 }
+          - { labels: '{alertname="TercetReplicasDiffer"}', value: 1 }
+          - { labels: '{alertname="TercetGroupQuarantined"}', value: 1 }
+          - { labels: '{alertname="TercetRecordsLost"}', value: 1 }
+          - { labels: '{alertname="TercetNodeWarns"}', value: 1 }
+          - { labels: '{alertname="TercetReplicaLags"}', value: 1 }
+          - { labels: '{alertname="TercetLogAboveBound"}', value: 1 }
+          - { labels: '{alertname="TercetArchiveDamaged"}', value: 1 }
