@@ -5,13 +5,16 @@
 //! | the data directory | another user owns it, or its group or everybody may write to it |
 //! | the directory above it | everybody may write to it, and no sticky bit prevents renaming other users' files |
 //!
+//! Kubernetes gives every directory of a volume to the pod's `fsGroup`, writable and with the setgid bit, and may do so at each start. A data
+//! directory with that bit is therefore closed to its group again, and not refused.
+//!
 //! `text` writes the small files in the data directory.
 //!
 //! Invariant: a refused directory has not been changed.
 
 mod text;
 
-use std::os::unix::fs::MetadataExt as _;
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
 use tercet_storage::files;
@@ -21,6 +24,7 @@ pub use text::{exchange, hex, unhex};
 const GROUP_OR_OTHERS_WRITE: u32 = 0o022;
 const OTHERS_WRITE: u32 = 0o002;
 const STICKY: u32 = 0o1000;
+const SETGID: u32 = 0o2000;
 
 /// Why a data directory is not used.
 #[derive(Debug, thiserror::Error)]
@@ -83,10 +87,28 @@ pub fn prepare(dir: &Path) -> Result<(), DataDirError> {
     let dir = dir.canonicalize().map_err(failed("resolve", dir))?;
     let found = std::fs::metadata(&dir).map_err(failed("stat", &dir))?;
     let own = rustix::process::geteuid().as_raw();
-    judge(&dir, (found.uid(), found.mode()), own)?;
-    let Some(parent) = dir.parent() else { return Ok(()) };
-    let above = std::fs::metadata(parent).map_err(failed("stat", parent))?;
-    judge_parent(&dir, parent, above.mode())
+    let closed = closed_to_group(found.mode());
+    judge(&dir, (found.uid(), closed.unwrap_or(found.mode())), own)?;
+    if let Some(parent) = dir.parent() {
+        let above = std::fs::metadata(parent).map_err(failed("stat", parent))?;
+        judge_parent(&dir, parent, above.mode())?;
+    }
+    if let Some(mode) = closed {
+        let permissions = std::fs::Permissions::from_mode(mode);
+        std::fs::set_permissions(&dir, permissions).map_err(failed("chmod", &dir))?;
+        let former = found.mode() & 0o7777;
+        tracing::warn!(
+            "data directory {}: its group could write to it (mode {former:o}); closed",
+            dir.display()
+        );
+    }
+    Ok(())
+}
+
+/// The mode to give a directory that Kubernetes has opened to a group. None: it is no such directory. Pure.
+fn closed_to_group(mode: u32) -> Option<u32> {
+    let writers = mode & GROUP_OR_OTHERS_WRITE;
+    (mode & SETGID != 0 && writers != 0 && writers & OTHERS_WRITE == 0).then_some(mode & (SETGID | 0o700))
 }
 
 /// Checks the data directory's owner and mode. Pure.
@@ -128,6 +150,20 @@ mod tests {
         let above = |mode| judge_parent(dir, Path::new("/d"), mode);
         assert!(above(0o40755).is_ok() && above(0o41777).is_ok(), "/tmp is sticky");
         assert!(matches!(above(0o40777), Err(DataDirError::Parent { .. })));
+    }
+
+    #[test]
+    fn one_that_kubernetes_has_opened_to_a_group_is_closed_again() {
+        let volume = tempfile::tempdir().expect("a directory");
+        let dir = volume.path().join("a1");
+        prepare(&dir).expect("made");
+        for (given, is_taken, left) in
+            [(0o2770, true, 0o700), (0o2775, true, 0o700), (0o2777, false, 0o777), (0o770, false, 0o770)]
+        {
+            std::fs::set_permissions(&dir, std::fs::Permissions::from_mode(given)).expect("changed");
+            assert_eq!(prepare(&dir).is_ok(), is_taken, "{given:o}");
+            assert_eq!(std::fs::metadata(&dir).expect("there").mode() & 0o777, left, "{given:o}");
+        }
     }
 
     #[test]

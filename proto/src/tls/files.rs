@@ -2,7 +2,7 @@
 //!
 //! Invariants: new files are used only if they fit together, are valid now, are for the same process, and shut out no client that the former
 //! ones let in; until then the former certificates stay in use, and the reason is kept; a node uses no files with which it cannot call itself;
-//! a private key that everybody can read is refused; only who asks for a look at the files waits for them.
+//! a private key that everybody can read is refused, except in a secret of Kubernetes; only who asks for a look at the files waits for them.
 
 use std::io;
 use std::net::IpAddr;
@@ -269,6 +269,11 @@ pub fn now_s() -> i64 {
     i64::try_from(now.as_secs()).unwrap_or(i64::MAX)
 }
 
+/// Whether `file` is a link into `..data`, as Kubernetes mounts a secret. Its mode is 0644 by default, and only the pod sees it.
+fn is_kubernetes_secret(file: &Path) -> bool {
+    std::fs::read_link(file).is_ok_and(|target| target.starts_with("..data"))
+}
+
 /// The content of the files. Read at once, so that everything is judged as it was at one moment.
 struct Files {
     cert: Vec<u8>,
@@ -282,7 +287,8 @@ impl Files {
         let fault = |file: &str, error: io::Error| TlsError { file: dir.join(file), why: error.to_string() };
         let read = |file: &str| std::fs::read(dir.join(file)).map_err(|error| fault(file, error));
         let mode = std::fs::metadata(dir.join(KEY)).map_err(|error| fault(KEY, error))?.permissions().mode();
-        if mode & 0o007 != 0 {
+        let forbidden = if is_kubernetes_secret(&dir.join(KEY)) { 0o003 } else { 0o007 };
+        if mode & forbidden != 0 {
             let why = format!("everybody can read it (mode {:03o}): chmod 600", mode & 0o777);
             return Err(TlsError { file: dir.join(KEY), why });
         }

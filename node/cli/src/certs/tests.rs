@@ -71,6 +71,25 @@ fn a_fault_ends_when_it_is_corrected() {
     assert!(!node.reload().expect("the same files"));
 }
 
+/// A key that everybody can read is taken from a secret of Kubernetes, and from behind no other link.
+#[test]
+fn a_secret_of_kubernetes_may_have_its_default_mode() {
+    use std::os::unix::fs::{PermissionsExt as _, symlink};
+    let topology = Topology::default_on(7_000).expect("the default");
+    for (folder, mode, is_taken) in
+        [("..data", 0o440, true), ("..data", 0o644, true), ("..data", 0o666, false), ("keys", 0o644, false)]
+    {
+        let dir = tempfile::tempdir().expect("a directory");
+        write_node(&authorities(), dir.path(), &topology.nodes[0], DAY).expect("written");
+        let (link, key) = (dir.path().join(KEY), dir.path().join(folder).join(KEY));
+        std::fs::create_dir(dir.path().join(folder)).expect("made");
+        std::fs::rename(&link, &key).expect("moved");
+        symlink(format!("{folder}/{KEY}"), &link).expect("linked");
+        std::fs::set_permissions(&key, std::fs::Permissions::from_mode(mode)).expect("the key's mode");
+        assert_eq!(Certs::open(dir.path()).is_ok(), is_taken, "{folder} {mode:o}");
+    }
+}
+
 /// Regression: new authorities got another domain, so a node refused what they had signed, and the former ones could not be replaced.
 #[test]
 fn authorities_can_be_replaced_while_nodes_run() {
