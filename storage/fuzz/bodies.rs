@@ -116,7 +116,9 @@ fn recover(disk: &SimDisk) {
         Ok(opened) => opened,
         Err(error) => {
             // Whatever refuses says so with a type; only what a full segment or number space explains refuses late.
-            assert!(!matches!(error, LogError::Closed | LogError::InvalidOption { .. }), "{error}");
+            // A header with a right CRC may say that the log is encrypted.
+            let is_misuse = matches!(error, LogError::Closed | LogError::InvalidOption { .. });
+            assert!(!is_misuse || error.is_wrong_key(), "{error}");
             return;
         }
     };

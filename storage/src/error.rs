@@ -136,6 +136,31 @@ fn what_failed(error: &DiskError) -> &'static str {
 }
 
 impl LogError {
+    /// The refusal of a key that is not the log's.
+    pub(crate) fn wrong_key(message: &str) -> LogError {
+        LogError::InvalidOption { field: "key", message: message.to_owned() }
+    }
+
+    /// The refusal to use an encrypted log without a key.
+    pub(crate) fn no_key() -> LogError {
+        LogError::wrong_key("the log is encrypted, and no key is given")
+    }
+
+    /// Whether the key is missing, is not the log's, or was given for a log that is not encrypted. Nothing has been changed.
+    pub fn is_wrong_key(&self) -> bool {
+        matches!(self, LogError::InvalidOption { field: "key", .. })
+    }
+
+    /// The error for an offloaded record whose stores do not answer.
+    pub(crate) fn store_away(subject: String, message: String) -> LogError {
+        LogError::Disk(DiskError::Io { operation: "fetch", subject, errno: None, message })
+    }
+
+    /// Whether the record is offloaded, and its stores do not answer. The read can be retried, and nothing is known to be damaged.
+    pub fn is_store_away(&self) -> bool {
+        matches!(self, LogError::Disk(DiskError::Io { operation: "fetch", .. }))
+    }
+
     /// Whether the system was short of descriptors or memory. The operation can be retried, and nothing is damaged.
     pub fn is_shortage(&self) -> bool {
         matches!(self, LogError::Disk(error) if error.is_shortage())

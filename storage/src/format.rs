@@ -26,7 +26,8 @@ mod state;
 mod table;
 
 pub use batch::{BatchBody, RowState, batch_bytes, encode_batch, payload_start, read_batch};
-pub use header::{BatchHeader, HeaderError, flags};
+pub(crate) use batch::{Encrypt, encode_batch_keyed};
+pub use header::{BatchHeader, HeaderError, KeyCheck, flags};
 pub use state::{CheckpointState, CutRecord};
 pub use table::{Kind, Row, TableError, Tag, decode_table};
 
@@ -42,6 +43,8 @@ pub const VERSION: u16 = 1;
 pub const HEADER_BYTES: usize = 128;
 /// Length of one row of the record table.
 pub const ROW_BYTES: usize = 56;
+/// How much longer an encrypted payload is than the plain one.
+pub const AUTH_TAG_BYTES: usize = 16;
 /// Value of a row's previous-term field if the log had no entry and no purge point before this one. Value of a term field if the
 /// term is unknown.
 pub const NO_TERM: u64 = u64::MAX;

@@ -7,11 +7,13 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::path::Path;
 
+use crate::cipher::Key;
 use crate::disk::{Disk, open_read_only};
 use crate::error::LogError;
-use crate::format::{BLOCK_BYTES, BatchHeader, Kind, Row, RowState, flags};
+use crate::format::{AUTH_TAG_BYTES, BLOCK_BYTES, BatchHeader, Kind, Row, RowState, flags};
 use crate::log::LogOptions;
 use crate::log::finding::{Finding, Verdict};
+use crate::log::payloads::{EntryId, PayloadCipher};
 use crate::log::recover::{self, RecoveryReport};
 use crate::types::{GroupId, GroupState, StoreId};
 
@@ -81,11 +83,20 @@ pub fn inspect_disk(disk: &dyn Disk) -> Result<InspectReport, LogError> {
 /// Like [`inspect_disk`], but gives each batch to `see` as soon as it is read, and leaves them out of the report: a log can hold many
 /// millions.
 pub fn inspect_each(disk: &dyn Disk, see: &mut dyn FnMut(BatchInfo)) -> Result<InspectReport, LogError> {
+    inspect_each_keyed(disk, None, see)
+}
+
+/// Like [`inspect_each`]. With the key of an encrypted log, it also finds entries that have been tampered with.
+pub fn inspect_each_keyed(
+    disk: &dyn Disk,
+    key: Option<&Key>,
+    see: &mut dyn FnMut(BatchInfo),
+) -> Result<InspectReport, LogError> {
     let files = disk.segments()?;
     let options = LogOptions::for_reading(&files);
     // The number of batches and of their blocks, by segment.
     let mut used: BTreeMap<u32, (u64, u64)> = BTreeMap::new();
-    let found = recover::read(disk, &options, &mut |header, body, verdict| {
+    let found = recover::read(disk, &options, key, &mut |header, body, verdict| {
         let (batches, blocks) = used.entry(header.segment).or_default();
         *batches += 1;
         *blocks += u64::from(header.blocks);
@@ -113,6 +124,15 @@ pub fn inspect_each(disk: &dyn Disk, see: &mut dyn FnMut(BatchInfo)) -> Result<I
     };
     let findings = recovery.as_ref().map(|report| report.findings.clone()).unwrap_or_default();
     Ok(InspectReport { store, segments, batches: Vec::new(), findings, recovery, groups })
+}
+
+/// The plain payload of a record of an encrypted batch. `None` = it fails authentication, or the key is not the log's.
+pub fn decrypt_payload(key: &Key, header: &BatchHeader, row: &Row, mut stored: Vec<u8>) -> Option<Vec<u8>> {
+    if row.kind.has_entry() {
+        PayloadCipher::new(key, header.store).decrypt(EntryId::of(row), &mut stored).then_some(())?;
+        stored.truncate(stored.len() - AUTH_TAG_BYTES);
+    }
+    Some(stored)
 }
 
 impl fmt::Display for SegmentInfo {

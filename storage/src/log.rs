@@ -16,10 +16,13 @@ mod closed;
 mod committer;
 mod draft;
 mod drafting;
+mod driver;
+mod encrypted;
 pub(crate) mod finding;
 mod group;
 mod housekeeper;
 mod options;
+pub(crate) mod payloads;
 mod pool;
 mod reading;
 pub mod recover;
@@ -40,20 +43,23 @@ use bytes::Bytes;
 
 pub use archived::UnitScan;
 pub use closed::ClosedLog;
+pub use driver::LogDriver;
 pub use options::LogOptions;
 pub use repair::Held;
 pub use scrub::{ScrubFinding, ScrubProgress, Scrubber};
 pub use stats::LogStats;
 
 use crate::archive::Archive;
-use crate::disk::{Disk, DiskError, Wait};
+use crate::cipher::Key;
+use crate::disk::{Disk, DiskError};
 use crate::error::LogError;
 use crate::format::{NO_TERM, NUMBER_LIMIT};
 use crate::mutants::Mutant;
 use crate::types::{GroupId, GroupState, LogPoint, LogRecord, StoreId};
 use committer::Committer;
+use group::Form;
 use recover::{RecoveryReport, Vet};
-use shared::{Closing, QueuedEntry, Shared, State, VoteWork, Work};
+use shared::{Closing, QueuedEntry, Shared, VoteWork, Work};
 
 /// Called exactly once, when the operation is durable or never will be. It runs on the committer's thread, in the order of the
 /// calls of one kind for one group. It must not block. It is not called if the method returned an error.
@@ -102,7 +108,18 @@ impl SegmentLog {
         options: LogOptions,
         vet: Vet<'_>,
     ) -> Result<(SegmentLog, RecoveryReport), LogError> {
-        let (shared, committer, report) = recover::open(disk, options, vet)?;
+        SegmentLog::open_keyed(disk, options, None, vet)
+    }
+
+    /// Like [`SegmentLog::open_vetted`]. With a key, a new log encrypts its entries. An existing log must get the key that it was made
+    /// with, or none if it had none: see [`LogError::is_wrong_key`].
+    pub fn open_keyed(
+        disk: Box<dyn Disk>,
+        options: LogOptions,
+        key: Option<&Key>,
+        vet: Vet<'_>,
+    ) -> Result<(SegmentLog, RecoveryReport), LogError> {
+        let (shared, committer, report) = recover::open(disk, options, key, vet)?;
         let cannot =
             |error: std::io::Error| LogError::Disk(DiskError::io("start a thread of", "the log", &error));
         let theirs = Arc::clone(&shared);
@@ -131,7 +148,16 @@ impl SegmentLog {
         disk: Box<dyn Disk>,
         options: LogOptions,
     ) -> Result<(SegmentLog, LogDriver, RecoveryReport), LogError> {
-        let (shared, committer, report) = recover::open(disk, options, &mut |_| Ok(()))?;
+        SegmentLog::open_stepped_keyed(disk, options, None)
+    }
+
+    /// Like [`SegmentLog::open_stepped`], with a key as in [`SegmentLog::open_keyed`].
+    pub fn open_stepped_keyed(
+        disk: Box<dyn Disk>,
+        options: LogOptions,
+        key: Option<&Key>,
+    ) -> Result<(SegmentLog, LogDriver, RecoveryReport), LogError> {
+        let (shared, committer, report) = recover::open(disk, options, key, &mut |_| Ok(()))?;
         let driver = LogDriver { shared: Arc::clone(&shared), committer };
         Ok((SegmentLog::over(shared, Threads::default()), driver, report))
     }
@@ -176,7 +202,7 @@ impl SegmentLog {
         done: Done,
     ) -> Result<(), LogError> {
         let shared = &self.0.shared;
-        let limit = shared.options.record_limit_bytes();
+        let (limit, form) = (shared.options.record_limit_bytes(), shared.form());
         let mut bytes = 0;
         let mut entries = VecDeque::with_capacity(records.len());
         for record in records {
@@ -186,9 +212,9 @@ impl SegmentLog {
             }
             in_range(group, record.index)?;
             bytes += record.payload.len();
-            // Computed outside the lock, because it reads all the bytes.
-            let crc = crc32fast::hash(&record.payload);
-            entries.push_back(QueuedEntry { record, crc, previous_term: NO_TERM });
+            // Computed outside the lock, because it reads all the bytes. That of a ciphertext is computed when it is written.
+            let crc = if form == Form::Plain { crc32fast::hash(&record.payload) } else { 0 };
+            entries.push_back(QueuedEntry { record, crc, previous_term: NO_TERM, form });
         }
         let asleep = {
             let mut state = shared.lock();
@@ -465,72 +491,5 @@ fn drive(mut committer: Committer) {
         }
         let wait = committer.wait(now_us());
         committer.complete(wait, now_us);
-    }
-}
-
-/// Drives a log step by step, in place of its threads.
-pub struct LogDriver {
-    shared: Arc<Shared>,
-    committer: Committer,
-}
-
-impl LogDriver {
-    /// Submits every possible write, does one job on the segments, and processes finished writes. Never waits. Returns whether the
-    /// log continues: `false` once it has failed or, after [`SegmentLog::close`], has ended.
-    pub fn step(&mut self, now_us: u64) -> bool {
-        // The log is marked as awake, so that later additions are noticed without a wake.
-        self.shared.lock().is_asleep = false;
-        housekeeper::run_one(&self.shared);
-        self.committer.advance(now_us);
-        if self.committer.is_finished() {
-            return false;
-        }
-        self.committer.complete(Wait::No, || now_us);
-        true
-    }
-
-    /// Submits the writes that the last completions have made possible. Returns how long the next [`LogDriver::step`] may be
-    /// delayed if the disk finishes nothing. After this call, the next addition calls [`Disk::wake`], once. So a driver may sleep
-    /// until then.
-    pub fn rest(&mut self, now_us: u64) -> Wait {
-        self.committer.advance(now_us);
-        let is_full = self.shared.lock().segments.full;
-        let has_jobs = {
-            let jobs = self.shared.lock_jobs();
-            jobs.prepare.is_some() || !jobs.remove.is_empty()
-        };
-        let wait = self.committer.wait(now_us);
-        match (has_jobs, is_full, wait) {
-            (false, ..) => wait,
-            (true, false, _) => Wait::No,
-            // On a full disk another segment is tried regularly, like the housekeeper's thread does.
-            (true, true, Wait::AtMostUs(us)) => Wait::AtMostUs(us.min(FULL_RETRY_US)),
-            (true, true, Wait::No) => Wait::No,
-            (true, true, Wait::Forever) => Wait::AtMostUs(FULL_RETRY_US),
-        }
-    }
-
-    /// Whether nothing is in flight and nothing waits, except an idle batch.
-    pub fn is_settled(&self) -> bool {
-        self.committer.is_settled()
-    }
-
-    /// When an idle batch will be due, by the clock of [`LogDriver::step`].
-    pub fn next_deadline_us(&self) -> Option<u64> {
-        self.committer.next_deadline_us()
-    }
-}
-
-impl Drop for LogDriver {
-    fn drop(&mut self) {
-        let orphans = {
-            let mut state: std::sync::MutexGuard<'_, State> = self.shared.lock();
-            if state.closing == Closing::No {
-                state.closing = Closing::Abandon;
-            }
-            // Otherwise callbacks that own a handle of the log would keep it, and themselves, alive for ever.
-            state.take_waiting()
-        };
-        drop(orphans);
     }
 }

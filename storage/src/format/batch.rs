@@ -5,8 +5,19 @@
 
 use bytes::Bytes;
 
-use super::le::put;
-use super::{BLOCK_BYTES, BatchHeader, HEADER_BYTES, ROW_BYTES, Row, SECTOR_BYTES, decode_table, is_zero};
+use super::le::{put, u32_at};
+use super::{
+    AUTH_TAG_BYTES, BLOCK_BYTES, BatchHeader, HEADER_BYTES, KeyCheck, ROW_BYTES, Row, SECTOR_BYTES,
+    decode_table, is_zero,
+};
+
+/// The cipher of a batch's entries.
+pub(crate) trait Encrypt {
+    /// What the header states.
+    fn check(&self) -> KeyCheck;
+    /// Encrypts a row's payload into `stored`, which is [`AUTH_TAG_BYTES`] longer.
+    fn encrypt(&self, row: &Row, plain: &[u8], stored: &mut [u8]);
+}
 
 /// The size of a batch with this many records and payload bytes, including padding.
 pub fn batch_bytes(records: usize, payload_bytes: usize) -> usize {
@@ -28,9 +39,29 @@ pub fn encode_batch(
     target: &mut [u8],
     fill: impl Fn(&mut [u8], &[u8]),
 ) -> u32 {
+    encode_batch_keyed(header, rows, payloads, target, fill, None)
+}
+
+/// Like [`encode_batch`]. A cipher encrypts the payloads of entries into their places. Their rows have the stored lengths, and get the
+/// CRCs here.
+pub(crate) fn encode_batch_keyed(
+    header: &mut BatchHeader,
+    rows: &mut [Row],
+    payloads: &[Bytes],
+    target: &mut [u8],
+    fill: impl Fn(&mut [u8], &[u8]),
+    cipher: Option<&dyn Encrypt>,
+) -> u32 {
     let start = payload_start(rows.len());
     let mut at = start;
     for (row, payload) in rows.iter_mut().zip(payloads) {
+        if let Some(cipher) = cipher.filter(|_| row.kind.has_entry()) {
+            let stored = &mut target[at..at + payload.len() + AUTH_TAG_BYTES];
+            cipher.encrypt(row, payload, stored);
+            (row.crc, row.zero_sectors) = (crc32fast::hash(stored), zero_sectors(stored, at));
+            at += stored.len();
+            continue;
+        }
         fill(&mut target[at..at + payload.len()], payload);
         row.zero_sectors = zero_sectors(payload, at);
         at += payload.len();
@@ -40,8 +71,9 @@ pub fn encode_batch(
         row.encode(bytes);
     }
     header.table_crc = crc32fast::hash(&target[HEADER_BYTES..start]);
-    put(target, 0, &header.encode());
-    header.crc()
+    let encoded = header.encode_keyed(cipher.map(Encrypt::check));
+    put(target, 0, &encoded);
+    u32_at(&encoded, 8)
 }
 
 /// For a payload at `offset`: the number of sectors of the batch that it touches with only zero bytes.

@@ -20,12 +20,15 @@
 //!  84  4  the same in blocks
 //!  88  4  oldest segment that the log still needs
 //!  92  4  blocks of the whole segment
-//!  96 32  zero: kept for encryption (FORMAT.md), and refused if it is anything else
+//!  96  1  how entries are encrypted: 0 = not, 1 = AES-256-GCM-SIV
+//!  97  7  zero
+//! 104 16  key check; zero without encryption
+//! 120  8  zero
 //! 128
 //! ```
 
 use super::le::{put, u16_at, u32_at, u64_at};
-use super::{BLOCK_BYTES, HEADER_BYTES, MAGIC, NUMBER_LIMIT, ROW_BYTES, VERSION, is_zero};
+use super::{BLOCK_BYTES, HEADER_BYTES, MAGIC, NUMBER_LIMIT, ROW_BYTES, VERSION};
 use crate::types::StoreId;
 
 /// Bits of [`BatchHeader::flags`].
@@ -36,6 +39,31 @@ pub mod flags {
     pub const IDLE: u16 = 2;
     /// Every bit that has a meaning.
     pub const ALL: u16 = FIRST | IDLE;
+}
+
+/// The number of AES-256-GCM-SIV in a header.
+const GCM_SIV: u8 = 1;
+
+/// Tells whether a key is the one with which a log is encrypted, and reveals nothing else about it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct KeyCheck(pub [u8; 16]);
+
+impl KeyCheck {
+    /// The key check of a valid header. `None` = the batch is not encrypted.
+    pub(crate) fn of(header: &[u8]) -> Option<KeyCheck> {
+        let check = header.get(104..)?.first_chunk()?;
+        (header[96] == GCM_SIV).then_some(KeyCheck(*check))
+    }
+}
+
+/// Bytes 96 to 127 of a header.
+fn encryption_fields(check: Option<KeyCheck>) -> [u8; 32] {
+    let mut bytes = [0; 32];
+    if let Some(check) = check {
+        bytes[0] = GCM_SIV;
+        put(&mut bytes, 8, &check.0);
+    }
+    bytes
 }
 
 /// A batch header. Field by field as in the diagram above.
@@ -96,6 +124,11 @@ pub enum HeaderError {
 impl BatchHeader {
     /// Encodes the header. Its CRC is at offset 8.
     pub fn encode(&self) -> [u8; HEADER_BYTES] {
+        self.encode_keyed(None)
+    }
+
+    /// Like [`BatchHeader::encode`], for a batch that may be encrypted.
+    pub fn encode_keyed(&self, check: Option<KeyCheck>) -> [u8; HEADER_BYTES] {
         let mut bytes = [0; HEADER_BYTES];
         put(&mut bytes, 0, &MAGIC);
         put(&mut bytes, 12, &VERSION.to_le_bytes());
@@ -115,13 +148,22 @@ impl BatchHeader {
         put(&mut bytes, 84, &self.window_blocks.to_le_bytes());
         put(&mut bytes, 88, &self.oldest_segment.to_le_bytes());
         put(&mut bytes, 92, &self.segment_blocks.to_le_bytes());
+        put(&mut bytes, 96, &encryption_fields(check));
         let crc = crc32fast::hash(&bytes[12..]);
         put(&mut bytes, 8, &crc.to_le_bytes());
         bytes
     }
 
-    /// Decodes a header, and checks everything that does not depend on its place.
+    /// Decodes a header, and checks everything that does not depend on its place. Refuses that of an encrypted batch.
     pub fn decode(bytes: &[u8]) -> Result<BatchHeader, HeaderError> {
+        match BatchHeader::decode_keyed(bytes)? {
+            (header, None) => Ok(header),
+            (_, Some(_)) => Err(HeaderError::Inconsistent),
+        }
+    }
+
+    /// Like [`BatchHeader::decode`], for a batch that may be encrypted.
+    pub fn decode_keyed(bytes: &[u8]) -> Result<(BatchHeader, Option<KeyCheck>), HeaderError> {
         let bytes = bytes.get(..HEADER_BYTES).ok_or(HeaderError::Short)?;
         if bytes[..8] != MAGIC {
             return Err(HeaderError::Magic);
@@ -152,13 +194,14 @@ impl BatchHeader {
             oldest_segment: u32_at(bytes, 88),
             segment_blocks: u32_at(bytes, 92),
         };
+        let check = KeyCheck::of(bytes);
         if u64::from(u32_at(bytes, 64)) != u64::from(header.records) * ROW_BYTES as u64
-            || !is_zero(&bytes[96..])
+            || bytes[96..] != encryption_fields(check)
             || !header.is_consistent()
         {
             return Err(HeaderError::Inconsistent);
         }
-        Ok(header)
+        Ok((header, check))
     }
 
     /// Whether a header of any version names this place. Every version has these fields where they are now.
@@ -180,7 +223,7 @@ impl BatchHeader {
             && self.oldest_segment <= self.segment
     }
 
-    /// The header's own CRC, which the next batch repeats.
+    /// The header's own CRC, which the next batch repeats. That of an encrypted batch also covers its key check, and differs.
     pub fn crc(&self) -> u32 {
         u32_at(&self.encode(), 8)
     }

@@ -66,6 +66,11 @@ impl Kind {
         })
     }
 
+    /// Whether the payload is an entry's. Only those are encrypted.
+    pub(crate) fn has_entry(self) -> bool {
+        matches!(self, Kind::Entry | Kind::Repair)
+    }
+
     /// The name in listings.
     pub fn name(self) -> &'static str {
         match self {

@@ -41,6 +41,9 @@ pub(super) fn log_error(group: GroupId, index: u64, error: ArchiveError) -> LogE
         ArchiveError::Io { path, message, is_shortage: true, .. } => {
             LogError::Disk(DiskError::NoResources { operation: "read", subject: path, message })
         }
+        ArchiveError::Away { why, .. } => {
+            LogError::store_away(format!("the offloaded record {index} of group {group}"), why)
+        }
         _ => LogError::Rot { group, index },
     }
 }
@@ -110,6 +113,7 @@ impl SegmentLog {
             };
             let more = match more {
                 Err(LogError::Rot { .. }) if !found.is_empty() => return Ok(found),
+                Err(error) if error.is_store_away() && !found.is_empty() => return Ok(found),
                 more => more?,
             };
             for record in more {
@@ -133,7 +137,10 @@ impl SegmentLog {
         if records.first().is_none_or(|record| record.index != first) {
             return Err(ArchiveError::Unreadable { group, index: first });
         }
-        // The read has checked the payloads against these.
+        if self.key().is_some() {
+            return job.supply(&records);
+        }
+        // The read has checked the plain payloads against these.
         let crcs: Vec<u32> = self.0.shared.lock().groups.get(&group).map_or_else(Vec::new, |log| {
             let slots = records.iter().map_while(|record| log.slot(record.index));
             slots.map(|slot| slot.crc).collect()

@@ -10,12 +10,14 @@ use super::archived::{log_error, purge_points};
 use super::finding::Verdict;
 use super::group::{GroupLog, Slot};
 use super::options::LogOptions;
+use super::payloads::PayloadCipher;
 use super::reading::read_closed;
 use super::recover::{self, RecoveryReport};
 use crate::archive::{self, Archive, ArchiveError};
+use crate::cipher::Key;
 use crate::disk::{Disk, DiskError, open_read_only};
 use crate::error::LogError;
-use crate::folder::DirFolder;
+use crate::folder::{DirFolder, Folder};
 use crate::types::{GroupId, GroupState, LogPoint, LogRecord};
 
 /// A log directory that is only read.
@@ -23,16 +25,27 @@ pub struct ClosedLog {
     disk: Box<dyn Disk>,
     groups: BTreeMap<GroupId, GroupLog>,
     report: RecoveryReport,
+    is_encrypted: bool,
+    cipher: Option<PayloadCipher>,
     archive: Option<Arc<Archive>>,
 }
 
 impl ClosedLog {
     /// Reads a log directory from its beginning to its end, and attaches the archive beside it. `None` = no store has been made there.
     pub fn read_dir(dir: &Path) -> Result<Option<ClosedLog>, LogError> {
-        let Some(mut log) = Self::read_disk(open_read_only(dir)?)? else { return Ok(None) };
+        Self::read_dir_keyed(dir, None, Arc::new(DirFolder::new(dir.parent().unwrap_or(dir))))
+    }
+
+    /// Like [`ClosedLog::read_dir`], with a key as in [`ClosedLog::read_disk_keyed`]. `folder` is the data directory, for the archive.
+    pub fn read_dir_keyed(
+        dir: &Path,
+        key: Option<&Key>,
+        folder: Arc<dyn Folder>,
+    ) -> Result<Option<ClosedLog>, LogError> {
+        let Some(mut log) = Self::read_disk_keyed(open_read_only(dir)?, key)? else { return Ok(None) };
         let data_dir = dir.parent().unwrap_or(dir);
         if log.groups.values().any(|group| group.purged.is_some()) || data_dir.join(archive::DIR).exists() {
-            let archive = Archive::read_only(Arc::new(DirFolder::new(data_dir)));
+            let archive = Archive::read_only(folder);
             match archive.and_then(|archive| log.attach_own(archive)) {
                 Ok(()) | Err(ArchiveError::Missing) => {}
                 Err(error) => {
@@ -68,14 +81,27 @@ impl ClosedLog {
 
     /// Reads the log on a disk that nobody writes to.
     pub fn read_disk(disk: Box<dyn Disk>) -> Result<Option<ClosedLog>, LogError> {
+        Self::read_disk_keyed(disk, None)
+    }
+
+    /// Like [`ClosedLog::read_disk`]. A key must be the log's: see [`LogError::is_wrong_key`]. Without its key, an encrypted log shows
+    /// everything but its payloads, and tampering is not found.
+    pub fn read_disk_keyed(disk: Box<dyn Disk>, key: Option<&Key>) -> Result<Option<ClosedLog>, LogError> {
         let options = LogOptions::for_reading(&disk.segments()?);
-        let found = recover::read(&*disk, &options, &mut |_, _, _| {})?;
+        let found = recover::read(&*disk, &options, key, &mut |_, _, _| {})?;
         Ok(found.map(|(store, walked)| ClosedLog {
             report: walked.report(store),
+            is_encrypted: walked.is_encrypted,
+            cipher: key.map(|key| PayloadCipher::new(key, store)),
             groups: walked.groups,
             disk,
             archive: None,
         }))
+    }
+
+    /// Whether the log's entries are encrypted.
+    pub fn is_encrypted(&self) -> bool {
+        self.is_encrypted
     }
 
     /// What recovery would report.
@@ -131,6 +157,8 @@ impl ClosedLog {
                 read => Ok(read?.pop()),
             };
         }
-        self.groups.get(&group).map_or(Ok(None), |log| read_closed(&*self.disk, group, log, index))
+        self.groups
+            .get(&group)
+            .map_or(Ok(None), |log| read_closed(&*self.disk, self.cipher.as_ref(), group, log, index))
     }
 }

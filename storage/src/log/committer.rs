@@ -17,6 +17,7 @@ use std::sync::Arc;
 
 use super::Done;
 use super::draft::Draft;
+use super::encrypted::{self, EncryptedSlots};
 use super::group::Released;
 use super::pool::BufferPool;
 use super::shared::{Closing, Repaired, Shared, State, VoteWork};
@@ -24,7 +25,7 @@ use super::window::Window;
 use crate::disk::{Completion, DiskError, SegmentWrite, Wait};
 use crate::error::LogError;
 use crate::format::{
-    BLOCK_BYTES, BatchHeader, CheckpointState, CutRecord, encode_batch, flags, payload_start,
+    BLOCK_BYTES, BatchHeader, CheckpointState, CutRecord, Encrypt, Kind, encode_batch_keyed, payload_start,
 };
 use crate::mutants::Mutant;
 use crate::types::GroupId;
@@ -36,7 +37,7 @@ pub(crate) struct Committer {
     /// The window for batches in flight, as the newest durable batch states it.
     pub(super) allowed: Window,
     /// Number of the newest durable batch.
-    durable: u64,
+    pub(super) durable: u64,
     /// Votes whose second copy goes into the next batch.
     pub(super) second_copies: Vec<VoteWork>,
     /// The state of each group as of the last batch that was made.
@@ -111,6 +112,7 @@ pub(super) struct InFlight {
     released: Vec<Released>,
     groups: Vec<GroupId>,
     repairs: Vec<Repaired>,
+    encrypted: EncryptedSlots,
     records: u64,
     payload_bytes: u64,
     is_idle: bool,
@@ -234,37 +236,10 @@ impl Committer {
         self.last_activity_us.saturating_add(self.shared.options.idle_confirm_us)
     }
 
-    pub(super) fn header(&mut self, draft: &Draft, window: Window, oldest: u32) -> BatchHeader {
-        let first = if self.head.block == 0 { flags::FIRST } else { 0 };
-        let idle = if draft.is_real { 0 } else { flags::IDLE };
-        #[expect(
-            clippy::cast_possible_truncation,
-            reason = "a batch fits in a segment, which is below 4 GiB"
-        )]
-        let (records, payload_bytes) = (draft.rows.len() as u32, draft.payload_bytes as u32);
-        BatchHeader {
-            flags: first | idle,
-            store: self.shared.store,
-            number: self.head.last_number + 1,
-            durable_mark: self.durable,
-            segment: self.head.segment,
-            block: self.head.block,
-            blocks: draft.blocks_with(0, 0),
-            records,
-            table_crc: 0,
-            payload_bytes,
-            previous_crc: self.head.last_crc,
-            window_batches: window.batches,
-            window_blocks: window.blocks,
-            oldest_segment: oldest,
-            segment_blocks: self.head.segment_blocks,
-        }
-    }
-
     /// Encodes the batch into a buffer, and submits it to the disk. Called without the lock.
     fn submit(&mut self, mut header: BatchHeader, mut draft: Draft, now_us: u64) -> Result<(), DiskError> {
         let bytes = header.blocks as usize * BLOCK_BYTES;
-        let content = payload_start(draft.rows.len()) + draft.payload_bytes;
+        let content = payload_start(draft.rows.len()) + draft.stored_bytes();
         assert!(content <= bytes, "batch {}: {content} bytes in {} blocks", header.number, header.blocks);
         let end = header.block + header.blocks;
         assert!(end <= header.segment_blocks, "{header:?} reaches beyond its segment");
@@ -275,7 +250,15 @@ impl Committer {
         assert!(left.batches > 0 && fits, "{header:?} exceeds the window: {left:?}");
         let mut buffer = self.pool.take(bytes);
         let fill = |target: &mut [u8], bytes: &[u8]| self.shared.disk.fill(target, bytes);
-        let crc = encode_batch(&mut header, &mut draft.rows, &draft.payloads, buffer.as_mut_slice(), fill);
+        let cipher = self.shared.cipher.as_ref().map(|cipher| cipher as &dyn Encrypt);
+        let target = buffer.as_mut_slice();
+        let crc = encode_batch_keyed(&mut header, &mut draft.rows, &draft.payloads, target, fill, cipher);
+        let mut encrypted = Vec::new();
+        if cipher.is_some() {
+            encrypted.extend(encrypted::slots(&header, &draft.rows, Kind::Entry));
+            let slots = encrypted::slots(&header, &draft.rows, Kind::Repair);
+            draft.repairs.iter_mut().zip(slots).for_each(|(repair, (_, _, slot))| repair.entry.slot = slot);
+        }
         if self.repeated_in.is_none()
             && header.block > 0
             && self.second_copies.is_empty()
@@ -293,8 +276,9 @@ impl Committer {
             released: draft.released,
             groups: draft.groups.into_iter().collect(),
             repairs: draft.repairs,
+            encrypted,
             records: u64::from(header.records),
-            payload_bytes: u64::from(header.payload_bytes),
+            payload_bytes: draft.payload_bytes as u64,
             is_idle: !draft.is_real,
             is_first: header.block == 0,
             submitted_us: now_us,
@@ -386,6 +370,7 @@ impl Committer {
                 state.durable_batch = batch.number;
                 self.allowed = batch.window;
                 self.durable_oldest = batch.oldest;
+                state.set_crcs(&batch.encrypted);
                 for group in &batch.groups {
                     if let Some(log) = state.groups.get_mut(group) {
                         log.durable(batch.number);

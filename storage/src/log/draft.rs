@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 
 use super::Done;
-use super::group::Released;
+use super::group::{Form, Released};
 use super::options::blocks_of;
 use super::shared::{QueuedEntry, Repaired, VoteWork};
 use crate::format::{CutRecord, Kind, NO_TERM, Row, Tag, payload_start};
@@ -17,7 +17,9 @@ use crate::types::{GroupId, LogPoint};
 pub(crate) struct Draft {
     pub(crate) rows: Vec<Row>,
     pub(crate) payloads: Vec<Bytes>,
+    /// The bytes of the plain payloads, and those that encryption adds.
     pub(crate) payload_bytes: usize,
+    pub(crate) extra_bytes: usize,
     pub(crate) dones: Vec<Done>,
     pub(crate) released: Vec<Released>,
     /// Groups with rows in this batch.
@@ -35,9 +37,14 @@ impl Draft {
         self.rows.is_empty()
     }
 
+    /// The bytes that the payloads take in the batch.
+    pub(crate) fn stored_bytes(&self) -> usize {
+        self.payload_bytes + self.extra_bytes
+    }
+
     /// The number of blocks in the batch after adding this many rows and bytes.
     pub(crate) fn blocks_with(&self, rows: usize, payload_bytes: usize) -> u32 {
-        blocks_of(self.rows.len() + rows, self.payload_bytes + payload_bytes)
+        blocks_of(self.rows.len() + rows, self.stored_bytes() + payload_bytes)
     }
 
     pub(crate) fn push(&mut self, row: Row, payload: Bytes) {
@@ -72,6 +79,7 @@ impl Draft {
 
     /// Adds an entry, or the repair of one.
     pub(crate) fn push_entry(&mut self, group: GroupId, kind: Kind, entry: QueuedEntry) {
+        self.extra_bytes += entry.form.extra_bytes();
         let record = entry.record;
         let row = Row {
             group,
@@ -99,19 +107,20 @@ impl Draft {
         self.push(row, payload);
     }
 
-    /// Sets the offset of every row's payload.
-    pub(crate) fn close(&mut self) {
+    /// Sets the offset and the stored length of every row's payload.
+    pub(crate) fn close(&mut self, form: Form) {
         let mut at = payload_start(self.rows.len());
         for (row, payload) in self.rows.iter_mut().zip(&self.payloads) {
+            let length = payload.len() + if row.kind.has_entry() { form.extra_bytes() } else { 0 };
             #[expect(
                 clippy::cast_possible_truncation,
                 reason = "a batch fits in a segment, which is below 4 GiB"
             )]
             {
                 row.offset = at as u32;
-                row.length = payload.len() as u32;
+                row.length = length as u32;
             }
-            at += payload.len();
+            at += length;
         }
     }
 }

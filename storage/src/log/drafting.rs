@@ -15,7 +15,7 @@ use super::group::{Place, Restored, Slot};
 use super::options::blocks_of;
 use super::shared::{QueuedEntry, Repaired, State, VoteWork, Work};
 use super::window::Window;
-use crate::format::{BLOCK_BYTES, CheckpointState, CutRecord, Kind, Row, Tag};
+use crate::format::{BLOCK_BYTES, BatchHeader, CheckpointState, CutRecord, Kind, Row, Tag, flags};
 use crate::mutants::Mutant;
 use crate::types::{GroupId, LogPoint};
 
@@ -51,7 +51,7 @@ impl Committer {
             // An idle batch. All other batches were measured before their records were taken.
             return if self.roll(state) { Next::Again } else { Next::Nothing };
         }
-        draft.close();
+        draft.close(self.shared.form());
         self.place_entries(state, draft);
         self.remember(state, draft);
         state.segments.room_blocks = room - draft.blocks_with(0, 0);
@@ -60,6 +60,33 @@ impl Committer {
         self.shared.tell(state);
         let announced = self.announced_window(state);
         Next::Batch(self.header(draft, announced, oldest))
+    }
+
+    fn header(&self, draft: &Draft, window: Window, oldest: u32) -> BatchHeader {
+        let first = if self.head.block == 0 { flags::FIRST } else { 0 };
+        let idle = if draft.is_real { 0 } else { flags::IDLE };
+        #[expect(
+            clippy::cast_possible_truncation,
+            reason = "a batch fits in a segment, which is below 4 GiB"
+        )]
+        let (records, payload_bytes) = (draft.rows.len() as u32, draft.stored_bytes() as u32);
+        BatchHeader {
+            flags: first | idle,
+            store: self.shared.store,
+            number: self.head.last_number + 1,
+            durable_mark: self.durable,
+            segment: self.head.segment,
+            block: self.head.block,
+            blocks: draft.blocks_with(0, 0),
+            records,
+            table_crc: 0,
+            payload_bytes,
+            previous_crc: self.head.last_crc,
+            window_batches: window.batches,
+            window_blocks: window.blocks,
+            oldest_segment: oldest,
+            segment_blocks: self.head.segment_blocks,
+        }
     }
 
     /// Begins a segment: the cuts, then each group's current state. The next batch repeats the cuts and the votes.
@@ -175,7 +202,7 @@ impl Committer {
         let fits = match &work {
             Work::Entries { .. } => true,
             Work::Repair { entry, .. } => {
-                let blocks = draft.blocks_with(1, entry.record.payload.len());
+                let blocks = draft.blocks_with(1, entry.stored_bytes());
                 blocks <= limit && (draft.is_empty() || blocks <= self.shared.options.batch_limit_blocks())
             }
             // A vote in this batch may be longer than the last one.
@@ -243,7 +270,7 @@ impl Committer {
         let usual_batch = self.shared.options.batch_limit_blocks();
         while let Some(entry) = entries.front() {
             let bytes = entry.record.payload.len();
-            let blocks = draft.blocks_with(1, bytes);
+            let blocks = draft.blocks_with(1, entry.stored_bytes());
             // A record larger than the usual batch gets its own batch, which is then no larger than announced.
             if blocks > limit || (!draft.is_empty() && blocks > usual_batch) {
                 return false;
@@ -278,11 +305,9 @@ impl Committer {
         let segment = self.head.segment;
         let mut placed = 0;
         for row in draft.rows.iter().filter(|row| matches!(row.kind, Kind::Entry | Kind::Repair)) {
-            let Ok(offset) = u32::try_from(start + u64::from(row.offset)) else {
-                unreachable!("entry {} lies beyond 4 GiB of segment {segment}", row.index)
-            };
-            let slot =
-                Slot { segment, offset, length: row.length, crc: row.crc, tag: row.tag, place: Place::Disk };
+            let fits = u32::try_from(start + u64::from(row.offset)).is_ok();
+            assert!(fits, "entry {} lies beyond 4 GiB of segment {segment}", row.index);
+            let slot = Slot::of_row(segment, self.head.block, row, self.shared.form(), Place::Disk);
             if row.kind == Kind::Repair {
                 let entry = Restored { term: row.term, leader: row.leader, slot };
                 draft.repairs.push(Repaired { group: row.group, index: row.index, entry });
@@ -340,9 +365,9 @@ impl Committer {
             self.second_copies.first().or(state.votes.front()).map(|vote| blocks_of(1, vote.bytes.len()));
         let queued = state.queue.front().map(|work| match work {
             Work::Entries { entries, .. } => {
-                entries.front().map_or(0, |entry| blocks_of(1, entry.record.payload.len()))
+                entries.front().map_or(0, |entry| blocks_of(1, entry.stored_bytes()))
             }
-            Work::Repair { entry, .. } => blocks_of(1, entry.record.payload.len()),
+            Work::Repair { entry, .. } => blocks_of(1, entry.stored_bytes()),
             Work::Truncate { .. } | Work::Purge { .. } | Work::State { .. } | Work::Doubt { .. } => 1,
         });
         vote.unwrap_or(0).max(queued.unwrap_or(0))

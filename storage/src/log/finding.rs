@@ -117,7 +117,8 @@ pub enum LostRecord {
         index: u64,
         /// Its term, if it is known.
         term: Option<u64>,
-        /// The CRC of its payload, if it is known. It shows whether a peer's copy is the same.
+        /// The CRC of its payload, if it is known. It shows whether a peer's copy is the same. An encrypted log never
+        /// knows it, but still refuses to restore another payload.
         payload_crc: Option<u32>,
     },
     /// All entries of a range, without any surviving data.

@@ -18,7 +18,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
-use crate::format::{CheckpointState, NO_TERM};
+use crate::format::{AUTH_TAG_BYTES, BLOCK_BYTES, CheckpointState, NO_TERM, Row};
 use crate::types::{GroupId, GroupState, LogPoint, LogRecord};
 
 /// So many slots are not worth giving back, and can be searched without holding up appends.
@@ -29,10 +29,29 @@ const KEPT_SLOTS: usize = 4096;
 pub(crate) struct Slot {
     pub(crate) segment: u32,
     pub(crate) offset: u32,
+    /// Of the plain payload.
     pub(crate) length: u32,
+    /// Of the stored bytes.
     pub(crate) crc: u32,
     pub(crate) tag: u8,
     pub(crate) place: Place,
+    pub(crate) form: Form,
+}
+
+/// How an entry is stored.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Form {
+    Plain,
+    Encrypted,
+    /// It fails authentication under a right CRC. So its CRC and length say nothing about the real entry.
+    Tampered,
+}
+
+impl Form {
+    /// How much longer the stored bytes are than the plain ones.
+    pub(crate) fn extra_bytes(self) -> usize {
+        if self == Form::Plain { 0 } else { AUTH_TAG_BYTES }
+    }
 }
 
 /// Where the entry's bytes are, and whether they can be trusted.
@@ -56,8 +75,28 @@ impl Place {
 
 impl Slot {
     /// An entry that must have existed, but of which nothing is known.
-    pub(crate) const MISSING: Slot =
-        Slot { segment: u32::MAX, offset: 0, length: 0, crc: 0, tag: 0, place: Place::Faulty };
+    pub(crate) const MISSING: Slot = Slot {
+        segment: u32::MAX,
+        offset: 0,
+        length: 0,
+        crc: 0,
+        tag: 0,
+        place: Place::Faulty,
+        form: Form::Plain,
+    };
+
+    /// The slot for a row of the batch that begins at this block.
+    pub(crate) fn of_row(segment: u32, block: u32, row: &Row, form: Form, place: Place) -> Slot {
+        let small = |bytes: usize| u32::try_from(bytes).unwrap_or(0);
+        let offset = block.saturating_mul(small(BLOCK_BYTES)).saturating_add(row.offset);
+        let length = row.length.saturating_sub(small(form.extra_bytes()));
+        Slot { segment, offset, length, crc: row.crc, tag: row.tag, place, form }
+    }
+
+    /// Where the stored bytes end in the segment.
+    pub(crate) fn end(&self) -> usize {
+        self.offset as usize + self.length as usize + self.form.extra_bytes()
+    }
 
     pub(crate) fn is_on_disk(&self) -> bool {
         self.place == Place::Disk
@@ -275,7 +314,15 @@ impl GroupLog {
     pub(crate) fn push_recent(&mut self, record: LogRecord, crc: u32) {
         #[expect(clippy::cast_possible_truncation, reason = "append refuses payloads of 4 GiB")]
         let length = record.payload.len() as u32;
-        let slot = Slot { segment: 0, offset: 0, length, crc, tag: record.tag, place: Place::Memory };
+        let slot = Slot {
+            segment: 0,
+            offset: 0,
+            length,
+            crc,
+            tag: record.tag,
+            place: Place::Memory,
+            form: Form::Plain,
+        };
         self.push(record.index, record.term, record.leader, slot);
         self.recent_bytes += held_bytes(&record);
         self.recent.push_back(record);

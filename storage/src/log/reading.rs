@@ -1,4 +1,4 @@
-//! Reads entries: recent ones from memory, others from the segments, with their CRC checked.
+//! Reads entries: recent ones from memory, others from the segments, with their CRC checked, and decrypted if the log has a key.
 //!
 //! Invariant: no lock is held while the disk is read. Meanwhile a segment may be recycled. So bytes that do not match count as
 //! damaged only if the entry is still at the same place. Then the entry counts as lost from that moment on.
@@ -7,7 +7,8 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
-use super::group::{GroupLog, Place, Slot};
+use super::group::{Form, GroupLog, Place, Slot};
+use super::payloads::{EntryId, PayloadCipher};
 use super::shared::{Shared, State};
 use crate::disk::Disk;
 use crate::error::LogError;
@@ -66,7 +67,7 @@ pub(super) fn read_unpurged(
             }
             find(&state, group, range.clone(), max_bytes)?
         };
-        match load(&*shared.disk, group, found) {
+        match load(&*shared.disk, shared.cipher.as_ref(), group, found) {
             Ok(records) => return Ok(Unpurged::Records(records)),
             Err(misread) => {
                 tries += 1;
@@ -93,7 +94,7 @@ pub(crate) fn read_one(shared: &Shared, group: GroupId, index: u64) -> Result<Op
                 _ => return Ok(None),
             }
         };
-        match load(&*shared.disk, group, vec![found]) {
+        match load(&*shared.disk, shared.cipher.as_ref(), group, vec![found]) {
             Ok(records) => return Ok(records.into_iter().next()),
             Err(misread) => {
                 tries += 1;
@@ -109,13 +110,14 @@ pub(crate) fn read_one(shared: &Shared, group: GroupId, index: u64) -> Result<Op
 /// Reads one entry of a log that nobody has open. `None` = it is lost, or the log does not hold it.
 pub(super) fn read_closed(
     disk: &dyn Disk,
+    cipher: Option<&PayloadCipher>,
     group: GroupId,
     log: &GroupLog,
     index: u64,
 ) -> Result<Option<LogRecord>, LogError> {
     let slot = log.slot(index).filter(Slot::is_on_disk);
     let Some((slot, (term, leader))) = slot.zip(log.term_and_leader(index)) else { return Ok(None) };
-    match load(disk, group, vec![Found::There { index, term, leader, slot }]) {
+    match load(disk, cipher, group, vec![Found::There { index, term, leader, slot }]) {
         Ok(records) => Ok(records.into_iter().next()),
         Err(Misread { error: LogError::Rot { .. }, .. }) => Ok(None),
         Err(misread) => Err(misread.error),
@@ -129,9 +131,12 @@ fn is_still_there(shared: &Shared, group: GroupId, misread: &Misread) -> bool {
         let Some(log) = state.groups.get_mut(&group) else { return false };
         let is_there = log.slot(misread.index) == Some(misread.slot);
         let is_rot = matches!(misread.error, LogError::Rot { .. });
-        (is_there, is_there && is_rot && log.mark_faulty(misread.index, misread.slot))
+        (is_there, is_there && is_rot && log.mark_faulty(misread.index, misread.slot, misread.form))
     };
     if is_news {
+        if misread.form == Form::Tampered {
+            shared.report_tampering(group, misread.index);
+        }
         shared.tell_rot([group]);
     }
     is_there
@@ -164,10 +169,17 @@ fn find(state: &State, group: GroupId, range: Range<u64>, max_bytes: usize) -> R
 struct Misread {
     index: u64,
     slot: Slot,
+    /// The form that reading has shown.
+    form: Form,
     error: LogError,
 }
 
-fn load(disk: &dyn Disk, group: GroupId, found: Vec<Found>) -> Result<Vec<LogRecord>, Misread> {
+fn load(
+    disk: &dyn Disk,
+    cipher: Option<&PayloadCipher>,
+    group: GroupId,
+    found: Vec<Found>,
+) -> Result<Vec<LogRecord>, Misread> {
     let mut records = Vec::with_capacity(found.len());
     let mut rest = found.into_iter().peekable();
     while let Some(next) = rest.next() {
@@ -179,17 +191,17 @@ fn load(disk: &dyn Disk, group: GroupId, found: Vec<Found>) -> Result<Vec<LogRec
             Found::There { index, term, leader, slot } => (index, term, leader, slot),
         };
         let mut run = vec![(index, term, leader, slot)];
-        let mut end = slot.offset as usize + slot.length as usize;
+        let mut end = slot.end();
         while let Some(Found::There { index, term, leader, slot: after }) = rest.peek()
             && after.segment == slot.segment
             && after.offset as usize >= end
-            && after.offset as usize + after.length as usize - slot.offset as usize <= MERGE_BYTES
+            && after.end() - slot.offset as usize <= MERGE_BYTES
         {
-            end = after.offset as usize + after.length as usize;
+            end = after.end();
             run.push((*index, *term, *leader, *after));
             rest.next();
         }
-        load_run(disk, group, &run, end, &mut records)?;
+        load_run(disk, cipher, group, &run, end, &mut records)?;
     }
     Ok(records)
 }
@@ -197,6 +209,7 @@ fn load(disk: &dyn Disk, group: GroupId, found: Vec<Found>) -> Result<Vec<LogRec
 /// Reads adjacent entries of one segment. `end` is the end of the last one.
 fn load_run(
     disk: &dyn Disk,
+    cipher: Option<&PayloadCipher>,
     group: GroupId,
     run: &[Located],
     end: usize,
@@ -208,24 +221,37 @@ fn load_run(
     match disk.read_at(first.segment, start as u64, &mut bytes) {
         Ok(()) => {}
         Err(error) if run.len() == 1 => {
-            return Err(Misread { index, slot: first, error: unreadable(group, index, error) });
+            return Err(Misread {
+                index,
+                slot: first,
+                form: first.form,
+                error: unreadable(group, index, error),
+            });
         }
         // The unreadable bytes may be between two entries.
         Err(_) => {
             for one in run {
-                let end = one.3.offset as usize + one.3.length as usize;
-                load_run(disk, group, std::slice::from_ref(one), end, records)?;
+                load_run(disk, cipher, group, std::slice::from_ref(one), one.3.end(), records)?;
             }
             return Ok(());
         }
+    }
+    for (index, term, _, slot) in run.iter().copied() {
+        let stored = &mut bytes[slot.offset as usize - start..slot.end() - start];
+        let (id, rot) = (EntryId { group, index, term, tag: slot.tag }, LogError::Rot { group, index });
+        let (form, error) = match (cipher, slot.form) {
+            _ if crc32fast::hash(stored) != slot.crc => (slot.form, rot),
+            (None, Form::Plain) => continue,
+            (None, form) => (form, LogError::no_key()),
+            (Some(cipher), Form::Encrypted) if cipher.decrypt(id, stored) => continue,
+            (Some(_), _) => (Form::Tampered, rot),
+        };
+        return Err(Misread { index, slot, form, error });
     }
     let bytes = Bytes::from(bytes);
     for (index, term, leader, slot) in run.iter().copied() {
         let from = slot.offset as usize - start;
         let payload = bytes.slice(from..from + slot.length as usize);
-        if crc32fast::hash(&payload) != slot.crc {
-            return Err(Misread { index, slot, error: LogError::Rot { group, index } });
-        }
         records.push(LogRecord { index, term, leader, tag: slot.tag, payload });
     }
     Ok(())

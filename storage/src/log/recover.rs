@@ -24,8 +24,10 @@ use std::sync::{Arc, Condvar, Mutex};
 use super::committer::{Committer, Head, Start};
 use super::housekeeper;
 use super::options::LogOptions;
+use super::payloads::PayloadCipher;
 use super::shared::{Jobs, Segments, Shared, State, Told, VoteWork, Work};
 use super::window::Window;
+use crate::cipher::Key;
 use crate::disk::{AlignedBuffer, Disk, DiskError, RESERVE, SegmentWrite, Wait};
 use crate::error::LogError;
 use crate::format::{BLOCK_BYTES, BatchBody, BatchHeader};
@@ -77,10 +79,12 @@ pub struct RecoveryReport {
 /// Called with each batch and its verdict, in the order of places.
 pub(crate) type Observer<'a> = &'a mut dyn FnMut(&BatchHeader, &BatchBody, Verdict);
 
-/// Reads the log without changing anything. `None` = there is no store yet.
+/// Reads the log without changing anything. `None` = there is no store yet. It needs no key. With one, entries are also
+/// authenticated, and a log that has another key or none is refused.
 pub(crate) fn read(
     disk: &dyn Disk,
     options: &LogOptions,
+    key: Option<&Key>,
     observe: Observer<'_>,
 ) -> Result<Option<(StoreId, Walked)>, LogError> {
     let files = disk.segments()?;
@@ -95,7 +99,16 @@ pub(crate) fn read(
             None => options.store.unwrap_or_else(|| StoreId(rand::random())),
         },
     };
-    let walked = Walk::new(disk, &files, store, options, observe)?.run()?;
+    let cipher = key.map(|key| PayloadCipher::new(key, store));
+    let walked = Walk::new(disk, &files, store, options, cipher.as_ref(), observe)?.run()?;
+    if key.is_some() && walked.batches > 0 && !walked.has_key {
+        let why = if walked.is_encrypted {
+            "the log is encrypted with another key"
+        } else {
+            "the log is not encrypted"
+        };
+        return Err(LogError::wrong_key(why));
+    }
     Ok(Some((store, walked)))
 }
 
@@ -112,11 +125,15 @@ pub type Vet<'a> = &'a mut dyn FnMut(Option<&RecoveryReport>) -> Result<(), Stri
 pub(crate) fn open(
     disk: Box<dyn Disk>,
     options: LogOptions,
+    key: Option<&Key>,
     vet: Vet<'_>,
 ) -> Result<(Arc<Shared>, Committer, RecoveryReport), LogError> {
     options.validate()?;
     let disk: Arc<dyn Disk> = Arc::from(disk);
-    let found = read(&*disk, &options, &mut |_, _, _| {})?;
+    let found = read(&*disk, &options, key, &mut |_, _, _| {})?;
+    if key.is_none() && found.as_ref().is_some_and(|(_, walked)| walked.is_encrypted) {
+        return Err(LogError::no_key());
+    }
     vet(found.as_ref().map(|(store, walked)| walked.report(*store)).as_ref()).map_err(LogError::Refused)?;
     let (store, walked, is_new) = match found {
         Some((store, walked)) => (store, walked, false),
@@ -129,7 +146,7 @@ pub(crate) fn open(
     let is_noted = note.as_deref().and_then(parse_note) == Some(store);
     let mut report = walked.report(store);
     report.is_new = is_new;
-    let (shared, committer) = write(&disk, options, (store, is_noted), walked).map_err(of_writing)?;
+    let (shared, committer) = write(&disk, options, key, (store, is_noted), walked).map_err(of_writing)?;
     {
         let state = shared.lock();
         let damaged = state.groups.iter().filter(|(_, log)| log.is_damaged()).map(|(group, _)| group);
@@ -143,10 +160,11 @@ pub(crate) fn open(
 fn write(
     disk: &Arc<dyn Disk>,
     options: LogOptions,
+    key: Option<&Key>,
     (store, is_noted): (StoreId, bool),
     walked: Walked,
 ) -> Result<(Arc<Shared>, Committer), LogError> {
-    let (shared, mut committer) = start(Arc::clone(disk), options, store, walked)?;
+    let (shared, mut committer) = start(Arc::clone(disk), options, key, store, walked)?;
     // Only after a segment exists: a note without any segment means that the segments are lost.
     if !is_noted {
         disk.write_note(STORE_NOTE, format!("{store}\n").as_bytes())?;
@@ -175,6 +193,7 @@ fn not_durable(error: DiskError) -> LogError {
 fn start(
     disk: Arc<dyn Disk>,
     options: LogOptions,
+    key: Option<&Key>,
     store: StoreId,
     mut walked: Walked,
 ) -> Result<(Arc<Shared>, Committer), LogError> {
@@ -248,6 +267,8 @@ fn start(
     for segment in walked.spare.into_iter().chain([segment]) {
         disk.make_ready(segment)?;
     }
+    let tampered: Vec<(GroupId, u64)> =
+        walked.groups.iter().flat_map(|(group, log)| log.tampered().map(|index| (*group, index))).collect();
     let mut state = State::new(walked.groups, segments);
     state.doubt = walked.doubt;
     state.durable_batch = walked.last_number;
@@ -257,6 +278,7 @@ fn start(
         disk,
         options,
         store,
+        cipher: key.map(|key| PayloadCipher::new(key, store)),
         state: Mutex::new(state),
         jobs: Mutex::new(Jobs { remove: leftover.into(), ..Jobs::default() }),
         jobs_changed: Condvar::new(),
@@ -264,6 +286,7 @@ fn start(
         rot_hooks: Mutex::new(Vec::new()),
         told: Told::default(),
     });
+    tampered.into_iter().for_each(|(group, index)| shared.report_tampering(group, index));
     shared.tell(&shared.lock());
     let committer = Committer::new(Arc::clone(&shared), start);
     if walked.spare.is_none() && block > 0 {

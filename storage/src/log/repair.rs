@@ -24,7 +24,7 @@ use bytes::Bytes;
 use super::Done;
 use super::SegmentLog;
 use super::finding::LostRecord;
-use super::group::GroupLog;
+use super::group::{Form, GroupLog};
 use super::reading;
 use super::shared::{QueuedEntry, State, Work};
 use crate::error::LogError;
@@ -107,13 +107,13 @@ impl SegmentLog {
             let bytes = record.payload.len();
             return Err(LogError::RecordTooLarge { group, bytes, limit_bytes });
         }
-        let crc = crc32fast::hash(&record.payload);
+        let (crc, form) = (shared.stored_crc(group, &record), shared.form());
         {
             let mut state = shared.lock();
             state.accepts()?;
             check_restored(&state, group, &record, crc)?;
-            state.admits_repair(record.payload.len(), &shared.options)?;
-            state.push_repair(group, record, crc, Some(done));
+            state.admits_repair(record.payload.len() + form.extra_bytes(), &shared.options)?;
+            state.push_repair(group, record, crc, form, Some(done));
         }
         shared.kick();
         Ok(())
@@ -171,8 +171,15 @@ impl SegmentLog {
 
 impl State {
     /// Queues an entry's bytes, to be written as a repair.
-    pub(super) fn push_repair(&mut self, group: GroupId, record: LogRecord, crc: u32, done: Option<Done>) {
-        let entry = QueuedEntry { record, crc, previous_term: 0 };
+    pub(super) fn push_repair(
+        &mut self,
+        group: GroupId,
+        record: LogRecord,
+        crc: u32,
+        form: Form,
+        done: Option<Done>,
+    ) {
+        let entry = QueuedEntry { record, crc, previous_term: 0, form };
         self.queue.push_back(Work::Repair { group, entry, done });
     }
 }

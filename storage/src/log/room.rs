@@ -41,7 +41,7 @@ impl Segments {
 impl Shared {
     /// Whether there is space for entries of this size. Only a full disk refuses them.
     pub(super) fn admits(&self, state: &State, records: usize, bytes: usize) -> Result<(), LogError> {
-        let rows = (state.queued_records + records) * ROW_BYTES;
+        let rows = (state.queued_records + records) * (ROW_BYTES + self.form().extra_bytes());
         // Each item in the queue may end in a separate batch.
         let wanted = (state.queued_bytes + bytes + rows).div_ceil(BLOCK_BYTES) + state.queue.len() + 1;
         // A batch that does not fit at the end of a segment leaves a gap there.
@@ -124,7 +124,7 @@ impl Work {
     fn small_blocks(&self) -> u32 {
         match self {
             Work::Entries { .. } => 0,
-            Work::Repair { entry, .. } => blocks_of(1, entry.record.payload.len()),
+            Work::Repair { entry, .. } => blocks_of(1, entry.stored_bytes()),
             Work::Truncate { .. } | Work::Purge { .. } | Work::State { .. } | Work::Doubt { .. } => 1,
         }
     }

@@ -1,7 +1,8 @@
 //! The scrubber: reads whole sealed segments again, so that rot is found while peers can still repair it.
 //!
 //! It has no thread and no clock: its owner calls [`Scrubber::step`] as often as the disk permits. Every batch is checked as in
-//! recovery: header, table, each payload, padding, the sequence of numbers, and the zeros at a segment's end.
+//! recovery: header, table, each payload, padding, the sequence of numbers, and the zeros at a segment's end. In an encrypted log
+//! entries are also authenticated.
 //!
 //! | damaged | consequence |
 //! |---|---|
@@ -26,7 +27,7 @@ use std::sync::Arc;
 
 use super::SegmentLog;
 use super::finding::{Finding, RotReason, Verdict};
-use super::recover::scan::{Place, PlacedBatch, Reader, file_blocks};
+use super::recover::scan::{Place, PlacedBatch, Reader, TAMPERING, file_blocks};
 use super::shared::Shared;
 use crate::disk::{DiskError, SegmentFile};
 use crate::error::LogError;
@@ -197,7 +198,7 @@ impl Scrubber {
             return self.look_at_zeros(reader, cursor, progress);
         }
         let place = reader.examine(&cursor.file, cursor.block, self.shared.store)?;
-        let Place::Batch(batch) = place else {
+        let Place::Batch(mut batch) = place else {
             progress.bytes += BLOCK_BYTES as u64;
             if matches!(place, Place::Zero) && self.is_behind_last(reader, &cursor)? {
                 cursor.is_behind_last = true;
@@ -212,6 +213,8 @@ impl Scrubber {
             };
             return self.pass_over(reader, cursor, verdict, detail, progress);
         };
+        let tampered =
+            self.shared.cipher.as_ref().map(|cipher| batch.authenticate(cipher)).unwrap_or_default();
         let header = &batch.header;
         progress.bytes += u64::from(header.blocks) * BLOCK_BYTES as u64;
         let is_next = cursor.chain.number.is_none_or(|number| number == header.number)
@@ -230,7 +233,11 @@ impl Scrubber {
             self.report(harm, progress)?;
         }
         if !batch.body.is_intact() || batch.has_bad_blocks {
-            self.report(Harm::batch(&batch), progress)?;
+            let mut harm = Harm::batch(&batch);
+            if !tampered.is_empty() {
+                TAMPERING.clone_into(&mut harm.finding.detail);
+            }
+            self.report(harm, progress)?;
         }
         self.note_committed(&batch);
         cursor.chain = after(&batch);
@@ -337,5 +344,5 @@ impl Scrubber {
 
 /// What the batch after this one must state.
 fn after(batch: &PlacedBatch) -> Chain {
-    Chain { number: batch.header.number.checked_add(1), previous_crc: Some(batch.header.crc()) }
+    Chain { number: batch.header.number.checked_add(1), previous_crc: Some(batch.crc()) }
 }

@@ -11,8 +11,9 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use bytes::Bytes;
 
 use super::Done;
-use super::group::{Evicted, GroupLog, Released, Restored};
+use super::group::{Evicted, Form, GroupLog, Released, Restored};
 use super::options::LogOptions;
+use super::payloads::PayloadCipher;
 use super::stats::{Counters, LogStats};
 use crate::disk::Disk;
 use crate::error::LogError;
@@ -29,6 +30,7 @@ pub(crate) struct Shared {
     pub(crate) disk: Arc<dyn Disk>,
     pub(crate) options: LogOptions,
     pub(crate) store: StoreId,
+    pub(crate) cipher: Option<PayloadCipher>,
     pub(crate) state: Mutex<State>,
     /// Separate from `state`, because the housekeeper waits on it. Whoever needs both locks `state` first.
     pub(crate) jobs: Mutex<Jobs>,
@@ -161,6 +163,14 @@ pub(crate) struct QueuedEntry {
     pub(crate) record: LogRecord,
     pub(crate) crc: u32,
     pub(crate) previous_term: u64,
+    pub(crate) form: Form,
+}
+
+impl QueuedEntry {
+    /// The bytes that it takes in a batch.
+    pub(crate) fn stored_bytes(&self) -> usize {
+        self.record.payload.len() + self.form.extra_bytes()
+    }
 }
 
 /// The place of a restored entry, which is valid once its batch is durable.

@@ -22,11 +22,11 @@ mod run;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
-use tercet_storage::LogOptions;
 use tercet_storage::disk::{PowerLoss, SimDisk};
 use tercet_storage::inspect::inspect_disk;
+use tercet_storage::{LogOptions, StoreId};
 
-use crate::harness::{Stepped, ignore, point, records, small};
+use crate::harness::{ENCRYPTED, Stepped, ignore, point, records, small};
 use run::{Run, Tally};
 
 /// Runs in the ordinary tests; as many crash points as there must be.
@@ -49,7 +49,7 @@ fn what_was_acknowledged_survives_a_crash_at_any_event() {
             if seed >= first + runs {
                 return tally;
             }
-            tally += Run::new(seed).explore(CALLS);
+            tally += Run::new(seed, StoreId([3; 16])).explore(CALLS);
         }
     };
     let mut tally = Tally::default();
@@ -64,6 +64,13 @@ fn what_was_acknowledged_survives_a_crash_at_any_event() {
     });
     println!("{tally:?} in {runs} runs");
     assert!(asked.is_some() || first > 0 || tally.points >= POINTS, "{tally:?}");
+}
+
+#[test]
+fn an_encrypted_log_survives_a_crash_at_any_event() {
+    let runs = std::env::var("TERCET_CRASH_SEEDS").ok().and_then(|runs| runs.parse().ok()).unwrap_or(8);
+    let points: u64 = (0..runs).map(|seed| Run::new(seed, ENCRYPTED).explore(CALLS).points).sum();
+    assert!(points >= 400 * runs, "{points} crash points");
 }
 
 /// Killed at any step while a segment begins behind one that is full to its last block, the power lost at any moment of the

@@ -21,7 +21,8 @@ impl Sample {
     fn check(&self, what: &str, damage: impl FnOnce(&SimDisk)) -> Stepped {
         let disk = self.copy();
         damage(&disk);
-        let stepped = Stepped::open(&disk, options()).unwrap_or_else(|error| panic!("{what}: {error}"));
+        let stepped =
+            Stepped::open(&disk, self.options.clone()).unwrap_or_else(|error| panic!("{what}: {error}"));
         if let Err(error) = oracle::check(&stepped, &self.expected) {
             panic!("{what}: {error}: {:?}", stepped.report);
         }
@@ -47,8 +48,8 @@ impl Sample {
                 let is_held = held.is_some_and(|one| {
                     one.entries.iter().any(|entry| (entry.index, entry.term) == (row.index, row.term))
                 });
-                let entry =
-                    LostRecord::Entry { index: row.index, term: Some(row.term), payload_crc: Some(row.crc) };
+                let payload_crc = stepped.log.key().is_none().then_some(row.crc);
+                let entry = LostRecord::Entry { index: row.index, term: Some(row.term), payload_crc };
                 match row.kind {
                     Kind::Entry if is_held => {
                         assert_eq!(lost, [(row.group, [entry].as_slice())], "{what}: exactly this entry");
@@ -93,14 +94,15 @@ fn on_each(limit: usize, work: impl Fn(usize) + Sync) {
     });
 }
 
-fn flip_everywhere(sample: &Sample) {
+/// Flips bits in every `step`th byte.
+fn flip_everywhere(sample: &Sample, step: usize) {
     let bits = std::env::var("TERCET_DAMAGE_BITS").ok().and_then(|bits| bits.parse().ok()).unwrap_or(1_u8);
     let mut places = Vec::new();
     for file in &sample.segments {
         let length = usize::try_from(file.bytes).unwrap();
         // Every byte of every batch; of the zeros, one in each half of a sector.
         let used = |at: &usize| sample.batch_at(file.number, *at).is_some() || at % 256 == 77;
-        places.extend((0..length).filter(used).map(|at| (file.number, at)));
+        places.extend((0..length).filter(used).step_by(step).map(|at| (file.number, at)));
     }
     on_each(places.len(), |number| {
         let (segment, at) = places[number];
@@ -114,17 +116,23 @@ fn flip_everywhere(sample: &Sample) {
 
 #[test]
 fn one_flipped_bit_in_every_byte() {
-    flip_everywhere(&Sample::plain());
+    flip_everywhere(&Sample::plain(), 1);
 }
 
 #[test]
 fn one_flipped_bit_in_every_byte_around_a_cut() {
-    flip_everywhere(&Sample::cut());
+    flip_everywhere(&Sample::cut(), 1);
+}
+
+/// The step is shorter than a tag, so that each tag is hit.
+#[test]
+fn flipped_bits_in_an_encrypted_log() {
+    flip_everywhere(&Sample::encrypted(), 13);
 }
 
 #[test]
 fn every_block_zeroed_overwritten_unreadable_or_swapped() {
-    for sample in [Sample::plain(), Sample::cut()] {
+    for sample in [Sample::plain(), Sample::cut(), Sample::encrypted()] {
         let blocks: Vec<(u32, usize)> = sample
             .segments
             .iter()

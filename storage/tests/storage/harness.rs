@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
+use tercet_storage::cipher::Key;
 use tercet_storage::disk::{Disk, DiskChoice, SimDisk, open_directory, uring_available};
 use tercet_storage::{
     Done, GroupId, LogDriver, LogError, LogOptions, LogPoint, LogRecord, RecoveryReport, SegmentLog, StoreId,
@@ -22,6 +23,13 @@ pub(crate) fn small() -> LogOptions {
         store: Some(StoreId([7; 16])),
         ..LogOptions::default()
     }
+}
+
+/// [`Stepped::open`] opens the log with this id with [`key`].
+pub(crate) const ENCRYPTED: StoreId = StoreId([0xe; 16]);
+
+pub(crate) fn key() -> Key {
+    Key::from_bytes([1; 32])
 }
 
 /// Opens the same disk again and again.
@@ -115,7 +123,9 @@ pub(crate) struct Stepped {
 
 impl Stepped {
     pub(crate) fn open(disk: &SimDisk, options: LogOptions) -> Result<Stepped, LogError> {
-        let (log, driver, report) = SegmentLog::open_stepped(Box::new(disk.clone()), options)?;
+        let key = (options.store == Some(ENCRYPTED)).then(key);
+        let (log, driver, report) =
+            SegmentLog::open_stepped_keyed(Box::new(disk.clone()), options, key.as_ref())?;
         Ok(Stepped { log, driver, report, now_us: 0, outcomes: Arc::default() })
     }
 

@@ -6,6 +6,7 @@ mod archive;
 mod behaviour;
 mod crash;
 mod damage;
+mod encrypted;
 mod full;
 mod fuzz;
 mod golden;

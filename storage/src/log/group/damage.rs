@@ -8,7 +8,7 @@
 //! Invariants: a lost entry is never returned; a restored entry in the missing range gets a slot as soon as it is adjacent to the
 //! first one; an uncertain term is `NO_TERM`, or its slot is doubtful.
 
-use super::{GroupLog, Place, Released, Restored, Run, Slot, release};
+use super::{Form, GroupLog, Place, Released, Restored, Run, Slot, release};
 use crate::format::NO_TERM;
 use crate::log::finding::LostRecord;
 use crate::types::LogPoint;
@@ -18,7 +18,7 @@ use crate::types::LogPoint;
 pub(crate) struct Identity {
     /// Its term, if that is certain.
     pub(crate) term: Option<u64>,
-    /// CRC and length of its payload, if they are known.
+    /// The CRC of its stored bytes and the length of its payload, if they are known.
     pub(crate) payload: Option<(u32, u32)>,
 }
 
@@ -44,7 +44,8 @@ impl GroupLog {
         }
         for index in self.faulty.iter().copied() {
             let identity = self.lost_entry(index).unwrap_or(Identity { term: None, payload: None });
-            let payload_crc = identity.payload.map(|(crc, _)| crc);
+            let is_plain = self.slot(index).is_some_and(|slot| slot.form == Form::Plain);
+            let payload_crc = identity.payload.filter(|_| is_plain).map(|(crc, _)| crc);
             lost.push(LostRecord::Entry { index, term: identity.term, payload_crc });
         }
         if self.tail_unknown {
@@ -69,7 +70,8 @@ impl GroupLog {
             Place::Doubtful => Some(Identity { term: None, payload: None }),
             Place::Faulty => Some(Identity {
                 term: self.point(index).map(|point| point.term),
-                payload: (slot.segment != u32::MAX).then_some((slot.crc, slot.length)),
+                payload: (slot.segment != u32::MAX && slot.form != Form::Tampered)
+                    .then_some((slot.crc, slot.length)),
             }),
         }
     }
@@ -154,12 +156,18 @@ impl GroupLog {
             .collect()
     }
 
-    /// Marks an entry as damaged. Returns whether that was new.
-    pub(crate) fn mark_faulty(&mut self, index: u64, found: Slot) -> bool {
+    /// The entries that are lost to tampering.
+    pub(crate) fn tampered(&self) -> impl Iterator<Item = u64> {
+        let is_tampered = |index: &u64| self.slot(*index).is_some_and(|slot| slot.form == Form::Tampered);
+        self.faulty.iter().copied().filter(is_tampered)
+    }
+
+    /// Marks an entry as damaged, in the form that reading it has shown. Returns whether that was new.
+    pub(crate) fn mark_faulty(&mut self, index: u64, found: Slot, form: Form) -> bool {
         if self.slot(index) != Some(found) || found.place != Place::Disk {
             return false;
         }
-        let faulty = Slot { place: Place::Faulty, ..found };
+        let faulty = Slot { place: Place::Faulty, form, ..found };
         if self.position(index).is_some() {
             self.place(index, faulty);
         } else {

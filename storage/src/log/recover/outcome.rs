@@ -51,6 +51,9 @@ pub(crate) struct Walked {
     pub(crate) segments: u64,
     pub(crate) batches: u64,
     pub(crate) records: u64,
+    /// Whether any batch is encrypted, and whether any is encrypted with the key that was given.
+    pub(crate) is_encrypted: bool,
+    pub(crate) has_key: bool,
 }
 
 impl Walked {
@@ -82,6 +85,8 @@ impl Walked {
             segments: 0,
             batches: 0,
             records: 0,
+            is_encrypted: false,
+            has_key: false,
         }
     }
 

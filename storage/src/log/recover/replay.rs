@@ -11,9 +11,11 @@ use std::collections::btree_map::Entry;
 
 use bytes::Bytes;
 
-use crate::format::{BatchHeader, CheckpointState, Kind, NO_TERM, NUMBER_LIMIT, Row, RowState, Tag, flags};
+use crate::format::{
+    BatchHeader, CheckpointState, KeyCheck, Kind, NO_TERM, NUMBER_LIMIT, Row, RowState, Tag, flags,
+};
 use crate::log::finding::LostRecord;
-use crate::log::group::{GroupLog, Place, Restored, Slot, Vote};
+use crate::log::group::{Form, GroupLog, Place, Restored, Slot, Vote};
 use crate::types::{GroupId, LogPoint};
 
 /// Gaps up to this size are stored entry by entry.
@@ -67,8 +69,25 @@ pub(super) struct Outcome {
 }
 
 impl Replay {
-    /// Applies the records of a batch.
-    pub(super) fn apply(&mut self, header: &BatchHeader, rows: &[(Row, RowState)], bytes: &[u8]) {
+    /// Applies the records of a batch. `tampered`: the offsets of the entries that fail authentication, in order.
+    pub(super) fn apply(
+        &mut self,
+        header: &BatchHeader,
+        rows: &[(Row, RowState)],
+        bytes: &[u8],
+        tampered: &[u32],
+    ) {
+        let form = if KeyCheck::of(bytes).is_some() { Form::Encrypted } else { Form::Plain };
+        let slot = |row: &Row, intact: bool| {
+            let form = if tampered.binary_search(&row.offset).is_ok() { Form::Tampered } else { form };
+            Slot::of_row(
+                header.segment,
+                header.block,
+                row,
+                form,
+                if intact { Place::Disk } else { Place::Faulty },
+            )
+        };
         if self.segment != Some(header.segment) {
             self.segment = Some(header.segment);
             self.evidence.values_mut().for_each(|evidence| evidence.intact_votes = 0);
@@ -82,8 +101,8 @@ impl Replay {
             let payload = bytes.get(row.offset as usize..row.offset as usize + row.length as usize);
             let payload = payload.filter(|_| intact);
             match row.kind {
-                Kind::Entry => self.entry(row, slot(header, row, intact)),
-                Kind::Repair => self.repair(row, slot(header, row, intact)),
+                Kind::Entry => self.entry(row, slot(row, intact)),
+                Kind::Repair => self.repair(row, slot(row, intact)),
                 Kind::Vote => self.vote(row.group, row.index, payload),
                 Kind::Truncate => {
                     let kept = (row.tag == Tag::KEEPS_POINT).then(|| row.point());
@@ -271,18 +290,6 @@ impl Replay {
             }
         }
         outcome
-    }
-}
-
-fn slot(header: &BatchHeader, row: &Row, intact: bool) -> Slot {
-    let start = header.block.saturating_mul(u32::try_from(crate::format::BLOCK_BYTES).unwrap_or(0));
-    Slot {
-        segment: header.segment,
-        offset: start.saturating_add(row.offset),
-        length: row.length,
-        crc: row.crc,
-        tag: row.tag,
-        place: if intact { Place::Disk } else { Place::Faulty },
     }
 }
 

@@ -6,10 +6,15 @@
 
 use crate::disk::{Disk, DiskError, SegmentFile};
 use crate::error::LogError;
+use crate::format::le::u32_at;
 use crate::format::{
-    BLOCK_BYTES, BatchBody, BatchHeader, HeaderError, RowState, SECTOR_BYTES, is_zero, read_batch,
+    BLOCK_BYTES, BatchBody, BatchHeader, HeaderError, KeyCheck, RowState, SECTOR_BYTES, is_zero, read_batch,
 };
+use crate::log::payloads::{EntryId, PayloadCipher};
 use crate::types::StoreId;
+
+/// The detail of a finding about entries that fail authentication.
+pub(in crate::log) const TAMPERING: &str = "tampering: records have a right CRC, but fail authentication";
 
 /// Number of blocks per read.
 const AHEAD_BLOCKS: u32 = 256;
@@ -59,6 +64,34 @@ pub(in crate::log) struct PlacedBatch {
     pub(in crate::log) has_bad_blocks: bool,
     /// Payloads of the log's own records, by row number.
     pub(in crate::log) bytes: Vec<u8>,
+}
+
+impl PlacedBatch {
+    /// The header's CRC, which the next batch repeats.
+    pub(in crate::log) fn crc(&self) -> u32 {
+        u32_at(&self.bytes, 8)
+    }
+
+    /// `None` = the batch is not encrypted.
+    pub(in crate::log) fn key_check(&self) -> Option<KeyCheck> {
+        KeyCheck::of(&self.bytes)
+    }
+
+    /// Marks the entries as damaged that have a right CRC, but fail authentication. Returns their offsets, in order.
+    pub(in crate::log) fn authenticate(&mut self, cipher: &PayloadCipher) -> Vec<u32> {
+        let (mut tampered, mut copy) = (Vec::new(), Vec::new());
+        for (row, state) in self.body.rows.iter_mut().flatten() {
+            if row.kind.has_entry() && *state == RowState::Intact {
+                let from = row.offset as usize;
+                self.bytes.get(from..from + row.length as usize).unwrap_or_default().clone_into(&mut copy);
+                if !cipher.decrypt(EntryId::of(row), &mut copy) {
+                    *state = RowState::Damaged;
+                    tampered.push(row.offset);
+                }
+            }
+        }
+        tampered
+    }
 }
 
 /// The number of whole blocks in a segment file.
@@ -190,7 +223,7 @@ impl<'a> Reader<'a> {
         if found.bad[0] {
             return Ok(Err(Place::Unreadable));
         }
-        Ok(match BatchHeader::decode(found.bytes) {
+        Ok(match BatchHeader::decode_keyed(found.bytes).map(|(header, _)| header) {
             Ok(header) if header.store != store => Err(Place::Foreign(Box::new(header))),
             Ok(header) if header.segment != file.number || header.block != block => {
                 Err(Place::Misplaced(Box::new(header)))

@@ -13,13 +13,14 @@ use std::cmp::Ordering;
 use super::Observer;
 use super::outcome::Walked;
 use super::replay::Replay;
-use super::scan::{Place, PlacedBatch, Reader, Survey, file_blocks};
+use super::scan::{Place, PlacedBatch, Reader, Survey, TAMPERING, file_blocks};
 use super::table::{self, Facts, Here};
 use crate::disk::{Disk, SegmentFile};
 use crate::error::LogError;
-use crate::format::{BatchHeader, CutRecord, Kind, RowState, is_zero};
+use crate::format::{BatchHeader, CutRecord, Encrypt as _, Kind, RowState, is_zero};
 use crate::log::finding::{Finding, NamedRecord, RotReason, Verdict};
 use crate::log::options::LogOptions;
+use crate::log::payloads::PayloadCipher;
 use crate::types::StoreId;
 
 /// The next step after a verdict.
@@ -37,6 +38,7 @@ pub(super) struct Walk<'a> {
     pub(super) files: &'a [SegmentFile],
     store: StoreId,
     pub(super) segment_blocks: u32,
+    cipher: Option<&'a PayloadCipher>,
     observe: Observer<'a>,
     pub(super) replay: Replay,
     pub(super) survey: Option<Survey>,
@@ -53,6 +55,8 @@ pub(super) struct Walk<'a> {
     pub(super) last_segment: Option<u32>,
     pub(super) batches: u64,
     pub(super) records: u64,
+    pub(super) is_encrypted: bool,
+    pub(super) has_key: bool,
 }
 
 /// The store of the first valid header in the files. The segments' first blocks come first, because no payload of a client, which may
@@ -90,6 +94,7 @@ impl<'a> Walk<'a> {
         files: &'a [SegmentFile],
         store: StoreId,
         options: &LogOptions,
+        cipher: Option<&'a PayloadCipher>,
         observe: Observer<'a>,
     ) -> Result<Walk<'a>, LogError> {
         let is_beginning = files.first().is_none_or(|file| file.number == 1);
@@ -98,6 +103,7 @@ impl<'a> Walk<'a> {
             files,
             store,
             segment_blocks: options.segment_blocks(),
+            cipher,
             observe,
             replay: Replay::default(),
             survey: None,
@@ -112,6 +118,8 @@ impl<'a> Walk<'a> {
             last_segment: None,
             batches: 0,
             records: 0,
+            is_encrypted: false,
+            has_key: false,
         };
         walk.collect_cuts()?;
         Ok(walk)
@@ -244,13 +252,37 @@ impl<'a> Walk<'a> {
         Ok(true)
     }
 
+    /// Notes a batch's key. If it is ours, returns the offsets of the entries that have been tampered with, in order. They are lost,
+    /// but say nothing about where the log ends.
+    fn authenticate(&mut self, batch: &mut PlacedBatch) -> Vec<u32> {
+        self.is_encrypted |= batch.key_check().is_some();
+        let Some(cipher) = self.cipher.filter(|cipher| batch.key_check() == Some(cipher.check())) else {
+            return Vec::new();
+        };
+        self.has_key = true;
+        let tampered = batch.authenticate(cipher);
+        if !tampered.is_empty() {
+            self.findings.push(Finding {
+                segment: batch.header.segment,
+                block: batch.header.block,
+                batch: batch.header.number,
+                verdict: Verdict::RotInWindow,
+                records: named(batch),
+                lost_batches: 0,
+                detail: TAMPERING.to_owned(),
+            });
+        }
+        tampered
+    }
+
     /// Applies a batch. If it is damaged, applies what its table shows.
-    fn accept(&mut self, batch: PlacedBatch, verdict: Verdict) {
+    fn accept(&mut self, mut batch: PlacedBatch, verdict: Verdict) {
         let (number, expected) = (batch.header.number, self.expected);
         assert!(
             expected.is_none_or(|expected| expected == number),
             "batch {number} in place of {expected:?}"
         );
+        let tampered = self.authenticate(&mut batch);
         (self.observe)(&batch.header, &batch.body, verdict);
         match &batch.body.rows {
             Some(rows) => {
@@ -258,7 +290,7 @@ impl<'a> Walk<'a> {
                 if batch.header.block > 0 && rows.iter().any(|(row, state)| intact(row.kind, *state)) {
                     self.cuts_repeated_in = Some(batch.header.segment);
                 }
-                self.replay.apply(&batch.header, rows, &batch.bytes);
+                self.replay.apply(&batch.header, rows, &batch.bytes, &tampered);
                 self.records += rows.len() as u64;
             }
             None => self.lose(batch.header.number, 1),
@@ -266,7 +298,7 @@ impl<'a> Walk<'a> {
         self.batches += 1;
         self.durable_mark = self.durable_mark.max(batch.header.durable_mark);
         self.expected = Some(batch.header.number.saturating_add(1));
-        self.last_crc = Some(batch.header.crc());
+        self.last_crc = Some(batch.crc());
         self.last_segment = Some(batch.header.segment);
         self.last = Some(batch.header);
     }

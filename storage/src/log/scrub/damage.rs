@@ -1,6 +1,6 @@
 //! Determines what the log loses by a damage, and repairs what is possible at once.
 //!
-//! Invariant: an entry is given up only if its bytes, read from its place, do not match its CRC.
+//! Invariant: an entry is given up only if its bytes, read from its place, do not match its CRC or fail authentication.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -94,11 +94,12 @@ impl Scrubber {
         for (group, index) in entries {
             match reading::read_one(&self.shared, group, index)? {
                 Some(record) => {
+                    let (crc, form) = (self.shared.stored_crc(group, &record), self.shared.form());
+                    let bytes = record.payload.len() + form.extra_bytes();
                     let mut state = self.shared.lock();
                     // Without space, the entry can still be read from memory, and the next round tries again.
-                    if state.admits_repair(record.payload.len(), &self.shared.options).is_ok() {
-                        let crc = crc32fast::hash(&record.payload);
-                        state.push_repair(group, record, crc, None);
+                    if state.admits_repair(bytes, &self.shared.options).is_ok() {
+                        state.push_repair(group, record, crc, form, None);
                         found.rewritten.push((group, index));
                     }
                 }

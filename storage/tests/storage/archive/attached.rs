@@ -12,7 +12,7 @@ use tercet_storage::folder::SimFolder;
 use tercet_storage::{ClosedLog, GroupId, Held, LogError, LogOptions, LogRecord, SegmentLog, UnitScan};
 
 use super::{CUTS, ENDS, GROUP, LIMITS, SECOND, TERMS, faults, files, history, open, repair};
-use crate::harness::{Stepped, durably, ignore, point, record, records, small};
+use crate::harness::{ENCRYPTED, Stepped, durably, ignore, point, record, records, small};
 
 fn options() -> LogOptions {
     LogOptions { segment_bytes: 64 << 10, cache_bytes: 0, ..small() }
@@ -234,4 +234,19 @@ fn the_log_stays_short_and_whole_through_crashes() {
         assert!(disk.segments().unwrap()[0].number > 30, "seed {seed}");
         assert_eq!(stepped.log.state(4).vote.unwrap(), b"vote"[..]);
     }
+}
+
+/// With the tags counted, units of 600 bytes would end after 8 records instead of 10.
+#[test]
+fn an_encrypted_log_makes_the_same_units() {
+    let mut stepped =
+        Stepped::open(&SimDisk::new(1), LogOptions { store: Some(ENCRYPTED), ..options() }).unwrap();
+    let archive = open(&SimFolder::new(1));
+    stepped.log.attach(archive.clone()).unwrap();
+    stepped.log.append(GROUP, history(), ignore()).unwrap();
+    stepped.confirm();
+    let mut scan = UnitScan::default();
+    let ends: Vec<_> = std::iter::from_fn(|| write_unit(&stepped.log, GROUP, &mut scan).unwrap()).collect();
+    assert_eq!(ends, ENDS);
+    assert_eq!(archive.units(GROUP), open(&super::filled(Codec::Plain)).units(GROUP));
 }

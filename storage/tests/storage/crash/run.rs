@@ -56,6 +56,7 @@ pub(super) struct Run {
     next_call: u64,
     tally: Tally,
     seed: u64,
+    store: StoreId,
     /// The workload itself goes on from a crash at this crash point.
     adopt_at: u64,
     /// Steps for which the disk still has no room for another segment.
@@ -63,7 +64,7 @@ pub(super) struct Run {
 }
 
 /// Settings that may differ from one opening to the next.
-fn options(rng: &mut StdRng) -> LogOptions {
+fn options(store: StoreId, rng: &mut StdRng) -> LogOptions {
     LogOptions {
         segment_bytes: [64 << 10, 64 << 10, 80 << 10][rng.random_range(0..3)],
         batch_limit_bytes: [4 << 10, 8 << 10, 16 << 10][rng.random_range(0..3)],
@@ -71,7 +72,7 @@ fn options(rng: &mut StdRng) -> LogOptions {
         cache_bytes: 4 << 10,
         idle_confirm_us: 100,
         keep_free_bytes: 0,
-        store: Some(StoreId([3; 16])),
+        store: Some(store),
     }
 }
 
@@ -107,10 +108,10 @@ fn crashed(disk: &SimDisk, rng: &mut StdRng) -> (SimDisk, &'static str) {
 }
 
 impl Run {
-    pub(super) fn new(seed: u64) -> Run {
+    pub(super) fn new(seed: u64, store: StoreId) -> Run {
         let disk = SimDisk::new(seed);
         let mut rng = StdRng::seed_from_u64(seed);
-        let stepped = open(&disk, options(&mut rng), "a new store");
+        let stepped = open(&disk, options(store, &mut rng), "a new store");
         Run {
             adopt_at: rng.random_range(50..400),
             rng,
@@ -122,6 +123,7 @@ impl Run {
             next_call: 0,
             tally: Tally::default(),
             seed,
+            store,
             full_for: 0,
         }
     }
@@ -266,10 +268,10 @@ impl Run {
             // It fails again while recovery puts things in order.
             self.tally.again += 1;
             disk.stop_at(rng.random_range(0..12));
-            drop(Stepped::open(&disk, options(&mut rng)));
+            drop(Stepped::open(&disk, options(self.store, &mut rng)));
             disk = crashed(&disk, &mut rng).0;
         }
-        let options = options(&mut rng);
+        let options = options(self.store, &mut rng);
         let recovered = self.verify(&disk, options.clone(), &context);
         if point == self.adopt_at {
             return self.adopt(disk, recovered, &mut rng);
@@ -310,7 +312,7 @@ impl Run {
         }
         let (disk, how) = crashed(disk, rng);
         let context = format!("{context}, and {how} right after recovery");
-        let again = self.verify(&disk, options(rng), &context);
+        let again = self.verify(&disk, options(self.store, rng), &context);
         assert_eq!(everything(&again, &context), expected, "{context}: {:?}", again.report);
     }
 
@@ -327,7 +329,7 @@ impl Run {
         let fill = if rng.random_bool(0.5) { 0 } else { 0x5a };
         disk.damage(batch.segment, |bytes| bytes[at..at + BLOCK_BYTES].fill(fill));
         let context = format!("{context}, then {fill:#x} over byte {at} of segment {}", batch.segment);
-        let damaged = open(&disk, options(rng), &context);
+        let damaged = open(&disk, options(self.store, rng), &context);
         let report = &damaged.report;
         for (group, lost) in &report.quarantined {
             // Where the first batch of all that is kept is lost, nothing says that a group had never voted.
@@ -354,7 +356,7 @@ impl Run {
         let segment = &segments[rng.random_range(0..segments.len())];
         let what = rot(&disk, segment, rng);
         let context = format!("{context}, confirmed, then {what} of segment {}", segment.number);
-        let damaged = open(&disk, options(rng), &context);
+        let damaged = open(&disk, options(self.store, rng), &context);
         if let Err(error) = oracle::check(&damaged, &before) {
             panic!("{context}: {error}\n{:?}", damaged.report);
         }
@@ -372,7 +374,7 @@ impl Run {
         recovered.settle();
         assert_eq!(recovered.outcomes.lock().unwrap().len(), GROUPS.len(), "{context}");
         let expected = everything(&recovered, context);
-        let again = open(&disk.power_loss(7, PowerLoss::LosesAll), options(rng), context);
+        let again = open(&disk.power_loss(7, PowerLoss::LosesAll), options(self.store, rng), context);
         assert!(again.report.quarantined.is_empty(), "{context}, again: {:?}", again.report);
         assert_eq!(everything(&again, context), expected, "{context}, again: {:?}", again.report);
         assert_eq!(again.log.state(2).vote, Some(Bytes::from_static(b"afterwards")), "{context}, again");

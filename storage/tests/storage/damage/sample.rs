@@ -6,7 +6,7 @@ use tercet_storage::format::{BLOCK_BYTES, HEADER_BYTES, Kind, SECTOR_BYTES};
 use tercet_storage::inspect::{BatchInfo, inspect_disk};
 use tercet_storage::{GroupId, LogOptions, RotReason, Verdict};
 
-use crate::harness::{Stepped, ignore, point, records, small};
+use crate::harness::{ENCRYPTED, Stepped, ignore, point, records, small};
 use crate::oracle::{self, Expected};
 
 pub(super) fn options() -> LogOptions {
@@ -16,6 +16,7 @@ pub(super) fn options() -> LogOptions {
 /// A log that ends with its idle batch, and what it holds.
 pub(super) struct Sample {
     pub(super) disk: SimDisk,
+    pub(super) options: LogOptions,
     pub(super) expected: Vec<Expected>,
     pub(super) batches: Vec<BatchInfo>,
     pub(super) segments: Vec<SegmentFile>,
@@ -43,8 +44,17 @@ pub(super) enum Part {
 impl Sample {
     /// Two groups in two segments and the beginning of a third: votes, entries, a truncation, a purge, committed points.
     pub(super) fn plain() -> Sample {
+        Sample::two_groups(options())
+    }
+
+    /// The same, with a key.
+    pub(super) fn encrypted() -> Sample {
+        Sample::two_groups(LogOptions { store: Some(ENCRYPTED), ..options() })
+    }
+
+    fn two_groups(options: LogOptions) -> Sample {
         let disk = SimDisk::new(21);
-        let mut stepped = Stepped::open(&disk, options()).unwrap();
+        let mut stepped = Stepped::open(&disk, options).unwrap();
         let mut earlier = Vec::new();
         let log = stepped.log.clone();
         log.save_vote(1, Bytes::from_static(b"vote of one"), ignore()).unwrap();
@@ -109,7 +119,15 @@ impl Sample {
         let report = inspect_disk(&disk).unwrap();
         assert!(report.segments.len() >= 3, "{:?}", report.segments);
         assert!(report.batches.iter().all(|batch| batch.verdict == Verdict::Accepted));
-        Sample { expected, batches: report.batches, segments: disk.segments().unwrap(), disk, earlier }
+        let options = LogOptions { store: report.store, ..options() };
+        Sample {
+            options,
+            expected,
+            batches: report.batches,
+            segments: disk.segments().unwrap(),
+            disk,
+            earlier,
+        }
     }
 
     /// A copy to be damaged.

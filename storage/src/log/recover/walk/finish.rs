@@ -101,6 +101,8 @@ impl Walk<'_> {
             segments: self.files.len() as u64,
             batches: self.batches,
             records: self.records,
+            is_encrypted: self.is_encrypted,
+            has_key: self.has_key,
         })
     }
 
