@@ -22,25 +22,28 @@
 //! permission for it. After [`Index::commit`] has returned without an error, its changes are durable. After an error, a later
 //! opening finds all of them or none.
 
+mod encrypted;
 mod exchange;
 mod faults;
 mod precheck;
 mod scans;
+mod stored;
 mod syncing;
 mod tables;
 
 use std::collections::BTreeMap;
-use std::ops::Bound;
 use std::panic::AssertUnwindSafe;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard};
 use std::time::{Duration, Instant};
 
+use self::encrypted::RowCipher;
 pub use self::faults::IndexError;
 use self::faults::{guarded, not_opened, panicked, reading_leaves};
 use self::syncing::Syncing;
 pub use self::tables::{FilterLease, TableOptions, Tables};
+use crate::cipher::Key;
 use crate::folder::Folder;
 use crate::types::StoreId;
 
@@ -87,6 +90,7 @@ pub type KeyValue = (Vec<u8>, Vec<u8>);
 /// The index. A commit blocks readers only for a small part of it at a time, and its flush blocks none. So readers may see a part of a commit.
 pub struct Index {
     store: Store,
+    cipher: Option<RowCipher>,
     moved_aside: Option<PathBuf>,
     tables: RwLock<Option<Arc<Tables>>>,
 }
@@ -127,7 +131,21 @@ impl Index {
     /// Opens the index in a directory, or creates it. A damaged index is moved aside (`<name>.damaged-<n>`) and replaced by an
     /// empty one; [`Index::moved_aside`] reports this.
     pub fn open(dir: &Path) -> Result<Index, IndexError> {
-        let first = match open_sled(dir) {
+        Index::open_keyed(dir, None)
+    }
+
+    /// Like [`Index::open`]. With a key, a new index encrypts its values and hides the names in its keys. An encrypted index is refused
+    /// without its own key, and left as it is. One that is not encrypted counts as damaged if a key is given.
+    pub fn open_keyed(dir: &Path, key: Option<&Key>) -> Result<Index, IndexError> {
+        let cipher = key.map(RowCipher::new);
+        let stored = Index::open_stored(dir, cipher.as_ref())?;
+        Ok(Index { cipher, ..stored })
+    }
+
+    /// Opens an index that has this cipher, and shows its rows as they are stored.
+    fn open_stored(dir: &Path, cipher: Option<&RowCipher>) -> Result<Index, IndexError> {
+        let open = || encrypted::claim(dir, cipher).and_then(|()| open_sled(dir));
+        let first = match open() {
             Ok(db) => return Ok(Index::over(db, dir, None)),
             Err(error) => error,
         };
@@ -137,12 +155,17 @@ impl Index {
         }
         let aside = move_aside(dir, "damaged")?;
         tracing::warn!(error = %first, aside = %aside.display(), "the index cannot be opened: moved aside, starting empty");
-        Ok(Index::over(open_sled(dir)?, dir, Some(aside)))
+        Ok(Index::over(open()?, dir, Some(aside)))
     }
 
     /// Like [`Index::open`], for the log with this id. An index that does not name this log is moved aside (`<name>.other-<n>`),
     /// because its content belongs to another log. After many removals it is exchanged for a fresh copy.
     pub fn open_of(dir: &Path, store: StoreId) -> Result<Index, IndexError> {
+        Index::open_of_keyed(dir, store, None)
+    }
+
+    /// Like [`Index::open_of`], with a key as in [`Index::open_keyed`].
+    pub fn open_of_keyed(dir: &Path, store: StoreId, key: Option<&Key>) -> Result<Index, IndexError> {
         let io = |error: std::io::Error| IndexError::Io { operation: "open", message: error.to_string() };
         let mut other = None;
         if !precheck::is_of(dir, store).map_err(io)? {
@@ -151,7 +174,10 @@ impl Index {
             other = Some(aside);
         }
         precheck::note_store(dir, store).map_err(io)?;
-        let mut index = exchange::if_due(Index::open(dir)?, dir, store)?;
+        let cipher = key.map(RowCipher::new);
+        let stored = Index::open_stored(dir, cipher.as_ref())?;
+        let mut index = exchange::if_due(stored, dir, store, cipher.as_ref())?;
+        index.cipher = cipher;
         if index.moved_aside.is_some() {
             precheck::note_store(dir, store).map_err(io)?;
         } else {
@@ -162,7 +188,12 @@ impl Index {
 
     /// An index in memory, for the simulation.
     pub fn in_memory() -> Index {
-        Index { store: Store::Memory(RwLock::default()), moved_aside: None, tables: RwLock::default() }
+        Index {
+            store: Store::Memory(RwLock::default()),
+            cipher: None,
+            moved_aside: None,
+            tables: RwLock::default(),
+        }
     }
 
     fn over(db: Db, dir: &Path, moved_aside: Option<PathBuf>) -> Index {
@@ -176,7 +207,7 @@ impl Index {
             removals: AtomicU64::new(0),
             syncing: Syncing::new(syncing::sync, SYNC_PATIENCE),
         };
-        Index { store: Store::Sled(Box::new(store)), moved_aside, tables: RwLock::default() }
+        Index { store: Store::Sled(Box::new(store)), cipher: None, moved_aside, tables: RwLock::default() }
     }
 
     /// Gives the index a folder for the tables that it lists, in place of any other. It touches no file.
@@ -213,9 +244,9 @@ impl Index {
 
     /// The value of a key.
     pub fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, IndexError> {
-        match &self.store {
-            Store::Memory(map) => Ok(reading(map).get(key).cloned()),
-            Store::Sled(store) => store.read("get", |db| Ok(db.get(key)?.map(|value| value.to_vec()))),
+        match &self.cipher {
+            Some(cipher) => cipher.get(&self.store, key),
+            None => self.store.get(key),
         }
     }
 
@@ -224,21 +255,10 @@ impl Index {
         if key < prefix {
             return Ok(None);
         }
-        let found = match &self.store {
-            Store::Memory(map) => reading(map)
-                .range::<[u8], _>((Bound::Unbounded, Bound::Included(key)))
-                .next_back()
-                .map(|(key, value)| (key.clone(), value.clone())),
-            Store::Sled(store) => store.read("floor", |db| {
-                if let Some(value) = db.get(key)? {
-                    return Ok(Some((key.to_vec(), value.to_vec())));
-                }
-                let below = store.iterate(db.range(..key), |below| below.next_back().transpose())?;
-                Ok(below.map(|(key, value)| (key.to_vec(), value.to_vec())))
-            })?,
-        };
-        // Keys with the prefix are adjacent: if the nearest one below lacks it, no key has it.
-        Ok(found.filter(|(key, _)| key.starts_with(prefix)))
+        match &self.cipher {
+            Some(cipher) => cipher.floor(&self.store, prefix, key),
+            None => self.store.floor(prefix, key),
+        }
     }
 
     /// Calls `each` with every key that begins with `prefix`, in order, until it returns `false`. Commits and other readers go on meanwhile.
@@ -257,18 +277,9 @@ impl Index {
         if !sorted.is_sorted_by(|(one, _), (two, _)| one < two) {
             return Err(IndexError::Unsorted);
         }
-        match &self.store {
-            Store::Memory(map) => {
-                let mut map = map.write().unwrap_or_else(PoisonError::into_inner);
-                for (key, value) in sorted {
-                    match value {
-                        Some(value) => map.insert(key, value),
-                        None => map.remove(&key),
-                    };
-                }
-                Ok(())
-            }
-            Store::Sled(store) => store.commit(sorted),
+        match &self.cipher {
+            Some(cipher) => cipher.commit(&self.store, sorted),
+            None => self.store.commit(sorted),
         }
     }
 }

@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::{CWD, RenameFlags};
 
+use super::encrypted::{self, RowCipher};
 use super::{Index, IndexError, precheck, wait_for_locks};
 use crate::files;
 use crate::types::StoreId;
@@ -52,8 +53,13 @@ fn remove(fresh: &Path) {
     }
 }
 
-/// Returns the index of this directory: `index`, or a fresh copy of it.
-pub(super) fn if_due(index: Index, dir: &Path, store: StoreId) -> Result<Index, IndexError> {
+/// Returns the index of this directory: `index`, or a fresh copy of it. Both show their rows as they are stored.
+pub(super) fn if_due(
+    index: Index,
+    dir: &Path,
+    store: StoreId,
+    cipher: Option<&RowCipher>,
+) -> Result<Index, IndexError> {
     let (fresh, removals) = (fresh_path(dir), removals(dir));
     remove(&fresh);
     // A link would be exchanged in place of the directory to which it leads.
@@ -61,7 +67,7 @@ pub(super) fn if_due(index: Index, dir: &Path, store: StoreId) -> Result<Index, 
         return Ok(index);
     }
     let copied = checksum(&index, removals.saturating_mul(BYTES_PER_REMOVAL))
-        .and_then(|sum| sum.map(|sum| copy(&index, &fresh, store, sum)).transpose());
+        .and_then(|sum| sum.map(|sum| copy(&index, &fresh, store, cipher, sum)).transpose());
     let index = match copied {
         Ok(None) => index,
         Ok(Some(())) => {
@@ -73,7 +79,7 @@ pub(super) fn if_due(index: Index, dir: &Path, store: StoreId) -> Result<Index, 
                     return Err(IndexError::Io { operation: "exchange", message: error.to_string() });
                 }
             }
-            Index::open(dir)?
+            Index::open_stored(dir, cipher)?
         }
         Err(error) => {
             tracing::warn!(%error, "no fresh copy of the index is made");
@@ -99,12 +105,19 @@ fn checksum(index: &Index, most_bytes: u64) -> Result<Option<u32>, IndexError> {
 }
 
 /// Makes a durable copy whose pairs have the checksum `sum`, and closes it.
-fn copy(index: &Index, fresh: &Path, store: StoreId, sum: u32) -> Result<(), IndexError> {
+fn copy(
+    index: &Index,
+    fresh: &Path,
+    store: StoreId,
+    cipher: Option<&RowCipher>,
+    sum: u32,
+) -> Result<(), IndexError> {
     let failed = |message: String| IndexError::Io { operation: "copy", message };
     if fresh.exists() {
         return Err(failed(format!("{} is in the way", fresh.display())));
     }
     precheck::note_store(fresh, store).map_err(|error| failed(error.to_string()))?;
+    encrypted::claim(fresh, cipher)?;
     let open = || super::open_sled(fresh).map(|db| Index::over(db, fresh, None));
     let copy = open()?;
     let (mut changes, mut bytes, mut committed) = (Vec::new(), 0, Ok(()));

@@ -51,6 +51,20 @@ impl Index {
         from: &[u8],
         each: &mut dyn FnMut(&[u8], &[u8]) -> bool,
     ) -> Result<(), IndexError> {
+        match &self.cipher {
+            Some(cipher) => cipher.scan_from(&self.store, prefix, from, each),
+            None => self.store.scan_from(prefix, from, each),
+        }
+    }
+}
+
+impl Store {
+    pub(super) fn scan_from(
+        &self,
+        prefix: &[u8],
+        from: &[u8],
+        each: &mut dyn FnMut(&[u8], &[u8]) -> bool,
+    ) -> Result<(), IndexError> {
         let (mut next, mut most) = (Some(from.max(prefix).to_vec()), PAIRS_FIRST);
         while let Some(from) = next {
             let mut portion = Portion { prefix, most, pairs: Vec::new(), bytes: 0, next: None };
@@ -64,7 +78,7 @@ impl Index {
     }
 
     fn fill(&self, from: &[u8], portion: &mut Portion<'_>) -> Result<(), IndexError> {
-        match &self.store {
+        match self {
             Store::Memory(map) => {
                 let range = (Bound::Included(from), Bound::Unbounded);
                 reading(map).range::<[u8], _>(range).all(|(key, value)| portion.take(key, value));
