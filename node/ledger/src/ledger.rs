@@ -24,6 +24,7 @@
 //! | `policies` | the operators' settings for class `geo` |
 //! | `access` | the access table |
 //! | `operations` | the planned operation that is under way, and where leadership belongs |
+//! | `rebirth` | the command with which a restored log passes to a new cluster |
 //! | `regime` | whether appends wait for the remote site, and how much was acknowledged without it |
 //! | `marks` | find an entry by its sequence number |
 //! | `unplaced` | what balances were before entries that are not placed yet |
@@ -59,6 +60,7 @@ mod odd_names;
 mod operations;
 mod options;
 mod policies;
+mod rebirth;
 mod regime;
 mod reversals;
 mod runs;
@@ -103,6 +105,7 @@ pub use marks::{Mark, MarkEntries, Passed, StoredView, Unhashed, entries_of};
 pub use names::{Name, NameKind, names_of};
 pub use operations::{Operation, Operations, Preference};
 pub use policies::{Policies, Ruling};
+pub use rebirth::Rebirth;
 pub use regime::{Degraded, RegimeState, budget_spent, budget_too_small};
 pub use reversals::Undone;
 pub use seals::Seal;
@@ -113,7 +116,7 @@ pub use turn::CheckpointTurn;
 use append::Declined;
 use booking::Effects;
 use catalog::Catalog;
-pub use catalog::{Cluster, OpenedEpoch, Registered};
+pub use catalog::{Cluster, OpenedEpoch, Registered, stored_rebirth};
 use conversion::Conversion;
 use hashing::Unchained;
 use keys::Keys;
@@ -495,6 +498,7 @@ impl Ledger {
                 | Command::SetRegime { .. }
                 | Command::SetPolicy { .. }
                 | Command::DegradedFor { .. }
+                | Command::Rebirth(_)
         );
         if self.group != 0 && !anywhere {
             let message = format!("group {} does not keep the cluster's catalog; group 0 does", self.group);
@@ -514,6 +518,13 @@ impl Ledger {
             Command::FormCluster { cluster_id, topology } => {
                 let (cluster, new) = self.catalog.form(self.group, log_index, cluster_id, *topology);
                 Outcome::ClusterFormed { cluster_id: cluster.id, groups: cluster.topology.groups, new }
+            }
+            Command::Rebirth(rebirth) => {
+                let (cluster_id, groups) = (rebirth.cluster_id, rebirth.topology.groups);
+                self.catalog.rebirth(self.group, log_index, *rebirth);
+                self.policies.clear();
+                self.regime.clear();
+                Outcome::ClusterFormed { cluster_id, groups, new: true }
             }
             Command::SetTopology { follows, topology } => {
                 let set = self.catalog.set_topology(self.group, log_index, follows, *topology, may_follow);
@@ -811,6 +822,19 @@ impl Ledger {
     #[must_use]
     pub fn epoch(&self) -> u64 {
         self.catalog.epochs.keys().next_back().copied().unwrap_or(Epoch::FIRST.number)
+    }
+
+    /// Like [`Ledger::epoch`], but the takeovers of another cluster do not count. A restored log begins with those.
+    #[must_use]
+    pub fn epoch_in(&self, cluster_id: [u8; 16]) -> u64 {
+        let is_own = self.catalog.newest_epoch().is_some_and(|opened| opened.record.cluster_id == cluster_id);
+        if is_own { self.epoch() } else { Epoch::FIRST.number }
+    }
+
+    /// The log index of the newest [`Rebirth`]. None: the log has not been restored, as far as it is applied.
+    #[must_use]
+    pub const fn reborn_at(&self) -> Option<u64> {
+        self.catalog.reborn_at
     }
 
     /// The takeovers that this group has gone through, oldest first.

@@ -72,6 +72,9 @@ pub(crate) fn describe(command: &Command) -> String {
             let groups = counted(topology.groups.into(), "group", "groups");
             format!("form cluster {} of {groups}", hex(cluster_id))
         }
+        Command::Rebirth(rebirth) => {
+            format!("the restored log goes on as that of cluster {}", hex(&rebirth.cluster_id))
+        }
         Command::SetTopology { follows, .. } | Command::ReviseTopology { follows, .. } => {
             format!("set the topology that follows version {follows}")
         }

@@ -4,9 +4,10 @@
 //! Invariants: the first cluster id, the first mapping of a name and the first incarnation of a node win; the first two never
 //! change, and a node id must be unbound before it gets another incarnation; the level never decreases; a topology change is
 //! accepted only if its proposer knew the current version, and never changes a field that safety depends on (`may_follow`,
-//! `may_revise`); the choice of a group depends only on the replicated state.
+//! `may_revise`); the choice of a group depends only on the replicated state. A rebirth begins another cluster, for which all this
+//! holds anew.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use tercet_proto::canonical::{CanonicalError, Reader};
 use tercet_proto::reason::Reason;
@@ -16,8 +17,9 @@ use tercet_proto::topology::{Agreed, Difference};
 use super::access::AccessText;
 use super::operations::Operations;
 use super::policies::Policies;
+use super::rebirth::Rebirth;
 use super::store::{
-    self, KeyIndex, LedgerError, Pair, TAG_ACCESS, TAG_CLUSTER, TAG_EPOCH, TAG_NAME, TAG_NODE,
+    self, KeyIndex, LedgerError, Pair, TAG_ACCESS, TAG_CLUSTER, TAG_EPOCH, TAG_NAME, TAG_NODE, TAG_REBIRTH,
 };
 use crate::epoch::Record;
 use crate::level;
@@ -92,8 +94,12 @@ pub(super) struct Catalog {
     pub(super) nodes: BTreeMap<u64, Registered>,
     /// Sorted by number. Every group has them.
     pub(super) epochs: BTreeMap<u64, OpenedEpoch>,
+    /// The log index of the newest rebirth. Every group has it.
+    pub(super) reborn_at: Option<u64>,
     /// Index writes for the next checkpoint, one per key: a node id may be unbound and bound again between two checkpoints.
     changed: BTreeMap<Vec<u8>, Vec<u8>>,
+    /// The keys that the next checkpoint removes, unless they are written again.
+    removed: Vec<Vec<u8>>,
 }
 
 impl Catalog {
@@ -113,6 +119,38 @@ impl Catalog {
             self.changed.extend([cluster_pair(group, cluster)]);
         }
         (cluster, new)
+    }
+
+    /// Forgets the former cluster, except where its journals are.
+    pub(super) fn rebirth(&mut self, group: u32, index: u64, rebirth: Rebirth) {
+        let Rebirth { cluster_id: id, topology, access, journals } = rebirth;
+        let nodes =
+            std::mem::take(&mut self.nodes).into_iter().map(|(id, known)| node_pair(group, id, known));
+        let epochs = std::mem::take(&mut self.epochs).into_iter();
+        let epochs = epochs.map(|(number, opened)| epoch_pair(group, number, &opened));
+        for (key, _) in nodes.chain(epochs).chain([access_pair(group, &std::mem::take(&mut self.access))]) {
+            self.changed.remove(&key);
+            self.removed.push(key);
+        }
+        self.reborn_at = Some(index);
+        self.changed.extend([rebirth_pair(group, index)]);
+        if group != 0 {
+            return;
+        }
+        let operations = Operations::default();
+        let cluster = Cluster { id, version: index, level: level::SETTLEMENT, operations, topology };
+        self.changed.extend([cluster_pair(group, self.cluster.insert(cluster))]);
+        if let Some(toml) = access {
+            self.access = AccessText { version: index, toml };
+            self.changed.extend([access_pair(group, &self.access)]);
+        }
+        for (name, kept_by) in journals {
+            if let Some(used) = self.journals.get(&name).and_then(|former| self.used.get_mut(former)) {
+                *used -= 1;
+            }
+            self.note_mapping(&name, kept_by);
+            self.changed.extend([name_pair(group, &name, kept_by)]);
+        }
     }
 
     /// Changes the topology and returns its version. Proposing the same topology again changes nothing and is not an error.
@@ -288,6 +326,11 @@ impl Catalog {
         std::mem::take(&mut self.changed).into_iter().collect()
     }
 
+    /// The keys that are gone since the last checkpoint. Call it before [`Catalog::take_changed`].
+    pub(super) fn take_removed(&mut self) -> BTreeSet<Vec<u8>> {
+        self.removed.drain(..).filter(|key| !self.changed.contains_key(key)).collect()
+    }
+
     /// The index pairs of the whole catalog.
     pub(super) fn pairs(&self, group: u32) -> impl Iterator<Item = Pair> {
         let cluster = self.cluster.iter().map(move |cluster| cluster_pair(group, cluster));
@@ -296,11 +339,12 @@ impl Catalog {
             self.nodes.iter().map(move |(node_id, registered)| node_pair(group, *node_id, *registered));
         let epochs = self.epochs.iter().map(move |(number, opened)| epoch_pair(group, *number, opened));
         let access = (self.access.version > 0).then(|| access_pair(group, &self.access));
-        cluster.chain(access).chain(names).chain(nodes).chain(epochs)
+        let reborn = self.reborn_at.map(|index| rebirth_pair(group, index));
+        cluster.chain(access).chain(names).chain(nodes).chain(epochs).chain(reborn)
     }
 
     pub(super) fn restore(group: u32, index: &dyn KeyIndex) -> Result<Self, LedgerError> {
-        let mut catalog = Self::default();
+        let mut catalog = Self { reborn_at: stored_rebirth(group, index)?, ..Self::default() };
         if let Some(value) = index.get(&store::prefix(group, TAG_CLUSTER))? {
             catalog.cluster = Some(decode(&value)?);
         }
@@ -368,6 +412,19 @@ fn cluster_pair(group: u32, cluster: &Cluster) -> Pair {
     cluster.operations.put(&mut value);
     value.extend_from_slice(&cluster.topology.encode());
     (store::prefix(group, TAG_CLUSTER), value)
+}
+
+fn rebirth_pair(group: u32, index: u64) -> Pair {
+    (store::prefix(group, TAG_REBIRTH), index.to_le_bytes().to_vec())
+}
+
+/// The log index of the newest rebirth in a group's checkpoint. None: it has seen none.
+///
+/// # Errors
+/// The index cannot be read.
+pub fn stored_rebirth(group: u32, index: &dyn KeyIndex) -> Result<Option<u64>, LedgerError> {
+    let value = index.get(&store::prefix(group, TAG_REBIRTH))?;
+    value.map(|value| store::read_all(&value, "rebirth", |reader| reader.u64(""))).transpose()
 }
 
 fn access_pair(group: u32, access: &AccessText) -> Pair {

@@ -115,6 +115,7 @@ impl Ledger {
         self.checkpointed = self.applied;
         self.checkpointed_entries = self.entry_count();
         self.bytes_since_checkpoint = 0;
+        let removed = self.catalog.take_removed();
         let mut pairs = self.catalog.take_changed();
         pairs.push((store::prefix(self.group, TAG_META), meta));
         if writes_tables {
@@ -127,6 +128,7 @@ impl Ledger {
             pairs.push((store::prefix(self.group, TAG_REGIME), regime));
         }
         let mut writes: Vec<_> = pairs.into_iter().map(|(key, value)| (key, Some(value))).collect();
+        writes.extend(removed.into_iter().map(|key| (key, None)));
         let (mut marks, mut numbered, mut sessions) = (Vec::new(), Vec::new(), Vec::new());
         let mut unfilled = Vec::new();
         let shown_from = self.shown_from();

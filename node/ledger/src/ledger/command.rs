@@ -9,7 +9,7 @@
 //!  1  leader           u64  node id                                  4 form cluster, 5 register node, 6 set regime,
 //!  9  leader_clock_us  i64                                            10 set preference, 11 set operation, 12 set policy,
 //! 17  city_watermark   u64                                            13 set access, 15 raise level, 20 set topology, 21 degraded for,
-//!                                                                    22 create journal with plain names, 23 revise topology
+//!                                                                    22 create journal with plain names, 23 revise topology, 18 rebirth
 //! 25  geo_watermark    u64                           1  length  u32  of the body
 //! 33  commands         u32 count, then the commands  5  body
 //!
@@ -32,6 +32,7 @@
 //! set operation   id u64, lasts_ms u64, what text16
 //! set policy      at once u8, policy (policies.rs)
 //! set access      version u64 that it is to follow, table text16
+//! rebirth         see rebirth.rs
 //! ```
 
 mod append;
@@ -50,6 +51,7 @@ use tercet_proto::v1::DurabilityClass;
 use super::catalog::Registered;
 use super::operations::{Preference, put_preference};
 use super::policies::put_policy;
+use super::rebirth::Rebirth;
 use super::regime::{put_budget, put_text};
 use crate::epoch::Record;
 use crate::placement::{Budget, Class, Policy};
@@ -82,6 +84,7 @@ const KIND_SET_OPERATION: u8 = 11;
 const KIND_SET_POLICY: u8 = 12;
 const KIND_SET_ACCESS: u8 = 13;
 const KIND_RAISE_LEVEL: u8 = 15;
+const KIND_REBIRTH: u8 = 18;
 const KIND_SET_TOPOLOGY: u8 = 20;
 const KIND_DEGRADED_FOR: u8 = 21;
 const KIND_CREATE_WITH_PLAIN_NAMES: u8 = 22;
@@ -202,6 +205,8 @@ pub enum Command {
         /// How long that record has been in force, by the leader's monotonic clock and the time reported before.
         elapsed_ms: u64,
     },
+    /// Level 2: from here on the log is that of a new cluster. Only a restore writes it.
+    Rebirth(Box<Rebirth>),
 }
 
 /// A validated command, encoded once.
@@ -261,6 +266,10 @@ impl PreparedCommand {
             }
             Command::ReviseTopology { follows, topology } => {
                 put_topology(&mut bytes, KIND_REVISE_TOPOLOGY, &follows.to_le_bytes(), topology)?;
+                None
+            }
+            Command::Rebirth(rebirth) => {
+                put_topology(&mut bytes, KIND_REBIRTH, &rebirth.encode_head()?, &rebirth.topology)?;
                 None
             }
             Command::RegisterNode { node_id, registered } => {

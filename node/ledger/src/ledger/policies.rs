@@ -87,6 +87,11 @@ impl Policies {
         true
     }
 
+    /// The topology's policy is in force again.
+    pub(super) fn clear(&mut self) {
+        *self = Self { dirty: true, ..Self::default() };
+    }
+
     pub(super) fn take_changed(&mut self) -> Option<Vec<u8>> {
         std::mem::take(&mut self.dirty).then(|| self.encode())
     }

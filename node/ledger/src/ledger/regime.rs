@@ -182,6 +182,11 @@ impl RegimeState {
         true
     }
 
+    /// The regime is normal, and nothing waits.
+    pub(super) fn clear(&mut self) {
+        *self = Self { dirty: true, ..Self::default() };
+    }
+
     /// The regime's index value if it has changed since the last call.
     pub(super) fn take_changed(&mut self) -> Option<Vec<u8>> {
         std::mem::take(&mut self.dirty).then(|| self.encode())

@@ -34,6 +34,7 @@
 //! N  journal name                                  group u32                                    (group 0)
 //! R  node id u64                                   incarnation, start, nonce u64, level u16     (group 0)
 //! E  epoch's number u64                            log index u64, policies u32 length and value, takeover record (epoch/record.rs)
+//! I  -                                             log index u64 of the newest rebirth (rebirth.rs); none: never restored
 //! L  -                                             policies for class geo (policies.rs); none: the topology's
 //! G  -                                             the regime of the remote site (regime.rs); none: normal, nothing waits
 //! ```
@@ -67,6 +68,7 @@ pub(super) const TAG_ACCESS: u8 = b'X';
 pub(super) const TAG_NAME: u8 = b'N';
 pub(super) const TAG_NODE: u8 = b'R';
 pub(super) const TAG_EPOCH: u8 = b'E';
+pub(super) const TAG_REBIRTH: u8 = b'I';
 pub(super) const TAG_REGIME: u8 = b'G';
 pub(super) const TAG_POLICIES: u8 = b'L';
 

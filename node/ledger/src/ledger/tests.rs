@@ -7,6 +7,7 @@ mod links;
 mod lookalikes;
 mod model;
 mod proposals;
+mod rebirth;
 mod regime;
 mod restart;
 mod runs;

@@ -14,13 +14,14 @@ use tercet_proto::v1::posting::Side;
 use super::super::catalog::Registered;
 use super::super::operations::read_preference;
 use super::super::policies::read_policy;
+use super::super::rebirth::Rebirth;
 use super::super::regime::{read_budget, read_text};
 use super::{
     Command, KIND_ADOPT_JOURNAL, KIND_APPEND, KIND_CLOSE_ALONE, KIND_CREATE_JOURNAL,
     KIND_CREATE_WITH_PLAIN_NAMES, KIND_DEGRADED_FOR, KIND_FORM_CLUSTER, KIND_MAP_JOURNAL, KIND_OPEN_EPOCH,
-    KIND_RAISE_LEVEL, KIND_REGISTER_NODE, KIND_REVISE_TOPOLOGY, KIND_SET_ACCESS, KIND_SET_OPERATION,
-    KIND_SET_POLICY, KIND_SET_PREFERENCE, KIND_SET_REGIME, KIND_SET_TOPOLOGY, PROPOSAL_VERSION,
-    PreparedCommand, ProposalHeader,
+    KIND_RAISE_LEVEL, KIND_REBIRTH, KIND_REGISTER_NODE, KIND_REVISE_TOPOLOGY, KIND_SET_ACCESS,
+    KIND_SET_OPERATION, KIND_SET_POLICY, KIND_SET_PREFERENCE, KIND_SET_REGIME, KIND_SET_TOPOLOGY,
+    PROPOSAL_VERSION, PreparedCommand, ProposalHeader,
 };
 use crate::epoch::Record;
 use crate::placement::Cost;
@@ -174,6 +175,7 @@ impl<'a> CommandView<'a> {
                 let topology = Box::new(Agreed::decode(reader.rest())?);
                 return Ok(Self::Other(Command::ReviseTopology { follows, topology }));
             }
+            KIND_REBIRTH => return Ok(Self::Other(Command::Rebirth(Box::new(Rebirth::read(reader)?)))),
             KIND_REGISTER_NODE => {
                 let node_id = reader.u64("node id")?;
                 Command::RegisterNode { node_id, registered: Registered::read(&mut reader)? }

@@ -1,0 +1,126 @@
+//! Tests of the command that passes a restored log to a new cluster.
+
+use super::support::{Replica, agreed, payment, register, settings, takeover};
+use crate::epoch::{Epoch, Record};
+use crate::ledger::{
+    AccessText, Command, CommandView, Outcome, Preference, PreparedCommand, ProposalView, Rebirth,
+    stored_rebirth,
+};
+use crate::placement::{Budget, Policy};
+
+const OLD: [u8; 16] = [7; 16];
+const NEW: [u8; 16] = [9; 16];
+
+fn rebirth(access: Option<&str>, journals: &[(&str, u32)]) -> Command {
+    let mut topology = *agreed(3);
+    topology.name = "copy".into();
+    let journals = journals.iter().map(|(name, group)| ((*name).to_owned(), *group)).collect();
+    Command::Rebirth(Box::new(Rebirth {
+        cluster_id: NEW,
+        topology,
+        access: access.map(Into::into),
+        journals,
+    }))
+}
+
+/// The history of a cluster at level 1 that has said all that it can about itself.
+fn original(group: u32) -> Replica {
+    let mut replica = Replica::of_group(group);
+    for command in [
+        Command::FormCluster { cluster_id: OLD, topology: agreed(3) },
+        register(1, 11),
+        Command::MapJournal { name: "j".into() },
+        Command::MapJournal { name: "never-made".into() },
+        Command::CreateJournal(settings("j")),
+        Command::SetAccess { follows: 0, toml: "old".into() },
+        Command::SetPreference(Preference { first: "b".into(), avoided: String::new() }),
+        Command::SetOperation { id: 1, lasts_ms: 60_000, what: "a drill".into() },
+        Command::SetPolicy { policy: Policy { adaptive: true, ..Policy::default() }, at_once: true },
+        Command::SetRegime {
+            reason: "lost".into(),
+            degraded: Some(Budget { entries: 9, seconds: 9, ..Budget::default() }),
+        },
+        Command::OpenEpoch(Box::new(takeover(Epoch::FIRST))),
+    ] {
+        replica.command(&command);
+    }
+    replica.append(vec![payment("a", "AB", 5)]);
+    assert!(replica.ledger.is_alone() && replica.ledger.regime().degraded().is_some());
+    replica
+}
+
+#[test]
+fn a_rebirth_keeps_the_journals_and_nothing_of_the_former_cluster() {
+    for (group, access) in [(0, None), (0, Some("new")), (2, None)] {
+        let mut digests = Vec::new();
+        for has_checkpoint_before in [false, true] {
+            let mut replica = original(group);
+            let head = replica.ledger.journal("j").unwrap().head();
+            assert_eq!((replica.ledger.epoch_in(OLD), replica.ledger.epoch_in(NEW)), (2, 1));
+            if has_checkpoint_before {
+                replica.checkpoint();
+            }
+            let at = replica.log.len() as u64;
+            replica.command(&rebirth(access, &[]));
+            digests.push(replica.ledger.digest().unwrap());
+            replica.checkpoint();
+            replica.restart();
+            let ledger = &replica.ledger;
+            digests.push(ledger.digest().unwrap());
+            assert_eq!(
+                (ledger.reborn_at(), stored_rebirth(group, &*replica.index)),
+                (Some(at), Ok(Some(at)))
+            );
+            assert_eq!(ledger.journal("j").unwrap().head(), head);
+            assert_eq!(ledger.locate_key("j", "a"), Ok(Some(1)));
+            assert_eq!((ledger.epoch(), ledger.is_alone(), ledger.registered(1)), (1, false, None));
+            assert!(ledger.policies().in_force().is_none() && ledger.regime().degraded().is_none());
+            let table = access.map(|toml| AccessText { version: at, toml: toml.into() });
+            assert_eq!(*ledger.access(), table.unwrap_or_default());
+            let cluster = ledger.cluster().map(|cluster| {
+                assert_eq!(cluster.operations, Default::default());
+                (cluster.id, cluster.version, cluster.level, cluster.topology.name.as_str())
+            });
+            assert_eq!(cluster, (group == 0).then_some((NEW, at, 2, "copy")));
+        }
+        assert!(digests.iter().all(|digest| *digest == digests[0]), "checkpoints make no difference");
+    }
+}
+
+#[test]
+fn the_new_cluster_uses_the_same_node_ids_and_epoch_numbers_again() {
+    let mut replica = original(0);
+    replica.checkpoint();
+    replica.command(&rebirth(None, &[]));
+    let registered = replica.command(&register(1, 22));
+    assert_eq!(registered, Outcome::NodeRegistered { node_id: 1, incarnation: 22, new: true });
+    let record = Record { cluster_id: NEW, ..takeover(Epoch::FIRST) };
+    replica.command(&Command::OpenEpoch(Box::new(record)));
+    replica.checkpoint();
+    replica.restart();
+    assert_eq!((replica.ledger.epoch_in(NEW), replica.ledger.registered_incarnation(1)), (2, Some(22)));
+}
+
+#[test]
+fn journals_are_mapped_to_the_groups_that_hold_them() {
+    let mut replica = original(0);
+    replica.command(&rebirth(None, &[("late", 2), ("never-made", 2)]));
+    let mapped = ["j", "late", "never-made"].map(|name| replica.ledger.mapped_group(name));
+    assert_eq!(mapped, [Some(0), Some(2), Some(2)]);
+    let next = replica.command(&Command::MapJournal { name: "next".into() });
+    assert_eq!(next, Outcome::JournalMapped { name: "next".into(), group: 1, new: true });
+}
+
+#[test]
+fn a_rebirth_has_the_bytes_that_the_wire_format_states() {
+    let command = rebirth(Some("t"), &[("j", 2)]);
+    let mut builder = Replica::new().builder();
+    builder.push(&command).unwrap();
+    let bytes = builder.finish();
+    let body = [&NEW[..], &[1, 1, 0, b't'], &[1, 0, 0, 0, 1, b'j', 2, 0, 0, 0], &[1, 4], b"copy"].concat();
+    assert!(bytes[37] == 18 && bytes[42..].starts_with(&body));
+    let read = ProposalView::parse(&bytes).unwrap().commands().next();
+    assert_eq!(read, Some(Ok(CommandView::Other(command))));
+    let too_long = rebirth(Some(&"#".repeat(1 << 16)), &[]);
+    assert!(PreparedCommand::new(&too_long).is_err(), "a table is never cut short");
+}
