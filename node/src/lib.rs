@@ -12,7 +12,7 @@ pub mod ctl;
 pub use tercet_ledger::{access, approval, ledger, placement};
 pub use tercet_replica::{
     admission, blocking, clock, data_dir, doors, epoch, html, identity, keys, level, loopback, proof, raft,
-    replica, requests, room, stderr, succession, topology_truth,
+    rebirth, replica, requests, room, stderr, succession, topology_truth,
 };
 pub use tercet_server::{
     audit, ballast, controller, descriptors, drill, metrics, node, rpc, server, status, telemetry,

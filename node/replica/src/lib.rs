@@ -8,6 +8,7 @@
 //! | [`raft`] | openraft on top of the segment log, the peer network, the proposer and the placement gate |
 //! | [`keys`] | the ledger's access to the index |
 //! | [`epoch`], [`succession`] | which history of the ledger a node belongs to; takeovers |
+//! | [`rebirth`] | builds a new cluster's data directory from a backup's records |
 //! | [`room`] | full and stalled disks |
 //! | [`proof`] | what the remote site can prove after the loss of the city |
 //! | [`identity`], [`data_dir`], [`topology_truth`] | the owner of a data directory; access to its files; the topology in force |
@@ -31,6 +32,7 @@ pub mod log_filter;
 pub mod loopback;
 pub mod proof;
 pub mod raft;
+pub mod rebirth;
 pub mod replica;
 pub mod requests;
 pub mod room;

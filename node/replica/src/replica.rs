@@ -17,6 +17,7 @@
 //! | `cursor` | finds a journal's entries in the log |
 //! | `days`, `build_days` | the frozen business dates that this node has computed; computes them |
 //! | `epochs` | the node's state in its epoch |
+//! | `original` | recognises the part of a restored log that another cluster has written |
 //!
 //! Invariants: peers, time, free space and the receiver of events are passed in, so this module does not depend on gRPC or
 //! the wall clock, and has files only if it is given a folder for them; a group that has lost records does not take part until it is repaired.
@@ -33,6 +34,7 @@ pub mod exposure;
 pub mod groups;
 pub mod leadership;
 mod level;
+pub mod original;
 pub mod regime;
 pub mod repair;
 pub mod scrub;
@@ -41,7 +43,7 @@ pub mod tables;
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 
 use futures::future::{BoxFuture, join_all};
 use tercet_proto::reason::Reason;
@@ -141,6 +143,8 @@ pub struct Replica {
     pub(crate) days: Arc<Days>,
     copies: copy::Copies,
     expects_raise: AtomicBool,
+    /// See [`Replica::leader_changes`].
+    leader_changes: AtomicU64,
     free_bytes: FreeBytes,
     reports: Arc<dyn Reports>,
 }
@@ -203,6 +207,7 @@ impl Replica {
             days: Arc::default(),
             copies: copy::Copies::default(),
             expects_raise,
+            leader_changes: AtomicU64::new(0),
             free_bytes,
             reports,
         });
@@ -248,7 +253,7 @@ impl Replica {
 
     /// Keeps day files in the folder `days` of this data directory. Otherwise they stay in memory.
     pub fn keep_days_in(&self, data_dir: &Path) {
-        self.days.files.keep_in(data_dir.join("days"));
+        self.days.files.keep_in(data_dir.join("days"), self.log().key().cloned());
     }
 
     /// The node's id.
@@ -358,7 +363,8 @@ impl Replica {
     pub fn operation(&self) -> Option<Operation> {
         let zero = self.group_zero().ok()?;
         let ledger = zero.state().ledger();
-        ledger.cluster()?.operations.running(ledger.epoch(), (self.params.clock)()).cloned()
+        let cluster = ledger.cluster().filter(|_| !self.is_original(&ledger))?;
+        cluster.operations.running(ledger.epoch(), (self.params.clock)()).cloned()
     }
 
     /// A node's name, or its number if the topology does not have it.

@@ -43,6 +43,12 @@ pub fn restore_epoch(dir: &Path, state: &epoch::State) -> Result<(), IdentityErr
     if epoch_of(dir).is_ok() {
         return Err(io(std::io::Error::other("its file EPOCH is whole: there is nothing to restore")));
     }
+    let certified = state.record.as_ref().map(|record| crate::data_dir::hex(&record.cluster_id));
+    if let Some((own, certified)) = node.cluster_id.zip(certified).filter(|(own, certified)| own != certified)
+    {
+        let why = format!("it is of cluster {own}, and the certificate of cluster {certified}");
+        return Err(io(std::io::Error::other(why)));
+    }
     epoch::write(dir, node.node_id, node.incarnation, state).map_err(|error| io(of_file("EPOCH", &error)))
 }
 

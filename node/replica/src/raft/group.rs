@@ -104,6 +104,8 @@ pub enum IndexFit {
 /// A running group.
 pub struct Group {
     params: GroupParams,
+    /// The cluster that the record of the node's epoch names. None: it is the first epoch.
+    opened_by: Option<[u8; 16]>,
     raft: Raft,
     store: LogStore,
     state: Arc<GroupState>,
@@ -229,7 +231,8 @@ impl Group {
         let times_told = times.clone();
         let topology_version = Arc::new(watch::Sender::new(0));
         let (topology_told, told_version) = (topology_version.clone(), AtomicU64::new(0));
-        let told_policy = AtomicU64::new(0);
+        let (told_policy, first_policy) = (AtomicU64::new(0), params.geo_policy.clone());
+        let opened_by = params.epochs.state().record.map(|record| record.cluster_id);
         let (was_alone, epoch, told_alone) =
             (params.is_alone, params.epoch, AtomicBool::new(params.is_alone));
         let has_odd_names = Arc::new(AtomicBool::new(false));
@@ -242,12 +245,10 @@ impl Group {
             }
             let ruled = ledger.policies().in_force();
             let ruled_at = ruled.map_or(0, |ruling| ruling.index);
-            if told_policy.swap(ruled_at, Ordering::Relaxed) != ruled_at
-                && let Some(ruling) = ruled
-            {
-                told.follow_policy(ruling.policy.clone());
+            if told_policy.swap(ruled_at, Ordering::Relaxed) != ruled_at {
+                told.follow_policy(ruled.map_or(&first_policy, |ruling| &ruling.policy).clone());
             }
-            let is_alone = was_alone && (ledger.epoch() < epoch || ledger.is_alone());
+            let is_alone = was_alone && (own_epoch(ledger, opened_by) < epoch || ledger.is_alone());
             if told_alone.swap(is_alone, Ordering::Relaxed) != is_alone {
                 told.follow_alone(is_alone);
             }
@@ -289,6 +290,7 @@ impl Group {
         let seats = RwLock::new(Seats::of(&params));
         let this = Arc::new(Self {
             seats,
+            opened_by,
             topology_version,
             params,
             raft,
@@ -383,7 +385,8 @@ impl Group {
     /// Whether the log has reached the node's epoch, which the epoch's first command opens.
     #[must_use]
     pub fn is_opened(&self) -> bool {
-        self.params.epoch == Epoch::FIRST.number || self.state.ledger().epoch() >= self.params.epoch
+        self.params.epoch == Epoch::FIRST.number
+            || own_epoch(&self.state.ledger(), self.opened_by) >= self.params.epoch
     }
 
     /// Whether a command can be proposed now: this node's disk has room for it, and its class can be reached.
@@ -486,6 +489,11 @@ impl Group {
             Err(error) => tracing::warn!(group = self.params.group, %error, "no last checkpoint"),
         }
     }
+}
+
+/// The epoch that a log has reached. A restored one begins with the takeovers of another cluster.
+fn own_epoch(ledger: &Ledger, cluster_id: Option<[u8; 16]>) -> u64 {
+    cluster_id.map_or_else(|| ledger.epoch(), |id| ledger.epoch_in(id))
 }
 
 /// Tells whether the node has pledged to a takeover, or has gone through one, from now on. Then the takeover starts the group.

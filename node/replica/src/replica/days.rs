@@ -25,10 +25,13 @@ use crate::raft::runtime::watch;
 /// How long a request waits for day files before it is told the progress. Less than a forwarding node waits.
 const READY_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// The index of a log's newest rebirth, and its epoch. Epochs begin anew after a rebirth, so only the pair never falls.
+type Era = (Option<u64>, u64);
+
 /// A journal's dates at one moment.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Dates {
-    epoch: u64,
+    epoch: Era,
     /// Its first business date.
     pub(crate) first: BusinessDate,
     /// The earliest one that is not frozen, and the newest.
@@ -49,7 +52,7 @@ impl Dates {
         };
         let journal = ledger.journal(name).ok_or_else(not_found)?;
         Ok(Self {
-            epoch: ledger.epoch(),
+            epoch: (ledger.reborn_at(), ledger.epoch()),
             first: journal.settings().business_date,
             first_open: journal.first_open_date(),
             newest: journal.business_date(),
@@ -62,7 +65,7 @@ impl Dates {
 /// What is known of one journal.
 #[derive(Default)]
 pub(super) struct Calendar {
-    epoch: u64,
+    epoch: Era,
     pub(super) days: Vec<Arc<DaySummary>>,
     /// How many of them were compared with their seals.
     pub(super) compared: usize,
@@ -281,7 +284,7 @@ mod tests {
             ((1, 1), Some(6), Some((6, true)), 9, Due::Refuse(date(6))),
         ] {
             let (first, first_open, last_sealed) = (date(5), date(12), sealed.map(date));
-            let dates = Dates { epoch: 0, first, first_open, newest: first_open, last_sealed, head: 9 };
+            let dates = Dates { epoch: (None, 0), first, first_open, newest: first_open, last_sealed, head: 9 };
             let differs = differs.map(|(day, is_second)| (date(day), is_second));
             let calendar = Calendar { days: all[..known].to_vec(), compared, differs, ..Calendar::default() };
             assert_eq!(

@@ -266,7 +266,7 @@ pub async fn open(node: Arc<Replica>) {
         for group in (0..node.groups.count()).rev().filter_map(|group| node.group(group).ok()) {
             let number = node.epochs.state().epoch.number;
             // In this order: both take the ledger's lock, and whoever holds it must not take it again.
-            if group.is_opened() && group.state().ledger().epoch() > number {
+            if group.is_opened() && node.is_beyond_epoch(&group.state().ledger(), number) {
                 // This shows only now, after the log has been applied again.
                 return node.fail(later_log(&node.name, number));
             }

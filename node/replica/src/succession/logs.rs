@@ -14,6 +14,8 @@ use tercet_storage::{GroupState, LogError, LogPoint, LogRecord, LostRecord, Segm
 use tokio::time::Instant;
 
 use crate::epoch::{Contact, Keeper, Loss, Record, Standing, Start, State};
+use crate::keys::SledKeys;
+use crate::ledger::stored_rebirth;
 use crate::raft::codec::{TAG_MEMBERSHIP, decode_vote, encode_vote, membership_of};
 use crate::raft::types::Vote;
 use crate::replica::Replica;
@@ -132,6 +134,7 @@ pub fn judge_losses(replica: &Replica, accepted: &[Loss]) -> Result<(), String> 
             |losses: &[Loss]| losses.iter().find(|loss| loss.group == group).map(|loss| loss.after);
         let lost = intact_through(log, group);
         let needed = lost.into_iter().chain(of_group(state.losses())).min();
+        needed.map_or(Ok(()), |after| ensure_reborn(replica, group, after))?;
         if of_group(accepted) == needed {
             continue;
         }
@@ -146,6 +149,16 @@ pub fn judge_losses(replica: &Replica, accepted: &[Loss]) -> Result<(), String> 
     match accepted.iter().find(|loss| loss.group >= replica.groups.count()) {
         Some(loss) => Err(format!("there is no group {}", loss.group)),
         None => Ok(()),
+    }
+}
+
+/// Refuses to cut a restored log before its rebirth: what is left would be the log of another cluster.
+fn ensure_reborn(replica: &Replica, group: u32, after: u64) -> Result<(), String> {
+    match stored_rebirth(group, &SledKeys(replica.params.index.clone())) {
+        Ok(Some(index)) if after < index => Err(format!(
+            "group {group} has lost what follows entry {after}, and this cluster begins only with entry {index}: restore a backup instead"
+        )),
+        _ => Ok(()),
     }
 }
 

@@ -297,6 +297,8 @@ pub fn certificate(node: &Replica, epoch: u64) -> Result<v1::PositionCertificate
         let ledger = running.state().ledger();
         let opened =
             ledger.epochs().filter(|opened| epoch == 0 || opened.record.epoch().number == epoch).last();
+        let own = node.epochs.keeper.cluster_id();
+        let opened = opened.filter(|opened| own.is_none_or(|own| own == opened.record.cluster_id));
         let opened = opened.ok_or_else(|| refused("no takeover has begun that epoch here"))?;
         let record = &opened.record;
         certified.record = record.encode().into();

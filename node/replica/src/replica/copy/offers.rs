@@ -178,7 +178,7 @@ fn ensure_fit(replica: &Replica, group: u32, applied_min: u64) -> Result<Arc<Gro
     let (log, archive) = (replica.log(), member_of(replica).and_then(|_| archive_of(replica))?);
     let running = replica.group(group).map_err(|_| Declined::NotRunning)?;
     let (applied, agree) = (*running.state().applied().borrow(), running.agree());
-    if applied < applied_min {
+    if applied < applied_min || group == 0 && replica.is_original(&running.state().ledger()) {
         return Err(Declined::Behind);
     }
     if running.ensure_undisputed().is_err() || !running.electorate().majority(|node| agree.contains(&node)) {

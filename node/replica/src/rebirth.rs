@@ -1,0 +1,304 @@
+//! Builds the data directory of a new cluster's node from the log of another cluster (docs/design/takeover.md).
+//!
+//! ```text
+//! each group:  the original's records from index 0 | the new voters | Rebirth
+//! ```
+//!
+//! `units` writes the original's records. They are applied meanwhile, so the node's first start replays nothing.
+//!
+//! Invariants: the two new records depend only on the original's records and on the [`Birth`], so they are the same on all nodes;
+//! memory does not grow with the log; the directory is of no use before [`Builder::finish`] has returned.
+
+mod units;
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use futures::executor::block_on;
+use tercet_proto::topology::Topology;
+use tercet_storage::archive::{Archive, Cluster, Limits};
+use tercet_storage::cipher::{self, WrappingKeys};
+use tercet_storage::disk::{DiskChoice, open_directory};
+use tercet_storage::folder::DirFolder;
+use tercet_storage::index::{Index, TableOptions};
+use tercet_storage::{LogOptions, LogPoint, LogRecord, SegmentLog, StoreId};
+
+use self::units::{Fault, Units};
+use crate::access::Table;
+use crate::data_dir::{self, hex};
+use crate::epoch::Keeper as _;
+use crate::identity::{Drawn, Identity, IdentityError};
+use crate::keys::{SledKeys, checkpoint_offline};
+use crate::ledger::{
+    CheckpointTurn, Command, CommandView, Ledger, PreparedCommand, ProposalBuilder, ProposalHeader,
+    ProposalView, Rebirth,
+};
+use crate::raft::codec::{TAG_BLANK, TAG_MEMBERSHIP, TAG_PROPOSAL, membership_of, vote_after_loss};
+use crate::raft::electorate;
+use crate::replica::durable;
+use crate::topology_truth::Truth;
+
+/// Distance to the original's last term. It only keeps the numbers apart: the clusters take no messages from each other.
+const TERMS_APART: u64 = 1_000;
+
+/// The facts of the new cluster. Every node must be built from the same ones, and from the same records.
+#[derive(Debug, Clone)]
+pub struct Birth {
+    /// Its id, which no other cluster has.
+    pub cluster_id: [u8; 16],
+    /// Its topology, with as many groups as the original had.
+    pub topology: Topology,
+    /// Its access table. None: it has none.
+    pub access: Option<String>,
+}
+
+impl Birth {
+    fn command(&self, group: u32, journals: Vec<(String, u32)>) -> Result<PreparedCommand, BuildError> {
+        let access = self.access.clone().filter(|_| group == 0);
+        let (cluster_id, topology) = (self.cluster_id, self.topology.agreed());
+        let rebirth = Rebirth { cluster_id, topology, access, journals };
+        PreparedCommand::new(&Command::Rebirth(Box::new(rebirth))).map_err(BuildError::input)
+    }
+}
+
+/// Why a directory is not built. What is in it has to be removed.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum BuildError {
+    /// The node, the directory or a fact of the new cluster is refused.
+    #[error("{0}")]
+    Input(String),
+    /// The records are no whole log.
+    #[error("group {group}, record {index}: {why}")]
+    Record {
+        /// The group.
+        group: u32,
+        /// The record's index.
+        index: u64,
+        /// What is wrong.
+        why: String,
+    },
+    /// The directory cannot be begun, or its key cannot be wrapped.
+    #[error(transparent)]
+    Identity(#[from] IdentityError),
+    /// The directory cannot be written.
+    #[error("{}: {why}", dir.display())]
+    Disk {
+        /// The directory.
+        dir: PathBuf,
+        /// What has failed.
+        why: String,
+    },
+}
+
+impl BuildError {
+    fn input(why: impl ToString) -> Self {
+        Self::Input(why.to_string())
+    }
+
+    fn disk(dir: &Path, why: impl ToString) -> Self {
+        Self::Disk { dir: dir.to_path_buf(), why: why.to_string() }
+    }
+}
+
+/// A log whose threads end with it.
+struct OpenLog(SegmentLog);
+
+impl Drop for OpenLog {
+    fn drop(&mut self) {
+        self.0.close();
+    }
+}
+
+/// A directory that is being built. Every call blocks.
+pub struct Builder {
+    birth: Birth,
+    units: Units,
+    /// By group.
+    ledgers: Vec<Ledger>,
+    index: Arc<Index>,
+    log: OpenLog,
+    /// Last, because it locks the directory.
+    identity: Identity,
+}
+
+impl Builder {
+    /// Begins the directory of `node` in `dir`, which is empty or missing. It is encrypted if there are wrapping keys.
+    ///
+    /// # Errors
+    /// See [`BuildError`].
+    pub fn begin(dir: &Path, node: &str, birth: Birth, keys: &WrappingKeys) -> Result<Self, BuildError> {
+        let topology = &birth.topology;
+        topology.validate().map_err(|error| BuildError::Input(format!("topology: {error}")))?;
+        let unknown = || BuildError::Input(format!("the topology has no node {node:?}"));
+        let node_id = topology.node(node).ok_or_else(unknown)?.id;
+        if let Some(toml) = &birth.access {
+            Table::parse(toml).map_err(|why| BuildError::Input(format!("access table: {why}")))?;
+        }
+        birth.command(0, Vec::new())?;
+        data_dir::prepare(dir).map_err(BuildError::input)?;
+        if std::fs::read_dir(dir).map_err(|error| BuildError::disk(dir, error))?.next().is_some() {
+            return Err(BuildError::Input(format!("{} is not empty", dir.display())));
+        }
+        let drawn =
+            Drawn { incarnation: rand::random::<u64>() >> 1, store: StoreId(rand::random()), nonce: 1 };
+        let identity = Identity::open_keyed(dir, &topology.cluster.name, node_id, node, drawn, keys)?;
+        Self::create(identity, birth).map_err(|why| BuildError::disk(dir, why))
+    }
+
+    fn create(identity: Identity, birth: Birth) -> Result<Self, Fault> {
+        let (dir, key, store) = (identity.dir(), identity.key(), identity.noted().store);
+        let topology = &birth.topology;
+        let options = LogOptions {
+            segment_bytes: u64::from(topology.storage.segment_mib) << 20,
+            store: Some(store),
+            ..LogOptions::default()
+        };
+        let disk = open_directory(&dir.join("log"), DiskChoice::Portable)?;
+        let log = OpenLog(SegmentLog::open_keyed(disk, options, key, &mut |_| Ok(()))?.0);
+        let folder = cipher::folder(DirFolder::new(dir), key);
+        let archive = Archive::open(folder.clone(), Limits::default(), &identity.incarnation().to_string())?;
+        archive.claim(Cluster::named(&birth.cluster_id))?;
+        log.0.attach(archive.clone())?;
+        let index = Arc::new(Index::open_of_keyed(&dir.join("index"), store, key)?);
+        index.attach(folder, TableOptions::default()).allow_writing();
+        let ledger_of = |group| Ledger::new(group, Arc::new(SledKeys(index.clone())));
+        let ledgers: Vec<Ledger> = (0..topology.cluster.groups).map(ledger_of).collect();
+        ledgers.iter().for_each(Ledger::keep_fates);
+        Ok(Self { units: Units::start(archive)?, birth, ledgers, index, log, identity })
+    }
+
+    /// Applies and stores a group's next record. Each group begins with index 0.
+    ///
+    /// # Errors
+    /// See [`BuildError`].
+    pub fn push(&mut self, group: u32, record: LogRecord) -> Result<(), BuildError> {
+        let dir = self.identity.dir();
+        let missing = || BuildError::Input(format!("the topology has no group {group}"));
+        let ledger = self.ledgers.get_mut(group as usize).ok_or_else(missing)?;
+        apply(ledger, &record)?;
+        if ledger.is_checkpoint_due(CheckpointTurn::default()) {
+            checkpoint_offline(ledger, &self.index).map_err(|error| BuildError::disk(dir, error))?;
+        }
+        self.units.push(group, record).map_err(|why| BuildError::disk(dir, why))
+    }
+
+    /// A group's state after the records that it has got.
+    #[must_use]
+    pub fn ledger(&self, group: u32) -> Option<&Ledger> {
+        self.ledgers.get(group as usize)
+    }
+
+    /// Passes every group to the new cluster. Afterwards the directory is durable and closed, and may be renamed.
+    ///
+    /// # Errors
+    /// See [`BuildError`].
+    pub fn finish(mut self) -> Result<(), BuildError> {
+        let (dir, mut journals) = (self.identity.dir().to_path_buf(), unmapped(&self.ledgers));
+        if let Some(cluster) = self.ledgers.first().and_then(Ledger::cluster) {
+            let (had, has) = (cluster.topology.groups, self.birth.topology.cluster.groups);
+            if had != has {
+                return Err(BuildError::Input(format!("the topology has {has} groups, and the log {had}")));
+            }
+            if cluster.id == self.birth.cluster_id {
+                return Err(BuildError::input("the new cluster has the id of the original"));
+            }
+        }
+        let mut ends = Vec::new();
+        for ledger in &mut self.ledgers {
+            let records = new_records(ledger, &self.birth, std::mem::take(&mut journals))?;
+            records.iter().try_for_each(|record| apply(ledger, record))?;
+            ends.push(records);
+        }
+        self.write(ends).map_err(|why| BuildError::disk(&dir, why))
+    }
+
+    /// Writes each group's new records, its checkpoint, and the files that name the new cluster.
+    fn write(&mut self, ends: Vec<[LogRecord; 2]>) -> Result<(), Fault> {
+        let (log, identity) = (&self.log.0, &self.identity);
+        self.units.finish(log)?;
+        for (ledger, [voters, rebirth]) in self.ledgers.iter_mut().zip(ends) {
+            let (group, last) = (ledger.group(), rebirth.point());
+            let row = electorate::checkpoint_row(group, &voters)?;
+            let vote = vote_after_loss(last.term, None, identity.node_id());
+            block_on(durable(|done| log.append(group, vec![voters, rebirth], done)))?;
+            log.save_committed(group, last)?;
+            block_on(durable(|done| log.save_vote(group, vote, done)))?;
+            checkpoint_offline(ledger, &self.index)?;
+            self.index.commit(vec![row])?;
+            identity.raise_floor(group, last.index)?;
+        }
+        log.close();
+        log.failure().map_or(Ok(()), Err)?;
+        let cluster = self.ledgers.first().and_then(Ledger::cluster).ok_or("group 0 has no cluster")?;
+        Truth::new(identity.dir(), self.birth.topology.clone(), None, false)?.keep_copied(cluster)?;
+        identity.learn_cluster_id(&hex(&cluster.id))?;
+        // With a start counted, the node notices a log that is lost before its first one.
+        Ok(identity.begin(log.durable_batch())?)
+    }
+}
+
+fn apply(ledger: &mut Ledger, record: &LogRecord) -> Result<(), BuildError> {
+    let (group, LogRecord { index, term, .. }) = (ledger.group(), record);
+    let refused = |why: String| BuildError::Record { group, index: *index, why };
+    let (last_term, next) = ledger.applied().map_or((0, 0), |(term, index)| (term, index + 1));
+    if *index != next || *term < last_term {
+        return Err(refused(format!(
+            "it has term {term}, and record {next} from term {last_term} on is due"
+        )));
+    }
+    let applied = match record.tag {
+        TAG_PROPOSAL => ledger.apply(*term, *index, &record.payload).map(drop),
+        TAG_BLANK | TAG_MEMBERSHIP => ledger.apply_other(*term, *index),
+        tag => return Err(refused(format!("tag {tag} is not known to this version"))),
+    };
+    applied.map_err(|error| refused(error.to_string()))
+}
+
+/// The journals that a group holds although group 0 does not say so. With one group nothing is mapped.
+fn unmapped(ledgers: &[Ledger]) -> Vec<(String, u32)> {
+    let [zero, _, ..] = ledgers else { return Vec::new() };
+    let held =
+        ledgers.iter().flat_map(|ledger| ledger.journals(None).map(|one| (one.name(), ledger.group())));
+    let unknown = held.filter(|(name, group)| zero.mapped_group(name) != Some(*group));
+    unknown.map(|(name, group)| (name.to_string(), group)).collect()
+}
+
+/// The new voters, and the rebirth.
+fn new_records(
+    ledger: &Ledger,
+    birth: &Birth,
+    journals: Vec<(String, u32)>,
+) -> Result<[LogRecord; 2], BuildError> {
+    let group = ledger.group();
+    let missing = || BuildError::Record { group, index: 0, why: "it is missing".into() };
+    let (term, last) = ledger.applied().ok_or_else(missing)?;
+    let mut voters: Vec<u64> = birth.topology.voters().map(|voter| voter.id).collect();
+    voters.sort_unstable();
+    // Every voter is restored with all that comes before, so that is placed in every class.
+    let mut proposal = ProposalBuilder::new(ProposalHeader {
+        leader: 0,
+        leader_clock_us: ledger.recorded_at_us(),
+        city_watermark: last + 1,
+        geo_watermark: last + 1,
+    });
+    proposal.push_prepared(&birth.command(group, journals)?);
+    let term = term.saturating_add(TERMS_APART);
+    let record = |index, tag, payload| LogRecord { index, term, leader: 0, tag, payload };
+    Ok([
+        record(last + 1, TAG_MEMBERSHIP, membership_of(&voters, &voters)),
+        record(last + 2, TAG_PROPOSAL, proposal.finish()),
+    ])
+}
+
+/// Where group 0 ends, if that is still its rebirth: then no leader of the new cluster has reached this node. `floor` is the group's.
+#[must_use]
+pub fn untouched_end(log: &SegmentLog, floor: u64) -> Option<LogPoint> {
+    let last = log.state(0).last.filter(|last| last.index == floor && floor > 0)?;
+    let record = log.read(0, floor..floor + 1, usize::MAX).ok()?.pop()?;
+    let proposal = ProposalView::parse(&record.payload).ok().filter(|_| record.tag == TAG_PROPOSAL)?;
+    matches!(proposal.commands().next(), Some(Ok(CommandView::Other(Command::Rebirth(_))))).then_some(last)
+}
+
+#[cfg(test)]
+mod tests;
