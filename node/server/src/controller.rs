@@ -2,8 +2,8 @@
 //!
 //! `contact` reports members that are lost and regained; `topology` follows the cluster's topology and changes it; `alone` checks
 //! that this process is the only one of its data directory, and that the directory has lost nothing; `level` raises the cluster's
-//! level; `drills` imposes the faults of drills; `policy` changes what class `geo` does without the remote site; `operation` is about planned operations. Takeovers are in
-//! [`crate::succession`].
+//! level; `drills` imposes the faults of drills; `policy` changes what class `geo` does without the remote site; `operation` is about planned operations;
+//! `restored` says whom a restored node waits for. Takeovers are in [`crate::succession`].
 //!
 //! Invariants: a node with an empty log answers no peer before enough other nodes have confirmed that its id does not belong to
 //! another data directory (`admission`; a wiped voter would have lost its votes and acknowledgements); only one membership can ever
@@ -14,9 +14,11 @@ mod admission;
 pub(crate) mod alone;
 pub(crate) mod contact;
 pub mod drills;
+mod encrypted;
 pub mod level;
 pub mod operation;
 pub mod policy;
+mod restored;
 pub mod topology;
 
 use std::collections::BTreeMap;
@@ -35,6 +37,7 @@ use crate::ledger::{Command, PreparedCommand, Registered};
 use crate::node::Node;
 use crate::placement::Electorate;
 use crate::raft::proposer::Proposed;
+use crate::rebirth::untouched_end;
 use crate::succession::fence;
 use admission::{Admission, Said, may_take_part, registered_by};
 
@@ -169,7 +172,18 @@ async fn take_part(node: Arc<Node>) {
     let voters = voters_by_preference(&node);
     // The node may have stopped for a takeover, or be fenced.
     node.groups.until_let_go(0).await;
-    if !alone::may_begin(&node).await || node.fresh && !admit(&node, own, &voters).await {
+    // A restored directory has forgotten as much as an empty one, if its node has run before.
+    if let Some(end) = untouched_end(node.log(), node.epochs.keeper.floor(0)) {
+        let is_admitted = tokio::select! {
+            is_admitted = admit(&node, own, &voters, Some(end.index)) => is_admitted,
+            () = restored::report_missing(&node, &voters) => false,
+        };
+        node.awaited.send_replace(None);
+        if !is_admitted {
+            return;
+        }
+    }
+    if !alone::may_begin(&node).await || node.fresh && !admit(&node, own, &voters, None).await {
         return;
     }
     node.peers.take_part();
@@ -216,19 +230,32 @@ fn formed_here(node: &Node) -> bool {
     node.fresh && node.group_zero().is_ok_and(|zero| zero.leader().is_some())
 }
 
-/// Waits until enough nodes confirm that this node's id does not belong to another data directory. False: it does.
-async fn admit(node: &Node, own: u64, voters: &[u64]) -> bool {
+/// Waits until enough nodes confirm that this node's id does not belong to another data directory. False: it does. `restored_end` is
+/// where a restore has ended group 0, if the log is not empty.
+async fn admit(node: &Node, own: u64, voters: &[u64], restored_end: Option<u64>) -> bool {
     let first = Electorate::first(voters.iter().copied());
-    let mut goal = None;
+    let (mut goal, mut unraised_since) = (None, None);
     loop {
         let answers = hello_all(node, HELLO_TIMEOUT, &[]).await;
         if !topology::learn_heard(node, answers.values()) {
             return false;
         }
-        let said = answers.into_iter().map(|(id, answer)| (id, Said::from(&answer)));
+        let said = answers.iter().map(|(id, answer)| (*id, Said::from(answer).after_restore(restored_end)));
         match may_take_part(own, node.identity.incarnation(), &first, &said.collect(), &mut goal) {
-            Admission::Granted => return true,
+            Admission::Granted => match encrypted::judge(node, &answers, voters, &mut unraised_since) {
+                encrypted::Verdict::TakePart => return true,
+                encrypted::Verdict::AskAgain => {}
+                encrypted::Verdict::Refused => return false,
+            },
             Admission::NotYet => {}
+            Admission::Wiped { registered } if restored_end.is_some() => {
+                let (dir, name) = (node.identity.dir().display(), &node.name);
+                node.fail(format!(
+                    "data directory {dir} was restored, but its cluster has run already and knows node {name} by incarnation \
+                     {registered}: bring that directory back, or empty this one and run `tercet member replace {name}`"
+                ));
+                return false;
+            }
             Admission::Wiped { registered } => {
                 let failure = format!(
                     "data directory {} is empty, but the cluster knows node {} by incarnation {registered}: a wiped \
@@ -397,13 +424,16 @@ async fn follow_group_zero(node: Arc<Node>) {
     let mut zero = node.groups.when_running(0).await;
     let mut applied = zero.state().applied();
     loop {
-        let (cluster_id, registered, applied_index) = {
+        let (registered, applied_index) = {
             let ledger = zero.state().ledger();
             let applied_index = ledger.applied().map_or(0, |(_, index)| index);
-            (ledger.cluster_id(), ledger.registered_incarnation(node.identity.node_id()), applied_index)
+            let registered = ledger.registered_incarnation(node.identity.node_id());
+            (registered.filter(|_| !node.is_original(&ledger)), applied_index)
         };
+        let cluster = topology::applied_cluster(&node, &zero);
+        let cluster_id = cluster.as_ref().map(|cluster| cluster.id);
         // The topology is stored before the cluster id. So a directory with the id always has the topology.
-        if !topology::learn_applied(&node, &zero) {
+        if cluster.is_some_and(|cluster| !topology::learn(&node, cluster, true)) {
             return;
         }
         if let Some(id) = cluster_id {

@@ -6,11 +6,13 @@
 //! | [`server`], [`node`], [`controller`] | start and wiring of a node; what its services share; cluster formation, node registry |
 //! | [`status`], [`metrics`], [`telemetry`] | status and Prometheus metrics |
 //! | [`audit`] | what operators have done |
+//! | `backup_age` | the newest point that a backup has reported |
 //! | [`drill`] | the faults that a drill has imposed on the lines to other nodes |
 //! | [`ballast`], [`descriptors`] | space that is kept free so that a node can start on a full disk; the limit on open files |
 //! | `copy_on_write` | file systems that need free space to overwrite a file |
 
 pub mod audit;
+mod backup_age;
 pub mod ballast;
 pub mod controller;
 mod copy_on_write;
@@ -25,6 +27,6 @@ pub mod telemetry;
 
 use tercet_ledger::{access, approval, ledger, placement};
 use tercet_replica::{
-    clock, data_dir, doors, epoch, identity, keys, level, proof, raft, replica, requests, room, stderr,
-    succession, topology_truth,
+    clock, data_dir, doors, epoch, identity, keys, level, proof, raft, rebirth, replica, requests, room,
+    stderr, succession, topology_truth,
 };

@@ -4,6 +4,7 @@
 
 use std::collections::VecDeque;
 use std::ops::Deref;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use tercet_proto::v1;
@@ -11,6 +12,7 @@ use tokio::sync::{broadcast, watch};
 
 use crate::access::Table;
 use crate::audit::Audit;
+use crate::backup_age::BackupAge;
 use crate::copy_on_write::Overwrites;
 use crate::descriptors::Descriptors;
 use crate::doors::Doors;
@@ -46,6 +48,8 @@ pub struct Node {
     pub access_known: watch::Sender<bool>,
     /// What it has to tell in the journal of the audit.
     pub audit: Audit,
+    /// The newest point of a backup.
+    pub(crate) backup_age: BackupAge,
     /// The faults that drills impose on its lines.
     pub faults: Faults,
     /// Its metrics.
@@ -54,6 +58,8 @@ pub struct Node {
     pub events: Arc<Events>,
     /// Whether this node may answer its peers. A node with an empty log has to be admitted first.
     pub admitted: watch::Sender<bool>,
+    /// Whom a restored node waits for before it is admitted. None: it is not such a node.
+    pub(crate) awaited: watch::Sender<Option<String>>,
     /// Whether the log was empty when the node started.
     pub fresh: bool,
     /// Whether it only joins a cluster that exists, and never forms one.
@@ -89,6 +95,7 @@ pub struct Events {
     /// The oldest first.
     kept: Mutex<VecDeque<v1::Event>>,
     failure: watch::Sender<Option<String>>,
+    is_directory_refused: AtomicBool,
 }
 
 impl Events {
@@ -96,7 +103,18 @@ impl Events {
     #[must_use]
     pub fn new(node: String) -> Self {
         let (watchers, failure) = (broadcast::Sender::new(1_024), watch::Sender::new(None));
-        Self { node, watchers, started_us: now_us(), kept: Mutex::default(), failure }
+        Self { node, watchers, started_us: now_us(), kept: Mutex::default(), failure, is_directory_refused: false.into() }
+    }
+
+    /// Stops the node, because the cluster does not take its data directory.
+    pub(crate) fn refuse_directory(&self, why: String) {
+        self.is_directory_refused.store(true, Ordering::SeqCst);
+        self.fail(why);
+    }
+
+    /// Whether that is why the node has to stop.
+    pub(crate) fn is_directory_refused(&self) -> bool {
+        self.is_directory_refused.load(Ordering::SeqCst)
     }
 
     /// The last events.

@@ -10,6 +10,7 @@ mod append_stream;
 mod approve;
 mod attempts;
 mod audit;
+mod backup;
 pub mod bodies;
 mod deadline;
 mod dialled;
@@ -24,6 +25,7 @@ pub mod peer;
 pub mod read;
 mod record;
 mod reflection;
+mod refusals;
 pub mod serve;
 mod stopping;
 
@@ -38,6 +40,7 @@ use tonic::metadata::{MetadataMap, MetadataValue};
 use tonic::{Request, Response, Status};
 
 use self::bodies::Visitor;
+pub(crate) use self::health::is_serving;
 use crate::node::Node;
 use crate::raft::group::Group;
 use crate::requests;
@@ -76,7 +79,13 @@ fn judge_epoch(node: &Node, seen: Option<u64>, from_peer: bool) -> Result<(), Re
     let (name, own) = (&node.name, node.identity.epoch_number());
     let (reason, why) = match seen.unwrap_or(own).cmp(&own) {
         Ordering::Greater => {
-            (Reason::EpochAhead, format!("{name} is in epoch {own}, and a takeover has begun a later one"))
+            let is_restored = node.group_zero().is_ok_and(|zero| zero.state().ledger().reborn_at().is_some());
+            let other = ", or this client has used the cluster that this one was restored from: then start the client anew";
+            let other = if is_restored { other } else { "" };
+            (
+                Reason::EpochAhead,
+                format!("{name} is in epoch {own}, and a takeover has begun a later one{other}"),
+            )
         }
         Ordering::Less if from_peer => {
             (Reason::Fenced, format!("the node that has passed this on is not in epoch {own} as {name} is"))

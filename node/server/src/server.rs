@@ -6,8 +6,10 @@
 mod attach;
 mod certs;
 mod listeners;
+mod log;
 mod options;
 mod parts;
+mod ready;
 mod shorten;
 mod stop;
 
@@ -19,14 +21,16 @@ use std::time::Duration;
 
 use tercet_proto::tls::{Certs, Name, Port, Who};
 use tercet_proto::topology::{self, DiskSetting, Topology};
-use tercet_storage::disk::{DiskChoice, DiskError, open_directory};
+use tercet_storage::disk::DiskError;
 use tercet_storage::index::{IndexError, TableOptions};
-use tercet_storage::{Finding, LogError, LogOptions, RecoveryReport, SegmentLog, StoreId, Verdict};
+use tercet_storage::{LogError, StoreId};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use self::listeners::Listeners;
+use self::log::{disk_choice, given_up, open_log};
 use crate::audit::Audit;
+use crate::backup_age::BackupAge;
 use crate::ballast;
 use crate::clock::{Clock, now_us};
 use crate::controller;
@@ -35,17 +39,16 @@ use crate::data_dir::{self, DataDirError};
 use crate::descriptors::{Descriptors, TooFewDescriptors};
 use crate::doors::{Doors, Doorway};
 use crate::drill::Faults;
-use crate::identity::format::{self, FormatError};
 use crate::identity::migrated::Migrated;
-use crate::identity::parts::FoundLog;
-use crate::identity::{Drawn, Identity, IdentityError};
+use crate::identity::{Drawn, Identity, IdentityError, format, key};
 use crate::metrics::Metrics;
 use crate::node::{Events, Node};
 use crate::proof::ProofFiles;
 use crate::raft::group::{Group, GroupError};
 use crate::raft::network::peers::{BadAddress, Peers};
 use crate::raft::network::transport::Transport;
-use crate::replica::{Parts, Replica, settle_groups};
+use crate::replica::original::is_original;
+use crate::replica::{Parts, Replica};
 use crate::room::{DiskRoom, free_bytes};
 use crate::rpc::serve::{client_services, peer_services};
 use crate::succession::{fence, logs};
@@ -189,7 +192,7 @@ pub enum ServerError {
     Services(String),
 }
 
-pub use stop::Stopped;
+pub use {ready::Readiness, stop::Stopped};
 
 // Their paths in commit 0160162.
 pub use crate::replica::geo_policy;
@@ -221,58 +224,6 @@ fn make_room(dir: &Path) {
         }
         Err(error) => tracing::warn!(dir = %dir.display(), %error, "the ballast cannot be removed"),
     }
-}
-
-fn disk_choice(setting: DiskSetting) -> DiskChoice {
-    match setting {
-        DiskSetting::IoUring => DiskChoice::Uring,
-        DiskSetting::Portable => DiskChoice::Portable,
-        DiskSetting::Auto => DiskChoice::UringOrPortable,
-    }
-}
-
-fn open_log(
-    dir: &Path,
-    setting: DiskSetting,
-    topology: &Topology,
-    identity: &Identity,
-) -> Result<(SegmentLog, String), ServerError> {
-    let disk = open_directory(&dir.join("log"), disk_choice(setting)).map_err(|source| match source {
-        DiskError::UringUnavailable { .. } => ServerError::NoIoUring(source),
-        source => ServerError::Disk { dir: dir.to_path_buf(), source },
-    })?;
-    let description = disk.description();
-    let options = LogOptions {
-        segment_bytes: u64::from(topology.storage.segment_mib) << 20,
-        // The index gets half of the reserve. It may only grow while this much is free.
-        keep_free_bytes: topology.limits.disk_reserve_bytes / 2,
-        store: Some(identity.noted().store),
-        ..LogOptions::default()
-    };
-    let mut vet = |report: Option<&RecoveryReport>| identity.vet_log(report.map(FoundLog::of));
-    let (log, report) = SegmentLog::open_vetted(disk, options, &mut vet).map_err(|source| match source {
-        LogError::Refused(why) => ServerError::Identity(identity.damaged(why)),
-        newer @ LogError::NewerFormat { .. } => FormatError::Newer(newer.to_string()).of_dir(dir).into(),
-        source => ServerError::Log { dir: dir.to_path_buf(), source },
-    })?;
-    let remarkable = |finding: &&Finding| finding.verdict != Verdict::EndOfLog;
-    for finding in report.findings.iter().filter(remarkable) {
-        tracing::warn!(dir = %dir.display(), segment = finding.segment, block = finding.block, verdict = %finding.verdict,
-            detail = finding.detail, "the log");
-    }
-    // A lost batch may have contained records of any group, even of one that nothing else in the log names.
-    futures::executor::block_on(settle_groups(log.clone(), topology.cluster.groups))
-        .map_err(|source| ServerError::Log { dir: dir.to_path_buf(), source })?;
-    Ok((log, description))
-}
-
-/// Closes the log after a start that has failed. A failed write or fsync is then the reason, whatever else came of it: the node must not be
-/// started again by itself (G9).
-fn given_up(log: &SegmentLog, dir: &Path, error: ServerError) -> ServerError {
-    // Closing writes what still waits.
-    log.close();
-    let failure = log.failure();
-    failure.map_or(error, |source| ServerError::Log { dir: dir.to_path_buf(), source })
 }
 
 impl Server {
@@ -330,7 +281,7 @@ impl Server {
         clock: Clock,
         options: StartOptions,
     ) -> Result<Self, ServerError> {
-        let StartOptions { form_level, bind, key_filter_bytes, reuse } = options;
+        let StartOptions { form_level, bind, key_filter_bytes, keys, reuse } = options;
         let tables = TableOptions { filter_bytes: key_filter_bytes, ..TableOptions::default() };
         let ServerConfig { topology, node: name, data_dir, disk, joins, certs, distances } = config;
         topology.validate()?;
@@ -346,6 +297,8 @@ impl Server {
         }
         certs.iter().for_each(|certs| certs::serve_as(certs, &entry));
         check_dir(&data_dir, &topology)?;
+        key::unlock_for_start(&data_dir, &keys)?;
+        let reuse = reuse.map(|former| key::unlock(&former, &keys).map(|key| (former, key))).transpose()?;
         let descriptors = Descriptors::claim()?;
         let listeners = Listeners::bind(&entry, bind, topology.security.insecure, certs.is_some()).await?;
         data_dir::prepare(&data_dir)?;
@@ -353,7 +306,7 @@ impl Server {
         let overwrites = Overwrites::prepare(&data_dir);
         overwrites.announce(&data_dir);
         let identity = Arc::new(
-            Identity::open(
+            Identity::open_keyed(
                 &data_dir,
                 &topology.cluster.name,
                 entry.id,
@@ -363,6 +316,7 @@ impl Server {
                     store: StoreId(rand::random()),
                     nonce: rand::random::<u64>() >> 1,
                 },
+                &keys,
             )?
             .with_lease(Duration::from_millis(kept_timing(&data_dir, &topology).election_max_ms))
             .with_certs(certs),
@@ -391,7 +345,7 @@ impl Server {
                 node.fail(error.to_string());
             }
         }));
-        reuse.inspect(|former| node.reuse_units(former, &dir));
+        reuse.inspect(|(former, key)| node.reuse_units(former, key.as_ref(), &dir));
         controller::start_forming_at(&node, form_level);
         let mut tasks = JoinSet::new();
         let client_address = listeners.client_address;
@@ -440,6 +394,12 @@ impl Server {
         self.node.topology.is_outdated()
     }
 
+    /// Whether the node cannot continue because the cluster does not take its data directory.
+    #[must_use]
+    pub fn is_directory_refused(&self) -> bool {
+        self.node.events.is_directory_refused()
+    }
+
     /// Whether the topology is the reason why the node cannot continue.
     #[must_use]
     pub fn is_topology_refused(&self) -> bool {
@@ -463,8 +423,8 @@ async fn build_node(
     let others = topology.nodes.iter().filter(|node| node.id != own && !node.peer.is_empty());
     let others = others.map(|node| (node.id, node.peer.clone()));
     // Whoever is denied must not be asked before this node has heard of the present table.
-    let access =
-        watch::Sender::new(ledgers.get(&0).and_then(|zero| controller::access::in_force(zero.access())));
+    let zero = ledgers.get(&0).filter(|zero| !is_original(zero, &topology, &*identity));
+    let access = watch::Sender::new(zero.and_then(|zero| controller::access::in_force(zero.access())));
     let peers = Arc::new(Peers::new(identity.clone(), &access, others, silence)?);
     let faults = Faults::new(peers.lines().clone());
     let doors = Doors::new(&topology.limits, descriptors.connections_max());
@@ -497,7 +457,7 @@ async fn build_node(
     // Boxed, so that the caller's future does not carry its size.
     let replica = Box::pin(replica).await?;
     replica.keep_days_in(&data_dir);
-    let is_beyond = |group: &Arc<Group>| group.state().ledger().epoch() > number;
+    let is_beyond = |group: &Arc<Group>| replica.is_beyond_epoch(&group.state().ledger(), number);
     if replica.groups.running().iter().any(is_beyond) {
         let why = fence::later_log(&replica.name, number);
         return Err(ServerError::Identity(identity.damaged(why)));
@@ -514,9 +474,11 @@ async fn build_node(
         access,
         access_known: watch::Sender::new(false),
         audit: Audit::default(),
+        backup_age: BackupAge::open(&data_dir),
         metrics,
         events,
         admitted: watch::Sender::new(false),
+        awaited: watch::Sender::new(None),
         fresh,
         joins: false,
         stopping,

@@ -12,6 +12,8 @@ use tercet_proto::limits::{FEW_ACCOUNTS, MAX_ACCOUNTS};
 use tercet_proto::v1;
 use tercet_storage::SegmentLog;
 
+use crate::backup_age;
+use crate::clock::now_us;
 use crate::controller::contact::describe_clock;
 use crate::controller::{alone, drills};
 use crate::epoch::Standing as InEpoch;
@@ -131,9 +133,15 @@ impl Node {
             } else {
                 "waiting for a majority of the voters"
             };
-            warnings.push(format!("{whom} before taking part"));
+            warnings
+                .push(self.awaited.borrow().clone().unwrap_or_else(|| format!("{whom} before taking part")));
         }
         warnings.extend(self.warn_of_others());
+        // Only a node that takes part is told of new points.
+        let takes_part =
+            self.group_zero().map_or(epoch.standing == InEpoch::Member, |zero| !zero.is_removed());
+        let backup = self.backup_age.status(now_us()).filter(|_| takes_part);
+        warnings.extend(backup.as_ref().and_then(backup_age::warning));
         let membership = self.membership();
         let is_member = |id| membership.members.contains(&id);
         let topology_differences = self.topology.warnings_with(is_member, &membership.voters);
@@ -159,6 +167,7 @@ impl Node {
             fault: fault.unwrap_or_default(),
             certificate,
             unfenced,
+            backup,
             node: self.name.clone(),
             node_id: self.identity.node_id(),
             site: self.topology.site_of(self.identity.node_id()).unwrap_or_default().to_owned(),

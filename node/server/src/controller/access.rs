@@ -12,9 +12,10 @@ use tercet_proto::tls::Who;
 use tercet_proto::v1;
 use tokio::time::sleep;
 
-use crate::access::Table;
+use crate::access::{Role, Table};
 use crate::keys::SledKeys;
 use crate::ledger::{AccessText, Command, CommandView, Ledger, ProposalView};
+use crate::level;
 use crate::node::Node;
 use crate::raft::runtime::run_blocking;
 
@@ -25,7 +26,12 @@ const FIRST_LOOK: Duration = Duration::from_millis(10);
 const LEADERLESS: Duration = Duration::from_secs(10);
 
 fn present(node: &Node) -> Result<AccessText, Refusal> {
-    Ok(node.group_zero()?.state().ledger().access().clone())
+    let zero = node.group_zero()?;
+    let ledger = zero.state().ledger();
+    if node.is_original(&ledger) {
+        return Err(Refusal::new(Reason::Recovering, "", "this node is still copying the log"));
+    }
+    Ok(ledger.access().clone())
 }
 
 /// Payload bytes that are read from the log at once.
@@ -40,7 +46,10 @@ fn has_caught_up(node: &Node, since: Instant, goal: &mut Option<u64>) -> bool {
     let Ok(zero) = node.group_zero() else { return false };
     let (applied, is_formed) = {
         let ledger = zero.state().ledger();
-        (ledger.applied().map_or(0, |(_, index)| index), ledger.cluster_id().is_some())
+        (
+            ledger.applied().map_or(0, |(_, index)| index),
+            ledger.cluster_id().is_some() && !node.is_original(&ledger),
+        )
     };
     let committed = node.log().state(0).committed.map_or(0, |point| point.index);
     let is_current = match zero.leader() {
@@ -58,7 +67,7 @@ fn kept(node: &Node) -> Option<AccessText> {
         return None;
     }
     let ledger = Ledger::restore(0, Arc::new(SledKeys(node.params.index.clone()))).ok()?;
-    let mut newest = ledger.access().clone();
+    let (mut newest, mut cluster_id) = (ledger.access().clone(), ledger.cluster_id());
     let committed = node.log().state(0).committed.map_or(0, |point| point.index);
     let mut next = ledger.applied().map_or(0, |(_, index)| index) + 1;
     while next <= committed {
@@ -79,13 +88,26 @@ fn kept(node: &Node) -> Option<AccessText> {
             // Others than proposals hold no commands.
             let Ok(proposal) = ProposalView::parse(&record.payload) else { continue };
             for command in proposal.commands().flatten() {
-                if let CommandView::Other(Command::SetAccess { follows, toml }) = command
-                    && follows == newest.version
-                {
-                    newest = AccessText { version: record.index, toml };
+                let table = |toml| AccessText { version: record.index, toml };
+                match command {
+                    CommandView::Other(Command::SetAccess { follows, toml }) if follows == newest.version => {
+                        newest = table(toml);
+                    }
+                    CommandView::Other(Command::FormCluster { cluster_id: formed, .. }) => {
+                        cluster_id = cluster_id.or(Some(formed));
+                    }
+                    CommandView::Other(Command::Rebirth(rebirth)) => {
+                        cluster_id = Some(rebirth.cluster_id);
+                        newest = rebirth.access.map(table).unwrap_or_default();
+                    }
+                    _ => {}
                 }
             }
         }
+    }
+    // A restored log begins with the tables of another cluster.
+    if cluster_id.is_some_and(|id| Some(id) != node.epochs.keeper.cluster_id()) {
+        return None;
     }
     let is_whole = next > committed.max(node.epochs.keeper.floor(0));
     // The first table may be what is missing.
@@ -159,12 +181,20 @@ fn ensure_replaceable(table: &Table, voters: &BTreeSet<u64>) -> Result<(), Strin
 /// Replaces the table; runs on the leader of group 0.
 ///
 /// # Errors
-/// ACCESS_REFUSED with what is wrong, NO_LEADER, OUTCOME_UNKNOWN.
+/// ACCESS_REFUSED with what is wrong, LEVEL_REFUSED, NO_LEADER, OUTCOME_UNKNOWN.
 pub async fn set(node: &Node, request: v1::SetAccessRequest) -> Result<v1::AccessTable, Refusal> {
     let v1::SetAccessRequest { toml, follows } = request;
     let zero = node.group_zero()?;
-    let judged = Table::parse(&toml).and_then(|table| ensure_replaceable(&table, &zero.members().voters));
-    judged.map_err(|why| Refusal::new(Reason::AccessRefused, "toml", why))?;
+    let refused = |why| Refusal::new(Reason::AccessRefused, "toml", why);
+    let table = Table::parse(&toml).map_err(refused)?;
+    ensure_replaceable(&table, &zero.members().voters).map_err(refused)?;
+    // A node of level 1 could not read the table, and would let nobody in.
+    if table.names(Role::Backup) {
+        node.ensure_level(level::SETTLEMENT, "toml").map_err(|refusal| Refusal {
+            message: format!("it names the role backup: {}", refusal.message),
+            ..refusal
+        })?;
+    }
     zero.carry_out(&Command::SetAccess { follows, toml }).await?;
     show(node)
 }

@@ -44,6 +44,14 @@ impl From<&v1::HelloResponse> for Said {
     }
 }
 
+impl Said {
+    /// The answer as it counts for a node whose log a restore has ended at `end`. Such nodes know the cluster's id from the start, so
+    /// only one that holds more shows that the cluster has run.
+    pub(super) fn after_restore(self, end: Option<u64>) -> Self {
+        Self { knows_cluster: end.map_or(self.knows_cluster, |end| self.last > end), ..self }
+    }
+}
+
 /// The decision about the asking node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Admission {
@@ -112,6 +120,19 @@ mod tests {
         assert_eq!(of(&[said(7, 5), said(9, 0), said(8, 5)]), None);
         assert_eq!(of(&[said(7, 5), said(9, 6)]), Some(6), "and given away again");
         assert_eq!(of(&[]), None);
+    }
+
+    #[test]
+    fn restored_nodes_wait_for_every_voter_until_their_cluster_has_run() {
+        let five = formed(&[&[1, 2, 3, 4, 5]]);
+        let judged = |ends: &[u64]| {
+            let said =
+                |last: &u64| Said { applied: *last, last: *last, ..says(0, &five) }.after_restore(Some(10));
+            may_take_part(5, OWN_INCARNATION, &five, &(1..).zip(ends.iter().map(said)).collect(), &mut None)
+        };
+        assert_eq!(judged(&[10, 10, 10]), Admission::NotYet, "the missing one may hold entries");
+        assert_eq!(judged(&[10, 10, 10, 10]), Admission::Granted);
+        assert_eq!(judged(&[10, 12, 12]), Admission::Granted);
     }
 
     #[test]

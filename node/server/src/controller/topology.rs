@@ -31,9 +31,19 @@ const ROLES_TIMEOUT: Duration = Duration::from_secs(2);
 const ROLES_PAUSE: Duration = Duration::from_secs(1);
 
 /// Takes over the topology that this node has applied in group 0, and passes it to the groups. False: the node cannot continue.
-pub(super) fn learn_applied(node: &Node, zero: &Group) -> bool {
-    let cluster = zero.state().ledger().cluster().cloned();
-    cluster.is_none_or(|cluster| learn(node, cluster, true))
+fn learn_applied(node: &Node, zero: &Group) -> bool {
+    applied_cluster(node, zero).is_none_or(|cluster| learn(node, cluster, true))
+}
+
+/// The cluster as this node has applied it. While a restored log still describes the original, it is the one that the other nodes have
+/// named: the directory is bound to that, and may archive what it replays.
+pub(super) fn applied_cluster(node: &Node, zero: &Group) -> Option<Cluster> {
+    let ledger = zero.state().ledger();
+    if node.is_original(&ledger) {
+        node.topology.cluster().as_deref().cloned()
+    } else {
+        ledger.cluster().cloned()
+    }
 }
 
 /// Like [`learn_applied`], but with the topology that other nodes report, before this node takes part.
@@ -42,7 +52,7 @@ pub(super) fn learn_heard<'a>(node: &Node, answers: impl Iterator<Item = &'a v1:
     newest.is_none_or(|cluster| learn(node, cluster, false))
 }
 
-fn learn(node: &Node, cluster: Cluster, applied: bool) -> bool {
+pub(super) fn learn(node: &Node, cluster: Cluster, applied: bool) -> bool {
     let (version, level) = (cluster.version, cluster.level);
     match node.topology.learn(cluster, applied) {
         Ok(changed) => {

@@ -229,7 +229,7 @@ impl PeerService {
         let known = self.node.topology.node_by_id(header.from_node).is_some();
         let registered = self.node.group_zero().ok().and_then(|zero| {
             let ledger = zero.state().ledger();
-            ledger.registered_incarnation(header.from_node)
+            ledger.registered_incarnation(header.from_node).filter(|_| !self.node.is_original(&ledger))
         });
         if known && registered.is_none_or(|registered| registered == header.incarnation) {
             return Ok(());
