@@ -1,1 +1,42 @@
-//! Backups.
+//! Backups: a cluster's log as encrypted objects, in a directory or an S3-compatible store. `FORMAT.md` describes their bytes.
+//!
+//! ```text
+//! CLUSTER-ID/keys/KEY-ID/WRAPPER-ID        the backup's own key, wrapped under one of the operator's
+//! CLUSTER-ID/units/GROUP/FIRST-LAST-ID     the units, with the ids that they have on the nodes
+//! CLUSTER-ID/tails/EPOCH/GROUP/FIRST-LAST  the newer records
+//! CLUSTER-ID/points/EPOCH/TIME             for each group the newest unit, the tails, the last record and its tally
+//! ```
+//!
+//! A [`Store`] holds the backups of any number of clusters. A [`Writer`] fills one from a [`Log`]. A [`Repository`] reads, verifies and
+//! prunes one. All calls block, and may be made from any thread.
+//!
+//! Invariants: a point is written after its objects, and holds a prefix of its epoch's log in each group; an intact object is never
+//! changed, so several writers do no harm; a wrong key changes nothing; damage is named, and never returned as records.
+
+mod copier;
+mod error;
+mod keys;
+mod live;
+mod name;
+mod point;
+mod prune;
+mod records;
+mod repository;
+mod store;
+mod usage;
+mod verify;
+mod writer;
+
+pub use copier::Written;
+pub use error::{BackupError, Damage, Fault};
+pub use keys::{Rewrapped, rewrap};
+pub use live::{Log, View};
+pub use name::{ClusterId, EpochName, NameError, PointName, Unit};
+pub use point::{GroupPoint, Point, Tail};
+pub use prune::Pruned;
+pub use records::Records;
+pub use repository::{Fetched, Plain, Remote, Repository, now_us};
+pub use store::{Settings, Store};
+pub use usage::{Amount, Usage};
+pub use verify::Verified;
+pub use writer::{Round, Writer};

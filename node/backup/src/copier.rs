@@ -1,0 +1,220 @@
+//! Copies records from a cluster into units and tails, and writes lost ones again.
+//!
+//! Records are always read from the cluster, also when they are in a tail already. So nothing is kept between rounds but a point.
+//!
+//! Invariants: units end by the nodes' rule, and have their ids; an intact object is never replaced; one object is in memory at a time.
+
+use std::collections::BTreeSet;
+
+use tercet_storage::GroupId;
+use tercet_storage::archive::{Cluster, Codec, Cuts, Head, Limits, Start, UnitBuilder, UnitId};
+use tercet_storage::cipher::{self, Key};
+
+use crate::error::{BackupError, Damage, Result, sift};
+use crate::live::{Log, View, fingerprint};
+use crate::name::Unit;
+use crate::point::{GroupPoint, Piece, Point, Tail, check_of, merge};
+use crate::records::Follow;
+use crate::repository::Repository;
+use crate::store::Put;
+
+/// What a writer has stored since it began.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Written {
+    /// The units.
+    pub units: u64,
+    /// The tails.
+    pub tails: u64,
+    /// The sizes of both.
+    pub bytes: u64,
+}
+
+/// Records in the format of a unit.
+struct Built {
+    plain: Vec<u8>,
+    head: Head,
+    /// Whether a unit ends with the last one.
+    ends_unit: bool,
+}
+
+/// The work of one round.
+pub(crate) struct Copier<'a> {
+    pub(crate) repository: &'a Repository,
+    pub(crate) key: &'a Key,
+    pub(crate) view: &'a View,
+    pub(crate) cuts: Cuts,
+    pub(crate) log: &'a mut dyn Log,
+    pub(crate) written: &'a mut Written,
+    /// The lost objects that were written again.
+    pub(crate) repaired: Vec<String>,
+}
+
+impl Copier<'_> {
+    /// Brings a group from what an earlier point holds up to what the cluster has applied.
+    pub(crate) fn advance(&mut self, group: GroupId, base: Option<&GroupPoint>) -> Result<GroupPoint> {
+        let (last, tally) = self.log.goal(group, base.map_or(0, |base| base.last.index))?;
+        match base {
+            Some(base) if (base.last, base.tally) == (last, tally) => return Ok(base.clone()),
+            Some(base) if !base.is_part_of(self.log, group)? => {
+                return Err(BackupError::Refused(format!(
+                    "group {group}: the cluster's record {} is not the backup's, as after a start from copies of its directories; \
+                     keep this backup, and back up to another URL",
+                    base.last.index
+                )));
+            }
+            _ => {}
+        }
+        let (mut unit, mut tails) = base.map(|base| (base.unit, base.tails.clone())).unwrap_or_default();
+        loop {
+            let (open, previous) = unit.map_or((0, UnitId::NONE), |unit| (unit.last + 1, unit.id));
+            let next = tails.last().map_or(open, |tail| tail.last + 1);
+            if next > last.index {
+                let (_, last_crc) = fingerprint(self.log, group, last.index)?;
+                return Ok(GroupPoint { last, tally, unit, tails, last_crc });
+            }
+            let known = self
+                .log
+                .unit_at(group, open)?
+                .filter(|known| known.first == open && known.last <= last.index);
+            if let Some(known) = known {
+                tails.clear();
+                if self.repository.has_unit(group, &known)? {
+                    unit = Some(known);
+                    continue;
+                }
+            }
+            let (kept, level) = merge(&tails);
+            tails.truncate(kept);
+            let first = tails.last().map_or(open, |tail| tail.last + 1);
+            let before = tails.iter().map(|tail| tail.payload_bytes).sum();
+            let Built { plain, head, ends_unit } = self.build(group, first, last.index, previous, before)?;
+            let built = Unit { first, last: head.last, id: head.id };
+            if known.is_some_and(|known| known != built) {
+                return Err(BackupError::Source(format!(
+                    "group {group}: the records from {first} on do not give the id of the nodes' unit; run `tercet verify`"
+                )));
+            }
+            if !ends_unit {
+                let (check, payload_bytes) = (check_of(head.id), head.payload_bytes);
+                let tail = Tail { first, last: head.last, check, payload_bytes, level };
+                self.store(&Piece::Tail(self.view.epoch, group, tail, previous), plain)?;
+                tails.push(tail);
+                continue;
+            }
+            // Otherwise the unit began in a tail, and is read again from its beginning.
+            if first == open {
+                self.store(&Piece::Unit(group, built), plain)?;
+                unit = Some(built);
+            }
+            tails.clear();
+        }
+    }
+
+    /// Reads records up to `last`, or until a unit ends whose earlier records have `before` bytes of payload.
+    fn build(
+        &mut self,
+        group: GroupId,
+        first: u64,
+        last: u64,
+        previous: UnitId,
+        before: u64,
+    ) -> Result<Built> {
+        let invalid = |error: std::io::Error| BackupError::Source(format!("group {group}: {error}"));
+        let limits = Limits { unit_bytes: self.view.unit_bytes, ..Limits::default() };
+        let origin = if before == 0 && first > 0 { self.log.read(group, 0, 0)?.pop() } else { None };
+        let start = Start { cluster: Cluster::named(&self.view.cluster.0), group, first, previous, origin };
+        let mut builder =
+            UnitBuilder::new(Vec::new(), start, Codec::Zstd, limits.block_bytes).map_err(invalid)?;
+        let mut ends_unit = false;
+        while !ends_unit && builder.next_index() <= last {
+            for record in self.log.read(group, builder.next_index(), last)? {
+                builder.push(&record).map_err(invalid)?;
+                ends_unit = limits.ends_unit(before + builder.payload_bytes(), self.cuts.holds_for(&record));
+                if ends_unit {
+                    break;
+                }
+            }
+        }
+        let (plain, head) = builder.finish().map_err(invalid)?;
+        Ok(Built { plain, head, ends_unit })
+    }
+
+    /// Encrypts an object. Its name is authenticated with the cluster's id before it.
+    pub(crate) fn encrypt(&self, path: &str, plain: &[u8]) -> Result<bytes::Bytes> {
+        let stored = cipher::encrypt(self.key, path, plain);
+        Ok(stored.map_err(|error| BackupError::Store(format!("{path}: {error}")))?.into())
+    }
+
+    /// Stores an object. One that is there already is kept, unless it is damaged.
+    fn store(&mut self, piece: &Piece, plain: Vec<u8>) -> Result<()> {
+        let (path, backend) = (self.repository.path(piece.name()), &self.repository.store.backend);
+        let stored = self.encrypt(&path, &plain)?;
+        drop(plain);
+        let bytes = stored.len() as u64;
+        if !backend.put(&path, stored.clone(), Put::Create)? {
+            match sift(self.repository.fetch_at(&piece.name(), piece.place()))? {
+                Ok(found) if piece.has_id(found.head.id) => {}
+                Ok(_) => {
+                    return Err(BackupError::Refused(format!(
+                        "{path} holds other records than the cluster: do two clusters with one id write here?"
+                    )));
+                }
+                Err(_) => _ = backend.put(&path, stored, Put::Replace)?,
+            }
+        }
+        self.written.bytes += bytes;
+        *if matches!(piece, Piece::Unit(..)) { &mut self.written.units } else { &mut self.written.tails } +=
+            1;
+        Ok(())
+    }
+
+    /// Writes a lost or damaged object again. Returns the damage, with the reason, if the cluster does not give its records.
+    pub(crate) fn repair(&mut self, piece: Piece, damage: Damage) -> Result<Option<Damage>> {
+        let why = match self.rewrite(piece) {
+            Ok(true) => return Ok(None),
+            Ok(false) => "the cluster does not have its records".to_owned(),
+            Err(BackupError::Source(why)) => format!("the cluster does not give its records: {why}"),
+            Err(error) => return Err(error),
+        };
+        Ok(Some(Damage { why, ..damage }))
+    }
+
+    fn rewrite(&mut self, piece: Piece) -> Result<bool> {
+        let (piece, previous) = match piece {
+            Piece::Tail(.., previous) => (piece, Some(previous)),
+            // Where a missing unit begins was only guessed.
+            Piece::Unit(group, lost) => {
+                let Some(unit) = self.log.unit_at(group, lost.last)?.filter(|unit| unit.id == lost.id) else {
+                    return Ok(false);
+                };
+                let previous = match unit.first.checked_sub(1) {
+                    Some(before) => self.log.unit_at(group, before)?.map(|before| before.id),
+                    None => Some(UnitId::NONE),
+                };
+                (Piece::Unit(group, unit), previous)
+            }
+        };
+        let (group, first, last) = piece.place();
+        let built = previous.map(|previous| self.build(group, first, last, previous, 0)).transpose()?;
+        let Some(built) = built.filter(|built| piece.has_id(built.head.id)) else { return Ok(false) };
+        self.store(&piece, built.plain)?;
+        self.repaired.push(self.repository.path(piece.name()));
+        Ok(true)
+    }
+
+    /// Writes the missing objects of a point again. Returns those that stay missing.
+    pub(crate) fn complete(&mut self, point: &Point, follow: Follow) -> Result<Vec<Damage>> {
+        let (mut tried, mut left) = (BTreeSet::new(), Vec::new());
+        // A unit that is back names the one before it, which may be missing, too.
+        loop {
+            let mut missing = self.repository.missing_pieces(point, follow)?;
+            missing.retain(|(piece, _)| tried.insert(*piece));
+            if missing.is_empty() {
+                return Ok(left);
+            }
+            for (piece, damage) in missing {
+                left.extend(self.repair(piece, damage)?);
+            }
+        }
+    }
+}

@@ -1,0 +1,201 @@
+//! A backup's random keys, each stored as `keys/KEY-ID/WRAPPER-ID` under the operator's keys.
+//!
+//! Invariants: a key is stored before anything is encrypted with it; a new key is made only for a backup without any object; a wrapped
+//! key is deleted only after another form of it has been read back.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use tercet_storage::cipher::{self, Key, KeyError, KeyId, WrappingKeys};
+
+use crate::error::{BackupError, Damage, Result};
+use crate::name::ClusterId;
+use crate::store::{Put, Store};
+
+/// One wrapped form of a key.
+pub(crate) struct Wrapped {
+    pub(crate) key: KeyId,
+    pub(crate) wrapper: KeyId,
+    pub(crate) bytes: Bytes,
+}
+
+impl Wrapped {
+    /// Without its wrapping key, only its checksum can be checked.
+    pub(crate) fn is_intact(&self, wrappers: &[Key]) -> bool {
+        match wrappers.iter().find(|wrapper| wrapper.id() == self.wrapper) {
+            Some(wrapper) => cipher::unwrap_key(self.key, &self.bytes, wrapper).is_some(),
+            None => cipher::key_of(&self.bytes) == Ok(self.wrapper),
+        }
+    }
+}
+
+/// What a change of the wrapping keys has done.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Rewrapped {
+    /// The backup's own keys.
+    pub keys: usize,
+    /// The wrapped keys that were written.
+    pub added: usize,
+    /// Those that were deleted.
+    pub removed: usize,
+}
+
+/// The wrapped keys of one backup.
+pub(crate) struct Keys<'a> {
+    pub(crate) store: &'a Store,
+    pub(crate) cluster: ClusterId,
+}
+
+impl Keys<'_> {
+    pub(crate) fn name(&self, key: KeyId, wrapper: KeyId) -> String {
+        format!("{}/keys/{key}/{wrapper}", self.cluster)
+    }
+
+    fn wrong(&self, error: KeyError) -> BackupError {
+        BackupError::WrongKey(format!(
+            "the backup of cluster {} in {}: {error}",
+            self.cluster,
+            self.store.url()
+        ))
+    }
+
+    pub(crate) fn read(&self) -> Result<Vec<Wrapped>> {
+        let (dir, mut all) = (format!("{}/keys", self.cluster), Vec::new());
+        let ids = |names: Vec<String>| names.into_iter().filter_map(|name| name.parse::<KeyId>().ok());
+        for key in ids(self.store.backend.dirs(&dir)?) {
+            for wrapper in ids(self.store.names(&format!("{dir}/{key}"))?) {
+                let found = self.store.backend.get(&self.name(key, wrapper), None)?;
+                all.extend(found.map(|(bytes, _)| Wrapped { key, wrapper, bytes }));
+            }
+        }
+        Ok(all)
+    }
+
+    /// Each key, or why the given keys do not open it.
+    pub(crate) fn unlock(&self, wrappers: &WrappingKeys) -> Result<BTreeMap<KeyId, Result<Key>>> {
+        let all = self.read()?;
+        let open = |id| {
+            let forms = || all.iter().filter(move |form| form.key == id);
+            let is_given = |form: &&Wrapped| wrappers.available().iter().any(|key| key.id() == form.wrapper);
+            let opened = wrappers.unlock(id, &forms().map(|form| &form.bytes).collect::<Vec<_>>());
+            opened.map_err(|error| match forms().find(is_given) {
+                Some(form) => {
+                    Damage::corrupt(self.name(id, form.wrapper), "its key does not unwrap it").into()
+                }
+                None => self.wrong(error),
+            })
+        };
+        let ids: BTreeSet<_> = all.iter().map(|form| form.key).collect();
+        Ok(ids.into_iter().map(|id| (id, open(id))).collect())
+    }
+
+    /// Some object below `dir`.
+    fn any_object(&self, dir: &str) -> Result<Option<String>> {
+        let mut any = None;
+        self.store
+            .backend
+            .list(dir, "", &mut |name, _| _ = any.get_or_insert_with(|| format!("{dir}/{name}")))?;
+        for below in self.store.backend.dirs(dir)? {
+            if any.is_none() {
+                any = self.any_object(&format!("{dir}/{below}"))?;
+            }
+        }
+        Ok(any)
+    }
+
+    /// The keys that the given ones open, at least one. `None`: the store has nothing of this cluster.
+    pub(crate) fn open(&self, wrappers: &WrappingKeys) -> Result<Option<BTreeMap<KeyId, Key>>> {
+        if let (Err(error), []) = (wrappers.all(), wrappers.available()) {
+            return Err(BackupError::WrongKey(error.to_string()));
+        }
+        let mut keys = self.unlock(wrappers)?;
+        if keys.is_empty() {
+            let mut found = ["points", "units", "tails"]
+                .iter()
+                .map(|kind| self.any_object(&format!("{}/{kind}", self.cluster)));
+            let Some(object) = found.find_map(Result::transpose).transpose()? else { return Ok(None) };
+            // Another writer may have begun meanwhile.
+            keys = self.unlock(wrappers)?;
+            if keys.is_empty() {
+                let key = cipher::key_of(&self.store.get(&object, Some(cipher::stored_range(0..1)))?.0).ok();
+                let name = key.zip(wrappers.available().first()).map(|(key, by)| self.name(key, by.id()));
+                let name = name.unwrap_or_else(|| format!("{}/keys", self.cluster));
+                let why =
+                    "nothing can be read without it; put it back from a copy, or back up to another URL";
+                return Err(Damage { why: why.into(), ..Damage::missing(name) }.into());
+            }
+        }
+        let opened: BTreeMap<_, _> =
+            keys.iter().filter_map(|(id, key)| Some((*id, key.clone().ok()?))).collect();
+        match keys.into_values().find_map(Result::err) {
+            Some(error) if opened.is_empty() => Err(error),
+            _ => Ok(Some(opened)),
+        }
+    }
+
+    /// Makes the key of a new backup. Writers that begin at once each keep their own, unless one could not read the other's objects.
+    pub(crate) fn create(&self, wrappers: &WrappingKeys) -> Result<()> {
+        let all = wrappers.all().map_err(|error| self.wrong(error))?;
+        let key = Key::generate().map_err(|error| BackupError::Store(error.to_string()))?;
+        self.wrap(&key, all)?;
+        let Some(error) = self.unlock(wrappers)?.into_values().find_map(Result::err) else { return Ok(()) };
+        self.store.backend.delete(&all.iter().map(|by| self.name(key.id(), by.id())).collect::<Vec<_>>())?;
+        Err(error)
+    }
+
+    /// Stores a key under each of these that does not wrap it intact yet, and reads it back. Returns the names that were written.
+    pub(crate) fn wrap(&self, key: &Key, wrappers: &[Key]) -> Result<Vec<String>> {
+        let mut written = Vec::new();
+        for wrapper in wrappers {
+            let name = self.name(key.id(), wrapper.id());
+            let is_intact = || -> Result<Option<bool>> {
+                let found = self.store.backend.get(&name, None)?;
+                Ok(found.map(|(bytes, _)| cipher::unwrap_key(key.id(), &bytes, wrapper).is_some()))
+            };
+            let put = match is_intact()? {
+                Some(true) => continue,
+                Some(false) => Put::Replace,
+                None => Put::Create,
+            };
+            let wrapped =
+                cipher::wrap_key(key, wrapper).map_err(|error| BackupError::Store(error.to_string()))?;
+            self.store.backend.put(&name, wrapped.into(), put)?;
+            if is_intact()? != Some(true) {
+                return Err(BackupError::Store(format!(
+                    "{name}: the store does not return what was written"
+                )));
+            }
+            written.push(name);
+        }
+        Ok(written)
+    }
+}
+
+/// Wraps every key of a backup under exactly the `new` keys. It can be repeated after an interruption, because those open it, too.
+pub fn rewrap(
+    store: &Store,
+    cluster: ClusterId,
+    old: &WrappingKeys,
+    new: &WrappingKeys,
+) -> Result<Rewrapped> {
+    let keys = Keys { store, cluster };
+    let wanted = new.all().map_err(|error| keys.wrong(error))?;
+    let known = WrappingKeys::from([old.available(), wanted].concat());
+    keys.open(&known)?.ok_or_else(|| no_backup(store, cluster))?;
+    let opened: Vec<Key> = keys.unlock(&known)?.into_values().collect::<Result<_>>()?;
+    let mut added = 0;
+    for key in &opened {
+        added += keys.wrap(key, wanted)?.len();
+    }
+    let is_needless = |form: &Wrapped| {
+        opened.iter().any(|key| key.id() == form.key) && wanted.iter().all(|key| key.id() != form.wrapper)
+    };
+    let needless: Vec<_> =
+        keys.read()?.into_iter().filter(is_needless).map(|form| keys.name(form.key, form.wrapper)).collect();
+    store.backend.delete(&needless)?;
+    Ok(Rewrapped { keys: opened.len(), added, removed: needless.len() })
+}
+
+pub(crate) fn no_backup(store: &Store, cluster: ClusterId) -> BackupError {
+    BackupError::Input(format!("{} holds no backup of cluster {cluster}", store.url()))
+}

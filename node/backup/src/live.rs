@@ -1,0 +1,51 @@
+//! What a backup needs of a running cluster.
+
+use tercet_storage::{GroupId, LogPoint, LogRecord};
+
+use crate::error::{BackupError, Result};
+use crate::name::{ClusterId, EpochName, Unit};
+use crate::point::GroupPoint;
+
+/// A cluster, as it was found when a round began.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct View {
+    /// Its id.
+    pub cluster: ClusterId,
+    /// Its name.
+    pub cluster_name: String,
+    /// The history that is read.
+    pub epoch: EpochName,
+    /// How many groups it has.
+    pub groups: u32,
+    /// A unit ends with a cut, or with the record that brings its payloads to this size.
+    pub unit_bytes: u64,
+    /// When the round began, in microseconds since 1970.
+    pub time_us: i64,
+    /// Whether every goal holds all that was acknowledged before that time.
+    pub is_confirmed: bool,
+}
+
+/// The applied records of one epoch of one cluster. All calls block.
+pub trait Log {
+    /// An applied record that is not before `at_least`, and the tally after it.
+    fn goal(&mut self, group: GroupId, at_least: u64) -> Result<(LogPoint, u64)>;
+    /// The unit that holds a record, if the cluster has written it yet.
+    fn unit_at(&mut self, group: GroupId, index: u64) -> Result<Option<Unit>>;
+    /// Some records from `first` on, at least one, and none after `last`.
+    fn read(&mut self, group: GroupId, first: u64, last: u64) -> Result<Vec<LogRecord>>;
+}
+
+/// A record's place, and the CRC of its payload.
+pub(crate) fn fingerprint(log: &mut dyn Log, group: GroupId, index: u64) -> Result<(LogPoint, u32)> {
+    let record = log.read(group, index, index)?.into_iter().find(|record| record.index == index);
+    let record = record
+        .ok_or_else(|| BackupError::Source(format!("group {group}: no node gave the record {index}")))?;
+    Ok((record.point(), crc32fast::hash(&record.payload)))
+}
+
+impl GroupPoint {
+    /// Whether a log has this point's last record, and so all records before it.
+    pub fn is_part_of(&self, log: &mut dyn Log, group: GroupId) -> Result<bool> {
+        Ok(fingerprint(log, group, self.last.index)? == (self.last, self.last_crc))
+    }
+}

@@ -1,0 +1,355 @@
+//! A store in a bucket of S3, or of a server that speaks its protocol.
+//!
+//! An object is written with one request, so an interrupted upload leaves no parts behind. `object_store` repeats a request after a status
+//! such as 503, but neither a conditional put whose connection broke nor a listing whose answer was cut. So this file repeats those, too.
+//!
+//! Invariants: without credentials in the environment no request is made, unless the settings allow those of the instance; no request
+//! waits for ever; a slow transfer is not given up while it moves.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use futures::{StreamExt as _, TryStreamExt as _};
+use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey};
+use object_store::list::{PaginatedListOptions, PaginatedListStore as _};
+use object_store::path::Path;
+use object_store::{
+    BackoffConfig, ClientConfigKey, GetOptions, ListResult, ObjectStore as _, ObjectStoreExt as _, PutMode,
+    RetryConfig,
+};
+use tokio::runtime::Runtime;
+
+use super::{Backend, Put, Settings, room_for};
+use crate::error::{BackupError, Result};
+
+const ATTEMPTS: u32 = 8;
+/// An upload does not show its progress. It is given up if it is slower than this many bytes a second.
+const SLOWEST_UPLOAD: u64 = 100 << 10;
+/// The most objects that S3 deletes with one request.
+const DELETED_AT_ONCE: usize = 1_000;
+
+/// Why an attempt has failed.
+enum Failed {
+    Store(object_store::Error),
+    Silent(Duration),
+    Final(BackupError),
+}
+
+/// Waits for one step of an attempt.
+async fn within<T>(
+    limit: Duration,
+    step: impl Future<Output = object_store::Result<T>>,
+) -> std::result::Result<T, Failed> {
+    tokio::time::timeout(limit, step).await.map_err(|_| Failed::Silent(limit))?.map_err(Failed::Store)
+}
+
+/// An error with the innermost of its causes, which says what the network did.
+fn describe(error: &object_store::Error) -> String {
+    let causes = std::iter::successors(std::error::Error::source(error), |cause| cause.source());
+    let (text, cause) = (error.to_string(), causes.last().map(ToString::to_string).unwrap_or_default());
+    let whole = if text.contains(&cause) { text } else { format!("{text}: {cause}") };
+    whole.split_whitespace().collect::<Vec<_>>().join(" ").chars().take(700).collect()
+}
+
+pub(super) struct S3 {
+    client: AmazonS3,
+    bucket: String,
+    /// Empty, or it ends with a slash.
+    prefix: String,
+    is_conditional: bool,
+    patience: Duration,
+    /// `None` only while it is dropped.
+    runtime: Option<Runtime>,
+}
+
+/// Checks the variables whose faults the library would not explain, and gives it those that it knows.
+fn configure(settings: &Settings, environment: &BTreeMap<String, String>) -> Result<AmazonS3Builder> {
+    let value =
+        |name: &str| environment.get(name).map(|value| value.trim()).filter(|value| !value.is_empty());
+    let refuse = |why: String| Err(BackupError::Input(why));
+    match (value("AWS_ACCESS_KEY_ID"), value("AWS_SECRET_ACCESS_KEY")) {
+        (Some(_), Some(_)) => {}
+        (None, None) if settings.instance_credentials => {}
+        _ => {
+            let advice = "set both AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or neither and give --instance-credentials";
+            return refuse(format!("no credentials for S3: {advice}"));
+        }
+    }
+    let mut builder = AmazonS3Builder::new();
+    for name in environment.keys().filter(|name| name.starts_with("AWS_")) {
+        let (Ok(key), Some(text)) = (name.to_ascii_lowercase().parse(), value(name)) else { continue };
+        let is_address = matches!(key, AmazonS3ConfigKey::Endpoint | AmazonS3ConfigKey::S3Endpoint);
+        if is_address || key == AmazonS3ConfigKey::MetadataEndpoint {
+            let uri =
+                text.parse::<http::Uri>().ok().filter(|uri| uri.host().is_some() && !text.contains('@'));
+            match uri.as_ref().and_then(http::Uri::scheme_str) {
+                Some("http") if is_address && value("AWS_ALLOW_HTTP").is_none() => {
+                    return refuse(format!(
+                        "{name} is an address without TLS: set AWS_ALLOW_HTTP=true to allow it"
+                    ));
+                }
+                Some("http" | "https") => {}
+                _ => return refuse(format!("{name} is no address such as https://HOST:PORT")),
+            }
+        }
+        let is_region = matches!(key, AmazonS3ConfigKey::Region | AmazonS3ConfigKey::DefaultRegion);
+        if text.contains(char::is_control) || (is_region && !is_word(text)) {
+            return refuse(format!("{name} has characters that it cannot have"));
+        }
+        builder = builder.with_config(key, text);
+    }
+    Ok(builder)
+}
+
+fn is_word(text: &str) -> bool {
+    !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._".contains(&byte))
+}
+
+impl S3 {
+    /// `place` is `BUCKET/PREFIX`.
+    pub(super) fn open(
+        place: &str,
+        settings: &Settings,
+        environment: &BTreeMap<String, String>,
+    ) -> Result<Self> {
+        let (bucket, prefix) = place.split_once('/').unwrap_or((place, ""));
+        let Some(prefix) = Path::parse(prefix).ok().filter(|_| is_word(bucket)) else {
+            let form = "s3://BUCKET/PREFIX; the address and the credentials are in AWS_* variables";
+            return Err(BackupError::Input(format!("the URL of an S3 store is {form}")));
+        };
+        let backoff = BackoffConfig {
+            init_backoff: Duration::from_millis(50),
+            max_backoff: Duration::from_secs(1),
+            base: 2.0,
+        };
+        let retry = RetryConfig { backoff, max_retries: 5, retry_timeout: settings.patience / 4 };
+        // The library's limit of 30 s is for a whole transfer, which a unit may exceed on a slow line.
+        let builder = configure(settings, environment)?
+            .with_config(AmazonS3ConfigKey::Client(ClientConfigKey::Timeout), "24h")
+            .with_bucket_name(bucket)
+            .with_retry(retry);
+        let is_conditional =
+            builder.get_config_value(&AmazonS3ConfigKey::ConditionalPut).as_deref() != Some("disabled");
+        let client = builder.build().map_err(|error| BackupError::Input(describe(&error)))?;
+        let runtime = tokio::runtime::Builder::new_multi_thread()
+            .worker_threads(2)
+            .thread_name("s3")
+            .enable_all()
+            .build();
+        let runtime = runtime.map_err(|error| BackupError::Store(format!("no thread for S3: {error}")))?;
+        let prefix = if prefix.as_ref().is_empty() { String::new() } else { format!("{prefix}/") };
+        let (bucket, patience) = (bucket.to_owned(), settings.patience);
+        Ok(Self { client, bucket, prefix, is_conditional, patience, runtime: Some(runtime) })
+    }
+
+    fn path(&self, name: &str) -> Result<Path> {
+        Path::parse(format!("{}{name}", self.prefix)).map_err(|error| BackupError::Input(error.to_string()))
+    }
+
+    /// For how long the store may be silent in one attempt.
+    fn limit(&self) -> Duration {
+        self.patience / 2
+    }
+
+    /// Runs attempts on the store's own threads until one succeeds, or fails for good.
+    fn request<T, F>(&self, name: &str, attempt: impl Fn(AmazonS3) -> F) -> Result<T>
+    where
+        T: Send + 'static,
+        F: Future<Output = std::result::Result<T, Failed>> + Send + 'static,
+    {
+        use object_store::Error::{PermissionDenied, Unauthenticated};
+        let failed =
+            |why: &str| BackupError::Store(format!("s3://{}/{}{name}: {why}", self.bucket, self.prefix));
+        let (begun, mut attempts) = (Instant::now(), 0);
+        loop {
+            let (answer, answered) = std::sync::mpsc::sync_channel(1);
+            let attempt = attempt(self.client.clone());
+            self.runtime
+                .as_ref()
+                .map(|runtime| runtime.spawn(async move { answer.send(attempt.await).is_ok() }));
+            let why = match answered.recv() {
+                Ok(Ok(value)) => return Ok(value),
+                Ok(Err(Failed::Final(error))) => return Err(error),
+                Ok(Err(Failed::Store(error @ (PermissionDenied { .. } | Unauthenticated { .. })))) => {
+                    return Err(failed(&describe(&error)));
+                }
+                Ok(Err(Failed::Store(error))) => describe(&error),
+                Ok(Err(Failed::Silent(limit))) => format!("no answer in {limit:.0?}"),
+                Err(_) => return Err(failed("the request could not be made; check the AWS_* variables")),
+            };
+            attempts += 1;
+            if attempts == ATTEMPTS || begun.elapsed() >= self.patience {
+                return Err(failed(&why));
+            }
+            std::thread::sleep(Duration::from_millis(50) * attempts);
+        }
+    }
+
+    /// Lists what is right below `dir`, and repeats only the page that fails.
+    fn pages(&self, dir: &str, after: &str, each: &mut dyn FnMut(ListResult)) -> Result<()> {
+        let prefix = format!("{}{dir}{}", self.prefix, if dir.is_empty() { "" } else { "/" });
+        let (offset, limit) = ((!after.is_empty()).then(|| format!("{prefix}{after}")), self.limit());
+        let mut options = PaginatedListOptions { offset, delimiter: Some("/".into()), ..Default::default() };
+        loop {
+            let page = self.request(dir, |client| {
+                let (prefix, options) =
+                    (Some(prefix.clone()).filter(|prefix| !prefix.is_empty()), options.clone());
+                async move { within(limit, client.list_paginated(prefix.as_deref(), options)).await }
+            })?;
+            each(page.result);
+            match page.page_token.filter(|token| !token.is_empty()) {
+                None => return Ok(()),
+                token if token == options.page_token => {
+                    return Err(BackupError::Store(format!("the listing of {prefix} repeats a page")));
+                }
+                token => options.page_token = token,
+            }
+        }
+    }
+}
+
+/// Turns a missing object into `None`.
+fn if_found<T>(result: std::result::Result<T, Failed>) -> std::result::Result<Option<T>, Failed> {
+    match result {
+        Err(Failed::Store(object_store::Error::NotFound { .. })) => Ok(None),
+        other => other.map(Some),
+    }
+}
+
+impl Backend for S3 {
+    fn get(&self, name: &str, range: Option<Range<u64>>) -> Result<Option<(Bytes, u64)>> {
+        let (path, limit) = (self.path(name)?, self.limit());
+        self.request(name, |client| {
+            let (name, path) = (name.to_owned(), path.clone());
+            let options = GetOptions { range: range.clone().map(Into::into), ..Default::default() };
+            async move {
+                let Some(got) = if_found(within(limit, client.get_opts(&path, options)).await)? else {
+                    return Ok(None);
+                };
+                let room =
+                    room_for(&name, got.range.end.saturating_sub(got.range.start)).map_err(Failed::Final)?;
+                let (size, mut content, mut body) =
+                    (got.meta.size, Vec::with_capacity(room), got.into_stream());
+                while let Some(part) = within(limit, body.try_next()).await? {
+                    content.extend_from_slice(&part);
+                }
+                Ok(Some((content.into(), size)))
+            }
+        })
+    }
+
+    fn exists(&self, name: &str) -> Result<bool> {
+        let (path, limit) = (self.path(name)?, self.limit());
+        self.request(name, |client| {
+            let path = path.clone();
+            async move { Ok(if_found(within(limit, client.head(&path)).await)?.is_some()) }
+        })
+    }
+
+    fn put(&self, name: &str, content: Bytes, put: Put) -> Result<bool> {
+        let mode = match put {
+            Put::Create if self.is_conditional => PutMode::Create,
+            Put::Create if self.exists(name)? => return Ok(false),
+            _ => PutMode::Overwrite,
+        };
+        let (path, limit) =
+            (self.path(name)?, self.limit() + Duration::from_secs(content.len() as u64 / SLOWEST_UPLOAD));
+        self.request(name, |client| {
+            let (path, content, mode) = (path.clone(), content.clone(), mode.clone());
+            async move {
+                match within(limit, client.put_opts(&path, content.into(), mode.into())).await {
+                    // Also the answer while another writer's upload is under way, which may yet fail.
+                    Err(Failed::Store(object_store::Error::AlreadyExists { .. })) if put == Put::Create => {
+                        Ok(false)
+                    }
+                    other => other.map(|_| true),
+                }
+            }
+        })
+    }
+
+    fn list(&self, dir: &str, after: &str, found: &mut dyn FnMut(&str, u64)) -> Result<()> {
+        let own = self.path(dir)?;
+        self.pages(dir, after, &mut |page| {
+            // Some stores list a directory as an empty object.
+            for object in page.objects.iter().filter(|object| object.location != own) {
+                object
+                    .location
+                    .filename()
+                    .filter(|name| *name > after)
+                    .inspect(|name| found(name, object.size));
+            }
+        })
+    }
+
+    fn dirs(&self, dir: &str) -> Result<Vec<String>> {
+        let mut dirs = std::collections::BTreeSet::new();
+        self.pages(dir, "", &mut |page| {
+            dirs.extend(page.common_prefixes.iter().filter_map(Path::filename).map(str::to_owned));
+        })?;
+        Ok(dirs.into_iter().collect())
+    }
+
+    fn delete(&self, names: &[String]) -> Result<()> {
+        let limit = self.limit();
+        for names in names.chunks(DELETED_AT_ONCE) {
+            let paths: Vec<_> = names.iter().map(|name| self.path(name)).collect::<Result<_>>()?;
+            self.request(&names[0], |client| {
+                let mut deleted = client.delete_stream(futures::stream::iter(paths.clone()).map(Ok).boxed());
+                async move {
+                    while !matches!(if_found(within(limit, deleted.try_next()).await)?, Some(None)) {}
+                    Ok(())
+                }
+            })?;
+        }
+        Ok(())
+    }
+}
+
+impl Drop for S3 {
+    fn drop(&mut self) {
+        // Waiting for its threads would panic inside another runtime.
+        if let Some(runtime) = self.runtime.take() {
+            runtime.shutdown_background();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Only the settings are judged here: no client is built, so nothing can be asked of any address.
+    #[test]
+    fn settings_that_cannot_work_are_refused_by_name() {
+        let (id, secret) = (("AWS_ACCESS_KEY_ID", "id"), ("AWS_SECRET_ACCESS_KEY", "secret"));
+        let plain = ("AWS_ENDPOINT", "http://127.0.0.1:1");
+        for (variables, instance_credentials, refusal) in [
+            (vec![], false, Some("--instance-credentials")),
+            (vec![("AWS_ACCESS_KEY_ID", ""), ("AWS_SECRET_ACCESS_KEY", " ")], false, Some("no credentials")),
+            (
+                vec![("AWS_WEB_IDENTITY_TOKEN_FILE", "t"), ("AWS_ROLE_ARN", "r")],
+                false,
+                Some("no credentials"),
+            ),
+            (vec![id], true, Some("no credentials")),
+            (vec![("AWS_METADATA_ENDPOINT", "http://127.0.0.1:1")], true, None),
+            (vec![id, secret, plain], false, Some("AWS_ALLOW_HTTP")),
+            (vec![id, secret, plain, ("AWS_ALLOW_HTTP", "true")], false, None),
+            (vec![id, secret, ("AWS_ENDPOINT_URL", "127.0.0.1:1")], false, Some("AWS_ENDPOINT_URL")),
+            (vec![id, secret, ("AWS_REGION", "eu west")], false, Some("AWS_REGION")),
+            (vec![id, secret, ("AWS_SESSION_TOKEN", "a\nb")], false, Some("AWS_SESSION_TOKEN")),
+        ] {
+            let environment =
+                variables.iter().map(|(name, value)| ((*name).into(), (*value).into())).collect();
+            let found =
+                configure(&Settings { instance_credentials, ..Settings::default() }, &environment).err();
+            match (found.map(|error| error.to_string()), refusal) {
+                (Some(found), Some(expected)) => assert!(found.contains(expected), "{found}"),
+                (found, expected) => assert_eq!(found.as_deref(), expected, "{variables:?}"),
+            }
+        }
+    }
+}

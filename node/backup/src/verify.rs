@@ -1,0 +1,179 @@
+//! Reads every object of a backup, and checks that every point has its objects.
+//!
+//! Invariants: it only reads; what a prune deletes meanwhile is no finding; of each point only the name stays in memory, and nothing of
+//! a tail that is intact.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use tercet_storage::GroupId;
+
+use crate::error::{Damage, Fault, Result, sift};
+use crate::name::{EpochName, PointName, Unit, range, tail_name};
+use crate::point::{Piece, Point};
+use crate::records::Follow;
+use crate::repository::Repository;
+use crate::store::side_by_side;
+
+/// Larger objects are read one at a time.
+const SMALL_BYTES: u64 = 1 << 20;
+
+/// What a damaged object is.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Kind {
+    Key,
+    Point,
+    /// A tail that no point names.
+    Unused,
+    Records(Piece),
+}
+
+/// What a verification has found.
+#[derive(Debug, Default)]
+pub struct Verified {
+    /// The objects that were read and are intact.
+    pub objects: u64,
+    /// Their sizes.
+    pub bytes: u64,
+    /// The newest point of each epoch that can be read, in ascending order.
+    pub newest: Vec<Point>,
+    pub(crate) findings: BTreeMap<String, (Kind, Damage)>,
+}
+
+impl Verified {
+    /// The objects that are missing or damaged, in the order of their names.
+    pub fn damage(&self) -> Vec<Damage> {
+        self.findings.values().map(|(_, damage)| damage.clone()).collect()
+    }
+
+    fn note(&mut self, kind: Kind, damage: Damage) {
+        self.findings.entry(damage.object.clone()).or_insert((kind, damage)).0 = kind;
+    }
+
+    /// Takes the size of an object that was listed, or its damage. It may have been pruned since.
+    fn count(&mut self, kind: Kind, read: std::result::Result<u64, Damage>) {
+        match read {
+            Ok(bytes) => (self.objects, self.bytes) = (self.objects + 1, self.bytes + bytes),
+            Err(damage) if damage.fault == Fault::Missing && !matches!(kind, Kind::Records(_)) => {}
+            Err(damage) => self.note(kind, damage),
+        }
+    }
+}
+
+impl Repository {
+    /// Checks everything. `on_progress` hears the bytes that were read so far.
+    pub fn verify(&self, on_progress: &mut dyn FnMut(u64)) -> Result<Verified> {
+        let mut found = Verified::default();
+        for form in self.wrapped().read()? {
+            let damage =
+                || Damage::corrupt(self.wrapped().name(form.key, form.wrapper), "it is no wrapped key");
+            let is_intact = form.is_intact(self.wrappers.available());
+            found.count(Kind::Key, is_intact.then_some(form.bytes.len() as u64).ok_or_else(damage));
+        }
+        for group in self.groups_of("units")? {
+            let unit = |name: &str| Unit::parse(name).map(|unit| Piece::Unit(group, unit));
+            self.check_all(&format!("units/{group}"), &mut found, on_progress, &|name| {
+                unit(name).map(|unit| (Kind::Records(unit), self.fetch(&unit).map(|read| read.stored_bytes)))
+            })?;
+        }
+        for epoch in self.epochs_of("tails")? {
+            for group in self.groups_of(&format!("tails/{epoch}"))? {
+                let check = |name: &str| Some((Kind::Unused, self.check_tail(epoch, group, range(name)?)));
+                self.check_all(&format!("tails/{epoch}/{group}"), &mut found, on_progress, &check)?;
+            }
+        }
+        let (mut lost, mut repaired_us) = (Vec::new(), i64::MIN);
+        for epoch in self.epochs_of("points")? {
+            self.check_points(epoch, &mut found, &mut lost, &mut repaired_us)?;
+        }
+        for name in lost.into_iter().filter(|name| name.time_us > repaired_us) {
+            found.note(Kind::Point, Damage::missing(self.path(name)));
+        }
+        if found.newest.is_empty() && found.findings.is_empty() {
+            let why = "no point is complete, so nothing can be restored".to_owned();
+            found.note(Kind::Point, Damage { why, ..Damage::missing(self.path("points")) });
+        }
+        Ok(found)
+    }
+
+    fn check_tail(&self, epoch: EpochName, group: GroupId, (first, last): (u64, u64)) -> Result<u64> {
+        Ok(self.fetch_at(&tail_name(epoch, group, first, last), (group, first, last))?.stored_bytes)
+    }
+
+    /// Reads the objects of a directory. `check` gives an object's size, or nothing for a name that is none of ours.
+    fn check_all(
+        &self,
+        dir: &str,
+        found: &mut Verified,
+        on_progress: &mut dyn FnMut(u64),
+        check: &(impl Fn(&str) -> Option<(Kind, Result<u64>)> + Sync),
+    ) -> Result<()> {
+        self.store.batches(&self.path(dir), |batch| {
+            for objects in batch.chunk_by(|one, other| one.1.max(other.1) <= SMALL_BYTES) {
+                let each = |(name, _): &(String, u64)| {
+                    check(name).map(|(kind, read)| Ok((kind, sift(read)?))).transpose()
+                };
+                for (kind, read) in side_by_side(objects, each)?.into_iter().flatten() {
+                    found.count(kind, read);
+                }
+                on_progress(found.bytes);
+            }
+            Ok(())
+        })
+    }
+
+    /// Reads an epoch's points, and adds to `lost` those that a later one names although an earlier one is still there.
+    fn check_points(
+        &self,
+        epoch: EpochName,
+        found: &mut Verified,
+        lost: &mut Vec<PointName>,
+        repaired_us: &mut i64,
+    ) -> Result<()> {
+        let (names, mut newest) = (self.points(epoch)?, None::<Point>);
+        for batch in names.chunks(64) {
+            let mut new_tails = Vec::new();
+            for read in side_by_side(batch, |name| sift(self.sized_point(*name)))? {
+                found.count(Kind::Point, read.as_ref().map(|(_, bytes)| *bytes).map_err(Clone::clone));
+                let Ok((point, _)) = read else { continue };
+                if let Some(previous) = point.previous_us.map(|time_us| PointName { epoch, time_us })
+                    && let Err(after @ 1..) = names.binary_search(&previous)
+                    && !self.exists(previous)?
+                    && self.exists(names[after - 1])?
+                {
+                    lost.push(previous);
+                }
+                if point.is_repair {
+                    *repaired_us = point.name.time_us.max(*repaired_us);
+                }
+                let known: BTreeSet<_> = newest.iter().flat_map(Point::tails).collect();
+                new_tails.extend(
+                    point.tails().filter(|tail| !known.contains(tail)).map(|tail| (point.name, tail)),
+                );
+                newest = Some(point);
+            }
+            let is_lost =
+                |(point, tail): &(PointName, Piece)| Ok(!self.exists(tail.name())? && self.exists(point)?);
+            for ((_, tail), is_lost) in new_tails.iter().zip(side_by_side(&new_tails, is_lost)?) {
+                let path = self.path(tail.name());
+                if is_lost || found.findings.contains_key(&path) {
+                    found.note(Kind::Records(*tail), Damage::missing(path));
+                }
+            }
+        }
+        // All points that were listed may have been pruned since.
+        let Some(mut point) =
+            newest.map_or_else(|| Ok(self.newest_good_point(epoch)?.0), |point| Result::Ok(Some(point)))?
+        else {
+            return Ok(());
+        };
+        loop {
+            let missing = self.missing_pieces(&point, Follow::Ids)?;
+            if missing.is_empty() || self.exists(point.name)? {
+                missing.into_iter().for_each(|(piece, damage)| found.note(Kind::Records(piece), damage));
+                found.newest.push(point);
+                return Ok(());
+            }
+            point = self.newest_point(epoch)?;
+        }
+    }
+}

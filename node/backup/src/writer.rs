@@ -1,0 +1,215 @@
+//! Writes a backup, one point in each round.
+//!
+//! A writer builds on its own last point. It looks at the store instead when it starts, after a takeover, when that point is gone, and
+//! once an hour. It then also writes missing objects again.
+//!
+//! Invariants: a point is written after all its objects; it holds one epoch, and at least what its predecessor holds; a failed round
+//! changes nothing that a point names.
+
+use tercet_storage::archive::Cuts;
+use tercet_storage::cipher::{Key, KeyId, WrappingKeys};
+
+use crate::copier::{Copier, Written};
+use crate::error::{BackupError, Damage, Fault, Result, sift};
+use crate::keys::{Keys, no_backup};
+use crate::live::{Log, View};
+use crate::name::{ClusterId, PointName};
+use crate::point::{Piece, Point};
+use crate::records::Follow;
+use crate::repository::Repository;
+use crate::store::{Put, Store};
+use crate::verify::Kind;
+
+const SURVEY_EVERY_US: u64 = 3_600_000_000;
+
+/// What a round has led to.
+#[derive(Debug, Clone)]
+pub struct Round {
+    /// The newest point. It is the former one if the view was not confirmed and nothing was new.
+    pub point: Point,
+    /// The id of the key that this writer encrypts with.
+    pub key_id: KeyId,
+    /// The objects that were written again, or deleted because they were damaged and are not needed.
+    pub repaired: Vec<String>,
+    /// The objects that are still missing or damaged.
+    pub damage: Vec<Damage>,
+    /// What an operator should know.
+    pub warnings: Vec<String>,
+}
+
+/// Writes the backups of a cluster into a store.
+pub struct Writer {
+    store: Store,
+    wrappers: WrappingKeys,
+    cuts: Cuts,
+    opened: Option<(Repository, Key)>,
+    /// The last point, if it is known to be complete, and when the store was last looked at.
+    base: Option<(Point, i64)>,
+    written: Written,
+}
+
+impl Writer {
+    /// Makes no request. `cuts` is the nodes' rule.
+    pub fn new(store: Store, wrappers: WrappingKeys, cuts: Cuts) -> Self {
+        Self { store, wrappers, cuts, opened: None, base: None, written: Written::default() }
+    }
+
+    /// What it has stored so far, also in rounds that failed.
+    pub fn written(&self) -> Written {
+        self.written
+    }
+
+    /// Opens a cluster's backup, or begins it.
+    fn open(&mut self, cluster: ClusterId, warnings: &mut Vec<String>) -> Result<(Repository, Key)> {
+        if let Some(opened) = self.opened.clone().filter(|(repository, _)| repository.cluster() == cluster) {
+            return Ok(opened);
+        }
+        let repository = match Repository::find(&self.store, cluster, &self.wrappers)? {
+            Some(repository) => repository,
+            None => {
+                Keys { store: &self.store, cluster }.create(&self.wrappers)?;
+                Repository::open(&self.store, cluster, &self.wrappers)?
+            }
+        };
+        let key = repository.own_keys().into_iter().next().ok_or_else(|| no_backup(&self.store, cluster))?;
+        // A first run may have ended between two of its keys.
+        if repository.epochs()?.is_empty() {
+            repository.wrapped().wrap(&key, self.wrappers.available())?;
+        }
+        warnings.extend(repository.unused_keys()?);
+        self.store.backend.sweep(&cluster.to_string())?;
+        self.base = None;
+        Ok(self.opened.insert((repository, key)).clone())
+    }
+
+    /// Copies what is new, and writes a point.
+    pub fn round(&mut self, view: &View, log: &mut dyn Log) -> Result<Round> {
+        self.write(view, log, false)
+    }
+
+    /// Reads the whole backup, and writes what is missing or damaged again from the cluster. Then it does a round.
+    pub fn repair(&mut self, view: &View, log: &mut dyn Log) -> Result<Round> {
+        self.write(view, log, true)
+    }
+
+    fn write(&mut self, view: &View, log: &mut dyn Log, is_repair: bool) -> Result<Round> {
+        let mut warnings = Vec::new();
+        let (repository, key) = &self.open(view.cluster, &mut warnings)?;
+        let (cuts, written) = (self.cuts, &mut self.written);
+        let mut copier = Copier { repository, key, view, cuts, log, written, repaired: Vec::new() };
+        let mut damage = if is_repair { repair_all(&mut copier)? } else { Vec::new() };
+        let known = self.base.clone().filter(|(base, surveyed_us)| {
+            let is_recent = surveyed_us.abs_diff(view.time_us) < SURVEY_EVERY_US;
+            base.name.epoch == view.epoch && is_recent && view.is_confirmed && !is_repair
+        });
+        let (base, surveyed_us, was_complete) = match known {
+            Some((base, surveyed_us)) => (Some(base), surveyed_us, true),
+            None => {
+                let base = survey(&mut copier, &mut warnings)?;
+                let left = base.as_ref().map(|base| copier.complete(base, Follow::Names)).transpose()?;
+                (base, view.time_us, left.is_none_or(|left| left.is_empty()))
+            }
+        };
+        let of_base = |group: u32| base.as_ref().and_then(|base| base.groups.get(group as usize));
+        let groups = (0..view.groups)
+            .map(|group| copier.advance(group, of_base(group)))
+            .collect::<Result<Vec<_>>>()?;
+        let previous_us = base.as_ref().map(|base| base.name.time_us);
+        let point = match &base {
+            Some(base) if base.groups == groups && !view.is_confirmed && !is_repair => base.clone(),
+            _ => {
+                // The newest point has the last name, also after the clock was set back.
+                let time_us = view.time_us.max(previous_us.map_or(0, |previous| previous + 1));
+                let (name, cluster_name) =
+                    (PointName { epoch: view.epoch, time_us }, view.cluster_name.clone());
+                let point = Point {
+                    name,
+                    cluster_name,
+                    is_confirmed: view.is_confirmed,
+                    groups,
+                    previous_us,
+                    is_repair,
+                };
+                store_point(&copier, &point).inspect_err(|_| self.base = None)?;
+                point
+            }
+        };
+        self.base = None;
+        // A prune that has deleted the previous point may have deleted tails that the new one takes over.
+        if !was_complete || !base.map_or(Ok(true), |base| repository.exists(base.name))? {
+            keep_keys(&mut copier)?;
+            let mut left = copier.complete(&point, Follow::Names)?;
+            left.retain(|left| damage.iter().all(|known| known.object != left.object));
+            damage.extend(left);
+        }
+        self.base = damage.is_empty().then(|| (point.clone(), surveyed_us));
+        Ok(Round { point, key_id: key.id(), repaired: copier.repaired, damage, warnings })
+    }
+}
+
+/// Stores again each of the writer's keys that the store has lost.
+fn keep_keys(copier: &mut Copier<'_>) -> Result<()> {
+    let (repository, stored) = (copier.repository, copier.repository.wrapped().read()?);
+    for key in repository.own_keys().iter().filter(|key| stored.iter().all(|form| form.key != key.id())) {
+        copier.repaired.extend(repository.wrapped().wrap(key, repository.wrappers.available())?);
+    }
+    Ok(())
+}
+
+/// Finds the point to build on.
+fn survey(copier: &mut Copier<'_>, warnings: &mut Vec<String>) -> Result<Option<Point>> {
+    let (repository, own) = (copier.repository, copier.view.epoch);
+    keep_keys(copier)?;
+    for later in repository.epochs_of("points")?.into_iter().filter(|epoch| epoch.number > own.number) {
+        if repository.newest_name(later)?.is_some() {
+            return Err(BackupError::Source(format!(
+                "the nodes that answer are of epoch {}, but the backup has seen a takeover to epoch {}: name its nodes with \
+                 --endpoint, or back up to another URL if that epoch was given up",
+                own.number, later.number
+            )));
+        }
+    }
+    let (base, skipped) = repository.newest_good_point(own)?;
+    warnings.extend(skipped.iter().map(|damage| format!("{damage}; an older point is built on")));
+    Ok(base)
+}
+
+fn store_point(copier: &Copier<'_>, point: &Point) -> Result<()> {
+    let (repository, path) = (copier.repository, copier.repository.path(point.name));
+    let is_new = repository.store.backend.put(&path, copier.encrypt(&path, &point.encode())?, Put::Create)?;
+    // The answer to an earlier attempt may have been lost.
+    if is_new || sift(repository.point(point.name))?.as_ref() == Ok(point) {
+        return Ok(());
+    }
+    Err(BackupError::Store(format!("{path}: the name is taken")))
+}
+
+/// Verifies the backup, and mends each finding. Returns those that are left.
+fn repair_all(copier: &mut Copier<'_>) -> Result<Vec<Damage>> {
+    let repository = copier.repository;
+    for key in repository.own_keys() {
+        copier.repaired.extend(repository.wrapped().wrap(&key, repository.wrappers.available())?);
+    }
+    let (found, mut left) = (repository.verify(&mut |_| {})?, Vec::new());
+    for (kind, damage) in found.findings.into_values() {
+        match kind {
+            Kind::Key => {
+                left.push(Damage { why: "its own wrapping key is needed to write it again".into(), ..damage })
+            }
+            // A missing unit may hide others before it, so those are written below, point by point.
+            Kind::Records(Piece::Unit(..)) if damage.fault == Fault::Missing => {}
+            Kind::Records(piece) => left.extend(copier.repair(piece, damage)?),
+            Kind::Point | Kind::Unused if damage.fault == Fault::Corrupt => {
+                repository.store.backend.delete(std::slice::from_ref(&damage.object))?;
+                copier.repaired.push(damage.object);
+            }
+            Kind::Point | Kind::Unused => {}
+        }
+    }
+    for point in &found.newest {
+        left.extend(copier.complete(point, Follow::Ids)?);
+    }
+    left.sort();
+    left.dedup_by(|one, other| one.object == other.object);
+    Ok(left)
+}
