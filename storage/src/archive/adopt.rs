@@ -6,6 +6,7 @@
 use super::catalog::Unit;
 use super::error::{ArchiveError, At as _};
 use super::head::Head;
+use super::head_file::HeadFile;
 use super::store::Archive;
 use super::types::Fault;
 use crate::types::GroupId;
@@ -13,11 +14,16 @@ use crate::types::GroupId;
 impl Archive {
     /// Takes a group's units from other files of its folder, which the caller has verified and synced. They come in the order of their
     /// indexes. One that the archive holds intact already is skipped, and a damaged one is replaced. The files stay where they are.
+    /// A file whose name ends with `.head` is the head of an offloaded unit.
     pub fn adopt(&self, group: GroupId, paths: &[String]) -> Result<(), ArchiveError> {
         let cluster = self.claimed()?;
         for path in paths {
-            let head =
-                Head::read(&self.file(path.clone())).map_err(|error| ArchiveError::of_unit(path, &error))?;
+            let (file, unread) = (self.file(path.clone()), |error| ArchiveError::of_unit(path, &error));
+            let kept = path.ends_with(".head").then(|| HeadFile::read(&file)).transpose().map_err(unread)?;
+            let head = kept
+                .as_ref()
+                .map_or_else(|| Head::read(&file), |kept| Ok(kept.head.clone()))
+                .map_err(unread)?;
             let refused = |fault| Err(ArchiveError::Damaged { path: path.clone(), fault });
             if (head.start.cluster, head.start.group) != (cluster, group) {
                 return refused(Fault::Foreign);
@@ -28,6 +34,10 @@ impl Archive {
                 return refused(Fault::OtherId);
             }
             if own.as_ref().is_none_or(|own| is_better(&head, own)) {
+                if let Some(kept) = &kept {
+                    self.install_head(kept, own.map(|own| own.generation))?;
+                    continue;
+                }
                 let temporary = self.temporary(group);
                 let linked = self.folder().link(path, &temporary).at(path);
                 let installed =

@@ -1,6 +1,6 @@
 //! A small cache that drops what was used longest ago.
 //!
-//! Invariant: it holds at most [`MOST_ITEMS`] items, and more than its limit of bytes only if it holds one item.
+//! Invariant: it holds at most its number of items, and more than its limit of bytes only if it holds one item.
 
 use std::collections::VecDeque;
 
@@ -12,11 +12,16 @@ pub(super) struct Cache<T> {
     items: VecDeque<(T, usize)>,
     bytes: usize,
     limit_bytes: usize,
+    most_items: usize,
 }
 
 impl<T: Clone> Cache<T> {
     pub(super) fn new(limit_bytes: usize) -> Self {
-        Self { items: VecDeque::new(), bytes: 0, limit_bytes }
+        Self::with_items(limit_bytes, MOST_ITEMS)
+    }
+
+    pub(super) fn with_items(limit_bytes: usize, most_items: usize) -> Self {
+        Self { items: VecDeque::new(), bytes: 0, limit_bytes, most_items }
     }
 
     pub(super) fn find(&mut self, is_wanted: impl Fn(&T) -> bool) -> Option<T> {
@@ -29,7 +34,7 @@ impl<T: Clone> Cache<T> {
 
     pub(super) fn put(&mut self, item: T, bytes: usize) {
         self.bytes += bytes;
-        while (self.bytes > self.limit_bytes || self.items.len() >= MOST_ITEMS)
+        while (self.bytes > self.limit_bytes || self.items.len() >= self.most_items)
             && let Some((_, freed)) = self.items.pop_back()
         {
             self.bytes -= freed;

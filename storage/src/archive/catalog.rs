@@ -25,7 +25,9 @@ pub(super) struct Unit {
 impl Unit {
     /// A unit of which nothing is known but its place.
     pub(super) fn gap(group: GroupId, first: u64, last: u64, id: Option<UnitId>) -> Self {
-        let info = UnitInfo { group, first, last, id, payload_bytes: 0, file_bytes: 0, is_compressed: false };
+        let (is_compressed, is_offloaded) = (false, false);
+        let info =
+            UnitInfo { group, first, last, id, payload_bytes: 0, file_bytes: 0, is_compressed, is_offloaded };
         Self { info, terms: Vec::new(), generation: 0, fault: Some(Fault::Missing), lost: vec![first..=last] }
     }
 
@@ -38,12 +40,20 @@ impl Unit {
             payload_bytes: head.payload_bytes,
             file_bytes,
             is_compressed: head.codec == Codec::Zstd,
+            is_offloaded: false,
         };
         let mut unit = Self { info, terms: head.terms.clone(), generation: 0, fault: None, lost: Vec::new() };
         let holes = head.holes();
         if !holes.is_empty() {
             unit.mark(Fault::Hole, holes);
         }
+        unit
+    }
+
+    /// An offloaded unit, whose head has a file of this length.
+    pub(super) fn of_head_file(head: &Head, file_bytes: u64) -> Self {
+        let mut unit = Self::of(head, file_bytes);
+        unit.found_head(file_bytes);
         unit
     }
 
@@ -69,6 +79,12 @@ impl Unit {
         (self.fault, self.lost) = (None, Vec::new());
         self.info.file_bytes = file_bytes;
         self.info.is_compressed = file_bytes < self.plain_bytes();
+    }
+
+    /// Like [`Unit::found`], for the head of an offloaded unit.
+    pub(super) fn found_head(&mut self, file_bytes: u64) {
+        self.found(file_bytes);
+        (self.info.is_compressed, self.info.is_offloaded) = (true, true);
     }
 
     fn plain_bytes(&self) -> u64 {
@@ -102,8 +118,8 @@ impl Unit {
     }
 
     pub(super) fn damage(&self) -> Option<Damage> {
-        let UnitInfo { group, first, last, .. } = self.info;
-        self.fault.map(|fault| Damage { group, first, last, fault, lost: self.lost.clone() })
+        let UnitInfo { group, first, last, is_offloaded, .. } = self.info;
+        self.fault.map(|fault| Damage { group, first, last, fault, lost: self.lost.clone(), is_offloaded })
     }
 }
 
@@ -190,6 +206,11 @@ impl Catalog {
             totals.uncompressed_units += u64::from(unit.awaits_compression(limits));
             totals.damaged_units += u64::from(unit.fault > Some(Fault::Hole));
             totals.holes += u64::from(unit.fault == Some(Fault::Hole));
+            if unit.info.is_offloaded {
+                totals.offloaded_units += 1;
+                totals.offloaded_payload_bytes =
+                    totals.offloaded_payload_bytes.saturating_add(unit.info.payload_bytes);
+            }
         }
         totals
     }

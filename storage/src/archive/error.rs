@@ -97,6 +97,16 @@ pub enum ArchiveError {
         /// The record's index.
         index: u64,
     },
+    /// The record is offloaded, and a store that may have it does not answer. Nothing is known to be damaged.
+    #[error("group {group}: record {index} is offloaded, and cannot be fetched now: {why}")]
+    Away {
+        /// The group.
+        group: GroupId,
+        /// The record's index.
+        index: u64,
+        /// What the stores have said.
+        why: String,
+    },
     /// The records that were supplied are not those of the unit.
     #[error("{path}: the records give the id {found}, not {expected}")]
     OtherId {

@@ -148,11 +148,22 @@ impl Head {
         if crc32fast::hash(&back[..bytes - 4]) != u32_at(&back, bytes - 4) {
             return Err(UnitError::Head);
         }
-        Self::decode(&back[..bytes - TRAILER_BYTES], offset).ok_or(UnitError::Head)
+        Self::decode(&back[..bytes - TRAILER_BYTES], Some(offset)).ok_or(UnitError::Head)
     }
 
-    /// `bytes` has at least the fixed part, and begins at `end_of_blocks`.
-    fn decode(bytes: &[u8], end_of_blocks: u64) -> Option<Self> {
+    /// Decodes a back head without its unit. Its CRC is not checked.
+    pub(super) fn decode_alone(back: &[u8]) -> Option<Self> {
+        let bytes = back.len().checked_sub(TRAILER_BYTES).filter(|bytes| *bytes >= FIXED_BYTES)?;
+        Self::decode(&back[..bytes], None)
+    }
+
+    /// The length of the whole unit.
+    pub fn unit_bytes(&self) -> u64 {
+        self.blocks.last().map_or(0, Block::end) + self.encode().len() as u64
+    }
+
+    /// `bytes` has at least the fixed part, and begins at `end_of_blocks`, if that is known.
+    fn decode(bytes: &[u8], end_of_blocks: Option<u64>) -> Option<Self> {
         let (mut start, last) = (Start::decode(bytes)?, u64_at(bytes, 72));
         let codec = *[Codec::Plain, Codec::Zstd].get(u32_at(bytes, 120) as usize)?;
         let list_bytes = |at, each: usize| (u32_at(bytes, at) as usize).checked_mul(each);
@@ -164,7 +175,9 @@ impl Head {
             (offset, next) = (block.end(), block.last + 1);
             blocks.push(block);
         }
-        if blocks.last()?.last != last || offset != end_of_blocks || Some(origin.len()) != list_bytes(132, 1)
+        if blocks.last()?.last != last
+            || end_of_blocks.is_some_and(|end| end != offset)
+            || Some(origin.len()) != list_bytes(132, 1)
         {
             return None;
         }

@@ -234,7 +234,7 @@ impl UnitJob {
         }
         if written.is_ok() && builder.written_bytes() >= self.synced_bytes + SYNC_BYTES {
             self.synced_bytes = builder.written_bytes();
-            written = builder.out().sync();
+            written = builder.out().write_back();
         }
         written.at(&self.file.path).inspect_err(|_| self.end())
     }

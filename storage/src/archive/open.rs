@@ -10,9 +10,10 @@ use std::sync::Arc;
 use super::catalog::{Catalog, Unit};
 use super::error::{ArchiveError, At as _};
 use super::head::Head;
+use super::head_file::HeadFile;
 use super::store::{Archive, Saved, lock, terms_path};
 use super::terms;
-use super::types::{Cluster, DIR, Limits, group_dir, parse_unit_name, unit_path};
+use super::types::{Cluster, DIR, Limits, file_name, group_dir, parse_file_name};
 use crate::folder::{Folder, is_shortage};
 use crate::types::{GroupId, LogPoint};
 
@@ -31,6 +32,8 @@ impl Archive {
         let archive = Self::empty(folder, limits, Some(incarnation));
         let temporaries = archive.load()?;
         let folder = archive.folder();
+        let (heads, temporaries): (Vec<_>, Vec<_>) =
+            temporaries.iter().partition(|path| path.ends_with(".head"));
         temporaries.iter().try_for_each(|path| folder.remove(path).at(path))?;
         for (group, saved) in lock(&archive.saved).iter_mut() {
             // The last process may have ended between a rename and its sync, and the log may be purged on the strength of that unit.
@@ -38,6 +41,8 @@ impl Archive {
             folder.sync_dir(&dir).at(&dir)?;
             archive.save_terms(*group, saved);
         }
+        // Their units are durable by now.
+        heads.iter().try_for_each(|path| folder.remove(path).at(path))?;
         Ok(Arc::new(archive))
     }
 
@@ -82,7 +87,7 @@ impl Archive {
         }
     }
 
-    /// Finds the owner and the units. Returns the temporary files.
+    /// Finds the owner and the units. Returns the files to remove: temporary ones, and heads beside their units.
     fn load(&self) -> Result<Vec<String>, ArchiveError> {
         let note = self.read_note(OWNER)?;
         let owner = note.as_deref().and_then(terms::decode_owner);
@@ -118,8 +123,12 @@ impl Archive {
         let dir = group_dir(group);
         let mut files = BTreeMap::new();
         for listed in self.folder().list(&dir).at(&dir)? {
-            match (parse_unit_name(&listed.name), listed.bytes) {
-                (Some(range), Some(bytes)) => drop(files.insert(range, bytes)),
+            match (parse_file_name(&listed.name), listed.bytes) {
+                // A head is listed before its unit, which takes its place.
+                (Some((range, is_head)), Some(bytes)) => {
+                    let head = files.insert(range, (bytes, is_head));
+                    temporaries.extend(head.map(|_| format!("{dir}/{}", file_name(range.0, range.1, true))));
+                }
                 _ if listed.name.ends_with(".tmp") => temporaries.push(format!("{dir}/{}", listed.name)),
                 _ => {}
             }
@@ -133,13 +142,15 @@ impl Archive {
         }
         lock(&self.saved).insert(group, Saved { units: catalog.units.len(), bytes: good_bytes as u64 });
         for unit in &mut catalog.units {
-            if let Some(bytes) = files.remove(&(unit.info.first, unit.info.last)) {
-                unit.found(bytes);
+            match files.remove(&(unit.info.first, unit.info.last)) {
+                Some((bytes, true)) => unit.found_head(bytes),
+                Some((bytes, false)) => unit.found(bytes),
+                None => {}
             }
         }
-        for ((first, last), bytes) in files {
-            if !self.take_unlisted(&mut catalog, group, (first, last), bytes)? {
-                self.state().strays.insert(unit_path(group, first, last));
+        for ((first, last), (bytes, is_head)) in files {
+            if !self.take_unlisted(&mut catalog, group, (first, last), (bytes, is_head))? {
+                self.state().strays.insert(format!("{dir}/{}", file_name(first, last, is_head)));
             }
         }
         catalog.units.iter_mut().for_each(|unit| unit.generation = self.next_number());
@@ -155,10 +166,12 @@ impl Archive {
         catalog: &mut Catalog,
         group: GroupId,
         (first, last): (u64, u64),
-        bytes: u64,
+        (bytes, is_head): (u64, bool),
     ) -> Result<bool, ArchiveError> {
-        let (file, next) = (self.file(unit_path(group, first, last)), catalog.next_index());
-        let head = match Head::read(&file) {
+        let file = self.file(format!("{}/{}", group_dir(group), file_name(first, last, is_head)));
+        let read = if is_head { HeadFile::read(&file).map(|kept| kept.head) } else { Head::read(&file) };
+        let next = catalog.next_index();
+        let head = match read {
             Ok(head) => head,
             Err(error) if error.is_shortage() => return Err(ArchiveError::of_unit(&file.path, &error)),
             Err(_) => return Ok(false),
@@ -171,7 +184,8 @@ impl Archive {
         if first > next {
             catalog.units.push(Unit::gap(group, next, first - 1, Some(head.start.previous)));
         }
-        catalog.put(Unit::of(&head, bytes), head.start.origin.as_ref());
+        let unit = if is_head { Unit::of_head_file(&head, bytes) } else { Unit::of(&head, bytes) };
+        catalog.put(unit, head.start.origin.as_ref());
         Ok(true)
     }
 

@@ -10,6 +10,7 @@ use super::block::Block;
 use super::catalog::Unit;
 use super::error::{ArchiveError, UnitError};
 use super::head::{Head, Start};
+use super::head_file::HeadFile;
 use super::source::Source as _;
 use super::store::{Archive, lock};
 use super::types::{Codec, Fault};
@@ -31,7 +32,7 @@ pub(super) type Loaded = Result<Vec<LogRecord>, (Fault, RangeInclusive<u64>)>;
 
 impl Archive {
     /// What is wrong with a head that begins like this in the place of `unit`.
-    fn misfit(&self, unit: &Unit, start: &Start) -> Option<Fault> {
+    pub(super) fn misfit(&self, unit: &Unit, start: &Start) -> Option<Fault> {
         let previous = self.catalog(unit.info.group, |catalog| catalog.id_before(unit.info.first));
         if start.group != unit.info.group || self.cluster().is_some_and(|own| own != start.cluster) {
             Some(Fault::Foreign)
@@ -54,6 +55,14 @@ impl Archive {
             _ => Ok(Fault::Head),
         };
         survey.file_bytes = file.size().unwrap_or(0);
+        if unit.info.is_offloaded {
+            survey.fault = match HeadFile::read(&file) {
+                Ok(kept) => self.ensure_stands_for(unit, &kept.head).err().map(|_| Fault::OtherId),
+                Err(error) => Some(fault_of(error)?),
+            };
+            survey.lost.extend(survey.fault.map(|_| unit.whole()));
+            return Ok(survey);
+        }
         survey.fault = match Head::read(&file) {
             Ok(head) => {
                 let is_other = head.last != unit.info.last || unit.info.id.is_some_and(|id| id != head.id);
@@ -168,6 +177,9 @@ impl Archive {
             if unit.lost.iter().any(|lost| lost.contains(&index)) {
                 return Err(unreadable());
             }
+            if unit.info.is_offloaded {
+                return self.offloaded_around(&unit, index);
+            }
             let cached = lock(&self.blocks).find(|(generation, records)| {
                 let ends = records.first().zip(records.last());
                 *generation == unit.generation
@@ -188,7 +200,7 @@ impl Archive {
     }
 
     /// Reads the archived records of a range, in order. Returns at least one if the range is not empty, and stops after `max_bytes`
-    /// of payload or before a record that cannot be read.
+    /// of payload or before a record that cannot be read. For an offloaded record it may wait for a store.
     pub fn read(
         &self,
         group: GroupId,
@@ -198,7 +210,9 @@ impl Archive {
         let (mut found, mut bytes, mut next) = (Vec::new(), 0_usize, range.start);
         while next < range.end && (found.is_empty() || bytes < max_bytes) {
             let block = match self.records_around(group, next) {
-                Err(ArchiveError::Unreadable { .. }) if !found.is_empty() => break,
+                Err(ArchiveError::Unreadable { .. } | ArchiveError::Away { .. }) if !found.is_empty() => {
+                    break;
+                }
                 block => block?,
             };
             let from = block.partition_point(|record| record.index < next);

@@ -82,11 +82,13 @@ impl UnitScrub {
             plain_bytes += block.plain_bytes as usize;
             pass.checked_blocks += 1;
         }
+        // Of an offloaded unit only the head was read, which says nothing about its stores.
+        let is_head = pass.unit.info.is_offloaded && pass.unit.fault != Some(Fault::Stores);
         match pass.sum.take().zip(pass.survey.head.as_ref()) {
             Some((sum, head)) if !sum.fits(head) => {
                 archive.report(&pass.unit, Fault::OtherId, vec![pass.unit.whole()])
             }
-            Some(_) if pass.survey.fault.is_none() && !pass.unit.is_gap() => {
+            read if (read.is_some() || is_head) && pass.survey.fault.is_none() && !pass.unit.is_gap() => {
                 // Damage that a reader has found since the pass began stays.
                 archive.update(&pass.unit, |unit| {
                     if (unit.fault, &unit.lost) == (pass.unit.fault, &pass.unit.lost) {

@@ -6,8 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write as _;
 use std::ops::{Range, RangeInclusive};
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, RwLock};
 
 use super::block::Block;
 use super::cache::Cache;
@@ -15,6 +15,7 @@ use super::catalog::{Catalog, Unit};
 use super::error::{ArchiveError, At as _};
 use super::head::Head;
 use super::source::InFolder;
+use super::stores::Attached;
 use super::terms;
 use super::types::{Cluster, Damage, Fault, Limits, TermSpan, Totals, UnitInfo, extend_terms, group_dir};
 use crate::folder::Folder;
@@ -22,6 +23,9 @@ use crate::types::{GroupId, LogPoint, LogRecord};
 
 const CACHED_HEADS_BYTES: usize = 2 << 20;
 const CACHED_BLOCKS_BYTES: usize = 4 << 20;
+/// The cache of what was fetched from stores.
+const FETCHED_BYTES: usize = 32 << 20;
+const FETCHED_ITEMS: usize = 1024;
 
 type DamageHook = Arc<dyn Fn(GroupId) + Send + Sync>;
 
@@ -57,6 +61,10 @@ pub struct Archive {
     state: Mutex<State>,
     pub(super) heads: Mutex<Cache<Cached<Block>>>,
     pub(super) blocks: Mutex<Cache<Cached<LogRecord>>>,
+    pub(super) fetched: Mutex<Cache<Cached<LogRecord>>>,
+    pub(super) stores: OnceLock<Vec<Attached>>,
+    /// The number of the store that has answered last.
+    pub(super) answering: AtomicUsize,
     hooks: Mutex<Vec<DamageHook>>,
     numbers: AtomicU64,
 }
@@ -80,6 +88,9 @@ impl Archive {
             state: Mutex::default(),
             heads: Mutex::new(Cache::new(CACHED_HEADS_BYTES)),
             blocks: Mutex::new(Cache::new(CACHED_BLOCKS_BYTES)),
+            fetched: Mutex::new(Cache::with_items(FETCHED_BYTES, FETCHED_ITEMS)),
+            stores: OnceLock::new(),
+            answering: AtomicUsize::new(0),
             hooks: Mutex::default(),
             numbers: AtomicU64::new(1),
         }
@@ -270,9 +281,11 @@ impl Archive {
         if !self.catalog(group, |catalog| present(catalog) == replaces && catalog.fits(head)) {
             return Err(ArchiveError::Changed);
         }
+        let head_path = UnitInfo { is_offloaded: true, ..info }.path();
+        let has_head = self.is_offloaded(group, info.first) || self.state().strays.contains(&head_path);
         let enter = || {
             let mut state = self.state();
-            state.strays.remove(&path);
+            state.strays.retain(|stray| *stray != path && *stray != head_path);
             state.groups.entry(group).or_default().put(unit, head.start.origin.as_ref());
         };
         if replaces.is_some() {
@@ -289,6 +302,10 @@ impl Archive {
                 return Err(ArchiveError::io(&dir, &error));
             }
             enter();
+        }
+        if has_head {
+            // A head that stays beside its unit is removed by the next start.
+            let _ = self.folder.remove(&head_path);
         }
         self.save_terms(group, saved.entry(group).or_default());
         Ok(info)

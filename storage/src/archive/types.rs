@@ -196,12 +196,19 @@ pub struct UnitInfo {
     pub file_bytes: u64,
     /// Whether it is known to be compressed.
     pub is_compressed: bool,
+    /// Whether its records are in stores, and its file is only its head.
+    pub is_offloaded: bool,
 }
 
 impl UnitInfo {
     /// Its file, within the data directory.
     pub fn path(&self) -> String {
-        unit_path(self.group, self.first, self.last)
+        format!("{}/{}", group_dir(self.group), self.name())
+    }
+
+    /// The name of its file.
+    pub fn name(&self) -> String {
+        file_name(self.first, self.last, self.is_offloaded)
     }
 }
 
@@ -220,6 +227,8 @@ pub enum Fault {
     Foreign,
     /// There is no file.
     Missing,
+    /// It is offloaded, and every store has lost or damaged its object.
+    Stores,
 }
 
 impl Fault {
@@ -232,6 +241,7 @@ impl Fault {
             Self::OtherId => "other_id",
             Self::Foreign => "foreign",
             Self::Missing => "missing",
+            Self::Stores => "stores",
         }
     }
 }
@@ -245,6 +255,7 @@ impl fmt::Display for Fault {
             Self::OtherId => "holds other records than its place demands",
             Self::Foreign => "belongs to another cluster or group",
             Self::Missing => "is missing",
+            Self::Stores => "stands for a unit that is missing or damaged in every store",
         })
     }
 }
@@ -262,12 +273,14 @@ pub struct Damage {
     pub fault: Fault,
     /// The records that are known to be unreadable, in ascending order. None, if only a head is damaged.
     pub lost: Vec<RangeInclusive<u64>>,
+    /// Whether its file is only its head.
+    pub is_offloaded: bool,
 }
 
 impl Damage {
     /// The unit's file, within the data directory.
     pub fn path(&self) -> String {
-        unit_path(self.group, self.first, self.last)
+        format!("{}/{}", group_dir(self.group), file_name(self.first, self.last, self.is_offloaded))
     }
 
     /// How many records are known to be unreadable.
@@ -306,11 +319,28 @@ pub struct Totals {
     pub damaged_units: u64,
     /// The units that are intact but for a hole.
     pub holes: u64,
+    /// The units of which only the head is here.
+    pub offloaded_units: u64,
+    /// Their payloads.
+    pub offloaded_payload_bytes: u64,
 }
 
 /// The name of a unit's file.
 pub fn unit_name(first: u64, last: u64) -> String {
     format!("{first}-{last}.unit")
+}
+
+/// The name of a unit's file or, with `is_head`, of the file that stays when it is offloaded.
+pub fn file_name(first: u64, last: u64, is_head: bool) -> String {
+    if is_head { format!("{first}-{last}.head") } else { unit_name(first, last) }
+}
+
+/// The first and the last index in a name that [`file_name`] gives, and whether it is a head's.
+pub fn parse_file_name(name: &str) -> Option<((u64, u64), bool)> {
+    match name.strip_suffix(".head") {
+        Some(range) => Some((parse_unit_name(&format!("{range}.unit"))?, true)),
+        None => Some((parse_unit_name(name)?, false)),
+    }
 }
 
 /// A unit's file, within the data directory.
