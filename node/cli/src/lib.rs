@@ -8,10 +8,14 @@
 //! | `console` | serves the web console |
 //! | `access`, `approval`, `audit` | who may do what, what others have approved, and who has done it |
 //! | `certs` | makes the cluster's certificates, and shows which are in use |
+//! | `keys`, `key_args` | the keys that open encrypted directories and backups |
+//! | `offload_args` | the stores of offloaded units |
 //! | `takeover`, `certificate` | continue at the remote site after the loss of the city; prove what was carried on |
 //! | `drill` | rehearses failures, and proves what happened |
 //! | `rejoin`, `failback` | bring the city's nodes back |
 //! | `catch_up` | follows a member that copies files or is sent the log |
+//! | `restore` | makes a new cluster from a backup, and rehearses that |
+//! | `replay`, `scratch` | apply an old log to a temporary index |
 //! | `salvage` | finds what only the lost city's disks hold |
 //! | `journal`, `append`, `read`, `balance` | use a cluster |
 //! | `import` | books and answers ISO 20022, CSV and xlsx files |
@@ -22,6 +26,7 @@
 //! | `prove`, `pack` | what an auditor verifies offline |
 //! | `frozen`, `geo`, `hashed`, `house`, `inclusion` | code that these verbs and `day` share |
 //! | `archive` | shows and cuts the archive; verifies and repairs its files offline |
+//! | `backup`, `store_args` | writes, lists, verifies and prunes backups; the arguments that name one |
 //! | `verify` | recomputes a journal on every replica |
 //! | `inspect`, `epoch` | read a node's data directory offline |
 //! | `migrate` | carries a stopped cluster of commit 0160162 over |
@@ -37,6 +42,7 @@ mod append;
 mod approval;
 mod archive;
 mod audit;
+mod backup;
 pub mod balance;
 mod catch_up;
 mod certificate;
@@ -61,10 +67,13 @@ mod import;
 mod inclusion;
 mod inspect;
 pub mod journal;
+mod key_args;
+pub mod keys;
 mod level;
 mod listing;
 mod member;
 mod migrate;
+pub mod offload_args;
 mod once;
 pub mod output;
 mod pack;
@@ -75,12 +84,16 @@ mod prove;
 mod read;
 mod reconcile;
 mod rejoin;
+mod replay;
+mod restore;
 pub mod reverse;
 mod salvage;
 pub mod sample;
+mod scratch;
 pub mod settle;
 mod statement;
 pub mod status;
+mod store_args;
 mod switchover;
 mod table_args;
 mod takeover;
@@ -164,6 +177,9 @@ pub enum Verb {
     /// Makes the cluster's certificates, and shows which are in use
     #[command(subcommand)]
     Certs(certs::CertsCommand),
+    /// Makes and changes the keys of encrypted data directories and backups
+    #[command(subcommand)]
+    Keys(keys::KeysCommand),
     /// Shows and changes which nodes belong to the cluster
     #[command(subcommand)]
     Member(member::MemberCommand),
@@ -201,6 +217,12 @@ pub enum Verb {
     /// Shows, cuts, verifies and repairs the archive of old entries
     #[command(subcommand)]
     Archive(archive::ArchiveCommand),
+    /// Writes, lists, verifies and prunes encrypted backups
+    #[command(subcommand)]
+    Backup(backup::BackupCommand),
+    /// Makes a new cluster from a backup, and rehearses that
+    #[command(subcommand)]
+    Restore(restore::RestoreCommand),
     /// Shows what is in a node's data directory, offline and read-only
     Inspect(inspect::InspectArgs),
     /// Carries a stopped cluster of commit 0160162 over to today's format, offline
@@ -246,6 +268,7 @@ pub async fn run(verb: Verb) -> Result<(), Failure> {
         Verb::Approval(command) => approval::approval(&command),
         Verb::Audit(command) => audit::audit(command).await,
         Verb::Certs(command) => certs::certs(command).await,
+        Verb::Keys(command) => keys::keys(command).await,
         Verb::Policy(command) => policy::policy(command).await,
         Verb::Takeover(args) => takeover::takeover(args).await,
         Verb::Rejoin(args) => rejoin::rejoin(args).await,
@@ -255,6 +278,8 @@ pub async fn run(verb: Verb) -> Result<(), Failure> {
         Verb::Epoch(command) => epoch::epoch(&command),
         Verb::Verify(args) => verify::verify(args).await,
         Verb::Archive(command) => Box::pin(archive::archive(command)).await,
+        Verb::Backup(command) => backup::backup(command).await,
+        Verb::Restore(command) => Box::pin(restore::restore(command)).await,
         Verb::Inspect(args) => inspect::inspect(&args),
         Verb::Migrate(args) => migrate::migrate(&args),
     }

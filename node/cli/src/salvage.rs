@@ -34,7 +34,6 @@ use tercet_proto::v1::get_entry_request::By;
 use tercet_proto::v1::posting::Side;
 use tercet_proto::v1::{DaysRule, LateRule};
 
-use self::disks::Scratch;
 use self::line::Salvaged;
 use self::now::{Dates, Now, has_import_suffix, now};
 use self::repeat::{Repeat, Repeats, is_repeated};
@@ -43,10 +42,13 @@ use super::connect::EndpointArgs;
 use super::day::open_late_session;
 use super::exit::{Exit, Failure};
 use super::inspect::describe;
+use super::keys::KeyArgs;
 use super::money::{format_amount, format_count};
+use super::offload_args::OffloadArgs;
 use super::output::{Column, Lines, hex, notice, table, utc};
+use super::scratch::Scratch;
 use tercet_ledger::placement::Voter;
-use tercet_replica::identity::format;
+use tercet_replica::identity::{format, key};
 use tercet_replica::succession::salvage::{Evidence, Found, History, Note, SalvageError, histories};
 
 /// How many entries are looked up at the same time.
@@ -64,7 +66,7 @@ Give all directories that are left, with their nodes stopped. They are not chang
 on. `evidence` says whether its client can have a receipt: acknowledged, possible, not_acknowledged, or refused. `now` says what an append
 would find: new, present (sent again meanwhile), conflict, date_closed, no_journal, or import_again (only `tercet import` may send it). That
 takes a certificate that may read every journal. Settlements and seals get no lines. The commands that repeat them go to standard error, and so
-do the sums and what is LOST: what no given directory can read.")]
+do the sums and what is LOST: what no given directory can read. Directories with offloaded units need --offload and its key.")]
 pub(crate) struct SalvageArgs {
     /// The data directories of the lost city's nodes
     #[arg(value_name = "DIR", required = true)]
@@ -75,6 +77,10 @@ pub(crate) struct SalvageArgs {
     /// Where the old ledgers' keys are kept while it runs: about 100 bytes an entry, or 300 for lone appends [default: the system's temporary files]
     #[arg(long, value_name = "DIR")]
     scratch: Option<PathBuf>,
+    #[command(flatten)]
+    keys: KeyArgs,
+    #[command(flatten)]
+    stores: OffloadArgs,
     #[command(flatten)]
     endpoint: EndpointArgs,
     /// Prints the sums as JSON, one object a line
@@ -98,6 +104,13 @@ struct Sum {
 /// The certificate is not that of the cluster at the endpoint; a directory is in use, or of another cluster or epoch.
 pub(crate) async fn salvage(args: SalvageArgs) -> Result<(), Failure> {
     args.dirs.iter().try_for_each(|dir| format::check(dir))?;
+    let keys = args.keys.load();
+    // A key that is lacking can be fetched, so such a disk must not count as one that cannot be read.
+    let mut locked = args.dirs.iter().filter_map(|dir| key::unlock(dir, &keys).err());
+    if let Some(error) = locked.find(|error| matches!(error.locked(), Some(key::Locked::Key(_)))) {
+        return Err(error.into());
+    }
+    let backups = args.stores.for_tool(&keys)?;
     let record = record_in(&args.certificate)?;
     let client = args.endpoint.connect()?;
     let certified = client.certificate(record.number()).await?;
@@ -114,7 +127,8 @@ pub(crate) async fn salvage(args: SalvageArgs) -> Result<(), Failure> {
     ensure_shown(&certified, &dates)?;
 
     let (disks, scratch) =
-        (disks::open(&args.dirs, &record)?, Scratch::new(args.scratch.as_deref(), &args.dirs)?);
+        (disks::open(&args.dirs, &keys, &record)?, Scratch::new(args.scratch.as_deref(), &args.dirs)?);
+    disks.read_through(&backups, &record);
     let record = disks.seen(&record);
     let histories = histories(&record, &disks.logs, &places, &scratch.index)?;
     disks.tell_damaged_units();

@@ -42,8 +42,8 @@ pub mod tables;
 
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::{Arc, OnceLock};
 
 use futures::future::{BoxFuture, join_all};
 use tercet_proto::reason::Reason;
@@ -142,6 +142,7 @@ pub struct Replica {
     damaged: watch::Sender<u64>,
     pub(crate) days: Arc<Days>,
     copies: copy::Copies,
+    keep_local_days: OnceLock<u32>,
     expects_raise: AtomicBool,
     /// See [`Replica::leader_changes`].
     leader_changes: AtomicU64,
@@ -206,6 +207,7 @@ impl Replica {
             damaged: watch::Sender::new(0),
             days: Arc::default(),
             copies: copy::Copies::default(),
+            keep_local_days: OnceLock::new(),
             expects_raise,
             leader_changes: AtomicU64::new(0),
             free_bytes,
@@ -242,6 +244,9 @@ impl Replica {
             Box::pin(archive::run(self.clone())),
             Box::pin(archive::compress(self.clone())),
         ];
+        if let Some(days) = self.keep_local_days.get() {
+            tasks.push(Box::pin(archive::offload::run(self.clone(), *days)));
+        }
         for group in 0..self.groups.count() {
             tasks.push(Box::pin(repair::supervise(self.clone(), group)));
             tasks.push(Box::pin(compare::compare(self.clone(), group)));
@@ -404,13 +409,18 @@ fn held_by(epoch: &epoch::State) -> Option<Held> {
     Some(Held { reason, why })
 }
 
-/// Starts a group, or quarantines it if it has lost records or a table, or had better copy its index than replay.
+/// Starts a group, or quarantines it if it has lost records or a table, had better copy its index than replay, or needs a store.
 async fn begin(params: GroupParams, restored: Option<Box<Ledger>>) -> Result<Standing, GroupError> {
     let (log, index, group) = (params.log.clone(), params.index.clone(), params.group);
     let is_lost = || lost_tables(&index, group).is_some();
     let applied = restored.as_ref().map(|ledger| ledger.applied().map(|(_, index)| index));
     let may_copy = applied.is_some_and(|applied| copy::is_replay_long(&log, group, applied));
-    if is_held_back(&log, group) || is_lost() || may_copy && !params.rivals.is_empty() {
+    let needs_store = |applied| archive::needs_store(&log, group, applied);
+    if is_held_back(&log, group)
+        || is_lost()
+        || applied.is_some_and(needs_store)
+        || may_copy && !params.rivals.is_empty()
+    {
         return Ok(Standing::Quarantined(Quarantine::default()));
     }
     let lacked_unit = repair::units::damaged(&log, group).is_some();
@@ -419,6 +429,10 @@ async fn begin(params: GroupParams, restored: Option<Box<Ledger>>) -> Result<Sta
         Ok(running) => Ok(Standing::Running(running)),
         Err(error) if log.is_damaged(group) || is_lost() || lacks_unit() => {
             tracing::warn!(group, %error, "the start has found rot");
+            Ok(Standing::Quarantined(Quarantine::default()))
+        }
+        Err(error) if applied.is_none() && needs_store(None) => {
+            tracing::warn!(group, %error, "the start may have needed a store");
             Ok(Standing::Quarantined(Quarantine::default()))
         }
         Err(error) => Err(error),
@@ -458,6 +472,7 @@ pub(crate) async fn durable(submit: impl FnOnce(Done) -> Result<(), LogError>) -
 pub fn not_read(error: &LogError) -> Refusal {
     let reason = match error {
         LogError::Rot { .. } => Reason::Recovering,
+        error if error.is_store_away() => Reason::Recovering,
         LogError::Failed(_) | LogError::Panicked => Reason::StorageFailed,
         error if error.is_shortage() => Reason::Overloaded,
         _ => Reason::Internal,

@@ -8,6 +8,7 @@ use std::time::Instant;
 use prometheus::{
     Encoder, Histogram, HistogramOpts, IntCounter, IntCounterVec, IntGaugeVec, Opts, Registry, TextEncoder,
 };
+use tercet_proto::reason::Reason;
 
 /// Counters that the services increment, and gauges that are set when the page is read (`telemetry`).
 pub struct Metrics {
@@ -27,9 +28,20 @@ pub struct Metrics {
     append_seconds: Histogram,
     pub(crate) group: IntGaugeVec,
     pub(crate) archive: IntGaugeVec,
+    /// The stores of offloaded units, by URL.
+    pub(crate) offload: IntGaugeVec,
     pub(crate) log: IntGaugeVec,
     pub(crate) process: IntGaugeVec,
     pub(crate) door: IntGaugeVec,
+    refusals: IntCounterVec,
+    pub(crate) leader_changes: IntCounter,
+    pub(crate) node_info: IntGaugeVec,
+    pub(crate) replica_lag: IntGaugeVec,
+    pub(crate) loss_rpo: IntGaugeVec,
+    /// These three have no labels. They are vectors so that they can be absent.
+    pub(crate) disk_free: IntGaugeVec,
+    pub(crate) backup_age: IntGaugeVec,
+    pub(crate) backup_stale_after: IntGaugeVec,
 }
 
 impl Metrics {
@@ -57,6 +69,9 @@ impl Metrics {
             &["group", "what"],
         )?;
         registry.register(Box::new(archive.clone()))?;
+        let offload =
+            IntGaugeVec::new(Opts::new("tercet_offload", "A store of offloaded units"), &["store", "what"])?;
+        registry.register(Box::new(offload.clone()))?;
         let log = IntGaugeVec::new(Opts::new("tercet_log", "Segment log, since start"), &["what"])?;
         let process = IntGaugeVec::new(Opts::new("tercet_process", "This process"), &["what"])?;
         registry.register(Box::new(appends.clone()))?;
@@ -72,7 +87,47 @@ impl Metrics {
         registry.register(Box::new(door.clone()))?;
         let [appends_ok, appends_refused, appends_unknown] =
             ["ok", "refused", "unknown"].map(|outcome| appends.with_label_values(&[outcome]));
+        let refusals = IntCounterVec::new(
+            Opts::new("tercet_refusals_total", "Calls of clients that this node has refused, by reason"),
+            &["reason"],
+        )?;
+        // From zero on, so that a rate shows the first refusal.
+        for reason in Reason::ALL {
+            refusals.with_label_values(&[reason.as_str()]);
+        }
+        registry.register(Box::new(refusals.clone()))?;
+        let leader_changes =
+            IntCounter::new("tercet_leader_changes_total", "New leaders that this node has heard of")?;
+        registry.register(Box::new(leader_changes.clone()))?;
+        let gauge = |name: &str, help: &str, labels: &[&str]| {
+            let gauge = IntGaugeVec::new(Opts::new(format!("tercet_{name}"), help), labels)?;
+            registry.register(Box::new(gauge.clone())).map(|()| gauge)
+        };
         Ok(Self {
+            refusals,
+            leader_changes,
+            node_info: gauge("node_info", "Always 1", &["cluster", "site", "zone", "version"])?,
+            replica_lag: gauge(
+                "replica_lag_records",
+                "Log records that a peer lacks, in the groups that this node leads",
+                &["peer"],
+            )?,
+            loss_rpo: gauge(
+                "loss_rpo_entries",
+                "Acknowledged entries that the loss of a zone or site would take, in the groups that this node leads",
+                &["kind", "name", "class"],
+            )?,
+            disk_free: gauge("disk_free_bytes", "Free space on the data directory's file system", &[])?,
+            backup_age: gauge(
+                "backup_age_seconds",
+                "Age of the newest point that a backup has reported",
+                &[],
+            )?,
+            backup_stale_after: gauge(
+                "backup_stale_after_seconds",
+                "Age from which the backup is stale",
+                &[],
+            )?,
             registry,
             reading: Mutex::new(()),
             appends_ok,
@@ -82,17 +137,28 @@ impl Metrics {
             append_seconds,
             group,
             archive,
+            offload,
             log,
             process,
             door,
         })
     }
 
+    /// Counts a refusal to a client.
+    pub(crate) fn refused(&self, reason: Reason) {
+        self.refusals.with_label_values(&[reason.as_str()]).inc();
+    }
+
     /// Makes the page that scrapers read. `set` sets the gauges. What it says nothing of any more is not on the page, as of a group that
     /// has stopped.
     pub(crate) fn page(&self, set: impl FnOnce(&Self)) -> String {
         let _one_at_a_time = self.reading.lock().unwrap_or_else(PoisonError::into_inner);
-        self.group.reset();
+        let Self {
+            group, node_info, replica_lag, loss_rpo, disk_free, backup_age, backup_stale_after, ..
+        } = self;
+        for gauge in [group, node_info, replica_lag, loss_rpo, disk_free, backup_age, backup_stale_after] {
+            gauge.reset();
+        }
         set(self);
         let mut out = Vec::new();
         match TextEncoder::new().encode(&self.registry.gather(), &mut out) {

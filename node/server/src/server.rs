@@ -281,7 +281,8 @@ impl Server {
         clock: Clock,
         options: StartOptions,
     ) -> Result<Self, ServerError> {
-        let StartOptions { form_level, bind, key_filter_bytes, keys, reuse } = options;
+        let StartOptions { form_level, bind, key_filter_bytes, keys, reuse, offload, keep_local_days } =
+            options;
         let tables = TableOptions { filter_bytes: key_filter_bytes, ..TableOptions::default() };
         let ServerConfig { topology, node: name, data_dir, disk, joins, certs, distances } = config;
         topology.validate()?;
@@ -330,6 +331,7 @@ impl Server {
         });
         let opened = opened.await.map_err(|error| ServerError::Services(error.to_string()))??;
         let (log, dir) = (opened.log.clone(), identity.dir().to_path_buf());
+        attach::attach_stores(&log, &identity, &offload);
         let (stopping, stop) = watch::channel(false);
         let node = match build_node(topology, name, identity, opened, descriptors, clock, stop).await {
             Ok(node) => Arc::new(Node { joins, overwrites, ..node }),
@@ -346,6 +348,9 @@ impl Server {
             }
         }));
         reuse.inspect(|(former, key)| node.reuse_units(former, key.as_ref(), &dir));
+        if !offload.stores.is_empty() {
+            node.offload_after(keep_local_days);
+        }
         controller::start_forming_at(&node, form_level);
         let mut tasks = JoinSet::new();
         let client_address = listeners.client_address;

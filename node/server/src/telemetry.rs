@@ -12,7 +12,7 @@ use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use hyper_util::service::TowerToHyperService;
 use tercet_proto::tls::now_s;
-use tercet_proto::v1::DurabilityClass;
+use tercet_proto::v1::{self, DurabilityClass};
 use tokio::task::JoinSet;
 
 use crate::doors::Doorway;
@@ -20,13 +20,47 @@ use crate::epoch;
 use crate::node::Node;
 use crate::placement::Class;
 use crate::replica::groups::Standing;
+use crate::room::free_bytes;
 
 // Their paths in commit 0160162.
 pub use crate::metrics::{Metrics, resident_bytes};
 
+fn signed(value: u64) -> i64 {
+    i64::try_from(value).unwrap_or(i64::MAX)
+}
+
+/// Sets the metrics that have a name of their own, and no label `what`.
+fn read_named(node: &Node, told: &v1::NodeStatus, metrics: &Metrics) {
+    let cluster = &node.topology.cluster.name;
+    metrics.node_info.with_label_values(&[cluster, &told.site, &told.zone, &told.version]).set(1);
+    metrics.leader_changes.inc_by(node.leader_changes().saturating_sub(metrics.leader_changes.get()));
+    for (gauge, value) in [
+        (&metrics.disk_free, free_bytes(node.identity.dir())),
+        (&metrics.backup_age, told.backup.map(|backup| backup.age_seconds)),
+        (&metrics.backup_stale_after, told.backup.map(|backup| backup.stale_after_seconds)),
+    ] {
+        if let Some(value) = value {
+            gauge.with_label_values::<&str>(&[]).set(signed(value));
+        }
+    }
+    for group in told.groups.iter().filter(|group| group.leader_id == told.node_id) {
+        for peer in group.replicas.iter().filter(|peer| peer.node_id != told.node_id) {
+            let lag = group.last_index.saturating_sub(peer.matched_index);
+            metrics.replica_lag.with_label_values(&[&peer.node]).add(signed(lag));
+        }
+        for loss in &group.losses {
+            for rpo in &loss.rpo {
+                let class = if rpo.durability_class() == DurabilityClass::Geo { "geo" } else { "city" };
+                let labels = [loss.kind.as_str(), loss.name.as_str(), class];
+                metrics.loss_rpo.with_label_values(&labels).add(signed(rpo.entries));
+            }
+        }
+    }
+}
+
 fn read_gauges(node: &Node, metrics: &Metrics) {
-    let signed = |value: u64| i64::try_from(value).unwrap_or(i64::MAX);
     let told = node.status();
+    read_named(node, &told, metrics);
     for (number, standing) in node.groups.standings() {
         let id = number.to_string();
         let quarantined = i64::from(matches!(standing, Standing::Quarantined(_)));
@@ -72,6 +106,14 @@ fn read_gauges(node: &Node, metrics: &Metrics) {
             metrics.archive.with_label_values(&[group.group.to_string().as_str(), what]).set(signed(value));
         }
     }
+    for store in &told.offload_stores {
+        let set = |what: &str, value: u64| {
+            metrics.offload.with_label_values(&[store.url.as_str(), what]).set(signed(value))
+        };
+        set("away", u64::from(!store.away.is_empty()));
+        set("bad_objects", store.bad_objects);
+        set("reads", store.reads);
+    }
     let stats = node.log().stats();
     let set = |what: &str, value: u64| metrics.log.with_label_values(&[what]).set(signed(value));
     set("batches", stats.batches);
@@ -82,6 +124,8 @@ fn read_gauges(node: &Node, metrics: &Metrics) {
     set("bound_segments", told.log_bound_segments);
     set("above_bound", u64::from(told.log_bound_segments > 0 && told.log_segments > told.log_bound_segments));
     set("stray_files", told.stray_files.len() as u64);
+    set("encrypted", u64::from(node.identity.key().is_some()));
+    set("tamperings", node.identity.key().map_or(0, |key| key.tamperings()));
     set("bad_tables", node.bad_tables().0);
     let disk = node.room().state();
     set("disk_full", u64::from(disk.tight.is_some()));
@@ -136,12 +180,17 @@ const PAGE_PATIENCE: Duration = Duration::from_secs(20);
 const REQUEST_BYTES_MAX: usize = 16 << 10;
 
 /// Serves `/metrics` until `stop` completes, with one request per connection.
-pub async fn serve(mut doorway: Doorway, node: Arc<Node>, stop: impl Future<Output = ()> + Send + 'static) {
+pub async fn serve(doorway: Doorway, node: Arc<Node>, stop: impl Future<Output = ()> + Send + 'static) {
     let page = move || {
         let node = node.clone();
         async move { node.metrics.page(|metrics| read_gauges(&node, metrics)) }
     };
-    let app = TowerToHyperService::new(Router::new().route("/metrics", get(page)));
+    serve_pages(doorway, Router::new().route("/metrics", get(page)), stop).await;
+}
+
+/// Serves small pages in the same way.
+pub(crate) async fn serve_pages(mut doorway: Doorway, pages: Router, stop: impl Future<Output = ()> + Send) {
+    let app = TowerToHyperService::new(pages);
     let mut http = auto::Builder::new(TokioExecutor::new()).http1_only();
     http.http1()
         .timer(TokioTimer::new())

@@ -7,16 +7,20 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use tercet_proto::tls::Certs;
-use tercet_proto::topology::Topology;
+use tercet_proto::topology::{Topology, port_of};
 use tercet_storage::LogError;
-use tokio::signal::unix::{SignalKind, signal};
+use tercet_storage::cipher::WrappingKeys;
 
-use crate::identity::IdentityError;
+use super::hold;
+use super::signals::StopSignals;
+use crate::identity::{IdentityError, key};
 use crate::level;
 use crate::raft::runtime::{PANICKED, vital};
-use crate::server::{Server, ServerConfig, ServerError, StartOptions};
+use crate::server::{Readiness, Server, ServerConfig, ServerError, StartOptions};
 use crate::topology_truth::TruthError;
 use tercet_cli::exit::{Exit, Failure};
+use tercet_cli::keys::KeyArgs;
+use tercet_cli::offload_args::OffloadArgs;
 use tercet_cli::output::notice;
 
 /// Arguments of `tercet serve`.
@@ -25,12 +29,21 @@ use tercet_cli::output::notice;
 Examples:
   tercet serve --topology topology.toml --node a1 --data-dir /var/lib/tercet/a1
   tercet serve --topology topology.toml --node a1 --data-dir /var/lib/tercet/a1 --certs /etc/tercet/a1 --bind 0.0.0.0
+  tercet serve --topology topology.toml --node a1 --data-dir /var/lib/tercet/a1 --key-file /etc/tercet/city.key
+  tercet serve --topology topology.toml --node a1 --data-dir /var/lib/tercet/a1 --offload s3://north/tercet --offload /mnt/south --offload-key-file /etc/tercet/backup.key
+
+With a key, a new data directory is encrypted, and any one of the keys opens it later. That needs level 2.
+
+With --offload, an old unit of the archive is read back from every backup that is named, and then only its head stays on the node. Its
+entries are fetched when they are needed. With --offload, --key-file opens the backups, too, and a plain directory stays plain.
 
 The node serves when it has said `tercet: node NAME serving clients on ADDRESS` on standard error. SIGINT, SIGTERM or SIGQUIT stop
 it cleanly: what it leads is handed over, callers are let finish for a second; a second signal stops it at once. SIGHUP makes it
 read its certificates again, and never stops it. Exit code 70
 means that a write or flush failed: look at the disk before starting the node again. Exit code 78 means that the data
-directory is not whole, is another node's, or has an older or newer format: the message says which, and what to do.")]
+directory is not whole, is another node's, has an older or newer format, or needs another key: the message says which, and what to do.
+
+TERCET_LOG filters the log on standard error. TERCET_LOG_FORMAT=json makes every line of it a JSON object.")]
 pub(crate) struct ServeArgs {
     /// The topology file.
     #[arg(long, value_name = "FILE")]
@@ -50,12 +63,28 @@ pub(crate) struct ServeArgs {
     /// Listens on this address, on the topology's ports; others still dial the topology's addresses. For NAT and containers
     #[arg(long, value_name = "IP")]
     bind: Option<IpAddr>,
+    /// Answers plain HTTP `/ready` on this HOST:PORT: 200 while ledger calls can be served, otherwise 503. For probes and load balancers
+    #[arg(long, value_name = "ADDRESS", value_parser = host_and_port)]
+    ready_listen: Option<String>,
+    /// Instead of exiting with 70 or 78, idles without ports and files until it is told to stop. For supervisors that restart after any exit
+    #[arg(long)]
+    hold_after_fatal: bool,
     /// The memory for filters of keys, of all groups together. A key takes 2 bytes. Beyond it, new keys cost reads from the disk
     #[arg(long, value_name = "MIB", default_value_t = 256)]
     key_filter_mib: u32,
     /// A former data directory of this cluster, such as `tercet rejoin` leaves. A copy takes its units instead of fetching them
     #[arg(long, value_name = "DIR")]
     reuse: Option<PathBuf>,
+    #[command(flatten)]
+    keys: KeyArgs,
+    #[command(flatten)]
+    stores: OffloadArgs,
+    /// With --offload: a unit stays on the node until it is this many days old. Younger ones that are offloaded are fetched again
+    #[arg(long, value_name = "N", default_value_t = StartOptions::KEEP_LOCAL_DAYS, requires = "offload")]
+    keep_local_days: u32,
+    /// Lets --offload work with one store, which then holds the only copy of old entries
+    #[arg(long, requires = "offload")]
+    single_store: bool,
     #[command(flatten)]
     forming: FormingArgs,
 }
@@ -69,13 +98,27 @@ pub(super) struct FormingArgs {
     pub(super) form_level: u16,
 }
 
+fn host_and_port(address: &str) -> Result<String, &'static str> {
+    port_of(address).map(|_| address.to_owned()).ok_or("it is not HOST:PORT, such as 0.0.0.0:7400")
+}
+
 /// Serves until a signal or a storage failure.
 ///
 /// # Errors
 /// The reason why the node does not start, or exit code 70 with the reason of the storage failure.
 pub(crate) async fn serve(args: ServeArgs) -> Result<(), Failure> {
     // Registered first, so that a signal during the start is not lost.
-    let mut stop = StopSignals::new()?;
+    let (stop, mut since_start) = (StopSignals::new()?, StopSignals::new()?);
+    let holds = args.hold_after_fatal;
+    match Box::pin(run(args, stop)).await {
+        Err(failure) if holds && hold::is_fatal(&failure) && !since_start.has_come().await => {
+            Err(hold::replace(failure, since_start).await)
+        }
+        ended => ended,
+    }
+}
+
+async fn run(args: ServeArgs, mut stop: StopSignals) -> Result<(), Failure> {
     let topology = Topology::load(&args.topology)?;
     let certs = args.certs.as_deref().map(Certs::open).transpose();
     let certs = certs.map_err(|error| Failure::new(Exit::Directory, error.to_string()))?;
@@ -87,16 +130,38 @@ pub(crate) async fn serve(args: ServeArgs) -> Result<(), Failure> {
              or set `[security] insecure = true` to serve everybody in clear"
         )));
     }
-    let reuse = args.reuse.map(|former| reusable(former, &args.data_dir)).transpose()?.flatten();
+    let forms_low = args.forming.form_level < level::SETTLEMENT && !args.join;
+    if forms_low && !args.keys.is_empty() && !args.data_dir.join("NODE").exists() {
+        return Err(Failure::input("--form-level: an encrypted node needs a cluster of level 2"));
+    }
+    let mut keys = args.keys.load();
+    let offload = args.stores.for_node(&keys, &args.data_dir, args.single_store)?;
+    if !args.stores.is_empty() && !keys.is_empty() && key::is_plain(&args.data_dir) {
+        notice(
+            "tercet: the data directory is not encrypted, and stays so: the keys open only the backups of --offload",
+        );
+        keys = WrappingKeys::default();
+    }
+    let reuse = args.reuse.map(|former| reusable(former, &args.data_dir, &keys)).transpose()?.flatten();
+    let mut readiness = None;
+    if let Some(address) = &args.ready_listen {
+        let failed = |error| Failure::failed(format!("--ready-listen {address}: {error}"));
+        readiness = Some(Readiness::listen(address).await.map_err(failed)?);
+    }
     let config =
         ServerConfig { joins: args.join, certs, ..ServerConfig::new(topology, args.node, args.data_dir) };
     let mut options = StartOptions::default();
     (options.form_level, options.bind) = (args.forming.form_level, args.bind);
     options.key_filter_bytes = u64::from(args.key_filter_mib) << 20;
     options.reuse = reuse;
+    options.keys = keys;
+    (options.offload, options.keep_local_days) = (offload, args.keep_local_days);
     let server = Server::start_with_options(config, options)
         .await
         .map_err(|error| Failure::new(exit_of(&error), error.to_string()))?;
+    if let Some(readiness) = &readiness {
+        readiness.follow(&server);
+    }
     notice(&format!("tercet: node {} serving clients on {}", server.node(), server.client_address()));
     notice(&format!("tercet: disk {}", server.disk_description()));
     if let Some(warning) = option_env!("TERCET_COMPILER_WARNING") {
@@ -110,7 +175,7 @@ pub(crate) async fn serve(args: ServeArgs) -> Result<(), Failure> {
         why = server.failed() => Some(why),
     };
     let (node, is_topology) = (server.node().to_owned(), server.is_topology_refused());
-    let is_outdated = server.is_outdated();
+    let is_refused = server.is_outdated() || server.is_directory_refused();
     let hasten = async {
         let signal = stop.wait().await;
         notice(&format!("tercet: node {node}: {signal} again, stopping at once"));
@@ -118,7 +183,7 @@ pub(crate) async fn serve(args: ServeArgs) -> Result<(), Failure> {
     // Tasks that still use the node end with the process. After a panic the stop may panic, too, and must not hide the reason.
     vital(async { drop(server.shut_down(hasten).await) }, || ()).await;
     match failure {
-        Some(why) if is_outdated => Err(Failure::new(Exit::Directory, format!("node {node}: {why}"))),
+        Some(why) if is_refused => Err(Failure::new(Exit::Directory, format!("node {node}: {why}"))),
         Some(why) if is_topology => Err(Failure::input(format!("node {node}: {why}"))),
         Some(why) if why.ends_with(PANICKED) => Err(Failure::failed(format!("node {node}: {why}"))),
         None => {
@@ -136,7 +201,7 @@ pub(crate) async fn serve(args: ServeArgs) -> Result<(), Failure> {
 
 /// The directory of `--reuse`, if it has units. A node that has run before starts without it, so that the directory can be deleted
 /// while the flag stays.
-fn reusable(former: PathBuf, data_dir: &Path) -> Result<Option<PathBuf>, Failure> {
+fn reusable(former: PathBuf, data_dir: &Path, keys: &WrappingKeys) -> Result<Option<PathBuf>, Failure> {
     let found = former.canonicalize().ok().filter(|found| found.is_dir());
     if found.is_some() && found == data_dir.canonicalize().ok() {
         return Err(Failure::input("--reuse: it has to be another directory than --data-dir"));
@@ -148,13 +213,22 @@ fn reusable(former: PathBuf, data_dir: &Path) -> Result<Option<PathBuf>, Failure
     if found.is_none() {
         notice(&format!("tercet: --reuse: {} has no archive, so nothing is reused", former.display()));
     }
-    Ok(found)
+    match found.as_ref().map(|found| key::unlock(found, keys)) {
+        Some(Err(error)) if data_dir.join("NODE").exists() => {
+            notice(&format!("tercet: --reuse: nothing is reused: {error}"));
+            Ok(None)
+        }
+        Some(Err(error)) => Err(Failure::from(error).while_doing("--reuse")),
+        _ => Ok(found),
+    }
 }
 
 /// The exit code for a failed start.
 pub(super) fn exit_of(error: &ServerError) -> Exit {
     match error {
-        ServerError::Identity(error) if error.is_other_format() => Exit::Directory,
+        ServerError::Identity(error) if error.is_other_format() || error.locked().is_some() => {
+            Exit::Directory
+        }
         ServerError::Identity(IdentityError::Damaged { .. } | IdentityError::Foreign { .. }) => {
             Exit::Directory
         }
@@ -166,48 +240,6 @@ pub(super) fn exit_of(error: &ServerError) -> Exit {
         | ServerError::Insecure { .. }
         | ServerError::Peer(_) => Exit::Input,
         _ => Exit::Failed,
-    }
-}
-
-/// SIGINT, SIGTERM and SIGQUIT.
-pub(crate) struct StopSignals {
-    interrupt: tokio::signal::unix::Signal,
-    terminate: tokio::signal::unix::Signal,
-    quit: tokio::signal::unix::Signal,
-}
-
-impl StopSignals {
-    /// Starts catching these signals. From now on, those that terminals, supervisors and log rotation send for other purposes do not end
-    /// the process, which would be without a handover.
-    ///
-    /// # Errors
-    /// The system does not allow signals to be caught.
-    pub(crate) fn new() -> Result<Self, Failure> {
-        let register =
-            |kind| signal(kind).map_err(|error| Failure::failed(format!("cannot catch signals: {error}")));
-        for kind in [
-            SignalKind::hangup(),
-            SignalKind::user_defined1(),
-            SignalKind::user_defined2(),
-            SignalKind::alarm(),
-        ] {
-            // tokio's handler stays for the life of the process.
-            drop(register(kind)?);
-        }
-        Ok(Self {
-            interrupt: register(SignalKind::interrupt())?,
-            terminate: register(SignalKind::terminate())?,
-            quit: register(SignalKind::quit())?,
-        })
-    }
-
-    /// Waits for the next signal and returns its name.
-    pub(crate) async fn wait(&mut self) -> &'static str {
-        tokio::select! {
-            _ = self.interrupt.recv() => "SIGINT",
-            _ = self.terminate.recv() => "SIGTERM",
-            _ = self.quit.recv() => "SIGQUIT",
-        }
     }
 }
 

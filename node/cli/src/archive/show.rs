@@ -89,8 +89,19 @@ async fn answer(
 
 fn describe(nodes: &[Node]) -> String {
     let mut columns = vec![Column::Text("node")];
-    let figures =
-        ["segments", "group", "in log", "archived", "units", "size", "tables", "keys", "size", "damaged"];
+    let figures = [
+        "segments",
+        "group",
+        "in log",
+        "archived",
+        "units",
+        "offloaded",
+        "size",
+        "tables",
+        "keys",
+        "size",
+        "damaged",
+    ];
     columns.extend(figures.map(Column::Number));
     let (mut rows, mut files, mut notes) = (Vec::new(), Vec::new(), Vec::new());
     for Node { name, answer } in nodes {
@@ -110,6 +121,12 @@ fn describe(nodes: &[Node]) -> String {
         notes.extend(
             status.stray_files.iter().map(|file| format!("{name}: {file} is no unit of its archive")),
         );
+        for store in &status.offload_stores {
+            notes.extend(store_notes(store).map(|note| format!("{name}: store {}: {note}", store.url)));
+        }
+        if status.offload_stores.is_empty() && groups.iter().any(|group| group.archive.offloaded_units > 0) {
+            notes.push(format!("{name}: cannot read its offloaded units: start it with --offload"));
+        }
         for group in groups {
             let archive = &group.archive;
             let damaged = archive.damaged_units + archive.holes + u64::from(!archive.index_lost.is_empty());
@@ -120,6 +137,7 @@ fn describe(nodes: &[Node]) -> String {
                 format_count(group.unarchived_records),
                 format_count(archive.archived_records),
                 format_count(archive.units),
+                format_count(archive.offloaded_units),
                 HumanBytes(archive.unit_bytes).to_string(),
                 format_count(archive.tables),
                 format_count(archive.keys),
@@ -128,6 +146,7 @@ fn describe(nodes: &[Node]) -> String {
             ]);
             files.extend(group.files.iter().flatten().map(|unit| {
                 let codec = if unit.compressed { "zstd" } else { "plain" };
+                let codec = if unit.offloaded { "offloaded" } else { codec };
                 let size = HumanBytes(unit.file_bytes).to_string();
                 vec![name.clone(), unit.file.clone(), size, codec.to_owned(), unit.id.clone()]
             }));
@@ -143,6 +162,20 @@ fn describe(nodes: &[Node]) -> String {
         parts.push(notes.iter().map(|note| printable(note)).collect::<Vec<_>>().join("\n"));
     }
     parts.join("\n\n")
+}
+
+fn store_notes(store: &v1::OffloadStore) -> impl Iterator<Item = String> {
+    let away = (!store.away.is_empty()).then(|| format!("cannot be used: {}", store.away));
+    let lacks = (!store.waits_for.is_empty()).then(|| format!("does not have {} yet", store.waits_for));
+    away.into_iter().chain(lacks).chain(store.findings.iter().cloned())
+}
+
+fn store_value(store: &v1::OffloadStore) -> Value {
+    let text = |text: &str| (!text.is_empty()).then(|| text.to_owned());
+    json!({
+        "url": store.url, "away": text(&store.away), "waits_for": text(&store.waits_for),
+        "bad_objects": store.bad_objects, "findings": store.findings, "reads": store.reads,
+    })
 }
 
 fn group_notes(group: &Group) -> impl Iterator<Item = String> {
@@ -170,6 +203,7 @@ fn node_value(node: &Node) -> Value {
             "log_bound_segments": status.log_bound_segments,
             "key_filter_cap_bytes": status.key_filter_cap_bytes,
             "stray_files": status.stray_files,
+            "offload_stores": status.offload_stores.iter().map(store_value).collect::<Vec<_>>(),
             "groups": groups.iter().map(group_value).collect::<Vec<_>>(),
         }),
     }
@@ -195,6 +229,7 @@ fn group_value(group: &Group) -> Value {
         "archived_records": archive.archived_records, "purged_records": archive.purged_records,
         "units": archive.units, "unit_bytes": archive.unit_bytes, "payload_bytes": archive.payload_bytes,
         "uncompressed_units": archive.uncompressed_units, "newest_unit_id": text(&archive.newest_unit_id),
+        "offloaded_units": archive.offloaded_units, "offloaded_payload_bytes": archive.offloaded_payload_bytes,
         "damaged_units": archive.damaged_units, "holes": archive.holes, "damage": damage.collect::<Vec<_>>(),
         "tables": archive.tables, "table_bytes": archive.table_bytes, "keys": archive.keys, "marks": archive.marks,
         "filter_bytes": archive.filter_bytes, "loaded_filter_bytes": archive.loaded_filter_bytes,
@@ -206,6 +241,7 @@ fn group_value(group: &Group) -> Value {
             json!({
                 "file": unit.file, "first_index": unit.first_index, "last_index": unit.last_index, "id": text(&unit.id),
                 "bytes": unit.file_bytes, "payload_bytes": unit.payload_bytes, "compressed": unit.compressed,
+                "offloaded": unit.offloaded,
             })
         };
         value["files"] = files.iter().map(file).collect();

@@ -13,6 +13,7 @@ use tercet_storage::{ClosedLog, files};
 
 use super::directory::{Directory, Finding, named};
 use crate::exit::{Exit, Failure};
+use crate::keys::KeyArgs;
 use crate::output::{counted, print, printable, warn};
 
 /// Arguments of `tercet archive verify`.
@@ -24,7 +25,8 @@ Examples:
 
 Takes the data directory of a stopped node, or a copy of one. Checks every checksum, the id of every unit, that the units reach from the first
 record to the log, and every table that the index lists. Of a directory that holds only `archive`, it checks the units that are there.
-Exit code 5 if a file is damaged, missing or another cluster's; each is named. Exit code 1 while a node uses the directory.")]
+Exit code 5 if a file is damaged, missing or another cluster's; each is named. Exit code 1 while a node uses the directory, and 78
+if it is encrypted and no given key opens it.")]
 pub(crate) struct VerifyArgs {
     /// The node's data directory
     #[arg(value_name = "DIR")]
@@ -32,13 +34,15 @@ pub(crate) struct VerifyArgs {
     /// Where a copy of the index is kept meanwhile [default: the system's temporary files]
     #[arg(long, value_name = "DIR")]
     scratch: Option<PathBuf>,
+    #[command(flatten)]
+    keys: KeyArgs,
     /// Prints one JSON object
     #[arg(long)]
     json: bool,
 }
 
 pub(super) fn verify(args: &VerifyArgs) -> Result<(), Failure> {
-    let dir = Directory::stopped(&args.dir)?;
+    let dir = Directory::stopped(&args.dir, &args.keys.load())?;
     let archive = dir.read_only()?;
     let mut findings = owner_findings(&dir, &archive);
     let mut tables = TablesChecked::default();
@@ -58,7 +62,7 @@ pub(super) fn verify(args: &VerifyArgs) -> Result<(), Failure> {
             }
             None => findings.push(Finding::new("log", "missing", "is missing")),
         }
-        tables = checked_tables(&dir.path, args.scratch.as_deref())?;
+        tables = checked_tables(&dir, args.scratch.as_deref())?;
     } else {
         warn(
             "this is no whole data directory: its tables, and whether its newest units are there, are not checked",
@@ -71,17 +75,27 @@ pub(super) fn verify(args: &VerifyArgs) -> Result<(), Failure> {
     );
     let note = |file: &String| Finding::new(file, "note", "is damaged or missing; the node writes it again");
     findings.extend(archive.damaged_notes().iter().map(note));
+    if dir.key.as_ref().is_some_and(|key| key.tamperings() > 0) {
+        warn("some of the damage is tampering: a checksum is right, but the authentication tag is wrong");
+    }
     findings.extend(tables.faults.iter().map(|message| table_finding(message)));
 
     let totals: Vec<_> = archive.groups().into_iter().map(|group| archive.totals(group)).collect();
     let units: u64 = totals.iter().map(|totals| totals.units).sum();
     let unit_bytes: u64 = totals.iter().map(|totals| totals.file_bytes).sum();
+    let offloaded: u64 = totals.iter().map(|totals| totals.offloaded_units).sum();
+    if offloaded > 0 {
+        let units = counted(offloaded, "unit is", "units are");
+        warn(&format!(
+            "{units} offloaded, and only heads are checked here; `tercet backup verify` checks the records"
+        ));
+    }
     let records: u64 = totals.iter().map(|totals| totals.records).fold(0, u64::saturating_add);
     if args.json {
         let damage: Vec<_> = findings.iter().map(Finding::to_json).collect();
         let report = json!({
             "ok": findings.is_empty(), "units": units, "unit_bytes": unit_bytes, "archived_records": records,
-            "tables": tables.tables, "table_bytes": tables.bytes, "damage": damage,
+            "offloaded_units": offloaded, "tables": tables.tables, "table_bytes": tables.bytes, "damage": damage,
         });
         print(&report.to_string())?;
     } else {
@@ -132,7 +146,8 @@ fn table_finding(message: &str) -> Finding {
     Finding { file: file.to_owned(), fault: "table", message: message.to_owned() }
 }
 
-fn checked_tables(data_dir: &Path, parent: Option<&Path>) -> Result<TablesChecked, Failure> {
+fn checked_tables(dir: &Directory, parent: Option<&Path>) -> Result<TablesChecked, Failure> {
+    let data_dir = &dir.path;
     let parent = parent.map_or_else(std::env::temp_dir, Path::to_path_buf);
     let real = |path: &Path| {
         path.canonicalize().map_err(|error| Failure::failed(format!("{}: {error}", path.display())))
@@ -145,7 +160,7 @@ fn checked_tables(data_dir: &Path, parent: Option<&Path>) -> Result<TablesChecke
     }
     let scratch = parent.join(format!("tercet-verify-{:016x}", rand::random::<u64>()));
     // Only its owner may read it: the index shows every account.
-    let checked = files::make_dir(&scratch).and_then(|()| check_tables(data_dir, &scratch));
+    let checked = files::make_dir(&scratch).and_then(|()| check_tables(data_dir, dir.key.as_ref(), &scratch));
     // What is left over among temporary files harms nobody.
     drop(std::fs::remove_dir_all(&scratch));
     checked.map_err(|error| {

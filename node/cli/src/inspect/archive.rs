@@ -4,10 +4,10 @@
 
 use std::fmt;
 use std::path::Path;
-use std::sync::Arc;
 
 use serde_json::{Value, json};
 use tercet_storage::archive::{Archive, Totals};
+use tercet_storage::cipher::{self, Key};
 use tercet_storage::folder::DirFolder;
 use tercet_storage::inspect::InspectReport;
 use tercet_storage::{GroupId, LogPoint};
@@ -24,13 +24,9 @@ pub(super) struct Archived {
     pub(super) first_lost: Option<u64>,
 }
 
-/// The archives of the groups that have units or need some. A log that was given up shares the archive of the directory above.
-pub(super) fn of(data_dir: &Path, report: &InspectReport) -> Vec<Archived> {
-    let data_dir = std::path::absolute(data_dir).unwrap_or_else(|_| data_dir.to_owned());
-    let is_given_up =
-        data_dir.file_name().is_some_and(|name| name.to_string_lossy().starts_with("given-up-"));
-    let data_dir = data_dir.parent().filter(|_| is_given_up).unwrap_or(&data_dir);
-    let archive = Archive::read_only(Arc::new(DirFolder::new(data_dir)));
+/// The archives of the groups that have units or need some.
+pub(super) fn of(data_dir: &Path, key: Option<&Key>, report: &InspectReport) -> Vec<Archived> {
+    let archive = Archive::read_only(cipher::folder(DirFolder::new(data_dir), key));
     let found = report.groups.iter().map(|(group, state)| match &archive {
         Ok(archive) => compare(archive, *group, state.purged),
         Err(error) => Archived {
@@ -68,10 +64,10 @@ fn compare(archive: &Archive, group: GroupId, purged: Option<LogPoint>) -> Archi
 
 impl Archived {
     pub(super) fn to_json(&self) -> Value {
-        let Totals { units, records, file_bytes, .. } = self.totals;
+        let Totals { units, records, file_bytes, offloaded_units, .. } = self.totals;
         json!({
             "type": "archive", "group": self.group, "units": units, "records": records, "bytes": file_bytes,
-            "faults": self.faults, "first_lost": self.first_lost,
+            "offloaded_units": offloaded_units, "faults": self.faults, "first_lost": self.first_lost,
         })
     }
 }
@@ -86,6 +82,13 @@ impl fmt::Display for Archived {
             counted(self.totals.records, "record", "records"),
             self.totals.file_bytes
         )?;
+        if self.totals.offloaded_units > 0 {
+            write!(
+                f,
+                "\n  offloaded, with only the head here: {}",
+                counted(self.totals.offloaded_units, "unit", "units")
+            )?;
+        }
         self.faults.iter().try_for_each(|fault| write!(f, "\n  DAMAGED: {fault}"))
     }
 }
@@ -108,7 +111,7 @@ mod tests {
             recovery: None,
             groups: vec![(0, GroupState::default()), (1, purged)],
         };
-        let [found] = &of(dir.path(), &report)[..] else { panic!("only group 1 needs an archive") };
+        let [found] = &of(dir.path(), None, &report)[..] else { panic!("only group 1 needs an archive") };
         assert_eq!((found.group, found.first_lost), (1, Some(0)));
         assert!(found.to_string().contains("DAMAGED: the purged records 0 to 40 are in no unit"), "{found}");
     }

@@ -6,16 +6,17 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use tercet_backup::{Backups, ClusterId};
 use tercet_storage::archive::Archive;
+use tercet_storage::cipher::{self, WrappingKeys};
 use tercet_storage::folder::DirFolder;
-use tercet_storage::index::{Index, TableOptions};
-use tercet_storage::{ClosedLog, LogError, files};
+use tercet_storage::{ClosedLog, LogError};
 
 use crate::exit::Failure;
 use crate::output::{counted, hex, notice};
 use tercet_replica::epoch::{Record, State};
 use tercet_replica::identity::format::FormatError;
-use tercet_replica::identity::{IdentityError, Resting};
+use tercet_replica::identity::{IdentityError, Resting, key};
 use tercet_replica::replica::copy::READY;
 use tercet_replica::succession::salvage::OldLog;
 
@@ -29,6 +30,15 @@ pub(super) struct OldDisks {
 }
 
 impl OldDisks {
+    /// Lets their offloaded units be read from the backups of their cluster.
+    pub(super) fn read_through(&self, backups: &Backups, record: &Record) {
+        let stores = backups.for_tool(ClusterId(record.cluster_id));
+        self.logs
+            .iter()
+            .filter_map(|disk| disk.log.archive())
+            .for_each(|archive| archive.attach_stores(stores.clone()));
+    }
+
     /// Names the units that could not be read. Call it after the logs were applied.
     pub(super) fn tell_damaged_units(&self) {
         for disk in &self.logs {
@@ -63,52 +73,15 @@ fn parted_at<'a>(state: &'a State, record: &Record) -> Option<&'a Record> {
     fenced_by.or(state.record.as_ref().filter(|own| own.follows == record.follows && *own != record))
 }
 
-/// The directory of the index and the tables that the old ledgers need while they are applied. It is removed at the end.
-pub(super) struct Scratch {
-    dir: PathBuf,
-    pub(super) index: Arc<Index>,
-}
-
-impl Scratch {
-    /// Makes it in `parent`, or among the system's temporary files. It must not lie in one of the directories that are read.
-    pub(super) fn new(parent: Option<&Path>, read: &[PathBuf]) -> Result<Self, Failure> {
-        let parent = parent.map_or_else(std::env::temp_dir, Path::to_path_buf);
-        let refused =
-            |why: &dyn std::fmt::Display| Failure::input(format!("--scratch: {}: {why}", parent.display()));
-        let existing = parent.ancestors().find_map(|dir| Path::new(".").join(dir).canonicalize().ok());
-        let holds = |dir: &&PathBuf| {
-            dir.canonicalize().is_ok_and(|dir| existing.iter().any(|it| it.starts_with(&dir)))
-        };
-        if let Some(dir) = read.iter().find(holds) {
-            return Err(refused(&format!("it lies in {}, which must not be changed", dir.display())));
-        }
-        std::fs::create_dir_all(&parent).map_err(|error| refused(&error))?;
-        let dir = parent.join(format!("tercet-salvage-{:016x}", rand::random::<u64>()));
-        let failed = |error: &dyn std::fmt::Display| Failure::failed(format!("{}: {error}", dir.display()));
-        // It shows every account, and the index makes files that everybody may read.
-        files::make_dir(&dir).map_err(|error| failed(&error))?;
-        let index = Index::open(&dir.join("index")).map_err(|error| failed(&error))?;
-        index.attach(Arc::new(DirFolder::new(&dir)), TableOptions::default()).allow_writing();
-        Ok(Self { dir, index: Arc::new(index) })
-    }
-}
-
-impl Drop for Scratch {
-    fn drop(&mut self) {
-        // What is left over among temporary files harms nobody.
-        drop(std::fs::remove_dir_all(&self.dir));
-    }
-}
-
 /// Opens the directories of the city that `record` has given up.
 ///
 /// # Errors
 /// One is in use, or belongs to another cluster or epoch; or none can be read.
-pub(super) fn open(dirs: &[PathBuf], record: &Record) -> Result<OldDisks, Failure> {
+pub(super) fn open(dirs: &[PathBuf], keys: &WrappingKeys, record: &Record) -> Result<OldDisks, Failure> {
     let (mut logs, mut owners) = (Vec::new(), Vec::<Resting>::new());
     for dir in dirs {
-        let node = match Resting::find(dir) {
-            Ok(node) => node,
+        let (node, key) = match Resting::find(dir).and_then(|node| Ok((node, key::unlock(dir, keys)?))) {
+            Ok(found) => found,
             Err(error @ IdentityError::InUse { .. }) => {
                 let advice = "stop its node first, and name each directory once";
                 return Err(Failure::failed(format!("{error}; {advice}")));
@@ -126,11 +99,12 @@ pub(super) fn open(dirs: &[PathBuf], record: &Record) -> Result<OldDisks, Failur
             );
             return Err(Failure::input(format!("{}: {why}", dir.display())));
         }
-        match ClosedLog::read_dir(&dir.join("log")) {
+        let folder = cipher::folder(DirFolder::new(dir), key.as_ref());
+        match ClosedLog::read_dir_keyed(&dir.join("log"), key.as_ref(), folder.clone()) {
             Ok(Some(mut log)) => {
                 // A node may begin to install a copy before it has an archive.
                 if log.archive().is_none()
-                    && let Ok(empty) = Archive::read_only(Arc::new(DirFolder::new(dir)))
+                    && let Ok(empty) = Archive::read_only(folder)
                 {
                     log.attach(empty);
                 }
@@ -197,30 +171,4 @@ fn belongs(node: &Resting, record: &Record) -> Result<(), String> {
         ));
     }
     Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use std::os::unix::fs::PermissionsExt as _;
-
-    use super::*;
-
-    /// Regression: every user of the machine could read the bank's accounts there, also after an interrupt.
-    #[test]
-    fn only_its_owner_can_read_the_scratch_directory() {
-        let scratch = Scratch::new(None, &[]).expect("a directory");
-        let mode = std::fs::metadata(&scratch.dir).expect("there").permissions().mode();
-        assert_eq!(mode & 0o777, 0o700);
-    }
-
-    #[test]
-    fn the_scratch_directory_is_removed_and_never_lies_in_a_disk_that_is_read() {
-        let dir = tempfile::tempdir().expect("a directory");
-        let (disk, parent) = (dir.path().join("a1"), dir.path().join("large/scratch"));
-        std::fs::create_dir(&disk).expect("a directory");
-        let read = [disk.clone()];
-        assert!(Scratch::new(Some(&disk.join("new")), &read).is_err());
-        assert!(Scratch::new(Some(&parent), &read).expect("a directory").dir.starts_with(&parent));
-        assert_eq!([disk, parent].map(|dir| std::fs::read_dir(dir).expect("there").count()), [0, 0]);
-    }
 }

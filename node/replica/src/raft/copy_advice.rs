@@ -1,7 +1,8 @@
 //! Says below which index a replica had better copy a group's files than apply its log.
 //!
 //! A copy brings all tables, whatever the replica lacks. So it pays only if much of the history is missing, or if a record that the
-//! replica needs is lost on every node.
+//! replica needs is lost on every node, or is offloaded to stores that are away. A replica that needs the first unit copies if
+//! that is offloaded, because heads are enough for it.
 //!
 //! Invariant: the advice reads no file. Following it is optional, because the log is enough to catch up.
 
@@ -13,13 +14,16 @@ const PART: usize = 4;
 
 /// A replica that has not applied this index had better copy. 0: none had.
 pub(crate) fn copy_below(archive: &Archive, group: u32) -> u64 {
-    let lasts: Vec<u64> = archive.units(group).iter().map(|unit| unit.last).collect();
+    let units = archive.units(group);
+    let lasts: Vec<u64> = units.iter().map(|unit| unit.last).collect();
+    let looked_at = if archive.reaches_a_store() { 1 } else { usize::MAX };
+    let offloaded = units.iter().take(looked_at).filter(|unit| unit.is_offloaded).map(|unit| unit.last);
     let holes =
         archive.damage().into_iter().filter(|damage| damage.group == group && damage.fault == Fault::Hole);
-    threshold(&lasts, holes.flat_map(|damage| damage.lost).map(|lost| *lost.end()).max())
+    threshold(&lasts, holes.flat_map(|damage| damage.lost).map(|lost| *lost.end()).chain(offloaded).max())
 }
 
-/// `lasts` has the last index of each unit, and `hole` is the newest record that is lost everywhere.
+/// `lasts` has the last index of each unit, and `hole` is the newest record that cannot or should not be read.
 fn threshold(lasts: &[u64], hole: Option<u64>) -> u64 {
     let units = lasts.len().div_ceil(PART).max(UNITS_MIN);
     let behind = lasts.len().checked_sub(units).map(|at| lasts[at]);

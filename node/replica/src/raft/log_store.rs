@@ -27,7 +27,7 @@ use tercet_storage::{Done, GroupId, GroupState, LogError, LogPoint, LogRecord, S
 use tokio::sync::oneshot;
 
 use super::codec::{decode_vote, encode_vote, from_point, from_record, to_point, to_record};
-use super::runtime::watch;
+use super::runtime::{run_blocking, watch};
 use super::types::{Entry, LogId, TypeConfig, Vote};
 
 /// Maximum payload bytes in one replication message or one read-back.
@@ -108,7 +108,7 @@ impl LogStore {
     ) -> io::Result<Vec<Entry>> {
         let mut stopping = self.progress.stopping.subscribe();
         loop {
-            let error = match self.read_records(&range, max_bytes) {
+            let error = match self.fetch_records(&range, max_bytes).await? {
                 Ok(records) => {
                     return records
                         .into_iter()
@@ -117,8 +117,10 @@ impl LogStore {
                 }
                 Err(error) => error,
             };
+            let is_of_unit = error.is_store_away()
+                || matches!(error, LogError::Rot { index, .. } if self.log.is_archived(self.group, index));
             let (patience, retries) = match &error {
-                LogError::Rot { index, .. } if self.log.is_archived(self.group, *index) => match bad_unit {
+                _ if is_of_unit => match bad_unit {
                     BadUnit::Fails => return Err(io_error(error)),
                     BadUnit::Waits => (UNIT_RETRY, true),
                 },
@@ -131,6 +133,24 @@ impl LogStore {
                 return Err(io_error(error));
             }
         }
+    }
+
+    /// Reads on a blocking thread if that may wait for a store, and otherwise in place.
+    async fn fetch_records(
+        &self,
+        range: &Range<u64>,
+        max_bytes: usize,
+    ) -> io::Result<Result<Vec<LogRecord>, LogError>> {
+        let archive = self.log.archive().filter(|archive| archive.has_stores());
+        let may_wait = archive.is_some_and(|archive| {
+            self.log.is_archived(self.group, range.start)
+                && archive.last_offloaded(self.group) >= Some(range.start)
+        });
+        if !may_wait {
+            return Ok(self.read_records(range, max_bytes));
+        }
+        let (store, range) = (self.clone(), range.clone());
+        run_blocking(move || store.read_records(&range, max_bytes)).await.map_err(io::Error::other)
     }
 
     fn read_records(&self, range: &Range<u64>, max_bytes: usize) -> Result<Vec<LogRecord>, LogError> {

@@ -4,11 +4,13 @@
 //! |---|---|
 //! | `policy` | when to cut, how to write, and how much room to keep |
 //! | `job` | runs the steps that write one unit |
+//! | `offload` | replaces old units by their heads |
 //!
 //! Invariants: a unit takes only records that are applied and flushed; a record is purged only when its unit is durable on this
 //! node; nothing is written before `TOPOLOGY` makes older versions refuse the directory; a failure leaves the records in the log.
 
 mod job;
+pub(super) mod offload;
 mod policy;
 
 use std::collections::BTreeMap;
@@ -53,6 +55,11 @@ pub fn attach(
     log.attach(Archive::open(folder, limits, &incarnation.to_string())?)
 }
 
+/// Whether a group whose index is applied through this record has to read offloaded ones in order to start.
+pub(super) fn needs_store(log: &SegmentLog, group: u32, applied: Option<u64>) -> bool {
+    log.archive().is_some_and(|archive| archive.last_offloaded(group) > applied)
+}
+
 impl Replica {
     /// Ends the current unit of a group that this node leads, unless the last applied record is a cut. Returns the cut's index.
     ///
@@ -62,12 +69,19 @@ impl Replica {
         self.ensure_level(level::SETTLEMENT, "group")?;
         let running = self.group(group)?;
         let applied = *running.state().applied().borrow();
-        let last = self.log().read(group, applied..applied + 1, 0).unwrap_or_default();
-        if last.first().is_some_and(is_cut) && running.is_leader() {
+        // A record that is offloaded ends its unit, and reading it might wait for a store.
+        let is_offloaded = self.log().archive().is_some_and(|archive| archive.is_offloaded(group, applied));
+        let last = || self.log().read(group, applied..applied + 1, 0).unwrap_or_default();
+        if (is_offloaded || last().first().is_some_and(is_cut)) && running.is_leader() {
             Ok(applied)
         } else {
             running.cut().await
         }
+    }
+
+    /// Lets it offload the units that are older than so many days to the archive's stores. Call it before [`Replica::upkeep`].
+    pub fn offload_after(&self, days: u32) {
+        self.keep_local_days.get_or_init(|| days);
     }
 
     /// The archive, once this node may write into it.

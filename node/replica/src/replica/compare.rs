@@ -214,6 +214,7 @@ mod tests {
                 payload_bytes: 1,
                 file_bytes: 1,
                 is_compressed: false,
+                is_offloaded: false,
             })
         };
         let other = |id: &[u8]| v1::PeerNewestUnit { last: 19, id: id.to_vec().into() };

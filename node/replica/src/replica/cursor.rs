@@ -19,12 +19,21 @@ pub(crate) fn internal(why: impl std::fmt::Display) -> Refusal {
 }
 
 /// The proposal that holds the entry `seq`.
-pub(crate) fn proposal(group: &Group, journal: &str, seq: u64) -> Result<(Mark, Bytes), Refusal> {
+fn proposal(group: &Group, journal: &str, seq: u64) -> Result<(Mark, Bytes), Refusal> {
+    proposal_at(group, mark(group, journal, seq)?)
+}
+
+/// Where the entry `seq` lies.
+pub(crate) fn mark(group: &Group, journal: &str, seq: u64) -> Result<Mark, Refusal> {
     let mark = group.state().ledger().locate(journal, seq)?;
-    let mark = mark.ok_or_else(|| {
+    mark.ok_or_else(|| {
         let why = format!("journal {} has no entry {seq}", quote(journal));
         Refusal::new(Reason::EntryNotFound, "seq", why)
-    })?;
+    })
+}
+
+/// The proposal of a mark. It may wait for a store.
+pub(crate) fn proposal_at(group: &Group, mark: Mark) -> Result<(Mark, Bytes), Refusal> {
     let bytes = group.proposal_bytes(mark.log_index).map_err(|error| not_read(&error))?;
     let bytes = bytes.ok_or_else(|| internal(format!("the log lacks index {}", mark.log_index)))?;
     Ok((mark, bytes))

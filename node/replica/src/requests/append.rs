@@ -28,7 +28,7 @@ pub use self::bundle::append_bundle;
 pub use self::create::create_journal;
 use self::receipts::receipts;
 use super::level::{LEVEL_TWO_KINDS, at_level};
-use super::reader::{LOOK_UPS, Reader, journal_not_found};
+use super::reader::{journal_not_found, look_up_in_turn};
 use super::route::{Effect, Local, REQUEST_TIMEOUT, route};
 use super::size::ensure_receipts_fit;
 use super::{Caller, Forward, refuse};
@@ -382,12 +382,9 @@ async fn propose_linked(
 
 /// The contents of the entries that a request's links name, as far as this node has applied them.
 async fn witnesses(group: &Arc<Group>, request: &v1::AppendRequest) -> Result<Vec<(u32, Vec<u8>)>, Refusal> {
-    let (group, journal) = (group.clone(), request.journal.clone());
     let links = request.entries.iter().map(|entry| entry.link.as_ref().map(|link| link.key.clone()));
     let links: Vec<Option<String>> = links.collect();
-    let look_up = move || Reader::new(&group, &journal).witnesses(&links);
-    let witnesses = run_blocking_in_turn(&LOOK_UPS, look_up).await;
-    witnesses.unwrap_or_else(|error| Err(Refusal::new(Reason::Internal, "", error.to_string())))
+    look_up_in_turn(group, &request.journal, move |reader| reader.witnesses(&links)).await
 }
 
 async fn propose_large(group: &Group, prepared: Arc<PreparedCommand>) -> Proposed {

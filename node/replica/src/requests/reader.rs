@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use tercet_proto::canonical::{EntryResult, Hash};
@@ -14,6 +15,7 @@ use tercet_proto::refusal::Refusal;
 use tercet_proto::text::quote;
 use tercet_proto::v1;
 use tokio::sync::Semaphore;
+use tokio::time::timeout;
 
 use crate::ledger::{Booking, EntryOutcome, Head, Journal, Ledger, Mark, Passed, StoredView, entries_of};
 use crate::placement::{Class, Watermarks};
@@ -79,6 +81,34 @@ impl Opened {
 
 /// Limits how many requests have entries looked up at once, each on a blocking thread. More would take the cores from Raft's threads.
 pub(super) static LOOK_UPS: Semaphore = Semaphore::const_new(2);
+/// The same for offloaded entries. They wait for a store, and must not hold up the others.
+static OFFLOADED_LOOK_UPS: Semaphore = Semaphore::const_new(8);
+/// How long such a look-up may take, with the wait for its turn. It is less than a forwarded request is given.
+const OFFLOADED_TIMEOUT: Duration = Duration::from_millis(4_500);
+
+/// Looks entries up on a blocking thread, in turn.
+pub(super) async fn look_up_in_turn<T: Send + 'static>(
+    group: &Arc<Group>,
+    journal: &str,
+    look_up: impl Fn(&Reader<'_>) -> Result<T, Refusal> + Send + 'static,
+) -> Result<T, Refusal> {
+    let (group, journal) = (group.clone(), journal.to_owned());
+    let here = move || {
+        let needs_store = AtomicBool::new(false);
+        let found = look_up(&Reader { group: &group, journal: &journal, needs_store: Some(&needs_store) });
+        (found, needs_store.into_inner().then_some(move || look_up(&Reader::new(&group, &journal))))
+    };
+    let (found, in_stores) = run_blocking_in_turn(&LOOK_UPS, here).await.map_err(internal)?;
+    let Some(in_stores) = in_stores else { return found };
+    match timeout(OFFLOADED_TIMEOUT, run_blocking_in_turn(&OFFLOADED_LOOK_UPS, in_stores)).await {
+        Ok(found) => found.map_err(internal)?,
+        Err(_) => Err(offloaded()),
+    }
+}
+
+fn offloaded() -> Refusal {
+    Refusal::new(Reason::Recovering, "", "an entry is offloaded, and its store has not answered in time")
+}
 
 /// A journal as it may be shown at `point`.
 pub(super) fn show_journal(group: &Group, name: &str, point: Watermarks) -> Result<v1::Journal, Refusal> {
@@ -106,6 +136,8 @@ pub(super) fn head_at(ledger: &Ledger, name: &str, point: Watermarks) -> Result<
 pub struct Reader<'a> {
     group: &'a Arc<Group>,
     journal: &'a str,
+    /// If there is one, an offloaded entry is not fetched, and this is set instead.
+    needs_store: Option<&'a AtomicBool>,
 }
 
 /// JOURNAL_NOT_FOUND.
@@ -118,12 +150,17 @@ impl<'a> Reader<'a> {
     /// Makes a reader for `journal`.
     #[must_use]
     pub fn new(group: &'a Arc<Group>, journal: &'a str) -> Self {
-        Self { group, journal }
+        Self { group, journal, needs_store: None }
     }
 
     /// The proposal that holds the entry `seq`.
     fn proposal(&self, seq: u64) -> Result<(Mark, bytes::Bytes), Refusal> {
-        cursor::proposal(self.group, self.journal, seq)
+        let mark = cursor::mark(self.group, self.journal, seq)?;
+        if let Some(needs_store) = self.needs_store.filter(|_| self.group.is_offloaded(mark.log_index)) {
+            needs_store.store(true, Ordering::Relaxed);
+            return Err(offloaded());
+        }
+        cursor::proposal_at(self.group, mark)
     }
 
     /// The entries from `from` through `to` that are in the proposal of entry `from`: at least that entry, if it exists.
@@ -220,11 +257,9 @@ impl<'a> Reader<'a> {
             Outcome::Unknown => refusal,
         };
         let seqs: Vec<u64> = seqs.into_iter().collect();
-        let (group, journal) = (self.group.clone(), self.journal.to_owned());
         // On a blocking thread: reading and hashing a large request takes as long as accepting it did.
-        let look_up = move || Reader::new(&group, &journal).originals(&seqs);
-        let looked_up = run_blocking_in_turn(&LOOK_UPS, look_up).await;
-        let originals = looked_up.unwrap_or_else(|error| Err(internal(error)));
+        let originals =
+            look_up_in_turn(self.group, self.journal, move |reader| reader.originals(&seqs)).await;
         let originals = originals.map_err(unknown)?;
         let default = self.group.class_of_journal(self.journal);
         for class in Class::ALL.into_iter().filter(|class| *class > reached) {

@@ -137,13 +137,17 @@ impl<'a> Log<'a> {
 
     /// Reads an entry from the first disk that has it undamaged.
     fn read(&self, index: u64) -> Result<Option<LogRecord>, SalvageError> {
+        let mut away = None;
         for (disk, _) in self.disks.iter().filter(|(_, same)| *same >= index) {
-            let read = disk.log.read(self.group, index);
-            if let Some(record) = read.map_err(|error| fault(&disk.name, &error))? {
-                return Ok(Some(record));
+            match disk.log.read(self.group, index) {
+                Ok(Some(record)) => return Ok(Some(record)),
+                Ok(None) => {}
+                // Another disk may still have the unit.
+                Err(error) if error.is_store_away() => away = Some(fault(&disk.name, &error)),
+                Err(error) => return Err(fault(&disk.name, &error)),
             }
         }
-        Ok(None)
+        away.map_or(Ok(None), Err)
     }
 
     /// Up to which index this log is surely that of the new history.

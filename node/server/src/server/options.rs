@@ -3,6 +3,8 @@
 use std::net::IpAddr;
 use std::path::PathBuf;
 
+use tercet_backup::Backups;
+use tercet_storage::cipher::WrappingKeys;
 use tercet_storage::index::TableOptions;
 
 /// See the module's description. Begin with the default, and change its fields.
@@ -15,13 +17,32 @@ pub struct StartOptions {
     pub bind: Option<IpAddr>,
     /// The memory for the filters of keys, of all groups together.
     pub key_filter_bytes: u64,
+    /// The keys that open the data directory. With any, a new directory is encrypted.
+    pub keys: WrappingKeys,
     /// A former data directory, whose units a copy takes instead of fetching them.
     pub reuse: Option<PathBuf>,
+    /// The backups that old units are offloaded to. Without stores, all units stay on the node.
+    pub offload: Backups,
+    /// A unit is offloaded when it is this many days old.
+    pub keep_local_days: u32,
+}
+
+impl StartOptions {
+    /// The default of [`StartOptions::keep_local_days`].
+    pub const KEEP_LOCAL_DAYS: u32 = 90;
 }
 
 impl Default for StartOptions {
     fn default() -> Self {
         let key_filter_bytes = TableOptions::default().filter_bytes;
-        Self { form_level: crate::level::SPOKEN, bind: None, key_filter_bytes, reuse: None }
+        Self {
+            form_level: crate::level::SPOKEN,
+            bind: None,
+            key_filter_bytes,
+            keys: WrappingKeys::default(),
+            reuse: None,
+            offload: Backups::default(),
+            keep_local_days: Self::KEEP_LOCAL_DAYS,
+        }
     }
 }

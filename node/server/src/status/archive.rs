@@ -3,7 +3,7 @@
 //! Invariant: nothing here reads a file.
 
 use tercet_proto::v1;
-use tercet_storage::archive::{Damage, Fault, UnitInfo};
+use tercet_storage::archive::{Damage, Fault, StoreStatus, UnitInfo};
 
 use crate::node::Node;
 use crate::replica::archive::log_bound_segments;
@@ -28,6 +28,8 @@ impl Node {
             status.log_bound_segments = log_bound_segments(self.groups.count()).into();
         }
         status.stray_files = archive.iter().flat_map(|archive| archive.strays()).take(NAMED).collect();
+        status.offload_stores =
+            archive.iter().flat_map(|archive| archive.stores()).map(offload_store).collect();
         status.key_filter_cap_bytes = self.key_filter_cap();
         let pinning = self.log().oldest_group().map(|(group, _)| group);
         status.warnings.extend(warnings(&status, pinning));
@@ -59,6 +61,8 @@ impl Node {
             converting: tables.is_converting,
             unconverted_keys: tables.unconverted_keys,
             index_lost: tables.lost.unwrap_or_default(),
+            offloaded_units: totals.offloaded_units,
+            offloaded_payload_bytes: totals.offloaded_payload_bytes,
         }
     }
 
@@ -70,7 +74,7 @@ impl Node {
     }
 }
 
-fn archived_unit(unit: UnitInfo) -> v1::ArchivedUnit {
+pub(crate) fn archived_unit(unit: UnitInfo) -> v1::ArchivedUnit {
     v1::ArchivedUnit {
         file: unit.path(),
         first_index: unit.first,
@@ -79,7 +83,47 @@ fn archived_unit(unit: UnitInfo) -> v1::ArchivedUnit {
         file_bytes: unit.file_bytes,
         payload_bytes: unit.payload_bytes,
         compressed: unit.is_compressed,
+        offloaded: unit.is_offloaded,
     }
+}
+
+fn offload_store(store: StoreStatus) -> v1::OffloadStore {
+    v1::OffloadStore {
+        url: store.name,
+        away: store.away.unwrap_or_default(),
+        bad_objects: store.bad.len() as u64,
+        findings: store.bad.into_iter().take(NAMED).map(|bad| bad.message).collect(),
+        reads: store.reads,
+        waits_for: store.waits_for.unwrap_or_default(),
+    }
+}
+
+/// What operators must hear of the stores of offloaded units.
+fn store_warnings(status: &v1::NodeStatus) -> Vec<String> {
+    let mut warnings = Vec::new();
+    let archives = status.groups.iter().filter_map(|group| group.archive.as_ref());
+    let offloaded: u64 = archives.map(|archive| archive.offloaded_units).sum();
+    if offloaded > 0 && status.offload_stores.is_empty() {
+        warnings.push(format!(
+            "{offloaded} of its units are offloaded, and cannot be read: start it with --offload"
+        ));
+    }
+    for v1::OffloadStore { url, away, bad_objects, findings, .. } in &status.offload_stores {
+        if !away.is_empty() {
+            warnings.push(format!("its offload store {url} cannot be used: {away}"));
+        }
+        if let Some(finding) = findings.first() {
+            let more = if *bad_objects > 1 {
+                format!(", and {} more are bad", bad_objects - 1)
+            } else {
+                String::new()
+            };
+            warnings.push(format!(
+                "in its offload store {url}, {finding}{more}; `tercet backup run --repair` writes them again"
+            ));
+        }
+    }
+    warnings
 }
 
 fn unit_damage(damage: &Damage) -> v1::UnitDamage {
@@ -93,7 +137,7 @@ fn unit_damage(damage: &Damage) -> v1::UnitDamage {
 
 /// What operators must hear of the archive. `pinning` is the group with records in the oldest segment.
 fn warnings(status: &v1::NodeStatus, pinning: Option<u32>) -> Vec<String> {
-    let mut warnings = Vec::new();
+    let mut warnings = store_warnings(status);
     let (segments, bound) = (status.log_segments, status.log_bound_segments);
     if bound > 0 && segments > bound {
         let which = pinning.map(|group| format!(": group {group} is not archived yet")).unwrap_or_default();
@@ -104,6 +148,8 @@ fn warnings(status: &v1::NodeStatus, pinning: Option<u32>) -> Vec<String> {
         for damage in &archive.damage {
             let remedy = if damage.fault == Fault::Hole.name() {
                 "`tercet archive repair` can take them from an older directory"
+            } else if damage.fault == Fault::Stores.name() {
+                "it is repaired from a node that still has it, or when its object is put back"
             } else {
                 "it is repaired from the other nodes"
             };
@@ -126,7 +172,7 @@ fn warnings(status: &v1::NodeStatus, pinning: Option<u32>) -> Vec<String> {
 }
 
 /// The archive's gauges of one group.
-pub(crate) fn gauges(group: &v1::GroupStatus) -> [(&'static str, u64); 19] {
+pub(crate) fn gauges(group: &v1::GroupStatus) -> [(&'static str, u64); 21] {
     let (archive, copy) = (group.archive.clone().unwrap_or_default(), group.copy.clone().unwrap_or_default());
     [
         ("units", archive.units),
@@ -137,6 +183,8 @@ pub(crate) fn gauges(group: &v1::GroupStatus) -> [(&'static str, u64); 19] {
         ("uncompressed_units", archive.uncompressed_units),
         ("damaged_units", archive.damaged_units),
         ("holes", archive.holes),
+        ("offloaded_units", archive.offloaded_units),
+        ("offloaded_payload_bytes", archive.offloaded_payload_bytes),
         ("tables", archive.tables),
         ("table_bytes", archive.table_bytes),
         ("keys", archive.keys),
@@ -165,7 +213,14 @@ mod tests {
 
     #[test]
     fn damage_is_named_by_its_file_and_the_rest_is_counted() {
-        let hole = Damage { group: 2, first: 0, last: 9, fault: Fault::Hole, lost: vec![3..=4] };
+        let hole = Damage {
+            group: 2,
+            first: 0,
+            last: 9,
+            fault: Fault::Hole,
+            lost: vec![3..=4],
+            is_offloaded: false,
+        };
         let archive = v1::ArchiveStatus {
             damage: vec![unit_damage(&hole)],
             holes: 1,

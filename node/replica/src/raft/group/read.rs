@@ -27,6 +27,11 @@ pub enum NoReadPoint {
 }
 
 impl Group {
+    /// Whether reading this record may wait for a store.
+    pub(crate) fn is_offloaded(&self, index: u64) -> bool {
+        self.params.log.archive().is_some_and(|archive| archive.is_offloaded(self.params.group, index))
+    }
+
     /// Returns, per class, the highest index that a linearizable read of `journal` may show. Everything acknowledged before the
     /// call is at or below it. Without a journal the read counts as class `city`.
     ///

@@ -22,6 +22,8 @@ pub(super) enum Failure {
     NoRoom,
     #[error("the work was interrupted")]
     Interrupted,
+    #[error("no checkpoint covers it")]
+    NoCheckpoint,
 }
 
 impl Failure {
@@ -29,7 +31,7 @@ impl Failure {
         match self {
             Self::Archive(error) => error.is_full(),
             Self::NoRoom => true,
-            Self::Interrupted => false,
+            Self::Interrupted | Self::NoCheckpoint => false,
         }
     }
 }

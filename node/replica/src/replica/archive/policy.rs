@@ -1,4 +1,4 @@
-//! The archiver's decisions: when a group is cut, how a unit is written, and how much space is kept for it. Pure.
+//! The archiver's decisions: when a group is cut, how a unit is written, how much space is kept for it, and where it stays. Pure.
 
 use tercet_storage::archive::Codec;
 use tercet_storage::mutants::Mutant;
@@ -31,6 +31,27 @@ pub(super) fn is_cut_due(age: u32, groups: u32, is_tight: bool) -> bool {
 /// Whether records of this age are a history from before the archive, which is worked off without haste.
 pub(super) fn is_backlog(age: u32, groups: u32) -> bool {
     age > 2 * log_bound_segments(groups)
+}
+
+/// Where a node with stores keeps a unit.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Place {
+    Here,
+    /// Where it is, so that a clock that is set back brings no unit home.
+    Either,
+    Stores,
+}
+
+/// The place of a unit that ended at this time. Without days to keep, no clock matters.
+pub(super) fn place(ended_us: i64, now_us: i64, keep_days: u32) -> Place {
+    const HOUR_US: i128 = 3_600_000_000;
+    let left_us = i128::from(ended_us) + i128::from(keep_days) * 24 * HOUR_US - i128::from(now_us);
+    match left_us {
+        _ if keep_days == 0 => Place::Stores,
+        ..=0 => Place::Stores,
+        1..=HOUR_US => Place::Either,
+        _ => Place::Here,
+    }
 }
 
 /// The space on a node's disk.
@@ -84,6 +105,26 @@ mod tests {
         }
         for groups in 1..=1_024 {
             assert!(is_cut_due(log_bound_segments(groups) - 5, groups, false), "{groups}");
+        }
+    }
+
+    #[test]
+    fn a_unit_stays_for_its_days_and_comes_home_if_they_are_raised() {
+        const MINUTE_US: i64 = 60_000_000;
+        for (age_minutes, keep_days, expected) in [
+            (0, 0, Place::Stores),
+            (-9_000, 0, Place::Stores),
+            (0, 1, Place::Here),
+            (-9_000, 1, Place::Here),
+            (1_439, 1, Place::Either),
+            (1_440, 1, Place::Stores),
+            (1_440, u32::MAX, Place::Here),
+        ] {
+            assert_eq!(
+                place(7, 7 + age_minutes * MINUTE_US, keep_days),
+                expected,
+                "{age_minutes} {keep_days}"
+            );
         }
     }
 

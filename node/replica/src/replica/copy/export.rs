@@ -39,6 +39,8 @@ pub(super) struct Export<'a> {
     pub(super) id: u64,
     /// Where its files go.
     pub(super) dir: &'a str,
+    /// Whether the head of an offloaded unit is enough for the asker.
+    pub(super) takes_heads: bool,
 }
 
 impl Export<'_> {
@@ -69,7 +71,11 @@ impl Export<'_> {
         let known = units.partition_point(|unit| unit.last < unarchived).saturating_sub(1);
         let listed = |unit: &UnitInfo| {
             let id = unit.id.ok_or(NoExport::Gap(unit.first))?.0.to_vec().into();
-            Ok(v1::OfferedUnit { first: unit.first, last: unit.last, id, bytes: unit.file_bytes })
+            let is_head = unit.is_offloaded && self.takes_heads;
+            // The others get an offloaded unit as its store has it.
+            let stored = || Some(self.archive.head_file(self.group, unit.first)?.head.unit_bytes());
+            let bytes = (unit.is_offloaded && !is_head).then(stored).flatten().unwrap_or(unit.file_bytes);
+            Ok(v1::OfferedUnit { first: unit.first, last: unit.last, id, bytes, is_head })
         };
         let tables = exported.tables.iter().map(|table| v1::OfferedTable {
             id: table.id.0.to_be_bytes().to_vec().into(),
@@ -116,6 +122,7 @@ impl Export<'_> {
         let (mut out, head) = builder.finish()?;
         out.flush()?;
         spans.extend(head.terms);
-        Ok(v1::OfferedUnit { first, last, id: head.id.0.to_vec().into(), bytes: folder.len(&path)? })
+        let (id, bytes) = (head.id.0.to_vec().into(), folder.len(&path)?);
+        Ok(v1::OfferedUnit { first, last, id, bytes, is_head: false })
     }
 }

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use futures::stream::{FuturesUnordered, StreamExt as _};
 use tercet_proto::v1;
-use tercet_storage::archive::{Head, InFolder, verify_unit};
+use tercet_storage::archive::{Head, HeadFile, InFolder, parse_file_name, verify_unit};
 use tercet_storage::folder::{Folder, Writer};
 use tercet_storage::table::Table;
 use tokio::time::{Instant, sleep, timeout};
@@ -82,9 +82,18 @@ async fn on_disk<T: Send + 'static>(
     run_blocking(move || work(&folder)).await.map_err(io::Error::other)?
 }
 
+/// Whether a file is the head of an offloaded unit.
+fn is_head(file: &File) -> bool {
+    parse_file_name(&file.name).is_some_and(|(_, is_head)| is_head)
+}
+
 /// Whether a file has arrived before. A unit of another epoch may have the same name.
 fn is_here(folder: &Arc<dyn Folder>, file: &File) -> bool {
     match file.kind {
+        Kind::Unit(id) if is_head(file) => {
+            HeadFile::read(&InFolder { folder: folder.clone(), path: file.path.clone() })
+                .is_ok_and(|kept| kept.head.id == id)
+        }
         Kind::Unit(id) => Head::read(&InFolder { folder: folder.clone(), path: file.path.clone() })
             .is_ok_and(|head| head.id == id),
         Kind::Tail(_) | Kind::Table | Kind::Rows { .. } => {
@@ -155,7 +164,7 @@ impl<'a> Transfer<'a> {
         let reserve = replica.topology.limits.disk_reserve_bytes;
         let free = self.attempt.folder().free_bytes().map_or(u64::MAX, |free| free.saturating_sub(reserve));
         // Units of the former directory are linked, if they can be.
-        if needed > free && replica.copies.reuse.get().is_none() {
+        if needed > free && !replica.copies.reuse.get().is_some_and(|reuse| reuse.may_link()) {
             return Err(Interrupted::NoRoom { needed, free });
         }
         let (total, files) = (total_bytes(self.manifest.files()), self.manifest.files().count() as u64);
@@ -248,7 +257,11 @@ impl<'a> Transfer<'a> {
     async fn download(&self, node: u64, file: &File, part: &str, counted: &mut u64) -> Result<(), Unsent> {
         let (folder, path) = (self.attempt.folder(), part.to_owned());
         let open = move |folder: &Arc<dyn Folder>| match folder.len(&path) {
-            Ok(held) => Ok((folder.resume(&path, held)?, held)),
+            Ok(held) => match folder.resume(&path, held) {
+                // A crash has torn the last block of an encrypted file.
+                Err(error) if error.kind() == io::ErrorKind::InvalidData => Ok((folder.create(&path)?, 0)),
+                writer => Ok((writer?, held)),
+            },
             Err(_) => Ok((folder.create(&path)?, 0)),
         };
         let (mut writer, mut held): (Box<dyn Writer>, u64) =
@@ -319,7 +332,7 @@ impl<'a> Transfer<'a> {
 
     /// Gives the file at `path` its final name if it is intact, and removes it otherwise.
     async fn accept(&self, path: String, file: &File) -> io::Result<bool> {
-        let (is_intact, to) = (self.is_intact(path.clone(), file.kind).await, file.path.clone());
+        let (is_intact, to) = (self.is_intact(path.clone(), file).await, file.path.clone());
         let settle = move |folder: &Arc<dyn Folder>| {
             if is_intact {
                 folder.rename(&path, &to)?;
@@ -329,9 +342,15 @@ impl<'a> Transfer<'a> {
         on_disk(self.attempt.folder(), settle).await
     }
 
-    async fn is_intact(&self, path: String, kind: Kind) -> bool {
+    async fn is_intact(&self, path: String, file: &File) -> bool {
         let folder = self.attempt.folder().clone();
-        let checked = match kind {
+        let checked = match file.kind {
+            Kind::Unit(id) if is_head(file) => {
+                run_blocking(move || {
+                    HeadFile::read(&InFolder { folder, path }).is_ok_and(|kept| kept.head.id == id)
+                })
+                .await
+            }
             Kind::Unit(id) | Kind::Tail(id) => {
                 run_blocking(move || verify_unit(&InFolder { folder, path }).is_ok_and(|head| head.id == id))
                     .await

@@ -122,6 +122,7 @@ fn request(attempt: &Attempt, to: u64, step: Step, applied_min: u64) -> v1::Offe
         step: step.into(),
         applied_min,
         unarchived: attempt.archive.next_index(attempt.group),
+        takes_heads: attempt.archive.has_stores(),
     }
 }
 

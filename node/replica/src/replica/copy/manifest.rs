@@ -5,7 +5,7 @@
 use prost::Message as _;
 use tercet_proto::v1;
 use tercet_storage::LogPoint;
-use tercet_storage::archive::{UnitId, unit_name};
+use tercet_storage::archive::{UnitId, file_name};
 use tercet_storage::table::TableId;
 
 use super::policy::Fit;
@@ -107,7 +107,12 @@ impl Manifest {
             |kind, dir: &str, name: String, bytes| File { kind, path: format!("{dir}/{name}"), name, bytes };
         let id = |part: &v1::OfferedUnit| UnitId::from_slice(&part.id).ok_or(BadOffer::Malformed("units"));
         let unit = |unit: &v1::OfferedUnit| {
-            Ok(file(Kind::Unit(id(unit)?), &shared, unit_name(unit.first, unit.last), unit.bytes))
+            Ok(file(
+                Kind::Unit(id(unit)?),
+                &shared,
+                file_name(unit.first, unit.last, unit.is_head),
+                unit.bytes,
+            ))
         };
         let tail =
             |tail: &v1::OfferedUnit| Ok(file(Kind::Tail(id(tail)?), &own, tail_name(offer.id), tail.bytes));
@@ -174,7 +179,13 @@ mod tests {
     use super::*;
 
     fn unit(first: u64, last: u64) -> v1::OfferedUnit {
-        v1::OfferedUnit { first, last, id: vec![last.to_le_bytes()[0]; 32].into(), bytes: 100 }
+        v1::OfferedUnit {
+            first,
+            last,
+            id: vec![last.to_le_bytes()[0]; 32].into(),
+            bytes: 100,
+            is_head: false,
+        }
     }
 
     fn offer() -> v1::CopyOffer {
@@ -203,7 +214,7 @@ mod tests {
                 "incoming/1/3/77.tail"
             ]
         );
-        assert_eq!(paths[3], format!("incoming/1/units/{}", unit_name(0, 9)));
+        assert_eq!(paths[3], format!("incoming/1/units/{}", file_name(0, 9, false)));
     }
 
     #[test]

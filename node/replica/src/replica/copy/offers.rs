@@ -12,7 +12,7 @@ use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
 use tercet_proto::v1;
 use tercet_proto::v1::offer_copy_request::Step;
-use tercet_storage::archive::{Archive, parse_unit_name};
+use tercet_storage::archive::{Archive, parse_file_name};
 use tercet_storage::folder::Folder;
 use tokio::time::Instant;
 
@@ -203,12 +203,14 @@ async fn make(
     asker: Asker,
     request: &v1::OfferCopyRequest,
 ) -> Result<v1::CopyOffer, Declined> {
-    let (offers, unarchived) = (&replica.copies.offers, request.unarchived);
+    let (offers, unarchived, takes_heads) = (&replica.copies.offers, request.unarchived, request.takes_heads);
     let mut last_id = offers.changing.clone().lock_owned().await;
     let epoch = member_of(replica)?;
     let serves = |known: &Manifest| {
         let lists_enough = known.offer.units.first().is_none_or(|unit| unit.first <= unarchived);
-        (known.applied.index >= request.applied_min && lists_enough).then(|| known.offer.clone())
+        let can_be_read = takes_heads || !known.offer.units.iter().any(|unit| unit.is_head);
+        (known.applied.index >= request.applied_min && lists_enough && can_be_read)
+            .then(|| known.offer.clone())
     };
     if let Some(known) = offers.with(asker, epoch, serves) {
         return Ok(known);
@@ -223,7 +225,7 @@ async fn make(
     // It runs to its end if the asker goes away, so that the asker finds the offer when it returns.
     let made = run_blocking(move || {
         let (offers, folder) = (&this.copies.offers, archive_of(&this)?.folder());
-        let made = export(&this, &running, *last_id, unarchived).map(|manifest| {
+        let made = export(&this, &running, *last_id, (unarchived, takes_heads)).map(|manifest| {
             let offer = manifest.offer.clone();
             offers.open().insert(asker, Offer { manifest, epoch, used: Instant::now() });
             offer
@@ -235,14 +237,20 @@ async fn make(
     made.await.map_err(|_| Declined::NotRunning)?
 }
 
-fn export(replica: &Replica, running: &Arc<Group>, id: u64, unarchived: u64) -> Result<Manifest, Declined> {
+fn export(
+    replica: &Replica,
+    running: &Arc<Group>,
+    id: u64,
+    (unarchived, takes_heads): (u64, bool),
+) -> Result<Manifest, Declined> {
     let (log, archive, group) = (replica.log(), archive_of(replica)?, running.id());
     let epoch = member_of(replica)?;
     // Before the checkpoint, so that it is not newer than that.
     let topology = running.state().ledger().cluster().cloned();
     let cluster_id = replica.topology.cluster().ok_or(Declined::NoArchive)?.id;
     let dir = format!("{OUTGOING}/{id}");
-    let mut offer = Export { log, archive, group, id, dir: &dir }.run(running.state(), unarchived)?;
+    let mut offer =
+        Export { log, archive, group, id, dir: &dir, takes_heads }.run(running.state(), unarchived)?;
     let vote = log.state(group).vote.and_then(|vote| decode_vote(&vote).ok());
     offer.vote_term = vote.map_or(0, |vote| vote.leader_id.term);
     (offer.from_node, offer.epoch, offer.cluster_id) =
@@ -271,18 +279,29 @@ pub async fn fetch_file(
     Ok(answer.unwrap_or_else(|why| v1::FetchFileResponse { declined: why.to_string(), ..Default::default() }))
 }
 
-/// The path of a file that the asker may read.
-fn path_of(replica: &Replica, asker: Asker, request: &v1::FetchFileRequest) -> Result<String, Declined> {
+/// Where the bytes of a file are.
+enum Location {
+    Path(String),
+    /// It is the offloaded unit that begins with this record.
+    Stores(u64),
+}
+
+/// Finds a file that the asker may read.
+fn locate(replica: &Replica, asker: Asker, request: &v1::FetchFileRequest) -> Result<Location, Declined> {
     let (epoch, archive) = (member_of(replica)?, archive_of(replica)?);
     let offered = replica.copies.offers.with(asker, epoch, |known| {
         let mut own = known.files().take_while(|file| !matches!(file.kind, Kind::Unit(_)));
         let file = own.find(|file| known.offer.id == request.offer && file.name == request.name)?;
-        Some(format!("{OUTGOING}/{}/{}", known.offer.id, file.name))
+        Some(Location::Path(format!("{OUTGOING}/{}/{}", known.offer.id, file.name)))
     });
     let unit = || {
-        let (first, last) = parse_unit_name(&request.name)?;
+        let ((first, last), is_head) = parse_file_name(&request.name)?;
         let unit = archive.unit_at(asker.1, first).filter(|unit| (unit.first, unit.last) == (first, last))?;
-        Some(unit.path())
+        if is_head == unit.is_offloaded {
+            Some(Location::Path(unit.path()))
+        } else {
+            unit.is_offloaded.then_some(Location::Stores(first))
+        }
     };
     offered.or_else(unit).ok_or(Declined::Unknown)
 }
@@ -292,17 +311,32 @@ async fn read_piece(
     asker: Asker,
     request: &v1::FetchFileRequest,
 ) -> Result<v1::FetchFileResponse, Declined> {
-    let (path, archive, offset) = (path_of(replica, asker, request)?, archive_of(replica)?, request.offset);
+    let (location, archive, offset) =
+        (locate(replica, asker, request)?, archive_of(replica)?.clone(), request.offset);
     let most = piece_bytes_max(archive.limits().block_bytes).min(request.bytes as usize);
     let (folder, log_batch) = (archive.folder().clone(), replica.log().durable_batch());
     let read = run_blocking(move || {
+        let answer = |file_bytes, piece: Vec<u8>| v1::FetchFileResponse {
+            piece: piece.into(),
+            file_bytes,
+            log_batch,
+            ..Default::default()
+        };
+        let path = match location {
+            Location::Path(path) => path,
+            Location::Stores(first) => {
+                let (file_bytes, piece) =
+                    archive.read_object((asker.1, first), offset, most).map_err(std::io::Error::other)?;
+                return Ok(answer(file_bytes, piece));
+            }
+        };
         let file_bytes = folder.len(&path)?;
         let left = usize::try_from(file_bytes.saturating_sub(offset)).unwrap_or(usize::MAX);
         let mut piece = vec![0; left.min(most)];
         if !piece.is_empty() {
             folder.read_at(&path, offset, &mut piece)?;
         }
-        Ok(v1::FetchFileResponse { piece: piece.into(), file_bytes, log_batch, ..Default::default() })
+        Ok(answer(file_bytes, piece))
     });
     read.await
         .map_err(|_| Declined::Unknown)?

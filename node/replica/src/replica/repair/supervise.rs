@@ -12,7 +12,7 @@ use crate::keys::lost_tables;
 use crate::raft::group::{Group, IndexFit};
 use crate::raft::runtime::run_blocking;
 use crate::replica::groups::{Quarantine, Standing};
-use crate::replica::{Replica, copy, is_held_back};
+use crate::replica::{Replica, archive, copy, is_held_back};
 
 /// How long a leader with rot may take to hand over.
 const HAND_OVER: Duration = Duration::from_secs(2);
@@ -134,6 +134,13 @@ async fn bring_back(replica: &Arc<Replica>, group: u32) -> bool {
         }
         return true;
     }
+    let from = ledger.applied().filter(|_| lost_tables(&replica.params.index, group).is_none());
+    let needs_store = archive::needs_store(log, group, from.map(|(_, index)| index));
+    if needs_store && !reaches_a_store(replica) {
+        drop((ledger, one_at_a_time));
+        drop(tokio::time::timeout(UNIT_PATIENCE, until_a_store_answers(replica, group)).await);
+        return true;
+    }
     match Group::start(replica.params_of(group), Some(ledger)).await {
         Ok(running) => {
             if !replica.groups.replace_quarantined(group, Standing::Running(running.clone())) {
@@ -166,6 +173,12 @@ async fn bring_back(replica: &Arc<Replica>, group: u32) -> bool {
             drop(tokio::time::timeout(UNIT_PATIENCE, until_units_are_whole(replica, group)).await);
             true
         }
+        Err(error) if needs_store => {
+            tracing::warn!(group, %error, "the group cannot start before a store gives its offloaded records");
+            drop(one_at_a_time);
+            tokio::time::sleep(TABLES_PAUSE).await;
+            true
+        }
         // The start has met a bad table, or the disk has no room to clear the index.
         Err(error) if lost_tables(&replica.params.index, group).is_some() => {
             tracing::warn!(group, %error, "the group's index is lost: the repair goes on");
@@ -182,6 +195,21 @@ async fn bring_back(replica: &Arc<Replica>, group: u32) -> bool {
 
 fn has_changed(before: &State, now: &State) -> bool {
     (before.epoch, before.standing, before.ballot) != (now.epoch, now.standing, now.ballot)
+}
+
+fn reaches_a_store(replica: &Replica) -> bool {
+    replica.log().archive().is_some_and(|archive| archive.reaches_a_store())
+}
+
+/// Waits while the group is quarantined and its offloaded records cannot be fetched, and shows that in status.
+async fn until_a_store_answers(replica: &Replica, group: u32) {
+    let waits_for = "a store with its offloaded units (`--offload`), or a peer to copy from".to_owned();
+    let quarantine = Quarantine { lost: "its index".to_owned(), restored: 0, waits_for };
+    while replica.groups.replace_quarantined(group, Standing::Quarantined(quarantine.clone()))
+        && !reaches_a_store(replica)
+    {
+        tokio::time::sleep(super::PAUSE).await;
+    }
 }
 
 /// Waits while the group is quarantined and has a damaged unit, and shows that in status.

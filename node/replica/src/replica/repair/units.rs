@@ -1,11 +1,12 @@
 //! Repairs damaged and missing units from the records of any peer, while their group keeps running.
 //!
-//! A peer may hold the records in its log or in its own units. The unit is written again from its good blocks and those records,
+//! A peer may hold the records in its log or in its own units, and a store may have them. The unit is written again from its good blocks and those records,
 //! and takes the old file's place only if it has the id that is known for it. Records that are lost on every node become a hole, so
 //! that the rest of the unit can be copied to a new node.
 //!
 //! Invariants: a record is taken only with its known term, or from a log that matches this one beyond it; a unit gets a hole only if
-//! every other voter says that it lacks those records; what is lost is asked for again, and a hole is filled like any other damage.
+//! every other voter and every store says that it lacks those records, and never while it is offloaded;
+//! what is lost is asked for again, and a hole is filled like any other damage.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
@@ -22,6 +23,7 @@ use super::WANTED_AT_ONCE;
 use super::survey::{Wanted, intact_at};
 use crate::blocking::wait_for;
 use crate::raft::codec::CUTS;
+use crate::raft::runtime::run_blocking;
 use crate::replica::Replica;
 
 /// The pause before the peers are asked again.
@@ -219,6 +221,15 @@ impl<'a> Sources<'a> {
         {
             return Fetched::Records(own);
         }
+        let mut may_give_up = !damage.is_offloaded;
+        if let Some(archive) = log.archive().filter(|archive| archive.has_stores()).cloned() {
+            let wanted = first..range.end() + 1;
+            match run_blocking(move || archive.read_stored(group, wanted)).await {
+                Ok(Ok(records)) if !records.is_empty() => return Fetched::Records(records),
+                Ok(Err(ArchiveError::Unreadable { .. })) => {}
+                _ => may_give_up = false,
+            }
+        }
         let wanted =
             range.take(WANTED_AT_ONCE).map(|index| Wanted { index, term: point(index).map(|at| at.term) });
         let wanted: Vec<Wanted> = wanted.collect();
@@ -236,7 +247,7 @@ impl<'a> Sources<'a> {
             }
         }
         let others = replica.electorate(group).everybody().into_iter().filter(|voter| *voter != replica.id());
-        nowhere(first, &answers, &others.collect())
+        if may_give_up { nowhere(first, &answers, &others.collect()) } else { Fetched::Unknown }
     }
 }
 

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tercet_storage::archive::{self, Archive, UnitInfo, unit_name};
+use tercet_storage::archive::{self, Archive, UnitInfo};
 use tercet_storage::folder::Folder;
 
 use crate::blocking::wait_for;
@@ -45,7 +45,7 @@ fn changed_units(archive: &Archive, group: u32) -> Vec<UnitInfo> {
     let lengths: BTreeMap<_, _> =
         listed.into_iter().filter_map(|file| Some((file.name, file.bytes?))).collect();
     units.retain(|unit| {
-        let bytes = lengths.get(&unit_name(unit.first, unit.last)).copied().unwrap_or(0);
+        let bytes = lengths.get(&unit.name()).copied().unwrap_or(0);
         bytes != unit.file_bytes && archive.unit_at(group, unit.first) == Some(*unit)
     });
     units

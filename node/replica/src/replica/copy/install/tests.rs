@@ -204,7 +204,14 @@ impl Giver {
         let node = Node::with(&history(LAST), COMMITTED_IN, &[4, 9, 14], &[10, LAST]);
         let flushed = tokio::sync::watch::channel(LAST).1;
         let state = GroupState::restore(0, node.index.clone(), node.log.clone(), flushed).unwrap();
-        let export = Export { log: &node.log, archive: &node.archive, group: 0, id: 7, dir: "offer" };
+        let export = Export {
+            log: &node.log,
+            archive: &node.archive,
+            group: 0,
+            id: 7,
+            dir: "offer",
+            takes_heads: false,
+        };
         let mut offer = export.run(&state, 0).unwrap();
         (offer.from_node, offer.vote_term, offer.cluster_id) = (1, COMMITTED_IN, CLUSTER.into());
         assert_eq!((offer.units.len(), offer.tables.len(), offer.tail.is_some()), (3, 2, true));

@@ -1,0 +1,225 @@
+//! A backup as the store of a node's offloaded units.
+//!
+//! Invariants: nothing here writes; only the backup of the node's own cluster is opened; an object is missing only while the rest of
+//! that backup is there; with a time limit, a call ends in time even if the network or a mounted directory hangs.
+
+use std::io::{self, ErrorKind};
+use std::ops::RangeInclusive;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError, mpsc};
+use std::time::{Duration, Instant};
+
+use tercet_storage::GroupId;
+use tercet_storage::archive::{Object, Source, UnitId, UnitStore};
+use tercet_storage::cipher::WrappingKeys;
+
+use crate::error::{BackupError, Fault};
+use crate::name::{ClusterId, Unit};
+use crate::repository::{Plain, Repository};
+use crate::store::Store;
+
+/// What a request may take beyond twice the last one's time, and at most. Two stores that hang fit into the time of a client's request.
+const TIMEOUT_MIN: Duration = Duration::from_millis(1_500);
+const TIMEOUT_MAX: Duration = Duration::from_secs(20);
+/// A request gets one more millisecond for so many bytes.
+const BYTES_PER_MS: usize = 256;
+/// The time of a larger request says little about the next one's.
+const SMALL_BYTES: usize = 128 << 10;
+/// The threads that may wait for one store.
+const WAITING_MAX: usize = 128;
+
+/// Tells the cluster's id, once it is known.
+pub type Whose = Arc<dyn Fn() -> Option<ClusterId> + Send + Sync>;
+
+/// The stores that units are offloaded to, and the keys that open the backups there.
+#[derive(Debug, Clone, Default)]
+pub struct Backups {
+    /// The stores.
+    pub stores: Vec<Store>,
+    /// Each backup needs one of them.
+    pub keys: WrappingKeys,
+}
+
+impl Backups {
+    /// The stores for a running node: a request that takes long is given up. It makes no request.
+    pub fn for_node(&self, whose: &Whose) -> Vec<Arc<dyn UnitStore>> {
+        self.unit_stores(whose, true)
+    }
+
+    /// The stores for an offline tool, which waits as long as they do. It makes no request.
+    pub fn for_tool(&self, cluster: ClusterId) -> Vec<Arc<dyn UnitStore>> {
+        self.unit_stores(&(Arc::new(move || Some(cluster)) as Whose), false)
+    }
+
+    fn unit_stores(&self, whose: &Whose, is_limited: bool) -> Vec<Arc<dyn UnitStore>> {
+        let of = |store: &Store| -> Arc<dyn UnitStore> {
+            let (store, keys, whose) = (store.clone(), self.keys.clone(), whose.clone());
+            let backup = Arc::new(Backup { store, keys, whose, opened: Mutex::default() });
+            Arc::new(Reader { backup, limit: is_limited.then(Arc::default) })
+        };
+        self.stores.iter().map(of).collect()
+    }
+}
+
+struct Backup {
+    store: Store,
+    keys: WrappingKeys,
+    whose: Whose,
+    opened: Mutex<Option<Repository>>,
+}
+
+impl Backup {
+    fn repository(&self) -> io::Result<Repository> {
+        let opened = || self.opened.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = opened().clone();
+        if let Some(repository) = known {
+            return Ok(repository);
+        }
+        let cluster =
+            (self.whose)().ok_or_else(|| io::Error::other("this node belongs to no cluster yet"))?;
+        let repository = Repository::open(&self.store, cluster, &self.keys).map_err(io::Error::other)?;
+        Ok(opened().insert(repository).clone())
+    }
+
+    fn ensure_present(&self) -> io::Result<()> {
+        self.repository()?.ensure_present().map_err(io::Error::other)
+    }
+
+    /// Turns "missing" into "away" if the whole backup is gone.
+    fn confirmed<T>(&self, result: io::Result<T>) -> io::Result<T> {
+        match result {
+            Err(error) if error.kind() == ErrorKind::NotFound => self.ensure_present().and(Err(error)),
+            result => result,
+        }
+    }
+
+    fn open(&self, group: GroupId, unit: &Unit) -> io::Result<Plain> {
+        self.confirmed(self.repository()?.open_unit(group, unit).map_err(|error| {
+            let kind = match &error {
+                BackupError::Damaged(damage) if damage.fault == Fault::Missing => ErrorKind::NotFound,
+                BackupError::Damaged(_) => ErrorKind::InvalidData,
+                _ => ErrorKind::Other,
+            };
+            io::Error::new(kind, error)
+        }))
+    }
+}
+
+/// Gives up requests. The limit follows the store's speed, so one that is only slow can still be read.
+#[derive(Default)]
+struct Limit {
+    /// How long the last small request took that succeeded, in time or not.
+    took_ms: AtomicU64,
+    /// Each thread that waits holds a clone.
+    waiting: Arc<()>,
+}
+
+impl Limit {
+    fn run<T: Send + 'static>(
+        self: &Arc<Self>,
+        bytes: usize,
+        request: impl FnOnce() -> io::Result<T> + Send + 'static,
+    ) -> io::Result<T> {
+        let usual = TIMEOUT_MIN + 2 * Duration::from_millis(self.took_ms.load(Ordering::Relaxed));
+        let timeout = usual.min(TIMEOUT_MAX) + Duration::from_millis((bytes / BYTES_PER_MS) as u64);
+        if Arc::strong_count(&self.waiting) > WAITING_MAX {
+            return Err(io::Error::other("too many requests wait for it"));
+        }
+        let (this, waiting, (tell, answer)) = (self.clone(), self.waiting.clone(), mpsc::channel());
+        let work = move || {
+            let (began, result) = (Instant::now(), request());
+            if result.is_ok() && bytes <= SMALL_BYTES {
+                let took = u32::try_from(began.elapsed().as_millis()).unwrap_or(u32::MAX);
+                this.took_ms.store(took.into(), Ordering::Relaxed);
+            }
+            // The caller may have given up.
+            drop((tell.send(result), waiting));
+        };
+        std::thread::Builder::new().name("store".to_owned()).spawn(work).map_err(io::Error::other)?;
+        let late =
+            |_| io::Error::new(ErrorKind::TimedOut, format!("no answer in {:.1} s", timeout.as_secs_f64()));
+        answer.recv_timeout(timeout).map_err(late)?
+    }
+}
+
+#[derive(Clone)]
+struct Reader {
+    backup: Arc<Backup>,
+    limit: Option<Arc<Limit>>,
+}
+
+impl Reader {
+    fn ask<T: Send + 'static>(
+        &self,
+        bytes: usize,
+        request: impl FnOnce(&Backup) -> io::Result<T> + Send + 'static,
+    ) -> io::Result<T> {
+        let backup = self.backup.clone();
+        match &self.limit {
+            Some(limit) => limit.run(bytes, move || request(&backup)),
+            None => request(&backup),
+        }
+    }
+}
+
+impl UnitStore for Reader {
+    fn name(&self) -> &str {
+        self.backup.store.url()
+    }
+
+    fn probe(&self) -> io::Result<()> {
+        self.ask(0, Backup::ensure_present)
+    }
+
+    fn open(&self, group: GroupId, records: RangeInclusive<u64>, id: UnitId) -> io::Result<Object> {
+        let unit = Unit { first: *records.start(), last: *records.end(), id };
+        let plain = Arc::new(self.ask(0, move |backup| backup.open(group, &unit))?);
+        Ok(Arc::new(Opened { reader: self.clone(), plain }))
+    }
+}
+
+struct Opened {
+    reader: Reader,
+    plain: Arc<Plain>,
+}
+
+impl Source for Opened {
+    fn size(&self) -> io::Result<u64> {
+        self.plain.size()
+    }
+
+    fn read_at(&self, offset: u64, into: &mut [u8]) -> io::Result<()> {
+        let (plain, mut bytes) = (self.plain.clone(), vec![0; into.len()]);
+        let read = move |backup: &Backup| backup.confirmed(plain.read_at(offset, &mut bytes)).map(|()| bytes);
+        into.copy_from_slice(&self.reader.ask(into.len(), read)?);
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::store::Settings;
+
+    #[test]
+    fn a_request_that_hangs_is_given_up() {
+        let (release, held) = mpsc::channel::<()>();
+        let hung = Arc::<Limit>::default().run(0, move || held.recv().map_err(io::Error::other));
+        assert_eq!(hung.unwrap_err().kind(), ErrorKind::TimedOut);
+        drop(release);
+    }
+
+    /// A missing object starts a repair, and a directory that is not mounted must not.
+    #[test]
+    fn a_store_without_the_backup_is_away_and_is_not_written() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("unmounted");
+        let stores = vec![Store::open(path.to_str().unwrap(), &Settings::default()).unwrap()];
+        let store = Backups { stores, ..Backups::default() }.for_tool(ClusterId([1; 16])).remove(0);
+        assert_eq!(
+            store.open(0, 0..=9, UnitId::NONE).err().map(|error| error.kind()),
+            Some(ErrorKind::Other)
+        );
+        assert!(store.probe().is_err() && !path.exists());
+    }
+}
