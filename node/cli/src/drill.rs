@@ -7,6 +7,7 @@
 //! | `probe` | a client that appends every few milliseconds, and knows what it was told |
 //! | `live` | imposes the faults and watches over the drill |
 //! | `report`, `page` | the report as JSON and as a page with a picture |
+//! | `restore` | the report of `tercet restore drill` |
 //!
 //! Invariants: a drill ends what it has begun: its faults and its operation, also when it is aborted; if this process dies, the nodes end
 //! the faults themselves within 6 s, and the operation within 30 s; it never changes where leadership belongs; nothing is imposed if a
@@ -18,15 +19,18 @@ mod page;
 mod plan;
 mod probe;
 mod report;
+pub(crate) mod restore;
 
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
+use tercet_proto::client::Client;
 use tercet_proto::v1;
 use time::OffsetDateTime;
 
 use self::plan::{Drill, Mode};
 use self::report::{Report, Summary};
+use self::restore::RestoreReport;
 use super::approval::{ApprovalArgs, call, who_in};
 use super::checks::{self, Check};
 use super::connect::EndpointArgs;
@@ -117,23 +121,56 @@ pub(crate) struct VerifyArgs {
 
 /// What the console shows of a report. None: the bytes are no report.
 pub(crate) fn summarise(json: &[u8]) -> Option<tercet_console::Drill> {
-    let report = Report::from_json(json).ok()?;
-    let begun = OffsetDateTime::parse(&report.begun, &time::format_description::well_known::Rfc3339).ok()?;
+    let (summary, begun, target_ms) = read(json).ok()?;
+    let begun = OffsetDateTime::parse(&begun, &time::format_description::well_known::Rfc3339).ok()?;
     #[expect(clippy::cast_possible_truncation, reason = "the cast saturates")]
-    let recovery_ms = report.rto_ms.map(|ms| ms.round() as u64);
+    let whole = |ms: f64| ms.round() as u64;
     Some(tercet_console::Drill {
         begun_us: begun.unix_timestamp().saturating_mul(1_000_000),
-        recovery_ms,
-        target_ms: u64::try_from(report.targets.rto.0.as_millis()).ok(),
-        missing: report.probed.map(|probed| probed.missing),
-        id: report.id,
-        verdict: report.verdict,
+        recovery_ms: summary.rto_ms.map(whole),
+        target_ms: target_ms.map(whole),
+        missing: summary.missing,
+        id: summary.drill,
+        verdict: summary.verdict,
     })
+}
+
+/// The summary of a report of either kind, when its drill began, and the target for its recovery time.
+fn read(json: &[u8]) -> Result<(Summary, String, Option<f64>), String> {
+    if let Some(report) = RestoreReport::from_json(json) {
+        return Ok((report.summary(json), report.begun, report.targets.rto_ms));
+    }
+    let report = Report::from_json(json)?;
+    Ok((Summary::of(&report, json), report.begun, Some(report.targets.rto.0.as_secs_f64() * 1e3)))
 }
 
 /// The page of a report. None: the bytes are no report.
 pub(crate) fn render(json: &[u8]) -> Option<String> {
-    Report::from_json(json).ok().as_ref().map(page::of)
+    let restore = RestoreReport::from_json(json).map(|report| report.page());
+    restore.or_else(|| Report::from_json(json).ok().as_ref().map(page::of))
+}
+
+/// Writes the report of a restore drill and its page. Returns the report's bytes.
+///
+/// # Errors
+/// A file cannot be written.
+pub(crate) fn write_restore(out: &Path, report: &RestoreReport) -> Result<Vec<u8>, Failure> {
+    let json = serde_json::to_vec_pretty(report).map_err(|error| Failure::failed(error.to_string()))?;
+    write(out, "report.json", &json)?;
+    write(out, "report.html", report.page().as_bytes())?;
+    Ok(json)
+}
+
+/// Appends the digest of a report to the cluster's journal of drills. Returns where it is, in words.
+///
+/// # Errors
+/// The cluster does not take it.
+pub(crate) async fn record(client: &Client, json: &[u8], begun: OffsetDateTime) -> Result<String, Failure> {
+    let (summary, ..) = read(json).map_err(Failure::failed)?;
+    let recorded = client.record_drill(summary.to_request(begun)?).await.map_err(|error| {
+        Failure::from(error).while_doing("the report is written, but its digest is not in the cluster")
+    })?;
+    Ok(format!("its digest is entry {} of {JOURNAL}", recorded.receipt.map_or(0, |receipt| receipt.seq)))
 }
 
 /// Carries out a subcommand.
@@ -193,13 +230,9 @@ async fn run(args: RunArgs) -> Result<(), Failure> {
     write(&out, "report.html", page::of(&report).as_bytes())?;
     // Whatever becomes of the output, the cluster gets the digest.
     let shown = print(&report.describe());
-    let summary = Summary::of(&report, &json);
-    let recorded = client.record_drill(summary.to_request(begun)?).await.map_err(|error| {
-        Failure::from(error).while_doing("the report is written, but its digest is not in the cluster")
-    })?;
+    let recorded = record(&client, &json, begun).await?;
     shown?;
-    let seq = recorded.receipt.map_or(0, |receipt| receipt.seq);
-    print(&format!("{}: its digest is entry {seq} of {JOURNAL}", out.join("report.json").display()))?;
+    print(&format!("{}: {recorded}", out.join("report.json").display()))?;
     ensure_fit(&drill, &checks)?;
     if report.passed() {
         return Ok(());
@@ -208,7 +241,7 @@ async fn run(args: RunArgs) -> Result<(), Failure> {
 }
 
 /// Makes the directory for a report. Before the drill: afterwards it would be too late to find out that there is no place for it.
-fn make_place(dir: &Path) -> Result<(), Failure> {
+pub(crate) fn make_place(dir: &Path) -> Result<(), Failure> {
     std::fs::create_dir_all(dir).map_err(|error| Failure::failed(format!("{}: {error}", dir.display())))?;
     if dir.join("report.json").exists() {
         return Err(Failure::input(format!("--out: {} holds a report already", dir.display())));
@@ -249,18 +282,17 @@ async fn verify(args: VerifyArgs) -> Result<(), Failure> {
     let bytes = std::fs::read(&args.report)
         .map_err(|error| Failure::failed(format!("{}: {error}", args.report.display())))?;
     let shown = args.report.display().to_string();
-    let report = Report::from_json(&bytes).map_err(|why| Failure::input(format!("{shown}: {why}")))?;
+    let (found, ..) = read(&bytes).map_err(|why| Failure::input(format!("{shown}: {why}")))?;
     let client = args.endpoint.connect()?;
     let request = v1::GetEntryRequest {
         journal: JOURNAL.into(),
-        by: Some(v1::get_entry_request::By::Key(report.id.clone())),
+        by: Some(v1::get_entry_request::By::Key(found.drill.clone())),
         consistency: v1::Consistency::Linearizable.into(),
     };
     let stored = client.get_entry(request).await?;
     let entry = stored.entry.unwrap_or_default();
     let recorded: Summary = serde_json::from_slice(&entry.payload)
         .map_err(|error| Failure::failed(format!("entry {} of {JOURNAL}: {error}", stored.seq)))?;
-    let found = Summary::of(&report, &bytes);
     if recorded != found {
         let why = format!(
             "{shown} is not the report that the drill has written: its SHA-256 is {}, and the cluster has {}",
@@ -270,7 +302,7 @@ async fn verify(args: VerifyArgs) -> Result<(), Failure> {
     }
     print(&format!(
         "{shown} is the report of drill {}, as recorded on {} in entry {} of {JOURNAL}, chain hash {}",
-        report.id,
+        found.drill,
         utc(stored.recorded_at_us),
         stored.seq,
         hex(&stored.chain_hash)

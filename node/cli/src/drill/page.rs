@@ -16,7 +16,7 @@ use tercet_replica::html::{self, escaped};
 /// A picture's heights in pixels: where its bars begin below the marks' numbers, and its time axis. Widths are in percent.
 const TOP: f64 = 56.0;
 const AXIS: f64 = 152.0;
-const STYLE: &str = "\
+pub(super) const STYLE: &str = "\
 table{width:100%}td{overflow-wrap:anywhere}td:first-child,td.num{width:1%;white-space:nowrap}\
 .verdict{padding:16px 24px;border-radius:8px;font-size:20px;font-weight:700;background:var(--blue-soft)}.verdict.bad{background:var(--red-soft)}\
 .verdict::first-letter{text-transform:uppercase}\
@@ -51,12 +51,13 @@ pub(super) fn of(report: &Report) -> String {
             marks(step)
         );
     }
-    page.push_str(&checks(&report.checks));
+    page.push_str("<h2>Checks before the drill</h2>\n");
+    page.push_str(&check_table(&report.checks));
     html::page(&format!("Drill {}", report.id), STYLE, &page)
 }
 
 /// `350 ms`, `2.45 s` or `3 min 5 s`.
-fn duration(ms: f64) -> String {
+pub(super) fn duration(ms: f64) -> String {
     let seconds = (ms / 1e3).round();
     match ms.abs() {
         ..1e3 => format!("{ms:.0} ms"),
@@ -66,23 +67,24 @@ fn duration(ms: f64) -> String {
 }
 
 /// When the drill began, and how long it took.
-fn when(report: &Report) -> Option<String> {
-    let [begun, ended] =
-        [&report.begun, &report.ended].map(|text| OffsetDateTime::parse(text, &Rfc3339).ok());
+pub(super) fn when(begun: &str, ended: &str) -> String {
     let format =
         format_description!("[day padding:none] [month repr:long] [year], [hour]:[minute]:[second] UTC");
-    let shown = begun?.checked_to_offset(time::UtcOffset::UTC)?.format(&format).ok()?;
-    Some(format!("{shown}, for {}", duration((ended? - begun?).as_seconds_f64() * 1e3)))
+    let readable = || {
+        let [begun, ended] = [begun, ended].map(|text| OffsetDateTime::parse(text, &Rfc3339).ok());
+        let shown = begun?.checked_to_offset(time::UtcOffset::UTC)?.format(&format).ok()?;
+        Some(format!("{shown}, for {}", duration((ended? - begun?).as_seconds_f64() * 1e3)))
+    };
+    readable().unwrap_or_else(|| format!("{begun} to {ended}"))
+}
+
+/// One figure. None of its texts is escaped.
+pub(super) fn figure(name: &str, value: Option<String>, note: &str) -> String {
+    format!("<div><dt>{name}</dt><dd>{}<small>{note}</small></dd></div>\n", value.as_deref().unwrap_or("-"))
 }
 
 /// What was reached, beside the targets.
 fn figures(report: &Report) -> String {
-    let figure = |name: &str, value: Option<String>, note: &str| {
-        format!(
-            "<div><dt>{name}</dt><dd>{}<small>{note}</small></dd></div>\n",
-            value.as_deref().unwrap_or("-")
-        )
-    };
     let (probed, targets) = (report.probed.as_ref(), report.targets);
     let (rto, rpo) = (duration(targets.rto.0.as_secs_f64() * 1e3), format_count(targets.rpo));
     let sent =
@@ -104,13 +106,16 @@ fn facts(report: &Report) -> String {
         let [refused, unknown] = [probed.refused, probed.unknown].map(format_count);
         format!("appended to journal {}: {refused} refused, {unknown} unknown", probed.journal)
     });
-    let rows = [
-        ("Time", when(report).unwrap_or_else(|| format!("{} to {}", report.begun, report.ended))),
+    fact_table(&[
+        ("Time", when(&report.begun, &report.ended)),
         ("Client", probed),
         ("Cluster", report.cluster_id.clone()),
         ("Version", report.version.clone()),
         ("Record", report.id.clone()),
-    ];
+    ])
+}
+
+pub(super) fn fact_table(rows: &[(&str, String)]) -> String {
     let rows: String = rows
         .iter()
         .map(|(name, value)| format!("<tr><th>{name}</th><td>{}</td></tr>\n", escaped(value)))
@@ -118,7 +123,7 @@ fn facts(report: &Report) -> String {
     format!("<table>\n{rows}</table>\n")
 }
 
-fn checks(checks: &[Value]) -> String {
+pub(super) fn check_table(checks: &[Value]) -> String {
     let text = |check: &Value, field: &str| escaped(check[field].as_str().unwrap_or_default());
     let row = |check: &Value| {
         let (class, word) = if check["ok"] == true { ("good", "ok") } else { ("bad", "NO") };
@@ -131,7 +136,7 @@ fn checks(checks: &[Value]) -> String {
     };
     let rows: String = checks.iter().map(row).collect();
     format!(
-        "<h2>Checks before the drill</h2>\n<table class=\"checks\">\n<tr><th>result</th><th>check</th><th>found</th><th>why it matters</th></tr>\n{rows}</table>\n"
+        "<table class=\"checks\">\n<tr><th>result</th><th>check</th><th>found</th><th>why it matters</th></tr>\n{rows}</table>\n"
     )
 }
 

@@ -20,8 +20,8 @@ use crate::exit::Failure;
 use crate::output::{Column, hex, table};
 use crate::status;
 
-const FORMAT: u32 = 1;
-const PASSED: &str = "passed";
+pub(super) const FORMAT: u32 = 1;
+pub(super) const PASSED: &str = "passed";
 const OBSERVED: &str = "observed: nothing was imposed";
 /// A picture shows this much before a step, and after its last mark.
 const MARGIN_MS: f64 = 500.0;
@@ -133,8 +133,14 @@ pub(super) fn ms_between(from: Instant, to: Instant) -> f64 {
     ((ms(from, to) - ms(to, from)) * 1e3).round() / 1e3
 }
 
-fn rfc3339(at: OffsetDateTime) -> String {
+pub(super) fn rfc3339(at: OffsetDateTime) -> String {
     at.format(&Rfc3339).unwrap_or_default()
+}
+
+/// A drill's name and time, and a random part, because two drills may begin in the same second.
+pub(super) fn id_of(name: &str, begun: OffsetDateTime) -> String {
+    let time = begun.format(format_description!("[year][month][day]T[hour][minute][second]Z"));
+    format!("{name}-{}-{:04x}", time.unwrap_or_default(), rand::random::<u16>())
 }
 
 impl Report {
@@ -151,12 +157,9 @@ impl Report {
         let views = status::gather(client).await?;
         let known = views.iter().filter_map(|view| view.status.as_ref().ok());
         let cluster_id = known.map(|status| status.cluster_id.clone()).find(|id| !id.is_empty());
-        let time = format_description!("[year][month][day]T[hour][minute][second]Z");
-        let time = begun.format(&time).map_err(|error| Failure::failed(error.to_string()))?;
         Ok(Self {
             format: FORMAT,
-            // Two drills may begin in the same second.
-            id: format!("{}-{time}-{:04x}", drill.name, rand::random::<u16>()),
+            id: id_of(&drill.name, begun),
             drill: drill.name.clone(),
             mode: drill.mode,
             cluster_id: cluster_id.unwrap_or_default(),
