@@ -24,7 +24,7 @@ Exit codes:
   5   verification failed: a replica's chain, entries or balances are not what they must be
   6   done in part: the message says what was refused
   70  the node stopped for good, because storage failed, or its whole directory was copied, put back or emptied: look before it is restarted
-  78  the data directory is not whole, is another node's or has an older or newer format, or a certificate does not fit: starting again
+  78  the data directory is not whole, is another node's or has an older or newer format, or a key or certificate does not fit: starting again
       does not help before somebody has looked";
 
 /// The exit code of the process.
@@ -165,7 +165,8 @@ impl From<IssueError> for Failure {
 impl From<IdentityError> for Failure {
     /// For commands that read a data directory offline.
     fn from(error: IdentityError) -> Self {
-        Self::new(if error.is_other_format() { Exit::Directory } else { Exit::Failed }, error.to_string())
+        let is_refused = error.is_other_format() || error.locked().is_some();
+        Self::new(if is_refused { Exit::Directory } else { Exit::Failed }, error.to_string())
     }
 }
 

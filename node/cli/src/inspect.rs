@@ -10,16 +10,19 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use serde_json::{Value, json};
+use tercet_storage::cipher::{Key, KeyError};
 use tercet_storage::disk::{BLOCK_BYTES, Disk, DiskError, open_read_only};
-use tercet_storage::format::Kind;
-use tercet_storage::inspect::{BatchInfo, InspectReport, RecordInfo, inspect_each};
+use tercet_storage::format::{BatchHeader, HEADER_BYTES, Kind};
+use tercet_storage::inspect::{BatchInfo, InspectReport, RecordInfo, decrypt_payload, inspect_each_keyed};
 use tercet_storage::{Finding, GroupId, GroupState, LogError, LogPoint};
 
 pub(super) use self::meaning::describe;
 use self::meaning::{meaning, vote_meaning};
 use super::exit::Failure;
-use super::output::{Column, Lines, printable, table};
+use super::keys::KeyArgs;
+use super::output::{Column, Lines, printable, table, warn};
 use tercet_replica::identity::format::{self, FormatError};
+use tercet_replica::identity::key::{self, Locked};
 use tercet_replica::raft::codec::decode_vote;
 
 /// Arguments of `tercet inspect`.
@@ -32,7 +35,8 @@ Examples:
 
 Takes a node's data directory or the `log` directory in it. Changes nothing; meant for a node that is stopped: what a
 running one is writing looks like a torn tail. Verdicts are those that recovery would give at the next start. The batches come
-first, as they are read. Purged records are in the archive's units, which are counted and not read. With --json each line is an
+first, as they are read. Purged records are in the archive's units, which are counted and not read. Without its key, the entries and
+the archive of an encrypted directory are left out. With --json each line is an
 object whose `type` is batch (with its records), store, segment, group, finding, quarantined, archive, or proof (what a node in another site than its leader's can prove; no_proof where nothing was ever kept).")]
 pub(crate) struct InspectArgs {
     /// The node's data directory
@@ -41,9 +45,37 @@ pub(crate) struct InspectArgs {
     /// Leaves batches and their records out
     #[arg(long)]
     summary: bool,
+    #[command(flatten)]
+    keys: KeyArgs,
     /// Prints one JSON object a line
     #[arg(long)]
     json: bool,
+}
+
+/// What the payloads of one batch are read with.
+struct Log<'a> {
+    disk: &'a dyn Disk,
+    key: Option<&'a Key>,
+    /// The batch is encrypted, and there is no key.
+    is_locked: bool,
+}
+
+impl<'a> Log<'a> {
+    fn at(disk: &'a dyn Disk, key: Option<&'a Key>, batch: &BatchInfo) -> Self {
+        let (mut header, offset) = ([0; HEADER_BYTES], u64::from(batch.header.block) * BLOCK_BYTES as u64);
+        let is_locked = key.is_none()
+            && disk.read_at(batch.header.segment, offset, &mut header).is_ok()
+            && matches!(BatchHeader::decode_keyed(&header), Ok((_, Some(_))));
+        Self { disk, key, is_locked }
+    }
+}
+
+/// The data directory whose key and archive a log uses. One that was given up lies within it.
+fn owner_of(data_dir: &Path) -> PathBuf {
+    let data_dir = std::path::absolute(data_dir).unwrap_or_else(|_| data_dir.to_owned());
+    let is_given_up =
+        data_dir.file_name().is_some_and(|name| name.to_string_lossy().starts_with("given-up-"));
+    data_dir.parent().filter(|_| is_given_up).unwrap_or(&data_dir).to_owned()
 }
 
 /// Lists a data directory.
@@ -55,13 +87,24 @@ pub(crate) fn inspect(args: &InspectArgs) -> Result<(), Failure> {
     let data_dir =
         if dir == args.dir && dir.ends_with("log") { dir.parent().unwrap_or(&dir) } else { &args.dir };
     format::check(data_dir)?;
+    let owner = owner_of(data_dir);
+    let (key, is_locked) = match key::unlock(&owner, &args.keys.load()) {
+        Err(error) if args.keys.is_empty() && error.locked().is_some() => {
+            let needs_key = matches!(error.locked(), Some(Locked::Key(KeyError::Missing)));
+            let why =
+                "it is encrypted: without --key-file or --key-command, entries and archive are not read";
+            warn(&if needs_key { why.to_owned() } else { error.to_string() });
+            (None, true)
+        }
+        key => (key?, false),
+    };
     let failed = |error: &dyn std::fmt::Display| Failure::failed(format!("{}: {error}", dir.display()));
     let disk = open_read_only(&dir).map_err(|error| failed(&error))?;
     let (mut lines, mut written) = (Lines::new(), Ok(()));
     let write = if args.json { write_batch_json } else { write_batch };
-    let report = inspect_each(&*disk, &mut |batch| {
+    let report = inspect_each_keyed(&*disk, key.as_ref(), &mut |batch| {
         if !args.summary && written.is_ok() {
-            written = write(&*disk, &batch, &mut lines);
+            written = write(&Log::at(&*disk, key.as_ref(), &batch), &batch, &mut lines);
         }
     });
     written?;
@@ -69,7 +112,8 @@ pub(crate) fn inspect(args: &InspectArgs) -> Result<(), Failure> {
         LogError::NewerFormat { .. } => FormatError::Newer(error.to_string()).of_dir(data_dir).into(),
         error => failed(&error),
     })?;
-    let (archives, mut proofs) = (archive::of(data_dir, &report), proof::of(&dir, &report));
+    let archives = if is_locked { Vec::new() } else { archive::of(&owner, key.as_ref(), &report) };
+    let mut proofs = proof::of(&dir, &report);
     for (group, index) in archives.iter().filter_map(|found| Some((found.group, found.first_lost?))) {
         proofs.iter_mut().for_each(|proof| proof.lacks(group, index));
     }
@@ -101,18 +145,18 @@ fn log_dir(dir: &Path) -> Result<PathBuf, Failure> {
     Err(Failure::failed(message))
 }
 
-fn write_batch(disk: &dyn Disk, batch: &BatchInfo, lines: &mut Lines) -> Result<(), Failure> {
+fn write_batch(log: &Log<'_>, batch: &BatchInfo, lines: &mut Lines) -> Result<(), Failure> {
     lines.line(&batch.to_string())?;
     let Some(records) = &batch.records else { return lines.line("  its record table is damaged") };
     records.iter().try_for_each(|record| {
-        let meaning = record_meaning(disk, batch, record);
+        let meaning = record_meaning(log, batch, record);
         let meaning = meaning.map(|text| format!(": {}", printable(&text))).unwrap_or_default();
         lines.line(&format!("  {record}{meaning}"))
     })
 }
 
-fn write_batch_json(disk: &dyn Disk, batch: &BatchInfo, lines: &mut Lines) -> Result<(), Failure> {
-    lines.line(&batch_value(disk, batch).to_string())
+fn write_batch_json(log: &Log<'_>, batch: &BatchInfo, lines: &mut Lines) -> Result<(), Failure> {
+    lines.line(&batch_value(log, batch).to_string())
 }
 
 fn write_text(report: &InspectReport, lines: &mut Lines) -> Result<(), Failure> {
@@ -184,30 +228,35 @@ fn groups_table(groups: &[(GroupId, GroupState)]) -> String {
 }
 
 /// Describes an intact entry or vote. None for other records and for damaged ones.
-fn record_meaning(disk: &dyn Disk, batch: &BatchInfo, record: &RecordInfo) -> Option<String> {
+fn record_meaning(log: &Log<'_>, batch: &BatchInfo, record: &RecordInfo) -> Option<String> {
     let row = &record.row;
     if !record.is_intact || !matches!(row.kind, Kind::Entry | Kind::Repair | Kind::Vote) {
         return None;
     }
-    match record_payload(disk, batch, record) {
-        Ok(payload) if row.kind == Kind::Vote => Some(vote_meaning(&payload)),
-        Ok(payload) => Some(meaning(row.tag, &payload)),
-        Err(error) => Some(format!("cannot be read: {error}")),
-    }
+    Some(match (record_payload(log, batch, record), log.key) {
+        (Err(error), _) => format!("cannot be read: {error}"),
+        (Ok(payload), _) if row.kind == Kind::Vote => vote_meaning(&payload),
+        (Ok(_), None) if log.is_locked => "encrypted".to_owned(),
+        (Ok(payload), None) => meaning(row.tag, &payload),
+        (Ok(stored), Some(key)) => match decrypt_payload(key, &batch.header, row, stored) {
+            Some(payload) => meaning(row.tag, &payload),
+            None => "TAMPERING: its authentication tag is wrong".to_owned(),
+        },
+    })
 }
 
-fn record_payload(disk: &dyn Disk, batch: &BatchInfo, record: &RecordInfo) -> Result<Vec<u8>, DiskError> {
+fn record_payload(log: &Log<'_>, batch: &BatchInfo, record: &RecordInfo) -> Result<Vec<u8>, DiskError> {
     let row = &record.row;
     let at = u64::from(batch.header.block) * BLOCK_BYTES as u64 + u64::from(row.offset);
     let mut payload = vec![0; row.length as usize];
-    disk.read_at(batch.header.segment, at, &mut payload)?;
+    log.disk.read_at(batch.header.segment, at, &mut payload)?;
     Ok(payload)
 }
 
 /// An intact vote as JSON; null for other records.
-fn vote_value(disk: &dyn Disk, batch: &BatchInfo, record: &RecordInfo) -> Value {
+fn vote_value(log: &Log<'_>, batch: &BatchInfo, record: &RecordInfo) -> Value {
     let is_vote = record.is_intact && record.row.kind == Kind::Vote;
-    let payload = is_vote.then(|| record_payload(disk, batch, record).ok()).flatten();
+    let payload = is_vote.then(|| record_payload(log, batch, record).ok()).flatten();
     payload.and_then(|payload| decode_vote(&payload).ok()).map_or(
         Value::Null,
         |vote| json!({ "term": vote.leader_id.term, "node": vote.leader_id.voted_for, "won": vote.committed }),
@@ -255,10 +304,10 @@ fn point_value(point: Option<LogPoint>) -> Value {
     point.map_or(Value::Null, |point| json!({ "term": point.term, "index": point.index }))
 }
 
-fn batch_value(disk: &dyn Disk, batch: &BatchInfo) -> Value {
+fn batch_value(log: &Log<'_>, batch: &BatchInfo) -> Value {
     let header = &batch.header;
     let records = batch.records.as_ref().map(|records| {
-        let values: Vec<Value> = records.iter().map(|record| record_value(disk, batch, record)).collect();
+        let values: Vec<Value> = records.iter().map(|record| record_value(log, batch, record)).collect();
         values
     });
     json!({
@@ -268,12 +317,12 @@ fn batch_value(disk: &dyn Disk, batch: &BatchInfo) -> Value {
     })
 }
 
-fn record_value(disk: &dyn Disk, batch: &BatchInfo, record: &RecordInfo) -> Value {
+fn record_value(log: &Log<'_>, batch: &BatchInfo, record: &RecordInfo) -> Value {
     let row = &record.row;
     json!({
         "group": row.group, "kind": row.kind.name(), "tag": row.tag, "index": row.index, "term": row.term,
         "leader": row.leader, "bytes": row.length, "intact": record.is_intact,
-        "meaning": record_meaning(disk, batch, record), "vote": vote_value(disk, batch, record),
+        "meaning": record_meaning(log, batch, record), "vote": vote_value(log, batch, record),
     })
 }
 

@@ -10,6 +10,7 @@
 //! | `fencing` | the nodes that a takeover has given up, and the certificates to reach them with |
 //! | `file` | the file NODE, byte for byte |
 //! | `format` | recognises directories of an older or a newer format |
+//! | `key` | the file KEY of an encrypted directory |
 //! | `migrated` | the file MIGRATED |
 //! | `history` | the node's epoch, and whether messages of other epochs count |
 //! | `offline` | reads and changes a directory while its node does not run |
@@ -21,6 +22,7 @@ mod fencing;
 mod file;
 pub mod format;
 mod history;
+pub mod key;
 pub mod migrated;
 mod offline;
 pub mod parts;
@@ -33,6 +35,7 @@ use std::time::Duration;
 use rustix::fs::{FlockOperation, flock};
 use tercet_proto::tls::Certs;
 use tercet_proto::v1;
+use tercet_storage::cipher::{Key, WrappingKeys};
 use tercet_storage::{StoreId, files};
 
 pub use self::error::IdentityError;
@@ -73,6 +76,7 @@ pub struct Identity {
     processes: Processes,
     /// None: this node speaks without TLS.
     certs: Option<Arc<Certs>>,
+    key: Option<Key>,
     epoch: RwLock<epoch::State>,
     fencing: Fencing,
     /// Held while NODE or EPOCH is written. A separate lock, because every message reads `file`, which must not wait for a stalled
@@ -114,6 +118,18 @@ impl Identity {
         node: &str,
         drawn: Drawn,
     ) -> Result<Self, IdentityError> {
+        Self::open_keyed(dir, cluster_name, node_id, node, drawn, &WrappingKeys::default())
+    }
+
+    /// Like [`Identity::open`]. With `keys`, the directory is an encrypted one.
+    pub fn open_keyed(
+        dir: &Path,
+        cluster_name: &str,
+        node_id: u64,
+        node: &str,
+        drawn: Drawn,
+        keys: &WrappingKeys,
+    ) -> Result<Self, IdentityError> {
         let io = |source| IdentityError::Io { dir: dir.to_path_buf(), source };
         let damaged = |why| IdentityError::Damaged { dir: dir.to_path_buf(), node: node.into(), why };
         format::check(dir)?;
@@ -125,7 +141,7 @@ impl Identity {
             flock(held, FlockOperation::NonBlockingLockExclusive)
                 .map_err(|_| IdentityError::InUse { dir: dir.to_path_buf() })?;
         }
-        let traces = Traces::look(dir).map_err(io)?;
+        let (traces, mut key) = (Traces::look(dir).map_err(io)?, key::unlock_for_start(dir, keys)?);
         let file = match std::fs::read(dir.join(file::NAME)) {
             Ok(text) => {
                 let text = String::from_utf8_lossy(&text);
@@ -138,7 +154,9 @@ impl Identity {
             }
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
                 judge_without_node(traces).map_err(damaged)?;
-                let file = NodeFile::new(cluster_name, node_id, node, drawn.incarnation, drawn.store);
+                key = key.map_or_else(|| key::make(dir, keys), |key| Ok(Some(key)))?;
+                let mut file = NodeFile::new(cluster_name, node_id, node, drawn.incarnation, drawn.store);
+                file.key = key.as_ref().map(|key| key.id().to_string());
                 file.write(dir).map_err(io)?;
                 file
             }
@@ -166,6 +184,7 @@ impl Identity {
             writing: Mutex::new(()),
             processes: Processes::new(LEASE),
             certs: None,
+            key,
             _locks: [lock, itself],
         })
     }

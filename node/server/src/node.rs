@@ -103,7 +103,14 @@ impl Events {
     #[must_use]
     pub fn new(node: String) -> Self {
         let (watchers, failure) = (broadcast::Sender::new(1_024), watch::Sender::new(None));
-        Self { node, watchers, started_us: now_us(), kept: Mutex::default(), failure, is_directory_refused: false.into() }
+        Self {
+            node,
+            watchers,
+            started_us: now_us(),
+            kept: Mutex::default(),
+            failure,
+            is_directory_refused: false.into(),
+        }
     }
 
     /// Stops the node, because the cluster does not take its data directory.

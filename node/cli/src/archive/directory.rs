@@ -8,10 +8,11 @@ use std::sync::Arc;
 
 use serde_json::{Value, json};
 use tercet_replica::data_dir::unhex;
-use tercet_replica::identity::format::FormatError;
-use tercet_replica::identity::{IdentityError, Resting};
+use tercet_replica::identity::format::{self, FormatError};
+use tercet_replica::identity::{IdentityError, Resting, key};
 use tercet_storage::archive::{self, Archive, Cluster, Damage};
-use tercet_storage::folder::DirFolder;
+use tercet_storage::cipher::{self, Key, WrappingKeys};
+use tercet_storage::folder::{DirFolder, Folder};
 use tercet_storage::{ClosedLog, LogError};
 
 use crate::exit::Failure;
@@ -22,11 +23,13 @@ pub(super) struct Directory {
     pub(super) path: PathBuf,
     /// `None`: it is no data directory, and only its archive is read.
     pub(super) node: Option<Resting>,
+    /// `None`: it is not encrypted.
+    pub(super) key: Option<Key>,
 }
 
 impl Directory {
-    /// Takes the directory, or the `archive` in it, and locks nothing.
-    pub(super) fn unlocked(given: &Path) -> Result<Self, Failure> {
+    /// Takes the directory, or the `archive` in it, and locks nothing. `known` opens an archive that was copied without its file `KEY`.
+    pub(super) fn unlocked(given: &Path, keys: &WrappingKeys, known: Option<&Key>) -> Result<Self, Failure> {
         let holder = given.parent().filter(|_| given.ends_with(archive::DIR) && !given.join("NODE").exists());
         let path = holder.map_or(given, |dir| if dir.as_os_str().is_empty() { Path::new(".") } else { dir });
         std::fs::read_dir(given).map_err(|error| Failure::failed(format!("{}: {error}", given.display())))?;
@@ -34,7 +37,12 @@ impl Directory {
             let why = "is no data directory: it holds neither `NODE` nor `archive`";
             return Err(Failure::failed(format!("{} {why}", given.display())));
         }
-        Ok(Self { path: path.to_owned(), node: None })
+        format::check(path)?;
+        let key = key::unlock(path, keys).or_else(|error| match (error.locked(), known) {
+            (Some(key::Locked::Lost(id)), Some(known)) if known.id() == *id => Ok(Some(known.clone())),
+            _ => Err(error),
+        })?;
+        Ok(Self { path: path.to_owned(), node: None, key })
     }
 
     /// Locks it, if it is a data directory.
@@ -46,8 +54,8 @@ impl Directory {
     }
 
     /// Takes a directory that no node uses.
-    pub(super) fn stopped(given: &Path) -> Result<Self, Failure> {
-        let mut dir = Self::unlocked(given)?;
+    pub(super) fn stopped(given: &Path, keys: &WrappingKeys) -> Result<Self, Failure> {
+        let mut dir = Self::unlocked(given, keys, None)?;
         match dir.lock() {
             Ok(()) => Ok(dir),
             Err(error @ IdentityError::InUse { .. }) => {
@@ -75,14 +83,14 @@ impl Directory {
             return Ok(None);
         }
         let disk = tercet_storage::disk::open_read_only(&dir).map_err(|error| self.failed(error))?;
-        ClosedLog::read_disk(disk).map_err(|error| match error {
+        ClosedLog::read_disk_keyed(disk, self.key.as_ref()).map_err(|error| match error {
             LogError::NewerFormat { .. } => FormatError::Newer(error.to_string()).of_dir(&self.path).into(),
             error => self.failed(error),
         })
     }
 
-    pub(super) fn folder(&self) -> Arc<DirFolder> {
-        Arc::new(DirFolder::new(&self.path))
+    pub(super) fn folder(&self) -> Arc<dyn Folder> {
+        cipher::folder(DirFolder::new(&self.path), self.key.as_ref())
     }
 
     pub(super) fn read_only(&self) -> Result<Arc<Archive>, Failure> {

@@ -56,7 +56,7 @@ fn votes_are_listed_with_whom_they_are_for() {
     let mut values: Vec<Value> = Vec::new();
     for batch in &report.batches {
         let records = batch.records.iter().flatten();
-        values.extend(records.map(|record| record_value(&*disk, batch, record)));
+        values.extend(records.map(|record| record_value(&Log::at(&*disk, None, batch), batch, record)));
     }
     let votes: Vec<&Value> = values.iter().filter(|value| value["kind"] == "vote").collect();
     assert_eq!(votes.len(), 4, "each is stored twice");
@@ -76,7 +76,9 @@ fn meanings(dir: &Path) -> Vec<String> {
     let mut meanings = Vec::new();
     for batch in &report.batches {
         let records = batch.records.iter().flatten();
-        meanings.extend(records.filter_map(|record| record_meaning(&*disk, batch, record)));
+        meanings.extend(
+            records.filter_map(|record| record_meaning(&Log::at(&*disk, None, batch), batch, record)),
+        );
     }
     meanings
 }
@@ -99,7 +101,7 @@ fn batches_are_given_away_one_by_one() {
     let dir = data_dir();
     let (whole, disk) = report(dir.path());
     let mut seen = Vec::new();
-    let summary = inspect_each(&*disk, &mut |batch| seen.push(batch)).expect("a report");
+    let summary = inspect_each_keyed(&*disk, None, &mut |batch| seen.push(batch)).expect("a report");
     assert!(summary.batches.is_empty() && !seen.is_empty());
     let counted = |segment: u32| seen.iter().filter(|batch| batch.header.segment == segment).count() as u64;
     assert!(summary.segments.iter().all(|segment| segment.batches == counted(segment.number)));
@@ -135,7 +137,8 @@ fn a_damaged_payload_is_listed_and_not_interpreted() {
     assert_eq!(meanings(dir.path()), ["blank: a new leader's first entry"]);
     let (after, disk) = report(dir.path());
     assert!(after.findings.iter().any(|finding| finding.verdict.is_rot()), "{:?}", after.findings);
-    let damaged: Vec<Value> = after.batches.iter().map(|batch| batch_value(&*disk, batch)).collect();
+    let damaged: Vec<Value> =
+        after.batches.iter().map(|batch| batch_value(&Log::at(&*disk, None, batch), batch)).collect();
     let rot: Vec<&Value> = damaged.iter().filter(|batch| batch["rot"] == true).collect();
     assert_eq!(rot.len(), 1);
     let intact = rot[0]["records"].as_array().expect("records").iter().map(|record| record["intact"] == true);

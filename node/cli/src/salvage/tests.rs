@@ -127,7 +127,7 @@ fn found_with_notes(dirs: &[PathBuf]) -> (Vec<Row>, Vec<String>) {
 
 fn found_after(record: &Record, dirs: &[PathBuf]) -> (Vec<Row>, Vec<String>) {
     let scratch = Scratch::new(None, &[]).expect("a directory");
-    let disks = disks::open(dirs, record).expect("readable");
+    let disks = disks::open(dirs, &Default::default(), record).expect("readable");
     let places = [(1, "a"), (2, "a"), (3, "b"), (4, "b"), (5, "c")];
     let places = places.map(|(id, zone)| Voter::new(id, zone, if zone == "c" { "west" } else { "east" }));
     let histories = histories(record, &disks.logs, &places, &scratch.index).expect("readable");
@@ -278,12 +278,15 @@ fn a_gap_that_the_takeover_has_carried_on_is_named_because_nothing_behind_it_is_
 fn a_directory_of_another_history_is_refused_by_name() {
     let above = tempfile::tempdir().expect("a directory");
     let dirs = [data_dir(above.path(), 1, &[])];
-    let refusal = |record: &Record| disks::open(&dirs, record).err().expect("refused").message;
+    let refusal =
+        |record: &Record| disks::open(&dirs, &Default::default(), record).err().expect("refused").message;
     let other = Record { cluster_id: [8; 16], ..record() };
     assert!(refusal(&other).contains("n1: node n1 is of cluster"), "{}", refusal(&other));
     let later = Record { follows: Epoch { number: 3, id: [1; 16] }, ..record() };
     assert!(refusal(&later).contains("node n1 is in epoch 1"), "{}", refusal(&later));
-    let in_use = disks::open(&[dirs[0].clone(), dirs[0].clone()], &record()).err().expect("refused");
+    let in_use = disks::open(&[dirs[0].clone(), dirs[0].clone()], &Default::default(), &record())
+        .err()
+        .expect("refused");
     assert!(in_use.message.contains("another process is using it"), "{in_use}");
 }
 

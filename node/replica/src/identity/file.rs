@@ -10,6 +10,7 @@
 //! starts = 4          # how often a node has started from this directory; 0: the log may not exist yet
 //! batch = 118         # a batch of the log that was durable when this was written
 //! cluster_id = "..."  # once the node knows it
+//! key = "..."         # the id of the key in KEY, if the directory is encrypted
 //! ```
 //!
 //! Invariant: `batch` is never ahead of the log.
@@ -19,6 +20,7 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 use tercet_storage::StoreId;
+use tercet_storage::cipher::KeyId;
 
 use crate::data_dir::exchange;
 
@@ -39,6 +41,9 @@ pub(super) struct NodeFile {
     pub(super) batch: u64,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) cluster_id: Option<String>,
+    /// A version without encryption takes this field for a newer format.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) key: Option<String>,
 }
 
 impl NodeFile {
@@ -60,6 +65,7 @@ impl NodeFile {
             starts: 0,
             batch: 0,
             cluster_id: None,
+            key: None,
         }
     }
 
@@ -79,7 +85,15 @@ impl NodeFile {
         if StoreId::parse(&file.store).is_none() {
             return Err("its file NODE is damaged: store is no 32 hexadecimal digits".into());
         }
+        if file.key.is_some() && file.key().is_none() {
+            return Err("its file NODE is damaged: key is no 16 hexadecimal digits".into());
+        }
         Ok(file)
+    }
+
+    /// The id of the directory's key. None: it is not encrypted.
+    pub(super) fn key(&self) -> Option<KeyId> {
+        self.key.as_ref()?.parse().ok()
     }
 
     /// Another log is in the place of the former one.

@@ -31,10 +31,10 @@ pub(super) const MIGRATED: &str = "MIGRATED";
 
 /// The `format` of the text files that this version writes.
 const FILE_FORMAT: i64 = 1;
-/// The fields that every NODE has, those that commit 0160162 did not have, and the optional one.
+/// The fields that every NODE has, those that commit 0160162 did not have, and the optional ones.
 const NODE_FIELDS: [&str; 5] = ["format", "cluster_name", "node_id", "node", "incarnation"];
 const NODE_FIELDS_OF_LEVELS: [&str; 3] = ["store", "starts", "batch"];
-const NODE_CLUSTER_ID: &str = "cluster_id";
+const NODE_FIELDS_OPTIONAL: [&str; 2] = ["cluster_id", "key"];
 /// So many log entries are searched for the command that forms the cluster.
 const FORMING_ENTRIES: u64 = 64;
 
@@ -101,8 +101,8 @@ pub fn of_node_file(text: &str) -> Option<Format> {
         return (format > FILE_FORMAT).then_some(Format::Newer);
     }
     let has_all = |fields: &[&str]| fields.iter().all(|field| table.contains_key(*field));
-    let beyond_old =
-        table.len().checked_sub(NODE_FIELDS.len() + usize::from(table.contains_key(NODE_CLUSTER_ID)))?;
+    let optional = NODE_FIELDS_OPTIONAL.iter().filter(|field| table.contains_key(**field)).count();
+    let beyond_old = table.len().checked_sub(NODE_FIELDS.len() + optional)?;
     match (has_all(&NODE_FIELDS), has_all(&NODE_FIELDS_OF_LEVELS)) {
         (true, true) if beyond_old > NODE_FIELDS_OF_LEVELS.len() => Some(Format::Newer),
         (true, true) => Some(Format::Current),

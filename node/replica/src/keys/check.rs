@@ -6,6 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::{fs, io};
 
+use tercet_storage::cipher::{self, Key};
 use tercet_storage::folder::{DirFolder, Folder};
 use tercet_storage::index::Index;
 use tercet_storage::table::{Table, TableError, TableInfo, path_of};
@@ -28,7 +29,7 @@ pub struct TablesChecked {
 ///
 /// # Errors
 /// The index cannot be copied or opened, or the process lacks descriptors.
-pub fn check_tables(data_dir: &Path, scratch: &Path) -> io::Result<TablesChecked> {
+pub fn check_tables(data_dir: &Path, key: Option<&Key>, scratch: &Path) -> io::Result<TablesChecked> {
     let mut checked = TablesChecked::default();
     let (original, copy) = (data_dir.join("index"), scratch.join("index"));
     if !original.try_exists()? {
@@ -39,12 +40,12 @@ pub fn check_tables(data_dir: &Path, scratch: &Path) -> io::Result<TablesChecked
         return Ok(checked);
     }
     copy_dir(&original, &copy)?;
-    let index = Arc::new(Index::open(&copy).map_err(io::Error::other)?);
+    let index = Arc::new(Index::open_keyed(&copy, key).map_err(io::Error::other)?);
     let listed = match index.moved_aside() {
         Some(_) => Err("it is damaged".to_owned()),
         None => all_listed(&index).map_err(|error| error.to_string()),
     };
-    let folder: Arc<dyn Folder> = Arc::new(DirFolder::new(data_dir));
+    let folder = cipher::folder(DirFolder::new(data_dir), key);
     let unlisted =
         |why| checked.faults.push(format!("index: {why}; the next start builds it and its tables anew"));
     for (group, info) in listed.map_err(unlisted).unwrap_or_default() {

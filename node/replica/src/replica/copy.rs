@@ -37,6 +37,7 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
 use tercet_proto::topology::Agreed;
+use tercet_storage::cipher::Key;
 use tercet_storage::SegmentLog;
 use tercet_storage::mutants::Mutant;
 use tokio::sync::{RwLock, Semaphore};
@@ -110,9 +111,10 @@ impl Replica {
         self.copies.of(group, |record| record.progress.clone())
     }
 
-    /// Lets copies take units from a former data directory. `data_dir` is this node's. Call it before [`Replica::upkeep`].
-    pub fn reuse_units(&self, former: &Path, data_dir: &Path) {
-        self.copies.reuse.get_or_init(|| Arc::new(Reuse::new(former, data_dir)));
+    /// Lets copies take units from a former data directory with this key. `data_dir` is this node's. Call it before [`Replica::upkeep`].
+    pub fn reuse_units(&self, former: &Path, key: Option<&Key>, data_dir: &Path) {
+        let links_into = (key.is_none() && self.log().key().is_none()).then_some(data_dir);
+        self.copies.reuse.get_or_init(|| Arc::new(Reuse::new(former, key, links_into)));
     }
 }
 

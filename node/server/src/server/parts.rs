@@ -48,7 +48,7 @@ fn open_beside(
     let path = dir.join("index");
     let fail = |source| ServerError::Index { dir: dir.to_path_buf(), source };
     let open = || -> Result<Arc<Index>, ServerError> {
-        let index = Index::open_of(&path, log.store()).map_err(fail)?;
+        let index = Index::open_of_keyed(&path, log.store(), identity.key()).map_err(fail)?;
         if let Some(archive) = log.archive() {
             index.attach(archive.folder().clone(), tables);
         }

@@ -134,7 +134,8 @@ fn copy(
         store: Some(store),
         ..LogOptions::default()
     };
-    let (copy, _) = SegmentLog::open(open_directory(&aside.join("log"), disk_choice(disk))?, options)?;
+    let disk = open_directory(&aside.join("log"), disk_choice(disk))?;
+    let (copy, _) = SegmentLog::open_keyed(disk, options, log.key(), &mut |_| Ok(()))?;
     for group in log.groups() {
         futures::executor::block_on(purge_archived(log, group))?;
         // Otherwise the next epoch would write other entries where a unit has some.

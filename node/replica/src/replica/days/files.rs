@@ -1,4 +1,5 @@
-//! Stores day files as `days/JOURNAL/DATE.day`, and reads their parts.
+//! Stores day files as `days/JOURNAL/DATE.day`, and reads their parts. With a key they are encrypted, and the folder has a keyed hash of the
+//! journal's name.
 //!
 //! Invariants: a file that is missing, cut short or damaged is reported as that, never read as something else; a file that cannot be written
 //! is kept in memory, so a full disk does not stop reads.
@@ -7,13 +8,16 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt as _;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use rustix::io::Errno;
 use tercet_proto::canonical::{BusinessDate, DayRow};
+use tercet_storage::archive::Source as Stored;
+use tercet_storage::cipher::{CipherError, Decrypted, Key, encrypt};
 use tercet_storage::files;
 
+use crate::data_dir::hex;
 use crate::ledger::{DayBlock, DayHeader, DayPage, Part, Term};
 
 /// Why a day file has not given an answer.
@@ -34,23 +38,89 @@ impl From<io::Error> for Unread {
     }
 }
 
+const TEMPORARY: &str = "new";
+
 type InMemory = BTreeMap<(String, BusinessDate), Arc<[u8]>>;
 
 /// The day files of a node. Names of journals are safe as names of folders.
 #[derive(Default)]
 pub(crate) struct Files {
-    dir: OnceLock<PathBuf>,
+    place: OnceLock<Place>,
     in_memory: Mutex<InMemory>,
 }
 
-fn path_in(dir: &Path, journal: &str, date: BusinessDate) -> PathBuf {
-    dir.join(journal).join(format!("{date}.day"))
+struct Place {
+    dir: PathBuf,
+    key: Option<Key>,
+}
+
+impl Place {
+    fn folder_of(&self, journal: &str) -> String {
+        let hashed = |key: &Key| hex(&key.derive("tercet day folder", journal.as_bytes())[..16]);
+        self.key.as_ref().map_or_else(|| journal.to_owned(), hashed)
+    }
+
+    fn name_of(&self, journal: &str, date: BusinessDate) -> String {
+        format!("{}/{date}.day", self.folder_of(journal))
+    }
+
+    fn write(&self, journal: &str, name: &str, bytes: &[u8]) -> io::Result<()> {
+        let encrypted = self.key.as_ref().map(|key| encrypt(key, name, bytes)).transpose()?;
+        files::make_dir(&self.dir.join(self.folder_of(journal)))?;
+        files::replace(&self.dir.join(name), &self.dir.join(TEMPORARY), encrypted.as_deref().unwrap_or(bytes))
+    }
+
+    fn open(&self, name: &str) -> io::Result<Source> {
+        let file = OnDisk(File::open(self.dir.join(name))?);
+        let file: Box<dyn Stored + Send + Sync> = match &self.key {
+            Some(key) => Box::new(Encrypted {
+                file: Decrypted::new(file, key, name)?,
+                key: key.clone(),
+                name: name.into(),
+            }),
+            None => Box::new(file),
+        };
+        Ok(Source::Disk { length: file.size()?, file })
+    }
+}
+
+struct OnDisk(File);
+
+impl Stored for OnDisk {
+    fn size(&self) -> io::Result<u64> {
+        Ok(self.0.metadata()?.len())
+    }
+
+    fn read_at(&self, offset: u64, into: &mut [u8]) -> io::Result<()> {
+        self.0.read_exact_at(into, offset)
+    }
+}
+
+/// Reports tampering.
+struct Encrypted {
+    file: Decrypted<OnDisk>,
+    key: Key,
+    name: String,
+}
+
+impl Stored for Encrypted {
+    fn size(&self) -> io::Result<u64> {
+        self.file.size()
+    }
+
+    fn read_at(&self, offset: u64, into: &mut [u8]) -> io::Result<()> {
+        self.file.read_at(offset, into).inspect_err(|error| {
+            if let Some(CipherError::Tampered { block }) = CipherError::within(error) {
+                self.key.report_tampering(&format!("days/{}, block {block}", self.name));
+            }
+        })
+    }
 }
 
 impl Files {
     /// The folder is made with its first file.
-    pub(crate) fn keep_in(&self, dir: PathBuf) {
-        self.dir.get_or_init(|| dir);
+    pub(crate) fn keep_in(&self, dir: PathBuf, key: Option<Key>) {
+        self.place.get_or_init(|| Place { dir, key });
     }
 
     fn in_memory(&self) -> MutexGuard<'_, InMemory> {
@@ -59,11 +129,10 @@ impl Files {
 
     /// Replaces a file. Without `has_room`, the disk is left alone.
     pub(crate) fn store(&self, journal: &str, date: BusinessDate, bytes: Vec<u8>, has_room: bool) {
-        if let Some(dir) = self.dir.get().filter(|_| has_room) {
-            let (path, temporary) = (path_in(dir, journal, date), dir.join("new"));
-            let written =
-                files::make_dir(&dir.join(journal)).and_then(|()| files::replace(&path, &temporary, &bytes));
-            match written {
+        if let Some(place) = self.place.get().filter(|_| has_room) {
+            let name = place.name_of(journal, date);
+            let (path, temporary) = (place.dir.join(&name), place.dir.join(TEMPORARY));
+            match place.write(journal, &name, &bytes) {
                 Ok(()) => return drop(self.in_memory().remove(&(journal.to_owned(), date))),
                 Err(error) => tracing::warn!(path = %path.display(), %error, "a day file stays in memory"),
             }
@@ -75,12 +144,9 @@ impl Files {
     /// Opens a file, and reads its header.
     pub(crate) fn open(&self, journal: &str, date: BusinessDate) -> Result<DayFile, Unread> {
         let in_memory = self.in_memory().get(&(journal.to_owned(), date)).cloned();
-        let source = match (in_memory, self.dir.get()) {
+        let source = match (in_memory, self.place.get()) {
             (Some(bytes), _) => Source::Memory(bytes),
-            (None, Some(dir)) => {
-                let file = File::open(path_in(dir, journal, date))?;
-                Source::Disk { length: file.metadata()?.len(), file }
-            }
+            (None, Some(place)) => place.open(&place.name_of(journal, date))?,
             (None, None) => return Err(Unread::Damaged),
         };
         let prefix = source.read(0, DayHeader::PREFIX_BYTES)?;
@@ -92,7 +158,7 @@ impl Files {
 }
 
 enum Source {
-    Disk { file: File, length: u64 },
+    Disk { file: Box<dyn Stored + Send + Sync>, length: u64 },
     Memory(Arc<[u8]>),
 }
 
@@ -105,7 +171,7 @@ impl Source {
             }
             Self::Disk { file, .. } => {
                 let mut bytes = vec![0; count];
-                file.read_exact_at(&mut bytes, offset)?;
+                file.read_at(offset, &mut bytes)?;
                 Ok(bytes)
             }
             Self::Memory(bytes) => {

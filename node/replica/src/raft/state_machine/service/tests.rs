@@ -351,7 +351,7 @@ fn an_offline_ledger_merges_its_tables_and_an_offline_check_names_the_bad_one() 
     }
     let path = ledger.tables().list()[0].path().to_owned();
     drop((ledger, index));
-    let check = || check_tables(dir.path(), tempfile::tempdir().unwrap().path()).unwrap();
+    let check = || check_tables(dir.path(), None, tempfile::tempdir().unwrap().path()).unwrap();
     assert_eq!((check().tables, check().faults), (2, Vec::new()));
     let mut bytes = std::fs::read(dir.path().join(&path)).unwrap();
     bytes[10] ^= 1;
