@@ -178,6 +178,9 @@ def main() -> int:
     arguments = parser.parse_args()
     for given in arguments.paths:
         path, before = given, None
+        if given.is_dir() and any(given.glob("*.head")):
+            print(f"{given}: some units are offloaded; name the .unit files that are here", file=sys.stderr)
+            return 1
         try:
             for path in units_in(given) if given.is_dir() else [given]:
                 unit = read_unit(path.read_bytes())

@@ -4,17 +4,23 @@
 //! |---|---|
 //! | `serve` | runs one node |
 //! | `dev` | runs the default cluster in one process, with sample data |
+//! | `hold` | idles in place of a node that must not be started again |
+//! | `signals` | the signals that stop them |
+//! | `manual` | writes manual pages and completions |
 //!
 //! Invariants: data goes to standard output and everything else to standard error; every way to end has a documented exit code
 //! ([`tercet_cli::exit`]).
 
 mod dev;
+mod hold;
+mod manual;
 mod serve;
+mod signals;
 
 use std::io::IsTerminal;
 use std::process::ExitCode;
 
-use clap::{Parser, Subcommand};
+use clap::{CommandFactory, Parser, Subcommand};
 use rustix::fs::Mode;
 use tercet_cli::exit::{EXIT_CODES_HELP, Exit, Failure};
 use tercet_cli::output;
@@ -22,6 +28,8 @@ use tercet_replica::log_filter;
 
 /// The environment variable with the filter for the log on standard error.
 const LOG_VARIABLE: &str = "TERCET_LOG";
+/// The one with its format.
+const FORMAT_VARIABLE: &str = "TERCET_LOG_FORMAT";
 
 /// A replicated ledger store: two sites, three centers.
 #[derive(Debug, Parser)]
@@ -48,6 +56,10 @@ enum Verb {
     Dev(dev::DevArgs),
     #[command(flatten)]
     Client(tercet_cli::Verb),
+    /// Writes the manual pages
+    Man(manual::ManArgs),
+    /// Prints the script that completes commands in a shell
+    Completions(manual::CompletionsArgs),
 }
 
 impl Verb {
@@ -79,23 +91,53 @@ fn runtime() -> std::io::Result<tokio::runtime::Runtime> {
     builder.enable_all().build()
 }
 
+/// Chooses the format of standard error for a command that runs until it is stopped. The others are read by people, or have `--json`.
+fn choose_log_format(is_held: bool) -> Result<(), Failure> {
+    let words: Vec<_> = std::env::args_os().skip(1).take(2).collect();
+    let is_service = is_held
+        || words.first().is_some_and(|verb| verb == "serve" || verb == "dev")
+        || words == ["backup", "run"];
+    let Some(format) = std::env::var_os(FORMAT_VARIABLE).filter(|_| is_service) else { return Ok(()) };
+    match format.to_str() {
+        Some("" | "text") => {}
+        Some("json") => crate::stderr::write_json(),
+        _ => {
+            return Err(Failure::input(format!(
+                "{FORMAT_VARIABLE} is {format:?}, and has to be text or json"
+            )));
+        }
+    }
+    Ok(())
+}
+
 /// Runs the `tercet` command with the process' arguments, and returns its exit code.
 pub fn main() -> ExitCode {
     // Known before parsing, because that may fail, too.
     let is_json = std::env::args_os().take_while(|word| word != "--").any(|word| word == "--json");
-    if is_json {
+    let held = hold::held();
+    let chosen = choose_log_format(held.is_some());
+    if is_json && !crate::stderr::is_json() {
         output::report_as_json();
+    }
+    if let Err(failure) = chosen {
+        output::report_failure(&failure);
+        return failure.exit.into();
+    }
+    if let Some(failure) = held {
+        // A reader that has stopped must not keep it from ending.
+        drop(crate::stderr::detach());
+        return hold::run(&failure);
     }
     let verb = match Cli::try_parse() {
         Ok(cli) => cli.verb,
-        Err(error) if is_json && error.use_stderr() => {
+        Err(error) if (is_json || crate::stderr::is_json()) && error.use_stderr() => {
             let text = error.to_string();
             output::report_failure(&Failure::input(text.trim_start_matches("error: ").trim_end()));
             return Exit::Input.into();
         }
         Err(error) => error.exit(),
     };
-    if verb.serves()
+    if (verb.serves() || crate::stderr::is_json())
         && let Err(error) = crate::stderr::detach()
     {
         output::notice(&format!("tercet: standard error is written directly: {error}"));
@@ -135,6 +177,8 @@ async fn run(verb: Verb) -> Result<(), Failure> {
         Verb::Serve(args) => serve::serve(args).await,
         Verb::Dev(args) => dev::dev(args).await,
         Verb::Client(verb) => tercet_cli::run(verb).await,
+        Verb::Man(args) => manual::man(&args, Cli::command()),
+        Verb::Completions(args) => manual::completions(&args, Cli::command()),
     }
 }
 
@@ -145,7 +189,12 @@ fn start_log(default: &str) {
         .with_env_filter(filter)
         .with_ansi(colours)
         .with_writer(crate::stderr::LogWriter);
-    if let Err(error) = log.try_init() {
+    let started = if crate::stderr::is_json() {
+        log.event_format(crate::stderr::JsonEvents).try_init()
+    } else {
+        log.try_init()
+    };
+    if let Err(error) = started {
         output::notice(&format!("tercet: no log: {error}"));
     }
 }
@@ -153,7 +202,6 @@ fn start_log(default: &str) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use clap::CommandFactory;
 
     #[test]
     fn the_command_line_is_consistent() {
@@ -208,10 +256,13 @@ mod tests {
             include_str!("../../docs/operations.md"),
             include_str!("../../docs/console.md"),
             include_str!("../../docs/archive.md"),
+            include_str!("../../docs/backup.md"),
+            include_str!("../../docs/offload.md"),
             include_str!("../../docs/export.md"),
             include_str!("../../docs/monitoring.md"),
             include_str!("../../docs/disaster-recovery.md"),
             include_str!("../../docs/security.md"),
+            include_str!("../../docs/encryption.md"),
         ];
         let mut texts: Vec<String> = documents
             .iter()
