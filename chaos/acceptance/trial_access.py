@@ -42,16 +42,20 @@ who = "svc/monitor"
 roles = ["monitor"]
 
 [[grants]]
+who = "svc/backup"
+roles = ["backup"]
+
+[[grants]]
 who = "svc/limited"
 roles = ["writer"]
 journals = ["pay-*"]
 requests_per_second = 20
 """ + ALONE
-HOLDERS = ["svc/reader", "svc/writer", "human/clearing", "human/operator", "human/security", "human/auditor", "svc/monitor", "svc/nobody"]
+HOLDERS = ["svc/reader", "svc/writer", "human/clearing", "human/operator", "human/security", "human/auditor", "svc/monitor", "svc/nobody", "svc/backup"]
 LIMITED = "svc/limited"
 READS = "GetJournal ListJournals GetEntry Read Tail GetBalances GetAccount ListAccounts ListHolds GetSession GetPositions StreamBalances GetDay GetStatement FindEntries".split()
 OBSERVES = "WatchEvents ListEvents GetPolicy PlanTakeover GetCertificate GetAccess ListUnits".split()
-ALL_BUT_CLIENTS = {"human/clearing", "human/operator", "human/security", "human/auditor", "svc/monitor"}
+ALL_BUT_CLIENTS = {"human/clearing", "human/operator", "human/security", "human/auditor", "svc/monitor", "svc/backup"}
 # Who may call what; every other cell must be refused. A method that is in none of these fails the trial.
 ALLOWED = {
     **dict.fromkeys(["GetStatus", "GetTopology"], set(HOLDERS) - {"svc/nobody"}),
@@ -59,6 +63,7 @@ ALLOWED = {
     **dict.fromkeys(["Append", "AppendStream"], {"svc/writer", "human/clearing"}),
     "CreateJournal": {"human/clearing"},
     **dict.fromkeys(OBSERVES, ALL_BUT_CLIENTS),
+    **dict.fromkeys(["ReadLog", "ReportBackup"], {"svc/backup"}),
     "SetAccess": {"human/security"},
     "UseApproval": ALL_BUT_CLIENTS,
 }

@@ -14,7 +14,7 @@ use tercet_proto::client::Client;
 use tercet_proto::json::to_json;
 use tercet_proto::v1;
 pub use tercet_proto::views::NodeView;
-use tercet_proto::views::{group_of, state, steering, warnings};
+use tercet_proto::views::{backup, group_of, state, steering, warnings};
 pub(crate) use tercet_proto::views::{groups, has_left, is_member, leader_of};
 
 use super::connect::EndpointArgs;
@@ -37,7 +37,8 @@ Examples:
 Asks one endpoint for the topology, then every node of it for its own view. `lag` is the distance of a node's last index
 from the leader's. Below, as the leader knows it: how far each class is placed, what is degraded and why, and for each zone
 and site what its loss would mean now: who would lead, the RPO of each class in entries and milliseconds, and whether entries
-would still be taken. Exit code 0 as long as one endpoint answers; unreachable nodes are shown as such.")]
+would still be taken. Then the age of the backup, if there is one.
+Exit code 0 as long as one endpoint answers; unreachable nodes are shown as such.")]
 pub(crate) struct StatusArgs {
     #[command(flatten)]
     endpoint: EndpointArgs,
@@ -100,6 +101,11 @@ pub fn describe(views: &[NodeView]) -> String {
         }
     }
     text.push_str(&operation_lines(views));
+    if let Some(backup) = backup(views) {
+        let (age, at) = (backup.age_seconds, utc(backup.point_at_us));
+        let stale = if backup.stale { "STALE, " } else { "" };
+        text.push_str(&format!("\nbackup: {stale}{age} s old; its newest point is from {at}"));
+    }
     for warning in warnings(views) {
         text.push_str(&format!("\nwarning: {}", printable(&warning)));
     }
@@ -206,7 +212,10 @@ fn to_value(views: &[NodeView]) -> Result<Value, Failure> {
             None => json!({ "group": group, "leader": Value::Null }),
         })
         .collect();
-    Ok(json!({ "groups": leaders, "nodes": nodes, "warnings": warnings(views) }))
+    let backup = backup(views).map(|backup| {
+        json!({ "age_seconds": backup.age_seconds, "point_at": utc(backup.point_at_us), "stale": backup.stale })
+    });
+    Ok(json!({ "backup": backup, "groups": leaders, "nodes": nodes, "warnings": warnings(views) }))
 }
 
 #[cfg(test)]

@@ -9,7 +9,7 @@ use tercet_proto::views::{self, NodeState};
 
 use super::parts::{badge, columns, command, figure, icon, notice, text};
 use super::{Context, map};
-use crate::figures::{duration, entries, percent};
+use crate::figures::{duration, entries, moment, percent};
 use crate::health::{self, Health, working_leader};
 use crate::history::{History, SAMPLED_US, Sample};
 use crate::route::View;
@@ -61,8 +61,24 @@ fn headline(&Context { lang, cluster, .. }: &Context<'_>, health: &Health) -> Ma
             div {
                 h1 { strong { (health.headline(lang)) } " " span { (health.details(lang).join(lang.t(" ", ""))) } }
                 @if let Some(running) = running { p { (lang.t("Under way: ", "正在进行：")) (text(&running.what)) } }
+                @if cluster.views.iter().any(|view| view.status.is_ok()) { (backup(lang, views::backup(&cluster.views))) }
             }
             @if warnings > 0 { a href="#warnings" { (say!(lang, "{warnings} {plural}", "{warnings} 条告警")) } }
+        }
+    }
+}
+
+fn backup(lang: Lang, backup: Option<&v1::BackupStatus>) -> Markup {
+    html! {
+        p #backup {
+            @if let Some(backup) = backup {
+                @let (age, at) = (duration(lang, backup.age_seconds.max(1).saturating_mul(1_000)), moment(backup.point_at_us));
+                @if backup.stale { (badge(Tone::Warn, lang.t("Stale", "备份滞后"))) " " }
+                (say!(lang, "The backup is {age} old ({at} UTC).", "最近一次备份在 {age}前（{at} UTC）。"))
+            } @else {
+                (badge(Tone::Plain, lang.t("No backup", "暂无备份"))) " "
+                (lang.t("No backup has reported to these nodes.", "各节点尚未收到备份完成的报告。"))
+            }
         }
     }
 }

@@ -139,6 +139,27 @@ fn the_overview_says_each_state_in_a_sentence() {
             &["Accepting payments.", "Any one datacenter can be lost without losing data.", "Lag 10"],
             &["正常受理支付。", "任一数据中心"],
         ),
+        (|_| {}, "good", &["No backup"], &["暂无备份"]),
+        (
+            |all| {
+                node(all, 0).backup =
+                    Some(v1::BackupStatus { age_seconds: 900, stale: true, ..Default::default() });
+                node(all, 3).backup = Some(v1::BackupStatus { age_seconds: 7, ..Default::default() });
+            },
+            "good",
+            &["<p id=\"backup\">The backup is 7 s old"],
+            &["最近一次备份在 7 秒前"],
+        ),
+        (
+            |all| {
+                node(all, 0).backup =
+                    Some(v1::BackupStatus { age_seconds: 900, stale: true, ..Default::default() });
+                node(all, 0).warnings.push("the backup is stale".into());
+            },
+            "warn",
+            &["Stale", "The backup is 15 min old"],
+            &["备份滞后", "15 分钟前"],
+        ),
         (|all| node(all, 1).warnings.push(ODD.into()), "warn", &["1 warning", ESCAPED], &["1 条告警"]),
         (
             |all| lose(all, 1..2, 0),

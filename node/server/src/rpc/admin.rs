@@ -26,7 +26,7 @@ use tonic::{Request, Response, Status};
 
 use super::bodies::Visitor;
 use super::dialled::Dialled;
-use super::{answer, approve, caller_of, refuse};
+use super::{answer, approve, asker_of, backup, caller_of, refuse};
 use crate::controller::{self, access, drills, level, operation, policy, topology as cluster_topology};
 use crate::node::Node;
 use crate::raft::group::{Group, MemberChange, Members};
@@ -377,6 +377,24 @@ impl Admin for AdminService {
         }
         let index = self.node.cut(request.group).await.map_err(refuse)?;
         Ok(Response::new(v1::CutArchiveResponse { index }))
+    }
+
+    async fn read_log(
+        &self,
+        request: Request<v1::ReadLogRequest>,
+    ) -> Result<Response<v1::ReadLogResponse>, Status> {
+        let asker = asker_of(&self.node, &request, self.from_peers)?;
+        backup::read_log(&self.node, &asker, self.from_peers, request.into_inner()).await.map_err(refuse)
+    }
+
+    async fn report_backup(
+        &self,
+        request: Request<v1::ReportBackupRequest>,
+    ) -> Result<Response<v1::BackupStatus>, Status> {
+        backup::report(&self.node, self.from_peers, request.get_ref())
+            .await
+            .map(Response::new)
+            .map_err(refuse)
     }
 
     async fn raise_level(

@@ -337,7 +337,7 @@ impl News {
             self.reads = Instant::now();
             node.audit.take_reads()
         });
-        [refused, renewed, reads.flatten()].into_iter().flatten()
+        [refused, renewed, reads.flatten(), node.audit.take_log_reads(is_due)].into_iter().flatten()
     }
 }
 

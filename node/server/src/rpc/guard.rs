@@ -22,7 +22,7 @@ use tower::{Layer, Service};
 use super::bodies::Visitor;
 use super::dialled::Dialled;
 use super::{audit, refuse};
-use crate::access::{Act, Table};
+use crate::access::{Act, Role, Table};
 use crate::doors::Connection;
 use crate::node::Node;
 use crate::requests::reader::journal_not_found;
@@ -58,11 +58,23 @@ pub(super) fn act_of(path: &str) -> Option<Act> {
         ) => Act::Operate,
         // The approval says itself what it is for, and who may use it.
         ("tercet.v1.Admin", "UseApproval") => Act::Observe,
+        // See `may_call`.
+        ("tercet.v1.Admin", "ReadLog" | "ReportBackup") => Act::Observe,
         ("tercet.v1.Admin", "SetAccess") => Act::Secure,
         ("grpc.health.v1.Health", _) => Act::Enter,
         ("grpc.reflection.v1.ServerReflection" | "grpc.reflection.v1alpha.ServerReflection", _) => Act::Enter,
         _ => return None,
     })
+}
+
+/// Whether the table lets somebody call a method. A backup's calls belong to its role alone.
+fn may_call(table: &Table, who: &Who, path: &str, act: Option<Act>) -> bool {
+    match act {
+        Some(Act::Observe) if path.ends_with("/ReadLog") || path.ends_with("/ReportBackup") => {
+            table.grants(who, Role::Backup)
+        }
+        act => act.is_some_and(|act| table.allows(who, act)),
+    }
 }
 
 /// Refuses a caller. It costs the node little, but a caller that only makes such calls is read less and less, as one that abandons them.
@@ -263,9 +275,7 @@ where
             }
         }
         if let Some((caller, table)) = judged(node, Some(&connection)) {
-            let refusal = if is_denied(node, &connection)
-                || !act.is_some_and(|act| table.allows(caller.1, act))
-            {
+            let refusal = if is_denied(node, &connection) || !may_call(&table, caller.1, path, act) {
                 Some(denied(node, caller, &format!("call {}", path.rsplit('/').next().unwrap_or_default())))
             } else if counts_at_once(path) {
                 count(node, caller.1, &table).err()
@@ -309,6 +319,18 @@ mod tests {
         }
         assert!(count > 20, "{count}");
         assert!(act_of("/tercet.v1.Peer/Vote").is_none() && act_of("/tercet.v1.Admin/New").is_none());
+    }
+
+    #[test]
+    fn only_the_role_backup_reads_the_log_and_reports_points() {
+        let who = Who::Service("a".into());
+        for role in ["backup", "auditor", "operator", "security-admin", "clearing-operator", "monitor"] {
+            let table = Table::read(&format!(r#"grants = [{{ who = "svc/a", roles = ["{role}"] }}]"#));
+            let table = table.expect("a table");
+            for path in ["/tercet.v1.Admin/ReadLog", "/tercet.v1.Admin/ReportBackup"] {
+                assert_eq!(may_call(&table, &who, path, act_of(path)), role == "backup", "{role} {path}");
+            }
+        }
     }
 
     /// Regression: a caller's limit was one for calls that name a journal. It could ask for everything else without end.

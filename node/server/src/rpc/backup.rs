@@ -1,0 +1,226 @@
+//! The calls of a backup: it reads the log, and reports its points.
+//!
+//! Invariants: an answer holds only applied records, of one epoch, from a member whose content was undisputed before and after they were
+//! read; the log is read on a blocking thread; these calls are never forwarded, so the peer port refuses them.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use tercet_proto::reason::Reason;
+use tercet_proto::refusal::Refusal;
+use tercet_proto::v1;
+use tercet_storage::{LogRecord, SegmentLog};
+use tonic::Response;
+
+use super::answers::Room;
+use crate::audit::JOURNAL;
+use crate::clock::now_us;
+use crate::epoch::{Epoch, Standing};
+use crate::ledger::{CommandView, ProposalView};
+use crate::level;
+use crate::node::Node;
+use crate::raft::codec::TAG_PROPOSAL;
+use crate::raft::group::Group;
+use crate::replica::not_read;
+use crate::requests::asker::Asker;
+use crate::status::archive::archived_unit;
+
+const DEFAULT_BYTES: usize = 1 << 20;
+const BYTES_MAX: usize = 4 << 20;
+const RECORDS_MAX: u64 = 16_384;
+const UNITS_MAX: usize = 64;
+/// Reserved beside the payloads that were asked for: the last record may exceed them, and each has its numbers.
+const SURPLUS_BYTES: usize = 2 << 20;
+
+fn recovering(why: impl Into<String>) -> Refusal {
+    Refusal::new(Reason::Recovering, "", why)
+}
+
+/// The cluster and the epoch that this node takes part in.
+fn history(node: &Node, from_peers: bool) -> Result<([u8; 16], Epoch), Refusal> {
+    if from_peers {
+        return Err(Refusal::new(Reason::PermissionDenied, "", "a backup calls the client address"));
+    }
+    let state = node.identity.epoch();
+    if state.standing != Standing::Member {
+        // The groups know the reason.
+        node.group_zero()?;
+        return Err(recovering(format!("this node is {}", state.standing.as_str())));
+    }
+    node.ensure_level(level::SETTLEMENT, "")?;
+    let cluster = node.epochs.keeper.cluster_id();
+    Ok((cluster.ok_or_else(|| recovering("this node does not know its cluster yet"))?, state.epoch))
+}
+
+/// Checks that a group's log on this node is the cluster's.
+fn ensure_source(node: &Node, group: &Arc<Group>) -> Result<(), Refusal> {
+    if group.is_removed() {
+        let why = format!("this node is no member of group {}: ask another one", group.id());
+        return Err(Refusal::new(Reason::NotAMember, "", why));
+    }
+    group.ensure_undisputed()?;
+    // A copy may have replaced its log.
+    if !Arc::ptr_eq(&node.group(group.id())?, group) {
+        return Err(recovering("the group has started again on this node"));
+    }
+    Ok(())
+}
+
+/// Answers ReadLog.
+pub(super) async fn read_log(
+    node: &Arc<Node>,
+    asker: &Asker,
+    from_peers: bool,
+    request: v1::ReadLogRequest,
+) -> Result<Response<v1::ReadLogResponse>, Refusal> {
+    let before = history(node, from_peers)?;
+    let group = node.group(request.group)?;
+    ensure_source(node, &group)?;
+    let max_bytes = match request.max_bytes as usize {
+        0 => DEFAULT_BYTES,
+        asked => asked.min(BYTES_MAX),
+    };
+    let room = asker.room(max_bytes + SURPLUS_BYTES).await?;
+    let (at, of) = (node.clone(), group.clone());
+    let (answer, is_news) = asker.work(move || answer(&at, &of, before, &request, max_bytes)).await?;
+    ensure_source(node, &group)?;
+    if history(node, from_peers)? != before {
+        return Err(recovering("a takeover has begun another epoch"));
+    }
+    if let Some(who) = asker.connection.as_ref().and_then(|connection| connection.caller()) {
+        let read = answer.records.first().zip(answer.records.last());
+        node.audit.read_log(who, group.id(), read.map(|(first, last)| (first.index, last.index)), is_news);
+    }
+    let mut response = Response::new(answer);
+    response.extensions_mut().insert(Room::of(room));
+    Ok(response)
+}
+
+/// Also returns whether the records hold anything but the audit's own entries.
+fn answer(
+    node: &Node,
+    group: &Group,
+    (cluster_id, epoch): ([u8; 16], Epoch),
+    request: &v1::ReadLogRequest,
+    max_bytes: usize,
+) -> Result<(v1::ReadLogResponse, bool), Refusal> {
+    let (log, id, from) = (node.log(), group.id(), request.from_index);
+    // Below its floor, a log may lack what this node has held before, and a restored one is still the former cluster's.
+    let applied = group.held(u64::MAX).filter(|applied| applied.index >= node.epochs.keeper.floor(id));
+    let (applied, tally) = applied
+        .and_then(|applied| applied.tally.map(|tally| (applied, tally)))
+        .ok_or_else(|| recovering(format!("this node is still catching up with group {id}")))?;
+    let records = read(log, id, wanted(request, applied.index), max_bytes)?;
+    let is_news = !records.iter().all(is_audit);
+    let previous = from.checked_sub(1).filter(|previous| *previous <= applied.index);
+    let archive = log.archive();
+    let unit_at = |index| archive?.unit_at(id, index);
+    let units = std::iter::successors(unit_at(from), |unit| unit_at(unit.last + 1));
+    let answer = v1::ReadLogResponse {
+        records: records.into_iter().map(to_message).collect(),
+        previous_term: previous.and_then(|previous| log.point(id, previous)).map(|point| point.term),
+        applied_index: applied.index,
+        applied_term: applied.term,
+        tally,
+        cluster_id: Bytes::copy_from_slice(&cluster_id),
+        cluster_name: node.topology.cluster.name.clone(),
+        epoch: epoch.number,
+        epoch_id: Bytes::copy_from_slice(&epoch.id),
+        groups: node.groups.count(),
+        units: units.take(UNITS_MAX).map(archived_unit).collect(),
+        newest_unit: archive.and_then(|archive| archive.newest(id)).map(archived_unit),
+        unit_bytes: archive.map(|archive| archive.limits()).unwrap_or_default().unit_bytes,
+        node: node.name.clone(),
+        now_us: now_us(),
+        committed_index: group.status().committed_index.max(applied.index),
+        without_quorum_ms: u64::try_from(group.without_quorum().as_millis()).unwrap_or(u64::MAX),
+    };
+    Ok((answer, is_news))
+}
+
+/// The records that an answer may hold.
+fn wanted(request: &v1::ReadLogRequest, applied: u64) -> Range<u64> {
+    let end = request.last_index.map_or(applied, |last| last.min(applied)).saturating_add(1);
+    request.from_index..end.min(request.from_index.saturating_add(RECORDS_MAX))
+}
+
+/// Reads until the payloads have `max_bytes`. One read of the log ends sooner, at the end of a unit.
+fn read(
+    log: &SegmentLog,
+    group: u32,
+    mut range: Range<u64>,
+    max_bytes: usize,
+) -> Result<Vec<LogRecord>, Refusal> {
+    let (mut records, mut bytes) = (Vec::new(), 0);
+    while !range.is_empty() && bytes < max_bytes {
+        let more = match log.read(group, range.clone(), max_bytes - bytes) {
+            Ok(more) if more.first().is_some_and(|first| first.index == range.start) => more,
+            // The next call begins there, and hears why.
+            _ if !records.is_empty() => break,
+            Ok(_) => return Err(recovering(format!("this node's log lacks index {}", range.start))),
+            Err(error) => return Err(not_read(&error)),
+        };
+        range.start += more.len() as u64;
+        bytes += more.iter().map(|record| record.payload.len()).sum::<usize>();
+        records.extend(more);
+    }
+    Ok(records)
+}
+
+/// Whether a record only appends to the audit.
+fn is_audit(record: &LogRecord) -> bool {
+    let is_audits =
+        |command| matches!(command, Ok(CommandView::Append(append)) if append.journal() == JOURNAL);
+    record.tag == TAG_PROPOSAL
+        && ProposalView::parse(&record.payload).is_ok_and(|proposal| proposal.commands().all(is_audits))
+}
+
+fn to_message(LogRecord { index, term, leader, tag, payload }: LogRecord) -> v1::LogRecord {
+    v1::LogRecord { index, term, leader, tag: tag.into(), payload }
+}
+
+/// Answers ReportBackup.
+pub(super) async fn report(
+    node: &Node,
+    from_peers: bool,
+    report: &v1::ReportBackupRequest,
+) -> Result<v1::BackupStatus, Refusal> {
+    let (cluster_id, epoch) = history(node, from_peers)?;
+    if report.cluster_id[..] != cluster_id {
+        return Err(Refusal::new(Reason::RequestMalformed, "cluster_id", "the point is another cluster's"));
+    }
+    if report.epoch != epoch.number || report.epoch_id[..] != epoch.id {
+        let why = format!("the point is of another epoch than this node's, which is {}", epoch.number);
+        return Err(Refusal::new(Reason::RequestMalformed, "epoch", why));
+    }
+    let status = node.backup_age.note(report, now_us());
+    if let Err(error) = node.backup_age.keep().await {
+        tracing::warn!(%error, "the backup's age is not kept for the next start");
+    }
+    Ok(status)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_applied_records_are_served_and_only_so_many() {
+        for (from_index, last_index, applied, expected) in [
+            (0, None, 0, 0..1),
+            (3, None, 9, 3..10),
+            (3, Some(5), 9, 3..6),
+            (3, Some(u64::MAX), 9, 3..10),
+            (1, None, 1 << 40, 1..1 + RECORDS_MAX),
+        ] {
+            let request = v1::ReadLogRequest { from_index, last_index, ..Default::default() };
+            assert_eq!(wanted(&request, applied), expected);
+        }
+        for (from_index, last_index) in [(10, None), (u64::MAX, None), (5, Some(4))] {
+            assert!(
+                wanted(&v1::ReadLogRequest { from_index, last_index, ..Default::default() }, 9).is_empty()
+            );
+        }
+    }
+}
