@@ -88,7 +88,7 @@ pub(crate) fn warn(message: &str) {
     if IS_JSON.load(Ordering::Relaxed) {
         notice(&json!({ "warning": { "message": message } }).to_string());
     } else {
-        notice(&format!("tercet: warning: {message}"));
+        tercet_replica::stderr::warn(&format!("tercet: warning: {message}"));
     }
 }
 
@@ -102,7 +102,7 @@ pub(crate) fn warn_if_odd(name: &str) {
 /// Writes why the process ends to standard error.
 pub fn report_failure(failure: &Failure) {
     let line = if IS_JSON.load(Ordering::Relaxed) { failure.to_json() } else { format!("tercet: {failure}") };
-    tercet_replica::stderr::say_last(&line);
+    tercet_replica::stderr::say_fatal(&line, failure.exit.code());
 }
 
 /// Like [`print()`], for a process that runs a node: a reader that stops reading blocks only this output.

@@ -6,13 +6,22 @@
 //!
 //! Invariants: a node never waits for standard error; the bytes in the queue are bounded; only the last message of a process waits
 //! for space, and not longer than [`LAST_WORDS`]; commands that run no node write directly, in order with their progress bars.
+//!
+//! After [`write_json`], every line is an object (`json`).
+
+mod json;
 
 use std::collections::VecDeque;
 use std::io::{self, Write};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
+use serde_json::{Value, json};
+use tracing::Level;
 use tracing_subscriber::fmt::MakeWriter;
+
+pub use self::json::JsonEvents;
 
 /// Maximum memory for messages that wait to be written.
 const QUEUE_BYTES_MAX: usize = 1 << 20;
@@ -24,6 +33,23 @@ const LAST_WORDS: Duration = Duration::from_millis(500);
 const WOULD_BLOCK_PAUSE: Duration = Duration::from_millis(20);
 
 static DETACHED: OnceLock<Arc<Queue>> = OnceLock::new();
+static IS_JSON: AtomicBool = AtomicBool::new(false);
+
+/// Makes every later line a JSON object. The log has to be formatted by [`JsonEvents`].
+pub fn write_json() {
+    IS_JSON.store(true, Ordering::Relaxed);
+}
+
+/// Whether [`write_json`] was called.
+#[must_use]
+pub fn is_json() -> bool {
+    IS_JSON.load(Ordering::Relaxed)
+}
+
+/// A line that does not come from the log, with its newline. Only JSON shows the level and the fields.
+fn formatted(level: Level, line: &str, fields: &Value) -> String {
+    if is_json() { json::line(level, "tercet", line, fields) } else { format!("{line}\n") }
+}
 
 /// Starts the thread that writes standard error from now on, including panics.
 ///
@@ -36,7 +62,9 @@ pub fn detach() -> io::Result<()> {
         .name("stderr".into())
         .spawn(move || written.write_all_to(&mut io::stderr()))?;
     if DETACHED.set(queue).is_ok() {
-        std::panic::set_hook(Box::new(|panic| say(&describe_panic(panic))));
+        std::panic::set_hook(Box::new(|panic| {
+            write(formatted(Level::ERROR, &describe_panic(panic), &json!({ "panic": true })).as_bytes());
+        }));
     }
     Ok(())
 }
@@ -54,14 +82,28 @@ fn describe_panic(panic: &std::panic::PanicHookInfo<'_>) -> String {
 
 /// Writes a line.
 pub fn say(line: &str) {
-    write(format!("{line}\n").as_bytes());
+    write(formatted(Level::INFO, line, &json!({})).as_bytes());
+}
+
+/// Writes a line that is a warning.
+pub fn warn(line: &str) {
+    write(formatted(Level::WARN, line, &json!({})).as_bytes());
 }
 
 /// Writes a line, and waits up to [`LAST_WORDS`] until it and all earlier ones are written.
 pub fn say_last(line: &str) {
+    write_last(formatted(Level::INFO, line, &json!({})));
+}
+
+/// Like [`say_last`], for the reason why the process ends with this code.
+pub fn say_fatal(line: &str, exit_code: u8) {
+    write_last(formatted(Level::ERROR, line, &json!({ "exit_code": exit_code })));
+}
+
+fn write_last(line: String) {
     match DETACHED.get() {
-        Some(queue) => queue.say_last(format!("{line}\n").into_bytes(), LAST_WORDS),
-        None => say(line),
+        Some(queue) => queue.say_last(line.into_bytes(), LAST_WORDS),
+        None => write(line.as_bytes()),
     }
 }
 
@@ -186,8 +228,8 @@ impl Queue {
         loop {
             let (message, untold) = self.next();
             if untold > 0 {
-                let note = format!("tercet: {untold} messages were dropped here: nobody took them in time\n");
-                drop(persist(out, note.as_bytes()));
+                let note = format!("tercet: {untold} messages were dropped here: nobody took them in time");
+                drop(persist(out, formatted(Level::WARN, &note, &json!({ "dropped": untold })).as_bytes()));
             }
             let is_written = persist(out, &message).is_ok();
             let mut state = self.state();

@@ -11,6 +11,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tercet_proto::reason::Reason;
@@ -92,6 +93,7 @@ impl Keeper {
         let who = leader.map_or("nobody".into(), |id| self.replica.name_of(id));
         self.replica.event(group.id(), "leader_changed", format!("leader is {who} in term {term}"));
         if leader.is_some() {
+            self.replica.leader_changes.fetch_add(1, Ordering::Relaxed);
             self.policy.leader_changed(self.origin.elapsed());
         }
     }
@@ -209,4 +211,12 @@ pub fn returns_to(replica: &Replica, group: &Group, leader: u64) -> Option<Strin
     let zone_of = |id| replica.topology.node_by_id(id).map_or("", |node| node.zone.as_str());
     let candidates = group.candidates(|id| replica.topology.leader_rank(group.id(), zone_of(id)));
     better_leader(leader, &candidates).map(|id| zone_of(id).to_owned())
+}
+
+impl Replica {
+    /// How often this node has heard of a new leader since its start, in all groups.
+    #[must_use]
+    pub fn leader_changes(&self) -> u64 {
+        self.leader_changes.load(Ordering::Relaxed)
+    }
 }

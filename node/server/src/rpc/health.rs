@@ -54,7 +54,8 @@ fn can_serve(takes_part: bool, leaving: bool, groups: &[Seen]) -> bool {
     takes_part && !leaving && groups.iter().any(is_running) && groups.iter().all(has_quorum)
 }
 
-fn look(node: &Node) -> bool {
+/// Whether the Ledger service is SERVING.
+pub(crate) fn is_serving(node: &Node) -> bool {
     let see = |(_, standing)| match standing {
         Standing::Quarantined(_) => Seen::Quarantined,
         Standing::Held(_) => Seen::Removed,
@@ -136,7 +137,7 @@ impl Health for HealthService {
 pub(super) async fn keep(node: Arc<Node>, reporter: watch::Sender<Serving>) {
     let (mut leaving, mut stopping) = (node.leaving.subscribe(), node.stopping.clone());
     loop {
-        let now = Serving { ledger: look(&node), admin: true };
+        let now = Serving { ledger: is_serving(&node), admin: true };
         reporter.send_if_modified(|told| std::mem::replace(told, now) != now);
         tokio::select! {
             () = tokio::time::sleep(LOOK) => {}

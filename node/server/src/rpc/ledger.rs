@@ -6,6 +6,7 @@ use std::sync::Arc;
 use futures::Stream;
 use prost::Message;
 use tercet_proto::limits::{DEFAULT_JOURNAL_PAGE, MAX_JOURNAL_PAGE};
+use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
 use tercet_proto::v1;
 use tercet_proto::v1::entry::Kind;
@@ -218,6 +219,10 @@ impl Ledger for LedgerService {
             async move {
                 let _place = place;
                 let answer = answer_counted(&service.node, &order, ticket, is_counted).await;
+                let refused = answer.as_ref().err().filter(|_| is_first_node);
+                if let Some(reason) = refused.and_then(|refused| Reason::parse(&refused.reason)) {
+                    service.node.metrics.refused(reason);
+                }
                 let (leader_id, epoch) = (service.leader_of(&journal), service.node.identity.epoch_number());
                 Answered { message: append_stream::message(answer, (leader_id, epoch)), room }
             }

@@ -37,6 +37,7 @@ use super::ledger::LedgerService;
 use super::named::{self, Naming};
 use super::peer::PeerService;
 use super::reflection;
+use super::refusals::RefusalsLayer;
 use crate::access::Table;
 use crate::doors::{Doorway, Guest};
 use crate::node::Node;
@@ -92,10 +93,11 @@ const KEEP_ALIVE: (Duration, Duration) = (Duration::from_secs(10), Duration::fro
 
 /// The layers, from the services outwards.
 type Layers = Stack<GuardLayer, Stack<BodiesLayer, Stack<Naming, Stack<AnswersLayer, Outermost>>>>;
-type Outermost = Stack<AttemptsLayer, Stack<DeadlineLayer, Identity>>;
+type Outermost = Stack<AttemptsLayer, Stack<DeadlineLayer, Stack<RefusalsLayer, Identity>>>;
 
 fn server(bounds: &Http2, guard: GuardLayer) -> Server<Layers> {
     Server::builder()
+        .layer(RefusalsLayer((!guard.is_peers).then(|| guard.node.clone())))
         .layer(DeadlineLayer { is_peers: guard.is_peers })
         .layer(AttemptsLayer)
         .layer(AnswersLayer)
