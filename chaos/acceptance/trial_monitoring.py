@@ -1,8 +1,8 @@
 """A real Prometheus scrapes a TLS cluster with the files of node/deploy/monitoring: what fires when, and what the dashboard shows.
 
-    python trial_monitoring.py [--real-times]
+    python trial_monitoring.py
 
-`prometheus` has to be in PATH. Without --real-times, it scrapes twice a second, and the rules wait a second and look back four.
+`prometheus` has to be in PATH. It scrapes twice a second, and the rules wait a second and look back four; alerts_test.yml has their real times.
 One node's directory is a small file system, in a namespace of the trial's own; where none can be made, the full disk is skipped.
 """
 
@@ -32,9 +32,7 @@ from harness import (
 from trial_full_disks import INSIDE, fill, mount, refusal
 
 FILES = ROOT / "node/deploy/monitoring"
-IS_REAL = "--real-times" in sys.argv
-WAIT = 5 * PATIENCE if IS_REAL else PATIENCE
-QUIET_SECONDS = 240 if IS_REAL else 6
+QUIET_SECONDS = 6
 TYPES = {
     "node_info": "gauge",
     "leader_changes_total": "counter",
@@ -61,9 +59,8 @@ class Prometheus:
         config, rules = (FILES / "prometheus.yml").read_text(), (FILES / "alerts.yml").read_text()
         config = replaced(config, "/etc/prometheus/tercet", str(cluster.pki.client("svc/prometheus")))
         config = replaced(config, r"targets: \[.*\]", "targets: " + json.dumps([f"127.0.0.1:{node.metrics}" for node in cluster]))
-        if not IS_REAL:
-            config = replaced(config, r"_interval: \w+", "_interval: 500ms")
-            rules = replaced(replaced(rules, r"for: \w+", "for: 1s"), r"\[2m\]", "[4s]")
+        config = replaced(config, r"_interval: \w+", "_interval: 500ms")
+        rules = replaced(replaced(rules, r"for: \w+", "for: 1s"), r"\[2m\]", "[4s]")
         (dir / "prometheus.yml").write_text(config)
         (dir / "alerts.yml").write_text(rules)
         command = ["prometheus", f"--config.file={dir}/prometheus.yml", f"--storage.tsdb.path={dir}/data"]
@@ -91,7 +88,7 @@ class Prometheus:
     def fires(self, name, label, expected):
         """Waits until the alert fires for exactly these values of a label."""
         try:
-            wait_for(f"{name} fires for {expected}", lambda: sorted(one[label] for one in self.firing(name)) == expected, WAIT, 0.2)
+            wait_for(f"{name} fires for {expected}", lambda: sorted(one[label] for one in self.firing(name)) == expected, pause=0.2)
         except AssertionError:
             print(self.firing())
             raise
@@ -128,7 +125,7 @@ def a_stale_backup(cluster, prometheus):
 
 def all_is_well(cluster, prometheus):
     """Half of all appends are refused, and no alert fires. A busy machine may disturb the cluster, so the time begins again after an alert."""
-    client, quiet_since, deadline = cluster["b1"].client, time.monotonic(), time.monotonic() + WAIT + QUIET_SECONDS
+    client, quiet_since, deadline = cluster["b1"].client, time.monotonic(), time.monotonic() + PATIENCE + QUIET_SECONDS
     eventually(lambda: client.create_journal("j"))
     for number in itertools.count():
         eventually(lambda number=number: client.append("j", [f"k{number}"]))
@@ -142,7 +139,7 @@ def all_is_well(cluster, prometheus):
         number += answer.refused.reason == "KEY_CONFLICT"
     # The node that was asked counts, and not the leader.
     counted = lambda: [(labels["node"], value) for labels, value in prometheus.query('tercet_refusals_total{reason="KEY_CONFLICT"} > 0')]
-    wait_for(f"{number + 1} refusals are counted", lambda: counted() == [("b1", number + 1)], WAIT, 0.2)
+    wait_for(f"{number + 1} refusals are counted", lambda: counted() == [("b1", number + 1)], pause=0.2)
 
 
 def metrics_and_dashboard(prometheus):
@@ -162,7 +159,8 @@ def metrics_and_dashboard(prometheus):
     rules = [rule for group in prometheus.get("rules")["groups"] for rule in group["rules"]]
     for rule in rules:
         assert rule["health"] == "ok", rule
-        for selector in re.findall(r"tercet_\w+(?:\{[^}]*\})?", rule["query"]):
+        # This cluster offloads nothing.
+        for selector in re.findall(r"tercet_(?!offload)\w+(?:\{[^}]*\})?", rule["query"]):
             assert prometheus.query(selector), f"{rule['name']}: there is no {selector}"
     return len(queries)
 
@@ -202,8 +200,8 @@ def trial(dir):
             cluster[name].kill()
         prometheus.fires("TercetZoneDown", "zone", ["a"])
         prometheus.fires("TercetNodeDown", "instance", sorted(f"127.0.0.1:{cluster[name].metrics}" for name in ("a1", "a2")))
-        wait_for("the new leader is counted", lambda: changes() > before, WAIT, 0.2)
-        wait_for("a1 lags", lambda: bool(prometheus.query('tercet_replica_lag_records{peer="a1"} > 0')), WAIT, 0.2)
+        wait_for("the new leader is counted", lambda: changes() > before, pause=0.2)
+        wait_for("a1 lags", lambda: bool(prometheus.query('tercet_replica_lag_records{peer="a1"} > 0')), pause=0.2)
         for name in ("b1", "b2"):
             cluster[name].kill()
         prometheus.fires("TercetNoQuorum", "group", ["0"])

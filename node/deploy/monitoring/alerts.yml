@@ -179,6 +179,30 @@ groups:
         annotations:
           summary: "A unit or table of group {{ $labels.group }} on {{ $labels.node }} has not been repaired for an hour."
           runbook_url: docs/archive.md#damage
+      - alert: TercetTampering
+        expr: tercet_log{what="tamperings"} > 0
+        for: 20s
+        labels:
+          severity: critical
+        annotations:
+          summary: "Encrypted data on {{ $labels.node }} was changed by somebody without its key."
+          runbook_url: docs/encryption.md#damage-and-tampering
+      - alert: TercetOffloadStoreAway
+        expr: max by (job, store) (tercet_offload{what="away"}) > 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The store {{ $labels.store }} of offloaded units does not answer."
+          runbook_url: docs/offload.md#a-store-is-away
+      - alert: TercetOffloadObjectBad
+        expr: max by (job, store) (tercet_offload{what="bad_objects"}) > 0
+        for: 20s
+        labels:
+          severity: critical
+        annotations:
+          summary: "The store {{ $labels.store }} has lost or damaged an offloaded unit."
+          runbook_url: docs/offload.md#an-object-is-lost-or-damaged
       - alert: TercetRecordsLost
         expr: tercet_archive{what="holes"} > 0
         for: 20s

@@ -137,6 +137,9 @@ tests:
       - { series: 'tercet_log{job="tercet", instance="a1:7301", node="a1", what="disk_full"}', values: "0 1x70" }
       - { series: 'tercet_log{job="tercet", instance="a1:7301", node="a1", what="stalled_ms"}', values: "0 1x70" }
       - { series: 'tercet_log{job="tercet", instance="a1:7301", node="a1", what="above_bound"}', values: "0 1x70" }
+      - { series: 'tercet_log{job="tercet", instance="a1:7301", node="a1", what="tamperings"}', values: "0 1x70" }
+      - { series: 'tercet_offload{job="tercet", instance="a1:7301", node="a1", what="away"}', values: "0 1x70" }
+      - { series: 'tercet_offload{job="tercet", instance="a1:7301", node="a1", what="bad_objects"}', values: "0 1x70" }
       - { series: 'tercet_archive{job="tercet", instance="a1:7301", node="a1", group="0", what="damaged_units"}', values: "0 1x70" }
       - { series: 'tercet_archive{job="tercet", instance="a1:7301", node="a1", group="0", what="holes"}', values: "0 1x70" }
       - { series: 'tercet_replica_lag_records{job="tercet", instance="a1:7301", node="a1", peer="c1"}', values: "0 50000x70" }
@@ -158,6 +161,8 @@ tests:
           - { labels: '{alertname="TercetReplicasDiffer"}', value: 1 }
           - { labels: '{alertname="TercetGroupQuarantined"}', value: 1 }
           - { labels: '{alertname="TercetRecordsLost"}', value: 1 }
+          - { labels: '{alertname="TercetTampering"}', value: 1 }
+          - { labels: '{alertname="TercetOffloadObjectBad"}', value: 1 }
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 70m
         exp_samples:
@@ -172,7 +177,10 @@ tests:
           - { labels: '{alertname="TercetReplicasDiffer"}', value: 1 }
           - { labels: '{alertname="TercetGroupQuarantined"}', value: 1 }
           - { labels: '{alertname="TercetRecordsLost"}', value: 1 }
+          - { labels: '{alertname="TercetTampering"}', value: 1 }
+          - { labels: '{alertname="TercetOffloadObjectBad"}', value: 1 }
           - { labels: '{alertname="TercetNodeWarns"}', value: 1 }
           - { labels: '{alertname="TercetReplicaLags"}', value: 1 }
           - { labels: '{alertname="TercetLogAboveBound"}', value: 1 }
           - { labels: '{alertname="TercetArchiveDamaged"}', value: 1 }
+          - { labels: '{alertname="TercetOffloadStoreAway"}', value: 1 }
