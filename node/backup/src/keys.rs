@@ -89,20 +89,6 @@ impl Keys<'_> {
         Ok(ids.into_iter().map(|id| (id, open(id))).collect())
     }
 
-    /// Some object below `dir`.
-    fn any_object(&self, dir: &str) -> Result<Option<String>> {
-        let mut any = None;
-        self.store
-            .backend
-            .list(dir, "", &mut |name, _| _ = any.get_or_insert_with(|| format!("{dir}/{name}")))?;
-        for below in self.store.backend.dirs(dir)? {
-            if any.is_none() {
-                any = self.any_object(&format!("{dir}/{below}"))?;
-            }
-        }
-        Ok(any)
-    }
-
     /// The keys that the given ones open, at least one. `None`: the store has nothing of this cluster.
     pub(crate) fn open(&self, wrappers: &WrappingKeys) -> Result<Option<BTreeMap<KeyId, Key>>> {
         if let (Err(error), []) = (wrappers.all(), wrappers.available()) {
@@ -110,10 +96,9 @@ impl Keys<'_> {
         }
         let mut keys = self.unlock(wrappers)?;
         if keys.is_empty() {
-            let mut found = ["points", "units", "tails"]
-                .iter()
-                .map(|kind| self.any_object(&format!("{}/{kind}", self.cluster)));
-            let Some(object) = found.find_map(Result::transpose).transpose()? else { return Ok(None) };
+            let Some(object) = self.store.any_object(self.cluster, &["points", "units", "tails"])? else {
+                return Ok(None);
+            };
             // Another writer may have begun meanwhile.
             keys = self.unlock(wrappers)?;
             if keys.is_empty() {

@@ -24,6 +24,8 @@ mod prune;
 mod records;
 mod repository;
 mod store;
+#[cfg(test)]
+mod tests;
 mod usage;
 mod verify;
 mod writer;

@@ -115,7 +115,28 @@ impl Store {
         let mut clusters: Vec<_> =
             self.backend.dirs("")?.iter().filter_map(|name| name.parse().ok()).collect();
         clusters.sort_unstable();
+        // The directory of a deleted backup may stay, and must not make the choice ambiguous.
+        if clusters.len() > 1 {
+            let kinds = ["keys", "points", "units", "tails"];
+            let if_used = |cluster| Ok(self.any_object(cluster, &kinds)?.map(|_| cluster));
+            clusters =
+                clusters.into_iter().map(if_used).filter_map(Result::transpose).collect::<Result<_>>()?;
+        }
         Ok(clusters)
+    }
+
+    /// The name of some object of a cluster, of one of these kinds.
+    pub(crate) fn any_object(&self, cluster: ClusterId, kinds: &[&str]) -> Result<Option<String>> {
+        let mut dirs: Vec<_> = kinds.iter().rev().map(|kind| format!("{cluster}/{kind}")).collect();
+        while let Some(dir) = dirs.pop() {
+            let mut any = None;
+            self.backend.list(&dir, "", &mut |name, _| any = Some(format!("{dir}/{name}")))?;
+            if any.is_some() {
+                return Ok(any);
+            }
+            dirs.extend(self.backend.dirs(&dir)?.iter().map(|below| format!("{dir}/{below}")));
+        }
+        Ok(None)
     }
 
     /// Like [`Backend::get`], for an object that must be there.
@@ -156,6 +177,9 @@ pub(crate) fn side_by_side<T: Sync, R: Send>(
     each: impl Fn(&T) -> Result<R> + Sync,
 ) -> Result<Vec<R>> {
     let of_share = |share: &[T]| share.iter().map(&each).collect::<Result<Vec<R>>>();
+    if items.len() <= 2 {
+        return of_share(items);
+    }
     std::thread::scope(|scope| {
         let shares = items.chunks(items.len().div_ceil(8).max(1));
         let threads: Vec<_> = shares.map(|share| scope.spawn(move || of_share(share))).collect();

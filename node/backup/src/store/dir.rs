@@ -1,6 +1,6 @@
 //! A store in a directory.
 //!
-//! Invariants: an object is written to `CLUSTER-ID/tmp/`, synced, and only then given its name; nothing is made before the first put.
+//! Invariants: an object is written as `CLUSTER-ID/RANDOM.tmp`, synced, and only then given its name; nothing is made before the first put.
 
 use std::fs;
 use std::io::{self, ErrorKind, Write as _};
@@ -94,7 +94,7 @@ impl Backend for Dir {
     fn put(&self, name: &str, content: Bytes, put: Put) -> Result<bool> {
         let cluster = name.split('/').next().unwrap_or(name);
         let attempt = || {
-            let temporary = format!("{cluster}/tmp/{:032x}.tmp", rand::random::<u128>());
+            let temporary = format!("{cluster}/{:032x}.tmp", rand::random::<u128>());
             let written = self.write(&temporary, name, &content, put);
             // What cannot be removed is swept by the next run.
             let _ = self.folder.remove(&temporary);
@@ -133,7 +133,9 @@ impl Backend for Dir {
     }
 
     fn sweep(&self, cluster: &str) -> Result<()> {
-        let dir = format!("{cluster}/tmp");
-        self.at(&dir, self.walk(&dir, &mut |_, entry| fs::remove_file(entry.path())))
+        let mut each = |name: &str, entry: &fs::DirEntry| {
+            if name.ends_with(".tmp") { fs::remove_file(entry.path()) } else { Ok(()) }
+        };
+        self.at(cluster, self.walk(cluster, &mut each))
     }
 }

@@ -1,0 +1,317 @@
+//! Whole backups, in a store that fails and loses objects.
+
+mod doubles;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+
+use rand::{Rng as _, SeedableRng as _, rngs::StdRng};
+use tercet_storage::LogRecord;
+use tercet_storage::archive::Head;
+use tercet_storage::cipher::{Key, WrappingKeys};
+
+use self::doubles::{CLUSTER, CUTS, History, Memory, SECRET, tally};
+use crate::{BackupError, Fault, Point, Repository, Round, Settings, Store, Writer, rewrap};
+
+fn keys(secrets: &[u8]) -> WrappingKeys {
+    secrets.iter().map(|byte| Key::from_bytes([*byte; 32])).collect::<Vec<_>>().into()
+}
+
+fn writer(store: &Store) -> Writer {
+    Writer::new(store.clone(), keys(&[1]), CUTS)
+}
+
+fn open(store: &Store) -> Repository {
+    Repository::open(store, CLUSTER, &keys(&[1])).unwrap()
+}
+
+fn round(writer: &mut Writer, history: &mut History) -> Result<Round, BackupError> {
+    writer.round(&history.view(), history)
+}
+
+fn damaged(store: &Store) -> Vec<String> {
+    match Repository::open(store, CLUSTER, &keys(&[1])) {
+        Ok(opened) => {
+            opened.verify(&mut |_| {}).unwrap().damage().into_iter().map(|found| found.object).collect()
+        }
+        Err(BackupError::Damaged(damage)) => vec![damage.object],
+        Err(error) => panic!("{error}"),
+    }
+}
+
+/// The point gives a prefix of this history's log, with its tally.
+fn assert_restores(repository: &Repository, point: &Point, history: &History) {
+    for (group, of) in point.numbered() {
+        let records: Vec<LogRecord> =
+            repository.records(point, group, 0..=of.last.index).map(Result::unwrap).collect();
+        assert!(history.logs[group as usize].starts_with(&records), "{}, group {group}", point.name);
+        assert_eq!((records.last().unwrap().point(), tally(&records)), (of.last, of.tally));
+    }
+}
+
+/// Three points of one epoch, with three units in one group and tails in both.
+fn fill(store: &Store) -> History {
+    let (mut history, mut writer) = (History::new(), writer(store));
+    for appended in [3, 45, 2] {
+        history.append(0, appended);
+        round(&mut writer, &mut history).unwrap();
+        if appended == 45 {
+            history.cut(0);
+        }
+    }
+    history
+}
+
+#[test]
+fn every_point_restores_to_a_prefix_of_its_epoch_whatever_fails() {
+    for seed in 0..5 {
+        let (mut random, (memory, store)) = (StdRng::seed_from_u64(seed), Memory::store());
+        let (mut history, mut ended) = (History::new(), BTreeMap::new());
+        let mut writers = [writer(&store), writer(&store)];
+        round(&mut writers[0], &mut history).unwrap();
+        for _ in 0..70 {
+            let (one, group) = (random.random_range(0..2), random.random_range(0..2));
+            history.append(group, random.random_range(0..12));
+            history.has_archived = random.random();
+            *memory.fails_after.lock().unwrap() = random.random_bool(0.3).then(|| random.random_range(0..4));
+            match random.random_range(0..20) {
+                0 | 1 => history.cut(group),
+                2 | 3 => writers[one] = writer(&store),
+                4 | 5 => drop(
+                    open(&store).prune(history.view().time_us - random.random_range(0..60_000_000), false),
+                ),
+                6 => {
+                    ended.insert(history.epoch, history.clone());
+                    history.take_over([0, 1].map(|group| random.random_range(1..=history.logs[group].len())));
+                }
+                _ => match round(&mut writers[one], &mut history) {
+                    Ok(Round { point, damage, .. }) => {
+                        assert_eq!(damage, [], "seed {seed}");
+                        assert_eq!(point.groups[group].last.index + 1, history.logs[group].len() as u64);
+                    }
+                    Err(error) => assert!(matches!(error, BackupError::Store(_)), "seed {seed}: {error}"),
+                },
+            }
+            let repository = open(&store);
+            for epoch in repository.epochs().unwrap() {
+                let point = repository.newest_point(epoch).unwrap();
+                assert_eq!(repository.missing(&point).unwrap(), [], "seed {seed}");
+            }
+        }
+        ended.insert(history.epoch, history);
+        let repository = open(&store);
+        for (epoch, history) in &ended {
+            for name in repository.points(*epoch).unwrap() {
+                assert_restores(&repository, &repository.point(name).unwrap(), history);
+            }
+        }
+        assert_eq!(damaged(&store), [""; 0], "seed {seed}");
+    }
+}
+
+#[test]
+fn units_have_the_nodes_ids_and_no_object_shows_a_payload_or_shares_a_salt() {
+    let (memory, store) = Memory::store();
+    let history = fill(&store);
+    let units = history.units(0);
+    let names: BTreeSet<_> = units.iter().map(|unit| format!("{CLUSTER}/{}", unit.name(0))).collect();
+    assert_eq!((units.len(), BTreeSet::from_iter(memory.names("/units/"))), (3, names));
+    assert_eq!(Head::read(&open(&store).open_unit(0, &units[1]).unwrap()).unwrap().id, units[1].id);
+    let objects = memory.objects();
+    assert!(objects.values().all(|bytes| !bytes.windows(SECRET.len()).any(|part| part == SECRET.as_bytes())));
+    assert_eq!(objects.values().map(|bytes| &bytes[20..36]).collect::<BTreeSet<_>>().len(), objects.len());
+}
+
+#[test]
+fn verification_names_every_flipped_byte_and_lost_object_and_a_repair_mends_it() {
+    let (memory, store) = Memory::store();
+    let mut history = fill(&store);
+    let points = memory.names("/points/");
+    let intact = memory.objects().clone();
+    for (name, bytes) in &intact {
+        for flipped in [Some(0), Some(15), Some(50), Some(bytes.len() - 1), None] {
+            memory.objects().clone_from(&intact);
+            match flipped {
+                Some(at) => memory.flip(name, at),
+                // The oldest point looks pruned, and the newest unwritten.
+                None if [&points[0], &points[2]].contains(&name) => continue,
+                None => drop(memory.objects().remove(name)),
+            }
+            assert_eq!(damaged(&store), std::slice::from_ref(name), "{flipped:?}");
+            let repaired = writer(&store).repair(&history.view(), &mut history);
+            if name.contains("/keys/") {
+                assert!(
+                    matches!(repaired, Err(BackupError::Damaged(_))) && memory.names("/keys/").len() <= 1
+                );
+            } else {
+                assert_eq!(
+                    (repaired.unwrap().damage, damaged(&store)),
+                    (vec![], vec![]),
+                    "{name} {flipped:?}"
+                );
+            }
+        }
+    }
+}
+
+#[test]
+fn an_object_under_another_name_is_damaged() {
+    let (memory, store) = Memory::store();
+    fill(&store);
+    let points = memory.names("/points/");
+    let older = memory.objects()[&points[0]].clone();
+    memory.objects().insert(points[2].clone(), older);
+    assert_eq!(damaged(&store), points[2..]);
+}
+
+#[test]
+fn a_writer_fills_a_store_that_has_lost_everything() {
+    let (memory, store) = Memory::store();
+    let (mut history, mut writer) = (fill(&store), writer(&store));
+    round(&mut writer, &mut history).unwrap();
+    memory.objects().clear();
+    let Round { point, damage, .. } = round(&mut writer, &mut history).unwrap();
+    assert_eq!((damage, damaged(&store)), (vec![], vec![]));
+    assert_restores(&open(&store), &point, &history);
+}
+
+#[test]
+fn a_lost_unit_is_not_mistaken_for_its_twin_of_another_epoch() {
+    let (memory, store) = Memory::store();
+    let (mut history, mut writer) = (History::new(), writer(&store));
+    let mut points = Vec::new();
+    for _ in 0..2 {
+        history.take_over([1, 1]);
+        history.append(0, 50);
+        points.push((round(&mut writer, &mut history).unwrap().point, history.units(0)));
+    }
+    let (old, lost) = (&points[0].0, format!("{CLUSTER}/{}", points[0].1[0].name(0)));
+    assert_eq!(points[0].1[0].last, points[1].1[0].last);
+    memory.objects().remove(&lost);
+    let read = open(&store).records(old, 0, 0..=3).next().unwrap();
+    assert!(matches!(read, Err(BackupError::Damaged(damage)) if damage.object == lost));
+    let left = writer.repair(&history.view(), &mut history).unwrap().damage;
+    assert_eq!(
+        left.iter().map(|damage| (&damage.object, damage.fault)).collect::<Vec<_>>(),
+        [(&lost, Fault::Missing)]
+    );
+}
+
+#[test]
+fn a_wrong_or_missing_key_changes_nothing() {
+    let (memory, store) = Memory::store();
+    let mut history = fill(&store);
+    let before = memory.objects().clone();
+    for wrong in [keys(&[2]), keys(&[])] {
+        let written = round(&mut Writer::new(store.clone(), wrong.clone(), CUTS), &mut history);
+        assert!(matches!(written, Err(BackupError::WrongKey(_))));
+        assert!(matches!(rewrap(&store, CLUSTER, &wrong, &keys(&[3])), Err(BackupError::WrongKey(_))));
+    }
+    assert_eq!(*memory.objects(), before);
+}
+
+#[test]
+fn of_writers_that_begin_at_once_only_those_go_on_that_can_read_each_other() {
+    for (second, goes_on) in [(1, true), (2, false)] {
+        let ((memory, store), mut history) = (Memory::store(), History::new());
+        let first = store.clone();
+        *memory.before_put.lock().unwrap() = Some(("/keys/", Box::new(move || drop(fill(&first)))));
+        history.append(0, 48);
+        history.cut(0);
+        history.append(0, 9);
+        let written = round(&mut Writer::new(store.clone(), keys(&[second]), CUTS), &mut history);
+        assert_eq!((written.is_ok(), memory.names("/keys/").len()), (goes_on, 1 + usize::from(goes_on)));
+        assert_eq!(damaged(&store), [""; 0]);
+    }
+}
+
+#[test]
+fn an_interrupted_rewrap_leaves_a_key_that_opens_and_can_be_repeated() {
+    for changes in 0..3 {
+        let (memory, store) = Memory::store();
+        fill(&store);
+        let opens = |secret| Repository::open(&store, CLUSTER, &keys(&[secret])).is_ok();
+        *memory.fails_after.lock().unwrap() = Some(changes);
+        assert!(rewrap(&store, CLUSTER, &keys(&[1]), &keys(&[2, 3])).is_err());
+        assert!(opens(1) || (opens(2) && opens(3)));
+        rewrap(&store, CLUSTER, &keys(&[1]), &keys(&[2, 3])).unwrap();
+        assert_eq!([1, 2, 3].map(opens), [false, true, true]);
+    }
+}
+
+#[test]
+fn a_cluster_that_does_not_continue_the_backup_adds_nothing() {
+    let (memory, store) = Memory::store();
+    let mut history = fill(&store);
+    let (mut behind, mut diverged, mut old_city) = (history.clone(), history.clone(), history.clone());
+    behind.logs[0].pop();
+    diverged.logs[0].pop();
+    diverged.cut(0);
+    let refusal = |source: &mut History| {
+        let before = memory.objects().clone();
+        let error = round(&mut writer(&store), source).unwrap_err();
+        assert_eq!(*memory.objects(), before);
+        error
+    };
+    assert!(matches!(refusal(&mut behind), BackupError::Source(_)));
+    assert!(matches!(refusal(&mut diverged), BackupError::Refused(_)));
+    history.take_over([9, 1]);
+    round(&mut writer(&store), &mut history).unwrap();
+    assert!(refusal(&mut old_city).to_string().contains("a takeover to epoch 2"));
+}
+
+#[test]
+fn a_prune_spares_a_writer_and_a_reader_and_leaves_only_what_the_newest_point_names() {
+    let (memory, store) = Memory::store();
+    let (mut history, mut writer) = (fill(&store), writer(&store));
+    let (repository, old) = (open(&store), round(&mut writer, &mut history).unwrap().point);
+    for _ in 0..40 {
+        history.append(0, 3);
+        history.append(1, 1);
+        let beside = repository.clone();
+        *memory.before_put.lock().unwrap() =
+            Some(("/points/", Box::new(move || drop(beside.prune(i64::MAX, false).unwrap()))));
+        let Round { point, repaired, .. } = round(&mut writer, &mut history).unwrap();
+        assert_eq!((repository.missing(&point).unwrap(), repaired), (vec![], vec![]));
+    }
+    let planned = repository.prune(i64::MAX, true).unwrap();
+    assert_eq!((repository.prune(i64::MAX, false).unwrap(), planned.kept_points), (planned, 1));
+    let named: BTreeSet<_> = repository
+        .newest_point(history.epoch)
+        .unwrap()
+        .tails()
+        .map(|tail| repository.path(tail.name()))
+        .collect();
+    assert_eq!(BTreeSet::from_iter(memory.names("/tails/")), named);
+    assert_eq!(repository.missing(&old).unwrap().len(), 2);
+    assert_restores(&repository, &old, &history);
+}
+
+#[test]
+fn tails_stay_while_the_unit_that_replaces_them_is_damaged() {
+    let (memory, store) = Memory::store();
+    let unit = format!("{CLUSTER}/{}", fill(&store).units(0)[0].name(0));
+    memory.flip(&unit, 100);
+    let before = memory.objects().clone();
+    assert_eq!(open(&store).prune(i64::MAX, false).unwrap().damage[0].object, unit);
+    assert_eq!(*memory.objects(), before);
+}
+
+/// `golden/` is a backup of the first release, and is never written again. Every later one reads it, and writes the same content.
+#[test]
+fn the_golden_backup_is_read_and_written_alike() {
+    let scratch = tempfile::tempdir().unwrap();
+    let [golden, fresh] = [Path::new(env!("CARGO_MANIFEST_DIR")).join("golden"), scratch.path().join("a/b")]
+        .map(|dir| Store::open(dir.to_str().unwrap(), &Settings::default()).unwrap());
+    let history = fill(&fresh);
+    let [golden, fresh] = [&golden, &fresh].map(|store| {
+        let (repository, verified) = (open(store), open(store).verify(&mut |_| {}).unwrap());
+        assert_eq!((verified.objects, verified.damage()), (11, vec![]));
+        assert_restores(&repository, &verified.newest[0], &history);
+        verified.newest
+    });
+    assert_eq!(golden, fresh);
+    let hex: String = fresh[0].encode().iter().map(|byte| format!("{byte:02x}")).collect();
+    let page: String = include_str!("../FORMAT.md").split_whitespace().collect();
+    assert!(page.contains(&hex) && page.contains(&fresh[0].name.to_string()), "{} {hex}", fresh[0].name);
+}

@@ -1,0 +1,215 @@
+//! A store in memory that fails on request, and a cluster that is only its logs.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::{Arc, Mutex, MutexGuard};
+
+use bytes::Bytes;
+use tercet_storage::archive::{Cluster, Codec, Cuts, Start, UnitBuilder, UnitId};
+use tercet_storage::{GroupId, LogPoint, LogRecord};
+
+use crate::error::{BackupError, Result};
+use crate::store::{Backend, Put};
+use crate::{ClusterId, EpochName, Log, Store, Unit, View};
+
+pub(super) const CLUSTER: ClusterId = ClusterId([0xc1; 16]);
+pub(super) const CUTS: Cuts = Cuts { most_bytes: 0, is_cut: |record| record.tag == 1 };
+pub(super) const SECRET: &str = "a planted payload";
+const UNIT_BYTES: u64 = 600;
+
+type Hook = Box<dyn FnOnce() + Send>;
+
+#[derive(Default)]
+pub(super) struct Memory {
+    objects: Mutex<BTreeMap<String, Bytes>>,
+    /// After so many more changes, one takes effect and reports a failure.
+    pub(super) fails_after: Mutex<Option<u32>>,
+    /// Runs once, before the next put of an object whose name holds this text.
+    pub(super) before_put: Mutex<Option<(&'static str, Hook)>>,
+}
+
+impl Memory {
+    pub(super) fn store() -> (Arc<Self>, Store) {
+        let memory = Arc::new(Self::default());
+        (memory.clone(), Store::over("memory", memory))
+    }
+
+    pub(super) fn objects(&self) -> MutexGuard<'_, BTreeMap<String, Bytes>> {
+        self.objects.lock().unwrap()
+    }
+
+    pub(super) fn names(&self, part: &str) -> Vec<String> {
+        self.objects().keys().filter(|name| name.contains(part)).cloned().collect()
+    }
+
+    pub(super) fn flip(&self, name: &str, at: usize) {
+        let mut bytes = self.objects()[name].to_vec();
+        bytes[at] ^= 1;
+        self.objects().insert(name.to_owned(), bytes.into());
+    }
+
+    fn changed(&self) -> Result<()> {
+        let mut left = self.fails_after.lock().unwrap();
+        let has_failed = *left == Some(0);
+        *left = left.and_then(|left| left.checked_sub(1));
+        if has_failed { Err(BackupError::Store("503".into())) } else { Ok(()) }
+    }
+
+    fn below(&self, dir: &str) -> Vec<(String, u64)> {
+        let dir = if dir.is_empty() { String::new() } else { format!("{dir}/") };
+        let rest = |(name, bytes): (&String, &Bytes)| {
+            Some((name.strip_prefix(&dir)?.to_owned(), bytes.len() as u64))
+        };
+        self.objects().range(dir.clone()..).map_while(rest).collect()
+    }
+}
+
+impl Backend for Memory {
+    fn get(&self, name: &str, range: Option<Range<u64>>) -> Result<Option<(Bytes, u64)>> {
+        let Range { start, end } = range.unwrap_or(0..u64::MAX);
+        let within = |at: u64, bytes: &Bytes| usize::try_from(at).unwrap().min(bytes.len());
+        Ok(self
+            .objects()
+            .get(name)
+            .map(|all| (all.slice(within(start, all)..within(end, all)), all.len() as u64)))
+    }
+
+    fn exists(&self, name: &str) -> Result<bool> {
+        Ok(self.objects().contains_key(name))
+    }
+
+    fn put(&self, name: &str, content: Bytes, put: Put) -> Result<bool> {
+        let hook = self.before_put.lock().unwrap().take_if(|(part, _)| name.contains(*part));
+        hook.into_iter().for_each(|(_, hook)| hook());
+        if put == Put::Create && self.exists(name)? {
+            return Ok(false);
+        }
+        self.objects().insert(name.to_owned(), content);
+        self.changed().map(|()| true)
+    }
+
+    fn list(&self, dir: &str, after: &str, found: &mut dyn FnMut(&str, u64)) -> Result<()> {
+        let objects =
+            self.below(dir).into_iter().filter(|(name, _)| !name.contains('/') && name.as_str() > after);
+        objects.rev().for_each(|(name, bytes)| found(&name, bytes));
+        Ok(())
+    }
+
+    fn dirs(&self, dir: &str) -> Result<Vec<String>> {
+        let mut dirs: Vec<_> =
+            self.below(dir).iter().filter_map(|(name, _)| Some(name.split_once('/')?.0.to_owned())).collect();
+        dirs.dedup();
+        Ok(dirs)
+    }
+
+    fn delete(&self, names: &[String]) -> Result<()> {
+        names.iter().try_for_each(|name| {
+            self.objects().remove(name);
+            self.changed()
+        })
+    }
+}
+
+/// One epoch of a cluster of two groups. All its records are applied.
+#[derive(Clone)]
+pub(super) struct History {
+    pub(super) epoch: EpochName,
+    pub(super) logs: [Vec<LogRecord>; 2],
+    /// Whether its nodes have written the units that are due.
+    pub(super) has_archived: bool,
+    time_us: i64,
+}
+
+pub(super) fn tally(records: &[LogRecord]) -> u64 {
+    records
+        .iter()
+        .fold(0, |tally, record| tally.wrapping_mul(31).wrapping_add(crc32fast::hash(&record.payload).into()))
+}
+
+impl History {
+    pub(super) fn new() -> Self {
+        let epoch = EpochName { number: 1, id: [0; 16] };
+        let mut history =
+            Self { epoch, logs: Default::default(), has_archived: true, time_us: 1_798_315_200_000_000 };
+        (0..2).for_each(|group| history.append(group, 1));
+        history
+    }
+
+    fn push(&mut self, group: usize, payload: String) {
+        let (index, term) = (self.logs[group].len() as u64, self.epoch.number);
+        self.logs[group].push(LogRecord { index, term, leader: 1, tag: 1, payload: payload.into() });
+    }
+
+    pub(super) fn append(&mut self, group: usize, count: usize) {
+        for _ in 0..count {
+            self.push(group, format!("{SECRET} {} of epoch {}", self.logs[group].len(), self.epoch.number));
+        }
+    }
+
+    pub(super) fn cut(&mut self, group: usize) {
+        self.push(group, String::new());
+    }
+
+    /// Begins the next epoch with so many records of each group.
+    pub(super) fn take_over(&mut self, kept: [usize; 2]) {
+        self.epoch = EpochName { number: self.epoch.number + 1, id: [0xe0; 16] };
+        for (group, kept) in kept.into_iter().enumerate() {
+            self.logs[group].truncate(kept);
+            self.append(group, 1);
+        }
+    }
+
+    /// The view of the next round.
+    pub(super) fn view(&mut self) -> View {
+        self.time_us += 10_000_000;
+        let Self { epoch, time_us, .. } = *self;
+        let cluster_name = "bank".into();
+        View {
+            cluster: CLUSTER,
+            cluster_name,
+            epoch,
+            groups: 2,
+            unit_bytes: UNIT_BYTES,
+            time_us,
+            is_confirmed: true,
+        }
+    }
+
+    /// The units as a node cuts them.
+    pub(super) fn units(&self, group: GroupId) -> Vec<Unit> {
+        let (log, mut units, mut bytes) = (&self.logs[group as usize], Vec::<Unit>::new(), 0);
+        for record in log {
+            bytes += record.payload.len() as u64;
+            if bytes >= UNIT_BYTES || record.payload.is_empty() {
+                let (first, previous) =
+                    units.last().map_or((0, UnitId::NONE), |unit| (unit.last + 1, unit.id));
+                let start =
+                    Start { cluster: Cluster::named(&CLUSTER.0), group, first, previous, origin: None };
+                let mut builder = UnitBuilder::new(Vec::new(), start, Codec::Plain, 100).unwrap();
+                let own = log.iter().filter(|own| (first..=record.index).contains(&own.index));
+                own.for_each(|own| builder.push(own).unwrap());
+                units.push(Unit { first, last: record.index, id: builder.finish().unwrap().1.id });
+                bytes = 0;
+            }
+        }
+        units
+    }
+}
+
+impl Log for History {
+    fn goal(&mut self, group: GroupId, at_least: u64) -> Result<(LogPoint, u64)> {
+        let log = &self.logs[group as usize];
+        let last = log.last().filter(|last| last.index >= at_least);
+        Ok((last.ok_or_else(|| BackupError::Source("behind".into()))?.point(), tally(log)))
+    }
+
+    fn unit_at(&mut self, group: GroupId, index: u64) -> Result<Option<Unit>> {
+        Ok(self.units(group).into_iter().find(|unit| self.has_archived && unit.last >= index))
+    }
+
+    fn read(&mut self, group: GroupId, first: u64, last: u64) -> Result<Vec<LogRecord>> {
+        let wanted = self.logs[group as usize].iter().filter(|record| (first..=last).contains(&record.index));
+        let records: Vec<_> = wanted.take(7).cloned().collect();
+        if records.is_empty() { Err(BackupError::Source("not applied".into())) } else { Ok(records) }
+    }
+}
