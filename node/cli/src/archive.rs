@@ -1,5 +1,6 @@
 //! `tercet archive`: shows and cuts a cluster's archive, and verifies and repairs that of a stopped node.
 
+mod backed_up;
 mod cut;
 mod directory;
 mod repair;
@@ -19,7 +20,7 @@ pub(crate) enum ArchiveCommand {
     Cut(cut::CutArgs),
     /// Reads every unit and table of a data directory, offline and read-only
     Verify(verify::VerifyArgs),
-    /// Rebuilds the damaged and missing units of a stopped node from another directory
+    /// Rebuilds the damaged and missing units of a stopped node from another directory or a backup
     Repair(repair::RepairArgs),
 }
 

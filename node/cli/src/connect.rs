@@ -35,6 +35,11 @@ pub(crate) struct EndpointArgs {
 }
 
 impl EndpointArgs {
+    /// For a verb that asks a cluster only if its own arguments name one.
+    pub(crate) const fn of(endpoints: Vec<String>, certs: Option<PathBuf>) -> Self {
+        Self { endpoints, certs, timeout: 30 }
+    }
+
     /// The directory with this client's certificates.
     pub(crate) fn certs(&self) -> Option<&Path> {
         self.certs.as_deref()

@@ -1,4 +1,4 @@
-//! `tercet archive repair`: rebuilds the damaged and missing units of a stopped node with the records of other directories.
+//! `tercet archive repair`: rebuilds the damaged and missing units of a stopped node with the records of other directories, or of a backup.
 //!
 //! Invariants: the other directories are only read; a unit is replaced only by a whole one, which has the id that belongs there or,
 //! where that id is lost too, comes from a directory that is shown to hold the same history.
@@ -9,13 +9,17 @@ use std::sync::Arc;
 
 use clap::Args;
 use serde_json::json;
+use tercet_backup::Settings;
 use tercet_replica::identity::IdentityError;
 use tercet_replica::raft::codec::CUTS;
-use tercet_storage::archive::{Archive, ArchiveError, Cluster, Damage, Limits, Progress, UnitInfo};
+use tercet_storage::archive::{Archive, ArchiveError, Cluster, Damage, Limits, Progress, UnitId, UnitInfo};
+use tercet_storage::cipher::{Key, WrappingKeys};
 use tercet_storage::{ClosedLog, GroupId, LogPoint, LogRecord};
 
+use super::backed_up::{BackedUp, is_store};
 use super::directory::{Directory, Finding, named};
 use crate::exit::{Exit, Failure};
+use crate::keys::KeyArgs;
 use crate::output::{counted, print, printable};
 
 /// The payload that is handed over at once.
@@ -27,6 +31,7 @@ const PORTION_BYTES: usize = 1 << 20;
 Examples:
   tercet archive repair --data-dir /var/lib/tercet/c1 --from /mnt/old-disk/a1
   tercet archive repair --data-dir c1 --from c1.epoch-1 --from /mnt/copy-of-c2 --json
+  tercet archive repair --data-dir /var/lib/tercet/c1 --from s3://bank/ledger --key-file backup.key
 
 A running node repairs its units from the other nodes by itself. This is for records that no running node can read any more, and for a node
 that does not start because its `archive` is gone. Stop the node first. Every unit is checked against its id, and the same command can be run
@@ -35,28 +40,36 @@ pub(crate) struct RepairArgs {
     /// The data directory of the stopped node
     #[arg(long, value_name = "DIR")]
     data_dir: PathBuf,
-    /// Another data directory of the cluster, or a copy of its `archive`; may be given several times
-    #[arg(long, value_name = "DIR", required = true)]
+    /// Another data directory of the cluster, a copy of its `archive`, or the URL of its backup; may be given several times
+    #[arg(long, value_name = "DIR|URL", required = true)]
     from: Vec<PathBuf>,
+    /// Takes the credentials for S3 from the machine's or container's metadata service
+    #[arg(long)]
+    instance_credentials: bool,
+    #[command(flatten)]
+    keys: KeyArgs,
     /// Prints one JSON object
     #[arg(long)]
     json: bool,
 }
 
-/// A directory that records are taken from.
-struct Source {
+/// Where records are taken from.
+enum Source {
+    Directory(Box<Other>),
+    Backup(Box<BackedUp>),
+}
+
+/// Another directory.
+struct Other {
     dir: Directory,
     archive: Arc<Archive>,
     /// `None`: it has none, or its node runs.
     log: Option<ClosedLog>,
 }
 
-impl Source {
-    fn open(given: &Path, cluster: Cluster) -> Result<Self, Failure> {
-        if given.to_string_lossy().contains("://") {
-            return Err(Failure::input(format!("--from: {} is no directory", given.display())));
-        }
-        let mut dir = Directory::unlocked(given)?;
+impl Other {
+    fn open(given: &Path, cluster: Cluster, keys: &WrappingKeys, own: Option<&Key>) -> Result<Self, Failure> {
+        let mut dir = Directory::unlocked(given, keys, own)?;
         // Units never change their records, so those of a running node or of a broken directory can be read, too.
         if let Some(error) = dir.lock().err().filter(IdentityError::is_other_format) {
             return Err(error.into());
@@ -67,16 +80,35 @@ impl Source {
         }
         Ok(Self { log: dir.log().ok().flatten(), archive, dir })
     }
+}
 
+impl Source {
     fn point(&self, group: GroupId, index: u64) -> Option<LogPoint> {
-        self.archive.point(group, index).or_else(|| self.log.as_ref()?.point(group, index))
+        match self {
+            Self::Directory(other) => {
+                other.archive.point(group, index).or_else(|| other.log.as_ref()?.point(group, index))
+            }
+            Self::Backup(backup) => backup.read(group, &(index..=index), 0).first().map(LogRecord::point),
+        }
+    }
+
+    /// The first index and the id of the unit that holds a record.
+    fn unit_at(&self, group: GroupId, index: u64) -> Option<(u64, UnitId)> {
+        match self {
+            Self::Directory(other) => {
+                other.archive.unit_at(group, index).and_then(|unit| Some((unit.first, unit.id?)))
+            }
+            Self::Backup(backup) => backup.unit_at(group, index).map(|unit| (unit.first, unit.id)),
+        }
     }
 
     /// Whether it is known to hold the history that a lost unit belongs to. `purged` is a later point of that history.
     fn shares(&self, lost: &UnitInfo, purged: Option<LogPoint>) -> bool {
-        let same_id = lost.id.is_some()
-            && self.archive.unit_at(lost.group, lost.last).and_then(|unit| unit.id) == lost.id;
-        let is_of_cluster = self.dir.cluster().or(self.archive.cluster()).is_some();
+        let same_id = lost.id.is_some() && self.unit_at(lost.group, lost.last).map(|(_, id)| id) == lost.id;
+        let is_of_cluster = match self {
+            Self::Directory(other) => other.dir.cluster().or(other.archive.cluster()).is_some(),
+            Self::Backup(_) => true,
+        };
         same_id
             || (is_of_cluster
                 && purged.is_some_and(|purged| self.point(lost.group, purged.index) == Some(purged)))
@@ -84,8 +116,15 @@ impl Source {
 
     /// Some of the records from the beginning of a range. None: it cannot read the first.
     fn read(&self, group: GroupId, range: &RangeInclusive<u64>) -> Vec<LogRecord> {
-        let archived = self.archive.read(group, *range.start()..range.end() + 1, PORTION_BYTES);
-        archived.unwrap_or_else(|_| self.log.iter().flat_map(|log| from_log(log, group, range)).collect())
+        match self {
+            Self::Directory(other) => {
+                let archived = other.archive.read(group, *range.start()..range.end() + 1, PORTION_BYTES);
+                archived.unwrap_or_else(|_| {
+                    other.log.iter().flat_map(|log| from_log(log, group, range)).collect()
+                })
+            }
+            Self::Backup(backup) => backup.read(group, range, PORTION_BYTES),
+        }
     }
 }
 
@@ -102,13 +141,22 @@ fn from_log(log: &ClosedLog, group: GroupId, range: &RangeInclusive<u64>) -> Vec
 }
 
 pub(super) fn repair(args: &RepairArgs) -> Result<(), Failure> {
-    let dir = Directory::stopped(&args.data_dir)?;
+    let keys = args.keys.load();
+    let dir = Directory::stopped(&args.data_dir, &keys)?;
     let (Some(node), Some(mut log)) = (&dir.node, dir.log()?) else {
         return Err(dir.failed("it is no whole data directory: its `NODE` or its `log` is missing"));
     };
     let cluster = dir.cluster().ok_or_else(|| dir.failed("its node has never belonged to a cluster"))?;
-    let sources: Vec<_> =
-        args.from.iter().map(|given| Source::open(given, cluster)).collect::<Result<_, _>>()?;
+    let settings = Settings { instance_credentials: args.instance_credentials, ..Settings::default() };
+    let mut sources = Vec::new();
+    for given in &args.from {
+        if is_store(given) {
+            let epochs = BackedUp::open(&given.to_string_lossy(), &settings, cluster, &keys)?;
+            sources.extend(epochs.into_iter().map(|epoch| Source::Backup(Box::new(epoch))));
+        } else {
+            sources.push(Source::Directory(Box::new(Other::open(given, cluster, &keys, dir.key.as_ref())?)));
+        }
+    }
     let refused = |error: ArchiveError| match error {
         ArchiveError::Foreign { .. } => {
             let advice = "move it into another directory, and name that with --from";
@@ -160,8 +208,8 @@ fn rebuild(
     let has_terms = archive.point(group, first).is_some();
     let purged = log.state(group).purged;
     let trusted: Vec<_> = sources.iter().filter(|source| has_terms || source.shares(&unit, purged)).collect();
-    let theirs = trusted.iter().filter_map(|source| source.archive.unit_at(group, first));
-    let expected = theirs.filter(|theirs| theirs.first == first && !has_terms).find_map(|theirs| theirs.id);
+    let mut theirs = trusted.iter().filter(|_| !has_terms).filter_map(|source| source.unit_at(group, first));
+    let expected = theirs.find(|(theirs, _)| *theirs == first).map(|(_, id)| id);
     let mut job = archive.rebuild(group, first, expected, CUTS)?;
     loop {
         let wanted = match job.step()? {
