@@ -3,6 +3,7 @@
     python trial_supervised.py
 """
 
+import contextlib
 import http.client
 import json
 import os
@@ -99,6 +100,10 @@ def trial(dir):
         a1.start(*flags(a1), env=JSON)
         wait_for("a1 serves", lambda: "serving clients" in a1.said())
         assert (get(ready["a1"]), get(ready["a1"], "/metrics")) == (503, 404), "it is alone"
+        # A scraper that does not speak TLS is refused, and nothing panics.
+        with contextlib.suppress(http.client.HTTPException):
+            assert get(a1.metrics, "/metrics") is None
+        wait_for("the scraper is refused", lambda: '"port":"Metrics"' in a1.said())
         for node in list(cluster)[1:]:
             node.start(*flags(node), env=JSON)
         cluster.whole().raised()
@@ -133,6 +138,7 @@ def trial(dir):
         a1.terminate()
         assert a1.wait_exit() == 0
         said = {node.name: objects(node.said()) for node in cluster}
+        assert not [line for lines in said.values() for line in lines if "panic" in line["fields"]]
         assert any(line["fields"].get("kind") == "leader_changed" and "leader is" in line["message"] for line in said["a1"]), said["a1"]
     return f"{sum(map(len, said.values()))} lines of JSON, {manuals(dir)} manual pages"
 

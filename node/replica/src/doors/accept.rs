@@ -217,13 +217,15 @@ impl Guest {
     /// The open connection. While TLS is being opened, this does the work.
     fn poll_open(&mut self, context: &mut Context<'_>) -> Poll<io::Result<&mut Stream>> {
         if let Stage::Opening(opening) = &mut self.stage {
-            let (stream, cut_off) = ready!(opening.as_mut().poll(context))?;
+            let opened = ready!(opening.as_mut().poll(context));
+            let (stream, cut_off) = opened.inspect_err(|_| self.stage = Stage::Failed)?;
             self.cut_off = Some(cut_off);
             self.stage = Stage::Open(Either::Right(Box::new(stream)));
         }
         match &mut self.stage {
             Stage::Open(stream) => Poll::Ready(Ok(stream)),
             Stage::Opening(_) => Poll::Pending,
+            Stage::Failed => Poll::Ready(Err(io::ErrorKind::NotConnected.into())),
         }
     }
 
@@ -265,6 +267,8 @@ impl AsyncRead for Guest {
         if let Some(cut_off) = &mut this.cut_off
             && cut_off.as_mut().poll(context).is_ready()
         {
+            // A future that has completed must not be polled by the next read.
+            *cut_off = Box::pin(std::future::ready(()));
             return Poll::Ready(Err(io::Error::new(
                 io::ErrorKind::TimedOut,
                 "its certificate is no longer accepted, or its role has ended",

@@ -42,6 +42,8 @@ pub(super) type Opened = (ServedStream<TcpStream>, BoxFuture<'static, ()>);
 pub(super) enum Stage {
     Opening(BoxFuture<'static, io::Result<Opened>>),
     Open(Stream),
+    /// TLS could not be opened. An HTTP server still flushes after a failed read.
+    Failed,
 }
 
 /// What a port needs to open TLS.
