@@ -6,7 +6,7 @@ The cluster is plain and exists before it is told to offload. b1 keeps its units
 
 flags     Wrong command lines are refused. A unit goes only when both backups have it intact, also if its node is killed meanwhile.
 away      The stores are unmounted, and then hang. Old entries get a quick, honest refusal, everything else goes on, and nothing is repaired.
-lost      An object is flipped in one store and then lost in the other. The other store helps out, and then b1.
+lost      An object is flipped in one store and then lost in the other. The other store helps out, and then b1. Then a store loses its key.
 seeding   A node without an index, a follower that was away, a new node with stores and one without.
 home      More days to keep bring the units back.
 salvage   A takeover without any store, and a salvage that needs one.
@@ -27,6 +27,7 @@ from trial_takeover import CITY, take_over
 LOCAL, REVERSAL, REVERSES = 1, 4, 1
 # What a caller may have to wait for a refusal, on a slow machine.
 BOUND_SECONDS = 15
+PATIENT = "[timing]\nheartbeat_ms = 100\nelection_min_ms = 800\nelection_max_ms = 1400"
 
 
 def tercet(*arguments):
@@ -80,6 +81,9 @@ class Bank(Cluster):
         self.flags = [*self.urls, "--key-file", str(self.key), "--keep-local-days", "0"]
         self.receipts, self.units = {}, 0
         eventually(lambda: self["a1"].client.create_journal("j"))
+
+    def toml(self, *arguments, **how):
+        return super().toml(*arguments, **how).replace("[timing]", PATIENT)
 
     def append(self, key, through=None):
         payload = random.Random(key).randbytes(20_000) * 2
@@ -183,8 +187,8 @@ def flags(bank, units):
     wrong_key.write_text(os.urandom(32).hex())
     bank.restart(node, *bank.urls, "--offload-key-file", str(wrong_key), "--keep-local-days", "0")
     wait_for("the key is blamed", lambda: "cannot be used" in warnings(node) and "key" in warnings(node))
-    bank.back_up(south, "--repair")
     node.kill()
+    bank.back_up(south, "--repair")
     assert not files(node, "head")
     node.start(*bank.flags)
     wait_for("c1 has begun to offload", lambda: bool(files(node, "head")), pause=0.001)
@@ -279,8 +283,16 @@ def lost(bank, _):
     bank.restart(node, *bank.flags)
     bank.assert_reads_all(node)
     wait_for("the unit is here again", lambda: len(files(node, "unit")) == 1 and "is missing" in warnings(node))
+    # c1 knows the key of this store, and no new process could read what c1 would drop.
+    node.pause()
     for store in bank.stores:
         bank.back_up(store, "--repair")
+    (wrapped,) = north.glob("*/keys/*/*")
+    wrapped.rename(bank.dir / "wrapped")
+    node.resume()
+    wait_for("the key is missed", lambda: "/keys/" in warnings(node))
+    assert len(files(node, "unit")) == 1
+    (bank.dir / "wrapped").rename(wrapped)
     bank.until_offloaded()
     bank.whole()
 

@@ -23,8 +23,9 @@ const TIMEOUT_MIN: Duration = Duration::from_millis(1_500);
 const TIMEOUT_MAX: Duration = Duration::from_secs(20);
 /// A request gets one more millisecond for so many bytes.
 const BYTES_PER_MS: usize = 256;
-/// The time of a larger request says little about the next one's.
-const SMALL_BYTES: usize = 128 << 10;
+/// A probe makes several requests, and no client waits for it. It is given the time of so many bytes. The time of a larger
+/// request says little about the next one's.
+const PROBE_BYTES: usize = 1 << 20;
 /// The threads that may wait for one store.
 const WAITING_MAX: usize = 128;
 
@@ -85,6 +86,21 @@ impl Backup {
         self.repository()?.ensure_present().map_err(io::Error::other)
     }
 
+    /// Fails unless the backup's keys are still stored. Those in this process would not outlast it.
+    fn ensure_keys_are_stored(&self) -> io::Result<()> {
+        let repository = self.repository()?;
+        let mut stored = repository.wrapped().read().map_err(io::Error::other)?;
+        stored.retain(|form| form.is_intact(self.keys.available()));
+        if repository.key_ids().iter().all(|id| stored.iter().any(|form| form.key == *id)) {
+            return Ok(());
+        }
+        // Another backup may have been made in its place.
+        let anew =
+            Repository::open(&self.store, repository.cluster(), &self.keys).map_err(io::Error::other)?;
+        *self.opened.lock().unwrap_or_else(PoisonError::into_inner) = Some(anew);
+        Ok(())
+    }
+
     /// Turns "missing" into "away" if the whole backup is gone.
     fn confirmed<T>(&self, result: io::Result<T>) -> io::Result<T> {
         match result {
@@ -128,7 +144,7 @@ impl Limit {
         let (this, waiting, (tell, answer)) = (self.clone(), self.waiting.clone(), mpsc::channel());
         let work = move || {
             let (began, result) = (Instant::now(), request());
-            if result.is_ok() && bytes <= SMALL_BYTES {
+            if result.is_ok() && bytes <= PROBE_BYTES {
                 let took = u32::try_from(began.elapsed().as_millis()).unwrap_or(u32::MAX);
                 this.took_ms.store(took.into(), Ordering::Relaxed);
             }
@@ -168,7 +184,7 @@ impl UnitStore for Reader {
     }
 
     fn probe(&self) -> io::Result<()> {
-        self.ask(0, Backup::ensure_present)
+        self.ask(PROBE_BYTES, Backup::ensure_keys_are_stored)
     }
 
     fn open(&self, group: GroupId, records: RangeInclusive<u64>, id: UnitId) -> io::Result<Object> {

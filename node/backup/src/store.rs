@@ -5,6 +5,7 @@
 
 mod dir;
 mod s3;
+mod url;
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -76,12 +77,22 @@ impl std::fmt::Debug for Store {
 impl Store {
     /// Opens `s3://BUCKET/PREFIX`, `file:///DIR` or a path. S3's other settings are the `AWS_*` variables of the environment.
     pub fn open(url: &str, settings: &Settings) -> Result<Self> {
+        let store = Self::locate(url, settings)?;
+        let root = std::path::Path::new(store.url());
+        if root.is_absolute() && root.exists() && !root.is_dir() {
+            return Err(BackupError::Input(format!("{} is no directory", root.display())));
+        }
+        Ok(store)
+    }
+
+    /// Like [`Store::open`], without a look at a directory, whose mount may hang.
+    pub fn locate(url: &str, settings: &Settings) -> Result<Self> {
         let path = match url.split_once("://") {
             Some(("s3", rest)) => {
                 let text = |(name, value): (std::ffi::OsString, std::ffi::OsString)| {
                     Some((name.into_string().ok()?, value.into_string().ok()?))
                 };
-                let environment = std::env::vars_os().filter_map(text).collect();
+                let (rest, environment) = url::settle(rest, &std::env::vars_os().filter_map(text).collect())?;
                 return Ok(Self::over(url, Arc::new(s3::S3::open(rest, settings, &environment)?)));
             }
             Some(("file", path)) if path.starts_with('/') => path,
@@ -95,9 +106,6 @@ impl Store {
         };
         let root =
             std::path::absolute(path).map_err(|error| BackupError::Input(format!("{path}: {error}")))?;
-        if root.exists() && !root.is_dir() {
-            return Err(BackupError::Input(format!("{path} is no directory")));
-        }
         Ok(Self::over(&root.to_string_lossy(), Arc::new(dir::Dir::new(&root))))
     }
 

@@ -77,7 +77,7 @@ impl OffloadArgs {
     fn open(&self, shared: &WrappingKeys, patience: Duration) -> Result<Backups, Failure> {
         let settings = Settings { instance_credentials: self.instance_credentials, patience };
         let open = |url: &String| {
-            Store::open(url, &settings).map_err(|error| Failure::input(format!("--offload: {error}")))
+            Store::locate(url, &settings).map_err(|error| Failure::input(format!("--offload: {error}")))
         };
         let stores: Vec<Store> = self.offload.iter().map(open).collect::<Result<_, _>>()?;
         let (key_file, key_command) = (self.offload_key_file.clone(), self.offload_key_command.clone());

@@ -104,9 +104,7 @@ fn store_warnings(status: &v1::NodeStatus) -> Vec<String> {
     let archives = status.groups.iter().filter_map(|group| group.archive.as_ref());
     let offloaded: u64 = archives.map(|archive| archive.offloaded_units).sum();
     if offloaded > 0 && status.offload_stores.is_empty() {
-        warnings.push(format!(
-            "{offloaded} of its units are offloaded, and cannot be read: start it with --offload"
-        ));
+        warnings.push("its offloaded units cannot be read: start it with --offload".to_owned());
     }
     for v1::OffloadStore { url, away, bad_objects, findings, .. } in &status.offload_stores {
         if !away.is_empty() {

@@ -135,6 +135,13 @@ impl Offloader<'_> {
             let Some((ended_us, Place::Stores)) = self.place_of(&unit).await else { continue };
             match self.read_back(&unit).await {
                 Some((Checked::Intact, offload)) => {
+                    // What was read with a key in memory must be readable after a restart, too.
+                    let archive = self.archive.clone();
+                    let probe =
+                        move || (0..archive.stores().len()).for_each(|number| archive.probe_store(number));
+                    if run_blocking(probe).await.is_err() || !self.reaches_every_store() {
+                        return Some(Checked::Away);
+                    }
                     let dropped = drop_unit(group, &unit, offload, ended_us).await;
                     self.tell(&unit, "unit_offloaded", "is offloaded", dropped);
                 }
