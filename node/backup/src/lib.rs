@@ -26,6 +26,7 @@ mod repository;
 mod store;
 #[cfg(test)]
 mod tests;
+mod unnamed;
 mod usage;
 mod verify;
 mod writer;

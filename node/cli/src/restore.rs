@@ -27,7 +27,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use serde_json::json;
-use tercet_backup::{PointName, Repository};
+use tercet_backup::{PointName, Repository, Store};
 use tercet_proto::topology::Topology;
 use tercet_replica::identity::{Resting, key};
 
@@ -191,7 +191,13 @@ fn run(args: &RunArgs) -> Result<(), Failure> {
     }
     let node_keys =
         KeyArgs { key_file: args.node_key_file.clone(), key_command: args.node_key_command.clone() };
-    let is_new = !place::has_node(dir) && build_anew(args, &plan, &node_keys)?;
+    if !place::has_node(dir) {
+        place::ensure_empty(dir)?;
+    }
+    let url = args.from.clone().unwrap_or_else(|| plan.backup.url.clone());
+    let store = StoreArgs { url, cluster: None, instance_credentials: args.instance_credentials }.store()?;
+    let repository = Repository::open(&store, build::field(&plan.backup.cluster_id)?, &args.keys.load())?;
+    let is_new = !place::has_node(dir) && build_anew(args, &plan, (&store, &repository), &node_keys)?;
     if !is_new {
         ensure_restored(args, &plan, &node_keys)?;
         place::tidy(dir)?;
@@ -217,12 +223,13 @@ fn run(args: &RunArgs) -> Result<(), Failure> {
 }
 
 /// Builds the directory. False: a killed run had built it, and only its files were moved into place.
-fn build_anew(args: &RunArgs, plan: &Plan, node_keys: &KeyArgs) -> Result<bool, Failure> {
+fn build_anew(
+    args: &RunArgs,
+    plan: &Plan,
+    (store, repository): (&Store, &Repository),
+    node_keys: &KeyArgs,
+) -> Result<bool, Failure> {
     let dir = &args.data_dir;
-    place::ensure_empty(dir)?;
-    let url = args.from.clone().unwrap_or_else(|| plan.backup.url.clone());
-    let store = StoreArgs { url, cluster: None, instance_credentials: args.instance_credentials }.store()?;
-    let repository = Repository::open(&store, build::field(&plan.backup.cluster_id)?, &args.keys.load())?;
     let node_keys = node_keys.load();
     if !node_keys.is_empty() {
         node_keys.all()?;
@@ -235,8 +242,8 @@ fn build_anew(args: &RunArgs, plan: &Plan, node_keys: &KeyArgs) -> Result<bool, 
             id = plan.cluster_id
         )));
     }
-    let point = build::point_for(&repository, plan)?;
-    warn_if_grown(&repository, plan)?;
+    let point = build::point_for(repository, plan)?;
+    warn_if_grown(repository, plan)?;
     place::tidy(dir)?;
     if place::has_node(dir) {
         return Ok(false);
@@ -244,7 +251,7 @@ fn build_anew(args: &RunArgs, plan: &Plan, node_keys: &KeyArgs) -> Result<bool, 
     // The library that makes the index' files sets no modes.
     rustix::process::umask(rustix::fs::Mode::RWXG | rustix::fs::Mode::RWXO);
     let place = Place::take(dir)?;
-    build::build((&repository, &point), plan, (&args.node, &place.building()), &node_keys)?;
+    build::build((repository, &point), plan, (&args.node, &place.building()), &node_keys)?;
     place.finish().map(|()| true)
 }
 

@@ -47,9 +47,19 @@ fn epoch(epochs: &[EpochName], asked: Option<Epoch>) -> Result<EpochName, Failur
 /// The newest point of that epoch.
 ///
 /// # Errors
-/// Exit code 2 if the epoch is unknown or ambiguous.
+/// Exit code 2 if the epoch is unknown or ambiguous. Exit code 5 if the highest has lost its points.
 pub(super) fn newest(repository: &Repository, asked: Option<Epoch>) -> Result<PointName, Failure> {
     let epoch = epoch(&repository.epochs()?, asked)?;
+    if asked.is_none()
+        && let Some(later) =
+            repository.epochs_without_point()?.pop().filter(|later| later.number >= epoch.number)
+    {
+        let why = format!(
+            "epoch {later} has records and no point: that is lost, or was never written. Bring it back from a copy, or give up everything \
+             since that takeover with --epoch {epoch}"
+        );
+        return Err(Failure::new(Exit::Verification, why));
+    }
     repository
         .newest_name(epoch)?
         .ok_or_else(|| Failure::failed(format!("the points of epoch {epoch} have gone")))
@@ -101,7 +111,7 @@ pub(super) fn with_advice(repository: &Repository, tried: PointName, mut failure
                 utc(whole.time_us)
             ),
             Ok(None) => format!(
-                ". No point of epoch {} is whole: bring the object back from a copy",
+                ". No point of epoch {} is whole: bring the object back from a copy, or restore to a moment before it",
                 tried.epoch.number
             ),
             Err(error) => format!(". The search for a point that is whole has failed: {error}"),

@@ -1,7 +1,7 @@
 //! Makes a plan: replays a point, and cuts every group at one moment.
 //!
-//! Invariants: a plan is made only of a point whose objects were all read, and whose tallies were reached; a target that the point does
-//! not reach is refused, and never moved.
+//! Invariants: every record up to the cut was read; a group without damage has reached the point's tally; a target that the point does not
+//! reach is refused, and never moved.
 
 use std::path::Path;
 
@@ -15,7 +15,7 @@ use super::successor::Successor;
 use super::survey::{Cut, Survey};
 use super::target::{Target, Through, parse_time};
 use crate::exit::Failure;
-use crate::output::{counted, printable, utc};
+use crate::output::{counted, printable, utc, warn};
 use crate::replay::{Replay, read_ahead};
 use crate::scratch::Scratch;
 
@@ -43,7 +43,7 @@ impl Planner<'_> {
     /// Makes the plan. It blocks.
     ///
     /// # Errors
-    /// Exit code 2: the target or the successor does not fit the backup. Exit code 5: the point is not whole.
+    /// Exit code 2: the target or the successor does not fit the backup. Exit code 5: damage before the cut.
     pub(super) fn plan(&self, target: &Target) -> Result<Plan, Failure> {
         let (point, successor) = (self.point, self.successor);
         successor.ensure_new_name(&point.cluster_name)?;
@@ -73,10 +73,16 @@ impl Planner<'_> {
             let Cut { group: last, named, access: at_cut, .. } = survey.cut.ok_or_else(uncut)?;
             if group == 0 {
                 survey.names.iter().try_for_each(|name| successor.ensure_new_name(name))?;
-                let (access, note) = successor.access(&at_cut, &access)?;
+                let (access, note) = successor.access(&at_cut, survey.damage.is_none().then_some(&access))?;
                 plan.access = access;
                 plan.notes = self.notes(until_us, &takeovers)?;
                 plan.notes.push(note.into());
+            }
+            if let Some(damage) = survey.damage {
+                warn(&format!("{damage}; it lies beyond the cut"));
+                plan.notes.push(format!(
+                    "{damage}. Nothing that is kept lies in it, but MORE IS LOST than this plan shows: group {group} is counted only up to there."
+                ));
             }
             plan.through = plan.through.or(named);
             plan.groups.push(last);
@@ -129,7 +135,8 @@ impl Planner<'_> {
     fn survey(&self, group: u32, target: &Target) -> Result<Surveyed, Failure> {
         self.replay(group, |replay, records| {
             let survey = Survey::of(replay, records, target)?;
-            self.point.groups.get(group as usize).into_iter().try_for_each(|end| replay.ensure_at(end))?;
+            let end = self.point.groups.get(group as usize).filter(|_| survey.damage.is_none());
+            end.into_iter().try_for_each(|end| replay.ensure_at(end))?;
             let ledger = replay.ledger();
             let takeovers = ledger.epochs().map(|opened| opened.record.clone()).collect();
             Ok(Surveyed { survey, access: ledger.access().clone(), takeovers })
@@ -195,6 +202,13 @@ impl Planner<'_> {
         {
             let (epoch, time) = (next.follows.number, utc(next.made_at_us));
             notes.push(format!("The cut lies in epoch {epoch}, before the takeover of {time}. Only what that takeover carried on is kept."));
+        }
+        let beyond = self.repository.records_beyond(self.point)?;
+        if beyond > 0 && self.repository.newest_name(own.epoch)? == Some(own) {
+            notes.push(format!(
+                "The backup holds {} that no point names, and that are lost: its last round has not ended, or a newer point is missing.",
+                counted(beyond, "log record", "log records")
+            ));
         }
         for epoch in self.repository.epochs()? {
             let Some(other) = self.repository.newest_good_point(epoch)?.0.filter(|other| other.name != own)

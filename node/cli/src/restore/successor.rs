@@ -55,17 +55,19 @@ impl Successor {
         )))
     }
 
-    /// The new cluster's access table, and a note about it. The arguments are the original's table at the cut, and its newest.
+    /// The new cluster's access table, and a note about it. The arguments are the original's table at the cut, and its newest if that
+    /// can be read.
     pub(super) fn access(
         &self,
         at_cut: &AccessText,
-        newest: &AccessText,
+        newest: Option<&AccessText>,
     ) -> Result<(Option<String>, &'static str), Failure> {
         let refused = |why: String| {
             Err(Failure::input(format!("{why}: name the new cluster's access table with --access FILE")))
         };
         let is_local =
             self.topology.nodes.iter().all(|node| is_loopback(&node.peer) && is_loopback(&node.client));
+        let (is_known, newest) = (newest.is_some(), newest.unwrap_or(at_cut));
         match &self.access {
             Some(text) => Ok((Some(text.clone()), "The new cluster has the access table of --access.")),
             None if newest.version == 0 && !is_local && !self.topology.security.insecure => refused(
@@ -77,6 +79,9 @@ impl Successor {
                 "The new cluster has no access table: with TLS, every client certificate may do everything.",
             )),
             // The older one may admit people who were shut out since, and the newer one may be an intruder's.
+            None if !is_known => {
+                refused("damage hides whether the original's access table was changed after the cut".into())
+            }
             None if at_cut.toml != newest.toml => {
                 refused("the original's access table was changed after the cut".into())
             }
@@ -113,7 +118,7 @@ mod tests {
                 text: String::new(),
                 access: given.map(String::from),
             };
-            successor.access(at_cut, newest).map(|(text, _)| text).map_err(drop)
+            successor.access(at_cut, Some(newest)).map(|(text, _)| text).map_err(drop)
         };
         assert_eq!(chosen(&local, None, &none, &none), Ok(None));
         assert_eq!(chosen(&remote, None, &none, &none), Err(()));

@@ -14,7 +14,7 @@ use tercet_storage::LogRecord;
 
 use super::plan::{Entry, GroupCut, JournalCut, Named, Seqs, Session, Stage};
 use super::target::Target;
-use crate::exit::Failure;
+use crate::exit::{Exit, Failure};
 use crate::output::{hex, utc};
 use crate::replay::Replay;
 
@@ -36,6 +36,8 @@ pub(super) struct Survey {
     /// None: the target is an entry that the group lacks.
     pub(super) cut: Option<Cut>,
     pub(super) journals: BTreeMap<Arc<str>, JournalCut>,
+    /// Why the records after the cut could not all be read.
+    pub(super) damage: Option<String>,
     /// Every name that the cluster has had.
     pub(super) names: BTreeSet<String>,
     /// For each journal, the newest proposal with entries, unless `journals` has its last entry.
@@ -47,7 +49,7 @@ impl Survey {
     /// Applies the records.
     ///
     /// # Errors
-    /// One cannot be read or applied, or the scratch directory fails.
+    /// One before the cut cannot be read, one cannot be applied, or the scratch directory fails.
     pub(super) fn of(
         replay: &mut Replay,
         records: impl Iterator<Item = Result<LogRecord, Failure>>,
@@ -57,7 +59,13 @@ impl Survey {
         let failed = |error: LedgerError| Failure::failed(format!("group {group}: {error}"));
         let mut survey = Self::default();
         for record in records {
-            let record = record?;
+            let record = match record {
+                Err(failure) if failure.exit == Exit::Verification && survey.cut.is_some() => {
+                    survey.damage = Some(failure.message);
+                    break;
+                }
+                record => record.map_err(|failure| with_reach(replay.ledger(), failure))?,
+            };
             if survey.cut.is_none()
                 && matches!(target, Target::Until(until_us) if is_later(&record, *until_us))
             {
@@ -156,6 +164,15 @@ impl Survey {
         }
         Ok(())
     }
+}
+
+/// Adds to a failure for damage how far the group could be read. More proposals of the last recorded time may lie in the damaged object.
+fn with_reach(ledger: &Ledger, mut failure: Failure) -> Failure {
+    if failure.exit == Exit::Verification && ledger.entry_count() > 0 {
+        let until = utc(ledger.recorded_at_us().saturating_sub(1));
+        failure.message += &format!(" (group {} is intact for --until {until})", ledger.group());
+    }
+    failure
 }
 
 /// A group's log as far as the ledger has applied it.
