@@ -6,6 +6,7 @@ mod cluster;
 mod compat;
 mod days;
 mod fuzz;
+mod golden;
 mod identity;
 mod input;
 mod leadership;
