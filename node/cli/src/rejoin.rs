@@ -87,6 +87,11 @@ pub(crate) async fn rejoin(args: RejoinArgs) -> Result<(), Failure> {
     };
     // If all was done before, only the directory is left.
     drop(change_all(&client, changes, |_, _| Ok(())).await?);
+    if !identity::key::is_plain(&args.data_dir) {
+        notice(
+            "tercet: the old directory is encrypted; the new one is only if the node is started with a key",
+        );
+    }
     let kept = identity::set_aside(&args.data_dir, own.epoch.number)?;
     dispose(&kept, args.discard)?;
     if !args.discard && kept.join("archive").is_dir() {
