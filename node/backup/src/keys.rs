@@ -12,21 +12,57 @@ use crate::error::{BackupError, Damage, Result};
 use crate::name::ClusterId;
 use crate::store::{Put, Store};
 
+/// The length of a wrapped key.
+const WRAPPED_BYTES: usize = 96;
+
 /// One wrapped form of a key.
 pub(crate) struct Wrapped {
     pub(crate) key: KeyId,
     pub(crate) wrapper: KeyId,
     pub(crate) bytes: Bytes,
+    /// The other wrapping keys that it was stored with, so that the loss of their forms shows. `None`: that list is damaged.
+    others: Option<Vec<KeyId>>,
+}
+
+/// What follows a wrapped key: these ids and their CRC, or nothing.
+fn encode_others(others: &[KeyId]) -> Vec<u8> {
+    let mut bytes: Vec<u8> = others.iter().flat_map(|id| id.0).collect();
+    if !others.is_empty() {
+        bytes.extend(crc32fast::hash(&bytes).to_le_bytes());
+    }
+    bytes
 }
 
 impl Wrapped {
-    /// Without its wrapping key, only its checksum can be checked.
-    pub(crate) fn is_intact(&self, wrappers: &[Key]) -> bool {
-        match wrappers.iter().find(|wrapper| wrapper.id() == self.wrapper) {
-            Some(wrapper) => cipher::unwrap_key(self.key, &self.bytes, wrapper).is_some(),
-            None => cipher::key_of(&self.bytes) == Ok(self.wrapper),
-        }
+    fn decode(key: KeyId, wrapper: KeyId, mut bytes: Bytes) -> Self {
+        let rest = bytes.split_off(WRAPPED_BYTES.min(bytes.len()));
+        let others: Vec<_> = rest.as_chunks().0.iter().copied().map(KeyId).collect();
+        Self { key, wrapper, bytes, others: (encode_others(&others) == rest).then_some(others) }
     }
+
+    /// Without its wrapping key, only its checksums can be checked.
+    pub(crate) fn is_intact(&self, wrappers: &[Key]) -> bool {
+        self.others.is_some()
+            && match wrappers.iter().find(|wrapper| wrapper.id() == self.wrapper) {
+                Some(wrapper) => cipher::unwrap_key(self.key, &self.bytes, wrapper).is_some(),
+                None => cipher::key_of(&self.bytes) == Ok(self.wrapper),
+            }
+    }
+}
+
+/// The forms that others name and that are not there, each as the ids of its key and its wrapping key.
+pub(crate) fn lost_forms(all: &[Wrapped]) -> BTreeSet<(KeyId, KeyId)> {
+    let named = all.iter().flat_map(|form| form.others.iter().flatten().map(|other| (form.key, *other)));
+    named.filter(|named| all.iter().all(|form| (form.key, form.wrapper) != *named)).collect()
+}
+
+/// What the wrapping keys are that a key is stored under.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Wrappers {
+    /// All that shall open it. A form that names others is written again.
+    All,
+    /// Some of those.
+    Some,
 }
 
 /// What a change of the wrapping keys has done.
@@ -65,7 +101,7 @@ impl Keys<'_> {
         for key in ids(self.store.backend.dirs(&dir)?) {
             for wrapper in ids(self.store.names(&format!("{dir}/{key}"))?) {
                 let found = self.store.backend.get(&self.name(key, wrapper), None)?;
-                all.extend(found.map(|(bytes, _)| Wrapped { key, wrapper, bytes }));
+                all.extend(found.map(|(bytes, _)| Wrapped::decode(key, wrapper, bytes)));
             }
         }
         Ok(all)
@@ -74,6 +110,7 @@ impl Keys<'_> {
     /// Each key, or why the given keys do not open it.
     pub(crate) fn unlock(&self, wrappers: &WrappingKeys) -> Result<BTreeMap<KeyId, Result<Key>>> {
         let all = self.read()?;
+        let lost = lost_forms(&all);
         let open = |id| {
             let forms = || all.iter().filter(move |form| form.key == id);
             let is_given = |form: &&Wrapped| wrappers.available().iter().any(|key| key.id() == form.wrapper);
@@ -82,7 +119,10 @@ impl Keys<'_> {
                 Some(form) => {
                     Damage::corrupt(self.name(id, form.wrapper), "its key does not unwrap it").into()
                 }
-                None => self.wrong(error),
+                None => {
+                    let given = wrappers.available().iter().map(Key::id).find(|by| lost.contains(&(id, *by)));
+                    given.map_or_else(|| self.wrong(error), |by| Damage::missing(self.name(id, by)).into())
+                }
             })
         };
         let ids: BTreeSet<_> = all.iter().map(|form| form.key).collect();
@@ -122,20 +162,24 @@ impl Keys<'_> {
     pub(crate) fn create(&self, wrappers: &WrappingKeys) -> Result<()> {
         let all = wrappers.all().map_err(|error| self.wrong(error))?;
         let key = Key::generate().map_err(|error| BackupError::Store(error.to_string()))?;
-        self.wrap(&key, all)?;
+        self.wrap(&key, all, Wrappers::All)?;
         let Some(error) = self.unlock(wrappers)?.into_values().find_map(Result::err) else { return Ok(()) };
         self.store.backend.delete(&all.iter().map(|by| self.name(key.id(), by.id())).collect::<Vec<_>>())?;
         Err(error)
     }
 
     /// Stores a key under each of these that does not wrap it intact yet, and reads it back. Returns the names that were written.
-    pub(crate) fn wrap(&self, key: &Key, wrappers: &[Key]) -> Result<Vec<String>> {
+    pub(crate) fn wrap(&self, key: &Key, wrappers: &[Key], which: Wrappers) -> Result<Vec<String>> {
         let mut written = Vec::new();
         for wrapper in wrappers {
             let name = self.name(key.id(), wrapper.id());
+            let others: Vec<_> = wrappers.iter().map(Key::id).filter(|id| *id != wrapper.id()).collect();
             let is_intact = || -> Result<Option<bool>> {
                 let found = self.store.backend.get(&name, None)?;
-                Ok(found.map(|(bytes, _)| cipher::unwrap_key(key.id(), &bytes, wrapper).is_some()))
+                Ok(found.map(|(bytes, _)| Wrapped::decode(key.id(), wrapper.id(), bytes)).map(|form| {
+                    form.is_intact(wrappers)
+                        && (which == Wrappers::Some || form.others.as_ref() == Some(&others))
+                }))
             };
             let put = match is_intact()? {
                 Some(true) => continue,
@@ -144,7 +188,7 @@ impl Keys<'_> {
             };
             let wrapped =
                 cipher::wrap_key(key, wrapper).map_err(|error| BackupError::Store(error.to_string()))?;
-            self.store.backend.put(&name, wrapped.into(), put)?;
+            self.store.backend.put(&name, [wrapped, encode_others(&others)].concat().into(), put)?;
             if is_intact()? != Some(true) {
                 return Err(BackupError::Store(format!(
                     "{name}: the store does not return what was written"
@@ -170,7 +214,7 @@ pub fn rewrap(
     let opened: Vec<Key> = keys.unlock(&known)?.into_values().collect::<Result<_>>()?;
     let mut added = 0;
     for key in &opened {
-        added += keys.wrap(key, wanted)?.len();
+        added += keys.wrap(key, wanted, Wrappers::All)?.len();
     }
     let is_needless = |form: &Wrapped| {
         opened.iter().any(|key| key.id() == form.key) && wanted.iter().all(|key| key.id() != form.wrapper)
@@ -178,6 +222,10 @@ pub fn rewrap(
     let needless: Vec<_> =
         keys.read()?.into_iter().filter(is_needless).map(|form| keys.name(form.key, form.wrapper)).collect();
     store.backend.delete(&needless)?;
+    // Another rewrap at the same time may have deleted these as needless, and this one those of the other.
+    for key in &opened {
+        added += keys.wrap(key, wanted, Wrappers::Some)?.len();
+    }
     Ok(Rewrapped { keys: opened.len(), added, removed: needless.len() })
 }
 

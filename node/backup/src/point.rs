@@ -71,8 +71,8 @@ pub struct Point {
     pub groups: Vec<GroupPoint>,
     /// The time of the point that its writer knew last in this epoch.
     pub(crate) previous_us: Option<i64>,
-    /// Whether a repair wrote it. Points that were lost before it are given up.
-    pub(crate) is_repair: bool,
+    /// The times of the lost and damaged points that a repair has given up with this one.
+    pub(crate) given_up_us: Vec<i64>,
 }
 
 /// An object that holds records.
@@ -118,8 +118,8 @@ struct StoredPoint {
     groups: Vec<StoredGroup>,
     #[prost(int64, optional, tag = "4")]
     previous_us: Option<i64>,
-    #[prost(bool, tag = "5")]
-    repair: bool,
+    #[prost(int64, repeated, tag = "5")]
+    given_up_us: Vec<i64>,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -213,17 +213,16 @@ impl Point {
             confirmed: self.is_confirmed,
             groups: self.groups.iter().map(GroupPoint::stored).collect(),
             previous_us: self.previous_us,
-            repair: self.is_repair,
+            given_up_us: self.given_up_us.clone(),
         };
         [MAGIC, &stored.encode_to_vec()[..]].concat()
     }
 
     pub(crate) fn decode(name: PointName, bytes: &[u8]) -> Option<Self> {
-        let StoredPoint { cluster_name, confirmed, groups, previous_us, repair } =
+        let StoredPoint { cluster_name, confirmed, groups, previous_us, given_up_us } =
             StoredPoint::decode(bytes.strip_prefix(MAGIC)?).ok()?;
         let groups: Vec<_> = groups.iter().map(GroupPoint::decode).collect::<Option<_>>()?;
-        let point =
-            Self { name, cluster_name, is_confirmed: confirmed, groups, previous_us, is_repair: repair };
+        let point = Self { name, cluster_name, is_confirmed: confirmed, groups, previous_us, given_up_us };
         (!point.groups.is_empty()).then_some(point)
     }
 }

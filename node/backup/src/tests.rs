@@ -240,6 +240,25 @@ fn an_interrupted_rewrap_leaves_a_key_that_opens_and_can_be_repeated() {
 }
 
 #[test]
+fn the_loss_of_a_spare_key_or_of_an_epochs_only_point_is_named() {
+    let (memory, store) = Memory::store();
+    let mut history = fill(&store);
+    rewrap(&store, CLUSTER, &keys(&[1]), &keys(&[1, 2])).unwrap();
+    history.take_over([9, 1]);
+    let point = round(&mut writer(&store), &mut history).unwrap().point;
+    let spare = memory.names(&Key::from_bytes([2; 32]).id().to_string()).remove(0);
+    memory.flip(&spare, 100);
+    assert_eq!(damaged(&store), std::slice::from_ref(&spare));
+    memory.objects().retain(|name, _| *name != spare && *name != format!("{CLUSTER}/{}", point.name));
+    assert_eq!(damaged(&store), [spare, format!("{CLUSTER}/points/{}", history.epoch)]);
+    assert!(matches!(Repository::open(&store, CLUSTER, &keys(&[2])), Err(BackupError::Damaged(_))));
+    Writer::new(store.clone(), keys(&[1, 2]), CUTS).repair(&history.view(), &mut history).unwrap();
+    assert_eq!(damaged(&store), [""; 0]);
+    rewrap(&store, CLUSTER, &keys(&[1]), &keys(&[1])).unwrap();
+    assert_eq!((damaged(&store), memory.names("/keys/").len()), (vec![], 1));
+}
+
+#[test]
 fn a_cluster_that_does_not_continue_the_backup_adds_nothing() {
     let (memory, store) = Memory::store();
     let mut history = fill(&store);

@@ -4,10 +4,12 @@
 //! a tail that is intact.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use tercet_storage::GroupId;
 
 use crate::error::{Damage, Fault, Result, sift};
+use crate::keys::lost_forms;
 use crate::name::{EpochName, PointName, Unit, range, tail_name};
 use crate::point::{Piece, Point};
 use crate::records::Follow;
@@ -36,6 +38,8 @@ pub struct Verified {
     pub bytes: u64,
     /// The newest point of each epoch that can be read, in ascending order.
     pub newest: Vec<Point>,
+    /// The records in tails beyond the newest point of all. A round is under way or was interrupted, or its point is lost.
+    pub unnamed_records: u64,
     pub(crate) findings: BTreeMap<String, (Kind, Damage)>,
 }
 
@@ -63,7 +67,11 @@ impl Repository {
     /// Checks everything. `on_progress` hears the bytes that were read so far.
     pub fn verify(&self, on_progress: &mut dyn FnMut(u64)) -> Result<Verified> {
         let mut found = Verified::default();
-        for form in self.wrapped().read()? {
+        let forms = self.wrapped().read()?;
+        for (key, wrapper) in lost_forms(&forms) {
+            found.note(Kind::Key, Damage::missing(self.wrapped().name(key, wrapper)));
+        }
+        for form in forms {
             let damage =
                 || Damage::corrupt(self.wrapped().name(form.key, form.wrapper), "it is no wrapped key");
             let is_intact = form.is_intact(self.wrappers.available());
@@ -75,18 +83,43 @@ impl Repository {
                 unit(name).map(|unit| (Kind::Records(unit), self.fetch(&unit).map(|read| read.stored_bytes)))
             })?;
         }
+        let mut ends = BTreeMap::new();
         for epoch in self.epochs_of("tails")? {
             for group in self.groups_of(&format!("tails/{epoch}"))? {
-                let check = |name: &str| Some((Kind::Unused, self.check_tail(epoch, group, range(name)?)));
+                let end = AtomicU64::new(0);
+                let check = |name: &str| {
+                    let (first, last) = range(name)?;
+                    end.fetch_max(last + 1, Ordering::Relaxed);
+                    Some((Kind::Unused, self.check_tail(epoch, group, (first, last))))
+                };
                 self.check_all(&format!("tails/{epoch}/{group}"), &mut found, on_progress, &check)?;
+                ends.extend(Some(((epoch, group), end.into_inner())).filter(|(_, end)| *end > 0));
             }
         }
-        let (mut lost, mut repaired_us) = (Vec::new(), i64::MIN);
+        let (mut lost, mut given_up_us) = (Vec::new(), BTreeSet::new());
         for epoch in self.epochs_of("points")? {
-            self.check_points(epoch, &mut found, &mut lost, &mut repaired_us)?;
+            self.check_points(epoch, &mut found, &mut lost, &mut given_up_us)?;
         }
-        for name in lost.into_iter().filter(|name| name.time_us > repaired_us) {
+        for name in lost.into_iter().filter(|name| !given_up_us.contains(&name.time_us)) {
             found.note(Kind::Point, Damage::missing(self.path(name)));
+        }
+        // A restore takes the highest epoch that has a point.
+        let newest = found.newest.last().cloned();
+        for ((epoch, group), end) in ends {
+            let Some(point) = newest.as_ref().filter(|point| point.name.epoch.number <= epoch.number) else {
+                continue;
+            };
+            if point.name.epoch == epoch {
+                let reached = point.groups.get(group as usize).map_or(0, |of| of.last.index + 1);
+                found.unnamed_records += end.saturating_sub(reached);
+            } else if self.newest_name(epoch)?.is_none() {
+                let why =
+                    "this epoch has tails and no point, so a restore would take an earlier one".to_owned();
+                found.note(
+                    Kind::Point,
+                    Damage { why, ..Damage::missing(self.path(format_args!("points/{epoch}"))) },
+                );
+            }
         }
         if found.newest.is_empty() && found.findings.is_empty() {
             let why = "no point is complete, so nothing can be restored".to_owned();
@@ -127,7 +160,7 @@ impl Repository {
         epoch: EpochName,
         found: &mut Verified,
         lost: &mut Vec<PointName>,
-        repaired_us: &mut i64,
+        given_up_us: &mut BTreeSet<i64>,
     ) -> Result<()> {
         let (names, mut newest) = (self.points(epoch)?, None::<Point>);
         for batch in names.chunks(64) {
@@ -142,9 +175,7 @@ impl Repository {
                 {
                     lost.push(previous);
                 }
-                if point.is_repair {
-                    *repaired_us = point.name.time_us.max(*repaired_us);
-                }
+                given_up_us.extend(&point.given_up_us);
                 let known: BTreeSet<_> = newest.iter().flat_map(Point::tails).collect();
                 new_tails.extend(
                     point.tails().filter(|tail| !known.contains(tail)).map(|tail| (point.name, tail)),

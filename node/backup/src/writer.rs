@@ -11,7 +11,7 @@ use tercet_storage::cipher::{Key, KeyId, WrappingKeys};
 
 use crate::copier::{Copier, Written};
 use crate::error::{BackupError, Damage, Fault, Result, sift};
-use crate::keys::{Keys, no_backup};
+use crate::keys::{Keys, Wrappers, no_backup};
 use crate::live::{Log, View};
 use crate::name::{ClusterId, PointName};
 use crate::point::{Piece, Point};
@@ -74,7 +74,7 @@ impl Writer {
         let key = repository.own_keys().into_iter().next().ok_or_else(|| no_backup(&self.store, cluster))?;
         // A first run may have ended between two of its keys.
         if repository.epochs()?.is_empty() {
-            repository.wrapped().wrap(&key, self.wrappers.available())?;
+            repository.wrapped().wrap(&key, self.wrappers.available(), Wrappers::Some)?;
         }
         warnings.extend(repository.unused_keys()?);
         self.store.backend.sweep(&cluster.to_string())?;
@@ -97,7 +97,8 @@ impl Writer {
         let (repository, key) = &self.open(view.cluster, &mut warnings)?;
         let (cuts, written) = (self.cuts, &mut self.written);
         let mut copier = Copier { repository, key, view, cuts, log, written, repaired: Vec::new() };
-        let mut damage = if is_repair { repair_all(&mut copier)? } else { Vec::new() };
+        let mut given_up_us = Vec::new();
+        let mut damage = if is_repair { repair_all(&mut copier, &mut given_up_us)? } else { Vec::new() };
         let known = self.base.clone().filter(|(base, surveyed_us)| {
             let is_recent = surveyed_us.abs_diff(view.time_us) < SURVEY_EVERY_US;
             base.name.epoch == view.epoch && is_recent && view.is_confirmed && !is_repair
@@ -128,7 +129,7 @@ impl Writer {
                     is_confirmed: view.is_confirmed,
                     groups,
                     previous_us,
-                    is_repair,
+                    given_up_us,
                 };
                 store_point(&copier, &point).inspect_err(|_| self.base = None)?;
                 point
@@ -137,7 +138,7 @@ impl Writer {
         self.base = None;
         // A prune that has deleted the previous point may have deleted tails that the new one takes over.
         if !was_complete || !base.map_or(Ok(true), |base| repository.exists(base.name))? {
-            keep_keys(&mut copier)?;
+            keep_keys(&mut copier, &mut warnings)?;
             let mut left = copier.complete(&point, Follow::Names)?;
             left.retain(|left| damage.iter().all(|known| known.object != left.object));
             damage.extend(left);
@@ -148,10 +149,15 @@ impl Writer {
 }
 
 /// Stores again each of the writer's keys that the store has lost.
-fn keep_keys(copier: &mut Copier<'_>) -> Result<()> {
+fn keep_keys(copier: &mut Copier<'_>, warnings: &mut Vec<String>) -> Result<()> {
     let (repository, stored) = (copier.repository, copier.repository.wrapped().read()?);
     for key in repository.own_keys().iter().filter(|key| stored.iter().all(|form| form.key != key.id())) {
-        copier.repaired.extend(repository.wrapped().wrap(key, repository.wrappers.available())?);
+        copier.repaired.extend(repository.wrapped().wrap(
+            key,
+            repository.wrappers.available(),
+            Wrappers::Some,
+        )?);
+        warnings.push("the store had lost the backup's key: only the keys of this run open it; `tercet keys rewrap` adds others".into());
     }
     Ok(())
 }
@@ -159,7 +165,7 @@ fn keep_keys(copier: &mut Copier<'_>) -> Result<()> {
 /// Finds the point to build on.
 fn survey(copier: &mut Copier<'_>, warnings: &mut Vec<String>) -> Result<Option<Point>> {
     let (repository, own) = (copier.repository, copier.view.epoch);
-    keep_keys(copier)?;
+    keep_keys(copier, warnings)?;
     for later in repository.epochs_of("points")?.into_iter().filter(|epoch| epoch.number > own.number) {
         if repository.newest_name(later)?.is_some() {
             return Err(BackupError::Source(format!(
@@ -184,18 +190,25 @@ fn store_point(copier: &Copier<'_>, point: &Point) -> Result<()> {
     Err(BackupError::Store(format!("{path}: the name is taken")))
 }
 
-/// Verifies the backup, and mends each finding. Returns those that are left.
-fn repair_all(copier: &mut Copier<'_>) -> Result<Vec<Damage>> {
+/// Verifies the backup, and mends each finding. Returns those that are left. A point cannot be written again, and is given up.
+fn repair_all(copier: &mut Copier<'_>, given_up_us: &mut Vec<i64>) -> Result<Vec<Damage>> {
     let repository = copier.repository;
     for key in repository.own_keys() {
-        copier.repaired.extend(repository.wrapped().wrap(&key, repository.wrappers.available())?);
+        copier.repaired.extend(repository.wrapped().wrap(
+            &key,
+            repository.wrappers.available(),
+            Wrappers::Some,
+        )?);
     }
     let (found, mut left) = (repository.verify(&mut |_| {})?, Vec::new());
     for (kind, damage) in found.findings.into_values() {
+        let point = damage.object.split_once('/').and_then(|(_, name)| name.parse::<PointName>().ok());
+        given_up_us.extend(point.map(|name| name.time_us));
         match kind {
-            Kind::Key => {
-                left.push(Damage { why: "its own wrapping key is needed to write it again".into(), ..damage })
-            }
+            Kind::Key => left.push(Damage {
+                why: "give its wrapping key, too, or give that up with `tercet keys rewrap`".into(),
+                ..damage
+            }),
             // A missing unit may hide others before it, so those are written below, point by point.
             Kind::Records(Piece::Unit(..)) if damage.fault == Fault::Missing => {}
             Kind::Records(piece) => left.extend(copier.repair(piece, damage)?),

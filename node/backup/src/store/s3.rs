@@ -77,9 +77,30 @@ fn configure(settings: &Settings, environment: &BTreeMap<String, String>) -> Res
             return refuse(format!("no credentials for S3: {advice}"));
         }
     }
+    let is_disabled =
+        value("AWS_EC2_METADATA_DISABLED").is_some_and(|text| text.eq_ignore_ascii_case("true"));
+    let others = ["AWS_ACCESS_KEY_ID", "AWS_CONTAINER_CREDENTIALS_RELATIVE_URI"].map(|name| [name, name]);
+    let pairs = [
+        ["AWS_WEB_IDENTITY_TOKEN_FILE", "AWS_ROLE_ARN"],
+        ["AWS_CONTAINER_CREDENTIALS_FULL_URI", "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE"],
+    ];
+    // Without one of these, the library asks the machine's metadata service.
+    if !others.iter().chain(&pairs).any(|names| names.iter().all(|name| value(name).is_some())) {
+        if is_disabled {
+            return refuse(
+                "no credentials for S3: AWS_EC2_METADATA_DISABLED forbids those of the instance".into(),
+            );
+        }
+        if let Some([one, other]) = pairs.iter().find(|[one, _]| value(one).is_some()) {
+            return refuse(format!("no credentials for S3: {one} needs {other}"));
+        }
+    }
     let mut builder = AmazonS3Builder::new();
     for name in environment.keys().filter(|name| name.starts_with("AWS_")) {
-        let (Ok(key), Some(text)) = (name.to_ascii_lowercase().parse(), value(name)) else { continue };
+        // AWS's own tools and the library name this setting differently.
+        let known = name.replace("AWS_EC2_METADATA_SERVICE_ENDPOINT", "AWS_METADATA_ENDPOINT");
+        let (Ok(key), Some(text)) = (known.to_ascii_lowercase().parse(), value(name)) else { continue };
+        let text = if key == AmazonS3ConfigKey::MetadataEndpoint { text.trim_end_matches('/') } else { text };
         let is_address = matches!(key, AmazonS3ConfigKey::Endpoint | AmazonS3ConfigKey::S3Endpoint);
         if is_address || key == AmazonS3ConfigKey::MetadataEndpoint {
             let uri =
@@ -222,12 +243,19 @@ impl Backend for S3 {
     fn get(&self, name: &str, range: Option<Range<u64>>) -> Result<Option<(Bytes, u64)>> {
         let (path, limit) = (self.path(name)?, self.limit());
         self.request(name, |client| {
-            let (name, path) = (name.to_owned(), path.clone());
+            let (name, path, start) =
+                (name.to_owned(), path.clone(), range.as_ref().map(|range| range.start));
             let options = GetOptions { range: range.clone().map(Into::into), ..Default::default() };
             async move {
-                let Some(got) = if_found(within(limit, client.get_opts(&path, options)).await)? else {
-                    return Ok(None);
-                };
+                let got = if_found(within(limit, client.get_opts(&path, options)).await);
+                // A range that begins beyond the object's end is refused with an error like any other.
+                if let (Err(Failed::Store(_)), Some(start)) = (&got, start)
+                    && let Ok(found) = within(limit, client.head(&path)).await
+                    && found.size <= start
+                {
+                    return Ok(Some((Bytes::new(), found.size)));
+                }
+                let Some(got) = got? else { return Ok(None) };
                 let room =
                     room_for(&name, got.range.end.saturating_sub(got.range.start)).map_err(Failed::Final)?;
                 let (size, mut content, mut body) =
@@ -334,6 +362,9 @@ mod tests {
                 false,
                 Some("no credentials"),
             ),
+            (vec![("AWS_EC2_METADATA_DISABLED", "true")], true, Some("AWS_EC2_METADATA_DISABLED")),
+            (vec![("AWS_EC2_METADATA_SERVICE_ENDPOINT", "nowhere")], true, Some("SERVICE_ENDPOINT")),
+            (vec![("AWS_CONTAINER_CREDENTIALS_FULL_URI", "http://127.0.0.1:1")], true, Some("TOKEN_FILE")),
             (vec![id], true, Some("no credentials")),
             (vec![("AWS_METADATA_ENDPOINT", "http://127.0.0.1:1")], true, None),
             (vec![id, secret, plain], false, Some("AWS_ALLOW_HTTP")),

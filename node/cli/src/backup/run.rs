@@ -41,7 +41,8 @@ and goes on where an earlier run has ended. With an access table it needs the ro
 it wrapped under each given key. Any one of them opens the backup, and without one nothing does.
 
 S3 takes AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, and where needed AWS_SESSION_TOKEN, AWS_REGION, AWS_ENDPOINT, AWS_ALLOW_HTTP=true, and
-AWS_CONDITIONAL_PUT=disabled for a store that refuses If-None-Match.
+AWS_CONDITIONAL_PUT=disabled for a store that refuses If-None-Match. With --instance-credentials, AWS_EC2_METADATA_SERVICE_ENDPOINT or
+AWS_METADATA_ENDPOINT names another address of the metadata service.
 
 While the store or the cluster fails, it warns and tries again. SIGTERM ends it at once, and does no harm. With --once, exit code 0 means that
 the point holds everything that was acknowledged before the command began; it gives up with 1 after --timeout seconds of failures. Other exit

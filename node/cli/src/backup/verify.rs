@@ -135,6 +135,12 @@ fn check(
 ) -> Result<(), Failure> {
     repository.unused_keys()?.iter().for_each(|warning| warn(warning));
     let verified = read_all(repository)?;
+    if verified.unnamed_records > 0 {
+        let records = counted(verified.unnamed_records, "record", "records");
+        warn(&format!(
+            "no point names the newest {records}: a backup is under way or was interrupted, or its last point is lost"
+        ));
+    }
     let (damage, mut problems, mut points) = (verified.damage(), Vec::new(), Vec::new());
     let objects = counted(verified.objects, "object", "objects");
     report.lines.push(format!(
