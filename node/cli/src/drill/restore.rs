@@ -13,7 +13,7 @@ use super::page::{STYLE, check_table, duration, fact_table, figure};
 use super::report::{FORMAT, PASSED, Summary};
 use crate::checks::Check;
 use crate::money::format_count;
-use crate::output::{Column, hex, printable, table};
+use crate::output::{Column, counted, hex, printable, table};
 
 /// The report. Times are RFC 3339 in UTC.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -111,8 +111,9 @@ impl RestoreReport {
         let rows: Vec<_> =
             self.steps.iter().map(|step| vec![step.what.clone(), duration(step.lasts_ms)]).collect();
         let [rto, rpo] = [self.rto_ms, self.rpo_ms].map(|ms| ms.map_or("unknown".into(), duration));
-        let missing =
-            self.missing.map(|count| format!("; the cluster had {} more entries", format_count(count)));
+        let missing = self
+            .missing
+            .map(|count| format!("; the cluster had {}", counted(count, "more entry", "more entries")));
         format!(
             "{}\nRTO: {rto}, until one node's directory was ready\nRPO: {rpo}, the age of the newest point{}\ndrill {}: {}",
             table(&[Column::Text("step"), Column::Number("time")], &rows),
