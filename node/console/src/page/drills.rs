@@ -105,7 +105,7 @@ fn chart(lang: Lang, all: &[Checked]) -> Markup {
                 }
             } } }
             ul .legend {
-                li { svg .good aria-hidden="true" { rect .fill width="24" height="16" rx="4" {} } (lang.t("Longest time without an acknowledgement", "最长无确认时间")) }
+                li { svg .good aria-hidden="true" { rect .fill width="24" height="16" rx="4" {} } (lang.t("Recovery time", "恢复时间")) }
                 li { svg aria-hidden="true" { line .target x1="16" x2="16" y1="0" y2="16" {} } (lang.t("Target", "目标值")) }
             }
         }
