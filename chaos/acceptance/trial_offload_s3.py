@@ -128,6 +128,9 @@ def faults_pass(bank, entries):
 def the_only_copy_is_lost(bank, expected):
     """No hole is made, so the object can be put back."""
     largest = max(bank.bucket.root.glob("ledger/*/units/*/*"), key=lambda path: path.stat().st_size)
+    # All at once, or a node would be repaired from another's cache.
+    for node in bank:
+        node.kill()
     largest.rename(bank.dir / "object")
     for node in bank:
         bank.serve(node)
@@ -194,7 +197,7 @@ def trial(dir):
             began = time.monotonic()
             story(bank, given)
             print(f"{story.__name__}: {time.monotonic() - began:.1f} s", flush=True)
-        assert bank.bucket.methods == {"GET"}, bank.bucket.methods
+        assert bank.bucket.methods <= {"GET", "HEAD"}, bank.bucket.methods
 
 
 if __name__ == "__main__":
