@@ -338,9 +338,11 @@ def beside(dir: Path) -> None:
         backups.take(copy, copy["y"])
         chain = ask(copy["y"], "read", "--journal", "j")
         copy.stop()
-        backups.restore(backups.plan(copy, third, "third"), *third.voters, more=("--node-key-file", backups.key[1]))
+        backups.restore(backups.plan(copy, third, "third"), third["p"], more=("--node-key-file", backups.key[1]))
+        # The other voters are empty, so they get their first entries from a leader that has not committed anything yet.
         third.run_voters(*map(str, backups.key))
         assert ask(third["p"], "read", "--journal", "j") == chain and books(third["p"])[1:] == kept[1:]
+        caught_up(third["r"], third["p"])
         append(third["p"], "far", ["in the third"])
         ask(third["p"], "verify", "--journal", "j")
 

@@ -237,7 +237,10 @@ impl Group {
             (params.is_alone, params.epoch, AtomicBool::new(params.is_alone));
         let has_odd_names = Arc::new(AtomicBool::new(false));
         let odd_told = has_odd_names.clone();
+        let reborn_at = Arc::new(AtomicU64::new(0));
+        let rebirth_told = reborn_at.clone();
         state.observe(move |ledger| {
+            rebirth_told.store(ledger.reborn_at().unwrap_or(0), Ordering::Release);
             odd_told.store(ledger.has_odd_names(), Ordering::Release);
             let version = ledger.cluster().map_or(0, |cluster| cluster.version);
             if told_version.swap(version, Ordering::Relaxed) != version {
@@ -266,7 +269,8 @@ impl Group {
             flush_gate.local_flushed(index);
         });
         let store = LogStore::new(params.log.clone(), group, on_flush);
-        let network = NetworkFactory::new(params.peers.clone(), group, gate.clone(), params.log.clone());
+        let network = NetworkFactory::new(params.peers.clone(), group, gate.clone(), params.log.clone())
+            .with_rebirth(reborn_at);
         let raft_error = |why: String| GroupError::Raft { group, why };
         let config = Arc::new(
             config(&params.cluster_name, params.timing)

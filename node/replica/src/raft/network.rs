@@ -35,6 +35,7 @@ pub mod way;
 
 use std::future::Future;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures::stream::BoxStream;
@@ -56,7 +57,7 @@ use self::link::{AppendLink, LinkError};
 use self::transport::Transport;
 use self::voted::Votes;
 use super::codec::{
-    CodecError, entry_to_wire, log_id_from_wire, log_id_to_wire, vote_from_wire, vote_to_wire,
+    CodecError, entry_to_wire, from_point, log_id_from_wire, log_id_to_wire, vote_from_wire, vote_to_wire,
 };
 use super::copy_advice::copy_below;
 use super::gate::Gate;
@@ -76,13 +77,19 @@ pub struct NetworkFactory {
     gate: Arc<Gate>,
     log: SegmentLog,
     votes: Votes,
+    reborn_at: Arc<AtomicU64>,
 }
 
 impl NetworkFactory {
     /// Makes the networks of `group` to the nodes in `peers`. `log` is the group's log.
     #[must_use]
     pub fn new(peers: Transport, group: u32, gate: Arc<Gate>, log: SegmentLog) -> Self {
-        Self { peers, group, gate, log, votes: Votes::default() }
+        Self { peers, group, gate, log, votes: Votes::default(), reborn_at: Arc::default() }
+    }
+
+    /// Lets it know the index of the newest rebirth that the group has applied. 0: there is none.
+    pub(super) fn with_rebirth(self, reborn_at: Arc<AtomicU64>) -> Self {
+        Self { reborn_at, ..self }
     }
 }
 
@@ -110,6 +117,7 @@ impl NetworkFactory {
             gate: self.gate.clone(),
             log: self.log.clone(),
             votes: self.votes.clone(),
+            reborn_at: self.reborn_at.clone(),
             term: 0,
             probed: None,
         }
@@ -127,6 +135,7 @@ pub struct Network {
     gate: Arc<Gate>,
     log: SegmentLog,
     votes: Votes,
+    reborn_at: Arc<AtomicU64>,
     /// The leader's term, the same in all its requests; 0 before the first one.
     term: u64,
     /// The index that the last session could not read, if it was a probe.
@@ -157,6 +166,7 @@ impl Network {
         &self,
         rpc: AppendEntriesRequest<TypeConfig>,
     ) -> Result<v1::PeerAppendRequest, CodecError> {
+        let committed = self.committed(&rpc);
         let entries: Result<Vec<_>, _> = rpc.entries.into_iter().map(entry_to_wire).collect();
         let placed = self.gate.placed();
         let without_quorum = self.gate.without_quorum().unwrap_or_default();
@@ -167,7 +177,7 @@ impl Network {
             vote: Some(vote_to_wire(&rpc.vote)),
             prev: log_id_to_wire(rpc.prev_log_id.as_ref()),
             entries: entries?,
-            committed: log_id_to_wire(rpc.leader_commit.as_ref()),
+            committed: log_id_to_wire(committed.as_ref()),
             city_watermark: placed.known.city,
             geo_watermark: placed.known.geo,
             alone_watermark: placed.alone(),
@@ -176,9 +186,20 @@ impl Network {
             without_quorum_ms: u64::try_from(without_quorum.as_millis()).unwrap_or(u64::MAX),
             acknowledged,
             acknowledged_incarnation,
-            copy_below: self.copy_below(rpc.prev_log_id, rpc.leader_commit),
+            copy_below: self.copy_below(rpc.prev_log_id, committed),
             ..Default::default()
         })
+    }
+
+    /// What a request states as committed. An empty log takes its floor from that, and a restored one must reach its rebirth. Raft
+    /// states nothing between a node's start and its first commit.
+    fn committed(&self, rpc: &AppendEntriesRequest<TypeConfig>) -> Option<LogId> {
+        match self.reborn_at.load(Ordering::Acquire) {
+            index @ 1.. if rpc.prev_log_id.is_none() && !rpc.entries.is_empty() => {
+                rpc.leader_commit.max(self.log.point(self.group, index).map(from_point))
+            }
+            _ => rpc.leader_commit,
+        }
     }
 
     /// The advice to copy, for a request that begins among the archived entries. Others pay next to nothing for it.

@@ -33,8 +33,9 @@ pub(super) async fn report_missing(node: &Node, voters: &[u64]) {
 
 async fn why_missing(node: &Node, id: u64) -> Option<String> {
     let request = v1::HelloRequest { header: Some(node.peers.header(id, 0)), ..Default::default() };
-    let why = match tokio::time::timeout(PAUSE, node.peers.hello(id, request)).await {
-        Ok(answer) => answer.err()?,
+    let mut client = node.peers.client(id).ok()?;
+    let why = match tokio::time::timeout(PAUSE, client.hello(request)).await {
+        Ok(answer) => answer.err()?.message().to_owned(),
         Err(_) => "no answer".to_owned(),
     };
     Some(format!("{} ({why})", node.name_of(id)))
