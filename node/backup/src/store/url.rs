@@ -19,7 +19,9 @@ pub(super) fn settle<'a>(url: &'a str, environment: &Environment) -> Result<(&'a
             }
             // The text is not repeated: it may hold a password.
             _ => {
-                return Err(BackupError::Input("an S3 URL takes only endpoint=, region= and env=".to_owned()));
+                return Err(BackupError::Input(
+                    "an S3 URL takes only endpoint=, region= and env=".to_owned(),
+                ));
             }
         };
     }

@@ -37,8 +37,8 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
 use tercet_proto::topology::Agreed;
-use tercet_storage::cipher::Key;
 use tercet_storage::SegmentLog;
+use tercet_storage::cipher::Key;
 use tercet_storage::mutants::Mutant;
 use tokio::sync::{RwLock, Semaphore};
 use tokio::time::{Instant, sleep};

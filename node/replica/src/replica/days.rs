@@ -284,7 +284,8 @@ mod tests {
             ((1, 1), Some(6), Some((6, true)), 9, Due::Refuse(date(6))),
         ] {
             let (first, first_open, last_sealed) = (date(5), date(12), sealed.map(date));
-            let dates = Dates { epoch: (None, 0), first, first_open, newest: first_open, last_sealed, head: 9 };
+            let dates =
+                Dates { epoch: (None, 0), first, first_open, newest: first_open, last_sealed, head: 9 };
             let differs = differs.map(|(day, is_second)| (date(day), is_second));
             let calendar = Calendar { days: all[..known].to_vec(), compared, differs, ..Calendar::default() };
             assert_eq!(
