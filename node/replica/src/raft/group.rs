@@ -162,6 +162,8 @@ fn config(cluster_name: &str, timing: Timing) -> Config {
         // Units and segments together are the whole log: docs/design/storage.md.
         snapshot_policy: SnapshotPolicy::Never,
         replication_lag_threshold: u64::MAX,
+        // Switched on at the end of the start, if the log has reached its floor.
+        enable_elect: false,
         enable_pre_vote: Some(true),
         // A restored leader could propose other content under log ids that followers already hold: openraft commits on the
         // followers' acknowledgements while the leader is still flushing.
@@ -237,10 +239,7 @@ impl Group {
             (params.is_alone, params.epoch, AtomicBool::new(params.is_alone));
         let has_odd_names = Arc::new(AtomicBool::new(false));
         let odd_told = has_odd_names.clone();
-        let reborn_at = Arc::new(AtomicU64::new(0));
-        let rebirth_told = reborn_at.clone();
         state.observe(move |ledger| {
-            rebirth_told.store(ledger.reborn_at().unwrap_or(0), Ordering::Release);
             odd_told.store(ledger.has_odd_names(), Ordering::Release);
             let version = ledger.cluster().map_or(0, |cluster| cluster.version);
             if told_version.swap(version, Ordering::Relaxed) != version {
@@ -269,8 +268,8 @@ impl Group {
             flush_gate.local_flushed(index);
         });
         let store = LogStore::new(params.log.clone(), group, on_flush);
-        let network = NetworkFactory::new(params.peers.clone(), group, gate.clone(), params.log.clone())
-            .with_rebirth(reborn_at);
+        let network = NetworkFactory::new(params.peers.clone(), group, gate.clone(), params.log.clone());
+        let metrics = network.metrics();
         let raft_error = |why: String| GroupError::Raft { group, why };
         let config = Arc::new(
             config(&params.cluster_name, params.timing)
@@ -286,6 +285,7 @@ impl Group {
                 return Err(raft_error(error.to_string()));
             }
         };
+        metrics.get_or_init(|| raft.metrics());
         state.set_started();
         let (proposer, proposing) =
             Proposer::with_hint(&params, (raft.clone(), state.clone()), (gate.clone(), times), has_odd_names);
@@ -524,6 +524,8 @@ fn recovering(why: &str) -> Refusal {
 
 #[cfg(test)]
 mod tests {
+    mod node;
+
     use tercet_proto::topology::Topology;
 
     use super::*;

@@ -34,8 +34,7 @@ mod voted;
 pub mod way;
 
 use std::future::Future;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures::stream::BoxStream;
@@ -46,7 +45,7 @@ use openraft::raft::{
     AppendEntriesRequest, SnapshotResponse, StreamAppendResult, TransferLeaderError, TransferLeaderRequest,
     VoteRequest, VoteResponse,
 };
-use openraft::{OptionalSend, RaftNetworkFactory};
+use openraft::{OptionalSend, RaftMetrics, RaftNetworkFactory};
 use tercet_proto::v1;
 use tercet_storage::SegmentLog;
 
@@ -57,10 +56,11 @@ use self::link::{AppendLink, LinkError};
 use self::transport::Transport;
 use self::voted::Votes;
 use super::codec::{
-    CodecError, entry_to_wire, from_point, log_id_from_wire, log_id_to_wire, vote_from_wire, vote_to_wire,
+    CodecError, entry_to_wire, log_id_from_wire, log_id_to_wire, vote_from_wire, vote_to_wire,
 };
 use super::copy_advice::copy_below;
 use super::gate::Gate;
+use super::runtime::watch;
 use super::snapshot::{Snapshot, SnapshotData, snapshot_chunks};
 use super::types::{LogId, TypeConfig, Vote};
 
@@ -68,6 +68,9 @@ use super::types::{LogId, TypeConfig, Vote};
 const UNARY_TIMEOUT_MIN: Duration = Duration::from_millis(100);
 
 type AppendResults<'s> = BoxStream<'s, Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>>;
+
+/// Raft's own metrics, once it runs.
+pub(super) type Metrics = Arc<OnceLock<watch::Receiver<RaftMetrics<TypeConfig>>>>;
 
 /// Makes the networks of one group.
 #[derive(Clone)]
@@ -77,19 +80,19 @@ pub struct NetworkFactory {
     gate: Arc<Gate>,
     log: SegmentLog,
     votes: Votes,
-    reborn_at: Arc<AtomicU64>,
+    metrics: Metrics,
 }
 
 impl NetworkFactory {
     /// Makes the networks of `group` to the nodes in `peers`. `log` is the group's log.
     #[must_use]
     pub fn new(peers: Transport, group: u32, gate: Arc<Gate>, log: SegmentLog) -> Self {
-        Self { peers, group, gate, log, votes: Votes::default(), reborn_at: Arc::default() }
+        Self { peers, group, gate, log, votes: Votes::default(), metrics: Arc::default() }
     }
 
-    /// Lets it know the index of the newest rebirth that the group has applied. 0: there is none.
-    pub(super) fn with_rebirth(self, reborn_at: Arc<AtomicU64>) -> Self {
-        Self { reborn_at, ..self }
+    /// The place for Raft's metrics. Fill it before the node can be elected.
+    pub(super) fn metrics(&self) -> Metrics {
+        self.metrics.clone()
     }
 }
 
@@ -117,7 +120,7 @@ impl NetworkFactory {
             gate: self.gate.clone(),
             log: self.log.clone(),
             votes: self.votes.clone(),
-            reborn_at: self.reborn_at.clone(),
+            metrics: self.metrics.clone(),
             term: 0,
             probed: None,
         }
@@ -135,7 +138,7 @@ pub struct Network {
     gate: Arc<Gate>,
     log: SegmentLog,
     votes: Votes,
-    reborn_at: Arc<AtomicU64>,
+    metrics: Metrics,
     /// The leader's term, the same in all its requests; 0 before the first one.
     term: u64,
     /// The index that the last session could not read, if it was a probe.
@@ -191,12 +194,16 @@ impl Network {
         })
     }
 
-    /// What a request states as committed. An empty log takes its floor from that, and a restored one must reach its rebirth. Raft
-    /// states nothing between a node's start and its first commit.
+    /// What a request states as committed. Raft states only what this process has committed as a leader, so a new leader states nothing,
+    /// or too little. But an empty log takes its floor from a request without `prev`. So that one states all that is known here.
+    ///
+    /// The commit that this node has heard or stored may lag. Every membership but the newest is committed all the same, because the next
+    /// is proposed only then. That lifts the floor above each membership in which the receiver's id belonged to another directory.
     fn committed(&self, rpc: &AppendEntriesRequest<TypeConfig>) -> Option<LogId> {
-        match self.reborn_at.load(Ordering::Acquire) {
-            index @ 1.. if rpc.prev_log_id.is_none() && !rpc.entries.is_empty() => {
-                rpc.leader_commit.max(self.log.point(self.group, index).map(from_point))
+        match self.metrics.get() {
+            Some(metrics) if rpc.prev_log_id.is_none() && self.traffic == Traffic::Entries => {
+                let known = metrics.borrow();
+                rpc.leader_commit.max(known.local_committed).max(*known.committed_membership_config.log_id())
             }
             _ => rpc.leader_commit,
         }
