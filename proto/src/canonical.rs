@@ -54,7 +54,7 @@ pub use hash::{EntryHasher, HASH_BYTES, Hash, Sha256, StorePart, chain, sha256, 
 pub use lanes::HashedEntry;
 pub use reader::Reader;
 pub use result::{EntryResult, Refused};
-pub use view::{EntryView, PostingView, Postings, ReferenceView, ReferencesIter};
+pub use view::{EntryView, PostingView, Postings, RawPosting, ReferenceView, ReferencesIter};
 
 /// Version of the client part.
 pub const ENTRY_VERSION: u8 = 1;

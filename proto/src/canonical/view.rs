@@ -91,7 +91,7 @@ impl<'a> EntryView<'a> {
         let posting_count = reader.u8("postings")?;
         check_posting_count(shape, posting_count)?;
         let postings =
-            measured(&mut reader, |reader| (0..posting_count).try_for_each(|_| PostingView::check(reader)))?;
+            measured(&mut reader, |reader| (0..posting_count).try_for_each(|_| RawPosting::check(reader)))?;
         let reference_count = reader.u8("references")?;
         let references = measured(&mut reader, |reader| check_references(reader, reference_count))?;
         let extras = measured(&mut reader, |reader| Extras::check(reader, kind, business_date))?;
@@ -125,27 +125,38 @@ impl<'a> EntryView<'a> {
     }
 
     /// The idempotency key.
+    #[inline]
     #[must_use]
     pub const fn key(&self) -> &'a str {
         self.key
     }
 
     /// The kind of the entry.
+    #[inline]
     #[must_use]
     pub const fn kind(&self) -> Kind {
         self.kind
     }
 
     /// The business date.
+    #[inline]
     #[must_use]
     pub const fn business_date(&self) -> BusinessDate {
         self.business_date
     }
 
     /// The postings, in the client's order.
+    #[inline]
     #[must_use]
     pub const fn postings(&self) -> Postings<'a> {
         Postings { reader: Reader::new(self.postings), left: self.posting_count }
+    }
+
+    /// The same with the accounts' names as bytes, which saves checking their UTF-8 again.
+    #[inline]
+    pub fn raw_postings(&self) -> impl Iterator<Item = RawPosting<'a>> + use<'a> {
+        let mut reader = Reader::new(self.postings);
+        (0..self.posting_count).map_while(move |_| RawPosting::read(&mut reader).ok())
     }
 
     /// The references that are present, sorted by tag.
@@ -162,6 +173,7 @@ impl<'a> EntryView<'a> {
     }
 
     /// The payload.
+    #[inline]
     #[must_use]
     pub const fn payload(&self) -> &'a [u8] {
         self.payload
@@ -263,10 +275,22 @@ pub struct PostingView<'a> {
     pub account: &'a str,
 }
 
-impl<'a> PostingView<'a> {
-    /// Reads a posting, except that its account's name is returned as bytes.
+/// A [`PostingView`] with its account's name as bytes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct RawPosting<'a> {
+    /// Debit or credit.
+    pub side: Side,
+    /// ISO 4217 code.
+    pub currency: [u8; 3],
+    /// Minor units, 1 to 2^63-1.
+    pub amount: u64,
+    /// The account's name, in UTF-8.
+    pub account: &'a [u8],
+}
+
+impl<'a> RawPosting<'a> {
     #[inline]
-    fn read_nameless(reader: &mut Reader<'a>) -> Result<(Self, &'a [u8]), CanonicalError> {
+    fn read(reader: &mut Reader<'a>) -> Result<Self, CanonicalError> {
         let side = match reader.u8("side")? {
             1 => Side::Debit,
             2 => Side::Credit,
@@ -274,24 +298,26 @@ impl<'a> PostingView<'a> {
         };
         let (currency, amount) = (reader.array("currency")?, reader.u64("amount")?);
         let length = reader.u8("account")?;
-        Ok((Self { side, currency, amount, account: "" }, reader.bytes(length.into(), "account")?))
+        Ok(Self { side, currency, amount, account: reader.bytes(length.into(), "account")? })
     }
 
     /// Reads a posting and checks its values.
     fn check(reader: &mut Reader<'a>) -> Result<(), CanonicalError> {
-        let (posting, account) = Self::read_nameless(reader)?;
+        let posting = Self::read(reader)?;
         let what = if currency_code(&posting.currency).is_none() {
             "currency"
         } else if posting.amount == 0 || posting.amount > MAX_AMOUNT.unsigned_abs() {
             "amount"
-        } else if !spells_name(account, MAX_ACCOUNT_BYTES) {
+        } else if !spells_name(posting.account, MAX_ACCOUNT_BYTES) {
             "account"
         } else {
             return Ok(());
         };
         Err(CanonicalError::Invalid { what })
     }
+}
 
+impl PostingView<'_> {
     /// Converts it into the message that a client would send.
     #[must_use]
     pub fn to_proto(&self) -> v1::Posting {
@@ -318,8 +344,8 @@ impl<'a> Iterator for Postings<'a> {
     #[inline]
     fn next(&mut self) -> Option<Self::Item> {
         self.left = self.left.checked_sub(1)?;
-        let (posting, account) = PostingView::read_nameless(&mut self.reader).ok()?;
-        Some(PostingView { account: str::from_utf8(account).ok()?, ..posting })
+        let RawPosting { side, currency, amount, account } = RawPosting::read(&mut self.reader).ok()?;
+        Some(PostingView { side, currency, amount, account: str::from_utf8(account).ok()? })
     }
 
     fn size_hint(&self) -> (usize, Option<usize>) {

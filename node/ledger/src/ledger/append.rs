@@ -182,7 +182,8 @@ impl<'a, 'p> Attempt<'a, 'p> {
 
     /// Takes the request's entries in their order: some at a time, so that their keys and balances can be prefetched.
     fn take_all(&mut self, entries: &[HashedEntry<'p>]) -> Result<(), LedgerError> {
-        let mut keys = Vec::with_capacity(READ_AHEAD.min(entries.len()));
+        let most = READ_AHEAD.min(entries.len());
+        let (mut keys, mut hashes) = (Vec::with_capacity(most), Vec::with_capacity(2 * most));
         for (ahead, first) in entries.chunks(READ_AHEAD).zip((0..).step_by(READ_AHEAD)) {
             keys.clear();
             for entry in ahead {
@@ -190,17 +191,24 @@ impl<'a, 'p> Attempt<'a, 'p> {
                 keys.push(key.ok_or(LedgerError::Corrupt("a key is longer than keys can be"))?);
             }
             self.keys.prefetch(&keys);
-            if ahead.len() > 1 {
-                self.journal.balances.prefetch(ahead.iter().map(|entry| &entry.view));
-            }
+            self.journal.balances.prefetch(ahead.iter().map(|entry| &entry.view), &mut hashes);
+            let mut later = hashes.as_slice();
             for ((entry, key), number) in ahead.iter().zip(&keys).zip(first..) {
-                self.take(number, entry, key)?;
+                let own;
+                (own, later) = later.split_at(entry.view.postings().len());
+                self.take(number, (entry, own), key)?;
             }
         }
         Ok(())
     }
 
-    fn take(&mut self, number: usize, entry: &HashedEntry<'p>, key: &JournalKey) -> Result<(), LedgerError> {
+    /// Takes one entry. `hashes` are those of its postings' balances.
+    fn take(
+        &mut self,
+        number: usize,
+        (entry, hashes): (&HashedEntry<'p>, &[u64]),
+        key: &JournalKey<'_>,
+    ) -> Result<(), LedgerError> {
         let (entry, content_hash) = (&entry.view, entry.content_hash);
         let content = first_bytes(&content_hash);
         let records_refusals = self.view.records_refusals();
@@ -230,7 +238,7 @@ impl<'a, 'p> Attempt<'a, 'p> {
             }
             None => {
                 self.seq += 1;
-                let (booking, result) = self.book(number, entry)?;
+                let (booking, result) = self.book(number, (entry, hashes))?;
                 if result.is_booked() || !Mutant::RefusalForgotten.is_planted() {
                     self.keys.insert(key, KeyRecord::new(self.seq, !result.is_booked(), content));
                 }
@@ -258,14 +266,18 @@ impl<'a, 'p> Attempt<'a, 'p> {
     }
 
     /// Books a new entry, or finds out how it is refused. A refusal that is not recorded refuses the whole request.
-    fn book(&mut self, number: usize, entry: &EntryView<'p>) -> Result<(Booking, EntryResult), LedgerError> {
+    fn book(
+        &mut self,
+        number: usize,
+        (entry, hashes): (&EntryView<'p>, &[u64]),
+    ) -> Result<(Booking, EntryResult), LedgerError> {
         let open = self.journal.days.open_booking();
         if self.declined.is_some() {
             // Nothing of the request will stay.
             return Ok((open, EntryResult::BOOKED));
         }
         if entry.kind().needs_level_two() {
-            self.book_level_two(number, entry)?;
+            self.book_level_two(number, (entry, hashes))?;
             return Ok((open, EntryResult::BOOKED));
         }
         let target = match self.target(number, entry)? {
@@ -275,7 +287,7 @@ impl<'a, 'p> Attempt<'a, 'p> {
                 return Ok((open, EntryResult::BOOKED));
             }
         };
-        let refused = match self.journal.book(self.seq, entry, target, &mut self.effects) {
+        let refused = match self.journal.book(self.seq, (entry, hashes), target, &mut self.effects) {
             Ok(booking) if Mutant::SessionByClock.is_planted() => {
                 let days = (self.recorded_at_us - self.journal.creation().created_at_us) / DAY_US;
                 let session = u32::try_from(days).unwrap_or(0) + 1;
@@ -299,10 +311,15 @@ impl<'a, 'p> Attempt<'a, 'p> {
 
     /// These kinds are never recorded as refused.
     #[cold]
-    fn book_level_two(&mut self, number: usize, entry: &EntryView<'p>) -> Result<(), LedgerError> {
+    fn book_level_two(
+        &mut self,
+        number: usize,
+        (entry, hashes): (&EntryView<'p>, &[u64]),
+    ) -> Result<(), LedgerError> {
         let judged =
             self.pending.judge(self.journal, self.keys.index(), (self.seq, self.recorded_at_us), entry)?;
-        let book = |()| self.journal.book_accepted(entry, &mut self.effects).map_err(Refused::refusal);
+        let book =
+            |()| self.journal.book_accepted((entry, hashes), &mut self.effects).map_err(Refused::refusal);
         if let Err(refusal) = judged.and_then(book) {
             self.declined = Some(Declined::Refused(refusal.within(&format!("entries[{number}]"))));
         }

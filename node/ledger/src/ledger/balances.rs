@@ -11,7 +11,7 @@ mod terms;
 
 use std::collections::BTreeMap;
 
-use tercet_proto::canonical::{BusinessDate, EntryView, PostingView, Refused};
+use tercet_proto::canonical::{BusinessDate, EntryView, RawPosting, Refused};
 use tercet_proto::limits::MAX_ACCOUNT_BYTES;
 use tercet_proto::reason::Reason;
 use tercet_proto::v1::account_rule::Status;
@@ -131,8 +131,8 @@ impl Balances {
     }
 
     #[inline]
-    fn hash(&self, posting: &PostingView<'_>) -> u64 {
-        self.seed.hash(posting.account.as_bytes(), &posting.currency)
+    fn hash(&self, posting: &RawPosting<'_>) -> u64 {
+        self.seed.hash(posting.account, &posting.currency)
     }
 
     /// The same hash, of a key as it is stored.
@@ -141,29 +141,42 @@ impl Balances {
         self.seed.hash(account.as_bytes(), currency.as_bytes())
     }
 
-    /// Prepares [`Balances::line`] for the postings of these entries, so that the processor waits for the memory of all of them at once.
-    pub(super) fn prefetch<'e>(&self, entries: impl ExactSizeIterator<Item = &'e EntryView<'e>>) {
-        let mut hashes = Vec::with_capacity(2 * entries.len());
+    /// Prepares [`Balances::line`] for the postings of these entries: fills `hashes` with one for each, and has the processor wait for the
+    /// memory of all of them at once.
+    pub(super) fn prefetch<'e>(
+        &self,
+        entries: impl ExactSizeIterator<Item = &'e EntryView<'e>>,
+        hashes: &mut Vec<u64>,
+    ) {
+        let are_several = entries.len() > 1;
+        hashes.clear();
         for entry in entries {
-            hashes.extend(entry.postings().map(|posting| self.hash(&posting)));
+            hashes.extend(entry.raw_postings().map(|posting| self.hash(&posting)));
         }
-        self.table.prefetch_items(&hashes);
+        if are_several {
+            self.table.prefetch_items(hashes);
+        }
     }
 
-    /// Finds the balance that a posting is about. `terms` is asked only if there is none yet.
+    /// Finds the balance that a posting is about, by its hash from [`Balances::prefetch`]. `terms` is asked only if there is none yet.
+    #[inline]
     pub(super) fn line(
         &mut self,
-        posting: &PostingView<'_>,
+        (posting, hash): (&RawPosting<'_>, u64),
         currency: u8,
-        terms: impl FnOnce() -> Result<Option<Terms>, Reason>,
+        terms: impl FnOnce(&str) -> Result<Option<Terms>, Reason>,
     ) -> Result<Line, Reason> {
-        let key = Key::new(posting.account, posting.currency);
-        let hash = self.hash(posting);
-        let balance = match self.table.find(hash, key.as_bytes()) {
+        debug_assert_eq!(hash, self.hash(posting), "the hash of another posting");
+        let [first, second, third] = posting.currency;
+        let end = [SEPARATOR, first, second, third];
+        let is_it = |key: &[u8], _: &Slot| key.split_last_chunk() == Some((posting.account, &end));
+        let balance = match self.table.find_by(hash, is_it) {
             Some(number) => number,
             None => {
-                let terms = terms()?.map(Box::new);
-                self.open(hash, key.as_bytes(), terms)
+                // Parsing has checked it.
+                let account = str::from_utf8(posting.account).map_err(|_| Reason::AccountInvalid)?;
+                let terms = terms(account)?.map(Box::new);
+                self.open(hash, Key::new(account, posting.currency).as_bytes(), terms)
             }
         };
         let (is_debit, amount) = (posting.side == tercet_proto::v1::posting::Side::Debit, posting.amount);

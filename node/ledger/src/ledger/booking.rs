@@ -126,16 +126,17 @@ impl Effects {
 }
 
 impl Journal {
-    /// Books a new entry with number `seq`, or says why it is refused. `target` is what its link leads to.
+    /// Books a new entry with number `seq`, or says why it is refused. `hashes` are those of its postings' balances, and `target` is what
+    /// its link leads to.
     pub(super) fn book(
         &mut self,
         seq: u64,
-        entry: &EntryView<'_>,
+        (entry, hashes): (&EntryView<'_>, &[u64]),
         target: Result<Option<Target<'_>>, Refused>,
         effects: &mut Effects,
     ) -> Result<Booking, Refused> {
         let new = (self.balances.mark(), self.accounts.participant_count());
-        match self.judge(seq, entry, target, effects) {
+        match self.judge(seq, (entry, hashes), target, effects) {
             Ok((booking, effect)) => {
                 self.carry_out(seq, entry, booking, effect, effects);
                 effects.counts.count(&booking, false);
@@ -152,11 +153,11 @@ impl Journal {
     /// Books an entry of level 2 that `clearing` has accepted. Neither dates, limits nor status refuse it.
     pub(super) fn book_accepted(
         &mut self,
-        entry: &EntryView<'_>,
+        (entry, hashes): (&EntryView<'_>, &[u64]),
         effects: &mut Effects,
     ) -> Result<(), Refused> {
         let (booking, mut lines) = (self.days.open_booking(), Vec::new());
-        self.find_lines(entry, &mut lines)?;
+        self.find_lines((entry, hashes), &mut lines)?;
         if Mutant::SettlementCounted.is_planted() {
             self.post(&lines, booking, effects);
         } else {
@@ -170,7 +171,7 @@ impl Journal {
     fn judge<'e>(
         &mut self,
         seq: u64,
-        entry: &EntryView<'e>,
+        (entry, hashes): (&EntryView<'e>, &[u64]),
         target: Result<Option<Target<'_>>, Refused>,
         effects: &mut Effects,
     ) -> Result<(Booking, Effect<'e>), Refused> {
@@ -179,7 +180,7 @@ impl Journal {
         if let Ok(Some(target)) = &target {
             booking = self.days.not_before(target.date, booking)?;
         }
-        self.find_lines(entry, &mut effects.lines)?;
+        self.find_lines((entry, hashes), &mut effects.lines)?;
         if self.account_count() > self.accounts_max {
             return Err(Refused::new(Reason::AccountsFull));
         }
@@ -218,21 +219,25 @@ impl Journal {
 
     /// Finds the balances of an entry's postings. Those that are new are opened.
     #[inline]
-    fn find_lines(&mut self, entry: &EntryView<'_>, lines: &mut Vec<Line>) -> Result<(), Refused> {
+    fn find_lines(
+        &mut self,
+        (entry, hashes): (&EntryView<'_>, &[u64]),
+        lines: &mut Vec<Line>,
+    ) -> Result<(), Refused> {
         lines.clear();
         let settings = &self.creation.settings;
-        for (at, posting) in entry.postings().enumerate() {
+        for (at, posting) in entry.raw_postings().enumerate() {
             let currency = self.options.currencies.iter().position(|known| known.code == posting.currency);
             // A journal has at most 16.
             let currency = currency.and_then(|at| u8::try_from(at).ok());
             let currency = currency.ok_or_else(|| Refused::at(Reason::CurrencyUnknown, at))?;
             let accounts = &self.accounts;
-            let terms = || match accounts.get(posting.account) {
+            let terms = |name: &str| match accounts.get(name) {
                 Some(account) => Ok(Some(account.terms(posting.currency))),
                 None if settings.rules.declared_accounts => Err(Reason::AccountUnknown),
                 None => Ok(None),
             };
-            let line = self.balances.line(&posting, currency, terms);
+            let line = self.balances.line((&posting, hashes[at]), currency, terms);
             lines.push(line.map_err(|reason| Refused::at(reason, at))?);
         }
         Ok(())

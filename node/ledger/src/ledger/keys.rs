@@ -1,14 +1,16 @@
 //! The keys that a group knows (G3). They make appends exactly-once for the journal's whole life.
 //!
 //! A key is hot (since the last checkpoint), frozen (while a checkpoint writes it), or stored: in a table (`tables.rs`), or below level 2 in a run of
-//! the index (`runs.rs`). It is hashed once, with the group's secret seed, for all of these places.
+//! the index (`runs.rs`). It is hashed once, with the group's secret seed, for all of these places. Only runs need its text; elsewhere
+//! the 128 bits of its hash stand for it.
 //!
 //! Invariants: a key is in exactly one place that lookups use; the filter in front of the runs has all their keys, and while checkpoints write runs,
-//! the frozen keys, too; outcomes never depend on the seed or on a filter's false positives, which only cost a lookup.
+//! the frozen keys, too; unless two hashes are equal, outcomes never depend on the seed or on a filter's false positives, which only cost a lookup.
 
 use std::hash::{BuildHasher, RandomState};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
+use tercet_proto::limits::MAX_KEY_BYTES;
 use tercet_storage::index::SortedChanges;
 use tercet_storage::table::{KeyHash, MarkRow, Row, Seed, TableError};
 
@@ -24,18 +26,30 @@ pub(super) const READ_AHEAD: usize = 32;
 /// Upper limit for the number of keys that the filter in front of the runs is made for. It grows if there are more.
 const EXPECTED_KEYS_MAX: usize = 1 << 22;
 
-/// A key of a journal in the form that the hot table and runs use: journal id (big-endian), key.
-pub(super) struct JournalKey {
-    bytes: [u8; Self::MAX_BYTES],
-    len: usize,
+/// A key of a journal, with its hash.
+pub(super) struct JournalKey<'k> {
+    journal: u32,
+    key: &'k str,
     hash: KeyHash,
 }
 
-impl JournalKey {
-    const MAX_BYTES: usize = 4 + tercet_proto::limits::MAX_KEY_BYTES;
+/// Room for the longest text of a [`JournalKey`].
+type Text = [u8; 4 + MAX_KEY_BYTES];
 
-    fn as_bytes(&self) -> &[u8] {
-        &self.bytes[..self.len]
+impl JournalKey<'_> {
+    /// Writes the text that runs have of it: journal id (big-endian), key.
+    fn text<'t>(&self, room: &'t mut Text) -> &'t [u8] {
+        let text = &mut room[..4 + self.key.len()];
+        text[..4].copy_from_slice(&self.journal.to_be_bytes());
+        text[4..].copy_from_slice(self.key.as_bytes());
+        text
+    }
+
+    /// Its record among the hot or the frozen keys.
+    #[inline]
+    fn find_in(&self, table: &ByteTable<Hot>) -> Option<KeyRecord> {
+        let number = table.find_by(lower(self.hash), |_, hot| hot.upper == upper(self.hash))?;
+        Some(table.value(number).record)
     }
 }
 
@@ -45,7 +59,11 @@ const fn lower(hash: KeyHash) -> u64 {
     hash.0 as u64
 }
 
-/// What the hot table has of a key besides its text and the lower half of its hash.
+const fn upper(hash: KeyHash) -> u64 {
+    lower(KeyHash(hash.0 >> u64::BITS))
+}
+
+/// What the hot table has of a key besides the lower half of its hash and, while checkpoints write runs, its text.
 #[derive(Clone, Copy)]
 struct Hot {
     upper: u64,
@@ -238,17 +256,17 @@ impl Keys {
     }
 
     /// Converts a key for lookups. None for a key that is longer than any stored one.
-    pub(super) fn journal_key(&self, journal: u32, key: &str) -> Option<JournalKey> {
-        let len = 4 + key.len();
-        let mut bytes = [0; JournalKey::MAX_BYTES];
-        bytes[..4].copy_from_slice(&journal.to_be_bytes());
-        bytes.get_mut(4..len)?.copy_from_slice(key.as_bytes());
-        Some(JournalKey { bytes, len, hash: self.seed.hash(journal, key.as_bytes()) })
+    pub(super) fn journal_key<'k>(&self, journal: u32, key: &'k str) -> Option<JournalKey<'k>> {
+        (key.len() <= MAX_KEY_BYTES).then(|| JournalKey {
+            journal,
+            key,
+            hash: self.seed.hash(journal, key.as_bytes()),
+        })
     }
 
     /// Prepares the look-up of up to [`READ_AHEAD`] keys. Tables and filters are far larger than the processor's cache. So the processor waits for
     /// the memory of all of them at once.
-    pub(super) fn prefetch(&self, keys: &[JournalKey]) {
+    pub(super) fn prefetch(&self, keys: &[JournalKey<'_>]) {
         let mut hashes = [KeyHash(0); READ_AHEAD];
         for (hash, key) in hashes.iter_mut().zip(keys) {
             *hash = key.hash;
@@ -260,30 +278,33 @@ impl Keys {
     }
 
     /// Looks up the record of a key.
-    pub(super) fn find(&self, key: &JournalKey) -> Result<Option<KeyRecord>, LedgerError> {
-        let (hash, bytes) = (lower(key.hash), key.as_bytes());
-        if let Some(number) = self.hot.find(hash, bytes) {
-            return Ok(Some(self.hot.value(number).record));
+    pub(super) fn find(&self, key: &JournalKey<'_>) -> Result<Option<KeyRecord>, LedgerError> {
+        if let Some(record) = key.find_in(&self.hot) {
+            return Ok(Some(record));
         }
+        let hash = lower(key.hash);
         let old = self.in_index.as_ref().filter(|old| old.filter.may_contain(hash));
         if self.stage == Stage::Runs && old.is_none() {
             return Ok(None);
         }
-        if let Some(frozen) = &self.frozen
-            && let Some(number) = frozen.table.find(hash, bytes)
-        {
-            return Ok(Some(frozen.table.value(number).record));
+        if let Some(record) = self.frozen.as_ref().and_then(|frozen| key.find_in(&frozen.table)) {
+            return Ok(Some(record));
         }
         match (self.tables.find(key.hash)?, old) {
-            (None, Some(old)) => old.runs.find(self.group, self.index(), (hash, bytes)),
+            (None, Some(old)) => {
+                old.runs.find(self.group, self.index(), (hash, key.text(&mut [0; size_of::<Text>()])))
+            }
             (found, _) => Ok(found),
         }
     }
 
     /// Inserts a new key provisionally: [`Keys::keep`] or [`Keys::forget`] must follow.
-    pub(super) fn insert(&mut self, key: &JournalKey, record: KeyRecord) {
-        let upper = lower(KeyHash(key.hash.0 >> u64::BITS));
-        self.hot.insert(lower(key.hash), key.as_bytes(), Hot { upper, record });
+    pub(super) fn insert(&mut self, key: &JournalKey<'_>, record: KeyRecord) {
+        let (hash, hot) = (lower(key.hash), Hot { upper: upper(key.hash), record });
+        match self.stage {
+            Stage::Runs => self.hot.insert(hash, key.text(&mut [0; size_of::<Text>()]), hot),
+            Stage::Converting | Stage::Tables => self.hot.insert(hash, &[], hot),
+        };
     }
 
     /// The current position in the hot table, for [`Keys::keep`] and [`Keys::forget`].

@@ -104,7 +104,13 @@ impl<V> ByteTable<V> {
 
     /// The number of the item with this key. `hash` must be the hash that it was inserted with.
     pub(super) fn find(&self, hash: u64, key: &[u8]) -> Option<usize> {
-        self.search(hash, |item| item.hash == hash && self.key_of(item) == key)
+        self.find_by(hash, |held, _| held == key)
+    }
+
+    /// The number of the item with this hash of whose key and value `is_it` holds.
+    #[inline]
+    pub(super) fn find_by(&self, hash: u64, is_it: impl Fn(&[u8], &V) -> bool) -> Option<usize> {
+        self.search(hash, |item| item.hash == hash && is_it(self.key_of(item), &item.value))
     }
 
     /// The number of the first wanted item among those whose slots fit this hash.
