@@ -66,6 +66,9 @@ pub(crate) struct WorkArgs {
     /// One call per append (`Append`) instead of streams (`AppendStream`)
     #[arg(long)]
     unary: bool,
+    /// Ask for brief receipts: of the entries that a request books, only the last one's has more than its seq
+    #[arg(long)]
+    pub(crate) brief_receipts: bool,
     /// Counted seconds of each case
     #[arg(long, default_value_t = 10.0)]
     pub(crate) seconds: f64,
@@ -147,6 +150,7 @@ impl WorkArgs {
                 false => v1::Consistency::Linearizable,
             },
             unary: self.unary,
+            brief_receipts: self.brief_receipts,
         }
     }
 

@@ -50,6 +50,8 @@ pub(crate) struct Work {
     pub(crate) consistency: v1::Consistency,
     /// Each append is a separate call, not a message of a stream.
     pub(crate) unary: bool,
+    /// Appends ask for brief receipts.
+    pub(crate) brief_receipts: bool,
 }
 
 /// One request.
@@ -122,6 +124,7 @@ impl Requests {
             journal,
             entries,
             durability_class: self.work.class.into(),
+            brief_receipts: self.work.brief_receipts,
             ..Default::default()
         })
     }
@@ -194,6 +197,7 @@ mod tests {
                 read_percent,
                 consistency: v1::Consistency::Linearizable,
                 unary: false,
+                brief_receipts: false,
             },
             warm_up: Duration::ZERO,
             measured: Duration::ZERO,

@@ -561,3 +561,41 @@ async fn journals_are_listed_by_the_leaders_of_their_groups() {
     }
     assert_eq!(list(Some(2), 5).await.expect_err("there are two").reason, Reason::GroupNotFound);
 }
+
+/// Only newly booked entries get brief receipts, and never the last one that is added: its chain hash covers them.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn brief_receipts_leave_out_only_what_the_last_new_one_covers() {
+    let bed = Bed::leading(PATIENCE).await;
+    let city = v1::DurabilityClass::City;
+    bed.append_keys(&["known", "taken"], city).await.expect("receipts");
+    let note = |key: &str, date: &str| v1::Entry {
+        key: key.into(),
+        kind: v1::entry::Kind::Note.into(),
+        business_date: date.into(),
+        ..Default::default()
+    };
+    let (open, closed) = ("2026-01-05", "2026-01-04");
+    let sent = [("a", open), ("known", open), ("late", closed), ("b", open), ("c", open), ("taken", closed)];
+    let request = v1::AppendRequest {
+        journal: "j".into(),
+        entries: sent.iter().map(|(key, date)| note(key, date)).collect(),
+        on_refusal: v1::append_request::OnRefusal::Record.into(),
+        brief_receipts: true,
+        ..Default::default()
+    };
+    let answer = append::append(&bed.replica, &bed.forwards, Caller::default(), request).await;
+    let receipts = answer.expect("receipts").receipts;
+    let told = |one: &v1::Receipt| (one.seq, one.attestation.is_some(), one.replayed, one.refused.is_some());
+    let expected = [
+        (3, false, false, false),
+        (1, true, true, false),
+        (4, true, false, true),
+        (5, false, false, false),
+        (6, true, false, false),
+        (0, true, false, true),
+    ];
+    assert_eq!(receipts.iter().map(told).collect::<Vec<_>>(), expected);
+    assert_eq!(receipts[0], v1::Receipt { seq: 3, ..Default::default() });
+    let again = bed.append_keys(&["c"], city).await.expect("a receipt").receipts;
+    assert_eq!((receipts[4].key.as_str(), &receipts[4].chain_hash), ("c", &again[0].chain_hash));
+}

@@ -1,6 +1,7 @@
 //! Makes the receipts of an append.
 //!
-//! Invariant: the receipt for a known key is rebuilt from the log, so it is always the same.
+//! Invariants: the receipt for a known key is rebuilt from the log, so it is always the same; every entry has a receipt, and a brief one is
+//! followed by a whole one whose chain hash covers it.
 
 use std::sync::Arc;
 
@@ -31,15 +32,22 @@ pub(super) async fn receipts(
     } else {
         Originals::default()
     };
+    // Booked entries before this place get brief receipts.
+    let is_new = |outcome: &EntryOutcome| matches!(outcome, EntryOutcome::New { .. });
+    let whole_from = if request.brief_receipts { outcomes.iter().rposition(is_new).unwrap_or(0) } else { 0 };
     // One buffer for all hashes. Allocated separately, each would cost two allocations, one of them for the answer.
-    let mut hashes = BytesMut::with_capacity(outcomes.len() * 3 * size_of::<Hash>());
+    let mut hashes = BytesMut::with_capacity((outcomes.len() - whole_from) * 3 * size_of::<Hash>());
     let mut part = |hash: &Hash| {
         hashes.extend_from_slice(hash);
         hashes.split().freeze()
     };
     let mut receipts = Vec::with_capacity(outcomes.len());
-    for (entry, outcome) in request.entries.iter().zip(outcomes) {
+    for (at, (entry, outcome)) in request.entries.iter().zip(outcomes).enumerate() {
         let receipt = match outcome {
+            EntryOutcome::New { seq, result, .. } if at < whole_from && result.is_booked() => {
+                receipts.push(v1::Receipt { seq: *seq, ..Default::default() });
+                continue;
+            }
             EntryOutcome::New {
                 seq,
                 content_hash,
