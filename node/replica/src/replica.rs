@@ -355,6 +355,14 @@ impl Replica {
         self.groups.get(0)
     }
 
+    /// The group of a journal, or group 0 if that is unknown or does not run here.
+    #[must_use]
+    pub fn group_or_zero(&self, journal: &str) -> Option<Arc<Group>> {
+        let zero = self.group_zero().ok()?;
+        let mapped = if self.groups.count() > 1 { zero.mapped_group(journal) } else { None };
+        Some(mapped.and_then(|group| self.group(group).ok()).unwrap_or(zero))
+    }
+
     /// The voter sets whose majorities count in a group, as far as this node knows. For a group that does not run: those of its
     /// last checkpoint.
     #[must_use]

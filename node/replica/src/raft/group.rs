@@ -9,6 +9,7 @@ mod agreement;
 mod copying;
 mod intake;
 mod leadership;
+mod lookup;
 mod membership;
 mod peer;
 mod placed;
@@ -38,6 +39,7 @@ use tercet_storage::{LogError, LogPoint, SegmentLog};
 use agreement::Compared;
 use intake::Intake;
 pub use leadership::Leadership;
+use lookup::Lookup;
 pub use membership::{MemberChange, Members};
 pub use read::NoReadPoint;
 pub use regime::RegimeNote;
@@ -104,8 +106,6 @@ pub enum IndexFit {
 /// A running group.
 pub struct Group {
     params: GroupParams,
-    /// The cluster that the record of the node's epoch names. None: it is the first epoch.
-    opened_by: Option<[u8; 16]>,
     raft: Raft,
     store: LogStore,
     state: Arc<GroupState>,
@@ -115,6 +115,7 @@ pub struct Group {
     contact: Contact,
     compared: Compared,
     intake: Intake,
+    lookup: Arc<Lookup>,
     /// A membership without this node, as reported by other nodes.
     removal: Mutex<Option<quorum::Removal>>,
     /// The node is stopping: it must not become the leader any more.
@@ -234,11 +235,14 @@ impl Group {
         let topology_version = Arc::new(watch::Sender::new(0));
         let (topology_told, told_version) = (topology_version.clone(), AtomicU64::new(0));
         let (told_policy, first_policy) = (AtomicU64::new(0), params.geo_policy.clone());
+        // The cluster that the record of the node's epoch names. None: it is the first epoch.
         let opened_by = params.epochs.state().record.map(|record| record.cluster_id);
         let (was_alone, epoch, told_alone) =
             (params.is_alone, params.epoch, AtomicBool::new(params.is_alone));
         let has_odd_names = Arc::new(AtomicBool::new(false));
         let odd_told = has_odd_names.clone();
+        let lookup = Arc::<Lookup>::default();
+        let lookup_told = lookup.clone();
         state.observe(move |ledger| {
             odd_told.store(ledger.has_odd_names(), Ordering::Release);
             let version = ledger.cluster().map_or(0, |cluster| cluster.version);
@@ -250,7 +254,8 @@ impl Group {
             if told_policy.swap(ruled_at, Ordering::Relaxed) != ruled_at {
                 told.follow_policy(ruled.map_or(&first_policy, |ruling| &ruling.policy).clone());
             }
-            let is_alone = was_alone && (own_epoch(ledger, opened_by) < epoch || ledger.is_alone());
+            let has_reached = own_epoch(ledger, opened_by) >= epoch;
+            let is_alone = was_alone && (!has_reached || ledger.is_alone());
             if told_alone.swap(is_alone, Ordering::Relaxed) != is_alone {
                 told.follow_alone(is_alone);
             }
@@ -261,6 +266,8 @@ impl Group {
                 ledger.regime().degraded().map(|degraded| (degraded.since_index, degraded.elapsed_ms)),
             );
             regime_told.send_if_modified(|known| known.follow(ledger));
+            // Last, so that no request is let in before the gate knows the epoch's rules.
+            lookup_told.on_applied(ledger, epoch == Epoch::FIRST.number || has_reached);
         });
         let flush_gate = gate.clone();
         let on_flush = Arc::new(move |index| {
@@ -294,7 +301,6 @@ impl Group {
         let seats = RwLock::new(Seats::of(&params));
         let this = Arc::new(Self {
             seats,
-            opened_by,
             topology_version,
             params,
             raft,
@@ -306,6 +312,7 @@ impl Group {
             contact: Contact::new(),
             compared: Compared::default(),
             intake: Intake::new(),
+            lookup,
             removal: Mutex::default(),
             leaving: AtomicBool::new(false),
             asked_term: AtomicU64::new(0),
@@ -386,13 +393,6 @@ impl Group {
         }
     }
 
-    /// Whether the log has reached the node's epoch, which the epoch's first command opens.
-    #[must_use]
-    pub fn is_opened(&self) -> bool {
-        self.params.epoch == Epoch::FIRST.number
-            || own_epoch(&self.state.ledger(), self.opened_by) >= self.params.epoch
-    }
-
     /// Whether a command can be proposed now: this node's disk has room for it, and its class can be reached.
     ///
     /// # Errors
@@ -403,7 +403,7 @@ impl Group {
         }
         self.ensure_undisputed()?;
         self.params.room.ensure(&self.params.log)?;
-        self.ensure_reachable(self.state.class_of(command))
+        self.ensure_reachable(self.class_of(command))
     }
 
     /// Reads the payload of a proposal from the log. None if the log does not hold it.

@@ -19,7 +19,9 @@ impl Group {
     pub(super) fn ensure_reachable(&self, class: Class) -> Result<(), Refusal> {
         let unreachable = |why| Refusal::new(Reason::PlacementUnreachable, "durability_class", why);
         self.gate.reachable(Class::City).map_err(unreachable)?;
-        if class == Class::City {
+        // The usual cases need no ledger, whose lock would have to be waited for.
+        let is_normal = || self.regime.borrow().degraded_since.is_none();
+        if class == Class::City || is_normal() && self.gate.reachable(Class::Geo).is_ok() {
             return Ok(());
         }
         let ledger = self.state.ledger();

@@ -12,7 +12,6 @@ use tercet_proto::refusal::Refusal;
 use tercet_storage::mutants::Mutant;
 
 use super::{Group, recovering};
-use crate::ledger::Journal;
 use crate::placement::{Class, Watermarks};
 use crate::raft::proposer::forward_of;
 use crate::raft::types::TypeConfig;
@@ -90,7 +89,7 @@ impl Group {
     /// The class that governs when a journal's entries become visible. `city` if there is no such journal.
     #[must_use]
     pub fn class_of_journal(&self, journal: &str) -> Class {
-        self.state.ledger().journal(journal).map_or(Class::City, Journal::class)
+        self.default_class(journal).unwrap_or(Class::City)
     }
 
     fn no_read_point(

@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures::future::{BoxFuture, ready};
+use tercet_proto::canonical::JournalSettings;
 use tercet_proto::topology::Topology;
 use tercet_proto::v1;
 use tercet_storage::disk::SimDisk;
@@ -19,12 +20,14 @@ use tokio::time::timeout;
 
 use crate::clock::now_us;
 use crate::epoch::{Keeper, State};
+use crate::ledger::{Command, ProposalBuilder, ProposalHeader, Rebirth};
+use crate::placement::Class;
 use crate::proof::{Proof, ProofSink};
 use crate::raft::codec::entry_to_wire;
 use crate::raft::group::Group;
 use crate::raft::network::carrier::{CarriedAnswers, Carrier};
 use crate::raft::network::transport::Transport;
-use crate::raft::types::{Entry, EntryPayload, Membership, log_id};
+use crate::raft::types::{Entry, EntryPayload, Membership, Proposal, log_id};
 use crate::replica::{Parts, Replica, Reports};
 use crate::topology_truth::Truth;
 
@@ -171,6 +174,12 @@ fn members(voters: &[u64], learners: &[u64]) -> EntryPayload {
     EntryPayload::Membership(Membership::new_with_defaults(vec![voters], learners.iter().copied()))
 }
 
+fn proposal(commands: &[Command]) -> EntryPayload {
+    let mut builder = ProposalBuilder::new(ProposalHeader { leader: 2, ..ProposalHeader::default() });
+    commands.iter().for_each(|command| builder.push(command).expect("a command"));
+    EntryPayload::Normal(Proposal(builder.finish()))
+}
+
 /// Node 2 sends its whole log as the leader of term 1. Returns when the group has applied what is committed.
 async fn follow(group: &Group, log: &[EntryPayload], committed: u64) {
     let entry = |(index, payload): (u64, &EntryPayload)| {
@@ -214,5 +223,34 @@ async fn an_empty_node_gets_its_floor_from_a_leader_that_has_not_committed_anyth
         let (empty, _) = start(5).await;
         empty.handle_append(Box::new(request)).await.expect("an answer");
         assert_eq!((empty.params.epochs.floor(0), empty.is_copied()), (floor, false), "{what}");
+    }
+}
+
+/// What is kept beside a ledger must hide neither a new journal nor a rebirth that names another group.
+#[tokio::test]
+async fn a_journals_group_and_class_follow_the_ledger() {
+    let (cluster_id, journals) = ([9; 16], vec![("j".to_owned(), 2)]);
+    let rebirth = Rebirth { cluster_id, topology: topology().agreed(), access: None, journals };
+    let wanted = v1::CreateJournalRequest {
+        name: "j".into(),
+        currencies: vec![v1::Currency { code: "CZK".into(), digits: Some(2) }],
+        default_class: v1::DurabilityClass::Geo.into(),
+        business_date: "2026-01-05".into(),
+        ..Default::default()
+    };
+    let create = Command::CreateJournal(JournalSettings::from_request(&wanted).expect("settings"));
+    let log = [
+        members(&[2, 3, 4], &[1]),
+        EntryPayload::Blank,
+        proposal(&[Command::AdoptJournal { name: "j".into(), group: 0 }, create]),
+        proposal(&[Command::Rebirth(Box::new(rebirth))]),
+    ];
+    let (zero, _) = start(1).await;
+    for (committed, group, class) in
+        [(1, None, Class::City), (2, Some(0), Class::Geo), (3, Some(2), Class::Geo)]
+    {
+        follow(&zero, &log, committed).await;
+        let ask = || (zero.mapped_group("j"), zero.class_of_journal("j"));
+        assert_eq!([ask(), ask()], [(group, class); 2], "after entry {committed}");
     }
 }
