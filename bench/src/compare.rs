@@ -7,27 +7,32 @@
 mod etcd;
 mod nats;
 mod postgres;
+mod rival;
 mod servers;
+mod summary;
+mod tigerbeetle;
 mod turn;
 
-use std::collections::BTreeMap;
-use std::fmt;
-use std::path::Path;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail};
-use clap::{Args, ValueEnum};
-use serde::{Deserialize, Serialize};
+use anyhow::{Context, Result, bail, ensure};
+use clap::Args;
+use tercet_proto::limits::MAX_REQUEST_ENTRIES;
 
 use crate::WrongUsage;
 use crate::bed::{Bed, BedArgs, note};
 use crate::interrupt::{caused, or_signal};
 use crate::kept::Kept;
-use crate::load::Pace;
+use crate::load::{Case, Load, Pace};
+use crate::machine::Machine;
 use crate::progress::{print_as, say};
-use crate::report::{median, shown, table};
 use crate::scratch;
 use crate::work::{WorkArgs, measure_case};
+use rival::{Peer, Rival, Step, steps};
+use summary::{Comparison, Ratios, Round};
+use tigerbeetle::{BATCH_MAX, Batches, CLIENTS_MAX, Ids};
 use turn::{Loop, Turn};
 
 /// How much longer than its load a turn may take.
@@ -38,12 +43,24 @@ const PATIENCE: Duration = Duration::from_secs(180);
 // The other stores get numbered keys and one payload, too.
 #[command(mut_arg("load", |arg| arg.default_value("constant")))]
 pub(crate) struct CompareArgs {
-    /// The other stores [default: all whose programs are installed]
+    /// What to compare with [default: all other stores whose programs are installed]
     #[arg(long, value_enum, value_delimiter = ',', value_name = "STORE,...")]
     pub(crate) with: Vec<Peer>,
-    /// Clients of the closed loop
+    /// Compare with another `tercet` executable, and with only those stores that --with names
+    #[arg(long, value_name = "FILE", conflicts_with = "in_process")]
+    with_tercet: Option<PathBuf>,
+    /// Clients of the closed loop with one entry a request
     #[arg(long, default_value_t = 256, value_name = "N")]
     pub(crate) clients: usize,
+    /// Entries of a batch, for `tigerbeetle` and `batches`
+    #[arg(long, default_value_t = 1_000, value_name = "ENTRIES")]
+    batch: usize,
+    /// Clients that send batches
+    #[arg(long, default_value_t = 4, value_name = "N")]
+    batch_clients: usize,
+    /// The ids against `tigerbeetle`; each order has its own turns
+    #[arg(long, value_enum, value_delimiter = ',', default_values = ["ascending", "random"], value_name = "ORDER,...")]
+    ids: Vec<Ids>,
     /// Rounds, each with one turn of every store
     #[arg(long, default_value_t = 3, value_name = "N")]
     pub(crate) rounds: usize,
@@ -61,59 +78,40 @@ impl CompareArgs {
         if self.clients == 0 || self.rounds == 0 {
             bail!("--clients and --rounds: at least 1 each");
         }
-        self.work.check()
+        if !(1..=MAX_REQUEST_ENTRIES).contains(&self.batch) || self.batch_clients == 0 {
+            bail!("--batch: from 1 to {MAX_REQUEST_ENTRIES}; --batch-clients: at least 1");
+        }
+        let may_run = self.with.contains(&Peer::Tigerbeetle) || self.takes_all_stores();
+        if may_run && (self.batch > BATCH_MAX || self.batch_clients > CLIENTS_MAX) {
+            bail!("tigerbeetle takes --batch up to {BATCH_MAX} and --batch-clients up to {CLIENTS_MAX}");
+        }
+        self.work.check()?;
+        self.bed.check()
     }
-}
 
-/// Another store.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ValueEnum)]
-#[serde(rename_all = "lowercase")]
-pub(crate) enum Peer {
-    /// etcd, five members, one put per request
-    Etcd,
-    /// NATS JetStream, five servers, one publish per request
-    Nats,
-    /// PostgreSQL with two synchronous standbys, one inserted row per request
-    Postgres,
-}
+    fn takes_all_stores(&self) -> bool {
+        self.with.is_empty() && self.with_tercet.is_none()
+    }
 
-/// One turn of every store.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Round {
-    /// Tercet's turn.
-    pub(crate) tercet: Turn,
-    /// The others' turns.
-    pub(crate) others: BTreeMap<Peer, Turn>,
-}
+    fn singles(&self) -> Case {
+        self.work.case(0, Pace::Closed { clients: self.clients }, 1)
+    }
 
-/// Tercet's figures over those of another store: the medians of the rounds' ratios.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Ratios {
-    /// The other store's version.
-    pub(crate) version: String,
-    /// Requests per second.
-    pub(crate) throughput: f64,
-    /// Median latency.
-    pub(crate) p50: f64,
-    /// 99th percentile of the latency.
-    pub(crate) p99: f64,
-}
+    fn batches(&self) -> Case {
+        self.work.case(0, Pace::Closed { clients: self.batch_clients }, self.batch)
+    }
 
-/// The result of the benchmark.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Comparison {
-    /// Tercet's version.
-    pub(crate) version: String,
-    /// Clients of the closed loop.
-    pub(crate) clients: usize,
-    /// Payload bytes of each request.
-    pub(crate) payload_bytes: usize,
-    /// The rounds, in their order.
-    pub(crate) rounds: Vec<Round>,
-    /// The stores that did not get to the end, and why.
-    pub(crate) failed: BTreeMap<Peer, String>,
-    /// Tercet over each other store.
-    pub(crate) ratios: BTreeMap<Peer, Ratios>,
+    /// The work that TigerBeetle gets, too. It answers a transfer with a time and a status, so receipts are brief.
+    fn transfers(&self, ids: Ids) -> Case {
+        let mut case = self.batches();
+        case.work.load = match ids {
+            Ids::Ascending => Load::Constant,
+            Ids::Random => Load::Realistic,
+        };
+        (case.work.payload_bytes, case.work.hot_percent, case.work.read_percent) = (0, 0, 0);
+        case.work.brief_receipts = true;
+        case
+    }
 }
 
 /// Runs the benchmark and prints its figures.
@@ -122,7 +120,7 @@ pub(crate) fn run(args: &CompareArgs) -> Result<()> {
     print_as(args.json, &comparison)?;
     ended?;
     match comparison.failed.first_key_value() {
-        Some((peer, why)) => bail!("{}: {why}", peer.name()),
+        Some((rival, why)) => bail!("{}: {why}", rival.name()),
         None => Ok(()),
     }
 }
@@ -130,222 +128,198 @@ pub(crate) fn run(args: &CompareArgs) -> Result<()> {
 /// Runs the benchmark.
 fn measure(args: &CompareArgs) -> Result<Kept<Comparison>> {
     args.check().context(WrongUsage)?;
-    let versions = versions(&args.with, Peer::version)?;
+    let versions = rivals(args, Peer::version)?;
+    let warnings = Vec::from_iter(versions.get(&Rival::Nats).and_then(|version| nats::warning(version)));
+    for warning in &warnings {
+        say(&format!("warning: {warning}"));
+    }
     let (mut rounds, mut failed) = (Vec::new(), BTreeMap::new());
-    let ended = take_turns(args, versions.keys(), &mut rounds, &mut failed);
-    let has_turns = |peer: &Peer| rounds.iter().any(|round| round.others.contains_key(peer));
-    let ratios = versions
-        .into_iter()
-        .filter(|(peer, _)| has_turns(peer))
-        .map(|(peer, version)| (peer, Ratios::new(peer, version, &rounds)));
+    let ended = take_turns(args, versions.keys().copied().collect(), &mut rounds, &mut failed);
+    let ratios = |(rival, version)| Some((rival, Ratios::new(rival, version, &rounds)?));
     let comparison = Comparison {
         version: env!("CARGO_PKG_VERSION").to_owned(),
+        machine: Machine::this(),
         clients: args.clients,
         payload_bytes: args.work.payload,
-        ratios: ratios.collect(),
+        batch: args.batch,
+        batch_clients: args.batch_clients,
+        ratios: versions.into_iter().filter_map(ratios).collect(),
         failed,
         rounds,
+        warnings,
     };
     Kept::of(Some(comparison).filter(|comparison| !comparison.rounds.is_empty()), ended)
 }
 
-/// Adds each round when it has ended. An error of another store only leaves that store out; one of Tercet ends the rounds.
-fn take_turns<'a>(
+/// Adds each round when it has ended. An error of a rival only leaves that rival out; one of Tercet ends the rounds.
+fn take_turns(
     args: &CompareArgs,
-    peers: impl Iterator<Item = &'a Peer> + Clone,
+    mut rivals: BTreeSet<Rival>,
     rounds: &mut Vec<Round>,
-    failed: &mut BTreeMap<Peer, String>,
+    failed: &mut BTreeMap<Rival, String>,
 ) -> Result<()> {
-    let load = Loop {
-        clients: args.clients,
-        payload_bytes: args.work.payload,
-        warm_up: Duration::from_secs_f64(args.work.warmup),
-        measured: Duration::from_secs_f64(args.work.seconds),
-    };
     for number in 1..=args.rounds {
-        let told = |store: &str| note(&format!("round {number} of {}: {store}", args.rounds));
-        told("tercet");
-        let mut round = Round { tercet: tercet(args)?, others: BTreeMap::new() };
-        for peer in peers.clone() {
-            if failed.contains_key(peer) {
-                continue;
-            }
-            told(peer.name());
-            match peer.turn(args.bed.dir(), load) {
-                Ok(turn) => drop(round.others.insert(*peer, turn)),
-                Err(error) if caused(&error) => return Err(error),
+        let mut round = Round::default();
+        for step in steps(&rivals, number) {
+            note(&format!("round {number} of {}: {}", args.rounds, step.name()));
+            match (take_turn(args, step), step) {
+                (Ok(turn), _) => round.insert(step, turn),
                 // What the others have done remains.
-                Err(error) => {
-                    say(&format!("{} is left out from now on: {error:#}", peer.name()));
-                    failed.insert(*peer, format!("{error:#}"));
+                (Err(error), Step::Rival(rival)) if !caused(&error) => {
+                    say(&format!("{} is left out from now on: {error:#}", rival.name()));
+                    failed.insert(rival, format!("{error:#}"));
+                    rivals.remove(&rival);
                 }
+                (Err(error), _) => return Err(error),
             }
         }
         rounds.push(round);
+        if rivals.is_empty() {
+            break;
+        }
     }
     Ok(())
 }
 
-/// The versions of the stores that were asked for, or of all that can be compared.
-fn versions(with: &[Peer], version_of: impl Fn(Peer) -> Result<String>) -> Result<BTreeMap<Peer, String>> {
-    if !with.is_empty() {
-        return with.iter().map(|peer| Ok((*peer, version_of(*peer)?))).collect();
-    }
+/// The rivals that were asked for, or all stores that can be compared, with their versions.
+fn rivals(
+    args: &CompareArgs,
+    version_of: impl Fn(Peer) -> Result<String>,
+) -> Result<BTreeMap<Rival, String>> {
     let (mut found, mut missing) = (BTreeMap::new(), Vec::new());
-    for peer in Peer::value_variants() {
+    let peers = if args.takes_all_stores() { &Peer::STORES[..] } else { &args.with[..] };
+    for peer in peers {
         match version_of(*peer) {
-            Ok(version) => drop(found.insert(*peer, version)),
-            Err(error) => missing.push(format!("{error:#}")),
+            Ok(version) => found.extend(peer.rivals(&args.ids).into_iter().map(|one| (one, version.clone()))),
+            Err(error) if args.takes_all_stores() => missing.push(format!("{error:#}")),
+            Err(error) => return Err(error),
         }
+    }
+    if let Some(program) = &args.with_tercet {
+        let version = servers::version(&std::path::absolute(program)?, "tercet")?;
+        found.insert(Rival::OtherTercet, format!("{version} ({})", program.display()));
     }
     if found.is_empty() {
         bail!("nothing to compare with:\n{}", missing.join("\n"));
     }
     for reason in missing {
-        note(&format!("left out: {reason}"));
+        say(&format!("left out: {reason}"));
     }
     Ok(found)
 }
 
-fn tercet(args: &CompareArgs) -> Result<Turn> {
-    args.bed.run(args.work.entry_bytes(), async |bed: &mut Bed| {
-        if let Some(first) = bed.channels.first() {
-            args.work.make_journals(first).await?;
+/// Starts a store on new data, runs the load, and removes everything.
+fn take_turn(args: &CompareArgs, step: Step) -> Result<Turn> {
+    let singles = args.singles();
+    let load = Loop {
+        clients: args.clients,
+        payload_bytes: args.work.payload,
+        warm_up: singles.warm_up,
+        measured: singles.measured,
+    };
+    let (dir, name) = (args.bed.dir(), step.name());
+    let transfers = |ids| {
+        let load = Loop { clients: args.batch_clients, payload_bytes: 0, ..load };
+        let batches = Batches { entries: args.batch, accounts: singles.work.accounts, ids };
+        store(dir, name, load, async |dir| tigerbeetle::turn(dir, load, batches).await)
+    };
+    let turn = match step {
+        Step::Tercet(None) => tercet(&args.bed, &args.work, &singles),
+        Step::Tercet(Some(ids)) => tercet(&args.bed, &args.work, &args.transfers(ids)),
+        Step::Rival(Rival::Batches) => tercet(&args.bed, &args.work, &args.batches()),
+        Step::Rival(Rival::OtherTercet) => {
+            let mut bed = args.bed.clone();
+            bed.tercet.clone_from(&args.with_tercet);
+            tercet(&bed, &args.work, &singles)
         }
-        let case = args.work.case(0, Pace::Closed { clients: args.clients }, 1);
-        let figures = measure_case(bed, &args.work, &case).await?;
+        Step::Rival(Rival::Etcd) => store(dir, name, load, async |dir| etcd::turn(dir, load).await),
+        Step::Rival(Rival::Nats) => store(dir, name, load, async |dir| nats::turn(dir, load).await),
+        Step::Rival(Rival::Postgres) => store(dir, name, load, async |dir| postgres::turn(dir, load).await),
+        Step::Rival(Rival::TigerbeetleAscending) => transfers(Ids::Ascending),
+        Step::Rival(Rival::TigerbeetleRandom) => transfers(Ids::Random),
+    }?;
+    let has_figures = turn.per_second > 0.0 && turn.latency.count > 0;
+    ensure!(has_figures, "{name} answered no append in the measured time; --seconds makes it longer");
+    Ok(turn)
+}
+
+fn tercet(bed: &BedArgs, work: &WorkArgs, case: &Case) -> Result<Turn> {
+    bed.run(work.entry_bytes(), async |bed: &mut Bed| {
+        if let Some(first) = bed.channels.first() {
+            work.make_journals(first).await?;
+        }
+        let figures = measure_case(bed, work, case).await?;
         if let Some(error) = figures.first_error {
             bail!("{} of tercet's requests failed: {error}", figures.failed);
         }
-        Ok(Turn { per_second: figures.appends_per_second, latency: figures.latency })
+        Ok(Turn { per_second: figures.entries_per_second, latency: figures.latency })
     })
 }
 
-impl Peer {
-    fn name(self) -> &'static str {
-        match self {
-            Self::Etcd => "etcd",
-            Self::Nats => "nats",
-            Self::Postgres => "postgres",
-        }
-    }
-
-    /// An error if it is not installed, or cannot be compared.
-    fn version(self) -> Result<String> {
-        match self {
-            Self::Etcd => etcd::version(),
-            Self::Nats => nats::version(),
-            Self::Postgres => postgres::version(),
-        }
-    }
-
-    /// Starts the store with its data in a new directory below `dir`, runs the load, and removes everything.
-    fn turn(self, dir: &Path, load: Loop) -> Result<Turn> {
-        let scratch = scratch::directory(dir, &format!("compare-{}", self.name()))?;
-        // One thread for the load, as for Tercet's.
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        let turn = async {
-            match self {
-                Self::Etcd => etcd::turn(scratch.path(), load).await,
-                Self::Nats => nats::turn(scratch.path(), load).await,
-                Self::Postgres => postgres::turn(scratch.path(), load).await,
-            }
-        };
-        let patience = load.warm_up + load.measured + PATIENCE;
-        runtime.block_on(or_signal(async {
-            tokio::time::timeout(patience, turn)
-                .await
-                .with_context(|| format!("no end after {patience:?}"))?
-        }))
-    }
-}
-
-impl Ratios {
-    fn new(peer: Peer, version: String, rounds: &[Round]) -> Self {
-        let ratio = |of: fn(&Turn) -> f64| {
-            let ratios =
-                rounds.iter().filter_map(|round| Some(of(&round.tercet) / of(round.others.get(&peer)?)));
-            median(ratios.collect())
-        };
-        Self {
-            version,
-            throughput: ratio(|turn| turn.per_second),
-            p50: ratio(|turn| turn.latency.p50_us),
-            p99: ratio(|turn| turn.latency.p99_us),
-        }
-    }
-}
-
-impl fmt::Display for Comparison {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { version, clients, payload_bytes, .. } = self;
-        writeln!(
-            f,
-            "tercet {version}, {clients} clients, {payload_bytes} bytes of payload, one entry a request"
-        )?;
-        let mut table = table(&["round", "store", "requests/s", "p50", "p99"]);
-        for (number, round) in self.rounds.iter().enumerate() {
-            let others = round.others.iter().map(|(peer, turn)| (peer.name(), turn));
-            for (name, turn) in std::iter::once(("tercet", &round.tercet)).chain(others) {
-                table.add_row([
-                    (number + 1).to_string(),
-                    name.to_owned(),
-                    format!("{:.0}", turn.per_second),
-                    shown(turn.latency.p50_us),
-                    shown(turn.latency.p99_us),
-                ]);
-            }
-        }
-        write!(f, "{table}")?;
-        for (peer, Ratios { version, throughput, p50, p99 }) in &self.ratios {
-            let name = peer.name();
-            write!(
-                f,
-                "\nmedians of tercet / {name} {version}: throughput {throughput:.2}, p50 {p50:.2}, p99 {p99:.2}"
-            )?;
-        }
-        Ok(())
-    }
+/// Runs the turn of another store in a new directory below `dir`.
+fn store(dir: &Path, name: &str, load: Loop, turn: impl AsyncFnOnce(&Path) -> Result<Turn>) -> Result<Turn> {
+    let scratch = scratch::directory(dir, &format!("compare-{name}"))?;
+    // One thread for the load, as for Tercet's.
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let patience = load.warm_up + load.measured + PATIENCE;
+    runtime.block_on(or_signal(async {
+        let turn = tokio::time::timeout(patience, turn(scratch.path()));
+        turn.await.with_context(|| format!("no end after {patience:?}"))?
+    }))
 }
 
 #[cfg(test)]
 mod tests {
+    use clap::Parser;
+
     use super::*;
-    use crate::figures::Latency;
+
+    #[derive(Parser)]
+    struct Command {
+        #[command(flatten)]
+        args: CompareArgs,
+    }
+
+    fn parsed(arguments: &str) -> CompareArgs {
+        Command::try_parse_from(std::iter::once("compare").chain(arguments.split_whitespace())).unwrap().args
+    }
 
     #[test]
     fn stores_are_those_asked_for_or_all_that_are_installed() {
-        let installed = |installed: &'static [Peer]| {
-            move |peer: Peer| match installed.contains(&peer) {
-                true => Ok("1".to_owned()),
-                false => bail!("no {}", peer.name()),
-            }
-        };
-        let (some, none) = (&[Peer::Etcd, Peer::Postgres], &[]);
-        for (with, installed, expected) in [
-            (&[][..], installed(some), Ok(vec![Peer::Etcd, Peer::Postgres])),
-            (&[Peer::Postgres, Peer::Postgres], installed(some), Ok(vec![Peer::Postgres])),
-            (&[Peer::Etcd, Peer::Nats], installed(some), Err("no nats")),
-            (&[], installed(none), Err("nothing to compare with:\nno etcd\nno nats\nno postgres")),
+        let some = [Peer::Etcd, Peer::Tigerbeetle, Peer::Batches];
+        for (arguments, installed, expected) in [
+            ("", &some[..], Ok("etcd tigerbeetle-ascending tigerbeetle-random")),
+            ("--with tigerbeetle --ids random", &some, Ok("tigerbeetle-random")),
+            ("--with batches,etcd,etcd", &some, Ok("etcd batches")),
+            ("--with etcd,nats", &some, Err("no Nats")),
+            ("", &[], Err("nothing to compare with:\nno Etcd\nno Nats\nno Postgres\nno Tigerbeetle")),
         ] {
-            let found = versions(with, installed).map(|found| found.into_keys().collect());
-            assert_eq!(found.map_err(|error| error.to_string()), expected.map_err(str::to_owned));
+            let found = rivals(&parsed(arguments), |peer| match installed.contains(&peer) {
+                true => Ok("1".to_owned()),
+                false => bail!("no {peer:?}"),
+            });
+            let found = found.map(|found| found.into_keys().map(Rival::name).collect::<Vec<_>>().join(" "));
+            let expected = expected.map(str::to_owned).map_err(str::to_owned);
+            assert_eq!(found.map_err(|error| error.to_string()), expected, "{arguments}");
         }
     }
 
     #[test]
-    fn ratios_are_medians_over_the_rounds() {
-        let turn = |per_second, us| {
-            let latency = Latency { count: 1, p50_us: us, p99_us: us, p999_us: us, max_us: us };
-            Turn { per_second, latency }
-        };
-        let round = |tercet, other| Round { tercet, others: BTreeMap::from([(Peer::Nats, other)]) };
-        let rounds = [
-            round(turn(100.0, 1.0), turn(10.0, 4.0)),
-            round(turn(300.0, 1.0), turn(100.0, 2.0)),
-            round(turn(100.0, 3.0), turn(50.0, 1.0)),
-        ];
-        let ratios = Ratios::new(Peer::Nats, "1".into(), &rounds);
-        assert_eq!((ratios.throughput, ratios.p50, ratios.p99), (3.0, 0.5, 0.5));
+    fn against_tigerbeetle_tercet_gets_only_work_that_both_can_do() {
+        let args = parsed("--payload 512 --hot 50 --reads 10 --batch 8189 --batch-clients 2");
+        for (ids, load) in [(Ids::Ascending, Load::Constant), (Ids::Random, Load::Realistic)] {
+            let Case { pace, entries, work, .. } = args.transfers(ids);
+            assert_eq!((pace, entries, work.load), (Pace::Closed { clients: 2 }, 8_189, load));
+            assert_eq!((work.payload_bytes, work.hot_percent, work.read_percent), (0, 0, 0));
+        }
+        for (arguments, is_taken) in [
+            ("--with tigerbeetle --batch 8189 --batch-clients 32", true),
+            ("--with tigerbeetle --batch 8190", false),
+            ("--with tigerbeetle --batch-clients 33", false),
+            ("--with batches --batch 8192 --batch-clients 33", true),
+            ("--with batches --batch 0", false),
+        ] {
+            assert_eq!(parsed(arguments).check().is_ok(), is_taken, "{arguments}");
+        }
     }
 }

@@ -65,6 +65,7 @@ Examples:
   tercet-bench cluster --rate 2000,8000 --reads 20
   tercet-bench sweep --from 1000 --plot sweep.svg
   tercet-bench compare --with etcd
+  tercet-bench compare --with tigerbeetle --batch 8189 --rounds 7
   tercet-bench recover --entries 1000000,2000000 --lone 10000,100000 --plot growth.svg
   tercet-bench clearing --seconds 30
   tercet-bench diff before/report.json after/report.json

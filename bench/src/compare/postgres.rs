@@ -17,8 +17,7 @@ use tercet_replica::loopback::free_address;
 use tokio::process::Command;
 
 use super::servers::{Servers, find, version as version_of};
-use super::turn::{Loop, Turn};
-use crate::load::{nanos, new_histogram};
+use super::turn::{Logged, Loop, Turn};
 use crate::scratch::last_lines;
 
 const PROGRAMS: [&str; 5] = ["initdb", "postgres", "pg_basebackup", "psql", "pgbench"];
@@ -168,8 +167,7 @@ impl Postgres {
             let file = file?;
             if file.file_name().to_string_lossy().starts_with("transactions.") {
                 for line in std::fs::read_to_string(file.path())?.lines() {
-                    transactions
-                        .push(Transaction::parse(line).with_context(|| format!("pgbench's log: {line}"))?);
+                    transactions.push(transaction(line).with_context(|| format!("pgbench's log: {line}"))?);
                 }
             }
         }
@@ -198,39 +196,22 @@ INSERT INTO entries VALUES (:client_id::text || '-' || :number::text, :payload);
     )
 }
 
-/// A transaction in `pgbench`'s log.
-#[derive(Debug, Clone, Copy, PartialEq)]
-struct Transaction {
-    /// When it was answered, since 1970.
-    end: Duration,
-    took: Duration,
-}
-
-impl Transaction {
-    /// A line has the client, the transaction's number, its microseconds, the script, and the time in seconds and microseconds.
-    fn parse(line: &str) -> Result<Self> {
-        let fields = line.split(' ').map(str::parse).collect::<Result<Vec<u64>, _>>()?;
-        let [_, _, took_us, _, seconds, micros, ..] = fields[..] else { bail!("too few fields") };
-        let end = Duration::from_secs(seconds) + Duration::from_micros(micros);
-        Ok(Self { end, took: Duration::from_micros(took_us) })
-    }
+/// A line of `pgbench`'s log has the client, the transaction's number, its microseconds, the script, and the time in seconds and
+/// microseconds.
+fn transaction(line: &str) -> Result<Logged> {
+    let fields = line.split(' ').map(str::parse).collect::<Result<Vec<u64>, _>>()?;
+    let [_, _, took_us, _, seconds, micros, ..] = fields[..] else { bail!("too few fields") };
+    let end = Duration::from_secs(seconds) + Duration::from_micros(micros);
+    Ok(Logged { end, took: Duration::from_micros(took_us) })
 }
 
 /// The measured time ends when `pgbench` begins no more transactions. All before it is warm-up.
-fn figures(transactions: &[Transaction], load: Loop) -> Result<Turn> {
-    let began = |transaction: &Transaction| transaction.end.saturating_sub(transaction.took);
-    let first = transactions.iter().map(began).min().context("pgbench logged no transaction")?;
-    let to = transactions.iter().map(began).max().unwrap_or(first);
+fn figures(transactions: &[Logged], load: Loop) -> Result<Turn> {
+    let first = transactions.iter().map(Logged::began).min().context("pgbench logged no transaction")?;
+    let to = transactions.iter().map(Logged::began).max().unwrap_or(first);
     let from = to.saturating_sub(load.measured);
     ensure!(first <= from, "pgbench connected its clients too slowly; --warmup gives it more time");
-    let (mut latencies, mut answered) = (new_histogram()?, 0);
-    for transaction in transactions {
-        if began(transaction) >= from {
-            latencies.saturating_record(nanos(transaction.took));
-        }
-        answered += u64::from((from..=to).contains(&transaction.end));
-    }
-    Ok(Turn::new(answered, &latencies, load.measured))
+    Turn::of_log(transactions, 1, from, load.measured)
 }
 
 #[cfg(test)]
@@ -268,7 +249,7 @@ mod tests {
             "1 1 8000 0 13 000000",
             "1 2 8000 0 13 008000",
         ];
-        let transactions: Vec<_> = lines.iter().map(|line| Transaction::parse(line).unwrap()).collect();
+        let transactions: Vec<_> = lines.iter().map(|line| transaction(line).unwrap()).collect();
         let turn = figures(&transactions, load).unwrap();
         // The second one began in the warm-up, and the last one ends after the end.
         assert_eq!(turn.latency.count, 3);
@@ -276,6 +257,6 @@ mod tests {
         assert!((turn.latency.max_us / 8_000.0 - 1.0).abs() < 0.01);
         assert!(figures(&[], load).is_err());
         assert!(figures(&transactions[2..], load).is_err(), "less than two seconds");
-        assert!(Transaction::parse("0 1 failed 0 11 104000").is_err());
+        assert!(transaction("0 1 failed 0 11 104000").is_err());
     }
 }

@@ -35,11 +35,19 @@ pub(super) fn version(program: &Path, prefix: &str) -> Result<String> {
     Ok(text.trim_start_matches(prefix).split_whitespace().next().unwrap_or_default().to_owned())
 }
 
+/// Whether a version like `2.11.0-RC.1` or `0.17.8+1e2826e` has at least these numbers.
+pub(super) fn is_at_least(version: &str, least: [u32; 3]) -> bool {
+    let numbers = version.split(['.', '-', '+']).map_while(|part| part.parse::<u32>().ok());
+    numbers.take(least.len()).ge(least)
+}
+
 /// The running servers of a store. Dropping it ends them.
 pub(super) struct Servers {
     // Dropped in this order: the processes before the thread that started them.
     running: Vec<Server>,
     nursery: Nursery,
+    /// What ends them.
+    signal: Signal,
 }
 
 struct Server {
@@ -49,10 +57,19 @@ struct Server {
 }
 
 impl Servers {
-    /// No servers yet.
+    /// No servers yet. They are ended at once, but may end their own processes and free their shared memory, as PostgreSQL needs it.
     pub(super) fn new() -> Result<Self> {
+        Self::ended_by(Signal::QUIT)
+    }
+
+    /// The same for servers that do not handle SIGQUIT, and would dump gigabytes of core.
+    pub(super) fn killed_at_the_end() -> Result<Self> {
+        Self::ended_by(Signal::KILL)
+    }
+
+    fn ended_by(signal: Signal) -> Result<Self> {
         let launcher = std::env::current_exe().context("finding this executable")?;
-        Ok(Self { running: Vec::new(), nursery: Nursery::new(launcher)? })
+        Ok(Self { running: Vec::new(), nursery: Nursery::new(launcher)?, signal })
     }
 
     /// Starts a server, with its output in a file of `dir`.
@@ -73,6 +90,11 @@ impl Servers {
         Ok(())
     }
 
+    /// An error if a server has ended. The others would have had its share of the cores.
+    pub(super) fn check(&mut self) -> Result<()> {
+        self.running.iter_mut().try_for_each(Server::check)
+    }
+
     /// Repeats `attempt` until it succeeds. Fails as soon as a server has ended.
     pub(super) async fn ready<T>(&mut self, mut attempt: impl AsyncFnMut() -> Result<T>) -> Result<T> {
         let deadline = Instant::now() + START_PATIENCE;
@@ -82,7 +104,7 @@ impl Servers {
                 Ok(Err(error)) => error,
                 Err(_) => anyhow!("no answer within {ATTEMPT_PATIENCE:?}"),
             };
-            self.running.iter_mut().try_for_each(Server::check)?;
+            self.check()?;
             if Instant::now() >= deadline {
                 return Err(error.context(format!("not ready after {START_PATIENCE:?}")));
             }
@@ -98,19 +120,18 @@ impl Server {
         bail!("{} ended by itself ({}):\n{}", self.name, describe(status), last_lines(&output))
     }
 
-    /// Ends it at once, but lets it end its own processes and free its shared memory, as PostgreSQL needs it.
-    fn quit(&mut self) {
+    fn quit(&mut self, signal: Signal) {
         let id = i32::try_from(self.process.pid()).ok().and_then(Pid::from_raw);
         if let (Ok(None), Some(id)) = (self.process.ended(), id) {
             // Fails only if it has just ended.
-            let _ = kill_process(id, Signal::QUIT);
+            let _ = kill_process(id, signal);
         }
     }
 }
 
 impl Drop for Servers {
     fn drop(&mut self) {
-        self.running.iter_mut().for_each(Server::quit);
+        self.running.iter_mut().for_each(|server| server.quit(self.signal));
         for server in &mut self.running {
             if let Err(error) = server.process.wait_or_kill(STOP_PATIENCE) {
                 tracing::error!(name = server.name, %error, "a server could not be ended");

@@ -16,7 +16,7 @@ use crate::load::{nanos, new_histogram};
 /// The result of one store in one round.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Turn {
-    /// Requests answered in time, per second.
+    /// Entries of the requests that were answered in time, per second.
     pub(crate) per_second: f64,
     /// The latency of a request.
     pub(crate) latency: Latency,
@@ -35,9 +35,38 @@ pub(super) struct Loop {
     pub(super) measured: Duration,
 }
 
+/// A request in the log of another store's own load generator.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(super) struct Logged {
+    /// When it was answered, since 1970.
+    pub(super) end: Duration,
+    /// Its latency.
+    pub(super) took: Duration,
+}
+
+impl Logged {
+    /// When it was sent, since 1970.
+    pub(super) fn began(&self) -> Duration {
+        self.end.saturating_sub(self.took)
+    }
+}
+
 impl Turn {
-    /// From the number of answers in the measured time, and the latencies in nanoseconds.
-    pub(super) fn new(answered: u64, latencies: &Histogram<u64>, measured: Duration) -> Self {
+    /// From logged requests of so many entries each. The measured time begins at `from`, since 1970.
+    pub(super) fn of_log(log: &[Logged], entries: usize, from: Duration, measured: Duration) -> Result<Self> {
+        let window = from..=from + measured;
+        let (mut latencies, mut answered) = (new_histogram()?, 0);
+        for request in log {
+            if window.contains(&request.began()) {
+                latencies.saturating_record(nanos(request.took));
+            }
+            answered += u64::from(window.contains(&request.end));
+        }
+        Ok(Self::new(answered * entries as u64, &latencies, measured))
+    }
+
+    /// From the number of entries answered in the measured time, and the latencies in nanoseconds.
+    fn new(answered: u64, latencies: &Histogram<u64>, measured: Duration) -> Self {
         Self { per_second: ratio(answered, measured.as_secs_f64()), latency: Latency::of(latencies) }
     }
 }
