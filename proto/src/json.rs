@@ -8,8 +8,14 @@
 //! - an unknown or repeated field is an error, and so is an integer that is written with a point or an exponent: whoever writes
 //!   `1250.00` does not mean 1,250 minor units, and an amount is never rounded;
 //! - every error names the field by its path, for example `postings[0].amount`.
+//!
+//! The generic reader and writer work from the descriptors, and define all this. Ordinary entries and receipts come by the million, so
+//! `direct` and `receipt` give the same results for them in one pass.
 
+mod base64;
 mod check;
+mod direct;
+mod receipt;
 mod strict;
 
 use std::sync::LazyLock;
@@ -21,8 +27,12 @@ use serde_json::Value;
 
 use crate::{FILE_DESCRIPTOR_SET, v1};
 
+pub use direct::leading_entry;
+
 /// Full name of [`v1::Entry`].
 pub const ENTRY: &str = "tercet.v1.Entry";
+/// Full name of [`v1::Receipt`].
+const RECEIPT: &str = "tercet.v1.Receipt";
 
 static POOL: LazyLock<Result<DescriptorPool, String>> =
     LazyLock::new(|| DescriptorPool::decode(FILE_DESCRIPTOR_SET).map_err(|error| error.to_string()));
@@ -92,7 +102,12 @@ pub fn describe(message: &[u8], message_full_name: &str) -> Result<Value, JsonEr
 
 /// Parses an entry, in the form that `tercet append` reads line by line.
 pub fn entry_from_json(text: &str) -> Result<v1::Entry, JsonError> {
-    from_json(text, ENTRY)
+    direct::whole_entry(text).map_or_else(|| from_json(text, ENTRY), Ok)
+}
+
+/// Writes a receipt as [`to_json`] does, but faster.
+pub fn receipt_to_json(receipt: &v1::Receipt) -> Result<String, JsonError> {
+    receipt::write(receipt).map_or_else(|| to_json(receipt, RECEIPT), Ok)
 }
 
 fn descriptor(name: &str) -> Result<MessageDescriptor, JsonError> {
