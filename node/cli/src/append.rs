@@ -2,10 +2,12 @@
 //!
 //! Invariants: batches are sent one after the other, so the appended entries are always a prefix of the file; if a line of a batch
 //! is invalid, nothing of that batch is sent; running the same file again is always safe, because it contains the keys.
+//!
+//! Only reading runs ahead. A second batch in flight would be booked even if the first one is refused.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
-use std::io::{BufRead, BufReader, BufWriter, Write};
+use std::io::{BufReader, BufWriter, Read, Write};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
@@ -13,7 +15,7 @@ use indicatif::ProgressBar;
 use serde_json::json;
 use tercet_ledger::ledger::names_of;
 use tercet_proto::client::{Client, ClientError};
-use tercet_proto::json::to_json;
+use tercet_proto::json::receipt_to_json;
 use tercet_proto::limits::MAX_REQUEST_ENTRIES;
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
@@ -21,8 +23,9 @@ use tercet_proto::text::quote;
 use tercet_proto::text::spelling::OddCharacter;
 use tercet_proto::v1;
 use tercet_proto::v1::append_request::OnRefusal;
-use tercet_proto::v1::{Consistency, DurabilityClass};
+use tercet_proto::v1::{Consistency, DaysRule, DurabilityClass};
 
+use self::ahead::ReadAhead;
 use self::input::{Batch, Batches, InputError};
 use super::connect::EndpointArgs;
 use super::exit::{Exit, Failure, describe_refusal};
@@ -31,11 +34,12 @@ use super::money::format_count;
 use super::output::{Lines, even_unread, hex, print, progress_bytes, progress_counter, warn};
 use super::salvage::line::{IMPORT_AGAIN, Salvaged};
 
+mod ahead;
 mod input;
 mod records;
 
-/// Full name of [`v1::Receipt`].
-const RECEIPT: &str = "tercet.v1.Receipt";
+/// The most bytes of input that are read at once.
+const READ_BYTES: usize = 256 * 1024;
 /// So many refused entries are named. `--json` has all of them.
 const REFUSED_SHOWN: u64 = 20;
 /// So many names that are not plain get a warning.
@@ -98,6 +102,8 @@ struct Acknowledged {
     /// The journal's head when the command began. A replay above it was appended by this command itself, whose answer had been
     /// lost.
     head_before: u64,
+    /// The journal is known to book each entry on its own date. Then brief receipts, which have no date, are enough for the summary.
+    has_no_sessions: bool,
     appended: u64,
     known: u64,
     /// Entries without effect: recorded as refused, now or before, or whose key another entry has.
@@ -108,6 +114,11 @@ struct Acknowledged {
 }
 
 impl Acknowledged {
+    fn before_first_batch(found: Result<v1::Journal, ClientError>) -> Result<Self, ClientError> {
+        let has_no_sessions = found.as_ref().is_ok_and(|journal| journal.days() == DaysRule::Labels);
+        Ok(Self { head_before: head_of(found)?, has_no_sessions, ..Self::default() })
+    }
+
     fn count(&mut self, receipt: &v1::Receipt, business_date: &str) {
         if receipt.refused.is_none() && !["", business_date].contains(&&*receipt.accounting_date) {
             *self.rolled.entry(receipt.accounting_date.clone()).or_default() += 1;
@@ -131,8 +142,8 @@ impl Progress {
     /// The results of one journal. Before the first batch this asks for the journal's head.
     async fn of(&mut self, client: &Client, journal: &str) -> Result<&mut Acknowledged, Failure> {
         if !self.0.contains_key(journal) {
-            let head_before = head_of(client.get_journal(journal, Consistency::Linearizable).await)?;
-            self.0.insert(journal.to_owned(), Acknowledged { head_before, ..Acknowledged::default() });
+            let found = client.get_journal(journal, Consistency::Linearizable).await;
+            self.0.insert(journal.to_owned(), Acknowledged::before_first_batch(found)?);
         }
         Ok(self.0.entry(journal.to_owned()).or_default())
     }
@@ -189,17 +200,18 @@ fn head_of(found: Result<v1::Journal, ClientError>) -> Result<u64, ClientError> 
 /// others were appended.
 pub(crate) async fn append(args: AppendArgs) -> Result<(), Failure> {
     let (source, bar) = open(&args.file)?;
-    let mut input = Batches::new(source, args.file.display().to_string(), args.journal.clone(), args.batch);
+    let input = Batches::new(source, args.file.display().to_string(), args.journal.clone(), args.batch);
     let client = args.endpoint.connect()?;
     let mut progress = Progress::default();
     if let Some(journal) = &args.journal {
         progress.of(&client, journal).await?;
         bar.set_message(journal.clone());
     }
-    let result = append_all(&client, &args, &mut input, &mut progress, &bar).await;
+    let mut omitted = BTreeMap::new();
+    let result = append_all(&client, &args, input, &mut progress, &mut omitted, &bar).await;
     bar.finish_and_clear();
-    if !input.left_out().is_empty() {
-        warn(&left_out(input.left_out()));
+    if !omitted.is_empty() {
+        warn(&left_out(&omitted));
     }
     match result {
         Ok(()) => {
@@ -237,8 +249,9 @@ fn left_out(counts: &BTreeMap<&str, u64>) -> String {
 async fn append_all(
     client: &Client,
     args: &AppendArgs,
-    input: &mut Batches<Box<dyn BufRead>>,
+    input: Batches<Source>,
     progress: &mut Progress,
+    omitted: &mut BTreeMap<&'static str, u64>,
     bar: &ProgressBar,
 ) -> Result<(), Failure> {
     let class = args.class.map_or(DurabilityClass::Unspecified, DurabilityClass::from);
@@ -247,7 +260,11 @@ async fn append_all(
     let mut lines = Lines::new();
     let mut replaced = args.receipts.as_deref().map(Replaced::create).transpose()?;
     let mut odd_names = BTreeSet::new();
-    while let Some(mut batch) = input.next_batch()? {
+    let mut input = ReadAhead::start(input)?;
+    loop {
+        let step = input.next_step().await?;
+        *omitted = step.left_out;
+        let Some(mut batch) = step.batch? else { break };
         warn_of_odd_names(&batch, &file, &mut odd_names);
         for (account, invalid) in batch.hidden_accounts(&file) {
             if !client.balances(&batch.journal, Some(account)).await.is_ok_and(|known| !known.is_empty()) {
@@ -261,6 +278,7 @@ async fn append_all(
             entries: std::mem::take(&mut batch.entries),
             durability_class: class.into(),
             on_refusal: on_refusal.into(),
+            brief_receipts: acknowledged.has_no_sessions && !args.json && replaced.is_none(),
         };
         let response = client.append(request).await.map_err(|error| to_failure(error, &file, &batch))?;
         let sent = batch.salvaged.iter().zip(&batch.lines).zip(&dates);
@@ -271,7 +289,7 @@ async fn append_all(
                 warn(&format!("{file}:{line}: {}: {}", refusal.reason, refusal.message));
             }
             if args.json {
-                let line = to_json(receipt, RECEIPT).map_err(|error| Failure::failed(error.to_string()))?;
+                let line = receipt_to_json(receipt).map_err(|error| Failure::failed(error.to_string()))?;
                 even_unread(lines.line(&line))?;
             }
             if let (Some(replaced), Some(salvaged)) = (&mut replaced, salvaged) {
@@ -279,7 +297,7 @@ async fn append_all(
             }
         }
         even_unread(lines.flush())?;
-        bar.set_position(if bar.length().is_some() { input.read_bytes() } else { progress.count() });
+        bar.set_position(if bar.length().is_some() { step.read_bytes } else { progress.count() });
     }
     replaced.map_or(Ok(()), Replaced::finish)
 }
@@ -327,15 +345,18 @@ impl Replaced {
     }
 }
 
-fn open(file: &Path) -> Result<(Box<dyn BufRead>, ProgressBar), Failure> {
+type Source = BufReader<Box<dyn Read + Send>>;
+
+fn open(file: &Path) -> Result<(Source, ProgressBar), Failure> {
+    let buffered = |input: Box<dyn Read + Send>| BufReader::with_capacity(READ_BYTES, input);
     if file.as_os_str() == "-" {
-        return Ok((Box::new(std::io::stdin().lock()), progress_counter("entries")));
+        return Ok((buffered(Box::new(std::io::stdin())), progress_counter("entries")));
     }
     let fail = |error: std::io::Error| Failure::input(format!("{}: {error}", file.display()));
     let opened = File::open(file).map_err(fail)?;
     let metadata = opened.metadata().map_err(fail)?;
     let bar = if metadata.is_file() { progress_bytes(metadata.len()) } else { progress_counter("entries") };
-    Ok((Box::new(BufReader::with_capacity(256 * 1024, opened)), bar))
+    Ok((buffered(Box::new(opened)), bar))
 }
 
 impl From<InputError> for Failure {
@@ -447,6 +468,17 @@ mod tests {
         let journal =
             v1::Journal { head: Some(v1::Head { seq: 3, ..Default::default() }), ..Default::default() };
         assert_eq!(head_of(Ok(journal)).expect("a head"), 3);
+    }
+
+    /// A brief receipt would hide that an entry was booked on another date.
+    #[test]
+    fn brief_receipts_are_only_for_a_journal_that_is_known_to_have_no_sessions() {
+        let may_be_brief =
+            |found| Acknowledged::before_first_batch(found).expect("it goes on").has_no_sessions;
+        let journal = |days: DaysRule| v1::Journal { days: days.into(), ..Default::default() };
+        assert!(may_be_brief(Ok(journal(DaysRule::Labels))));
+        assert!(!may_be_brief(Ok(journal(DaysRule::Sessions))));
+        assert!(!may_be_brief(Err(ClientError::Refused(Refusal::new(Reason::PermissionDenied, "", "")))));
     }
 
     /// Regression: payments that the command did not append were not mentioned, so they looked appended.

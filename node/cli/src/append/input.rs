@@ -5,7 +5,7 @@
 //! Invariants: a batch is of one journal; it is complete and valid before anything of it is sent; every entry keeps its line
 //! number; a batch never exceeds the limits of one request; memory is bounded by one batch and one line.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::io::BufRead;
 
 use prost::Message;
@@ -14,7 +14,7 @@ use tercet_proto::text::spelling::OddCharacter;
 use tercet_proto::v1::entry::{Body, Kind};
 use tercet_proto::{canonical, json, v1};
 
-use super::records::{RecordError, Records};
+use super::records::{Record, RecordError, Records};
 use crate::exit::describe_refusal;
 use crate::salvage::line::Salvaged;
 
@@ -54,6 +54,22 @@ struct Item {
     salvaged: Option<Salvaged>,
 }
 
+/// The keys of a batch that is being read. They are collected only when an entry has a link.
+#[derive(Default)]
+struct Keys {
+    keys: HashSet<String>,
+    /// How many entries they are of.
+    entries: usize,
+}
+
+impl Keys {
+    fn of(&mut self, entries: &[v1::Entry]) -> &HashSet<String> {
+        self.keys.extend(entries.iter().skip(self.entries).map(|entry| entry.key.clone()));
+        self.entries = entries.len();
+        &self.keys
+    }
+}
+
 /// The entries of one request, with their line numbers.
 #[derive(Debug, Default, PartialEq)]
 pub(crate) struct Batch {
@@ -91,7 +107,7 @@ impl Batch {
 
     /// Whether an entry may be in the same request as those before it. What ends a session, a seal and an amendment come alone, a stage
     /// of a settlement has a request of its own, and no entry is about another one of its request.
-    fn goes_on_with(&self, entry: &v1::Entry) -> bool {
+    fn goes_on_with(&self, entry: &v1::Entry, keys: &mut Keys) -> bool {
         let is_alone = |entry: &v1::Entry| {
             matches!(entry.kind(), Kind::Cutoff | Kind::Session | Kind::DaySeal | Kind::Amendment)
         };
@@ -99,7 +115,7 @@ impl Batch {
             Some(Body::Settlement(one)) => Some((one.session, one.currency.clone(), one.stage)),
             _ => None,
         };
-        let is_about_one = |link: &v1::Link| self.entries.iter().any(|before| before.key == link.key);
+        let is_about_one = |link: &v1::Link| keys.of(&self.entries).contains(&link.key);
         !(is_alone(entry)
             || self.entries.first().is_some_and(|first| is_alone(first) || stage(first) != stage(entry))
             || entry.link.as_deref().is_some_and(is_about_one))
@@ -153,6 +169,8 @@ pub(crate) struct Batches<R> {
     /// An entry that was read but did not fit into the last batch.
     left_over: Option<Item>,
     left_out: BTreeMap<&'static str, u64>,
+    /// Checking an entry writes its canonical bytes, which nobody reads.
+    checked: Vec<u8>,
 }
 
 impl<R: BufRead> Batches<R> {
@@ -170,6 +188,7 @@ impl<R: BufRead> Batches<R> {
             max_entries: max_entries.max(1),
             left_over: None,
             left_out: BTreeMap::new(),
+            checked: Vec::new(),
         }
     }
 
@@ -188,13 +207,18 @@ impl<R: BufRead> Batches<R> {
     /// # Errors
     /// The first invalid line, before any entry of its batch is returned.
     pub(crate) fn next_batch(&mut self) -> Result<Option<Batch>, InputError> {
-        let mut batch = Batch::default();
+        let mut batch = Batch {
+            entries: Vec::with_capacity(self.max_entries),
+            salvaged: Vec::with_capacity(self.max_entries),
+            ..Batch::default()
+        };
+        let mut keys = Keys::default();
         let mut bytes = REQUEST_OVERHEAD_BYTES;
         while batch.entries.len() < self.max_entries {
             let Some(item) = self.next_entry()? else { break };
             let entry_bytes = item.entry.encoded_len() + ENTRY_OVERHEAD_BYTES;
             let fits = bytes + entry_bytes <= MAX_REQUEST_BYTES && item.journal == batch.journal;
-            if !(batch.entries.is_empty() || fits && batch.goes_on_with(&item.entry)) {
+            if !(batch.entries.is_empty() || fits && batch.goes_on_with(&item.entry, &mut keys)) {
                 self.left_over = Some(item);
                 break;
             }
@@ -212,15 +236,18 @@ impl<R: BufRead> Batches<R> {
             return Ok(Some(left_over));
         }
         loop {
-            let record = self.records.next_record().map_err(|error| match error {
+            let record = self.records.next_record(json::leading_entry).map_err(|error| match error {
                 RecordError::Invalid(why) => self.at_line(why),
                 RecordError::Read(source) => InputError::Read { file: self.file.clone(), source },
             });
-            let Some(text) = record? else { return Ok(None) };
-            let (text, salvaged) = match Salvaged::read_line(&text) {
-                Some((entry, salvaged)) => (entry, Some(salvaged)),
-                None => (text, None),
-            };
+            let Some(mut record) = record? else { return Ok(None) };
+            let mut salvaged = None;
+            if let Record::Text(text) = &mut record
+                && let Some((entry, known)) = Salvaged::read_line(text)
+            {
+                *text = entry;
+                salvaged = Some(known);
+            }
             let named = salvaged.as_ref().map(|salvaged| &salvaged.journal);
             let journal = named.or(self.journal.as_ref()).cloned();
             let journal =
@@ -233,9 +260,15 @@ impl<R: BufRead> Batches<R> {
                 *self.left_out.entry(why).or_default() += 1;
                 continue;
             }
-            let entry = json::entry_from_json(&text).map_err(|error| self.not_an_entry(&text, &error))?;
+            let entry = match record {
+                Record::Parsed(entry) => entry,
+                Record::Text(text) => {
+                    json::entry_from_json(&text).map_err(|error| self.not_an_entry(&text, &error))?
+                }
+            };
+            self.checked.clear();
             // Whether an account may have hidden characters depends on the journal: see `Batch::hidden_accounts`.
-            canonical::encode_stored_entry(&entry, &mut Vec::new())
+            canonical::encode_stored_entry(&entry, &mut self.checked)
                 .map_err(|refusal| self.at_line(describe_refusal(&refusal)))?;
             return Ok(Some(Item { line: self.records.line(), journal, entry, salvaged }));
         }
@@ -302,6 +335,21 @@ mod tests {
             [3, 3, 1, 1],
             "a POST is not in the request of its HOLD, and what ends a session is alone"
         );
+    }
+
+    #[test]
+    fn an_entry_begins_a_batch_only_if_it_is_about_one_of_the_batch_before() {
+        let void = |key: &str, hold: &str| {
+            let link =
+                format!(r#"{{"relation":"VOIDS","key":"{hold}","contentHash":"{}A="}}"#, "B".repeat(42));
+            format!(r#"{{"key":"{key}","kind":"VOID","businessDate":"1999-01-04","link":{link}}}"#)
+        };
+        let text = [line("1", "100"), void("2", "0"), line("3", "100"), void("4", "3"), void("5", "1")];
+        let text = text.join("\n");
+        let mut input = batches(&text, 100);
+        let lines: Vec<_> =
+            std::iter::from_fn(|| input.next_batch().expect("valid")).map(|batch| batch.lines).collect();
+        assert_eq!(lines, [vec![1, 2, 3], vec![4, 5]]);
     }
 
     #[test]

@@ -13,6 +13,15 @@ const MAX_RECORD_BYTES: usize = 1024 * 1024;
 /// Some editors write this at the beginning of a UTF-8 file, so files that were joined have it in their middle.
 const BYTE_ORDER_MARK: [u8; 3] = [0xef, 0xbb, 0xbf];
 
+/// An object of the input.
+#[derive(Debug)]
+pub(super) enum Record<T> {
+    /// What the caller's parser has made of it.
+    Parsed(T),
+    /// Its text, which may be no valid JSON.
+    Text(String),
+}
+
 /// Why there is no next record.
 #[derive(Debug)]
 pub(super) enum RecordError {
@@ -57,8 +66,14 @@ impl<R: BufRead> Records<R> {
         self.read_bytes
     }
 
-    /// The text of the next object, which may be no valid JSON. None at the end of the input.
-    pub(super) fn next_record(&mut self) -> Result<Option<String>, RecordError> {
+    /// The next object. None at the end of the input.
+    ///
+    /// `parse` sees what is buffered, from the opening brace on. If that begins with valid JSON without a line break, it may return the
+    /// object with its length, which saves searching for its end and copying it.
+    pub(super) fn next_record<T>(
+        &mut self,
+        parse: impl Fn(&[u8]) -> Option<(T, usize)>,
+    ) -> Result<Option<Record<T>>, RecordError> {
         loop {
             let next = self.skip(|byte| byte.is_ascii_whitespace())?;
             self.line = self.next_line;
@@ -66,7 +81,7 @@ impl<R: BufRead> Records<R> {
                 (Place::Outside, None) => return Ok(None),
                 (_, None) => return invalid("the array does not end: the file may be cut short"),
                 (Place::Outside | Place::ArrayBegun | Place::AfterComma, Some(b'{')) => {
-                    return self.object().map(Some);
+                    return self.object(parse).map(Some);
                 }
                 (Place::Outside, Some(b'[')) => Place::ArrayBegun,
                 (Place::ArrayBegun | Place::AfterItem, Some(b']')) => Place::Outside,
@@ -118,18 +133,29 @@ impl<R: BufRead> Records<R> {
         }
     }
 
-    fn object(&mut self) -> Result<String, RecordError> {
-        let in_array = self.place != Place::Outside;
-        let mut nesting = Nesting { may_span_lines: in_array, ..Nesting::default() };
+    fn object<T>(&mut self, parse: impl Fn(&[u8]) -> Option<(T, usize)>) -> Result<Record<T>, RecordError> {
+        let ready = self.source.fill_buf().map_err(RecordError::Read)?;
+        if let Some((parsed, bytes)) = parse(&ready[..ready.len().min(MAX_RECORD_BYTES)]) {
+            self.consume(bytes, 0);
+            self.check_what_follows()?;
+            return Ok(Record::Parsed(parsed));
+        }
+        let mut nesting = Nesting { may_span_lines: self.place != Place::Outside, ..Nesting::default() };
         let text = utf8(self.take_through(|byte| nesting.ends_with(byte))?)?;
         if nesting.depth > 0 {
             // The parser says what is wrong with it.
-            return Ok(text.trim_end().to_owned());
+            return Ok(Record::Text(text.trim_end().to_owned()));
         }
-        if in_array {
+        self.check_what_follows()?;
+        Ok(Record::Text(text))
+    }
+
+    /// Looks behind an object that has ended.
+    fn check_what_follows(&mut self) -> Result<(), RecordError> {
+        if self.place != Place::Outside {
             self.place = Place::AfterItem;
             return match self.skip(|byte| byte.is_ascii_whitespace())? {
-                Some(b',' | b']') => Ok(text),
+                Some(b',' | b']') => Ok(()),
                 None => invalid("the array does not end: the file may be cut short"),
                 Some(_) => {
                     invalid("not valid JSON: neither a comma nor the end of the array follows this entry")
@@ -138,8 +164,8 @@ impl<R: BufRead> Records<R> {
         }
         // Files that were joined may lack the line break between them.
         match self.skip(|byte| matches!(byte, b' ' | b'\t'))? {
-            None | Some(b'\n' | b'\r' | b'{') => Ok(text),
-            Some(_) => self.skip_what_does_not_show().map(|()| text),
+            None | Some(b'\n' | b'\r' | b'{') => Ok(()),
+            Some(_) => self.skip_what_does_not_show(),
         }
     }
 
@@ -211,6 +237,11 @@ impl Nesting {
 
 #[cfg(test)]
 mod tests {
+    use rand::rngs::StdRng;
+    use rand::seq::IndexedRandom;
+    use rand::{Rng, SeedableRng};
+    use tercet_proto::{json, v1};
+
     use super::*;
 
     /// Each record or fault as `line:text`. The buffer is small, so that everything is split somewhere.
@@ -218,9 +249,9 @@ mod tests {
         let mut records = Records::new(io::BufReader::with_capacity(2, input));
         let mut found = Vec::new();
         loop {
-            match records.next_record() {
-                Ok(Some(text)) => found.push(format!("{}:{text}", records.line())),
-                Ok(None) => return found,
+            match records.next_record(|_| None::<((), usize)>) {
+                Ok(Some(Record::Text(text))) => found.push(format!("{}:{text}", records.line())),
+                Ok(_) => return found,
                 Err(error) => return [found, vec![format!("{}:{error:?}", records.line())]].concat(),
             }
         }
@@ -238,6 +269,57 @@ mod tests {
         ] {
             assert_eq!(split(input.as_bytes()), expected, "{input:?}");
         }
+    }
+
+    /// Each entry or fault, with its line and the bytes read so far; and how many entries were parsed in the buffer.
+    fn entries(input: &[u8], buffer_bytes: usize) -> (Vec<String>, usize) {
+        let mut records = Records::new(io::BufReader::with_capacity(buffer_bytes, input));
+        let (mut found, mut parsed) = (Vec::new(), 0);
+        loop {
+            let entry = match records.next_record(json::leading_entry) {
+                Ok(Some(Record::Parsed(entry))) => {
+                    parsed += 1;
+                    Ok(entry)
+                }
+                Ok(Some(Record::Text(text))) => json::from_json::<v1::Entry>(&text, json::ENTRY),
+                end => {
+                    found.push(format!("{}:{end:?}", records.line()));
+                    return (found, parsed);
+                }
+            };
+            found.push(format!("{}:{}:{entry:?}", records.line(), records.read_bytes()));
+        }
+    }
+
+    /// A buffer of one byte never holds an object, so everything takes the way over its text.
+    #[test]
+    fn parsing_in_the_buffer_changes_no_entry_line_or_fault() {
+        let objects = [
+            "{}",
+            r#"{"key":"}\"\\","kind":"note"}"#,
+            r#"{ "key": "工商", "postings": [{"amount": 7}, {}], "payload": "AP9h" }"#,
+            "{\n\"key\":\"a\"\n}",
+            "{\"key\":\n\"a\"}",
+            r#"{"key":"a","key":"b"}"#,
+        ];
+        let odd = ["", " ", "\r\n\n", "\r", "\u{feff}", "\u{a0}", ",", "[", "]", "}", "{", "x", "\0"];
+        let mut random = StdRng::seed_from_u64(1);
+        let mut parsed = 0;
+        for _ in 0..500 {
+            let [begin, between, end] = if random.random() { ["", "\n", ""] } else { ["[", ",\n", "{}]"] };
+            let mut input = begin.to_owned();
+            for _ in 0..4 {
+                input.push_str(objects.choose(&mut random).expect("an object"));
+                let is_odd = random.random_bool(0.3);
+                input.push_str(if is_odd { odd[random.random_range(0..odd.len())] } else { between });
+            }
+            input.push_str(end);
+            let (expected, none) = entries(input.as_bytes(), 1);
+            let (found, some) = entries(input.as_bytes(), random.random_range(2..300));
+            assert_eq!((found, none), (expected, 0), "{input:?}");
+            parsed += some;
+        }
+        assert!(parsed > 300, "{parsed}");
     }
 
     #[test]
