@@ -61,6 +61,8 @@ class Prometheus:
         config = replaced(config, r"targets: \[.*\]", "targets: " + json.dumps([f"127.0.0.1:{node.metrics}" for node in cluster]))
         config = replaced(config, r"_interval: \w+", "_interval: 500ms")
         rules = replaced(replaced(rules, r"for: \w+", "for: 1s"), r"\[2m\]", "[4s]")
+        # A service's certificate of one minute is then due after a few seconds.
+        rules = replaced(rules, "lifetime_seconds / 3", "lifetime_seconds * 0.85")
         (dir / "prometheus.yml").write_text(config)
         (dir / "alerts.yml").write_text(rules)
         command = ["prometheus", f"--config.file={dir}/prometheus.yml", f"--storage.tsdb.path={dir}/data"]
@@ -142,6 +144,14 @@ def all_is_well(cluster, prometheus):
     wait_for(f"{number + 1} refusals are counted", lambda: counted() == [("b1", number + 1)], pause=0.2)
 
 
+def a_service_certificate_expires(cluster, prometheus):
+    """The alert names the service, and ends when it calls with a new certificate."""
+    for valid, expected in [("1m", ["svc/gateway"]), ("30d", [])]:
+        calls = lambda valid=valid: cluster["b1"].command("journal", "list", certs=cluster.pki.client("svc/gateway", valid).name)[0]
+        wait_for("the service is answered", calls)
+        prometheus.fires("TercetServiceCertificateExpiring", "who", expected)
+
+
 def metrics_and_dashboard(prometheus):
     for name, kind in TYPES.items():
         assert prometheus.get("metadata", metric=f"tercet_{name}")[f"tercet_{name}"][0]["type"] == kind, name
@@ -180,6 +190,7 @@ def trial(dir):
         all_is_well(cluster, prometheus)
         queries = metrics_and_dashboard(prometheus)
 
+        a_service_certificate_expires(cluster, prometheus)
         cluster.pki.nodes("c1", valid="3d")
         cluster["c1"].client.call("ReloadCertificates", cluster["c1"].client.type("ReloadCertificatesRequest")(), service="Admin")
         prometheus.fires("TercetCertificateExpiring", "node", ["c1"])

@@ -53,6 +53,15 @@ groups:
         annotations:
           summary: "The certificate of {{ $labels.node }} expires within 14 days."
           runbook_url: docs/security.md#renew-certificates
+      # The newest certificate that any node has seen counts. One with a short life is due only in its last third.
+      - alert: TercetServiceCertificateExpiring
+        expr: max by (job, who) (tercet_service_certificate_expires_in_seconds - clamp_max(tercet_service_certificate_lifetime_seconds / 3, 14 * 86400)) < 0
+        for: 30s
+        labels:
+          severity: warning
+        annotations:
+          summary: "The certificate of {{ $labels.who }} expires soon, or has expired."
+          runbook_url: docs/monitoring.md#a-services-certificate-expires
       - alert: TercetClientAuthorityExpiring
         expr: tercet_process{what="client_authority_expires_in_seconds"} < 30 * 86400
         for: 30s

@@ -108,6 +108,28 @@ tests:
         exp_samples:
           - { labels: '{alertname="TercetBackupStale"}', value: 1 }
 
+  - name: a service's newest certificate is due in its last 14 days, or its last third
+    interval: 1m
+    input_series:
+      - { series: 'tercet_service_certificate_expires_in_seconds{job="tercet", instance="a1:7301", node="a1", port="client", who="svc/backup"}', values: "1123200x5" }
+      - { series: 'tercet_service_certificate_lifetime_seconds{job="tercet", instance="a1:7301", node="a1", port="client", who="svc/backup"}', values: "7776000x5" }
+      - { series: 'tercet_service_certificate_expires_in_seconds{job="tercet", instance="a1:7301", node="a1", port="client", who="svc/early"}', values: "1296000x5" }
+      - { series: 'tercet_service_certificate_lifetime_seconds{job="tercet", instance="a1:7301", node="a1", port="client", who="svc/early"}', values: "7776000x5" }
+      - { series: 'tercet_service_certificate_expires_in_seconds{job="tercet", instance="a1:7301", node="a1", port="client", who="svc/hourly"}', values: "1800x5" }
+      - { series: 'tercet_service_certificate_lifetime_seconds{job="tercet", instance="a1:7301", node="a1", port="client", who="svc/hourly"}', values: "3600x5" }
+      - { series: 'tercet_service_certificate_expires_in_seconds{job="tercet", instance="a1:7301", node="a1", port="client", who="svc/stuck"}', values: "-60x5" }
+      - { series: 'tercet_service_certificate_lifetime_seconds{job="tercet", instance="a1:7301", node="a1", port="client", who="svc/stuck"}', values: "3600x5" }
+      - { series: 'tercet_service_certificate_expires_in_seconds{job="tercet", instance="a1:7301", node="a1", port="client", who="svc/renewed"}', values: "86400x5" }
+      - { series: 'tercet_service_certificate_lifetime_seconds{job="tercet", instance="a1:7301", node="a1", port="client", who="svc/renewed"}', values: "7776000x5" }
+      - { series: 'tercet_service_certificate_expires_in_seconds{job="tercet", instance="b1:7301", node="b1", port="client", who="svc/renewed"}', values: "7689600x5" }
+      - { series: 'tercet_service_certificate_lifetime_seconds{job="tercet", instance="b1:7301", node="b1", port="client", who="svc/renewed"}', values: "7776000x5" }
+    promql_expr_test:
+      - expr: count by (alertname, who) (ALERTS{alertstate="firing"})
+        eval_time: 5m
+        exp_samples:
+          - { labels: '{alertname="TercetServiceCertificateExpiring", who="svc/backup"}', value: 1 }
+          - { labels: '{alertname="TercetServiceCertificateExpiring", who="svc/stuck"}', value: 1 }
+
   - name: a disk fills up
     interval: 1m
     input_series:

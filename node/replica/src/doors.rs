@@ -12,6 +12,7 @@ mod abandoned;
 mod accept;
 mod rates;
 mod secure;
+mod services;
 mod visitor;
 
 use std::collections::HashMap;
@@ -304,6 +305,7 @@ pub struct Door {
     pub counts: Counts,
     all: Arc<Shares>,
     origins: Mutex<Origins>,
+    services: services::Services,
     opened: Instant,
 }
 
@@ -324,6 +326,7 @@ impl Door {
             counts: Counts::default(),
             all: Arc::new(Shares::new(&bounds, |bound| bound.total)),
             origins: Mutex::default(),
+            services: services::Services::default(),
             opened: Instant::now(),
         })
     }

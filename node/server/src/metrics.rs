@@ -38,6 +38,8 @@ pub struct Metrics {
     pub(crate) node_info: IntGaugeVec,
     pub(crate) replica_lag: IntGaugeVec,
     pub(crate) loss_rpo: IntGaugeVec,
+    pub(crate) service_expires_in: IntGaugeVec,
+    pub(crate) service_lifetime: IntGaugeVec,
     /// These three have no labels. They are vectors so that they can be absent.
     pub(crate) disk_free: IntGaugeVec,
     pub(crate) backup_age: IntGaugeVec,
@@ -117,6 +119,16 @@ impl Metrics {
                 "Acknowledged entries that the loss of a zone or site would take, in the groups that this node leads",
                 &["kind", "name", "class"],
             )?,
+            service_expires_in: gauge(
+                "service_certificate_expires_in_seconds",
+                "What is left of the certificate that a service has last shown at a port",
+                &["port", "who"],
+            )?,
+            service_lifetime: gauge(
+                "service_certificate_lifetime_seconds",
+                "The whole lifetime of that certificate",
+                &["port", "who"],
+            )?,
             disk_free: gauge("disk_free_bytes", "Free space on the data directory's file system", &[])?,
             backup_age: gauge(
                 "backup_age_seconds",
@@ -159,6 +171,8 @@ impl Metrics {
         for gauge in [group, node_info, replica_lag, loss_rpo, disk_free, backup_age, backup_stale_after] {
             gauge.reset();
         }
+        self.service_expires_in.reset();
+        self.service_lifetime.reset();
         set(self);
         let mut out = Vec::new();
         match TextEncoder::new().encode(&self.registry.gather(), &mut out) {

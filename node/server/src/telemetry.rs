@@ -43,6 +43,15 @@ fn read_named(node: &Node, told: &v1::NodeStatus, metrics: &Metrics) {
             gauge.with_label_values::<&str>(&[]).set(signed(value));
         }
     }
+    let now_s = now_s();
+    for door in node.doors.all() {
+        for (who, valid) in door.services(now_s) {
+            let who = who.to_string();
+            let labels = [door.port, who.as_str()];
+            metrics.service_expires_in.with_label_values(&labels).set(valid.end - now_s);
+            metrics.service_lifetime.with_label_values(&labels).set(valid.end - valid.start);
+        }
+    }
     for group in told.groups.iter().filter(|group| group.leader_id == told.node_id) {
         for peer in group.replicas.iter().filter(|peer| peer.node_id != told.node_id) {
             let lag = group.last_index.saturating_sub(peer.matched_index);

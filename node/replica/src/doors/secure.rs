@@ -153,6 +153,8 @@ impl Connection {
     fn introduce(&self, shown: Shown, certs: Arc<Certs>) -> BoxFuture<'static, ()> {
         let late = left(&shown.subject) + Duration::from_millis(SPREAD_MS) + GRACE;
         let cut = self.known.cut.clone();
+        let Subject { name, not_before_s, not_after_s, .. } = &shown.subject;
+        self.door.services.note(&name.who, *not_before_s..*not_after_s, now_s());
         // It is set only here, once.
         drop(self.known.subject.set(shown.subject.clone()));
         Box::pin(async move {
