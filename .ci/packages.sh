@@ -61,6 +61,17 @@ runs_sample() {
     rm -rf "$scratch/run"
 }
 
+# check_documents DIR: a package's documents have no dead link, the .proto files, and the licences of libraries, also of those in C.
+check_documents() {
+    local links=$PWD/.ci/links.py pages
+    mapfile -t pages < <(find "$1" -name '*.md' -printf '%P\n')
+    env -C "$1" "$python" "$links" "${pages[@]}"
+    diff -r proto/proto "$1/proto/proto"
+    grep -q '^tokio .*; MIT; .*\[[0-9]*\]$' "$1/THIRD-PARTY-NOTICES" || fail "the notices lack tokio's licence"
+    grep -q 'Zstandard' "$1/THIRD-PARTY-NOTICES" || fail "the notices lack the licence of zstd's C library"
+    ! grep -q '^proptest ' "$1/THIRD-PARTY-NOTICES" || fail "the notices list what only tests need"
+}
+
 # check_packages DIR: the tarball, the deb and the rpm in DIR have the same files, and their program runs.
 check_packages() {
     local libraries=$target/ci/sysroot/x86_64-conda-linux-gnu/sysroot/lib64
@@ -75,6 +86,7 @@ check_packages() {
     diff -r -I /usr/ "$scratch/deb/usr" "$scratch/tar"
     gzip -t "$scratch"/deb/usr/share/man/man1/{tercet,tercet-serve,tercet-backup-run}.1.gz
     grep -q serve "$scratch/deb/usr/share/bash-completion/completions/tercet"
+    if python_for "the packages' documents"; then check_documents "$scratch/deb/usr/share/doc/tercet"; fi
     runs_sample "the deb's program" "$scratch/deb/usr/bin/tercet"
     if [ "$(uname -m)" = x86_64 ] && install_conda sysroot sysroot_linux-64=2.28; then
         runs_sample "the tarball's program under glibc 2.28" \
