@@ -46,7 +46,7 @@ def trial(dir):
     ops = machines.pop("ops")
     shutil.copy(next(dir.glob("packages/*.deb")), ops.home)
     blocks = blocks_of("Install a cluster")
-    assert len(blocks) == 7, blocks
+    assert len(blocks) == 8, blocks
     for block in blocks:
         assert block.startswith(("# On ops\n", "# On each node")), block
         for machine in machines.values() if block.startswith("# On each") else [ops]:
@@ -54,6 +54,14 @@ def trial(dir):
 
     report = json.loads((ops.home / "first-report/report.json").read_text())
     assert report["verdict"] == "passed", report["verdict"]
+    restored = json.loads((ops.home / "first-restore/report.json").read_text())
+    assert restored["verdict"] == "passed" and ("acceptance", 1) in [(one["name"], one["last_seq"]) for one in restored["journals"]], restored
+    # Without the removable disk, ops has no key of a CA or a node, and the running backup does without safe.key.
+    shutil.move(ops.home / "safe", dir / "safe")
+    assert not [*ops.home.rglob("*-ca.key"), *ops.home.rglob("safe.key"), *ops.home.glob("certs/[abc][12]")]
+    ops.sh(RESUME + "tercet journal create interbank --currency CNY --business-date 2026-01-05 --certs certs/clearing.1")
+    ops.sh(RESUME + "tercet append --journal interbank --file first.json --certs certs/gateway-1")
+    assert "PERMISSION_DENIED" in ops.sh(RESUME + "tercet append --journal interbank --file first.json --json --certs certs/audit.1 2>&1 || true")
     for name, machine in machines.items():
         status = Path(f"/proc/{pid(machine, f'tercet@{name}')}/status").read_text()
         assert "Uid:\t0\t" not in status and "Seccomp:\t2" in status, status
@@ -63,6 +71,8 @@ def trial(dir):
     # After the run by hand, the backup would be stale only after a day.
     fresh = "tercet_backup_age_seconds < tercet_backup_stale_after_seconds and tercet_backup_stale_after_seconds < 3600"
     wait_for("Prometheus sees the running backup at five nodes", lambda: len(query(ops, fresh) or []) == 5, pause=1)
+    watched = 'count by (who) (tercet_service_certificate_expires_in_seconds{who=~"svc/(backup|gateway-1|prometheus)"} > 80 * 86400)'
+    wait_for("Prometheus watches the services' certificates", lambda: len(query(ops, watched) or []) == 3, pause=1)
     wait_for("no alert is pending or fires", lambda: query(ops, "ALERTS") == [], pause=1)
     assert "error" in ops.sh("tercet status --endpoint a1:7201 --timeout 2 --json 2>&1 || true"), "no answer without a certificate"
 
@@ -75,7 +85,7 @@ def trial(dir):
     a1.sh("dpkg -i tercet_*.deb; systemctl start tercet@a1")
     read = RESUME + "tercet read --journal drill_probe --to 1 --local --endpoint a1:7201 || true"
     wait_for("a1 has kept its data and settings", lambda: "chainHash" in ops.sh(read) or None, pause=0.5)
-    return "seven steps, both drills, and a second installation"
+    return "eight steps, a payment, both drills, and a second installation"
 
 
 if __name__ == "__main__":

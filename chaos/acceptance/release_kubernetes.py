@@ -117,7 +117,7 @@ def trial(dir):
     ops = Machine(dir, "ops", 9)
     for machine in [ops, *(pod.machine for pod in pods)]:
         machine.resolve({f"tercet-{pod.machine.name}.tercet.svc": pod.machine.address for pod in pods})
-    here("tercet certs client --ca ca --out certs/trial svc/trial")
+    here("tercet certs client --ca safe/ca --out certs/trial svc/trial")
 
     def call(arguments):
         for pod in pods:
