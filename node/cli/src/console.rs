@@ -1,6 +1,6 @@
 //! `tercet console`: serves the read-only web console until a signal.
 
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
@@ -48,11 +48,27 @@ pub async fn start(
     reports: Option<&Path>,
 ) -> Result<Console, Failure> {
     let reports = reports.map(reports_in).transpose()?;
-    Console::start(Options { listen, endpoints, client, reports }).await.map_err(|error| match error {
+    Console::start(Options { listen, endpoints, client, reports }).await.map_err(not_started)
+}
+
+/// Checks the arguments of a console that starts later. Its port is held until the result is dropped.
+///
+/// # Errors
+/// As [`start`].
+pub fn reserve(listen: SocketAddr, reports: Option<&Path>) -> Result<TcpListener, Failure> {
+    reports.map(reports_in).transpose()?;
+    if !listen.ip().is_loopback() {
+        return Err(not_started(StartError::NotLoopback(listen)));
+    }
+    TcpListener::bind(listen).map_err(|error| not_started(StartError::Listen(listen, error)))
+}
+
+fn not_started(error: StartError) -> Failure {
+    match error {
         StartError::NotLoopback(_) => Failure::input(format!("--listen: {error}")),
         StartError::Listen(..) => Failure::failed(error.to_string()),
         StartError::Endpoint(error) => error.into(),
-    })
+    }
 }
 
 fn reports_in(dir: &Path) -> Result<Reports, Failure> {

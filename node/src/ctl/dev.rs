@@ -3,6 +3,7 @@
 //! Invariants: the nodes are the same as with `serve`, and the sample uses the same client and the same gRPC as any other; whatever
 //! ends the verb, every node is stopped cleanly first; a second start finds its data and appends nothing twice.
 
+use std::net::{SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -12,7 +13,7 @@ use tercet_proto::topology::{DiskSetting, Topology};
 use tercet_storage::disk::uring_available;
 
 use self::cluster::DevCluster;
-use self::delay::LinkDelay;
+use self::delay::{Distances, LinkDelay};
 use self::pki::Pki;
 use super::serve::FormingArgs;
 use super::signals::StopSignals;
@@ -43,6 +44,7 @@ const VERIFY_WAIT: Duration = Duration::from_secs(30);
 Examples:
   tercet dev
   tercet dev --console
+  tercet dev --console --listen 127.0.0.1:7400 --reports reports
   tercet dev --once --data-dir /tmp/tercet-dev
   tercet dev --base-port 8000 --link-delay west=15ms
 
@@ -56,8 +58,11 @@ pub(crate) struct DevArgs {
     /// Also serves the web console, and prints its address
     #[arg(long, conflicts_with = "once")]
     console: bool,
+    /// For the console: where it listens, on loopback only [default: any free port of 127.0.0.1]
+    #[arg(long, value_name = "IP:PORT", requires = "console", conflicts_with = "once")]
+    listen: Option<SocketAddr>,
     /// For the console: the folder below which drills write their reports
-    #[arg(long, value_name = "DIR", requires = "console")]
+    #[arg(long, value_name = "DIR", requires = "console", conflicts_with = "once")]
     reports: Option<PathBuf>,
     /// Where the nodes keep their data
     #[arg(long, value_name = "DIR", default_value = "./data/dev")]
@@ -91,6 +96,10 @@ pub(crate) async fn dev(args: DevArgs) -> Result<(), Failure> {
     };
     // This cluster is there to be tried out.
     topology.drills.allow = true;
+    // What is wrong in the arguments is said before anything is written or started.
+    let (listen, reports) = (args.listen.unwrap_or(console::ANY_PORT), args.reports.as_deref());
+    let reserved = args.console.then(|| console::reserve(listen, reports)).transpose()?;
+    Distances::new(&topology, &args.link_delays).map_err(Failure::input)?;
     let is_migrated = migrated::check_folder(&args.data_dir, &topology)?;
     say_disk(&topology);
     let pki = args.tls.then(|| Pki::make(&args.data_dir.join("pki"), &topology)).transpose()?;
@@ -115,7 +124,7 @@ pub(crate) async fn dev(args: DevArgs) -> Result<(), Failure> {
         Ok(()) if !args.once => {
             notice(&how_to_talk(&cluster.endpoints(), pki.as_ref().map(Pki::client_dir).as_deref()));
             tokio::select! {
-                Err(failure) = serve_console(&cluster, pki.as_ref(), args.reports.as_deref()), if args.console => Err(failure),
+                Err(failure) = serve_console(&cluster, pki.as_ref(), (listen, reserved), reports), if args.console => Err(failure),
                 signal = stop.wait() => {
                     notice(&format!("tercet: {signal}, stopping"));
                     Ok(())
@@ -134,10 +143,12 @@ pub(crate) async fn dev(args: DevArgs) -> Result<(), Failure> {
 async fn serve_console(
     cluster: &DevCluster,
     pki: Option<&Pki>,
+    (listen, reserved): (SocketAddr, Option<TcpListener>),
     reports: Option<&Path>,
 ) -> Result<(), Failure> {
+    drop(reserved);
     let options = ClientOptions { certs: pki.map(Pki::client).transpose()?, ..ClientOptions::default() };
-    let console = console::start(console::ANY_PORT, cluster.endpoints(), options, reports).await?;
+    let console = console::start(listen, cluster.endpoints(), options, reports).await?;
     print_aside(format!("console: {}", console.url())).await?;
     std::future::pending().await
 }

@@ -211,3 +211,22 @@ async fn a_no_break_space_in_a_file_is_named_with_its_line() {
     let refused = tercet_node::access::Table::parse(table).expect_err("a second person");
     assert!(refused.starts_with("line 3, column 13 has U+00A0"), "{refused}");
 }
+
+/// A wrong argument costs neither the wait for the sample nor a data directory.
+#[tokio::test]
+async fn dev_checks_its_arguments_before_it_writes_anything() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let (data, missing) = (dir.path().join("data"), dir.path().join("none"));
+    let held = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
+    for (flags, code, said) in [
+        (format!("--console --reports {}", missing.display()), 2, "--reports"),
+        ("--console --listen 0.0.0.0:0".to_owned(), 2, "not on loopback"),
+        (format!("--console --listen {}", held.local_addr().expect("its address")), 1, "cannot listen"),
+        ("--listen 127.0.0.1:0".to_owned(), 2, "--console"),
+        ("--once --listen 127.0.0.1:0".to_owned(), 2, "--once"),
+        ("--link-delay north=1ms".to_owned(), 2, "north"),
+    ] {
+        let ended = tercet("", &format!("dev --tls --data-dir {} {flags}", data.display())).await;
+        assert!(ended.code == code && ended.stderr.contains(said) && !data.exists(), "{flags}: {ended:?}");
+    }
+}
