@@ -69,6 +69,7 @@ def clear_a_day(cluster: Cluster) -> None:
     tercet(cluster, "reverse", *journal, "--key", "ord-1")
     tercet(cluster, "journal", "create", "edge", "--currency", "CNY", "--business-date", DAY)
     append(client, "edge", [payment("largest", "<b>清算", "BANK-B", 2**63 - 1)])
+    append(client, "cnaps", [payment("#3", BANKS[7], BANKS[1], 4_711, references={"end_to_end_id": "KEYED-LIKE-A-SEQ"})], NEXT_DAY)
 
 
 def drill(cluster: Cluster, reports: Path) -> None:
@@ -140,7 +141,7 @@ def trial(dir: Path) -> str:
         subprocess.run(["node", str(Path(__file__).parent / "console/browser.cjs"), json.dumps(setting)], check=True, timeout=900)
         cluster.extra[0].send_signal(signal.SIGINT)
         assert [process.wait(60) for process in cluster.extra] == [0, 0], "a console ends cleanly on SIGINT and on SIGTERM"
-    return "five screens in two languages and widths, with all nodes, without a zone, and with only c1"
+    return "five screens in two languages and widths, with all nodes, without a zone, with only c1, and with none"
 
 
 if __name__ == "__main__":

@@ -99,6 +99,12 @@ async function search(page) {
   await review(page, "voucher");
   await find("no-such-key", "#searched", /cnaps, .*edge/);
   await sees(page, "main", "Nothing was found.");
+  await find("too-much", "#voucher", /ABOCCNBJ: short by [\d,.]+ CNY/);
+  await review(page, "refused");
+  await find("1", "main", "such as #17");
+  await page.getByRole("link", { name: "Show the entry with seq #1" }).click();
+  await sees(page, "main", "open-ICBKCNBJ");
+  await open(page, `${setting.auditor}search?journal=cnaps&q=%233`, "#voucher", "KEYED-LIKE-A-SEQ");
   await find("largest", "#voucher", LARGEST);
   await review(page, "largest");
   await page.getByRole("link", { name: "<b>清算", exact: true }).click();
@@ -164,6 +170,11 @@ async function losses(page) {
     if (name !== "events") await sees(page, "main", "Local read from c1.");
     await review(page, `city-lost-${name}`);
   }
+  await page.goto(setting.auditor);
+  kill("c1");
+  await sees(page, "#recovery", "The console cannot see the cluster");
+  assert.doesNotMatch(await page.locator("main").innerText(), /Down|no leader/i);
+  await review(page, "no-contact");
 }
 
 async function main() {

@@ -37,6 +37,13 @@ pub(crate) enum Service {
     Blind,
 }
 
+impl Service {
+    /// Whether nodes say that no append is taken. The console's own lack of contact proves nothing.
+    pub(crate) const fn is_stopped(self) -> bool {
+        matches!(self, Self::Electing | Self::Refusing | Self::NoQuorum)
+    }
+}
+
 /// What the headline says.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Health {
@@ -76,6 +83,15 @@ pub(crate) fn is_silent(views: &[NodeView], group: u32, view: &NodeView) -> bool
 pub(crate) fn serves(views: &[NodeView], view: &NodeView) -> bool {
     views::state(views, view) == NodeState::Up
         && !views::groups(views).into_iter().any(|group| is_silent(views, group, view))
+}
+
+/// Whether a node that does not serve may only be hidden from the console: no other node has told that it misses it.
+pub(crate) fn may_serve_unseen(views: &[NodeView], group: u32, view: &NodeView) -> bool {
+    view.status.is_err()
+        && match working_leader(views, group) {
+            Some((_, leader)) => replica(leader, view.info.id).is_some() && !is_silent(views, group, view),
+            None => !service(views, group).is_stopped(),
+        }
 }
 
 /// Whether a node serves, and every group has another node as its leader.

@@ -167,7 +167,7 @@ fn read_screen(context: &Context<'_>, name: &str, known: &Known) -> Markup {
             @if let Some(node) = &read.local {
                 (notice(Tone::Warn, html! {
                     strong { (say!(lang, "Local read from {node}.", "本地读取，来自节点 {node}。")) } " "
-                    (lang.t("There is no quorum, so recent entries may be missing.", "当前未达到多数派，可能缺少最新的分录。"))
+                    (lang.t("No leader with a quorum answers, so recent entries may be missing.", "没有获得多数派的主节点响应，可能缺少最新的分录。"))
                 }))
             }
             @if let Some(problem) = &known.problem { (parts::problem(lang, problem)) }

@@ -89,9 +89,9 @@ impl Search {
     }
 }
 
-/// The seq that `#17` names.
+/// The seq that `#17` names. A Chinese input method may type the sign in full width.
 pub(crate) fn seq_in(text: &str) -> Option<u64> {
-    text.strip_prefix('#')?.replace(',', "").parse().ok().filter(|seq| *seq > 0)
+    text.strip_prefix(['#', '＃'])?.trim_start().replace(',', "").parse().ok().filter(|seq| *seq > 0)
 }
 
 fn key_of(stored: &v1::StoredEntry) -> &str {
@@ -181,12 +181,13 @@ pub(super) async fn search(
     } else {
         journals.push(reader.journal(journal).await?);
     }
-    let with_accounts = journals.len() <= FEW_JOURNALS && seq_in(text).is_none();
+    let are_few = journals.len() <= FEW_JOURNALS;
+    let with_accounts = are_few && seq_in(text).is_none();
     let mut calls = Vec::new();
     for journal in journals {
         calls.push(async move {
             let mut found = Found { journal, ..Found::default() };
-            found.problem = Box::pin(search_in(reader, text, from, with_accounts, &mut found)).await.err();
+            found.problem = Box::pin(search_in(reader, text, from, are_few, &mut found)).await.err();
             found
         });
     }
@@ -208,7 +209,7 @@ async fn search_in(
     reader: &Reader,
     text: &str,
     from: &str,
-    with_accounts: bool,
+    are_few: bool,
     found: &mut Found,
 ) -> Result<(), Problem> {
     let (name, head) = (found.journal.name.clone(), head(&found.journal));
@@ -217,9 +218,12 @@ async fn search_in(
     }
     if let Some(seq) = seq_in(text).filter(|seq| *seq <= head) {
         found.entries.push(reader.entry(&name, By::Seq(seq)).await?);
-        return Ok(());
+        // A key may look like a seq, but that is too rare to ask each of many journals twice.
+        if !are_few {
+            return Ok(());
+        }
     }
-    if with_accounts && text.len() <= MAX_ACCOUNT_BYTES && !text.chars().any(is_hidden) {
+    if are_few && seq_in(text).is_none() && text.len() <= MAX_ACCOUNT_BYTES && !text.chars().any(is_hidden) {
         found.is_account =
             reader.balances(&name, text, "", 1).await.is_ok_and(|page| !page.balances.is_empty());
     }

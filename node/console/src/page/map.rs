@@ -83,7 +83,9 @@ impl Map<'_> {
         let is_on = self.loss.is_some_and(|loss| id_of(loss) == id);
         let has_forecast =
             self.leader.is_some_and(|(_, leader)| leader.losses.iter().any(|loss| id_of(loss) == id));
-        let is_down = nodes.iter().all(|node| !health::serves(views, node));
+        let is_missing = nodes.iter().all(|node| !health::serves(views, node));
+        let is_down =
+            is_missing && !nodes.iter().any(|node| health::may_serve_unseen(views, self.group, node));
         let title = if kind == "zone" {
             say!(lang, "Datacenter {name}", "数据中心 {name}")
         } else {
@@ -96,7 +98,10 @@ impl Map<'_> {
             div class={ (kind) " w" (nodes.len().min(WIDEST)) @if is_on { " gone" } @if is_down { " down" } } data-area=(id) {
                 div .head {
                     @if kind == "zone" { h3 { (title) } } @else { h2 { (title) } }
-                    span { @if is_down { (badge(Tone::Bad, lang.t("Down", "不可用"))) } }
+                    span {
+                        @if is_down { (badge(Tone::Bad, lang.t("Down", "不可用"))) }
+                        @else if is_missing { (badge(Tone::Warn, lang.t("Unknown", "状态不明"))) }
+                    }
                     @if has_forecast {
                         (button_to(lang, &other, html! {
                             button .switch role="switch" aria-checked=(is_on) aria-label={ (question) " " (title) } { (question) }
@@ -125,7 +130,9 @@ impl Map<'_> {
             NodeState::Up if known.is_some_and(|known| !known.takes_no_entries.is_empty()) => {
                 (Tone::Warn, lang.t("Takes no entries", "暂停写入"))
             }
-            NodeState::Up if self.leader.is_none() => (Tone::Warn, lang.t("No leader", "无主节点")),
+            NodeState::Up if self.leader.is_none() && health::service(views, self.group).is_stopped() => {
+                (Tone::Warn, lang.t("No leader", "无主节点"))
+            }
             NodeState::Up
                 if role == "leader" && self.leader.is_some_and(|(name, _)| name != view.info.name) =>
             {

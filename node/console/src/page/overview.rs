@@ -10,7 +10,7 @@ use tercet_proto::views::{self, NodeState};
 use super::parts::{badge, columns, command, figure, icon, notice, text};
 use super::{Context, map};
 use crate::figures::{duration, entries, moment, percent};
-use crate::health::{self, Health, working_leader};
+use crate::health::{self, Health, Service, working_leader};
 use crate::history::{History, SAMPLED_US, Sample};
 use crate::route::View;
 use crate::words::{Lang, Tone, say};
@@ -89,7 +89,7 @@ fn group_choice(&Context { lang, cluster, .. }: &Context<'_>, groups: &[u32], sh
             @for &group in groups {
                 a href=(View::Overview { group, lost: String::new() }.href(lang)) aria-current=[(group == shown).then_some("true")] {
                     (say!(lang, "Group {group}", "复制组 {group}"))
-                    @if health::service(&cluster.views, group) >= health::Service::Electing {
+                    @if health::service(&cluster.views, group).is_stopped() {
                         " " (badge(Tone::Bad, lang.t("Stopped", "服务中断")))
                     }
                 }
@@ -181,20 +181,41 @@ fn forecast(lang: Lang, leader: &v1::GroupStatus, lost: &str) -> Markup {
     }
 }
 
-/// In place of the forecast: how far each node's log goes, and the first step of a takeover.
+/// In place of the forecast: how far each node's log goes, and the first step of a takeover if the nodes that answer have no leader.
 fn recovery(&Context { lang, cluster, .. }: &Context<'_>, group: u32) -> Markup {
     let last_index = |node: &str| cluster.last_indexes.get(node)?.get(&group).copied();
     let up = cluster.views.iter().filter(|view| views::state(&cluster.views, view) == NodeState::Up);
-    let furthest = up.rev().max_by_key(|view| last_index(&view.info.name));
+    let service = health::service(&cluster.views, group);
+    let furthest = up.rev().max_by_key(|view| last_index(&view.info.name)).filter(|_| service.is_stopped());
+    let (title, advice) = match service {
+        Service::Blind => (
+            lang.t("The console cannot see the cluster", "控制台无法观测集群"),
+            lang.t(
+                "It may be running as usual. Check this machine's network, the endpoints and your certificate, and look from another machine.",
+                "集群可能仍在正常运行。请检查本机网络、节点地址和您的证书，并从另一台机器查看。",
+            ),
+        ),
+        Service::LeaderUnseen => (
+            lang.t("The console cannot see the leader", "控制台无法观测主节点"),
+            lang.t(
+                "Payments may be accepted as usual. If this lasts, check the network from this machine to the leader.",
+                "支付可能仍在正常受理。若持续如此，请检查本机到主节点的网络。",
+            ),
+        ),
+        _ => (
+            lang.t("The nodes that answer have no leader", "有响应的节点没有主节点"),
+            lang.t(
+                "Start every node that still has its data: a majority elects a leader by itself. Silent nodes may also be serving behind a broken link.",
+                "请先启动所有数据完好的节点：达到多数派后会自动选出主节点。无响应的节点也可能只是链路中断，仍在提供服务。",
+            ),
+        ),
+    };
     let column = lang.t("Last index", "最新日志序号");
     html! {
         section #recovery.card.halves data-region {
             div {
-                h2 { (lang.t("There is no leader", "当前没有主节点")) }
-                p { (lang.t(
-                    "Start every node that still has its data: a majority elects a leader by itself.",
-                    "请先启动所有数据完好的节点：达到多数派后会自动选出主节点。",
-                )) }
+                h2 { (title) }
+                p { (advice) }
                 @if let Some(view) = furthest {
                     p { (lang.t(
                         "If the others are lost, see what a takeover would keep. This changes nothing:",

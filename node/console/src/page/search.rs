@@ -9,6 +9,7 @@ use super::journals::table;
 use super::parts::{notice, problem, text};
 use super::voucher::voucher;
 use crate::load::search::{Found, Search, seq_in};
+use crate::reader::head;
 use crate::route::View;
 use crate::words::{Lang, Tone, say};
 
@@ -28,6 +29,10 @@ pub(super) fn screen(&Context { lang, view, .. }: &Context<'_>, search: &Search)
         all(&|found| scope.is_empty() && found.journal.name.contains(asked)),
     );
     let hits: usize = with_hits.iter().map(|found| found.entries.len()).sum();
+    let is_fruitless = hits == 0 && with_account.is_empty() && named.is_empty();
+    // A bare number is a key, but may have been meant as a seq.
+    let as_seq = seq_in(&format!("#{asked}"));
+    let as_seq = as_seq.filter(|seq| search.journals.iter().any(|found| head(&found.journal) >= *seq));
     html! {
         div .title { h1 { (lang.t("Search", "搜索")) @if !asked.is_empty() { (lang.t(": ", "：")) (text(asked)) } } }
         div .notices data-region {
@@ -36,8 +41,19 @@ pub(super) fn screen(&Context { lang, view, .. }: &Context<'_>, search: &Search)
                 p { strong { (say!(lang, "Journal {name} was not searched completely:", "账簿 {name} 未能完整搜索：")) } }
                 (problem(lang, why))
             } }
-            @if hits == 0 && with_account.is_empty() && named.is_empty() && !asked.is_empty() {
-                (notice(Tone::Plain, html! { strong { (lang.t("Nothing was found.", "未找到结果。")) } }))
+            @if is_fruitless {
+                (notice(Tone::Plain, html! {
+                    @if !asked.is_empty() { strong { (lang.t("Nothing was found.", "未找到结果。")) } " " }
+                    (lang.t(
+                        "Type a whole key, UETR, end-to-end id, transaction id or account name, or a seq with its sign, such as #17.",
+                        "请输入完整的幂等键、UETR、端到端标识、交易标识或账户名称；按序号查找时请加上 #，例如 #17。",
+                    ))
+                }))
+            }
+            @if let Some(seq) = as_seq {
+                p { a href=(View::Search { text: format!("#{seq}"), journal: scope.clone(), from: from.clone() }.href(lang)) {
+                    (say!(lang, "Show the entry with seq #{seq}", "查看序号为 #{seq} 的分录"))
+                } }
             }
             @if search.is_cut {
                 (notice(Tone::Warn, html! { (lang.t(

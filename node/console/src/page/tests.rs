@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use tercet_proto::canonical::Refused;
 use tercet_proto::reason::Reason;
 use tercet_proto::v1;
 use tercet_proto::v1::DurabilityClass::{City, Geo};
@@ -13,7 +14,7 @@ use crate::history::{Sample, Span};
 use crate::load::drills::{Checked, Digest, Drill, Drills};
 use crate::load::journals::{Card, Cards, Statement};
 use crate::load::positions::{Cap, Positions, caps_of};
-use crate::load::search::{Found, Search, Searched, Voucher};
+use crate::load::search::{Found, Search, Searched, Voucher, seq_in};
 use crate::reader::Problem;
 
 const NOW: i64 = 1_000_000 * SECOND;
@@ -291,6 +292,32 @@ fn the_overview_says_each_state_in_a_sentence() {
     }
 }
 
+/// What the console cannot reach is down only if a node that answers misses it, too.
+#[test]
+fn lack_of_contact_is_not_called_an_outage() {
+    let overview = |cluster: &Cluster, texts: [&[&str]; 2]| {
+        shows(cluster, &History::default(), &View::of(Screen::Overview), &Known::default(), texts)
+    };
+    for (lost, english, chinese) in [
+        (0..5, "cannot see the cluster", "无法观测集群"),
+        (0..2, "cannot see the leader", "无法观测主节点"),
+        (2..4, "Accepting payments.", "正常受理支付。"),
+    ] {
+        let mut cluster = healthy();
+        lose(&mut cluster, lost, 0);
+        let page = overview(&cluster, [&[english, ">Unknown<"], &[chinese, ">状态不明<"]]);
+        for claim in [">Down<", "no leader", "No leader", "Stopped", "tercet takeover"] {
+            assert!(!page.contains(claim), "{claim:?} in {page}");
+        }
+    }
+    let mut cluster = healthy();
+    lose(&mut cluster, 4..5, 0);
+    leader(&mut cluster).replicas[3].last_contact_ms = Some(9_000);
+    overview(&cluster, [&[">Down<"], &[">不可用<"]]);
+    lose(&mut cluster, 0..2, 2_000);
+    overview(&cluster, [&[">Down<", "have no leader", ">No leader<"], &["没有主节点"]]);
+}
+
 #[test]
 fn a_switch_greys_its_area_and_says_what_the_leader_says() {
     let mut history = History::default();
@@ -510,6 +537,36 @@ fn a_voucher_says_what_has_become_of_its_entry_and_a_search_where_it_has_looked(
             texts,
         );
     }
+}
+
+#[test]
+fn a_refused_voucher_says_for_which_account_and_by_how_much() {
+    for (refusal, english, chinese) in [
+        (
+            Refused::at(Reason::LimitExceeded, 0).with(123_456),
+            "清算</bdi>: short by 1,234.56 CNY.",
+            "差额 1,234.56 CNY",
+        ),
+        (Refused::at(Reason::HoldExceeded, 1).with(5), "BANK-B</bdi>: 0.05 CNY is left.", "剩余 0.05 CNY"),
+        (Refused::at(Reason::AccountFrozen, 1), "Account <bdi>BANK-B</bdi>: ", "账户 <bdi>BANK-B</bdi>："),
+        (Refused::new(Reason::ReversedAlready).with(4), ">#4</a>", "参见"),
+    ] {
+        let stored = v1::StoredEntry { refused: Some(refusal.refusal().into_message()), ..payment(7) };
+        let voucher = Voucher { journal: journal(), stored, trail: Vec::new(), searched: None };
+        content_shows(&View::entry("cnaps", 7), Content::Entry(Box::new(voucher)), [&[english], &[chinese]]);
+    }
+}
+
+#[test]
+fn a_search_says_what_it_takes_and_offers_a_bare_number_as_a_seq() {
+    for (asked, is_offered) in [("9", true), ("10", false), ("#9", false), ("", false)] {
+        let view = View::Search { text: asked.into(), journal: String::new(), from: String::new() };
+        let journals = vec![Found { journal: journal(), ..Found::default() }];
+        let content = Content::Search(Box::new(Search { journals, ..Search::default() }));
+        let page = content_shows(&view, content, [&["such as #17"], &["例如 #17"]]);
+        assert_eq!(page.contains("Show the entry with seq"), is_offered, "{asked:?}");
+    }
+    assert_eq!(["#1,234", "＃ 17", "17", "#0"].map(seq_in), [Some(1_234), Some(17), None, None]);
 }
 
 #[test]

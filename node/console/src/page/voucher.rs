@@ -1,6 +1,7 @@
 //! One entry as a voucher: debits left, credits right, its facts, and the trail of the entries that it is linked with.
 
 use maud::{Markup, html};
+use tercet_proto::refusal::FIELD;
 use tercet_proto::v1;
 use tercet_proto::v1::entry::Body;
 use tercet_proto::v1::fate::State;
@@ -8,7 +9,7 @@ use tercet_proto::v1::posting::Side;
 
 use super::journals::{summary, sums, table};
 use super::parts::{badge, fact, notice, problem, text};
-use crate::figures::{amount, exact_moment, hex};
+use crate::figures::{amount, exact_moment, hex, total};
 use crate::load::search::Voucher;
 use crate::route::View;
 use crate::words::{Lang, Tone, reasons, say};
@@ -31,7 +32,8 @@ pub(super) fn voucher(lang: Lang, voucher: &Voucher) -> Markup {
             @if let Some(refusal) = &stored.refused {
                 (notice(Tone::Bad, html! {
                     strong { (reasons::describe(lang, &refusal.reason)) " (" (text(&refusal.reason)) ")" } " "
-                    (lang.t("It has no effect on any balance.", "本分录不影响任何余额。")) " " span lang="en" { (text(&refusal.message)) }
+                    (cause(lang, journal, entry, refusal)) " "
+                    (lang.t("It has no effect on any balance.", "本分录不影响任何余额。"))
                 }))
             }
             @if entry.body.is_some() { p .subject { (summary(lang, entry)) } }
@@ -42,6 +44,29 @@ pub(super) fn voucher(lang: Lang, voucher: &Voucher) -> Markup {
             (folded(lang, stored, entry))
         }
         (trail(lang, voucher))
+    }
+}
+
+/// What a refusal's metadata says: the account, the amount that was lacking or left, or the entry that came first.
+fn cause(lang: Lang, journal: &v1::Journal, entry: &v1::Entry, refusal: &v1::Refusal) -> Markup {
+    let told = |name: &str| refusal.metadata.get(name);
+    let posting = told(FIELD).and_then(|field| {
+        let (at, _) = field.split_once("postings[")?.1.split_once(']')?;
+        entry.postings.get(at.parse::<usize>().ok()?)
+    });
+    let money = |name: &str| {
+        let currency = &posting?.currency;
+        Some(format!("{} {currency}", total(lang, journal, told(name)?, currency)))
+    };
+    let by_seq = told("by_seq").and_then(|seq| seq.parse::<u64>().ok()).filter(|seq| *seq > 0);
+    html! {
+        @if let Some(posting) = posting { (lang.t("Account ", "账户 ")) (text(&posting.account)) (lang.t(": ", "：")) }
+        @if let Some(short) = money("short_by") { (say!(lang, "short by {short}.", "差额 {short}。")) }
+        @else if let Some(left) = money("left") { (say!(lang, "{left} is left.", "剩余 {left}。")) }
+        @else if let Some(seq) = by_seq {
+            (lang.t("See ", "参见 ")) a href=(View::entry(&journal.name, seq).href(lang)) { "#" (seq) } (lang.t(".", "。"))
+        }
+        @else { span lang="en" { (text(&refusal.message)) } }
     }
 }
 
