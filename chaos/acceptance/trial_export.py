@@ -83,7 +83,10 @@ def sums(node: Any, dir: Path) -> None:
     read = [(stored.seq, stored.entry.key, stored.accounting_date) for stored in node.client.read("007")]
     for query in [in_duckdb(lake), *([in_spark(lake)] if "--spark" in sys.argv else [])]:
         assert {(account, currency): balance for account, currency, balance in query(BALANCES)} == due
-        assert (NEXT_DAY, "y", "KWD", Decimal("0.008"), 0) in [(str(date), *rest) for date, *rest in query(FLOWS)]
+        flows = [(str(date), *rest) for date, *rest in query(FLOWS)]
+        assert (NEXT_DAY, "y", "KWD", Decimal("0.008"), 0) in flows
+        # Neither the reversed payment counts, nor the hold, the refusal or the settlement.
+        assert [row for row in flows if row[2] == "CNY"] == [(DAY, "<b>清算", "CNY", Decimal("0.55"), 0), (DAY, "工商银行", "CNY", 0, Decimal("0.55"))]
         assert query(REFUSALS) == [("工商银行", "LIMIT_EXCEEDED", "CNY", 1, 50)]
         assert [(seq, key, str(date)) for seq, key, date in query("SELECT seq, key, date FROM entries ORDER BY seq")] == read
 
