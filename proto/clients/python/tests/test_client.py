@@ -97,7 +97,9 @@ class Calls(unittest.TestCase):
             self.assertTrue(arrived.wait(30))
             client.close()
             self.assertIsInstance(call.exception(), tercet.OutcomeUnknown)
-        self.assertRaises(tercet.Unreachable, client.append, "j", PAYMENT)
+        self.assertRaisesRegex(tercet.ClientClosed, "closed", client.append, "j", PAYMENT)
+        self.assertRaises(tercet.ClientClosed, next, client.tail("j", tercet.Cursor()))
+        self.assertFalse(issubclass(tercet.ClientClosed, tercet.TercetError))
 
     def test_a_statement_waits_at_one_node_and_is_begun_again_after_a_break(self) -> None:
         asked = []

@@ -3,13 +3,14 @@
 from tercet._amounts import decimal_amount, digits_of, minor_units
 from tercet._client import Client, pages
 from tercet._entries import close_session, cutoff, declare_position, hold, payment, post_hold, reversal, void_hold
-from tercet._errors import CertificateError, HistoryForked, OutcomeUnknown, Refused, TercetError, Unreachable
+from tercet._errors import CertificateError, ClientClosed, HistoryForked, OutcomeUnknown, Refused, TercetError, Unreachable
 from tercet._reader import Cursor, Reader
 from tercet._reason import Reason
 
 __all__ = [
     "CertificateError",
     "Client",
+    "ClientClosed",
     "Cursor",
     "HistoryForked",
     "OutcomeUnknown",

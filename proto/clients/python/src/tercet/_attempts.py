@@ -11,7 +11,7 @@ import enum
 from google.protobuf.message import DecodeError
 
 import tercet.internal.status_pb2 as wire
-from tercet._errors import HistoryForked, OutcomeUnknown, Refused, TercetError, Unreachable
+from tercet._errors import ClientClosed, HistoryForked, OutcomeUnknown, Refused, TercetError, Unreachable
 from tercet._reason import Reason, Rule
 
 DOMAIN = "tercet.v1"
@@ -29,10 +29,12 @@ class Kind(enum.Enum):
 class Failure(Exception):
     """Why an attempt has failed."""
 
-    def __init__(self, kind: Kind, text: str, refusal: Refused | None = None) -> None:
+    def __init__(self, kind: Kind, text: str, refusal: Refused | None = None, code: str = "") -> None:
         super().__init__(text)
         self.kind = kind
         self.refusal = refusal
+        #: The gRPC code of a status without a known reason.
+        self.code = code
 
     @property
     def is_final(self) -> bool:
@@ -40,27 +42,25 @@ class Failure(Exception):
         return self.refusal is not None and self.refusal.reason.rule is not Rule.REPEAT
 
 
-def _refusal(message: str, details: bytes) -> Refused | None:
+def classify(code: str, message: str, details: bytes) -> Failure:
+    """The meaning of a gRPC status. `details` is its `grpc-status-details-bin`."""
     try:
         for detail in wire.Status.FromString(details).details:
             if detail.type_url.endswith("/google.rpc.ErrorInfo"):
                 info = wire.ErrorInfo.FromString(detail.value)
-                reason = Reason.__members__.get(info.reason)
-                if info.domain != DOMAIN or reason is None:
-                    return None
-                metadata = dict(info.metadata)
-                field = metadata.pop("field", "")
-                return (HistoryForked if reason is Reason.HISTORY_FORKED else Refused)(reason, field, metadata, message)
+                return classify_answer(code, message, info.reason if info.domain == DOMAIN else "", dict(info.metadata))
     except DecodeError:
         pass
-    return None
+    return classify_answer(code, message, "", {})
 
 
-def classify(code: str, message: str, details: bytes) -> Failure:
-    """The meaning of a gRPC status. `details` is its `grpc-status-details-bin`."""
-    refusal = _refusal(message, details)
-    if refusal is None:
-        return Failure(Kind.LOST if code in PASSING_CODES else Kind.UNEXPECTED, f"{code}: {message}")
+def classify_answer(code: str, message: str, name: str, metadata: dict[str, str]) -> Failure:
+    """The same for a status in its parts. `name` is that of its reason."""
+    reason = Reason.__members__.get(name)
+    if reason is None:
+        return Failure(Kind.LOST if code in PASSING_CODES else Kind.UNEXPECTED, f"{code}: {message}", code=code)
+    field = metadata.pop("field", "")
+    refusal = (HistoryForked if reason is Reason.HISTORY_FORKED else Refused)(reason, field, metadata, message)
     if refusal.reason.rule is Rule.UNKNOWN:
         return Failure(Kind.LOST, str(refusal))
     return Failure(Kind.REFUSED, str(refusal), refusal)
@@ -92,7 +92,11 @@ class Attempts:
 
     def give_up(self) -> TercetError:
         """The error of a call that makes no further attempt."""
-        story = "; ".join(f"{endpoint}: {text}" for endpoint, text in self._texts.items()) or "the client is closed"
+        story = "; ".join(f"{endpoint}: {text}" for endpoint, text in self._texts.items())
         if self._in_doubt:
             return OutcomeUnknown(f"the outcome is unknown: {story}", self._last_refusal)
         return self._last_refusal or Unreachable(f"no node has answered: {story}")
+
+    def on_close(self) -> Exception:
+        """The error of a call whose client is closed."""
+        return self.give_up() if self._in_doubt else ClientClosed("the client is closed")

@@ -64,7 +64,7 @@ def _metadata(*parts: Iterable[tuple[str, Any]] | None) -> dict[str, Any]:
     return {key: value for part in parts for key, value in part or ()}
 
 
-def _former_epoch(epoch: int) -> Failure:
+def former_epoch(epoch: int) -> Failure:
     return Failure(Kind.LOST, f"it is in epoch {epoch}, which is over")
 
 
@@ -98,7 +98,7 @@ class Caller:
                 break
             time.sleep(pause)
             node = node if stays else self.router.choose(journal)
-        raise attempts.give_up()
+        raise attempts.on_close() if self.router.closed else attempts.give_up()
 
     def _probe(self, node: Node, deadline: float) -> None:
         now = time.monotonic()
@@ -130,33 +130,33 @@ class Caller:
         epoch = _epoch(_metadata(error.initial_metadata(), error.trailing_metadata()))
         # "Not now" is true in any epoch. A judgement of the request rests on a journal that may be void.
         if not self.router.is_current(epoch) and failure.is_final:
-            return _former_epoch(epoch)
+            return former_epoch(epoch)
         return failure
 
     def answered(self, node: Node, journal: str, metadata: dict[str, Any]) -> None:
         """Takes note of an answer. Raises Failure if it does not count."""
         if not self.router.is_current(_epoch(metadata)):
-            raise _former_epoch(_epoch(metadata))
+            raise former_epoch(_epoch(metadata))
         node.answered_at = time.monotonic()
         self.router.follow(journal, metadata.get("tercet-leader", ""))
 
-    def unary(self, request: Request, writes: bool) -> Any:
+    def exchange(self, node: Node, request: Request, left: float) -> Any:
+        """One attempt of a call with one answer. Raises Failure."""
         patience = self.limits.attempt + len(request.encoded) / SLOWEST_LINE
+        try:
+            method = node.channel.unary_unary(LEDGER + request.method, response_deserializer=request.decode)
+            response, call = method.with_call(request.encoded, timeout=min(patience, left), metadata=self.headers())
+        except grpc.RpcError as error:
+            raise self.failed(node, error) from None
+        except ValueError as closed:
+            raise Failure(Kind.LOST, str(closed)) from None
+        self.answered(node, request.journal, _metadata(call.initial_metadata()))
+        if response is None:
+            raise Failure(Kind.LOST, "the answer has no message")
+        return response
 
-        def attempt(node: Node, left: float) -> Any:
-            try:
-                method = node.channel.unary_unary(LEDGER + request.method, response_deserializer=request.decode)
-                response, call = method.with_call(request.encoded, timeout=min(patience, left), metadata=self.headers())
-            except grpc.RpcError as error:
-                raise self.failed(node, error) from None
-            except ValueError as closed:
-                raise Failure(Kind.LOST, str(closed)) from None
-            self.answered(node, request.journal, _metadata(call.initial_metadata()))
-            if response is None:
-                raise Failure(Kind.LOST, "the answer has no message")
-            return response
-
-        return self.run(request.journal, writes, attempt)
+    def unary(self, request: Request, writes: bool) -> Any:
+        return self.run(request.journal, writes, lambda node, left: self.exchange(node, request, left))
 
     def collect(self, request: Request) -> Any:
         """All messages of a stream, merged. One that breaks off is begun again, so the answer is whole and from one node."""

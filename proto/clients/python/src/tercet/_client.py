@@ -10,6 +10,7 @@ from typing import Any, TypeVar
 
 import tercet.v1 as v1
 from tercet._caller import Caller, Limits, Request
+from tercet._combiner import Combiner
 from tercet._reader import Cursor, Reader
 from tercet._router import Router
 
@@ -20,7 +21,7 @@ START = Cursor()
 
 
 class Client:
-    """A handle to a cluster. Threads may share it.
+    """A handle to a cluster. Threads may share it, and their small appends then travel together.
 
     A call returns its answer, or raises Refused, Unreachable or OutcomeUnknown, within `deadline` seconds.
     """
@@ -44,9 +45,10 @@ class Client:
             raise ValueError("a time limit is a positive number of seconds")
         nodes = endpoints.split(",") if isinstance(endpoints, str) else endpoints
         self._caller = Caller(Router(nodes, None if certs is None else Path(certs).absolute()), limits)
+        self._combiner = Combiner(self._caller)
 
     def close(self) -> None:
-        """Closes the connections. A write that is under way ends as unknown."""
+        """Closes the connections. A write that is under way ends as unknown, and any other call raises ClientClosed."""
         self._caller.router.close()
 
     def __enter__(self) -> Client:
@@ -62,7 +64,11 @@ class Client:
         journal = getattr(request, "journal", "") or getattr(request, "name", "")
         message: Any = answer
         encoded = Request(method, journal, request.SerializeToString(), message.FromString)
-        response: Answer = self._caller.collect(encoded) if streams else self._caller.unary(encoded, writes)
+        response: Answer
+        if method == "Append":
+            response = self._combiner.append(request, encoded)
+        else:
+            response = self._caller.collect(encoded) if streams else self._caller.unary(encoded, writes)
         return response
 
     def append(self, journal: str, *entries: v1.Entry, record_refusals: bool = False, geo: bool = False) -> list[v1.Receipt]:
@@ -104,7 +110,7 @@ class Client:
 
     def append_request(self, request: v1.AppendRequest) -> v1.AppendResponse:
         """As `append`, for a request that is made already."""
-        return self._call("Append", request, v1.AppendResponse, writes=True)
+        return self._call("Append", request, v1.AppendResponse)
 
     def get_entry(self, request: v1.GetEntryRequest) -> v1.StoredEntry:
         """An entry by seq or key. ENTRY_NOT_FOUND does not settle an unknown outcome."""

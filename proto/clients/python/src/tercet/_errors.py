@@ -47,5 +47,9 @@ class OutcomeUnknown(TercetError):
         return self.message
 
 
+class ClientClosed(ValueError):
+    """The client is closed, and this call has had no effect. It is no TercetError, because repeating the call cannot help."""
+
+
 class CertificateError(ValueError):
     """A file with a certificate or a key cannot be used. The message begins with its path."""

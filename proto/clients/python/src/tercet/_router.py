@@ -59,6 +59,8 @@ class Node:
         self.channel = channel
         self.answered_at = -math.inf
         self.failed_at = -math.inf
+        #: Before this time it gets no AppendMany.
+        self.combines_at = -math.inf
 
 
 class Router:

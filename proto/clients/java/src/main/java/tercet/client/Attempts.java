@@ -42,10 +42,15 @@ final class Attempts {
 
   /** The error of a call that makes no further attempt. */
   TercetException giveUp() {
-    String story = texts.isEmpty() ? "the client is closed" : String.join("; ", texts.values());
+    String story = String.join("; ", texts.values());
     if (inDoubt) {
       return new OutcomeUnknown("the outcome is unknown: " + story, lastRefusal);
     }
     return lastRefusal != null ? lastRefusal : new Unreachable("no node has answered: " + story);
+  }
+
+  /** The error of a call whose client is closed. */
+  Exception onClose() {
+    return inDoubt ? giveUp() : new IllegalStateException("the client is closed");
   }
 }

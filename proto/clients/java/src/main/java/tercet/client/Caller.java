@@ -10,10 +10,12 @@ import io.grpc.Status;
 import java.time.Duration;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ExecutionException;
+import java.util.concurrent.Future;
 import java.util.concurrent.ThreadLocalRandom;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.function.BiConsumer;
+import java.util.function.Consumer;
 import tercet.client.Failure.Kind;
 
 /**
@@ -42,6 +44,28 @@ final class Caller {
     T make(Node node, long left) throws Failure;
   }
 
+  /** A write that is ready for its first attempt. Whoever takes it calls either {@code done} or {@code alone}, once. */
+  static final class FirstAttempt<T> {
+    final Node node;
+    final Request<T> request;
+    final long endsAt;
+    /** It is done if the caller has cancelled it. */
+    final Future<T> call;
+    /** As for an {@link Attempt}. */
+    final BiConsumer<T, Failure> done;
+    /** Says that the request was not carried out. The call then makes its own attempt, unless it has to end. */
+    final Runnable alone;
+
+    FirstAttempt(Node node, Request<T> request, long endsAt, Future<T> call, BiConsumer<T, Failure> done, Runnable alone) {
+      this.node = node;
+      this.request = request;
+      this.endsAt = endsAt;
+      this.call = call;
+      this.done = done;
+      this.alone = alone;
+    }
+  }
+
   final Router router;
   final long deadline;
   final long attemptTimeout;
@@ -56,16 +80,32 @@ final class Caller {
   }
 
   <R> CompletableFuture<R> write(Request<R> request) {
-    return unary(request, true);
+    return unary(request, true).beginInTurn();
+  }
+
+  /** A write whose first attempt is left to {@code sender}. */
+  <R> CompletableFuture<R> write(Request<R> request, Consumer<FirstAttempt<R>> sender) {
+    Call<R> call = unary(request, true);
+    call.first = (node, left, done) -> sender.accept(new FirstAttempt<>(node, request, call.endsAt, call.result, done, () -> call.send(node)));
+    return call.beginInTurn();
   }
 
   <R> CompletableFuture<R> read(Request<R> request) {
-    return unary(request, false);
+    return unary(request, false).beginInTurn();
   }
 
-  private <R> CompletableFuture<R> unary(Request<R> request, boolean writes) {
-    long patience = attemptTimeout + request.encoded.length * NANOS_PER_BYTE;
-    return new Call<R>(request.journal, writes, (node, left, done) -> exchange(node, request, Math.min(patience, left), done)).beginInTurn();
+  private <R> Call<R> unary(Request<R> request, boolean writes) {
+    return new Call<R>(request.journal, writes, (node, left, done) -> attempt(node, request, left, done));
+  }
+
+  /** One attempt of a call with one answer. */
+  <R> void attempt(Node node, Request<R> request, long left, BiConsumer<R, Failure> done) {
+    exchange(node, request, Math.min(attemptTimeout + request.encoded.length * NANOS_PER_BYTE, left), done);
+  }
+
+  /** Whether a call that has so long left has spent much of its time on waiting. */
+  boolean isShortOfTime(long left) {
+    return left < Math.min(attemptTimeout, deadline / 2);
   }
 
   /** All messages of a stream, merged. One that breaks off is begun again, so the answer is whole and from one node. */
@@ -99,7 +139,11 @@ final class Caller {
       throw writes ? new OutcomeUnknown("the outcome is unknown: the thread was interrupted", null) : new Unreachable("the thread was interrupted");
     } catch (ExecutionException ended) {
       // It was made on another thread, whose stack tells the caller nothing.
-      throw (TercetException) ended.getCause().fillInStackTrace();
+      Throwable error = ended.getCause().fillInStackTrace();
+      if (error instanceof IllegalStateException) {
+        throw (IllegalStateException) error;
+      }
+      throw (TercetException) error;
     }
   }
 
@@ -166,7 +210,7 @@ final class Caller {
     }
   }
 
-  private static Failure formerEpoch(long epoch) {
+  static Failure formerEpoch(long epoch) {
     return new Failure(Kind.LOST, "it is in epoch " + epoch + ", which is over");
   }
 
@@ -198,6 +242,8 @@ final class Caller {
     private final String journal;
     private final Attempts attempts;
     private final Attempt<T> attempt;
+    /** It takes the place of the next attempt, unless it is null. */
+    private Attempt<T> first;
     private long step = FIRST_PAUSE;
     private boolean hasSlot;
 
@@ -219,7 +265,7 @@ final class Caller {
     }
 
     private void onTurn() {
-      if (endsAt - System.nanoTime() < Math.min(attemptTimeout, deadline / 2)) {
+      if (isShortOfTime(endsAt - System.nanoTime()) && !router.isClosed()) {
         end(null, new Unreachable("the call was not sent: it has waited too long behind others of this client"));
       } else {
         begin();
@@ -227,7 +273,7 @@ final class Caller {
     }
 
     /** The slot is free before the caller's callbacks run, which may wait for another call. */
-    private void end(T answer, TercetException error) {
+    private void end(T answer, Exception error) {
       if (hasSlot) {
         slots.release();
       }
@@ -238,9 +284,13 @@ final class Caller {
       }
     }
 
+    private void giveUp() {
+      end(null, router.isClosed() ? attempts.onClose() : attempts.giveUp());
+    }
+
     private void probe(Node node) {
       if (router.isClosed() || result.isDone()) {
-        end(null, attempts.giveUp());
+        giveUp();
       } else if (node.isFresh()) {
         send(node);
       } else {
@@ -257,12 +307,14 @@ final class Caller {
 
     private void send(Node node) {
       long left = endsAt - System.nanoTime();
-      if (result.isDone()) {
-        end(null, attempts.giveUp());
+      if (router.isClosed() || result.isDone()) {
+        giveUp();
       } else if (left <= 0) {
         onFailure(node, new Failure(Kind.NOT_SENT, "the deadline has passed while connecting"));
       } else {
-        attempt.start(node, left, once((answer, failure) -> {
+        Attempt<T> next = first != null ? first : attempt;
+        first = null;
+        next.start(node, left, once((answer, failure) -> {
           if (failure == null) {
             end(answer, null);
           } else {
@@ -281,16 +333,18 @@ final class Caller {
       TercetException error = attempts.note(node.endpoint, failure);
       long pause = ThreadLocalRandom.current().nextLong(step / 2, step);
       step = Math.min(step * 2, LONGEST_PAUSE);
-      if (error == null && endsAt - System.nanoTime() > pause + SHORTEST_ATTEMPT) {
+      if (error != null) {
+        end(null, error);
+      } else if (endsAt - System.nanoTime() > pause + SHORTEST_ATTEMPT) {
         Threads.after(pause, () -> probe(stays ? node : router.choose(journal)));
       } else {
-        end(null, error != null ? error : attempts.giveUp());
+        giveUp();
       }
     }
   }
 
   /** A channel may both throw and close its listener. A call that went on twice could overlook a lost attempt. */
-  private static <T> BiConsumer<T, Failure> once(BiConsumer<T, Failure> done) {
+  static <T> BiConsumer<T, Failure> once(BiConsumer<T, Failure> done) {
     AtomicBoolean called = new AtomicBoolean();
     return (result, failure) -> {
       if (!called.getAndSet(true)) {

@@ -4,10 +4,12 @@ import com.google.protobuf.InvalidProtocolBufferException;
 import io.grpc.Metadata;
 import io.grpc.Status;
 import java.util.EnumSet;
+import java.util.Map;
 import java.util.Set;
 import tercet.internal.StatusOuterClass;
 import tercet.internal.StatusOuterClass.Detail;
 import tercet.internal.StatusOuterClass.ErrorInfo;
+import tercet.v1.Types.Refusal;
 
 /** Why an attempt has failed. A status counts as a refusal only if it has a reason that this version knows. */
 final class Failure extends Exception {
@@ -36,33 +38,53 @@ final class Failure extends Exception {
   final Kind kind;
   /** Null unless the kind is REFUSED. */
   final Refused refusal;
+  /** Whether the status is UNIMPLEMENTED without a known reason. */
+  final boolean isUnimplemented;
 
   Failure(Kind kind, String text) {
-    this(kind, text, null);
+    this(kind, text, null, false);
   }
 
-  private Failure(Kind kind, String text, Refused refusal) {
+  private Failure(Kind kind, String text, Refused refusal, boolean isUnimplemented) {
     super(text, null, false, false);
     this.kind = kind;
     this.refusal = refusal;
+    this.isUnimplemented = isUnimplemented;
   }
 
   /** The meaning of a gRPC status other than OK. */
   static Failure of(Status status, Metadata trailers) {
     String message = status.getDescription() == null ? "" : status.getDescription();
-    Refused refusal = refusalIn(trailers, message);
+    return of(status, message, refusalIn(trailers, message));
+  }
+
+  /** The same for the status of one request among several. */
+  static Failure of(Refusal answer) {
+    return of(Status.fromCodeValue(answer.getCode()), answer.getMessage(), refusal(answer.getReason(), answer.getMetadataMap(), answer.getMessage()));
+  }
+
+  private static Failure of(Status status, String message, Refused refusal) {
     if (refusal == null) {
       Throwable cause = status.getCause();
       while (cause != null && cause.getCause() != null) {
         cause = cause.getCause();
       }
       String text = status.getCode() + ": " + message.split("\n", 2)[0] + (cause == null ? "" : " (" + cause + ")");
-      return new Failure(PASSING.contains(status.getCode()) ? Kind.LOST : Kind.UNEXPECTED, text);
+      return new Failure(PASSING.contains(status.getCode()) ? Kind.LOST : Kind.UNEXPECTED, text, null, status.getCode() == Status.Code.UNIMPLEMENTED);
     }
     if (refusal.reason().rule == Reason.Rule.UNKNOWN) {
       return new Failure(Kind.LOST, refusal.getMessage());
     }
-    return new Failure(Kind.REFUSED, refusal.getMessage(), refusal);
+    return new Failure(Kind.REFUSED, refusal.getMessage(), refusal, false);
+  }
+
+  /** Null if this version does not know the reason. */
+  private static Refused refusal(String name, Map<String, String> facts, String message) {
+    Reason reason = Reason.parse(name);
+    if (reason == null) {
+      return null;
+    }
+    return reason == Reason.HISTORY_FORKED ? new HistoryForked(facts, message) : new Refused(reason, facts, message);
   }
 
   private static Refused refusalIn(Metadata trailers, String message) {
@@ -71,13 +93,7 @@ final class Failure extends Exception {
       for (Detail detail : StatusOuterClass.Status.parseFrom(details == null ? new byte[0] : details).getDetailsList()) {
         if (detail.getTypeUrl().endsWith("/google.rpc.ErrorInfo")) {
           ErrorInfo info = ErrorInfo.parseFrom(detail.getValue());
-          Reason reason = Reason.parse(info.getReason());
-          if (reason == null || !info.getDomain().equals("tercet.v1")) {
-            return null;
-          }
-          return reason == Reason.HISTORY_FORKED
-              ? new HistoryForked(info.getMetadataMap(), message)
-              : new Refused(reason, info.getMetadataMap(), message);
+          return info.getDomain().equals("tercet.v1") ? refusal(info.getReason(), info.getMetadataMap(), message) : null;
         }
       }
       return null;

@@ -22,6 +22,7 @@ final class Node {
   private volatile long freshUntil = System.nanoTime();
   private volatile long restsUntil = freshUntil;
   private volatile long redialsAt = freshUntil;
+  private volatile long combinesAt = freshUntil;
 
   Node(String given, boolean hasCertificates) {
     Matcher parts = ENDPOINT.matcher(given.trim());
@@ -42,6 +43,15 @@ final class Node {
 
   boolean isResting() {
     return restsUntil - System.nanoTime() > 0;
+  }
+
+  /** Whether it may get AppendMany. */
+  boolean combines() {
+    return System.nanoTime() - combinesAt >= 0;
+  }
+
+  void pauseCombining(long nanos) {
+    combinesAt = System.nanoTime() + nanos;
   }
 
   void onAnswer() {

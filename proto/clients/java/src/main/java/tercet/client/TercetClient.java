@@ -42,16 +42,18 @@ import tercet.v1.Types.Session;
 import tercet.v1.Types.StoredEntry;
 
 /**
- * A handle to a cluster. Threads may share it.
+ * A handle to a cluster. Threads may share it. Small appends that are made at the same time travel together.
  *
  * <p>A call returns its answer, or throws {@link Refused}, {@link Unreachable} or {@link OutcomeUnknown}, within the deadline. A future
  * fails with the same exceptions. Cancelling one stops further attempts, and leaves the outcome of a write unknown.
  */
 public final class TercetClient implements AutoCloseable {
   private final Caller caller;
+  private final Combiner combiner;
 
   private TercetClient(Caller caller) {
     this.caller = caller;
+    this.combiner = new Combiner(caller, Combiner.LONGEST_WAIT);
   }
 
   /** The client dials these nodes, each {@code host:port}, and no others. */
@@ -124,7 +126,7 @@ public final class TercetClient implements AutoCloseable {
     }
   }
 
-  /** Closes the connections. A write that is under way ends as unknown. */
+  /** Closes the connections. A write that is under way ends as unknown, and any other call with an {@link IllegalStateException}. */
   @Override
   public void close() {
     caller.router.close();
@@ -206,7 +208,7 @@ public final class TercetClient implements AutoCloseable {
 
   /** As {@link #append(AppendRequest)}, without blocking. */
   public CompletableFuture<AppendResponse> appendAsync(AppendRequest request) {
-    return caller.write(new Request<>("Append", request.getJournal(), request, AppendResponse.parser()));
+    return combiner.append(request);
   }
 
   /** An entry by seq or key. ENTRY_NOT_FOUND does not settle an unknown outcome. */

@@ -1,5 +1,8 @@
 package tercet.client;
 
+import java.util.List;
+import java.util.Queue;
+import java.util.concurrent.ConcurrentLinkedQueue;
 import java.util.concurrent.Executor;
 import java.util.concurrent.Executors;
 import java.util.concurrent.Future;
@@ -24,6 +27,21 @@ final class Threads {
 
   static void after(long nanos, Runnable task) {
     TIMER.schedule(() -> POOL.execute(task), nanos, TimeUnit.NANOSECONDS);
+  }
+
+  /** Runs tasks on this thread, and on as many others as it takes for one that blocks to hold up no other. */
+  static void runAll(List<Runnable> tasks) {
+    drain(new ConcurrentLinkedQueue<>(tasks));
+  }
+
+  private static void drain(Queue<Runnable> tasks) {
+    Runnable task = tasks.poll();
+    if (!tasks.isEmpty()) {
+      POOL.execute(() -> drain(tasks));
+    }
+    for (; task != null; task = tasks.poll()) {
+      task.run();
+    }
   }
 
   /** A run that hangs, as on a network's file system, is not joined by others. */

@@ -91,7 +91,7 @@ class CallsTest {
     call.close(Status.UNAVAILABLE, trailersOf(reason));
   }
 
-  private static Metadata trailersOf(Reason reason) {
+  static Metadata trailersOf(Reason reason) {
     ErrorInfo info = ErrorInfo.newBuilder().setReason(reason.name()).setDomain("tercet.v1").build();
     Detail detail = Detail.newBuilder().setTypeUrl("type.googleapis.com/google.rpc.ErrorInfo").setValue(info.toByteString()).build();
     Metadata trailers = new Metadata();
@@ -148,7 +148,8 @@ class CallsTest {
     assertTrue(Thread.interrupted());
     client.close();
     assertInstanceOf(OutcomeUnknown.class, assertThrows(ExecutionException.class, call::get).getCause());
-    assertThrows(Unreachable.class, () -> client.append(APPEND));
+    assertThrows(IllegalStateException.class, () -> client.append(APPEND));
+    assertThrows(IllegalStateException.class, client.tail("j", Cursor.START)::next);
   }
 
   @Test
@@ -161,7 +162,7 @@ class CallsTest {
     CompletableFuture<AppendResponse> waiting = client.appendAsync(APPEND);
     arrived.acquire(Slots.LIMIT);
     client.close();
-    assertInstanceOf(Unreachable.class, assertThrows(ExecutionException.class, waiting::get).getCause());
+    assertInstanceOf(IllegalStateException.class, assertThrows(ExecutionException.class, waiting::get).getCause());
   }
 
   @Test

@@ -1,0 +1,213 @@
+"""Sends the small appends that wait at one moment as one call of AppendMany.
+
+Invariants: only first attempts are combined, and each has its own outcome. A request waits only behind calls in flight, never for others to
+join it. A message is sent by a thread of its own, so no caller depends on another.
+"""
+
+from __future__ import annotations
+
+import threading
+import time
+from typing import Any
+
+import grpc
+
+import tercet.v1 as v1
+from tercet._attempts import Failure, Kind, classify_answer
+from tercet._caller import Caller, Request, former_epoch
+from tercet._reason import Reason
+from tercet._router import Node
+
+#: The answers of a message come together, so it takes only requests that a node decides quickly.
+QUICK_KINDS = {v1.Entry.PAYMENT, v1.Entry.ADJUSTMENT, v1.Entry.NOTE, v1.Entry.HOLD, v1.Entry.ACCOUNT}
+SMALL_ENTRIES, SMALL_BYTES = 16, 16 << 10
+MESSAGE_REQUESTS, MESSAGE_BYTES = 512, 256 << 10
+#: Requests wait while so many calls of their queue are in flight, and for so many seconds behind the last one at most.
+IN_FLIGHT, LONGEST_WAIT = 2, 0.002
+#: Seconds for which a node that takes no AppendMany gets none. A node that denies it writes an audit record each time.
+PAUSE, PAUSE_AFTER_DENIAL = 5.0, 60.0
+#: In a message, these may be due to the other requests.
+OF_THE_MESSAGE = {Reason.OVERLOADED, Reason.STREAM_ABORTED}
+CODES = {code.value[0]: code.name for code in grpc.StatusCode}
+
+
+class Member:
+    """A request in a message."""
+
+    def __init__(self, request: Request, end: float) -> None:
+        self.request = request
+        self.end = end
+        self.is_abandoned = False
+        #: None: it was not carried out, and goes alone.
+        self.outcome: v1.AppendResponse | Failure | None = None
+
+
+class Message:
+    def __init__(self) -> None:
+        self.members: list[Member] = []
+        self.size = 0
+        self.may_leave = threading.Event()
+        self.answered = threading.Event()
+
+
+class Queue:
+    """The appends to one node and journal in one class: a slow journal or class holds up no other. The combiner's lock guards it."""
+
+    def __init__(self, key: tuple[Node, str, int]) -> None:
+        self.key = key
+        self.in_flight = 0
+        self.waits_until = 0.0
+        self.waiting: Message | None = None
+
+    def depart(self) -> None:
+        """Counts a call, which takes all that waits."""
+        self.in_flight += 1
+        self.waits_until = time.monotonic() + LONGEST_WAIT
+        self.waiting = None
+
+
+def _field(encoded: bytes) -> bytes:
+    """An encoded request as an element of `AppendManyRequest.requests`."""
+    head, size = bytearray(b"\n"), len(encoded)
+    while size > 0x7F:
+        head.append(size & 0x7F | 0x80)
+        size >>= 7
+    head.append(size)
+    return bytes(head) + encoded
+
+
+class Combiner:
+    def __init__(self, caller: Caller) -> None:
+        self._caller = caller
+        self._lock = threading.Lock()
+        self._queues: dict[tuple[Node, str, int], Queue] = {}
+
+    def append(self, asked: v1.AppendRequest, request: Request) -> Any:
+        """Makes the whole call. `request` is `asked`, encoded."""
+        is_small = len(request.encoded) <= SMALL_BYTES and len(asked.entries) <= SMALL_ENTRIES
+        may_join = is_small and all(entry.kind in QUICK_KINDS for entry in asked.entries)
+        limits = self._caller.limits
+
+        def attempt(node: Node, left: float) -> Any:
+            nonlocal may_join
+            joins, may_join = may_join, False
+            # A message ends by its earliest deadline, so a request that is short of time stays out.
+            if joins and left >= min(limits.attempt, limits.deadline / 2) and time.monotonic() >= node.combines_at:
+                return self._first_attempt((node, request.journal, asked.durability_class), Member(request, time.monotonic() + left))
+            return self._caller.exchange(node, request, left)
+
+        return self._caller.run(request.journal, True, attempt)
+
+    def _first_attempt(self, key: tuple[Node, str, int], member: Member) -> Any:
+        with self._lock:
+            queue = self._queues.get(key) or self._queues.setdefault(key, Queue(key))
+            message = self._join(queue, member)
+        if message is None:
+            try:
+                return self._alone(key[0], member)
+            finally:
+                self._on_answer(queue)
+        try:
+            message.answered.wait()
+        finally:
+            member.is_abandoned = True
+        if isinstance(member.outcome, Failure):
+            raise member.outcome
+        return self._alone(key[0], member) if member.outcome is None else member.outcome
+
+    def _join(self, queue: Queue, member: Member) -> Message | None:
+        """Returns the member's message, or None if it leaves at once."""
+        message = queue.waiting
+        if message is None:
+            wait = queue.waits_until - time.monotonic()
+            message = self._begin_message(queue, wait) if queue.in_flight >= IN_FLIGHT and wait > 0 else None
+            if message is None:
+                queue.depart()
+                return None
+        message.members.append(member)
+        message.size += len(member.request.encoded)
+        if len(message.members) == MESSAGE_REQUESTS or message.size > MESSAGE_BYTES - SMALL_BYTES:
+            queue.depart()
+            message.may_leave.set()
+        return message
+
+    def _begin_message(self, queue: Queue, wait: float) -> Message | None:
+        """None: the process may start no more threads."""
+        message = Message()
+        try:
+            threading.Thread(target=self._carry, args=(queue, message, wait), name="tercet-appends", daemon=True).start()
+        except RuntimeError:
+            return None
+        queue.waiting = message
+        return message
+
+    def _on_answer(self, queue: Queue) -> None:
+        with self._lock:
+            queue.in_flight -= 1
+            if queue.waiting is not None:
+                if queue.in_flight < IN_FLIGHT:
+                    queue.waiting.may_leave.set()
+            elif queue.in_flight == 0:
+                del self._queues[queue.key]
+
+    def _alone(self, node: Node, member: Member) -> Any:
+        left = member.end - time.monotonic()
+        if left <= 0 or self._caller.router.closed:
+            raise Failure(Kind.NOT_SENT, "the call has ended before its request was sent")
+        return self._caller.exchange(node, member.request, left)
+
+    def _carry(self, queue: Queue, message: Message, wait: float) -> None:
+        message.may_leave.wait(wait)
+        with self._lock:
+            if queue.waiting is message:
+                queue.depart()
+            elif not message.members:
+                # Its first caller was interrupted before it had joined.
+                return
+        try:
+            now = time.monotonic()
+            members = [member for member in message.members if not member.is_abandoned and member.end > now]
+            if members and not self._caller.router.closed:
+                for member in members:
+                    member.outcome = Failure(Kind.LOST, "the thread that has sent it has failed")
+                for member, outcome in zip(members, self._send(queue.key[0], members, min(member.end for member in members) - now)):
+                    member.outcome = outcome
+        finally:
+            message.answered.set()
+            self._on_answer(queue)
+
+    def _send(self, node: Node, members: list[Member], left: float) -> list[Any]:
+        """Returns the members' outcomes."""
+        first = members[0].request
+        if len(members) == 1:
+            try:
+                return [self._caller.exchange(node, first, left)]
+            except Failure as failure:
+                return [failure]
+        encoded = b"".join(_field(member.request.encoded) for member in members)
+        try:
+            answers = self._caller.exchange(node, Request("AppendMany", first.journal, encoded, v1.AppendManyResponse.FromString), left).answers
+            if len(answers) != len(members):
+                raise Failure(Kind.LOST, f"it has given {len(answers)} answers to {len(members)} requests")
+        except Failure as failure:
+            reason = failure.refusal and failure.refusal.reason
+            if reason is Reason.PERMISSION_DENIED:
+                node.combines_at = time.monotonic() + PAUSE_AFTER_DENIAL
+            elif reason in (Reason.METHOD_UNKNOWN, Reason.LEVEL_REFUSED) or failure.kind is Kind.UNEXPECTED:
+                node.combines_at = time.monotonic() + PAUSE
+            # A refusal of the message is no verdict on its requests.
+            is_definite = failure.refusal is not None or failure.code == "UNIMPLEMENTED"
+            return [None if is_definite else Failure(Kind.LOST, str(failure)) for _ in members]
+        return [self._outcome(answer) for answer in answers]
+
+    def _outcome(self, answer: v1.AppendStreamResponse) -> v1.AppendResponse | Failure | None:
+        is_current = self._caller.router.is_current(answer.epoch)
+        if answer.HasField("appended"):
+            return answer.appended if is_current else former_epoch(answer.epoch)
+        if not answer.HasField("refused"):
+            return Failure(Kind.LOST, "the answer has no result")
+        refused = answer.refused
+        failure = classify_answer(CODES.get(refused.code, "UNKNOWN"), refused.message, refused.reason, dict(refused.metadata))
+        if failure.refusal is not None and failure.refusal.reason in OF_THE_MESSAGE:
+            return None
+        return former_epoch(answer.epoch) if failure.is_final and not is_current else failure
