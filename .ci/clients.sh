@@ -46,6 +46,14 @@ suite() {
     [ "$code" = "$wanted" ] || fail "the suite has ended with $code for $name, not $wanted: $(tail -20 "$scratch/suite/$name/adapter.log")"
 }
 
+# combines NAME...: these clients have sent appends together in their run of the suite.
+combines() {
+    local name
+    for name in "$@"; do
+        grep -q '^combined  *[1-9]' "$scratch/$name.suite" || fail "the client for $name has combined no appends"
+    done
+}
+
 # blocks_of LANGUAGE WHICH: the code on a client's page, for the ports of serve_dev. WHICH is `first` or `others`.
 blocks_of() {
     awk -v fence='```'"$1" -v which="$2" '$0 == fence { on = 1; count++; next } /^```$/ { on = 0 } on && (count == 1) == (which == "first")' \
@@ -69,7 +77,7 @@ client_pages() {
         [ "$(wc -l < "$scratch/first.$language")" -le 10 ] || fail "the first payment in $language has more than ten lines"
     done
     prints "1 False" "$python" "$scratch/first.python"
-    { cat "$scratch/first.python"; blocks_of python others | sed 's/^/    /'; } > "$scratch/page.py"
+    { cat "$scratch/first.python"; blocks_of python others; } > "$scratch/page.py"
     prints $'1 True\norder-1 1:*' "$python" "$scratch/page.py"
 
     prints "1 false" "$clients/java/run" "${quick[@]}" "$scratch/first.java"

@@ -6,6 +6,7 @@
 mod adapter;
 mod answers;
 mod calls;
+mod concurrent;
 mod gateway;
 mod links;
 mod protocol;
@@ -47,6 +48,10 @@ pub enum Case {
     BareStatus,
     /// An answer comes from a former epoch
     FormerEpoch,
+    /// Appends are made at once, and each meets another fate; AppendMany is missing, or spoilt
+    ConcurrentAnswers,
+    /// Appends are made at once, some are refused, and the connections break or the leader is killed
+    ConcurrentLinks,
     /// The leader is killed between appends
     KilledLeader,
     /// The leader's zone falls silent
@@ -77,6 +82,8 @@ impl Case {
             Self::RefusalAfterLoss => answers::refusal_after_loss(stage).await,
             Self::BareStatus => answers::bare_status(stage).await,
             Self::FormerEpoch => answers::former_epoch(stage).await,
+            Self::ConcurrentAnswers => concurrent::answers(stage).await,
+            Self::ConcurrentLinks => concurrent::links(stage).await,
             Self::KilledLeader => links::killed_leader(stage).await,
             Self::SilentZone => links::silent_zone(stage).await,
             Self::BrokenTail => links::broken_tail(stage).await,
@@ -123,6 +130,7 @@ pub async fn run(command: &[OsString], cases: &[Case], options: &RunOptions) -> 
             stage.restart_adapter().await.context("starting the adapter again")?;
         }
     }
+    let combined = stage.gateway.combined();
     drop(stage);
 
     let finals = cluster.final_logs(JOURNAL, RECOVERY).await?;
@@ -134,6 +142,7 @@ pub async fn run(command: &[OsString], cases: &[Case], options: &RunOptions) -> 
         "history    {} appends: {} acknowledged, {} definitely not, {} unknown; {} entries in the journal",
         appends.invoked, appends.ok, appends.refused, appends.unknown, judgement.final_entries
     ))?;
+    print(format!("combined   {combined} appends went through the gateway in AppendMany, beside others"))?;
     for violation in &judgement.violations {
         print(format!("VIOLATED   {violation}"))?;
     }

@@ -7,8 +7,10 @@ use std::collections::{HashMap, VecDeque};
 use std::convert::Infallible;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use bytes::Bytes;
+use futures::future::join_all;
 use http::{HeaderMap, HeaderValue, Request, Response};
 use http_body_util::{BodyExt, Full};
 use hyper_util::rt::{TokioExecutor, TokioIo};
@@ -19,6 +21,7 @@ use tercet_proto::client::{Client, ClientError, EPOCH_METADATA};
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
 use tercet_proto::v1;
+use tercet_proto::v1::append_stream_response::Result as Outcome;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Notify;
 use tokio::task::{JoinHandle, JoinSet};
@@ -29,6 +32,8 @@ use tonic_types::{ErrorDetails, StatusExt};
 
 /// The flag and the length before a gRPC message.
 const PREFIX: usize = 5;
+/// How long an attempt among concurrent ones takes at least, so that a client has reason to combine the others.
+const LATENCY: Duration = Duration::from_millis(50);
 
 /// What is done with one attempt.
 #[derive(Debug, Clone, Copy)]
@@ -51,6 +56,20 @@ pub(super) enum Action {
     Refuse(Reason),
 }
 
+/// What is done with a call of `AppendMany`.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) enum Many {
+    /// It is answered with a bare UNIMPLEMENTED.
+    #[default]
+    Unimplemented,
+    /// It is refused as a node would.
+    Refuse(Reason),
+    /// Each of its requests is an attempt, with its own action and answer.
+    Forward,
+    /// As `Forward`, and the first answer is missing.
+    OmitFirstAnswer,
+}
+
 /// An attempt as it has arrived.
 #[derive(Debug, Clone)]
 pub(super) struct Attempt {
@@ -61,11 +80,21 @@ pub(super) struct Attempt {
 
 #[derive(Debug, Default)]
 struct Script {
-    /// The last one stays.
     actions: VecDeque<Action>,
     attempts: Vec<Attempt>,
     /// The request that this script is for, and those of the scripts before.
     requests: Vec<v1::AppendRequest>,
+    /// The requests that are made at once, each with its own actions.
+    concurrent: Vec<(v1::AppendRequest, VecDeque<Action>)>,
+    many: Many,
+    /// How many requests were forwarded from messages with several.
+    combined: usize,
+}
+
+/// Takes the next action. The last one stays.
+fn next(actions: &mut VecDeque<Action>) -> Action {
+    let next = if actions.len() > 1 { actions.pop_front() } else { None };
+    next.or(actions.front().copied()).unwrap_or(Action::Withhold)
 }
 
 #[derive(Debug)]
@@ -104,6 +133,28 @@ impl Gateway {
         script.attempts.clear();
         script.requests.retain(|earlier| earlier != request);
         script.requests.push(request.clone());
+        script.concurrent.clear();
+        script.many = Many::default();
+    }
+
+    /// Treats the attempts of each of these requests by its own actions, however they arrive, and withholds any other request.
+    pub(super) fn script_each<'a>(
+        &self,
+        many: Many,
+        requests: impl Iterator<Item = (&'a v1::AppendRequest, &'a [Action])>,
+    ) {
+        self.script(&v1::AppendRequest::default(), &[Action::Withhold]);
+        let mut script = self.shared.script();
+        script.many = many;
+        for (request, actions) in requests {
+            script.requests.push(request.clone());
+            script.concurrent.push((request.clone(), actions.iter().copied().collect()));
+        }
+    }
+
+    /// How many requests have arrived in a forwarded `AppendMany` together with others.
+    pub(super) fn combined(&self) -> usize {
+        self.shared.script().combined
     }
 
     /// The attempts since the script began.
@@ -123,14 +174,18 @@ impl Shared {
         self.script.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn action_for(&self, attempt: Attempt) -> Action {
+    /// With the time for which the attempt is held back.
+    fn action_for(&self, attempt: Attempt) -> (Action, Duration) {
         let mut script = self.script();
+        if let Some((_, actions)) = script.concurrent.iter_mut().find(|(known, _)| *known == attempt.request)
+        {
+            return (next(actions), LATENCY);
+        }
         if script.requests.iter().rev().skip(1).any(|earlier| *earlier == attempt.request) {
-            return Action::Withhold;
+            return (Action::Withhold, Duration::ZERO);
         }
         script.attempts.push(attempt);
-        let next = if script.actions.len() > 1 { script.actions.pop_front() } else { None };
-        next.or(script.actions.front().copied()).unwrap_or(Action::Withhold)
+        (next(&mut script.actions), Duration::ZERO)
     }
 }
 
@@ -156,32 +211,97 @@ async fn serve(stream: TcpStream, shared: Arc<Shared>) {
 async fn answer(request: Request<Body>, shared: &Shared, close: &Notify) -> Result<Response<Body>, Status> {
     let (head, body) = request.into_parts();
     let bytes = body.collect().await?.to_bytes();
-    match head.uri.path() {
-        "/tercet.v1.Ledger/Append" => {}
-        // Field 1 is SERVING.
-        "/grpc.health.v1.Health/Check" => return Ok(message(&[8, 1])),
-        _ => return Err(Status::unimplemented("the gateway forwards only appends")),
-    }
-    let request = v1::AppendRequest::decode(bytes.get(PREFIX..).unwrap_or_default())
-        .map_err(|error| Status::internal(error.to_string()))?;
+    let encoded = bytes.get(PREFIX..).unwrap_or_default();
     let epoch = head.headers.get(EPOCH_METADATA).and_then(|epoch| epoch.to_str().ok()?.parse().ok());
-    let action = shared.action_for(Attempt { request: request.clone(), epoch: epoch.unwrap_or(0) });
+    let epoch = epoch.unwrap_or(0);
+    let (answered, epoch) = match head.uri.path() {
+        "/tercet.v1.Ledger/Append" => {
+            let (appended, epoch) =
+                append(Attempt { request: decode(encoded)?, epoch }, shared, close).await?;
+            (appended.encode_to_vec(), epoch)
+        }
+        "/tercet.v1.Ledger/AppendMany" => {
+            let many = append_many(decode(encoded)?, epoch, shared, close).await?;
+            (many.encode_to_vec(), many.answers.iter().map(|one| one.epoch).find(|&epoch| epoch != 0))
+        }
+        // Field 1 is SERVING.
+        "/grpc.health.v1.Health/Check" => (vec![8, 1], None),
+        _ => return Err(Status::unimplemented("the gateway forwards only appends")),
+    };
+    let mut response = message(&answered);
+    if let Some(epoch) = epoch {
+        response.headers_mut().insert(EPOCH_METADATA, epoch.into());
+    }
+    Ok(response)
+}
+
+fn decode<M: Message + Default>(encoded: &[u8]) -> Result<M, Status> {
+    M::decode(encoded).map_err(|error| Status::internal(error.to_string()))
+}
+
+fn refused(reason: Reason) -> Status {
+    Refusal::new(reason, "", reason.describe()).into_status()
+}
+
+async fn append_many(
+    asked: v1::AppendManyRequest,
+    epoch: u64,
+    shared: &Shared,
+    close: &Notify,
+) -> Result<v1::AppendManyResponse, Status> {
+    let many = shared.script().many;
+    let omitted = match many {
+        Many::Unimplemented => return Err(Status::unimplemented("made by a proxy")),
+        Many::Refuse(reason) => return Err(refused(reason)),
+        Many::Forward => 0,
+        Many::OmitFirstAnswer => 1,
+    };
+    let mut attempts = Vec::new();
+    for encoded in &asked.requests {
+        attempts.push(Box::pin(append(Attempt { request: decode(encoded)?, epoch }, shared, close)));
+    }
+    if attempts.len() > 1 {
+        shared.script().combined += attempts.len();
+    }
+    let answers = join_all(attempts).await.into_iter().skip(omitted).map(one_of_many).collect();
+    Ok(v1::AppendManyResponse { answers })
+}
+
+/// What `Append` would have ended with, as an answer of `AppendMany`.
+fn one_of_many(answered: Result<Answer, Status>) -> v1::AppendStreamResponse {
+    let (outcome, epoch) = match answered {
+        Ok((appended, epoch)) => (Outcome::Appended(appended), epoch),
+        Err(status) => {
+            let (code, message) = (status.code().into(), status.message().to_owned());
+            let bare = v1::Refusal { code, message, ..Default::default() };
+            (Outcome::Refused(Refusal::from_status(&status).map_or(bare, Refusal::into_message)), None)
+        }
+    };
+    v1::AppendStreamResponse { result: Some(outcome), leader_id: 0, epoch: epoch.unwrap_or(0) }
+}
+
+/// Receipts, and the epoch that is named with them.
+type Answer = (v1::AppendResponse, Option<u64>);
+
+async fn append(attempt: Attempt, shared: &Shared, close: &Notify) -> Result<Answer, Status> {
+    let request = attempt.request.clone();
+    let (action, latency) = shared.action_for(attempt);
+    if !latency.is_zero() {
+        tokio::time::sleep(latency).await;
+    }
     match action {
         Action::Withhold => return Err(Status::unavailable("upstream connect error")),
-        Action::Refuse(reason) => return Err(Refusal::new(reason, "", reason.describe()).into_status()),
+        Action::Refuse(reason) => return Err(refused(reason)),
         _ => {}
     }
     let answered = match shared.upstream.append(request).await {
-        Ok(response) => Ok(message(&response.encode_to_vec())),
+        Ok(response) => Ok((response, None)),
         Err(ClientError::Refused(refusal)) => Err(refusal.into_status()),
         Err(error) => Err(Status::unavailable(error.to_string())),
     };
     match action {
         Action::Pass | Action::Withhold | Action::Refuse(_) => answered,
-        Action::InEpoch(epoch) => answered.map(|mut response| {
-            response.headers_mut().insert(EPOCH_METADATA, epoch.into());
-            response
-        }),
+        Action::InEpoch(epoch) => answered.map(|(response, _)| (response, Some(epoch))),
         Action::BookAndClose => {
             close.notify_one();
             std::future::pending().await

@@ -34,7 +34,7 @@ fn is_among(members: &[Member], end: Endpoint) -> bool {
 }
 
 /// Breaks every connection of the client. Its links have no fault afterwards.
-async fn reset(stage: &Stage<'_>) {
+pub(super) async fn reset(stage: &Stage<'_>) {
     stage.set_links(Some(Reset), of_clients);
     tokio::time::sleep(RESET).await;
     stage.set_links(None, of_clients);

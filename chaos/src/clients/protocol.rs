@@ -20,6 +20,8 @@ pub(super) enum Command {
     Connect(Settings),
     /// Makes one call of the library.
     Call { method: String, request: Value },
+    /// Makes these appends at once, each as a call of its own.
+    Appends { requests: Vec<Value> },
     /// Replaces the reader by a new one.
     Open { method: String, request: Value },
     /// Takes the reader's next entry.
@@ -129,6 +131,6 @@ mod tests {
             |mark| include_str!("../../CLIENTS.md").lines().filter_map(move |line| line.strip_prefix(mark));
         let commands = lines("> ").map(|line| serde_json::from_str::<Command>(line).expect(line));
         let replies = lines("< ").map(|line| serde_json::from_str::<Reply>(line).expect(line));
-        assert_eq!((commands.count(), replies.count()), (6, 6));
+        assert_eq!((commands.count(), replies.count()), (7, 7));
     }
 }

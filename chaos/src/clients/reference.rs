@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 use futures::StreamExt;
+use futures::future::join_all;
 use serde_json::{Value, json};
 use tercet_proto::client::{Client, ClientError, ClientOptions, EntryStream};
 use tercet_proto::reason::Reason;
@@ -79,6 +80,14 @@ impl State {
                     }
                 };
                 Ok(Reply::Ok { response })
+            }
+            Command::Appends { requests } => {
+                let (client, _) = connected?;
+                let calls = requests.iter().map(|request| Box::pin(call(&client, "Append", request)));
+                let reply =
+                    |result: Result<Value>| result.map_or_else(failed, |response| Reply::Ok { response });
+                let replies: Vec<Reply> = join_all(calls).await.into_iter().map(reply).collect();
+                Ok(Reply::Ok { response: json!({ "replies": replies }) })
             }
             Command::Open { method, request } => {
                 self.reader = Some(match method.as_str() {

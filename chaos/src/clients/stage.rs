@@ -219,8 +219,36 @@ impl<'a> Stage<'a> {
     pub(super) async fn append(&self, request: &v1::AppendRequest) -> Result<Reply> {
         let op = self.invoke(UNDER_TEST, request)?;
         let reply = self.call("Append", request).await?;
+        self.returned(op, request, &reply)?;
+        Ok(reply)
+    }
+
+    /// Lets the client make these appends at once, and returns a reply for each.
+    pub(super) async fn append_all(&self, requests: &[v1::AppendRequest]) -> Result<Vec<Reply>> {
+        let ops =
+            requests.iter().map(|request| self.invoke(UNDER_TEST, request)).collect::<Result<Vec<_>>>()?;
+        let encoded =
+            requests.iter().map(|request| encode(request, "AppendRequest")).collect::<Result<_>>()?;
+        let replies: Vec<Reply> = match self.ask(&Command::Appends { requests: encoded }, SLACK).await? {
+            Reply::Ok { response } => serde_json::from_value(response["replies"].clone())
+                .map_err(|error| Finding(format!("`appends` gave no list of replies: {error}")))?,
+            reply => return Err(Finding(format!("`appends` gave {reply}")).into()),
+        };
+        require!(
+            replies.len() == requests.len(),
+            "{} appends gave {} replies",
+            requests.len(),
+            replies.len()
+        );
+        for ((op, request), reply) in ops.into_iter().zip(requests).zip(&replies) {
+            self.returned(op, request, reply)?;
+        }
+        Ok(replies)
+    }
+
+    fn returned(&self, op: u64, request: &v1::AppendRequest, reply: &Reply) -> Result<()> {
         let refused = |reason: &str| Outcome::Refused { reason: reason.to_owned(), message: String::new() };
-        let outcome = match &reply {
+        let outcome = match reply {
             Reply::Ok { response } => {
                 appended(request, replied::<v1::AppendResponse>(response, "AppendResponse")?.receipts)
             }
@@ -230,7 +258,7 @@ impl<'a> Stage<'a> {
             _ => return Err(Finding(format!("an append gave {reply}")).into()),
         };
         self.recorder.returned(op, outcome);
-        Ok(reply)
+        Ok(())
     }
 
     /// Lets the client append, and requires a receipt from that one call. `when` says in which situation.

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import json
 import sys
+import threading
 import time
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
@@ -30,6 +32,19 @@ def request_of(method: str, command: Line) -> Any:
     return ParseDict(command["request"], getattr(v1, f"{method}Request")())
 
 
+def reply_of(step: Callable[[Line], Line], command: Line) -> Line:
+    try:
+        return step(command)
+    except tercet.Refused as refusal:
+        return {"outcome": "refused", "reason": refusal.reason, "field": refusal.field, "metadata": refusal.metadata}
+    except tercet.Unreachable as error:
+        return {"outcome": "unreachable", "message": str(error)}
+    except tercet.OutcomeUnknown as error:
+        return {"outcome": "unknown", "message": str(error)}
+    except ValueError as error:
+        return {"outcome": "invalid", "message": str(error)}
+
+
 class Adapter:
     client: tercet.Client
     reader: tercet.Reader
@@ -49,6 +64,16 @@ class Adapter:
     def call(self, command: Line) -> Line:
         response = getattr(self.client, METHODS[command["method"]])(request_of(command["method"], command))
         return {"outcome": "ok", "response": MessageToDict(response)}
+
+    def appends(self, command: Line) -> Line:
+        together = threading.Barrier(len(command["requests"]))
+
+        def append(request: Line) -> Line:
+            together.wait()
+            return reply_of(self.call, {"method": "Append", "request": request})
+
+        with ThreadPoolExecutor(together.parties) as threads:
+            return {"outcome": "ok", "response": {"replies": list(threads.map(append, command["requests"]))}}
 
     def open(self, command: Line) -> Line:
         self.close("reader")
@@ -86,17 +111,7 @@ def main() -> None:
     adapter = Adapter()
     for line in sys.stdin.buffer:
         command = json.loads(line)
-        try:
-            reply = getattr(adapter, command["op"])(command)
-        except tercet.Refused as refusal:
-            reply = {"outcome": "refused", "reason": refusal.reason, "field": refusal.field, "metadata": refusal.metadata}
-        except tercet.Unreachable as error:
-            reply = {"outcome": "unreachable", "message": str(error)}
-        except tercet.OutcomeUnknown as error:
-            reply = {"outcome": "unknown", "message": str(error)}
-        except ValueError as error:
-            reply = {"outcome": "invalid", "message": str(error)}
-        print(json.dumps(reply), flush=True)
+        print(json.dumps(reply_of(getattr(adapter, command["op"]), command)), flush=True)
     adapter.close("reader", "client")
 
 

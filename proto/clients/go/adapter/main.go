@@ -10,6 +10,7 @@ import (
 	"io"
 	"log"
 	"os"
+	"sync"
 	"time"
 
 	"google.golang.org/protobuf/encoding/protojson"
@@ -25,6 +26,7 @@ type command struct {
 	Op, Method, Certs string
 	Nodes             []struct{ Endpoint string }
 	Request           json.RawMessage
+	Requests          []json.RawMessage
 	DeadlineMs        time.Duration `json:"deadline_ms"`
 	AttemptTimeoutMs  time.Duration `json:"attempt_timeout_ms"`
 }
@@ -42,28 +44,32 @@ func main() {
 		if err := in.Decode(&asked); err != nil {
 			log.Fatal(err)
 		}
-		reply, err := carryOut(context.Background(), asked)
-		var refusal *tercet.Refused
-		switch {
-		case err == nil:
-		case err == io.EOF:
-			reply = line{"outcome": "end"}
-		case errors.As(err, &refusal):
-			reply = line{"outcome": "refused", "reason": refusal.Reason, "field": refusal.Field}
-			if refusal.Metadata != nil {
-				reply["metadata"] = refusal.Metadata
-			}
-		case errors.Is(err, tercet.ErrUnreachable):
-			reply = line{"outcome": "unreachable", "message": err.Error()}
-		case errors.Is(err, tercet.ErrOutcomeUnknown):
-			reply = line{"outcome": "unknown", "message": err.Error()}
-		default:
-			reply = line{"outcome": "invalid", "message": err.Error()}
-		}
-		if err := out.Encode(reply); err != nil {
+		if err := out.Encode(replyTo(context.Background(), asked)); err != nil {
 			log.Fatal(err)
 		}
 	}
+}
+
+func replyTo(ctx context.Context, asked command) line {
+	reply, err := carryOut(ctx, asked)
+	var refusal *tercet.Refused
+	switch {
+	case err == nil:
+	case err == io.EOF:
+		reply = line{"outcome": "end"}
+	case errors.As(err, &refusal):
+		reply = line{"outcome": "refused", "reason": refusal.Reason, "field": refusal.Field}
+		if refusal.Metadata != nil {
+			reply["metadata"] = refusal.Metadata
+		}
+	case errors.Is(err, tercet.ErrUnreachable):
+		reply = line{"outcome": "unreachable", "message": err.Error()}
+	case errors.Is(err, tercet.ErrOutcomeUnknown):
+		reply = line{"outcome": "unknown", "message": err.Error()}
+	default:
+		reply = line{"outcome": "invalid", "message": err.Error()}
+	}
+	return reply
 }
 
 func carryOut(ctx context.Context, asked command) (reply line, err error) {
@@ -89,6 +95,18 @@ func carryOut(ctx context.Context, asked command) (reply line, err error) {
 			return nil, err
 		}
 		return line{"outcome": "ok", "response": json.RawMessage(protojson.Format(response))}, nil
+	case "appends":
+		replies := make([]line, len(asked.Requests))
+		var calls sync.WaitGroup
+		for at, request := range asked.Requests {
+			calls.Add(1)
+			go func(at int, request json.RawMessage) {
+				defer calls.Done()
+				replies[at] = replyTo(ctx, command{Op: "call", Method: "Append", Request: request})
+			}(at, request)
+		}
+		calls.Wait()
+		return line{"outcome": "ok", "response": line{"replies": replies}}, nil
 	case "open":
 		// A TailRequest has no field that a ReadRequest lacks.
 		request := &v1.ReadRequest{}

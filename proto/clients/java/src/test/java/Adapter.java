@@ -1,4 +1,5 @@
 import com.google.gson.Gson;
+import com.google.gson.JsonArray;
 import com.google.gson.JsonElement;
 import com.google.gson.JsonObject;
 import com.google.gson.JsonParser;
@@ -13,6 +14,7 @@ import java.nio.file.Paths;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
+import java.util.concurrent.Callable;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.TimeUnit;
@@ -31,18 +33,31 @@ public final class Adapter {
     BufferedReader in = new BufferedReader(new InputStreamReader(System.in, StandardCharsets.UTF_8));
     PrintStream out = new PrintStream(System.out, true, "UTF-8");
     for (String line; (line = in.readLine()) != null; ) {
-      JsonObject reply;
-      try {
-        reply = adapter.carryOut(JsonParser.parseString(line).getAsJsonObject());
-      } catch (Refused refusal) {
-        reply = reply("refused", "metadata", new Gson().toJsonTree(refusal.metadata()));
-        reply.addProperty("reason", refusal.reason().name());
-        reply.addProperty("field", refusal.field());
-      } catch (Unreachable | OutcomeUnknown | IllegalArgumentException error) {
-        reply = reply(error instanceof Unreachable ? "unreachable" : error instanceof OutcomeUnknown ? "unknown" : "invalid");
-        reply.addProperty("message", error.getMessage());
-      }
-      out.println(reply);
+      JsonObject command = JsonParser.parseString(line).getAsJsonObject();
+      out.println(replyOf(() -> adapter.carryOut(command)));
+    }
+  }
+
+  private static JsonObject replyOf(Callable<JsonObject> step) throws Exception {
+    try {
+      return step.call();
+    } catch (Refused refusal) {
+      JsonObject reply = reply("refused", "metadata", new Gson().toJsonTree(refusal.metadata()));
+      reply.addProperty("reason", refusal.reason().name());
+      reply.addProperty("field", refusal.field());
+      return reply;
+    } catch (Unreachable | OutcomeUnknown | IllegalArgumentException error) {
+      JsonObject reply = reply(error instanceof Unreachable ? "unreachable" : error instanceof OutcomeUnknown ? "unknown" : "invalid");
+      reply.addProperty("message", error.getMessage());
+      return reply;
+    }
+  }
+
+  private static <T> T await(CompletableFuture<T> call) throws Exception {
+    try {
+      return call.get();
+    } catch (ExecutionException failed) {
+      throw (Exception) failed.getCause();
     }
   }
 
@@ -53,6 +68,8 @@ public final class Adapter {
         return reply("ok");
       case "call":
         return reply("ok", "response", json(call(command)));
+      case "appends":
+        return reply("ok", "response", appends(command));
       case "open":
         open(command);
         return reply("ok");
@@ -105,6 +122,24 @@ public final class Adapter {
     }
   }
 
+  private JsonObject appends(JsonObject command) throws Exception {
+    List<AppendRequest> requests = new ArrayList<>();
+    for (JsonElement request : command.getAsJsonArray("requests")) {
+      AppendRequest.Builder builder = AppendRequest.newBuilder();
+      JsonFormat.parser().merge(request.toString(), builder);
+      requests.add(builder.build());
+    }
+    List<CompletableFuture<AppendResponse>> calls = new ArrayList<>();
+    requests.forEach(request -> calls.add(client.appendAsync(request)));
+    JsonArray replies = new JsonArray();
+    for (CompletableFuture<AppendResponse> call : calls) {
+      replies.add(replyOf(() -> reply("ok", "response", json(await(call)))));
+    }
+    JsonObject response = new JsonObject();
+    response.add("replies", replies);
+    return response;
+  }
+
   private void closeReader() {
     if (reader != null) {
       reader.close();
@@ -144,11 +179,7 @@ public final class Adapter {
     }
     long requests = 0;
     for (CompletableFuture<Long> caller : callers) {
-      try {
-        requests += caller.get();
-      } catch (ExecutionException failed) {
-        throw (Exception) failed.getCause();
-      }
+      requests += await(caller);
     }
     JsonObject response = new JsonObject();
     response.addProperty("requests", requests);
