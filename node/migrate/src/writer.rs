@@ -36,6 +36,8 @@ impl NewNode {
             Drawn { incarnation: rand::random::<u64>() >> 1, store: StoreId(rand::random()), nonce: 1 };
         let owner = &old.owner;
         let identity = Identity::open(dir, &owner.cluster_name, owner.node_id, &owner.node, drawn).at(dir)?;
+        // If this fails, the node's start fails to do it, too, and warns.
+        drop(tercet_replica::data_dir::set_nocow(dir));
         let disk = open_directory(&dir.join("log"), DiskChoice::Portable).at(dir)?;
         let options =
             LogOptions { segment_bytes: SEGMENT_BYTES, store: Some(drawn.store), ..LogOptions::default() };

@@ -8,10 +8,11 @@
 //! Kubernetes gives every directory of a volume to the pod's `fsGroup`, writable and with the setgid bit, and may do so at each start. A data
 //! directory with that bit is therefore closed to its group again, and not refused.
 //!
-//! `text` writes the small files in the data directory.
+//! `text` writes the small files in the data directory, and `nocow` prepares it on btrfs.
 //!
 //! Invariant: a refused directory has not been changed.
 
+mod nocow;
 mod text;
 
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
@@ -19,6 +20,7 @@ use std::path::{Path, PathBuf};
 
 use tercet_storage::files;
 
+pub use nocow::{BTRFS, file_system, set_nocow};
 pub use text::{exchange, hex, unhex};
 
 const GROUP_OR_OTHERS_WRITE: u32 = 0o022;

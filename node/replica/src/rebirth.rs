@@ -154,6 +154,8 @@ impl Builder {
             store: Some(store),
             ..LogOptions::default()
         };
+        // If this fails, the node's start fails to do it, too, and warns.
+        drop(data_dir::set_nocow(dir));
         let disk = open_directory(&dir.join("log"), DiskChoice::Portable)?;
         let log = OpenLog(SegmentLog::open_keyed(disk, options, key, &mut |_| Ok(()))?.0);
         let folder = cipher::folder(DirFolder::new(dir), key);

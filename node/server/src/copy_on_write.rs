@@ -7,13 +7,13 @@
 //! Invariant: where the log is known not to be written in place, the start and the status say so.
 
 use std::fs::File;
-use std::io;
 use std::path::Path;
 
-use rustix::fs::{IFlags, ioctl_getflags, ioctl_setflags};
+use rustix::fs::{IFlags, ioctl_getflags};
+
+use crate::data_dir::{BTRFS, file_system, set_nocow};
 
 /// The types in `statfs`.
-const BTRFS: u32 = 0x9123_683e;
 const ALWAYS_COPYING: [(u32, &str); 3] =
     [(0x2fc1_2fc1, "ZFS"), (0xca45_1a4e, "bcachefs"), (0x3434, "NILFS2")];
 
@@ -35,10 +35,7 @@ pub(crate) enum Overwrites {
 impl Overwrites {
     /// Turns copy-on-write off for all files that are created in a data directory from now on, where that is possible.
     pub(crate) fn prepare(dir: &Path) -> Self {
-        // The type's width and sign depend on the platform, and the numbers have 32 bits.
-        let kind = rustix::fs::statfs(dir)
-            .ok()
-            .and_then(|found| u32::try_from(i128::from(found.f_type) & 0xffff_ffff).ok());
+        let kind = file_system(dir);
         if kind != Some(BTRFS) {
             return Self::of_other(kind);
         }
@@ -106,16 +103,6 @@ fn segments(log: &Path) -> Vec<u32> {
 
 fn has_nocow(path: &Path) -> bool {
     File::open(path).is_ok_and(|file| ioctl_getflags(&file).is_ok_and(|flags| flags.contains(IFlags::NOCOW)))
-}
-
-fn set_nocow(dir: &Path) -> io::Result<()> {
-    let dir = File::open(dir)?;
-    let flags = ioctl_getflags(&dir)?;
-    if !flags.contains(IFlags::NOCOW) {
-        // btrfs does not compress what it writes in place, and refuses both attributes together.
-        ioctl_setflags(&dir, flags.difference(IFlags::COMPRESSED) | IFlags::NOCOW)?;
-    }
-    Ok(())
 }
 
 #[cfg(test)]
