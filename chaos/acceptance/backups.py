@@ -14,12 +14,14 @@ PLANTED = b"a-planted-payload-that-no-object-may-show"
 PATIENT = {"a-b": 1.0, "a-c": 150.0, "b-c": 150.0}
 
 
-def tercet(*arguments, code=0, env=None):
-    """Runs a verb with --json. Returns what it printed last, or else its error."""
+def tercet(*arguments, code=0, env=None, warnings=None):
+    """Runs a verb with --json. Returns what it printed last, or else its error. The list `warnings` gets those."""
     command = [str(TERCET), *map(str, arguments), "--json"]
     done = subprocess.run(command, capture_output=True, encoding="utf-8", timeout=240, check=False, env=env)
     assert done.returncode == code, f"{command}: exit code {done.returncode}\n{done.stdout}{done.stderr}"
     said = [json.loads(line) for line in done.stderr.splitlines()]
+    if warnings is not None:
+        warnings += [line["warning"]["message"] for line in said if "warning" in line]
     return json.loads(done.stdout) if done.stdout else said[-1]["error"]["message"]
 
 
@@ -46,9 +48,9 @@ class Backup:
         if not self.key.exists():
             tercet("keys", "new", self.key)
 
-    def __call__(self, verb, *more, code=0, key=None, env=None):
+    def __call__(self, verb, *more, code=0, key=None, env=None, warnings=None):
         place = ["--to", self.url, *endpoint(self.node)] if verb == "run" else ["--from", self.url]
-        return tercet("backup", verb, *place, "--key-file", key or self.key, *more, code=code, env=env or self.env)
+        return tercet("backup", verb, *place, "--key-file", key or self.key, *more, code=code, env=env or self.env, warnings=warnings)
 
     def start(self, *more):
         """Starts `backup run`, with a point every second."""

@@ -70,7 +70,7 @@ def damage_is_named_and_mended(backup, store):
     assert sorted(backup("run", "--repair")["repaired"]) == [name for name, _ in expected]
     store.put(unit, b"")
     assert backup.damage() == [(expected[1][0], "damaged")]
-    backup("run", "--repair")
+    assert backup("run", "--once")["repaired"] == [expected[1][0]]
     backup("verify")
     append(backup.node, "unconditional")
     backup("run", "--once", env={**backup.env, "AWS_CONDITIONAL_PUT": "disabled"})

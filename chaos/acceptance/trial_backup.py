@@ -30,10 +30,13 @@ def first_backup(cluster, backup, store, mib):
     assert not a1.status().HasField("backup")
     append(a1, "last")
     applied = [cluster.leader(group).group(group).applied_index for group in range(2)]
-    first = backup("run", "--once")
+    warned = []
+    first = backup("run", "--once", warnings=warned)
     assert all(group["last_index"] >= applied[group["group"]] for group in first["point"]["groups"]), first
-    assert all(node.status().HasField("backup") for node in cluster)
-    assert backup("run", "--once")["written"] == {"units": 0, "tails": 0, "bytes": 0}
+    assert all(node.status().backup.url == str(store) for node in cluster)
+    assert tercet("status", *endpoint(a1))["backup"]["url"] == str(store)
+    assert backup("run", "--once", warnings=warned)["written"] == {"units": 0, "tails": 0, "bytes": 0}
+    assert [sum(words in warning for warning in warned) for words in ("a new backup begins", "only the key")] == [1, 1], warned
     assert not any(secret in content for content in files(store).values() for secret in (PLANTED, "工商银行".encode(), b"BANK-B"))
 
 
@@ -45,6 +48,8 @@ def wrong_keys_change_nothing(cluster, backup, store):
     assert "--key-file" in tercet("backup", "run", "--to", store, *endpoint(backup.node), code=78)
     assert "none.key" in backup("run", key=cluster.dir / "none.key", code=78)
     assert files(store) == before
+    backup("run", "--repair", "--key-file", wrong)
+    assert len(list(store.glob("*/keys/*/*"))) == 1, "a repair adds no key"
 
 
 def kills_and_company(cluster, backup):
@@ -93,6 +98,10 @@ def damage_is_named_and_mended(backup, store):
         assert backup.damage() == [(name, "damaged")]
         assert backup("run", "--repair")["repaired"] == [name]
         backup("verify")
+    oldest = min(name for name in files(store) if "/units/0/" in name)
+    for cut_short in (1, (store / oldest).stat().st_size):
+        (store / oldest).write_bytes((store / oldest).read_bytes()[:-cut_short])
+        assert backup("run", "--once")["repaired"] == [oldest]
     lost = [name for name in files(store) if "/units/0/" in name]
     for name in lost:
         (store / name).unlink()
@@ -152,6 +161,15 @@ def takeover(cluster, backup):
     backup("prune", "--keep", "0")
     assert [epoch["point_count"] for epoch in backup("list")["clusters"][0]["epochs"]] == [1, 1]
     backup("verify", "--deep", *endpoint(c1))
+    # An ended epoch is checked, too, and can be given up.
+    (ended,) = backup.url.glob("*/points/1-*")
+    (point,) = ended.iterdir()
+    point.write_bytes(point.read_bytes()[:-1])
+    assert [found["object"] for found in backup("run", "--once", code=5)["damage"]] == [str(point.relative_to(backup.url))]
+    for dir in backup.url.glob(f"*/*/{ended.name}"):
+        shutil.rmtree(dir)
+    backup("run", "--once")
+    backup("verify", "--deep")
     # The old city goes on by itself, and must not be taken for the cluster.
     c1.kill()
     for node in city:

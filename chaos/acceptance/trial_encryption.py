@@ -190,7 +190,10 @@ def rewrap_backup(cluster: Bank) -> None:
     verb, before = ["keys", "rewrap", "--backup", url, "--new-key-file", new, "--json", "--key-file"], content(url)
     tercet(*verb, cluster.key, code=LOCKED)
     assert content(url) == before
-    assert [json.loads(finished([TERCET, *verb, old], 0).stdout)["removed"] for _ in range(2)] == [1, 0]
+    (form,) = url.glob("*/keys/*/*")
+    first, second = (json.loads(finished([TERCET, *verb, old], 0).stdout) for _ in range(2))
+    assert (first["removed"], second["removed"]) == (1, 0)
+    assert first["clusters"] == [{"cluster_id": form.parts[-4], "removed_keys": [form.name]}], first
     tercet("backup", "verify", "--from", url, "--key-file", old, code=LOCKED)
     tercet("backup", "verify", "--from", url, "--key-file", new)
 

@@ -190,6 +190,7 @@ def wrong_batch(operator: Operator, original: Named, writers: Writers) -> None:
     good = len(before[0])
     moment = datetime.now(timezone(timedelta(hours=8)))
     journal.append(*(payment(f"wrong-{n}", 2, BANKS[0], BANKS[2], 1_000) for n in (1, 2, 3)))
+    journal.append(payment("right-1", 2, BANKS[1], BANKS[2], 5))
     journal.run("settle", "prepare", "2", "--out", operator.dir / "rtgs")
     journal.run("settle", "final", "2", "--reference", "RTGS-2", "--out", operator.dir / "notices")
     eventually(lambda: original["a1"].client.create_journal("later"))
@@ -202,6 +203,8 @@ def wrong_batch(operator: Operator, original: Named, writers: Writers) -> None:
             if words[:2] == ["restore", "run"]:
                 break
             said = operator.run(*(words[: words.index(">")] if ">" in words else words))
+            if ">" in words:
+                (operator.dir / words[-1]).write_text(said)
             if words[:2] == ["restore", "plan"]:
                 plans.append(operator.read("plan.json"))
                 assert all(word in said for word in ("reserved", "wrong-1", "settled as RTGS-2", "the whole journal")), said
@@ -220,6 +223,11 @@ def wrong_batch(operator: Operator, original: Named, writers: Writers) -> None:
 
         operator.restore(corrected, heading)
         assert books(corrected) == before
+        if shutil.which("jq"):
+            (sift,) = re.findall(r"^jq .*?right\.ndjson$", PAGE, flags=re.MULTILINE | re.DOTALL)
+            subprocess.run(["sh", "-c", sift], cwd=operator.dir, check=True)
+            operator.run(*operator.page(heading)[-1])
+            assert [one["entry"]["key"] for one in books(corrected)[0][good:]] == ["right-1"]
         # The key is forgotten here, and the original goes on.
         (receipt,) = eventually(lambda: corrected["b1"].client.append("load", ["after"]))
         assert receipt.seq == of(plans[-1], "load")["last_seq"] + 1
@@ -232,11 +240,12 @@ def wrong_batch(operator: Operator, original: Named, writers: Writers) -> None:
 
 
 def drill(operator: Operator, original: Named) -> None:
-    for words in operator.page("Rehearse a restore", **{"a1:7201": original.endpoint()}):
-        operator.run(*words)
+    names = {"a1:7201": original.endpoint(), "$out": "reports/restore"}
+    said = [operator.run(*words) for heading in ("Rehearse a restore", "Look after it") for words in operator.page(heading, **names)]
     (file,) = (operator.dir / "reports").glob("*/report.json")
     report = json.loads(file.read_text())
     assert report["verdict"] == "passed" and report["rto_ms"] > 0 and report["rpo_ms"] >= 0 and report["missing"] is not None, report
+    assert report["cluster_id"] in said[0], said
     assert of(report, "interbank")["chain_hash"] == base64.b64decode(books(original)[0][-1]["chainHash"]).hex()
     assert "Recovery time (RTO)" in file.with_suffix(".html").read_text()
     file.write_text(json.dumps(report | {"rto_ms": 1.0}))
@@ -303,6 +312,22 @@ def everything_is_gone(operator: Operator, restored: Named, before: list[Any], w
     assert "new plan" in operator.run("restore", "run", "plan.json", "--node", "a1", "--data-dir", "again", *KEY, code=2)
 
 
+def several_clusters(operator: Operator, topology: Path) -> None:
+    """The original is marked, and a key that opens only one cluster serves for that one."""
+    plan, store = operator.read("plan.json"), operator.dir / "two-keys"
+    old, new = plan["backup"]["cluster_id"], plan["cluster_id"]
+    assert "SUPERSEDED" in operator.plan(topology, "--cluster", old)
+    shutil.copytree(operator.store, store)
+    said = operator.run("keys", "rewrap", "--backup", store, "--cluster", old, *KEY, "--new-key-file", "wrong.key")
+    assert f"cluster {old}: removed the keys" in said, said
+    listed = json.loads(operator.run("backup", "list", "--from", store, *KEY, "--json"))["clusters"]
+    marks = {one["cluster_id"]: (one["opened"], one["origin"], one["superseded_by"]) for one in listed}
+    assert marks == {old: (False, None, new), new: (True, old, None)}, marks
+    for verb in ("verify", "prune"):
+        said = operator.run("backup", verb, "--from", store, *KEY, code=6)
+        assert f"cluster {new}: " in said and old in said, said
+
+
 def second_disaster(operator: Operator, restored: Named, topology: Path, golden: Path | None) -> None:
     """The city books an entry that the remote site never gets, and is lost."""
     own = ["--cluster", operator.read("plan.json")["cluster_id"]]
@@ -353,7 +378,7 @@ def damage(operator: Operator, topology: Path, own: list[str]) -> None:
     assert tail.name in json.loads(operator.run(*drill, code=5))["verdict"]
     for fault in ("damaged", "missing"):
         said = operator.plan(topology, *own, code=5)
-        assert f"{tail.name} is {fault}" in said, said
+        assert f"{tail.name} is {fault}" in said and "--repair" in said, said
         tail.unlink(missing_ok=True)
     assert "lies beyond the cut" in operator.plan(topology, *own, "--until", said.split("intact for --until ")[1].split(")")[0])
     operator.run("restore", "run", "other.json", "--node", "a1", "--data-dir", "before-the-damage", *KEY)
@@ -403,7 +428,9 @@ def trial(arguments: argparse.Namespace, dir: Path) -> str:
     shutil.rmtree(original.dir)
     with Named(dir, "restored") as restored:
         everything_is_gone(operator, restored, before, writers)
-        second_disaster(operator, restored, Named(dir, "next")["a1"].topology, arguments.golden)
+        topology = Named(dir, "next")["a1"].topology
+        several_clusters(operator, topology)
+        second_disaster(operator, restored, topology, arguments.golden)
     assert not list(operator.scratch.iterdir())
     return f"{len(writers.receipts)} receipts under load, {KILLS} kills"
 

@@ -10,10 +10,11 @@ use tercet_storage::GroupId;
 use tercet_storage::archive::{Cluster, Codec, Cuts, Head, Limits, Start, UnitBuilder, UnitId};
 use tercet_storage::cipher::{self, Key};
 
+use crate::check::Tails;
 use crate::error::{BackupError, Damage, Result, sift};
 use crate::live::{Log, View, fingerprint};
 use crate::name::Unit;
-use crate::point::{GroupPoint, Piece, Point, Tail, check_of, merge};
+use crate::point::{GroupPoint, Piece, Point, Tail, add_unit, check_of, merge};
 use crate::records::Follow;
 use crate::repository::Repository;
 use crate::store::Put;
@@ -45,7 +46,7 @@ pub(crate) struct Copier<'a> {
     pub(crate) cuts: Cuts,
     pub(crate) log: &'a mut dyn Log,
     pub(crate) written: &'a mut Written,
-    /// The lost objects that were written again.
+    /// The lost and damaged objects that were written again.
     pub(crate) repaired: Vec<String>,
 }
 
@@ -65,12 +66,13 @@ impl Copier<'_> {
             _ => {}
         }
         let (mut unit, mut tails) = base.map(|base| (base.unit, base.tails.clone())).unwrap_or_default();
+        let mut units_sum = base.map_or(0, |base| base.units_sum);
         loop {
             let (open, previous) = unit.map_or((0, UnitId::NONE), |unit| (unit.last + 1, unit.id));
             let next = tails.last().map_or(open, |tail| tail.last + 1);
             if next > last.index {
                 let (_, last_crc) = fingerprint(self.log, group, last.index)?;
-                return Ok(GroupPoint { last, tally, unit, tails, last_crc });
+                return Ok(GroupPoint { last, tally, unit, tails, last_crc, units_sum });
             }
             let known = self
                 .log
@@ -78,8 +80,8 @@ impl Copier<'_> {
                 .filter(|known| known.first == open && known.last <= last.index);
             if let Some(known) = known {
                 tails.clear();
-                if self.repository.has_unit(group, &known)? {
-                    unit = Some(known);
+                if let Ok(bytes) = sift(self.repository.check_ends(&Piece::Unit(group, known)))? {
+                    (unit, units_sum) = (Some(known), add_unit(units_sum, &known, bytes));
                     continue;
                 }
             }
@@ -103,8 +105,8 @@ impl Copier<'_> {
             }
             // Otherwise the unit began in a tail, and is read again from its beginning.
             if first == open {
-                self.store(&Piece::Unit(group, built), plain)?;
-                unit = Some(built);
+                let bytes = self.store(&Piece::Unit(group, built), plain)?;
+                (unit, units_sum) = (Some(built), add_unit(units_sum, &built, bytes));
             }
             tails.clear();
         }
@@ -145,15 +147,15 @@ impl Copier<'_> {
         Ok(stored.map_err(|error| BackupError::Store(format!("{path}: {error}")))?.into())
     }
 
-    /// Stores an object. One that is there already is kept, unless it is damaged.
-    fn store(&mut self, piece: &Piece, plain: Vec<u8>) -> Result<()> {
+    /// Stores an object, and returns its size. One that is there already is kept, unless it is damaged.
+    fn store(&mut self, piece: &Piece, plain: Vec<u8>) -> Result<u64> {
         let (path, backend) = (self.repository.path(piece.name()), &self.repository.store.backend);
         let stored = self.encrypt(&path, &plain)?;
         drop(plain);
-        let bytes = stored.len() as u64;
+        let mut bytes = stored.len() as u64;
         if !backend.put(&path, stored.clone(), Put::Create)? {
             match sift(self.repository.fetch_at(&piece.name(), piece.place()))? {
-                Ok(found) if piece.has_id(found.head.id) => {}
+                Ok(found) if piece.has_id(found.head.id) => bytes = found.stored_bytes,
                 Ok(_) => {
                     return Err(BackupError::Refused(format!(
                         "{path} holds other records than the cluster: do two clusters with one id write here?"
@@ -165,7 +167,7 @@ impl Copier<'_> {
         self.written.bytes += bytes;
         *if matches!(piece, Piece::Unit(..)) { &mut self.written.units } else { &mut self.written.tails } +=
             1;
-        Ok(())
+        Ok(bytes)
     }
 
     /// Writes a lost or damaged object again. Returns the damage, with the reason, if the cluster does not give its records.
@@ -204,15 +206,27 @@ impl Copier<'_> {
 
     /// Writes the missing objects of a point again. Returns those that stay missing.
     pub(crate) fn complete(&mut self, point: &Point, follow: Follow) -> Result<Vec<Damage>> {
+        self.mend(|repository| repository.missing_pieces(point, follow))
+    }
+
+    /// Like [`Self::complete`], for all that [`Repository::check`] finds.
+    pub(crate) fn check(&mut self, point: &mut Point, tails: Tails) -> Result<Vec<Damage>> {
+        self.mend(|repository| repository.check(point, tails))
+    }
+
+    fn mend(
+        &mut self,
+        mut find: impl FnMut(&Repository) -> Result<Vec<(Piece, Damage)>>,
+    ) -> Result<Vec<Damage>> {
         let (mut tried, mut left) = (BTreeSet::new(), Vec::new());
         // A unit that is back names the one before it, which may be missing, too.
         loop {
-            let mut missing = self.repository.missing_pieces(point, follow)?;
-            missing.retain(|(piece, _)| tried.insert(*piece));
-            if missing.is_empty() {
+            let mut found = find(self.repository)?;
+            found.retain(|(piece, _)| tried.insert(*piece));
+            if found.is_empty() {
                 return Ok(left);
             }
-            for (piece, damage) in missing {
+            for (piece, damage) in found {
                 left.extend(self.repair(piece, damage)?);
             }
         }

@@ -41,7 +41,7 @@ impl Wrapped {
     }
 
     /// Without its wrapping key, only its checksums can be checked.
-    pub(crate) fn is_intact(&self, wrappers: &[Key]) -> bool {
+    fn is_intact(&self, wrappers: &[Key]) -> bool {
         self.others.is_some()
             && match wrappers.iter().find(|wrapper| wrapper.id() == self.wrapper) {
                 Some(wrapper) => cipher::unwrap_key(self.key, &self.bytes, wrapper).is_some(),
@@ -51,7 +51,7 @@ impl Wrapped {
 }
 
 /// The forms that others name and that are not there, each as the ids of its key and its wrapping key.
-pub(crate) fn lost_forms(all: &[Wrapped]) -> BTreeSet<(KeyId, KeyId)> {
+fn lost_forms(all: &[Wrapped]) -> BTreeSet<(KeyId, KeyId)> {
     let named = all.iter().flat_map(|form| form.others.iter().flatten().map(|other| (form.key, *other)));
     named.filter(|named| all.iter().all(|form| (form.key, form.wrapper) != *named)).collect()
 }
@@ -66,14 +66,14 @@ pub(crate) enum Wrappers {
 }
 
 /// What a change of the wrapping keys has done.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Rewrapped {
     /// The backup's own keys.
     pub keys: usize,
     /// The wrapped keys that were written.
     pub added: usize,
-    /// Those that were deleted.
-    pub removed: usize,
+    /// The wrapping keys that open it no more.
+    pub removed: BTreeSet<KeyId>,
 }
 
 /// The wrapped keys of one backup.
@@ -105,6 +105,26 @@ impl Keys<'_> {
             }
         }
         Ok(all)
+    }
+
+    /// Those of these forms that are damaged, and the lost ones that they name.
+    pub(crate) fn damage(&self, all: &[Wrapped], wrappers: &[Key]) -> Vec<Damage> {
+        let lost = lost_forms(all).into_iter().map(|(key, wrapper)| Damage::missing(self.name(key, wrapper)));
+        let damaged = all.iter().filter(|form| !form.is_intact(wrappers));
+        lost.chain(
+            damaged.map(|form| Damage::corrupt(self.name(form.key, form.wrapper), "it is no wrapped key")),
+        )
+        .collect()
+    }
+
+    /// Writes a key's lost and damaged forms again, as far as their wrapping keys are given. It adds no wrapping key.
+    pub(crate) fn mend(&self, key: &Key, wrappers: &[Key]) -> Result<Vec<String>> {
+        let all = self.read()?;
+        let mut known = lost_forms(&all);
+        known.extend(all.iter().map(|form| (form.key, form.wrapper)));
+        let given: Vec<_> =
+            wrappers.iter().filter(|by| known.contains(&(key.id(), by.id()))).cloned().collect();
+        self.wrap(key, &given, Wrappers::Some)
     }
 
     /// Each key, or why the given keys do not open it.
@@ -219,14 +239,15 @@ pub fn rewrap(
     let is_needless = |form: &Wrapped| {
         opened.iter().any(|key| key.id() == form.key) && wanted.iter().all(|key| key.id() != form.wrapper)
     };
-    let needless: Vec<_> =
-        keys.read()?.into_iter().filter(is_needless).map(|form| keys.name(form.key, form.wrapper)).collect();
+    let forms = keys.read()?.into_iter().filter(is_needless);
+    let (needless, removed): (Vec<_>, BTreeSet<_>) =
+        forms.map(|form| (keys.name(form.key, form.wrapper), form.wrapper)).unzip();
     store.backend.delete(&needless)?;
     // Another rewrap at the same time may have deleted these as needless, and this one those of the other.
     for key in &opened {
         added += keys.wrap(key, wanted, Wrappers::Some)?.len();
     }
-    Ok(Rewrapped { keys: opened.len(), added, removed: needless.len() })
+    Ok(Rewrapped { keys: opened.len(), added, removed })
 }
 
 pub(crate) fn no_backup(store: &Store, cluster: ClusterId) -> BackupError {

@@ -13,6 +13,7 @@
 //! Invariants: a point is written after its objects, and holds a prefix of its epoch's log in each group; an intact object is never
 //! changed, so several writers do no harm; a wrong key changes nothing; damage is named, and never returned as records.
 
+mod check;
 mod copier;
 mod error;
 mod keys;

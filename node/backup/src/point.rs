@@ -32,6 +32,11 @@ pub(crate) fn check_of(id: UnitId) -> u64 {
     id.0.first_chunk().copied().map_or(0, u64::from_le_bytes)
 }
 
+/// Adds what a listing shows of a unit to a sum: its id, and the size of its object.
+pub(crate) fn add_unit(sum: u64, unit: &Unit, bytes: u64) -> u64 {
+    sum.wrapping_add(check_of(unit.id)).wrapping_add(bytes)
+}
+
 /// How many of these tails stay when a new one is written, and the new one's level. It takes over the records of the others.
 pub(crate) fn merge(tails: &[Tail]) -> (usize, u32) {
     let (mut kept, mut level) = (tails.len(), 0);
@@ -56,6 +61,8 @@ pub struct GroupPoint {
     pub tails: Vec<Tail>,
     /// The CRC of the last record's payload.
     pub(crate) last_crc: u32,
+    /// All its units, summed with [`add_unit`]. A listing that gives another sum is a reason to look at each.
+    pub(crate) units_sum: u64,
 }
 
 /// A state of the cluster that can be restored.
@@ -140,6 +147,8 @@ struct StoredGroup {
     unit_id: Vec<u8>,
     #[prost(message, repeated, tag = "8")]
     tails: Vec<StoredTail>,
+    #[prost(fixed64, tag = "9")]
+    units_sum: u64,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -171,6 +180,7 @@ impl GroupPoint {
             unit_last: self.unit.map_or(0, |unit| unit.last),
             unit_id: self.unit.map_or_else(Vec::new, |unit| unit.id.0.to_vec()),
             tails: self.tails.iter().map(tail).collect(),
+            units_sum: self.units_sum,
         }
     }
 
@@ -187,7 +197,8 @@ impl GroupPoint {
             tails.push(Tail { first, last: next - 1, check, payload_bytes, level });
         }
         let last = LogPoint { term: stored.last_term, index: stored.last_index };
-        let group = Self { last, tally: stored.tally, unit, tails, last_crc: stored.last_crc };
+        let StoredGroup { tally, last_crc, units_sum, .. } = *stored;
+        let group = Self { last, tally, unit, tails, last_crc, units_sum };
         (next.checked_sub(1) == Some(last.index)).then_some(group)
     }
 }

@@ -12,7 +12,7 @@ use tercet_storage::{GroupId, LogRecord};
 
 use crate::error::{BackupError, Damage, Result, sift};
 use crate::name::Unit;
-use crate::point::{Piece, Point};
+use crate::point::{Piece, Point, add_unit};
 use crate::repository::{Fetched, Repository};
 use crate::store::side_by_side;
 
@@ -29,6 +29,8 @@ pub(crate) enum Follow {
 pub(crate) struct Chain {
     pub(crate) units: Vec<Unit>,
     pub(crate) damage: Vec<(Piece, Damage)>,
+    /// The sum of the units, as they are listed.
+    pub(crate) sum: u64,
 }
 
 impl Repository {
@@ -40,15 +42,17 @@ impl Repository {
         down_to: u64,
         follow: Follow,
     ) -> Result<Chain> {
-        let mut chain = Chain { units: Vec::new(), damage: Vec::new() };
+        let mut chain = Chain { units: Vec::new(), damage: Vec::new(), sum: 0 };
         let mut next = newest.filter(|unit| unit.last >= down_to);
         let mut by_last: BTreeMap<u64, Vec<Unit>> = BTreeMap::new();
-        for unit in if next.is_some() { self.units(group)? } else { Vec::new() } {
-            by_last.entry(unit.last).or_default().push(unit);
+        let listed = if next.is_some() { self.units(group)? } else { BTreeMap::new() };
+        for unit in listed.keys() {
+            by_last.entry(unit.last).or_default().push(*unit);
         }
         let ending_with = |last: u64| by_last.get(&last).map_or(&[][..], Vec::as_slice);
         while let Some(unit) = next {
             chain.units.push(unit);
+            chain.sum = add_unit(chain.sum, &unit, listed.get(&unit).copied().unwrap_or(0));
             let last = (unit.first > down_to).then(|| unit.first - 1);
             let candidates = last.map_or(&[][..], ending_with);
             let previous = if !ending_with(unit.last).contains(&unit) {
@@ -92,6 +96,22 @@ impl Repository {
     pub fn unit_at(&self, point: &Point, group: GroupId, index: u64) -> Result<Option<Unit>> {
         let newest = point.groups.get(group as usize).and_then(|of| of.unit);
         Ok(self.chain(group, newest, index, Follow::Ids)?.units.pop().filter(|unit| unit.first <= index))
+    }
+
+    /// The first few records of a group, at least one. It reads one object.
+    pub fn first_records(&self, point: &Point, group: GroupId) -> Result<Vec<LogRecord>> {
+        let none = || BackupError::Input(format!("{} has no first record of group {group}", point.name));
+        let piece = match point.groups.get(group as usize).and_then(|of| of.unit) {
+            Some(_) => self
+                .units(group)?
+                .into_keys()
+                .find(|unit| unit.first == 0)
+                .map(|unit| Piece::Unit(group, unit)),
+            None => point.tails().find(|tail| tail.place().0 == group),
+        };
+        let piece = piece.ok_or_else(none)?;
+        let Fetched { head, plain, .. } = self.fetch(&piece)?;
+        Ok(head.read_block(&plain, 0).map_err(|error| Damage::corrupt(self.path(piece.name()), error))?)
     }
 
     /// Reads records of a group. It is an error if the point does not hold them all.

@@ -86,12 +86,16 @@ impl Repository {
 
     pub(crate) fn find(store: &Store, cluster: ClusterId, wrappers: &WrappingKeys) -> Result<Option<Self>> {
         Ok(Keys { store, cluster }.open(wrappers)?.map(|keys| Self {
-            store: store.clone(),
-            cluster,
             wrappers: wrappers.clone(),
             keys: Arc::new(Mutex::new(keys)),
-            links: Arc::default(),
+            ..Self::without_key(store, cluster)
         }))
+    }
+
+    /// A backup of which only the listings can be read. It makes no request.
+    pub fn without_key(store: &Store, cluster: ClusterId) -> Self {
+        let wrappers = WrappingKeys::default();
+        Self { store: store.clone(), cluster, wrappers, keys: Arc::default(), links: Arc::default() }
     }
 
     /// Whose backup it is.
@@ -99,7 +103,7 @@ impl Repository {
         self.cluster
     }
 
-    /// Its own keys that have been unwrapped, at least one.
+    /// Its own keys that have been unwrapped.
     pub(crate) fn own_keys(&self) -> Vec<Key> {
         lock(&self.keys).values().cloned().collect()
     }
@@ -122,7 +126,7 @@ impl Repository {
     pub fn unused_keys(&self) -> Result<Vec<String>> {
         let known = self.wrapper_ids()?;
         let unused = self.wrappers.available().iter().map(Key::id).filter(|id| !known.contains(id));
-        let advice = "`tercet backup run --repair` with these keys adds it";
+        let advice = "to add it, run `tercet keys rewrap` with a --new-key-file for each key that shall open the backup";
         Ok(unused
             .map(|id| format!("the key {id} does not open the backup of cluster {}; {advice}", self.cluster))
             .collect())
@@ -146,7 +150,7 @@ impl Repository {
     }
 
     /// The key that an object names. Another writer may have added it since the backup was opened.
-    fn key_for(&self, path: &str, stored: &[u8]) -> Result<Key> {
+    pub(crate) fn key_for(&self, path: &str, stored: &[u8]) -> Result<Key> {
         let id = cipher::key_of(stored).map_err(|error| Damage::corrupt(path, error))?;
         if let Some(key) = lock(&self.keys).get(&id) {
             return Ok(key.clone());
@@ -247,15 +251,13 @@ impl Repository {
         Ok((None, skipped))
     }
 
-    /// The units of a group, of all histories.
-    pub(crate) fn units(&self, group: GroupId) -> Result<Vec<Unit>> {
-        let names = self.store.names(&self.path(format_args!("units/{group}")))?;
-        Ok(names.iter().filter_map(|name| Unit::parse(name)).collect())
-    }
-
-    /// Whether a unit's object exists.
-    pub fn has_unit(&self, group: GroupId, unit: &Unit) -> Result<bool> {
-        self.exists(unit.name(group))
+    /// The units of a group, of all histories, with the sizes of their objects.
+    pub(crate) fn units(&self, group: GroupId) -> Result<BTreeMap<Unit, u64>> {
+        let (dir, mut units) = (self.path(format_args!("units/{group}")), BTreeMap::new());
+        self.store
+            .backend
+            .list(&dir, "", &mut |name, bytes| units.extend(Unit::parse(name).map(|unit| (unit, bytes))))?;
+        Ok(units)
     }
 
     /// Reads a unit with one request, and recomputes its id.

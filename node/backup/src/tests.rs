@@ -8,9 +8,11 @@ use std::path::Path;
 use rand::{Rng as _, SeedableRng as _, rngs::StdRng};
 use tercet_storage::LogRecord;
 use tercet_storage::archive::Head;
-use tercet_storage::cipher::{Key, WrappingKeys};
+use tercet_storage::cipher::{self, Key, WrappingKeys};
 
 use self::doubles::{CLUSTER, CUTS, History, Memory, SECRET, tally};
+use crate::error::sift;
+use crate::point::Piece;
 use crate::{BackupError, Fault, Point, Repository, Round, Settings, Store, Writer, rewrap};
 
 fn keys(secrets: &[u8]) -> WrappingKeys {
@@ -155,6 +157,91 @@ fn verification_names_every_flipped_byte_and_lost_object_and_a_repair_mends_it()
 }
 
 #[test]
+fn a_start_mends_each_object_of_its_point_that_is_missing_or_has_a_wrong_size() {
+    let (memory, store) = Memory::store();
+    let mut history = fill(&store);
+    let (repository, intact) = (open(&store), memory.objects().clone());
+    let point = repository.newest_point(history.epoch).unwrap();
+    let tails: Vec<_> = point.tails().map(|tail| repository.path(tail.name())).collect();
+    for name in memory.names("/units/").iter().chain(&tails) {
+        let bytes = intact[name].to_vec();
+        let mut faults = vec![
+            None,
+            Some(vec![]),
+            Some(bytes[..bytes.len() - 1].to_vec()),
+            Some([&bytes[..], b"x"].concat()),
+        ];
+        faults.extend(tails.contains(name).then(|| Some(vec![0; bytes.len()])));
+        for fault in faults {
+            memory.objects().clone_from(&intact);
+            memory.objects().remove(name);
+            memory.objects().extend(fault.map(|bytes| (name.clone(), bytes::Bytes::from(bytes))));
+            let Round { repaired, damage, .. } = round(&mut writer(&store), &mut history).unwrap();
+            assert_eq!((repaired, damage, damaged(&store)), (vec![name.clone()], vec![], vec![]));
+        }
+    }
+}
+
+#[test]
+fn the_ends_of_an_object_of_several_blocks_show_every_wrong_size() {
+    let (memory, store) = Memory::store();
+    let piece = Piece::Unit(0, fill(&store).units(0)[0]);
+    let (repository, plain) = (open(&store), vec![7; 2 * cipher::PLAIN_BLOCK_BYTES + 100]);
+    let path = repository.path(piece.name());
+    let mut stored = cipher::encrypt(&repository.own_keys()[0], &path, &plain).unwrap();
+    let (whole, block) = (stored.len(), cipher::PLAIN_BLOCK_BYTES + 64);
+    stored.resize(4 * block, 0);
+    for size in [
+        0,
+        63,
+        64,
+        block - 1,
+        block,
+        block + 1,
+        block + 64,
+        2 * block,
+        whole - 1,
+        whole,
+        whole + 1,
+        3 * block + 70,
+    ] {
+        memory.objects().insert(path.clone(), stored[..size].to_vec().into());
+        assert_eq!(
+            sift(repository.check_ends(&piece)).unwrap().ok(),
+            (size == whole).then_some(whole as u64),
+            "{size}"
+        );
+    }
+}
+
+#[test]
+fn a_new_backup_is_announced_once_and_a_repair_adds_no_key() {
+    let ((memory, store), mut history) = (Memory::store(), History::new());
+    let warnings = round(&mut writer(&store), &mut history).unwrap().warnings;
+    assert!(
+        warnings[0].contains("a new backup begins") && warnings[1].contains("only the key"),
+        "{warnings:?}"
+    );
+    let warnings = Writer::new(store.clone(), keys(&[1, 2]), CUTS)
+        .repair(&history.view(), &mut history)
+        .unwrap()
+        .warnings;
+    assert!(matches!(&warnings[..], [only] if only.contains("keys rewrap")), "{warnings:?}");
+    assert_eq!(memory.names("/keys/").len(), 1);
+}
+
+#[test]
+fn a_lost_point_shows_also_if_its_round_wrote_only_a_unit() {
+    let (memory, store) = Memory::store();
+    let mut history = fill(&store);
+    history.cut(0);
+    let lost = round(&mut writer(&store), &mut history).unwrap().point.name;
+    memory.objects().remove(&format!("{CLUSTER}/{lost}"));
+    let (repository, verified) = (open(&store), open(&store).verify(&mut |_| {}).unwrap());
+    assert_eq!((verified.unnamed_records, repository.records_beyond(&verified.newest[0]).unwrap()), (1, 1));
+}
+
+#[test]
 fn an_object_under_another_name_is_damaged() {
     let (memory, store) = Memory::store();
     fill(&store);
@@ -194,6 +281,14 @@ fn a_lost_unit_is_not_mistaken_for_its_twin_of_another_epoch() {
     assert_eq!(
         left.iter().map(|damage| (&damage.object, damage.fault)).collect::<Vec<_>>(),
         [(&lost, Fault::Missing)]
+    );
+    // Every start names it, and backs up the new epoch all the same, until the old one is given up.
+    let Round { damage, is_whole, .. } = round(&mut self::writer(&store), &mut history).unwrap();
+    assert_eq!((damage, is_whole), (left, true));
+    memory.objects().retain(|name, _| !name.contains(&format!("/{}/", old.name.epoch)));
+    assert_eq!(
+        (round(&mut self::writer(&store), &mut history).unwrap().damage, damaged(&store)),
+        (vec![], vec![])
     );
 }
 
@@ -245,11 +340,14 @@ fn the_loss_of_a_spare_key_or_of_an_epochs_only_point_is_named() {
     let mut history = fill(&store);
     rewrap(&store, CLUSTER, &keys(&[1]), &keys(&[1, 2])).unwrap();
     history.take_over([9, 1]);
-    let point = round(&mut writer(&store), &mut history).unwrap().point;
+    round(&mut writer(&store), &mut history).unwrap();
     let spare = memory.names(&Key::from_bytes([2; 32]).id().to_string()).remove(0);
     memory.flip(&spare, 100);
     assert_eq!(damaged(&store), std::slice::from_ref(&spare));
-    memory.objects().retain(|name, _| *name != spare && *name != format!("{CLUSTER}/{}", point.name));
+    assert_eq!(round(&mut writer(&store), &mut history).unwrap().damage[0].object, spare);
+    memory
+        .objects()
+        .retain(|name, _| *name != spare && !name.contains(&format!("/points/{}/", history.epoch)));
     assert_eq!(damaged(&store), [spare, format!("{CLUSTER}/points/{}", history.epoch)]);
     assert!(matches!(Repository::open(&store, CLUSTER, &keys(&[2])), Err(BackupError::Damaged(_))));
     Writer::new(store.clone(), keys(&[1, 2]), CUTS).repair(&history.view(), &mut history).unwrap();
@@ -323,12 +421,14 @@ fn the_golden_backup_is_read_and_written_alike() {
     let [golden, fresh] = [Path::new(env!("CARGO_MANIFEST_DIR")).join("golden"), scratch.path().join("a/b")]
         .map(|dir| Store::open(dir.to_str().unwrap(), &Settings::default()).unwrap());
     let history = fill(&fresh);
-    let [golden, fresh] = [&golden, &fresh].map(|store| {
+    let [golden, mut fresh] = [&golden, &fresh].map(|store| {
         let (repository, verified) = (open(store), open(store).verify(&mut |_| {}).unwrap());
         assert_eq!((verified.objects, verified.damage()), (11, vec![]));
         assert_restores(&repository, &verified.newest[0], &history);
         verified.newest
     });
+    // The sum depends on the compressor, and the golden points state none.
+    assert!(std::mem::take(&mut fresh[0].groups[0].units_sum) != 0);
     assert_eq!(golden, fresh);
     let hex: String = fresh[0].encode().iter().map(|byte| format!("{byte:02x}")).collect();
     let page: String = include_str!("../FORMAT.md").split_whitespace().collect();

@@ -1,4 +1,4 @@
-//! Finds tails that no point names. They show a round that was interrupted, or a point that is lost.
+//! Finds tails and units that no point names. They show a round that was interrupted, or a point that is lost.
 //!
 //! Invariant: it only lists names.
 
@@ -17,10 +17,19 @@ impl Repository {
         Ok(end)
     }
 
-    /// How many records the tails of a point's epoch hold beyond it.
+    /// The only epoch, and the number of records that a group's units hold. `None` after a takeover: a unit's name does not show its epoch.
+    pub(crate) fn units_end(&self, group: u32) -> Result<Option<(EpochName, u64)>> {
+        let mut epochs = self.epochs_of("points")?;
+        epochs.extend(self.epochs_of("tails")?);
+        let Some(only) = epochs.pop_first().filter(|_| epochs.is_empty()) else { return Ok(None) };
+        Ok(self.units(group)?.keys().map(|unit| (only, unit.last + 1)).max())
+    }
+
+    /// How many records the objects of a point's epoch hold beyond it.
     pub fn records_beyond(&self, point: &Point) -> Result<u64> {
         let beyond = |(group, of): (u32, &GroupPoint)| {
-            Ok(self.tails_end(point.name.epoch, group)?.saturating_sub(of.last.index + 1))
+            let in_units = self.units_end(group)?.map_or(0, |(_, end)| end);
+            Ok(self.tails_end(point.name.epoch, group)?.max(in_units).saturating_sub(of.last.index + 1))
         };
         point.numbered().map(beyond).sum()
     }

@@ -9,7 +9,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use tercet_storage::GroupId;
 
 use crate::error::{Damage, Fault, Result, sift};
-use crate::keys::lost_forms;
 use crate::name::{EpochName, PointName, Unit, range, tail_name};
 use crate::point::{Piece, Point};
 use crate::records::Follow;
@@ -38,7 +37,7 @@ pub struct Verified {
     pub bytes: u64,
     /// The newest point of each epoch that can be read, in ascending order.
     pub newest: Vec<Point>,
-    /// The records in tails beyond the newest point of all. A round is under way or was interrupted, or its point is lost.
+    /// The records beyond the newest point of all. A round is under way or was interrupted, or its point is lost.
     pub unnamed_records: u64,
     pub(crate) findings: BTreeMap<String, (Kind, Damage)>,
 }
@@ -68,25 +67,28 @@ impl Repository {
     pub fn verify(&self, on_progress: &mut dyn FnMut(u64)) -> Result<Verified> {
         let mut found = Verified::default();
         let forms = self.wrapped().read()?;
-        for (key, wrapper) in lost_forms(&forms) {
-            found.note(Kind::Key, Damage::missing(self.wrapped().name(key, wrapper)));
-        }
+        self.wrapped()
+            .damage(&forms, self.wrappers.available())
+            .into_iter()
+            .for_each(|damage| found.note(Kind::Key, damage));
         for form in forms {
-            let damage =
-                || Damage::corrupt(self.wrapped().name(form.key, form.wrapper), "it is no wrapped key");
-            let is_intact = form.is_intact(self.wrappers.available());
-            found.count(Kind::Key, is_intact.then_some(form.bytes.len() as u64).ok_or_else(damage));
+            if !found.findings.contains_key(&self.wrapped().name(form.key, form.wrapper)) {
+                found.count(Kind::Key, Ok(form.bytes.len() as u64));
+            }
         }
+        let mut ends = BTreeMap::new();
         for group in self.groups_of("units")? {
+            if let Some((epoch, end)) = self.units_end(group)? {
+                ends.insert((epoch, group), end);
+            }
             let unit = |name: &str| Unit::parse(name).map(|unit| Piece::Unit(group, unit));
             self.check_all(&format!("units/{group}"), &mut found, on_progress, &|name| {
                 unit(name).map(|unit| (Kind::Records(unit), self.fetch(&unit).map(|read| read.stored_bytes)))
             })?;
         }
-        let mut ends = BTreeMap::new();
         for epoch in self.epochs_of("tails")? {
             for group in self.groups_of(&format!("tails/{epoch}"))? {
-                let end = AtomicU64::new(0);
+                let end = AtomicU64::new(ends.get(&(epoch, group)).copied().unwrap_or(0));
                 let check = |name: &str| {
                     let (first, last) = range(name)?;
                     end.fetch_max(last + 1, Ordering::Relaxed);

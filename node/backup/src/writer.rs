@@ -1,7 +1,7 @@
 //! Writes a backup, one point in each round.
 //!
 //! A writer builds on its own last point. It looks at the store instead when it starts, after a takeover, when that point is gone, and
-//! once an hour. It then also writes missing objects again.
+//! once an hour. It then also writes missing objects again. When it starts and once an hour, it looks for all that `check` finds.
 //!
 //! Invariants: a point is written after all its objects; it holds one epoch, and at least what its predecessor holds; a failed round
 //! changes nothing that a point names.
@@ -9,6 +9,7 @@
 use tercet_storage::archive::Cuts;
 use tercet_storage::cipher::{Key, KeyId, WrappingKeys};
 
+use crate::check::Tails;
 use crate::copier::{Copier, Written};
 use crate::error::{BackupError, Damage, Fault, Result, sift};
 use crate::keys::{Keys, Wrappers, no_backup};
@@ -20,7 +21,7 @@ use crate::repository::Repository;
 use crate::store::{Put, Store};
 use crate::verify::Kind;
 
-const SURVEY_EVERY_US: u64 = 3_600_000_000;
+const CHECK_EVERY_US: u64 = 3_600_000_000;
 
 /// What a round has led to.
 #[derive(Debug, Clone)]
@@ -33,6 +34,8 @@ pub struct Round {
     pub repaired: Vec<String>,
     /// The objects that are still missing or damaged.
     pub damage: Vec<Damage>,
+    /// False if the point may need one of those. Others are spare wrapped keys, and objects of other epochs.
+    pub is_whole: bool,
     /// What an operator should know.
     pub warnings: Vec<String>,
 }
@@ -43,20 +46,37 @@ pub struct Writer {
     wrappers: WrappingKeys,
     cuts: Cuts,
     opened: Option<(Repository, Key)>,
-    /// The last point, if it is known to be complete, and when the store was last looked at.
-    base: Option<(Point, i64)>,
+    /// The last point, if it is known to be complete.
+    base: Option<Point>,
+    /// When the store was last checked, unless a point has not been whole since.
+    checked_us: Option<i64>,
     written: Written,
 }
 
 impl Writer {
     /// Makes no request. `cuts` is the nodes' rule.
     pub fn new(store: Store, wrappers: WrappingKeys, cuts: Cuts) -> Self {
-        Self { store, wrappers, cuts, opened: None, base: None, written: Written::default() }
+        Self {
+            store,
+            wrappers,
+            cuts,
+            opened: None,
+            base: None,
+            checked_us: None,
+            written: Written::default(),
+        }
     }
 
     /// What it has stored so far, also in rounds that failed.
     pub fn written(&self) -> Written {
         self.written
+    }
+
+    /// Does what a first round begins with, so that its warnings need not wait for a point.
+    pub fn prepare(&mut self, cluster: ClusterId) -> Result<Vec<String>> {
+        let mut warnings = Vec::new();
+        self.open(cluster, &mut warnings)?;
+        Ok(warnings)
     }
 
     /// Opens a cluster's backup, or begins it.
@@ -75,10 +95,17 @@ impl Writer {
         // A first run may have ended between two of its keys.
         if repository.epochs()?.is_empty() {
             repository.wrapped().wrap(&key, self.wrappers.available(), Wrappers::Some)?;
+            warnings
+                .push(format!("a new backup begins: {} has no point of cluster {cluster}", self.store.url()));
+            if let [only] = Vec::from_iter(repository.wrapper_ids()?)[..] {
+                warnings.push(format!(
+                    "only the key {only} opens the new backup: keep a copy away from this machine, or add a second key with `tercet keys rewrap`"
+                ));
+            }
         }
         warnings.extend(repository.unused_keys()?);
         self.store.backend.sweep(&cluster.to_string())?;
-        self.base = None;
+        (self.base, self.checked_us) = (None, None);
         Ok(self.opened.insert((repository, key)).clone())
     }
 
@@ -99,16 +126,20 @@ impl Writer {
         let mut copier = Copier { repository, key, view, cuts, log, written, repaired: Vec::new() };
         let mut given_up_us = Vec::new();
         let mut damage = if is_repair { repair_all(&mut copier, &mut given_up_us)? } else { Vec::new() };
-        let known = self.base.clone().filter(|(base, surveyed_us)| {
-            let is_recent = surveyed_us.abs_diff(view.time_us) < SURVEY_EVERY_US;
-            base.name.epoch == view.epoch && is_recent && view.is_confirmed && !is_repair
-        });
-        let (base, surveyed_us, was_complete) = match known {
-            Some((base, surveyed_us)) => (Some(base), surveyed_us, true),
+        let is_due =
+            is_repair || self.checked_us.is_none_or(|at_us| at_us.abs_diff(view.time_us) >= CHECK_EVERY_US);
+        let known =
+            self.base.clone().filter(|base| base.name.epoch == view.epoch && view.is_confirmed && !is_due);
+        let (base, was_complete) = match known {
+            Some(base) => (Some(base), true),
             None => {
-                let base = survey(&mut copier, &mut warnings)?;
-                let left = base.as_ref().map(|base| copier.complete(base, Follow::Names)).transpose()?;
-                (base, view.time_us, left.is_none_or(|left| left.is_empty()))
+                let mut base = survey(&mut copier, &mut warnings)?;
+                let left = match &mut base {
+                    Some(base) if is_due => copier.check(base, Tails::Whole)?,
+                    Some(base) => copier.complete(base, Follow::Names)?,
+                    None => Vec::new(),
+                };
+                (base, left.is_empty())
             }
         };
         let of_base = |group: u32| base.as_ref().and_then(|base| base.groups.get(group as usize));
@@ -139,13 +170,50 @@ impl Writer {
         // A prune that has deleted the previous point may have deleted tails that the new one takes over.
         if !was_complete || !base.map_or(Ok(true), |base| repository.exists(base.name))? {
             keep_keys(&mut copier, &mut warnings)?;
-            let mut left = copier.complete(&point, Follow::Names)?;
-            left.retain(|left| damage.iter().all(|known| known.object != left.object));
-            damage.extend(left);
+            damage.extend(if was_complete {
+                copier.complete(&point, Follow::Names)?
+            } else {
+                copier.check(&mut point.clone(), Tails::Whole)?
+            });
         }
-        self.base = damage.is_empty().then(|| (point.clone(), surveyed_us));
-        Ok(Round { point, key_id: key.id(), repaired: copier.repaired, damage, warnings })
+        let is_whole = damage.is_empty();
+        // A repair has looked at all of that.
+        if is_due && !is_repair {
+            damage.extend(check_the_rest(&mut copier)?);
+        }
+        damage.sort();
+        damage.dedup_by(|one, other| one.object == other.object);
+        self.base = is_whole.then(|| point.clone());
+        self.checked_us = if is_due { Some(view.time_us) } else { self.checked_us }.filter(|_| is_whole);
+        Ok(Round { point, key_id: key.id(), repaired: copier.repaired, damage, is_whole, warnings })
     }
+}
+
+/// Checks what the writer's own points do not need: the wrapped keys, and the newest point of each other epoch. Returns what stays damaged.
+fn check_the_rest(copier: &mut Copier<'_>) -> Result<Vec<Damage>> {
+    let (repository, own) = (copier.repository, copier.view.epoch);
+    let keys = repository.wrapped();
+    let mut left: Vec<_> = keys
+        .damage(&keys.read()?, repository.wrappers.available())
+        .into_iter()
+        .map(with_key_advice)
+        .collect();
+    for epoch in repository.epochs()?.into_iter().filter(|epoch| *epoch != own) {
+        let (point, skipped) = repository.newest_good_point(epoch)?;
+        left.extend(skipped);
+        let Some(mut point) = point else { continue };
+        let found = copier.check(&mut point, Tails::Ends)?;
+        // That epoch may have a writer of its own, and be pruned meanwhile.
+        if !found.is_empty() && repository.exists(point.name)? {
+            left.extend(found);
+        }
+    }
+    Ok(left)
+}
+
+fn with_key_advice(damage: Damage) -> Damage {
+    let why = "a repair needs its wrapping key, and `tercet keys rewrap` gives that key up".into();
+    Damage { why, ..damage }
 }
 
 /// Stores again each of the writer's keys that the store has lost.
@@ -194,21 +262,14 @@ fn store_point(copier: &Copier<'_>, point: &Point) -> Result<()> {
 fn repair_all(copier: &mut Copier<'_>, given_up_us: &mut Vec<i64>) -> Result<Vec<Damage>> {
     let repository = copier.repository;
     for key in repository.own_keys() {
-        copier.repaired.extend(repository.wrapped().wrap(
-            &key,
-            repository.wrappers.available(),
-            Wrappers::Some,
-        )?);
+        copier.repaired.extend(repository.wrapped().mend(&key, repository.wrappers.available())?);
     }
     let (found, mut left) = (repository.verify(&mut |_| {})?, Vec::new());
     for (kind, damage) in found.findings.into_values() {
         let point = damage.object.split_once('/').and_then(|(_, name)| name.parse::<PointName>().ok());
         given_up_us.extend(point.map(|name| name.time_us));
         match kind {
-            Kind::Key => left.push(Damage {
-                why: "give its wrapping key, too, or give that up with `tercet keys rewrap`".into(),
-                ..damage
-            }),
+            Kind::Key => left.push(with_key_advice(damage)),
             // A missing unit may hide others before it, so those are written below, point by point.
             Kind::Records(Piece::Unit(..)) if damage.fault == Fault::Missing => {}
             Kind::Records(piece) => left.extend(copier.repair(piece, damage)?),
@@ -222,7 +283,5 @@ fn repair_all(copier: &mut Copier<'_>, given_up_us: &mut Vec<i64>) -> Result<Vec
     for point in &found.newest {
         left.extend(copier.complete(point, Follow::Ids)?);
     }
-    left.sort();
-    left.dedup_by(|one, other| one.object == other.object);
     Ok(left)
 }

@@ -40,6 +40,11 @@ impl EndpointArgs {
         Self { endpoints, certs, timeout: 30 }
     }
 
+    /// With the seconds of such a verb's own `--timeout`.
+    pub(crate) fn with_timeout(self, timeout: u64) -> Self {
+        Self { timeout, ..self }
+    }
+
     /// The directory with this client's certificates.
     pub(crate) fn certs(&self) -> Option<&Path> {
         self.certs.as_deref()

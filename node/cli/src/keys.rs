@@ -2,6 +2,7 @@
 //!
 //! Invariants: no key is printed; a key file is never overwritten; at every moment either a former key or a new one opens the data.
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
@@ -54,7 +55,8 @@ Examples:
   tercet keys rewrap --backup s3://bank/ledger --key-file old.key --new-key-file new.key --new-key-file safe.key
 
 Afterwards exactly the new keys open the data: to keep a key, name it as a new one, too. The data is not written again, and its node may be
-running; give that the new key before its next start. The same command can be run again, also after it was killed. Exit code 78 if no given key
+running; give that the new key before its next start. The same command can be run again, also after it was killed. It names the keys that it
+removes. In a store it changes the backups of all clusters, or of none if one does not open; --cluster chooses one. Exit code 78 if no given key
 opens the data.")]
 pub(crate) struct RewrapArgs {
     /// A node's data directory
@@ -131,8 +133,11 @@ fn rewrap(args: &RewrapArgs) -> Result<(), Failure> {
         KeyArgs { key_file: args.new_key_file.clone(), key_command: args.new_key_command.clone() }.load();
     let wrappers: Vec<String> = new.all()?.iter().map(|key| key.id().to_string()).collect();
     let present = args.present.load();
-    let (place, removed) = match (&args.data_dir, &args.backup) {
-        (Some(dir), _) => (dir.display().to_string(), rewrap_dir(dir, &present, &new)?),
+    let (place, changes) = match (&args.data_dir, &args.backup) {
+        (Some(dir), _) => (
+            dir.display().to_string(),
+            vec![Change { cluster: None, removed: rewrap_dir(dir, &present, &new)? }],
+        ),
         (None, url) => {
             let (url, cluster) = (url.clone().unwrap_or_default(), args.cluster);
             let store = StoreArgs { url, cluster, instance_credentials: args.instance_credentials };
@@ -140,28 +145,59 @@ fn rewrap(args: &RewrapArgs) -> Result<(), Failure> {
             (place, rewrap_backup(&store, &present, &new)?)
         }
     };
+    let removed: BTreeSet<&String> = changes.iter().flat_map(|change| &change.removed).collect();
     if args.json {
-        return print(&json!({ "data": place, "wrapping_keys": wrappers, "removed": removed }).to_string());
+        let of_cluster = |change: &Change| {
+            Some(json!({ "cluster_id": change.cluster?.to_string(), "removed_keys": change.removed }))
+        };
+        let clusters: Vec<_> = changes.iter().filter_map(of_cluster).collect();
+        let done = json!({ "data": place, "wrapping_keys": wrappers, "removed": removed.len(), "removed_keys": removed, "clusters": clusters });
+        return print(&done.to_string());
     }
-    if removed > 0 {
+    if !removed.is_empty() {
         notice("tercet: give the new keys to whatever uses this data, before it starts the next time");
     }
-    print(&printable(&format!("{place} opens with the key {}, and with no other", wrappers.join(" or "))))
+    let mut lines: Vec<_> = changes.iter().map(Change::describe).collect();
+    lines
+        .push(printable(&format!("{place} opens with the key {}, and with no other", wrappers.join(" or "))));
+    print(&lines.join("\n"))
 }
 
-/// Returns how many wrapping keys open it no more.
-fn rewrap_dir(dir: &Path, present: &WrappingKeys, new: &WrappingKeys) -> Result<usize, Failure> {
+/// What has become of a data directory, or of one cluster's backup.
+struct Change {
+    cluster: Option<ClusterId>,
+    /// The ids of the wrapping keys that open it no more.
+    removed: Vec<String>,
+}
+
+impl Change {
+    fn describe(&self) -> String {
+        let whose = self.cluster.map(|cluster| format!("cluster {cluster}: ")).unwrap_or_default();
+        match &self.removed[..] {
+            [] => format!("{whose}removed no key"),
+            [one] => format!("{whose}removed the key {one}"),
+            several => format!("{whose}removed the keys {}", several.join(", ")),
+        }
+    }
+}
+
+/// Returns the ids of the wrapping keys that open it no more.
+fn rewrap_dir(dir: &Path, present: &WrappingKeys, new: &WrappingKeys) -> Result<Vec<String>, Failure> {
     std::fs::read_dir(dir).map_err(|error| Failure::failed(format!("{}: {error}", dir.display())))?;
     let Some(done) = identity::key::rewrap(dir, present, new)? else {
         let why = "is no encrypted data directory; `tercet member replace` gives a node a new one";
         return Err(Failure::input(format!("--data-dir: {} {why}", dir.display())));
     };
     let is_kept = |id: &&KeyId| new.available().iter().any(|key| key.id() == **id);
-    Ok(done.former.iter().filter(|id| !is_kept(id)).count())
+    Ok(done.former.iter().filter(|id| !is_kept(id)).map(ToString::to_string).collect())
 }
 
-/// Takes the backups of all clusters in the store, unless one is named. Returns how many wrapped keys were removed.
-fn rewrap_backup(args: &StoreArgs, present: &WrappingKeys, new: &WrappingKeys) -> Result<usize, Failure> {
+/// Takes the backups of all clusters in the store, unless one is named.
+fn rewrap_backup(
+    args: &StoreArgs,
+    present: &WrappingKeys,
+    new: &WrappingKeys,
+) -> Result<Vec<Change>, Failure> {
     // All are opened first, so that a wrong key changes none of them.
     let known = WrappingKeys::from([present.available(), new.available()].concat());
     let backups = args.repositories(&known).map_err(|failure| match present.all() {
@@ -169,8 +205,9 @@ fn rewrap_backup(args: &StoreArgs, present: &WrappingKeys, new: &WrappingKeys) -
         _ => failure,
     })?;
     let store = args.store()?;
-    backups
-        .iter()
-        .map(|backup| Ok(tercet_backup::rewrap(&store, backup.cluster(), present, new)?.removed))
-        .sum()
+    let change = |cluster| -> Result<Change, Failure> {
+        let removed = tercet_backup::rewrap(&store, cluster, present, new)?.removed;
+        Ok(Change { cluster: Some(cluster), removed: removed.iter().map(ToString::to_string).collect() })
+    };
+    backups.iter().map(|backup| change(backup.cluster())).collect()
 }

@@ -27,6 +27,7 @@
 //! | `frozen`, `geo`, `hashed`, `house`, `inclusion` | code that these verbs and `day` share |
 //! | `archive` | shows and cuts the archive; verifies and repairs its files offline |
 //! | `backup`, `store_args` | writes, lists, verifies and prunes backups; the arguments that name one |
+//! | `lineage` | which clusters of a store a restore has superseded |
 //! | `verify` | recomputes a journal on every replica |
 //! | `inspect`, `epoch` | read a node's data directory offline |
 //! | `migrate` | carries a stopped cluster of commit 0160162 over |
@@ -70,6 +71,7 @@ pub mod journal;
 mod key_args;
 pub mod keys;
 mod level;
+mod lineage;
 mod listing;
 mod member;
 mod migrate;

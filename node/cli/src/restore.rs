@@ -38,6 +38,7 @@ use self::successor::Successor;
 use self::target::{Target, Through, parse_through, parse_time};
 use crate::exit::Failure;
 use crate::key_args::KeyArgs;
+use crate::lineage::Lineage;
 use crate::output::{counted, print, printable, utc, warn};
 use crate::store_args::{StoreArgs, blocking};
 
@@ -154,14 +155,18 @@ fn make_plan(args: &PlanArgs) -> Result<(), Failure> {
     plan::ensure_place(&args.out)?;
     let target =
         args.until.map(Target::Until).or(args.through.clone().map(Target::Through)).unwrap_or(Target::End);
-    let repository = args.store.repository(&args.keys.load())?;
+    let keys = args.keys.load();
+    let repository = args.store.repository(&keys)?;
     let name = args.point.map_or_else(|| choose::newest(&repository, args.epoch), Ok)?;
     let (store, scratch) = (args.store.store()?, args.scratch.as_deref());
+    let superseded = Lineage::read(&store, &keys).warning(repository.cluster());
+    superseded.iter().for_each(|warning| warn(warning));
     let planned = repository.point(name).map_err(Failure::from).and_then(|point| {
         Planner { url: store.url(), repository: &repository, point: &point, successor: &successor, scratch }
             .plan(&target)
     });
-    let plan = planned.map_err(|failure| choose::with_advice(&repository, name, failure))?;
+    let mut plan = planned.map_err(|failure| choose::with_advice(&repository, name, failure))?;
+    plan.notes.extend(superseded);
     plan.save(&args.out)?;
     successor.topology.warnings().iter().for_each(|warning| warn(warning));
     if args.json {

@@ -37,7 +37,7 @@ Examples:
 Asks one endpoint for the topology, then every node of it for its own view. `lag` is the distance of a node's last index
 from the leader's. Below, as the leader knows it: how far each class is placed, what is degraded and why, and for each zone
 and site what its loss would mean now: who would lead, the RPO of each class in entries and milliseconds, and whether entries
-would still be taken. Then the age of the backup, if there is one.
+would still be taken. Then the age and the store of the backup, if there is one.
 Exit code 0 as long as one endpoint answers; unreachable nodes are shown as such.")]
 pub(crate) struct StatusArgs {
     #[command(flatten)]
@@ -105,6 +105,9 @@ pub fn describe(views: &[NodeView]) -> String {
         let (age, at) = (backup.age_seconds, utc(backup.point_at_us));
         let stale = if backup.stale { "STALE, " } else { "" };
         text.push_str(&format!("\nbackup: {stale}{age} s old; its newest point is from {at}"));
+        if !backup.url.is_empty() {
+            text.push_str(&format!(", in {}", printable(&backup.url)));
+        }
     }
     for warning in warnings(views) {
         text.push_str(&format!("\nwarning: {}", printable(&warning)));
@@ -213,7 +216,7 @@ fn to_value(views: &[NodeView]) -> Result<Value, Failure> {
         })
         .collect();
     let backup = backup(views).map(|backup| {
-        json!({ "age_seconds": backup.age_seconds, "point_at": utc(backup.point_at_us), "stale": backup.stale })
+        json!({ "age_seconds": backup.age_seconds, "point_at": utc(backup.point_at_us), "stale": backup.stale, "url": backup.url })
     });
     Ok(json!({ "backup": backup, "groups": leaders, "nodes": nodes, "warnings": warnings(views) }))
 }

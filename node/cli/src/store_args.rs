@@ -20,6 +20,26 @@ pub(crate) struct StoreArgs {
     pub(crate) instance_credentials: bool,
 }
 
+/// The backups of a store's clusters.
+pub(crate) struct Opened {
+    /// At least one.
+    pub(crate) open: Vec<Repository>,
+    /// Those that the keys do not open, and why.
+    pub(crate) closed: Vec<(ClusterId, BackupError)>,
+}
+
+/// The failure of a verb that has done its work for the other clusters.
+pub(crate) fn left_out(closed: &[(ClusterId, BackupError)]) -> Option<Failure> {
+    let is_damaged = closed.iter().any(|(_, error)| matches!(error, BackupError::Damaged(_)));
+    let reasons: Vec<_> = closed.iter().map(|(_, error)| error.to_string()).collect();
+    let why = format!(
+        "not every cluster was opened: {}; give a key of each, or choose one with --cluster",
+        reasons.join("; ")
+    );
+    (!closed.is_empty())
+        .then(|| Failure::new(if is_damaged { Exit::Verification } else { Exit::InPart }, why))
+}
+
 impl StoreArgs {
     /// Opens the store, without a request.
     ///
@@ -43,7 +63,27 @@ impl StoreArgs {
         Ok(clusters)
     }
 
-    /// Opens the backups of these clusters. It blocks.
+    /// Opens those backups of these clusters that the keys open. It blocks.
+    ///
+    /// # Errors
+    /// As [`Self::clusters`], or the keys open none.
+    pub(crate) fn open_some(&self, store: &Store, keys: &WrappingKeys) -> Result<Opened, Failure> {
+        let (mut open, mut closed) = (Vec::new(), Vec::new());
+        for cluster in self.clusters(store)? {
+            match Repository::open(store, cluster, keys) {
+                Err(error @ (BackupError::WrongKey(_) | BackupError::Damaged(_))) => {
+                    closed.push((cluster, error))
+                }
+                opened => open.push(opened?),
+            }
+        }
+        match closed.first() {
+            Some((_, error)) if open.is_empty() => Err(error.clone().into()),
+            _ => Ok(Opened { open, closed }),
+        }
+    }
+
+    /// Opens the backups of all these clusters. It blocks.
     ///
     /// # Errors
     /// As [`Self::clusters`], or the keys do not open one of them.

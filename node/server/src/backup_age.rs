@@ -1,7 +1,7 @@
 //! The newest point of a backup that was reported to this node, and from when it is stale.
 //!
 //! The file `BACKUP` keeps it across restarts: the point's time in microseconds since 1970, the seconds after which it is stale, and the
-//! two numbers that name it.
+//! two numbers that name it. A second line has the store's URL.
 //!
 //! Invariants: a late report does not make the backup older; the file only raises an alarm, so one that cannot be read counts as absent.
 
@@ -21,13 +21,15 @@ const GRACE_SECONDS: u64 = 30;
 const STALE_SECONDS_MIN: u64 = 60;
 /// A backup that does not say when its next point is due is taken for a daily one.
 const STALE_SECONDS_DAILY: u64 = 26 * 3_600;
+const URL_CHARACTERS: usize = 512;
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 struct Point {
     at_us: i64,
     stale_after_seconds: u64,
     key_id: u64,
     name_us: i64,
+    url: String,
 }
 
 impl Point {
@@ -37,7 +39,8 @@ impl Point {
             interval_ms => (2 * interval_ms.div_ceil(1_000) + GRACE_SECONDS).max(STALE_SECONDS_MIN),
         };
         let at_us = now_us.saturating_sub_unsigned(report.age_ms.saturating_mul(1_000)).max(0);
-        Self { at_us, stale_after_seconds, key_id: report.key_id, name_us: report.name_us }
+        let url = report.url.chars().filter(|one| !one.is_control()).take(URL_CHARACTERS).collect();
+        Self { at_us, stale_after_seconds, key_id: report.key_id, name_us: report.name_us, url }
     }
 
     fn parse(text: &str) -> Option<Self> {
@@ -47,14 +50,15 @@ impl Point {
             stale_after_seconds: words.next()?.parse().ok()?,
             key_id: words.next()?.parse().ok()?,
             name_us: words.next()?.parse().ok()?,
+            url: text.lines().nth(1).unwrap_or_default().to_owned(),
         })
     }
 
     fn status(self, now_us: i64) -> v1::BackupStatus {
-        let Self { at_us, stale_after_seconds, key_id, name_us } = self;
+        let Self { at_us, stale_after_seconds, key_id, name_us, url } = self;
         let age_seconds = u64::try_from(now_us.saturating_sub(at_us) / 1_000_000).unwrap_or(0);
         let stale = age_seconds >= stale_after_seconds;
-        v1::BackupStatus { point_at_us: at_us, age_seconds, stale_after_seconds, stale, key_id, name_us }
+        v1::BackupStatus { point_at_us: at_us, age_seconds, stale_after_seconds, stale, key_id, name_us, url }
     }
 }
 
@@ -75,7 +79,7 @@ impl BackupAge {
     }
 
     fn newest(&self) -> Option<Point> {
-        *self.newest.lock().unwrap_or_else(PoisonError::into_inner)
+        self.newest.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// None: no point was ever reported.
@@ -88,17 +92,18 @@ impl BackupAge {
         let point = Point::reported(report, now_us);
         let mut newest = self.newest.lock().unwrap_or_else(PoisonError::into_inner);
         // A point in the future is from before the clock was set back, and would hide every report until then.
-        let younger = newest.filter(|known| known.at_us > point.at_us && known.at_us <= now_us);
-        newest.insert(younger.unwrap_or(point)).status(now_us)
+        let younger = newest.take().filter(|known| known.at_us > point.at_us && known.at_us <= now_us);
+        newest.insert(younger.unwrap_or(point)).clone().status(now_us)
     }
 
     /// Writes the newest point into the file.
     pub(crate) async fn keep(&self) -> io::Result<()> {
         let writing = self.writing.clone().lock_owned().await;
-        let Some(Point { at_us, stale_after_seconds, key_id, name_us }) = self.newest() else {
+        let Some(Point { at_us, stale_after_seconds, key_id, name_us, url }) = self.newest() else {
             return Ok(());
         };
-        let (dir, text) = (self.dir.clone(), format!("{at_us} {stale_after_seconds} {key_id} {name_us}\n"));
+        let (dir, text) =
+            (self.dir.clone(), format!("{at_us} {stale_after_seconds} {key_id} {name_us}\n{url}\n"));
         tokio::task::spawn_blocking(move || {
             let _writing = writing;
             exchange(&dir, FILE, text.as_bytes())
@@ -124,7 +129,7 @@ mod tests {
     const SECOND: i64 = 1_000_000;
 
     fn report(age_ms: u64, interval_ms: u64) -> v1::ReportBackupRequest {
-        v1::ReportBackupRequest { age_ms, interval_ms, ..Default::default() }
+        v1::ReportBackupRequest { age_ms, interval_ms, url: "/mnt/a b\n".into(), ..Default::default() }
     }
 
     #[test]
@@ -158,7 +163,8 @@ mod tests {
         assert_eq!(age.note(&report(50_000, 0), 101 * SECOND).age_seconds, 3, "a late report");
         assert_eq!(age.note(&report(1_000, 0), 50 * SECOND).age_seconds, 1, "the clock was set back");
         age.keep().await.expect("written");
-        assert_eq!(BackupAge::open(dir.path()).status(60 * SECOND).map(|kept| kept.age_seconds), Some(11));
+        let kept = BackupAge::open(dir.path()).status(60 * SECOND).expect("kept");
+        assert_eq!((kept.age_seconds, kept.url.as_str()), (11, "/mnt/a b"));
         std::fs::write(dir.path().join(FILE), b"\xff rot").expect("written");
         assert_eq!(BackupAge::open(dir.path()).status(0), None);
     }

@@ -8,8 +8,9 @@ use tercet_backup::{Amount, PointName, Repository};
 use super::words::{age, epoch_id, point_json, point_text};
 use crate::exit::Failure;
 use crate::key_args::KeyArgs;
+use crate::lineage::Lineage;
 use crate::output::{counted, print, printable, utc, warn};
-use crate::store_args::StoreArgs;
+use crate::store_args::{Opened, StoreArgs};
 
 /// Arguments of `tercet backup list`.
 #[derive(Debug, Args)]
@@ -19,7 +20,10 @@ Examples:
   tercet backup list --from s3://bank/ledger --key-file backup.key --limit 1000 --json
 
 It shows every cluster of the store, unless --cluster names one. Each takeover begins an epoch. An epoch's newest point holds its whole log, so
-a restore to an earlier time needs no older point.")]
+a restore to an earlier time needs no older point.
+
+A cluster is marked SUPERSEDED if its points end before those of a cluster that was restored from the same history. Of a cluster that the keys
+do not open, it shows what the objects' names tell. Exit code 78: they open none.")]
 pub(crate) struct ListArgs {
     #[command(flatten)]
     store: StoreArgs,
@@ -34,17 +38,29 @@ pub(crate) struct ListArgs {
 }
 
 pub(super) fn list(args: &ListArgs) -> Result<(), Failure> {
-    let repositories = args.store.repositories(&args.keys.load())?;
-    let shown: Vec<_> = repositories.iter().map(|one| cluster(one, args.limit)).collect::<Result<_, _>>()?;
+    let (store, keys) = (args.store.store()?, args.keys.load());
+    let Opened { open: mut all, closed } = args.store.open_some(&store, &keys)?;
+    for (cluster, why) in closed {
+        warn(&why.to_string());
+        all.push(Repository::without_key(&store, cluster));
+    }
+    let lineage = Lineage::read(&store, &keys);
+    let shown: Vec<_> = all.iter().map(|one| cluster(one, &lineage, args.limit)).collect::<Result<_, _>>()?;
     let (values, texts): (Vec<_>, Vec<_>) = shown.into_iter().unzip();
     print(&if args.json { json!({ "clusters": values }).to_string() } else { texts.join("\n\n") })
 }
 
 /// A cluster's backup, as JSON and as text.
-fn cluster(repository: &Repository, limit: usize) -> Result<(Value, String), Failure> {
+fn cluster(repository: &Repository, lineage: &Lineage, limit: usize) -> Result<(Value, String), Failure> {
     let (mut epochs, mut lines, mut name) = (Vec::new(), Vec::new(), None);
+    let (id, is_open) = (repository.cluster(), !repository.key_ids().is_empty());
+    let (origin, successor) = (lineage.origin(id), lineage.successor(id));
+    lines.extend(origin.map(|origin| format!("restored from the history that began with cluster {origin}")));
+    lines.extend(successor.map(|successor| format!("SUPERSEDED by the restored cluster {successor}")));
     for epoch in repository.epochs()? {
-        let ((newest, skipped), points) = (repository.newest_good_point(epoch)?, repository.points(epoch)?);
+        let (newest, skipped) =
+            if is_open { repository.newest_good_point(epoch)? } else { (None, Vec::new()) };
+        let points = repository.points(epoch)?;
         skipped.iter().for_each(|damage| warn(&damage.to_string()));
         let (oldest, named) =
             (points.first().map(|oldest| utc(oldest.time_us)), &points[points.len().saturating_sub(limit)..]);
@@ -78,8 +94,8 @@ fn cluster(repository: &Repository, limit: usize) -> Result<(Value, String), Fai
     };
     let text = format!(
         "cluster {} ({})\nopened by the keys {}\n{}, {}, {}\n{}",
-        repository.cluster(),
-        printable(name.as_deref().unwrap_or("name unknown")),
+        id,
+        printable(name.as_deref().unwrap_or(if is_open { "name unknown" } else { "not opened" })),
         keys.join(", "),
         text(usage.units, "unit", "units"),
         text(usage.tails, "tail", "tails"),
@@ -87,8 +103,11 @@ fn cluster(repository: &Repository, limit: usize) -> Result<(Value, String), Fai
         lines.join("\n")
     );
     let value = json!({
-        "cluster_id": repository.cluster().to_string(),
+        "cluster_id": id.to_string(),
         "cluster_name": name,
+        "opened": is_open,
+        "origin": origin.map(|origin| origin.to_string()),
+        "superseded_by": successor.map(|successor| successor.to_string()),
         "keys": keys,
         "units": value(usage.units),
         "tails": value(usage.tails),

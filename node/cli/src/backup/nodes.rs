@@ -206,7 +206,7 @@ impl Live<'_> {
     }
 
     /// Tells every node of a point. Returns how many have taken it. `interval` is when the next is due.
-    pub(super) fn report(&self, view: &View, round: &Round, interval: Option<Duration>) -> usize {
+    pub(super) fn report(&self, url: &str, view: &View, round: &Round, interval: Option<Duration>) -> usize {
         let millis = |span: Duration| u64::try_from(span.as_millis()).unwrap_or(u64::MAX);
         let request = v1::ReportBackupRequest {
             cluster_id: view.cluster.0.to_vec().into(),
@@ -216,6 +216,7 @@ impl Live<'_> {
             interval_ms: interval.map_or(0, millis),
             key_id: u64::from_be_bytes(round.key_id.0),
             name_us: round.point.name.time_us,
+            url: url.to_owned(),
         };
         let (client, request) = (&self.nodes.client, &request);
         let tell =

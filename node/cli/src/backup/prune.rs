@@ -11,7 +11,7 @@ use super::words::{damage_json, named, span};
 use crate::exit::{Exit, Failure};
 use crate::key_args::KeyArgs;
 use crate::output::{counted, even_unread, print};
-use crate::store_args::StoreArgs;
+use crate::store_args::{Opened, StoreArgs, left_out};
 
 /// Arguments of `tercet backup prune`.
 #[derive(Debug, Args)]
@@ -24,7 +24,8 @@ No entry is ever deleted: units and each epoch's newest point stay, and that poi
 later unit or tail holds, so a backup that is never pruned takes several times the room. Run this daily; --keep 0 frees most. It may run beside
 a backup or a restore, and can be repeated. It prunes every cluster of the store, unless --cluster names one.
 
-It first reads the objects that take the tails' place. If one is missing or damaged, it leaves that epoch alone and exits with 5.")]
+It first reads the objects that take the tails' place. If one is missing or damaged, it leaves that epoch alone and exits with 5. If the keys open
+only some of the clusters, it prunes those and exits with 6.")]
 pub(crate) struct PruneArgs {
     #[command(flatten)]
     store: StoreArgs,
@@ -44,7 +45,8 @@ pub(crate) struct PruneArgs {
 pub(super) fn prune(args: &PruneArgs) -> Result<(), Failure> {
     let before_us = now_us().saturating_sub(args.keep.as_micros().try_into().unwrap_or(i64::MAX));
     let (mut values, mut lines, mut damage) = (Vec::new(), Vec::new(), Vec::new());
-    for repository in args.store.repositories(&args.keys.load())? {
+    let Opened { open, closed } = args.store.open_some(&args.store.store()?, &args.keys.load())?;
+    for repository in open {
         let pruned = repository.prune(before_us, args.dry_run)?;
         values.push(json!({
             "cluster_id": repository.cluster().to_string(),
@@ -68,7 +70,7 @@ pub(super) fn prune(args: &PruneArgs) -> Result<(), Failure> {
     let json = || json!({ "dry_run": args.dry_run, "clusters": values }).to_string();
     even_unread(print(&if args.json { json() } else { lines.join("\n") }))?;
     if damage.is_empty() {
-        return Ok(());
+        return left_out(&closed).map_or(Ok(()), Err);
     }
     let why = format!("an epoch was not pruned, because {}; see `tercet backup verify`", named(&damage));
     Err(Failure::new(Exit::Verification, why))

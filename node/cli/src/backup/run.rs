@@ -37,15 +37,19 @@ Examples:
   tercet backup run --to s3://bank/ledger --key-file backup.key --repair
 
 It copies the records that are new, and then writes a point, which can be restored. It reads from followers where it can, follows takeovers,
-and goes on where an earlier run has ended. With an access table it needs the role backup. The first run makes the backup's own key, and stores
-it wrapped under each given key. Any one of them opens the backup, and without one nothing does.
+and goes on where an earlier run has ended. With an access table it needs the role backup. The first run at a URL warns that a new backup
+begins. It makes the backup's own key, and stores it wrapped under each given key. Any one of them opens the backup, and without one nothing
+does. Later only `tercet keys rewrap` adds a key.
+
+When it starts, and once an hour, it writes objects again that are missing or have a wrong size. It does not read old units, so a changed byte
+in one stays unnoticed: run `tercet backup verify` every week, and --repair if that finds damage.
 
 S3 takes AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, and where needed AWS_SESSION_TOKEN, AWS_REGION, AWS_ENDPOINT, AWS_ALLOW_HTTP=true, and
 AWS_CONDITIONAL_PUT=disabled for a store that refuses If-None-Match. With --instance-credentials, AWS_EC2_METADATA_SERVICE_ENDPOINT or
 AWS_METADATA_ENDPOINT names another address of the metadata service.
 
 While the store or the cluster fails, it warns and tries again. SIGTERM ends it at once, and does no harm. With --once, exit code 0 means that
-the point holds everything that was acknowledged before the command began; it gives up with 1 after --timeout seconds of failures. Other exit
+everything that was acknowledged before the command began has been copied; it gives up with 1 after --timeout seconds of failures. Other exit
 codes: 3 the cluster refuses or has another history, 5 objects stay missing or damaged, 78 wrong key.")]
 pub(crate) struct RunArgs {
     /// Where the backup goes: s3://BUCKET/PREFIX, file:///DIR or a path
@@ -95,6 +99,7 @@ struct Runner {
     args: RunArgs,
     nodes: Nodes,
     writer: Writer,
+    url: String,
     timeout: Duration,
     /// What the writer had stored when the last point was shown. `None`: none was.
     shown: Option<Written>,
@@ -112,6 +117,7 @@ impl Runner {
         }
         Ok(Self {
             nodes: Nodes::new(&args.endpoint)?,
+            url: store.url().to_owned(),
             writer: Writer::new(store, keys, CUTS),
             args,
             timeout,
@@ -130,7 +136,14 @@ impl Runner {
                 Ok((view, round)) if !round.damage.is_empty() || view.is_confirmed => {
                     self.show(&view, &round)?;
                     if !round.damage.is_empty() {
-                        let why = format!("the backup is not whole: {}", named(&round.damage));
+                        let advice = match (self.args.repair, round.is_whole) {
+                            (true, _) => "see \"Clear damage\" in docs/backup.md",
+                            (false, true) => {
+                                "the newest point is not affected; try `tercet backup run --repair`"
+                            }
+                            (false, false) => "try `tercet backup run --repair`",
+                        };
+                        let why = format!("the backup is not whole: {}; {advice}", named(&round.damage));
                         if is_once {
                             return Err(Failure::new(Exit::Verification, why));
                         }
@@ -169,17 +182,18 @@ impl Runner {
 
     fn round(&mut self, next_in: Option<Duration>) -> Result<(View, Round), BackupError> {
         let (view, mut live) = self.nodes.look()?;
+        self.writer.prepare(view.cluster)?.iter().for_each(|warning| warn(&printable(warning)));
         let write = if self.args.repair && view.is_confirmed { Writer::repair } else { Writer::round };
         let round = write(&mut self.writer, &view, &mut live)?;
         round.warnings.iter().for_each(|warning| warn(warning));
-        if view.is_confirmed && round.damage.is_empty() && live.report(&view, &round, next_in) == 0 {
+        if view.is_confirmed && round.is_whole && live.report(&self.url, &view, &round, next_in) == 0 {
             warn("no node has taken the report of this point, so status shows an older one");
         }
         if !self.args.repair {
             round
                 .repaired
                 .iter()
-                .for_each(|object| warn(&format!("{object} was missing, and is written again")));
+                .for_each(|object| warn(&format!("{object} was missing or damaged, and is written again")));
         }
         Ok((view, round))
     }
@@ -193,6 +207,7 @@ impl Runner {
             json!({
                 "cluster_id": view.cluster.to_string(),
                 "cluster_name": view.cluster_name,
+                "url": self.url,
                 "point": point_json(&round.point),
                 "written": { "units": units, "tails": tails, "bytes": bytes },
                 "repaired": round.repaired,

@@ -18,7 +18,7 @@ use crate::exit::{Exit, Failure};
 use crate::key_args::KeyArgs;
 use crate::output::{counted, even_unread, print, printable, progress_counter, warn};
 use crate::replay::check_point;
-use crate::store_args::StoreArgs;
+use crate::store_args::{StoreArgs, left_out};
 
 /// Arguments of `tercet backup verify`.
 #[derive(Debug, Args)]
@@ -31,7 +31,8 @@ It decrypts every object, recomputes the ids of the units, and checks that every
 backup or a prune. It checks every cluster of the store, unless --cluster or --endpoint names one.
 
 Exit code 5 names what is missing or damaged; `tercet backup run --repair` writes it again from the running cluster. A store that was set back
-to an earlier time looks intact: only --endpoint shows that. Exit code 78: wrong key.")]
+to an earlier time looks intact: only --endpoint shows that. Exit code 6: the keys open only some of the clusters, and those are intact. Exit
+code 78: wrong key.")]
 pub(crate) struct VerifyArgs {
     #[command(flatten)]
     store: StoreArgs,
@@ -49,6 +50,9 @@ pub(crate) struct VerifyArgs {
     /// The directory with this client's certificates, for --endpoint
     #[arg(long, env = "TERCET_CERTS", value_name = "DIR")]
     certs: Option<PathBuf>,
+    /// Seconds until a request to the cluster is given up, repetitions included
+    #[arg(long, value_name = "SECONDS", default_value_t = 30, value_parser = clap::value_parser!(u64).range(1..=3_600))]
+    timeout: u64,
     /// Fails if the newest point lacks records and is older than this; by default, when the nodes call it stale
     #[arg(long, value_name = "SPAN", value_parser = span, requires = "endpoint")]
     max_age: Option<Duration>,
@@ -68,8 +72,8 @@ struct Report {
 
 pub(super) fn verify(args: &VerifyArgs) -> Result<(), Failure> {
     let (store, keys) = (args.store.store()?, args.keys.load());
-    let endpoint =
-        (!args.endpoint.is_empty()).then(|| EndpointArgs::of(args.endpoint.clone(), args.certs.clone()));
+    let endpoint = (!args.endpoint.is_empty())
+        .then(|| EndpointArgs::of(args.endpoint.clone(), args.certs.clone()).with_timeout(args.timeout));
     let mut nodes = endpoint.as_ref().map(Nodes::new).transpose()?;
     let mut live = nodes.as_mut().map(Nodes::look).transpose()?;
     let clusters = match (&live, args.store.cluster) {
@@ -82,7 +86,7 @@ pub(super) fn verify(args: &VerifyArgs) -> Result<(), Failure> {
         (Some((view, _)), _) => vec![view.cluster],
         (None, _) => args.store.clusters(&store)?,
     };
-    let mut report = Report::default();
+    let (mut report, mut closed) = (Report::default(), Vec::new());
     for &cluster in &clusters {
         let (damage, problems) = match Repository::open(&store, cluster, &keys) {
             Ok(repository) => {
@@ -91,22 +95,32 @@ pub(super) fn verify(args: &VerifyArgs) -> Result<(), Failure> {
             }
             Err(BackupError::Damaged(damage)) => (vec![damage], Vec::new()),
             Err(BackupError::Input(why)) if live.is_some() => (Vec::new(), vec![why]),
-            Err(BackupError::WrongKey(why)) if clusters.len() > 1 => {
-                return Err(BackupError::WrongKey(format!("{why}; --cluster chooses another one")).into());
+            Err(error @ BackupError::WrongKey(_)) if closed.len() + 1 < clusters.len() => {
+                let id = cluster.to_string();
+                report.lines.push(format!("cluster {id}: not verified, because no given key opens it"));
+                report.clusters.push(json!({ "cluster_id": id, "opened": false, "damage": [], "problems": [error.to_string()] }));
+                closed.push((cluster, error));
+                continue;
             }
             Err(error) => return Err(error.into()),
         };
         report.add(json!({ "cluster_id": cluster.to_string() }), damage, problems);
     }
     let is_intact = report.damage.is_empty() && report.problems.is_empty();
-    report.lines.extend(is_intact.then(|| "the backup is intact".to_owned()));
-    let json = || json!({ "ok": is_intact, "clusters": report.clusters }).to_string();
+    let verdict =
+        if closed.is_empty() { "the backup is intact" } else { "the clusters that were read are intact" };
+    report.lines.extend(is_intact.then(|| verdict.to_owned()));
+    let json = || json!({ "ok": is_intact && closed.is_empty(), "clusters": report.clusters }).to_string();
     even_unread(print(&if args.json { json() } else { report.lines.join("\n") }))?;
     if !report.damage.is_empty() {
         let advice = "`tercet backup run --repair` writes objects again from the running cluster";
         report.problems.push(format!("{}; {advice}", named(&report.damage)));
     }
-    if is_intact { Ok(()) } else { Err(Failure::new(Exit::Verification, report.problems.join("; "))) }
+    if is_intact {
+        left_out(&closed).map_or(Ok(()), Err)
+    } else {
+        Err(Failure::new(Exit::Verification, report.problems.join("; ")))
+    }
 }
 
 impl Report {

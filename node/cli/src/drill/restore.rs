@@ -115,7 +115,9 @@ impl RestoreReport {
             .missing
             .map(|count| format!("; the cluster had {}", counted(count, "more entry", "more entries")));
         format!(
-            "{}\nRTO: {rto}, until one node's directory was ready\nRPO: {rpo}, the age of the newest point{}\ndrill {}: {}",
+            "the backup of cluster {} in {}\n{}\nRTO: {rto}, until one node's directory was ready\nRPO: {rpo}, the age of the newest point{}\ndrill {}: {}",
+            self.cluster_id,
+            printable(&self.backup),
             table(&[Column::Text("step"), Column::Number("time")], &rows),
             missing.unwrap_or_default(),
             self.id,

@@ -9,6 +9,7 @@ use tercet_proto::topology::Topology;
 use tercet_replica::rebirth::{Birth, BuildError, Builder};
 use tercet_storage::cipher::WrappingKeys;
 
+use super::choose::MEND;
 use super::plan::Plan;
 use super::survey::group_cut;
 use crate::exit::{Exit, Failure};
@@ -69,7 +70,10 @@ pub(super) fn build(
     for read in
         read_ahead(repository, point, plan.groups.iter().map(|cut| (cut.group, cut.last_index)).collect())?
     {
-        let (group, record) = read?;
+        let (group, record) = read.map_err(|failure| match failure.exit {
+            Exit::Verification => Failure::new(failure.exit, format!("{}. {MEND}", failure.message)),
+            _ => failure,
+        })?;
         builder.push(group, record)?;
     }
     let differs = |what: String| {

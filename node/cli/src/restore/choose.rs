@@ -9,6 +9,9 @@ use tercet_backup::{BackupError, EpochName, Point, PointName, Repository};
 use crate::exit::{Exit, Failure};
 use crate::output::utc;
 
+/// What to do about a damaged object.
+pub(super) const MEND: &str = "If the cluster still runs, `tercet backup run --repair` writes the object again; otherwise bring it back from a copy if you can";
+
 /// The value of `--epoch`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Epoch {
@@ -106,15 +109,15 @@ pub(super) fn with_advice(repository: &Repository, tried: PointName, mut failure
         failure.message += &match newest_whole(repository, tried) {
             Ok(Some(whole)) if whole == tried => String::new(),
             Ok(Some(whole)) => format!(
-                ". Bring the object back from a copy if you can. The newest point that is whole is of {}; to give up everything after it, \
+                ". {MEND}. The newest point that is whole is of {}; to give up everything after it, \
                  plan with --point {whole}",
                 utc(whole.time_us)
             ),
             Ok(None) => format!(
-                ". No point of epoch {} is whole: bring the object back from a copy, or restore to a moment before it",
+                ". {MEND}. No point of epoch {} is whole, so without the object only a moment before it can be restored",
                 tried.epoch.number
             ),
-            Err(error) => format!(". The search for a point that is whole has failed: {error}"),
+            Err(error) => format!(". {MEND}. The search for a point that is whole has failed: {error}"),
         };
     }
     failure

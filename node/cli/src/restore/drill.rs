@@ -26,7 +26,8 @@ use crate::drill::restore::{Journal, RestoreReport, Step, Targets};
 use crate::drill::{make_place, record, write_restore};
 use crate::exit::{Exit, Failure};
 use crate::key_args::KeyArgs;
-use crate::output::{counted, print, utc};
+use crate::lineage::Lineage;
+use crate::output::{counted, print, utc, warn};
 use crate::scratch::ScratchDir;
 use crate::store_args::{StoreArgs, blocking};
 
@@ -34,12 +35,14 @@ use crate::store_args::{StoreArgs, blocking};
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
-  tercet restore drill --from /mnt/backup --key-file backup.key --out reports/2026-12
+  tercet restore drill --from /mnt/backup --key-file backup.key
   tercet restore drill --from s3://bank/ledger --key-file safe.key --rto 1h --rpo 60s --endpoint a1:7201 --out reports/2026-12
 
-Writes report.json and report.html. The RTO is the time to plan the restore and build one node's directory; the RPO is the age of the newest
-point. It needs no cluster. With --endpoint it also counts the entries that the point lacks, and records the report's digest in the journal
-_drills, for `tercet drill verify`; that needs the role operator.
+Writes report.json and report.html, and never replaces a report: give each drill its own --out, or none. The RTO is the time to plan the restore
+and build one node's directory; the RPO is the age of the newest point.
+
+It needs no cluster. With --endpoint it restores that cluster's backup, counts the entries that the point lacks, and records the report's digest
+in the journal _drills, for `tercet drill verify`; that needs the role operator. Without it, a store of several clusters needs --cluster.
 
 Exit code 5: the restore has failed or missed a target. Exit code 6: it has passed, and the digest is not recorded. Exit code 78: wrong key.")]
 pub(crate) struct DrillArgs {
@@ -68,6 +71,9 @@ pub(crate) struct DrillArgs {
     /// The directory with this client's certificates, for --endpoint
     #[arg(long, env = "TERCET_CERTS", value_name = "DIR")]
     certs: Option<PathBuf>,
+    /// Seconds until a request to the cluster is given up, repetitions included
+    #[arg(long, value_name = "SECONDS", default_value_t = 30, value_parser = clap::value_parser!(u64).range(1..=3_600))]
+    timeout: u64,
     /// Prints the report as one JSON object
     #[arg(long)]
     json: bool,
@@ -115,7 +121,7 @@ fn ms(span: Duration) -> f64 {
 }
 
 pub(super) async fn drill(mut args: DrillArgs) -> Result<(), Failure> {
-    let endpoint = EndpointArgs::of(args.endpoint.clone(), args.certs.clone());
+    let endpoint = EndpointArgs::of(args.endpoint.clone(), args.certs.clone()).with_timeout(args.timeout);
     let live = if args.endpoint.is_empty() { None } else { Some(Live::look(endpoint.connect()?).await) };
     if let Some(Ok(Live { id, .. })) = &live
         && let Some(named) = args.store.cluster.replace(*id).filter(|named| named != id)
@@ -155,14 +161,17 @@ pub(super) async fn drill(mut args: DrillArgs) -> Result<(), Failure> {
 type Rehearsed = (RestoreReport, PathBuf, Vec<Check>, Option<Plan>);
 
 fn rehearse(args: &DrillArgs, begun: OffsetDateTime) -> Result<Rehearsed, Failure> {
+    let (store, keys) = (args.store.store()?, args.keys.load());
+    let lineage = Lineage::read(&store, &keys);
     let started = Instant::now();
-    let repository = args.store.repository(&args.keys.load())?;
+    let repository = args.store.repository(&keys)?;
+    lineage.warning(repository.cluster()).iter().for_each(|warning| warn(warning));
     let newest = match choose::newest(&repository, args.epoch) {
         Err(failure) if failure.exit == Exit::Input => return Err(failure),
         newest => newest,
     };
     let mut report = RestoreReport::begin(begun);
-    (report.cluster_id, report.backup) = (repository.cluster().to_string(), args.store.store()?.url().into());
+    (report.cluster_id, report.backup) = (repository.cluster().to_string(), store.url().into());
     report.targets = Targets { rto_ms: args.rto.map(ms), rpo_ms: args.rpo.map(ms) };
     let (scratch, out) = (
         ScratchDir::new(args.scratch.as_deref(), &[])?,
@@ -195,7 +204,12 @@ impl Drill {
             Ok((value, found)) => (Some(value), Ok(found)),
             Err(failure) => (None, Err(failure.message)),
         };
-        self.checks.push(Check { what: what.into(), found, why, mend: "run `tercet backup verify --deep`" });
+        self.checks.push(Check {
+            what: what.into(),
+            found,
+            why,
+            mend: "run `tercet backup verify --deep`, and for what it names `tercet backup run --repair`",
+        });
         value
     }
 
