@@ -25,6 +25,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         // Few entries have these, and every entry would be as large as the largest.
         .boxed(".tercet.v1.Entry.link")
         .boxed(".tercet.v1.Entry.body")
+        .extern_path(".tercet.v1.AppendManyRequest", "crate::many::AppendManyRequest")
         .codec_path("crate::codec::Frugal")
         .emit_rerun_if_changed(false)
         .compile_fds(descriptors)?;

@@ -279,6 +279,7 @@ mod tests {
                 read_percent: 0,
                 consistency: tercet_proto::v1::Consistency::Linearizable,
                 unary: false,
+                combines: true,
                 brief_receipts: false,
             },
             warm_up: std::time::Duration::ZERO,

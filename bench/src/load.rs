@@ -112,12 +112,14 @@ pub(crate) struct Window {
 
 /// Runs a case over `channels`, which the clients share evenly. `recorder` can be watched meanwhile.
 pub(crate) async fn run(case: &Case, channels: &[Client], recorder: &Arc<Recorder>) -> Result<()> {
+    let channel = |one: &Client| if case.work.combines { one.clone() } else { one.without_combining() };
+    let channels: Vec<Client> = channels.iter().map(channel).collect();
     let begin = Instant::now();
     let window = Window { from: begin + case.warm_up, to: begin + case.warm_up + case.measured };
     recorder.start(window);
     match case.pace {
-        Pace::Closed { clients } => closed(case, clients, channels, window, recorder).await,
-        Pace::Open { per_second } => open(case, per_second, channels, window, recorder).await,
+        Pace::Closed { clients } => closed(case, clients, &channels, window, recorder).await,
+        Pace::Open { per_second } => open(case, per_second, &channels, window, recorder).await,
     }
 }
 

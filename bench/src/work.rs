@@ -63,9 +63,12 @@ pub(crate) struct WorkArgs {
     /// Reads are local at any node, not linearizable at the leader
     #[arg(long)]
     local_reads: bool,
-    /// One call per append (`Append`) instead of streams (`AppendStream`)
+    /// An append that goes alone is a call (`Append`), not a message of a stream (`AppendStream`)
     #[arg(long)]
     unary: bool,
+    /// Appends that wait at the same time do not travel together (`AppendMany`)
+    #[arg(long)]
+    no_combining: bool,
     /// Ask for brief receipts: of the entries that a request books, only the last one's has more than its seq
     #[arg(long)]
     pub(crate) brief_receipts: bool,
@@ -150,6 +153,7 @@ impl WorkArgs {
                 false => v1::Consistency::Linearizable,
             },
             unary: self.unary,
+            combines: !self.no_combining,
             brief_receipts: self.brief_receipts,
         }
     }

@@ -60,7 +60,7 @@ ALL_BUT_CLIENTS = {"human/clearing", "human/operator", "human/security", "human/
 ALLOWED = {
     **dict.fromkeys(["GetStatus", "GetTopology"], set(HOLDERS) - {"svc/nobody"}),
     **dict.fromkeys(READS, {"svc/reader", "human/clearing", "human/auditor"}),
-    **dict.fromkeys(["Append", "AppendStream"], {"svc/writer", "human/clearing"}),
+    **dict.fromkeys(["Append", "AppendStream", "AppendMany"], {"svc/writer", "human/clearing"}),
     "CreateJournal": {"human/clearing"},
     **dict.fromkeys(OBSERVES, ALL_BUT_CLIENTS),
     **dict.fromkeys(["ReadLog", "ReportBackup"], {"svc/backup"}),
@@ -77,13 +77,15 @@ def outcome(client, service, method, journal):
     for field in ("journal", "name"):
         if field in request.DESCRIPTOR.fields_by_name:
             setattr(request, field, journal)
+    if method.name == "AppendMany":
+        request.requests.add(journal=journal)
     message = iter([request]) if method.client_streaming else request
     try:
         answer = client.stub(service, method.name)(message, timeout=2)
         if method.server_streaming:
             for said in answer:
                 return said.refused.reason if method.name == "AppendStream" else ""
-        return ""
+        return answer.answers[0].refused.reason if method.name == "AppendMany" else ""
     except grpc.RpcError as error:
         return Refused(error).reason
 
@@ -122,6 +124,9 @@ def journals_are_hidden(clients):
     assert [journal.name for journal in page.journals] == ["pay-1"] and not page.next_page_token, page
     # The system's journals, too: the table's own change is in the record.
     assert names(clients["human/auditor"]) == ["_audit", "pay-1", "salaries"], names(clients["human/auditor"])
+    many = writer.type("AppendManyRequest")(requests=[writer.entries(name, ["by-writer"]) for name in ("salaries", "pay-1")])
+    said = [answer.refused.reason for answer in writer.call("AppendMany", many).answers]
+    assert said == ["PERMISSION_DENIED", ""], f"each request of a message needs its own right: {said}"
     for client, call, reason in [
         (reader, lambda: reader.read("salaries"), "JOURNAL_NOT_FOUND"),
         (writer, lambda: writer.append("salaries", ["k"]), "PERMISSION_DENIED"),

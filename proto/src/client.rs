@@ -20,6 +20,7 @@ mod archive;
 mod attempt;
 mod backoff;
 mod backup;
+mod combine;
 mod days;
 mod error;
 mod listing;
@@ -31,6 +32,7 @@ mod run;
 mod stream;
 mod wire;
 
+use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
@@ -51,6 +53,7 @@ use crate::limits::{MAX_JOURNAL_PAGE, MAX_MESSAGE_BYTES};
 use crate::v1;
 use crate::v1::admin_client::AdminClient;
 use crate::v1::ledger_client::LedgerClient;
+use combine::Lanes;
 use lookout::Lookout;
 use router::{Prefer, Router};
 use run::Call;
@@ -72,6 +75,8 @@ pub struct Client {
     shared: Arc<Shared>,
     /// The nonce of the approval that its calls name, and the number of this use.
     approval: Option<(MetadataValue<Ascii>, u64)>,
+    /// Whether its small appends may travel together with others.
+    combines: bool,
 }
 
 #[derive(Debug)]
@@ -79,6 +84,9 @@ struct Shared {
     options: ClientOptions,
     router: Router,
     lookout: Lookout,
+    lanes: Lanes,
+    /// Every open stream of an appender holds a clone.
+    streams: Arc<()>,
     /// The highest epoch in any answer. An answer of an earlier epoch does not come from the cluster that continues.
     epoch: AtomicU64,
 }
@@ -89,7 +97,9 @@ impl Client {
     pub fn connect(endpoints: Vec<String>, options: ClientOptions) -> Result<Self, ClientError> {
         let router = Router::new(endpoints, &options)?;
         let (lookout, epoch) = (Lookout::default(), AtomicU64::new(0));
-        Ok(Self { shared: Arc::new(Shared { options, router, lookout, epoch }), approval: None })
+        let shared =
+            Shared { options, router, lookout, lanes: Lanes::default(), streams: Arc::new(()), epoch };
+        Ok(Self { shared: Arc::new(shared), approval: None, combines: true })
     }
 
     /// Hands in what people have approved. Returns a client for the approved calls; `nonce` is the approval's.
@@ -162,10 +172,14 @@ impl Client {
     }
 
     /// Appends, repeating the same request until its outcome is known or the deadline has passed.
+    ///
+    /// Small requests that wait for the same journal at the same time travel in one message, each with its own outcome. A lone request
+    /// waits for nothing. [`Client::without_combining`] switches this off.
     pub async fn append(&self, request: v1::AppendRequest) -> Result<v1::AppendResponse, ClientError> {
-        let journal = request.journal.clone();
-        let call = Call::write(Some(&journal));
-        self.run(call, request, |channel, request| async move { ledger(channel).append(request).await }).await
+        match self.append_combined(request).await {
+            ControlFlow::Break(appended) => Ok(appended),
+            ControlFlow::Continue(alone) => self.append_alone(alone, appender::append_by_call).await,
+        }
     }
 
     /// Makes one attempt at one endpoint, for workloads that track every attempt.
@@ -464,7 +478,7 @@ impl Client {
     /// The endpoint is malformed.
     pub fn only(&self, endpoint: &str, deadline: Duration) -> Result<Self, ClientError> {
         let options = ClientOptions { follow_leader: false, deadline, ..self.shared.options.clone() };
-        Self::connect(vec![endpoint.to_owned()], options)
+        Ok(Self { combines: self.combines, ..Self::connect(vec![endpoint.to_owned()], options)? })
     }
 
     /// The endpoint that this client uses for a node: its mapped address, otherwise the client address in the topology.

@@ -1,4 +1,4 @@
-//! Encodes messages like tonic, except that single answers begin with a small buffer, and a buffer grows in one step.
+//! Encodes and decodes messages like tonic, except that single answers begin with a small buffer, and a buffer grows in one step.
 //!
 //! The buffer of an answer stays allocated until the caller takes the answer. tonic begins with 8 KiB per call, but a receipt has
 //! only some hundred bytes. The buffer of a stream is used for many messages, so it keeps tonic's size.
@@ -10,8 +10,7 @@ use bytes::{Buf, BufMut, Bytes};
 use prost::encoding::{DecodeContext, WireType, skip_field};
 use prost::{DecodeError, Message};
 use tonic::Status;
-use tonic::codec::{BufferSettings, Codec, EncodeBuf, Encoder};
-use tonic_prost::{ProstCodec, ProstDecoder};
+use tonic::codec::{BufferSettings, Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 
 use crate::v1;
 
@@ -50,14 +49,28 @@ where
     type Encode = T;
     type Decode = U;
     type Encoder = Reserving<T>;
-    type Decoder = ProstDecoder<U>;
+    type Decoder = Detaching<U>;
 
     fn encoder(&mut self) -> Reserving<T> {
         Reserving(PhantomData)
     }
 
-    fn decoder(&mut self) -> ProstDecoder<U> {
-        ProstCodec::<T, U>::default().decoder()
+    fn decoder(&mut self) -> Detaching<U> {
+        Detaching(PhantomData)
+    }
+}
+
+/// Takes a whole message out of tonic's buffer first, without a copy. Stepping through that buffer costs several checks for each tag and
+/// length.
+pub(crate) struct Detaching<U>(PhantomData<U>);
+
+impl<U: Message + Default> Decoder for Detaching<U> {
+    type Item = U;
+    type Error = Status;
+
+    fn decode(&mut self, from: &mut DecodeBuf<'_>) -> Result<Option<U>, Status> {
+        let message = from.copy_to_bytes(from.remaining());
+        U::decode(message).map(Some).map_err(|error| Status::internal(error.to_string()))
     }
 }
 
@@ -88,8 +101,12 @@ impl<T: Message + 'static> Encoder for Reserving<T> {
 pub(crate) struct Encoded(Bytes);
 
 impl Encoded {
-    pub(crate) fn new(message: impl Message) -> Self {
+    pub(crate) fn new(message: &impl Message) -> Self {
         Self(message.encode_to_vec().into())
+    }
+
+    pub(crate) fn bytes(&self) -> Bytes {
+        self.0.clone()
     }
 }
 

@@ -24,6 +24,7 @@ pub mod client;
 mod codec;
 pub mod json;
 pub mod limits;
+mod many;
 pub mod money;
 pub mod reason;
 pub mod refusal;
@@ -35,6 +36,8 @@ pub mod views;
 /// Generated from `proto/tercet/v1/*.proto`, which contains the documentation.
 #[allow(missing_docs, unreachable_pub, clippy::all, clippy::cast_possible_truncation, clippy::large_futures)]
 pub mod v1 {
+    pub use crate::many::AppendManyRequest;
+
     include!(concat!(env!("OUT_DIR"), "/tercet.v1.rs"));
 }
 

@@ -54,6 +54,8 @@ pub const MAX_PAYLOAD_BYTES: usize = 64 * 1024;
 pub const MAX_REQUEST_ENTRIES: usize = 8_192;
 /// Largest append request, in bytes as encoded protobuf.
 pub const MAX_REQUEST_BYTES: usize = 4 * 1024 * 1024;
+/// Most requests of one `AppendMany`.
+pub const MAX_MANY_REQUESTS: usize = 1_024;
 /// The most bytes that the entries have together which the entries of one append request are about. A proposal holds them, too.
 pub const MAX_TARGETS_BYTES: usize = 2 * 1024 * 1024;
 /// Largest gRPC message that a node accepts from a client, in bytes. It is above [`MAX_REQUEST_BYTES`], so that most requests that

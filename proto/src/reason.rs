@@ -270,7 +270,7 @@ reasons! {
     DeadlineExceeded "DEADLINE_EXCEEDED" DeadlineExceeded Unknown SameRequest
         "The call's deadline passed before it had an answer; what it asked for may have been carried out.";
     StreamAborted "STREAM_ABORTED" Aborted Definite SameRequest
-        "An earlier request of this `AppendStream` has an unknown outcome, so this one was not proposed; send both again, in their order, on a new stream.";
+        "An earlier request of this `AppendStream` or `AppendMany` has an unknown outcome, so this one was not proposed; send both again, in their order, in a new call.";
 
     SessionOpen "SESSION_OPEN" FailedPrecondition Definite AfterFixing
         "The session that the entry would settle is not closed.";

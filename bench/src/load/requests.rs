@@ -48,8 +48,10 @@ pub(crate) struct Work {
     pub(crate) read_percent: u64,
     /// The consistency of reads.
     pub(crate) consistency: v1::Consistency,
-    /// Each append is a separate call, not a message of a stream.
+    /// An append that goes alone is a separate call, not a message of a stream.
     pub(crate) unary: bool,
+    /// Appends that wait at the same time travel together.
+    pub(crate) combines: bool,
     /// Appends ask for brief receipts.
     pub(crate) brief_receipts: bool,
 }
@@ -197,6 +199,7 @@ mod tests {
                 read_percent,
                 consistency: v1::Consistency::Linearizable,
                 unary: false,
+                combines: true,
                 brief_receipts: false,
             },
             warm_up: Duration::ZERO,

@@ -9,6 +9,7 @@
 //! | `level` | requests that need a higher level than the first |
 //! | `append` | appends entries, creates journals |
 //! | `stream` | keeps the order of a stream's appends |
+//! | `many` | the independent appends of one message |
 //! | `read`, `balances`, `entries` | journals and single entries; balances; streams of entries |
 //! | `clearing` | accounts, holds, sessions, positions |
 //! | `days`, `statement`, `find`, `scan` | frozen dates; statements and look-ups; finds their entries through day files |
@@ -30,6 +31,7 @@ pub mod entries;
 pub mod find;
 pub mod forward;
 mod level;
+pub mod many;
 mod page;
 pub mod question;
 pub mod read;

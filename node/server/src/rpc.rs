@@ -6,6 +6,7 @@
 pub mod admin;
 mod answers;
 pub mod append;
+mod append_many;
 mod append_stream;
 mod approve;
 mod attempts;

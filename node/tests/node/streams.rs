@@ -86,6 +86,38 @@ async fn a_stream_keeps_its_order_through_any_node_and_while_leadership_moves() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn requests_that_travel_together_have_their_own_outcomes_through_any_node() {
+    let cluster = Cluster::start().await;
+    create_journal(&cluster.client()).await;
+    for node in [cluster.leader().await, "c1".to_owned()] {
+        let one = |number: usize, amount| request(vec![payment(&format!("{node}-{number}"), amount)]);
+        let mut requests: Vec<_> = (0..20).map(|number| one(number, 1)).collect();
+        requests.splice(10..10, [one(3, 1), one(4, 2), one(99, 0)]);
+        let mut message: v1::AppendManyRequest = requests.iter().collect();
+        message.requests.insert(13, vec![0xff; 3].into());
+        let ledger =
+            v1::ledger_client::LedgerClient::connect(cluster.endpoint(&node)).await.expect("connected");
+        let answers = wait_for("a message without passing refusals", || async {
+            let answers = ledger.clone().append_many(message.clone()).await.ok()?.into_inner().answers;
+            let said = answers.into_iter().map(|answer| match answer.result.expect("a result") {
+                v1::append_stream_response::Result::Appended(appended) => Ok(appended.receipts[0].seq),
+                v1::append_stream_response::Result::Refused(refused) => Err(refused.reason),
+            });
+            Some(said.collect::<Vec<_>>())
+                .filter(|said| said[0].is_ok() && said.last().is_some_and(Result::is_ok))
+        })
+        .await;
+        let first = answers[0].clone().expect("a receipt");
+        let mut wanted: Vec<_> = (first..first + 20).map(Ok).collect();
+        let refused = [Reason::KeyConflict, Reason::AmountInvalid, Reason::RequestMalformed];
+        let refused = refused.map(|reason| Err(reason.as_str().to_owned()));
+        wanted.splice(10..10, std::iter::once(Ok(first + 3)).chain(refused));
+        assert_eq!(answers, wanted, "through {node}");
+    }
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_the_admission_refuses_holds_up_nothing_and_changes_no_order() {
     let mut narrow = topology();
     narrow.limits.inflight_requests = 8;

@@ -1,10 +1,12 @@
-//! Sends appends over one stream, one after the other, so that the cost of a call (headers, routing) is paid only once.
+//! Sends appends over one stream, one after the other, so that the cost of a call (headers, routing) is paid only once. While other
+//! callers of the client append to the same journal, small requests go with theirs instead (`combine`).
 //!
 //! Invariants: an appender's stream carries one request at a time, so its requests keep their order however often they are repeated.
 //! If the caller does not wait for the answer, the stream is dropped, so an
 //! answer is never taken for that of another request. A request is repeated like any other, and never on the stream on which it
 //! failed.
 
+use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -12,19 +14,20 @@ use http::uri::PathAndQuery;
 use tokio::sync::{Mutex, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::client::Grpc;
-use tonic::metadata::{AsciiMetadataValue, MetadataValue};
+use tonic::metadata::AsciiMetadataValue;
 use tonic::transport::Channel;
-use tonic::{Code, Request, Response, Status, Streaming};
+use tonic::{Request, Response, Status, Streaming};
 
-use super::attempt::{Failure, bounded, classify, in_newest_epoch, may_change};
+use super::attempt::{Failure, bounded, classify, in_newest_epoch, may_change, response};
 use super::router::Prefer;
 use super::run::{Call, only_attempt};
-use super::{Client, ClientError, EPOCH_METADATA, LEADER_ID_METADATA, MAX_MESSAGE_BYTES, ledger};
+use super::{Client, ClientError, EPOCH_METADATA, MAX_MESSAGE_BYTES, ledger};
 use crate::codec::{Encoded, Frugal};
 use crate::reason::Reason;
-use crate::refusal::Refusal;
 use crate::v1;
-use crate::v1::append_stream_response::Result as Ended;
+
+/// With so many streams open, further appenders use separate calls. A connection carries 256 calls, and idle streams must not take them all.
+const STREAMS_MAX: usize = 192;
 
 /// A writer with its own stream to the leader of the journal that it last appended to. Made by [`Client::appender`].
 #[derive(Debug)]
@@ -39,6 +42,8 @@ pub struct Appender {
 struct AppendStream {
     requests: mpsc::Sender<Encoded>,
     answers: Streaming<v1::AppendStreamResponse>,
+    /// Counts it among the client's streams.
+    _open: Arc<()>,
 }
 
 impl Client {
@@ -87,14 +92,18 @@ impl Client {
 impl Appender {
     /// Like [`Client::append`], with the same repetitions and the same errors.
     pub async fn append(&mut self, request: v1::AppendRequest) -> Result<v1::AppendResponse, ClientError> {
-        let journal = request.journal.clone();
-        let endpoint = self.client.shared.router.choose(Some(&journal), Prefer::Leader, Instant::now());
-        if endpoint != self.endpoint {
+        let alone = match self.client.append_combined(request).await {
+            ControlFlow::Break(appended) => return Ok(appended),
+            ControlFlow::Continue(alone) => alone,
+        };
+        let shared = &self.client.shared;
+        let endpoint = shared.router.choose(Some(&alone.journal), Prefer::Leader, Instant::now());
+        if endpoint != self.endpoint || alone.failed.as_ref().is_some_and(|failed| !stays_after(&failed.1)) {
             *self.stream.lock().await = None;
             self.endpoint = endpoint;
         }
-        let send = |channel, request| append_over(self.stream.clone(), channel, request);
-        self.client.run(Call::write(Some(&journal)), Encoded::new(request), send).await
+        let send = |channel, request| append_over(self.stream.clone(), &shared.streams, channel, request);
+        self.client.append_alone(alone, send).await
     }
 }
 
@@ -102,25 +111,47 @@ impl Appender {
 /// the call is cancelled.
 async fn append_over(
     stream: Arc<Mutex<Option<AppendStream>>>,
+    streams: &Arc<()>,
     channel: Channel,
     request: Request<Encoded>,
 ) -> Result<Response<v1::AppendResponse>, Status> {
-    let (metadata, _, request) = request.into_parts();
     let mut slot = stream.lock().await;
+    if slot.is_none() && Arc::strong_count(streams) > STREAMS_MAX {
+        // Boxed, so that other requests do not carry its size.
+        return Box::pin(append_by_call(channel, request)).await;
+    }
+    let (metadata, _, request) = request.into_parts();
     let mut open = match slot.take() {
         Some(open) => open,
-        None => AppendStream::open(channel, metadata.get(EPOCH_METADATA)).await?,
+        None => AppendStream::open(channel, metadata.get(EPOCH_METADATA), streams.clone()).await?,
     };
     let answer = response(open.ask(request).await?);
-    // If another node may succeed, the request is sent there.
-    let stays = match &answer {
-        Ok(_) => true,
-        Err(status) => {
-            matches!(classify(status), Failure::Refused(refusal, _) if !ends_the_stream(refusal.reason))
-        }
-    };
+    let stays = answer.as_ref().err().is_none_or(|status| stays_after(&classify(status)));
     *slot = stays.then_some(open);
     answer
+}
+
+/// Sends a request in a call of its own.
+pub(super) async fn append_by_call(
+    channel: Channel,
+    request: Request<Encoded>,
+) -> Result<Response<v1::AppendResponse>, Status> {
+    let method = PathAndQuery::from_static("/tercet.v1.Ledger/Append");
+    ready(channel).await?.unary(request, method, Frugal::default()).await
+}
+
+/// As the generated client does it, which takes no encoded requests.
+async fn ready(channel: Channel) -> Result<Grpc<Channel>, Status> {
+    let mut grpc = Grpc::new(channel)
+        .max_decoding_message_size(MAX_MESSAGE_BYTES)
+        .max_encoding_message_size(MAX_MESSAGE_BYTES);
+    grpc.ready().await.map_err(|error| Status::unknown(format!("Service was not ready: {error}")))?;
+    Ok(grpc)
+}
+
+/// Whether the stream is still used after this failure. If another node may succeed, the request is sent there.
+fn stays_after(failure: &Failure) -> bool {
+    matches!(failure, Failure::Refused(refusal, _) if !ends_the_stream(refusal.reason))
 }
 
 /// Whether the stream must not be used after this refusal. Either another node may succeed, or the node reads no more after this
@@ -130,20 +161,20 @@ fn ends_the_stream(reason: Reason) -> bool {
 }
 
 impl AppendStream {
-    async fn open(channel: Channel, epoch: Option<&AsciiMetadataValue>) -> Result<Self, Status> {
+    async fn open(
+        channel: Channel,
+        epoch: Option<&AsciiMetadataValue>,
+        open: Arc<()>,
+    ) -> Result<Self, Status> {
         let (requests, receiver) = mpsc::channel(1);
         let mut opening = Request::new(ReceiverStream::new(receiver));
         if let Some(epoch) = epoch {
             opening.metadata_mut().insert(EPOCH_METADATA, epoch.clone());
         }
-        // As the generated client does it, which takes no encoded requests.
-        let mut grpc = Grpc::new(channel)
-            .max_decoding_message_size(MAX_MESSAGE_BYTES)
-            .max_encoding_message_size(MAX_MESSAGE_BYTES);
-        grpc.ready().await.map_err(|error| Status::unknown(format!("Service was not ready: {error}")))?;
+        let mut grpc = ready(channel).await?;
         let method = PathAndQuery::from_static("/tercet.v1.Ledger/AppendStream");
         let answers = grpc.streaming(opening, method, Frugal::default()).await?.into_inner();
-        Ok(Self { requests, answers })
+        Ok(Self { requests, answers, _open: open })
     }
 
     async fn ask(&mut self, request: Encoded) -> Result<v1::AppendStreamResponse, Status> {
@@ -154,27 +185,4 @@ impl AppendStream {
 
 fn stream_ended() -> Status {
     Status::unavailable("the stream of appends has ended")
-}
-
-/// Converts it into the answer that `Append` would give.
-fn response(answer: v1::AppendStreamResponse) -> Result<Response<v1::AppendResponse>, Status> {
-    let mut result = match answer.result {
-        Some(Ended::Appended(appended)) => Ok(Response::new(appended)),
-        Some(Ended::Refused(refused)) => Err(match Refusal::from_message(&refused) {
-            Some(refusal) => refusal.into_status(),
-            None => Status::new(Code::from_i32(refused.code), refused.message),
-        }),
-        None => return Err(Status::internal("an answer without a result")),
-    };
-    let metadata = match &mut result {
-        Ok(response) => response.metadata_mut(),
-        Err(status) => status.metadata_mut(),
-    };
-    if answer.epoch != 0 {
-        metadata.insert(EPOCH_METADATA, answer.epoch.into());
-    }
-    if answer.leader_id != 0 {
-        metadata.insert(LEADER_ID_METADATA, MetadataValue::from(answer.leader_id));
-    }
-    result
 }

@@ -9,13 +9,15 @@ use std::num::NonZeroU64;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use tonic::metadata::MetadataMap;
+use tonic::metadata::{MetadataMap, MetadataValue};
 use tonic::{Code, ConnectError, Response, Status};
 
 use super::{EPOCH_METADATA, LEADER_ID_METADATA, LEADER_METADATA};
 use crate::reason::{Reason, Retry};
 use crate::refusal::Refusal;
 use crate::tls::Mismatch;
+use crate::v1;
+use crate::v1::append_stream_response::Result as Ended;
 
 /// What an answer states about the leader and the epoch.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -38,7 +40,7 @@ impl Hint {
 }
 
 /// Why an attempt failed.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(super) enum Failure {
     /// A node refused, with a reason.
     Refused(Refusal, Hint),
@@ -92,6 +94,29 @@ pub(super) fn in_newest_epoch<T>(
         return Err(Failure::Lost(format!("it is in epoch {epoch}, which is over")));
     }
     answered
+}
+
+/// Converts the answer to one of several requests into the one that `Append` would give.
+pub(super) fn response(answer: v1::AppendStreamResponse) -> Result<Response<v1::AppendResponse>, Status> {
+    let mut result = match answer.result {
+        Some(Ended::Appended(appended)) => Ok(Response::new(appended)),
+        Some(Ended::Refused(refused)) => Err(match Refusal::from_message(&refused) {
+            Some(refusal) => refusal.into_status(),
+            None => Status::new(Code::from_i32(refused.code), refused.message),
+        }),
+        None => return Err(Status::internal("an answer without a result")),
+    };
+    let metadata = match &mut result {
+        Ok(response) => response.metadata_mut(),
+        Err(status) => status.metadata_mut(),
+    };
+    if answer.epoch != 0 {
+        metadata.insert(EPOCH_METADATA, answer.epoch.into());
+    }
+    if answer.leader_id != 0 {
+        metadata.insert(LEADER_ID_METADATA, MetadataValue::from(answer.leader_id));
+    }
+    result
 }
 
 pub(super) fn classify(status: &Status) -> Failure {

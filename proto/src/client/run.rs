@@ -142,7 +142,7 @@ impl Client {
         Fut: Future<Output = Result<Response<Resp>, Status>>,
     {
         let deadline = Instant::now() + self.shared.options.deadline;
-        self.run_until(call, request, deadline, send).await.map(|(response, _)| response)
+        self.run_after(call, request, deadline, None, send).await.map(|(response, _)| response)
     }
 
     /// Like [`Client::run`], with its own deadline. Also returns the endpoint that answered.
@@ -157,6 +157,22 @@ impl Client {
         Req: Message + Clone,
         Fut: Future<Output = Result<Response<Resp>, Status>>,
     {
+        self.run_after(call, request, deadline, None, send).await
+    }
+
+    /// Like [`Client::run_until`]. `failed` is the endpoint and the failure of a first attempt that was made in another way.
+    pub(super) async fn run_after<Req, Resp, Fut>(
+        &self,
+        call: Call<'_>,
+        request: Req,
+        deadline: Instant,
+        mut failed: Option<Box<(String, Failure)>>,
+        send: impl Fn(Channel, Request<Req>) -> Fut,
+    ) -> Result<(Resp, String), ClientError>
+    where
+        Req: Message + Clone,
+        Fut: Future<Output = Result<Response<Resp>, Status>>,
+    {
         let options = &self.shared.options;
         // The node gives the request as much more, too.
         let patience = options.attempt_timeout + time_for(request.encoded_len());
@@ -164,15 +180,20 @@ impl Client {
         let mut account = Account::default();
         let mut jumps = 0;
         loop {
-            self.learn_topology(deadline).await;
-            let now = Instant::now();
-            let endpoint = self.shared.router.choose(call.journal, call.prefer, now);
-            let limit = patience.min(deadline.saturating_duration_since(now));
             account.attempts += 1;
-            let failure = match self.attempt(call, &endpoint, request.clone(), limit, &send).await {
-                Ok(Ok(response)) => return Ok((response, endpoint)),
-                Ok(Err(failure)) => failure,
-                Err(unusable) => return Err(if account.lost { account.unknown() } else { unusable }),
+            let (endpoint, failure) = if let Some(failed) = failed.take() {
+                *failed
+            } else {
+                self.learn_topology(deadline).await;
+                let now = Instant::now();
+                let endpoint = self.shared.router.choose(call.journal, call.prefer, now);
+                let limit = patience.min(deadline.saturating_duration_since(now));
+                let attempted = self.attempt(call, &endpoint, request.clone(), limit, &send).await;
+                match attempted {
+                    Ok(Ok(response)) => return Ok((response, endpoint)),
+                    Ok(Err(failure)) => (endpoint, failure),
+                    Err(unusable) => return Err(if account.lost { account.unknown() } else { unusable }),
+                }
             };
             let jump = self.route_after(call, &endpoint, &failure);
             tracing::debug!(%endpoint, attempt = account.attempts, failure = %failure.text(), "attempt failed");
@@ -240,7 +261,7 @@ impl Client {
     }
 
     /// Makes an attempt. The outer error means that the endpoint cannot be used, the inner result is that of the attempt.
-    async fn attempt<Req, Resp, Fut>(
+    pub(super) async fn attempt<Req, Resp, Fut>(
         &self,
         call: Call<'_>,
         endpoint: &str,

@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicU16, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use tercet_proto::reason::Reason;
 use tercet_proto::v1;
 use tokio::net::TcpListener;
 use tokio::sync::{oneshot, watch};
@@ -60,6 +61,10 @@ pub(crate) struct World {
 struct Knobs {
     appends: AtomicUsize,
     scripts: Mutex<VecDeque<Script>>,
+    /// How many requests each call of `AppendMany` had.
+    messages: Mutex<Vec<usize>>,
+    /// The reason with which such calls are refused.
+    many_refused: Mutex<Option<Reason>>,
     /// A read or tail breaks after so many messages; 0: never.
     break_after: AtomicUsize,
 }
@@ -146,6 +151,16 @@ impl Cluster {
     /// Appends that reached this node.
     pub(crate) fn appends_at(&self, node: usize) -> usize {
         self.world.nodes[node].appends.load(Ordering::SeqCst)
+    }
+
+    /// How many requests each call of `AppendMany` at this node had.
+    pub(crate) fn messages_at(&self, node: usize) -> Vec<usize> {
+        self.world.nodes[node].messages.lock().unwrap().clone()
+    }
+
+    /// This node refuses calls of `AppendMany` as a whole, or takes them again.
+    pub(crate) fn refuse_many(&self, node: usize, reason: Option<Reason>) {
+        *self.world.nodes[node].many_refused.lock().unwrap() = reason;
     }
 
     /// NO_LEADER refusals of all nodes.

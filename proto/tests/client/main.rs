@@ -4,6 +4,7 @@
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod cluster;
+mod combining;
 mod rules;
 
 use std::time::{Duration, Instant};

@@ -98,7 +98,7 @@ impl Admitted {
 
     /// Counts a request of class `geo` against that class's share of the admission, once.
     fn take_geo_share(&mut self, replica: &Replica, group: &Group) -> Result<(), Refusal> {
-        if self.geo_share.is_none() && group.state().class_of(&self.prepared) == Class::Geo {
+        if self.geo_share.is_none() && group.class_of(&self.prepared) == Class::Geo {
             self.geo_share = Some(replica.admission.admit_geo(self.bytes)?);
         }
         Ok(())
@@ -106,9 +106,7 @@ impl Admitted {
 
     /// The same before a request waits for its turn, if this node knows the journal's group.
     pub(super) fn take_geo_share_early(&mut self, replica: &Replica) -> Result<(), Refusal> {
-        let Ok(zero) = replica.group_zero() else { return Ok(()) };
-        let mapped = zero.state().ledger().mapped_group(&self.request.journal);
-        let group = mapped.and_then(|group| replica.group(group).ok()).unwrap_or(zero);
+        let Some(group) = replica.group_or_zero(&self.request.journal) else { return Ok(()) };
         self.take_geo_share(replica, &group)
     }
 
@@ -280,7 +278,7 @@ static REFUSED_LOOK_UPS: Semaphore = Semaphore::const_new(1);
 /// Whether a request fits into the budget for doing without the remote site. Entries that the journal has already cost nothing, and their
 /// client needs its receipts. So their keys are looked up if the whole request does not fit.
 async fn ensure_affordable(group: &Arc<Group>, prepared: &Arc<PreparedCommand>) -> Result<(), Refusal> {
-    let class = group.state().class_of(prepared);
+    let class = group.class_of(prepared);
     if group.ensure_affordable(class, || prepared.cost(|_| true)).is_ok() {
         return Ok(());
     }
@@ -441,7 +439,7 @@ pub async fn group_of_journal<W: Forward>(
     if journal.len() > MAX_JOURNAL_NAME_BYTES {
         return Err(refuse(journal_not_found(journal)));
     }
-    if let Some(group) = zero.state().ledger().mapped_group(journal) {
+    if let Some(group) = zero.mapped_group(journal) {
         return replica.group(group).map_err(refuse);
     }
     // Boxed, so that appends do not carry its size: they hardly ever need this question.

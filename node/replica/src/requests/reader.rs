@@ -4,8 +4,8 @@
 //! stored bytes, never cached.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use tercet_proto::canonical::{EntryResult, Hash};
@@ -80,7 +80,8 @@ impl Opened {
 }
 
 /// Limits how many requests have entries looked up at once, each on a blocking thread. More would take the cores from Raft's threads.
-pub(super) static LOOK_UPS: Semaphore = Semaphore::const_new(2);
+pub(super) static LOOK_UPS: LazyLock<Semaphore> =
+    LazyLock::new(|| Semaphore::new(crate::blocking::half_of_cores()));
 /// The same for offloaded entries. They wait for a store, and must not hold up the others.
 static OFFLOADED_LOOK_UPS: Semaphore = Semaphore::const_new(8);
 /// How long such a look-up may take, with the wait for its turn. It is less than a forwarded request is given.

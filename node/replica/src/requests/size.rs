@@ -58,6 +58,12 @@ pub fn receipts_bytes(request: &v1::AppendRequest) -> usize {
     request.entries.len().min(MAX_REQUEST_ENTRIES) * each
 }
 
+/// The most that the receipts of a valid request take, if the names of all zones take `zones_bytes` in one.
+pub(super) fn receipts_bytes_max(request: &v1::AppendRequest, zones_bytes: usize) -> usize {
+    let keys: usize = request.entries.iter().map(|entry| entry.key.len()).sum();
+    request.entries.len() * (receipt_bytes(request) + zones_bytes) + keys
+}
+
 /// Refuses a request whose receipts together could be too large. `zones` are those that may hold an entry.
 ///
 /// # Errors

@@ -1,7 +1,7 @@
 //! Answers calls that a gRPC library or a proxy has sent before, unknown to the application.
 //!
 //! The application sees only the last attempt's answer, and would take a refusal for that of all attempts. So the layer lies outside all
-//! others that refuse. Refusals within a stream of appends are treated by `requests::stream`.
+//! others that refuse. Refusals of single requests within a call are treated by `requests::stream` and `requests::many`.
 //!
 //! Invariant: a repeated call that writes gets a definite refusal only if every attempt with its content gets it.
 

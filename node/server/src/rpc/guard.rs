@@ -37,7 +37,7 @@ pub(super) fn act_of(path: &str) -> Option<Act> {
     let (service, method) = path.strip_prefix('/')?.split_once('/')?;
     Some(match (service, method) {
         ("tercet.v1.Ledger", "CreateJournal") => Act::Create,
-        ("tercet.v1.Ledger", "Append" | "AppendStream") => Act::Append,
+        ("tercet.v1.Ledger", "Append" | "AppendStream" | "AppendMany") => Act::Append,
         (
             "tercet.v1.Ledger",
             "GetJournal" | "ListJournals" | "GetEntry" | "Read" | "Tail" | "GetBalances" | "GetAccount"
@@ -143,7 +143,7 @@ fn count(node: &Node, who: &Who, table: &Table) -> Result<(), Refusal> {
 }
 
 /// Whether a call is counted before its service sees it. One that names a journal is counted by [`ensure`], and so is each request of a
-/// stream. Whoever sends too much still hears how a node is: it would take the node for a sick one.
+/// stream or of a message with many. Whoever sends too much still hears how a node is: it would take the node for a sick one.
 fn counts_at_once(path: &str) -> bool {
     let names_journal = matches!(act_of(path), Some(Act::Create | Act::Append | Act::Read));
     !path.starts_with("/grpc.health.") && (!names_journal || path.ends_with("/ListJournals"))
@@ -341,7 +341,7 @@ mod tests {
             let mut messages = files.iter().flat_map(|file| &file.message_type);
             let found = messages.find(|one| message.ends_with(&format!(".{}", one.name())));
             let mut fields = found.expect("a message").field.iter();
-            fields.any(|field| ["journal", "name"].contains(&field.name()))
+            fields.any(|field| ["journal", "name", "requests"].contains(&field.name()))
         };
         for service in files.iter().flat_map(|file| &file.service).filter(|service| service.name() != "Peer")
         {

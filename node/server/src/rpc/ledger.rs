@@ -17,7 +17,7 @@ use super::answers::Room;
 use super::append::{answer_counted, append_counted, room_for_receipts};
 use super::bodies::Visitor;
 use super::in_work::Answered;
-use super::{answer, append_stream, asker_of, attempts, caller_of, entries, guard, refuse};
+use super::{answer, append_many, append_stream, asker_of, attempts, caller_of, entries, guard, refuse};
 use crate::access::Act;
 use crate::doors::{Connection, Held};
 use crate::node::Node;
@@ -79,9 +79,7 @@ impl LedgerService {
 
     /// The journal's group, or the first group if the journal's is unknown.
     fn group_of(&self, journal: &str) -> Option<Arc<Group>> {
-        let zero = self.node.group_zero().ok()?;
-        let mapped = zero.state().ledger().mapped_group(journal);
-        Some(mapped.and_then(|group| self.node.group(group).ok()).unwrap_or(zero))
+        self.node.replica.group_or_zero(journal)
     }
 
     /// The id of the node that leads a journal's group. 0: unknown.
@@ -231,6 +229,23 @@ impl Ledger for LedgerService {
         let answers =
             append_stream::answers(request.into_inner(), order, stopping, (connection, room.clone()), work);
         self.answer_in("", Ok((Box::pin(answers) as Self::AppendStreamStream, room)))
+    }
+
+    async fn append_many(
+        &self,
+        request: Request<v1::AppendManyRequest>,
+    ) -> Result<Response<v1::AppendManyResponse>, Status> {
+        let sender = append_many::Sender {
+            caller: caller_of(&self.node, &request, self.from_peers)?,
+            connection: Visitor::of(&request).cloned(),
+            is_retry: attempts::is_retry(request.metadata().as_ref()),
+        };
+        let allow =
+            |one: &v1::AppendRequest| self.judge(sender.connection.as_deref(), act_of(one), &one.journal);
+        let requests = request.into_inner().requests;
+        let appended = append_many::append(&self.node, &sender, requests, allow).await.map_err(refuse)?;
+        let (journal, epoch) = (appended.first_journal().to_owned(), self.node.identity.epoch_number());
+        self.answer_of(&journal, Ok(appended.into_response(|journal| self.leader_of(journal), epoch)))
     }
 
     type ReadStream = entries::Messages;

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{Stream, StreamExt};
+use prost::Message;
 use tercet_proto::client::{LEADER_ID_METADATA, LEADER_METADATA};
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
@@ -270,6 +271,30 @@ impl v1::ledger_server::Ledger for Node {
             }
         });
         Ok(self.answer(Box::pin(answers) as Self::AppendStreamStream))
+    }
+
+    async fn append_many(
+        &self,
+        request: Request<v1::AppendManyRequest>,
+    ) -> Result<Response<v1::AppendManyResponse>, Status> {
+        use v1::append_stream_response::Result as Ended;
+        let (requests, knobs) = (request.into_inner().requests, &self.world.nodes[self.index]);
+        knobs.messages.lock().unwrap().push(requests.len());
+        let refused = *knobs.many_refused.lock().unwrap();
+        if let Some(reason) = refused {
+            return Err(self.refuse(Refusal::new(reason, "", "not together")));
+        }
+        let mut answers = Vec::new();
+        for request in requests {
+            let request = v1::AppendRequest::decode(request).unwrap();
+            let result = match self.append(Request::new(request)).await {
+                Ok(appended) => Ended::Appended(appended.into_inner()),
+                // One without a reason is as when the connection breaks.
+                Err(status) => Ended::Refused(Refusal::from_status(&status).ok_or(status)?.into_message()),
+            };
+            answers.push(v1::AppendStreamResponse { result: Some(result), ..Default::default() });
+        }
+        Ok(self.answer(v1::AppendManyResponse { answers }))
     }
 
     async fn read(&self, request: Request<v1::ReadRequest>) -> Result<Response<Self::ReadStream>, Status> {

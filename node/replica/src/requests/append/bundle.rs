@@ -1,4 +1,4 @@
-//! Appends consecutive requests of one stream to one journal as a bundle: in one message to the leader, and in one proposal.
+//! Appends consecutive requests of one stream or message to one journal as a bundle: in one message to the leader, and in one proposal.
 //!
 //! A bundle is the fast way only. The leader takes the requests at its front that need nothing special. Whatever it does not take stays
 //! untouched, and a request that cannot begin a bundle goes alone, like any other append.
@@ -21,6 +21,7 @@ use super::{
     Admitted, ensure_allowed, explain_refusal, group_of_journal, into_answer, while_reachable, witnesses,
 };
 use crate::ledger::{LedgerError, PreparedCommand};
+use crate::placement::Class;
 use crate::raft::group::{Group, Leadership};
 use crate::raft::runtime::run_blocking_in_turn;
 use crate::replica::Replica;
@@ -76,7 +77,7 @@ async fn append_together<W: ForwardBundle>(
     let Leadership { term, leader, .. } = *group.leadership().borrow();
     let leader = leader.filter(|leader| group.leader() == Some(*leader));
     let Some(leader) = leader.filter(|_| count > 1 && term != *unbundled_term) else { return Vec::new() };
-    let (deadline, epoch) = (Instant::now() + effect_of(requests).patience(), group.state().ledger().epoch());
+    let (deadline, epoch) = (Instant::now() + effect_of(requests).patience(), group.epoch());
     let said = if leader == replica.id() {
         propose(group, term, requests).await
     } else {
@@ -177,9 +178,16 @@ pub async fn append_bundle<W: ForwardBundle>(
 /// Proposes the requests at the front together, if this node leads `term`.
 async fn propose(group: &Arc<Group>, term: u64, requests: &[Admitted]) -> v1::PeerBundleAnswer {
     let deadline = Instant::now() + effect_of(requests).patience();
-    let (mut commands, mut bytes) = (Vec::new(), 0);
+    let (mut commands, mut bytes, mut follows_plain) = (Vec::with_capacity(requests.len()), 0, false);
     for one in requests {
-        let Ok(Some(command)) = timeout_at(deadline, command_of(group, one)).await else { break };
+        let is_plain = is_plain(group, one);
+        let command = if is_plain && follows_plain {
+            one.prepared.clone()
+        } else {
+            let Ok(Some(command)) = timeout_at(deadline, command_of(group, one)).await else { break };
+            command
+        };
+        follows_plain = is_plain;
         bytes += command.len_bytes();
         if bytes > MAX_REQUEST_BYTES {
             break;
@@ -187,7 +195,7 @@ async fn propose(group: &Arc<Group>, term: u64, requests: &[Admitted]) -> v1::Pe
         commands.push(command);
     }
     let pending = group.propose_together(term, commands);
-    let (count, mut answers) = (pending.len(), Vec::new());
+    let (count, mut answers) = (pending.len(), Vec::with_capacity(pending.len()));
     for (one, proposed) in requests.iter().zip(pending) {
         let answer = async {
             let proposed = while_reachable(group, &one.prepared, proposed).await;
@@ -211,6 +219,13 @@ async fn propose(group: &Arc<Group>, term: u64, requests: &[Admitted]) -> v1::Pe
         answers.push(v1::AppendStreamResponse { result: Some(result), ..Default::default() });
     }
     v1::PeerBundleAnswer { answers, ..Default::default() }
+}
+
+/// Whether the leader's checks say nothing about this request in particular. They are made once for consecutive ones of this kind.
+fn is_plain(group: &Group, one: &Admitted) -> bool {
+    !one.needs_level_two()
+        && one.request.entries.iter().all(|entry| entry.link.is_none())
+        && group.class_of(&one.prepared) == Class::City
 }
 
 /// What is proposed for a request. None: it is refused, or it may have to be proposed twice because the target of a link is not applied.
