@@ -187,28 +187,30 @@ fn write_references(references: Option<&References>, out: &mut Vec<u8>) -> Resul
     Ok(())
 }
 
-/// Debits and credits of one entry per currency. An entry has one or two currencies, so a list is enough. 128 postings below 2^63
-/// cannot overflow 128 bits.
+/// A currency with its debits and credits. 128 postings below 2^63 cannot overflow 128 bits.
+type Total = ([u8; 3], u128, u128);
+
+/// The totals of one entry. It has few currencies, so a list is enough; most have one, which needs no allocation.
 #[derive(Default)]
-struct Totals(Vec<([u8; 3], u128, u128)>);
+struct Totals {
+    first: Option<Total>,
+    others: Vec<Total>,
+}
 
 impl Totals {
     fn add(&mut self, currency: [u8; 3], side: Side, amount: u64) {
-        let at = match self.0.iter().position(|total| total.0 == currency) {
-            Some(at) => at,
-            None => {
-                self.0.push((currency, 0, 0));
-                self.0.len() - 1
-            }
-        };
-        if let Some((_, debits, credits)) = self.0.get_mut(at) {
-            *(if side == Side::Debit { debits } else { credits }) += u128::from(amount);
+        let amount = u128::from(amount);
+        let (debit, credit) = if side == Side::Debit { (amount, 0) } else { (0, amount) };
+        let first = self.first.get_or_insert((currency, 0, 0));
+        match std::iter::once(first).chain(&mut self.others).find(|total| total.0 == currency) {
+            Some((_, debits, credits)) => (*debits, *credits) = (*debits + debit, *credits + credit),
+            None => self.others.push((currency, debit, credit)),
         }
     }
 
     fn check(&self) -> Result<(), Refusal> {
-        let Some((currency, debits, credits)) = self.0.iter().find(|(_, debits, credits)| debits != credits)
-        else {
+        let mut totals = self.first.iter().chain(&self.others);
+        let Some((currency, debits, credits)) = totals.find(|(_, debits, credits)| debits != credits) else {
             return Ok(());
         };
         let currency = String::from_utf8_lossy(currency);

@@ -56,8 +56,12 @@ impl<'a> HashedEntry<'a> {
     }
 
     fn content_and<'m>(&'m self, tail: &'m [u8]) -> Message<'m> {
-        let payload_hash = self.payload_hash.as_ref().map_or(&[][..], |hash| hash);
-        Message::pair(self.view.head(), payload_hash, tail)
+        let head = self.view.head();
+        match &self.payload_hash {
+            Some(payload_hash) => Message::pair(head, payload_hash, tail),
+            // The library reads the blocks of the middle part in place, and copies all others.
+            None => Message::pair(&head[..0], head, tail),
+        }
     }
 }
 
@@ -110,12 +114,13 @@ mod tests {
     #[test]
     fn messages_of_every_length_have_the_hashes_of_the_other_library() {
         let bytes: Vec<u8> = (0..400_u32).map(|at| at.wrapping_mul(0x9e37_79b9).to_be_bytes()[0]).collect();
-        for (length, cut) in (0..=300).flat_map(|length| [(length, 0), (length, 1), (length, 2)]) {
+        for (length, cut) in (0..=300).flat_map(|length| (0..4).map(move |cut| (length, cut))) {
             let wholes: Vec<&[u8]> = (0..LANES_MAX + 20).map(|from| &bytes[from..from + length]).collect();
             let messages = wholes.iter().enumerate().map(|(lane, whole)| {
-                // In one part; in three, alike in all lanes; in three, differently in each.
-                let (prefix, rest) = whole.split_at([0, length / 2, 3 * lane][cut].min(length));
-                let (body, tail) = rest.split_at([length, HASH_BYTES, 2 * lane][cut].min(rest.len()));
+                // In one part; in three, alike in all lanes; in three, differently in each; without a prefix.
+                let (prefix, rest) = whole.split_at([0, length / 2, 3 * lane, 0][cut].min(length));
+                let (body, tail) =
+                    rest.split_at([length, HASH_BYTES, 2 * lane, length * 3 / 4][cut].min(rest.len()));
                 Message::pair(prefix, body, tail)
             });
             let expected: Vec<Hash> = wholes.iter().map(|whole| sha256(whole)).collect();
