@@ -43,6 +43,7 @@ impl Block {
         Self(std::array::from_fn(|word| u32::from_le_bytes(words[word])))
     }
 
+    #[inline]
     fn has(&self, bits: &Self) -> bool {
         self.0.iter().zip(bits.0).fold(0, |missing, (word, bit)| missing | (bit & !word)) == 0
     }
@@ -55,13 +56,19 @@ pub(super) struct Probe {
 }
 
 impl Probe {
+    #[inline]
     pub(super) fn new(hash: KeyHash) -> Self {
         #[expect(clippy::cast_possible_truncation, reason = "the lowest 32 bits select the bits")]
         let lowest = hash.0 as u32;
-        Self { upper: hash.upper(), bits: Block(SALT.map(|salt| 1 << (lowest.wrapping_mul(salt) >> 27))) }
+        let mut bits = SALT;
+        for word in &mut bits {
+            *word = 1 << (lowest.wrapping_mul(*word) >> 27);
+        }
+        Self { upper: hash.upper(), bits: Block(bits) }
     }
 
     /// Its page among so many, and how far into that page it lies, in 2^-64.
+    #[inline]
     const fn page(&self, pages: u64) -> (u64, u64) {
         (scale(self.upper, pages), self.upper.wrapping_mul(pages))
     }

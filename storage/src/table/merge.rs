@@ -3,6 +3,7 @@
 //! Invariants: memory does not grow with the tables; the result gets its name only if the count and the XOR of its rows and of its
 //! marks equal those of the inputs; the inputs are not changed.
 
+use std::hint::select_unpredictable;
 use std::sync::Arc;
 
 use super::Table;
@@ -88,10 +89,15 @@ impl<T, I: Iterator<Item = Result<T, TableError>>> Fronts<T, I> {
 
     /// Takes the item with the least key.
     #[inline]
-    fn pop<K: Ord>(&mut self, key: impl Fn(&T) -> K) -> Result<Option<T>, TableError> {
-        let Some((at, _)) = self.fronts.iter().enumerate().min_by_key(|(_, front)| key(front)) else {
-            return Ok(None);
-        };
+    fn pop<K: Ord + Copy>(&mut self, key: impl Fn(&T) -> K) -> Result<Option<T>, TableError> {
+        let Some(first) = self.fronts.first() else { return Ok(None) };
+        let (mut at, mut least) = (0, key(first));
+        for (place, front) in self.fronts.iter().enumerate().skip(1) {
+            // Hashes are random, so the processor would guess a branch wrong for nearly every row.
+            let other = key(front);
+            at = select_unpredictable(other < least, place, at);
+            least = select_unpredictable(other < least, other, least);
+        }
         Ok(Some(match self.rests[at].next() {
             Some(next) => std::mem::replace(&mut self.fronts[at], next?),
             None => {

@@ -46,18 +46,21 @@ pub struct KeyHash(pub u128);
 
 impl KeyHash {
     /// The upper half, which decides the order and the place.
+    #[inline]
     pub(super) const fn upper(self) -> u64 {
         (self.0 >> 64) as u64
     }
 }
 
 /// Maps all `u64` evenly and in order onto `0..count`.
+#[inline]
 pub(super) const fn scale(fraction: u64, count: u64) -> u64 {
     ((fraction as u128 * count as u128) >> 64) as u64
 }
 
 /// Like [`scale`], for a position in memory.
 #[expect(clippy::cast_possible_truncation, reason = "it is below `count`")]
+#[inline]
 pub(super) const fn scale_index(fraction: u64, count: usize) -> usize {
     scale(fraction, count as u64) as usize
 }
@@ -72,6 +75,7 @@ pub struct Row {
 }
 
 impl Row {
+    #[inline]
     pub(super) fn encode(&self) -> [u8; ROW_BYTES] {
         let mut bytes = [0; ROW_BYTES];
         bytes[..16].copy_from_slice(&self.hash.0.to_le_bytes());
@@ -79,6 +83,7 @@ impl Row {
         bytes
     }
 
+    #[inline]
     fn decode(bytes: &[u8; ROW_BYTES]) -> Self {
         let (mut hash, mut record) = ([0; 16], [0; RECORD_BYTES]);
         hash.copy_from_slice(&bytes[..16]);
