@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use bytes::BytesMut;
-use tercet_proto::canonical::Hash;
+use tercet_proto::canonical::{BusinessDate, Hash};
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
 use tercet_proto::text::quote;
@@ -44,7 +44,9 @@ pub(super) async fn receipts(
     let mut receipts = Vec::with_capacity(outcomes.len());
     for (at, (entry, outcome)) in request.entries.iter().zip(outcomes).enumerate() {
         let receipt = match outcome {
-            EntryOutcome::New { seq, result, .. } if at < whole_from && result.is_booked() => {
+            EntryOutcome::New { seq, result, booking, .. }
+                if at < whole_from && result.is_booked() && is_own_date(entry, booking.date) =>
+            {
                 receipts.push(v1::Receipt { seq: *seq, ..Default::default() });
                 continue;
             }
@@ -87,6 +89,11 @@ pub(super) async fn receipts(
     Ok(receipts)
 }
 
+/// Whether an entry is booked on the date that it names. Otherwise its sender must hear the date.
+fn is_own_date(entry: &v1::Entry, booked_on: Option<BusinessDate>) -> bool {
+    booked_on.is_none() || booked_on == BusinessDate::parse(&entry.business_date)
+}
+
 /// Makes the receipt of an entry that existed before the request.
 fn replayed(originals: &Originals, seq: u64) -> Result<v1::Receipt, Refusal> {
     let original = originals.get(seq)?;
@@ -102,4 +109,17 @@ fn replayed(originals: &Originals, seq: u64) -> Result<v1::Receipt, Refusal> {
         replayed: true,
         ..Default::default()
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_entry_that_is_booked_on_another_date_needs_to_hear_it() {
+        let entry = v1::Entry { business_date: "2026-01-05".into(), ..Default::default() };
+        assert!(is_own_date(&entry, None));
+        assert!(is_own_date(&entry, BusinessDate::parse("2026-01-05")));
+        assert!(!is_own_date(&entry, BusinessDate::parse("2026-01-06")));
+    }
 }
