@@ -23,7 +23,7 @@ use tercet_proto::text::quote;
 use tercet_proto::text::spelling::OddCharacter;
 use tercet_proto::v1;
 use tercet_proto::v1::append_request::OnRefusal;
-use tercet_proto::v1::{Consistency, DaysRule, DurabilityClass};
+use tercet_proto::v1::{Consistency, DurabilityClass};
 
 use self::ahead::ReadAhead;
 use self::input::{Batch, Batches, InputError};
@@ -102,8 +102,6 @@ struct Acknowledged {
     /// The journal's head when the command began. A replay above it was appended by this command itself, whose answer had been
     /// lost.
     head_before: u64,
-    /// The journal is known to book each entry on its own date. Then brief receipts, which have no date, are enough for the summary.
-    has_no_sessions: bool,
     appended: u64,
     known: u64,
     /// Entries without effect: recorded as refused, now or before, or whose key another entry has.
@@ -114,11 +112,6 @@ struct Acknowledged {
 }
 
 impl Acknowledged {
-    fn before_first_batch(found: Result<v1::Journal, ClientError>) -> Result<Self, ClientError> {
-        let has_no_sessions = found.as_ref().is_ok_and(|journal| journal.days() == DaysRule::Labels);
-        Ok(Self { head_before: head_of(found)?, has_no_sessions, ..Self::default() })
-    }
-
     fn count(&mut self, receipt: &v1::Receipt, business_date: &str) {
         if receipt.refused.is_none() && !["", business_date].contains(&&*receipt.accounting_date) {
             *self.rolled.entry(receipt.accounting_date.clone()).or_default() += 1;
@@ -142,8 +135,8 @@ impl Progress {
     /// The results of one journal. Before the first batch this asks for the journal's head.
     async fn of(&mut self, client: &Client, journal: &str) -> Result<&mut Acknowledged, Failure> {
         if !self.0.contains_key(journal) {
-            let found = client.get_journal(journal, Consistency::Linearizable).await;
-            self.0.insert(journal.to_owned(), Acknowledged::before_first_batch(found)?);
+            let head_before = head_of(client.get_journal(journal, Consistency::Linearizable).await)?;
+            self.0.insert(journal.to_owned(), Acknowledged { head_before, ..Acknowledged::default() });
         }
         Ok(self.0.entry(journal.to_owned()).or_default())
     }
@@ -278,7 +271,8 @@ async fn append_all(
             entries: std::mem::take(&mut batch.entries),
             durability_class: class.into(),
             on_refusal: on_refusal.into(),
-            brief_receipts: acknowledged.has_no_sessions && !args.json && replaced.is_none(),
+            // Whatever the summary counts apart has a whole receipt in any case: replays, refusals, and entries booked on another date.
+            brief_receipts: !args.json && replaced.is_none(),
         };
         let response = client.append(request).await.map_err(|error| to_failure(error, &file, &batch))?;
         let sent = batch.salvaged.iter().zip(&batch.lines).zip(&dates);
@@ -468,17 +462,6 @@ mod tests {
         let journal =
             v1::Journal { head: Some(v1::Head { seq: 3, ..Default::default() }), ..Default::default() };
         assert_eq!(head_of(Ok(journal)).expect("a head"), 3);
-    }
-
-    /// A brief receipt would hide that an entry was booked on another date.
-    #[test]
-    fn brief_receipts_are_only_for_a_journal_that_is_known_to_have_no_sessions() {
-        let may_be_brief =
-            |found| Acknowledged::before_first_batch(found).expect("it goes on").has_no_sessions;
-        let journal = |days: DaysRule| v1::Journal { days: days.into(), ..Default::default() };
-        assert!(may_be_brief(Ok(journal(DaysRule::Labels))));
-        assert!(!may_be_brief(Ok(journal(DaysRule::Sessions))));
-        assert!(!may_be_brief(Err(ClientError::Refused(Refusal::new(Reason::PermissionDenied, "", "")))));
     }
 
     /// Regression: payments that the command did not append were not mentioned, so they looked appended.
