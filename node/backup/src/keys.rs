@@ -41,7 +41,7 @@ impl Wrapped {
     }
 
     /// Without its wrapping key, only its checksums can be checked.
-    fn is_intact(&self, wrappers: &[Key]) -> bool {
+    pub(crate) fn is_intact(&self, wrappers: &[Key]) -> bool {
         self.others.is_some()
             && match wrappers.iter().find(|wrapper| wrapper.id() == self.wrapper) {
                 Some(wrapper) => cipher::unwrap_key(self.key, &self.bytes, wrapper).is_some(),
