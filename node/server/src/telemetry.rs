@@ -36,8 +36,8 @@ fn read_named(node: &Node, told: &v1::NodeStatus, metrics: &Metrics) {
     metrics.leader_changes.inc_by(node.leader_changes().saturating_sub(metrics.leader_changes.get()));
     for (gauge, value) in [
         (&metrics.disk_free, free_bytes(node.identity.dir())),
-        (&metrics.backup_age, told.backup.map(|backup| backup.age_seconds)),
-        (&metrics.backup_stale_after, told.backup.map(|backup| backup.stale_after_seconds)),
+        (&metrics.backup_age, told.backup.as_ref().map(|backup| backup.age_seconds)),
+        (&metrics.backup_stale_after, told.backup.as_ref().map(|backup| backup.stale_after_seconds)),
     ] {
         if let Some(value) = value {
             gauge.with_label_values::<&str>(&[]).set(signed(value));
