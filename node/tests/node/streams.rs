@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::support::{Cluster, PATIENCE, create_journal, payment, request, topology};
+use crate::support::{Cluster, PATIENCE, create_journal, payment, request, topology, wait_for};
 use tercet_proto::canonical::EntryHasher;
 use tercet_proto::client::{Client, ClientError};
 use tercet_proto::reason::Reason;
