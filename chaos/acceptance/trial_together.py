@@ -73,7 +73,8 @@ def bad_input(client):
 def repeated_call(client):
     """A refusal of a repeated call is definite only if it holds for the earlier attempt, too."""
     requests = [client.entries("nowhere", ["k"]), client.entries("j", ["zero"], amount=0), client.entries("j", ["repeated"])]
-    said = reasons(send(client, requests, metadata=[("grpc-previous-rpc-attempts", "1")]))
+    # Envoy's count, because gRPC removes its own from a first attempt.
+    said = reasons(send(client, requests, metadata=[("x-envoy-attempt-count", "2")]))
     assert said == ["OUTCOME_UNKNOWN", "AMOUNT_INVALID", ""], said
 
 
