@@ -1,7 +1,8 @@
 //! Sends the small appends of many callers together, with `AppendMany`, so that they share the cost of a message.
 //!
 //! Each journal has a lane for class geo and one for its default class, because a message is as slow as its slowest request. A request that
-//! has its lane to itself goes at once, alone. Others join the lane's queue, and a sender task takes whatever waits there.
+//! has its lane to itself goes at once, alone. Others join the lane's queue, and a sender task takes whatever waits there. Each runtime has
+//! its own lanes, because a runtime of one thread runs its tasks only while its owner waits for something.
 //!
 //! Invariants: only a request's first attempt is combined, and it counts like any other attempt; a definite refusal of a whole message is
 //! no attempt of its requests; no caller drives a message, so none harms another by going away; a request ends at its own deadline.
@@ -16,6 +17,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use prost::Message;
+use tokio::runtime::{self, Handle};
 use tokio::sync::oneshot;
 use tokio::task::yield_now;
 use tokio::time::timeout_at;
@@ -38,8 +40,8 @@ const SMALL_ENTRIES: usize = 16;
 const SMALL_BYTES: usize = 16 << 10;
 /// How often a sender lets other tasks run before it takes a message, as long as they add requests.
 const GATHERING_TURNS: usize = 8;
-/// With so many lanes of a class, those that are not in use are forgotten.
-const LANES_MAX: usize = 4_096;
+/// With the lanes of so many journals, those that are not in use are forgotten.
+const JOURNALS_MAX: usize = 4_096;
 /// How long requests go alone after a node has shown that it does not take them together.
 const PAUSE: Duration = Duration::from_secs(5);
 /// The same while a new cluster raises its level.
@@ -53,8 +55,7 @@ pub(super) struct Lanes(Mutex<LanesState>);
 
 #[derive(Debug, Default)]
 struct LanesState {
-    of_default: HashMap<String, Arc<Lane>>,
-    of_geo: HashMap<String, Arc<Lane>>,
+    of_journal: HashMap<String, Vec<Arc<Lane>>>,
     paused_until: Option<Instant>,
 }
 
@@ -62,7 +63,13 @@ struct LanesState {
 #[derive(Debug)]
 struct Lane {
     journal: String,
+    is_geo: bool,
+    runtime: runtime::Id,
     queue: Mutex<Queue<Waiting>>,
+}
+
+fn is_used(lane: &Arc<Lane>) -> bool {
+    Arc::strong_count(lane) > 1
 }
 
 #[derive(Debug)]
@@ -100,21 +107,25 @@ fn lock<T>(state: &Mutex<T>) -> MutexGuard<'_, T> {
 impl Lanes {
     /// The lane of a request, and whether anybody else uses it. None: requests go alone for now.
     fn lane_of(&self, request: &v1::AppendRequest, now: Instant) -> Option<(Arc<Lane>, bool)> {
+        let runtime = Handle::try_current().ok()?.id();
         let mut state = lock(&self.0);
         if state.is_paused(now) {
             return None;
         }
         let is_geo = request.durability_class() == v1::DurabilityClass::Geo;
-        let lanes = if is_geo { &mut state.of_geo } else { &mut state.of_default };
-        if let Some(lane) = lanes.get(&request.journal) {
-            let is_used = Arc::strong_count(lane) > 1;
+        let mut known = state.of_journal.get(&request.journal).into_iter().flatten();
+        if let Some(lane) = known.find(|lane| (lane.is_geo, lane.runtime) == (is_geo, runtime)) {
+            let is_used = is_used(lane);
             return Some((lane.clone(), is_used));
         }
-        if lanes.len() >= LANES_MAX {
-            lanes.retain(|_, lane| Arc::strong_count(lane) > 1);
+        if state.of_journal.len() >= JOURNALS_MAX {
+            state.of_journal.retain(|_, lanes| lanes.iter().any(is_used));
         }
-        let lane = Arc::new(Lane { journal: request.journal.clone(), queue: Mutex::default() });
-        lanes.insert(request.journal.clone(), lane.clone());
+        let journal = request.journal.clone();
+        let lanes = state.of_journal.entry(journal.clone()).or_default();
+        lanes.retain(|lane| lane.runtime == runtime || is_used(lane));
+        let lane = Arc::new(Lane { journal, is_geo, runtime, queue: Mutex::default() });
+        lanes.push(lane.clone());
         Some((lane, false))
     }
 }
@@ -190,7 +201,7 @@ struct Sender {
     has_ended: bool,
 }
 
-/// If its runtime stops, the requests of other runtimes must not wait for it.
+/// If its runtime stops, a call that has moved to another one must not wait for it.
 impl Drop for Sender {
     fn drop(&mut self) {
         if !self.has_ended {

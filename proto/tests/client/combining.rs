@@ -93,6 +93,23 @@ async fn a_caller_that_goes_away_harms_no_other() {
     cluster.stop().await;
 }
 
+/// A blocking wrapper runs its runtime only during a call. Nobody else may wait for that runtime's tasks.
+#[tokio::test]
+async fn a_runtime_that_stands_still_holds_up_no_other() {
+    let (cluster, client) = start().await;
+    let shared = client.clone();
+    let blocking = move || {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        assert!(runtime.block_on(at_once(&shared, requests("k", 3))).iter().all(Result::is_ok));
+        runtime
+    };
+    let standing = tokio::task::spawn_blocking(blocking).await.unwrap();
+    let results = tokio::time::timeout(Duration::from_secs(30), at_once(&client, requests("n", 3))).await;
+    standing.shutdown_background();
+    assert!(results.unwrap().iter().all(Result::is_ok));
+    cluster.stop().await;
+}
+
 #[tokio::test]
 async fn a_message_without_an_answer_ends_at_the_deadline() {
     let cluster = Cluster::start(1).await;
