@@ -26,7 +26,7 @@ pub(super) fn screen(&Context { lang, view, .. }: &Context<'_>, search: &Search)
         (all(&|found| !found.entries.is_empty()), all(&|found| found.problem.is_some()));
     let (with_account, named) = (
         all(&|found| found.is_account),
-        all(&|found| scope.is_empty() && found.journal.name.contains(asked)),
+        all(&|found| scope.is_empty() && !asked.is_empty() && found.journal.name.contains(asked)),
     );
     let hits: usize = with_hits.iter().map(|found| found.entries.len()).sum();
     let is_fruitless = hits == 0 && with_account.is_empty() && named.is_empty();
