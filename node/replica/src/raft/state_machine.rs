@@ -41,6 +41,8 @@ const RETRY_FIRST: Duration = Duration::from_secs(1);
 const RETRY_LAST: Duration = Duration::from_secs(60);
 /// How often a start tells how far it has applied the log.
 const TELL_REBUILD: Duration = Duration::from_secs(5);
+/// Other tasks run after so much has been applied. On one thread, heartbeats would otherwise wait for all batches that are committed.
+const APPLY_TURN_BYTES: u64 = 128 << 10;
 
 /// The ledger of one group, with its index and log.
 pub struct GroupState {
@@ -486,8 +488,12 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     where
         Strm: Stream<Item = Result<EntryResponder<TypeConfig>, io::Error>> + Unpin + OptionalSend,
     {
-        let mut bytes = 0;
+        let (mut bytes, mut yielded_at) = (0, 0);
         while let Some(item) = entries.next().await {
+            if bytes - yielded_at >= APPLY_TURN_BYTES {
+                yielded_at = bytes;
+                tokio::task::yield_now().await;
+            }
             let (entry, responder) = item?;
             if let EntryPayload::Normal(Proposal(proposal)) = &entry.payload {
                 bytes += proposal.len() as u64;
