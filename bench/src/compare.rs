@@ -93,6 +93,18 @@ impl CompareArgs {
         self.with.is_empty() && self.with_tercet.is_none()
     }
 
+    /// What only Tercet is asked to do beside these rivals.
+    fn one_sided(&self, rivals: impl Iterator<Item = Rival>) -> Vec<&'static str> {
+        let stores: Vec<Rival> =
+            rivals.filter(|rival| !matches!(rival, Rival::Batches | Rival::OtherTercet)).collect();
+        let takes_singles = |store: &Rival| matches!(store, Rival::Etcd | Rival::Nats | Rival::Postgres);
+        let has_tls = self.bed.speaks_tls() && !stores.is_empty();
+        let has_reads = self.work.read_share() > 0.0 && stores.iter().any(takes_singles);
+        let tls = has_tls.then_some("only Tercet speaks TLS, so the ratios to other stores are not fair");
+        let reads = has_reads.then_some("only Tercet gets reads, so the ratios to other stores are not fair");
+        tls.into_iter().chain(reads).collect()
+    }
+
     fn singles(&self) -> Case {
         self.work.case(0, Pace::Closed { clients: self.clients }, 1)
     }
@@ -129,7 +141,8 @@ pub(crate) fn run(args: &CompareArgs) -> Result<()> {
 fn measure(args: &CompareArgs) -> Result<Kept<Comparison>> {
     args.check().context(WrongUsage)?;
     let versions = rivals(args, Peer::version)?;
-    let warnings = Vec::from_iter(versions.get(&Rival::Nats).and_then(|version| nats::warning(version)));
+    let mut warnings = Vec::from_iter(versions.get(&Rival::Nats).and_then(|version| nats::warning(version)));
+    warnings.extend(args.one_sided(versions.keys().copied()).into_iter().map(str::to_owned));
     for warning in &warnings {
         say(&format!("warning: {warning}"));
     }
@@ -301,6 +314,22 @@ mod tests {
             let found = found.map(|found| found.into_keys().map(Rival::name).collect::<Vec<_>>().join(" "));
             let expected = expected.map(str::to_owned).map_err(str::to_owned);
             assert_eq!(found.map_err(|error| error.to_string()), expected, "{arguments}");
+        }
+    }
+
+    #[test]
+    fn work_that_only_tercet_gets_is_named() {
+        for (arguments, rival, warnings) in [
+            ("", Rival::Nats, 0),
+            ("--tls on --reads 50", Rival::Nats, 2),
+            ("--tls on --reads 50", Rival::TigerbeetleRandom, 1),
+            ("--tls on --reads 50", Rival::OtherTercet, 0),
+        ] {
+            assert_eq!(
+                parsed(arguments).one_sided([rival].into_iter()).len(),
+                warnings,
+                "{arguments} {rival:?}"
+            );
         }
     }
 

@@ -99,7 +99,8 @@ impl Postgres {
                 .into_iter()
                 .find_map(|name| ids(&users, name))
                 .context("PostgreSQL does not run as root, and there is no user `postgres` or `nobody`")?;
-            std::os::unix::fs::chown(dir, Some(user), Some(group))?;
+            std::os::unix::fs::chown(dir, Some(user), Some(group))
+                .with_context(|| format!("giving {} to user {user}", dir.display()))?;
             privileges.extend([format!("--reuid={user}").into(), format!("--regid={group}").into()]);
             privileges.push("--clear-groups".into());
         }

@@ -31,6 +31,10 @@ pub(super) fn find(programs: &[&str], others: impl IntoIterator<Item = PathBuf>)
 pub(super) fn version(program: &Path, prefix: &str) -> Result<String> {
     let output =
         Command::new(program).arg("--version").output().with_context(|| program.display().to_string())?;
+    if !output.status.success() {
+        let said = String::from_utf8_lossy(&output.stderr);
+        bail!("{} --version: {}: {}", program.display(), output.status, said.trim());
+    }
     let text = String::from_utf8_lossy(&output.stdout);
     Ok(text.trim_start_matches(prefix).split_whitespace().next().unwrap_or_default().to_owned())
 }
