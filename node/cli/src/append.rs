@@ -79,7 +79,7 @@ pub(crate) struct AppendArgs {
     /// One entry a line; `-` is standard input
     #[arg(long, value_name = "FILE")]
     file: PathBuf,
-    /// Entries a request
+    /// Entries a request. A request waits until it is full or the input ends, so give 1 for a slow pipe
     #[arg(long, value_name = "COUNT", default_value_t = 1_000, value_parser = parse_batch)]
     batch: usize,
     /// Books the others if the journal's state refuses an entry, and records the refusal: that is final for its key
@@ -382,7 +382,7 @@ fn to_failure(error: ClientError, file: &str, batch: &Batch) -> Failure {
     match failure.exit {
         Exit::Refused if is_malformed => failure.message.push_str("; this run appended nothing of its batch"),
         Exit::Refused => failure.message.push_str(
-            "; this run appended nothing of its batch, but an earlier one with an unknown outcome may have",
+            "; this run appended nothing of its batch; if an earlier run ended with an unknown outcome, that one may have",
         ),
         Exit::Unknown => failure.message.push_str(
             "; the batch may have been appended or not: running the same file again is safe and tells",
@@ -427,8 +427,8 @@ mod tests {
         assert_eq!(failure.exit, Exit::Refused);
         assert_eq!(
             failure.message,
-            "day.ndjson:7: KEY_CONFLICT: key: known with other content (seq 9); this run appended nothing of its batch, \
-             but an earlier one with an unknown outcome may have"
+            "day.ndjson:7: KEY_CONFLICT: key: known with other content (seq 9); this run appended nothing of its batch; \
+             if an earlier run ended with an unknown outcome, that one may have"
         );
         let refusal = Refusal::new(Reason::Unbalanced, "entries[0]", "3 and 4");
         let failure = to_failure(ClientError::Refused(refusal), "day.ndjson", &batch);
