@@ -235,6 +235,7 @@ async fn send(
             }
             Ok(())
         }
-        Request::Read(request) => channel.get_entry(request).await.map(|_: v1::StoredEntry| ()),
+        // Boxed, so that an append does not copy a read's state.
+        Request::Read(request) => Box::pin(channel.get_entry(request)).await.map(|_: v1::StoredEntry| ()),
     }
 }

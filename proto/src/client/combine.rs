@@ -189,8 +189,9 @@ impl Client {
         Fut: Future<Output = Result<Response<v1::AppendResponse>, Status>>,
     {
         let Alone { journal, failed, request, deadline, _lane } = alone;
-        let done = self.run_after(Call::write(Some(&journal)), request, deadline, failed, send).await;
-        done.map(|(appended, _)| appended)
+        // Boxed, so that the requests that are answered together do not copy this state.
+        let done = Box::pin(self.run_after(Call::write(Some(&journal)), request, deadline, failed, send));
+        done.await.map(|(appended, _)| appended)
     }
 }
 
