@@ -13,7 +13,8 @@ use super::types::{Codec, IdHasher, TermSpan, UnitId, extend_terms, length};
 use crate::format::{NO_TERM, NUMBER_LIMIT};
 use crate::types::LogRecord;
 
-const ZSTD_LEVEL: i32 = 3;
+/// On entries with random keys, level 1 is nearly twice as fast as level 3, and its blocks are smaller.
+const ZSTD_LEVEL: i32 = 1;
 
 /// Writes one unit. After an error of the output it is of no use.
 pub struct UnitBuilder<W> {
