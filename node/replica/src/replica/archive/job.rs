@@ -42,7 +42,7 @@ pub(super) enum Pace {
     Full,
     /// Each step is followed by a pause of its length.
     Half,
-    /// What nothing else wants.
+    /// What nothing else wants, and little while the log is written.
     Idle,
 }
 
@@ -93,14 +93,23 @@ pub(super) async fn run(
             return Err(Failure::NoRoom);
         }
         let (state, log, began) = (owner.0.clone(), replica.log().clone(), Instant::now());
+        let batch = log.durable_batch();
         let work = move || step(&state, &log);
         let stepped = if pace == Pace::Idle { run_idle(work).await } else { run_blocking(work).await.ok() };
         if stepped.ok_or(Failure::Interrupted)?? {
             return Ok(());
         }
-        match pace {
-            Pace::Half => sleep(began.elapsed().max(Duration::from_millis(1))).await,
-            Pace::Full | Pace::Idle => tokio::task::yield_now().await,
+        let rest = match pace {
+            Pace::Full => Duration::ZERO,
+            Pace::Half => began.elapsed().max(Duration::from_millis(1)),
+            Pace::Idle => {
+                replica.space(archive).idle_rest(began.elapsed(), replica.log().durable_batch() != batch)
+            }
+        };
+        if rest.is_zero() {
+            tokio::task::yield_now().await;
+        } else {
+            sleep(rest).await;
         }
     }
 }

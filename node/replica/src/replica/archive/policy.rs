@@ -1,5 +1,7 @@
 //! The archiver's decisions: when a group is cut, how a unit is written, how much space is kept for it, and where it stays. Pure.
 
+use std::time::Duration;
+
 use tercet_storage::archive::Codec;
 use tercet_storage::mutants::Mutant;
 
@@ -12,6 +14,9 @@ const BOUND_SEGMENTS: u32 = 8;
 const GROUPS_PER_BOUND: u32 = 16;
 /// Clients leave room to archive at most this many segments.
 const KEPT_SEGMENTS: u64 = 4;
+/// While the log is written, compression rests for this many times as long as it has worked, and at most that long.
+const IDLE_REST_FACTOR: u32 = 19;
+const IDLE_REST_MAX: Duration = Duration::from_secs(2);
 
 fn scaled(segments: u32, groups: u32) -> u32 {
     (segments * groups / GROUPS_PER_BOUND).max(segments)
@@ -80,6 +85,16 @@ impl Space {
         if self.is_short() { Codec::Zstd } else { Codec::Plain }
     }
 
+    /// The pause after a step of compression that took `took`. A low priority is not enough: on two busy cores, the steps still
+    /// get a sixth of the time.
+    pub(super) fn idle_rest(self, took: Duration, was_log_written: bool) -> Duration {
+        if was_log_written && !self.is_short() {
+            took.saturating_mul(IDLE_REST_FACTOR).min(IDLE_REST_MAX)
+        } else {
+            Duration::ZERO
+        }
+    }
+
     /// The bytes that clients must leave beside the reserve, if `waiting` bytes of payload are in no unit.
     pub(super) fn to_keep(self, waiting: impl FnOnce() -> u64) -> u64 {
         if self.is_short() { waiting().min(KEPT_SEGMENTS * self.segment_bytes) } else { 0 }
@@ -125,6 +140,21 @@ mod tests {
                 expected,
                 "{age_minutes} {keep_days}"
             );
+        }
+    }
+
+    #[test]
+    fn compression_gives_way_to_appends_unless_the_disk_is_short() {
+        for (free_mib, took_ms, was_log_written, rest_ms) in [
+            (9_000, 10, false, 0),
+            (9_000, 10, true, 190),
+            (9_000, 5_000, true, 2_000),
+            (100_u64, 10, true, 0),
+        ] {
+            let space =
+                Space { free_bytes: Some(free_mib << 20), reserve_bytes: 64 << 20, segment_bytes: 64 << 20 };
+            let rest = space.idle_rest(Duration::from_millis(took_ms), was_log_written);
+            assert_eq!(rest, Duration::from_millis(rest_ms), "{free_mib} {took_ms} {was_log_written}");
         }
     }
 
