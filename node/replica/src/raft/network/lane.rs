@@ -23,6 +23,8 @@ use super::pieces::MESSAGE_BYTES_MAX;
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(1_000);
 /// HTTP/2 windows: a far link of 30 ms must not wait for window updates.
 const WINDOW_BYTES: u32 = 16 << 20;
+/// The largest HTTP/2 frame of an answer. Each costs both sides a system call.
+const FRAME_BYTES: u32 = 128 << 10;
 
 /// The kind of traffic that a connection carries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -113,6 +115,7 @@ impl Lanes {
             // It covers TLS, too.
             .connect_timeout(if tls.is_some() { CONNECT_TIMEOUT + TLS_TIMEOUT } else { CONNECT_TIMEOUT })
             .keep_alive_while_idle(true)
+            .max_frame_size(FRAME_BYTES)
             .initial_stream_window_size(WINDOW_BYTES)
             .initial_connection_window_size(WINDOW_BYTES);
         Ok(Self([Traffic::Control, Traffic::Entries, Traffic::Calls].map(|traffic| {

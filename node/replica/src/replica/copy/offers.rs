@@ -315,6 +315,9 @@ async fn read_piece(
         (locate(replica, asker, request)?, archive_of(replica)?.clone(), request.offset);
     let most = piece_bytes_max(archive.limits().block_bytes).min(request.bytes as usize);
     let (folder, log_batch) = (archive.folder().clone(), replica.log().durable_batch());
+    // Allocated here, because mimalloc lets a thread reuse what other threads have freed only at every hundredth large allocation.
+    // Each blocking thread would keep a hundred pieces.
+    let mut piece = Vec::with_capacity(most);
     let read = run_blocking(move || {
         let answer = |file_bytes, piece: Vec<u8>| v1::FetchFileResponse {
             piece: piece.into(),
@@ -325,14 +328,15 @@ async fn read_piece(
         let path = match location {
             Location::Path(path) => path,
             Location::Stores(first) => {
-                let (file_bytes, piece) =
+                let (file_bytes, stored) =
                     archive.read_object((asker.1, first), offset, most).map_err(std::io::Error::other)?;
+                piece.extend(stored);
                 return Ok(answer(file_bytes, piece));
             }
         };
         let file_bytes = folder.len(&path)?;
         let left = usize::try_from(file_bytes.saturating_sub(offset)).unwrap_or(usize::MAX);
-        let mut piece = vec![0; left.min(most)];
+        piece.resize(left.min(most), 0);
         if !piece.is_empty() {
             folder.read_at(&path, offset, &mut piece)?;
         }
