@@ -8,6 +8,8 @@ empty     b2 is replaced. It shows its progress, is killed twice, and fetches li
 behind    b2 was away. Its source dies and so does another voter: b2 still votes, and goes on with another source.
 index     b2 has lost its index and its tables. It fetches only the state.
 reuse     b2 is replaced, and takes the units from its former directory.
+newcomer  c2 is added. While it copies, it does not say that it was removed; once it is, it does.
+memory    What a node has sent does not stay in its memory.
 guards    The peer port gives units and offered files, nothing else, and takes no snapshot.
 """
 
@@ -16,8 +18,9 @@ import random
 import shutil
 import subprocess
 import sys
+from pathlib import Path
 
-from harness import TERCET, Client, Cluster, Load, Refused, eventually, run, wait_for
+from harness import TERCET, Client, Cluster, Load, Node, Refused, eventually, run, wait_for
 
 GROUPS = 2
 OTHERS = ["a1", "a2", "b1", "c1"]
@@ -31,7 +34,11 @@ class Bank(Cluster):
     """A cluster with a journal in each group, whose first receipts are remembered."""
 
     def __init__(self, dir):
-        super().__init__(dir, groups=GROUPS, lines=[("b2", other) for other in OTHERS])
+        self.dir = Path(dir)
+        new = self.newcomer = Node(self, "c2", 6, "c")
+        addresses = f'peer = "127.0.0.1:{new.peer}"\nclient = "127.0.0.1:{new.client_port}"\nmetrics = "127.0.0.1:{new.metrics}"'
+        declared = f'[[nodes]]\nid = 6\nname = "c2"\nzone = "c"\n{addresses}\nrole = "learner"'
+        super().__init__(dir, groups=GROUPS, tail=declared, lines=[("b2", other) for other in OTHERS])
         self.node, self.rounds, self.journals = self["b2"], 0, {}
         for number in range(64):
             made = eventually(lambda number=number: self["a1"].client.create_journal(f"j{number}"))
@@ -39,6 +46,10 @@ class Bank(Cluster):
             if len(self.journals) == GROUPS:
                 break
         self.first = {name: self.append(name, ["first"])[0] for name in self.journals.values()}
+
+    def raised(self):
+        """c2 does not run, so nobody knows what it speaks."""
+        wait_for("the new cluster has raised its level", lambda: all(node.levels().level >= 2 for node in self))
 
     def running(self):
         return [node for node in self if node.is_running()]
@@ -242,10 +253,54 @@ def reuse(bank):
     return f"{fetched} bytes for {archived} of units"
 
 
-def guards(bank):
-    if not bank.rounds:
-        bank.add_units(1)
-    giver, asker = bank["a1"], bank["b1"].status()
+def newcomer(bank):
+    if bank.rounds < UNITS:
+        bank.add_units()
+    node = bank.newcomer
+    bank.thin(THIN)
+    # With b2's file it dials b2's thin lines. It dials b2 itself directly, so that must not be its source.
+    bank.node.kill()
+    bank.extra.append(node.start("--join", topology=bank.node.topology).process)
+    wait_for("c2 is added", lambda: bank.leader().command("member", "add", "c2")[0])
+
+    def copying():
+        status = node.status()
+        return status and any(group.copy.copied_bytes and group.role == "learner" for group in status.groups) and status
+
+    warnings = wait_for("c2 copies as a learner", copying, pause=0.02).warnings
+    assert any("is catching up" in warning for warning in warnings), warnings
+    wait_for("c2 has caught up", lambda: bank.leader().command("member", "add", "c2", "--wait")[0])
+    assert "has copied its files" in node.said() and "no member of the group" not in node.said(), node.said()
+    wait_for("c2 is removed", lambda: bank.leader().command("member", "remove", "c2")[0])
+    wait_for("c2 knows that", lambda: (status := node.status()) and all(group.role == "removed" for group in status.groups))
+    node.kill()
+    bank.node.start()
+    bank.assert_as_good_as_any()
+    return "a learner while it copies"
+
+
+def memory(bank):
+    piece, pieces, giver = 2 << 20, 150, bank["a2"]
+    # Each further worker may keep some pieces of its own, as many as chance has it.
+    giver.kill()
+    giver.start(env={"TOKIO_WORKER_THREADS": "1"})
+    bank.whole()
+    for key in (f"large-{n}" for n in range(piece // 50_000 + 1)):
+        bank.append(bank.journals[0], [key], random.Random(key).randbytes(50_000))
+    wait_for("a cut", lambda: bank.leader().command("archive", "cut", "--group", "0")[0])
+    unit = wait_for("its unit", lambda: next((unit for unit in units(giver) if size([unit]) >= piece), None))
+    _, _, call = as_peer(bank, giver)
+    resident = giver.rss_bytes()
+    for _ in range(pieces):
+        assert len(call("FetchFile", name=unit.name, bytes=piece).piece) == piece
+    grown = giver.rss_bytes() - resident
+    assert grown < 20 * piece, f"{grown} bytes more after {pieces} pieces"
+    return f"{grown} bytes more after {pieces} pieces"
+
+
+def as_peer(bank, giver):
+    """A client of a node's peer port, the header of b1, and a function that calls with it."""
+    asker = bank["b1"].status()
     peer = Client(giver.peer)
     fields = {"protocol_version": 2, "cluster_id": asker.cluster_id.encode(), "cluster_name": "outside", "epoch": asker.epoch}
     greeting = fields | {"from_node": giver.id, "to_node": asker.node_id, "incarnation": giver.status().incarnation}
@@ -255,6 +310,15 @@ def guards(bank):
 
     def call(method, **what):
         return peer.call(method, peer.type(f"{method}Request")(**({"header": header} | what)), service="Peer")
+
+    return peer, header, call
+
+
+def guards(bank):
+    if not bank.rounds:
+        bank.add_units(1)
+    giver, asker = bank["a1"], bank["b1"].status()
+    peer, header, call = as_peer(bank, giver)
 
     def reason(ask):
         try:
@@ -285,7 +349,7 @@ def guards(bank):
     return "only units and what was offered"
 
 
-STORIES = {"empty": empty, "behind": behind, "index": index, "reuse": reuse, "guards": guards}
+STORIES = {story.__name__: story for story in (empty, behind, index, reuse, newcomer, memory, guards)}
 
 
 def trial(dir):

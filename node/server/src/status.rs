@@ -202,6 +202,9 @@ impl Node {
     /// Describes what prevents a group from working on this node.
     fn missing(&self, group: &Group) -> Option<String> {
         let id = group.id();
+        if group.is_joining() {
+            return Some(format!("group {id}: this node is catching up, and serves nothing of it yet"));
+        }
         if group.is_removed() {
             return Some(format!("group {id}: this node was removed from it, and serves nothing of it"));
         }

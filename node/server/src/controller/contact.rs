@@ -106,7 +106,7 @@ pub(super) async fn notice_removal(node: Arc<Node>) {
             }
         }
         for group in &running {
-            let removed = group.is_removed();
+            let removed = group.is_removed() && !group.is_joining();
             if let Some(told) = told.get_mut(group.id() as usize)
                 && std::mem::replace(told, removed) != removed
                 && removed

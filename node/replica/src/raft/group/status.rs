@@ -25,7 +25,7 @@ impl Group {
         // Later they may lag behind it: the leader of the term in the metrics does not lead the newer term of this node's vote.
         let deposed = voted > metrics.current_term;
         let role = if deposed && role == "leader" { "follower" } else { role };
-        let role = if self.is_removed() { "removed" } else { role };
+        let role = if self.is_removed() && !self.is_joining() { "removed" } else { role };
         let without_quorum = self.without_quorum();
         // A leader that has been silent for long is not reported as the leader.
         let is_led = role == "leader" || self.quorum_lost().is_none();
