@@ -21,8 +21,8 @@ use crate::nodes::{NodeProcess, Usage, topology, workers_each, write_topology};
 pub(super) const NEWCOMER: &str = "c2";
 /// The only group.
 pub(super) const GROUP: u32 = 0;
-/// How long the nodes may take until a measurement can begin.
-const SETTLE_PATIENCE: Duration = Duration::from_secs(300);
+/// How long the nodes may take until a measurement can begin. After many elections, leadership returns to its zone only after 320 s.
+const SETTLE_PATIENCE: Duration = Duration::from_secs(600);
 /// How long a clean stop may take.
 const STOP_PATIENCE: Duration = Duration::from_secs(60);
 /// A node that the leader has not heard for longer is not in contact.
