@@ -8,7 +8,7 @@ empty     b2 is replaced. It shows its progress, is killed twice, and fetches li
 behind    b2 was away. Its source dies and so does another voter: b2 still votes, and goes on with another source.
 index     b2 has lost its index and its tables. It fetches only the state.
 reuse     b2 is replaced, and takes the units from its former directory.
-newcomer  c2 is added. While it copies, it does not say that it was removed; once it is, it does.
+newcomer  c2 is added, and loses its leader while it copies. It says that it was removed only when that is true.
 memory    What a node has sent does not stay in its memory.
 guards    The peer port gives units and offered files, nothing else, and takes no snapshot.
 """
@@ -20,7 +20,17 @@ import subprocess
 import sys
 from pathlib import Path
 
-from harness import TERCET, Client, Cluster, Load, Node, Refused, eventually, run, wait_for
+from harness import (
+    TERCET,
+    Client,
+    Cluster,
+    Load,
+    Node,
+    Refused,
+    eventually,
+    run,
+    wait_for,
+)
 
 GROUPS = 2
 OTHERS = ["a1", "a2", "b1", "c1"]
@@ -269,6 +279,13 @@ def newcomer(bank):
 
     warnings = wait_for("c2 copies as a learner", copying, pause=0.02).warnings
     assert any("is catching up" in warning for warning in warnings), warnings
+    voters = bank.running()
+    for voter in voters:
+        voter.pause()
+    alone = wait_for("c2 misses its leader", lambda: (status := node.status()) and status.groups[0].without_quorum_ms > 5_000 and status)
+    assert all(group.role != "removed" for group in alone.groups), alone.groups
+    for voter in voters:
+        voter.resume()
     wait_for("c2 has caught up", lambda: bank.leader().command("member", "add", "c2", "--wait")[0])
     assert "has copied its files" in node.said() and "no member of the group" not in node.said(), node.said()
     wait_for("c2 is removed", lambda: bank.leader().command("member", "remove", "c2")[0])
@@ -349,7 +366,7 @@ def guards(bank):
     return "only units and what was offered"
 
 
-STORIES = {story.__name__: story for story in (empty, behind, index, reuse, newcomer, memory, guards)}
+STORIES = {"empty": empty, "behind": behind, "index": index, "reuse": reuse, "newcomer": newcomer, "memory": memory, "guards": guards}
 
 
 def trial(dir):

@@ -114,7 +114,10 @@ fn describe(nodes: &[Node]) -> String {
         };
         let (segments, bound) = (status.log_segments, status.log_bound_segments);
         if bound == 0 {
-            notes.push(format!("{name}: archives nothing below level 2 (`tercet level raise`)"));
+            // A new node learns the cluster's level only when it catches up.
+            notes.push(format!(
+                "{name}: archives nothing below level 2 (`tercet level raise`), or before it has caught up"
+            ));
         } else if segments > bound {
             notes.push(format!("{name}: its log has {segments} segments, more than its bound of {bound}"));
         }

@@ -42,12 +42,6 @@ impl Group {
         Ok(())
     }
 
-    /// Whether this node only seems [removed](Group::is_removed): a leader fills its log, which has not reached its membership yet.
-    #[must_use]
-    pub fn is_joining(&self) -> bool {
-        self.is_removed() && !self.is_copied() && self.quorum_lost().is_none()
-    }
-
     /// Whether the log holds everything that was committed when the copying began.
     pub(super) fn is_copied(&self) -> bool {
         let group = self.params.group;

@@ -103,9 +103,18 @@ impl Group {
     #[must_use]
     pub fn is_removed(&self) -> bool {
         let Some((known, belongs)) = self.belongs(self.params.node_id) else { return false };
-        if !belongs {
-            return true;
-        }
+        !belongs || self.is_told_of_removal(known)
+    }
+
+    /// Whether this node only seems [removed](Group::is_removed): its log is being filled, and has not reached its membership yet.
+    #[must_use]
+    pub fn is_joining(&self) -> bool {
+        let Some((known, false)) = self.belongs(self.params.node_id) else { return false };
+        !self.is_copied() && !self.is_told_of_removal(known)
+    }
+
+    /// Whether another node has reported a membership after `known` without this node, and no leader was heard since.
+    fn is_told_of_removal(&self, known: (u64, u64)) -> bool {
         let removal = *self.removal.lock().unwrap_or_else(PoisonError::into_inner);
         removal.is_some_and(|(at, told)| at > known && self.contact.silence() >= told.elapsed())
     }
