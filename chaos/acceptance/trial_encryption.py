@@ -9,6 +9,7 @@ level     An encrypted node joins only when the cluster is raised. With TERCET_R
 
 import argparse
 import base64
+import contextlib
 import hashlib
 import json
 import os
@@ -246,9 +247,13 @@ def table_is_rebuilt(cluster: Bank, node: Node) -> None:
     table = next(node.dir.glob("tables/0/*.table"))
     flip(lambda size: size - 1, table)
     assert table.name in tercet("archive", "verify", node.dir, *cluster.flags[node.name], code=5)
+    said, damaged = len(node.said()), table.read_bytes()
     cluster.launch(node)
-    wait_for("the table is given up", lambda: not table.exists())
+    # A second copy from the same node brings a table of the same name.
+    wait_for("the table is given up", lambda: f"{table.name} is damaged" in node.said()[said:])
     cluster.agree()
+    with contextlib.suppress(FileNotFoundError):
+        assert table.read_bytes() != damaged
 
 
 def mixed(dir: Path, entries: int) -> None:
