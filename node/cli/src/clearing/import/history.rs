@@ -27,9 +27,11 @@ use crate::common::once;
 
 /// So many searches of the open dates take about as long as reading them.
 const SEARCHES: usize = 16;
-/// All banks may use the same references if those are this short, so a search asks for fewer.
+/// All banks may use the same references if those are this short. So the first search asks for few of them, and a later one for as many as
+/// are likely to find `FOUND_ENTRIES`.
 const SHORT_REFERENCE_BYTES: usize = 8;
 const SHORT_REFERENCES: usize = 64;
+const FOUND_ENTRIES: usize = 8_192;
 /// So many of an import's first transactions are looked for in frozen dates without a special reason.
 const ALWAYS_SEARCHED: usize = 4_000;
 /// A payment of a frozen date is looked for in so many days after it, to which it may have been rolled.
@@ -107,6 +109,13 @@ impl<'b> History<'b> {
         }
     }
 
+    /// So many transactions come next. If they would use up the searches, none is made in vain.
+    pub(super) fn expect(&mut self, transactions: usize) {
+        if transactions.div_ceil(MAX_FIND_REFERENCES) > self.searches_left {
+            self.searches_left = 0;
+        }
+    }
+
     /// Looks for the twins of drafts. Those of a closed date cannot be booked, so in a large import they wait for `is_refused`.
     pub(super) async fn gather(&mut self, drafts: &[&Draft<'_>], is_refused: bool) -> Result<(), Failure> {
         let (banks, calendar) = (&self.books.banks, self.books.calendar);
@@ -173,15 +182,17 @@ impl<'b> History<'b> {
         if self.has_read[usize::from(!with_previous)] {
             return Ok(());
         }
-        let searches = references.len().div_ceil(batch(references));
-        if let Some(left) = self.searches_left.checked_sub(searches) {
-            self.searches_left = left;
-            let from = calendar.previous.filter(|_| with_previous).or(calendar.today);
-            if self.search(references, (from, None), marks).await? {
-                return Ok(());
+        let from = calendar.previous.filter(|_| with_previous).or(calendar.today);
+        let mut batches = Batches::new(references);
+        while !batches.rest.is_empty() {
+            if batches.rest.len().div_ceil(MAX_FIND_REFERENCES) > self.searches_left
+                || !self.search_next(&mut batches, (from, None), marks).await?
+            {
+                return self.read_dates(with_previous).await;
             }
+            self.searches_left -= 1;
         }
-        self.read_dates(with_previous).await
+        Ok(())
     }
 
     /// Gets all of today's entries.
@@ -261,19 +272,29 @@ impl<'b> History<'b> {
         Ok(last)
     }
 
-    /// False: the cluster's level has no search.
+    /// Finds nothing at a level that has no search.
     async fn search(
         &mut self,
         references: &[&str],
         dates: (Option<BusinessDate>, Option<BusinessDate>),
         marks: &HashSet<Mark>,
+    ) -> Result<(), ClientError> {
+        let mut batches = Batches::new(references);
+        while !batches.rest.is_empty() && self.search_next(&mut batches, dates, marks).await? {}
+        Ok(())
+    }
+
+    /// False: the cluster's level has no search.
+    async fn search_next(
+        &mut self,
+        batches: &mut Batches<'_>,
+        dates: (Option<BusinessDate>, Option<BusinessDate>),
+        marks: &HashSet<Mark>,
     ) -> Result<bool, ClientError> {
-        for references in references.chunks(batch(references)) {
-            let Some(found) = self.books.find(references.iter().copied(), dates).await? else {
-                return Ok(false);
-            };
-            found.entries.iter().for_each(|stored| self.learn(stored, Some(marks)));
-        }
+        let references = batches.take();
+        let Some(found) = self.books.find(references.iter().copied(), dates).await? else { return Ok(false) };
+        batches.adapt(references, found.entries.len());
+        found.entries.iter().for_each(|stored| self.learn(stored, Some(marks)));
         Ok(true)
     }
 
@@ -294,10 +315,37 @@ impl<'b> History<'b> {
     }
 }
 
-/// How many of these references one search asks for.
-fn batch(references: &[&str]) -> usize {
-    let short = references.iter().filter(|it| it.len() <= SHORT_REFERENCE_BYTES).count();
-    if short > SHORT_REFERENCES { SHORT_REFERENCES } else { MAX_FIND_REFERENCES }
+/// Divides references among searches.
+struct Batches<'r> {
+    rest: &'r [&'r str],
+    most_short: usize,
+}
+
+fn is_short(reference: &str) -> bool {
+    reference.len() <= SHORT_REFERENCE_BYTES
+}
+
+impl<'r> Batches<'r> {
+    fn new(references: &'r [&'r str]) -> Self {
+        Self { rest: references, most_short: SHORT_REFERENCES }
+    }
+
+    fn take(&mut self) -> &'r [&'r str] {
+        let mut short = 0;
+        let fits = |reference: &&&str| {
+            short += usize::from(is_short(reference));
+            short <= self.most_short
+        };
+        let batch;
+        (batch, self.rest) =
+            self.rest.split_at(self.rest.iter().take(MAX_FIND_REFERENCES).take_while(fits).count());
+        batch
+    }
+
+    fn adapt(&mut self, asked: &[&str], found: usize) {
+        let short = asked.iter().filter(|reference| is_short(reference)).count();
+        self.most_short = (short * FOUND_ENTRIES / found.max(1)).max(SHORT_REFERENCES);
+    }
 }
 
 pub(super) fn has_only_position(tx_id: &str, uetr: &str) -> bool {
@@ -321,4 +369,26 @@ fn mark_by_message(entry: &v1::Entry, banks: &Banks, last: &mut [String; 3]) -> 
         *last = message.map(String::clone);
     }
     Some(message_mark(&banks.family(account), asked_date(entry)?, &ids.message_id, by_position))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Each search passes over the open date, so few are made, unless their answers would be large. Every reference is asked for once.
+    #[test]
+    fn short_references_take_many_searches_only_if_many_banks_use_them() {
+        let texts: Vec<String> = (0..1_000).flat_map(|n| [format!("T{n}"), format!("{n:036}")]).collect();
+        let references: Vec<&str> = texts.iter().map(String::as_str).collect();
+        for (banks, searches) in [(0, 3), (1, 3), (50, 7), (500, 16)] {
+            let (mut batches, mut asked) = (Batches::new(&references), Vec::new());
+            while !batches.rest.is_empty() {
+                let batch = batches.take();
+                batches.adapt(batch, banks * batch.len() / 2);
+                asked.push(batch);
+            }
+            assert_eq!(asked.len(), searches, "{banks} banks");
+            assert_eq!(asked.concat(), references);
+        }
+    }
 }

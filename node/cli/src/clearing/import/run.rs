@@ -140,6 +140,7 @@ impl Run<'_> {
         let mut orders =
             parts.iter().enumerate().flat_map(|(at, part)| part.transactions().map(move |it| (at, it)));
         let mut seen = SeenKeys::default();
+        self.sender.guard.history.expect(parts.iter().map(Part::len).sum());
         let changed = match pass {
             Pass::Payments => versions::changed(self.books, &mut self.sender.guard.history, parts).await?,
             Pass::Returns => HashSet::new(),
