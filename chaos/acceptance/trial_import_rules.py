@@ -216,6 +216,9 @@ def returns(cluster):
     cut(journal)
     partial = [message(id, back("", "1", B, A, amount, date=NEXT)) for id, amount in (("P1", 30), ("P2", 30), ("P3", 5))]
     journal.expect(partial, ["ACSP", "RJCT AM05", "ACSP"])
+    copies = [message(f"Q{at}", back(id, "1", B, A, 2, date=NEXT)) for at, id in enumerate(("R5", "", "R6"))]
+    journal.expect(copies, ["ACSP", "RJCT AM05", "ACSP"])
+    journal.expect([message("Q9", back("", "1", B, A, 2, date=NEXT))], ["RJCT AM05"])
 
     def group(id, count, sender=B):
         header = f"<MsgId>{id}</MsgId><NbOfTxs>{count}</NbOfTxs><GrpRtr>true</GrpRtr><IntrBkSttlmDt>{NEXT}</IntrBkSttlmDt>"
@@ -225,7 +228,7 @@ def returns(cluster):
     assert check(journal.inbox(group("G1", 2)))[0] == 0
     groups = [group("G0", 3), group("GA", 2, A), group("G1", 2), group("G2", 2)]
     journal.expect(groups, ["PDNG NARR"] * 2 + ["ACSP"] * 2 + ["RJCT AM05"] * 2)
-    assert journal.balances() == {A: -65, B: 65} and journal.reports()
+    assert journal.balances() == {A: -61, B: 61} and journal.reports()
 
 
 def trial(dir: Path) -> None:

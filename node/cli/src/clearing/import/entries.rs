@@ -202,8 +202,7 @@ impl<'a> Draft<'a> {
 pub(super) fn marks(entry: &v1::Entry, banks: &Banks) -> [Option<Mark>; 2] {
     let (Some(ids), Some(debit)) = (&entry.references, entry.postings.first()) else { return [None; 2] };
     if let Some(link) = &entry.link {
-        let mark = || Mark::of(&["return", &link.key, &debit.amount.to_string()]);
-        return [(!is_given(&ids.instruction_id)).then(mark), None];
+        return [Some(Mark::of(&["return", &link.key, &debit.amount.to_string()])), None];
     }
     let (bank, date) =
         (banks.family(&debit.account), asked_date(entry).filter(|_| is_given(&ids.transaction_id)));

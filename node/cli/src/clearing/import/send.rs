@@ -229,6 +229,7 @@ mod tests {
     use super::super::claims::CLAIM_BYTES;
     use super::super::entries::Terms;
     use super::super::input::{Instruction, example};
+    use super::super::keys::Mark;
     use super::super::originals::Paid;
     use super::super::slots::{MAX_DRAFTS, PAYLOAD_BYTES};
     use super::*;
@@ -242,10 +243,13 @@ mod tests {
 
     #[test]
     fn a_request_ends_before_a_key_or_mark_that_it_has() {
-        let slot = |message_id, return_id| Slot::Waiting(Box::new(draft(message_id, return_id)));
+        let slot = |return_id, mark| {
+            let marks = [Some(Mark::of(&[mark])), None];
+            Slot::Waiting(Box::new(Draft { marks, ..draft("M", return_id) }))
+        };
         let decided = || Slot::Decided(Cause::Fault.into());
-        assert_eq!(distinct(&[slot("M", "1"), decided(), decided(), slot("M", "2"), slot("N", "1")]), 4);
-        assert_eq!(distinct(&[slot("M", ""), slot("M", "1"), slot("N", "")]), 2);
+        assert_eq!(distinct(&[slot("1", "a"), decided(), decided(), slot("2", "b"), slot("1", "c")]), 4);
+        assert_eq!(distinct(&[slot("1", "a"), slot("2", "b"), slot("3", "a")]), 2);
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! Decides whether the journal has a transaction already: under its own key, or as a twin under another one. Pure.
 //!
 //! A key has only a transaction's strongest reference, and its bank as the file spells it. A twin is a booked entry of the same participant and
-//! message type with the same UETR, or the same date and TxId. A return without RtrId has a twin in another such return of the same payment
+//! message type with the same UETR, or the same date and TxId. A return without RtrId has a twin in any other return of the same payment
 //! and amount.
 //!
 //! Invariant: twins share a mark. A mark only leads to candidates, and never decides.
@@ -59,7 +59,7 @@ fn is_twin(draft: &Draft<'_>, stored: &v1::StoredEntry, banks: &Banks) -> bool {
         return false;
     };
     if ours.link.is_some() {
-        let has_no_id = theirs.references.as_ref().is_some_and(|ids| !is_given(&ids.instruction_id));
+        let has_no_id = !is_given(&ids.instruction_id);
         let target = |entry: &v1::Entry| entry.link.as_ref().map(|link| link.key.clone());
         return has_no_id && target(ours) == target(theirs) && ours.postings == theirs.postings;
     }
