@@ -32,6 +32,8 @@ const PLACEHOLDERS: [&str; 24] = [
     "未知",
     "待定",
 ];
+/// What a placeholder may say is missing.
+const SUBJECTS: [&str; 4] = ["BANK", "BIC", "AGENT", "银行"];
 /// Cyrillic and Greek capitals and Latin ones that pass for digits, and what they are taken for.
 const ALIKE: [&str; 2] = ["АВЕКМНОРСТУХІЈЅΑΒΕΖΗΙΚΜΝΟΡΤΥΧOI", "ABEKMH0PCTYX1JSABEZH1KMN0PTYX01"];
 
@@ -56,6 +58,11 @@ pub(super) fn is_placeholder(name: &str) -> bool {
         || letters.chars().all(|one| one == '0')
         || letters.len() > 2 && letters.chars().all(|one| one == 'X')
         || PLACEHOLDERS.contains(&letters.as_str())
+        || SUBJECTS.iter().any(|subject| {
+            let rest = letters.strip_suffix(subject).or_else(|| letters.strip_prefix(subject));
+            // Shorter words are also the initials of banks.
+            rest.is_some_and(|rest| rest.len() > 3 && PLACEHOLDERS.contains(&rest))
+        })
 }
 
 /// What names that look alike have in common. A spreadsheet drops the first zeros of a member id, or adds decimals.
@@ -79,6 +86,13 @@ pub(super) fn doubts<'a>(
         by_outline.entry(outline(name)).or_default().push((name, is_known));
     }
     let alike = |outline: &str| by_outline.get(outline).into_iter().flatten().copied();
+    let mut cut_short = HashMap::new();
+    for (outline, names) in by_outline.iter().filter(|(outline, _)| outline.len() == 8) {
+        let bic = names.iter().map(|(name, _)| *name).find(|name| passes_for_bic(name));
+        if let Some((short, bic)) = outline.get(..7).zip(bic) {
+            cut_short.entry(short).and_modify(|first: &mut &str| *first = bic.min(first)).or_insert(bic);
+        }
+    }
     let doubt = |name: &'a str| {
         if is_placeholder(name) {
             return Some(Doubt::Placeholder);
@@ -86,9 +100,11 @@ pub(super) fn doubts<'a>(
         let (outline, is_bic) = (outline(name), passes_for_bic(name));
         let rival = alike(&outline)
             .find(|(other, is_known)| *other != name && (*is_known || !is_bic || passes_for_bic(other)));
-        let head = outline.get(..8).filter(|_| outline.len() == 11);
+        // A branch, a terminal's address of twelve characters, or one of those cut short.
+        let head = outline.get(..8).filter(|_| (9..=12).contains(&outline.len()));
         let head_office = || alike(head?).find(|(other, _)| passes_for_bic(other));
-        rival.or_else(head_office).map(|(other, _)| Doubt::LooksLike(other))
+        let whole = || cut_short.get(outline.as_str()).copied();
+        rival.or_else(head_office).map(|(other, _)| other).or_else(whole).map(Doubt::LooksLike)
     };
     new.iter().filter_map(|name| Some((*name, doubt(name)?))).collect()
 }
@@ -108,6 +124,12 @@ mod tests {
             "АAAACNBJ",
             "aaaacnbjxxx",
             "aaaacnbj001",
+            "AAAACNBJAXXX",
+            "AAAACNBJX",
+            "AAAACNB",
+            "Unknown Bank",
+            "BIC missing",
+            "未知银行",
             "B00KCNBJ",
             "21040078",
             "21040078.0",
@@ -125,7 +147,7 @@ mod tests {
             assert_eq!(doubted(&[name]), [name]);
         }
         assert_eq!(
-            doubted(&["AAAACNBK", "AAAACNSH001", "X", "10", "100", "工商银行", "Credit Sud"]),
+            doubted(&["AAAACNBK", "AAAACNSH001", "X", "10", "100", "工商银行", "Credit Sud", "TBC Bank"]),
             [""; 0]
         );
         assert_eq!(doubted(&["BBBBCNSH", "bbbbcnsh", "Acme", "ACME"]), ["ACME", "Acme", "bbbbcnsh"]);
