@@ -231,6 +231,7 @@ fn each_column_and_row_of_a_table_is_compared_or_named() {
         (format!("{payments}T3,2026-01-05,104100000004,C,1,CNY\n"), "|row of the bank"),
         (format!("{payments}Total,,,,133,\n"), "summary|"),
         (format!("{payments},,,,133,\n"), "|amount without a date"),
+        ("date,reference,debit,credit\n2026-01-05,T1,100,\n,T9,500,\n".to_owned(), "summary|"),
         (format!("Opening balance: 5\n{payments}"), "|text above the header"),
         (with("fee,empty", "1,"), "|column fee"),
         (with("value date", "5.1.2026"), "|"),

@@ -69,12 +69,14 @@ pub(super) fn compare(table: &Table, source: &mut Source) {
                 .chain(all)
                 .chain(of_currency)
                 .chain(of_sides.into_iter().flatten());
+            // With a reference of its own, a row that sums up nothing is an entry that lacks its date.
+            let is_entry = !row.is_named_total() && [REFERENCE, KEY].iter().any(|at| is_filled(&row, *at));
             match (amount(&row), all) {
                 (Some(total), _) if found.any(|sum| sum.unsigned_abs() == total.unsigned_abs()) => {}
-                (Some(_), Some(_)) if row.is_named_total() => source.mismatches.push(Mismatch {
+                (Some(_), Some(_)) if row.is_named_total() || is_entry => source.mismatches.push(Mismatch {
                     kind: Kind::Summary,
                     line: row.line(),
-                    name: format!("total {name}"),
+                    name: if is_entry { format!("{name} without a date") } else { format!("total {name}") },
                     stated: row.text(column).to_owned(),
                     found: decimal(sums.above, DIGITS.into())
                         .trim_end_matches('0')
