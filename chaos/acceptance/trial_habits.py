@@ -4,6 +4,7 @@ import json
 import os
 import pty
 import subprocess
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from harness import TERCET, Cluster, run, wait_for
@@ -50,6 +51,9 @@ def contexts(tercet, at, dead):
     """A command that writes names its context, and an endpoint of its own takes nothing from one."""
     tercet(f"context add live --endpoint {at} --journal two")
     tercet(f"context add dead --endpoint {dead} --journal one --timeout 200ms")
+    with ThreadPoolExecutor(8) as pool:
+        list(pool.map(tercet, [f"context add at-once-{number} --endpoint {at}" for number in range(8)]))
+    assert tercet("context list").stdout.count("at-once-") == 8
     tercet("context use live")
     assert "live" in tercet("append --file -", stdin=payment("k3")).stderr
     assert tercet.keys("read") == ["k2", "k3"] and not tercet("read").stderr

@@ -1,6 +1,7 @@
 //! `tercet context`: lists, adds and chooses the contexts of the configuration file.
 
-use std::path::PathBuf;
+use std::fs::File;
+use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
 use serde_json::json;
@@ -79,6 +80,7 @@ pub(super) fn context(command: ContextCommand) -> Result<(), Failure> {
     let path = Config::path(Environment::OF_PROCESS);
     let path =
         path.ok_or_else(|| Failure::input("neither HOME nor TERCET_CONFIG says where the contexts are"))?;
+    let _lock = if matches!(command, ContextCommand::List(_)) { None } else { Some(lock_folder(&path)?) };
     let config = Config::read(&path)?.map_or_else(|| Config::parse(&path, String::new()), Ok)?;
     match command {
         ContextCommand::List(args) => list(&config, args.json),
@@ -150,10 +152,20 @@ fn choose(config: &Config, name: Option<&str>) -> Result<(), Failure> {
     ))
 }
 
+/// Makes the file's folder, and keeps other changes waiting. The file itself is replaced, so it cannot carry a lock.
+fn lock_folder(path: &Path) -> Result<File, Failure> {
+    let path = path.canonicalize().unwrap_or_else(|_| path.to_owned());
+    let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    let opened = durable::make_dirs(folder, Access::Ordinary).and_then(|()| File::open(folder));
+    let opened = opened.map_err(|error| Failure::failed(format!("{}: {error}", folder.display())))?;
+    // NFS locks no folder, and a home there must still work.
+    if let Err(error) = opened.lock() {
+        notice(&format!("tercet: warning: {} cannot be locked: {error}", folder.display()));
+    }
+    Ok(opened)
+}
+
 fn save(config: &Config) -> Result<(), Failure> {
-    let folder = config.path.parent().filter(|folder| !folder.as_os_str().is_empty());
-    folder
-        .map_or(Ok(()), |folder| durable::make_dirs(folder, Access::Ordinary))
-        .and_then(|()| durable::write(&config.path, config.text().as_bytes()))
+    durable::write(&config.path, config.text().as_bytes())
         .map_err(|error| Failure::failed(format!("{}: {error}", config.path.display())))
 }

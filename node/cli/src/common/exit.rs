@@ -181,7 +181,7 @@ impl From<ClientError> for Failure {
                 let advice = if message.contains("h2 protocol error") {
                     "if the nodes speak TLS, --certs or TERCET_CERTS name this client's certificates"
                 } else {
-                    "--endpoint or TERCET_ENDPOINT name the nodes to ask"
+                    "--endpoint, TERCET_ENDPOINT or a context name the nodes to ask"
                 };
                 Self::failed(format!("{error}; {advice}"))
             }
