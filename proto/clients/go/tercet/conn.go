@@ -4,12 +4,9 @@ package tercet
 import (
 	"context"
 	"crypto/tls"
-	"crypto/x509"
 	"errors"
 	"fmt"
 	"math/rand"
-	"os"
-	"path/filepath"
 	"strconv"
 	"strings"
 	"sync"
@@ -49,6 +46,8 @@ type Conn struct {
 	Deadline, AttemptTimeout time.Duration
 
 	nodes []*grpc.ClientConn
+	// Nil without TLS.
+	tls *tls.Config
 
 	lock sync.Mutex
 	// The node that is asked next, and when it has last answered.
@@ -63,14 +62,18 @@ func Dial(certs string, endpoints ...string) (*Conn, error) {
 	if len(endpoints) == 0 {
 		return nil, errors.New("no endpoint is given")
 	}
-	security, err := securityOf(certs)
+	config, err := tlsOf(certs)
 	if err != nil {
 		return nil, err
 	}
+	security := grpc.WithInsecure()
+	if config != nil {
+		security = grpc.WithTransportCredentials(credentials.NewTLS(config))
+	}
 	redial := backoff.Config{BaseDelay: 100 * time.Millisecond, Multiplier: 2, Jitter: 0.2, MaxDelay: time.Second}
-	conn := &Conn{Deadline: 30 * time.Second, AttemptTimeout: 6 * time.Second}
+	conn := &Conn{Deadline: 30 * time.Second, AttemptTimeout: 6 * time.Second, tls: config}
 	for _, endpoint := range endpoints {
-		node, err := grpc.Dial(endpoint, security, grpc.WithDisableRetry(), grpc.WithDisableServiceConfig(),
+		node, err := grpc.Dial(endpoint, security, grpc.WithNoProxy(), grpc.WithDisableRetry(), grpc.WithDisableServiceConfig(),
 			grpc.WithConnectParams(grpc.ConnectParams{Backoff: redial, MinConnectTimeout: 5 * time.Second}),
 			grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(16<<20)))
 		if err != nil {
@@ -80,29 +83,6 @@ func Dial(certs string, endpoints ...string) (*Conn, error) {
 		conn.nodes = append(conn.nodes, node)
 	}
 	return conn, nil
-}
-
-func securityOf(certs string) (grpc.DialOption, error) {
-	if certs == "" {
-		return grpc.WithInsecure(), nil
-	}
-	authorities, file := x509.NewCertPool(), filepath.Join(certs, "node-ca.pem")
-	if pem, err := os.ReadFile(file); err != nil || !authorities.AppendCertsFromPEM(pem) {
-		return nil, fmt.Errorf("%s: no certificate can be read from it", file)
-	}
-	// Every handshake reads the files, so a renewed certificate needs no restart.
-	load := func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
-		pair, err := tls.LoadX509KeyPair(filepath.Join(certs, "cert.pem"), filepath.Join(certs, "key.pem"))
-		if err != nil {
-			return nil, fmt.Errorf("cert.pem and key.pem in %s: %w", certs, err)
-		}
-		return &pair, nil
-	}
-	if _, err := load(nil); err != nil {
-		return nil, err
-	}
-	config := &tls.Config{MinVersion: tls.VersionTLS13, RootCAs: authorities, GetClientCertificate: load}
-	return grpc.WithTransportCredentials(credentials.NewTLS(config)), nil
 }
 
 // Close closes the connections.
@@ -123,6 +103,9 @@ func (conn *Conn) Invoke(ctx context.Context, method string, request, response i
 		defer cancel()
 		var header, trailer metadata.MD
 		err := node.Invoke(conn.withEpoch(ctx), method, request, response, append([]grpc.CallOption{grpc.Header(&header), grpc.Trailer(&trailer)}, options...)...)
+		if err == nil && !belongs(request, response) {
+			err = errForeign
+		}
 		return conn.inNewestEpoch(err, metadata.Join(header, trailer))
 	})
 }
@@ -139,6 +122,8 @@ func (conn *Conn) repeat(ctx context.Context, writes bool, attempt func(context.
 	deadline, _ := ctx.Deadline()
 	var lost bool
 	var lastRefusal *Refused
+	// Why TLS fails. Each node is examined once.
+	cause, examined := "", map[int]bool{}
 	for step := 5 * time.Millisecond; ; {
 		at, err := conn.choose(ctx)
 		isSent := err == nil
@@ -151,6 +136,9 @@ func (conn *Conn) repeat(ctx context.Context, writes bool, attempt func(context.
 		refusal := refusalIn(err)
 		switch {
 		case !isSent:
+			if cause == "" && !examined[at] && status.Code(err) == codes.Unavailable {
+				cause, examined[at] = tlsCause(ctx, conn.nodes[at].Target(), conn.tls), true
+			}
 		case refusal == nil && !mayPass(status.Code(err)):
 			return fmt.Errorf("%w: %v", ErrOutcomeUnknown, err)
 		case refusal == nil || rules[refusal.Reason] == ruleUnknown:
@@ -176,6 +164,8 @@ func (conn *Conn) repeat(ctx context.Context, writes bool, attempt func(context.
 			return fmt.Errorf("%w: %v", ErrOutcomeUnknown, err)
 		} else if lastRefusal != nil {
 			return lastRefusal
+		} else if cause != "" {
+			return fmt.Errorf("%w: %s", ErrUnreachable, cause)
 		} else {
 			return fmt.Errorf("%w: %v", ErrUnreachable, err)
 		}

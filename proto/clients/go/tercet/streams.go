@@ -73,6 +73,9 @@ func (conn *Conn) collect(ctx context.Context, method string, request, whole pro
 		for err == nil {
 			part := whole.ProtoReflect().New().Interface()
 			if err = opened.receive(ctx, part); err == io.EOF {
+				if !belongs(request, whole) {
+					return errForeign
+				}
 				return nil
 			}
 			proto.Merge(whole, part)
@@ -182,10 +185,14 @@ func (reader *Reader) reopen(ctx context.Context, node *grpc.ClientConn) error {
 func (reader *Reader) receive(ctx context.Context) error {
 	message := &v1.ReadResponse{}
 	err := reader.opened.receive(ctx, message)
+	chainHash := reader.Cursor.ChainHash
 	for at, entry := range message.Entries {
 		if due := reader.Cursor.Seq + 1 + uint64(at); err == nil && entry.Seq != due {
 			err = status.Errorf(codes.DataLoss, "the node has sent seq %d where %d was due", entry.Seq, due)
+		} else if err == nil && !follows(chainHash, entry) {
+			err = errForeign
 		}
+		chainHash = entry.ChainHash
 	}
 	if err != nil {
 		reader.Close()

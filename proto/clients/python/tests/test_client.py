@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 import pickle
 import shutil
 import subprocess
@@ -13,6 +14,7 @@ from concurrent.futures import ThreadPoolExecutor
 from decimal import Decimal, localcontext
 from pathlib import Path
 from typing import Any
+from unittest import mock
 
 import grpc
 import tercet.internal.status_pb2 as wire
@@ -30,8 +32,13 @@ def refuse(context: Any, reason: str) -> None:
     context.abort(grpc.StatusCode.UNAVAILABLE, "no")
 
 
+def chain_hash(seq: int) -> bytes:
+    return hashlib.sha256(chain_hash(seq - 1) + bytes([seq]) * 32).digest() if seq else bytes(32)
+
+
 def entries(*seqs: int, head: int = 0) -> Any:
-    return v1.ReadResponse(entries=[v1.StoredEntry(seq=seq, chain_hash=bytes([seq]) * 32) for seq in seqs], head_seq=head)
+    stored = [v1.StoredEntry(seq=seq, entry_hash=bytes([seq]) * 32, chain_hash=chain_hash(seq)) for seq in seqs]
+    return v1.ReadResponse(entries=stored, head_seq=head)
 
 
 def until_cancelled(context: Any) -> None:
@@ -59,7 +66,7 @@ class Calls(unittest.TestCase):
         def naming(seq: int, leader: str) -> Callable[[Any, Any], Iterator[Any]]:
             def append(_: Any, context: Any) -> Iterator[Any]:
                 context.send_initial_metadata([("tercet-leader", leader)])
-                yield v1.AppendResponse(receipts=[v1.Receipt(seq=seq)])
+                yield v1.AppendResponse(receipts=[v1.Receipt(journal="j", key="k", seq=seq)])
 
             return append
 
@@ -123,11 +130,60 @@ class Calls(unittest.TestCase):
         asked = []
 
         def read(request: Any, _: Any) -> Iterator[Any]:
-            asked.append((request.from_seq, request.to_seq, request.after_chain_hash[:1]))
+            asked.append((request.from_seq, request.to_seq, request.after_chain_hash))
             yield {1: entries(1, head=2), 2: entries(head=1), 3: entries(2, head=9)}[len(asked)]
 
         self.assertEqual([cursor.seq for _, cursor in self.client(self.serve("Read", read)).read("j")], [1, 2])
-        self.assertEqual(asked, [(1, 0, b""), (2, 2, b"\1"), (2, 2, b"\1")])
+        self.assertEqual(asked, [(1, 0, b""), (2, 2, chain_hash(1)), (2, 2, chain_hash(1))])
+
+    def test_only_the_receipts_of_the_request_are_a_success(self) -> None:
+        # The worked example of WIRE.md.
+        entry = tercet.payment("ord-29401", "2026-03-02", "SENDER", "清算行", 245200, "CZK")
+        entry.payload, entry.references.end_to_end_id, entry.references.uetr = b"rent", "E2E-7", "eb6305c9-1f7f-49de-aed0-16487c27b42d"
+        content_hash = bytes.fromhex("8fe1964bcb9ca832a6729b98f5e488dc25fbeec55c3e10cce32014cd11ca4d8e")
+
+        def receipt(**changed: Any) -> Any:
+            return v1.Receipt(**{"journal": "j", "key": entry.key, "seq": 7, "content_hash": content_hash, **changed})
+
+        brief, answers = v1.Receipt(seq=6), []
+        foreign = [[], [receipt()] * 2, [receipt(key="other")], [receipt(journal="other")], [receipt(content_hash=bytes(32))], [brief]]
+        foreign.append([receipt(refused=v1.Refusal(reason="LIMIT_EXCEEDED"))])
+
+        def append(_: Any, context: Any) -> Iterator[Any]:
+            yield v1.AppendResponse(receipts=answers.pop(0)) if answers else refuse(context, "LIMIT_EXCEEDED")
+
+        client = self.client(self.serve("Append", append))
+        for receipts in foreign:
+            answers[:] = [receipts, [receipt(seq=9)]]
+            self.assertEqual(client.append("j", entry), [receipt(seq=9)])
+        # The request whose answer went astray may be booked, so a later refusal settles nothing.
+        answers[:] = [[receipt(key="other")]]
+        self.assertRaises(tercet.OutcomeUnknown, client.append, "j", entry)
+        answers[:] = [[brief, brief], [brief, receipt()]]
+        request = v1.AppendRequest(journal="j", entries=[PAYMENT, entry], brief_receipts=True)
+        self.assertEqual(list(client.append_request(request).receipts), [brief, receipt()])
+
+    def test_a_read_takes_no_answer_to_another_question(self) -> None:
+        answers = [v1.StoredEntry(entry=v1.Entry(key=key)) for key in ("other", "k")]
+        client = self.client(self.serve("GetEntry", lambda *_: iter([answers.pop(0)])))
+        self.assertEqual(client.get_entry(v1.GetEntryRequest(journal="j", key="k")).entry.key, "k")
+        streams = [v1.ReadResponse(entries=[v1.StoredEntry(seq=2, chain_hash=b"x" * 32)], head_seq=2), entries(2, head=2)]
+        reader = self.client(self.serve("Read", lambda *_: iter([streams.pop(0)]))).read("j", tercet.Cursor(1, chain_hash(1)))
+        self.assertEqual([cursor for _, cursor in reader], [(2, chain_hash(2))])
+
+    def test_a_read_outlives_a_want_of_threads(self) -> None:
+        for starts_before in (0, 1):
+            client, starts = self.client(self.serve("Read", lambda *_: iter([entries(1, head=1)]))), []
+
+            def start(thread: Any, starts: Any = starts, fails: int = starts_before + 1, real: Any = threading.Thread.start) -> None:
+                if threading.current_thread() is threading.main_thread():
+                    starts.append(thread)
+                    if len(starts) == fails:
+                        raise RuntimeError("can't start new thread")
+                real(thread)
+
+            with mock.patch.object(threading.Thread, "start", start):
+                self.assertEqual([cursor.seq for _, cursor in client.read("j")], [1])
 
     def test_a_gap_is_never_passed_on(self) -> None:
         reader = self.client(self.serve("Read", lambda *_: iter([entries(1, 3, head=3)]))).read("j")

@@ -24,7 +24,7 @@ def payment(key: str, payload: bytes = b"") -> Any:
 
 
 def receipts(request: Any) -> Any:
-    return v1.AppendResponse(receipts=[v1.Receipt(key=request.entries[0].key)])
+    return v1.AppendResponse(receipts=[v1.Receipt(journal=request.journal, key=request.entries[0].key)])
 
 
 def by_key(message: Any, _: Any) -> Any:
@@ -34,6 +34,8 @@ def by_key(message: Any, _: Any) -> Any:
         key = request.entries[0].key
         if key.isupper():
             answers.answers.add(refused=v1.Refusal(code=14, reason=key, metadata={"field": key}), epoch=2)
+        elif key == "mixed":
+            answers.answers.add(appended=receipts(message.requests[0]), epoch=2)
         else:
             answers.answers.add(appended=receipts(request), epoch=1 if key == "void" else 2)
     return answers
@@ -105,6 +107,7 @@ class Combining(unittest.TestCase):
             "OUTCOME_UNKNOWN": "OutcomeUnknown",
             "OF_A_LATER_VERSION": "OutcomeUnknown",
             "void": "OutcomeUnknown",
+            "mixed": "OutcomeUnknown",
         }
         self.assertEqual(self.together(*ends), list(ends.values()))
         self.assertEqual((self.messages, sorted(self.alone)), ([list(ends)], sorted(list(ends)[3:])))

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import queue
 import random
+import re
 import threading
 import time
 from collections.abc import Callable, Iterable
@@ -15,6 +16,8 @@ from typing import Any, NamedTuple, TypeVar
 
 import grpc
 
+from tercet import _process as process
+from tercet._answers import belongs
 from tercet._attempts import Attempts, Failure, Kind, classify
 from tercet._reason import Reason
 from tercet._router import Node, Router
@@ -30,6 +33,8 @@ FIRST_PAUSE, LONGEST_PAUSE = 0.005, 0.2
 SHORTEST_ATTEMPT = 0.1
 #: Bytes a second. A large request gets the time that it needs on so slow a line, as it does at the node.
 SLOWEST_LINE = 32_000
+#: What gRPC says of connections that have failed before TLS could.
+BEFORE_TLS = re.compile("connection refused|no route|unreachable|timed out|dns|resolv", re.IGNORECASE)
 
 
 class Limits(NamedTuple):
@@ -53,6 +58,12 @@ class Request(NamedTuple):
     encoded: bytes
     #: Decodes a message of the answer.
     decode: Callable[[bytes], Any]
+    #: What was encoded, if the answer is compared with it.
+    asked: Any = None
+
+    def mix_up(self, answer: Any) -> Failure | None:
+        """The failure of an attempt whose answer belongs to another request. This one may have been carried out as well."""
+        return None if self.asked is None or belongs(self.method, self.asked, answer) else foreign_answer()
 
 
 def _epoch(metadata: dict[str, Any]) -> int:
@@ -64,8 +75,27 @@ def _metadata(*parts: Iterable[tuple[str, Any]] | None) -> dict[str, Any]:
     return {key: value for part in parts for key, value in part or ()}
 
 
+def foreign_answer() -> Failure:
+    return Failure(Kind.LOST, "its answer belongs to another request")
+
+
 def former_epoch(epoch: int) -> Failure:
     return Failure(Kind.LOST, f"it is in epoch {epoch}, which is over")
+
+
+def _invoke(method: Any, encoded: bytes, **options: Any) -> tuple[Any, Any]:
+    """Returns the answer and the call."""
+    if not process.is_green():
+        response, call = method.with_call(encoded, **options)
+        return response, call
+    # A blocking call would hold a thread of gevent's small pool, and others would wait for that beyond their deadlines.
+    call = method.future(encoded, **options)
+    try:
+        return call.result(), call
+    except grpc.FutureCancelledError:
+        raise ValueError("the call is cancelled") from None
+    finally:
+        call.cancel()
 
 
 class Caller:
@@ -75,6 +105,15 @@ class Caller:
 
     def run(self, journal: str, writes: bool, attempt: Callable[[Node, float], T]) -> T:
         """Repeats `attempt(node, seconds left)`, which raises Failure, until it succeeds or the call has its error."""
+        if self.router.is_inherited:
+            raise process.forked()
+        process.busy.add(attempt)
+        try:
+            return self._repeat(journal, writes, attempt)
+        finally:
+            process.busy.discard(attempt)
+
+    def _repeat(self, journal: str, writes: bool, attempt: Callable[[Node, float], T]) -> T:
         deadline = time.monotonic() + self.limits.deadline
         attempts = Attempts(writes)
         node, step = self.router.choose(journal), FIRST_PAUSE
@@ -105,11 +144,13 @@ class Caller:
         if now - node.answered_at < FRESH:
             return
         try:
-            node.channel.unary_unary(PROBE)(b"", timeout=min(self.limits.connect, self.limits.attempt, deadline - now))
+            _invoke(node.channel.unary_unary(PROBE), b"", timeout=min(self.limits.connect, self.limits.attempt, deadline - now))
         except grpc.RpcError as error:
             failure = self._classify(error)
             if failure.kind is Kind.LOST:
-                raise Failure(Kind.NOT_SENT, f"cannot connect: {failure}") from None
+                may_be_tls = failure.code == "UNAVAILABLE" and not BEFORE_TLS.search(str(failure))
+                cause = self.router.cause(node, min(self.limits.connect, deadline - time.monotonic())) if may_be_tls else ""
+                raise Failure(Kind.NOT_SENT, f"cannot connect: {cause or failure}") from None
         except ValueError as closed:
             raise Failure(Kind.NOT_SENT, str(closed)) from None
         node.answered_at = time.monotonic()
@@ -145,7 +186,7 @@ class Caller:
         patience = self.limits.attempt + len(request.encoded) / SLOWEST_LINE
         try:
             method = node.channel.unary_unary(LEDGER + request.method, response_deserializer=request.decode)
-            response, call = method.with_call(request.encoded, timeout=min(patience, left), metadata=self.headers())
+            response, call = _invoke(method, request.encoded, timeout=min(patience, left), metadata=self.headers())
         except grpc.RpcError as error:
             raise self.failed(node, error) from None
         except ValueError as closed:
@@ -153,6 +194,8 @@ class Caller:
         self.answered(node, request.journal, _metadata(call.initial_metadata()))
         if response is None:
             raise Failure(Kind.LOST, "the answer has no message")
+        if mix_up := request.mix_up(response):
+            raise mix_up
         return response
 
     def unary(self, request: Request, writes: bool) -> Any:
@@ -166,6 +209,8 @@ class Caller:
             try:
                 while (part := stream.take(min(self.limits.attempt, end - time.monotonic()))) is not None:
                     whole.MergeFrom(part)
+                if mix_up := request.mix_up(whole):
+                    raise mix_up
                 return whole
             finally:
                 stream.close()
@@ -184,14 +229,29 @@ class Stream:
         self._journal = request.journal
         self._arrived: queue.SimpleQueue[Any] = queue.SimpleQueue()
         self._wanted = threading.Semaphore(1)
+        self._call: Any = None
+        begun = threading.Event()
+        # This thread comes first, because failing to start it costs no channel.
+        try:
+            threading.Thread(target=self._receive, args=(begun,), name="tercet-stream", daemon=True).start()
+        except RuntimeError as error:
+            raise Failure(Kind.NOT_SENT, str(error)) from None
         try:
             method = node.channel.unary_stream(LEDGER + request.method, response_deserializer=request.decode)
             self._call = method(request.encoded, metadata=caller.headers())
         except (grpc.RpcError, ValueError) as error:
             raise Failure(Kind.LOST, str(error)) from None
-        threading.Thread(target=self._receive, name="tercet-stream", daemon=True).start()
+        except RuntimeError as error:
+            caller.router.reopen(node)
+            raise Failure(Kind.LOST, str(error)) from None
+        finally:
+            begun.set()
 
-    def _receive(self) -> None:
+    def _receive(self, begun: threading.Event) -> None:
+        begun.wait()
+        if self._call is None:
+            return
+        process.busy.add(self)
         try:
             self.metadata = _metadata(self._call.initial_metadata())
             for message in self._call:
@@ -202,6 +262,8 @@ class Stream:
             self._arrived.put(self._caller.failed(self.node, error))
         except ValueError as closed:
             self._arrived.put(Failure(Kind.LOST, str(closed)))
+        finally:
+            process.busy.discard(self)
 
     def take(self, seconds: float) -> Any:
         """The next message, or None behind the last one. Raises Failure."""
@@ -218,5 +280,9 @@ class Stream:
         return message
 
     def close(self) -> None:
+        if self._caller.router.is_inherited:
+            process.kept.append(self)
+            return
         self._call.cancel()
+        process.busy.discard(self)
         self._wanted.release()

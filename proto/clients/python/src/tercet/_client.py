@@ -12,7 +12,7 @@ import tercet.v1 as v1
 from tercet._caller import Caller, Limits, Request
 from tercet._combiner import Combiner
 from tercet._reader import Cursor, Reader
-from tercet._router import Router
+from tercet._router import Router, Target
 
 Asked = TypeVar("Asked")
 Answer = TypeVar("Answer")
@@ -35,7 +35,7 @@ class Client:
         attempt_timeout: float = 6.0,
         connect_timeout: float = 1.0,
     ) -> None:
-        """Opens no connection yet.
+        """Opens no connection yet. Until its first call, the process may fork: each child then makes its own.
 
         `endpoints` are the nodes as `host:port`, in a list or separated by commas. `certs` is a directory with cert.pem, key.pem and
         node-ca.pem, which may be renewed while the client runs; without it there is no TLS.
@@ -44,12 +44,29 @@ class Client:
         if not all(0 < limit < math.inf for limit in limits):
             raise ValueError("a time limit is a positive number of seconds")
         nodes = endpoints.split(",") if isinstance(endpoints, str) else endpoints
-        self._caller = Caller(Router(nodes, None if certs is None else Path(certs).absolute()), limits)
-        self._combiner = Combiner(self._caller)
+        self._target, self._limits = Target.checked(nodes, None if certs is None else Path(certs).absolute()), limits
+        #: Made at the first call, because a server may fork, or let gevent replace the locks, after it has loaded the application.
+        self._started: dict[str, Combiner] = {}
+        self._closed = False
+
+    @property
+    def _combiner(self) -> Combiner:
+        if not self._started:
+            made = Combiner(Caller(Router(self._target), self._limits))
+            # Another thread may have been faster, or have closed the client meanwhile.
+            if self._started.setdefault("combiner", made) is not made or self._closed:
+                made.caller.router.close()
+        return self._started["combiner"]
+
+    @property
+    def _caller(self) -> Caller:
+        return self._combiner.caller
 
     def close(self) -> None:
         """Closes the connections. A write that is under way ends as unknown, and any other call raises ClientClosed."""
-        self._caller.router.close()
+        self._closed = True
+        if self._started:
+            self._caller.router.close()
 
     def __enter__(self) -> Client:
         return self
@@ -63,7 +80,7 @@ class Client:
             raise TypeError(f"{method} takes a tercet.v1.{method}Request, not a {type(request).__name__}")
         journal = getattr(request, "journal", "") or getattr(request, "name", "")
         message: Any = answer
-        encoded = Request(method, journal, request.SerializeToString(), message.FromString)
+        encoded = Request(method, journal, request.SerializeToString(), message.FromString, request)
         response: Answer
         if method == "Append":
             response = self._combiner.append(request, encoded)

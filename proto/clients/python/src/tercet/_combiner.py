@@ -78,7 +78,7 @@ def _field(encoded: bytes) -> bytes:
 
 class Combiner:
     def __init__(self, caller: Caller) -> None:
-        self._caller = caller
+        self.caller = caller
         self._lock = threading.Lock()
         self._queues: dict[tuple[Node, str, int], Queue] = {}
 
@@ -86,7 +86,7 @@ class Combiner:
         """Makes the whole call. `request` is `asked`, encoded."""
         is_small = len(request.encoded) <= SMALL_BYTES and len(asked.entries) <= SMALL_ENTRIES
         may_join = is_small and all(entry.kind in QUICK_KINDS for entry in asked.entries)
-        limits = self._caller.limits
+        limits = self.caller.limits
 
         def attempt(node: Node, left: float) -> Any:
             nonlocal may_join
@@ -94,9 +94,9 @@ class Combiner:
             # A message ends by its earliest deadline, so a request that is short of time stays out.
             if joins and left >= min(limits.attempt, limits.deadline / 2) and time.monotonic() >= node.combines_at:
                 return self._first_attempt((node, request.journal, asked.durability_class), Member(request, time.monotonic() + left))
-            return self._caller.exchange(node, request, left)
+            return self.caller.exchange(node, request, left)
 
-        return self._caller.run(request.journal, True, attempt)
+        return self.caller.run(request.journal, True, attempt)
 
     def _first_attempt(self, key: tuple[Node, str, int], member: Member) -> Any:
         with self._lock:
@@ -152,9 +152,9 @@ class Combiner:
 
     def _alone(self, node: Node, member: Member) -> Any:
         left = member.end - time.monotonic()
-        if left <= 0 or self._caller.router.closed:
+        if left <= 0 or self.caller.router.closed:
             raise Failure(Kind.NOT_SENT, "the call has ended before its request was sent")
-        return self._caller.exchange(node, member.request, left)
+        return self.caller.exchange(node, member.request, left)
 
     def _carry(self, queue: Queue, message: Message, wait: float) -> None:
         message.may_leave.wait(wait)
@@ -167,7 +167,7 @@ class Combiner:
         try:
             now = time.monotonic()
             members = [member for member in message.members if not member.is_abandoned and member.end > now]
-            if members and not self._caller.router.closed:
+            if members and not self.caller.router.closed:
                 for member in members:
                     member.outcome = Failure(Kind.LOST, "the thread that has sent it has failed")
                 for member, outcome in zip(members, self._send(queue.key[0], members, min(member.end for member in members) - now)):
@@ -181,12 +181,12 @@ class Combiner:
         first = members[0].request
         if len(members) == 1:
             try:
-                return [self._caller.exchange(node, first, left)]
+                return [self.caller.exchange(node, first, left)]
             except Failure as failure:
                 return [failure]
         encoded = b"".join(_field(member.request.encoded) for member in members)
         try:
-            answers = self._caller.exchange(node, Request("AppendMany", first.journal, encoded, v1.AppendManyResponse.FromString), left).answers
+            answers = self.caller.exchange(node, Request("AppendMany", first.journal, encoded, v1.AppendManyResponse.FromString), left).answers
             if len(answers) != len(members):
                 raise Failure(Kind.LOST, f"it has given {len(answers)} answers to {len(members)} requests")
         except Failure as failure:
@@ -198,12 +198,12 @@ class Combiner:
             # A refusal of the message is no verdict on its requests.
             is_definite = failure.refusal is not None or failure.code == "UNIMPLEMENTED"
             return [None if is_definite else Failure(Kind.LOST, str(failure)) for _ in members]
-        return [self._outcome(answer) for answer in answers]
+        return [self._outcome(member.request, answer) for member, answer in zip(members, answers)]
 
-    def _outcome(self, answer: v1.AppendStreamResponse) -> v1.AppendResponse | Failure | None:
-        is_current = self._caller.router.is_current(answer.epoch)
+    def _outcome(self, request: Request, answer: v1.AppendStreamResponse) -> v1.AppendResponse | Failure | None:
+        is_current = self.caller.router.is_current(answer.epoch)
         if answer.HasField("appended"):
-            return answer.appended if is_current else former_epoch(answer.epoch)
+            return (request.mix_up(answer.appended) or answer.appended) if is_current else former_epoch(answer.epoch)
         if not answer.HasField("refused"):
             return Failure(Kind.LOST, "the answer has no result")
         refused = answer.refused

@@ -48,7 +48,7 @@ class OutcomeUnknown(TercetError):
 
 
 class ClientClosed(ValueError):
-    """The client is closed, and this call has had no effect. It is no TercetError, because repeating the call cannot help."""
+    """The client is closed, or a fork has made it unusable. This call has had no effect. It is no TercetError: repeating cannot help."""
 
 
 class CertificateError(ValueError):

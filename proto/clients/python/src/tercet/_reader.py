@@ -11,8 +11,10 @@ from collections import deque
 from typing import NamedTuple
 
 import tercet.v1 as v1
+from tercet import _process as process
+from tercet._answers import follows
 from tercet._attempts import Failure, Kind
-from tercet._caller import Caller, Request, Silence, Stream
+from tercet._caller import Caller, Request, Silence, Stream, foreign_answer
 from tercet._router import Node
 
 #: A tail that stays open for so many seconds works, even if no entry comes.
@@ -60,6 +62,8 @@ class Reader:
         return self
 
     def __next__(self) -> tuple[v1.StoredEntry, Cursor]:
+        if self._caller.router.is_inherited:
+            raise process.forked()
         while not self._ended:
             if self._waiting:
                 entry = self._waiting.popleft()
@@ -117,9 +121,13 @@ class Reader:
                 raise Failure(Kind.LOST, "the stream has ended early")
             self._ended = True
             return
+        chain_hash = self.cursor.chain_hash
         for due, entry in enumerate(message.entries, self.cursor.seq + 1):
             if entry.seq != due:
                 raise Failure(Kind.UNEXPECTED, f"it has sent seq {entry.seq} where {due} was due")
+            if not follows(chain_hash, entry):
+                raise foreign_answer()
+            chain_hash = entry.chain_hash
         if self._read is not None:
             self._read.to_seq = self._read.to_seq or message.head_seq
             self._owed = max(self._owed, min(self._read.to_seq, message.head_seq))

@@ -7,15 +7,19 @@ from __future__ import annotations
 
 import logging
 import math
+import os
 import re
 import threading
 import time
 from collections.abc import Sequence
 from pathlib import Path
+from typing import NamedTuple
 
 import grpc
 
 from tercet import _certificates as certificates
+from tercet import _handshake as handshake
+from tercet import _process as process
 from tercet._errors import CertificateError
 
 #: Seconds for which a failed node is not followed as leader.
@@ -24,6 +28,8 @@ REST = 5.0
 LOOK = 1.0
 #: Seconds for which calls may go on with the certificates before a renewal.
 GRACE = 30.0
+#: Seconds for which the cause of a failed handshake is remembered.
+CAUSE_HOLDS = 2.0
 MAX_LEADERS = 4096
 OPTIONS = [
     ("grpc.keepalive_time_ms", 10_000),
@@ -61,19 +67,35 @@ class Node:
         self.failed_at = -math.inf
         #: Before this time it gets no AppendMany.
         self.combines_at = -math.inf
+        #: Why TLS with it fails, and when that was looked into.
+        self.cause, self.examined_at = "", -math.inf
+
+
+class Target(NamedTuple):
+    """Whom a client dials, and as who."""
+
+    endpoints: list[str]
+    directory: Path | None
+    files: certificates.Certificates | None
+
+    @classmethod
+    def checked(cls, endpoints: Sequence[str], directory: Path | None) -> Target:
+        parsed = list(dict.fromkeys(parse_endpoint(endpoint, directory is not None) for endpoint in endpoints))
+        if not parsed:
+            raise ValueError("no endpoint is given")
+        files = None
+        if directory is not None:
+            files = certificates.read(directory)
+            certificates.check(directory, files)
+        return cls(parsed, directory, files)
 
 
 class Router:
-    def __init__(self, endpoints: Sequence[str], directory: Path | None) -> None:
-        parsed = dict.fromkeys(parse_endpoint(endpoint, directory is not None) for endpoint in endpoints)
-        if not parsed:
-            raise ValueError("no endpoint is given")
-        self._directory = directory
-        self._certificates = None
-        if directory is not None:
-            self._certificates = certificates.read(directory)
-            certificates.check(directory, self._certificates)
-        self._looked_at = time.monotonic()
+    def __init__(self, target: Target) -> None:
+        parsed, self._directory, self._certificates = target
+        self._pid = os.getpid()
+        self._pool_threads = process.opening(self, len(parsed))
+        self._looked_at = -math.inf
         self._complaint = ""
         self._retired: list[tuple[float, grpc.Channel]] = []
         self._nodes = [Node(endpoint, self._open(endpoint)) for endpoint in parsed]
@@ -87,6 +109,23 @@ class Router:
         if self._certificates is None:
             return grpc.insecure_channel(f"dns:///{endpoint}", OPTIONS)
         return grpc.secure_channel(f"dns:///{endpoint}", grpc.ssl_channel_credentials(*self._certificates), OPTIONS)
+
+    @property
+    def is_inherited(self) -> bool:
+        """Whether this process is a fork of the one that has opened the channels."""
+        return self._pid != os.getpid()
+
+    def reopen(self, node: Node) -> None:
+        """Gives up a channel whose thread could not be started. It would receive nothing any more, and closing it would wait for that."""
+        process.kept.append(node.channel)
+        node.channel = self._open(node.endpoint)
+
+    def cause(self, node: Node, seconds: float) -> str:
+        """Why TLS with a node fails. Empty: nothing is found."""
+        if seconds > 0 and time.monotonic() - node.examined_at > CAUSE_HOLDS:
+            node.examined_at = time.monotonic()
+            node.cause = handshake.cause(node.endpoint, self._directory, seconds)
+        return node.cause
 
     def choose(self, journal: str) -> Node:
         with self._lock:
@@ -139,8 +178,11 @@ class Router:
                 self._current = self._nodes[(self._nodes.index(node) + 1) % len(self._nodes)]
 
     def close(self) -> None:
+        if self.is_inherited:
+            return
         with self._lock:
             self.closed = True
             channels = [node.channel for node in self._nodes] + [channel for _, channel in self._retired]
         for channel in channels:
             channel.close()
+        process.closed(self, self._pool_threads)

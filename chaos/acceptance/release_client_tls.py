@@ -1,0 +1,68 @@
+"""The clients for Python and Go name the cause when TLS with real nodes fails, and follow no proxy.
+
+It needs the wheel on PYTHONPATH, and the programs of proto/clients/go/build.
+"""
+
+import json
+import os
+import shutil
+import socket
+import subprocess
+import sys
+from concurrent.futures import ThreadPoolExecutor
+
+from harness import ROOT, Cluster, Pki, run
+
+ADAPTERS = [[sys.executable, ROOT / "proto/clients/python/adapter.py"], [ROOT / "proto/clients/go/target/bin/adapter"]]
+
+
+def ask(adapter, endpoint, certs, env=None):
+    """The outcome of one call, and its message."""
+    nodes = [{"name": "a1", "endpoint": endpoint}]
+    connect = {"op": "connect", "nodes": nodes, "certs": certs and str(certs), "deadline_ms": 3000, "attempt_timeout_ms": 2000}
+    call = {"op": "call", "method": "GetJournal", "request": {"name": "j"}}
+    lines = "".join(json.dumps(line) + "\n" for line in (connect, call))
+    done = subprocess.run(adapter, input=lines, capture_output=True, text=True, timeout=60, env=env, check=True)
+    reply = json.loads(done.stdout.splitlines()[-1])
+    return reply["outcome"], reply.get("message", "")
+
+
+def check(cases):
+    def one(adapter, endpoint, certs, cause):
+        outcome, message = ask(adapter, endpoint, certs)
+        assert outcome == "unreachable" and cause in message, (adapter[-1], cause, outcome, message)
+
+    with ThreadPoolExecutor() as threads:
+        for done in [threads.submit(one, adapter, *case) for adapter in ADAPTERS for case in cases]:
+            done.result()
+
+
+def trial(dir):
+    with Cluster(dir / "tls", tls=True) as cluster:
+        leader = cluster.leader()
+        leader.client.create_journal("j")
+        endpoint, own = f"127.0.0.1:{leader.client_port}", cluster.pki.dir / "svc-trial"
+        foreign = Pki(dir / "foreign", leader.topology).dir / "svc-trial"
+        stranger = shutil.copytree(foreign, dir / "stranger")
+        shutil.copy(own / "node-ca.pem", stranger)
+        check([(endpoint, None, "speaks TLS, and this client has no certificate"), (endpoint, stranger, "refuses th"), (endpoint, foreign, "certificate")])
+        # Go exempts loopback from proxies, but not this spelling of it.
+        with socket.create_server(("127.0.0.1", 0)) as proxy:
+            env = {name: value for name, value in os.environ.items() if not name.lower().endswith("_proxy")}
+            env |= dict.fromkeys(("HTTPS_PROXY", "https_proxy"), f"http://127.0.0.1:{proxy.getsockname()[1]}")
+            for adapter in ADAPTERS:
+                assert ask(adapter, endpoint, own, env)[0] == "ok"
+                ask(adapter, f"LOCALHOST:{leader.client_port}", own, env)
+            proxy.setblocking(False)
+            try:
+                proxy.accept()
+            except BlockingIOError:
+                pass
+            else:
+                raise AssertionError("a client has dialled the proxy")
+    with Cluster(dir / "plain", tls=False) as cluster:
+        check([(f"127.0.0.1:{cluster.leader().client_port}", own, "does not speak TLS")])
+
+
+if __name__ == "__main__":
+    run(trial)

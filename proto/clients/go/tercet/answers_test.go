@@ -1,0 +1,49 @@
+package tercet
+
+import (
+	"context"
+	"encoding/hex"
+	"net"
+	"testing"
+
+	"google.golang.org/grpc"
+	"google.golang.org/protobuf/types/known/emptypb"
+
+	v1 "tercet/v1"
+)
+
+// An append is repeated until its own receipt comes. The entry is the worked example of WIRE.md.
+func TestOnlyTheReceiptOfTheRequestIsASuccess(t *testing.T) {
+	entry := Payment("ord-29401", "2026-03-02", "SENDER", "清算行", 245200, "CZK")
+	entry.Payload, entry.References = []byte("rent"), &v1.References{EndToEndId: "E2E-7", Uetr: "eb6305c9-1f7f-49de-aed0-16487c27b42d"}
+	content, _ := hex.DecodeString("8fe1964bcb9ca832a6729b98f5e488dc25fbeec55c3e10cce32014cd11ca4d8e")
+	answers := make(chan []*v1.Receipt, 6)
+	answers <- nil
+	answers <- []*v1.Receipt{{Seq: 1}}
+	answers <- []*v1.Receipt{{Seq: 2, Journal: "j", Key: "other", ContentHash: content}}
+	answers <- []*v1.Receipt{{Seq: 3, Journal: "other", Key: entry.Key, ContentHash: content}}
+	answers <- []*v1.Receipt{{Seq: 4, Journal: "j", Key: entry.Key, ContentHash: make([]byte, 32)}}
+	answers <- []*v1.Receipt{{Seq: 5, Journal: "j", Key: entry.Key, ContentHash: content}}
+	close(answers)
+	server := grpc.NewServer(grpc.UnknownServiceHandler(func(_ interface{}, stream grpc.ServerStream) error {
+		if method, _ := grpc.MethodFromServerStream(stream); method != "/tercet.v1.Ledger/Append" {
+			return stream.SendMsg(&emptypb.Empty{})
+		}
+		return stream.SendMsg(&v1.AppendResponse{Receipts: <-answers})
+	}))
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	go server.Serve(listener)
+	defer server.Stop()
+	conn, err := Dial("", listener.Addr().String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer conn.Close()
+	answer, err := v1.NewLedgerClient(conn).Append(context.Background(), &v1.AppendRequest{Journal: "j", Entries: []*v1.Entry{entry}})
+	if err != nil || len(answer.Receipts) != 1 || answer.Receipts[0].Seq != 5 {
+		t.Fatal(answer, err)
+	}
+}

@@ -1,0 +1,97 @@
+"""Whether an answer belongs to its request. No clock and no network.
+
+Invariant: whatever an answer repeats of its request is compared, so a mix-up below the client is never passed on as a success.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import struct
+from collections.abc import Callable
+from typing import Any
+
+import tercet.v1 as v1
+
+REFERENCES = ("message_id", "instruction_id", "end_to_end_id", "transaction_id", "clearing_system_reference", "uetr")
+
+
+def _text(value: str, size: int = 1) -> bytes:
+    encoded = value.encode()
+    return len(encoded).to_bytes(size, "little") + encoded
+
+
+def _date(value: str) -> bytes:
+    return int(value.replace("-", "")).to_bytes(4, "little")
+
+
+def content_hash(entry: v1.Entry) -> bytes:
+    """That of an entry without a body, as proto/WIRE.md defines it."""
+    parts = [bytes([entry.kind]), _text(entry.key, 2), _date(entry.business_date), bytes([len(entry.postings)])]
+    for posting in entry.postings:
+        parts += struct.pack("<B3sQ", posting.side, posting.currency.encode(), posting.amount), _text(posting.account)
+    given = enumerate(REFERENCES, 1) if entry.HasField("references") else ()
+    references = [bytes([tag]) + _text(value) for tag, name in given if (value := getattr(entry.references, name))]
+    has_link, payload = entry.HasField("link"), entry.payload
+    parts += bytes([len(references)]), *references, bytes([has_link + 2 * bool(entry.expires_on)])
+    if has_link:
+        parts += bytes([entry.link.relation]), _text(entry.link.key, 2), entry.link.content_hash
+    if entry.expires_on:
+        parts.append(_date(entry.expires_on))
+    head = b"".join(parts) + struct.pack("<I", len(payload))
+    content = struct.pack("<BI", 1, 5 + len(head) + len(payload)) + head + (hashlib.sha256(payload).digest() if payload else b"")
+    return hashlib.sha256(content).digest()
+
+
+def _is_receipt_for(receipt: v1.Receipt, request: v1.AppendRequest, entry: v1.Entry) -> bool:
+    if receipt.key != entry.key or receipt.journal != request.journal:
+        return False
+    if receipt.HasField("refused") and request.on_refusal != v1.AppendRequest.RECORD:
+        return False
+    # The receipt of a key conflict has no hash. A node may complete a body, as with a currency's digits.
+    if not receipt.content_hash or entry.WhichOneof("body"):
+        return True
+    try:
+        return bool(receipt.content_hash == content_hash(entry))
+    except (ValueError, OverflowError, struct.error):
+        # No node takes such an entry.
+        return False
+
+
+def _are_receipts_for(request: v1.AppendRequest, answer: v1.AppendResponse) -> bool:
+    if len(answer.receipts) != len(request.entries):
+        return False
+    # A brief receipt has only a seq. A whole one behind it vouches for it.
+    unvouched = 0
+    for entry, receipt in zip(request.entries, answer.receipts):
+        if request.brief_receipts and not receipt.key and receipt.seq:
+            unvouched = receipt.seq
+        elif not _is_receipt_for(receipt, request, entry):
+            return False
+        elif receipt.seq > unvouched:
+            unvouched = 0
+    return not unvouched
+
+
+#: By method. The other answers repeat nothing of their requests.
+RULES: dict[str, Callable[[Any, Any], bool]] = {
+    "Append": _are_receipts_for,
+    "CreateJournal": lambda asked, answer: answer.name == asked.name,
+    "GetJournal": lambda asked, answer: answer.name == asked.name,
+    "GetEntry": lambda asked, answer: answer.entry.key == asked.key if asked.HasField("key") else answer.seq == asked.seq,
+    "GetBalances": lambda asked, answer: all(asked.account in ("", one.account) for one in answer.balances),
+    "GetAccount": lambda asked, answer: answer.rule.account == asked.account,
+    "ListAccounts": lambda asked, answer: all(asked.participant in ("", one.rule.participant) for one in answer.accounts),
+    "GetSession": lambda asked, answer: asked.number in (0, answer.number),
+    "GetPositions": lambda asked, answer: asked.session in (0, answer.session.number),
+    "GetDay": lambda asked, answer: asked.date in ("", answer.day.date) and asked.prove_seq in (0, answer.proof.seq),
+    "GetStatement": lambda asked, answer: all(one.account == asked.account for one in (*answer.opening, *answer.closing)),
+}
+
+
+def belongs(method: str, request: Any, answer: Any) -> bool:
+    return method not in RULES or RULES[method](request, answer)
+
+
+def follows(chain_hash: bytes, entry: v1.StoredEntry) -> bool:
+    """Whether an entry continues the history that ends with this hash. Without one, any does."""
+    return not chain_hash or bool(entry.chain_hash == hashlib.sha256(chain_hash + entry.entry_hash).digest())

@@ -1,0 +1,104 @@
+"""The client in a process that forks, or runs under gevent. Each program runs in a process of its own, against a scripted server."""
+
+from __future__ import annotations
+
+import importlib.util
+import subprocess
+import sys
+import threading
+import unittest
+from concurrent.futures import ThreadPoolExecutor
+from typing import Any
+
+import grpc
+import tercet.v1 as v1
+from test_client import until_cancelled
+
+START = """
+import os, signal, sys, threading, time, tercet
+
+def pay(client, key):
+    try:
+        return client.append("j", tercet.payment(key, "2026-01-05", "A", "B", 1, "CNY"))[0].key
+    except (tercet.TercetError, tercet.ClientClosed) as error:
+        return f"{type(error).__name__}: {error}"
+
+def in_child(work):
+    if os.fork() == 0:
+        signal.alarm(30)
+        print(work(), flush=True)
+        os._exit(0)
+    assert os.wait()[1] == 0
+
+client = tercet.Client(sys.argv[1], connect_timeout=10)
+"""
+
+
+class Process(unittest.TestCase):
+    def output_of(self, program: str, before: str = "") -> list[str]:
+        """The key `stalled` and every read get no answer. The key `after` gets its own when `stalled` has arrived."""
+        stalled = threading.Event()
+
+        def append(request: Any, context: Any) -> Any:
+            key = request.entries[0].key
+            if key == "stalled":
+                stalled.set()
+                until_cancelled(context)
+            if key == "after":
+                stalled.wait(30)
+            return v1.AppendResponse(receipts=[v1.Receipt(journal="j", key=key)])
+
+        handlers = {
+            "Append": grpc.unary_unary_rpc_method_handler(append, v1.AppendRequest.FromString, v1.AppendResponse.SerializeToString),
+            "Read": grpc.unary_stream_rpc_method_handler(lambda _, context: until_cancelled(context) or iter(())),
+        }
+        server = grpc.server(ThreadPoolExecutor(64), [grpc.method_handlers_generic_handler("tercet.v1.Ledger", handlers)])
+        port = server.add_insecure_port("127.0.0.1:0")
+        server.start()
+        self.addCleanup(lambda: server.stop(0).wait())
+        command = [sys.executable, "-u", "-c", f"{before}\n{START}{program}\nos._exit(0)", f"127.0.0.1:{port}"]
+        done = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
+        self.assertEqual(done.returncode, 0, done.stderr)
+        return done.stdout.splitlines()
+
+    def test_a_child_has_its_own_connections_or_hears_why_not(self) -> None:
+        said = self.output_of("""
+in_child(lambda: pay(client, "unused"))
+print(pay(client, "parent"))
+in_child(lambda: (pay(client, "used"), client.close())[0])
+in_child(lambda: pay(tercet.Client(sys.argv[1], connect_timeout=10), "new"))
+print(pay(client, "parent"))
+""")
+        self.assertRegex(said.pop(2), "^ClientClosed: .*forked.*make a new one")
+        self.assertEqual(said, ["unused", "parent", "new", "parent"])
+
+    def test_a_fork_during_a_call_leaves_the_child_no_client(self) -> None:
+        # gRPC's own handlers crash the parent in some versions.
+        before = "import os; os.environ['GRPC_ENABLE_FORK_SUPPORT'] = '0'"
+        program = """
+threading.Thread(target=pay, args=(client, "stalled"), daemon=True).start()
+pay(client, "after")
+in_child(lambda: pay(client, "used"))
+in_child(lambda: pay(tercet.Client(sys.argv[1]), "new"))
+print(pay(client, "parent"))
+"""
+        used, new, parent = self.output_of(program, before)
+        for said in (used, new):
+            self.assertRegex(said, "^ClientClosed: .*under way.*forked")
+        self.assertEqual(parent, "parent")
+
+    @unittest.skipUnless(importlib.util.find_spec("gevent"), "gevent is not installed")
+    def test_under_gevent_calls_end_by_their_deadlines_and_hold_up_no_greenlet(self) -> None:
+        # As in gunicorn with --preload, the client is older than the patch.
+        said = self.output_of("""
+import gevent.monkey
+gevent.monkey.patch_all()
+stalled = [gevent.spawn(client.append, f"j{n}", tercet.payment("stalled", "2026-01-05", "A", "B", 1, "CNY")) for n in range(30)]
+print(pay(client, "after"), any(call.ready() for call in stalled))
+began = time.monotonic()
+try:
+    next(tercet.Client(sys.argv[1], deadline=0.5).read("j"))
+except tercet.Unreachable:
+    print(time.monotonic() - began < 4)
+""")
+        self.assertEqual(said, ["after False", "True"])
