@@ -29,6 +29,54 @@ install_python_client() {
     export PYTHONPATH=$scratch/site
 }
 
+# client_venv PYTHON NAME PACKAGE...: makes $scratch/NAME with these packages. If that is impossible, it skips and returns 1.
+client_venv() {
+    if ! { "$1" -m venv "$scratch/$2" && "$scratch/$2/bin/pip" -q --disable-pip-version-check install --only-binary :all: "${@:3}"; }; then
+        skip "the Python client with ${*:3}: they cannot be installed"
+        return 1
+    fi
+}
+
+# The client is installed from a git URL, without protoc, beside the oldest and the newest versions that it allows, and passes its tests.
+python_client_versions() {
+    local end oldest floor
+    commit_tree "$scratch/tercet.git"
+    mapfile -t oldest < <(sed -n 's/^dependencies = //p' "$clients/python/pyproject.toml" | grep -oE '[a-z]+>=[0-9.]+' | sed 's/>=/==/; s/$/.*/')
+    floor=python$(sed -n 's/^requires-python = ">=\(.*\)"/\1/p' "$clients/python/pyproject.toml")
+    if ! "$floor" -c "import ensurepip" 2> /dev/null; then
+        if install_conda "$floor" "python=${floor#python}"; then
+            floor=$target/ci/$floor/bin/python
+        else
+            skip "the Python client on $floor: that is not installed"
+            floor=python3
+        fi
+    fi
+    client_venv "$floor" oldest "${oldest[@]}" gevent || return 0
+    client_venv python3 newest grpcio protobuf gevent || return 0
+    mkdir "$scratch/only-git"
+    ln -s "$(command -v git)" "$scratch/only-git"
+    for end in oldest newest; do
+        step "the $end versions"
+        PATH=$scratch/only-git "$scratch/$end/bin/pip" -q --disable-pip-version-check install \
+            "tercet @ git+file://$scratch/tercet.git#subdirectory=proto/clients/python"
+        "$scratch/$end/bin/pip" --disable-pip-version-check freeze | grep -E '^(grpcio|protobuf)='
+        env -u PYTHONPATH "$scratch/$end/bin/python" -m unittest discover -s "$clients/python/tests"
+    done
+}
+
+# released_python_client COMMIT: the client of this commit passes the conformance suite against today's nodes.
+released_python_client() {
+    local source=$scratch/client-$1
+    if ! git cat-file -e "$1:proto/clients/python" 2> /dev/null; then
+        skip "the Python client of $1: the git history lacks it"
+        return 0
+    fi
+    mkdir "$source"
+    git archive "$1" proto | tar -x -C "$source"
+    "$python" -m pip -q --disable-pip-version-check install --no-deps --target "$source/site" "$source/proto/clients/python"
+    PYTHONPATH=$source/site suite "python-$1" 0 -- "$python" "$source/proto/clients/python/adapter.py"
+}
+
 # build_java GOAL... runs Maven. Maven's own code runs once, so optimising it would cost more than it gains.
 build_java() {
     rm -rf "$clients/java/target"
