@@ -19,7 +19,7 @@ ADAPTERS = [[sys.executable, ROOT / "proto/clients/python/adapter.py"], [ROOT / 
 def ask(adapter, endpoint, certs, env=None):
     """The outcome of one call, and its message."""
     nodes = [{"name": "a1", "endpoint": endpoint}]
-    connect = {"op": "connect", "nodes": nodes, "certs": certs and str(certs), "deadline_ms": 3000, "attempt_timeout_ms": 2000}
+    connect = {"op": "connect", "nodes": nodes, "certs": certs and str(certs), "deadline_ms": 5000, "attempt_timeout_ms": 2000}
     call = {"op": "call", "method": "GetJournal", "request": {"name": "j"}}
     lines = "".join(json.dumps(line) + "\n" for line in (connect, call))
     done = subprocess.run(adapter, input=lines, capture_output=True, text=True, timeout=60, env=env, check=True)

@@ -149,7 +149,7 @@ class Caller:
             failure = self._classify(error)
             if failure.kind is Kind.LOST:
                 may_be_tls = failure.code == "UNAVAILABLE" and not BEFORE_TLS.search(str(failure))
-                cause = self.router.cause(node, min(self.limits.connect, deadline - time.monotonic())) if may_be_tls else ""
+                cause = self.router.cause(node, min(self.limits.connect, deadline - time.monotonic()) if may_be_tls else 0)
                 raise Failure(Kind.NOT_SENT, f"cannot connect: {cause or failure}") from None
         except ValueError as closed:
             raise Failure(Kind.NOT_SENT, str(closed)) from None

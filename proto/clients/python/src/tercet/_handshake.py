@@ -9,6 +9,7 @@ from pathlib import Path
 
 from tercet._certificates import CERT, KEY, NODE_CA
 
+NO_CERTIFICATE = "the node speaks TLS, and this client has no certificate: give it `certs`"
 #: What the node's alert means, by the end of OpenSSL's name for it.
 ALERTS = {
     "ALERT_CERTIFICATE_EXPIRED": "it has expired, or is not valid yet by the node's clock",
@@ -26,6 +27,8 @@ def _shake(endpoint: str, context: ssl.SSLContext, seconds: float) -> None:
     with socket.create_connection((host, int(port)), seconds) as plain:
         plain.settimeout(max(end - time.monotonic(), 0.001))
         with context.wrap_socket(plain, server_hostname=host) as secured:
+            if context.verify_mode == ssl.CERT_NONE:
+                return
             # In TLS 1.3, the verdict on the client's certificate comes after the handshake.
             secured.settimeout(max(end - time.monotonic(), 0.001))
             secured.recv(1)
@@ -41,18 +44,18 @@ def cause(endpoint: str, directory: Path | None, seconds: float) -> str:
             context.load_verify_locations(directory / NODE_CA)
             context.load_cert_chain(directory / CERT, directory / KEY, password="")
         _shake(endpoint, context, seconds)
+        return NO_CERTIFICATE if directory is None else ""
     except ssl.SSLCertVerificationError as error:
         return f"the node's certificate is not accepted: {error.verify_message} (trusted: {directory}/{NODE_CA})"
     except ssl.SSLError as error:
         return _meaning(getattr(error, "reason", None) or "", directory)
     except (OSError, UnicodeError):
-        pass
-    return ""
+        return ""
 
 
 def _meaning(reason: str, directory: Path | None) -> str:
     if directory is None:
-        return "the node speaks TLS, and this client has no certificate: give it `certs`" if "ALERT" in reason else ""
+        return NO_CERTIFICATE if "ALERT" in reason else ""
     if "ALERT" in reason:
         why = next((text for alert, text in ALERTS.items() if reason.endswith(alert)), reason)
         return f"the node refuses the certificate {directory / CERT}: {why}"

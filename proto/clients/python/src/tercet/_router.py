@@ -28,8 +28,8 @@ REST = 5.0
 LOOK = 1.0
 #: Seconds for which calls may go on with the certificates before a renewal.
 GRACE = 30.0
-#: Seconds for which the cause of a failed handshake is remembered.
-CAUSE_HOLDS = 2.0
+#: Seconds for which the cause of a failed handshake is remembered, and that none was found.
+CAUSE_HOLDS, NO_CAUSE_HOLDS = 5.0, 0.5
 MAX_LEADERS = 4096
 OPTIONS = [
     ("grpc.keepalive_time_ms", 10_000),
@@ -121,8 +121,10 @@ class Router:
         node.channel = self._open(node.endpoint)
 
     def cause(self, node: Node, seconds: float) -> str:
-        """Why TLS with a node fails. Empty: nothing is found."""
-        if seconds > 0 and time.monotonic() - node.examined_at > CAUSE_HOLDS:
+        """Why TLS with a node fails. Empty: nothing is found. Without seconds, it only remembers."""
+        if time.monotonic() - node.examined_at > (CAUSE_HOLDS if node.cause else NO_CAUSE_HOLDS):
+            if seconds <= 0:
+                return ""
             node.examined_at = time.monotonic()
             node.cause = handshake.cause(node.endpoint, self._directory, seconds)
         return node.cause
