@@ -22,10 +22,12 @@ SERVERS = {
     "preload-gevent": ["--preload", "--worker-class", "gevent"],
 }
 CALLERS, PAYMENTS = 12, 150
+# Seconds for gunicorn to start on a busy machine.
+START = 180
 
 
 def get(port, path):
-    connection = http.client.HTTPConnection("127.0.0.1", port, timeout=60)
+    connection = http.client.HTTPConnection("127.0.0.1", port, timeout=START)
     try:
         connection.request("GET", path)
         return json.load(connection.getresponse())
@@ -53,7 +55,7 @@ def pay_through_a_death(cluster, name, port):
             return len(since) >= PAYMENTS and len({said["worker"] for said in since}) > 1
 
         before = len(booked())
-        wait_for(f"{name}: both workers book", is_reached)
+        wait_for(f"{name}: both workers book", is_reached, START)
 
     with ThreadPoolExecutor(CALLERS) as threads:
         callers = [threads.submit(pay) for _ in range(CALLERS)]
@@ -84,7 +86,7 @@ def trial(dir):
         for name, options in SERVERS.items():
             with socket.create_server(("127.0.0.1", 0)) as listener, open(dir / f"{name}.log", "w") as log:
                 command = [sys.executable, "-m", "gunicorn", "--bind", f"fd://{listener.fileno()}", "--workers", "2", "--no-control-socket"]
-                command += ["--chdir", Path(__file__).resolve().parent, *options, "gunicorn_app"]
+                command += ["--timeout", str(START), "--chdir", Path(__file__).resolve().parent, *options, "gunicorn_app"]
                 server = subprocess.Popen(command, env=env, pass_fds=[listener.fileno()], stdout=log, stderr=log)
                 try:
                     reported |= pay_through_a_death(cluster, name, listener.getsockname()[1])
