@@ -122,8 +122,8 @@ func (conn *Conn) repeat(ctx context.Context, writes bool, attempt func(context.
 	deadline, _ := ctx.Deadline()
 	var lost bool
 	var lastRefusal *Refused
-	// Why TLS fails. Each node is examined once.
-	cause, examined := "", map[int]bool{}
+	// Why TLS fails.
+	var cause string
 	for step := 5 * time.Millisecond; ; {
 		at, err := conn.choose(ctx)
 		isSent := err == nil
@@ -136,8 +136,8 @@ func (conn *Conn) repeat(ctx context.Context, writes bool, attempt func(context.
 		refusal := refusalIn(err)
 		switch {
 		case !isSent:
-			if cause == "" && !examined[at] && status.Code(err) == codes.Unavailable {
-				cause, examined[at] = tlsCause(ctx, conn.nodes[at].Target(), conn.tls), true
+			if cause == "" && status.Code(err) == codes.Unavailable {
+				cause = tlsCause(ctx, conn.nodes[at].Target(), conn.tls)
 			}
 		case refusal == nil && !mayPass(status.Code(err)):
 			return fmt.Errorf("%w: %v", ErrOutcomeUnknown, err)
