@@ -8,12 +8,15 @@ import io.grpc.Metadata;
 import io.grpc.MethodDescriptor.MethodType;
 import io.grpc.Status;
 import java.time.Duration;
+import java.util.Set;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.ExecutionException;
-import java.util.concurrent.Future;
+import java.util.concurrent.Executor;
 import java.util.concurrent.ThreadLocalRandom;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.concurrent.atomic.AtomicLong;
 import java.util.function.BiConsumer;
 import java.util.function.Consumer;
 import tercet.client.Failure.Kind;
@@ -22,7 +25,8 @@ import tercet.client.Failure.Kind;
  * Makes attempts until a call ends. All times are nanoseconds.
  *
  * <p>Invariants: a request counts as not sent only if it was never given to gRPC, whose errors do not tell a refused connection from a broken
- * one: a node that has not just answered is probed first. A caller's future is never completed on a thread of the transport.
+ * one: a node that has not just answered is probed first. The steps of a call never block, and run on the transport's threads and
+ * the timer. The application's callbacks never run there.
  */
 final class Caller {
   private static final Metadata.Key<String> LEADER = Metadata.Key.of("tercet-leader", Metadata.ASCII_STRING_MARSHALLER);
@@ -33,8 +37,12 @@ final class Caller {
   private static final long SHORTEST_ATTEMPT = TimeUnit.MILLISECONDS.toNanos(100);
   /** A large request gets the time that it needs at 32 kB a second, as it does at the node. */
   private static final long NANOS_PER_BYTE = 31_250;
+  /** How often calls are looked for that the transport has not ended, and how long after their deadline they are ended. */
+  private static final long SWEEP = TimeUnit.MILLISECONDS.toNanos(100);
+  /** A call counts as so many bytes, and three times its encoded request. */
+  private static final long CALL_BYTES = 1024;
 
-  /** Starts one attempt, which has {@code left} at most. It calls {@code done} once, with its result or its failure, where that may block. */
+  /** Starts one attempt, which has {@code left} at most. It calls {@code done} once, with its result or its failure. Neither blocks. */
   interface Attempt<T> {
     void start(Node node, long left, BiConsumer<T, Failure> done);
   }
@@ -50,13 +58,13 @@ final class Caller {
     final Request<T> request;
     final long endsAt;
     /** It is done if the caller has cancelled it. */
-    final Future<T> call;
+    final Outcome<T> call;
     /** As for an {@link Attempt}. */
     final BiConsumer<T, Failure> done;
     /** Says that the request was not carried out. The call then makes its own attempt, unless it has to end. */
     final Runnable alone;
 
-    FirstAttempt(Node node, Request<T> request, long endsAt, Future<T> call, BiConsumer<T, Failure> done, Runnable alone) {
+    FirstAttempt(Node node, Request<T> request, long endsAt, Outcome<T> call, BiConsumer<T, Failure> done, Runnable alone) {
       this.node = node;
       this.request = request;
       this.endsAt = endsAt;
@@ -71,8 +79,17 @@ final class Caller {
   final long attemptTimeout;
   private final long connectTimeout;
   private final Slots slots = new Slots();
+  final Callbacks callbacks;
+  private final Workers collectors = new Workers();
+  private final Set<Call<?>> underWay = ConcurrentHashMap.newKeySet();
+  private final AtomicBoolean isSweepDue = new AtomicBoolean();
+  private final long maxBytes;
+  /** What the calls hold whose callbacks have not begun. */
+  private final AtomicLong heldBytes = new AtomicLong();
 
-  Caller(Router router, Duration deadline, Duration attemptTimeout, Duration connectTimeout) {
+  Caller(Router router, Duration deadline, Duration attemptTimeout, Duration connectTimeout, Executor executor, long maxBytes) {
+    this.callbacks = new Callbacks(executor);
+    this.maxBytes = maxBytes;
     this.router = router;
     this.deadline = deadline.toNanos();
     this.attemptTimeout = attemptTimeout.toNanos();
@@ -95,7 +112,7 @@ final class Caller {
   }
 
   private <R> Call<R> unary(Request<R> request, boolean writes) {
-    return new Call<R>(request.journal, writes, (node, left, done) -> attempt(node, request, left, done));
+    return new Call<R>(request.journal, request.encoded.length, writes, (node, left, done) -> attempt(node, request, left, done));
   }
 
   /** One attempt of a call with one answer. */
@@ -110,27 +127,53 @@ final class Caller {
 
   /** All messages of a stream, merged. One that breaks off is begun again, so the answer is whole and from one node. */
   <R extends Message> CompletableFuture<R> collect(Request<R> request) {
-    return readBlocking(request.journal, (node, left) -> {
+    return new Call<R>(request.journal, request.encoded.length, false, (node, left, done) -> {
       long end = System.nanoTime() + left;
-      R empty = request.decode(new byte[0]);
-      Message.Builder whole = empty.toBuilder();
-      try (Stream<R> stream = new Stream<>(this, node, request)) {
-        for (R part; (part = stream.take(Math.min(attemptTimeout, end - System.nanoTime()))) != null; ) {
-          whole.mergeFrom(part);
-        }
-      }
-      @SuppressWarnings("unchecked") // It is built by an R's builder.
-      R merged = (R) whole.build();
-      return merged;
-    });
+      collectors.execute(() -> finish(() -> merge(node, request, end), done));
+    }).beginInTurn();
   }
 
+  private <R extends Message> R merge(Node node, Request<R> request, long end) throws Failure {
+    Message.Builder whole = request.decode(new byte[0]).toBuilder();
+    try (Stream<R> stream = new Stream<>(this, node, request)) {
+      for (R part; (part = stream.take(Math.min(attemptTimeout, end - System.nanoTime()))) != null; ) {
+        whole.mergeFrom(part);
+      }
+    }
+    @SuppressWarnings("unchecked") // It is built by an R's builder.
+    R merged = (R) whole.build();
+    return merged;
+  }
+
+  /** For a thread that waits for the result: each such call has one thread more. Its attempts end in time by themselves. */
   <T> CompletableFuture<T> readBlocking(String journal, BlockingAttempt<T> attempt) {
-    return new Call<T>(journal, false, (node, left, done) -> Threads.POOL.execute(() -> finish(() -> attempt.make(node, left), done))).begin();
+    Call<T> call = new Call<T>(journal, 0, false, (node, left, done) -> {
+      if (!Threads.start(() -> finish(() -> attempt.make(node, left), done))) {
+        done.accept(null, new Failure(Kind.NOT_SENT, "this process cannot start a thread"));
+      }
+    });
+    call.attemptsEndInTime = true;
+    return call.begin();
+  }
+
+  /** A transport without threads, or one that is stuck, does not keep its deadlines. */
+  private void sweep() {
+    isSweepDue.set(false);
+    underWay.forEach(Call::endIfOverdue);
+    if (!underWay.isEmpty()) {
+      planSweep();
+    }
+  }
+
+  private void planSweep() {
+    if (!isSweepDue.get() && !isSweepDue.getAndSet(true)) {
+      Threads.after(SWEEP, this::sweep);
+    }
   }
 
   /** Waits for a call. An interrupt ends it, and leaves the thread's flag set. */
   static <T> T await(CompletableFuture<T> call, boolean writes) throws TercetException {
+    ((Outcome<T>) call).isPrivate = true;
     try {
       return call.get();
     } catch (InterruptedException interrupt) {
@@ -182,7 +225,7 @@ final class Caller {
 
       @Override
       public void onClose(Status status, Metadata trailers) {
-        Threads.POOL.execute(() -> finish(() -> {
+        finish(() -> {
           if (!status.isOk()) {
             throw failed(node, status, headers, trailers);
           }
@@ -191,12 +234,12 @@ final class Caller {
             throw new Failure(Kind.LOST, "the answer has no message");
           }
           return request.decode(answer);
-        }, done));
+        }, done);
       }
     };
     try {
       request.send(node, MethodType.UNARY, CallOptions.DEFAULT.withDeadlineAfter(limit, TimeUnit.NANOSECONDS), router.epoch(), listener);
-    } catch (RuntimeException error) {
+    } catch (RuntimeException | Error error) {
       listener.onClose(Status.UNKNOWN.withCause(error), new Metadata());
     }
   }
@@ -237,7 +280,9 @@ final class Caller {
 
   /** One call. Its steps follow each other: wait for a slot, choose, probe if needed, attempt, then the end or a pause. */
   private final class Call<T> {
-    private final CompletableFuture<T> result = new CompletableFuture<>();
+    private final Outcome<T> result = new Outcome<>();
+    private final AtomicBoolean origin = Callbacks.running();
+    private final AtomicBoolean hasEnded = new AtomicBoolean();
     private final long endsAt = System.nanoTime() + deadline;
     private final String journal;
     private final Attempts attempts;
@@ -245,21 +290,34 @@ final class Caller {
     /** It takes the place of the next attempt, unless it is null. */
     private Attempt<T> first;
     private long step = FIRST_PAUSE;
+    private final long bytes;
     private boolean hasSlot;
+    private boolean attemptsEndInTime;
+    /** Guarded by this, as {@code attempts} is. */
+    private boolean isInAttempt;
 
-    Call(String journal, boolean writes, Attempt<T> attempt) {
+    Call(String journal, int requestBytes, boolean writes, Attempt<T> attempt) {
       this.journal = journal;
+      this.bytes = CALL_BYTES + 3L * requestBytes;
       this.attempts = new Attempts(writes);
       this.attempt = attempt;
+      heldBytes.addAndGet(bytes);
     }
 
     CompletableFuture<T> begin() {
+      underWay.add(this);
+      planSweep();
       probe(router.choose(journal));
       return result;
     }
 
     /** It needs no timer while it waits: the calls before it end by their deadlines, which are earlier. */
     CompletableFuture<T> beginInTurn() {
+      if (heldBytes.get() > Math.max(maxBytes, bytes)) {
+        heldBytes.addAndGet(-bytes);
+        result.completeExceptionally(new Unreachable("the call was not sent: this client's unfinished calls hold " + maxBytes + " bytes, which is its limit"));
+        return result;
+      }
       hasSlot = true;
       return slots.takeOr(this::onTurn) ? begin() : result;
     }
@@ -274,22 +332,49 @@ final class Caller {
 
     /** The slot is free before the caller's callbacks run, which may wait for another call. */
     private void end(T answer, Exception error) {
+      if (hasEnded.getAndSet(true)) {
+        return;
+      }
+      underWay.remove(this);
       if (hasSlot) {
         slots.release();
       }
-      if (error == null) {
-        result.complete(answer);
-      } else {
-        result.completeExceptionally(error);
+      if (result.isPrivate || result.isSettled()) {
+        heldBytes.addAndGet(-bytes);
+        result.settle(answer, error);
+        return;
       }
+      result.settle(answer, error);
+      callbacks.run(() -> {
+        heldBytes.addAndGet(-bytes);
+        result.publish();
+      }, origin, endsAt);
     }
 
-    private void giveUp() {
+    private synchronized void giveUp() {
       end(null, router.isClosed() ? attempts.onClose() : attempts.giveUp());
     }
 
+    synchronized void endIfOverdue() {
+      if (System.nanoTime() - endsAt > SWEEP && !(isInAttempt && attemptsEndInTime)) {
+        attempts.note("this client", new Failure(isInAttempt ? Kind.LOST : Kind.NOT_SENT, "the transport has not ended the attempt by the deadline"));
+        giveUp();
+      }
+    }
+
+    /** False: the call has ended, and nothing may be sent. */
+    private synchronized boolean enterAttempt() {
+      isInAttempt = !hasEnded.get();
+      return isInAttempt;
+    }
+
+    private synchronized TercetException note(Node node, Failure failure) {
+      isInAttempt = false;
+      return attempts.note(node.endpoint, failure);
+    }
+
     private void probe(Node node) {
-      if (router.isClosed() || result.isDone()) {
+      if (router.isClosed() || result.isSettled()) {
         giveUp();
       } else if (node.isFresh()) {
         send(node);
@@ -297,7 +382,7 @@ final class Caller {
         node.redial();
         exchange(node, PROBE, Math.min(connectTimeout, endsAt - System.nanoTime()), once((answer, failure) -> {
           if (failure != null && failure.kind == Kind.LOST) {
-            onFailure(node, new Failure(Kind.NOT_SENT, "cannot connect: " + failure.getMessage()));
+            onFailure(node, new Failure(Kind.NOT_SENT, "cannot connect: " + router.explain(failure.getMessage())));
           } else {
             send(node);
           }
@@ -307,11 +392,11 @@ final class Caller {
 
     private void send(Node node) {
       long left = endsAt - System.nanoTime();
-      if (router.isClosed() || result.isDone()) {
+      if (router.isClosed() || result.isSettled()) {
         giveUp();
       } else if (left <= 0) {
         onFailure(node, new Failure(Kind.NOT_SENT, "the deadline has passed while connecting"));
-      } else {
+      } else if (enterAttempt()) {
         Attempt<T> next = first != null ? first : attempt;
         first = null;
         next.start(node, left, once((answer, failure) -> {
@@ -330,7 +415,7 @@ final class Caller {
       if (!stays) {
         router.leave(node, failure);
       }
-      TercetException error = attempts.note(node.endpoint, failure);
+      TercetException error = note(node, failure);
       long pause = ThreadLocalRandom.current().nextLong(step / 2, step);
       step = Math.min(step * 2, LONGEST_PAUSE);
       if (error != null) {

@@ -9,7 +9,7 @@ public interface Channels {
    * Makes a new channel to one node. The client shuts it down, and asks again when its certificates are renewed. The channel must not retry
    * or hedge: the client has to see every attempt.
    *
-   * @param certificates null if the client has no directory of certificates
+   * @param certificates null if the client has no certificates
    */
   ManagedChannel open(String host, int port, Certificates certificates);
 }

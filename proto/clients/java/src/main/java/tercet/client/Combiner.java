@@ -24,8 +24,8 @@ import tercet.v1.Types.Entry;
 /**
  * Sends the small appends that wait at one moment as one call of AppendMany. All times are nanoseconds.
  *
- * <p>Invariants: only first attempts are combined, and each has its own outcome. A request waits only behind calls in flight, never for others
- * to join it. Each keeps its slot, so a message has fewer requests than a node allows, and all of them can be repeated alone.
+ * <p>Invariants: only first attempts are combined, and each has its own outcome. A request waits only behind calls in flight, or for the
+ * callbacks of an answer, which often append again. Each keeps its slot, so a message has fewer requests than a node allows, and all of them can be repeated alone.
  */
 final class Combiner {
   /** The answers of a message come together, so it takes only requests that a node decides quickly. */
@@ -54,6 +54,8 @@ final class Combiner {
     List<FirstAttempt<AppendResponse>> waiting = new ArrayList<>();
     int bytes;
     int inFlight;
+    /** Answered messages whose callbacks are due. They still count as in flight. */
+    int gathering;
     long waitsUntil;
 
     Queue(List<Object> key) {
@@ -77,7 +79,8 @@ final class Combiner {
   }
 
   CompletableFuture<AppendResponse> append(AppendRequest asked) {
-    Request<AppendResponse> request = new Request<>("Append", asked.getJournal(), asked, AppendResponse.parser());
+    Request<AppendResponse> request =
+        new Request<>("Append", asked.getJournal(), asked, AppendResponse.parser()).expecting(answer -> Answers.fits(asked, answer));
     boolean mayJoin = request.encoded.length <= SMALL_BYTES && asked.getEntriesCount() <= SMALL_ENTRIES;
     for (int at = 0; mayJoin && at < asked.getEntriesCount(); at++) {
       mayJoin = QUICK_KINDS.contains(asked.getEntries(at).getKind());
@@ -100,7 +103,7 @@ final class Combiner {
       List<FirstAttempt<AppendResponse>> waiting = queue.waiting;
       waiting.add(first);
       queue.bytes += first.request.encoded.length;
-      if (queue.inFlight >= IN_FLIGHT && queue.waitsUntil - now > 0 && queue.bytes <= MESSAGE_BYTES - SMALL_BYTES) {
+      if ((queue.inFlight >= IN_FLIGHT || queue.gathering > 0) && queue.waitsUntil - now > 0 && queue.bytes <= MESSAGE_BYTES - SMALL_BYTES) {
         if (waiting.size() == 1) {
           Threads.after(queue.waitsUntil - now, () -> overtake(queue, waiting));
         }
@@ -122,11 +125,22 @@ final class Combiner {
     send(queue, waiting);
   }
 
-  private void onAnswer(Queue queue) {
+  /** What the callbacks append leaves as one message when they have run. Otherwise the first would leave alone, and hold up the others. */
+  private void gather(Queue queue, List<Runnable> steps) {
+    synchronized (this) {
+      queue.gathering++;
+      queue.waitsUntil = System.nanoTime() + longestWait;
+    }
+    steps.forEach(Runnable::run);
+    caller.callbacks.afterwards(() -> onAnswer(queue, true));
+  }
+
+  private void onAnswer(Queue queue, boolean hasGathered) {
     List<FirstAttempt<AppendResponse>> leaving;
     synchronized (this) {
       queue.inFlight--;
-      if (queue.waiting.isEmpty() || queue.inFlight >= IN_FLIGHT) {
+      queue.gathering -= hasGathered ? 1 : 0;
+      if (queue.waiting.isEmpty() || (queue.inFlight >= IN_FLIGHT && !hasGathered)) {
         if (queue.inFlight == 0) {
           queues.remove(queue.key);
         }
@@ -142,32 +156,29 @@ final class Combiner {
     long now = System.nanoTime();
     long left = Long.MAX_VALUE;
     for (FirstAttempt<AppendResponse> first : leaving) {
-      if (first.call.isDone() || caller.router.isClosed() || first.endsAt - now <= 0) {
+      if (first.call.isSettled() || caller.router.isClosed() || first.endsAt - now <= 0) {
         // Its call sees the same, and ends without sending.
-        Threads.POOL.execute(first.alone);
+        first.alone.run();
       } else {
         members.add(first);
         left = Math.min(left, first.endsAt - now);
       }
     }
     if (members.isEmpty()) {
-      onAnswer(queue);
+      onAnswer(queue, false);
       return;
     }
     FirstAttempt<AppendResponse> first = members.get(0);
     if (members.size() == 1) {
       caller.attempt(first.node, first.request, left, Caller.once((answer, failure) -> {
-        onAnswer(queue);
+        onAnswer(queue, false);
         first.done.accept(answer, failure);
       }));
       return;
     }
     Request<AppendManyResponse> many = new Request<>("tercet.v1.Ledger/AppendMany", first.request.journal, encode(members), AppendManyResponse.parser());
     caller.attempt(first.node, many, left, Caller.once((response, failure) -> {
-      List<Runnable> steps = failure == null ? answered(members, response) : failed(members, failure);
-      // It comes last, so that what the callbacks append leaves together.
-      steps.add(() -> onAnswer(queue));
-      Threads.runAll(steps);
+      gather(queue, failure == null ? answered(members, response) : failed(members, failure));
     }));
   }
 
@@ -215,6 +226,10 @@ final class Combiner {
     for (int at = 0; at < members.size(); at++) {
       FirstAttempt<AppendResponse> member = members.get(at);
       AppendStreamResponse answer = response.getAnswers(at);
+      if (answer.hasAppended() && !member.request.isAnsweredBy(answer.getAppended())) {
+        // Then the refusals, which name no request, may be misplaced, too.
+        return failed(members, Answers.foreign());
+      }
       Failure failure = failureIn(answer);
       Reason reason = failure == null || failure.refusal == null ? null : failure.refusal.reason();
       // These two may be due to the other requests.

@@ -16,8 +16,10 @@ final class NettyChannels {
             .keepAliveTime(10, TimeUnit.SECONDS)
             .keepAliveTimeout(6, TimeUnit.SECONDS)
             .disableRetry()
+            // Whatever proxy the JVM or the environment names.
+            .proxyDetector(address -> null)
             .disableServiceConfigLookUp()
-            // The client's listeners only pass answers on.
+            // The client's listeners never block.
             .directExecutor();
     if (certificates == null) {
       return builder.usePlaintext().build();

@@ -14,6 +14,7 @@ import io.grpc.Status;
 import java.io.ByteArrayInputStream;
 import java.io.IOException;
 import java.io.InputStream;
+import java.util.function.Predicate;
 
 /** A request, encoded once: every attempt has the same keys and content. */
 final class Request<R> {
@@ -26,6 +27,7 @@ final class Request<R> {
   final byte[] encoded;
   private final String path;
   private final Parser<R> parser;
+  private Predicate<R> fits = answer -> true;
 
   /** A request to a method of the service Ledger. */
   Request(String method, String journal, MessageLite request, Parser<R> parser) {
@@ -37,6 +39,16 @@ final class Request<R> {
     this.journal = journal;
     this.encoded = encoded;
     this.parser = parser;
+  }
+
+  /** An answer that fails this test is for another request, and counts as lost. */
+  Request<R> expecting(Predicate<R> test) {
+    fits = test;
+    return this;
+  }
+
+  boolean isAnsweredBy(R answer) {
+    return fits.test(answer);
   }
 
   /** Sends it, and asks for the first message of the answer. */
@@ -60,7 +72,11 @@ final class Request<R> {
 
   R decode(byte[] answer) throws Failure {
     try {
-      return parser.parseFrom(answer);
+      R decoded = parser.parseFrom(answer);
+      if (!isAnsweredBy(decoded)) {
+        throw Answers.foreign();
+      }
+      return decoded;
     } catch (InvalidProtocolBufferException garbled) {
       throw new Failure(Failure.Kind.LOST, "the answer cannot be decoded: " + garbled.getMessage());
     }

@@ -1,12 +1,12 @@
 package tercet.client;
 
-import java.nio.file.Path;
 import java.util.ArrayList;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.concurrent.Future;
 import java.util.concurrent.atomic.AtomicLong;
+import java.util.function.Supplier;
 import java.util.logging.Logger;
 
 /**
@@ -22,7 +22,8 @@ final class Router {
   private final List<Node> nodes = new ArrayList<>();
   private final AtomicLong epoch = new AtomicLong();
   private final Channels channels;
-  private final Path directory;
+  /** Null: no TLS. */
+  private final Supplier<Certificates> source;
   private final Future<?> renewals;
   private volatile boolean closed;
 
@@ -30,15 +31,15 @@ final class Router {
   private final Map<String, Node> leaders = new HashMap<>();
   private Node current;
 
-  // Guarded by nodes. No thread holds both locks.
-  private Certificates certificates;
+  // Written under the lock of nodes.
+  private volatile Certificates certificates;
   private String complaint = "";
 
-  Router(List<String> endpoints, Path directory, Channels channels) {
+  Router(List<String> endpoints, Supplier<Certificates> source, Channels channels) {
     this.channels = channels;
-    this.directory = directory;
+    this.source = source;
     for (String endpoint : endpoints) {
-      Node node = new Node(endpoint, directory != null);
+      Node node = new Node(endpoint, source != null);
       if (nodes.stream().noneMatch(known -> known.endpoint.equals(node.endpoint))) {
         nodes.add(node);
       }
@@ -48,12 +49,13 @@ final class Router {
     }
     current = nodes.get(0);
     try {
-      open(directory == null ? null : new Certificates(directory));
-    } catch (RuntimeException error) {
+      open(source == null ? null : source.get());
+      Threads.retain();
+    } catch (RuntimeException | Error error) {
       shutDownChannels();
       throw error;
     }
-    renewals = directory == null ? null : Threads.everySecond(this::renew);
+    renewals = source == null ? null : Threads.everySecond(this::renew);
   }
 
   private void open(Certificates next) {
@@ -71,7 +73,7 @@ final class Router {
   /** Uses the certificate files if they have changed. */
   void renew() {
     try {
-      Certificates next = new Certificates(directory);
+      Certificates next = source.get();
       synchronized (nodes) {
         if (!next.isSameAs(certificates)) {
           open(next);
@@ -86,6 +88,13 @@ final class Router {
         complaint = error.toString();
       }
     }
+  }
+
+  /** Adds the cause to the transport's text about a failed connection. */
+  String explain(String text) {
+    Certificates used = certificates;
+    String lapse = used == null ? null : used.lapse();
+    return lapse != null ? lapse + ": " + text : TlsCauses.explain(text, used != null);
   }
 
   synchronized Node choose(String journal) {
@@ -130,7 +139,13 @@ final class Router {
   }
 
   void close() {
-    closed = true;
+    synchronized (this) {
+      if (closed) {
+        return;
+      }
+      closed = true;
+    }
+    Threads.release();
     if (renewals != null) {
       renewals.cancel(false);
     }

@@ -29,7 +29,7 @@ final class Slots {
     if (waiting.isEmpty()) {
       taken--;
     } else {
-      Threads.POOL.execute(waiting.remove());
+      Threads.after(0, waiting.remove());
     }
   }
 }

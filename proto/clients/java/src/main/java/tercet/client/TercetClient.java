@@ -1,12 +1,15 @@
 package tercet.client;
 
 import java.nio.file.Path;
+import java.security.KeyStore;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.List;
 import java.util.Objects;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.Executor;
+import java.util.function.Supplier;
 import tercet.v1.LedgerOuterClass.AppendRequest;
 import tercet.v1.LedgerOuterClass.AppendResponse;
 import tercet.v1.LedgerOuterClass.CreateJournalRequest;
@@ -68,7 +71,9 @@ public final class TercetClient implements AutoCloseable {
   /** The settings of a client. */
   public static final class Builder {
     private final List<String> endpoints;
-    private Path certificates;
+    private Supplier<Certificates> certificates;
+    private Executor executor;
+    private long maxPendingBytes = Runtime.getRuntime().maxMemory() / 4;
     private Channels channels;
     private Duration deadline = Duration.ofSeconds(30);
     private Duration attemptTimeout = Duration.ofSeconds(6);
@@ -80,7 +85,40 @@ public final class TercetClient implements AutoCloseable {
 
     /** A directory with cert.pem, key.pem and node-ca.pem, which may be renewed while the client runs. Without one there is no TLS. */
     public Builder certificates(Path directory) {
-      certificates = directory.toAbsolutePath();
+      Path absolute = directory.toAbsolutePath();
+      certificates = () -> new Certificates(absolute);
+      return this;
+    }
+
+    /** TLS with a PKCS #12 file that holds one key, and the nodes' authorities in PEM. Both may be renewed while the client runs. */
+    public Builder pkcs12(Path file, char[] password, Path nodeCa) {
+      certificates = Certificates.pkcs12(file.toAbsolutePath(), password.clone(), nodeCa.toAbsolutePath());
+      return this;
+    }
+
+    /**
+     * TLS with the one key of {@code keys}, and the trusted certificates of {@code trusted}, which may be the same store. Both are read now.
+     *
+     * @throws IllegalArgumentException a store cannot be used; the message says why
+     */
+    public Builder keyStore(KeyStore keys, char[] password, KeyStore trusted) {
+      Certificates read = Certificates.of(keys, password, trusted);
+      certificates = () -> read;
+      return this;
+    }
+
+    /** Where the callbacks of futures run. The client's own threads run those that it rejects, or has not begun by the call's deadline. */
+    public Builder executor(Executor own) {
+      executor = Objects.requireNonNull(own);
+      return this;
+    }
+
+    /** About how much memory unfinished calls may hold. A further one ends at once as {@link Unreachable}. The default is a quarter of the heap. */
+    public Builder maxPendingBytes(long limit) {
+      if (limit <= 0) {
+        throw new IllegalArgumentException("maxPendingBytes is positive: " + limit);
+      }
+      maxPendingBytes = limit;
       return this;
     }
 
@@ -122,7 +160,7 @@ public final class TercetClient implements AutoCloseable {
      */
     public TercetClient build() {
       Router router = new Router(endpoints, certificates, channels != null ? channels : NettyChannels::open);
-      return new TercetClient(new Caller(router, deadline, attemptTimeout, connectTimeout));
+      return new TercetClient(new Caller(router, deadline, attemptTimeout, connectTimeout, executor, maxPendingBytes));
     }
   }
 
@@ -178,7 +216,8 @@ public final class TercetClient implements AutoCloseable {
 
   /** As {@link #createJournal(CreateJournalRequest)}, without blocking. */
   public CompletableFuture<Journal> createJournalAsync(CreateJournalRequest request) {
-    return caller.write(new Request<>("CreateJournal", request.getName(), request, Journal.parser()));
+    return caller.write(new Request<>("CreateJournal", request.getName(), request, Journal.parser())
+        .expecting(journal -> journal.getName().equals(request.getName())));
   }
 
   /** A journal and its head. */
@@ -188,7 +227,8 @@ public final class TercetClient implements AutoCloseable {
 
   /** As {@link #getJournal(GetJournalRequest)}, without blocking. */
   public CompletableFuture<Journal> getJournalAsync(GetJournalRequest request) {
-    return caller.read(new Request<>("GetJournal", request.getName(), request, Journal.parser()));
+    return caller.read(new Request<>("GetJournal", request.getName(), request, Journal.parser())
+        .expecting(journal -> journal.getName().equals(request.getName())));
   }
 
   /** One page of journals. */
@@ -218,7 +258,7 @@ public final class TercetClient implements AutoCloseable {
 
   /** As {@link #getEntry(GetEntryRequest)}, without blocking. */
   public CompletableFuture<StoredEntry> getEntryAsync(GetEntryRequest request) {
-    return caller.read(new Request<>("GetEntry", request.getJournal(), request, StoredEntry.parser()));
+    return caller.read(new Request<>("GetEntry", request.getJournal(), request, StoredEntry.parser()).expecting(entry -> Answers.fits(request, entry)));
   }
 
   /** One page of balances. */
@@ -268,7 +308,8 @@ public final class TercetClient implements AutoCloseable {
 
   /** As {@link #getSession(GetSessionRequest)}, without blocking. */
   public CompletableFuture<Session> getSessionAsync(GetSessionRequest request) {
-    return caller.read(new Request<>("GetSession", request.getJournal(), request, Session.parser()));
+    return caller.read(new Request<>("GetSession", request.getJournal(), request, Session.parser())
+        .expecting(session -> request.getNumber() == 0 || session.getNumber() == request.getNumber()));
   }
 
   /** One page of a session's net positions. */

@@ -1,8 +1,5 @@
 package tercet.client;
 
-import java.util.List;
-import java.util.Queue;
-import java.util.concurrent.ConcurrentLinkedQueue;
 import java.util.concurrent.Executor;
 import java.util.concurrent.Executors;
 import java.util.concurrent.Future;
@@ -10,38 +7,63 @@ import java.util.concurrent.ScheduledThreadPoolExecutor;
 import java.util.concurrent.Semaphore;
 import java.util.concurrent.TimeUnit;
 
-/** The threads that all clients share. They are daemons, and end when they are idle. */
+/**
+ * The daemon threads that all clients share.
+ *
+ * <p>Invariants: while a client is open, the timer and the reserve are running, so no call needs a new thread to end. The timer runs no code
+ * of the application's futures.
+ */
 final class Threads {
-  /** For work that may block, which includes whatever a caller has attached to a future. */
-  static final Executor POOL = Executors.newCachedThreadPool(Threads::daemon);
-
-  private static final ScheduledThreadPoolExecutor TIMER = new ScheduledThreadPoolExecutor(1, Threads::daemon);
-
-  static {
-    TIMER.setKeepAliveTime(1, TimeUnit.MINUTES);
-    TIMER.allowCoreThreadTimeOut(true);
-    TIMER.setRemoveOnCancelPolicy(true);
-  }
+  /** Each user limits how many tasks it has here. */
+  private static final Executor POOL = Executors.newCachedThreadPool(Threads::daemon);
+  private static final ScheduledThreadPoolExecutor TIMER = single();
+  private static final ScheduledThreadPoolExecutor RESERVE = single();
+  private static int clients;
 
   private Threads() {}
 
-  static void after(long nanos, Runnable task) {
-    TIMER.schedule(() -> POOL.execute(task), nanos, TimeUnit.NANOSECONDS);
+  private static ScheduledThreadPoolExecutor single() {
+    ScheduledThreadPoolExecutor executor = new ScheduledThreadPoolExecutor(1, Threads::daemon);
+    executor.setKeepAliveTime(1, TimeUnit.MINUTES);
+    executor.allowCoreThreadTimeOut(true);
+    executor.setRemoveOnCancelPolicy(true);
+    return executor;
   }
 
-  /** Runs tasks on this thread, and on as many others as it takes for one that blocks to hold up no other. */
-  static void runAll(List<Runnable> tasks) {
-    drain(new ConcurrentLinkedQueue<>(tasks));
+  static synchronized void retain() {
+    TIMER.prestartCoreThread();
+    RESERVE.prestartCoreThread();
+    setClients(clients + 1);
   }
 
-  private static void drain(Queue<Runnable> tasks) {
-    Runnable task = tasks.poll();
-    if (!tasks.isEmpty()) {
-      POOL.execute(() -> drain(tasks));
+  static synchronized void release() {
+    setClients(clients - 1);
+  }
+
+  private static void setClients(int count) {
+    clients = count;
+    TIMER.allowCoreThreadTimeOut(count == 0);
+    RESERVE.allowCoreThreadTimeOut(count == 0);
+  }
+
+  /** For a task that does not block. */
+  static Future<?> after(long nanos, Runnable task) {
+    return TIMER.schedule(task, nanos, TimeUnit.NANOSECONDS);
+  }
+
+  /** Runs a task that may block on a thread of its own. False: the system gives no thread. */
+  static boolean start(Runnable task) {
+    try {
+      POOL.execute(task);
+      return true;
+    } catch (RuntimeException | OutOfMemoryError noThread) {
+      return false;
     }
-    for (; task != null; task = tasks.poll()) {
-      task.run();
-    }
+  }
+
+  /** For a task that {@link #start} has turned down. */
+  static void inReserve(Runnable task) {
+    RESERVE.execute(task);
   }
 
   /** A run that hangs, as on a network's file system, is not joined by others. */
@@ -55,8 +77,8 @@ final class Threads {
       }
     };
     return TIMER.scheduleWithFixedDelay(() -> {
-      if (idle.tryAcquire()) {
-        POOL.execute(once);
+      if (idle.tryAcquire() && !start(once)) {
+        inReserve(once);
       }
     }, 1, 1, TimeUnit.SECONDS);
   }

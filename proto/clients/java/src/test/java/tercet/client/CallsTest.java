@@ -70,7 +70,11 @@ class CallsTest {
   }
 
   private TercetClient client(long deadlineMs, String... endpoints) {
-    TercetClient client = TercetClient.builder(endpoints).deadline(Duration.ofMillis(deadlineMs))
+    return client(deadlineMs, TercetClient.builder(endpoints));
+  }
+
+  private TercetClient client(long deadlineMs, TercetClient.Builder builder) {
+    TercetClient client = builder.deadline(Duration.ofMillis(deadlineMs))
         .attemptTimeout(Duration.ofSeconds(30)).connectTimeout(Duration.ofSeconds(30))
         .channels((host, port, certificates) -> InProcessChannelBuilder.forName(host).build()).build();
     started.add(client);
@@ -112,7 +116,7 @@ class CallsTest {
       Metadata headers = new Metadata();
       headers.put(Metadata.Key.of("tercet-leader", Metadata.ASCII_STRING_MARSHALLER), leader);
       call.sendHeaders(headers);
-      call.sendMessage(AppendResponse.newBuilder().addReceipts(Receipt.newBuilder().setSeq(seq)).build().toByteArray());
+      call.sendMessage(AppendResponse.newBuilder().addReceipts(Receipt.newBuilder().setJournal("j").setKey("k").setSeq(seq)).build().toByteArray());
       call.close(Status.OK, new Metadata());
     };
   }
@@ -135,6 +139,90 @@ class CallsTest {
     Context.CancellableContext cancelled = Context.current().withCancellation();
     cancelled.cancel(null);
     assertEquals(1, cancelled.call(() -> client.appendAsync(APPEND).thenApply(first -> client.appendAsync(APPEND).join())).get().getReceiptsCount());
+  }
+
+  @Test
+  void aReceiptForAnotherRequestIsALostAttempt() throws Exception {
+    Receipt own = Receipt.newBuilder().setJournal("j").setKey("k").setSeq(7).build();
+    Receipt other = own.toBuilder().setSeq(1).build();
+    AppendResponse[] answers = {
+      AppendResponse.getDefaultInstance(),
+      AppendResponse.newBuilder().addReceipts(other.toBuilder().setKey("other")).build(),
+      AppendResponse.newBuilder().addReceipts(other.toBuilder().setJournal("other")).build(),
+      AppendResponse.newBuilder().addReceipts(Receipt.newBuilder().setSeq(1)).build(),
+      AppendResponse.newBuilder().addReceipts(other).addReceipts(other).build(),
+      AppendResponse.newBuilder().addReceipts(own).build()};
+    TercetClient client = client(60_000, serve("Append", (request, call) -> {
+      asked.add("");
+      send(call, Status.OK, answers[asked.size() - 1]);
+    }));
+    assertEquals(Arrays.asList(own), client.append(APPEND.toBuilder().setBriefReceipts(true).build()).getReceiptsList());
+    AppendResponse brief = AppendResponse.newBuilder().addReceipts(Receipt.newBuilder().setSeq(6)).addReceipts(own).build();
+    assertTrue(Answers.fits(APPEND.toBuilder().addEntries(PAYMENT).setBriefReceipts(true).build(), brief));
+  }
+
+  /** It answers once the gate is open, so that callbacks are attached in time. */
+  private String serveBehind(CompletableFuture<Void> gate) throws IOException {
+    return serve("Append", (request, call) -> gate.thenRun(() ->
+        send(call, Status.OK, AppendResponse.newBuilder().addReceipts(Receipt.newBuilder().setJournal("j").setKey("k")).build())));
+  }
+
+  @Test
+  void blockedCallbacksTakeFewThreadsAndHoldUpNoCall() throws Exception {
+    CompletableFuture<Void> gate = new CompletableFuture<>();
+    CompletableFuture<Void> unblocked = new CompletableFuture<>();
+    TercetClient client = client(60_000, serveBehind(gate));
+    Semaphore blocked = new Semaphore(0);
+    List<CompletableFuture<?>> calls = new ArrayList<>();
+    List<CompletableFuture<?>> callbacks = new ArrayList<>();
+    for (int call = 0; call < 300; call++) {
+      calls.add(client.appendAsync(APPEND));
+      callbacks.add(calls.get(call).thenRun(() -> {
+        blocked.release();
+        unblocked.join();
+        client.appendAsync(APPEND).thenApply(AppendResponse::getReceiptsCount).join();
+      }));
+    }
+    gate.complete(null);
+    calls.forEach(CompletableFuture::join);
+    blocked.acquire(Workers.LIMIT);
+    assertEquals(1, client.append(APPEND).getReceiptsCount());
+    assertEquals(0, blocked.availablePermits());
+    unblocked.complete(null);
+    callbacks.forEach(CompletableFuture::join);
+  }
+
+  private String threadOfCallback(long deadlineMs, Executor executor) throws Exception {
+    CompletableFuture<Void> gate = new CompletableFuture<>();
+    TercetClient client = client(deadlineMs, TercetClient.builder(serveBehind(gate)).executor(executor));
+    CompletableFuture<String> thread = new CompletableFuture<>();
+    client.appendAsync(APPEND).whenComplete((answer, error) -> thread.complete(Thread.currentThread().getName()));
+    gate.complete(null);
+    return thread.get();
+  }
+
+  @Test
+  void callbacksRunOnTheExecutorUnlessItRejectsOrDropsThem() throws Exception {
+    assertEquals("own", threadOfCallback(60_000, task -> new Thread(task, "own").start()));
+    assertEquals("tercet-client", threadOfCallback(600_000, task -> {
+      throw new RejectedExecutionException();
+    }));
+    assertEquals("tercet-client", threadOfCallback(500, task -> { }));
+  }
+
+  @Test
+  void aCallBeyondTheMemoryLimitIsNotSent() throws Exception {
+    TercetClient client = client(60_000, TercetClient.builder(serveBehind(new CompletableFuture<>())).maxPendingBytes(1));
+    client.appendAsync(APPEND);
+    assertTrue(assertThrows(Unreachable.class, () -> client.append(APPEND)).getMessage().contains("limit"));
+  }
+
+  @Test
+  void aCallEndsEvenIfTheTransportNeverReports() throws Exception {
+    try (TercetClient client = TercetClient.builder(serve("Append", naming(1, "none"))).deadline(Duration.ofMillis(200))
+        .channels((host, port, certificates) -> InProcessChannelBuilder.forName(host).executor(task -> { }).build()).build()) {
+      assertThrows(Unreachable.class, () -> client.append(APPEND));
+    }
   }
 
   @Test

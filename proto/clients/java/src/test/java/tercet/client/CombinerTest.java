@@ -76,7 +76,7 @@ class CombinerTest {
     started.add(server::shutdownNow);
     router = new Router(Collections.singletonList(name + ":1"), null, (host, port, certificates) -> InProcessChannelBuilder.forName(host).build());
     started.add(router::close);
-    combiner = new Combiner(new Caller(router, Duration.ofMinutes(10), Duration.ofMinutes(4), Duration.ofMinutes(1)), longestWait);
+    combiner = new Combiner(new Caller(router, Duration.ofMinutes(10), Duration.ofMinutes(4), Duration.ofMinutes(1), null, Long.MAX_VALUE), longestWait);
     for (int call = 0; call < 2; call++) {
       append("stalled");
       stalled = next("Append");
@@ -101,7 +101,7 @@ class CombinerTest {
 
   /** Lets the waiting requests leave, and requires that they are these. */
   private Arrived message(String... keys) throws Exception {
-    stalled.answer(AppendResponse.getDefaultInstance());
+    stalled.answer(answers("stalled").getAnswers(0).getAppended());
     Arrived message = next("AppendMany");
     AppendManyRequest.Builder expected = AppendManyRequest.newBuilder();
     for (String key : keys) {
@@ -119,7 +119,7 @@ class CombinerTest {
       if (Character.isUpperCase(key.charAt(0))) {
         answer.setRefused(Refusal.newBuilder().setCode(Status.Code.UNAVAILABLE.value()).setReason(key));
       } else {
-        answer.setAppended(AppendResponse.newBuilder().addReceipts(Receipt.newBuilder().setKey(key)));
+        answer.setAppended(AppendResponse.newBuilder().addReceipts(Receipt.newBuilder().setJournal("j").setKey(key)));
       }
     }
     return response.build();
@@ -184,6 +184,8 @@ class CombinerTest {
     spoil(message -> message.call.close(Status.UNAVAILABLE, new Metadata()), "OutcomeUnknown");
     spoil(message -> message.call.close(Status.PERMISSION_DENIED, new Metadata()), "OutcomeUnknown");
     spoil(message -> message.answer(answers("b")), "OutcomeUnknown");
+    spoil(message -> message.answer(answers("b", "a")), "OutcomeUnknown");
+    spoil(message -> message.answer(answers("KEY_CONFLICT", "a")), "OutcomeUnknown");
   }
 
   @Test

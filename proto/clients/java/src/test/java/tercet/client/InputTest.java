@@ -10,6 +10,7 @@ import java.math.BigDecimal;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.nio.file.StandardCopyOption;
+import java.security.KeyStore;
 import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.List;
@@ -84,11 +85,31 @@ class InputTest {
   }
 
   @Test
+  void aPkcs12FileOrKeyStoreGivesTheSameKeyOrSaysWhyNot() throws Exception {
+    Path folder = issue("store", 1);
+    String script = "openssl pkcs12 -export -in cert.pem -inkey key.pem -out client.p12 -passout pass:secret -iter 1";
+    assertEquals(0, new ProcessBuilder("sh", "-ec", script).directory(folder.toFile()).start().waitFor());
+    Path file = folder.resolve("client.p12");
+    Path nodeCa = folder.resolve("node-ca.pem");
+    char[] password = "secret".toCharArray();
+    Certificates pem = new Certificates(folder);
+    assertTrue(pem.isSameAs(Certificates.pkcs12(file, password, nodeCa).get()));
+    assertEquals(file + ": the password is wrong",
+        assertThrows(IllegalArgumentException.class, Certificates.pkcs12(file, "other".toCharArray(), nodeCa)::get).getMessage());
+    KeyStore store = KeyStore.getInstance("JKS");
+    store.load(null, null);
+    store.setKeyEntry("client", pem.key(), password, pem.chain());
+    assertTrue(assertThrows(IllegalArgumentException.class, () -> Certificates.of(store, password, store)).getMessage().contains("no trusted"));
+    store.setCertificateEntry("nodes", pem.nodeAuthorities()[0]);
+    assertTrue(pem.isSameAs(Certificates.of(store, password, store)));
+  }
+
+  @Test
   void aRenewalCountsOnlyWhenItIsWhole() throws Exception {
     Path folder = issue("used", 1);
     Path renewed = issue("renewed", 2);
     List<Certificates> opened = new ArrayList<>();
-    Router router = new Router(Arrays.asList("node:1"), folder, (host, port, certificates) -> {
+    Router router = new Router(Arrays.asList("node:1"), () -> new Certificates(folder), (host, port, certificates) -> {
       opened.add(certificates);
       return InProcessChannelBuilder.forName(host).build();
     });
