@@ -38,6 +38,8 @@ final class Combiner {
   private static final int IN_FLIGHT = 2;
   /** How long they wait behind the last one at most. */
   static final long LONGEST_WAIT = TimeUnit.MILLISECONDS.toNanos(2);
+  /** They wait so many times as long for callbacks. Small messages would slow a busy process down further. */
+  private static final int GATHERING_WAITS = 5;
   /** How long a node that takes no AppendMany gets none. */
   private static final long PAUSE = TimeUnit.SECONDS.toNanos(5);
   /** A node that denies it writes an audit record each time. */
@@ -105,7 +107,7 @@ final class Combiner {
       queue.bytes += first.request.encoded.length;
       if ((queue.inFlight >= IN_FLIGHT || queue.gathering > 0) && queue.waitsUntil - now > 0 && queue.bytes <= MESSAGE_BYTES - SMALL_BYTES) {
         if (waiting.size() == 1) {
-          Threads.after(queue.waitsUntil - now, () -> overtake(queue, waiting));
+          Threads.after(Math.min(queue.waitsUntil - now, longestWait), () -> overtake(queue, waiting, true));
         }
         return;
       }
@@ -115,9 +117,13 @@ final class Combiner {
   }
 
   /** The calls in flight are slow: these requests leave unless they have left. */
-  private void overtake(Queue queue, List<FirstAttempt<AppendResponse>> waiting) {
+  private void overtake(Queue queue, List<FirstAttempt<AppendResponse>> waiting, boolean mayWaitOn) {
     synchronized (this) {
       if (queue.waiting != waiting) {
+        return;
+      }
+      if (mayWaitOn && queue.gathering > 0) {
+        Threads.after((GATHERING_WAITS - 1) * longestWait, () -> overtake(queue, waiting, false));
         return;
       }
       queue.depart();
@@ -129,10 +135,14 @@ final class Combiner {
   private void gather(Queue queue, List<Runnable> steps) {
     synchronized (this) {
       queue.gathering++;
-      queue.waitsUntil = System.nanoTime() + longestWait;
+      queue.waitsUntil = System.nanoTime() + GATHERING_WAITS * longestWait;
     }
     steps.forEach(Runnable::run);
     caller.callbacks.afterwards(() -> onAnswer(queue, true));
+  }
+
+  private synchronized boolean isBusy(Queue queue) {
+    return queue.inFlight > 1;
   }
 
   private void onAnswer(Queue queue, boolean hasGathered) {
@@ -140,7 +150,7 @@ final class Combiner {
     synchronized (this) {
       queue.inFlight--;
       queue.gathering -= hasGathered ? 1 : 0;
-      if (queue.waiting.isEmpty() || (queue.inFlight >= IN_FLIGHT && !hasGathered)) {
+      if (queue.waiting.isEmpty() || queue.gathering > 0 || (queue.inFlight >= IN_FLIGHT && !hasGathered)) {
         if (queue.inFlight == 0) {
           queues.remove(queue.key);
         }
@@ -171,8 +181,12 @@ final class Combiner {
     FirstAttempt<AppendResponse> first = members.get(0);
     if (members.size() == 1) {
       caller.attempt(first.node, first.request, left, Caller.once((answer, failure) -> {
-        onAnswer(queue, false);
-        first.done.accept(answer, failure);
+        if (isBusy(queue)) {
+          gather(queue, Arrays.<Runnable>asList(() -> first.done.accept(answer, failure)));
+        } else {
+          onAnswer(queue, false);
+          first.done.accept(answer, failure);
+        }
       }));
       return;
     }
