@@ -79,9 +79,16 @@ released_python_client() {
 
 # build_java GOAL... runs Maven. Maven's own code runs once, so optimising it would cost more than it gains.
 build_java() {
-    rm -rf "$clients/java/target"
+    build_java_in "$clients/java" "$@"
+}
+
+# build_java_in FOLDER GOAL...
+build_java_in() {
+    local folder=$1
+    shift
+    rm -rf "$folder/target"
     MAVEN_OPTS="-XX:TieredStopAtLevel=1 -XX:+UseSerialGC" \
-        mvn -B -o -Pdebian -Dmaven.repo.local=/usr/share/maven-repo -f "$clients/java" "$@" > "$scratch/maven.out" 2>&1 \
+        mvn -B -o -Pdebian -Dmaven.repo.local=/usr/share/maven-repo -f "$folder" "$@" > "$scratch/maven.out" 2>&1 \
         || { tail -60 "$scratch/maven.out"; exit 1; }
 }
 
