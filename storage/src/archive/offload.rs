@@ -4,8 +4,8 @@
 //! open it in every store -> check each object, all bytes and the id -> write FIRST-LAST.head -> remove FIRST-LAST.unit
 //! ```
 //!
-//! Invariants: only an intact unit is dropped, and only after every store has given all its records; the head is durable before the
-//! unit goes, and a start that finds both keeps the unit; the steps that use a store change no file.
+//! Invariants: only an intact unit is dropped, and only after every store has given all its records from an object of its own; the head
+//! is durable before the unit goes, and a start that finds both keeps the unit; the steps that use a store change no file.
 
 use std::sync::{Arc, PoisonError};
 
@@ -15,7 +15,7 @@ use super::error::{ArchiveError, At as _};
 use super::head::Head;
 use super::head_file::HeadFile;
 use super::store::{Archive, lock};
-use super::stores::{Miss, Object, Window};
+use super::stores::{Attached, Miss, Object, Window};
 use super::types::{UnitInfo, group_dir, unit_path};
 use crate::types::GroupId;
 
@@ -29,7 +29,7 @@ pub enum Checked {
     Partly,
     /// Every store has it intact.
     Intact,
-    /// A store does not have it.
+    /// A store does not have it, or has no copy of its own.
     Absent,
     /// A store has it damaged. [`Archive::stores`] names it.
     Damaged,
@@ -56,6 +56,12 @@ impl Archive {
             || ArchiveError::Invalid(format!("group {group}: no store, or no unit with record {first}"));
         let unit = unit.filter(|_| self.has_stores()).ok_or_else(none)?;
         Ok(Offload { archive: self.clone(), unit, objects: Vec::new(), check: None, heads: Vec::new() })
+    }
+
+    /// Why units stay although every store has them: stores that are not proved distinct. It makes no request.
+    #[doc(hidden)]
+    pub fn store_doubts(&self) -> Vec<String> {
+        self.attached().iter().filter_map(Attached::doubt).collect()
     }
 
     /// Makes a head stand for its unit. `replaces` is the generation that must be in its place.
@@ -106,6 +112,12 @@ impl Offload {
         let archive = self.archive.clone();
         let (stores, info) = (archive.attached(), self.unit.info);
         let is_opening = self.objects.len() < stores.len();
+        // Before the objects are read, which spares that work, and after it, because a store may have been exchanged meanwhile.
+        let is_at_an_end = self.check.is_none() && [0, stores.len()].contains(&self.heads.len());
+        let needs_proof = !is_opening && is_at_an_end && !info.is_offloaded;
+        if needs_proof && !stores.iter().all(|store| store.is_distinct(&info)) {
+            return Checked::Absent;
+        }
         let Some(store) = stores.get(if is_opening { self.objects.len() } else { self.heads.len() }) else {
             return Checked::Intact;
         };

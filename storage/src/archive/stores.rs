@@ -33,6 +33,11 @@ pub trait UnitStore: Send + Sync {
     fn probe(&self) -> io::Result<()>;
     /// Finds a unit, with one request. Each read of it takes one more, and its size none.
     fn open(&self, group: GroupId, records: RangeInclusive<u64>, id: UnitId) -> io::Result<Object>;
+    /// Succeeds if its object of this unit is proved to be another than that of each store before it.
+    #[doc(hidden)]
+    fn ensure_distinct(&self, _group: GroupId, _records: RangeInclusive<u64>, _id: UnitId) -> io::Result<()> {
+        Ok(())
+    }
 }
 
 /// An object that is missing or damaged.
@@ -102,6 +107,8 @@ struct Known {
     away: Option<String>,
     bad: BTreeMap<(GroupId, u64), BadObject>,
     waits_for: BTreeMap<GroupId, UnitInfo>,
+    /// Why it does not count as a copy of its own.
+    doubts: BTreeMap<GroupId, String>,
 }
 
 /// A store of an archive. Its locks are never held during a request.
@@ -166,6 +173,21 @@ impl Attached {
         self.reads.fetch_add(1, Ordering::Relaxed);
         let object = self.store.open(unit.group, unit.first..=unit.last, unit.id.ok_or(Miss::Absent)?)?;
         Ok(Arc::new(Counted { object, reads: self.reads.clone() }))
+    }
+
+    /// Whether it counts as one more copy of a unit. One that does not can still be read.
+    pub(super) fn is_distinct(&self, unit: &UnitInfo) -> bool {
+        let id = unit.id.unwrap_or(UnitId::NONE);
+        let proof = self.store.ensure_distinct(unit.group, unit.first..=unit.last, id);
+        match &proof {
+            Ok(()) => self.known().doubts.remove(&unit.group),
+            Err(why) => self.known().doubts.insert(unit.group, why.to_string()),
+        };
+        proof.is_ok()
+    }
+
+    pub(super) fn doubt(&self) -> Option<String> {
+        self.known().doubts.values().next().cloned()
     }
 
     /// Notes a bad object. Returns the records that it lacks; `None`: the store is away.

@@ -33,6 +33,8 @@ impl Node {
         status.key_filter_cap_bytes = self.key_filter_cap();
         let pinning = self.log().oldest_group().map(|(group, _)| group);
         status.warnings.extend(warnings(&status, pinning));
+        let doubts = archive.iter().flat_map(|archive| archive.store_doubts());
+        status.warnings.extend(doubts.map(|why| format!("it keeps its units: {why}")));
         status
     }
 
