@@ -16,7 +16,7 @@ use tercet_storage::cipher::WrappingKeys;
 use crate::error::{BackupError, Fault};
 use crate::name::{ClusterId, Unit};
 use crate::repository::{Plain, Repository};
-use crate::store::Store;
+use crate::store::{COLD, Store};
 
 /// What a request may take beyond twice the last one's time, and at most. Two stores that hang fit into the time of a client's request.
 const TIMEOUT_MIN: Duration = Duration::from_millis(1_500);
@@ -26,6 +26,8 @@ const BYTES_PER_MS: usize = 256;
 /// A probe makes several requests, and no client waits for it. It is given the time of so many bytes. The time of a larger
 /// request says little about the next one's.
 const PROBE_BYTES: usize = 1 << 20;
+/// A proof that two stores are distinct may list the points of both.
+const PROOF_BYTES: usize = 16 << 20;
 /// The threads that may wait for one store.
 const WAITING_MAX: usize = 128;
 
@@ -53,17 +55,20 @@ impl Backups {
     }
 
     fn unit_stores(&self, whose: &Whose, is_limited: bool) -> Vec<Arc<dyn UnitStore>> {
-        let of = |store: &Store| -> Arc<dyn UnitStore> {
+        let of = |(number, store): (usize, &Store)| -> Arc<dyn UnitStore> {
             let (store, keys, whose) = (store.clone(), self.keys.clone(), whose.clone());
-            let backup = Arc::new(Backup { store, keys, whose, opened: Mutex::default() });
+            let earlier = self.stores[..number].to_vec();
+            let backup = Arc::new(Backup { store, earlier, keys, whose, opened: Mutex::default() });
             Arc::new(Reader { backup, limit: is_limited.then(Arc::default) })
         };
-        self.stores.iter().map(of).collect()
+        self.stores.iter().enumerate().map(of).collect()
     }
 }
 
 struct Backup {
     store: Store,
+    /// The stores that are named before it.
+    earlier: Vec<Store>,
     keys: WrappingKeys,
     whose: Whose,
     opened: Mutex<Option<Repository>>,
@@ -101,10 +106,29 @@ impl Backup {
         Ok(())
     }
 
-    /// Turns "missing" into "away" if the whole backup is gone.
+    fn ensure_distinct(&self, group: GroupId, unit: &Unit) -> io::Result<()> {
+        let (repository, own) = (self.repository()?, &self.store);
+        let object = repository.path(unit.name(group));
+        for other in &self.earlier {
+            if !own.is_distinct(other, repository.cluster(), &object).map_err(io::Error::other)? {
+                return Err(io::Error::other(format!(
+                    "{} and {} may be the same store, because nothing that they hold proves them distinct; name another store, or give a \
+                     copy its own `tercet backup run`",
+                    other.url(),
+                    own.url()
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    /// Turns "missing" into "away" if the whole backup is gone, and "away" into "damaged" if only this object is cold.
     fn confirmed<T>(&self, result: io::Result<T>) -> io::Result<T> {
         match result {
             Err(error) if error.kind() == ErrorKind::NotFound => self.ensure_present().and(Err(error)),
+            Err(error) if error.to_string().contains(COLD) => {
+                Err(io::Error::new(ErrorKind::InvalidData, error))
+            }
             result => result,
         }
     }
@@ -185,6 +209,14 @@ impl UnitStore for Reader {
 
     fn probe(&self) -> io::Result<()> {
         self.ask(PROBE_BYTES, Backup::ensure_keys_are_stored)
+    }
+
+    fn ensure_distinct(&self, group: GroupId, records: RangeInclusive<u64>, id: UnitId) -> io::Result<()> {
+        if self.backup.earlier.is_empty() {
+            return Ok(());
+        }
+        let unit = Unit { first: *records.start(), last: *records.end(), id };
+        self.ask(PROOF_BYTES, move |backup| backup.ensure_distinct(group, &unit))
     }
 
     fn open(&self, group: GroupId, records: RangeInclusive<u64>, id: UnitId) -> io::Result<Object> {

@@ -4,8 +4,10 @@
 //! says so, and any other failure is the store's.
 
 mod dir;
+mod distinct;
 mod s3;
 mod url;
+mod vendors;
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -15,6 +17,7 @@ use bytes::Bytes;
 
 use crate::error::{BackupError, Damage, Result};
 use crate::name::ClusterId;
+pub(crate) use vendors::COLD;
 
 /// No object is larger: a unit's 64 MiB, and one more record. It bounds what a reader allocates.
 const OBJECT_LIMIT_BYTES: u64 = 384 << 20;
@@ -42,6 +45,13 @@ pub(crate) enum Put {
     Replace,
 }
 
+/// What a store knows of an object besides its bytes, and a copy does not inherit.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Stamp {
+    File { device: u64, inode: u64, changed: Duration },
+    Object { written_s: i64 },
+}
+
 /// The requests of a store. Names are relative, with `/` between their parts.
 pub(crate) trait Backend: Send + Sync {
     /// An object or a part of it, and the size of the whole. A range is cut at the object's end. `None`: there is no such object.
@@ -55,6 +65,10 @@ pub(crate) trait Backend: Send + Sync {
     fn dirs(&self, dir: &str) -> Result<Vec<String>>;
     /// Deletes objects in this order. Those that are missing are skipped.
     fn delete(&self, names: &[String]) -> Result<()>;
+    /// `None`: there is no such object, or the store does not tell.
+    fn stamp(&self, _name: &str) -> Result<Option<Stamp>> {
+        Ok(None)
+    }
     /// Removes what interrupted puts have left below a cluster's directory.
     fn sweep(&self, _cluster: &str) -> Result<()> {
         Ok(())

@@ -1,17 +1,19 @@
 //! A store in a directory.
 //!
-//! Invariants: an object is written as `CLUSTER-ID/RANDOM.tmp`, synced, and only then given its name; nothing is made before the first put.
+//! Invariants: an object is written as `CLUSTER-ID/RANDOM.tmp`, synced, and only then given its name; nothing is made before the first put;
+//! the group of the store's directory may do with what is in it what it may do with that directory.
 
 use std::fs;
 use std::io::{self, ErrorKind, Write as _};
 use std::ops::Range;
-use std::os::unix::fs::FileExt as _;
+use std::os::unix::fs::{FileExt as _, MetadataExt as _, PermissionsExt as _, fchown};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use bytes::Bytes;
 use tercet_storage::folder::{DirFolder, Folder as _, parent};
 
-use super::{Backend, Put, room_for};
+use super::{Backend, Put, Stamp, room_for};
 use crate::error::{BackupError, Result};
 
 pub(super) struct Dir {
@@ -37,6 +39,7 @@ impl Dir {
     fn write(&self, temporary: &str, name: &str, content: &[u8], put: Put) -> io::Result<bool> {
         let mut file = self.folder.create(temporary)?;
         file.write_all(content)?;
+        self.share(temporary);
         file.sync()?;
         drop(file);
         let is_new = match (put == Put::Create).then(|| self.folder.link(temporary, name)) {
@@ -45,8 +48,31 @@ impl Dir {
             // Some network file systems have no links.
             Some(Err(_)) | None => self.folder.rename(temporary, name).map(|()| true)?,
         };
+        name.match_indices('/').for_each(|(end, _)| self.share(&name[..end]));
         self.folder.sync_dir(parent(name))?;
         Ok(is_new)
+    }
+
+    /// Gives a file or directory the group of the store's directory, and that group's rights. It stays private where the file system
+    /// refuses that, or the writer is not of the group.
+    fn share(&self, name: &str) {
+        let attempt = || -> io::Result<()> {
+            let (root, path) = (fs::metadata(&self.root)?, self.root.join(name));
+            let named = fs::symlink_metadata(&path)?;
+            let rights = root.mode() & if named.is_dir() { 0o2070 } else { 0o040 };
+            let has_them = named.gid() == root.gid() && named.mode() & rights == rights;
+            if rights == 0 || has_them || named.is_symlink() {
+                return Ok(());
+            }
+            let file = fs::File::open(&path)?;
+            let opened = file.metadata()?;
+            if (opened.dev(), opened.ino()) != (named.dev(), named.ino()) {
+                return Ok(());
+            }
+            fchown(&file, None, Some(root.gid()))?;
+            file.set_permissions(fs::Permissions::from_mode(named.mode() | rights))
+        };
+        drop(attempt());
     }
 
     /// Goes through a directory without holding its names: there may be millions.
@@ -79,6 +105,14 @@ impl Backend for Dir {
 
     fn exists(&self, name: &str) -> Result<bool> {
         self.at(name, self.root.join(name).try_exists())
+    }
+
+    fn stamp(&self, name: &str) -> Result<Option<Stamp>> {
+        Ok(self.at(name, if_found(fs::metadata(self.root.join(name))))?.map(|file| {
+            let changed = Duration::from_secs(file.ctime().unsigned_abs())
+                .saturating_add(Duration::from_nanos(file.ctime_nsec().unsigned_abs()));
+            Stamp::File { device: file.dev(), inode: file.ino(), changed }
+        }))
     }
 
     fn put(&self, name: &str, content: Bytes, put: Put) -> Result<bool> {

@@ -8,20 +8,22 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures::{StreamExt as _, TryStreamExt as _};
-use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey};
+use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey, Checksum};
 use object_store::list::{PaginatedListOptions, PaginatedListStore as _};
 use object_store::path::Path;
 use object_store::{
-    BackoffConfig, ClientConfigKey, GetOptions, ListResult, ObjectStore as _, ObjectStoreExt as _, PutMode,
-    RetryConfig,
+    BackoffConfig, Certificate, ClientConfigKey, ClientOptions, GetOptions, ListResult, ObjectStore as _,
+    ObjectStoreExt as _, PutMode, RetryConfig,
 };
 use tokio::runtime::Runtime;
 
-use super::{Backend, Put, Settings, room_for};
+use super::vendors::{self, Address, Wish};
+use super::{Backend, Put, Settings, Stamp, room_for};
 use crate::error::{BackupError, Result};
 
 const ATTEMPTS: u32 = 8;
@@ -50,15 +52,53 @@ fn describe(error: &object_store::Error) -> String {
     let causes = std::iter::successors(std::error::Error::source(error), |cause| cause.source());
     let (text, cause) = (error.to_string(), causes.last().map(ToString::to_string).unwrap_or_default());
     let whole = if text.contains(&cause) { text } else { format!("{text}: {cause}") };
-    whole.split_whitespace().collect::<Vec<_>>().join(" ").chars().take(700).collect()
+    whole.split_whitespace().collect::<Vec<_>>().join(" ")
+}
+
+/// Trusts the authorities of `AWS_CA_BUNDLE`, besides the system's.
+fn trust(bundle: Option<&str>) -> Result<ClientOptions> {
+    let Some(path) = bundle else { return Ok(ClientOptions::new()) };
+    let wrong = |why: String| BackupError::Input(format!("AWS_CA_BUNDLE: {path}: {why}"));
+    let pem = std::fs::read(path).map_err(|error| wrong(error.to_string()))?;
+    let pem = pem.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&pem);
+    let roots = Certificate::from_pem_bundle(pem).map_err(|error| wrong(describe(&error)))?;
+    if roots.is_empty() {
+        return Err(wrong("it holds no certificate in PEM form".into()));
+    }
+    Ok(roots.into_iter().fold(ClientOptions::new(), ClientOptions::with_root_certificate))
+}
+
+/// Points the builder at the bucket. Returns whether it is reached without TLS.
+fn aim(builder: AmazonS3Builder, bucket: &str, names_style: bool) -> Result<(AmazonS3Builder, bool)> {
+    use AmazonS3ConfigKey::{Endpoint, Region, S3Endpoint, VirtualHostedStyleRequest};
+    let value = |key| builder.get_config_value(&key);
+    let is_true =
+        |text: String| ["1", "true", "on", "yes", "y"].contains(&text.to_ascii_lowercase().as_str());
+    let style = value(VirtualHostedStyleRequest).filter(|_| names_style).map(is_true);
+    let (endpoint, region) = (value(S3Endpoint).or(value(Endpoint)), value(Region).unwrap_or_default());
+    let (endpoint, is_hosted) = match vendors::address(endpoint.as_deref(), &region, style, bucket) {
+        Address::Usual => return Ok((builder, false)),
+        Address::Path(endpoint) => (endpoint, false),
+        Address::Hosted(endpoint) => (endpoint, true),
+        Address::Foreign(other) => {
+            return Err(BackupError::Input(format!(
+                "the endpoint is that of the bucket {other}, and the URL names {bucket}: leave the bucket out of AWS_ENDPOINT"
+            )));
+        }
+    };
+    let is_plain = endpoint.starts_with("http://");
+    Ok((builder.with_config(S3Endpoint, endpoint).with_virtual_hosted_style_request(is_hosted), is_plain))
 }
 
 pub(super) struct S3 {
     client: AmazonS3,
+    /// Sends a checksum with each put, which a bucket with Object Lock demands and some stores refuse.
+    summing: AmazonS3,
+    needs_checksum: AtomicBool,
     bucket: String,
     /// Empty, or it ends with a slash.
     prefix: String,
-    is_conditional: bool,
+    is_conditional: AtomicBool,
     patience: Duration,
     /// `None` only while it is dropped.
     runtime: Option<Runtime>,
@@ -95,7 +135,7 @@ fn configure(settings: &Settings, environment: &BTreeMap<String, String>) -> Res
             return refuse(format!("no credentials for S3: {one} needs {other}"));
         }
     }
-    let mut builder = AmazonS3Builder::new();
+    let mut builder = AmazonS3Builder::new().with_client_options(trust(value("AWS_CA_BUNDLE"))?);
     for name in environment.keys().filter(|name| name.starts_with("AWS_")) {
         // AWS's own tools and the library name this setting differently.
         let known = name.replace("AWS_EC2_METADATA_SERVICE_ENDPOINT", "AWS_METADATA_ENDPOINT");
@@ -153,7 +193,24 @@ impl S3 {
             .with_retry(retry);
         let is_conditional =
             builder.get_config_value(&AmazonS3ConfigKey::ConditionalPut).as_deref() != Some("disabled");
-        let client = builder.build().map_err(|error| BackupError::Input(describe(&error)))?;
+        let is_set = |name: &str| environment.get(name).is_some_and(|text| !text.trim().is_empty());
+        let (mut builder, is_plain) = aim(builder, bucket, is_set("AWS_VIRTUAL_HOSTED_STYLE_REQUEST"))?;
+        let mut client = builder.clone().build();
+        // The library wants the system's authorities even where it uses no TLS.
+        if client.is_err() && is_plain {
+            builder =
+                builder.with_config(AmazonS3ConfigKey::Client(ClientConfigKey::NoSystemCertificates), "true");
+            client = builder.clone().build();
+        }
+        let unusable = |error: object_store::Error| {
+            let why = describe(&error);
+            let lacks_roots = why.contains("No CA certificates");
+            let advice = if lacks_roots { "; install ca-certificates, or set AWS_CA_BUNDLE" } else { "" };
+            BackupError::Input(format!("{why}{advice}"))
+        };
+        let client = client.map_err(unusable)?;
+        let summing = builder.with_checksum_algorithm(Checksum::SHA256).build().map_err(unusable)?;
+        let (is_conditional, needs_checksum) = (AtomicBool::new(is_conditional), AtomicBool::new(false));
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(2)
             .thread_name("s3")
@@ -162,7 +219,16 @@ impl S3 {
         let runtime = runtime.map_err(|error| BackupError::Store(format!("no thread for S3: {error}")))?;
         let prefix = if prefix.as_ref().is_empty() { String::new() } else { format!("{prefix}/") };
         let (bucket, patience) = (bucket.to_owned(), settings.patience);
-        Ok(Self { client, bucket, prefix, is_conditional, patience, runtime: Some(runtime) })
+        Ok(Self {
+            client,
+            summing,
+            needs_checksum,
+            bucket,
+            prefix,
+            is_conditional,
+            patience,
+            runtime: Some(runtime),
+        })
     }
 
     fn path(&self, name: &str) -> Result<Path> {
@@ -181,8 +247,10 @@ impl S3 {
         F: Future<Output = std::result::Result<T, Failed>> + Send + 'static,
     {
         use object_store::Error::{PermissionDenied, Unauthenticated};
-        let failed =
-            |why: &str| BackupError::Store(format!("s3://{}/{}{name}: {why}", self.bucket, self.prefix));
+        let failed = |why: &str| {
+            let why = vendors::explain(why).unwrap_or_else(|| why.chars().take(700).collect());
+            BackupError::Store(format!("s3://{}/{}{name}: {why}", self.bucket, self.prefix))
+        };
         let (begun, mut attempts) = (Instant::now(), 0);
         loop {
             let (answer, answered) = std::sync::mpsc::sync_channel(1);
@@ -201,7 +269,7 @@ impl S3 {
                 Err(_) => return Err(failed("the request could not be made; check the AWS_* variables")),
             };
             attempts += 1;
-            if attempts == ATTEMPTS || begun.elapsed() >= self.patience {
+            if attempts == ATTEMPTS || begun.elapsed() >= self.patience || vendors::explain(&why).is_some() {
                 return Err(failed(&why));
             }
             std::thread::sleep(Duration::from_millis(50) * attempts);
@@ -276,26 +344,52 @@ impl Backend for S3 {
         })
     }
 
+    fn stamp(&self, name: &str) -> Result<Option<Stamp>> {
+        let (path, limit) = (self.path(name)?, self.limit());
+        let found = self.request(name, |client| {
+            let path = path.clone();
+            async move { if_found(within(limit, client.head(&path)).await) }
+        })?;
+        // The library gives 1970 for a store that states no time.
+        let written_s = found.map(|object| object.last_modified.timestamp()).filter(|time| *time > 0);
+        Ok(written_s.map(|written_s| Stamp::Object { written_s }))
+    }
+
     fn put(&self, name: &str, content: Bytes, put: Put) -> Result<bool> {
+        let is_conditional = put == Put::Create && self.is_conditional.load(Ordering::Relaxed);
+        let has_checksum = self.needs_checksum.load(Ordering::Relaxed);
         let mode = match put {
-            Put::Create if self.is_conditional => PutMode::Create,
+            Put::Create if is_conditional => PutMode::Create,
             Put::Create if self.exists(name)? => return Ok(false),
             _ => PutMode::Overwrite,
         };
         let (path, limit) =
             (self.path(name)?, self.limit() + Duration::from_secs(content.len() as u64 / SLOWEST_UPLOAD));
-        self.request(name, |client| {
+        let answer = self.request(name, |client| {
+            let client = if has_checksum { self.summing.clone() } else { client };
             let (path, content, mode) = (path.clone(), content.clone(), mode.clone());
             async move {
                 match within(limit, client.put_opts(&path, content.into(), mode.into())).await {
                     // Also the answer while another writer's upload is under way, which may yet fail.
                     Err(Failed::Store(object_store::Error::AlreadyExists { .. })) if put == Put::Create => {
-                        Ok(false)
+                        Ok(Ok(false))
                     }
-                    other => other.map(|_| true),
+                    Err(Failed::Store(error)) => match vendors::wish(&describe(&error)) {
+                        Some(Wish::NoCondition) if is_conditional => Ok(Err(Wish::NoCondition)),
+                        Some(Wish::Checksum) if !has_checksum => Ok(Err(Wish::Checksum)),
+                        _ => Err(Failed::Store(error)),
+                    },
+                    other => other.map(|_| Ok(true)),
                 }
             }
-        })
+        })?;
+        // Each wish is granted once, and for good.
+        match answer {
+            Ok(is_new) => return Ok(is_new),
+            Err(Wish::NoCondition) => self.is_conditional.store(false, Ordering::Relaxed),
+            Err(Wish::Checksum) => self.needs_checksum.store(true, Ordering::Relaxed),
+        }
+        self.put(name, content, put)
     }
 
     fn list(&self, dir: &str, after: &str, found: &mut dyn FnMut(&str, u64)) -> Result<()> {
