@@ -19,7 +19,7 @@ use crate::raft::runtime::{PANICKED, vital};
 use crate::server::{Readiness, Server, ServerConfig, ServerError, StartOptions};
 use crate::topology_truth::TruthError;
 use tercet_cli::exit::{Exit, Failure};
-use tercet_cli::keys::KeyArgs;
+use tercet_cli::keys::{KeyArgs, VaultArgs};
 use tercet_cli::offload_args::OffloadArgs;
 use tercet_cli::output::notice;
 
@@ -78,6 +78,8 @@ pub(crate) struct ServeArgs {
     #[command(flatten)]
     keys: KeyArgs,
     #[command(flatten)]
+    vault: VaultArgs,
+    #[command(flatten)]
     stores: OffloadArgs,
     /// With --offload: a unit stays on the node until it is this many days old. Younger ones that are offloaded are fetched again
     #[arg(long, value_name = "N", default_value_t = StartOptions::KEEP_LOCAL_DAYS, requires = "offload")]
@@ -134,8 +136,11 @@ async fn run(args: ServeArgs, mut stop: StopSignals) -> Result<(), Failure> {
     if forms_low && !args.keys.is_empty() && !args.data_dir.join("NODE").exists() {
         return Err(Failure::input("--form-level: an encrypted node needs a cluster of level 2"));
     }
-    let mut keys = args.keys.load();
-    let offload = args.stores.for_node(&keys, &args.data_dir, args.single_store)?;
+    let (mut keys, vault) = (args.keys.load(), args.vault);
+    let offload = args
+        .stores
+        .for_node(&keys, &args.data_dir, args.single_store)
+        .map_err(|failure| vault.judge(failure))?;
     if !args.stores.is_empty() && !keys.is_empty() && key::is_plain(&args.data_dir) {
         notice(
             "tercet: the data directory is not encrypted, and stays so: the keys open only the backups of --offload",
@@ -158,7 +163,7 @@ async fn run(args: ServeArgs, mut stop: StopSignals) -> Result<(), Failure> {
     (options.offload, options.keep_local_days) = (offload, args.keep_local_days);
     let server = Server::start_with_options(config, options)
         .await
-        .map_err(|error| Failure::new(exit_of(&error), error.to_string()))?;
+        .map_err(|error| vault.judge(Failure::new(exit_of(&error), error.to_string())))?;
     if let Some(readiness) = &readiness {
         readiness.follow(&server);
     }

@@ -3,12 +3,33 @@
 //! Invariant: an argument names where a key is, and is never the key.
 
 use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use clap::Args;
 use tercet_storage::cipher::{KeyError, KeySource, WrappingKeys};
 
 use crate::common::exit::{Exit, Failure};
 use crate::common::output::warn;
+
+/// Whether a key command of this process has given no key.
+static COMMAND_HAS_FAILED: AtomicBool = AtomicBool::new(false);
+
+/// What a service does about a vault that is late.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, Args)]
+pub struct VaultArgs {
+    /// If a key command gives no key and the start fails, exits with 1 instead of 78, so that a supervisor tries again
+    #[arg(long)]
+    retry_key_command: bool,
+}
+
+impl VaultArgs {
+    /// Makes a failure one that supervisors retry, if the key that a command has not given may mend it.
+    pub fn judge(self, failure: Failure) -> Failure {
+        let may_pass = failure.exit == Exit::Directory && COMMAND_HAS_FAILED.load(Ordering::Relaxed);
+        if self.retry_key_command && may_pass { Failure::failed(failure.message) } else { failure }
+    }
+}
 
 /// The keys that open encrypted data, and that new data is encrypted for.
 #[derive(Debug, Clone, Default, Args)]
@@ -32,6 +53,14 @@ impl KeyArgs {
         let files = self.key_file.iter().cloned().map(KeySource::File);
         let sources: Vec<_> = files.chain(self.key_command.iter().cloned().map(KeySource::Command)).collect();
         let keys = WrappingKeys::load(&sources);
+        let command = KeySource::Command(String::new()).to_string();
+        if keys
+            .failures()
+            .iter()
+            .any(|why| matches!(why, KeyError::Unavailable { from, .. } if *from == command))
+        {
+            COMMAND_HAS_FAILED.store(true, Ordering::Relaxed);
+        }
         if !keys.available().is_empty() {
             keys.failures().iter().for_each(|failure| warn(&failure.to_string()));
         }

@@ -8,15 +8,20 @@ use std::path::{Path, PathBuf};
 
 use clap::{ArgGroup, Args, Subcommand};
 use serde_json::json;
-use tercet_backup::ClusterId;
+use tercet_backup::{ClusterId, Repository};
 use tercet_base::durable::{Access, NewFile};
 use tercet_replica::identity;
 use tercet_storage::cipher::{KeyId, KeySource, WrappingKeys, new_key_text};
 
 use crate::common::exit::{Exit, Failure};
 pub use crate::common::key_args::KeyArgs;
+#[doc(hidden)]
+pub use crate::common::key_args::VaultArgs;
 use crate::common::output::{notice, print, printable};
 use crate::common::store_args::{StoreArgs, blocking};
+
+const OLD_VERSIONS: &str = "if the bucket keeps versions, a removed key is not revoked: it opens the backup until you delete every \
+    version of its objects CLUSTER-ID/keys/*/REMOVED-KEY-ID with the store's own tools";
 
 /// The subcommands of `tercet keys`.
 #[derive(Debug, Subcommand)]
@@ -56,7 +61,7 @@ Examples:
 Afterwards exactly the new keys open the data: to keep a key, name it as a new one, too. The data is not written again, and its node may be
 running; give that the new key before its next start. The same command can be run again, also after it was killed. It names the keys that it
 removes. In a store it changes the backups of all clusters, or of none if one does not open; --cluster chooses one. Exit code 78 if no given key
-opens the data.")]
+opens the data. In a bucket with versioning, a removed key opens the backup until all versions of the objects that it names are deleted.")]
 pub(crate) struct RewrapArgs {
     /// A node's data directory
     #[arg(long, value_name = "DIR")]
@@ -125,7 +130,7 @@ fn rewrap(args: &RewrapArgs) -> Result<(), Failure> {
     let (place, changes) = match (&args.data_dir, &args.backup) {
         (Some(dir), _) => (
             dir.display().to_string(),
-            vec![Change { cluster: None, removed: rewrap_dir(dir, &present, &new)? }],
+            vec![Change { cluster: None, removed: rewrap_dir(dir, &present, &new)?, objects: Vec::new() }],
         ),
         (None, url) => {
             let (url, cluster) = (url.clone().unwrap_or_default(), args.cluster);
@@ -135,20 +140,31 @@ fn rewrap(args: &RewrapArgs) -> Result<(), Failure> {
         }
     };
     let removed: BTreeSet<&String> = changes.iter().flat_map(|change| &change.removed).collect();
+    let objects: Vec<&String> = changes.iter().flat_map(|change| &change.objects).collect();
+    let is_bucket = args.backup.as_deref().is_some_and(|url| url.starts_with("s3://"));
     if args.json {
         let of_cluster = |change: &Change| {
             Some(json!({ "cluster_id": change.cluster?.to_string(), "removed_keys": change.removed }))
         };
         let clusters: Vec<_> = changes.iter().filter_map(of_cluster).collect();
-        let done = json!({ "data": place, "wrapping_keys": wrappers, "removed": removed.len(), "removed_keys": removed, "clusters": clusters });
+        let done = json!({ "data": place, "wrapping_keys": wrappers, "removed": removed.len(), "removed_keys": removed, "clusters": clusters, "deleted_objects": objects, "old_versions_may_remain": is_bucket });
         return print(&done.to_string());
     }
     if !removed.is_empty() {
         notice("tercet: give the new keys to whatever uses this data, before it starts the next time");
     }
     let mut lines: Vec<_> = changes.iter().map(Change::describe).collect();
-    lines
-        .push(printable(&format!("{place} opens with the key {}, and with no other", wrappers.join(" or "))));
+    let opens = printable(&format!("{place} opens with the key {}", wrappers.join(" or ")));
+    if is_bucket {
+        lines.push(opens);
+        lines.push(format!(
+            "{OLD_VERSIONS}{}",
+            if objects.is_empty() { "" } else { ". This run has deleted:" }
+        ));
+        lines.extend(objects.iter().map(|object| printable(&format!("  {object}"))));
+    } else {
+        lines.push(format!("{opens}, and with no other"));
+    }
     print(&lines.join("\n"))
 }
 
@@ -157,6 +173,8 @@ struct Change {
     cluster: Option<ClusterId>,
     /// The ids of the wrapping keys that open it no more.
     removed: Vec<String>,
+    /// The deleted objects that were wrapped under those.
+    objects: Vec<String>,
 }
 
 impl Change {
@@ -194,9 +212,17 @@ fn rewrap_backup(
         _ => failure,
     })?;
     let store = args.store()?;
-    let change = |cluster| -> Result<Change, Failure> {
+    let place = store.url().split('?').next().unwrap_or_default().trim_end_matches('/');
+    let change = |backup: &Repository| -> Result<Change, Failure> {
+        let cluster = backup.cluster();
         let removed = tercet_backup::rewrap(&store, cluster, present, new)?.removed;
-        Ok(Change { cluster: Some(cluster), removed: removed.iter().map(ToString::to_string).collect() })
+        let forms = |key: KeyId| removed.iter().map(move |by| format!("{place}/{cluster}/keys/{key}/{by}"));
+        let objects = backup.key_ids().into_iter().flat_map(forms).collect();
+        Ok(Change {
+            cluster: Some(cluster),
+            removed: removed.iter().map(ToString::to_string).collect(),
+            objects,
+        })
     };
-    backups.iter().map(|backup| change(backup.cluster())).collect()
+    backups.iter().map(change).collect()
 }

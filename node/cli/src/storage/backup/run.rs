@@ -16,7 +16,7 @@ use super::nodes::Nodes;
 use super::words::{damage_json, named, point_json, point_text};
 use crate::common::connect::EndpointArgs;
 use crate::common::exit::{Exit, Failure};
-use crate::common::key_args::KeyArgs;
+use crate::common::key_args::{KeyArgs, VaultArgs};
 use crate::common::output::{counted, even_unread, print, printable, report_failure, warn};
 use crate::common::store_args::blocking;
 
@@ -44,8 +44,8 @@ does. Later only `tercet keys rewrap` adds a key.
 When it starts, and once an hour, it writes objects again that are missing or have a wrong size. It does not read old units, so a changed byte
 in one stays unnoticed: run `tercet backup verify` every week, and --repair if that finds damage.
 
-S3 takes AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, and where needed AWS_SESSION_TOKEN, AWS_REGION, AWS_ENDPOINT, AWS_ALLOW_HTTP=true, and
-AWS_CONDITIONAL_PUT=disabled for a store that refuses If-None-Match. With --instance-credentials, AWS_EC2_METADATA_SERVICE_ENDPOINT or
+S3 takes AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, and where needed AWS_SESSION_TOKEN, AWS_REGION, AWS_ENDPOINT, AWS_ALLOW_HTTP=true,
+AWS_CA_BUNDLE and AWS_VIRTUAL_HOSTED_STYLE_REQUEST=true. With --instance-credentials, AWS_EC2_METADATA_SERVICE_ENDPOINT or
 AWS_METADATA_ENDPOINT names another address of the metadata service.
 
 While the store or the cluster fails, it warns and tries again. SIGTERM ends it at once, and does no harm. With --once, exit code 0 means that
@@ -60,6 +60,8 @@ pub(crate) struct RunArgs {
     instance_credentials: bool,
     #[command(flatten)]
     keys: KeyArgs,
+    #[command(flatten)]
+    vault: VaultArgs,
     /// Ends after one complete point
     #[arg(long)]
     once: bool,
@@ -80,9 +82,9 @@ pub(super) async fn run(args: RunArgs) -> Result<(), Failure> {
     let catch =
         |kind| signal(kind).map_err(|error| Failure::failed(format!("cannot catch signals: {error}")));
     let (mut interrupt, mut terminate) = (catch(SignalKind::interrupt())?, catch(SignalKind::terminate())?);
-    let is_once = args.once || args.repair;
+    let (is_once, vault) = (args.once || args.repair, args.vault);
     tokio::select! {
-        ended = blocking(move || Runner::new(args)?.run()) => return ended,
+        ended = blocking(move || Runner::new(args)?.run()) => return ended.map_err(|failure| vault.judge(failure)),
         _ = interrupt.recv() => {}
         _ = terminate.recv() => {}
     }
