@@ -197,7 +197,7 @@ groups:
           summary: "Encrypted data on {{ $labels.node }} was changed by somebody without its key."
           runbook_url: docs/encryption.md#damage-and-tampering
       - alert: TercetOffloadStoreAway
-        expr: max by (job, store) (tercet_offload{what="away"}) > 0
+        expr: max by (job, store) (avg_over_time(tercet_offload{what="away"}[5m])) > 0.2
         for: 10m
         labels:
           severity: warning
