@@ -14,6 +14,7 @@
 //! changed, so several writers do no harm; a wrong key changes nothing; damage is named, and never returned as records.
 
 mod check;
+mod combined;
 mod copier;
 mod error;
 mod keys;
@@ -22,6 +23,7 @@ mod name;
 mod offload;
 mod point;
 mod prune;
+mod rebuild;
 mod records;
 mod repository;
 mod store;

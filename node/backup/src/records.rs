@@ -13,7 +13,7 @@ use tercet_storage::{GroupId, LogRecord};
 use crate::error::{BackupError, Damage, Result, sift};
 use crate::name::Unit;
 use crate::point::{Piece, Point, add_unit};
-use crate::repository::{Fetched, Repository};
+use crate::repository::{Fetched, Repository, lock};
 use crate::store::side_by_side;
 
 /// How a unit's predecessor is found.
@@ -125,6 +125,7 @@ impl Repository {
             open: None,
             block: Vec::new().into_iter(),
             last_unit: None,
+            damaged: None,
             has_failed: false,
         }
     }
@@ -142,6 +143,8 @@ pub struct Records {
     block: std::vec::IntoIter<LogRecord>,
     /// The id of the unit that was read last.
     last_unit: Option<UnitId>,
+    /// The piece that holds the next record, if that is damaged and read around.
+    damaged: Option<(Piece, Damage)>,
     has_failed: bool,
 }
 
@@ -165,10 +168,20 @@ impl Records {
     /// Reads the object that holds the record `next`.
     fn fetch(&mut self, next: u64) -> Result<Fetched> {
         loop {
+            if let Some((piece, damage)) = self.damaged.take().filter(|(piece, _)| piece.place().2 >= next) {
+                let found = self.repository.rescue(self.point.name.epoch, &piece, next)?;
+                self.damaged = Some((piece, damage.clone()));
+                return found.ok_or_else(|| damage.into());
+            }
             let Some(piece) = self.pieces.pop_front() else {
                 self.plan(next)?;
                 continue;
             };
+            // A tail that stood in for a damaged piece may have reached beyond this one.
+            if piece.place().2 < next {
+                self.last_unit = None;
+                continue;
+            }
             let damage = match (sift(self.repository.fetch(&piece))?, piece) {
                 (Ok(fetched), Piece::Tail(..)) => return Ok(fetched),
                 (Ok(fetched), Piece::Unit(_, unit)) => {
@@ -189,9 +202,13 @@ impl Records {
             let reaches = |point: &Point| {
                 point.groups.get(self.group as usize).is_some_and(|of| of.last.index >= *self.wanted.end())
             };
-            self.point =
-                newer.filter(|newer| newer.name > self.point.name && reaches(newer)).ok_or(damage)?;
-            self.pieces.clear();
+            if let Some(newer) = newer.filter(|newer| newer.name > self.point.name && reaches(newer)) {
+                self.point = newer;
+                self.pieces.clear();
+            } else {
+                lock(&self.repository.bypassed).insert(damage.clone());
+                (self.damaged, self.last_unit) = (Some((piece, damage)), None);
+            }
         }
     }
 
@@ -199,7 +216,13 @@ impl Records {
         if let Some(record) = self.block.next() {
             return Ok(record);
         }
-        let open = self.open.take().filter(|open| open.head.last >= next);
+        let is_intact = |Fetched { head, plain, .. }: &Fetched| {
+            head.read_block(plain, head.blocks.partition_point(|block| block.last < next)).is_ok()
+        };
+        let open = self
+            .open
+            .take()
+            .filter(|open| open.head.last >= next && (self.damaged.is_none() || is_intact(open)));
         let open = open.map_or_else(|| self.fetch(next), Ok)?;
         let Fetched { head, plain, .. } = &*self.open.insert(open);
         let unreadable =

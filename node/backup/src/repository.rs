@@ -20,7 +20,7 @@ use crate::store::Store;
 /// How far back the newest point is looked for before all points are listed: ten minutes, and two days.
 const LOOK_BACK_US: [i64; 2] = [600_000_000, 172_800_000_000];
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -35,7 +35,10 @@ pub struct Repository {
     pub(crate) store: Store,
     cluster: ClusterId,
     pub(crate) wrappers: WrappingKeys,
-    keys: Arc<Mutex<BTreeMap<KeyId, Key>>>,
+    pub(crate) keys: Arc<Mutex<BTreeMap<KeyId, Key>>>,
+    /// The stores that are searched for what is damaged. Only a restore has any.
+    pub(crate) copies: Arc<[Store]>,
+    pub(crate) bypassed: Arc<Mutex<BTreeSet<Damage>>>,
     /// For each unit whose head was read, the id of the unit before it.
     links: Arc<Mutex<HashMap<UnitId, UnitId>>>,
 }
@@ -95,7 +98,15 @@ impl Repository {
     /// A backup of which only the listings can be read. It makes no request.
     pub fn without_key(store: &Store, cluster: ClusterId) -> Self {
         let wrappers = WrappingKeys::default();
-        Self { store: store.clone(), cluster, wrappers, keys: Arc::default(), links: Arc::default() }
+        Self {
+            store: store.clone(),
+            cluster,
+            wrappers,
+            keys: Arc::default(),
+            copies: Arc::default(),
+            bypassed: Arc::default(),
+            links: Arc::default(),
+        }
     }
 
     /// Whose backup it is.
@@ -163,6 +174,10 @@ impl Repository {
 
     /// An object's plain bytes.
     fn read(&self, path: &str) -> Result<Vec<u8>> {
+        sift(self.read_first(path))?.or_else(|damage| self.read_around(path, damage))
+    }
+
+    fn read_first(&self, path: &str) -> Result<Vec<u8>> {
         let (stored, _) = self.store.get(path, None)?;
         let key = self.key_for(path, &stored)?;
         Ok(cipher::decrypt(&key, path, stored).map_err(|error| Damage::corrupt(path, error))?)
@@ -299,10 +314,19 @@ impl Repository {
 
     /// The id of the unit before this one, as its front head states it.
     pub(crate) fn previous(&self, group: GroupId, unit: &Unit) -> Result<UnitId> {
-        const FIELD: std::ops::Range<u64> = 40..72;
         if let Some(id) = lock(&self.links).get(&unit.id) {
             return Ok(*id);
         }
+        match self.previous_in_first(group, unit) {
+            Err(BackupError::Damaged(_)) if self.copies.len() > 1 => {
+                Ok(self.fetch_unit(group, unit)?.head.start.previous)
+            }
+            read => read,
+        }
+    }
+
+    fn previous_in_first(&self, group: GroupId, unit: &Unit) -> Result<UnitId> {
+        const FIELD: std::ops::Range<u64> = 40..72;
         let path = self.path(unit.name(group));
         let (block, _) = self.store.get(&path, Some(cipher::stored_range(FIELD)))?;
         let field = cipher::decrypt_range(&self.key_for(&path, &block)?, &path, FIELD, block);

@@ -106,8 +106,16 @@ impl StoreArgs {
     /// As [`Self::repositories`], or there are several.
     pub(crate) fn repository(&self, keys: &WrappingKeys) -> Result<Repository, Failure> {
         let store = self.store()?;
-        match self.clusters(&store)?[..] {
-            [only] => Ok(Repository::open(&store, only, keys)?),
+        Ok(Repository::open(&store, self.only_cluster(&store)?, keys)?)
+    }
+
+    /// The cluster that was named, or the only one. It blocks.
+    ///
+    /// # Errors
+    /// As [`Self::clusters`], or there are several.
+    pub(crate) fn only_cluster(&self, store: &Store) -> Result<ClusterId, Failure> {
+        match self.clusters(store)?[..] {
+            [only] => Ok(only),
             ref several => Err(Failure::input(format!(
                 "{} holds the backups of several clusters; `tercet backup list` shows them, and --cluster chooses one of {}",
                 store.url(),

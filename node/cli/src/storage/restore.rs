@@ -3,6 +3,7 @@
 //! | module | purpose |
 //! |---|---|
 //! | `target`, `successor`, `choose` | what people ask for: how far, into which cluster, from which point |
+//! | `sources`, `rescue` | combine stores, rebuild a point, and stop before a gap |
 //! | `planner`, `survey` | replay the point, and find the cut |
 //! | `plan`, `describe` | the plan as a file, and in words |
 //! | `build`, `place` | build a node's directory aside, and rename it |
@@ -19,6 +20,8 @@ mod drill;
 mod place;
 mod plan;
 mod planner;
+mod rescue;
+mod sources;
 mod successor;
 mod survey;
 mod target;
@@ -34,12 +37,14 @@ use tercet_replica::identity::{Resting, key};
 use self::place::Place;
 use self::plan::Plan;
 use self::planner::Planner;
+use self::rescue::{Rescue, Rescued};
+use self::sources::Sources;
 use self::successor::Successor;
 use self::target::{Target, Through, parse_through, parse_time};
 use crate::common::exit::Failure;
 use crate::common::key_args::KeyArgs;
 use crate::common::output::{counted, print, printable, utc, warn};
-use crate::common::store_args::{StoreArgs, blocking};
+use crate::common::store_args::blocking;
 use crate::storage::lineage::Lineage;
 
 /// `tercet restore`
@@ -65,7 +70,7 @@ It replays the whole backup, asks no node, and writes only the plan's file. Each
 `tercet restore run`. Exit code 5: an object is damaged or missing; the message names the newest point that is whole. Exit code 78: wrong key.")]
 pub(crate) struct PlanArgs {
     #[command(flatten)]
-    store: StoreArgs,
+    store: Sources,
     #[command(flatten)]
     keys: KeyArgs,
     /// The new cluster's topology, with a new name and as many groups as the original had
@@ -86,6 +91,12 @@ pub(crate) struct PlanArgs {
     /// An older point to restore from, as points/EPOCH/TIME, if the newest is damaged
     #[arg(long, value_name = "POINT", conflicts_with = "epoch")]
     point: Option<PointName>,
+    /// Makes the point again from the units and tails, if the newest is damaged or missing
+    #[arg(long, conflicts_with = "point")]
+    rebuild: bool,
+    /// Accepts a loss: if records are damaged or missing, restores all groups to the last moment before the gap
+    #[arg(long, conflicts_with = "through")]
+    partial: bool,
     /// The plan's file; it replaces an earlier plan
     #[arg(long, value_name = "FILE", default_value = "plan.json")]
     out: PathBuf,
@@ -119,9 +130,9 @@ pub(crate) struct RunArgs {
     /// Its data directory, which is new or empty
     #[arg(long, value_name = "DIR")]
     data_dir: PathBuf,
-    /// Where this machine finds the backup [default: as in the plan]
+    /// Where this machine finds the backup; several stores are combined [default: the plan's first]
     #[arg(long, value_name = "URL")]
-    from: Option<String>,
+    from: Vec<String>,
     /// Takes the credentials for S3 from the machine's or container's metadata service
     #[arg(long)]
     instance_credentials: bool,
@@ -156,17 +167,46 @@ fn make_plan(args: &PlanArgs) -> Result<(), Failure> {
     let target =
         args.until.map(Target::Until).or(args.through.clone().map(Target::Through)).unwrap_or(Target::End);
     let keys = args.keys.load();
-    let repository = args.store.repository(&keys)?;
-    let name = args.point.map_or_else(|| choose::newest(&repository, args.epoch), Ok)?;
+    let repository = args.store.combined(&keys)?;
     let (store, scratch) = (args.store.store()?, args.scratch.as_deref());
+    let rescue =
+        Rescue { repository: &repository, scratch, rebuilds: args.rebuild, is_partial: args.partial };
+    let rescued = (args.rebuild || args.partial).then(|| rescue.run(args.point, args.epoch)).transpose()?;
+    let named = rescued.as_ref().map(|rescued| rescued.point.name).or(args.point);
+    let name = named.map_or_else(|| choose::newest(&repository, args.epoch), Ok)?;
+    let (point, gaps, mut notes) = match rescued {
+        Some(Rescued { point, gaps, notes }) => (Ok(point), gaps, notes),
+        None => (repository.point(name), Vec::new(), Vec::new()),
+    };
+    let gap_us = gaps.iter().map(|(_, at_us)| name.time_us.min(*at_us)).min();
+    let target =
+        gap_us.map_or(target, |gap_us| Target::Until(args.until.map_or(gap_us, |us| us.min(gap_us))));
     let superseded = Lineage::read(&store, &keys).warning(repository.cluster());
     superseded.iter().for_each(|warning| warn(warning));
-    let planned = repository.point(name).map_err(Failure::from).and_then(|point| {
+    let planned = point.map_err(Failure::from).and_then(|point| {
         Planner { url: store.url(), repository: &repository, point: &point, successor: &successor, scratch }
             .plan(&target)
     });
     let mut plan = planned.map_err(|failure| choose::with_advice(&repository, name, failure))?;
     plan.notes.extend(superseded);
+    if gaps.iter().any(|(group, _)| *group == 0) && plan.access.is_some() && successor.access.is_none() {
+        return Err(Failure::input(
+            "damage hides whether the original's access table was changed after the cut: name the new cluster's access table with --access FILE",
+        ));
+    }
+    let unsaid = |damage: &tercet_backup::Damage| {
+        plan.notes.iter().chain(&notes).all(|note| !note.contains(&damage.object))
+    };
+    let bypassed: Vec<_> = repository.bypassed().into_iter().filter(unsaid).collect();
+    notes.extend(bypassed.iter().map(|damage| format!("{damage}; its records were read elsewhere.")));
+    notes.iter().for_each(|note| warn(&printable(note)));
+    plan.notes.extend(notes);
+    if let [_, _, ..] = &args.store.urls[..] {
+        plan.notes.push(format!(
+            "Give `tercet restore run` the same stores: --from {}",
+            args.store.urls.join(" --from ")
+        ));
+    }
     plan.save(&args.out)?;
     successor.topology.warnings().iter().for_each(|warning| warn(warning));
     if args.json {
@@ -199,9 +239,10 @@ fn run(args: &RunArgs) -> Result<(), Failure> {
     if !place::has_node(dir) {
         place::ensure_empty(dir)?;
     }
-    let url = args.from.clone().unwrap_or_else(|| plan.backup.url.clone());
-    let store = StoreArgs { url, cluster: None, instance_credentials: args.instance_credentials }.store()?;
-    let repository = Repository::open(&store, build::field(&plan.backup.cluster_id)?, &args.keys.load())?;
+    let urls = if args.from.is_empty() { vec![plan.backup.url.clone()] } else { args.from.clone() };
+    let cluster = Some(build::field(&plan.backup.cluster_id)?);
+    let sources = Sources { urls, cluster, instance_credentials: args.instance_credentials };
+    let (store, repository) = (sources.store()?, sources.combined(&args.keys.load())?);
     let is_new = !place::has_node(dir) && build_anew(args, &plan, (&store, &repository), &node_keys)?;
     if !is_new {
         ensure_restored(args, &plan, &node_keys)?;
@@ -247,7 +288,7 @@ fn build_anew(
             id = plan.cluster_id
         )));
     }
-    let point = build::point_for(repository, plan)?;
+    let point = rescue::point_to_run(repository, plan)?;
     warn_if_grown(repository, plan)?;
     place::tidy(dir)?;
     if place::has_node(dir) {

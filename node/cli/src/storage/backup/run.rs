@@ -185,7 +185,14 @@ impl Runner {
     fn round(&mut self, next_in: Option<Duration>) -> Result<(View, Round), BackupError> {
         let (view, mut live) = self.nodes.look()?;
         self.writer.prepare(view.cluster)?.iter().for_each(|warning| warn(&printable(warning)));
-        let write = if self.args.repair && view.is_confirmed { Writer::repair } else { Writer::round };
+        // Where the nodes have lost records, only a whole reading tells whether the store still has them.
+        let archives = live.answers.iter().flat_map(|answer| &answer.status.groups);
+        let has_holes = archives.filter_map(|group| group.archive.as_ref()).any(|archive| archive.holes > 0);
+        let write = if (self.args.repair || (self.args.once && has_holes)) && view.is_confirmed {
+            Writer::repair
+        } else {
+            Writer::round
+        };
         let round = write(&mut self.writer, &view, &mut live)?;
         round.warnings.iter().for_each(|warning| warn(warning));
         if view.is_confirmed && round.is_whole && live.report(&self.url, &view, &round, next_in) == 0 {

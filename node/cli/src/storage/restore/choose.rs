@@ -12,6 +12,11 @@ use crate::common::output::utc;
 /// What to do about a damaged object.
 pub(super) const MEND: &str = "If the cluster still runs, `tercet backup run --repair` writes the object again; otherwise bring it back from a copy if you can";
 
+/// What else a damaged backup allows.
+pub(super) const RESCUE: &str =
+    "Another --from adds a second store of the cluster, and --partial restores what lies before the damage";
+const REBUILD: &str = "--rebuild makes the point again from the units and tails";
+
 /// The value of `--epoch`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Epoch {
@@ -29,9 +34,10 @@ impl FromStr for Epoch {
 }
 
 /// The epoch that is asked for, or the highest. `epochs` ascend.
-fn epoch(epochs: &[EpochName], asked: Option<Epoch>) -> Result<EpochName, Failure> {
-    let none =
-        || Failure::new(Exit::Verification, "the backup has no complete point, so nothing can be restored");
+pub(super) fn epoch(epochs: &[EpochName], asked: Option<Epoch>) -> Result<EpochName, Failure> {
+    let none = || {
+        Failure::new(Exit::Verification, format!("the backup has no complete point; for a plan, {REBUILD}"))
+    };
     let asked = asked.unwrap_or(Epoch::Number(epochs.last().ok_or_else(none)?.number));
     let fits = |epoch: &EpochName| asked == Epoch::Number(epoch.number) || asked == Epoch::Named(*epoch);
     let listed = |epochs: &[EpochName]| epochs.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
@@ -58,7 +64,7 @@ pub(super) fn newest(repository: &Repository, asked: Option<Epoch>) -> Result<Po
             repository.epochs_without_point()?.pop().filter(|later| later.number >= epoch.number)
     {
         let why = format!(
-            "epoch {later} has records and no point: that is lost, or was never written. Bring it back from a copy, or give up everything \
+            "epoch {later} has records and no point: that is lost, or was never written; {REBUILD}. Or bring it back from a copy, or give up everything \
              since that takeover with --epoch {epoch}"
         );
         return Err(Failure::new(Exit::Verification, why));
@@ -106,6 +112,8 @@ fn newest_whole(repository: &Repository, newest: PointName) -> Result<Option<Poi
 /// Adds to a failure for damage what can still be restored.
 pub(super) fn with_advice(repository: &Repository, tried: PointName, mut failure: Failure) -> Failure {
     if failure.exit == Exit::Verification {
+        let is_point = matches!(repository.point(tried), Err(BackupError::Damaged(_)));
+        failure.message += &format!(". {}", if is_point { REBUILD } else { RESCUE });
         failure.message += &match newest_whole(repository, tried) {
             Ok(Some(whole)) if whole == tried => String::new(),
             Ok(Some(whole)) => format!(
@@ -114,7 +122,7 @@ pub(super) fn with_advice(repository: &Repository, tried: PointName, mut failure
                 utc(whole.time_us)
             ),
             Ok(None) => format!(
-                ". {MEND}. No point of epoch {} is whole, so without the object only a moment before it can be restored",
+                ". {MEND}. No point of epoch {} is whole, so --point does not help",
                 tried.epoch.number
             ),
             Err(error) => format!(". {MEND}. The search for a point that is whole has failed: {error}"),

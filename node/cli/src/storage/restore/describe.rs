@@ -6,6 +6,8 @@ use super::plan::{Entry, JournalCut, Named, Plan, Seqs, Session, Stage};
 use crate::common::output::{Column, counted, printable, table};
 use crate::money::format_count;
 
+/// How the notes about a gap in the backup begin.
+pub(super) const PARTIAL: &str = "PARTIAL RESTORE";
 /// The newest so many sessions of a journal are shown. The file has all.
 const SESSIONS_SHOWN: usize = 12;
 
@@ -61,7 +63,9 @@ pub(super) fn describe(plan: &Plan) -> String {
         .filter(|one| one.lost_entries > 0 || one.last_seq.is_none())
         .map(lost_row)
         .collect();
-    parts.push(if rows.is_empty() {
+    parts.push(if rows.is_empty() && plan.notes.iter().any(|note| note.starts_with(PARTIAL)) {
+        "Lost: all that follows the damage, which is named below.".into()
+    } else if rows.is_empty() {
         "Lost: nothing that this point holds.".into()
     } else {
         let columns = [name, Column::Number("entries"), Column::Number("from seq"), key, kind, time];

@@ -16,6 +16,7 @@ use time::OffsetDateTime;
 
 use super::plan::{JournalCut, Plan};
 use super::planner::Planner;
+use super::sources::Sources;
 use super::successor::Successor;
 use super::target::Target;
 use super::{build, chains, choose};
@@ -27,7 +28,7 @@ use crate::common::exit::{Exit, Failure};
 use crate::common::key_args::KeyArgs;
 use crate::common::output::{counted, print, utc, warn};
 use crate::common::scratch::ScratchDir;
-use crate::common::store_args::{StoreArgs, blocking};
+use crate::common::store_args::blocking;
 use crate::storage::backup::span;
 use crate::storage::lineage::Lineage;
 
@@ -47,7 +48,7 @@ in the journal _drills, for `tercet drill verify`; that needs the role operator.
 Exit code 5: the restore has failed or missed a target. Exit code 6: it has passed, and the digest is not recorded. Exit code 78: wrong key.")]
 pub(crate) struct DrillArgs {
     #[command(flatten)]
-    store: StoreArgs,
+    store: Sources,
     #[command(flatten)]
     keys: KeyArgs,
     /// The history to restore, as NUMBER or NUMBER-ID [default: the highest]

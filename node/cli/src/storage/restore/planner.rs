@@ -228,7 +228,7 @@ impl Planner<'_> {
             };
             let time = utc(other.name.time_us);
             notes.extend(match ended.map(left_out) {
-                _ if epoch == own.epoch => Some(format!("The backup has a newer point, of {time}. What only that holds is lost, and not counted.")),
+                _ if epoch == own.epoch => (other.name > own).then(|| format!("The backup has a newer point, of {time}. What only that holds is lost, and not counted.")),
                 Some(0) => None,
                 Some(records) => Some(format!(
                     "Epoch {} has {} that its takeover left out, and that are lost. --epoch {epoch} restores that history, up to {time}.",

@@ -1,0 +1,154 @@
+//! Finds what a damaged backup still gives: a point that is rebuilt from its objects, or one that ends before the first gap.
+//!
+//! Invariants: no record behind a gap is applied; a gap in one group cuts all groups at one moment; whatever is left out is said.
+
+use std::path::Path;
+
+use tercet_backup::{BackupError, EpochName, Point, PointName, Repository};
+use tercet_storage::LogPoint;
+
+use super::build::{field, point_for};
+use super::choose::{self, Epoch};
+use super::describe::PARTIAL;
+use super::plan::Plan;
+use crate::common::exit::{Exit, Failure};
+use crate::common::output::{counted, utc};
+use crate::common::scratch::Scratch;
+use crate::storage::replay::{Replay, read_ahead};
+
+/// What people have allowed and asked for.
+pub(super) struct Rescue<'a> {
+    pub(super) repository: &'a Repository,
+    pub(super) scratch: Option<&'a Path>,
+    pub(super) rebuilds: bool,
+    pub(super) is_partial: bool,
+}
+
+/// A point whose records can all be read.
+pub(super) struct Rescued {
+    pub(super) point: Point,
+    /// The groups that end at a gap, each with the last recorded time before it.
+    pub(super) gaps: Vec<(u32, i64)>,
+    pub(super) notes: Vec<String>,
+}
+
+fn unusable(why: String) -> Failure {
+    Failure::new(Exit::Verification, why)
+}
+
+impl Rescue<'_> {
+    /// Replays the named point, or else the newest of the epoch. A partial restore rebuilds one that cannot be read.
+    pub(super) fn run(&self, named: Option<PointName>, epoch: Option<Epoch>) -> Result<Rescued, Failure> {
+        let repository = self.repository;
+        if let Some(name) = named {
+            return self.replay(repository.point(name)?, false);
+        }
+        let epoch = choose::epoch(&repository.known_epochs()?, epoch)?;
+        match (!self.rebuilds).then(|| repository.newest_point(epoch)) {
+            Some(Ok(point)) if repository.records_beyond(&point)? == 0 => self.replay(point, false),
+            None | Some(Ok(_) | Err(BackupError::Damaged(_))) => self.rebuild(epoch),
+            Some(Err(error)) => Err(error.into()),
+        }
+    }
+
+    fn rebuild(&self, epoch: EpochName) -> Result<Rescued, Failure> {
+        let (mut point, good) =
+            (self.repository.rebuild_point(epoch)?, self.repository.newest_good_point(epoch)?.0);
+        if let Some(good) = good {
+            // An older point knows of objects that are lost without a trace.
+            point.name.time_us = good.name.time_us + 1;
+            for (group, known) in good.groups.into_iter().enumerate() {
+                match point.groups.get_mut(group) {
+                    Some(own) if own.last.index < known.last.index => *own = known,
+                    Some(_) => {}
+                    None => point.groups.push(known),
+                }
+            }
+        }
+        let mut rescued = self.replay(point, true)?;
+        rescued.notes.push(
+            "The point is REBUILT from the units and tails. No tally of the cluster confirms it, and a lost newest tail would not show."
+                .into(),
+        );
+        Ok(rescued)
+    }
+
+    /// Ends each group at its last record before a gap, and gives a rebuilt point what it lacks.
+    fn replay(&self, mut point: Point, is_rebuilt: bool) -> Result<Rescued, Failure> {
+        let (given, mut gaps, mut notes) = (point.clone(), Vec::new(), Vec::new());
+        for ((group, end), found) in given.numbered().zip(&mut point.groups) {
+            let scratch = Scratch::new(self.scratch, &[])?;
+            let (mut replay, mut damage) = (Replay::new(group, &scratch.index), None);
+            for read in read_ahead(self.repository, &given, vec![(group, end.last.index)])? {
+                match read {
+                    Err(failure) if failure.exit == Exit::Verification => damage = Some(failure.message),
+                    read => drop(replay.apply(&read?.1)?),
+                }
+            }
+            if damage.is_none() && !is_rebuilt {
+                replay.ensure_at(end)?;
+            }
+            let ledger = replay.ledger();
+            let reached =
+                ledger.applied().and_then(|(term, index)| Some((term, index, ledger.tally_at(index)?)));
+            let Some((term, index, tally)) =
+                reached.filter(|_| damage.is_none() || ledger.recorded_at_us() > 0)
+            else {
+                let why = damage.unwrap_or_default();
+                return Err(unusable(format!(
+                    "{why}. Group {group} has nothing before it, so no moment can be restored"
+                )));
+            };
+            (found.last, found.tally) = (LogPoint { term, index }, tally);
+            if let Some(damage) = damage {
+                if !self.is_partial {
+                    return Err(unusable(format!("{damage}. {}", choose::RESCUE)));
+                }
+                gaps.push((group, ledger.recorded_at_us()));
+                notes.push(format!(
+                    "{PARTIAL}: {damage}. Group {group} is intact up to {}, and no group is restored beyond that. Its {} from index {} on \
+                     are lost, and their entries, settlements and seals are NOT COUNTED in this plan.",
+                    utc(ledger.recorded_at_us()),
+                    counted(end.last.index - index, "log record", "log records"),
+                    index + 1
+                ));
+            } else if is_rebuilt {
+                let number = ledger.epochs().last().map_or(1, |opened| opened.record.number());
+                if number != given.name.epoch.number {
+                    return Err(unusable(format!(
+                        "the objects of group {group} end in epoch {number}, not in {}",
+                        given.name.epoch
+                    )));
+                }
+            }
+            if is_rebuilt {
+                point.name.time_us = point.name.time_us.max(ledger.recorded_at_us());
+                if let Some(cluster) = ledger.cluster().filter(|_| group == 0) {
+                    point.cluster_name.clone_from(&cluster.topology.name);
+                    if cluster.topology.groups as usize > given.groups.len() {
+                        return Err(unusable(format!("no object of group {} is left", given.groups.len())));
+                    }
+                }
+            }
+        }
+        Ok(Rescued { point, gaps, notes })
+    }
+}
+
+/// The point that a plan is carried out from. The plan's tallies and chain hashes check a rebuilt one.
+pub(super) fn point_to_run(repository: &Repository, plan: &Plan) -> Result<Point, Failure> {
+    point_for(repository, plan).or_else(|failure| {
+        if failure.exit != Exit::Verification {
+            return Err(failure);
+        }
+        let reaches = |point: &Point| {
+            point.groups.len() == plan.groups.len()
+                && point.groups.iter().zip(&plan.groups).all(|(held, cut)| held.last.index >= cut.last_index)
+        };
+        match repository.rebuild_point(field::<PointName>(&plan.backup.point)?.epoch) {
+            Ok(point) if reaches(&point) => Ok(point),
+            Ok(_) | Err(BackupError::Damaged(_)) => Err(failure),
+            Err(error) => Err(error.into()),
+        }
+    })
+}
