@@ -3,6 +3,7 @@
 //! | file | purpose |
 //! |---|---|
 //! | `disks` | opens the data directories for reading |
+//! | `backup` | reads the city's backup as one more old log |
 //! | `now` | decides what an append of an entry would find (pure) |
 //! | `line` | the line that `tercet append` takes |
 //! | `outcome` | compares what the two histories have made of an entry (pure) |
@@ -14,6 +15,7 @@
 //! Invariants: no directory is changed, and nothing is appended; every entry behind the position is written once, as a
 //! line or as a command; one that was recorded as refused only if it is booked now.
 
+mod backup;
 mod differences;
 mod disks;
 mod outcome;
@@ -48,6 +50,7 @@ use crate::common::output::{Column, Lines, hex, notice, table, utc};
 use crate::common::salvaged::now::{Dates, Now, has_import_suffix};
 use crate::common::salvaged::{Recorded, Salvaged};
 use crate::common::scratch::Scratch;
+use crate::common::store_args::blocking;
 use crate::money::{format_amount, format_count};
 use crate::recovery::certificate::record_in;
 use tercet_ledger::placement::Voter;
@@ -62,6 +65,7 @@ const LOOKUPS: usize = 64;
 #[command(after_help = "\
 Examples:
   tercet salvage old/a1 old/a2 old/b1 old/b2 --certificate position.json --endpoint c1:7201 > salvaged.ndjson
+  tercet salvage --from s3://bank/ledger --key-file backup.key --certificate position.json --endpoint c1:7201 > salvaged.ndjson
   jq -c 'select(.salvage.evidence != \"not_acknowledged\")' salvaged.ndjson > approved.ndjson
   tercet append --file approved.ndjson --receipts receipts.ndjson --endpoint c1:7201
 
@@ -72,11 +76,14 @@ takes a certificate that may read every journal. Settlements and seals get no li
 do the sums and what is LOST: what no given directory can read. Directories with offloaded units need --offload and its key.
 
 An entry that was booked then and is refused now, or the other way round, is a conflict, and `outcomes` in its line has both. The exit code is
-6 while there is such a conflict; the list is whole all the same.")]
+6 while there is such a conflict; the list is whole all the same. It is 6, too, if the backup of --from is damaged.")]
 pub(crate) struct SalvageArgs {
     /// The data directories of the lost city's nodes
-    #[arg(value_name = "DIR", required = true)]
+    #[arg(value_name = "DIR", required_unless_present = "from")]
     dirs: Vec<PathBuf>,
+    /// The cluster's backup, beside the directories or without any; --key-file opens it. Several stores are combined
+    #[arg(long, value_name = "URL")]
+    from: Vec<String>,
     /// What `tercet certificate show --json` has printed of the takeover
     #[arg(long, value_name = "FILE")]
     certificate: PathBuf,
@@ -109,7 +116,9 @@ struct Sum {
 /// # Errors
 /// The certificate is not that of the cluster at the endpoint; a directory is in use, or of another cluster or epoch. Exit code 6 if
 /// an entry has another outcome than its client was told.
-pub(crate) async fn salvage(args: SalvageArgs) -> Result<(), Failure> {
+pub(crate) async fn salvage(mut args: SalvageArgs) -> Result<(), Failure> {
+    let urls = args.dirs.extract_if(.., |dir| backup::is_backup(dir));
+    args.from.extend(urls.map(|url| url.to_string_lossy().into_owned()));
     args.dirs.iter().try_for_each(|dir| format::check(dir))?;
     let keys = args.keys.load();
     // A key that is lacking can be fetched, so such a disk must not count as one that cannot be read.
@@ -133,8 +142,21 @@ pub(crate) async fn salvage(args: SalvageArgs) -> Result<(), Failure> {
     let dates = dates.try_collect().await?;
     ensure_shown(&certified, &dates)?;
 
-    let (disks, scratch) =
-        (disks::open(&args.dirs, &keys, &record)?, Scratch::new(args.scratch.as_deref(), &args.dirs)?);
+    let (mut gaps, mut _copy) = (Vec::new(), None);
+    let disks = if args.from.is_empty() {
+        disks::open(&args.dirs, &keys, &record)?
+    } else {
+        let mut disks = disks::open_any(&args.dirs, &keys, &record)?;
+        disks.ensure_of_ended_epoch(&record)?;
+        let (from, keys, ended, scratch, dirs) =
+            (args.from.clone(), keys.clone(), record.clone(), args.scratch.clone(), args.dirs.clone());
+        let copied =
+            blocking(move || backup::copy(&from, &keys, &ended, (scratch.as_deref(), &dirs))).await?;
+        disks.logs.push(copied.log);
+        (gaps, _copy) = (copied.gaps, Some(copied.dir));
+        disks
+    };
+    let scratch = Scratch::new(args.scratch.as_deref(), &args.dirs)?;
     disks.read_through(&backups, &record);
     let record = disks.seen(&record);
     let histories = histories(&record, &disks.logs, &places, &scratch.index)?;
@@ -142,7 +164,8 @@ pub(crate) async fn salvage(args: SalvageArgs) -> Result<(), Failure> {
 
     let Listed { sums, repeats, differences } = write_lines(&client, &dates, &histories).await?;
     conclude(&histories, &sums, &repeats, args.json);
-    differences.conclude(args.json)
+    let conflicts = differences.conclude(args.json);
+    backup::ensure_whole(&gaps).and(conflicts)
 }
 
 /// Refuses to go on if the caller may not read every journal. One that is hidden looks like one that is not there.

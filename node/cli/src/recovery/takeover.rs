@@ -14,6 +14,10 @@ use tercet_replica::data_dir::unhex;
 /// Only a plan that is confirmed can be approved.
 const APPROVAL: [&str; 2] = ["ask", "approved"];
 
+/// Where the entries that a takeover gives up can still be found.
+const SALVAGE: &str = "what is missing may be on the lost nodes' disks, and in the backup if there is one. Keep both: after the takeover, \
+                       `tercet salvage` lists it from the directories, and with --from URL from the backup";
+
 /// Arguments of `tercet takeover`.
 #[derive(Debug, Args)]
 #[command(group(ArgGroup::new("step").required(true).args(["plan", "confirm", "resume", "abort", "destroyed"])), after_help = "\
@@ -154,6 +158,7 @@ fn plan_json(plan: &v1::TakeoverPlan) -> serde_json::Value {
         "now_us": plan.now_us,
         "lost_epoch": plan.lost_epoch,
         "premises": PREMISES,
+        "salvage": SALVAGE,
         "groups": plan.groups.iter().map(group).collect::<Vec<_>>(),
         "journals": plan.journals.iter().map(journal).collect::<Vec<_>>(),
     })
@@ -252,7 +257,7 @@ fn describe(plan: &v1::TakeoverPlan, without: &[String]) -> String {
             text += &format!("group {}: {line}\n", group.group);
         }
     }
-    text += &format!("premises: {PREMISES}\n");
+    text += &format!("premises: {PREMISES}\nsalvage: {SALVAGE}\n");
     let columns = [Column::Text("journal"), Column::Number("entries"), Column::Text("chain hash")];
     let row =
         |one: &v1::TakeoverJournal| vec![one.journal.clone(), one.seq.to_string(), hex(&one.chain_hash)];

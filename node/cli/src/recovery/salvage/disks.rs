@@ -39,6 +39,17 @@ impl OldDisks {
             .for_each(|archive| archive.attach_stores(stores.clone()));
     }
 
+    /// Refuses directories of another history than the one that is read from a backup.
+    pub(super) fn ensure_of_ended_epoch(&self, record: &Record) -> Result<(), Failure> {
+        match self.owners.iter().find(|owner| owner.epoch.epoch != record.follows) {
+            Some(other) => Err(Failure::input(format!(
+                "node {} is not in epoch {}, which is read from the backup: salvage each epoch by itself",
+                other.node, record.follows.number
+            ))),
+            None => Ok(()),
+        }
+    }
+
     /// Names the units that could not be read. Call it after the logs were applied.
     pub(super) fn tell_damaged_units(&self) {
         for disk in &self.logs {
@@ -78,6 +89,15 @@ fn parted_at<'a>(state: &'a State, record: &Record) -> Option<&'a Record> {
 /// # Errors
 /// One is in use, or belongs to another cluster or epoch; or none can be read.
 pub(super) fn open(dirs: &[PathBuf], keys: &WrappingKeys, record: &Record) -> Result<OldDisks, Failure> {
+    let disks = open_any(dirs, keys, record)?;
+    if disks.logs.is_empty() {
+        return Err(Failure::failed("none of the directories can be read; --from names a backup instead"));
+    }
+    Ok(disks)
+}
+
+/// Like [`open`], also if none can be read.
+pub(super) fn open_any(dirs: &[PathBuf], keys: &WrappingKeys, record: &Record) -> Result<OldDisks, Failure> {
     let (mut logs, mut owners) = (Vec::new(), Vec::<Resting>::new());
     for dir in dirs {
         let (node, key) = match Resting::find(dir).and_then(|node| Ok((node, key::unlock(dir, keys)?))) {
@@ -120,9 +140,6 @@ pub(super) fn open(dirs: &[PathBuf], keys: &WrappingKeys, record: &Record) -> Re
             }
             Err(error) => unseen(dir, &error),
         }
-    }
-    if logs.is_empty() {
-        return Err(Failure::failed("none of the directories can be read"));
     }
     Ok(OldDisks { logs, owners })
 }
