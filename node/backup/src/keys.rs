@@ -16,6 +16,7 @@ use crate::store::{Put, Store};
 const WRAPPED_BYTES: usize = 96;
 
 /// One wrapped form of a key.
+#[derive(Clone)]
 pub(crate) struct Wrapped {
     pub(crate) key: KeyId,
     pub(crate) wrapper: KeyId,
@@ -40,6 +41,10 @@ impl Wrapped {
         Self { key, wrapper, bytes, others: (encode_others(&others) == rest).then_some(others) }
     }
 
+    pub(crate) fn encode(&self) -> Bytes {
+        [&self.bytes[..], &encode_others(self.others.as_deref().unwrap_or_default())].concat().into()
+    }
+
     /// Without its wrapping key, only its checksums can be checked.
     pub(crate) fn is_intact(&self, wrappers: &[Key]) -> bool {
         self.others.is_some()
@@ -50,9 +55,11 @@ impl Wrapped {
     }
 }
 
-/// The forms that others name and that are not there, each as the ids of its key and its wrapping key.
+/// The forms that are not there, each as the ids of its key and its wrapping key. Each key needs one under every wrapping key that any
+/// form has or names: one that opens only some keys restores only some objects.
 fn lost_forms(all: &[Wrapped]) -> BTreeSet<(KeyId, KeyId)> {
-    let named = all.iter().flat_map(|form| form.others.iter().flatten().map(|other| (form.key, *other)));
+    let wrappers = || all.iter().flat_map(|form| form.others.iter().flatten().chain([&form.wrapper]));
+    let named = all.iter().flat_map(|form| wrappers().map(|wrapper| (form.key, *wrapper)));
     named.filter(|named| all.iter().all(|form| (form.key, form.wrapper) != *named)).collect()
 }
 
@@ -109,7 +116,12 @@ impl Keys<'_> {
 
     /// Those of these forms that are damaged, and the lost ones that they name.
     pub(crate) fn damage(&self, all: &[Wrapped], wrappers: &[Key]) -> Vec<Damage> {
-        let lost = lost_forms(all).into_iter().map(|(key, wrapper)| Damage::missing(self.name(key, wrapper)));
+        let lost = lost_forms(all).into_iter().map(|(key, wrapper)| Damage {
+            why: format!(
+                "the key {wrapper} does not open every point; give it to the repair as another --key-file"
+            ),
+            ..Damage::missing(self.name(key, wrapper))
+        });
         let damaged = all.iter().filter(|form| !form.is_intact(wrappers));
         lost.chain(
             damaged.map(|form| Damage::corrupt(self.name(form.key, form.wrapper), "it is no wrapped key")),

@@ -15,8 +15,10 @@
 
 mod check;
 mod combined;
+mod clock;
 mod copier;
 mod error;
+mod keyring;
 mod keys;
 mod live;
 mod name;
@@ -25,6 +27,7 @@ mod point;
 mod prune;
 mod rebuild;
 mod records;
+mod reports;
 mod repository;
 mod store;
 #[cfg(test)]
@@ -34,6 +37,8 @@ mod usage;
 mod verify;
 mod writer;
 
+#[doc(hidden)]
+pub use clock::correction_us;
 pub use copier::Written;
 pub use error::{BackupError, Damage, Fault};
 pub use keys::{Rewrapped, rewrap};
@@ -43,6 +48,8 @@ pub use offload::{Backups, Whose};
 pub use point::{GroupPoint, Point, Tail};
 pub use prune::Pruned;
 pub use records::Records;
+#[doc(hidden)]
+pub use reports::{Report, Reports, Standing};
 pub use repository::{Fetched, Plain, Remote, Repository, now_us};
 pub use store::{Settings, Store};
 pub use usage::{Amount, Usage};

@@ -80,6 +80,8 @@ pub struct Point {
     pub(crate) previous_us: Option<i64>,
     /// The times of the lost and damaged points that a repair has given up with this one.
     pub(crate) given_up_us: Vec<i64>,
+    /// When its round began, by the clocks of the nodes and the writer together. `None`: only its name tells.
+    pub(crate) agreed_us: Option<i64>,
 }
 
 /// An object that holds records.
@@ -127,6 +129,8 @@ struct StoredPoint {
     previous_us: Option<i64>,
     #[prost(int64, repeated, tag = "5")]
     given_up_us: Vec<i64>,
+    #[prost(int64, optional, tag = "10")]
+    agreed_us: Option<i64>,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -225,15 +229,17 @@ impl Point {
             groups: self.groups.iter().map(GroupPoint::stored).collect(),
             previous_us: self.previous_us,
             given_up_us: self.given_up_us.clone(),
+            agreed_us: self.agreed_us,
         };
         [MAGIC, &stored.encode_to_vec()[..]].concat()
     }
 
     pub(crate) fn decode(name: PointName, bytes: &[u8]) -> Option<Self> {
-        let StoredPoint { cluster_name, confirmed, groups, previous_us, given_up_us } =
+        let StoredPoint { cluster_name, confirmed, groups, previous_us, given_up_us, agreed_us } =
             StoredPoint::decode(bytes.strip_prefix(MAGIC)?).ok()?;
         let groups: Vec<_> = groups.iter().map(GroupPoint::decode).collect::<Option<_>>()?;
-        let point = Self { name, cluster_name, is_confirmed: confirmed, groups, previous_us, given_up_us };
+        let point =
+            Self { name, cluster_name, is_confirmed: confirmed, groups, previous_us, given_up_us, agreed_us };
         (!point.groups.is_empty()).then_some(point)
     }
 }

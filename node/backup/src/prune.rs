@@ -35,11 +35,39 @@ pub struct Pruned {
 impl Repository {
     /// Deletes the points from before this time, except each epoch's newest, and then their tails.
     pub fn prune(&self, before_us: i64, is_dry_run: bool) -> Result<Pruned> {
+        self.prune_before(before_us, i64::MAX, is_dry_run)
+    }
+
+    /// Like [`Self::prune`], for the points that are older than `keep_us` both by this clock and by the time of the newest point.
+    #[doc(hidden)]
+    pub fn prune_keeping(&self, keep_us: i64, now_us: i64, is_dry_run: bool) -> Result<Pruned> {
+        let newest = self.epochs()?.pop().map(|epoch| self.newest_good_point(epoch)).transpose()?;
+        let newest_us = newest.and_then(|(point, _)| point).map(|point| point.time_us());
+        let now_us = newest_us.map_or(now_us, |newest_us| newest_us.min(now_us));
+        let before_us = if keep_us == 0 { i64::MAX } else { now_us.saturating_sub(keep_us) };
+        self.prune_before(before_us, now_us, is_dry_run)
+    }
+
+    /// How many of an epoch's first points are old. One that is misdated or damaged is as old as the next that tells its time.
+    fn count_old(&self, names: &[PointName], before_us: i64, now_us: i64) -> Result<usize> {
+        // No point is younger than its name.
+        let mut old = names.partition_point(|name| name.time_us < before_us);
+        for (at, name) in names.iter().enumerate().skip(old) {
+            match sift(self.point(*name))? {
+                Ok(point) if point.time_us() < before_us => old = at + 1,
+                Ok(point) if !point.is_dated_after(now_us) => break,
+                _ => {}
+            }
+        }
+        Ok(old)
+    }
+
+    fn prune_before(&self, before_us: i64, now_us: i64, is_dry_run: bool) -> Result<Pruned> {
         let mut pruned = Pruned::default();
         for epoch in self.epochs_of("points")? {
             let mut names = self.points(epoch)?;
             let Some((newest, older)) = names.split_last() else { continue };
-            let old = &older[..older.partition_point(|name| name.time_us < before_us)];
+            let old = &older[..self.count_old(older, before_us, now_us)?];
             if let Err(damage) = sift(self.check_replacements(*newest, old.first()))? {
                 pruned.kept_points += names.len() as u64;
                 pruned.damage.push(damage);

@@ -128,9 +128,9 @@ impl Repository {
         Keys { store: &self.store, cluster: self.cluster }
     }
 
-    /// The ids of the operator's keys that open it.
+    /// The ids of the operator's keys that open all of it.
     pub fn wrapper_ids(&self) -> Result<BTreeSet<KeyId>> {
-        Ok(self.wrapped().read()?.iter().map(|form| form.wrapper).collect())
+        Ok(self.judge_keys()?.into_iter().filter_map(|(id, opens)| opens.then_some(id)).collect())
     }
 
     /// A warning for each given key that does not open it, and so could not restore it alone.

@@ -1,6 +1,7 @@
 //! Whole backups, in a store that fails and loses objects.
 
 mod doubles;
+mod model;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;

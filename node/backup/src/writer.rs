@@ -4,7 +4,10 @@
 //! once an hour. It then also writes missing objects again. When it starts and once an hour, it looks for all that `check` finds.
 //!
 //! Invariants: a point is written after all its objects; it holds one epoch, and at least what its predecessor holds; a failed round
-//! changes nothing that a point names.
+//! changes nothing that a point names; a key is never added to a backup that has another, because fewer of the operator's might open it.
+
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
 
 use tercet_storage::archive::Cuts;
 use tercet_storage::cipher::{Key, KeyId, WrappingKeys};
@@ -12,6 +15,7 @@ use tercet_storage::cipher::{Key, KeyId, WrappingKeys};
 use crate::check::Tails;
 use crate::copier::{Copier, Written};
 use crate::error::{BackupError, Damage, Fault, Result, sift};
+use crate::keyring::Keyring;
 use crate::keys::{Keys, Wrappers, no_backup};
 use crate::live::{Log, View};
 use crate::name::{ClusterId, PointName};
@@ -46,6 +50,11 @@ pub struct Writer {
     wrappers: WrappingKeys,
     cuts: Cuts,
     opened: Option<(Repository, Key)>,
+    /// The wrapped keys that the store had last.
+    keyring: Keyring,
+    /// Whether the store has lost them, and has not got all back yet.
+    is_carrying: bool,
+    is_time_agreed: bool,
     /// The last point, if it is known to be complete.
     base: Option<Point>,
     /// When the store was last checked, unless a point has not been whole since.
@@ -61,6 +70,9 @@ impl Writer {
             wrappers,
             cuts,
             opened: None,
+            keyring: Keyring::default(),
+            is_carrying: false,
+            is_time_agreed: false,
             base: None,
             checked_us: None,
             written: Written::default(),
@@ -79,19 +91,97 @@ impl Writer {
         Ok(warnings)
     }
 
+    /// States that the time of each view is that of several clocks, so that the points say so.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_agreed_time(self) -> Self {
+        Self { is_time_agreed: true, ..self }
+    }
+
+    /// Names the backup of the cluster that this one was restored from. Its keys then open a new backup, too.
+    #[doc(hidden)]
+    pub fn succeed(&mut self, predecessor: &Repository) -> Result<()> {
+        self.keyring = predecessor.keyring()?;
+        Ok(())
+    }
+
+    /// The backup that is open, unless the store or the cluster was exchanged. A store that has lost the keys gets them back.
+    fn still_open(
+        &mut self,
+        cluster: ClusterId,
+        warnings: &mut Vec<String>,
+    ) -> Result<Option<(Repository, Key)>> {
+        let Some((repository, key)) = self.opened.clone() else { return Ok(None) };
+        let url = self.store.url();
+        if repository.cluster() != cluster {
+            warnings.push(format!(
+                "the cluster was exchanged: the nodes are of {cluster}, and were of {}",
+                repository.cluster()
+            ));
+            return Ok(None);
+        }
+        let stored = repository.keyring()?;
+        if stored.0.is_empty() || self.is_carrying {
+            self.is_carrying = stored.0.iter().all(|form| self.keyring.has(form.key));
+        }
+        if self.is_carrying {
+            (self.base, self.checked_us) = (None, None);
+            self.keyring.carry(&repository.wrapped(), self.wrappers.available())?;
+            self.is_carrying = false;
+            warnings.push(format!("{url} was exchanged or emptied: it had lost the backup's keys, and is filled again. Is its disk mounted?"));
+        } else if stored.has(key.id()) {
+            for lost in self.keyring.wrappers_of(key.id()).difference(&stored.wrappers_of(key.id())) {
+                warnings.push(format!("the key {lost} opens the backup in {url} no more"));
+            }
+            self.keyring = stored;
+        } else {
+            warnings.push(format!("{url} was exchanged: it holds another backup of this cluster, which is continued with its own keys"));
+            return Ok(None);
+        }
+        Ok(Some((repository, key)))
+    }
+
+    /// Gives a new backup its key. It takes over the former backup's if that has wrapping keys beyond the given ones, and all of those.
+    fn begin(&self, cluster: ClusterId, warnings: &mut Vec<String>) -> Result<()> {
+        let (keys, given) = (Keys { store: &self.store, cluster }, self.wrappers.available());
+        let given_ids: BTreeSet<_> = given.iter().map(Key::id).collect();
+        let mut former = self.keyring.clone();
+        former.0.retain(|form| form.is_intact(given));
+        let widest = former
+            .0
+            .iter()
+            .map(|form| (form.key, former.wrappers_of(form.key)))
+            .max_by_key(|(_, all)| all.len());
+        let is_wider = |all: &BTreeSet<KeyId>| all.is_superset(&given_ids) && all.len() > given_ids.len();
+        let Some((key, all)) = widest.filter(|(_, all)| self.wrappers.all().is_ok() && is_wider(all)) else {
+            return keys.create(&self.wrappers);
+        };
+        former.0.retain(|form| form.key == key);
+        former.carry(&keys, given)?;
+        let all: Vec<_> = all.iter().map(ToString::to_string).collect();
+        warnings.push(format!(
+            "the new backup takes over the former cluster's key, so each of the keys {} opens it",
+            all.join(", ")
+        ));
+        Ok(())
+    }
+
     /// Opens a cluster's backup, or begins it.
     fn open(&mut self, cluster: ClusterId, warnings: &mut Vec<String>) -> Result<(Repository, Key)> {
-        if let Some(opened) = self.opened.clone().filter(|(repository, _)| repository.cluster() == cluster) {
+        if let Some(opened) = self.still_open(cluster, warnings)? {
             return Ok(opened);
         }
         let repository = match Repository::find(&self.store, cluster, &self.wrappers)? {
             Some(repository) => repository,
             None => {
-                Keys { store: &self.store, cluster }.create(&self.wrappers)?;
+                self.begin(cluster, warnings)?;
                 Repository::open(&self.store, cluster, &self.wrappers)?
             }
         };
-        let key = repository.own_keys().into_iter().next().ok_or_else(|| no_backup(&self.store, cluster))?;
+        let keyring = repository.keyring()?;
+        let key =
+            repository.own_keys().into_iter().min_by_key(|key| Reverse(keyring.wrappers_of(key.id()).len()));
+        let key = key.ok_or_else(|| no_backup(&self.store, cluster))?;
         // A first run may have ended between two of its keys.
         if repository.epochs()?.is_empty() {
             repository.wrapped().wrap(&key, self.wrappers.available(), Wrappers::Some)?;
@@ -105,7 +195,8 @@ impl Writer {
         }
         warnings.extend(repository.unused_keys()?);
         self.store.backend.sweep(&cluster.to_string())?;
-        (self.base, self.checked_us) = (None, None);
+        self.keyring = repository.keyring()?;
+        (self.base, self.checked_us, self.is_carrying) = (None, None, false);
         Ok(self.opened.insert((repository, key)).clone())
     }
 
@@ -122,6 +213,20 @@ impl Writer {
     fn write(&mut self, view: &View, log: &mut dyn Log, is_repair: bool) -> Result<Round> {
         let mut warnings = Vec::new();
         let (repository, key) = &self.open(view.cluster, &mut warnings)?;
+        // The store may have been set back, and its newest point is then another.
+        if let Some(base) = &self.base
+            && !repository.exists(base.name)?
+        {
+            if repository.newest_name(base.name.epoch)? < Some(base.name) {
+                warnings.push(format!(
+                    "{} was set back: it has lost {}, and is filled again",
+                    self.store.url(),
+                    base.name
+                ));
+                self.checked_us = None;
+            }
+            self.base = None;
+        }
         let (cuts, written) = (self.cuts, &mut self.written);
         let mut copier = Copier { repository, key, view, cuts, log, written, repaired: Vec::new() };
         let mut given_up_us = Vec::new();
@@ -150,7 +255,7 @@ impl Writer {
         let point = match &base {
             Some(base) if base.groups == groups && !view.is_confirmed && !is_repair => base.clone(),
             _ => {
-                // The newest point has the last name, also after the clock was set back.
+                // The newest point has the last name, also after one that was dated ahead.
                 let time_us = view.time_us.max(previous_us.map_or(0, |previous| previous + 1));
                 let (name, cluster_name) =
                     (PointName { epoch: view.epoch, time_us }, view.cluster_name.clone());
@@ -161,6 +266,7 @@ impl Writer {
                     groups,
                     previous_us,
                     given_up_us,
+                    agreed_us: self.is_time_agreed.then_some(view.time_us),
                 };
                 store_point(&copier, &point).inspect_err(|_| self.base = None)?;
                 point
@@ -169,7 +275,7 @@ impl Writer {
         self.base = None;
         // A prune that has deleted the previous point may have deleted tails that the new one takes over.
         if !was_complete || !base.map_or(Ok(true), |base| repository.exists(base.name))? {
-            keep_keys(&mut copier, &mut warnings)?;
+            ensure_same_store(&copier)?;
             damage.extend(if was_complete {
                 copier.complete(&point, Follow::Names)?
             } else {
@@ -216,16 +322,11 @@ fn with_key_advice(damage: Damage) -> Damage {
     Damage { why, ..damage }
 }
 
-/// Stores again each of the writer's keys that the store has lost.
-fn keep_keys(copier: &mut Copier<'_>, warnings: &mut Vec<String>) -> Result<()> {
-    let (repository, stored) = (copier.repository, copier.repository.wrapped().read()?);
-    for key in repository.own_keys().iter().filter(|key| stored.iter().all(|form| form.key != key.id())) {
-        copier.repaired.extend(repository.wrapped().wrap(
-            key,
-            repository.wrappers.available(),
-            Wrappers::Some,
-        )?);
-        warnings.push("the store had lost the backup's key: only the keys of this run open it; `tercet keys rewrap` adds others".into());
+/// Fails if the store has not the key that the round encrypts with: it was exchanged meanwhile, and the next round opens it anew.
+fn ensure_same_store(copier: &Copier<'_>) -> Result<()> {
+    let (repository, key) = (copier.repository, copier.key.id());
+    if repository.store.names(&repository.path(format_args!("keys/{key}")))?.is_empty() {
+        return Err(BackupError::Store(format!("{} was exchanged during the round", repository.store.url())));
     }
     Ok(())
 }
@@ -233,7 +334,6 @@ fn keep_keys(copier: &mut Copier<'_>, warnings: &mut Vec<String>) -> Result<()> 
 /// Finds the point to build on.
 fn survey(copier: &mut Copier<'_>, warnings: &mut Vec<String>) -> Result<Option<Point>> {
     let (repository, own) = (copier.repository, copier.view.epoch);
-    keep_keys(copier, warnings)?;
     for later in repository.epochs_of("points")?.into_iter().filter(|epoch| epoch.number > own.number) {
         if repository.newest_name(later)?.is_some() {
             return Err(BackupError::Source(format!(
@@ -250,6 +350,7 @@ fn survey(copier: &mut Copier<'_>, warnings: &mut Vec<String>) -> Result<Option<
 
 fn store_point(copier: &Copier<'_>, point: &Point) -> Result<()> {
     let (repository, path) = (copier.repository, copier.repository.path(point.name));
+    ensure_same_store(copier)?;
     let is_new = repository.store.backend.put(&path, copier.encrypt(&path, &point.encode())?, Put::Create)?;
     // The answer to an earlier attempt may have been lost.
     if is_new || sift(repository.point(point.name))?.as_ref() == Ok(point) {

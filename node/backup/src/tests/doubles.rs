@@ -113,6 +113,7 @@ impl Backend for Memory {
 /// One epoch of a cluster of two groups. All its records are applied.
 #[derive(Clone)]
 pub(super) struct History {
+    pub(super) cluster: ClusterId,
     pub(super) epoch: EpochName,
     pub(super) logs: [Vec<LogRecord>; 2],
     /// Whether its nodes have written the units that are due.
@@ -129,8 +130,13 @@ pub(super) fn tally(records: &[LogRecord]) -> u64 {
 impl History {
     pub(super) fn new() -> Self {
         let epoch = EpochName { number: 1, id: [0; 16] };
-        let mut history =
-            Self { epoch, logs: Default::default(), has_archived: true, time_us: 1_798_315_200_000_000 };
+        let mut history = Self {
+            cluster: CLUSTER,
+            epoch,
+            logs: Default::default(),
+            has_archived: true,
+            time_us: 1_798_315_200_000_000,
+        };
         (0..2).for_each(|group| history.append(group, 1));
         history
     }
@@ -165,7 +171,7 @@ impl History {
         let Self { epoch, time_us, .. } = *self;
         let cluster_name = "bank".into();
         View {
-            cluster: CLUSTER,
+            cluster: self.cluster,
             cluster_name,
             epoch,
             groups: 2,
@@ -184,7 +190,7 @@ impl History {
                 let (first, previous) =
                     units.last().map_or((0, UnitId::NONE), |unit| (unit.last + 1, unit.id));
                 let start =
-                    Start { cluster: Cluster::named(&CLUSTER.0), group, first, previous, origin: None };
+                    Start { cluster: Cluster::named(&self.cluster.0), group, first, previous, origin: None };
                 let mut builder = UnitBuilder::new(Vec::new(), start, Codec::Plain, 100).unwrap();
                 let own = log.iter().filter(|own| (first..=record.index).contains(&own.index));
                 own.for_each(|own| builder.push(own).unwrap());

@@ -1,0 +1,117 @@
+//! What a node knows of each store: the newest point that was reported of it. That shows a store that is stale, or was set back.
+//!
+//! A store is told by its URL and its backup's key together. A copy has the same key, and two machines may each have a directory of one name.
+//!
+//! Invariants: a report changes the point of no other store; a late report does not make a store older; the list is bounded.
+
+use crate::error::Result;
+use crate::name::{EpochName, PointName};
+use crate::point::Point;
+use crate::repository::Repository;
+
+/// Beyond so many stores, the one that has been silent longest is forgotten.
+const STORES_MAX: usize = 32;
+
+/// Whether more points are expected of a store.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Standing {
+    /// They are, until another backup reports under its URL.
+    #[default]
+    Current,
+    /// Another backup has taken its place.
+    Replaced,
+    /// It has reported after it seemed replaced, so its URL names several stores.
+    Returned,
+}
+
+/// The newest point of one store.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Report {
+    /// The store, as its writer names it.
+    pub url: String,
+    /// The key that the point is encrypted with.
+    pub key_id: u64,
+    /// The time in the point's name.
+    pub name_us: i64,
+    /// The point's time by the node's clock.
+    pub at_us: i64,
+    /// From this age on the store is stale.
+    pub stale_after_seconds: u64,
+    /// Whether that matters.
+    pub standing: Standing,
+}
+
+/// One report for each store, youngest first.
+#[derive(Debug, Clone, Default)]
+pub struct Reports(pub Vec<Report>);
+
+impl Reports {
+    /// Takes a report. Returns what is known of its store then.
+    pub fn note(&mut self, report: Report, now_us: i64) -> Report {
+        let at = self.0.iter().position(|known| known.url == report.url && known.key_id == report.key_id);
+        let known = at.map(|at| self.0.remove(at));
+        let has_returned = known.as_ref().is_some_and(|known| known.standing != Standing::Current);
+        // A point in the future is from before the clock was set back, and would hide every report until then.
+        let younger = known.filter(|known| known.at_us > report.at_us && known.at_us <= now_us);
+        let standing = if has_returned { Standing::Returned } else { Standing::Current };
+        let report = Report { standing, ..younger.unwrap_or(report) };
+        for other in &mut self.0 {
+            other.at_us = other.at_us.min(now_us);
+            if (other.url == report.url || other.url.is_empty()) && other.standing == Standing::Current {
+                other.standing = Standing::Replaced;
+            }
+        }
+        self.0.truncate(STORES_MAX - 1);
+        self.0.insert(0, report.clone());
+        self.0.sort_by_key(|known| std::cmp::Reverse(known.at_us));
+        report
+    }
+
+    /// The report of a store. One that has not reported under this URL is judged by the youngest with its key.
+    pub fn of(&self, url: &str, key_id: u64) -> Option<&Report> {
+        let with_key = || self.0.iter().filter(|known| known.key_id == key_id);
+        with_key().find(|known| known.url == url).or_else(|| with_key().next())
+    }
+
+    /// The stores of which more points are expected.
+    pub fn watched(&self) -> impl Iterator<Item = &Report> {
+        self.0.iter().filter(|known| known.standing != Standing::Replaced)
+    }
+}
+
+impl Repository {
+    /// Whether the store lacks a point that was reported of it, and has no later one. `newest` has each epoch's newest point.
+    #[doc(hidden)]
+    pub fn is_set_back(&self, newest: &[Point], present: EpochName, reported_us: i64) -> Result<bool> {
+        // Names ascend only within an epoch, and a report may be from before a takeover.
+        for PointName { epoch, time_us } in newest.iter().map(|point| point.name) {
+            let reported = PointName { epoch, time_us: reported_us };
+            if time_us >= reported_us && (epoch == present || self.exists(reported)?) {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_store_is_watched_until_another_takes_its_place() {
+        for (case, reported, watched) in [
+            ("two stores", &[("a", 1), ("b", 2), ("b", 2)][..], &[2, 1][..]),
+            ("a copy is continued", &[("a", 1), ("b", 1)], &[1, 1]),
+            ("a new disk", &[("a", 1), ("a", 2)], &[2]),
+            ("a late mount", &[("a", 1), ("a", 2), ("a", 1)], &[1]),
+            ("one path on two machines", &[("a", 1), ("a", 2), ("a", 1), ("a", 2), ("a", 2)], &[2, 1]),
+        ] {
+            let mut reports = Reports::default();
+            for (at_us, &(url, key_id)) in (0..).zip(reported) {
+                reports.note(Report { url: url.into(), key_id, at_us, ..Report::default() }, at_us);
+            }
+            assert_eq!(reports.watched().map(|known| known.key_id).collect::<Vec<_>>(), watched, "{case}");
+        }
+    }
+}
