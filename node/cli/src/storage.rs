@@ -2,6 +2,7 @@
 
 pub(crate) mod archive;
 pub(crate) mod backup;
+pub(crate) mod dating;
 pub(crate) mod inspect;
 pub(crate) mod lineage;
 pub(crate) mod migrate;

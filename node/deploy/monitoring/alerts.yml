@@ -89,6 +89,17 @@ groups:
         annotations:
           summary: "The backup has stopped writing points."
           runbook_url: docs/monitoring.md#the-backup-is-stale
+      # The middle node counts, so that one wrong clock neither raises nor hides it.
+      - alert: TercetBackupStoreStale
+        expr: >-
+          quantile by (job, store, key) (0.5, tercet_backup_store_age_seconds - tercet_backup_store_stale_after_seconds) >= 0
+          unless on (job) min by (job) (tercet_backup_age_seconds - tercet_backup_stale_after_seconds) >= 0
+        for: 30s
+        labels:
+          severity: critical
+        annotations:
+          summary: "The backup in {{ $labels.store }} gets no points."
+          runbook_url: docs/monitoring.md#the-backup-is-stale
       - alert: TercetGeoDegraded
         expr: max by (job, group) (tercet_group{what="geo_degraded"}) > 0
         for: 1m

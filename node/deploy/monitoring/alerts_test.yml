@@ -108,6 +108,23 @@ tests:
         exp_samples:
           - { labels: '{alertname="TercetBackupStale"}', value: 1 }
 
+  - name: a store is stale although another is not, and although one node's clock was set back
+    interval: 1m
+    input_series:
+      - { series: 'tercet_backup_store_age_seconds{job="tercet", node="a1", store="north", key="1"}', values: "0+60x10" }
+      - { series: 'tercet_backup_store_stale_after_seconds{job="tercet", node="a1", store="north", key="1"}', values: "60x10" }
+      - { series: 'tercet_backup_store_age_seconds{job="tercet", node="a2", store="north", key="1"}', values: "0+60x10" }
+      - { series: 'tercet_backup_store_stale_after_seconds{job="tercet", node="a2", store="north", key="1"}', values: "60x10" }
+      - { series: 'tercet_backup_store_age_seconds{job="tercet", node="b1", store="north", key="1"}', values: "0x10" }
+      - { series: 'tercet_backup_store_stale_after_seconds{job="tercet", node="b1", store="north", key="1"}', values: "60x10" }
+      - { series: 'tercet_backup_store_age_seconds{job="tercet", node="a1", store="south", key="1"}', values: "9x10" }
+      - { series: 'tercet_backup_store_stale_after_seconds{job="tercet", node="a1", store="south", key="1"}', values: "60x10" }
+    promql_expr_test:
+      - expr: count by (alertname, store) (ALERTS{alertstate="firing"})
+        eval_time: 5m
+        exp_samples:
+          - { labels: '{alertname="TercetBackupStoreStale", store="north"}', value: 1 }
+
   - name: a service's newest certificate is due in its last 14 days, or its last third
     interval: 1m
     input_series:

@@ -1,14 +1,16 @@
-//! The newest point of a backup that was reported to this node, and from when it is stale.
+//! The newest point that was reported to this node of each store of its backup, and from when it is stale.
 //!
-//! The file `BACKUP` keeps it across restarts: the point's time in microseconds since 1970, the seconds after which it is stale, and the
-//! two numbers that name it. A second line has the store's URL.
+//! The file `BACKUP` keeps them across restarts, youngest first, in two lines each. The first has the point's time in microseconds since
+//! 1970, the seconds after which it is stale, the two numbers that name it, and `replaced` or `returned` for such a store. The second has
+//! the store's URL. A release that knows only one store reads the first two lines.
 //!
 //! Invariants: a late report does not make the backup older; the file only raises an alarm, so one that cannot be read counts as absent.
 
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use tercet_backup::{Report, Reports, Standing};
 use tercet_proto::v1;
 use tercet_storage::files;
 
@@ -23,49 +25,56 @@ const STALE_SECONDS_MIN: u64 = 60;
 const STALE_SECONDS_DAILY: u64 = 26 * 3_600;
 const URL_CHARACTERS: usize = 512;
 
-#[derive(Debug, Clone, PartialEq, Eq)]
-struct Point {
-    at_us: i64,
-    stale_after_seconds: u64,
-    key_id: u64,
-    name_us: i64,
-    url: String,
+fn url_of(report: &v1::ReportBackupRequest) -> String {
+    report.url.chars().filter(|one| !one.is_control()).take(URL_CHARACTERS).collect()
 }
 
-impl Point {
-    fn reported(report: &v1::ReportBackupRequest, now_us: i64) -> Self {
-        let stale_after_seconds = match report.interval_ms {
-            0 => STALE_SECONDS_DAILY,
-            interval_ms => (2 * interval_ms.div_ceil(1_000) + GRACE_SECONDS).max(STALE_SECONDS_MIN),
-        };
-        let at_us = now_us.saturating_sub_unsigned(report.age_ms.saturating_mul(1_000)).max(0);
-        let url = report.url.chars().filter(|one| !one.is_control()).take(URL_CHARACTERS).collect();
-        Self { at_us, stale_after_seconds, key_id: report.key_id, name_us: report.name_us, url }
-    }
+fn reported(report: &v1::ReportBackupRequest, now_us: i64) -> Report {
+    let stale_after_seconds = match report.interval_ms {
+        0 => STALE_SECONDS_DAILY,
+        interval_ms => (2 * interval_ms.div_ceil(1_000) + GRACE_SECONDS).max(STALE_SECONDS_MIN),
+    };
+    let at_us = now_us.saturating_sub_unsigned(report.age_ms.saturating_mul(1_000)).max(0);
+    let (url, standing) = (url_of(report), Standing::Current);
+    Report { at_us, stale_after_seconds, key_id: report.key_id, name_us: report.name_us, url, standing }
+}
 
-    fn parse(text: &str) -> Option<Self> {
-        let mut words = text.split_whitespace();
-        Some(Self {
-            at_us: words.next()?.parse().ok()?,
-            stale_after_seconds: words.next()?.parse().ok()?,
-            key_id: words.next()?.parse().ok()?,
-            name_us: words.next()?.parse().ok()?,
-            url: text.lines().nth(1).unwrap_or_default().to_owned(),
-        })
-    }
+fn parse(lines: &[&str]) -> Option<Report> {
+    let mut words = lines.first()?.split_whitespace();
+    Some(Report {
+        at_us: words.next()?.parse().ok()?,
+        stale_after_seconds: words.next()?.parse().ok()?,
+        key_id: words.next()?.parse().ok()?,
+        name_us: words.next()?.parse().ok()?,
+        standing: match words.next() {
+            Some("replaced") => Standing::Replaced,
+            Some("returned") => Standing::Returned,
+            _ => Standing::Current,
+        },
+        url: lines.get(1).copied().unwrap_or_default().to_owned(),
+    })
+}
 
-    fn status(self, now_us: i64) -> v1::BackupStatus {
-        let Self { at_us, stale_after_seconds, key_id, name_us, url } = self;
-        let age_seconds = u64::try_from(now_us.saturating_sub(at_us) / 1_000_000).unwrap_or(0);
-        let stale = age_seconds >= stale_after_seconds;
-        v1::BackupStatus { point_at_us: at_us, age_seconds, stale_after_seconds, stale, key_id, name_us, url }
-    }
+fn lines(Report { at_us, stale_after_seconds, key_id, name_us, url, standing }: &Report) -> String {
+    let standing = match standing {
+        Standing::Current => "",
+        Standing::Replaced => " replaced",
+        Standing::Returned => " returned",
+    };
+    format!("{at_us} {stale_after_seconds} {key_id} {name_us}{standing}\n{url}\n")
+}
+
+fn status(report: &Report, now_us: i64) -> v1::BackupStatus {
+    let Report { at_us, stale_after_seconds, key_id, name_us, url, .. } = report.clone();
+    let age_seconds = u64::try_from(now_us.saturating_sub(at_us) / 1_000_000).unwrap_or(0);
+    let stale = age_seconds >= stale_after_seconds;
+    v1::BackupStatus { point_at_us: at_us, age_seconds, stale_after_seconds, stale, key_id, name_us, url }
 }
 
 /// See the module's description.
 pub(crate) struct BackupAge {
     dir: PathBuf,
-    newest: Mutex<Option<Point>>,
+    reports: Mutex<Reports>,
     /// Held while the file is written, and taken first. A stalled disk so occupies one thread, and keeps no status waiting.
     writing: Arc<tokio::sync::Mutex<()>>,
 }
@@ -74,36 +83,41 @@ impl BackupAge {
     /// Reads what a data directory has kept.
     pub(crate) fn open(dir: &Path) -> Self {
         let text = files::read(&dir.join(FILE)).ok().and_then(|bytes| String::from_utf8(bytes).ok());
-        let newest = Mutex::new(text.as_deref().and_then(Point::parse));
-        Self { dir: dir.to_path_buf(), newest, writing: Arc::default() }
+        let lines: Vec<_> = text.iter().flat_map(|text| text.lines()).collect();
+        let reports = Mutex::new(Reports(lines.chunks(2).filter_map(parse).collect()));
+        Self { dir: dir.to_path_buf(), reports, writing: Arc::default() }
     }
 
-    fn newest(&self) -> Option<Point> {
-        self.newest.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    fn reports(&self) -> MutexGuard<'_, Reports> {
+        self.reports.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// None: no point was ever reported.
+    /// The youngest point of all. None: no point was ever reported.
     pub(crate) fn status(&self, now_us: i64) -> Option<v1::BackupStatus> {
-        self.newest().map(|point| point.status(now_us))
+        self.reports().watched().next().map(|report| status(report, now_us))
     }
 
-    /// Takes a report, and returns the status after it.
+    /// The newest point of each store.
+    pub(crate) fn stores(&self, now_us: i64) -> Vec<v1::BackupStatus> {
+        self.reports().watched().map(|report| status(report, now_us)).collect()
+    }
+
+    /// Takes a report, and returns its store's status after it. One without a point, whose age is the largest, only asks for that
+    /// status. If its interval is the largest, too, the store is forgotten. The answer for an unknown store is empty.
     pub(crate) fn note(&self, report: &v1::ReportBackupRequest, now_us: i64) -> v1::BackupStatus {
-        let point = Point::reported(report, now_us);
-        let mut newest = self.newest.lock().unwrap_or_else(PoisonError::into_inner);
-        // A point in the future is from before the clock was set back, and would hide every report until then.
-        let younger = newest.take().filter(|known| known.at_us > point.at_us && known.at_us <= now_us);
-        newest.insert(younger.unwrap_or(point)).clone().status(now_us)
+        let (mut reports, url) = (self.reports(), url_of(report));
+        let known = match (report.name_us, report.age_ms, report.interval_ms) {
+            (0, u64::MAX, u64::MAX) => reports.0.extract_if(.., |known| known.url == url).last(),
+            (0, u64::MAX, _) => reports.of(&url, report.key_id).cloned(),
+            _ => Some(reports.note(reported(report, now_us), now_us)),
+        };
+        known.map(|known| status(&known, now_us)).unwrap_or_default()
     }
 
-    /// Writes the newest point into the file.
+    /// Writes the newest points into the file.
     pub(crate) async fn keep(&self) -> io::Result<()> {
         let writing = self.writing.clone().lock_owned().await;
-        let Some(Point { at_us, stale_after_seconds, key_id, name_us, url }) = self.newest() else {
-            return Ok(());
-        };
-        let (dir, text) =
-            (self.dir.clone(), format!("{at_us} {stale_after_seconds} {key_id} {name_us}\n{url}\n"));
+        let (dir, text) = (self.dir.clone(), self.reports().0.iter().map(lines).collect::<String>());
         tokio::task::spawn_blocking(move || {
             let _writing = writing;
             exchange(&dir, FILE, text.as_bytes())
@@ -112,12 +126,12 @@ impl BackupAge {
     }
 }
 
-/// The warning about a stale backup.
+/// The warning about a stale store.
 pub(crate) fn warning(backup: &v1::BackupStatus) -> Option<String> {
     backup.stale.then(|| {
         format!(
-            "the backup is stale: the last point that it has reported here is {} s old; see whether `tercet backup run` runs and reaches its store",
-            backup.age_seconds
+            "the backup is stale: the last point that it has reported here of {} is {} s old; see whether `tercet backup run` runs and reaches that store, or give the store up with `tercet backup forget`",
+            backup.url, backup.age_seconds
         )
     })
 }
@@ -145,13 +159,38 @@ mod tests {
             (u64::MAX, u64::MAX, false),
         ] {
             let now_us = 1_000_000 * SECOND;
-            let status = Point::reported(&report(age_ms, interval_ms), now_us).status(now_us);
+            let status = status(&reported(&report(age_ms, interval_ms), now_us), now_us);
             assert_eq!(
                 (status.stale, warning(&status).is_some()),
                 (is_stale, is_stale),
                 "{age_ms} {interval_ms}"
             );
         }
+    }
+
+    #[tokio::test]
+    async fn a_store_is_stale_although_another_reports_until_it_is_forgotten() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let of = |url: &str, age_ms, interval_ms| v1::ReportBackupRequest {
+            url: url.into(),
+            ..report(age_ms, interval_ms)
+        };
+        let age = BackupAge::open(dir.path());
+        age.note(&of("north", 0, 1_000), 0);
+        age.note(&of("south", 0, 1_000), 100 * SECOND);
+        age.keep().await.expect("written");
+        let age = BackupAge::open(dir.path());
+        let stale = || {
+            age.stores(101 * SECOND)
+                .into_iter()
+                .filter(|one| one.stale)
+                .map(|one| one.url)
+                .collect::<Vec<_>>()
+        };
+        assert_eq!(age.note(&of("north", u64::MAX, 0), 101 * SECOND).age_seconds, 101);
+        assert_eq!(stale(), ["north"]);
+        age.note(&of("north", u64::MAX, u64::MAX), 101 * SECOND);
+        assert_eq!((stale().len(), age.stores(0).len()), (0, 1));
     }
 
     #[tokio::test]

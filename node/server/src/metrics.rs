@@ -44,6 +44,8 @@ pub struct Metrics {
     pub(crate) disk_free: IntGaugeVec,
     pub(crate) backup_age: IntGaugeVec,
     pub(crate) backup_stale_after: IntGaugeVec,
+    pub(crate) backup_store_age: IntGaugeVec,
+    pub(crate) backup_store_stale_after: IntGaugeVec,
 }
 
 impl Metrics {
@@ -140,6 +142,16 @@ impl Metrics {
                 "Age from which the backup is stale",
                 &[],
             )?,
+            backup_store_age: gauge(
+                "backup_store_age_seconds",
+                "Age of the newest point that was reported of a store",
+                &["store", "key"],
+            )?,
+            backup_store_stale_after: gauge(
+                "backup_store_stale_after_seconds",
+                "Age from which that store is stale",
+                &["store", "key"],
+            )?,
             registry,
             reading: Mutex::new(()),
             appends_ok,
@@ -171,6 +183,8 @@ impl Metrics {
         for gauge in [group, node_info, replica_lag, loss_rpo, disk_free, backup_age, backup_stale_after] {
             gauge.reset();
         }
+        self.backup_store_age.reset();
+        self.backup_store_stale_after.reset();
         self.service_expires_in.reset();
         self.service_lifetime.reset();
         set(self);

@@ -141,7 +141,8 @@ impl Node {
         let takes_part =
             self.group_zero().map_or(epoch.standing == InEpoch::Member, |zero| !zero.is_removed());
         let backup = self.backup_age.status(now_us()).filter(|_| takes_part);
-        warnings.extend(backup.as_ref().and_then(backup_age::warning));
+        let stores = self.backup_age.stores(now_us());
+        warnings.extend(stores.iter().filter(|_| takes_part).filter_map(backup_age::warning));
         let membership = self.membership();
         let is_member = |id| membership.members.contains(&id);
         let topology_differences = self.topology.warnings_with(is_member, &membership.voters);

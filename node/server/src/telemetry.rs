@@ -43,6 +43,11 @@ fn read_named(node: &Node, told: &v1::NodeStatus, metrics: &Metrics) {
             gauge.with_label_values::<&str>(&[]).set(signed(value));
         }
     }
+    for store in node.backup_age.stores(crate::clock::now_us()).iter().filter(|_| told.backup.is_some()) {
+        let labels = [&store.url, &format!("{:016x}", store.key_id)];
+        metrics.backup_store_age.with_label_values(&labels).set(signed(store.age_seconds));
+        metrics.backup_store_stale_after.with_label_values(&labels).set(signed(store.stale_after_seconds));
+    }
     let now_s = now_s();
     for door in node.doors.all() {
         for (who, valid) in door.services(now_s) {

@@ -1,6 +1,7 @@
 //! `tercet backup`: writes, lists, verifies and prunes backups. The objects themselves are the work of `tercet_backup`.
 
 mod compare;
+mod forget;
 mod list;
 mod nodes;
 mod prune;
@@ -26,6 +27,8 @@ pub(crate) enum BackupCommand {
     Verify(verify::VerifyArgs),
     /// Deletes old points, and the tails that only they need
     Prune(prune::PruneArgs),
+    /// Tells the nodes that a store is given up, which ends their warnings about it
+    Forget(forget::ForgetArgs),
 }
 
 /// Runs the verb.
@@ -38,5 +41,6 @@ pub(crate) async fn backup(command: BackupCommand) -> Result<(), Failure> {
         BackupCommand::List(args) => blocking(move || list::list(&args)).await,
         BackupCommand::Verify(args) => blocking(move || verify::verify(&args)).await,
         BackupCommand::Prune(args) => blocking(move || prune::prune(&args)).await,
+        BackupCommand::Forget(args) => blocking(move || forget::forget(&args)).await,
     }
 }

@@ -4,11 +4,14 @@
 //!
 //! Invariant: it only advises, so what cannot be read is left out.
 
-use tercet_backup::{ClusterId, Repository, Store};
+use tercet_backup::{BackupError, ClusterId, Log, PointName, Repository, Store};
 use tercet_ledger::ledger::{Command, CommandView, ProposalView};
 use tercet_replica::raft::codec::TAG_PROPOSAL;
 use tercet_storage::LogRecord;
 use tercet_storage::cipher::WrappingKeys;
+
+/// A cluster is formed within so many records of group 0.
+const FORMED_WITHIN: u64 = 1_000;
 
 /// A cluster that has points.
 #[derive(Debug, Clone, Copy)]
@@ -35,14 +38,33 @@ fn member(store: &Store, cluster: ClusterId, keys: &WrappingKeys) -> Option<Memb
     let repository =
         Repository::open(store, cluster, keys).unwrap_or_else(|_| Repository::without_key(store, cluster));
     let (epochs, mut times) = (repository.epochs().ok()?, Vec::new());
+    let time_of = |name: &PointName| repository.point(*name).map_or(name.time_us, |point| point.time_us());
     for epoch in &epochs {
         let points = repository.points(*epoch).ok()?;
-        times.extend(points.first().into_iter().chain(points.last()).map(|name| name.time_us));
+        times.extend(points.first().into_iter().chain(points.last()).map(time_of));
     }
     let first =
         repository.newest_point(*epochs.last()?).and_then(|point| repository.first_records(&point, 0));
     let origin = first.iter().flatten().find_map(formed).unwrap_or(cluster);
     Some(Member { cluster, origin, oldest_us: *times.iter().min()?, newest_us: *times.iter().max()? })
+}
+
+/// For a restored cluster that has no backup in this store yet: the newest backup of the same history, if the keys open it.
+pub(crate) fn predecessor(
+    store: &Store,
+    keys: &WrappingKeys,
+    cluster: ClusterId,
+    log: &mut dyn Log,
+) -> Result<Option<Repository>, BackupError> {
+    // A writer's credentials need not allow this listing.
+    let others = store.clusters().unwrap_or_default();
+    if others.is_empty() || others.contains(&cluster) {
+        return Ok(None);
+    }
+    let origin = log.read(0, 0, FORMED_WITHIN)?.iter().find_map(formed);
+    let members = others.into_iter().filter_map(|other| member(store, other, keys));
+    let newest = members.filter(|one| Some(one.origin) == origin).max_by_key(|one| one.newest_us);
+    Ok(newest.and_then(|one| Repository::open(store, one.cluster, keys).ok()))
 }
 
 impl Lineage {

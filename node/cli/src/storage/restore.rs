@@ -17,6 +17,7 @@ mod chains;
 mod choose;
 mod describe;
 mod drill;
+mod loss;
 mod place;
 mod plan;
 mod planner;
@@ -311,7 +312,7 @@ fn warn_if_grown(repository: &Repository, plan: &Plan) -> Result<(), Failure> {
         warn(&format!(
             "the backup has grown beyond the plan's point of {}, up to {}; only what the plan says is restored. Is the original still running?",
             plan.backup.time,
-            utc(newest.name.time_us)
+            utc(newest.time_us())
         ));
     }
     Ok(())

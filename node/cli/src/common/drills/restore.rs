@@ -88,6 +88,9 @@ impl RestoreReport {
         let fault = checks.iter().find_map(|check| check.found.clone().err());
         let fault = fault.or_else(|| missed("the restore took", self.rto_ms, self.targets.rto_ms));
         let fault = fault.or_else(|| missed("the newest point's age was", self.rpo_ms, self.targets.rpo_ms));
+        let is_untold = self.targets.rpo_ms.is_some() && self.rpo_ms.is_none();
+        let untold = "the newest point's age is unknown: it is dated after this machine's clock; compare the clocks, or give --endpoint";
+        let fault = fault.or_else(|| is_untold.then(|| untold.to_owned()));
         self.verdict = fault.map_or(PASSED.into(), |why| format!("failed: {why}"));
     }
 
@@ -111,15 +114,16 @@ impl RestoreReport {
         let rows: Vec<_> =
             self.steps.iter().map(|step| vec![step.what.clone(), duration(step.lasts_ms)]).collect();
         let [rto, rpo] = [self.rto_ms, self.rpo_ms].map(|ms| ms.map_or("unknown".into(), duration));
-        let missing = self
-            .missing
-            .map(|count| format!("; the cluster had {}", counted(count, "more entry", "more entries")));
+        let missing = self.missing.map_or_else(
+            || "; the loss was not measured against the cluster".to_owned(),
+            |count| format!("; the cluster had {}", counted(count, "more entry", "more entries")),
+        );
         format!(
             "the backup of cluster {} in {}\n{}\nRTO: {rto}, until one node's directory was ready\nRPO: {rpo}, the age of the newest point{}\ndrill {}: {}",
             self.cluster_id,
             printable(&self.backup),
             table(&[Column::Text("step"), Column::Number("time")], &rows),
-            missing.unwrap_or_default(),
+            missing,
             self.id,
             printable(&self.verdict)
         )

@@ -1,12 +1,14 @@
 //! Compares a backup with its running cluster. A store that was set back is intact in itself, and only this shows it.
 
+use std::cmp::Reverse;
 use std::time::Duration;
 
 use tercet_backup::{BackupError, Log as _, Point, Repository, View};
+use tercet_proto::v1::BackupStatus;
 
 use super::nodes::Live;
-use super::words::age;
 use crate::common::output::{counted, utc};
+use crate::storage::dating::last_recorded_us;
 
 /// The age that is allowed if no node knows when the next point is due.
 const DAILY: Duration = Duration::from_secs(26 * 3_600);
@@ -19,11 +21,18 @@ pub(super) struct Compared {
     pub(super) problems: Vec<String>,
 }
 
-/// `newest` has each epoch's newest point, and was read after `live` had the nodes' statuses.
+fn median_name(told: &[BackupStatus]) -> Option<i64> {
+    let mut names: Vec<_> = told.iter().map(|told| told.name_us).collect();
+    names.sort_unstable();
+    names.get(names.len() / 2).copied()
+}
+
+/// `newest` has each epoch's newest point, and was read after the nodes had said what they were `told` of this store.
 pub(super) fn compare(
     repository: &Repository,
     newest: &[Point],
     (view, live): &mut (View, Live<'_>),
+    told: &[BackupStatus],
     max_age: Option<Duration>,
 ) -> Result<Compared, BackupError> {
     let mut found = Compared::default();
@@ -31,18 +40,22 @@ pub(super) fn compare(
         found.problems.push(format!("the backup has no point of the cluster's epoch {}", view.epoch.number));
         return Ok(found);
     };
-    let told = || live.answers.iter().filter_map(|answer| answer.status.backup.as_ref());
-    let keys: Vec<_> = repository.key_ids().iter().map(|id| u64::from_be_bytes(id.0)).collect();
-    let own = || told().filter(|told| keys.contains(&told.key_id));
-    let stored_us = newest.iter().map(|point| point.name.time_us).max();
-    if let Some(told_us) = own().map(|told| told.name_us).max().filter(|told_us| Some(*told_us) > stored_us) {
+    // A node that has missed reports may know a later name, from before misdated points were lost. So the youngest report counts, and
+    // against one node's wrong clock also the middle one.
+    if let Some(told_us) = told
+        .iter()
+        .min_by_key(|told| (told.age_seconds, Reverse(told.name_us)))
+        .map(|told| told.name_us)
+        .max(median_name(told))
+        && repository.is_set_back(newest, view.epoch, told_us)?
+    {
         found.problems.push(format!(
             "the store was set back, or has lost points: the nodes were told of the point {}, and its newest is {}",
             utc(told_us),
             utc(point.name.time_us)
         ));
     }
-    let stale_after = own().map(|told| Duration::from_secs(told.stale_after_seconds)).max();
+    let stale_after = told.iter().map(|told| Duration::from_secs(told.stale_after_seconds)).max();
     let max_age = max_age.or(stale_after).unwrap_or(DAILY);
     for (group, of) in point.numbered() {
         let (last, tally) = live.goal(group, of.last.index)?;
@@ -55,10 +68,14 @@ pub(super) fn compare(
         found.behind_records += last.index - of.last.index;
     }
     // A long verification must not make the point stale.
-    let age = match repository.newest_good_point(view.epoch)?.0 {
-        Some(latest) => age(&latest),
-        None => age(point),
+    let (latest, now_us) = (repository.newest_good_point(view.epoch)?.0, live.now_us());
+    let latest = latest.as_ref().unwrap_or(point);
+    // The time of a misdated point would keep it young. Its records tell a time, unless they are damaged, which is a finding already.
+    let time_us = match latest.is_dated_after(now_us).then(|| last_recorded_us(repository, latest)) {
+        None | Some(Err(BackupError::Damaged(_))) => latest.time_us(),
+        Some(recorded_us) => recorded_us?,
     };
+    let age = Duration::from_micros(now_us.saturating_sub(time_us).try_into().unwrap_or(0));
     if found.behind_records > 0 && age > max_age {
         let lacks = counted(found.behind_records, "record", "records");
         found.problems.push(format!(

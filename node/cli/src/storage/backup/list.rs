@@ -87,6 +87,13 @@ fn cluster(repository: &Repository, lineage: &Lineage, limit: usize) -> Result<(
         lines.push("no point is complete yet".to_owned());
     }
     let keys: Vec<_> = repository.wrapper_ids()?.iter().map(ToString::to_string).collect();
+    let partial = repository.judge_keys()?.into_iter().filter(|(_, opens)| !opens);
+    let partial: Vec<_> = partial.map(|(id, _)| id.to_string()).collect();
+    lines.extend(
+        partial
+            .iter()
+            .map(|id| format!("the key {id} does NOT open every point; see `tercet backup verify`")),
+    );
     let usage = repository.usage()?;
     let value = |amount: Amount| json!({ "objects": amount.objects, "bytes": amount.bytes });
     let text = |amount: Amount, one, many| {
@@ -109,6 +116,7 @@ fn cluster(repository: &Repository, lineage: &Lineage, limit: usize) -> Result<(
         "origin": origin.map(|origin| origin.to_string()),
         "superseded_by": successor.map(|successor| successor.to_string()),
         "keys": keys,
+        "failing_keys": partial,
         "units": value(usage.units),
         "tails": value(usage.tails),
         "points": value(usage.points),

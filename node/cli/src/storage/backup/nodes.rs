@@ -6,10 +6,11 @@ use std::time::{Duration, Instant};
 
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
-use tercet_backup::{BackupError, ClusterId, EpochName, Log, Round, Unit, View, now_us};
+use tercet_backup::{BackupError, ClusterId, EpochName, Log, Round, Unit, View, correction_us, now_us};
 use tercet_proto::client::{Client, ClientError};
 use tercet_proto::reason::Reason;
 use tercet_proto::v1;
+use tercet_storage::cipher::KeyId;
 use tercet_storage::{GroupId, LogPoint, LogRecord};
 use tokio::runtime::Handle;
 use tokio::time::timeout;
@@ -17,6 +18,7 @@ use tokio::time::timeout;
 use super::sources::{Answer, Sources, members, sources};
 use crate::common::connect::EndpointArgs;
 use crate::common::exit::Failure;
+use crate::storage::dating::offset_us;
 
 /// For the topology, and for a report.
 const BRIEF: Duration = Duration::from_secs(3);
@@ -45,6 +47,8 @@ pub(super) struct Live<'a> {
     history: Option<(ClusterId, EpochName)>,
     groups: Vec<Sources>,
     pub(super) answers: Vec<Answer>,
+    /// What to add to this machine's clock.
+    pub(super) correction_us: i64,
 }
 
 fn history(answer: &v1::ReadLogResponse) -> Option<(ClusterId, EpochName)> {
@@ -111,7 +115,20 @@ impl Nodes {
         }
     }
 
-    /// Begins a round.
+    /// By how much the members' clocks are ahead of this machine's.
+    async fn clocks(&self, answers: &[Answer]) -> Vec<i64> {
+        let ask = |endpoint| {
+            offset_us(async move {
+                let request = v1::ReadLogRequest { from_index: u64::MAX, ..Default::default() };
+                let now_us = self.client.read_log(endpoint, request, BRIEF).await.ok()?.now_us;
+                Some(now_us..=now_us)
+            })
+        };
+        let asked = members(answers).into_iter().map(|member| member.endpoint.as_str()).map(ask);
+        futures::future::join_all(asked).await.into_iter().flatten().collect()
+    }
+
+    /// Begins a round. Its time is that of the nodes' clocks and this machine's together.
     pub(super) fn look(&mut self) -> Result<(View, Live<'_>), BackupError> {
         if let Ok(Ok(topology)) =
             self.runtime.block_on(Box::pin(async { timeout(BRIEF, self.client.topology()).await }))
@@ -145,13 +162,19 @@ impl Nodes {
         }
         let expected =
             members(&answers).first().map(|member| (member.status.cluster_id.clone(), member.status.epoch));
-        let mut live = Live { nodes: self, began, history: None, groups, answers };
+        let clocks = self.runtime.block_on(Box::pin(self.clocks(&answers)));
+        let correction_us = correction_us(&clocks);
+        let time_us = time_us.saturating_add(correction_us);
+        let mut live = Live { nodes: self, began, history: None, groups, answers, correction_us };
         let ((cluster, epoch), head) = live.ask_any(0, |live, endpoint| {
             let head = live.ask(endpoint, 0, u64::MAX, None)?;
             let found = history(&head)
                 .filter(|(cluster, epoch)| Some((cluster.to_string(), epoch.number)) == expected);
             found.map(|found| (found, head)).ok_or_else(|| changed(endpoint))
         })?;
+        if clocks.is_empty() {
+            return Err(BackupError::Source("no node has told its clock in time".into()));
+        }
         live.history = Some((cluster, epoch));
         live.groups.resize_with(head.groups.min(1 << 16) as usize, Sources::default);
         let is_confirmed = is_confirmed(&live.groups);
@@ -203,6 +226,76 @@ impl Live<'_> {
             BackupError::Source(why) => BackupError::Source(format!("group {group}: {why}")),
             error => error,
         })
+    }
+
+    /// The time by the nodes' clocks and this machine's together.
+    pub(super) fn now_us(&self) -> i64 {
+        now_us().saturating_add(self.correction_us)
+    }
+
+    /// Sends a report without a point, which a node answers with what it knows of the store. A node of a release that knows only one
+    /// store takes it for a late report, and answers with that store. So one that knows no store is not asked. `None`: no answer.
+    fn ask_of_store(
+        &self,
+        view: &View,
+        url: &str,
+        key_id: u64,
+        interval_ms: u64,
+    ) -> Vec<(&Answer, Option<v1::BackupStatus>)> {
+        let request = v1::ReportBackupRequest {
+            cluster_id: view.cluster.0.to_vec().into(),
+            epoch: view.epoch.number,
+            epoch_id: view.epoch.id.to_vec().into(),
+            age_ms: u64::MAX,
+            interval_ms,
+            key_id,
+            name_us: 0,
+            url: url.to_owned(),
+        };
+        let (client, request) = (&self.nodes.client, &request);
+        let asked = members(&self.answers).into_iter().filter(|member| member.status.backup.is_some());
+        let asked = asked.map(|member| async move {
+            let answer = timeout(READ_LIMIT, client.report_backup(&member.endpoint, request.clone())).await;
+            (member, answer.ok().and_then(Result::ok))
+        });
+        self.nodes.runtime.block_on(futures::future::join_all(asked))
+    }
+
+    /// What the nodes were told last of the store at this URL, whose backup has these keys.
+    pub(super) fn told(
+        &self,
+        view: &View,
+        url: &str,
+        keys: &[KeyId],
+    ) -> Result<Vec<v1::BackupStatus>, BackupError> {
+        let mut told = Vec::new();
+        for key_id in keys.iter().map(|id| u64::from_be_bytes(id.0)) {
+            let answers = self.ask_of_store(view, url, key_id, 0);
+            if !answers.is_empty() && answers.iter().all(|(_, known)| known.is_none()) {
+                return Err(BackupError::Source("no node has said which point it was told of".into()));
+            }
+            told.extend(
+                answers.into_iter().filter_map(|(_, known)| known).filter(|known| known.key_id == key_id),
+            );
+        }
+        Ok(told)
+    }
+
+    /// Has the nodes forget a store. Returns how many knew it, and the endpoints of those that may still do.
+    pub(super) fn forget(&self, view: &View, url: &str) -> (usize, Vec<String>) {
+        let answered = |endpoint: &&String| self.answers.iter().any(|answer| answer.endpoint == **endpoint);
+        let mut left: Vec<_> =
+            self.nodes.endpoints().filter(|endpoint| !answered(endpoint)).cloned().collect();
+        let is_own = |known: &v1::BackupStatus| known.url == url;
+        let first = self.ask_of_store(view, url, 0, u64::MAX);
+        // The second answer shows whether the node has obeyed.
+        let again = self.ask_of_store(view, url, 0, u64::MAX);
+        let kept = again.iter().filter(|(_, known)| known.as_ref().is_none_or(is_own));
+        left.extend(kept.map(|(member, _)| member.endpoint.clone()));
+        let forgot = first
+            .iter()
+            .filter(|(member, known)| known.as_ref().is_some_and(is_own) && !left.contains(&member.endpoint));
+        (forgot.count(), left)
     }
 
     /// Tells every node of a point. Returns how many have taken it. `interval` is when the next is due.

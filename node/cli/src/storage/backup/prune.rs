@@ -31,7 +31,7 @@ pub(crate) struct PruneArgs {
     store: StoreArgs,
     #[command(flatten)]
     keys: KeyArgs,
-    /// Keeps the points that are younger than this: 90s, 15m, 24h, 7d
+    /// Keeps the points that are younger than this, by this machine's clock or by the newest point's time: 90s, 15m, 24h, 7d
     #[arg(long, value_name = "SPAN", default_value = "24h", value_parser = span)]
     keep: Duration,
     /// Only says what would be deleted
@@ -43,11 +43,11 @@ pub(crate) struct PruneArgs {
 }
 
 pub(super) fn prune(args: &PruneArgs) -> Result<(), Failure> {
-    let before_us = now_us().saturating_sub(args.keep.as_micros().try_into().unwrap_or(i64::MAX));
+    let keep_us = args.keep.as_micros().try_into().unwrap_or(i64::MAX);
     let (mut values, mut lines, mut damage) = (Vec::new(), Vec::new(), Vec::new());
     let Opened { open, closed } = args.store.open_some(&args.store.store()?, &args.keys.load())?;
     for repository in open {
-        let pruned = repository.prune(before_us, args.dry_run)?;
+        let pruned = repository.prune_keeping(keep_us, now_us(), args.dry_run)?;
         values.push(json!({
             "cluster_id": repository.cluster().to_string(),
             "deleted_points": pruned.points,

@@ -8,8 +8,9 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use indicatif::HumanBytes;
 use serde_json::json;
-use tercet_backup::{BackupError, Round, Settings, Store, View, Writer, Written};
+use tercet_backup::{BackupError, ClusterId, Round, Settings, Store, View, Writer, Written};
 use tercet_replica::raft::codec::CUTS;
+use tercet_storage::cipher::WrappingKeys;
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::nodes::Nodes;
@@ -19,6 +20,7 @@ use crate::common::exit::{Exit, Failure};
 use crate::common::key_args::{KeyArgs, VaultArgs};
 use crate::common::output::{counted, even_unread, print, printable, report_failure, warn};
 use crate::common::store_args::blocking;
+use crate::storage::lineage::predecessor;
 
 const INTERVAL: Duration = Duration::from_secs(10);
 /// The pause after a first failure. It doubles up to the interval.
@@ -101,7 +103,13 @@ struct Runner {
     args: RunArgs,
     nodes: Nodes,
     writer: Writer,
+    store: Store,
+    keys: WrappingKeys,
     url: String,
+    /// The cluster of the last round.
+    cluster: Option<ClusterId>,
+    /// Whether this machine's clock was outvoted in that round.
+    is_clock_wrong: bool,
     timeout: Duration,
     /// What the writer had stored when the last point was shown. `None`: none was.
     shown: Option<Written>,
@@ -120,7 +128,11 @@ impl Runner {
         Ok(Self {
             nodes: Nodes::new(&args.endpoint)?,
             url: store.url().to_owned(),
-            writer: Writer::new(store, keys, CUTS),
+            writer: Writer::new(store.clone(), keys.clone(), CUTS).with_agreed_time(),
+            store,
+            keys,
+            cluster: None,
+            is_clock_wrong: false,
             args,
             timeout,
             shown: None,
@@ -184,7 +196,22 @@ impl Runner {
 
     fn round(&mut self, next_in: Option<Duration>) -> Result<(View, Round), BackupError> {
         let (view, mut live) = self.nodes.look()?;
-        self.writer.prepare(view.cluster)?.iter().for_each(|warning| warn(&printable(warning)));
+        if !std::mem::replace(&mut self.is_clock_wrong, live.correction_us != 0) && self.is_clock_wrong {
+            let (seconds, way) = (
+                live.correction_us.abs() / 1_000_000,
+                if live.correction_us < 0 { "ahead of" } else { "behind" },
+            );
+            warn(&format!(
+                "this machine's clock is {seconds} s {way} the nodes'; points are dated by theirs"
+            ));
+        }
+        if self.cluster != Some(view.cluster) {
+            if let Some(former) = predecessor(&self.store, &self.keys, view.cluster, &mut live)? {
+                self.writer.succeed(&former)?;
+            }
+            self.writer.prepare(view.cluster)?.iter().for_each(|warning| warn(&printable(warning)));
+            self.cluster = Some(view.cluster);
+        }
         // Where the nodes have lost records, only a whole reading tells whether the store still has them.
         let archives = live.answers.iter().flat_map(|answer| &answer.status.groups);
         let has_holes = archives.filter_map(|group| group.archive.as_ref()).any(|archive| archive.holes > 0);

@@ -9,6 +9,7 @@ use clap::Args;
 use indicatif::HumanBytes;
 use serde_json::{Value, json};
 use tercet_backup::{BackupError, Damage, Repository, Verified, View};
+use tercet_proto::v1::BackupStatus;
 
 use super::compare::compare;
 use super::nodes::{Live, Nodes};
@@ -27,7 +28,8 @@ Examples:
   tercet backup verify --from /mnt/backup --key-file backup.key
   tercet backup verify --from s3://bank/ledger --key-file backup.key --deep --endpoint c1:7201
 
-It decrypts every object, recomputes the ids of the units, and checks that every point has its objects. It only reads, and may run beside a
+It decrypts every object, recomputes the ids of the units, and checks that every point has its objects. It judges each key that the backup names, also
+those that are not given. It only reads, and may run beside a
 backup or a prune. It checks every cluster of the store, unless --cluster or --endpoint names one.
 
 Exit code 5 names what is missing or damaged; `tercet backup run --repair` writes it again from the running cluster. A store that was set back
@@ -90,7 +92,11 @@ pub(super) fn verify(args: &VerifyArgs) -> Result<(), Failure> {
     for &cluster in &clusters {
         let (damage, problems) = match Repository::open(&store, cluster, &keys) {
             Ok(repository) => {
-                check(args, &repository, live.as_mut(), &mut report)?;
+                // The nodes are asked first, so that a point that is written meanwhile does not look lost.
+                let told =
+                    live.as_ref().map(|(view, live)| live.told(view, store.url(), &repository.key_ids()));
+                let told = told.transpose()?.unwrap_or_default();
+                check(args, &repository, live.as_mut().map(|live| (live, &told[..])), &mut report)?;
                 continue;
             }
             Err(BackupError::Damaged(damage)) => (vec![damage], Vec::new()),
@@ -144,7 +150,7 @@ fn read_all(repository: &Repository) -> Result<Verified, BackupError> {
 fn check(
     args: &VerifyArgs,
     repository: &Repository,
-    live: Option<&mut (View, Live<'_>)>,
+    live: Option<(&mut (View, Live<'_>), &[BackupStatus])>,
     report: &mut Report,
 ) -> Result<(), Failure> {
     repository.unused_keys()?.iter().for_each(|warning| warn(warning));
@@ -181,14 +187,24 @@ fn check(
         points.push(value);
         report.lines.push(line);
     }
+    let keys = repository.judge_keys()?;
+    let verdict = |opens| if opens { "opens" } else { "does NOT open" };
+    report
+        .lines
+        .extend(keys.iter().map(|(id, opens)| format!("  the key {id} {} every point", verdict(*opens))));
+    let keys: Vec<_> = keys
+        .iter()
+        .map(|(id, opens)| json!({ "key_id": id.to_string(), "opens_every_point": opens }))
+        .collect();
     let mut value = json!({
         "cluster_id": repository.cluster().to_string(),
+        "keys": keys,
         "objects": verified.objects,
         "bytes": verified.bytes,
         "points": points,
     });
-    if let Some(live) = live {
-        let compared = compare(repository, &verified.newest, live, args.max_age)?;
+    if let Some((live, told)) = live {
+        let compared = compare(repository, &verified.newest, live, told, args.max_age)?;
         value["behind_records"] = compared.behind_records.into();
         report.lines.push(format!(
             "  the cluster is {} ahead",

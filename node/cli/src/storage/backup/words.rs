@@ -17,7 +17,7 @@ pub(crate) fn span(text: &str) -> Result<Duration, String> {
 
 /// How long ago a point's round began.
 pub(super) fn age(point: &Point) -> Duration {
-    Duration::from_micros(now_us().saturating_sub(point.name.time_us).try_into().unwrap_or(0))
+    Duration::from_micros(now_us().saturating_sub(point.time_us()).try_into().unwrap_or(0))
 }
 
 /// The records of all groups.
@@ -47,8 +47,9 @@ pub(super) fn point_json(point: &Point) -> Value {
         "name": point.name.to_string(),
         "epoch": point.name.epoch.number,
         "epoch_id": epoch_id(point.name.epoch),
-        "time": utc(point.name.time_us),
+        "time": utc(point.time_us()),
         "age_seconds": age(point).as_secs(),
+        "dated_ahead": point.is_dated_after(now_us()),
         "confirmed": point.is_confirmed,
         "records": records(point),
         "groups": groups,
@@ -57,12 +58,13 @@ pub(super) fn point_json(point: &Point) -> Value {
 
 pub(super) fn point_text(point: &Point) -> String {
     format!(
-        "point {} of {}, epoch {}: {}{}",
-        utc(point.name.time_us),
+        "point {} of {}, epoch {}: {}{}{}",
+        utc(point.time_us()),
         printable(&point.cluster_name),
         point.name.epoch.number,
         counted(records(point), "record", "records"),
-        if point.is_confirmed { "" } else { ", written without a leader and a majority" }
+        if point.is_confirmed { "" } else { ", written without a leader and a majority" },
+        if point.is_dated_after(now_us()) { ", dated after this machine's clock" } else { "" }
     )
 }
 

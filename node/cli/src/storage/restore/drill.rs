@@ -7,13 +7,12 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use tercet_backup::{ClusterId, Repository};
-use tercet_proto::client::Client;
+use tercet_backup::Repository;
 use tercet_proto::topology::Topology;
-use tercet_proto::v1;
 use tercet_storage::cipher::{Key, WrappingKeys};
 use time::OffsetDateTime;
 
+use super::loss::{Dated, Live, rpo_us};
 use super::plan::{JournalCut, Plan};
 use super::planner::Planner;
 use super::sources::Sources;
@@ -21,7 +20,7 @@ use super::successor::Successor;
 use super::target::Target;
 use super::{build, chains, choose};
 use crate::common::checks::Check;
-use crate::common::connect::{EndpointArgs, present_epoch};
+use crate::common::connect::EndpointArgs;
 use crate::common::drills::restore::{Journal, RestoreReport, Step, Targets};
 use crate::common::drills::{make_place, record, write_restore};
 use crate::common::exit::{Exit, Failure};
@@ -30,6 +29,7 @@ use crate::common::output::{counted, print, utc, warn};
 use crate::common::scratch::ScratchDir;
 use crate::common::store_args::blocking;
 use crate::storage::backup::span;
+use crate::storage::dating::last_recorded_us;
 use crate::storage::lineage::Lineage;
 
 /// Arguments of `tercet restore drill`.
@@ -40,7 +40,7 @@ Examples:
   tercet restore drill --from s3://bank/ledger --key-file safe.key --rto 1h --rpo 60s --endpoint a1:7201 --out reports/2026-12
 
 Writes report.json and report.html, and never replaces a report: give each drill its own --out, or none. The RTO is the time to plan the restore
-and build one node's directory; the RPO is the age of the newest point.
+and build one node's directory; the RPO is the age of the newest point. If that point is misdated, the ledger's times count.
 
 It needs no cluster. With --endpoint it restores that cluster's backup, counts the entries that the point lacks, and records the report's digest
 in the journal _drills, for `tercet drill verify`; that needs the role operator. Without it, a store of several clusters needs --cluster.
@@ -80,43 +80,6 @@ pub(crate) struct DrillArgs {
     json: bool,
 }
 
-/// The running cluster, at the drill's beginning.
-struct Live {
-    client: Client,
-    id: ClusterId,
-    /// Those that the caller may read.
-    journals: Option<Vec<v1::Journal>>,
-}
-
-impl Live {
-    async fn look(client: Client) -> Result<Self, Failure> {
-        let id = present_epoch(&client)
-            .await?
-            .0
-            .parse()
-            .map_err(|_| Failure::failed("the cluster is not formed"))?;
-        let journals = client.list_journals(v1::Consistency::Linearizable).await.ok();
-        Ok(Self { client, id, journals })
-    }
-
-    /// How many entries of clients a plan lacks. None: the caller does not see all of its journals.
-    fn missing(&self, plan: &Plan) -> Option<u64> {
-        let journals = self.journals.as_ref()?;
-        let seq = |journal: &v1::Journal| journal.head.as_ref().map_or(0, |head| head.seq);
-        let is_clients = |name: &str| !name.starts_with(tercet_proto::limits::RESERVED_JOURNAL_PREFIX);
-        let held: std::collections::BTreeMap<&str, u64> = journals
-            .iter()
-            .filter(|one| is_clients(&one.name))
-            .map(|one| (one.name.as_str(), seq(one)))
-            .collect();
-        let mut missing: u64 = held.values().sum();
-        for planned in plan.journals.iter().filter(|one| one.is_clients()) {
-            missing -= planned.last_seq.unwrap_or(0).min(*held.get(planned.name.as_str())?);
-        }
-        Some(missing)
-    }
-}
-
 fn ms(span: Duration) -> f64 {
     (span.as_secs_f64() * 1e3).ceil()
 }
@@ -132,8 +95,18 @@ pub(super) async fn drill(mut args: DrillArgs) -> Result<(), Failure> {
         )));
     }
     let (begun, is_json) = (OffsetDateTime::now_utc(), args.json);
-    let (mut report, out, checks, plan) = blocking(move || rehearse(&args, begun)).await?;
-    report.missing = live.iter().flatten().zip(&plan).find_map(|(live, plan)| live.missing(plan));
+    let reached = live.as_ref().and_then(|live| live.as_ref().ok());
+    let now_us = tercet_backup::now_us().saturating_add(reached.map_or(0, |live| live.correction_us));
+    let (Drill { mut report, mut checks, dated, .. }, out, plan) =
+        blocking(move || rehearse(&args, begun, now_us)).await?;
+    let loss = match reached.zip(plan.as_ref()) {
+        Some((live, plan)) => live.loss(plan).await,
+        None => None,
+    };
+    report.missing = loss.map(|loss| loss.entries);
+    report.rpo_ms =
+        dated.and_then(|dated| rpo_us(dated, loss, now_us)).map(|rpo_us| ms(Duration::from_micros(rpo_us)));
+    checks.extend(dated.map(|dated| loss_check(dated, report.missing)));
     report.conclude(&checks);
     let json = write_restore(&out, &report)?;
     let recorded = match live {
@@ -158,10 +131,30 @@ pub(super) async fn drill(mut args: DrillArgs) -> Result<(), Failure> {
     })
 }
 
-/// The report without its verdict, its directory, the checks, and the plan if it was made.
-type Rehearsed = (RestoreReport, PathBuf, Vec<Check>, Option<Plan>);
+/// Says what the RPO rests on. The target judges it.
+fn loss_check(dated: Dated, missing: Option<u64>) -> Check {
+    let mut found = missing.map_or_else(
+        || "the loss was not measured against the cluster; that needs --endpoint, and the right to read every journal".to_owned(),
+        |count| format!("the cluster had {}", counted(count, "more entry", "more entries")),
+    );
+    if matches!(dated, Dated::Ahead(_)) {
+        let why = "the point is dated in the future, so the RPO rests on the times of the entries";
+        warn(why);
+        found = format!("{found}; {why}");
+    }
+    Check {
+        what: "measure the loss".into(),
+        found: Ok(found),
+        why: "a point's time alone may be wrong",
+        mend: "",
+    }
+}
 
-fn rehearse(args: &DrillArgs, begun: OffsetDateTime) -> Result<Rehearsed, Failure> {
+/// The drill without its verdict, the report's directory, and the plan if it was made.
+type Rehearsed = (Drill, PathBuf, Option<Plan>);
+
+fn rehearse(args: &DrillArgs, begun: OffsetDateTime, now_us: i64) -> Result<Rehearsed, Failure> {
+    let began = Instant::now();
     let (store, keys) = (args.store.store()?, args.keys.load());
     let lineage = Lineage::read(&store, &keys);
     let started = Instant::now();
@@ -179,15 +172,19 @@ fn rehearse(args: &DrillArgs, begun: OffsetDateTime) -> Result<Rehearsed, Failur
         args.out.clone().unwrap_or(report.id.clone().into()),
     );
     make_place(&out)?;
-    let mut drill = Drill { report, checks: Vec::new(), started };
-    let plan = drill.steps(&repository, newest, &scratch.path, begun);
-    Ok((drill.report, out, drill.checks, plan))
+    let mut drill = Drill { report, checks: Vec::new(), dated: None, chosen_after: began.elapsed(), started };
+    let plan = drill.steps(&repository, newest, &scratch.path, now_us);
+    Ok((drill, out, plan))
 }
 
 /// A drill that is under way.
 struct Drill {
     report: RestoreReport,
     checks: Vec<Check>,
+    /// None until the point is planned.
+    dated: Option<Dated>,
+    /// How long after its beginning the point was chosen.
+    chosen_after: Duration,
     /// When the present step began.
     started: Instant,
 }
@@ -220,7 +217,7 @@ impl Drill {
         repository: &Repository,
         newest: Result<tercet_backup::PointName, Failure>,
         scratch: &Path,
-        begun: OffsetDateTime,
+        now_us: i64,
     ) -> Option<Plan> {
         let planned = newest.and_then(|name| {
             self.report.point = Some(name.to_string());
@@ -229,14 +226,21 @@ impl Drill {
             let plan =
                 Planner { url, repository, point: &point, successor: &successor, scratch: Some(scratch) }
                     .plan(&Target::End)?;
-            let found =
-                format!("the point of {} is whole, and replays to the cluster's tallies", utc(name.time_us));
+            let found = format!(
+                "the point of {} is whole, and replays to the cluster's tallies",
+                utc(point.time_us())
+            );
             Ok(((point, plan), found))
         });
         let (point, plan) =
             self.step(("plan the restore", "one lost object ends the history before it"), planned)?;
-        let age_us = begun.unix_timestamp_nanos() / 1_000 - i128::from(point.name.time_us);
-        self.report.rpo_ms = Some(ms(Duration::from_micros(age_us.try_into().unwrap_or(0))));
+        // A running backup may have written the point since the drill began.
+        let read_us = now_us.saturating_add(self.chosen_after.as_micros().try_into().unwrap_or(0));
+        self.dated = Some(match point.time_us() {
+            _ if point.is_dated_after(read_us) => Dated::Ahead(last_recorded_us(repository, &point).ok()),
+            time_us if point.is_time_agreed() && point.is_confirmed => Dated::Agreed(time_us),
+            time_us => Dated::Stated(time_us),
+        });
 
         let (dir, key) =
             (scratch.join("data"), Key::generate().map_err(|error| Failure::failed(error.to_string())));

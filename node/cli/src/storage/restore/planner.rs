@@ -17,6 +17,7 @@ use super::target::{Target, Through, parse_time};
 use crate::common::exit::Failure;
 use crate::common::output::{counted, printable, utc, warn};
 use crate::common::scratch::Scratch;
+use crate::storage::dating::reach_us;
 use crate::storage::replay::{Replay, read_ahead};
 
 /// So many names of journals are offered for one that is unknown.
@@ -50,10 +51,10 @@ impl Planner<'_> {
         successor.ensure_groups(point.groups.len())?;
         let (until_us, mut home) = match target {
             Target::End => (None, None),
-            Target::Until(until_us) if *until_us > point.name.time_us => {
+            Target::Until(until_us) if *until_us > reach_us(self.repository, point)? => {
                 return Err(Failure::input(format!(
                     "--until: the backup reaches only to {}, which is before {}; without --until all of it is restored",
-                    utc(point.name.time_us),
+                    utc(reach_us(self.repository, point)?),
                     utc(*until_us)
                 )));
             }
@@ -108,7 +109,7 @@ impl Planner<'_> {
                 cluster_name: self.point.cluster_name.clone(),
                 epoch: name.epoch.number,
                 point: name.to_string(),
-                time: utc(name.time_us),
+                time: utc(self.point.time_us()),
             },
             until: until_us.map(utc),
             topology: self.successor.text.clone(),
@@ -173,7 +174,7 @@ impl Planner<'_> {
             }
             // Without a cut, every entry counts as lost.
             if let Some(held) = found.survey.journals.get(through.journal.as_str()) {
-                let (last, time) = (held.lost_entries, utc(self.point.name.time_us));
+                let (last, time) = (held.lost_entries, utc(self.point.time_us()));
                 let why = format!(
                     "--through: {journal} ends at seq {last} in the backup's point of {time}, so it has no seq {seq}"
                 );
@@ -194,6 +195,9 @@ impl Planner<'_> {
     /// What the tables of a plan do not show. `takeovers` are those that the point's history has gone through.
     fn notes(&self, until_us: Option<i64>, takeovers: &[Record]) -> Result<Vec<String>, Failure> {
         let (own, mut notes) = (self.point.name, Vec::new());
+        if !self.point.is_time_agreed() && self.point.is_dated_after(now_us()) {
+            notes.push("This point is dated after this machine's clock, so its time says nothing: go by the times of the last entries.".into());
+        }
         if !self.point.is_confirmed {
             notes.push("No majority has confirmed this point: it may lack entries that were acknowledged before its time.".into());
         }
@@ -226,7 +230,7 @@ impl Planner<'_> {
                     .map(|(held, start)| held.last.index.saturating_sub(start.last.index))
                     .sum()
             };
-            let time = utc(other.name.time_us);
+            let time = utc(other.time_us());
             notes.extend(match ended.map(left_out) {
                 _ if epoch == own.epoch => (other.name > own).then(|| format!("The backup has a newer point, of {time}. What only that holds is lost, and not counted.")),
                 Some(0) => None,
