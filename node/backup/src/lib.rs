@@ -14,8 +14,8 @@
 //! changed, so several writers do no harm; a wrong key changes nothing; damage is named, and never returned as records.
 
 mod check;
-mod combined;
 mod clock;
+mod combined;
 mod copier;
 mod error;
 mod keyring;

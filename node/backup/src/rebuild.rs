@@ -50,6 +50,7 @@ impl Repository {
             groups: groups.collect::<Result<_>>()?,
             previous_us: None,
             given_up_us: Vec::new(),
+            agreed_us: None,
         })
     }
 
