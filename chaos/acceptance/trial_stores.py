@@ -85,6 +85,7 @@ def trial(dir):
         a_late_vault_is_retried(bank["a1"], dir)
         for node in bank:
             node.start()
+        bank.whole()
         bank.raised()
         eventually(lambda: bank["a1"].client.create_journal("j"))
         for number in range(100):
