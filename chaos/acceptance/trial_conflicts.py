@@ -78,7 +78,8 @@ def trial(dir):
 
         j.tercet("reverse", "--key", lines["T2"]["salvage"]["outcomes"]["now"]["key"])
         out, words = j.tercet("append", "--file", "salvaged.ndjson")
-        assert "3 appended" in out and "3 conflict" in words, (out, words)
+        # The three that are new, and the note by which import has claimed the return.
+        assert "4 appended" in out and "3 conflict" in words, (out, words)
         # Lines that were written before the refusals do not stop at them either.
         out, words = j.tercet("append", "--file", "-", stdin=stale, code=6)
         assert " 0 appended" in out and "4 REFUSED" in out and "run `tercet salvage` again" in words, (out, words)
