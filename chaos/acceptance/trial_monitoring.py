@@ -198,7 +198,8 @@ def trial(dir):
         if INSIDE in os.environ:
             fill(dir / "disk")
             prometheus.fires("TercetDiskFull", "node", ["b2"])
-            assert prometheus.query('tercet_disk_free_bytes{node="b2"} < 64 * 2^20')
+            # A scrape that times out leaves a gap in every series.
+            wait_for("b2 shows a full disk", lambda: prometheus.query('tercet_disk_free_bytes{node="b2"} < 64 * 2^20') or None, pause=0.2)
             (dir / "disk/filling").unlink()
             prometheus.fires("TercetDiskFull", "node", [])
         else:
