@@ -58,7 +58,7 @@ python_client_versions() {
     for end in oldest newest; do
         step "the $end versions"
         PATH=$scratch/only-git "$scratch/$end/bin/pip" -q --disable-pip-version-check install \
-            "tercet @ git+file://$scratch/tercet.git#subdirectory=proto/clients/python"
+            "tercet @ git+file://localhost$scratch/tercet.git#subdirectory=proto/clients/python"
         "$scratch/$end/bin/pip" --disable-pip-version-check freeze | grep -E '^(grpcio|protobuf)='
         env -u PYTHONPATH "$scratch/$end/bin/python" -m unittest discover -s "$clients/python/tests"
     done

@@ -60,6 +60,8 @@ def trial(dir):
                 pass
             else:
                 raise AssertionError("a client has dialled the proxy")
+    # The cluster with TLS has set it.
+    os.environ.pop("TERCET_CERTS", None)
     with Cluster(dir / "plain", tls=False) as cluster:
         check([(f"127.0.0.1:{cluster.leader().client_port}", own, "does not speak TLS")])
 
