@@ -132,7 +132,17 @@ async fn open_tail<'a>(stage: &'a Stage<'a>) -> Result<Reading<'a>> {
     let head = stage.head().await?;
     let reading = Reading::behind(stage, &head);
     let (from_seq, after_chain_hash) = (head.seq + 1, head.chain_hash);
-    stage.open("Tail", &v1::TailRequest { journal: JOURNAL.to_owned(), from_seq, after_chain_hash }).await?;
+    stage
+        .open(
+            "Tail",
+            &v1::TailRequest {
+                journal: JOURNAL.to_owned(),
+                from_seq,
+                after_chain_hash,
+                ..Default::default()
+            },
+        )
+        .await?;
     Ok(reading)
 }
 

@@ -129,7 +129,7 @@ impl<L: Ledger> WorkloadClient<L> {
             entries,
             durability_class: durability_class.into(),
             on_refusal: on_refusal.into(),
-            brief_receipts: false,
+            ..Default::default()
         };
         let records = on_refusal == OnRefusal::Record;
         for _ in 0..=MAX_RETRIES {

@@ -213,6 +213,7 @@ impl Ledger for Remote {
             to_seq: 0,
             consistency: v1::Consistency::Linearizable.into(),
             after_chain_hash: known.after_chain_hash(),
+            ..Default::default()
         });
         let mut entries = Vec::new();
         while let Some(next) = stream.next().await {

@@ -126,6 +126,7 @@ async fn write_new(
         to_seq: head,
         consistency: Consistency::Linearizable.into(),
         after_chain_hash: manifest.cursor.chain_hash.to_vec().into(),
+        ..Default::default()
     });
     let (digits, mut chain, mut part) = (Digits::of(journal), Chain::after(manifest.cursor), Part::default());
     while let Some(stored) = entries.try_next().await? {

@@ -194,6 +194,7 @@ impl Follower {
                     to_seq,
                     consistency: consistency.into(),
                     after_chain_hash: self.after.clone(),
+                    ..Default::default()
                 };
                 let send = |channel, request| async move { ledger(channel).read(request).await };
                 self.client.run_until(call, request, deadline, send).await
@@ -204,7 +205,12 @@ impl Follower {
                 }
                 let call = Call::read(Some(&journal), Prefer::Leader).streaming();
                 let (from_seq, after_chain_hash) = (self.next_seq, self.after.clone());
-                let request = v1::TailRequest { journal: journal.clone(), from_seq, after_chain_hash };
+                let request = v1::TailRequest {
+                    journal: journal.clone(),
+                    from_seq,
+                    after_chain_hash,
+                    ..Default::default()
+                };
                 let send = |channel, request| async move { ledger(channel).tail(request).await };
                 self.client.run_until(call, request, deadline, send).await
             }

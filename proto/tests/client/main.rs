@@ -396,8 +396,11 @@ async fn a_hash_without_a_number_reaches_the_nodes_as_it_is() {
     append_numbers(&client, 0..3).await;
     let hash = client.get_journal("j", v1::Consistency::Linearizable).await.unwrap().head.unwrap().chain_hash;
     let (journal, after_chain_hash) = ("j".to_owned(), hash);
-    let tail =
-        v1::TailRequest { journal: journal.clone(), after_chain_hash: after_chain_hash.clone(), from_seq: 0 };
+    let tail = v1::TailRequest {
+        journal: journal.clone(),
+        after_chain_hash: after_chain_hash.clone(),
+        ..Default::default()
+    };
     let read = v1::ReadRequest { journal, after_chain_hash, ..Default::default() };
     for mut entries in [client.tail(tail), client.read(read)] {
         let error = entries.next().await.unwrap().unwrap_err();

@@ -89,6 +89,7 @@ pub(crate) async fn read(args: ReadArgs) -> Result<(), Failure> {
         to_seq: args.to.unwrap_or(0),
         consistency: consistency(args.local).into(),
         after_chain_hash: args.after.unwrap_or_default(),
+        ..Default::default()
     };
     write_entries(client.read(request)).await
 }
@@ -103,6 +104,7 @@ pub(crate) async fn tail(args: TailArgs) -> Result<(), Failure> {
         journal: args.journal,
         from_seq: args.from.unwrap_or(0),
         after_chain_hash: args.after.unwrap_or_default(),
+        ..Default::default()
     };
     let entries = client.tail(request);
     tokio::select! {

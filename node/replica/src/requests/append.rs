@@ -344,7 +344,7 @@ async fn into_answer(
     match proposed {
         Proposed::Done { outcome: Outcome::Appended { entries, class, .. }, attestation } => {
             match receipts(group, request, (&entries, class), &attestation).await {
-                Ok(receipts) => Local::Done(v1::AppendResponse { receipts }),
+                Ok(receipts) => Local::Done(v1::AppendResponse { receipts, ..Default::default() }),
                 Err(refusal) => Local::Refused(refusal),
             }
         }

@@ -42,7 +42,7 @@ impl Filling {
 
     /// Returns the message.
     pub fn finish(self, head_seq: u64) -> v1::ReadResponse {
-        v1::ReadResponse { entries: self.entries, head_seq }
+        v1::ReadResponse { entries: self.entries, head_seq, ..Default::default() }
     }
 }
 
@@ -182,7 +182,7 @@ mod tests {
                 };
                 let fits = ensure_receipts_fit(&request, zones.iter().map(String::as_str));
                 let receipts = vec![largest_receipt(&request, &zones); count];
-                let bytes = v1::AppendResponse { receipts }.encoded_len();
+                let bytes = v1::AppendResponse { receipts, ..Default::default() }.encoded_len();
                 assert!(
                     fits.is_err() || bytes <= MAX_RESPONSE_BYTES,
                     "{count} in {} zones: {bytes}",

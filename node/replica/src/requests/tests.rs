@@ -534,7 +534,8 @@ async fn a_chain_hash_without_a_number_is_refused() {
     read(2).await.expect("it follows entry 1");
     assert_eq!(read(0).await.expect_err("no number").reason, Reason::RequestMalformed);
     let after_chain_hash = receipts[0].chain_hash.clone();
-    let request = v1::TailRequest { journal: "j".into(), from_seq: 0, after_chain_hash };
+    let request =
+        v1::TailRequest { journal: "j".into(), from_seq: 0, after_chain_hash, ..Default::default() };
     let stopping = watch::Sender::new(false).subscribe();
     let tail = entries::tail(&bed.replica, &bed.forwards, asker(), &request, stopping).await.map(drop);
     assert_eq!(tail.expect_err("no number").reason, Reason::RequestMalformed);

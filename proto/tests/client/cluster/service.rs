@@ -83,7 +83,7 @@ impl Node {
                 });
             }
             *entries = appended;
-            outcome = Ok(v1::AppendResponse { receipts });
+            outcome = Ok(v1::AppendResponse { receipts, ..Default::default() });
         });
         outcome
     }
@@ -164,7 +164,11 @@ impl Node {
                     let chain_hash = node.chain_hash(seq);
                     let entries =
                         vec![v1::StoredEntry { seq, entry: Some(entry), chain_hash, ..Default::default() }];
-                    if sender.send(Ok(v1::ReadResponse { entries, head_seq })).await.is_err() {
+                    if sender
+                        .send(Ok(v1::ReadResponse { entries, head_seq, ..Default::default() }))
+                        .await
+                        .is_err()
+                    {
                         return;
                     }
                     sent += 1;
