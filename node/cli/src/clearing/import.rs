@@ -100,6 +100,9 @@ pub(crate) struct ImportArgs {
     /// Whose inbox this is: a transaction is rejected unless it debits this participant, or one that it is a delegate of
     #[arg(long, value_name = "ID", value_parser = parse_system)]
     sender: Option<String>,
+    /// Books a payment that is dated on a closed day on the next business day, while that is open; --init gives a new journal that rule
+    #[arg(long)]
+    roll_late: bool,
     /// Books messages whose header says that they are tests
     #[arg(long)]
     allow_test: bool,
@@ -137,11 +140,14 @@ pub(crate) async fn import(args: ImportArgs) -> Result<(), Failure> {
     };
     let answers = args.answers.map(|folder| Answers::new(folder, args.envelope)).transpose()?;
     let client = args.endpoint.connect()?;
-    let books = if args.init {
-        init::init(client, journal, args.system, &files, &mut reader).await?
+    let mut books = if args.init {
+        init::init(client, journal, (args.system, args.roll_late), &files, &mut reader).await?
     } else {
         Books::open(client, journal, args.system).await?
     };
+    if args.roll_late {
+        books.calendar.roll_closed_days()?;
+    }
     reader.follow(&books);
     let bar = progress_bytes(files.iter().map(|file| file.bytes).sum());
     bar.set_message(books.journal.clone());

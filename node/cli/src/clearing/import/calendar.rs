@@ -5,9 +5,11 @@ use std::collections::BTreeMap;
 use tercet_proto::canonical::BusinessDate;
 use tercet_proto::client::{Client, ClientError};
 use tercet_proto::reason::Reason;
+use tercet_proto::refusal::Refusal;
 use tercet_proto::v1;
 use time::{Date, Month};
 
+use crate::common::exit::Failure;
 use crate::common::once::is_refused_as;
 
 /// A journal's last two business dates.
@@ -18,6 +20,8 @@ pub(super) struct Calendar {
     /// None: it has no sessions, or no cut-off yet.
     pub(super) previous: Option<BusinessDate>,
     pub(super) rolls_late: bool,
+    /// The import itself rolls the previous date, which the journal does at most while its late session is open.
+    pub(super) rolls_previous: bool,
     /// No entry of the previous date, and of today, lies before these. None: the journal has no sessions.
     pub(super) first_seqs: Option<[u64; 2]>,
 }
@@ -57,8 +61,19 @@ impl Calendar {
 
     /// The date of the entry for a transaction of `date`. A day that the last cut-off has passed over is rolled like the one that it closed.
     pub(super) fn entry_date(&self, date: BusinessDate) -> BusinessDate {
-        let is_passed_over = self.rolls_late && self.previous.is_some_and(|previous| previous < date);
-        self.today.filter(|_| is_passed_over).unwrap_or(date)
+        let is_rolled =
+            |previous| self.rolls_late && previous < date || self.rolls_previous && previous <= date;
+        self.today.filter(|_| self.previous.is_some_and(is_rolled)).unwrap_or(date)
+    }
+
+    /// From here on, every closed day whose next business day is today is rolled, whatever the journal's rule is.
+    pub(super) fn roll_closed_days(&mut self) -> Result<(), Failure> {
+        if self.today.is_some() && self.first_seqs.is_none() {
+            let why = "only a journal with sessions knows its business days";
+            return Err(Failure::refused(Refusal::new(Reason::SessionsUnused, "--roll-late", why)));
+        }
+        self.rolls_previous = true;
+        Ok(())
     }
 }
 
@@ -120,7 +135,17 @@ mod tests {
             [(true, 10, 12), (true, 9, 9), (true, 4, 4), (true, 12, 12), (false, 10, 10)]
         {
             let [asked, sent] = [asked, sent].map(|day| date(&format!("2026-01-{day:02}")));
-            assert_eq!(Calendar { today, previous, rolls_late, first_seqs: None }.entry_date(asked), sent);
+            assert_eq!(
+                Calendar { today, previous, rolls_late, ..Calendar::default() }.entry_date(asked),
+                sent
+            );
+        }
+        for (asked, sent) in [(8, 8), (9, 12), (11, 12), (12, 12)] {
+            let [asked, sent] = [asked, sent].map(|day| date(&format!("2026-01-{day:02}")));
+            assert_eq!(
+                Calendar { today, previous, rolls_previous: true, ..Calendar::default() }.entry_date(asked),
+                sent
+            );
         }
     }
 }

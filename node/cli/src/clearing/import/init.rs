@@ -115,7 +115,7 @@ impl Survey {
 pub(super) async fn init<'f>(
     client: Client,
     name: String,
-    system: Option<String>,
+    (system, rolls_late): (Option<String>, bool),
     files: &'f [InputFile],
     reader: &mut Reader<'f>,
 ) -> Result<Books, Failure> {
@@ -159,7 +159,7 @@ pub(super) async fn init<'f>(
                      --declared-accounts --business-date`"
                 )));
             }
-            create(&books, &currencies, *first).await?
+            create(&books, &currencies, *first, rolls_late).await?
         }
         (None, None) => {
             warn(&format!(
@@ -267,6 +267,7 @@ async fn create(
     books: &Books,
     currencies: &[CurrencySpec],
     date: BusinessDate,
+    rolls_late: bool,
 ) -> Result<v1::Journal, Failure> {
     if !takes_amendments(books).await? {
         let otherwise =
@@ -279,6 +280,7 @@ async fn create(
         business_date: date.to_string(),
         accounts: AccountsRule::Declared.into(),
         days: DaysRule::Sessions.into(),
+        late: if rolls_late { v1::LateRule::Roll } else { v1::LateRule::default() }.into(),
         ..Default::default()
     };
     let journal = match books.client.create_journal(request).await {
