@@ -169,8 +169,8 @@ def metrics_and_dashboard(prometheus):
     rules = [rule for group in prometheus.get("rules")["groups"] for rule in group["rules"]]
     for rule in rules:
         assert rule["health"] == "ok", rule
-        # This cluster offloads nothing.
-        for selector in re.findall(r"tercet_(?!offload)\w+(?:\{[^}]*\})?", rule["query"]):
+        # This cluster offloads nothing, and trial_calendar looks for the selectors of clearing.
+        for selector in re.findall(r"tercet_(?!offload|journal|calendar)\w+(?:\{[^}]*\})?", rule["query"]):
             assert prometheus.query(selector), f"{rule['name']}: there is no {selector}"
     return len(queries)
 

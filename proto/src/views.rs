@@ -156,3 +156,20 @@ pub fn backup(views: &[NodeView]) -> Option<&v1::BackupStatus> {
     let up = views.iter().filter(|view| state(views, view) == NodeState::Up);
     up.filter_map(|view| view.status.as_ref().ok()?.backup.as_ref()).min_by_key(|backup| backup.age_seconds)
 }
+
+/// The alarms of clearing, each once. Those of journals count only from nodes that lead a group, while there are any: others may lag.
+#[doc(hidden)]
+#[must_use]
+pub fn clearing_alarms(views: &[NodeView]) -> Vec<&v1::ClearingAlarm> {
+    let leaders: Vec<_> =
+        groups(views).into_iter().filter_map(|group| Some(leader_of(views, group)?.0)).collect();
+    let mut alarms = Vec::new();
+    for view in views.iter().filter(|view| state(views, view) == NodeState::Up) {
+        let is_current = leaders.is_empty() || leaders.contains(&view.info.name.as_str());
+        let own = view.status.iter().flat_map(|status| &status.clearing_alarms);
+        alarms.extend(own.filter(|alarm| is_current || alarm.journal.is_empty()));
+    }
+    alarms.sort_by_key(|alarm| (&alarm.journal, &alarm.kind));
+    alarms.dedup_by_key(|alarm| (&alarm.journal, &alarm.kind));
+    alarms
+}

@@ -4,6 +4,7 @@
 //! no page has an inline style or script, so whatever has a size is SVG; an element with `data-region` stands still while it holds the
 //! focus or a selection.
 
+mod alarms;
 mod books;
 mod drills;
 mod events;
@@ -164,6 +165,7 @@ fn read_screen(context: &Context<'_>, name: &str, known: &Known) -> Markup {
     let (age, at) = (duration(lang, ms_between(read.at_us, now_us)), clock(read.at_us));
     html! {
         div .notices data-region {
+            @if let View::Positions { .. } = view { (alarms::notices(context)) }
             @if let Some(node) = &read.local {
                 (notice(Tone::Warn, html! {
                     strong { (say!(lang, "Local read from {node}.", "本地读取，来自节点 {node}。")) } " "

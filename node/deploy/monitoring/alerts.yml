@@ -231,3 +231,78 @@ groups:
         annotations:
           summary: "Old records of group {{ $labels.group }} are lost on every node."
           runbook_url: docs/archive.md#repair-from-another-directory
+  # The middle node counts, so that one wrong clock or one replica that lags neither raises nor hides an alert.
+  - name: tercet-clearing
+    rules:
+      - alert: TercetCapNearlyUsed
+        expr: quantile by (job, journal) (0.5, tercet_journal{what="cap_used_permille"}) >= 800
+        for: 30s
+        labels:
+          severity: warning
+        annotations:
+          summary: "An account of journal {{ $labels.journal }} has used 80 % of its debit cap."
+          runbook_url: docs/monitoring.md#a-cap-is-nearly-used-or-a-session-is-unsettled
+      - alert: TercetSessionUnsettled
+        expr: quantile by (job, journal) (0.5, tercet_journal{what="settlement_overdue_seconds"}) > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "A closed session of journal {{ $labels.journal }} is not settled in time."
+          runbook_url: docs/monitoring.md#a-cap-is-nearly-used-or-a-session-is-unsettled
+      - alert: TercetSessionEndMissed
+        expr: quantile by (job, journal) (0.5, tercet_journal{what="session_end_overdue_seconds"}) > 300
+        for: 30s
+        labels:
+          severity: warning
+        annotations:
+          summary: "A session of journal {{ $labels.journal }} is open beyond its time."
+          runbook_url: docs/calendar.md#when-something-is-overdue
+      - alert: TercetCutOffMissed
+        expr: quantile by (job, journal) (0.5, tercet_journal{what="cut_off_overdue_seconds"}) > 300
+        for: 30s
+        labels:
+          severity: critical
+        annotations:
+          summary: "The business date of journal {{ $labels.journal }} is open beyond its cut-off."
+          runbook_url: docs/calendar.md#when-something-is-overdue
+      - alert: TercetBusinessDateOld
+        expr: quantile by (job, journal) (0.5, tercet_journal{what="business_date_seconds"}) > 5 * 86400 unless on (job, journal) tercet_journal{what="off_calendar"}
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Journal {{ $labels.journal }}, which has no calendar, has had no cut-off for five days."
+          runbook_url: docs/calendar.md#when-something-is-overdue
+      - alert: TercetJournalOffCalendar
+        expr: quantile by (job, journal) (0.5, tercet_journal{what="off_calendar"}) > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "Journal {{ $labels.journal }} is missing, or its business date does not fit the calendar."
+          runbook_url: docs/calendar.md#when-something-is-overdue
+      - alert: TercetCalendarEnding
+        expr: quantile by (job) (0.5, tercet_calendar{what="left_seconds"}) > 0 < 14 * 86400
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The calendar runs out within 14 days."
+          runbook_url: docs/calendar.md#when-something-is-overdue
+      - alert: TercetCalendarRunOut
+        expr: quantile by (job) (0.5, tercet_calendar{what="left_seconds"}) <= 0
+        for: 30s
+        labels:
+          severity: critical
+        annotations:
+          summary: "The calendar has run out, so no date is cut off."
+          runbook_url: docs/calendar.md#when-something-is-overdue
+      - alert: TercetCalendarUnreadable
+        expr: tercet_calendar{what="unreadable"} > 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.node }} cannot read its calendar, and raises no alarm by it."
+          runbook_url: docs/calendar.md#when-something-is-overdue

@@ -223,3 +223,61 @@ tests:
           - { labels: '{alertname="TercetLogAboveBound"}', value: 1 }
           - { labels: '{alertname="TercetArchiveDamaged"}', value: 1 }
           - { labels: '{alertname="TercetOffloadStoreAway"}', value: 1 }
+
+  - name: a holiday week, a timer that is a little late and one wrong clock raise nothing
+    interval: 1m
+    input_series:
+      - { series: 'tercet_journal{job="tercet", node="a1", journal="j", what="business_date_seconds"}', values: "700000+60x20" }
+      - { series: 'tercet_journal{job="tercet", node="a1", journal="j", what="off_calendar"}', values: "0x20" }
+      - { series: 'tercet_journal{job="tercet", node="a1", journal="j", what="cap_used_permille"}', values: "799x20" }
+      - { series: 'tercet_journal{job="tercet", node="a1", journal="j", what="cut_off_overdue_seconds"}', values: "0+60x5 0x15" }
+      - { series: 'tercet_journal{job="tercet", node="b1", journal="j", what="cut_off_overdue_seconds"}', values: "0+60x5 0x15" }
+      - { series: 'tercet_journal{job="tercet", node="c1", journal="j", what="cut_off_overdue_seconds"}', values: "86400+60x20" }
+      - { series: 'tercet_calendar{job="tercet", node="a1", what="left_seconds"}', values: "2000000-60x20" }
+      - { series: 'tercet_calendar{job="tercet", node="b1", what="left_seconds"}', values: "2000000-60x20" }
+      - { series: 'tercet_calendar{job="tercet", node="c1", what="left_seconds"}', values: "-5x20" }
+    promql_expr_test:
+      - expr: count by (alertname, journal) (ALERTS{alertstate="firing"})
+        eval_time: 6m
+        exp_samples: []
+      - expr: count by (alertname, journal) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples: []
+
+  - name: each alarm of clearing fires, and ends
+    interval: 1m
+    input_series:
+      - { series: 'tercet_journal{job="tercet", node="a1", journal="j", what="cap_used_permille"}', values: "800x10 0x10" }
+      - { series: 'tercet_journal{job="tercet", node="a1", journal="j", what="settlement_overdue_seconds"}', values: "1+60x10 0x10" }
+      - { series: 'tercet_journal{job="tercet", node="a1", journal="k", what="session_end_overdue_seconds"}', values: "0+60x10 0x10" }
+      - { series: 'tercet_journal{job="tercet", node="a1", journal="j", what="cut_off_overdue_seconds"}', values: "0+60x10 0x10" }
+      - { series: 'tercet_journal{job="tercet", node="b1", journal="j", what="cut_off_overdue_seconds"}', values: "0+60x10 0x10" }
+      - { series: 'tercet_journal{job="tercet", node="c1", journal="j", what="cut_off_overdue_seconds"}', values: "0x20" }
+      - { series: 'tercet_journal{job="tercet", node="a1", journal="other", what="business_date_seconds"}', values: "432001+60x10 0x10" }
+      - { series: 'tercet_journal{job="tercet", node="a1", journal="k", what="off_calendar"}', values: "1x10 0x10" }
+      - { series: 'tercet_calendar{job="tercet", node="a1", what="left_seconds"}', values: "300-60x10 9000000x10" }
+      - { series: 'tercet_calendar{job="tercet", node="a1", what="unreadable"}', values: "1x10 0x10" }
+    promql_expr_test:
+      - expr: count by (alertname, journal) (ALERTS{alertstate="firing"})
+        eval_time: 4m
+        exp_samples:
+          - { labels: '{alertname="TercetCapNearlyUsed", journal="j"}', value: 1 }
+          - { labels: '{alertname="TercetSessionUnsettled", journal="j"}', value: 1 }
+          - { labels: '{alertname="TercetBusinessDateOld", journal="other"}', value: 1 }
+          - { labels: '{alertname="TercetJournalOffCalendar", journal="k"}', value: 1 }
+          - { labels: '{alertname="TercetCalendarEnding"}', value: 1 }
+          - { labels: '{alertname="TercetCalendarUnreadable"}', value: 1 }
+      - expr: count by (alertname, journal) (ALERTS{alertstate="firing"})
+        eval_time: 10m
+        exp_samples:
+          - { labels: '{alertname="TercetCapNearlyUsed", journal="j"}', value: 1 }
+          - { labels: '{alertname="TercetSessionUnsettled", journal="j"}', value: 1 }
+          - { labels: '{alertname="TercetSessionEndMissed", journal="k"}', value: 1 }
+          - { labels: '{alertname="TercetCutOffMissed", journal="j"}', value: 1 }
+          - { labels: '{alertname="TercetBusinessDateOld", journal="other"}', value: 1 }
+          - { labels: '{alertname="TercetJournalOffCalendar", journal="k"}', value: 1 }
+          - { labels: '{alertname="TercetCalendarRunOut"}', value: 1 }
+          - { labels: '{alertname="TercetCalendarUnreadable"}', value: 1 }
+      - expr: count by (alertname, journal) (ALERTS{alertstate="firing"})
+        eval_time: 12m
+        exp_samples: []

@@ -59,6 +59,7 @@ mod names;
 mod odd_names;
 mod operations;
 mod options;
+mod outlook;
 mod policies;
 mod rebirth;
 mod regime;

@@ -6,11 +6,13 @@
 //! | [`server`], [`node`], [`controller`] | start and wiring of a node; what its services share; cluster formation, node registry |
 //! | [`status`], [`metrics`], [`telemetry`] | status and Prometheus metrics |
 //! | [`audit`] | what operators have done |
+//! | `alarms` | caps, unsettled sessions, and what a calendar says is overdue |
 //! | `backup_age` | the newest point that a backup has reported |
 //! | [`drill`] | the faults that a drill has imposed on the lines to other nodes |
 //! | [`ballast`], [`descriptors`] | space that is kept free so that a node can start on a full disk; the limit on open files |
 //! | `copy_on_write` | file systems that need free space to overwrite a file |
 
+mod alarms;
 pub mod audit;
 mod backup_age;
 pub mod ballast;

@@ -33,6 +33,8 @@ pub struct Metrics {
     pub(crate) log: IntGaugeVec,
     pub(crate) process: IntGaugeVec,
     pub(crate) door: IntGaugeVec,
+    pub(crate) journal: IntGaugeVec,
+    pub(crate) calendar: IntGaugeVec,
     refusals: IntCounterVec,
     pub(crate) leader_changes: IntCounter,
     pub(crate) node_info: IntGaugeVec,
@@ -110,6 +112,8 @@ impl Metrics {
         Ok(Self {
             refusals,
             leader_changes,
+            journal: gauge("journal", "Caps, settlement and dates of a journal", &["journal", "what"])?,
+            calendar: gauge("calendar", "The calendar of this node", &["what"])?,
             node_info: gauge("node_info", "Always 1", &["cluster", "site", "zone", "version"])?,
             replica_lag: gauge(
                 "replica_lag_records",
@@ -183,6 +187,8 @@ impl Metrics {
         for gauge in [group, node_info, replica_lag, loss_rpo, disk_free, backup_age, backup_stale_after] {
             gauge.reset();
         }
+        self.journal.reset();
+        self.calendar.reset();
         self.backup_store_age.reset();
         self.backup_store_stale_after.reset();
         self.service_expires_in.reset();

@@ -11,6 +11,7 @@ use tercet_proto::v1;
 use tokio::sync::{broadcast, watch};
 
 use crate::access::Table;
+use crate::alarms::Alarms;
 use crate::audit::Audit;
 use crate::backup_age::BackupAge;
 use crate::copy_on_write::Overwrites;
@@ -50,6 +51,8 @@ pub struct Node {
     pub audit: Audit,
     /// The newest point of a backup.
     pub(crate) backup_age: BackupAge,
+    /// The alarms of clearing.
+    pub(crate) alarms: Arc<Alarms>,
     /// The faults that drills impose on its lines.
     pub faults: Faults,
     /// Its metrics.

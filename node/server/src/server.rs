@@ -292,8 +292,16 @@ impl Server {
         clock: Clock,
         options: StartOptions,
     ) -> Result<Self, ServerError> {
-        let StartOptions { form_level, bind, key_filter_bytes, keys, reuse, offload, keep_local_days } =
-            options;
+        let StartOptions {
+            form_level,
+            bind,
+            key_filter_bytes,
+            keys,
+            reuse,
+            offload,
+            keep_local_days,
+            calendar,
+        } = options;
         let tables = TableOptions { filter_bytes: key_filter_bytes, ..TableOptions::default() };
         let ServerConfig { topology, node: name, data_dir, disk, joins, certs, distances } = config;
         topology.validate()?;
@@ -367,6 +375,7 @@ impl Server {
         let client_address = listeners.client_address;
         serve_all(&mut tasks, &node, listeners)?;
         certs::keep(&mut tasks, &node);
+        tasks.spawn(node.alarms.clone().keep(node.replica.clone(), calendar, node.stopping.clone()));
         Ok(Self { node, client_address, stopping, tasks })
     }
 
@@ -491,6 +500,7 @@ async fn build_node(
         access_known: watch::Sender::new(false),
         audit: Audit::default(),
         backup_age: BackupAge::open(&data_dir),
+        alarms: Arc::default(),
         metrics,
         events,
         admitted: watch::Sender::new(false),

@@ -169,6 +169,7 @@ impl Node {
             certificate,
             unfenced,
             backup,
+            now_us: (self.params.clock)(),
             node: self.name.clone(),
             node_id: self.identity.node_id(),
             site: self.topology.site_of(self.identity.node_id()).unwrap_or_default().to_owned(),

@@ -75,6 +75,7 @@ fn read_named(node: &Node, told: &v1::NodeStatus, metrics: &Metrics) {
 fn read_gauges(node: &Node, metrics: &Metrics) {
     let told = node.status();
     read_named(node, &told, metrics);
+    node.alarms.set_gauges(node, metrics);
     for (number, standing) in node.groups.standings() {
         let id = number.to_string();
         let quarantined = i64::from(matches!(standing, Standing::Quarantined(_)));

@@ -66,6 +66,9 @@ pub(crate) struct ServeArgs {
     /// Answers plain HTTP `/ready` on this HOST:PORT: 200 while ledger calls can be served, otherwise 503. For probes and load balancers
     #[arg(long, value_name = "ADDRESS", value_parser = host_and_port)]
     ready_listen: Option<String>,
+    /// The calendar by which it raises alarms, such as for a missed cut-off; it is read again every few seconds
+    #[arg(long, value_name = "FILE")]
+    calendar: Option<PathBuf>,
     /// Instead of exiting with 70 or 78, idles without ports and files until it is told to stop. For supervisors that restart after any exit
     #[arg(long)]
     hold_after_fatal: bool,
@@ -159,6 +162,7 @@ async fn run(args: ServeArgs, mut stop: StopSignals) -> Result<(), Failure> {
     (options.form_level, options.bind) = (args.forming.form_level, args.bind);
     options.key_filter_bytes = u64::from(args.key_filter_mib) << 20;
     options.reuse = reuse;
+    options.calendar = args.calendar;
     options.keys = keys;
     (options.offload, options.keep_local_days) = (offload, args.keep_local_days);
     let server = Server::start_with_options(config, options)

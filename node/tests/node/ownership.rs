@@ -94,6 +94,7 @@ const LAYERS: &[&str] = &[
     "succession",
     "rebirth",
     "requests",
+    "alarms",
     "node",
     "controller",
     "status",

@@ -82,6 +82,10 @@ pub fn describe(views: &[NodeView]) -> String {
             text.push_str(&format!(", in {}", printable(&backup.url)));
         }
     }
+    for v1::ClearingAlarm { journal, message, .. } in tercet_proto::views::clearing_alarms(views) {
+        let of = if journal.is_empty() { String::new() } else { format!("journal {journal}: ") };
+        text.push_str(&format!("\nalarm: {}", printable(&(of + message))));
+    }
     for warning in warnings(views) {
         text.push_str(&format!("\nwarning: {}", printable(&warning)));
     }

@@ -8,7 +8,7 @@ use tercet_proto::v1;
 use tercet_proto::views::{self, NodeState};
 
 use super::parts::{badge, columns, command, figure, icon, notice, text};
-use super::{Context, map};
+use super::{Context, alarms, map};
 use crate::figures::{duration, entries, moment, percent};
 use crate::health::{self, Health, Service, working_leader};
 use crate::history::{History, SAMPLED_US, Sample};
@@ -34,6 +34,7 @@ pub(super) fn screen(
         div .notices data-region {
             @if groups.len() > 1 { (group_choice(context, &groups, group)) }
             @if !cluster.unheard.is_empty() { (notice(Tone::Bad, text(&cluster.unheard))) }
+            (alarms::notices(context))
         }
         (map::map(context, group, loss))
         div .notices data-region { @if let Some(loss) = loss { (what_if(lang, loss)) } }

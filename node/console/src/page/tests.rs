@@ -131,6 +131,27 @@ fn content_shows(view: &View, content: Content, texts: [&[&str]; 2]) -> String {
 }
 
 #[test]
+fn clearing_alarms_are_shown_once_and_not_from_a_follower_that_lags() {
+    let alarm = |kind: &str, journal: &str| v1::ClearingAlarm {
+        kind: kind.into(),
+        journal: journal.into(),
+        message: ODD.into(),
+    };
+    let mut cluster = healthy();
+    node(&mut cluster, 0).clearing_alarms =
+        vec![alarm("session_unsettled", "j"), alarm("calendar_run_out", "")];
+    node(&mut cluster, 1).clearing_alarms = vec![alarm("cut_off_missed", "j"), alarm("calendar_run_out", "")];
+    let view = View::Overview { group: 0, lost: String::new() };
+    let texts: [&[&str]; 2] =
+        [&["A session is not settled", "journal=j"], &["场次逾期未结算", "营业日历已用尽"]];
+    let page = shows(&cluster, &History::default(), &view, &Known::default(), texts);
+    assert!(
+        page.matches("The calendar has run out").count() == 1 && !page.contains("A cut-off was missed"),
+        "{page}"
+    );
+}
+
+#[test]
 fn the_overview_says_each_state_in_a_sentence() {
     type Row = (fn(&mut Cluster), &'static str, &'static [&'static str], &'static [&'static str]);
     let rows: &[Row] = &[

@@ -506,6 +506,13 @@ impl Balances {
         State { totals: row.totals, held: row.held, floor: row.floor, spendable }.available()
     }
 
+    /// The thousandths of a balance's debit cap that are used now. None: it has no floor below zero.
+    pub(super) fn cap_used(&self, number: u32, date: BusinessDate) -> Option<i128> {
+        let cap = -i128::from(self.terms(number)?.limit.floor.filter(|floor| *floor < 0)?);
+        let available = self.state(number, (u64::MAX, date), self.caps.open()).available()?;
+        Some(cap.saturating_sub(available).max(0).saturating_mul(1_000) / cap)
+    }
+
     /// All balances, sorted by account, then currency, with their keys as stored.
     pub(super) fn iter(&self) -> impl Iterator<Item = (&[u8], Totals)> {
         self.order.iter().map(|(key, number)| (key.as_ref(), self.table.value(*number as usize).totals))

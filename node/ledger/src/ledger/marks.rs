@@ -61,7 +61,7 @@ impl Mark {
     }
 
     /// Where the entry at this position lies.
-    fn booking_of(&self, position: u32) -> Booking {
+    pub(super) fn booking_of(&self, position: u32) -> Booking {
         let bookings = self.bookings.as_deref().unwrap_or_default();
         let at = bookings.partition_point(|(from, _)| *from <= position);
         at.checked_sub(1).map_or(Booking::PLAIN, |at| bookings[at].1)

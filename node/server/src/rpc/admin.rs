@@ -58,8 +58,14 @@ impl AdminService {
 
 #[tonic::async_trait]
 impl Admin for AdminService {
-    async fn get_status(&self, _: Request<v1::GetStatusRequest>) -> Result<Response<v1::NodeStatus>, Status> {
-        Ok(Response::new(self.node.status()))
+    async fn get_status(
+        &self,
+        request: Request<v1::GetStatusRequest>,
+    ) -> Result<Response<v1::NodeStatus>, Status> {
+        let caller = Visitor::of(&request).cloned();
+        let sees = |journal: &str| super::guard::observes(&self.node, caller.as_deref(), journal);
+        let clearing_alarms = self.node.alarms.raised(&self.node, sees);
+        Ok(Response::new(v1::NodeStatus { clearing_alarms, ..self.node.status() }))
     }
 
     async fn get_topology(

@@ -128,6 +128,15 @@ pub(super) fn sees(node: &Node, connection: Option<&Connection>, journal: &str) 
     judged(node, connection).is_none_or(|((_, who), table)| table.allows_in(who, Act::Read, journal))
 }
 
+/// Whether a caller is told of a journal's alarms: its readers are, and those who watch over the whole cluster.
+pub(super) fn observes(node: &Node, connection: Option<&Connection>, journal: &str) -> bool {
+    use crate::access::Role::{Monitor, Operator};
+    let watches = |((_, who), table): ((_, &Who), Arc<Table>)| {
+        table.grants(who, Monitor) || table.grants(who, Operator)
+    };
+    sees(node, connection, journal) || judged(node, connection).is_some_and(watches)
+}
+
 /// Counts a request against its caller's limit.
 ///
 /// # Errors

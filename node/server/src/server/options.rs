@@ -25,6 +25,8 @@ pub struct StartOptions {
     pub offload: Backups,
     /// A unit is offloaded when it is this many days old.
     pub keep_local_days: u32,
+    /// The file of the calendar that alarms follow.
+    pub calendar: Option<PathBuf>,
 }
 
 impl StartOptions {
@@ -43,6 +45,7 @@ impl Default for StartOptions {
             reuse: None,
             offload: Backups::default(),
             keep_local_days: Self::KEEP_LOCAL_DAYS,
+            calendar: None,
         }
     }
 }

@@ -1,0 +1,43 @@
+//! The alarms of clearing, as the nodes raise them.
+//!
+//! Invariant: an alarm of a kind that has no words here is shown all the same.
+
+use maud::{Markup, html};
+use tercet_proto::views;
+
+use super::Context;
+use super::parts::{notice, text};
+use crate::route::View;
+use crate::words::{Lang, Tone};
+
+fn headline(lang: Lang, kind: &str) -> (Tone, &'static str) {
+    match kind {
+        "cap_nearly_used" => (Tone::Warn, lang.t("A cap is nearly used up", "净借记限额即将用尽")),
+        "session_unsettled" => (Tone::Bad, lang.t("A session is not settled", "场次逾期未结算")),
+        "business_date_old" => (Tone::Warn, lang.t("The business date is old", "营业日长期未切换")),
+        "session_end_missed" => (Tone::Warn, lang.t("A session's end was missed", "场次未按时截止")),
+        "cut_off_missed" => (Tone::Bad, lang.t("A cut-off was missed", "日切未按时执行")),
+        "off_calendar" => (Tone::Bad, lang.t("A journal does not fit the calendar", "账簿与营业日历不符")),
+        "calendar_ending" => (Tone::Warn, lang.t("The calendar runs out soon", "营业日历即将用尽")),
+        "calendar_run_out" => (Tone::Bad, lang.t("The calendar has run out", "营业日历已用尽")),
+        "calendar_unreadable" => {
+            (Tone::Warn, lang.t("A node cannot read its calendar", "节点无法读取营业日历"))
+        }
+        _ => (Tone::Warn, lang.t("Alarm", "告警")),
+    }
+}
+
+pub(super) fn notices(&Context { lang, cluster, .. }: &Context<'_>) -> Markup {
+    html! {
+        @for alarm in views::clearing_alarms(&cluster.views) {
+            @let (tone, words) = headline(lang, &alarm.kind);
+            (notice(tone, html! {
+                strong { (words) (lang.t(".", "。")) } " "
+                @if !alarm.journal.is_empty() {
+                    a href=(View::positions(&alarm.journal, 0).href(lang)) { (text(&alarm.journal)) } ": "
+                }
+                span lang="en" { (text(&alarm.message)) }
+            }))
+        }
+    }
+}

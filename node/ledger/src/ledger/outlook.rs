@@ -1,0 +1,52 @@
+//! What alarms ask of a journal: how full its caps are, and when its sessions and dates have ended.
+//!
+//! Invariants: nothing is changed; a call looks at a bounded number of balances, or at one mark, since applying entries waits meanwhile.
+
+use std::ops::Range;
+
+use super::Ledger;
+use super::days::Booking;
+use super::journal::Journal;
+use super::store::LedgerError;
+
+impl Journal {
+    /// How many balances it has. They are numbered from 0.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn balance_count(&self) -> usize {
+        self.balances.len()
+    }
+
+    /// The thousandths that are used of the fullest debit cap among these balances. None: they have no cap.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn fullest_cap(&self, balances: Range<usize>) -> Option<i128> {
+        let numbers = (balances.start..balances.end.min(self.balances.len())).flat_map(u32::try_from);
+        numbers.filter_map(|number| self.balances.cap_used(number, self.days.date())).max()
+    }
+}
+
+impl Ledger {
+    /// When the last cut-off of a journal was recorded. None: it has had none.
+    ///
+    /// # Errors
+    /// The index cannot be read.
+    #[doc(hidden)]
+    pub fn last_cut_at(&self, journal: &Journal) -> Result<Option<i64>, LedgerError> {
+        self.ensure_whole()?;
+        let Some((log_index, _)) = journal.days.last_cut() else { return Ok(None) };
+        Ok(self.marks_of(journal).newest_at(log_index)?.map(|mark| mark.recorded_at_us))
+    }
+
+    /// Where an entry lies, whether that is a late session, and when it was recorded. None: there is no such entry.
+    ///
+    /// # Errors
+    /// The index cannot be read.
+    #[doc(hidden)]
+    pub fn booked_at(&self, journal: &str, seq: u64) -> Result<Option<(Booking, bool, i64)>, LedgerError> {
+        Ok(self.locate(journal, seq)?.map(|mark| {
+            let booking = mark.booking_of(u32::try_from(seq - mark.first_seq).unwrap_or(u32::MAX));
+            (booking, booking.is_late, mark.recorded_at_us)
+        }))
+    }
+}
