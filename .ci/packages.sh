@@ -42,12 +42,12 @@ check_crates() {
 verify_units() {
     local unit
     mkdir "$scratch/units"
-    for unit in node/deploy/systemd/*.service; do
+    for unit in node/deploy/systemd/*.{service,timer}; do
         # The program has to exist.
         sed 's#^ExecStart=/usr/bin/tercet #ExecStart=/bin/true #' "$unit" > "$scratch/units/${unit##*/}"
     done
-    SYSTEMD_UNIT_PATH=$scratch/units: systemd-analyze verify --man=no --recursive-errors=no tercet@a1.service tercet-backup.service 2>&1 \
-        | tee "$scratch/verify.out"
+    SYSTEMD_UNIT_PATH=$scratch/units: systemd-analyze verify --man=no --recursive-errors=no tercet@a1.service tercet-backup.service \
+        tercet-calendar.{service,timer} 2>&1 | tee "$scratch/verify.out"
     [ ! -s "$scratch/verify.out" ] || fail "systemd-analyze has objections"
     echo "systemd-analyze accepts the units"
 }

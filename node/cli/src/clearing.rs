@@ -1,6 +1,8 @@
 //! The verbs of a clearing day: files, sessions, settlement and what auditors get.
 
+pub(crate) mod calendar;
 pub(crate) mod day;
+mod ends;
 pub(crate) mod geo;
 pub(crate) mod hashed;
 pub(crate) mod house;
@@ -10,6 +12,7 @@ pub(crate) mod pack;
 pub mod positions;
 pub(crate) mod prove;
 pub(crate) mod reconcile;
+mod schedule;
 pub mod settle;
 pub(crate) mod statement;
 pub(crate) mod table_args;

@@ -4,7 +4,7 @@
 //! | folder | verbs |
 //! |---|---|
 //! | `journals` | journal, append, read, tail, entry, find, balance, account, hold, reverse, export |
-//! | `clearing` | import, session, day, positions, settle, statement, reconcile, prove, pack |
+//! | `clearing` | import, calendar, session, day, positions, settle, statement, reconcile, prove, pack |
 //! | `cluster` | status, console, topology, member, level, policy, transfer, switchover, evacuate, verify |
 //! | `recovery` | drill, takeover, certificate, rejoin, failback, salvage, epoch |
 //! | `storage` | backup, restore, archive, inspect, migrate |
@@ -26,7 +26,7 @@ use clap::Subcommand;
 use futures::future::LocalBoxFuture;
 
 pub use clearing::day::seal;
-use clearing::{day, import, pack, prove, reconcile, statement};
+use clearing::{calendar, day, import, pack, prove, reconcile, statement};
 pub use clearing::{positions, settle};
 pub use cluster::{console, status, verify};
 use cluster::{level, member, policy, switchover, topology, transfer};
@@ -76,6 +76,9 @@ pub enum Verb {
     Hold(hold::HoldCommand),
     /// Reverses a payment, or gives it back
     Reverse(reverse::ReverseArgs),
+    /// Ends sessions and business dates on time, by a calendar with holidays
+    #[command(subcommand)]
+    Calendar(calendar::CalendarCommand),
     /// Shows and ends the sessions of a business date
     #[command(subcommand)]
     Session(day::SessionCommand),
@@ -193,6 +196,7 @@ async fn dispatch(verb: Verb) -> Result<(), Failure> {
         Verb::Account(command) => account::account(command).await,
         Verb::Hold(command) => hold::hold(command).await,
         Verb::Reverse(args) => reverse::reverse(args).await,
+        Verb::Calendar(command) => Box::pin(calendar::calendar(command)).await,
         Verb::Session(command) => day::session(command).await,
         Verb::Day(command) => day::day(command).await,
         Verb::Positions(args) => positions::positions(args).await,

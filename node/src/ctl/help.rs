@@ -16,7 +16,18 @@ const HEADINGS: [(&str, &[&str]); 8] = [
     ),
     (
         "Clearing",
-        &["import", "session", "day", "positions", "settle", "statement", "reconcile", "prove", "pack"],
+        &[
+            "import",
+            "calendar",
+            "session",
+            "day",
+            "positions",
+            "settle",
+            "statement",
+            "reconcile",
+            "prove",
+            "pack",
+        ],
     ),
     (
         "Cluster",

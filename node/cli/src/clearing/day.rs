@@ -3,6 +3,7 @@
 //! Invariant: nothing ends twice, because each entry names the date or the session that has to be open. So a cut-off over several journals that
 //! stopped half-way is simply repeated, and gets the receipts of what has ended.
 
+mod doubts;
 pub mod seal;
 mod show;
 
@@ -14,13 +15,16 @@ use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
 use tercet_proto::v1;
 use tercet_proto::v1::entry::{Body, Kind};
-use tercet_proto::v1::{Consistency, Cutoff, SessionClose};
+use tercet_proto::v1::{Consistency, Cutoff};
 
+use self::doubts::{CalendarArg, CareArgs, Outlook, Timed};
+use super::ends::{close_entry, cutoff_entry, cutoff_key};
+use super::schedule::date_of;
 use crate::common::books::open_late_session;
 use crate::common::connect::EndpointArgs;
 use crate::common::exit::{Exit, Failure};
 use crate::common::once::{self, append, append_named, parse_date, show};
-use crate::common::output::{Column, even_unread, print, printable, table, warn};
+use crate::common::output::{Column, counted, even_unread, print, printable, table, warn};
 
 /// Full name of [`v1::Session`].
 const SESSION: &str = "tercet.v1.Session";
@@ -52,7 +56,8 @@ pub(crate) enum SessionCommand {
 #[command(after_help = "\
 Examples:
   tercet day cut --journal interbank --closing 2026-01-05 --next 2026-01-06
-  tercet day cut --journal interbank,cards --closing 2026-01-05 --next 2026-01-06
+  tercet day cut --journal interbank,cards --closing 2026-01-05 --next 2026-01-06 --dry-run
+  tercet day cut --journal interbank --closing 2026-01-05 --next 2026-01-06 --calendar calendar.toml
 
 First all journals are looked at, then they are cut one after the other, each once. If it stops half-way, repeat it: those that were cut from
 --closing to --next answer with the receipt that they gave first. A cut-off cannot be taken back.")]
@@ -68,6 +73,10 @@ pub(crate) struct CutArgs {
     /// The business date that begins
     #[arg(long, value_name = "YYYY-MM-DD", value_parser = parse_date)]
     next: String,
+    #[command(flatten)]
+    care: CareArgs,
+    #[command(flatten)]
+    calendar: CalendarArg,
     /// Prints one receipt a line, as JSON
     #[arg(long)]
     json: bool,
@@ -78,6 +87,7 @@ pub(crate) struct CutArgs {
 #[command(after_help = "\
 Examples:
   tercet session close 7 --journal interbank
+  tercet session close 7 --journal interbank --dry-run
 
 A late session ends its business date for good.")]
 pub(crate) struct CloseArgs {
@@ -89,6 +99,10 @@ pub(crate) struct CloseArgs {
     /// The session's number
     #[arg(value_name = "NUMBER", value_parser = clap::value_parser!(u32).range(1..))]
     number: u32,
+    #[command(flatten)]
+    care: CareArgs,
+    #[command(flatten)]
+    calendar: CalendarArg,
     /// Prints the receipt as one line of JSON
     #[arg(long)]
     json: bool,
@@ -131,13 +145,19 @@ pub(crate) async fn day(command: DayCommand) -> Result<(), Failure> {
         ..Failure::refused(refusal)
     })?;
     let client = args.endpoint.connect()?;
-    let mut planned = Vec::new();
+    let timed = args.calendar.read(&client, &args.journals).await?;
+    let (mut planned, mut outlooks) = (Vec::new(), Vec::new());
     for journal in &args.journals {
         let earlier = earlier_cut(&client, journal, &args).await.map_err(|mut failure| {
             failure.message.push_str("; this run has cut no journal off");
             in_journal(journal, failure)
         })?;
+        outlooks.push(cut_outlook(&client, journal, &args, earlier.as_ref(), timed.as_ref()).await?);
         planned.push((journal.as_str(), earlier));
+    }
+    args.care.weigh(&outlooks, timed.is_some(), args.json)?;
+    if args.care.dry_run {
+        return Ok(());
     }
     let mut done = Vec::new();
     for (journal, earlier) in planned {
@@ -160,21 +180,6 @@ pub(crate) async fn day(command: DayCommand) -> Result<(), Failure> {
         }
     }
     Ok(())
-}
-
-fn cutoff_entry(closing: &str, next: &str) -> v1::Entry {
-    let cutoff = Cutoff { closing: closing.to_owned(), next: next.to_owned(), session: 0 };
-    v1::Entry {
-        key: cutoff_key(closing),
-        kind: Kind::Cutoff.into(),
-        business_date: closing.to_owned(),
-        body: Some(Body::Cutoff(Box::new(cutoff))),
-        ..v1::Entry::default()
-    }
-}
-
-fn cutoff_key(closing: &str) -> String {
-    format!("cutoff-{closing}")
 }
 
 fn cutoff_in(stored: &v1::StoredEntry) -> Option<&Cutoff> {
@@ -225,6 +230,29 @@ async fn earlier_cut(client: &Client, journal: &str, args: &CutArgs) -> Result<O
     Err(Failure::refused(Refusal::new(Reason::CutoffConflict, "", why).with("journal_business_date", open)))
 }
 
+async fn cut_outlook<'a>(
+    client: &Client,
+    journal: &'a str,
+    CutArgs { closing, next, care, .. }: &CutArgs,
+    earlier: Option<&Cut>,
+    timed: Option<&Timed>,
+) -> Result<Outlook<'a>, Failure> {
+    if let Some(Cut { receipt, .. }) = earlier {
+        let effect = format!("{closing} has ended by seq {}, so nothing would be appended", receipt.seq);
+        return Ok(Outlook { journal, effects: vec![effect], doubts: Vec::new() });
+    }
+    let now = timed.map_or_else(tercet_base::clock::now_s, |(_, now)| *now);
+    let doubts = doubts::of_cut(date_of(closing)?, date_of(next)?, timed.map(|(calendar, _)| calendar), now);
+    let mut effects = vec![format!("{closing} would end, and {next} would open")];
+    if care.dry_run
+        && client.get_journal(journal, Consistency::Linearizable).await?.days() == v1::DaysRule::Sessions
+    {
+        effects.push(ending(&client.session(journal, 0).await?));
+        effects.extend(open_late_session(client, journal).await?.as_ref().map(ending));
+    }
+    Ok(Outlook { journal, effects, doubts })
+}
+
 /// Cuts one journal off.
 async fn cut(client: &Client, journal: &str, args: &CutArgs) -> Result<Cut, Failure> {
     let entry = cutoff_entry(&args.closing, &args.next);
@@ -262,35 +290,30 @@ pub(crate) async fn session(command: SessionCommand) -> Result<(), Failure> {
 }
 
 async fn close(args: CloseArgs) -> Result<(), Failure> {
-    let CloseArgs { endpoint, journal, number, json } = args;
+    let CloseArgs { endpoint, journal, number, care, calendar, json } = args;
     let client = endpoint.connect()?;
     let session = client.session(&journal, number).await?;
-    let entry = v1::Entry {
-        key: format!("session-{number}-ends"),
-        kind: Kind::Session.into(),
-        business_date: session.business_date,
-        body: Some(Body::Session(Box::new(SessionClose { number }))),
-        ..v1::Entry::default()
-    };
+    let timed = calendar.read(&client, std::slice::from_ref(&journal)).await?;
+    let v1::Session { business_date: date, .. } = &session;
+    let mut outlook = Outlook { journal: &journal, effects: Vec::new(), doubts: Vec::new() };
+    if session.closed && care.dry_run {
+        let seq = earlier_close(&client, &journal, number).await?.seq;
+        outlook
+            .effects
+            .push(format!("session {number} has ended by seq {seq}, so nothing would be appended"));
+    } else if !session.closed {
+        outlook.doubts = doubts::of_close(&client, &journal, &session, timed.as_ref()).await?;
+        outlook.effects.push(ending(&session));
+    }
+    care.weigh(&[outlook], timed.is_some(), json)?;
+    if care.dry_run {
+        return Ok(());
+    }
+    let entry = close_entry(number, date);
     let receipt = match append_named(entry, |entry| append(&client, &journal, entry)).await {
-        // By a cut-off, or by an entry with another key. That is the last entry of the session.
+        // By a cut-off, or by an entry with another key.
         Err(ClientError::Refused(refusal)) if refusal.reason == Reason::SessionClosed => {
-            let is_empty = client.session(&journal, number).await?.entries == 0;
-            let last = if is_empty {
-                None
-            } else {
-                once::newest(&client, &journal, |stored| stored.session == number).await?
-            };
-            let is_close = |stored: &v1::StoredEntry| {
-                stored.entry.as_ref().is_some_and(|entry| entry.kind() == Kind::Session)
-            };
-            let Some(stored) = last.filter(is_close) else {
-                let why = format!(
-                    "a cut-off has ended session {number}; `tercet session list` shows which is open"
-                );
-                return Err(Failure::refused(Refusal::new(Reason::SessionClosed, "", why)));
-            };
-            once::receipt_of(&client, &journal, stored).await?
+            once::receipt_of(&client, &journal, earlier_close(&client, &journal, number).await?).await?
         }
         answer => answer?,
     };
@@ -299,6 +322,33 @@ async fn close(args: CloseArgs) -> Result<(), Failure> {
         json,
         &format!("{}: session {number} has ended by seq {}", printable(&journal), receipt.seq),
     )
+}
+
+/// The SESSION entry that has closed a session, which is its last entry.
+async fn earlier_close(client: &Client, journal: &str, number: u32) -> Result<v1::StoredEntry, Failure> {
+    let is_empty = client.session(journal, number).await?.entries == 0;
+    let last = if is_empty {
+        None
+    } else {
+        once::newest(client, journal, |stored| stored.session == number).await?
+    };
+    let is_close =
+        |stored: &v1::StoredEntry| stored.entry.as_ref().is_some_and(|entry| entry.kind() == Kind::Session);
+    last.filter(is_close).ok_or_else(|| {
+        let why = format!("a cut-off has ended session {number}; `tercet session list` shows which is open");
+        Failure::refused(Refusal::new(Reason::SessionClosed, "", why))
+    })
+}
+
+/// What a dry run says of a session that would end.
+fn ending(v1::Session { number, business_date, round, entries, .. }: &v1::Session) -> String {
+    let entries = counted(*entries, "entry", "entries");
+    match round {
+        0 => format!(
+            "late session {number} would end with {entries}, and {business_date} would take no more corrections"
+        ),
+        _ => format!("session {number} of {business_date} would end with {entries}"),
+    }
 }
 
 async fn list(args: ListArgs) -> Result<(), Failure> {

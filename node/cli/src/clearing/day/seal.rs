@@ -19,12 +19,14 @@ use tercet_proto::v1::entry::{Body, Kind};
 use tercet_proto::v1::get_entry_request::By;
 
 use self::votes::{Agreement, Members};
-use super::open_late_session;
+use super::doubts::{self, CareArgs, Outlook};
+use super::{ending, open_late_session};
+use crate::clearing::ends::close_entry;
 use crate::clearing::geo::{Reach, append_geo};
 use crate::common::connect::EndpointArgs;
 use crate::common::exit::{Exit, Failure};
 use crate::common::frozen::{day_of, of_read, progress};
-use crate::common::once::{self, append, append_named, parse_date};
+use crate::common::once::{self, append, append_named, is_refused_as, parse_date};
 use crate::common::output::{counted, hex, print, warn};
 
 /// How long the remaining nodes may take once a majority agrees, in seconds.
@@ -35,6 +37,7 @@ const DEFAULT_WAIT: u64 = 10;
 #[command(after_help = "\
 Examples:
   tercet day seal 2026-01-05 --journal interbank --close-late
+  tercet day seal 2026-01-05 --journal interbank --close-late --dry-run
 
 Asks every node for the day hash, and needs an equal one from a majority of the voters. Then it appends a DAY_SEAL entry as class geo, for
 older unsealed dates first, and prints the hash. A repetition appends nothing. The exit code is 5 if the nodes' hashes give no majority.")]
@@ -56,6 +59,8 @@ pub(crate) struct SealArgs {
     /// Seconds that the other nodes may take once a majority agrees
     #[arg(long, value_name = "SECONDS", default_value_t = DEFAULT_WAIT, value_parser = clap::value_parser!(u64).range(0..=86_400))]
     wait: u64,
+    #[command(flatten)]
+    care: CareArgs,
     /// Prints one JSON object a date
     #[arg(long)]
     json: bool,
@@ -122,14 +127,55 @@ fn in_json(journal: &str, sealed: &Sealed) -> String {
 /// # Errors
 /// What the cluster refused, or why it cannot be reached. Exit code 5 if the nodes' hashes give no majority.
 pub(crate) async fn seal(args: SealArgs) -> Result<(), Failure> {
-    let SealArgs { endpoint, journal, date, close_late, anyway, wait, json } = &args;
+    let SealArgs { endpoint, journal, date, close_late, anyway, wait, care, json } = &args;
     let (client, progress, wait) = (&endpoint.connect()?, &progress(*json), Duration::from_secs(*wait));
     let sealing = Sealing { client, journal, close_late: *close_late, anyway: *anyway, wait, progress };
+    care.weigh(&[Box::pin(sealing.outlook(date)).await?], false, *json)?;
+    if care.dry_run {
+        return Ok(());
+    }
     let show = if *json { in_json } else { describe };
     Box::pin(sealing.through(date, |sealed| print(&show(journal, sealed)))).await.map(drop)
 }
 
 impl Sealing<'_> {
+    /// What sealing a date would do. It is refused as the sealing itself would be.
+    async fn outlook(&self, date: &str) -> Result<Outlook<'_>, Failure> {
+        let mut outlook = Outlook { journal: self.journal, effects: Vec::new(), doubts: Vec::new() };
+        let (mut dates, mut earlier) = (Vec::new(), date.to_owned());
+        if let Some(late) = self.late_to_close(date).await? {
+            outlook.effects.push(ending(&late));
+            dates.push(date.to_owned());
+            // The cut-off has frozen the date before, which is so the newest frozen one.
+            earlier = match self.day("").await {
+                Err(error)
+                    if [Reason::DayOpen, Reason::DayNotFound].iter().any(|it| is_refused_as(&error, *it)) =>
+                {
+                    String::new()
+                }
+                answer => Some(day_of(&answer.map_err(of_read)?)?.0.date)
+                    .filter(|it| **it < *date)
+                    .unwrap_or_default(),
+            };
+        }
+        while !earlier.is_empty() {
+            let (day, _) = day_of(&self.day(&earlier).await.map_err(of_read)?)?;
+            if day.seal_seq != 0 {
+                let done = format!("{date} is sealed by seq {}, so nothing would be appended", day.seal_seq);
+                outlook.effects.extend(dates.is_empty().then_some(done));
+                break;
+            }
+            dates.push(std::mem::replace(&mut earlier, day.previous_date));
+        }
+        dates.reverse();
+        outlook.effects.extend(dates.iter().map(|date| format!("{date} would be sealed")));
+        let journal = self.client.get_journal(self.journal, Consistency::Linearizable).await?;
+        if let Some(first) = dates.first().filter(|_| journal.days() == v1::DaysRule::Sessions) {
+            outlook.doubts = doubts::of_seal(self.client, self.journal, first.as_str()..=date).await?;
+        }
+        Ok(outlook)
+    }
+
     async fn through(
         &self,
         date: &str,
@@ -162,11 +208,19 @@ impl Sealing<'_> {
         self.client.day(&self.request(date), self.progress).await
     }
 
-    /// The date, once it is frozen. It is asked for first, so that a cluster that cannot seal keeps its late session.
+    /// The date, once it is frozen.
     async fn frozen(&self, date: &str) -> Result<v1::Day, Failure> {
+        if let Some(late) = self.late_to_close(date).await? {
+            self.close(late).await?;
+        }
+        Ok(day_of(&self.day(date).await?)?.0)
+    }
+
+    /// The session that keeps a date from being frozen. The date is asked for first, so that a cluster that cannot seal keeps that session.
+    async fn late_to_close(&self, date: &str) -> Result<Option<v1::Session>, Failure> {
         let mut refusal = match self.day(date).await {
             Err(ClientError::Refused(refusal)) if refusal.reason == Reason::DayOpen => refusal,
-            answer => return Ok(day_of(&answer.map_err(of_read)?)?.0),
+            answer => return answer.map(|_| None).map_err(of_read),
         };
         let journal = self.client.get_journal(self.journal, Consistency::Linearizable).await?;
         if journal.business_date.as_str() <= date {
@@ -176,27 +230,20 @@ impl Sealing<'_> {
         let has_sessions = journal.days() == v1::DaysRule::Sessions;
         let late = if has_sessions { open_late_session(self.client, self.journal).await? } else { None };
         match late.filter(|late| late.business_date == date) {
-            Some(late) if self.close_late => self.close(late).await?,
+            Some(late) if self.close_late => Ok(Some(late)),
             Some(late) => {
                 refusal.message =
                     format!("session {} of {date} is still open: --close-late closes it", late.number);
-                return Err(Failure::refused(refusal));
+                Err(Failure::refused(refusal))
             }
             // Somebody else has just frozen it.
-            None => {}
+            None => Ok(None),
         }
-        Ok(day_of(&self.day(date).await?)?.0)
     }
 
     /// Appends the entry that `tercet session close` does.
     async fn close(&self, late: v1::Session) -> Result<(), ClientError> {
-        let entry = v1::Entry {
-            key: format!("session-{}-ends", late.number),
-            kind: Kind::Session.into(),
-            business_date: late.business_date,
-            body: Some(Body::Session(Box::new(v1::SessionClose { number: late.number }))),
-            ..Default::default()
-        };
+        let entry = close_entry(late.number, &late.business_date);
         match append_named(entry, |entry| append(self.client, self.journal, entry)).await {
             Err(ClientError::Refused(refusal)) if refusal.reason == Reason::SessionClosed => Ok(()),
             answer => answer.map(drop),
