@@ -133,6 +133,8 @@ impl Lang {
     pub(crate) const fn stage(self, stage: v1::settlement::Stage) -> &'static str {
         match stage {
             v1::settlement::Stage::Final => self.t("settled", "已结算"),
+            v1::settlement::Stage::Retracted => self.t("retracted", "已撤回"),
+            v1::settlement::Stage::Corrected => self.t("corrected", "已更正"),
             _ => self.t("prepared", "待结算"),
         }
     }

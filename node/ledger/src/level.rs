@@ -10,5 +10,9 @@ pub const FIRST: u16 = 1;
 /// The level that a journal with plain names needs.
 pub const PLAIN_NAMES: u16 = 2;
 
+/// The level that the correction or retraction of a settlement needs.
+#[doc(hidden)]
+pub const CORRECTIONS: u16 = 3;
+
 /// The level that settlements, seals and amendments need, and the reads that come with them.
 pub const SETTLEMENT: u16 = 2;

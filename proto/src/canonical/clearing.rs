@@ -3,7 +3,7 @@
 //! Invariant: reading accepts exactly the bytes that writing produces.
 //!
 //! ```text
-//! SETTLEMENT   session u32, currency 3 bytes, stage u8 (1 prepared, 2 final), reference text8
+//! SETTLEMENT   session u32, currency 3 bytes, stage u8 (1 prepared, 2 final, 3 retracted, 4 corrected), reference text8
 //! DAY_SEAL     date u32, day hash 32, previous day hash 32
 //! AMENDMENT    session caps u8 (0, 1), currencies u8 count, each: code 3 bytes, digits u8
 //! ```
@@ -34,6 +34,15 @@ impl Kind {
     }
 }
 
+impl Stage {
+    /// Whether it corrects a FINAL, which needs level 3.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn is_correction(self) -> bool {
+        matches!(self, Self::Retracted | Self::Corrected)
+    }
+}
+
 /// The body of a SETTLEMENT entry, read in place.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SettlementView<'a> {
@@ -41,7 +50,7 @@ pub struct SettlementView<'a> {
     pub session: u32,
     /// ISO 4217 code.
     pub currency: [u8; 3],
-    /// PREPARED or FINAL.
+    /// Never unspecified.
     pub stage: Stage,
     /// Its name in the system that moves the money. Empty only if it is PREPARED.
     pub reference: &'a str,
@@ -76,7 +85,7 @@ impl<'a> SettlementView<'a> {
 
     /// Whether its entry may have a posting in this currency.
     pub(super) fn allows(&self, currency: &[u8]) -> bool {
-        self.stage == Stage::Final && currency == self.currency
+        matches!(self.stage, Stage::Final | Stage::Retracted) && currency == self.currency
     }
 
     pub(super) fn write(
@@ -98,7 +107,8 @@ impl<'a> SettlementView<'a> {
         }
         let view = SettlementView { session: body.session, currency, stage, reference: &body.reference };
         if let Some(at) = postings.iter().position(|posting| !view.allows(posting.currency.as_bytes())) {
-            let why = format!("only the stage FINAL has postings, and only in {}", body.currency);
+            let why =
+                format!("only the stages FINAL and RETRACTED have postings, and only in {}", body.currency);
             return Err(Refusal::new(Reason::PostingsInvalid, format!("postings[{at}]"), why));
         }
         out.extend_from_slice(&body.session.to_le_bytes());
@@ -293,6 +303,8 @@ mod tests {
             (entry(settlement(3, Stage::Prepared, ""), &[]), &b"\x03\0\0\0CNY\x01\0"[..]),
             (entry(settlement(3, Stage::Final, "R1"), &CNY), b"\x03\0\0\0CNY\x02\x02R1"),
             (entry(settlement(3, Stage::Final, "R1"), &[]), b"\x03\0\0\0CNY\x02\x02R1"),
+            (entry(settlement(3, Stage::Retracted, "R1"), &CNY), b"\x03\0\0\0CNY\x03\x02R1"),
+            (entry(settlement(3, Stage::Corrected, "R2"), &[]), b"\x03\0\0\0CNY\x04\x02R2"),
             (entry(seal(&[7; 32]), &[]), &sealed),
             (entry(amendment(true, &[("USD", Some(2)), ("XAU", Some(4))]), &[]), b"\x01\x02USD\x02XAU\x04"),
         ] {
@@ -314,6 +326,7 @@ mod tests {
             (entry(settlement(1, Stage::Final, &"r".repeat(36)), &[]), "settlement.reference"),
             (entry(settlement(1, Stage::Prepared, ""), &CNY), "postings[0]"),
             (entry(settlement(1, Stage::Final, "R"), &in_euros), "postings[0]"),
+            (entry(settlement(1, Stage::Corrected, "R"), &CNY), "postings[0]"),
             (entry(seal(&[7; 31]), &[]), "day_seal.day_hash"),
             (entry(seal(&[7; 32]), &CNY), "postings"),
             (entry(amendment(false, &[]), &[]), "amendment"),

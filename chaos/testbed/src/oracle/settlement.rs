@@ -58,13 +58,28 @@ impl Oracle {
                 ..SessionSettlement::default()
             };
             let reached = self.settlements.entry((session, currency.clone())).or_insert(prepared);
+            let is_settled = |(of, _, code): &(u32, String, String)| *of == session && *code == currency;
+            let positions = self.positions.iter().filter(|(place, _)| is_settled(place));
+            let is_retraction = stage == i32::from(Stage::Retracted);
             if stage == i32::from(Stage::Final) && reached.final_seq == 0 {
                 (reached.stage, reached.reference, reached.final_seq) = (stage, reference, seq);
-                let is_settled = |(of, _, code): &(u32, String, String)| *of == session && *code == currency;
-                let positions = self.positions.iter().filter(|(place, _)| is_settled(place));
                 rests.extend(positions.map(|(place, position)| (place.clone(), *position)));
+            } else if stage == i32::from(Stage::Corrected) {
+                reached.reference = reference;
+            } else if is_retraction && reached.final_seq > 0 {
+                (reached.stage, reached.reference, reached.final_seq) =
+                    (Stage::Prepared.into(), String::new(), 0);
+                rests.extend(positions.map(|(place, position)| (place.clone(), -*position)));
+                // From here on, the session's nets are the postings that restore them.
+                for ((_, code), nets) in self.nets.iter_mut().chain(&mut self.nets_before_caps) {
+                    nets.retain(|of, _| (*of, code) != (session, &currency));
+                }
             }
             for posting in &entry.postings {
+                if is_retraction {
+                    *self.nets.entry(account(posting)).or_default().entry(session).or_default() +=
+                        net(posting);
+                }
                 *rests.entry(self.position(posting, session)).or_default() += net(posting);
             }
         }
@@ -89,10 +104,11 @@ impl Oracle {
         if !session.ok_or(Reason::SessionNotFound)?.is_closed {
             return Err(Reason::SessionOpen);
         }
-        if self.is_final(said.session, &said.currency) {
+        if said.stage().is_correction() {
+            self.check_correction(entry, said)?;
+        } else if self.is_final(said.session, &said.currency) {
             return Err(Reason::SettledAlready);
-        }
-        if said.stage() == Stage::Final {
+        } else if said.stage() == Stage::Final {
             self.check_final(entry, said)?;
         }
         for posting in &entry.postings {
@@ -100,6 +116,22 @@ impl Oracle {
         }
         self.settling.push((seq, entry.clone()));
         Ok(())
+    }
+
+    fn check_correction(&self, entry: &Entry, said: &Settlement) -> Result<(), Reason> {
+        let done = self.settlements.get(&(said.session, said.currency.clone()));
+        let done = done.filter(|done| done.stage() == Stage::Final).ok_or(Reason::SettlementMismatch)?;
+        let retracts = |other: &Settlement| {
+            (other.session, &other.currency, other.stage())
+                == (said.session, &said.currency, Stage::Retracted)
+        };
+        match said.stage() {
+            Stage::Retracted if said.reference == done.reference => self.check_final(entry, said),
+            Stage::Corrected if !self.settling.iter().filter_map(|(_, other)| body(other)).any(retracts) => {
+                Ok(())
+            }
+            _ => Err(Reason::SettlementMismatch),
+        }
     }
 
     fn check_final(&self, entry: &Entry, said: &Settlement) -> Result<(), Reason> {

@@ -5,6 +5,7 @@
 use tercet_proto::v1;
 use tercet_proto::v1::entry::Kind;
 use tercet_proto::v1::posting::Side;
+use tercet_proto::v1::settlement::Stage;
 
 use super::xml::{Definition, Heading, Xml, account_id};
 use super::{WriteError, derived_id};
@@ -50,7 +51,16 @@ impl Account<'_> {
 #[doc(hidden)]
 #[must_use]
 pub fn settlement_note(settlement: &v1::Settlement) -> String {
-    format!("Settlement of session {}, reference {}", settlement.session, settlement.reference)
+    let what = if settlement.stage() == Stage::Retracted { "Retracted settlement" } else { "Settlement" };
+    format!("{what} of session {}, reference {}", settlement.session, settlement.reference)
+}
+
+/// Whether a posting undoes an earlier one, as `RvslInd` says.
+#[doc(hidden)]
+#[must_use]
+pub fn is_reversal(line: &v1::StatementLine) -> bool {
+    line.kind() == Kind::Reversal
+        || line.settlement.as_ref().is_some_and(|one| one.stage() == Stage::Retracted)
 }
 
 /// `AcctSvcrRef` is the seq and the posting's place, as in `17-0`, and `AddtlTxInf` is the entry's key.
@@ -58,7 +68,7 @@ pub(super) fn entry(xml: &mut Xml, line: &v1::StatementLine, digits: u32) -> Res
     let (amount, is_debit) = (line.amount.unsigned_abs().into(), line.side() == Side::Debit);
     let place = format!("{}-{}", line.seq, line.posting);
     xml.open("Ntry").amount("Amt", amount, &line.currency, digits)?.text("CdtDbtInd", direction(is_debit), 4);
-    if line.kind() == Kind::Reversal {
+    if is_reversal(line) {
         xml.text("RvslInd", "true", 4);
     }
     xml.text("Sts/Cd", "BOOK", 4).date("BookgDt/Dt", &line.date)?.text("ValDt/Dt", &line.date, 10);

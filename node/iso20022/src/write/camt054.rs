@@ -28,6 +28,20 @@ pub fn write(
     heading: &Heading<'_>,
     notifications: &[Notification<'_>],
 ) -> Result<(), WriteError> {
+    write_with_remark(out, heading, notifications, "")
+}
+
+/// Like [`write()`], with a remark of up to 500 characters as the `AddtlNtfctnInf` of each account.
+///
+/// # Errors
+/// See [`WriteError`].
+#[doc(hidden)]
+pub fn write_with_remark(
+    out: &mut impl Write,
+    heading: &Heading<'_>,
+    notifications: &[Notification<'_>],
+    remark: &str,
+) -> Result<(), WriteError> {
     if notifications.is_empty() {
         return Err(WriteError::Empty);
     }
@@ -38,7 +52,7 @@ pub fn write(
         for line in lines {
             camt::entry(&mut xml, line, account.digits)?;
         }
-        xml.close("Ntfctn").write_to(out)?;
+        xml.text("AddtlNtfctnInf", remark, 500).close("Ntfctn").write_to(out)?;
     }
     xml.end(DEFINITION, heading).write_to(out)
 }

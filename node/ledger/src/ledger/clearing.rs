@@ -14,7 +14,7 @@ use super::Ledger;
 use super::fates::Fate;
 use super::journal::Journal;
 use super::seals::Seal;
-use super::settlements::Settling;
+use super::settlements::{Changed, Settling};
 use super::store::{KeyIndex, LedgerError, TAG_FATE, TAG_SEAL, TAG_SETTLEMENT};
 
 /// What the entries of a request will change. Most requests have none of these kinds.
@@ -72,9 +72,13 @@ impl Pending {
     pub(super) fn carry_out(self, journal: &mut Journal, log_index: u64) {
         let Some(changes) = self.0 else { return };
         journal.options.has_level_two_entries = true;
-        for (session, stages, settled) in changes.settling.finish() {
+        for (session, Changed { stages, settled, restored, is_corrected }) in changes.settling.finish() {
             journal.settlements.set(session.into(), stages);
+            journal.options.has_corrections |= is_corrected;
             settled.into_iter().for_each(|currency| journal.balances.release_nets(session, currency));
+            for (account, currency, credit) in restored {
+                journal.balances.restore_net(session, (&account, currency), credit);
+            }
         }
         if let Some((body, seal)) = changes.seal {
             journal.seals.set(body.date.number().into(), seal);

@@ -14,6 +14,7 @@ use crate::level;
 
 const PLAIN_NAMES: u8 = 1;
 const LEVEL_TWO_ENTRIES: u8 = 2;
+const CORRECTIONS: u8 = 4;
 
 /// See the module's description.
 pub(super) struct Options {
@@ -21,6 +22,8 @@ pub(super) struct Options {
     pub(super) plain_names: bool,
     /// Whether it has a SETTLEMENT, DAY_SEAL or AMENDMENT entry.
     pub(super) has_level_two_entries: bool,
+    /// Whether a settlement of it was retracted or corrected.
+    pub(super) has_corrections: bool,
     /// All its currencies. Those that were added are at the end.
     pub(super) currencies: Vec<CurrencySpec>,
     /// The log index at which each of those was added.
@@ -35,6 +38,7 @@ impl Options {
         Self {
             plain_names: false,
             has_level_two_entries: false,
+            has_corrections: false,
             currencies: settings.currencies.clone(),
             added_at: Vec::new(),
             caps: None,
@@ -44,6 +48,7 @@ impl Options {
 
     pub(super) const fn needed_level(&self) -> u16 {
         match (self.has_level_two_entries, self.plain_names) {
+            _ if self.has_corrections => level::CORRECTIONS,
             (true, _) => level::SETTLEMENT,
             (false, true) => level::PLAIN_NAMES,
             (false, false) => level::FIRST,
@@ -100,11 +105,13 @@ impl Options {
         self.caps = self.caps.or(caps_from.map(|from| (from, log_index)));
     }
 
-    /// Flags u8 (1 plain names, 2 entries of level 2). With 2: first session with caps u32 (0: none), log index u64; last sealed date u32
-    /// (0: none), hash 32; for each added currency: code 3, digits u8, log index u64. None: there is nothing to store.
+    /// Flags u8 (1 plain names, 2 entries of level 2, 4 corrections). With 2: first session with caps u32 (0: none), log index u64; last
+    /// sealed date u32 (0: none), hash 32; for each added currency: code 3, digits u8, log index u64. None: there is nothing to store.
     pub(super) fn encode(&self) -> Option<Vec<u8>> {
         let flag = |is_set, flag| if is_set { flag } else { 0 };
-        let flags = flag(self.plain_names, PLAIN_NAMES) | flag(self.has_level_two_entries, LEVEL_TWO_ENTRIES);
+        let flags = flag(self.plain_names, PLAIN_NAMES)
+            | flag(self.has_level_two_entries, LEVEL_TWO_ENTRIES)
+            | flag(self.has_corrections, CORRECTIONS);
         let mut value = (flags != 0).then(|| vec![flags])?;
         if self.has_level_two_entries {
             let (from, amended) = self.caps.unwrap_or_default();
@@ -129,6 +136,7 @@ impl Options {
             let flags = reader.u8("")?;
             self.plain_names = flags & PLAIN_NAMES != 0;
             self.has_level_two_entries = flags & LEVEL_TWO_ENTRIES != 0;
+            self.has_corrections = flags & CORRECTIONS != 0;
             if self.has_level_two_entries {
                 self.caps = Some((reader.u32("")?, reader.u64("")?)).filter(|(from, _)| *from > 0);
                 self.last_seal = match (reader.u32("")?, reader.array("")?) {
@@ -140,7 +148,7 @@ impl Options {
                     self.added_at.push(reader.u64("")?);
                 }
             }
-            let is_known = (1..=PLAIN_NAMES | LEVEL_TWO_ENTRIES).contains(&flags);
+            let is_known = (1..=PLAIN_NAMES | LEVEL_TWO_ENTRIES | CORRECTIONS).contains(&flags);
             if is_known { Ok(()) } else { Err(CanonicalError::Invalid { what: "options" }) }
         })
     }

@@ -1,7 +1,7 @@
 //! Net settlement: how far closed sessions are settled, and the rules for SETTLEMENT entries.
 //!
-//! Invariants: a session is settled at most once in a currency, after it was prepared, and by one request that cancels every participant's
-//! position exactly; a stage never goes back.
+//! Invariants: a session is settled in a currency after it was prepared, by one request that cancels every participant's position exactly;
+//! it is settled again only after one request has restored those positions exactly; a session that is prepared never ceases to be.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -42,9 +42,21 @@ pub(super) struct Settling(BTreeMap<u32, Session>);
 struct Session {
     record: SessionRecord,
     before: Stages,
-    after: Stages,
-    /// Of each currency with a FINAL entry: what is left of each participant's position.
+    after: Changed,
+    /// Of each currency with a FINAL or RETRACTED entry: what is left to cancel or to restore of each participant's position.
     left: BTreeMap<Currency, BTreeMap<Arc<str>, i128>>,
+}
+
+/// What a request does to a session.
+#[derive(Default)]
+pub(super) struct Changed {
+    pub(super) stages: Stages,
+    /// The currencies in which it is settled.
+    pub(super) settled: Vec<Currency>,
+    /// What retractions credit to POSITION accounts.
+    pub(super) restored: Vec<(Box<str>, Currency, i128)>,
+    /// Whether the request has a stage that corrects a FINAL.
+    pub(super) is_corrected: bool,
 }
 
 fn code(currency: &Currency) -> std::borrow::Cow<'_, str> {
@@ -59,7 +71,8 @@ impl Settling {
     /// Notes a session as it is before the request. None: there is none with the number.
     pub(super) fn learn(&mut self, record: Option<SessionRecord>, before: Stages) {
         if let Some(record) = record {
-            let (number, after) = (record.session.number, before.clone());
+            let (number, after) =
+                (record.session.number, Changed { stages: before.clone(), ..Changed::default() });
             self.0.insert(number, Session { record, before, after, left: BTreeMap::new() });
         }
     }
@@ -99,6 +112,9 @@ impl Settling {
                 format!("session {number} is open: close it first"),
             );
         }
+        if body.stage.is_correction() {
+            return session.take_correction(accounts, body, postings);
+        }
         let before = session.before.0.get(&body.currency);
         if let Some(done) = before.filter(|done| done.final_seq > 0 && !Mutant::SettledTwice.is_planted()) {
             let (seq, reference) = (done.final_seq.to_string(), &done.reference);
@@ -117,6 +133,7 @@ impl Settling {
             _ => {
                 session
                     .after
+                    .stages
                     .0
                     .entry(body.currency)
                     .or_insert(Reached { prepared_seq: seq, ..Reached::default() });
@@ -143,11 +160,9 @@ impl Settling {
         Ok(())
     }
 
-    /// Each session with its stages after the request, and the currencies that the request has settled.
-    pub(super) fn finish(self) -> impl Iterator<Item = (u32, Stages, Vec<Currency>)> {
-        self.0
-            .into_iter()
-            .map(|(number, session)| (number, session.after, session.left.into_keys().collect()))
+    /// What the request does to each session.
+    pub(super) fn finish(self) -> impl Iterator<Item = (u32, Changed)> {
+        self.0.into_iter().map(|(number, session)| (number, session.after))
     }
 }
 
@@ -158,24 +173,69 @@ impl Session {
         (seq, body): (u64, &SettlementView<'_>),
         postings: Postings<'_>,
     ) -> Result<(), Refusal> {
-        let reached = self.after.0.entry(body.currency).or_default();
-        let left = self.left.entry(body.currency).or_insert_with(|| {
+        let reached = self.after.stages.0.entry(body.currency).or_default();
+        if !self.left.contains_key(&body.currency) {
             (reached.final_seq, reached.reference) = (seq, body.reference.to_owned());
-            let rows = self.record.positions.iter();
-            let rows = rows.filter(|row| row.currency == body.currency && !row.participant.is_empty());
-            rows.map(|row| (row.participant.clone(), row.totals.balance())).collect()
-        });
+            self.after.settled.push(body.currency);
+        }
         if reached.reference != body.reference {
             let why = format!("an entry before it has the reference {}", quote(&reached.reference));
             return Err(Refusal::new(Reason::SettlementMismatch, "settlement.reference", why));
         }
+        self.take_postings(accounts, body, postings)
+    }
+
+    fn take_correction(
+        &mut self,
+        accounts: &Accounts,
+        body: &SettlementView<'_>,
+        postings: Postings<'_>,
+    ) -> Result<(), Refusal> {
+        let refuse = |field: &str, why| Err(Refusal::new(Reason::SettlementMismatch, field, why));
+        let is_retraction = body.stage == Stage::Retracted;
+        // A retraction may take several entries, and nothing is left to correct after it.
+        let is_open = is_retraction || !self.left.contains_key(&body.currency);
+        let Some(done) = self.before.0.get(&body.currency).filter(|done| done.final_seq > 0 && is_open)
+        else {
+            let why = format!("session {} is not settled in {}", body.session, code(&body.currency));
+            return refuse("settlement.stage", why);
+        };
+        self.after.is_corrected = true;
+        let reached = self.after.stages.0.entry(body.currency).or_default();
+        if !is_retraction {
+            body.reference.clone_into(&mut reached.reference);
+            return Ok(());
+        }
+        if done.reference != body.reference {
+            return refuse("settlement.reference", format!("it is settled as {}", quote(&done.reference)));
+        }
+        (reached.final_seq, reached.reference) = (0, String::new());
+        self.take_postings(accounts, body, postings)
+    }
+
+    fn take_postings(
+        &mut self,
+        accounts: &Accounts,
+        body: &SettlementView<'_>,
+        postings: Postings<'_>,
+    ) -> Result<(), Refusal> {
+        let is_retraction = body.stage == Stage::Retracted;
+        let left = self.left.entry(body.currency).or_insert_with(|| {
+            let (rows, sign) = (self.record.positions.iter(), if is_retraction { -1 } else { 1 });
+            let rows = rows.filter(|row| row.currency == body.currency && !row.participant.is_empty());
+            rows.map(|row| (row.participant.clone(), row.totals.balance().saturating_mul(sign))).collect()
+        });
         for (at, posting) in postings.enumerate() {
             match accounts.get(posting.account).map(|account| (account, account.role())) {
                 Some((_, Role::Settlement)) => {}
                 Some((account, Role::Position)) => {
                     let amount = i128::from(posting.amount);
                     let left = left.entry(accounts.participant_of(account).into()).or_default();
-                    *left = left.saturating_add(if posting.side == Side::Debit { -amount } else { amount });
+                    let credit = if posting.side == Side::Debit { -amount } else { amount };
+                    *left = left.saturating_add(credit);
+                    if is_retraction {
+                        self.after.restored.push((posting.account.into(), body.currency, credit));
+                    }
                 }
                 _ => {
                     let why =

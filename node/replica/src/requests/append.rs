@@ -129,7 +129,12 @@ impl Admitted {
         // Boxed, so that the futures of other requests do not carry its size.
         Box::pin(async {
             let zero = replica.group_zero().map_err(refuse)?;
-            if let Some(answer) = at_level(replica, &zero, caller.hops, LEVEL_TWO_KINDS, forward).await? {
+            let corrects = |entry: &v1::Entry| {
+                matches!(&entry.body, Some(v1::entry::Body::Settlement(body)) if body.stage().is_correction())
+            };
+            let needed =
+                if request.entries.iter().any(corrects) { super::level::CORRECTIONS } else { LEVEL_TWO_KINDS };
+            if let Some(answer) = at_level(replica, &zero, caller.hops, needed, forward).await? {
                 return Ok(answer);
             }
             let checked = || async {

@@ -247,7 +247,9 @@ pub async fn get_positions<W: Forward>(
         let page: Vec<&PositionRow> = positions.by_ref().take(size).collect();
         let next = page.last().filter(|_| positions.next().is_some());
         let next = next.map(|row| Pages::of_positions(&asked).token(&cursor(row)));
+        let restored = ledger.reborn_at().map(|index| ledger.head_at(journal.name(), index)).transpose()?;
         Ok(v1::GetPositionsResponse {
+            restored_seq: restored.flatten().map(|head| head.seq),
             session: Some(session_message(ledger, journal, &record)?),
             positions: page.into_iter().map(position).collect(),
             next_page_token: next.unwrap_or_default(),

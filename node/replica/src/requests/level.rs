@@ -16,6 +16,9 @@ pub(super) const PLAIN_NAMES: (u16, &str) = (crate::level::PLAIN_NAMES, "plain_n
 /// The same for settlements, seals and amendments.
 pub(super) const LEVEL_TWO_KINDS: (u16, &str) = (crate::level::SETTLEMENT, "entries[0].kind");
 
+/// The same for the stages that correct a settlement.
+pub(super) const CORRECTIONS: (u16, &str) = (crate::level::CORRECTIONS, "settlement.stage");
+
 /// None: the cluster has the level that `field` needs, and the request goes on here. Otherwise the answer of the leader of group 0.
 pub(super) async fn at_level<T, E, F>(
     replica: &Replica,

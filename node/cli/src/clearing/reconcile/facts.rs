@@ -3,7 +3,7 @@
 //! Invariant: each fact agrees, is a difference, or is said not to be compared. What a bank may rightly state otherwise is no difference.
 
 use tercet_iso20022::message::Direction;
-use tercet_iso20022::write::camt::settlement_note;
+use tercet_iso20022::write::camt::{is_reversal, settlement_note};
 use tercet_iso20022::write::xml::date_time;
 use tercet_proto::text::spelling::plain_form;
 use tercet_proto::v1;
@@ -159,7 +159,7 @@ fn other<'a>(fact: &'a Fact, line: &'a v1::StatementLine, names: &Names) -> Opti
         }
         Field::Bank(_) => return None,
         Field::Reversal => {
-            let is_reversal = line.kind() == EntryKind::Reversal;
+            let is_reversal = is_reversal(line);
             // Banks do not agree on whether a return is a reversal.
             let is_return = line.link.as_ref().is_some_and(|link| link.relation() == Relation::Returns);
             let values = Values { name, file: text, journal: line.kind().as_str_name() };

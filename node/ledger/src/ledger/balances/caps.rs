@@ -126,6 +126,23 @@ impl Balances {
         }
     }
 
+    /// A settlement is retracted: one of its postings to a POSITION account counts in the session's net again.
+    pub(in crate::ledger) fn restore_net(
+        &mut self,
+        session: u32,
+        (account, currency): (&str, [u8; 3]),
+        credit: i128,
+    ) {
+        let Some(balance) = self.find(account, currency).filter(|_| self.caps.covers(session)) else {
+            return;
+        };
+        self.touch(balance);
+        let (place, terms) =
+            ((session, balance), self.table.value_mut(balance as usize).terms.get_or_insert_default());
+        self.caps.set(place, self.caps.net(place).saturating_add(credit), terms);
+        self.caps.changed.insert(place);
+    }
+
     fn net_key(&self, (session, balance): Place) -> Vec<u8> {
         [&session.to_be_bytes(), self.table.key(balance as usize)].concat()
     }

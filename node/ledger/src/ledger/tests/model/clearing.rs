@@ -140,6 +140,7 @@ impl StageDraft {
                         && *session != oracle.open().0
                         && !oracle.nets(*session, code).is_empty()
                 }
+                Some(reached) if self.stage.is_correction() => reached == Stage::Final || self.fault == 2,
                 Some(reached) => {
                     self.stage == Stage::Final && (reached == Stage::Prepared || self.fault == 2)
                 }
@@ -158,8 +159,10 @@ impl StageDraft {
             Entry { postings, ..control(Kind::Settlement, Body::Settlement(Box::new(body))) }
         };
         let mut nets = oracle.nets(session, currency);
-        nets.retain(|name, _| self.stage == Stage::Final && oracle.role(name) == Role::Position);
-        let mut moves: Vec<(String, i128)> = nets.into_iter().collect();
+        let has_postings = matches!(self.stage, Stage::Final | Stage::Retracted);
+        nets.retain(|name, _| has_postings && oracle.role(name) == Role::Position);
+        let sign = if self.stage == Stage::Retracted { -1 } else { 1 };
+        let mut moves: Vec<(String, i128)> = nets.into_iter().map(|(name, net)| (name, sign * net)).collect();
         match (self.fault, moves.first_mut()) {
             (3, Some((_, net))) => *net += 1,
             (4, Some(_)) => drop(moves.pop()),
@@ -186,13 +189,16 @@ impl StageDraft {
             }
         }
         if entries.is_empty() {
-            entries.push(entry("RTGS", Vec::new()));
+            entries.push(entry(
+                if self.stage == Stage::Corrected && self.fault > 20 { "new" } else { "RTGS" },
+                Vec::new(),
+            ));
         }
         entries
     }
 }
 
-fn clearing() -> impl Strategy<Value = Clearing> {
+fn clearing(stages: &[Stage]) -> impl Strategy<Value = Clearing> + use<> {
     // A few keys come again.
     let key = || prop_oneof![1 => 1..4_u16, 8 => 4..u16::MAX];
     let added = prop_oneof![
@@ -201,7 +207,7 @@ fn clearing() -> impl Strategy<Value = Clearing> {
         2 => (3..5_u32).prop_map(|digits| Added::Gold { digits }),
         1 => Just(Added::Thirteen),
     ];
-    let stage = (prop::sample::select(vec![Stage::Prepared, Stage::Final]), 0..1_000_usize, 0..30_u8)
+    let stage = (prop::sample::select(stages.to_vec()), 0..1_000_usize, 0..30_u8)
         .prop_map(|(stage, pick, fault)| StageDraft { stage, pick, fault });
     let stages =
         prop_oneof![4 => prop::collection::vec(stage.clone(), 1), 1 => prop::collection::vec(stage, 2..4)];
@@ -226,7 +232,7 @@ fn draft_of(kinds: impl Strategy<Value = u8>) -> impl Strategy<Value = Draft> {
 }
 
 /// `journal` gets most of the steps.
-fn step(journal: usize) -> impl Strategy<Value = Step> {
+fn step(journal: usize, stages: &[Stage]) -> impl Strategy<Value = Step> + use<> {
     let drafts = prop_oneof![
         12 => prop::collection::vec(draft_of(0..31_u8), 1..4),
         2 => prop::collection::vec(hold_draft(), 1..3),
@@ -237,7 +243,7 @@ fn step(journal: usize) -> impl Strategy<Value = Step> {
     prop_oneof![
         5 => (journal(), drafts, prop::bool::weighted(0.7))
             .prop_map(|(journal, drafts, records)| Step::Append { journal, drafts, records }),
-        3 => (journal(), clearing(), any::<bool>())
+        3 => (journal(), clearing(stages), any::<bool>())
             .prop_map(|(journal, draft, records)| Step::Clear { journal, draft, records }),
     ]
 }
@@ -274,9 +280,31 @@ fn caps_that_are_turned_on_beside_a_late_session_agree_with_the_model() {
 }
 
 #[test]
+fn random_retractions_and_corrections_agree_with_the_model() {
+    use Stage::*;
+    let (prelude, stages) = (prelude(), [Prepared, Prepared, Final, Final, Retracted, Retracted, Corrected]);
+    let logs = prop::collection::vec(event(step(1, &stages)), 40..70);
+    let caps = Step::Clear {
+        journal: 1,
+        draft: Clearing::Amend { key: 1, session_caps: true, added: Added::None },
+        records: false,
+    };
+    let config = ProptestConfig { cases: 24, rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() };
+    let mut runner = TestRunner::new(proptest::test_runner::contextualize_config(config));
+    let ran = runner.run(&(logs, any::<bool>()), |(mut events, has_caps)| {
+        if has_caps {
+            events.insert(0, Event::Proposal { clock_us: 1, steps: vec![caps.clone()] });
+        }
+        run(&prelude, &events).map(drop)
+    });
+    ran.unwrap_or_else(|error| panic!("{error}"));
+}
+
+#[test]
 fn random_settlements_amendments_and_seals_agree_with_the_model() {
     let prelude = prelude();
-    let events = |journal| prop::collection::vec(event(step(journal)), 1..70);
+    let events =
+        |journal| prop::collection::vec(event(step(journal, &[Stage::Prepared, Stage::Final])), 1..70);
     let logs = prop_oneof![1 => events(0), 5 => events(1), 5 => events(2)];
     let config = ProptestConfig { cases: 48, rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() };
     let verdicts = RefCell::new(BTreeSet::new());
