@@ -37,6 +37,39 @@ pub(crate) async fn append_geo(
     anyway: bool,
 ) -> Result<(v1::Receipt, Reach), Failure> {
     let append = |class| append_named(entry.clone(), move |entry| append_as(client, journal, entry, class));
+    place(client, append, anyway).await
+}
+
+/// Like [`append_geo`], for one request of several entries, whose keys must be free. The receipt is that of the last.
+///
+/// # Errors
+/// As [`append_geo`].
+pub(crate) async fn append_all_geo(
+    client: &Client,
+    journal: &str,
+    entries: &[v1::Entry],
+    anyway: bool,
+) -> Result<(v1::Receipt, Reach), Failure> {
+    let append = |class: DurabilityClass| async move {
+        let (journal, entries, durability_class) = (journal.to_owned(), entries.to_vec(), class.into());
+        let request = v1::AppendRequest { journal, entries, durability_class, ..Default::default() };
+        let receipt = client.append(request).await?.receipts.pop();
+        receipt.ok_or_else(|| ClientError::Unknown {
+            message: "the cluster sent no receipt".to_owned(),
+            attempts: 1,
+        })
+    };
+    place(client, append, anyway).await
+}
+
+async fn place<F>(
+    client: &Client,
+    append: impl Fn(DurabilityClass) -> F,
+    anyway: bool,
+) -> Result<(v1::Receipt, Reach), Failure>
+where
+    F: Future<Output = Result<v1::Receipt, ClientError>>,
+{
     let nodes = client.topology().await?.nodes;
     let mut sites = nodes.iter().filter(|node| node.role == "voter").map(|node| &node.site);
     if sites.next().is_none_or(|first| sites.all(|site| site == first)) {

@@ -1,37 +1,53 @@
-//! `tercet settle`: net settlement of a closed session.
+//! `tercet settle`: net settlement of a closed session, the cover of a default, and corrections.
 //!
-//! | file | purpose |
+//! | files | purpose |
 //! |---|---|
-//! | `plan` | entries and transfers from positions (pure) |
-//! | `books` | reads positions, accounts and entries |
-//! | `risks` | what needs `--anyway` |
-//! | `files` | writes instructions and notices, and reads instructions back |
-//! | `stages` | appends PREPARED and FINAL |
+//! | `plan`, `waterfall` | entries and transfers from positions; who covers and who is repaid (pure) |
+//! | `books`, `record`, `sources` | read positions and accounts; terms and steps; collateral, funds and shares |
+//! | `risks`, `doubts`, `restored` | what needs `--anyway`, what is implausible, and what a restore has left open |
+//! | `instructions`, `sent`, `notices` | write pacs.009, read it back, and write camt.054 |
+//! | `prepare`, `finalise`, `stages` | the two stages |
+//! | `cover`, `repay`, `step`, `claims` | a default, and its entries |
+//! | `correct` | a wrong reference, and a premature FINAL |
+//! | `args`, `report` | the command line and the output |
 
+mod args;
 mod books;
-mod files;
+mod claims;
+mod correct;
+mod cover;
+mod doubts;
+mod finalise;
+mod instructions;
+mod notices;
 mod plan;
+mod prepare;
+mod record;
+mod repay;
+mod report;
+mod restored;
 mod risks;
+mod sent;
+mod sources;
 mod stages;
+mod step;
+mod waterfall;
 
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
-use serde_json::json;
 use tercet_proto::client::Client;
-use tercet_proto::limits::MAX_REFERENCE_CHARS;
-use tercet_proto::text::quote;
 use tercet_proto::v1;
 use tercet_proto::v1::Consistency;
+use tercet_proto::v1::settlement::Stage;
 
-use self::files::Out;
+use self::args::{SessionArgs, parse_reference};
+use self::prepare::Wishes;
+use self::restored::Word;
 use self::stages::Order;
 pub use self::stages::Reached;
-use crate::common::books::digits_of;
-use crate::common::connect::EndpointArgs;
 use crate::common::exit::Failure;
-use crate::common::output::{Column, counted, print, printable, table};
-use crate::money::format_amount;
+use crate::common::once::parse_date;
 
 /// Verbs of `tercet settle`.
 #[derive(Debug, Subcommand)]
@@ -40,28 +56,35 @@ pub(crate) enum SettleCommand {
     Prepare(PrepareArgs),
     /// Books that the money has moved, which frees the caps, and writes a camt.054 for each bank
     Final(FinalArgs),
+    /// Takes what a bank has not paid in from its collateral, a fund and the survivors
+    Cover(cover::CoverArgs),
+    /// Gives a defaulter's late money to those who covered for it
+    Repay(repay::RepayArgs),
+    /// Replaces the reference of a settled session, without postings
+    #[command(after_help = "\
+Examples:
+  tercet settle correct 2 --journal interbank --reference RTGS-4712 --out notices/
+
+Each bank with a position gets a camt.054 without entries, which names the right reference. A repetition appends nothing.")]
+    Correct(correct::CorrectArgs),
+    /// Undoes a FINAL that came before the money had moved
+    #[command(after_help = "\
+Examples:
+  tercet settle retract 2 --journal interbank --reference RTGS-4711 --out notices/
+
+The session is prepared again, with the same instructions. Its debts are back and use the caps; the postings count in no position. Each bank
+gets a camt.054 that reverses its notice. A repetition appends nothing.")]
+    Retract(correct::CorrectArgs),
 }
 
-/// What both verbs take.
+/// What both stages take.
 #[derive(Debug, Args)]
-struct SessionArgs {
+struct StageArgs {
     #[command(flatten)]
-    endpoint: EndpointArgs,
-    /// The journal
-    #[arg(long, value_name = "NAME")]
-    journal: String,
-    /// The number of a closed session
-    #[arg(value_name = "SESSION", value_parser = clap::value_parser!(u32).range(1..))]
-    session: u32,
+    which: SessionArgs,
     /// Only this currency; may be given several times. Without it: all of the session
     #[arg(long = "currency", value_name = "CODE", value_delimiter = ',')]
     currencies: Vec<String>,
-    /// Puts a head.001 header before each Document
-    #[arg(long, requires = "out")]
-    envelope: bool,
-    /// Prints one JSON object a currency
-    #[arg(long)]
-    json: bool,
 }
 
 /// Arguments of `tercet settle prepare`.
@@ -69,20 +92,28 @@ struct SessionArgs {
 #[command(after_help = "\
 Examples:
   tercet settle prepare 1 --journal interbank --out rtgs/
-  tercet settle prepare 1 --journal interbank --out rtgs/ --currency USD --envelope
+  tercet settle prepare 1 --journal interbank --out rtgs/ --currency USD --envelope --value-date 2026-01-07 --dry-run
+  tercet settle prepare 1 --journal interbank --out rtgs/ --sent rtgs/
 
 Appends the stage PREPARED as class geo, so that no takeover can change the positions. Then it writes two files for each currency: in one, net
 debtors pay the clearing house; in the other, it pays net creditors. A repetition writes the same files, and warns that the money may have
-moved. A settled session is refused.")]
+moved. A settled session is refused, and no file with other instructions is replaced. After a restore, only the difference from --sent is
+instructed, under new ids.")]
 pub(crate) struct PrepareArgs {
     #[command(flatten)]
-    which: SessionArgs,
+    stage: StageArgs,
     /// The folder for the instructions
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
-    /// Goes on without the remote site, with a payout beyond a cap, or in a journal that was settled by hand
+    /// The day on which the money moves; the first prepare fixes it. Without it: the session's business date
+    #[arg(long, value_name = "DATE", value_parser = parse_date)]
+    value_date: Option<String>,
+    /// Goes on without the remote site, with a payout beyond a cap or to a bank in debt, with an unusual value date, or in a journal that
+    /// was settled by hand
     #[arg(long)]
     anyway: bool,
+    #[command(flatten)]
+    word: Word,
 }
 
 /// Arguments of `tercet settle final`.
@@ -96,27 +127,19 @@ Run it once the central bank has moved all the money. Its postings cancel the se
 with the same reference appends nothing and writes the same notices. Another reference is refused.")]
 pub(crate) struct FinalArgs {
     #[command(flatten)]
-    which: SessionArgs,
+    stage: StageArgs,
     /// The settlement's name at the central bank: at most 35 characters
     #[arg(long, value_name = "TEXT", value_parser = parse_reference)]
     reference: String,
     /// The folder for the notices
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
-    /// Refuses positions other than those of the instructions in this folder
+    /// Refuses positions other than those of the instructions in this folder; may be given several times
     #[arg(long, value_name = "DIR")]
-    expect: Option<PathBuf>,
+    expect: Vec<PathBuf>,
 }
 
-fn parse_reference(text: &str) -> Result<String, String> {
-    let fits = !text.trim().is_empty() && text.chars().count() <= MAX_REFERENCE_CHARS;
-    if fits && !text.chars().any(char::is_control) {
-        return Ok(text.to_owned());
-    }
-    Err(format!("it is not 1 to {MAX_REFERENCE_CHARS} characters without a control character"))
-}
-
-/// Prepares a closed session in all its currencies, without writing instructions.
+/// Prepares a closed session in all its currencies, without writing instructions. After a restore, `anyway` says that none were sent.
 ///
 /// # Errors
 /// As `tercet settle prepare`.
@@ -126,7 +149,9 @@ pub async fn prepare_session(
     session: u32,
     anyway: bool,
 ) -> Result<Vec<Reached>, Failure> {
-    Box::pin(stages::prepare(client, Order { journal, session, currencies: &[], out: None }, anyway)).await
+    let order = Order { journal, session, currencies: &[], out: None, dry_run: false };
+    let word = &Word { none_sent: anyway, ..Word::default() };
+    Box::pin(prepare::prepare(client, order, Wishes { anyway, value_date: None, word })).await
 }
 
 /// Settles a prepared session in all its currencies, without writing notices.
@@ -139,13 +164,8 @@ pub async fn finalise_session(
     session: u32,
     reference: &str,
 ) -> Result<Vec<Reached>, Failure> {
-    Box::pin(stages::finalise(
-        client,
-        Order { journal, session, currencies: &[], out: None },
-        reference,
-        None,
-    ))
-    .await
+    let order = Order { journal, session, currencies: &[], out: None, dry_run: false };
+    Box::pin(finalise::finalise(client, order, reference, &[])).await
 }
 
 /// Runs a verb of `tercet settle`.
@@ -153,66 +173,50 @@ pub async fn finalise_session(
 /// # Errors
 /// What the cluster refused, what needs `--anyway`, or why a file cannot be written.
 pub(crate) async fn settle(command: SettleCommand) -> Result<(), Failure> {
-    let (which, out) = match &command {
-        SettleCommand::Prepare(args) => (&args.which, &args.out),
-        SettleCommand::Final(args) => (&args.which, &args.out),
-    };
-    let client = which.endpoint.connect()?;
-    let journal = client.get_journal(&which.journal, Consistency::Linearizable).await?;
-    let out = out.as_deref().map(|folder| Out { folder, envelope: which.envelope });
-    let order = Order { journal: &which.journal, session: which.session, currencies: &which.currencies, out };
-    let (reached, reference) = match &command {
-        SettleCommand::Prepare(args) => (Box::pin(stages::prepare(&client, order, args.anyway)).await?, None),
-        SettleCommand::Final(FinalArgs { reference, expect, .. }) => (
-            Box::pin(stages::finalise(&client, order, reference, expect.as_deref())).await?,
-            Some(reference.as_str()),
-        ),
-    };
-    let show = if which.json { in_json } else { in_words };
-    reached.iter().try_for_each(|one| print(&show(&journal, which.session, reference, one)))
+    match &command {
+        SettleCommand::Prepare(args) => {
+            let wishes =
+                Wishes { anyway: args.anyway, value_date: args.value_date.as_deref(), word: &args.word };
+            let (client, journal, order) = args.stage.order(args.out.as_ref()).await?;
+            let reached = Box::pin(prepare::prepare(&client, order, wishes)).await?;
+            args.stage.print(&journal, None, &reached)
+        }
+        SettleCommand::Final(args) => {
+            let (client, journal, order) = args.stage.order(args.out.as_ref()).await?;
+            let reached = Box::pin(finalise::finalise(&client, order, &args.reference, &args.expect)).await?;
+            args.stage.print(&journal, Some(&args.reference), &reached)
+        }
+        SettleCommand::Cover(args) => Box::pin(cover::cover(args)).await,
+        SettleCommand::Repay(args) => Box::pin(repay::repay(args)).await,
+        SettleCommand::Correct(args) => Box::pin(correct::correct(args, Stage::Corrected)).await,
+        SettleCommand::Retract(args) => Box::pin(correct::correct(args, Stage::Retracted)).await,
+    }
 }
 
-/// `reference`: that of FINAL. None: the stage is PREPARED.
-fn in_json(journal: &v1::Journal, session: u32, reference: Option<&str>, reached: &Reached) -> String {
-    let position = |(participant, net): (&String, &i128)| json!({ "participant": participant, "position": net.to_string() });
-    let told = json!({
-        "journal": journal.name,
-        "session": session,
-        "currency": reached.currency,
-        "stage": if reference.is_some() { "FINAL" } else { "PREPARED" },
-        "reference": reference,
-        "seq": reached.seq,
-        "replayed": reached.replayed,
-        "positions": reached.positions.iter().map(position).collect::<Vec<_>>(),
-        "files": reached.files.iter().map(|path| path.to_string_lossy()).collect::<Vec<_>>(),
-    });
-    told.to_string()
-}
-
-fn in_words(journal: &v1::Journal, session: u32, reference: Option<&str>, reached: &Reached) -> String {
-    let Reached { currency, seq, replayed, positions, files } = reached;
-    let stage = reference
-        .map_or_else(|| "prepared".to_owned(), |reference| format!("settled as {}", quote(reference)));
-    let before = if *replayed { " (it was done before)" } else { "" };
-    let mut lines =
-        vec![format!("{}: session {session} is {stage} in {currency} by seq {seq}{before}", journal.name)];
-    let shown = |path: &std::path::Path| printable(&path.to_string_lossy());
-    if positions.is_empty() {
-        lines.push("nothing to settle: every position is zero".to_owned());
-    } else if reference.is_none() {
-        let row = |(participant, net): (&String, &i128)| {
-            vec![participant.clone(), currency.clone(), format_amount(*net, digits_of(journal, currency))]
+impl StageArgs {
+    async fn order<'a>(
+        &'a self,
+        out: Option<&'a PathBuf>,
+    ) -> Result<(Client, v1::Journal, Order<'a>), Failure> {
+        let Self { which, currencies } = self;
+        let client = which.endpoint.connect()?;
+        let journal = client.get_journal(&which.journal, Consistency::Linearizable).await?;
+        let order = Order {
+            journal: &which.journal,
+            session: which.session,
+            currencies,
+            out: which.out(out),
+            dry_run: which.dry_run,
         };
-        let columns = [Column::Text("participant"), Column::Text("currency"), Column::Number("position")];
-        lines.push(table(&columns, &positions.iter().map(row).collect::<Vec<_>>()));
-        lines.extend(files.iter().map(|path| format!("wrote {}", shown(path))));
+        Ok((client, journal, order))
     }
-    if let Some(folder) = files.first().and_then(|path| path.parent()).filter(|_| reference.is_some()) {
-        lines.push(format!(
-            "wrote {} to {}",
-            counted(files.len() as u64, "notice", "notices"),
-            shown(folder)
-        ));
+
+    fn print(
+        &self,
+        journal: &v1::Journal,
+        reference: Option<&str>,
+        reached: &[Reached],
+    ) -> Result<(), Failure> {
+        reached.iter().try_for_each(|one| report::print_stage(&self.which, journal, reference, one))
     }
-    lines.join("\n")
 }

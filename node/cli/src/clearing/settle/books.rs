@@ -4,28 +4,31 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use futures::TryStreamExt;
+use futures::{StreamExt, TryStreamExt};
+use tercet_ledger::level;
 use tercet_proto::canonical::{Hash, sha256};
-use tercet_proto::client::Client;
+use tercet_proto::client::{Client, ClientError};
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
 use tercet_proto::text::quote;
 use tercet_proto::v1;
 use tercet_proto::v1::Consistency;
-use tercet_proto::v1::account_rule::Role;
+use tercet_proto::v1::account_rule::{Role, Status};
 use tercet_proto::v1::entry::{Body, Kind};
 use tercet_proto::v1::get_entry_request::By;
 use tercet_proto::v1::settlement::Stage;
 
 use super::plan::{MAX_ENTRIES, MAX_PARTS, Nets, Subject, count_parts, credit_of};
 use crate::clearing::house::{DEFAULT_HOUSE, house_name};
-use crate::common::books::ensure_no_old_node;
-use crate::common::books::minor_units;
+use crate::common::books::{digits_of, ensure_no_old_node, minor_units};
 use crate::common::exit::{Exit, Failure};
 use crate::common::once;
+use crate::money::format_amount;
 
 /// A session is read backwards, so many entries at a time.
 const READ_STEP: u64 = 10_000;
+/// So many sessions are asked for at a time.
+const SESSIONS_AT_ONCE: usize = 32;
 
 /// A journal and one of its closed sessions.
 pub(super) struct Books<'a> {
@@ -38,6 +41,10 @@ pub(super) struct Books<'a> {
     pub(super) banks: BTreeMap<String, v1::Account>,
     /// The SETTLEMENT accounts, in the order in which they were declared.
     pub(super) houses: Vec<v1::Account>,
+    /// The INTERNAL accounts by name.
+    pub(super) internal: BTreeMap<String, v1::Account>,
+    /// The last entry that a restore has kept. None: the journal was never restored.
+    pub(super) restored_seq: Option<u64>,
 }
 
 pub(super) fn refused(reason: Reason, why: String) -> Failure {
@@ -52,6 +59,15 @@ pub(super) fn participant_of(account: &v1::Account) -> &str {
     account.rule.as_ref().map_or("", |rule| &rule.participant)
 }
 
+pub(super) fn balance_of<'a>(account: &'a v1::Account, currency: &str) -> Option<&'a v1::Balance> {
+    account.balances.iter().find(|balance| balance.currency == currency)
+}
+
+/// Whether an account's status refuses debits, although it is not closed.
+pub(super) fn is_stopped(account: &v1::Account) -> bool {
+    account.rule.as_ref().is_some_and(|rule| matches!(rule.status(), Status::Frozen | Status::NoDebit))
+}
+
 /// How far a session is in a currency, if it has reached a stage.
 pub(super) fn settlement_in<'a>(
     session: &'a v1::Session,
@@ -64,7 +80,7 @@ pub(super) fn stage_in(session: &v1::Session, currency: &str) -> Stage {
     settlement_in(session, currency).map_or(Stage::Unspecified, v1::SessionSettlement::stage)
 }
 
-fn by_participant(positions: &[v1::Position], currency: &str) -> Result<Nets, Failure> {
+pub(super) fn by_participant(positions: &[v1::Position], currency: &str) -> Result<Nets, Failure> {
     let mut nets = Nets::new();
     for row in positions.iter().filter(|row| row.currency == currency && !row.participant.is_empty()) {
         nets.insert(row.participant.clone(), minor_units(&row.position)?);
@@ -86,18 +102,83 @@ impl<'a> Books<'a> {
             return Err(refused(Reason::SessionOpen, why));
         }
         let (session, positions) = client.positions(journal, number).await?;
-        let (mut banks, mut houses) = (BTreeMap::new(), Vec::new());
+        let first_row = v1::GetPositionsRequest {
+            journal: journal.to_owned(),
+            session: number,
+            page_size: 1,
+            ..Default::default()
+        };
+        let restored_seq = client.positions_page(&first_row).await?.restored_seq;
+        let (mut banks, mut houses, mut internal) = (BTreeMap::new(), Vec::new(), BTreeMap::new());
         for account in client.accounts(journal, None).await? {
             match account.rule.as_ref().map(v1::AccountRule::role) {
                 Some(Role::Position) => drop(banks.insert(name_of(&account).to_owned(), account)),
                 Some(Role::Settlement) => houses.push(account),
+                Some(Role::Internal) => drop(internal.insert(name_of(&account).to_owned(), account)),
                 _ => {}
             }
         }
         houses.sort_by_key(|account| account.declared_seq);
         let journal = client.get_journal(journal, Consistency::Linearizable).await?;
         let creation_hash = sha256(&journal.creation_record);
-        Ok(Self { client, journal, session, creation_hash, positions, banks, houses })
+        Ok(Self { client, journal, session, creation_hash, positions, banks, houses, internal, restored_seq })
+    }
+
+    /// All sessions of the journal, by number.
+    pub(super) async fn sessions(&self) -> Result<Vec<v1::Session>, Failure> {
+        let (client, journal) = (self.client, self.journal.name.as_str());
+        // A late session has the number after the open one.
+        let last = client.session(journal, 0).await?.number.saturating_add(1);
+        let ask = |number| async move {
+            match client.session(journal, number).await {
+                Err(ClientError::Refused(refusal)) if refusal.reason == Reason::SessionNotFound => Ok(None),
+                answer => answer.map(Some),
+            }
+        };
+        let found: Vec<_> =
+            futures::stream::iter((1..=last).map(ask)).buffered(SESSIONS_AT_ONCE).try_collect().await?;
+        Ok(found.into_iter().flatten().collect())
+    }
+
+    /// Whether the cluster can no longer go back to a version that would not understand terms and steps.
+    pub(super) async fn has_level(&self) -> Result<bool, Failure> {
+        Ok(self.client.topology().await?.level >= u32::from(level::CORRECTIONS))
+    }
+
+    /// Refuses `what` without [`Books::has_level`].
+    pub(super) async fn ensure_level(&self, what: &str) -> Result<(), Failure> {
+        let why = format!(
+            "{what} needs level {}: upgrade every node, then run `tercet level raise`",
+            level::CORRECTIONS
+        );
+        if self.has_level().await? { Ok(()) } else { Err(refused(Reason::LevelRefused, why)) }
+    }
+
+    /// An amount with its currency, for people.
+    pub(super) fn money(&self, minor: impl Into<i128>, currency: &str) -> String {
+        format!("{} {currency}", format_amount(minor.into(), digits_of(&self.journal, currency)))
+    }
+
+    /// The POSITION accounts of a participant.
+    pub(super) fn accounts_of<'b>(&'b self, participant: &'b str) -> impl Iterator<Item = &'b v1::Account> {
+        self.banks.values().filter(move |account| participant_of(account) == participant)
+    }
+
+    /// The participants with an account that is frozen, or takes no debits.
+    pub(super) fn stopped(&self) -> BTreeSet<&str> {
+        self.banks.values().filter(|account| is_stopped(account)).map(participant_of).collect()
+    }
+
+    /// The one currency that a command is about.
+    pub(super) fn currency(&self, asked: Option<&String>) -> Result<String, Failure> {
+        match self.currencies(asked.map_or(&[], std::slice::from_ref))?.as_slice() {
+            [only] => Ok(only.clone()),
+            all => Err(Failure::input(format!(
+                "session {} has {}: choose with --currency",
+                self.session.number,
+                all.join(", ")
+            ))),
+        }
     }
 
     pub(super) fn subject<'b>(&'b self, currency: &'b str) -> Subject<'b> {
@@ -144,7 +225,7 @@ impl<'a> Books<'a> {
             return Err(refused(Reason::AccountUnknown, why));
         }
         if count_parts(&nets) > MAX_PARTS
-            || self.subject(currency).final_entries(&nets, "", "").len() > MAX_ENTRIES
+            || self.subject(currency).final_entries(&nets, "", ("", 0)).len() > MAX_ENTRIES
         {
             let why = format!(
                 "the positions in {currency} need more than the {MAX_PARTS} postings or {MAX_ENTRIES} entries of one settlement"
@@ -246,12 +327,14 @@ impl<'a> Books<'a> {
         Ok(high)
     }
 
-    /// The FINAL entries of a currency. They are of one request, which begins with them or has only other settlements between them.
-    pub(super) async fn final_entries(
+    /// The entries of a stage with postings, from its first on. They are of one request, which has only other settlements between them.
+    pub(super) async fn entries_of(
         &self,
-        settlement: &v1::SessionSettlement,
+        currency: &str,
+        stage: Stage,
+        from_seq: u64,
     ) -> Result<Vec<v1::StoredEntry>, Failure> {
-        let (journal, from_seq) = (self.journal.name.clone(), settlement.final_seq);
+        let journal = self.journal.name.clone();
         let mut entries = self.client.read(v1::ReadRequest { journal, from_seq, ..Default::default() });
         let mut found = Vec::new();
         while let Some(stored) = entries.try_next().await? {
@@ -259,10 +342,11 @@ impl<'a> Books<'a> {
             else {
                 break;
             };
-            if (body.session, &body.currency, body.stage())
-                == (self.session.number, &settlement.currency, Stage::Final)
-            {
-                found.push(stored);
+            let is_own = (body.session, body.currency.as_str()) == (self.session.number, currency);
+            match body.stage() {
+                own if is_own && own == stage => found.push(stored),
+                Stage::Final | Stage::Retracted if is_own => break,
+                _ => {}
             }
         }
         Ok(found)

@@ -1,7 +1,7 @@
 //! The entries and instructions of a settlement, from a session's positions. Pure.
 //!
-//! Invariants: the same positions give the same keys, ids and entries; every amount fits an ISO 20022 message, because a larger one is
-//! split.
+//! Invariants: the same positions give the same keys, ids and entries; two messages of a session share no id; every amount fits an ISO 20022
+//! message, because a larger one is split.
 
 use std::collections::BTreeMap;
 
@@ -56,6 +56,58 @@ impl Leg {
     }
 }
 
+/// One pacs.009 of a session and currency.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Which {
+    /// Round 0 has the positions. A later one has their difference from what was sent before a restore.
+    Leg(usize, Leg),
+    /// Others pay in for a defaulter. From 1.
+    Cover(usize),
+    /// They get its late money. From 1.
+    Repay(usize),
+}
+
+impl Which {
+    /// No number is higher.
+    pub(super) const MAX_NUMBER: usize = 999;
+
+    pub(super) fn all() -> impl Iterator<Item = Self> {
+        let of_number =
+            |at| [Self::Leg(at, Leg::PayIn), Self::Leg(at, Leg::PayOut), Self::Cover(at), Self::Repay(at)];
+        (0..=Self::MAX_NUMBER).flat_map(of_number)
+    }
+
+    /// Part of its file's name, and of what its id is derived from.
+    pub(super) fn label(self) -> String {
+        match self {
+            Self::Leg(0, leg) => leg.name().to_owned(),
+            Self::Leg(round, leg) => format!("difference-{round}-{}", leg.name()),
+            Self::Cover(number) => format!("cover-{number}"),
+            Self::Repay(number) => format!("repay-{number}"),
+        }
+    }
+
+    /// What the ids of its transfers are derived from. Both legs of a round have the same.
+    fn series(self) -> String {
+        match self {
+            Self::Leg(0, _) => "transfer".to_owned(),
+            Self::Leg(round, _) => format!("transfer-{round}"),
+            _ => format!("transfer-{}", self.label()),
+        }
+    }
+}
+
+/// What is left of the positions after the rounds that were sent.
+pub(super) fn difference(positions: &Nets, sent: &[Nets]) -> Nets {
+    let mut left = positions.clone();
+    for (participant, net) in sent.iter().flatten() {
+        let left = left.entry(participant.clone()).or_default();
+        *left = left.saturating_sub(*net);
+    }
+    left.retain(|_, net| *net != 0);
+    left
+}
+
 /// The amounts into which a net is split.
 fn parts(net: i128) -> impl Iterator<Item = i64> {
     let mut left = net.unsigned_abs();
@@ -85,21 +137,37 @@ impl Subject<'_> {
     }
 
     /// The `MsgId` of a pacs.009.
-    pub(super) fn message_id(&self, leg: Leg) -> String {
-        self.derive(derived_id, leg.name(), "", 0)
+    pub(super) fn message_id(&self, which: Which) -> String {
+        self.derive(derived_id, &which.label(), "", 0)
     }
 
-    /// The `MsgId` of a participant's camt.054.
-    pub(super) fn notice_id(&self, participant: &str) -> String {
-        self.derive(derived_id, "notice", participant, 0)
+    /// The `MsgId` of a participant's camt.054. The `edition` of a session's first FINAL is empty.
+    pub(super) fn notice_id(&self, edition: &str, participant: &str) -> String {
+        self.derive(derived_id, &format!("notice{edition}"), participant, 0)
+    }
+
+    /// The UETR of a participant's transfer, or of a further part of it.
+    pub(super) fn uetr(&self, which: Which, participant: &str, part: usize) -> String {
+        self.derive(derived_uetr, &which.series(), participant, part)
+    }
+
+    /// The key of an entry.
+    pub(super) fn key(&self, end: &str) -> String {
+        format!("settle-{}-{}-{end}", self.session, self.currency)
     }
 
     /// What moves a participant's position between it and the clearing house. Neither amount nor direction changes the ids.
-    pub(super) fn transfers_of(&self, participant: &str, net: i128, house: &str) -> Vec<Transfer> {
+    pub(super) fn transfers_of(
+        &self,
+        which: Which,
+        participant: &str,
+        net: i128,
+        house: &str,
+    ) -> Vec<Transfer> {
         let (debtor, creditor) = if net < 0 { (participant, house) } else { (house, participant) };
         let transfer = |(part, amount): (usize, i64)| Transfer {
-            id: self.derive(derived_id, "transfer", participant, part),
-            uetr: self.derive(derived_uetr, "transfer", participant, part),
+            id: self.derive(derived_id, &which.series(), participant, part),
+            uetr: self.uetr(which, participant, part),
             debtor: debtor.to_owned(),
             creditor: creditor.to_owned(),
             amount: amount.unsigned_abs(),
@@ -108,14 +176,16 @@ impl Subject<'_> {
     }
 
     /// The transactions of one message.
-    pub(super) fn transfers(&self, leg: Leg, by_participant: &Nets, house: &str) -> Vec<Transfer> {
-        let of_leg = by_participant.iter().filter(|(_, net)| Leg::of(**net) == leg);
-        of_leg.flat_map(|(participant, net)| self.transfers_of(participant, *net, house)).collect()
+    pub(super) fn transfers(&self, which: Which, by_participant: &Nets, house: &str) -> Vec<Transfer> {
+        let belongs = |net: i128| !matches!(which, Which::Leg(_, leg) if leg != Leg::of(net));
+        let own = by_participant.iter().filter(|(_, net)| belongs(**net));
+        own.flat_map(|(participant, net)| self.transfers_of(which, participant, *net, house)).collect()
     }
 
-    fn entry(&self, key_end: &str, stage: Stage, reference: &str) -> v1::Entry {
+    /// A SETTLEMENT entry without postings.
+    pub(super) fn entry(&self, key_end: &str, stage: Stage, reference: &str) -> v1::Entry {
         let (session, currency) = (self.session, self.currency.to_owned());
-        let key = format!("settle-{session}-{currency}-{key_end}");
+        let key = self.key(key_end);
         let body = v1::Settlement { session, currency, stage: stage.into(), reference: reference.to_owned() };
         v1::Entry {
             key,
@@ -126,11 +196,6 @@ impl Subject<'_> {
         }
     }
 
-    /// The entry of the stage PREPARED.
-    pub(super) fn prepared_entry(&self) -> v1::Entry {
-        self.entry("prepared", Stage::Prepared, "")
-    }
-
     /// The entries of the stage FINAL: at least one. What the postings of an entry leave over goes to `settlement_account`.
     ///
     /// Debits and credits take turns, so that what is left over is never more than one posting may have.
@@ -138,8 +203,9 @@ impl Subject<'_> {
         &self,
         by_account: &Nets,
         settlement_account: &str,
-        reference: &str,
+        (reference, retractions): (&str, usize),
     ) -> Vec<v1::Entry> {
+        let again = if retractions == 0 { String::new() } else { format!("-again-{retractions}") };
         let posting = |account: &str, credit: i64| v1::Posting {
             account: account.to_owned(),
             side: if credit < 0 { Side::Debit } else { Side::Credit }.into(),
@@ -157,10 +223,10 @@ impl Subject<'_> {
             let number = entries.len() + 1;
             let references = v1::References {
                 end_to_end_id: reference.to_owned(),
-                transaction_id: self.derive(derived_id, "entry", "", number),
+                transaction_id: self.derive(derived_id, "entry", &again, number),
                 ..v1::References::default()
             };
-            let entry = self.entry(&format!("final-{number}"), Stage::Final, reference);
+            let entry = self.entry(&format!("final{again}-{number}"), Stage::Final, reference);
             entries.push(v1::Entry {
                 postings: std::mem::take(postings),
                 references: Some(references),
@@ -214,7 +280,7 @@ mod tests {
             (nets([huge, -huge + 1, -1]), 1),
             (nets([-huge]), 47),
         ] {
-            let entries = SUBJECT.final_entries(&nets, "HOUSE", "R1");
+            let entries = SUBJECT.final_entries(&nets, "HOUSE", ("R1", 0));
             let mut left = nets.clone();
             for entry in &entries {
                 encode_entry(entry, &mut Vec::new()).unwrap();
@@ -233,7 +299,7 @@ mod tests {
     fn debtors_pay_in_and_creditors_are_paid_in_parts_that_fit() {
         let positions = nets([-i128::from(MAX_AMOUNT) - 5, 9]);
         let told = |leg| {
-            let transfers = SUBJECT.transfers(leg, &positions, "HOUSE").into_iter();
+            let transfers = SUBJECT.transfers(Which::Leg(0, leg), &positions, "HOUSE").into_iter();
             transfers.map(|one| format!("{} {} {}", one.debtor, one.creditor, one.amount)).collect::<Vec<_>>()
         };
         assert_eq!(told(Leg::PayIn), ["B000 HOUSE 999999999999999999", "B000 HOUSE 5"]);
@@ -241,10 +307,32 @@ mod tests {
         assert_eq!(count_parts(&positions), 3);
     }
 
+    #[test]
+    fn no_two_messages_share_an_id() {
+        let mut ids = std::collections::BTreeSet::new();
+        for which in Which::all().take(12) {
+            assert!(ids.insert(SUBJECT.message_id(which)), "{which:?}");
+            // A bank is in one leg of a round.
+            let is_new = ids.insert(SUBJECT.uetr(which, "A", 0));
+            assert_eq!(is_new, !matches!(which, Which::Leg(_, Leg::PayOut)), "{which:?}");
+        }
+    }
+
+    #[test]
+    fn what_was_sent_and_the_difference_add_up_to_the_positions() {
+        let sent = [nets([-49_951, 49_951, 7]), nets([0, 0, -3])];
+        assert_eq!(
+            difference(&nets([49, -49, 4, 1]), &sent),
+            Nets::from([("B000".into(), 50_000), ("B001".into(), -50_000), ("B003".into(), 1)])
+        );
+    }
+
     /// The central bank must refuse a second instruction for the same session, whatever has become of the position.
     #[test]
     fn ids_depend_on_journal_session_currency_and_participant_only() {
-        let uetr = |subject: Subject<'_>, bank, net| subject.transfers_of(bank, net, "H").remove(0).uetr;
+        let uetr = |subject: Subject<'_>, bank, net| {
+            subject.transfers_of(Which::Leg(0, Leg::of(net)), bank, net, "H").remove(0).uetr
+        };
         let first = uetr(SUBJECT, "A", 1);
         assert_eq!(uetr(SUBJECT, "A", -2), first);
         assert_ne!(uetr(SUBJECT, "B", 1), first);

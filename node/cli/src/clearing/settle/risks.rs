@@ -2,26 +2,41 @@
 //!
 //! Both look back to the newest earlier session that is settled. Whoever settled that has judged what came before it.
 
-use tercet_proto::client::ClientError;
-use tercet_proto::reason::Reason;
 use tercet_proto::text::quote;
 use tercet_proto::v1;
 use tercet_proto::v1::entry::Kind;
 use tercet_proto::v1::settlement::Stage;
 
-use super::books::{Books, name_of, stage_in};
+use super::books::{Books, balance_of, name_of, stage_in};
 use super::plan::Nets;
 use crate::common::books::digits_of;
 use crate::common::books::minor_units;
-use crate::common::exit::Failure;
-use crate::common::output::progress_counter;
+use crate::common::exit::{Exit, Failure};
+use crate::common::output::{progress_counter, warn};
 use crate::money::format_amount;
 
 /// So many accounts are named.
 const ACCOUNTS_SHOWN: usize = 10;
 
+/// Goes on with a warning under `--anyway`, and refuses otherwise.
+pub(super) fn accept(risks: &[String], anyway: bool) -> Result<(), Failure> {
+    if anyway || risks.is_empty() {
+        risks.iter().for_each(|risk| warn(risk));
+        return Ok(());
+    }
+    Err(Failure::new(
+        Exit::Refused,
+        format!("{}; no instruction is written without --anyway", risks.join("; ")),
+    ))
+}
+
 /// Each risk of preparing the session in a currency, as a sentence. `nets` are its own, by account.
-pub(super) async fn risks(books: &Books<'_>, currency: &str, nets: &Nets) -> Result<Vec<String>, Failure> {
+pub(super) async fn risks(
+    books: &Books<'_>,
+    sessions: &[v1::Session],
+    currency: &str,
+    nets: &Nets,
+) -> Result<Vec<String>, Failure> {
     let is_capped = |(name, net): (&String, &i128)| {
         *net > 0 && books.banks.get(name).is_some_and(|account| floor_of(account, currency).is_some())
     };
@@ -33,38 +48,24 @@ pub(super) async fn risks(books: &Books<'_>, currency: &str, nets: &Nets) -> Res
     if !has_caps && used.is_empty() {
         return Ok(Vec::new());
     }
-    let recent = recent_sessions(books).await?;
+    let recent = recent_sessions(sessions, books.session.number);
     let mut risks = Vec::new();
     for account in used {
-        risks.extend(settled_by_hand(books, &recent, account, currency).await?);
+        risks.extend(settled_by_hand(books, recent, account, currency).await?);
     }
     if has_caps {
-        risks.extend(beyond_caps(books, &recent, currency, nets).await?);
+        risks.extend(beyond_caps(books, recent, currency, nets).await?);
     }
     Ok(risks)
 }
 
-/// All sessions behind the newest earlier one that is settled, by number.
-async fn recent_sessions(books: &Books<'_>) -> Result<Vec<v1::Session>, Failure> {
-    let (client, journal, own) = (books.client, &books.journal.name, books.session.number);
-    let mut sessions = Vec::new();
-    for number in (1..own).rev() {
-        let session = client.session(journal, number).await?;
+/// All sessions behind the newest one before `own` that is settled.
+fn recent_sessions(sessions: &[v1::Session], own: u32) -> &[v1::Session] {
+    let is_settled = |session: &v1::Session| {
         let stages = &session.settlements;
-        if !stages.is_empty() && stages.iter().all(|settlement| settlement.stage() == Stage::Final) {
-            break;
-        }
-        sessions.push(session);
-    }
-    sessions.reverse();
-    for number in own..=u32::MAX {
-        match client.session(journal, number).await {
-            Ok(session) => sessions.push(session),
-            Err(ClientError::Refused(refusal)) if refusal.reason == Reason::SessionNotFound => break,
-            Err(error) => return Err(error.into()),
-        }
-    }
-    Ok(sessions)
+        session.number < own && !stages.is_empty() && stages.iter().all(|one| one.stage() == Stage::Final)
+    };
+    &sessions[sessions.iter().rposition(is_settled).map_or(0, |at| at + 1)..]
 }
 
 /// Whether other entries than settlements have posted to a SETTLEMENT account that has postings.
@@ -133,10 +134,6 @@ async fn beyond_caps(
 
 fn floor_of(account: &v1::Account, currency: &str) -> Option<i64> {
     account.rule.as_ref()?.limits.iter().find(|limit| limit.currency == currency)?.floor
-}
-
-fn balance_of<'a>(account: &'a v1::Account, currency: &str) -> Option<&'a v1::Balance> {
-    account.balances.iter().find(|balance| balance.currency == currency)
 }
 
 /// How far a payout would take an account below its floor, if it would.

@@ -23,7 +23,7 @@ pub(super) struct Repeat {
 /// Its place among the commands of a journal: settlements by session, currency and stage, then seals by date.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Turn {
-    Settlement(u32, String, Stage),
+    Settlement(u32, String, usize),
     Seal(String),
 }
 
@@ -52,9 +52,31 @@ impl Repeats {
             Some(Body::Settlement(lost)) => {
                 let (session, currency) = (lost.session, &lost.currency);
                 let which = format!("{session} --journal {journal} --currency {currency}");
-                let (command, advice) = if lost.stage() == Stage::Final {
+                let reference = flag("--reference", &lost.reference);
+                let turn = |stage| {
+                    let order = [Stage::Prepared, Stage::Retracted, Stage::Final];
+                    Turn::Settlement(
+                        session,
+                        currency.clone(),
+                        order.iter().position(|one| *one == stage).unwrap_or(order.len()),
+                    )
+                };
+                if lost.stage() == Stage::Retracted {
+                    // What was lost of the retracted settlement is not to be repeated.
+                    for stage in [Stage::Final, Stage::Corrected] {
+                        self.0.remove(&(journal.to_owned(), turn(stage)));
+                    }
+                }
+                let (command, advice) = if lost.stage().is_correction() {
+                    let verb = if lost.stage() == Stage::Retracted { "retract" } else { "correct" };
                     (
-                        format!("tercet settle final {which} {} --expect DIR", flag("--reference", &lost.reference)),
+                        format!("tercet settle {verb} {which} {reference}"),
+                        "This correction is lost. It is refused, and not needed, if its FINAL is lost, too"
+                            .to_owned(),
+                    )
+                } else if lost.stage() == Stage::Final {
+                    (
+                        format!("tercet settle final {which} {reference} --expect DIR"),
                         "FINAL is lost, and the money has moved. DIR has the instructions that were sent. Later payments may \
                          need the caps that this frees"
                             .to_owned(),
@@ -68,7 +90,7 @@ impl Repeats {
                         ),
                     )
                 };
-                (Turn::Settlement(session, currency.clone(), lost.stage()), command, advice)
+                (turn(lost.stage()), command, advice)
             }
             Some(Body::DaySeal(lost)) => (
                 Turn::Seal(lost.date.clone()),
@@ -107,6 +129,9 @@ mod tests {
         let mut repeats = Repeats::default();
         for body in [
             Body::DaySeal(Box::new(v1::DaySeal { date: "2026-01-05".into(), ..Default::default() })),
+            settlement(3, Stage::Final, "early"),
+            settlement(3, Stage::Retracted, "early"),
+            settlement(3, Stage::Final, "R-3"),
             settlement(2, Stage::Final, "it's $x"),
             settlement(2, Stage::Prepared, ""),
             settlement(1, Stage::Final, "R-1"),
@@ -122,6 +147,8 @@ mod tests {
                 "tercet settle final 1 --journal j --currency CNY --reference R-1 --expect DIR",
                 "tercet settle prepare 2 --journal j --currency CNY --out DIR",
                 r"tercet settle final 2 --journal j --currency CNY --reference='it'\''s $x' --expect DIR",
+                "tercet settle retract 3 --journal j --currency CNY --reference early",
+                "tercet settle final 3 --journal j --currency CNY --reference R-3 --expect DIR",
                 "tercet day seal 2026-01-05 --journal j",
             ]
         );

@@ -1,0 +1,206 @@
+//! `tercet settle correct` and `retract`: a FINAL had a wrong reference, or came too early.
+//!
+//! Invariants: a retraction mirrors the postings of its FINAL, account by account; a repeated one never retracts a later FINAL unasked.
+
+use std::path::PathBuf;
+
+use clap::Args;
+use serde_json::json;
+use tercet_proto::reason::Reason;
+use tercet_proto::text::quote;
+use tercet_proto::v1;
+use tercet_proto::v1::posting::Side;
+use tercet_proto::v1::settlement::Stage;
+
+use super::args::{SessionArgs, parse_reference};
+use super::books::{Books, balance_of, refused};
+use super::doubts::{Findings, of_reference};
+use super::instructions::Out;
+use super::notices::Notices;
+use super::plan::{Nets, credit_of};
+use super::record::{Record, Step, place_step};
+use super::report::{Report, nets_in_json, nets_in_words};
+use super::risks::accept;
+use crate::common::books::minor_units;
+use crate::common::exit::{Exit, Failure};
+use crate::common::output::warn;
+
+/// Arguments of `tercet settle correct` and `tercet settle retract`.
+#[derive(Debug, Args)]
+pub(crate) struct CorrectArgs {
+    #[command(flatten)]
+    which: SessionArgs,
+    /// The currency, if the session has several
+    #[arg(long, value_name = "CODE")]
+    currency: Option<String>,
+    /// To correct: the right reference. To retract: the one under which the session is settled
+    #[arg(long, value_name = "TEXT", value_parser = parse_reference)]
+    reference: String,
+    /// The folder for the notices
+    #[arg(long, value_name = "DIR")]
+    out: Option<PathBuf>,
+    /// Goes on without the remote site, or with a reference that was retracted before
+    #[arg(long)]
+    anyway: bool,
+}
+
+/// The newest step of a stage, with its number and reference.
+fn newest(record: &Record, stage: Stage) -> Option<(usize, &Step, &String)> {
+    if stage == Stage::Retracted { record.retractions().last() } else { record.corrections().last() }
+}
+
+/// Appends the stage CORRECTED or RETRACTED, and writes its notices.
+pub(super) async fn correct(args: &CorrectArgs, stage: Stage) -> Result<(), Failure> {
+    let (which, reference) = (&args.which, &args.reference);
+    let client = which.endpoint.connect()?;
+    let books = Books::load(&client, &which.journal, which.session).await?;
+    let currency = &books.currency(args.currency.as_ref())?;
+    let (mut record, mut found) = (Record::load(&books, currency).await?, Findings::default());
+    let entries = match stage {
+        Stage::Retracted => retraction(&books, (currency, &record), reference, &mut found).await?,
+        _ => correction(&books, (currency, &record), reference, &mut found).await?,
+    };
+    found.doubts.iter().for_each(|doubt| warn(doubt));
+    accept(&found.risks, args.anyway)?;
+    let (replayed, out) = (entries.is_empty(), which.out(args.out.as_ref()).filter(|_| !which.dry_run));
+    out.as_ref().map_or(Ok(()), Out::make)?;
+    if !replayed {
+        books.ensure_level("the correction of a settlement").await?;
+    }
+    if !replayed && !which.dry_run {
+        place_step(&books, &entries, args.anyway).await?;
+        record = Record::load(&books, currency).await?;
+    }
+    let step = newest(&record, stage).filter(|_| replayed || !which.dry_run);
+    let mut notices = Vec::new();
+    if let Some(step) = step.filter(|_| !which.dry_run) {
+        if replayed {
+            step.1.confirm(&books, args.anyway).await?;
+        }
+        if let Some(out) = out {
+            let writer = Notices::new(&books, currency, &record, out)?;
+            let written = if stage == Stage::Retracted {
+                writer.of_retraction(step).await
+            } else {
+                writer.of_correction(step)
+            };
+            notices = written.map_err(|failure| {
+                Failure::new(
+                    Exit::InPart,
+                    format!("{failure}\nit is booked; repeat the command for the notices"),
+                )
+            })?;
+        }
+    }
+    let positions = books.by_participant(currency)?;
+    let (state, lines) = match stage {
+        Stage::Retracted => (
+            "unsettled again".to_owned(),
+            vec![nets_in_words(&books.journal, currency, "position", &positions)],
+        ),
+        _ => (format!("settled as {}", quote(reference)), Vec::new()),
+    };
+    let fields = json!({ "stage": stage.as_str_name(), "reference": reference, "positions": nets_in_json(&positions) });
+    let (seq, doubts) =
+        (step.map_or(0, |(_, step, _)| step.stored.seq), &[found.doubts, found.risks].concat());
+    Report {
+        which,
+        currency,
+        state,
+        seq,
+        replayed,
+        doubts,
+        instructions: &[],
+        notices: &notices,
+        lines,
+        fields,
+    }
+    .print()
+}
+
+fn not_settled(books: &Books<'_>, currency: &str) -> Failure {
+    refused(
+        Reason::SettlementMismatch,
+        format!("session {} is not settled in {currency}", books.session.number),
+    )
+}
+
+/// None: it is done.
+async fn correction(
+    books: &Books<'_>,
+    (currency, record): (&str, &Record),
+    reference: &str,
+    found: &mut Findings,
+) -> Result<Vec<v1::Entry>, Failure> {
+    let settled = record.settled().ok_or_else(|| not_settled(books, currency))?;
+    if settled.reference != reference {
+        found.doubts.extend(of_reference(books, &books.sessions().await?, reference));
+        return Ok(vec![books.subject(currency).entry(&record.next_step(), Stage::Corrected, reference)]);
+    }
+    if record
+        .corrections()
+        .last()
+        .is_some_and(|(_, step, last)| step.stored.seq > settled.final_seq && last == reference)
+    {
+        return Ok(Vec::new());
+    }
+    let why = format!(
+        "session {} is settled as {} already: give the right reference",
+        books.session.number,
+        quote(reference)
+    );
+    Err(refused(Reason::SettledAlready, why))
+}
+
+/// None: it is done.
+async fn retraction(
+    books: &Books<'_>,
+    (currency, record): (&str, &Record),
+    reference: &str,
+    found: &mut Findings,
+) -> Result<Vec<v1::Entry>, Failure> {
+    let Some(settled) = record.settled() else {
+        let is_done = record.retractions().last().is_some_and(|(_, _, last)| last == reference);
+        return if is_done { Ok(Vec::new()) } else { Err(not_settled(books, currency)) };
+    };
+    let (session, name) = (books.session.number, quote(&settled.reference));
+    if settled.reference != reference {
+        return Err(refused(
+            Reason::SettlementMismatch,
+            format!("session {session} is settled in {currency} as {name}, not as {}", quote(reference)),
+        ));
+    }
+    if record.retractions().any(|(_, _, retracted)| retracted == reference) {
+        found.risks.push(format!(
+            "{name} was retracted before, and session {session} has been settled under it again since"
+        ));
+    }
+    let (mut entries, mut credits) = (Vec::new(), Nets::new());
+    for stored in books.entries_of(currency, Stage::Final, settled.final_seq).await? {
+        let v1::Entry { mut postings, references, .. } = stored.entry.unwrap_or_default();
+        for posting in &mut postings {
+            posting.set_side(if posting.side() == Side::Debit { Side::Credit } else { Side::Debit });
+            *credits.entry(posting.account.clone()).or_default() += credit_of(posting);
+        }
+        let part = if entries.is_empty() { String::new() } else { format!("-part-{}", entries.len() + 1) };
+        let entry = books.subject(currency).entry(
+            &format!("{}{part}", record.next_step()),
+            Stage::Retracted,
+            reference,
+        );
+        entries.push(v1::Entry { postings, references, ..entry });
+    }
+    for (account, credit) in credits.iter().filter(|(_, credit)| **credit < 0) {
+        let balance = books.banks.get(account).and_then(|account| balance_of(account, currency));
+        let Some(balance) = balance.filter(|balance| !balance.available.is_empty()) else { continue };
+        let after = minor_units(&balance.available)? + credit;
+        if after < 0 {
+            found.doubts.push(format!(
+                "{} has used its cap again, and is then {} beyond it",
+                quote(account),
+                books.money(-after, currency)
+            ));
+        }
+    }
+    Ok(entries)
+}

@@ -1,0 +1,147 @@
+//! `tercet settle repay`: a defaulter's late money goes to those who covered for it.
+//!
+//! Invariants: a reference repays once in a session, and in a second one only with `--anyway`; no more is repaid than was covered.
+
+use clap::Args;
+use serde_json::json;
+use tercet_iso20022::write::derived_id;
+use tercet_proto::reason::Reason;
+use tercet_proto::text::quote;
+use tercet_proto::v1;
+
+use super::args::parse_reference;
+use super::books::{Books, refused};
+use super::claims::note;
+use super::doubts::{of_payouts, unsettled};
+use super::plan::Which;
+use super::record::{Deed, Record, Repay, payload};
+use super::step::{Plan, StepArgs, Task};
+use super::waterfall::{Part, give_back, outstanding};
+use crate::common::exit::{Exit, Failure};
+use crate::common::once;
+
+/// Arguments of `tercet settle repay`.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  tercet settle repay 1 --journal interbank --defaulter A --amount 40.00 --reference RTGS-4790 --out rtgs/ --notices notices/
+
+Run it once the late money has arrived. It repays the survivors by what they are owed, then the funds, and last the defaulter's collateral. A
+repetition with the same reference appends nothing and writes the same files. The defaulter stays frozen.")]
+pub(crate) struct RepayArgs {
+    #[command(flatten)]
+    step: StepArgs,
+    /// The participant that has paid late
+    #[arg(long, value_name = "BANK")]
+    defaulter: String,
+    /// What has arrived, such as 40.00
+    #[arg(long, value_name = "AMOUNT")]
+    amount: String,
+    /// The name of that payment at the central bank: at most 35 characters
+    #[arg(long, value_name = "TEXT", value_parser = parse_reference)]
+    reference: String,
+}
+
+/// Whether two references can be one, typed twice.
+fn plain(reference: &str) -> String {
+    reference.trim().to_uppercase()
+}
+
+/// What those who covered for a bank are still owed.
+fn owed_for(record: &Record, bank: &str) -> Vec<Part> {
+    let repaid =
+        record.repayments().filter(|(_, _, repay)| repay.bank == bank).flat_map(|(_, _, repay)| &repay.parts);
+    outstanding(record.shortfall_of(bank).map_or(&[], |shortfall| &shortfall.parts), repaid)
+}
+
+fn sum(parts: &[Part]) -> i128 {
+    parts.iter().map(|part| i128::from(part.amount)).sum()
+}
+
+pub(super) async fn repay(args: &RepayArgs) -> Result<(), Failure> {
+    let (which, bank) = (&args.step.which, &args.defaulter);
+    let client = which.endpoint.connect()?;
+    let books = Books::load(&client, &which.journal, which.session).await?;
+    let currency = &books.currency(args.step.currency.as_ref())?;
+    let mut task = Task::load(&args.step, &books, currency).await?;
+    let amount = task.amount("--amount", &args.amount)?;
+    if amount == 0 {
+        return Err(Failure::input("--amount: it is zero"));
+    }
+    let mut left = sum(&owed_for(&task.record, bank));
+    let known =
+        task.record.repayments().find(|(_, _, repay)| plain(&repay.reference) == plain(&args.reference));
+    let (number, repay, more) = match known.map(|(number, _, repay)| (number, repay.clone())) {
+        Some((number, repay))
+            if (&repay.bank, repay.amount) == (bank, amount) && task.agrees_with(&repay.value_date) =>
+        {
+            (number, repay, None)
+        }
+        Some((_, Repay { reference, bank, amount, value_date, .. })) => {
+            let (reference, bank, amount) = (quote(&reference), quote(&bank), books.money(amount, currency));
+            return Err(refused(
+                Reason::SettlementMismatch,
+                format!("{reference} has repaid {amount} of {bank} already, with value date {value_date}"),
+            ));
+        }
+        None => {
+            let number = task.record.repayments().count() + 1;
+            let (repay, more) = Box::pin(plan(&mut task, args, (number, amount))).await?;
+            left -= i128::from(amount);
+            (number, repay, Some(more))
+        }
+    };
+    let (table, parts) = task.show(repay.parts.iter().map(|part| (bank.as_str(), part)));
+    let rest = format!(
+        "value date {}\nafter this, {} owes {} of this session",
+        repay.value_date,
+        quote(bank),
+        books.money(left, currency)
+    );
+    let fields = json!({ "repayment": number, "reference": repay.reference, "value_date": repay.value_date, "parts": parts, "still_owed": left.to_string() });
+    let (state, new) =
+        (format!("repaid as {}", quote(&repay.reference)), more.map(|more| (Deed::Repay(repay), more)));
+    Box::pin(task.carry_out(Plan {
+        which: Which::Repay(number),
+        new,
+        state,
+        lines: vec![table, rest],
+        fields,
+    }))
+    .await
+}
+
+/// A new repayment, and the NOTE by which other sessions know its reference.
+async fn plan(
+    task: &mut Task<'_>,
+    args: &RepayArgs,
+    (number, amount): (usize, i64),
+) -> Result<(Repay, Vec<v1::Entry>), Failure> {
+    let (books, currency, bank) = (task.books, task.currency, &args.defaulter);
+    let (owed, name, session) = (owed_for(&task.record, bank), quote(bank), books.session.number);
+    let parts = give_back(amount, &owed).ok_or_else(|| {
+        let why = match task.record.shortfall_of(bank) {
+            None => format!("nobody has covered {name} in session {session}; money that comes before a cover is its --paid"),
+            Some(_) => format!("{name} owes only {} of session {session}", books.money(sum(&owed), currency)),
+        };
+        Failure::new(Exit::Refused, why)
+    })?;
+    let value_date = task.value_date(Which::Repay(number));
+    let others = unsettled(books, &books.sessions().await?).await?;
+    of_payouts(books, &others, (parts.iter().filter_map(Part::agent), &value_date), &mut task.found)?;
+
+    let key =
+        format!("settle-late-{}", derived_id(&[currency.as_bytes(), plain(&args.reference).as_bytes()]));
+    let mut more = Vec::new();
+    match once::booked(books.client, &books.journal.name, &key).await? {
+        Some(used) => task.found.risks.push(format!(
+            "{} has repaid a cover of another session already, at seq {}",
+            quote(&args.reference),
+            used.seq
+        )),
+        None => {
+            more.push(v1::Entry { payload: payload(&json!({ "session": session }))?, ..note(books, key) })
+        }
+    }
+    Ok((Repay { value_date, bank: bank.clone(), amount, reference: args.reference.clone(), parts }, more))
+}
