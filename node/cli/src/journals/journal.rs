@@ -1,5 +1,7 @@
 //! `tercet journal`: creates, amends and shows journals.
 
+mod dry_run;
+
 use clap::{Args, Subcommand, ValueEnum};
 use tercet_proto::canonical::{encode_entry, sha256};
 use tercet_proto::json::to_json;
@@ -122,6 +124,9 @@ pub(crate) struct AmendArgs {
     /// Lets a bank's credits count against its cap only within their own session, from the first session without postings
     #[arg(long)]
     session_caps: bool,
+    /// Shows what would be amended and what is implausible; appends nothing
+    #[arg(long)]
+    dry_run: bool,
     /// Prints the journal as one line of JSON
     #[arg(long)]
     json: bool,
@@ -206,7 +211,11 @@ async fn amend(args: AmendArgs) -> Result<(), Failure> {
     let name = args.name.given();
     let mut journal = client.get_journal(&name, Consistency::Linearizable).await?;
     let mut done = "it was done before".to_owned();
-    if let Some(amendment) = still_to_amend(&journal, args.currencies, args.session_caps) {
+    let amendment = still_to_amend(&journal, args.currencies, args.session_caps);
+    if args.dry_run {
+        return dry_run::show(&client, &journal, amendment.unwrap_or_default(), args.json).await;
+    }
+    if let Some(amendment) = amendment {
         let mut entry = v1::Entry {
             key: "amendment".to_owned(),
             kind: Kind::Amendment.into(),
