@@ -39,16 +39,11 @@ class CentralBank:
     def read(self, files: Iterable[Path]) -> None:
         for file in sorted(files, key=lambda file: file.suffix != ".csv"):
             content, is_new = file.read_bytes(), file not in self.files
-            assert self.files.setdefault(file, content) == content, (
-                f"{file} has changed after it was sent"
-            )
+            assert self.files.setdefault(file, content) == content, f"{file} has changed after it was sent"
             if is_new and file.suffix == ".csv":
                 for row in csv.DictReader(content.decode("utf-8-sig").splitlines()):
                     order = self.orders[row["uetr"]]
-                    assert (order.debtor, order.left) == (
-                        row["debtor"],
-                        minor(row["amount"]) - minor(row["paid"]),
-                    ), (order, row)
+                    assert (order.debtor, order.left) == (row["debtor"], minor(row["amount"]) - minor(row["paid"])), (order, row)
                     order.left = 0
             elif is_new:
                 self._take(document(content, "pacs.009.001.08"))
@@ -56,26 +51,13 @@ class CentralBank:
 
     def _take(self, message: Any) -> None:
         def bank(one: Any, side: str) -> str:
-            return str(
-                one.findtext(f"{{*}}{side}//{{*}}BICFI")
-                or one.findtext(f"{{*}}{side}//{{*}}MmbId")
-            )
+            return str(one.findtext(f"{{*}}{side}//{{*}}BICFI") or one.findtext(f"{{*}}{side}//{{*}}MmbId"))
 
         found = message.iterfind(".//{*}CdtTrfTxInf")
-        rows = [
-            (
-                one.findtext(".//{*}UETR"),
-                bank(one, "Dbtr"),
-                bank(one, "Cdtr"),
-                minor(one.findtext("{*}IntrBkSttlmAmt")),
-            )
-            for one in found
-        ]
+        rows = [(one.findtext(".//{*}UETR"), bank(one, "Dbtr"), bank(one, "Cdtr"), minor(one.findtext("{*}IntrBkSttlmAmt"))) for one in found]
         id = message.findtext(".//{*}MsgId")
         if id in self.messages:
-            assert self.messages[id] == rows, (
-                f"message {id} has come again with other transfers"
-            )
+            assert self.messages[id] == rows, f"message {id} has come again with other transfers"
             return
         self.messages[id] = rows
         for uetr, *order in rows:
@@ -85,15 +67,11 @@ class CentralBank:
     def execute(self) -> None:
         for order in self.waiting():
             if order.debtor != self.house:
-                self._move(
-                    order, min(order.left, self.can_pay.get(order.debtor, order.left))
-                )
+                self._move(order, min(order.left, self.can_pay.get(order.debtor, order.left)))
         if all(order.debtor == self.house for order in self.waiting()):
             for order in self.waiting():
                 self._move(order, order.left)
-        assert self.cash[self.house] >= 0, (
-            "the clearing house has paid out more than it has"
-        )
+        assert self.cash[self.house] >= 0, "the clearing house has paid out more than it has"
 
     def _move(self, order: Order, amount: int) -> None:
         order.left -= amount
@@ -121,57 +99,28 @@ class Readers:
         for file in files:
             content = file.read_bytes()
             message = document(content, "camt.054.001.08")
-            id, bank = (
-                message.findtext(".//{*}GrpHdr/{*}MsgId"),
-                message.findtext(".//{*}MsgRcpt/{*}Nm"),
-            )
+            id, bank = (message.findtext(".//{*}GrpHdr/{*}MsgId"), message.findtext(".//{*}MsgRcpt/{*}Nm"))
             if id in self.seen:
                 assert self.seen[id] == content, f"{file} has the id of another notice"
                 continue
             self.seen[id] = content
-            self.remarks.setdefault(bank, []).append(
-                message.findtext(".//{*}AddtlNtfctnInf", "")
-            )
+            self.remarks.setdefault(bank, []).append(message.findtext(".//{*}AddtlNtfctnInf", ""))
             for account in message.iterfind(".//{*}Ntfctn"):
-                assert account.findtext("{*}Acct/{*}Ownr/{*}Nm") == bank, (
-                    f"{file} tells of another bank's account"
-                )
+                assert account.findtext("{*}Acct/{*}Ownr/{*}Nm") == bank, f"{file} tells of another bank's account"
                 for line in account.iterfind("{*}Ntry"):
-                    amount = (
-                        minor(line.findtext("{*}Amt"))
-                        * {"CRDT": 1, "DBIT": -1}[line.findtext("{*}CdtDbtInd")]
-                    )
-                    self.books.setdefault(bank, Counter())[
-                        account.findtext("{*}Acct/{*}Nm")
-                    ] += amount
+                    amount = minor(line.findtext("{*}Amt")) * {"CRDT": 1, "DBIT": -1}[line.findtext("{*}CdtDbtInd")]
+                    self.books.setdefault(bank, Counter())[account.findtext("{*}Acct/{*}Nm")] += amount
                     self.reversals[bank] += line.findtext("{*}RvslInd") == "true"
 
 
-def agree(
-    central: CentralBank,
-    banks: Readers,
-    balances: dict[str, int],
-    deposits: dict[str, int],
-) -> None:
+def agree(central: CentralBank, banks: Readers, balances: dict[str, int], deposits: dict[str, int]) -> None:
     """Checks both against each other, and against Tercet's `balances`. `deposits` are what collateral and funds held at first."""
     assert not central.waiting(), central.waiting()
     for bank in {*central.cash, *banks.books} - {central.house}:
         told = banks.books.get(bank, Counter())
-        assert central.cash[bank] == -sum(told.values()), (
-            f"{bank} has got {central.cash[bank]}, and its notices say {told}"
-        )
-    told = {
-        account: amount
-        for books in banks.books.values()
-        for account, amount in books.items()
-    }
+        assert central.cash[bank] == -sum(told.values()), f"{bank} has got {central.cash[bank]}, and its notices say {told}"
+    told = {account: amount for books in banks.books.values() for account, amount in books.items()}
     for account in {*told, *balances}:
-        if account.startswith(("claim:", "share:")) or (
-            account in deposits and account in told
-        ):
-            assert deposits.get(account, 0) + told.get(account, 0) == balances.get(
-                account, 0
-            ), (account, told, balances)
-    assert central.cash[central.house] == sum(
-        balances.get(account, 0) for account in deposits
-    ), (central.cash, balances)
+        if account.startswith(("claim:", "share:")) or (account in deposits and account in told):
+            assert deposits.get(account, 0) + told.get(account, 0) == balances.get(account, 0), (account, told, balances)
+    assert central.cash[central.house] == sum(balances.get(account, 0) for account in deposits), (central.cash, balances)
