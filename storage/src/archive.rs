@@ -25,6 +25,7 @@ mod error;
 mod fetching;
 mod head;
 mod head_file;
+mod inherit;
 mod job;
 mod offload;
 mod open;
@@ -43,6 +44,8 @@ pub use check::{UnitCheck, verify_unit};
 pub use error::{ArchiveError, UnitError};
 pub use head::{Head, Start};
 pub use head_file::HeadFile;
+#[doc(hidden)]
+pub use inherit::{inherit, inherited, with_holes};
 pub use job::{Progress, UnitJob};
 pub use offload::{Checked, Offload};
 pub use scrub::{Scrubbed, UnitScrub};

@@ -136,6 +136,13 @@ impl Table {
     }
 }
 
+/// Whether these bytes are whole pages of a table with their right checksums, from the page `first` on.
+#[doc(hidden)]
+pub fn are_pages_intact(id: TableId, first: u64, bytes: &[u8]) -> bool {
+    let (pages, rest) = bytes.as_chunks();
+    rest.is_empty() && (first..).zip(pages).all(|(number, page)| page::decode(id.0, number, page).is_ok())
+}
+
 /// Prepares [`find`] for up to some hundred hashes. The filters are far larger than the processor's cache, and this way it waits for
 /// the memory of many hashes at once.
 pub fn prefetch(tables: &[Table], hashes: &[KeyHash]) {

@@ -52,7 +52,9 @@ impl Archive {
 
     /// Asks the store with this number whether it can be used. One that was away is used again only after this.
     pub fn probe_store(&self, number: usize) {
-        self.attached().get(number).into_iter().for_each(Attached::probe);
+        let offloaded = |group| self.units(group).into_iter().find(|unit| unit.is_offloaded);
+        let offloaded = self.groups().into_iter().find_map(offloaded);
+        self.attached().get(number).into_iter().for_each(|store| store.probe(offloaded));
     }
 
     /// Whether reading this record may need a store.

@@ -33,6 +33,16 @@ pub trait UnitStore: Send + Sync {
     fn probe(&self) -> io::Result<()>;
     /// Finds a unit, with one request. Each read of it takes one more, and its size none.
     fn open(&self, group: GroupId, records: RangeInclusive<u64>, id: UnitId) -> io::Result<Object>;
+    /// Like [`UnitStore::open`], for a unit that is offloaded. A restored cluster may have left it in the backup of its original.
+    #[doc(hidden)]
+    fn open_offloaded(&self, group: GroupId, records: RangeInclusive<u64>, id: UnitId) -> io::Result<Object> {
+        self.open(group, records, id)
+    }
+    /// Whether it can be used for a restored cluster that has no backup there yet, because its original's has this unit.
+    #[doc(hidden)]
+    fn has_inherited(&self, _group: GroupId, _records: RangeInclusive<u64>, _id: UnitId) -> bool {
+        false
+    }
     /// Succeeds if its object of this unit is proved to be another than that of each store before it.
     #[doc(hidden)]
     fn ensure_distinct(&self, _group: GroupId, _records: RangeInclusive<u64>, _id: UnitId) -> io::Result<()> {
@@ -152,8 +162,13 @@ impl Attached {
         }
     }
 
-    pub(super) fn probe(&self) {
-        let away = self.store.probe().err().map(|error| error.to_string());
+    /// `offloaded` is some unit that is offloaded.
+    pub(super) fn probe(&self, offloaded: Option<UnitInfo>) {
+        let is_inherited = |unit: UnitInfo| {
+            unit.id.is_some_and(|id| self.store.has_inherited(unit.group, unit.first..=unit.last, id))
+        };
+        let failed = self.store.probe().err().filter(|_| !offloaded.is_some_and(is_inherited));
+        let away = failed.map(|error| error.to_string());
         self.known().away = away;
     }
 
@@ -171,7 +186,9 @@ impl Attached {
 
     pub(super) fn open(&self, unit: &UnitInfo) -> Result<Object, Miss> {
         self.reads.fetch_add(1, Ordering::Relaxed);
-        let object = self.store.open(unit.group, unit.first..=unit.last, unit.id.ok_or(Miss::Absent)?)?;
+        let (records, id) = (unit.first..=unit.last, unit.id.ok_or(Miss::Absent)?);
+        let open = if unit.is_offloaded { UnitStore::open_offloaded } else { UnitStore::open };
+        let object = open(&*self.store, unit.group, records, id)?;
         Ok(Arc::new(Counted { object, reads: self.reads.clone() }))
     }
 
