@@ -74,16 +74,22 @@ pub fn lost_tables(index: &Index, group: u32) -> Option<String> {
     index.tables()?.lost(group)
 }
 
-/// Writes a checkpoint of a ledger that nobody else uses. Then it merges its tables, as far as there is room.
-///
-/// # Errors
-/// The checkpoint cannot be written, or a merge fails. The ledger must be given up.
-pub fn checkpoint_offline(ledger: &mut Ledger, index: &Index) -> Result<(), TendError> {
+/// Writes a checkpoint of a ledger that nobody else uses, and leaves its tables as they are.
+pub(crate) fn checkpoint_unmerged(ledger: &mut Ledger, index: &Index) -> Result<(), TendError> {
     if let Some(checkpoint) = ledger.whole_checkpoint() {
         checkpoint.write_table()?;
         index.commit(checkpoint.to_writes())?;
         ledger.finish_checkpoint();
     }
+    Ok(())
+}
+
+/// Writes a checkpoint of a ledger that nobody else uses. Then it merges its tables, as far as there is room.
+///
+/// # Errors
+/// The checkpoint cannot be written, or a merge fails. The ledger must be given up.
+pub fn checkpoint_offline(ledger: &mut Ledger, index: &Index) -> Result<(), TendError> {
+    checkpoint_unmerged(ledger, index)?;
     let Some(files) = index.tables() else { return Ok(()) };
     let free = files.folder().free_bytes().unwrap_or(u64::MAX);
     let room = free.saturating_sub(files.options().spare_bytes);

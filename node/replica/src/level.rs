@@ -2,6 +2,10 @@
 
 pub use tercet_ledger::level::*;
 
+/// The level at which a backup may read checkpoints.
+#[doc(hidden)]
+pub const CHECKPOINTS: u16 = 3;
+
 /// The highest level that this build supports; it supports all lower ones, too. The feature makes it a build of the next version,
 /// for tests of an upgrade.
 pub const SPOKEN: u16 = if cfg!(feature = "next-level") { 4 } else { 3 };

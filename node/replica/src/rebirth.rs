@@ -4,13 +4,16 @@
 //! each group:  the original's records from index 0 | the new voters | Rebirth
 //! ```
 //!
-//! `units` writes the original's records. They are applied meanwhile, so the node's first start replays nothing.
+//! `units` writes the original's records. They are applied meanwhile, so the node's first start replays nothing. A group may begin with a
+//! checkpoint instead, whose tables and units `inherit` copies.
 //!
 //! Invariants: the two new records depend only on the original's records and on the [`Birth`], so they are the same on all nodes;
 //! memory does not grow with the log; the directory is of no use before [`Builder::finish`] has returned.
 
+mod inherit;
 mod units;
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -23,18 +26,22 @@ use tercet_storage::folder::DirFolder;
 use tercet_storage::index::{Index, TableOptions};
 use tercet_storage::{LogOptions, LogPoint, LogRecord, SegmentLog, StoreId};
 
+#[doc(hidden)]
+pub use self::inherit::{Bequest, Heir};
 use self::units::{Fault, Units};
 use crate::access::Table;
 use crate::data_dir::{self, hex};
 use crate::epoch::Keeper as _;
 use crate::identity::{Drawn, Identity, IdentityError};
-use crate::keys::{SledKeys, checkpoint_offline};
+use crate::keys::{SledKeys, checkpoint_offline, checkpoint_unmerged};
 use crate::ledger::{
     CheckpointTurn, Command, CommandView, Ledger, PreparedCommand, ProposalBuilder, ProposalHeader,
     ProposalView, Rebirth,
 };
 use crate::raft::codec::{TAG_BLANK, TAG_MEMBERSHIP, TAG_PROPOSAL, membership_of, vote_after_loss};
 use crate::raft::electorate;
+use crate::raft::state_machine::replace_rows;
+use crate::replica::copy::decode_rows;
 use crate::replica::durable;
 use crate::topology_truth::Truth;
 
@@ -116,6 +123,9 @@ pub struct Builder {
     units: Units,
     /// By group.
     ledgers: Vec<Ledger>,
+    /// For the groups that have begun with a checkpoint, its last record.
+    resumed: BTreeMap<u32, u64>,
+    heir: Heir,
     index: Arc<Index>,
     log: OpenLog,
     /// Last, because it locks the directory.
@@ -167,7 +177,31 @@ impl Builder {
         let ledger_of = |group| Ledger::new(group, Arc::new(SledKeys(index.clone())));
         let ledgers: Vec<Ledger> = (0..topology.cluster.groups).map(ledger_of).collect();
         ledgers.iter().for_each(Ledger::keep_fates);
-        Ok(Self { units: Units::start(archive)?, birth, ledgers, index, log, identity })
+        let (resumed, heir) = (BTreeMap::new(), Heir(archive.clone()));
+        Ok(Self { units: Units::start(archive)?, birth, ledgers, resumed, heir, index, log, identity })
+    }
+
+    /// What writes the files of a checkpoint.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn heir(&self) -> Heir {
+        self.heir.clone()
+    }
+
+    /// Begins a group with the rows of a checkpoint, whose tables are written. Its units must be taken before the records after them are
+    /// pushed. Those that the checkpoint covers are only stored.
+    ///
+    /// # Errors
+    /// See [`BuildError`].
+    #[doc(hidden)]
+    pub fn resume(&mut self, group: u32, rows: &[u8]) -> Result<(), BuildError> {
+        let missing = || BuildError::Input(format!("the topology has no group {group}"));
+        let ledger = self.ledgers.get_mut(group as usize).ok_or_else(missing)?;
+        *ledger = load_checkpoint(&self.index, group, rows)
+            .map_err(|error| BuildError::disk(self.identity.dir(), error))?;
+        ledger.keep_fates();
+        self.resumed.extend(ledger.applied().map(|(_, index)| (group, index)));
+        Ok(())
     }
 
     /// Applies and stores a group's next record. Each group begins with index 0.
@@ -178,7 +212,9 @@ impl Builder {
         let dir = self.identity.dir();
         let missing = || BuildError::Input(format!("the topology has no group {group}"));
         let ledger = self.ledgers.get_mut(group as usize).ok_or_else(missing)?;
-        apply(ledger, &record)?;
+        if self.resumed.get(&group).is_none_or(|covered| record.index > *covered) {
+            apply(ledger, &record)?;
+        }
         if ledger.is_checkpoint_due(CheckpointTurn::default()) {
             checkpoint_offline(ledger, &self.index).map_err(|error| BuildError::disk(dir, error))?;
         }
@@ -226,7 +262,9 @@ impl Builder {
             block_on(durable(|done| log.append(group, vec![voters, rebirth], done)))?;
             log.save_committed(group, last)?;
             block_on(durable(|done| log.save_vote(group, vote, done)))?;
-            checkpoint_offline(ledger, &self.index)?;
+            // The node merges what it has inherited while it serves.
+            let is_resumed = self.resumed.contains_key(&group);
+            (if is_resumed { checkpoint_unmerged } else { checkpoint_offline })(ledger, &self.index)?;
             self.index.commit(vec![row])?;
             identity.raise_floor(group, last.index)?;
         }
@@ -237,6 +275,22 @@ impl Builder {
         identity.learn_cluster_id(&hex(&cluster.id))?;
         // With a start counted, the node notices a log that is lost before its first one.
         Ok(identity.begin(log.durable_batch())?)
+    }
+}
+
+/// Makes a checkpoint's rows those of a group, and opens its state. The index' folder has its tables.
+///
+/// # Errors
+/// The rows are malformed, a table is not the listed one, or the disk fails.
+#[doc(hidden)]
+pub fn load_checkpoint(index: &Arc<Index>, group: u32, rows: &[u8]) -> std::io::Result<Ledger> {
+    let rows = decode_rows(rows).ok_or_else(|| std::io::Error::other("a checkpoint's rows are malformed"))?;
+    // No table lies in that directory, so each is expected in its place.
+    replace_rows(index, group, rows, "incoming")?;
+    let ledger = Ledger::restore(group, Arc::new(SledKeys(index.clone()))).map_err(std::io::Error::other)?;
+    match ledger.tables().lost() {
+        Some(why) => Err(std::io::Error::other(why.to_owned())),
+        None => Ok(ledger),
     }
 }
 

@@ -19,6 +19,18 @@ impl Client {
         self.run_at(Call::read(None, Prefer::Any), endpoint, request, limit, send).await
     }
 
+    /// Takes one step in reading a checkpoint from the node at this endpoint, in one attempt of at most `limit`.
+    #[doc(hidden)]
+    pub async fn read_checkpoint(
+        &self,
+        endpoint: &str,
+        request: v1::ReadCheckpointRequest,
+        limit: Duration,
+    ) -> Result<v1::ReadCheckpointResponse, ClientError> {
+        let send = |channel, request| async move { admin(channel).read_checkpoint(request).await };
+        self.run_at(Call::read(None, Prefer::Any), endpoint, request, limit, send).await
+    }
+
     /// Tells the node at this endpoint that a point is complete, in one attempt. Calling it again does no harm.
     pub async fn report_backup(
         &self,

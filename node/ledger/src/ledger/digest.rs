@@ -4,6 +4,7 @@
 //! hashes. So a key counts by its record, whose content hash covers the key's text.
 
 use std::collections::BTreeMap;
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 
 use tercet_proto::canonical::{Hash, Sha256};
 
@@ -23,6 +24,19 @@ impl Ledger {
     /// # Errors
     /// The index cannot be read.
     pub fn digest(&self) -> Result<Hash, LedgerError> {
+        self.hash_state(false)
+    }
+
+    /// Like [`Ledger::digest`], in memory that does not grow with the tables. It compares ledgers that were restored from checkpoints.
+    ///
+    /// # Errors
+    /// The index cannot be read.
+    #[doc(hidden)]
+    pub fn summed_digest(&self) -> Result<Hash, LedgerError> {
+        self.hash_state(true)
+    }
+
+    fn hash_state(&self, is_summed: bool) -> Result<Hash, LedgerError> {
         let group = self.group;
         let mut pairs: BTreeMap<Vec<u8>, Vec<u8>> = self.catalog.pairs(group).collect();
         pairs.insert(store::prefix(group, TAG_REGIME), self.regime.encode());
@@ -57,14 +71,24 @@ impl Ledger {
                 closed.chain(open_sessions(journal)).map(|record| session_pair(group, journal.id, &record)),
             );
         }
+        let mut sum = 0_u64;
         self.keys.tables.each_mark(&mut |mark| {
-            pairs.insert(
-                store::journal_key(group, TAG_MARK, mark.journal, &mark.first_seq.to_be_bytes()),
-                mark.value,
-            );
+            let key = store::journal_key(group, TAG_MARK, mark.journal, &mark.first_seq.to_be_bytes());
+            if is_summed {
+                sum = add(sum, (key, mark.value));
+            } else {
+                pairs.insert(key, mark.value);
+            }
         })?;
         let mut records = Vec::new();
-        self.keys.each_record(&mut |record| records.push(record.to_bytes()))?;
+        self.keys.each_record(&mut |record| {
+            if is_summed {
+                sum = add(sum, record.to_bytes());
+            } else {
+                records.push(record.to_bytes());
+            }
+        })?;
+        pairs.extend(is_summed.then(|| (Vec::new(), sum.to_le_bytes().to_vec())));
         records.sort_unstable();
         pairs.insert(store::prefix(group, TAG_KEY), records.into_flattened());
         let mut hasher = Sha256::default();
@@ -76,6 +100,11 @@ impl Ledger {
         }
         Ok(hasher.finalize())
     }
+}
+
+/// Adds a row to a sum that does not depend on their order.
+fn add(sum: u64, row: impl std::hash::Hash) -> u64 {
+    sum.wrapping_add(BuildHasherDefault::<DefaultHasher>::default().hash_one(row))
 }
 
 /// The values in memory of one part of a journal.

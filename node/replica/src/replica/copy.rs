@@ -10,6 +10,7 @@
 //! |---|---|
 //! | `policy` | the decisions |
 //! | `offers`, `export` | the giving side: answers the other nodes; makes an offer's files |
+//! | `checkpoints` | the same offers for a backup |
 //! | `manifest`, `rows` | what an offer lists; the file of the index's rows |
 //! | `attempt`, `progress` | one attempt and its files; what status shows of it |
 //! | `gather`, `fetch`, `reuse` | gets an offer; its files; units of a former directory |
@@ -20,6 +21,7 @@
 //! taken in this order: `incoming`, the epoch's, the group's start.
 
 mod attempt;
+mod checkpoints;
 mod export;
 mod fetch;
 mod gather;
@@ -44,6 +46,8 @@ use tokio::sync::{RwLock, Semaphore};
 use tokio::time::{Instant, sleep};
 
 use self::attempt::{Attempt, Record};
+#[doc(hidden)]
+pub use self::checkpoints::read_checkpoint;
 use self::gather::{GivenUp, STALL_TIMEOUT, Wanted, gather};
 pub use self::install::{CopyError, finish, is_ready};
 use self::manifest::Manifest;
@@ -53,6 +57,7 @@ pub use self::offers::{fetch_file, offer};
 pub use self::progress::Progress;
 use self::progress::Stage;
 use self::reuse::Reuse;
+pub(crate) use self::rows::decode as decode_rows;
 use super::Replica;
 use super::groups::{Quarantine, Standing};
 use crate::blocking::wait_for;

@@ -393,6 +393,14 @@ impl Admin for AdminService {
         backup::read_log(&self.node, &asker, self.from_peers, request.into_inner()).await.map_err(refuse)
     }
 
+    async fn read_checkpoint(
+        &self,
+        request: Request<v1::ReadCheckpointRequest>,
+    ) -> Result<Response<v1::ReadCheckpointResponse>, Status> {
+        let asker = asker_of(&self.node, &request, self.from_peers)?;
+        backup::read_checkpoint(&self.node, &asker, self.from_peers, request.get_ref()).await.map_err(refuse)
+    }
+
     async fn report_backup(
         &self,
         request: Request<v1::ReportBackupRequest>,

@@ -1,4 +1,4 @@
-//! The calls of a backup: it reads the log, and reports its points.
+//! The calls of a backup: it reads the log and checkpoints, and reports its points.
 //!
 //! Invariants: an answer holds only applied records, of one epoch, from a member whose content was undisputed before and after they were
 //! read; the log is read on a blocking thread; these calls are never forwarded, so the peer port refuses them.
@@ -10,6 +10,7 @@ use bytes::Bytes;
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
 use tercet_proto::v1;
+use tercet_proto::v1::read_checkpoint_request::Step;
 use tercet_storage::{LogRecord, SegmentLog};
 use tonic::Response;
 
@@ -97,6 +98,39 @@ pub(super) async fn read_log(
     Ok(response)
 }
 
+/// Answers ReadCheckpoint.
+pub(super) async fn read_checkpoint(
+    node: &Arc<Node>,
+    asker: &Asker,
+    from_peers: bool,
+    request: &v1::ReadCheckpointRequest,
+) -> Result<Response<v1::ReadCheckpointResponse>, Refusal> {
+    let (cluster_id, epoch) = history(node, from_peers)?;
+    node.ensure_level(level::CHECKPOINTS, "")?;
+    let group = node.group(request.group)?;
+    ensure_source(node, &group)?;
+    let is_large = matches!(request.step(), Step::Make | Step::Read);
+    let room = asker.room(if is_large { BYTES_MAX } else { 0 }).await?;
+    let answer = crate::replica::copy::read_checkpoint(&node.replica, request).await?;
+    ensure_source(node, &group)?;
+    if history(node, from_peers)? != (cluster_id, epoch) {
+        return Err(recovering("a takeover has begun another epoch"));
+    }
+    let who = asker.connection.as_ref().and_then(|connection| connection.caller());
+    // The state, and a unit, tell as much as the records that they are made of.
+    if let Some(who) = who.filter(|_| is_large && request.offset == 0) {
+        node.audit.read_log(who, group.id(), Some((0, *group.state().applied().borrow())), true);
+    }
+    let mut response = Response::new(v1::ReadCheckpointResponse {
+        cluster_id: Bytes::copy_from_slice(&cluster_id),
+        epoch: epoch.number,
+        epoch_id: Bytes::copy_from_slice(&epoch.id),
+        ..answer
+    });
+    response.extensions_mut().insert(Room::of(room));
+    Ok(response)
+}
+
 /// Also returns whether the records hold anything but the audit's own entries.
 fn answer(
     node: &Node,
@@ -111,7 +145,10 @@ fn answer(
     let (applied, tally) = applied
         .and_then(|applied| applied.tally.map(|tally| (applied, tally)))
         .ok_or_else(|| recovering(format!("this node is still catching up with group {id}")))?;
-    let records = read(log, id, wanted(request, applied.index), max_bytes)?;
+    let wanted = wanted(request, applied.index);
+    // Every unit repeats record 0, so it outlasts a hole in the first one.
+    let origin = log.archive().filter(|_| wanted == (0..1)).and_then(|archive| archive.first_record(id));
+    let records = origin.map_or_else(|| read(log, id, wanted, max_bytes), |origin| Ok(vec![origin]))?;
     let is_news = !records.iter().all(is_audit);
     let previous = from.checked_sub(1).filter(|previous| *previous <= applied.index);
     let archive = log.archive();

@@ -59,7 +59,7 @@ pub(super) fn act_of(path: &str) -> Option<Act> {
         // The approval says itself what it is for, and who may use it.
         ("tercet.v1.Admin", "UseApproval") => Act::Observe,
         // See `may_call`.
-        ("tercet.v1.Admin", "ReadLog" | "ReportBackup") => Act::Observe,
+        ("tercet.v1.Admin", "ReadLog" | "ReadCheckpoint" | "ReportBackup") => Act::Observe,
         ("tercet.v1.Admin", "SetAccess") => Act::Secure,
         ("grpc.health.v1.Health", _) => Act::Enter,
         ("grpc.reflection.v1.ServerReflection" | "grpc.reflection.v1alpha.ServerReflection", _) => Act::Enter,
@@ -70,7 +70,9 @@ pub(super) fn act_of(path: &str) -> Option<Act> {
 /// Whether the table lets somebody call a method. A backup's calls belong to its role alone.
 fn may_call(table: &Table, who: &Who, path: &str, act: Option<Act>) -> bool {
     match act {
-        Some(Act::Observe) if path.ends_with("/ReadLog") || path.ends_with("/ReportBackup") => {
+        Some(Act::Observe)
+            if matches!(path.rsplit_once('/'), Some((_, "ReadLog" | "ReadCheckpoint" | "ReportBackup"))) =>
+        {
             table.grants(who, Role::Backup)
         }
         act => act.is_some_and(|act| table.allows(who, act)),
@@ -336,7 +338,11 @@ mod tests {
         for role in ["backup", "auditor", "operator", "security-admin", "clearing-operator", "monitor"] {
             let table = Table::read(&format!(r#"grants = [{{ who = "svc/a", roles = ["{role}"] }}]"#));
             let table = table.expect("a table");
-            for path in ["/tercet.v1.Admin/ReadLog", "/tercet.v1.Admin/ReportBackup"] {
+            for path in [
+                "/tercet.v1.Admin/ReadLog",
+                "/tercet.v1.Admin/ReadCheckpoint",
+                "/tercet.v1.Admin/ReportBackup",
+            ] {
                 assert_eq!(may_call(&table, &who, path, act_of(path)), role == "backup", "{role} {path}");
             }
         }

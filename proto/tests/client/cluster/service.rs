@@ -579,6 +579,13 @@ impl v1::admin_server::Admin for Node {
         Err(Status::unimplemented("not used here"))
     }
 
+    async fn read_checkpoint(
+        &self,
+        _: Request<v1::ReadCheckpointRequest>,
+    ) -> Result<Response<v1::ReadCheckpointResponse>, Status> {
+        Err(Status::unimplemented("not used here"))
+    }
+
     async fn report_backup(
         &self,
         _: Request<v1::ReportBackupRequest>,

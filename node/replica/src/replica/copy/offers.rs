@@ -36,7 +36,7 @@ const TAIL_BYTES_ANYWAY: u64 = 1 << 20;
 
 /// Why a node gives nothing.
 #[derive(Debug, thiserror::Error)]
-enum Declined {
+pub(super) enum Declined {
     #[error("it takes no part in its epoch")]
     NoMember,
     #[error("it keeps no archive yet")]
@@ -161,8 +161,7 @@ pub async fn offer(
         Step::Unspecified => ensure_fit(replica, asker.1, request.applied_min).map(|_| None),
         Step::Make => make(replica, asker, request).await.map(Some),
         Step::Release => {
-            replica.copies.offers.open().remove(&asker);
-            expire(replica).await;
+            release(replica, asker).await;
             Ok(None)
         }
     };
@@ -171,6 +170,12 @@ pub async fn offer(
         Ok(offer) => v1::OfferCopyResponse { offer, leads, ..Default::default() },
         Err(declined) => v1::OfferCopyResponse { declined: declined.to_string(), ..Default::default() },
     })
+}
+
+/// Ends an offer.
+pub(super) async fn release(replica: &Arc<Replica>, asker: Asker) {
+    replica.copies.offers.open().remove(&asker);
+    expire(replica).await;
 }
 
 /// The group, if its state may be offered.
@@ -198,7 +203,7 @@ fn ensure_fit(replica: &Replica, group: u32, applied_min: u64) -> Result<Arc<Gro
 }
 
 /// Makes an offer, unless the asker has one that serves.
-async fn make(
+pub(super) async fn make(
     replica: &Arc<Replica>,
     asker: Asker,
     request: &v1::OfferCopyRequest,
@@ -306,7 +311,7 @@ fn locate(replica: &Replica, asker: Asker, request: &v1::FetchFileRequest) -> Re
     offered.or_else(unit).ok_or(Declined::Unknown)
 }
 
-async fn read_piece(
+pub(super) async fn read_piece(
     replica: &Replica,
     asker: Asker,
     request: &v1::FetchFileRequest,

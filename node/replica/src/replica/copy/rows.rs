@@ -48,7 +48,7 @@ pub(super) fn read(folder: &dyn Folder, path: &str, crc: u32) -> io::Result<Vec<
     decode(&read_checked(folder, path, crc)?).ok_or_else(|| damaged(path))
 }
 
-fn decode(mut bytes: &[u8]) -> Option<Vec<(Vec<u8>, Vec<u8>)>> {
+pub(crate) fn decode(mut bytes: &[u8]) -> Option<Vec<(Vec<u8>, Vec<u8>)>> {
     let mut rows = Vec::new();
     while !bytes.is_empty() {
         let (key_bytes, rest) = bytes.split_first_chunk()?;
