@@ -310,9 +310,9 @@ def eventually(call):
 class Pki:
     """The certificates of a cluster, as an operator makes them."""
 
-    def __init__(self, dir, topology):
+    def __init__(self, dir, topology, cluster="outside"):
         self.dir, self.ca, self.topology = dir, dir / "ca", topology
-        self.certs("init", "--ca", self.ca, "--cluster", "outside")
+        self.certs("init", "--ca", self.ca, "--cluster", cluster)
         self.nodes()
         self.client("svc/trial")
 

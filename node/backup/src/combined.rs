@@ -78,9 +78,9 @@ impl Store {
 }
 
 /// An object's plain bytes, put together from its copies.
-struct Spliced {
+pub(crate) struct Spliced {
     /// Zeros stand for a block that no copy has intact.
-    plain: Vec<u8>,
+    pub(crate) plain: Vec<u8>,
     is_whole: bool,
 }
 
@@ -112,7 +112,7 @@ impl Repository {
         lock(&self.bypassed).iter().cloned().collect()
     }
 
-    fn splice(&self, path: &str) -> Result<Spliced> {
+    pub(crate) fn splice(&self, path: &str) -> Result<Spliced> {
         let stored_block = cipher::stored_range(0..1).end.try_into().unwrap_or(usize::MAX);
         let mut blocks: Vec<Option<Vec<u8>>> = Vec::new();
         for store in self.copies.iter() {
@@ -161,11 +161,11 @@ impl Repository {
             .chain(holding.map(|(first, last)| tail_name(epoch, group, first, last)))
         {
             let Spliced { plain, is_whole } = self.splice(&self.path(&name))?;
-            // With all its blocks, the piece was refused for holding other records.
-            if is_whole && name == piece.name() {
+            let Ok(head) = Head::read(&plain) else { continue };
+            // With all its blocks, the piece was refused for its holes, or for holding other records.
+            if is_whole && name == piece.name() && (head.holes().is_empty() || !piece.has_id(head.id)) {
                 continue;
             }
-            let Ok(head) = Head::read(&plain) else { continue };
             let is_own = (head.start.cluster, head.start.group) == (Cluster::named(&self.cluster().0), group);
             let block = head.read_block(&plain, head.blocks.partition_point(|block| block.last < next));
             if is_own && block.is_ok_and(|records| records.iter().any(|record| record.index == next)) {

@@ -48,6 +48,7 @@ pub(crate) struct Copier<'a> {
     pub(crate) written: &'a mut Written,
     /// The lost and damaged objects that were written again.
     pub(crate) repaired: Vec<String>,
+    pub(crate) has_stored_holes: bool,
 }
 
 impl Copier<'_> {
@@ -89,7 +90,16 @@ impl Copier<'_> {
             tails.truncate(kept);
             let first = tails.last().map_or(open, |tail| tail.last + 1);
             let before = tails.iter().map(|tail| tail.payload_bytes).sum();
-            let Built { plain, head, ends_unit } = self.build(group, first, last.index, previous, before)?;
+            let built = self.build(group, first, last.index, previous, before);
+            // The tails of this unit may hold what the nodes have lost, and would be pruned.
+            let is_untouched = |known: &Unit| base.is_none_or(|base| base.last.index < known.first);
+            if let (Err(BackupError::Source(_)), Some(known)) = (&built, known.filter(is_untouched))
+                && let Some(bytes) = self.store_with_holes(group, known)?
+            {
+                (unit, units_sum) = (Some(known), add_unit(units_sum, &known, bytes));
+                continue;
+            }
+            let Built { plain, head, ends_unit } = built?;
             let built = Unit { first, last: head.last, id: head.id };
             if known.is_some_and(|known| known != built) {
                 return Err(BackupError::Source(format!(
@@ -197,8 +207,16 @@ impl Copier<'_> {
             }
         };
         let (group, first, last) = piece.place();
-        let built = previous.map(|previous| self.build(group, first, last, previous, 0)).transpose()?;
-        let Some(built) = built.filter(|built| piece.has_id(built.head.id)) else { return Ok(false) };
+        let built = previous.map(|previous| self.build(group, first, last, previous, 0)).transpose();
+        if let (Err(BackupError::Source(_)), Piece::Unit(_, unit)) = (&built, piece) {
+            let before = self.written.units;
+            if self.store_with_holes(group, unit)?.is_some() {
+                self.repaired
+                    .extend((self.written.units > before).then(|| self.repository.path(piece.name())));
+                return Ok(true);
+            }
+        }
+        let Some(built) = built?.filter(|built| piece.has_id(built.head.id)) else { return Ok(false) };
         self.store(&piece, built.plain)?;
         self.repaired.push(self.repository.path(piece.name()));
         Ok(true)

@@ -4,12 +4,13 @@
 //!
 //! Invariant: keys are carried only into a backup that has none.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use tercet_storage::cipher::{Key, KeyId};
 
-use crate::error::Result;
-use crate::keys::{Keys, Wrapped};
+use crate::error::{BackupError, Result};
+use crate::keys::{Keys, Wrapped, no_backup};
 use crate::repository::Repository;
 use crate::store::Put;
 
@@ -50,6 +51,21 @@ impl Keyring {
 impl Repository {
     pub(crate) fn keyring(&self) -> Result<Keyring> {
         self.wrapped().read().map(Keyring)
+    }
+
+    /// The key to encrypt with: of its own, the one that most of the operator's keys open.
+    pub(crate) fn widest_key(&self) -> Result<Key> {
+        let keyring = self.keyring()?;
+        let key = self.own_keys().into_iter().min_by_key(|key| Reverse(keyring.wrappers_of(key.id()).len()));
+        key.ok_or_else(|| no_backup(&self.store, self.cluster()))
+    }
+
+    /// Fails if the store has not the key that a writer encrypts with: it was exchanged meanwhile, and must be opened anew.
+    pub(crate) fn ensure_key_is_stored(&self, key: &Key) -> Result<()> {
+        if self.store.names(&self.path(format_args!("keys/{}", key.id())))?.is_empty() {
+            return Err(BackupError::Store(format!("{} was exchanged during the round", self.store.url())));
+        }
+        Ok(())
     }
 
     /// Each of the operator's keys that the backup names, and whether it alone opens every point.

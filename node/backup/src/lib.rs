@@ -5,6 +5,7 @@
 //! CLUSTER-ID/units/GROUP/FIRST-LAST-ID     the units, with the ids that they have on the nodes
 //! CLUSTER-ID/tails/EPOCH/GROUP/FIRST-LAST  the newer records
 //! CLUSTER-ID/points/EPOCH/TIME             for each group the newest unit, the tails, the last record and its tally
+//! CLUSTER-ID/checkpoints/EPOCH/GROUP/INDEX  a group's state after a record; its files are below state/
 //! ```
 //!
 //! A [`Store`] holds the backups of any number of clusters. A [`Writer`] fills one from a [`Log`]. A [`Repository`] reads, verifies and
@@ -14,15 +15,18 @@
 //! changed, so several writers do no harm; a wrong key changes nothing; damage is named, and never returned as records.
 
 mod check;
+mod checkpoint;
 mod clock;
 mod combined;
 mod copier;
 mod error;
+mod holes;
 mod keyring;
 mod keys;
 mod live;
 mod name;
 mod offload;
+mod pick;
 mod point;
 mod prune;
 mod rebuild;
@@ -38,13 +42,19 @@ mod verify;
 mod writer;
 
 #[doc(hidden)]
+pub use checkpoint::{Checkpoint, CheckpointName, Lent, Part, Piecewise, Size, StateFile, is_due};
+#[doc(hidden)]
 pub use clock::correction_us;
 pub use copier::Written;
 pub use error::{BackupError, Damage, Fault};
 pub use keys::{Rewrapped, rewrap};
 pub use live::{Log, View};
+#[doc(hidden)]
+pub use name::name_records;
 pub use name::{ClusterId, EpochName, NameError, PointName, Unit};
 pub use offload::{Backups, Whose};
+#[doc(hidden)]
+pub use point::Holes;
 pub use point::{GroupPoint, Point, Tail};
 pub use prune::Pruned;
 pub use records::Records;

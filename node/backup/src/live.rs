@@ -33,6 +33,11 @@ pub trait Log {
     fn unit_at(&mut self, group: GroupId, index: u64) -> Result<Option<Unit>>;
     /// Some records from `first` on, at least one, and none after `last`.
     fn read(&mut self, group: GroupId, first: u64, last: u64) -> Result<Vec<LogRecord>>;
+    /// The bytes of a unit of which every node has lost some records. `None`: no node has it so.
+    #[doc(hidden)]
+    fn unit_with_holes(&mut self, _group: GroupId, _unit: &Unit) -> Result<Option<Vec<u8>>> {
+        Ok(None)
+    }
 }
 
 /// A record's place, and the CRC of its payload.
@@ -46,6 +51,14 @@ pub(crate) fn fingerprint(log: &mut dyn Log, group: GroupId, index: u64) -> Resu
 impl GroupPoint {
     /// Whether a log has this point's last record, and so all records before it.
     pub fn is_part_of(&self, log: &mut dyn Log, group: GroupId) -> Result<bool> {
-        Ok(fingerprint(log, group, self.last.index)? == (self.last, self.last_crc))
+        match fingerprint(log, group, self.last.index) {
+            // The record may lie in a hole. The id of its unit stands for it.
+            Err(BackupError::Source(_))
+                if self.tails.is_empty() && log.unit_at(group, self.last.index)? == self.unit =>
+            {
+                Ok(true)
+            }
+            found => Ok(found? == (self.last, self.last_crc)),
+        }
     }
 }

@@ -3,6 +3,7 @@
 //! Invariants: a value has exactly one name; the names of an epoch's points sort as their times do.
 
 use std::fmt;
+use std::ops::RangeInclusive;
 use std::str::FromStr;
 
 use tercet_storage::GroupId;
@@ -34,6 +35,12 @@ pub(crate) fn decimal(text: &str) -> Option<u64> {
 pub(crate) fn range(text: &str) -> Option<(u64, u64)> {
     let (first, last) = text.split_once('-')?;
     Some((decimal(first)?, decimal(last)?)).filter(|(first, last)| first <= last)
+}
+
+/// Ranges of records, for people.
+pub fn name_records(lost: &[RangeInclusive<u64>]) -> String {
+    let ranges: Vec<_> = lost.iter().map(|range| format!("{} to {}", range.start(), range.end())).collect();
+    format!("the records {}", ranges.join(", "))
 }
 
 /// The id of a cluster.

@@ -1,6 +1,7 @@
 //! A backup as the store of a node's offloaded units.
 //!
-//! Invariants: nothing here writes; only the backup of the node's own cluster is opened; an object is missing only while the rest of
+//! Invariants: nothing here writes; a unit is offloaded only to the backup of the node's own cluster, and only one that a restore has left
+//! offloaded is looked for in others; an object is missing only while the rest of
 //! that backup is there; with a time limit, a call ends in time even if the network or a mounted directory hangs.
 
 use std::io::{self, ErrorKind};
@@ -10,12 +11,12 @@ use std::sync::{Arc, Mutex, PoisonError, mpsc};
 use std::time::{Duration, Instant};
 
 use tercet_storage::GroupId;
-use tercet_storage::archive::{Object, Source, UnitId, UnitStore};
+use tercet_storage::archive::{Cluster, Object, Source, UnitId, UnitStore, inherited};
 use tercet_storage::cipher::WrappingKeys;
 
 use crate::error::{BackupError, Fault};
 use crate::name::{ClusterId, Unit};
-use crate::repository::{Plain, Repository};
+use crate::repository::{Plain, Repository, lock};
 use crate::store::{COLD, Store};
 
 /// What a request may take beyond twice the last one's time, and at most. Two stores that hang fit into the time of a client's request.
@@ -58,7 +59,14 @@ impl Backups {
         let of = |(number, store): (usize, &Store)| -> Arc<dyn UnitStore> {
             let (store, keys, whose) = (store.clone(), self.keys.clone(), whose.clone());
             let earlier = self.stores[..number].to_vec();
-            let backup = Arc::new(Backup { store, earlier, keys, whose, opened: Mutex::default() });
+            let backup = Arc::new(Backup {
+                store,
+                earlier,
+                keys,
+                whose,
+                opened: Mutex::default(),
+                original: Mutex::default(),
+            });
             Arc::new(Reader { backup, limit: is_limited.then(Arc::default) })
         };
         self.stores.iter().enumerate().map(of).collect()
@@ -72,6 +80,8 @@ struct Backup {
     keys: WrappingKeys,
     whose: Whose,
     opened: Mutex<Option<Repository>>,
+    /// Another cluster's backup, in which an offloaded unit was found.
+    original: Mutex<Option<Repository>>,
 }
 
 impl Backup {
@@ -133,7 +143,26 @@ impl Backup {
         }
     }
 
+    /// Finds a unit in the backup of the cluster that this one was restored from. Its id stands for the whole history up to it.
+    fn open_inherited(&self, group: GroupId, unit: &Unit) -> Option<Plain> {
+        let (own, known) = ((self.whose)()?, lock(&self.original).take());
+        let others = std::iter::once_with(|| self.store.clusters().unwrap_or_default()).flatten();
+        let others = others
+            .filter(|other| *other != own)
+            .filter_map(|other| Repository::open(&self.store, other, &self.keys).ok());
+        let (original, plain) = known
+            .into_iter()
+            .chain(others)
+            .find_map(|other| other.open_unit(group, unit).ok().map(|plain| (other, plain)))?;
+        *lock(&self.original) = Some(original);
+        Some(plain)
+    }
+
     fn open(&self, group: GroupId, unit: &Unit) -> io::Result<Plain> {
+        // A restored cluster's units wait for its first backup.
+        if lock(&self.original).is_some() && self.repository().is_err() {
+            return Err(ErrorKind::NotFound.into());
+        }
         self.confirmed(self.repository()?.open_unit(group, unit).map_err(|error| {
             let kind = match &error {
                 BackupError::Damaged(damage) if damage.fault == Fault::Missing => ErrorKind::NotFound,
@@ -217,6 +246,27 @@ impl UnitStore for Reader {
         }
         let unit = Unit { first: *records.start(), last: *records.end(), id };
         self.ask(PROOF_BYTES, move |backup| backup.ensure_distinct(group, &unit))
+    }
+
+    fn has_inherited(&self, group: GroupId, records: RangeInclusive<u64>, id: UnitId) -> bool {
+        let unit = Unit { first: *records.start(), last: *records.end(), id };
+        self.ask(PROBE_BYTES, move |backup| Ok(backup.open_inherited(group, &unit).is_some()))
+            .unwrap_or(false)
+    }
+
+    fn open_offloaded(&self, group: GroupId, records: RangeInclusive<u64>, id: UnitId) -> io::Result<Object> {
+        let unit = Unit { first: *records.start(), last: *records.end(), id };
+        let open = move |backup: &Backup| match backup.open(group, &unit) {
+            Err(error) if error.kind() == ErrorKind::NotFound || backup.repository().is_err() => {
+                let plain = backup.open_inherited(group, &unit).map(|plain| (plain, (backup.whose)()));
+                // Without a backup of either cluster, the store is away.
+                plain.ok_or_else(|| backup.repository().err().unwrap_or(error))
+            }
+            opened => Ok((opened?, None)),
+        };
+        let (plain, heir) = self.ask(0, open)?;
+        let object = Arc::new(Opened { reader: self.clone(), plain: Arc::new(plain) });
+        heir.map_or(Ok(object.clone()), |heir| inherited(object, Cluster::named(&heir.0)))
     }
 
     fn open(&self, group: GroupId, records: RangeInclusive<u64>, id: UnitId) -> io::Result<Object> {

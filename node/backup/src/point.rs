@@ -3,6 +3,8 @@
 //! Invariants: a decoded group's tails follow its unit and each other without a gap, and end with its last record; a point's size grows
 //! only with the logarithm of the rounds since a group's last unit.
 
+use std::ops::RangeInclusive;
+
 use prost::Message;
 use tercet_storage::archive::UnitId;
 use tercet_storage::{GroupId, LogPoint};
@@ -82,6 +84,17 @@ pub struct Point {
     pub(crate) given_up_us: Vec<i64>,
     /// When its round began, by the clocks of the nodes and the writer together. `None`: only its name tells.
     pub(crate) agreed_us: Option<i64>,
+}
+
+/// The records that a unit lacks.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Holes {
+    /// Its group.
+    pub group: GroupId,
+    /// The unit.
+    pub unit: Unit,
+    /// At least one range.
+    pub lost: Vec<RangeInclusive<u64>>,
 }
 
 /// An object that holds records.

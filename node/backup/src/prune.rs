@@ -16,6 +16,7 @@ use crate::point::{Piece, Point};
 use crate::records::Follow;
 use crate::repository::Repository;
 use crate::store::side_by_side;
+use crate::usage::Amount;
 
 /// What a prune has deleted, or would delete.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -35,12 +36,13 @@ pub struct Pruned {
 impl Repository {
     /// Deletes the points from before this time, except each epoch's newest, and then their tails.
     pub fn prune(&self, before_us: i64, is_dry_run: bool) -> Result<Pruned> {
-        self.prune_before(before_us, i64::MAX, is_dry_run)
+        Ok(self.prune_before(before_us, i64::MAX, is_dry_run)?.0)
     }
 
-    /// Like [`Self::prune`], for the points that are older than `keep_us` both by this clock and by the time of the newest point.
+    /// Like [`Self::prune`], for the points that are older than `keep_us` both by this clock and by the time of the newest point. It also
+    /// returns the checkpoints that it has deleted.
     #[doc(hidden)]
-    pub fn prune_keeping(&self, keep_us: i64, now_us: i64, is_dry_run: bool) -> Result<Pruned> {
+    pub fn prune_keeping(&self, keep_us: i64, now_us: i64, is_dry_run: bool) -> Result<(Pruned, Amount)> {
         let newest = self.epochs()?.pop().map(|epoch| self.newest_good_point(epoch)).transpose()?;
         let newest_us = newest.and_then(|(point, _)| point).map(|point| point.time_us());
         let now_us = newest_us.map_or(now_us, |newest_us| newest_us.min(now_us));
@@ -62,8 +64,8 @@ impl Repository {
         Ok(old)
     }
 
-    fn prune_before(&self, before_us: i64, now_us: i64, is_dry_run: bool) -> Result<Pruned> {
-        let mut pruned = Pruned::default();
+    fn prune_before(&self, before_us: i64, now_us: i64, is_dry_run: bool) -> Result<(Pruned, Amount)> {
+        let (mut pruned, mut checkpoints) = (Pruned::default(), Amount::default());
         for epoch in self.epochs_of("points")? {
             let mut names = self.points(epoch)?;
             let Some((newest, older)) = names.split_last() else { continue };
@@ -87,37 +89,49 @@ impl Repository {
             }
             pruned.points += count as u64;
             pruned.kept_points += names.len() as u64;
-            self.prune_tails(epoch, &names, is_dry_run, &mut pruned)?;
+            for reached in self.prune_tails(epoch, &names, is_dry_run, &mut pruned)? {
+                match sift(self.prune_checkpoints(epoch, reached, is_dry_run))? {
+                    Ok(Amount { objects, bytes }) => {
+                        checkpoints = Amount {
+                            objects: checkpoints.objects + objects,
+                            bytes: checkpoints.bytes + bytes,
+                        };
+                    }
+                    Err(damage) => pruned.damage.push(damage),
+                }
+            }
         }
-        Ok(pruned)
+        Ok((pruned, checkpoints))
     }
 
     /// Checks that the newest point is complete, and reads those of its objects that the oldest point does not have.
     fn check_replacements(&self, newest: PointName, oldest: Option<&PointName>) -> Result<()> {
         let newest = self.point(newest)?;
-        if let Some(damage) = self.missing(&newest)?.pop() {
+        if let Some(damage) = self.missing(&newest)?.pop().or(self.unbridged(&newest)?.pop()) {
             return Err(damage.into());
         }
         let Some(oldest) = oldest else { return Ok(()) };
         let oldest = sift(self.point(*oldest))?.ok();
         for (group, of) in newest.numbered() {
             let known = oldest.as_ref().and_then(|oldest| oldest.groups.get(group as usize)?.unit);
+            let marked = self.marked_units(group)?;
             for unit in self.chain(group, of.unit, known.map_or(0, |unit| unit.last + 1), Follow::Ids)?.units
             {
-                self.fetch_unit(group, &unit)?;
+                self.check_unit(group, &unit, &marked)?;
             }
         }
         let known: BTreeSet<_> = oldest.iter().flat_map(Point::tails).collect();
         newest.tails().filter(|tail| !known.contains(tail)).try_for_each(|tail| self.fetch(&tail).map(drop))
     }
 
+    /// Returns for each group the last record that all kept points reach.
     fn prune_tails(
         &self,
         epoch: EpochName,
         kept: &[PointName],
         is_dry_run: bool,
         pruned: &mut Pruned,
-    ) -> Result<()> {
+    ) -> Result<BTreeMap<GroupId, u64>> {
         let (mut reached, mut named) = (BTreeMap::<GroupId, u64>::new(), BTreeSet::new());
         for batch in kept.chunks(64) {
             for point in side_by_side(batch, |name| sift(self.point(*name)))?.into_iter().flatten() {
@@ -129,7 +143,7 @@ impl Repository {
                 named.extend(places.filter(|(group, _, last)| Some(last) <= reached.get(group)));
             }
         }
-        for (group, reached) in reached {
+        for (&group, &reached) in &reached {
             let dir = self.path(format_args!("tails/{epoch}/{group}"));
             let is_needless = |(first, last)| last <= reached && !named.contains(&(group, first, last));
             self.store.batches(&dir, |batch| {
@@ -141,6 +155,6 @@ impl Repository {
                 if is_dry_run { Ok(()) } else { self.store.backend.delete(&names) }
             })?;
         }
-        Ok(())
+        Ok(reached)
     }
 }

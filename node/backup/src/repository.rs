@@ -13,7 +13,7 @@ use tercet_storage::cipher::{self, Decrypted, Key, KeyId, WrappingKeys};
 
 use crate::error::{BackupError, Damage, Result, sift};
 use crate::keys::{Keys, no_backup};
-use crate::name::{ClusterId, EpochName, PointName, Unit, decimal};
+use crate::name::{ClusterId, EpochName, PointName, Unit, decimal, name_records};
 use crate::point::{Piece, Point};
 use crate::store::Store;
 
@@ -173,7 +173,7 @@ impl Repository {
     }
 
     /// An object's plain bytes.
-    fn read(&self, path: &str) -> Result<Vec<u8>> {
+    pub(crate) fn read(&self, path: &str) -> Result<Vec<u8>> {
         sift(self.read_first(path))?.or_else(|damage| self.read_around(path, damage))
     }
 
@@ -296,7 +296,10 @@ impl Repository {
         let path = self.path(name);
         let plain = self.read(&path)?;
         let head = verify_unit(&plain).map_err(|error| Damage::corrupt(&path, error))?;
-        let is_own = head.start.cluster == Cluster::named(&self.cluster.0) && head.holes().is_empty();
+        if !head.holes().is_empty() {
+            return Err(Damage::corrupt(path, format!("{} are lost", name_records(&head.holes()))).into());
+        }
+        let is_own = head.start.cluster == Cluster::named(&self.cluster.0);
         if !is_own || (head.start.group, head.start.first, head.last) != place {
             return Err(Damage::corrupt(path, "it holds other records than its name says").into());
         }
@@ -305,7 +308,10 @@ impl Repository {
 
     /// Opens a unit for reading by ranges, with one request. Its id is not checked.
     pub fn open_unit(&self, group: GroupId, unit: &Unit) -> Result<Plain> {
-        let name = self.path(unit.name(group));
+        self.open_object(self.path(unit.name(group)))
+    }
+
+    pub(crate) fn open_object(&self, name: String) -> Result<Plain> {
         let (block, bytes) = self.store.get(&name, Some(cipher::stored_range(0..1)))?;
         let (key, remote) =
             (self.key_for(&name, &block)?, Remote { store: self.store.clone(), name: name.clone(), bytes });

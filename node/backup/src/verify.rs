@@ -6,11 +6,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use tercet_storage::GroupId;
+use tercet_storage::archive::verify_unit;
+use tercet_storage::{GroupId, cipher};
 
 use crate::error::{Damage, Fault, Result, sift};
 use crate::name::{EpochName, PointName, Unit, range, tail_name};
-use crate::point::{Piece, Point};
+use crate::point::{Holes, Piece, Point};
 use crate::records::Follow;
 use crate::repository::Repository;
 use crate::store::side_by_side;
@@ -26,6 +27,10 @@ pub(crate) enum Kind {
     /// A tail that no point names.
     Unused,
     Records(Piece),
+    /// A checkpoint, or an object of its files.
+    Checkpoint,
+    /// A unit with holes that no checkpoint lies behind.
+    Unbridged,
 }
 
 /// What a verification has found.
@@ -39,6 +44,11 @@ pub struct Verified {
     pub newest: Vec<Point>,
     /// The records beyond the newest point of all. A round is under way or was interrupted, or its point is lost.
     pub unnamed_records: u64,
+    /// The records that are lost on every node, and that those points lack.
+    #[doc(hidden)]
+    pub holes: Vec<Holes>,
+    /// The objects of the checkpoints that cannot be restored from.
+    pub(crate) broken: Vec<String>,
     pub(crate) findings: BTreeMap<String, (Kind, Damage)>,
 }
 
@@ -48,12 +58,12 @@ impl Verified {
         self.findings.values().map(|(_, damage)| damage.clone()).collect()
     }
 
-    fn note(&mut self, kind: Kind, damage: Damage) {
+    pub(crate) fn note(&mut self, kind: Kind, damage: Damage) {
         self.findings.entry(damage.object.clone()).or_insert((kind, damage)).0 = kind;
     }
 
     /// Takes the size of an object that was listed, or its damage. It may have been pruned since.
-    fn count(&mut self, kind: Kind, read: std::result::Result<u64, Damage>) {
+    pub(crate) fn count(&mut self, kind: Kind, read: std::result::Result<u64, Damage>) {
         match read {
             Ok(bytes) => (self.objects, self.bytes) = (self.objects + 1, self.bytes + bytes),
             Err(damage) if damage.fault == Fault::Missing && !matches!(kind, Kind::Records(_)) => {}
@@ -81,9 +91,10 @@ impl Repository {
             if let Some((epoch, end)) = self.units_end(group)? {
                 ends.insert((epoch, group), end);
             }
-            let unit = |name: &str| Unit::parse(name).map(|unit| Piece::Unit(group, unit));
+            let marked = self.marked_units(group)?;
             self.check_all(&format!("units/{group}"), &mut found, on_progress, &|name| {
-                unit(name).map(|unit| (Kind::Records(unit), self.fetch(&unit).map(|read| read.stored_bytes)))
+                let unit = Unit::parse(name)?;
+                Some((Kind::Records(Piece::Unit(group, unit)), self.check_unit(group, &unit, &marked)))
             })?;
         }
         for epoch in self.epochs_of("tails")? {
@@ -104,6 +115,13 @@ impl Repository {
         }
         for name in lost.into_iter().filter(|name| !given_up_us.contains(&name.time_us)) {
             found.note(Kind::Point, Damage::missing(self.path(name)));
+        }
+        self.verify_checkpoints(&mut found, on_progress)?;
+        for point in found.newest.clone() {
+            self.unbridged(&point)?.into_iter().for_each(|damage| found.note(Kind::Unbridged, damage));
+            let new: Vec<_> =
+                self.holes(&point)?.into_iter().filter(|it| !found.holes.contains(it)).collect();
+            found.holes.extend(new);
         }
         // A restore takes the highest epoch that has a point.
         let newest = found.newest.last().cloned();
@@ -128,6 +146,16 @@ impl Repository {
             found.note(Kind::Point, Damage { why, ..Damage::missing(self.path("points")) });
         }
         Ok(found)
+    }
+
+    /// Reads a whole unit, and returns its size. One of the `marked` may have holes.
+    pub(crate) fn check_unit(&self, group: GroupId, unit: &Unit, marked: &[Unit]) -> Result<u64> {
+        if !marked.contains(unit) {
+            return Ok(self.fetch_unit(group, unit)?.stored_bytes);
+        }
+        let (plain, _) = self.copy_unit(group, unit)?;
+        self.judge_head(&Piece::Unit(group, *unit), verify_unit(&plain))?;
+        Ok(cipher::stored_len(plain.len() as u64))
     }
 
     fn check_tail(&self, epoch: EpochName, group: GroupId, (first, last): (u64, u64)) -> Result<u64> {

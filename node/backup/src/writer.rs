@@ -6,7 +6,6 @@
 //! Invariants: a point is written after all its objects; it holds one epoch, and at least what its predecessor holds; a failed round
 //! changes nothing that a point names; a key is never added to a backup that has another, because fewer of the operator's might open it.
 
-use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use tercet_storage::archive::Cuts;
@@ -16,10 +15,10 @@ use crate::check::Tails;
 use crate::copier::{Copier, Written};
 use crate::error::{BackupError, Damage, Fault, Result, sift};
 use crate::keyring::Keyring;
-use crate::keys::{Keys, Wrappers, no_backup};
+use crate::keys::{Keys, Wrappers};
 use crate::live::{Log, View};
 use crate::name::{ClusterId, PointName};
-use crate::point::{Piece, Point};
+use crate::point::{Holes, Piece, Point};
 use crate::records::Follow;
 use crate::repository::Repository;
 use crate::store::{Put, Store};
@@ -60,6 +59,7 @@ pub struct Writer {
     /// When the store was last checked, unless a point has not been whole since.
     checked_us: Option<i64>,
     written: Written,
+    unbridged: Vec<Damage>,
 }
 
 impl Writer {
@@ -76,12 +76,19 @@ impl Writer {
             base: None,
             checked_us: None,
             written: Written::default(),
+            unbridged: Vec::new(),
         }
     }
 
     /// What it has stored so far, also in rounds that failed.
     pub fn written(&self) -> Written {
         self.written
+    }
+
+    /// The last round's damage that a new checkpoint would end.
+    #[doc(hidden)]
+    pub fn unbridged(&self) -> &[Damage] {
+        &self.unbridged
     }
 
     /// Does what a first round begins with, so that its warnings need not wait for a point.
@@ -178,10 +185,7 @@ impl Writer {
                 Repository::open(&self.store, cluster, &self.wrappers)?
             }
         };
-        let keyring = repository.keyring()?;
-        let key =
-            repository.own_keys().into_iter().min_by_key(|key| Reverse(keyring.wrappers_of(key.id()).len()));
-        let key = key.ok_or_else(|| no_backup(&self.store, cluster))?;
+        let key = repository.widest_key()?;
         // A first run may have ended between two of its keys.
         if repository.epochs()?.is_empty() {
             repository.wrapped().wrap(&key, self.wrappers.available(), Wrappers::Some)?;
@@ -228,7 +232,16 @@ impl Writer {
             self.base = None;
         }
         let (cuts, written) = (self.cuts, &mut self.written);
-        let mut copier = Copier { repository, key, view, cuts, log, written, repaired: Vec::new() };
+        let mut copier = Copier {
+            repository,
+            key,
+            view,
+            cuts,
+            log,
+            written,
+            repaired: Vec::new(),
+            has_stored_holes: false,
+        };
         let mut given_up_us = Vec::new();
         let mut damage = if is_repair { repair_all(&mut copier, &mut given_up_us)? } else { Vec::new() };
         let is_due =
@@ -275,13 +288,16 @@ impl Writer {
         self.base = None;
         // A prune that has deleted the previous point may have deleted tails that the new one takes over.
         if !was_complete || !base.map_or(Ok(true), |base| repository.exists(base.name))? {
-            ensure_same_store(&copier)?;
+            repository.ensure_key_is_stored(key)?;
             damage.extend(if was_complete {
                 copier.complete(&point, Follow::Names)?
             } else {
                 copier.check(&mut point.clone(), Tails::Whole)?
             });
         }
+        self.unbridged =
+            if is_due || copier.has_stored_holes { repository.unbridged(&point)? } else { Vec::new() };
+        damage.extend(self.unbridged.iter().cloned());
         let is_whole = damage.is_empty();
         // A repair has looked at all of that.
         if is_due && !is_repair {
@@ -322,15 +338,6 @@ fn with_key_advice(damage: Damage) -> Damage {
     Damage { why, ..damage }
 }
 
-/// Fails if the store has not the key that the round encrypts with: it was exchanged meanwhile, and the next round opens it anew.
-fn ensure_same_store(copier: &Copier<'_>) -> Result<()> {
-    let (repository, key) = (copier.repository, copier.key.id());
-    if repository.store.names(&repository.path(format_args!("keys/{key}")))?.is_empty() {
-        return Err(BackupError::Store(format!("{} was exchanged during the round", repository.store.url())));
-    }
-    Ok(())
-}
-
 /// Finds the point to build on.
 fn survey(copier: &mut Copier<'_>, warnings: &mut Vec<String>) -> Result<Option<Point>> {
     let (repository, own) = (copier.repository, copier.view.epoch);
@@ -350,7 +357,7 @@ fn survey(copier: &mut Copier<'_>, warnings: &mut Vec<String>) -> Result<Option<
 
 fn store_point(copier: &Copier<'_>, point: &Point) -> Result<()> {
     let (repository, path) = (copier.repository, copier.repository.path(point.name));
-    ensure_same_store(copier)?;
+    repository.ensure_key_is_stored(copier.key)?;
     let is_new = repository.store.backend.put(&path, copier.encrypt(&path, &point.encode())?, Put::Create)?;
     // The answer to an earlier attempt may have been lost.
     if is_new || sift(repository.point(point.name))?.as_ref() == Ok(point) {
@@ -366,6 +373,9 @@ fn repair_all(copier: &mut Copier<'_>, given_up_us: &mut Vec<i64>) -> Result<Vec
         copier.repaired.extend(repository.wrapped().mend(&key, repository.wrappers.available())?);
     }
     let (found, mut left) = (repository.verify(&mut |_| {})?, Vec::new());
+    // A checkpoint cannot be written again. It goes before its files, and the caller takes a new one.
+    repository.store.backend.delete(&found.broken)?;
+    copier.repaired.extend(found.broken);
     for (kind, damage) in found.findings.into_values() {
         let point = damage.object.split_once('/').and_then(|(_, name)| name.parse::<PointName>().ok());
         given_up_us.extend(point.map(|name| name.time_us));
@@ -378,8 +388,14 @@ fn repair_all(copier: &mut Copier<'_>, given_up_us: &mut Vec<i64>) -> Result<Vec
                 repository.store.backend.delete(std::slice::from_ref(&damage.object))?;
                 copier.repaired.push(damage.object);
             }
-            Kind::Point | Kind::Unused => {}
+            Kind::Checkpoint => repository.store.backend.delete(std::slice::from_ref(&damage.object))?,
+            // The round looks for those again, with its own point.
+            Kind::Point | Kind::Unused | Kind::Unbridged => {}
         }
+    }
+    // The nodes may have got back what they had lost.
+    for Holes { group, unit, .. } in found.holes {
+        copier.repair(Piece::Unit(group, unit), Damage::missing(""))?;
     }
     for point in &found.newest {
         left.extend(copier.complete(point, Follow::Ids)?);

@@ -1,5 +1,6 @@
 //! The verbs for what is stored: backups, the archive and data directories.
 
+mod ahead;
 pub(crate) mod archive;
 pub(crate) mod backup;
 pub(crate) mod dating;
@@ -8,3 +9,4 @@ pub(crate) mod lineage;
 pub(crate) mod migrate;
 pub(crate) mod replay;
 pub(crate) mod restore;
+mod resume;

@@ -1,6 +1,8 @@
 //! `tercet backup`: writes, lists, verifies and prunes backups. The objects themselves are the work of `tercet_backup`.
 
+mod checkpoints;
 mod compare;
+mod deep;
 mod forget;
 mod list;
 mod nodes;

@@ -3,7 +3,7 @@
 //! Invariants: memory holds one object and at most [`BATCHES_AHEAD`] batches; a replay counts only if it ends with the tally that the point
 //! states.
 
-use std::path::Path;
+use std::ops::RangeInclusive;
 use std::sync::{Arc, mpsc};
 
 use tercet_backup::{GroupPoint, Point, Repository};
@@ -15,32 +15,30 @@ use tercet_storage::index::Index;
 
 use crate::common::exit::{Exit, Failure};
 use crate::common::output::progress_bar;
-use crate::common::scratch::Scratch;
 
 const BATCH_BYTES: usize = 1 << 20;
 /// As many as a unit has, so that the next one is downloaded meanwhile.
 const BATCHES_AHEAD: usize = 64;
 
-/// The records of groups, each from index 0 through the given one. A thread reads them ahead. They end after an error.
+/// These records of groups. A thread reads them ahead. They end after an error.
 ///
 /// # Errors
 /// The thread cannot be started.
 pub(crate) fn read_ahead(
     repository: &Repository,
     point: &Point,
-    ends: Vec<(u32, u64)>,
+    ranges: Vec<(u32, RangeInclusive<u64>)>,
 ) -> Result<impl Iterator<Item = Result<(u32, LogRecord), Failure>> + use<>, Failure> {
-    let bar = progress_bar(
-        ends.iter().fold(0, |sum: u64, (_, last)| sum.saturating_add(*last).saturating_add(1)),
-        "records",
-    );
+    let count = |range: &RangeInclusive<u64>| range.end().saturating_add(1).saturating_sub(*range.start());
+    let bar =
+        progress_bar(ranges.iter().map(|(_, range)| count(range)).fold(0, u64::saturating_add), "records");
     let bar = bar.with_finish(indicatif::ProgressFinish::AndClear);
     let (repository, point) = (repository.clone(), point.clone());
     let (sender, batches) = mpsc::sync_channel(BATCHES_AHEAD);
     let read = move || {
         let (mut batch, mut bytes) = (Vec::new(), 0);
-        'groups: for (group, last) in ends {
-            for record in repository.records(&point, group, 0..=last) {
+        'groups: for (group, range) in ranges {
+            for record in repository.records(&point, group, range) {
                 let Ok(record) = record.map_err(|error| batch.push(Err(Failure::from(error)))) else {
                     break 'groups;
                 };
@@ -73,6 +71,22 @@ impl Replay {
         Self { ledger: Ledger::new(group, Arc::new(SledKeys(index.clone()))), index: index.clone() }
     }
 
+    /// Goes on with a ledger that was restored from this index.
+    pub(crate) fn resume(ledger: Ledger, index: &Arc<Index>) -> Self {
+        Self { ledger, index: index.clone() }
+    }
+
+    /// Writes all that is applied into the index.
+    ///
+    /// # Errors
+    /// The index cannot be written.
+    pub(crate) fn checkpoint(&mut self) -> Result<&Arc<Index>, Failure> {
+        let written = checkpoint_offline(&mut self.ledger, &self.index);
+        written
+            .map_err(|error| Failure::failed(format!("the scratch directory (see --scratch): {error}")))?;
+        Ok(&self.index)
+    }
+
     pub(crate) const fn ledger(&self) -> &Ledger {
         &self.ledger
     }
@@ -90,10 +104,7 @@ impl Replay {
         let outcomes =
             outcomes.map_err(|error| Failure::failed(format!("group {group}, record {index}: {error}")))?;
         if self.ledger.is_checkpoint_due(CheckpointTurn::default()) {
-            let written = checkpoint_offline(&mut self.ledger, &self.index);
-            written.map_err(|error| {
-                Failure::failed(format!("the scratch directory (see --scratch): {error}"))
-            })?;
+            self.checkpoint()?;
         }
         Ok(outcomes)
     }
@@ -117,34 +128,4 @@ impl Replay {
         );
         Err(Failure::new(Exit::Verification, why))
     }
-}
-
-/// What a point holds, the cluster's own journals included.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Replayed {
-    pub(crate) entries: u64,
-    pub(crate) journals: u64,
-}
-
-/// Replays a point into a scratch index below `scratch`, and compares the tallies. It blocks.
-///
-/// # Errors
-/// Exit code 5: an object is damaged, or a tally differs.
-pub(crate) fn check_point(
-    repository: &Repository,
-    point: &Point,
-    scratch: Option<&Path>,
-) -> Result<Replayed, Failure> {
-    let mut replayed = Replayed::default();
-    for (group, end) in point.numbered() {
-        let scratch = Scratch::new(scratch, &[])?;
-        let mut replay = Replay::new(group, &scratch.index);
-        for read in read_ahead(repository, point, vec![(group, end.last.index)])? {
-            replay.apply(&read?.1)?;
-        }
-        replay.ensure_at(end)?;
-        replayed.entries += replay.ledger.entry_count();
-        replayed.journals += replay.ledger.journal_count();
-    }
-    Ok(replayed)
 }

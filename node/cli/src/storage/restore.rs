@@ -6,7 +6,7 @@
 //! | `sources`, `rescue` | combine stores, rebuild a point, and stop before a gap |
 //! | `planner`, `survey` | replay the point, and find the cut |
 //! | `plan`, `describe` | the plan as a file, and in words |
-//! | `build`, `place` | build a node's directory aside, and rename it |
+//! | `build`, `inherit`, `place` | build a node's directory aside from checkpoints and records, and rename it |
 //! | `drill`, `chains` | rehearse all that, and verify the result |
 //!
 //! Invariants: the backup is only read; a plan and a run ask no node; nothing is written before the key has opened the backup; less than
@@ -17,6 +17,7 @@ mod chains;
 mod choose;
 mod describe;
 mod drill;
+mod inherit;
 mod loss;
 mod place;
 mod plan;
@@ -35,6 +36,7 @@ use tercet_backup::{PointName, Repository, Store};
 use tercet_proto::topology::Topology;
 use tercet_replica::identity::{Resting, key};
 
+use self::inherit::OldUnits;
 use self::place::Place;
 use self::plan::Plan;
 use self::planner::Planner;
@@ -47,6 +49,7 @@ use crate::common::key_args::KeyArgs;
 use crate::common::output::{counted, print, printable, utc, warn};
 use crate::common::store_args::blocking;
 use crate::storage::lineage::Lineage;
+use crate::storage::resume::Reading;
 
 /// `tercet restore`
 #[derive(Debug, Subcommand)]
@@ -67,7 +70,7 @@ Examples:
   tercet restore plan --from s3://bank/ledger --key-file backup.key --topology new.toml --until 2026-01-05T14:03:00+08:00
   tercet restore plan --from s3://bank/ledger --key-file backup.key --topology new.toml --through interbank:4711 --access access.toml
 
-It replays the whole backup, asks no node, and writes only the plan's file. Each plan has a new cluster id: give every voter the same file, for
+It reads the whole backup, replays what follows the newest checkpoint, asks no node, and writes only the plan's file. Each plan has a new cluster id: give every voter the same file, for
 `tercet restore run`. Exit code 5: an object is damaged or missing; the message names the newest point that is whole. Exit code 78: wrong key.")]
 pub(crate) struct PlanArgs {
     #[command(flatten)]
@@ -95,9 +98,15 @@ pub(crate) struct PlanArgs {
     /// Makes the point again from the units and tails, if the newest is damaged or missing
     #[arg(long, conflicts_with = "point")]
     rebuild: bool,
-    /// Accepts a loss: if records are damaged or missing, restores all groups to the last moment before the gap
+    /// Accepts a loss: if records are damaged or missing, restores from a checkpoint behind them, or else to the last moment before the gap
     #[arg(long, conflicts_with = "through")]
     partial: bool,
+    /// Leaves the objects before the checkpoint unread, so that the plan's time does not grow with the history. --partial overrides it
+    #[arg(long)]
+    quick: bool,
+    /// Uses no checkpoint, and replays the whole log
+    #[arg(long, conflicts_with = "quick")]
+    replay: bool,
     /// The plan's file; it replaces an earlier plan
     #[arg(long, value_name = "FILE", default_value = "plan.json")]
     out: PathBuf,
@@ -145,6 +154,9 @@ pub(crate) struct RunArgs {
     /// The same for the key that this shell command prints
     #[arg(long, value_name = "COMMAND")]
     node_key_command: Vec<String>,
+    /// Leaves the units before the checkpoint in the backup. The node then needs `serve --offload` with that store
+    #[arg(long)]
+    offload: bool,
     /// Prints one JSON object
     #[arg(long)]
     json: bool,
@@ -170,8 +182,14 @@ fn make_plan(args: &PlanArgs) -> Result<(), Failure> {
     let keys = args.keys.load();
     let repository = args.store.combined(&keys)?;
     let (store, scratch) = (args.store.store()?, args.scratch.as_deref());
-    let rescue =
-        Rescue { repository: &repository, scratch, rebuilds: args.rebuild, is_partial: args.partial };
+    let reading = match (args.replay, args.partial, args.quick) {
+        (true, ..) => Reading::Replay,
+        (_, true, _) => Reading::Partial,
+        (.., true) => Reading::Quick,
+        _ => Reading::Whole,
+    };
+    let (rebuilds, is_partial, until_us) = (args.rebuild, args.partial, args.until);
+    let rescue = Rescue { repository: &repository, scratch, rebuilds, is_partial, reading, until_us };
     let rescued = (args.rebuild || args.partial).then(|| rescue.run(args.point, args.epoch)).transpose()?;
     let named = rescued.as_ref().map(|rescued| rescued.point.name).or(args.point);
     let name = named.map_or_else(|| choose::newest(&repository, args.epoch), Ok)?;
@@ -185,8 +203,7 @@ fn make_plan(args: &PlanArgs) -> Result<(), Failure> {
     let superseded = Lineage::read(&store, &keys).warning(repository.cluster());
     superseded.iter().for_each(|warning| warn(warning));
     let planned = point.map_err(Failure::from).and_then(|point| {
-        Planner { url: store.url(), repository: &repository, point: &point, successor: &successor, scratch }
-            .plan(&target)
+        Planner::new(store.url(), (&repository, &point), &successor, (scratch, reading)).plan(&target)
     });
     let mut plan = planned.map_err(|failure| choose::with_advice(&repository, name, failure))?;
     plan.notes.extend(superseded);
@@ -298,7 +315,17 @@ fn build_anew(
     // The library that makes the index' files sets no modes.
     rustix::process::umask(rustix::fs::Mode::RWXG | rustix::fs::Mode::RWXO);
     let place = Place::take(dir)?;
-    build::build((repository, &point), plan, (&args.node, &place.building()), &node_keys)?;
+    let old = if args.offload { OldUnits::Offloaded } else { OldUnits::Copied };
+    build::build((repository, &point), plan, (&args.node, &place.building()), (&node_keys, old))?;
+    if args.offload && plan.checkpoints.is_empty() {
+        warn("--offload: the plan begins with no checkpoint, so the node has all its units");
+    } else if args.offload {
+        warn(&format!(
+            "the old units stay in {}: start the node with --offload for it, and keep the backup of cluster {} until the new cluster has its own there",
+            store.url(),
+            plan.backup.cluster_id
+        ));
+    }
     place.finish().map(|()| true)
 }
 

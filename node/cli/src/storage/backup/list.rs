@@ -94,19 +94,20 @@ fn cluster(repository: &Repository, lineage: &Lineage, limit: usize) -> Result<(
             .iter()
             .map(|id| format!("the key {id} does NOT open every point; see `tercet backup verify`")),
     );
-    let usage = repository.usage()?;
+    let (usage, checkpoints) = (repository.usage()?, repository.checkpoint_usage()?);
     let value = |amount: Amount| json!({ "objects": amount.objects, "bytes": amount.bytes });
     let text = |amount: Amount, one, many| {
         format!("{} ({})", counted(amount.objects, one, many), HumanBytes(amount.bytes))
     };
     let text = format!(
-        "cluster {} ({})\nopened by the keys {}\n{}, {}, {}\n{}",
+        "cluster {} ({})\nopened by the keys {}\n{}, {}, {}, {}\n{}",
         id,
         printable(name.as_deref().unwrap_or(if is_open { "name unknown" } else { "not opened" })),
         keys.join(", "),
         text(usage.units, "unit", "units"),
         text(usage.tails, "tail", "tails"),
         text(usage.points, "point", "points"),
+        text(checkpoints, "checkpoint", "checkpoints"),
         lines.join("\n")
     );
     let value = json!({
@@ -120,6 +121,7 @@ fn cluster(repository: &Repository, lineage: &Lineage, limit: usize) -> Result<(
         "units": value(usage.units),
         "tails": value(usage.tails),
         "points": value(usage.points),
+        "checkpoints": value(checkpoints),
         "epochs": epochs,
     });
     Ok((value, text))

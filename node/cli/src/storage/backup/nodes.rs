@@ -10,6 +10,8 @@ use tercet_backup::{BackupError, ClusterId, EpochName, Log, Round, Unit, View, c
 use tercet_proto::client::{Client, ClientError};
 use tercet_proto::reason::Reason;
 use tercet_proto::v1;
+use tercet_replica::level::CHECKPOINTS;
+use tercet_storage::archive::{unit_name, verify_unit};
 use tercet_storage::cipher::KeyId;
 use tercet_storage::{GroupId, LogPoint, LogRecord};
 use tokio::runtime::Handle;
@@ -37,6 +39,7 @@ pub(super) struct Nodes {
     named: Vec<String>,
     /// From the last topology that was heard.
     others: Vec<String>,
+    level: u32,
 }
 
 /// A cluster during one round.
@@ -89,7 +92,7 @@ impl Nodes {
         let (given, client) = (endpoint.endpoints_and_options()?.0, endpoint.connect()?);
         let normal = |address| client.endpoint_of(&v1::NodeInfo { client: address, ..Default::default() });
         let named = given.into_iter().map(normal).collect();
-        Ok(Self { runtime: Handle::current(), client, named, others: Vec::new() })
+        Ok(Self { runtime: Handle::current(), client, named, others: Vec::new(), level: 0 })
     }
 
     fn endpoints(&self) -> impl Iterator<Item = &String> {
@@ -137,6 +140,7 @@ impl Nodes {
                 topology.nodes.iter().filter(|node| node.role != "former" && !node.client.is_empty());
             let endpoints = members.map(|node| self.client.endpoint_of(node));
             self.others = endpoints.filter(|endpoint| !self.named.contains(endpoint)).collect();
+            self.level = topology.level;
         }
         let (began, time_us) = (Instant::now(), now_us());
         let (answers, errors) = self.runtime.block_on(Box::pin(self.statuses()));
@@ -206,7 +210,7 @@ impl Live<'_> {
     }
 
     /// Tries a group's sources in turn. The one that succeeds is the first from then on.
-    fn ask_any<T>(
+    pub(super) fn ask_any<T>(
         &mut self,
         group: GroupId,
         attempt: impl Fn(&Self, &str) -> Result<T, BackupError>,
@@ -226,6 +230,52 @@ impl Live<'_> {
             BackupError::Source(why) => BackupError::Source(format!("group {group}: {why}")),
             error => error,
         })
+    }
+
+    /// Asks the node with this name first, if it has answered.
+    pub(super) fn prefer(&mut self, group: GroupId, node: &str) {
+        let answer = self.answers.iter().find(|answer| answer.status.node == node);
+        if let Some((answer, sources)) = answer.zip(self.groups.get_mut(group as usize)) {
+            sources.endpoints.sort_by_key(|endpoint| *endpoint != answer.endpoint);
+        }
+    }
+
+    /// The name of the node at an endpoint.
+    pub(super) fn name_of<'a>(&'a self, endpoint: &'a str) -> &'a str {
+        self.answers
+            .iter()
+            .find(|answer| answer.endpoint == endpoint)
+            .map_or(endpoint, |answer| &answer.status.node)
+    }
+
+    /// One call of ReadCheckpoint.
+    pub(super) fn checkpoint_step(
+        &self,
+        endpoint: &str,
+        request: v1::ReadCheckpointRequest,
+        limit: Option<Duration>,
+    ) -> Result<v1::ReadCheckpointResponse, BackupError> {
+        let call = self.nodes.client.read_checkpoint(endpoint, request, limit.unwrap_or(READ_LIMIT));
+        let answer = self.nodes.runtime.block_on(Box::pin(call)).map_err(|error| meaning(endpoint, error))?;
+        let is_own = |(cluster, epoch): (ClusterId, EpochName)| {
+            (&answer.cluster_id[..], answer.epoch, &answer.epoch_id[..])
+                == (&cluster.0[..], epoch.number, &epoch.id[..])
+        };
+        if self.history.is_some_and(is_own) { Ok(answer) } else { Err(changed(endpoint)) }
+    }
+
+    /// Whether some node has a unit of this group, or of any, whose records are lost everywhere.
+    pub(super) fn has_holes(&self, group: Option<GroupId>) -> bool {
+        let groups = self.answers.iter().flat_map(|answer| &answer.status.groups);
+        let archives = groups
+            .filter(|of| group.is_none_or(|group| of.group == group))
+            .filter_map(|of| of.archive.as_ref());
+        archives.into_iter().any(|archive| archive.holes > 0)
+    }
+
+    /// Whether the cluster is at the level at which its nodes give checkpoints.
+    pub(super) fn gives_checkpoints(&self) -> bool {
+        self.nodes.level >= u32::from(CHECKPOINTS)
     }
 
     /// The time by the nodes' clocks and this machine's together.
@@ -348,6 +398,35 @@ impl Log for Live<'_> {
         let unit =
             head.units.first().and_then(|unit| Unit::with_id(unit.first_index, unit.last_index, &unit.id));
         Ok(unit.filter(|unit| (unit.first..=unit.last).contains(&index)))
+    }
+
+    fn unit_with_holes(&mut self, group: GroupId, unit: &Unit) -> Result<Option<Vec<u8>>, BackupError> {
+        if !self.has_holes(Some(group)) {
+            return Ok(None);
+        }
+        let (name, step) = (unit_name(unit.first, unit.last), v1::read_checkpoint_request::Step::Read.into());
+        let fetched = self.ask_any(group, |live, endpoint| {
+            let mut bytes = Vec::new();
+            loop {
+                let (name, offset) = (name.clone(), bytes.len() as u64);
+                let request = v1::ReadCheckpointRequest { group, step, name, offset, ..Default::default() };
+                let answer = live.checkpoint_step(endpoint, request, None)?;
+                bytes.extend_from_slice(&answer.piece);
+                if answer.piece.is_empty() || bytes.len() as u64 >= answer.file_bytes {
+                    let damaged = |why| {
+                        BackupError::Source(format!(
+                            "{endpoint}: its unit {} is damaged: {why}",
+                            unit.name(group)
+                        ))
+                    };
+                    return verify_unit(&bytes).map_err(damaged).map(|_| bytes);
+                }
+            }
+        });
+        // Below their level the nodes give no unit, which is no reason to end the backup.
+        fetched
+            .map(Some)
+            .map_err(|error| BackupError::Source(format!("records are lost on every node; {error}")))
     }
 
     fn read(&mut self, group: GroupId, first: u64, last: u64) -> Result<Vec<LogRecord>, BackupError> {

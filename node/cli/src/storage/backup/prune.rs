@@ -1,4 +1,4 @@
-//! `tercet backup prune`: deletes old points, and the tails that only they need.
+//! `tercet backup prune`: deletes old points, and the tails and checkpoints that only they need.
 
 use std::time::Duration;
 
@@ -47,12 +47,14 @@ pub(super) fn prune(args: &PruneArgs) -> Result<(), Failure> {
     let (mut values, mut lines, mut damage) = (Vec::new(), Vec::new(), Vec::new());
     let Opened { open, closed } = args.store.open_some(&args.store.store()?, &args.keys.load())?;
     for repository in open {
-        let pruned = repository.prune_keeping(keep_us, now_us(), args.dry_run)?;
+        let (pruned, checkpoints) = repository.prune_keeping(keep_us, now_us(), args.dry_run)?;
         values.push(json!({
             "cluster_id": repository.cluster().to_string(),
             "deleted_points": pruned.points,
             "deleted_tails": pruned.tails,
             "deleted_tail_bytes": pruned.tail_bytes,
+            "deleted_checkpoints": checkpoints.objects,
+            "deleted_checkpoint_bytes": checkpoints.bytes,
             "kept_points": pruned.kept_points,
             "damage": damage_json(&pruned.damage),
         }));
@@ -65,6 +67,10 @@ pub(super) fn prune(args: &PruneArgs) -> Result<(), Failure> {
             HumanBytes(pruned.tail_bytes),
             counted(pruned.kept_points, "point", "points")
         ));
+        if checkpoints.bytes > 0 {
+            let count = counted(checkpoints.objects, "checkpoint", "checkpoints");
+            lines.push(format!("  and {count} ({})", HumanBytes(checkpoints.bytes)));
+        }
         damage.extend(pruned.damage);
     }
     let json = || json!({ "dry_run": args.dry_run, "clusters": values }).to_string();

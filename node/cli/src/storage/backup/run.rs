@@ -3,16 +3,18 @@
 //! Invariants: `--once` ends with 0 only after a complete point that holds everything acknowledged before it began; nodes are told only of
 //! such points; the process may end at any moment.
 
+use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
 use clap::Args;
 use indicatif::HumanBytes;
 use serde_json::json;
-use tercet_backup::{BackupError, ClusterId, Round, Settings, Store, View, Writer, Written};
+use tercet_backup::{BackupError, ClusterId, Damage, Round, Settings, Store, View, Writer, Written};
 use tercet_replica::raft::codec::CUTS;
 use tercet_storage::cipher::WrappingKeys;
 use tokio::signal::unix::{SignalKind, signal};
 
+use super::checkpoints::{Taken, Taker, When, no_checkpoint};
 use super::nodes::Nodes;
 use super::words::{damage_json, named, point_json, point_text};
 use crate::common::connect::EndpointArgs;
@@ -42,6 +44,9 @@ It copies the records that are new, and then writes a point, which can be restor
 and goes on where an earlier run has ended. With an access table it needs the role backup. The first run at a URL warns that a new backup
 begins. It makes the backup's own key, and stores it wrapped under each given key. Any one of them opens the backup, and without one nothing
 does. Later only `tercet keys rewrap` adds a key.
+
+From level 3 on it also takes checkpoints of the ledger's state from a node, so that a restore need not replay the whole log. Points do not wait
+for them.
 
 When it starts, and once an hour, it writes objects again that are missing or have a wrong size. It does not read old units, so a changed byte
 in one stays unnoticed: run `tercet backup verify` every week, and --repair if that finds damage.
@@ -73,6 +78,9 @@ pub(crate) struct RunArgs {
     /// Like --once, but first reads the whole backup, and writes what is missing or damaged again from the cluster
     #[arg(long)]
     repair: bool,
+    /// When it takes a checkpoint
+    #[arg(long, value_name = "WHEN", value_enum, default_value_t)]
+    checkpoint: When,
     #[command(flatten)]
     endpoint: EndpointArgs,
     /// Prints one JSON object for each point
@@ -113,6 +121,17 @@ struct Runner {
     timeout: Duration,
     /// What the writer had stored when the last point was shown. `None`: none was.
     shown: Option<Written>,
+    /// The checkpoints that were stored since then.
+    taken: mpsc::Receiver<Taken>,
+    checkpoints: Checkpoints,
+}
+
+/// Takes the checkpoints of a store.
+enum Checkpoints {
+    /// Between two rounds.
+    Here(Box<Taker>),
+    /// On a thread, which is woken after each round.
+    Beside(mpsc::SyncSender<()>),
 }
 
 impl Runner {
@@ -125,7 +144,21 @@ impl Runner {
         if keys.available().is_empty() {
             keys.all()?;
         }
+        let (sender, taken) = mpsc::channel();
+        let taker = Taker {
+            nodes: Nodes::new(&args.endpoint)?,
+            store: store.clone(),
+            keys: keys.clone(),
+            taken: sender,
+        };
+        let checkpoints = if args.once || args.repair {
+            Checkpoints::Here(Box::new(taker))
+        } else {
+            Checkpoints::Beside(taker.run_beside(args.checkpoint)?)
+        };
         Ok(Self {
+            taken,
+            checkpoints,
             nodes: Nodes::new(&args.endpoint)?,
             url: store.url().to_owned(),
             writer: Writer::new(store.clone(), keys.clone(), CUTS).with_agreed_time(),
@@ -146,7 +179,7 @@ impl Runner {
         let (mut moved, mut warned, mut pause) = (Instant::now(), None::<Instant>, PAUSE);
         loop {
             let (began, units) = (Instant::now(), self.writer.written().units);
-            let why = match self.round(if is_once { given } else { Some(interval) }) {
+            let why = match self.round_and_checkpoints(if is_once { given } else { Some(interval) }) {
                 Ok((view, round)) if !round.damage.is_empty() || view.is_confirmed => {
                     self.show(&view, &round)?;
                     if !round.damage.is_empty() {
@@ -194,7 +227,44 @@ impl Runner {
         }
     }
 
-    fn round(&mut self, next_in: Option<Duration>) -> Result<(View, Round), BackupError> {
+    /// A checkpoint counts once a point reaches it, so a single run ends with another round.
+    fn round_and_checkpoints(&mut self, next_in: Option<Duration>) -> Result<(View, Round), BackupError> {
+        let (view, first) = self.round(next_in, false)?;
+        let taker = match &mut self.checkpoints {
+            Checkpoints::Here(taker) if view.is_confirmed => taker,
+            Checkpoints::Beside(wake) if view.is_confirmed => {
+                // It may be busy.
+                let _ = wake.try_send(());
+                return Ok((view, first));
+            }
+            _ => return Ok((view, first)),
+        };
+        let unbridged = self.writer.unbridged().to_vec();
+        let has_lost_one = first.repaired.iter().any(|object| object.contains("/checkpoints/"));
+        let when = if has_lost_one && self.args.checkpoint == When::Auto {
+            When::Always
+        } else {
+            self.args.checkpoint
+        };
+        match taker.take_due(when) {
+            Ok(true) => {}
+            Ok(false) => return Ok((view, first)),
+            Err(error) if self.args.checkpoint == When::Always || !unbridged.is_empty() => return Err(error),
+            Err(error) => {
+                warn(&no_checkpoint(&error));
+                return Ok((view, first));
+            }
+        }
+        let (view, mut second) = self.round(next_in, true)?;
+        // Only the first round may have read everything.
+        let stays = |damage: &Damage| !unbridged.contains(damage) && !second.damage.contains(damage);
+        let earlier: Vec<_> = first.damage.into_iter().filter(stays).collect();
+        second.damage.extend(earlier);
+        second.repaired.extend(first.repaired);
+        Ok((view, second))
+    }
+
+    fn round(&mut self, next_in: Option<Duration>, is_second: bool) -> Result<(View, Round), BackupError> {
         let (view, mut live) = self.nodes.look()?;
         if !std::mem::replace(&mut self.is_clock_wrong, live.correction_us != 0) && self.is_clock_wrong {
             let (seconds, way) = (
@@ -206,20 +276,19 @@ impl Runner {
             ));
         }
         if self.cluster != Some(view.cluster) {
-            if let Some(former) = predecessor(&self.store, &self.keys, view.cluster, &mut live)? {
+            let former = match predecessor(&self.store, &self.keys, view.cluster, &mut live) {
+                Err(BackupError::Source(_)) if live.has_holes(Some(0)) => None,
+                former => former?,
+            };
+            if let Some(former) = former {
                 self.writer.succeed(&former)?;
             }
             self.writer.prepare(view.cluster)?.iter().for_each(|warning| warn(&printable(warning)));
             self.cluster = Some(view.cluster);
         }
         // Where the nodes have lost records, only a whole reading tells whether the store still has them.
-        let archives = live.answers.iter().flat_map(|answer| &answer.status.groups);
-        let has_holes = archives.filter_map(|group| group.archive.as_ref()).any(|archive| archive.holes > 0);
-        let write = if (self.args.repair || (self.args.once && has_holes)) && view.is_confirmed {
-            Writer::repair
-        } else {
-            Writer::round
-        };
+        let reads_all = self.args.repair || (self.args.once && live.has_holes(None));
+        let write = if reads_all && view.is_confirmed && !is_second { Writer::repair } else { Writer::round };
         let round = write(&mut self.writer, &view, &mut live)?;
         round.warnings.iter().for_each(|warning| warn(warning));
         if view.is_confirmed && round.is_whole && live.report(&self.url, &view, &round, next_in) == 0 {
@@ -239,18 +308,21 @@ impl Runner {
         let (all, before) = (self.writer.written(), self.shown.replace(self.writer.written()));
         let Written { units, tails, bytes } = before.unwrap_or_default();
         let (units, tails, bytes) = (all.units - units, all.tails - tails, all.bytes - bytes);
+        let taken: Vec<Taken> = self.taken.try_iter().collect();
         let text = if self.args.json {
+            let checkpoint = |Taken { name, bytes }: &Taken| json!({ "name": name.to_string(), "group": name.group, "last_index": name.index, "bytes": bytes });
             json!({
                 "cluster_id": view.cluster.to_string(),
                 "cluster_name": view.cluster_name,
                 "url": self.url,
                 "point": point_json(&round.point),
                 "written": { "units": units, "tails": tails, "bytes": bytes },
+                "checkpoints": taken.iter().map(checkpoint).collect::<Vec<_>>(),
                 "repaired": round.repaired,
                 "damage": damage_json(&round.damage),
             })
             .to_string()
-        } else if before != Some(all) {
+        } else if before != Some(all) || !taken.is_empty() {
             let repaired = round
                 .repaired
                 .iter()
@@ -258,7 +330,9 @@ impl Runner {
                 .map(|object| format!("{object} is repaired\n"));
             let left = round.damage.iter().map(|damage| format!("{}\n", printable(&damage.to_string())));
             let (units, tails) = (counted(units, "unit", "units"), counted(tails, "tail", "tails"));
-            let lines: String = repaired.chain(left).collect();
+            let taken =
+                taken.iter().map(|Taken { name, bytes }| format!("{name}: wrote {}\n", HumanBytes(*bytes)));
+            let lines: String = repaired.chain(left).chain(taken).collect();
             format!("{lines}{}; wrote {units} and {tails}, {}", point_text(&round.point), HumanBytes(bytes))
         } else {
             return Ok(());

@@ -8,10 +8,11 @@ use std::time::Duration;
 use clap::Args;
 use indicatif::HumanBytes;
 use serde_json::{Value, json};
-use tercet_backup::{BackupError, Damage, Repository, Verified, View};
+use tercet_backup::{BackupError, Damage, Holes, Repository, Verified, View, name_records};
 use tercet_proto::v1::BackupStatus;
 
 use super::compare::compare;
+use super::deep::check_point;
 use super::nodes::{Live, Nodes};
 use super::words::{damage_json, named, point_json, point_text, span};
 use crate::common::connect::EndpointArgs;
@@ -19,7 +20,6 @@ use crate::common::exit::{Exit, Failure};
 use crate::common::key_args::KeyArgs;
 use crate::common::output::{counted, even_unread, print, printable, progress_counter, warn};
 use crate::common::store_args::{StoreArgs, left_out};
-use crate::storage::replay::check_point;
 
 /// Arguments of `tercet backup verify`.
 #[derive(Debug, Args)]
@@ -40,7 +40,7 @@ pub(crate) struct VerifyArgs {
     store: StoreArgs,
     #[command(flatten)]
     keys: KeyArgs,
-    /// Also replays each epoch's newest point into a scratch index, and compares the tallies
+    /// Also replays each epoch's newest point into a scratch index, and compares the tallies and every checkpoint
     #[arg(long)]
     deep: bool,
     /// Where the scratch index is made; by default in the directory for temporary files
@@ -70,6 +70,7 @@ struct Report {
     lines: Vec<String>,
     damage: Vec<Damage>,
     problems: Vec<String>,
+    has_holes: bool,
 }
 
 pub(super) fn verify(args: &VerifyArgs) -> Result<(), Failure> {
@@ -113,8 +114,13 @@ pub(super) fn verify(args: &VerifyArgs) -> Result<(), Failure> {
         report.add(json!({ "cluster_id": cluster.to_string() }), damage, problems);
     }
     let is_intact = report.damage.is_empty() && report.problems.is_empty();
-    let verdict =
-        if closed.is_empty() { "the backup is intact" } else { "the clusters that were read are intact" };
+    let verdict = match (report.has_holes, closed.is_empty()) {
+        (true, _) => {
+            "the backup has all that the cluster has, but LACKS RECORDS that were lost on every node"
+        }
+        (false, true) => "the backup is intact",
+        (false, false) => "the clusters that were read are intact",
+    };
     report.lines.extend(is_intact.then(|| verdict.to_owned()));
     let json = || json!({ "ok": is_intact && closed.is_empty(), "clusters": report.clusters }).to_string();
     even_unread(print(&if args.json { json() } else { report.lines.join("\n") }))?;
@@ -173,11 +179,17 @@ fn check(
         match args.deep.then(|| check_point(repository, point, args.scratch.as_deref())) {
             None => {}
             Some(Ok(replayed)) => {
-                value["replayed"] = json!({ "entries": replayed.entries, "journals": replayed.journals });
+                value["replayed"] = json!({ "entries": replayed.entries, "journals": replayed.journals, "checkpoints": replayed.checkpoints });
                 line += &format!(
                     "; {} replayed to the same tallies",
                     counted(replayed.entries, "entry", "entries")
                 );
+                if replayed.checkpoints > 0 {
+                    line += &format!(
+                        ", and to the state of {}",
+                        counted(replayed.checkpoints, "checkpoint", "checkpoints")
+                    );
+                }
             }
             Some(Err(failure)) if failure.exit == Exit::Verification => {
                 problems.push(format!("{} cannot be replayed: {failure}", point.name));
@@ -187,6 +199,18 @@ fn check(
         points.push(value);
         report.lines.push(line);
     }
+    for Holes { group, lost, .. } in &verified.holes {
+        let lost = name_records(lost);
+        warn(&format!(
+            "{lost} of group {group} are lost on every node and in this store; a restore needs --partial"
+        ));
+    }
+    report.has_holes |= !verified.holes.is_empty();
+    let holes = verified.holes.iter().flat_map(|holes| {
+        holes.lost.iter().map(
+            |lost| json!({ "group": holes.group, "first_index": lost.start(), "last_index": lost.end() }),
+        )
+    });
     let keys = repository.judge_keys()?;
     let verdict = |opens| if opens { "opens" } else { "does NOT open" };
     report
@@ -202,6 +226,7 @@ fn check(
         "objects": verified.objects,
         "bytes": verified.bytes,
         "points": points,
+        "lost_records": holes.collect::<Vec<_>>(),
     });
     if let Some((live, told)) = live {
         let compared = compare(repository, &verified.newest, live, told, args.max_age)?;

@@ -1,4 +1,4 @@
-//! Carries a plan out for one node: the log is downloaded, applied and stored in one pass.
+//! Carries a plan out for one node: the log behind each checkpoint is downloaded, applied and stored in one pass.
 //!
 //! Invariant: a directory is finished only if every group has the plan's tally, and every journal the plan's seq and chain hash.
 
@@ -10,6 +10,7 @@ use tercet_replica::rebirth::{Birth, BuildError, Builder};
 use tercet_storage::cipher::WrappingKeys;
 
 use super::choose::MEND;
+use super::inherit::{self, OldUnits};
 use super::plan::Plan;
 use super::survey::group_cut;
 use crate::common::exit::{Exit, Failure};
@@ -62,14 +63,18 @@ pub(super) fn build(
     (repository, point): (&Repository, &Point),
     plan: &Plan,
     (node, dir): (&str, &Path),
-    keys: &WrappingKeys,
+    (keys, old): (&WrappingKeys, OldUnits),
 ) -> Result<(), Failure> {
     let cluster_id = field::<ClusterId>(&plan.cluster_id)?.0;
     let birth = Birth { cluster_id, topology: Topology::parse(&plan.topology)?, access: plan.access.clone() };
     let mut builder = Builder::begin(dir, node, birth, keys)?;
-    for read in
-        read_ahead(repository, point, plan.groups.iter().map(|cut| (cut.group, cut.last_index)).collect())?
-    {
+    let mut ranges = Vec::new();
+    for cut in &plan.groups {
+        let start = plan.checkpoints.iter().find(|start| start.group == cut.group);
+        let first = start.map(|start| inherit::begin((repository, point), (cut, start), old, &mut builder));
+        ranges.push((cut.group, first.transpose()?.unwrap_or(0)..=cut.last_index));
+    }
+    for read in read_ahead(repository, point, ranges)? {
         let (group, record) = read.map_err(|failure| match failure.exit {
             Exit::Verification => Failure::new(failure.exit, format!("{}. {MEND}", failure.message)),
             _ => failure,

@@ -13,8 +13,8 @@ use crate::common::output::utc;
 pub(super) const MEND: &str = "If the cluster still runs, `tercet backup run --repair` writes the object again; otherwise bring it back from a copy if you can";
 
 /// What else a damaged backup allows.
-pub(super) const RESCUE: &str =
-    "Another --from adds a second store of the cluster, and --partial restores what lies before the damage";
+pub(super) const RESCUE: &str = "Another --from adds a second store of the cluster, and --partial restores without the lost records: all of the state if a \
+     checkpoint lies behind them, and otherwise what lies before them";
 const REBUILD: &str = "--rebuild makes the point again from the units and tails";
 
 /// The value of `--epoch`.

@@ -8,6 +8,8 @@ use crate::money::format_count;
 
 /// How the notes about a gap in the backup begin.
 pub(super) const PARTIAL: &str = "PARTIAL RESTORE";
+/// How those begin about a gap before a checkpoint, which ends nothing.
+pub(super) const UNREADABLE: &str = "PARTIAL RESTORE, with the whole state";
 /// The newest so many sessions of a journal are shown. The file has all.
 const SESSIONS_SHOWN: usize = 12;
 
@@ -63,18 +65,24 @@ pub(super) fn describe(plan: &Plan) -> String {
         .filter(|one| one.lost_entries > 0 || one.last_seq.is_none())
         .map(lost_row)
         .collect();
-    parts.push(if rows.is_empty() && plan.notes.iter().any(|note| note.starts_with(PARTIAL)) {
-        "Lost: all that follows the damage, which is named below.".into()
-    } else if rows.is_empty() {
-        "Lost: nothing that this point holds.".into()
-    } else {
-        let columns = [name, Column::Number("entries"), Column::Number("from seq"), key, kind, time];
-        format!(
-            "Lost: {} of clients that the backup holds beyond the cut. Each journal's first:\n{}",
-            entries(lost),
-            table(&columns, &rows)
-        )
-    });
+    parts.push(
+        if rows.is_empty()
+            && plan.notes.iter().any(|note| note.starts_with(PARTIAL) && !note.starts_with(UNREADABLE))
+        {
+            "Lost: all that follows the damage, which is named below.".into()
+        } else if rows.is_empty() && plan.checkpoints.iter().any(|start| !start.lost_records.is_empty()) {
+            "Lost: the old records that are named below, but nothing of their effects.".into()
+        } else if rows.is_empty() {
+            "Lost: nothing that this point holds.".into()
+        } else {
+            let columns = [name, Column::Number("entries"), Column::Number("from seq"), key, kind, time];
+            format!(
+                "Lost: {} of clients that the backup holds beyond the cut. Each journal's first:\n{}",
+                entries(lost),
+                table(&columns, &rows)
+            )
+        },
+    );
     parts.push(format!(
         "Whatever was booked after {} is lost, too. Lost keys are forgotten, so a payment that is sent again is booked again.",
         backup.time

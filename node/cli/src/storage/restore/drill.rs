@@ -12,6 +12,7 @@ use tercet_proto::topology::Topology;
 use tercet_storage::cipher::{Key, WrappingKeys};
 use time::OffsetDateTime;
 
+use super::inherit::OldUnits;
 use super::loss::{Dated, Live, rpo_us};
 use super::plan::{JournalCut, Plan};
 use super::planner::Planner;
@@ -31,6 +32,7 @@ use crate::common::store_args::blocking;
 use crate::storage::backup::span;
 use crate::storage::dating::last_recorded_us;
 use crate::storage::lineage::Lineage;
+use crate::storage::resume::Reading;
 
 /// Arguments of `tercet restore drill`.
 #[derive(Debug, Args)]
@@ -223,13 +225,15 @@ impl Drill {
             self.report.point = Some(name.to_string());
             let point = repository.point(name)?;
             let (url, successor) = (&self.report.backup, stand_in(point.groups.len())?);
-            let plan =
-                Planner { url, repository, point: &point, successor: &successor, scratch: Some(scratch) }
-                    .plan(&Target::End)?;
-            let found = format!(
-                "the point of {} is whole, and replays to the cluster's tallies",
-                utc(point.time_us())
-            );
+            // The next step reads all that this one leaves unread.
+            let plan = Planner::new(url, (repository, &point), &successor, (Some(scratch), Reading::Quick))
+                .plan(&Target::End)?;
+            let how = if plan.checkpoints.is_empty() {
+                "is whole, and replays"
+            } else {
+                "replays from a checkpoint"
+            };
+            let found = format!("the point of {} {how} to the cluster's tallies", utc(point.time_us()));
             Ok(((point, plan), found))
         });
         let (point, plan) =
@@ -246,7 +250,7 @@ impl Drill {
             (scratch.join("data"), Key::generate().map_err(|error| Failure::failed(error.to_string())));
         let built = key.and_then(|key| {
             let keys = WrappingKeys::from(vec![key]);
-            build::build((repository, &point), &plan, ("a1", &dir), &keys)?;
+            build::build((repository, &point), &plan, ("a1", &dir), (&keys, OldUnits::Copied))?;
             Ok((keys, format!("{} of clients restored", counted(plan.kept_and_lost().0, "entry", "entries"))))
         });
         let keys = self.step(

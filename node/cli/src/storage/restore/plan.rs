@@ -32,6 +32,9 @@ pub(super) struct Plan {
     pub(super) until: Option<String>,
     pub(super) through: Option<Named>,
     pub(super) groups: Vec<GroupCut>,
+    /// For the groups that begin with a checkpoint. A plan without any is what earlier versions write and read.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) checkpoints: Vec<Start>,
     /// Sorted by name.
     pub(super) journals: Vec<JournalCut>,
     pub(super) notes: Vec<String>,
@@ -82,6 +85,20 @@ pub(super) struct GroupCut {
     pub(super) group: u32,
     pub(super) last_index: u64,
     pub(super) tally: String,
+}
+
+/// The checkpoint that a group begins with.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Start {
+    pub(super) group: u32,
+    /// If it is pruned or damaged, another serves as well.
+    pub(super) checkpoint: String,
+    pub(super) last_index: u64,
+    /// Whether the plan has read its tables, and the units before it.
+    pub(super) old_objects_read: bool,
+    /// The first and last index of each stretch of records before it that is lost.
+    pub(super) lost_records: Vec<[u64; 2]>,
 }
 
 /// What is kept and lost of a journal.

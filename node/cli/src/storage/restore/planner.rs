@@ -1,35 +1,35 @@
 //! Makes a plan: replays a point, and cuts every group at one moment.
 //!
-//! Invariants: every record up to the cut was read; a group without damage has reached the point's tally; a target that the point does not
+//! Invariants: every record between a checkpoint and the cut was read; a group without damage has reached the point's tally; a target that the point does not
 //! reach is refused, and never moved.
 
+use std::cell::RefCell;
 use std::path::Path;
 
-use tercet_backup::{ClusterId, Point, Repository, now_us};
+use tercet_backup::{CheckpointName, ClusterId, Point, Repository, name_records, now_us};
 use tercet_ledger::epoch::Record;
-use tercet_ledger::ledger::AccessText;
-use tercet_storage::LogRecord;
+use tercet_ledger::ledger::{AccessText, Ledger};
 
-use super::plan::{FORMAT, Origin, Plan};
+use super::describe::UNREADABLE;
+use super::plan::{FORMAT, Origin, Plan, Start};
 use super::successor::Successor;
 use super::survey::{Cut, Survey};
 use super::target::{Target, Through, parse_time};
-use crate::common::exit::Failure;
+use crate::common::exit::{Exit, Failure};
 use crate::common::output::{counted, printable, utc, warn};
-use crate::common::scratch::Scratch;
 use crate::storage::dating::reach_us;
-use crate::storage::replay::{Replay, read_ahead};
+use crate::storage::resume::{Begun, Reading, Resumer};
 
 /// So many names of journals are offered for one that is unknown.
 const NAMES_SHOWN: usize = 12;
 
 /// What a plan is made from.
 pub(super) struct Planner<'a> {
-    pub(super) url: &'a str,
-    pub(super) repository: &'a Repository,
-    pub(super) point: &'a Point,
-    pub(super) successor: &'a Successor,
-    pub(super) scratch: Option<&'a Path>,
+    url: &'a str,
+    repository: &'a Repository,
+    point: &'a Point,
+    successor: &'a Successor,
+    resumer: Resumer<'a>,
 }
 
 /// A group after its replay.
@@ -38,9 +38,20 @@ struct Surveyed {
     /// At the end of the point.
     access: AccessText,
     takeovers: Vec<Record>,
+    begun: Option<Begun>,
 }
 
-impl Planner<'_> {
+impl<'a> Planner<'a> {
+    pub(super) fn new(
+        url: &'a str,
+        (repository, point): (&'a Repository, &'a Point),
+        successor: &'a Successor,
+        (scratch, reading): (Option<&'a Path>, Reading),
+    ) -> Self {
+        let resumer = Resumer { repository, point, scratch, reading, passed: RefCell::default() };
+        Self { url, repository, point, successor, resumer }
+    }
+
     /// Makes the plan. It blocks.
     ///
     /// # Errors
@@ -66,7 +77,8 @@ impl Planner<'_> {
         };
         let mut plan = self.empty_plan(until_us);
         for (group, _) in point.numbered() {
-            let Surveyed { survey, access, takeovers } = match home.take_if(|(home, _)| *home == group) {
+            let Surveyed { survey, access, takeovers, begun } = match home.take_if(|(home, _)| *home == group)
+            {
                 Some((_, found)) => found,
                 None => self.survey(group, &until_us.map_or(Target::End, Target::Until))?,
             };
@@ -85,10 +97,14 @@ impl Planner<'_> {
                     "{damage}. Nothing that is kept lies in it, but MORE IS LOST than this plan shows: group {group} is counted only up to there."
                 ));
             }
+            begun.into_iter().for_each(|begun| self.note_start(&mut plan, begun));
             plan.through = plan.through.or(named);
             plan.groups.push(last);
             plan.journals.extend(survey.journals.into_values());
         }
+        let passed = self.resumer.passed.take();
+        passed.iter().for_each(|note| warn(&printable(note)));
+        plan.notes.extend(passed);
         plan.journals.sort_by(|one, other| one.name.cmp(&other.name));
         if matches!(target, Target::Until(_)) {
             ensure_anything_kept(&plan)?;
@@ -117,31 +133,27 @@ impl Planner<'_> {
         }
     }
 
-    /// Lets `work` replay a group's records into an empty scratch index.
-    fn replay<T>(
-        &self,
-        group: u32,
-        work: impl FnOnce(&mut Replay, &mut dyn Iterator<Item = Result<LogRecord, Failure>>) -> Result<T, Failure>,
-    ) -> Result<T, Failure> {
-        let scratch = Scratch::new(self.scratch, &[])?;
-        let ends = self
-            .point
-            .numbered()
-            .filter(|(number, _)| *number == group)
-            .map(|(_, end)| (group, end.last.index));
-        let mut records = read_ahead(self.repository, self.point, ends.collect())?.map(|read| Ok(read?.1));
-        work(&mut Replay::new(group, &scratch.index), &mut records)
-    }
-
     fn survey(&self, group: u32, target: &Target) -> Result<Surveyed, Failure> {
-        self.replay(group, |replay, records| {
-            let survey = Survey::of(replay, records, target)?;
+        let is_before_cut = |ledger: &Ledger| match target {
+            Target::End => true,
+            Target::Until(until_us) => ledger.recorded_at_us() <= *until_us,
+            Target::Through(through) => {
+                ledger.journal(&through.journal).is_none_or(|journal| journal.head().seq < through.seq)
+            }
+        };
+        let (surveyed, begun) = self.resumer.replay(group, &is_before_cut, |replay, records| {
+            let is_resumed = replay.ledger().applied().is_some();
+            let mut survey = Survey::of(replay, records, target)?;
             let end = self.point.groups.get(group as usize).filter(|_| survey.damage.is_none());
             end.into_iter().try_for_each(|end| replay.ensure_at(end))?;
             let ledger = replay.ledger();
+            if is_resumed {
+                survey.look_back(ledger, (self.repository, self.point))?;
+            }
             let takeovers = ledger.epochs().map(|opened| opened.record.clone()).collect();
-            Ok(Surveyed { survey, access: ledger.access().clone(), takeovers })
-        })
+            Ok(Surveyed { survey, access: ledger.access().clone(), takeovers, begun: None })
+        })?;
+        Ok(Surveyed { begun, ..surveyed })
     }
 
     /// The group to look in first. Group 0 usually maps a journal early in its log.
@@ -149,16 +161,52 @@ impl Planner<'_> {
         if self.point.groups.len() == 1 {
             return Ok(0);
         }
-        self.replay(0, |replay, records| {
-            for record in records {
+        let group_of = |ledger: &Ledger| ledger.mapped_group(journal).or(ledger.journal(journal).map(|_| 0));
+        let found = self.resumer.replay(0, &|_| true, |replay, records| {
+            while group_of(replay.ledger()).is_none()
+                && let Some(record) = records.next()
+            {
                 replay.apply(&record?)?;
-                let ledger = replay.ledger();
-                if let Some(group) = ledger.mapped_group(journal).or(ledger.journal(journal).map(|_| 0)) {
-                    return Ok(group);
-                }
             }
-            Ok(0)
-        })
+            Ok(group_of(replay.ledger()).unwrap_or(0))
+        });
+        match found {
+            // The damage may lie behind the cut.
+            Err(failure) if failure.exit == Exit::Verification => Ok(0),
+            found => Ok(found?.0),
+        }
+    }
+
+    /// Notes the checkpoint that a group has begun with.
+    fn note_start(&self, plan: &mut Plan, Begun { checkpoint, lost }: Begun) {
+        let (name, is_read) = (checkpoint.name, self.resumer.reading != Reading::Quick);
+        let CheckpointName { group, index, .. } = name;
+        let unread = if is_read {
+            ""
+        } else {
+            " Its tables and the units before it were NOT READ: damage in them shows in `tercet restore run`."
+        };
+        plan.notes.push(format!(
+            "Group {group} begins with its checkpoint at record {index}, of {}.{unread}",
+            utc(checkpoint.taken_us)
+        ));
+        if !lost.is_empty() {
+            let note = format!(
+                "{UNREADABLE}: {} of group {group} are lost. Their entries count in every balance and their keys stay known, but they \
+                 cannot be read or reversed, and no chain or day that holds them can be verified.",
+                name_records(&lost)
+            );
+            warn(&note);
+            plan.notes.push(note);
+        }
+        let lost_records = lost.into_iter().map(|lost| [*lost.start(), *lost.end()]).collect();
+        plan.checkpoints.push(Start {
+            group,
+            checkpoint: name.to_string(),
+            last_index: index,
+            old_objects_read: is_read,
+            lost_records,
+        });
     }
 
     /// The group that has an entry, cut behind it.

@@ -1,10 +1,12 @@
 //! Finds what a damaged backup still gives: a point that is rebuilt from its objects, or one that ends before the first gap.
 //!
-//! Invariants: no record behind a gap is applied; a gap in one group cuts all groups at one moment; whatever is left out is said.
+//! Invariants: no record is applied to a state that lacks the one before it; a gap in one group cuts all groups at one moment; whatever is left out is said.
 
+use std::cell::RefCell;
 use std::path::Path;
 
 use tercet_backup::{BackupError, EpochName, Point, PointName, Repository};
+use tercet_ledger::ledger::Ledger;
 use tercet_storage::LogPoint;
 
 use super::build::{field, point_for};
@@ -13,8 +15,7 @@ use super::describe::PARTIAL;
 use super::plan::Plan;
 use crate::common::exit::{Exit, Failure};
 use crate::common::output::{counted, utc};
-use crate::common::scratch::Scratch;
-use crate::storage::replay::{Replay, read_ahead};
+use crate::storage::resume::{Reading, Resumer};
 
 /// What people have allowed and asked for.
 pub(super) struct Rescue<'a> {
@@ -22,6 +23,29 @@ pub(super) struct Rescue<'a> {
     pub(super) scratch: Option<&'a Path>,
     pub(super) rebuilds: bool,
     pub(super) is_partial: bool,
+    pub(super) reading: Reading,
+    pub(super) until_us: Option<i64>,
+}
+
+/// What a group's ledger says where its replay has ended.
+struct End {
+    /// The term and the index of the last record, and the tally after it.
+    reached: Option<(u64, u64, u64)>,
+    recorded_at_us: i64,
+    epoch: u64,
+    /// Its name, and the number of its groups.
+    cluster: Option<(String, u32)>,
+}
+
+impl End {
+    fn of(ledger: &Ledger) -> Self {
+        Self {
+            reached: ledger.applied().and_then(|(term, index)| Some((term, index, ledger.tally_at(index)?))),
+            recorded_at_us: ledger.recorded_at_us(),
+            epoch: ledger.epochs().last().map_or(1, |opened| opened.record.number()),
+            cluster: ledger.cluster().map(|cluster| (cluster.topology.name.clone(), cluster.topology.groups)),
+        }
+    }
 }
 
 /// A point whose records can all be read.
@@ -76,23 +100,26 @@ impl Rescue<'_> {
     /// Ends each group at its last record before a gap, and gives a rebuilt point what it lacks.
     fn replay(&self, mut point: Point, is_rebuilt: bool) -> Result<Rescued, Failure> {
         let (given, mut gaps, mut notes) = (point.clone(), Vec::new(), Vec::new());
+        let (repository, scratch, reading) = (self.repository, self.scratch, self.reading);
+        let resumer = Resumer { repository, point: &given, scratch, reading, passed: RefCell::default() };
         for ((group, end), found) in given.numbered().zip(&mut point.groups) {
-            let scratch = Scratch::new(self.scratch, &[])?;
-            let (mut replay, mut damage) = (Replay::new(group, &scratch.index), None);
-            for read in read_ahead(self.repository, &given, vec![(group, end.last.index)])? {
-                match read {
-                    Err(failure) if failure.exit == Exit::Verification => damage = Some(failure.message),
-                    read => drop(replay.apply(&read?.1)?),
+            let is_before_cut =
+                |ledger: &Ledger| self.until_us.is_none_or(|until_us| ledger.recorded_at_us() <= until_us);
+            let ((ledger, damage), _) = resumer.replay(group, &is_before_cut, |replay, records| {
+                let mut damage = None;
+                for record in records {
+                    match record {
+                        Err(failure) if failure.exit == Exit::Verification => damage = Some(failure.message),
+                        record => drop(replay.apply(&record?)?),
+                    }
                 }
-            }
-            if damage.is_none() && !is_rebuilt {
-                replay.ensure_at(end)?;
-            }
-            let ledger = replay.ledger();
-            let reached =
-                ledger.applied().and_then(|(term, index)| Some((term, index, ledger.tally_at(index)?)));
+                if damage.is_none() && !is_rebuilt {
+                    replay.ensure_at(end)?;
+                }
+                Ok((End::of(replay.ledger()), damage))
+            })?;
             let Some((term, index, tally)) =
-                reached.filter(|_| damage.is_none() || ledger.recorded_at_us() > 0)
+                ledger.reached.filter(|_| damage.is_none() || ledger.recorded_at_us > 0)
             else {
                 let why = damage.unwrap_or_default();
                 return Err(unusable(format!(
@@ -104,16 +131,16 @@ impl Rescue<'_> {
                 if !self.is_partial {
                     return Err(unusable(format!("{damage}. {}", choose::RESCUE)));
                 }
-                gaps.push((group, ledger.recorded_at_us()));
+                gaps.push((group, ledger.recorded_at_us));
                 notes.push(format!(
                     "{PARTIAL}: {damage}. Group {group} is intact up to {}, and no group is restored beyond that. Its {} from index {} on \
                      are lost, and their entries, settlements and seals are NOT COUNTED in this plan.",
-                    utc(ledger.recorded_at_us()),
+                    utc(ledger.recorded_at_us),
                     counted(end.last.index - index, "log record", "log records"),
                     index + 1
                 ));
             } else if is_rebuilt {
-                let number = ledger.epochs().last().map_or(1, |opened| opened.record.number());
+                let number = ledger.epoch;
                 if number != given.name.epoch.number {
                     return Err(unusable(format!(
                         "the objects of group {group} end in epoch {number}, not in {}",
@@ -122,10 +149,10 @@ impl Rescue<'_> {
                 }
             }
             if is_rebuilt {
-                point.name.time_us = point.name.time_us.max(ledger.recorded_at_us());
-                if let Some(cluster) = ledger.cluster().filter(|_| group == 0) {
-                    point.cluster_name.clone_from(&cluster.topology.name);
-                    if cluster.topology.groups as usize > given.groups.len() {
+                point.name.time_us = point.name.time_us.max(ledger.recorded_at_us);
+                if let Some((name, groups)) = ledger.cluster.filter(|_| group == 0) {
+                    point.cluster_name = name;
+                    if groups as usize > given.groups.len() {
                         return Err(unusable(format!("no object of group {} is left", given.groups.len())));
                     }
                 }

@@ -6,8 +6,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use tercet_backup::{Point, Repository};
 use tercet_ledger::ledger::{
-    AccessText, EntryOutcome, Journal, Ledger, LedgerError, Outcome, ProposalView, entries_of,
+    AccessText, Command, CommandView, EntryOutcome, Journal, Ledger, LedgerError, Outcome, ProposalView,
+    entries_of,
 };
 use tercet_replica::raft::codec::TAG_PROPOSAL;
 use tercet_storage::LogRecord;
@@ -20,6 +22,8 @@ use crate::storage::replay::Replay;
 
 /// Finding a proposal's last entry decodes all before it. So it is done only for the newest proposal of each journal, after so many bytes.
 const WAITING_BYTES: usize = 16 << 20;
+/// A cluster is formed by one of its first records.
+const FORMED_WITHIN: u64 = 8;
 
 /// The state at the cut.
 pub(super) struct Cut {
@@ -38,7 +42,7 @@ pub(super) struct Survey {
     pub(super) journals: BTreeMap<Arc<str>, JournalCut>,
     /// Why the records after the cut could not all be read.
     pub(super) damage: Option<String>,
-    /// Every name that the cluster has had.
+    /// The names that the cluster has had. A checkpoint hides those between the first and its own.
     pub(super) names: BTreeSet<String>,
     /// For each journal, the newest proposal with entries, unless `journals` has its last entry.
     waiting: BTreeMap<Arc<str>, Bytes>,
@@ -58,6 +62,7 @@ impl Survey {
         let group = replay.ledger().group();
         let failed = |error: LedgerError| Failure::failed(format!("group {group}: {error}"));
         let mut survey = Self::default();
+        survey.names.extend(replay.ledger().cluster().map(|cluster| cluster.topology.name.clone()));
         for record in records {
             let record = match record {
                 Err(failure) if failure.exit == Exit::Verification && survey.cut.is_some() => {
@@ -79,6 +84,43 @@ impl Survey {
         }
         survey.count_lost(replay.ledger()).map_err(failed)?;
         Ok(survey)
+    }
+
+    /// Adds what lies before the checkpoint that the replay has begun with: the last entries of the journals that got none since, and the
+    /// cluster's first name. What is damaged is left out.
+    ///
+    /// # Errors
+    /// The store or the scratch directory fails.
+    pub(super) fn look_back(
+        &mut self,
+        ledger: &Ledger,
+        (repository, point): (&Repository, &Point),
+    ) -> Result<(), Failure> {
+        let failed = |error: LedgerError| Failure::failed(format!("group {}: {error}", ledger.group()));
+        let mut wanted: BTreeMap<u64, Vec<(Arc<str>, u64)>> = BTreeMap::new();
+        for (name, journal) in self.journals.iter().filter(|(_, journal)| journal.last_entry.is_none()) {
+            let seq = journal.last_seq.unwrap_or(0);
+            if let Some(mark) = ledger.locate(name, seq).map_err(failed)? {
+                wanted.entry(mark.log_index).or_default().push((name.clone(), seq));
+            }
+        }
+        let first = (0..FORMED_WITHIN).filter(|_| ledger.group() == 0);
+        let mut noted = Ok(());
+        repository.pick(
+            point,
+            ledger.group(),
+            &wanted.keys().copied().chain(first).collect(),
+            &mut |record| {
+                self.names.extend(first_name(&record));
+                for (name, seq) in wanted.get(&record.index).into_iter().flatten() {
+                    match entry_at(ledger, name, *seq, &record.payload) {
+                        Ok(entry) => self.journal(name, ledger.group()).last_entry = entry,
+                        Err(error) => noted = Err(error),
+                    }
+                }
+            },
+        )?;
+        noted.map_err(failed)
     }
 
     fn journal(&mut self, name: &Arc<str>, group: u32) -> &mut JournalCut {
@@ -164,6 +206,15 @@ impl Survey {
         }
         Ok(())
     }
+}
+
+/// The name that this record forms the cluster with.
+fn first_name(record: &LogRecord) -> Option<String> {
+    let proposal = ProposalView::parse(&record.payload).ok().filter(|_| record.tag == TAG_PROPOSAL)?;
+    proposal.commands().find_map(|command| match command {
+        Ok(CommandView::Other(Command::FormCluster { topology, .. })) => Some(topology.name),
+        _ => None,
+    })
 }
 
 /// Adds to a failure for damage how far the group could be read. More proposals of the last recorded time may lie in the damaged object.

@@ -1,0 +1,184 @@
+//! Takes the checkpoints that are due from the nodes, and stores them. All calls block.
+//!
+//! Invariants: all of a checkpoint comes from one node, in one epoch; the node that gave the last one is asked first, because the store has
+//! most of its tables.
+
+use std::sync::mpsc;
+use std::time::{Duration, Instant};
+
+use clap::ValueEnum;
+use prost::Message as _;
+use tercet_backup::{
+    BackupError, Checkpoint, CheckpointName, Log as _, Repository, Size, StateFile, Store, Unit, View, is_due,
+};
+use tercet_proto::v1;
+use tercet_proto::v1::read_checkpoint_request::Step;
+use tercet_replica::raft::state_machine::table_name;
+use tercet_storage::archive::{TermSpan, UnitId};
+use tercet_storage::cipher::WrappingKeys;
+use tercet_storage::table::TableId;
+use tercet_storage::{GroupId, LogRecord};
+
+use super::nodes::{Live, Nodes};
+use crate::common::exit::Failure;
+use crate::common::output::{printable, warn};
+
+/// A node writes its own checkpoint before it offers one.
+const MAKE_LIMIT: Duration = Duration::from_secs(300);
+/// After a checkpoint the next one waits so many times as long as it has taken.
+const REST_FACTOR: u32 = 10;
+/// The pause after a checkpoint that has failed.
+const CHECKPOINT_PAUSE: Duration = Duration::from_secs(60);
+
+/// When checkpoints are taken.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
+pub(super) enum When {
+    /// Daily, and after 100,000 entries or a hundredth of the history, whichever is more
+    #[default]
+    Auto,
+    /// Whenever there are new records
+    Always,
+    /// None are taken
+    Never,
+}
+
+/// A checkpoint that was stored.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Taken {
+    pub(super) name: CheckpointName,
+    pub(super) bytes: u64,
+}
+
+/// What an offer would be in the store. None: it is malformed.
+fn checkpoint_of(
+    offer: &v1::CopyOffer,
+    view: &View,
+    (node, entries): (&str, u64),
+    origin: LogRecord,
+) -> Option<Checkpoint> {
+    let (mut terms, mut first) = (Vec::new(), 0);
+    for end in &offer.terms {
+        terms.push(TermSpan { term: end.term, first, last: end.index });
+        first = end.index.checked_add(1).filter(|next| *next > first)?;
+    }
+    let index = first.checked_sub(1)?;
+    let unit = |unit: &v1::OfferedUnit| {
+        Some(Unit { first: unit.first, last: unit.last, id: UnitId::from_slice(&unit.id)? })
+    };
+    let table = |table: &v1::OfferedTable| {
+        Some(StateFile {
+            id: u128::from_be_bytes(table.id[..].try_into().ok()?),
+            bytes: table.bytes,
+            since: index,
+        })
+    };
+    Some(Checkpoint {
+        name: CheckpointName { index, epoch: view.epoch, group: offer.group },
+        taken_us: view.time_us,
+        entries,
+        node: node.to_owned(),
+        rows: StateFile { id: 0, bytes: offer.rows_bytes, since: index },
+        tables: offer.tables.iter().map(table).collect::<Option<_>>()?,
+        units: offer.units.iter().map(unit).collect::<Option<_>>()?,
+        terms,
+        origin,
+    })
+}
+
+/// Takes a group's checkpoint if it is due.
+fn take(
+    repository: &Repository,
+    (view, live): (&View, &mut Live<'_>),
+    group: GroupId,
+    when: When,
+) -> Result<Option<Taken>, BackupError> {
+    let reader = repository.key_ids().first().map_or(0, |id| u64::from_be_bytes(id.0));
+    let request =
+        |step: Step| v1::ReadCheckpointRequest { group, step: step.into(), reader, ..Default::default() };
+    let asked = live
+        .ask_any(group, |live, endpoint| live.checkpoint_step(endpoint, request(Step::Unspecified), None))?;
+    let size = Size { entries: asked.entries, last_hole: asked.last_hole };
+    let newest = repository.newest_checkpoint(view.epoch, group)?;
+    let applied_min = live.goal(group, 0)?.0.index;
+    let is_new = newest.as_ref().is_none_or(|newest| newest.name.index < applied_min);
+    if !is_new || !(when == When::Always || is_due(newest.as_ref(), size, view.time_us)) {
+        return Ok(None);
+    }
+    let origin = live.read(group, 0, 0)?.swap_remove(0);
+    newest.iter().for_each(|newest| live.prefer(group, &newest.node));
+    let attempt = |live: &Live<'_>, endpoint: &str| {
+        let make = v1::ReadCheckpointRequest { applied_min, ..request(Step::Make) };
+        let (made, node) = (live.checkpoint_step(endpoint, make, Some(MAKE_LIMIT))?, live.name_of(endpoint));
+        let offer = v1::CopyOffer::decode(made.offer).unwrap_or_default();
+        let checkpoint = checkpoint_of(&offer, view, (node, made.entries), origin.clone());
+        let checkpoint =
+            checkpoint.ok_or_else(|| BackupError::Source(format!("{node} has made a malformed offer")))?;
+        let mut read = |table: Option<TableId>, offset| {
+            let name = table.map_or_else(|| format!("{}.rows", offer.id), table_name);
+            let read = v1::ReadCheckpointRequest { offer: offer.id, name, offset, ..request(Step::Read) };
+            Ok(live.checkpoint_step(endpoint, read, None)?.piece)
+        };
+        let name = checkpoint.name;
+        let bytes = repository.store_checkpoint(checkpoint, (newest.as_ref(), offer.rows_crc), &mut read);
+        // An offer that is not released expires.
+        drop(live.checkpoint_step(endpoint, request(Step::Release), None));
+        match bytes {
+            Err(error @ BackupError::Source(_)) => Err(BackupError::Source(format!("{node}: {error}"))),
+            // Another node does not help if the store fails.
+            stored => Ok(stored.map(|bytes| Some(Taken { name, bytes }))),
+        }
+    };
+    live.ask_any(group, attempt)?
+}
+
+/// Takes the checkpoints of one store.
+pub(super) struct Taker {
+    pub(super) nodes: Nodes,
+    pub(super) store: Store,
+    pub(super) keys: WrappingKeys,
+    pub(super) taken: mpsc::Sender<Taken>,
+}
+
+impl Taker {
+    /// Returns whether it has stored any.
+    pub(super) fn take_due(&mut self, when: When) -> Result<bool, BackupError> {
+        if when == When::Never {
+            return Ok(false);
+        }
+        let (view, mut live) = self.nodes.look()?;
+        if when == When::Auto && !live.gives_checkpoints() {
+            return Ok(false);
+        }
+        let (repository, mut has_stored) = (Repository::open(&self.store, view.cluster, &self.keys)?, false);
+        for group in 0..view.groups {
+            if let Some(taken) = take(&repository, (&view, &mut live), group, when)? {
+                has_stored = self.taken.send(taken).is_ok();
+            }
+        }
+        Ok(has_stored)
+    }
+
+    /// Works on a thread of its own, whenever it is woken.
+    pub(super) fn run_beside(mut self, when: When) -> Result<mpsc::SyncSender<()>, Failure> {
+        let (wake, woken) = mpsc::sync_channel(0);
+        let work = move || {
+            for () in woken {
+                let began = Instant::now();
+                let pause = match self.take_due(when) {
+                    Ok(_) => began.elapsed() * REST_FACTOR,
+                    Err(error) => {
+                        warn(&no_checkpoint(&error));
+                        CHECKPOINT_PAUSE
+                    }
+                };
+                std::thread::sleep(pause);
+            }
+        };
+        let thread = std::thread::Builder::new().name("checkpoints".into()).spawn(work);
+        thread.map(|_| wake).map_err(|error| Failure::failed(format!("cannot start a thread: {error}")))
+    }
+}
+
+pub(super) fn no_checkpoint(error: &BackupError) -> String {
+    printable(&format!("no checkpoint was taken, so a restore replays more: {error}"))
+}
