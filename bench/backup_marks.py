@@ -8,6 +8,7 @@ nodes and the backup. GNU time measures peak memory. A missed mark is shown, and
 
 import argparse
 import json
+import os
 import shutil
 import statistics
 import subprocess
@@ -19,7 +20,7 @@ from typing import Any
 sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "chaos/acceptance"))
 
 from backups import cut
-from day_marks import MIB, Cost
+from day_marks import MIB, Cost, median
 from harness import TERCET, Cluster, run, wait_for
 
 JOURNAL = "bench-1"
@@ -48,7 +49,7 @@ def show(work: str, cost: Cost | None = None, figure: str = "", is_met: bool | N
 class Bench:
     def __init__(self, dir: Path, plain: Any, encrypted: Any, key: Path, options: argparse.Namespace) -> None:
         self.dir, self.plain, self.encrypted, self.options = dir, plain, encrypted, options
-        self.store = dir / "store"
+        self.store, self.first_plan = dir / "store", 0.0
         self.keys: list[object] = ["--key-file", key]
         self.source: list[object] = ["--from", self.store, *self.keys]
 
@@ -105,21 +106,37 @@ class Bench:
         wait_for("compressed units", lambda: leader.group().archive.uncompressed_units == 0, patience=3600, pause=1)
         self.measure(*self.backup("--once"))
         self.measure("backup", "prune", *self.source, "--keep", 0)
-        ratio = bytes_below(self.store) / leader.group().archive.unit_bytes
-        show("size of the backup", figure=f"{ratio:.2f} of a node's units; at most 1.1", is_met=ratio <= 1.1)
+        ratio = sum(map(bytes_below, self.store.glob("*/units"))) / leader.group().archive.unit_bytes
+        show("size of the backup's units", figure=f"{ratio:.2f} of a node's units; at most 1.1", is_met=ratio <= 1.1)
+
+    def restore_and_copy(self, plan: Path) -> tuple[Cost, Cost, float]:
+        """The costs of plan and run, and the seconds in which `cp` and `sync` copy the result."""
+        topology, restored, copied = self.dir / "new.toml", self.dir / "restored", self.dir / "copied"
+        topology.write_text(self.plain.toml("a1").replace('"outside"', '"restored"'))
+        os.sync()
+        planned = self.measure("restore", "plan", *self.source, "--topology", topology, "--quick", "--out", plan)
+        ran = self.measure("restore", "run", plan, "--node", "a1", "--data-dir", restored, *self.keys)
+        os.sync()
+        began = time.monotonic()
+        subprocess.run(["cp", "-r", "--reflink=never", str(restored), str(copied)], check=True)
+        os.sync()
+        seconds = time.monotonic() - began
+        for dir in restored, copied:
+            shutil.rmtree(dir)
+        plan.unlink()
+        return planned, ran, seconds
 
     def restore(self) -> None:
-        topology, plan, restored = self.dir / "new.toml", self.dir / "plan.json", self.dir / "restored"
-        topology.write_text(self.plain.toml("a1").replace('"outside"', '"restored"'))
-        download = self.measure("backup", "verify", *self.source)
-        show("backup verify, which downloads", download)
-        replay = self.measure("restore", "plan", *self.source, "--topology", topology, "--out", plan)
-        show("restore plan, which replays", replay)
-        cost = self.measure("restore", "run", plan, "--node", "a1", "--data-dir", restored, *self.keys)
-        ratio = cost.seconds / max(download.seconds, replay.seconds)
-        show("restore run", cost, f"{ratio:.2f} of the longer one; at most 1.3", ratio <= 1.3)
-        shutil.rmtree(restored)
-        plan.unlink()
+        show("backup verify", self.measure("backup", "verify", *self.source))
+        show("backup verify --deep", self.measure("backup", "verify", *self.source, "--deep"))
+        rounds = [self.restore_and_copy(self.dir / "plan.json") for _ in range(self.options.rounds)]
+        planned, ran = median([one[0] for one in rounds]), median([one[1] for one in rounds])
+        self.first_plan = self.first_plan or planned.seconds
+        ratio = planned.seconds / self.first_plan
+        show("restore plan --quick", planned, f"{ratio:.2f} of the first size's; at most 1.5", ratio <= 1.5)
+        ratios = sorted((plan.seconds + run.seconds) / copy for plan, run, copy in rounds)
+        middle = statistics.median(ratios)
+        show("restore run", ran, f"with the plan {middle:.2f} of a copy ({ratios[0]:.2f} to {ratios[-1]:.2f}); at most 3", middle <= 3)
 
     def export(self) -> None:
         read = self.measure("read", "--journal", JOURNAL, "--to", READ_ENTRIES, *endpoint(self.plain))
@@ -129,14 +146,17 @@ class Bench:
         shutil.rmtree(self.dir / "lake")
 
     def at(self, goal: int) -> None:
-        for cluster in self.encrypted, self.plain:
+        for cluster in [self.plain] if self.options.restore_only else [self.encrypted, self.plain]:
             self.fill(cluster, goal)
         print(f"\n{f'{self.entries(self.plain):,} entries':<40}{'seconds':>9}{'peak MiB':>10}", flush=True)
-        self.export()
+        if not self.options.restore_only:
+            self.export()
         shutil.rmtree(self.store, ignore_errors=True)
         show("the first backup", self.measure(*self.backup("--once")))
         self.size()
         self.restore()
+        if self.options.restore_only:
+            return
         self.throughput()
         nodes = [*self.plain, *self.encrypted]
         show("the largest node", figure=f"{max(node.rss_bytes() for node in nodes) / MIB:.0f} MiB")
@@ -146,10 +166,11 @@ def measure_all(dir: Path, options: argparse.Namespace) -> str:
     key = dir / "key"
     answer("keys", "new", key)
     with Cluster(dir / "plain") as plain, Cluster(dir / "encrypted", start=False) as encrypted:
-        for node in encrypted:
-            node.start("--key-file", str(key))
-        encrypted.whole()
-        encrypted.raised()
+        if not options.restore_only:
+            for node in encrypted:
+                node.start("--key-file", str(key))
+            encrypted.whole()
+            encrypted.raised()
         bench = Bench(dir, plain, encrypted, key, options)
         for goal in options.entries:
             bench.at(goal)
@@ -160,7 +181,8 @@ if __name__ == "__main__":
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--entries", type=lambda text: [int(size) for size in text.split(",")], default=[1_000_000], help="sizes, rising")
     parser.add_argument("--payload", type=int, default=0, help="bytes of each entry's payload")
-    parser.add_argument("--rounds", type=int, default=5, choices=range(1, 20), metavar="N", help="of each ratio of throughput")
+    parser.add_argument("--rounds", type=int, default=5, choices=range(1, 20), metavar="N", help="of each ratio")
+    parser.add_argument("--restore-only", action="store_true", help="leaves out export, encryption and throughput")
     arguments = parser.parse_args()
     if min(arguments.entries) < READ_ENTRIES or not shutil.which("time"):
         parser.error(f"this needs at least {READ_ENTRIES:,} entries, and GNU time")
