@@ -114,3 +114,40 @@ impl Repository {
         Ok(stored.len() as u64)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use tercet_storage::LogRecord;
+
+    use super::*;
+    use crate::checkpoint::CheckpointName;
+
+    #[test]
+    fn a_checkpoint_is_due_after_many_entries_after_a_day_and_behind_a_hole() {
+        let newest = |entries| Checkpoint {
+            name: CheckpointName { index: 50, epoch: EpochName { number: 1, id: [0; 16] }, group: 0 },
+            taken_us: 0,
+            entries,
+            node: String::new(),
+            rows: StateFile { id: 0, bytes: 0, since: 50 },
+            tables: Vec::new(),
+            units: Vec::new(),
+            terms: Vec::new(),
+            origin: LogRecord { index: 0, term: 0, leader: 0, tag: 0, payload: Bytes::new() },
+        };
+        for (had, entries, last_hole, days, expected) in [
+            (None, 99_999, None, 9, false),
+            (None, 100_000, None, 0, true),
+            (None, 5, Some(3), 0, true),
+            (Some(5), 5, Some(50), 9, false),
+            (Some(5), 5, Some(51), 0, true),
+            (Some(5), 6, None, 0, false),
+            (Some(5), 6, None, 1, true),
+            (Some(1_000_000_000), 1_005_000_000, None, 0, false),
+            (Some(1_000_000_000), 1_011_000_000, None, 0, true),
+        ] {
+            let due = is_due(had.map(newest).as_ref(), Size { entries, last_hole }, days * 86_400_000_000);
+            assert_eq!(due, expected, "{had:?}, {entries}, {last_hole:?}, {days}");
+        }
+    }
+}

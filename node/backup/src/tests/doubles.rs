@@ -5,12 +5,16 @@ use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::Bytes;
-use tercet_storage::archive::{Cluster, Codec, Cuts, Start, UnitBuilder, UnitId};
+use tercet_storage::archive::{Cluster, Codec, Cuts, Start, TermSpan, UnitBuilder, UnitId};
+use tercet_storage::folder::{Folder as _, SimFolder};
+use tercet_storage::table::{TableId, TableWriter};
 use tercet_storage::{GroupId, LogPoint, LogRecord};
 
 use crate::error::{BackupError, Result};
 use crate::store::{Backend, Put};
-use crate::{ClusterId, EpochName, Log, Store, Unit, View};
+use crate::{
+    Checkpoint, CheckpointName, ClusterId, EpochName, Log, Repository, StateFile, Store, Unit, View,
+};
 
 pub(super) const CLUSTER: ClusterId = ClusterId([0xc1; 16]);
 pub(super) const CUTS: Cuts = Cuts { most_bytes: 0, is_cut: |record| record.tag == 1 };
@@ -127,6 +131,13 @@ pub(super) fn tally(records: &[LogRecord]) -> u64 {
         .fold(0, |tally, record| tally.wrapping_mul(31).wrapping_add(crc32fast::hash(&record.payload).into()))
 }
 
+/// The bytes of an empty table.
+pub(super) fn table(id: TableId) -> Vec<u8> {
+    let folder = Arc::new(SimFolder::new(0));
+    TableWriter::create(folder.clone(), "table", id, 0).unwrap().finish().unwrap();
+    folder.read("table").unwrap()
+}
+
 impl History {
     pub(super) fn new() -> Self {
         let epoch = EpochName { number: 1, id: [0; 16] };
@@ -179,6 +190,35 @@ impl History {
             time_us,
             is_confirmed: true,
         }
+    }
+
+    /// Stores a checkpoint of a group, whose rows are its tally. One of its two tables changes seldom.
+    pub(super) fn store_checkpoint(&self, repository: &Repository, group: GroupId) -> Result<u64> {
+        let log = &self.logs[group as usize];
+        let (index, rows) = (log.len() as u64 - 1, tally(log).to_le_bytes());
+        let ids = [index / 30, 1_000 + index].map(u128::from);
+        let file = |id, bytes: usize| StateFile { id, bytes: bytes as u64, since: index };
+        let span = |records: &[LogRecord]| TermSpan {
+            term: records[0].term,
+            first: records[0].index,
+            last: records[records.len() - 1].index,
+        };
+        let checkpoint = Checkpoint {
+            name: CheckpointName { index, epoch: self.epoch, group },
+            taken_us: self.time_us,
+            entries: index,
+            node: "a1".into(),
+            rows: file(0, rows.len()),
+            tables: ids.map(|id| file(id, table(TableId(id)).len())).into(),
+            units: self.units(group),
+            terms: log.chunk_by(|one, next| one.term == next.term).map(span).collect(),
+            origin: log[0].clone(),
+        };
+        let newest = repository.newest_checkpoint(self.epoch, group)?;
+        let mut read = |id: Option<TableId>, offset| {
+            Ok(Bytes::from(id.map_or_else(|| rows.to_vec(), table)).slice(usize::try_from(offset).unwrap()..))
+        };
+        repository.store_checkpoint(checkpoint, (newest.as_ref(), crc32fast::hash(&rows)), &mut read)
     }
 
     /// The units as a node cuts them.

@@ -1,7 +1,7 @@
 //! Operators, stores and clocks that do anything in any order, against the code that writes, prunes and verifies.
 //!
 //! The rule: whenever a verification says intact, every listed point restores with every key that is listed or that the operator was told
-//! of, to what the ledger had at the point's time; and the store has the last point that was reported of it. `TERCET_MODEL_SEEDS` runs more.
+//! of, to what the ledger had at the point's time, also from each checkpoint before it; and the store has the last point that was reported of it. `TERCET_MODEL_SEEDS` runs more.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -9,8 +9,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use rand::{Rng as _, SeedableRng as _, rngs::StdRng};
 use tercet_storage::cipher::Key;
+use tercet_storage::table::TableId;
 
-use super::doubles::{CUTS, History, Memory, tally};
+use super::doubles::{CUTS, History, Memory, table, tally};
 use super::keys;
 use crate::error::Result;
 use crate::{
@@ -150,7 +151,7 @@ impl World {
         self.acknowledged.push((cluster, epoch, self.history.logs[0].len() as u64 - 1, self.now_us - SECOND));
         let (at, any) = (self.random.random_range(0..2), self.random.random::<u32>());
         let place = &mut self.places[at];
-        match self.random.random_range(0..30) {
+        match self.random.random_range(0..34) {
             0 => self.history.cut(0),
             // A kill in the middle of a round.
             1 => {
@@ -228,6 +229,14 @@ impl World {
                     self.run(at, None, false);
                 }
             }
+            // A checkpoint after a round, which may be killed.
+            21..=24 => {
+                if self.run(at, None, false) {
+                    *self.places[at].memory.fails_after.lock().unwrap() = Some(any % 12);
+                    drop(self.history.store_checkpoint(&self.open(at, SERVICE).unwrap(), 0));
+                    *self.places[at].memory.fails_after.lock().unwrap() = None;
+                }
+            }
             _ => _ = self.run(at, None, false),
         }
     }
@@ -252,6 +261,20 @@ impl World {
             let records: Result<Vec<_>> = repository.records(point, group, 0..=of.last.index).collect();
             let records = records.unwrap_or_else(|error| panic!("keys or damage: {}: {error}", point.name));
             assert!(history.logs[group as usize].starts_with(&records) && tally(&records) == of.tally);
+            for name in repository.checkpoints_before(point, group).unwrap() {
+                let (checkpoint, applied) =
+                    (repository.checkpoint(name).unwrap(), usize::try_from(name.index).unwrap());
+                assert_eq!(
+                    repository.read_rows(&checkpoint).unwrap(),
+                    tally(&records[..=applied]).to_le_bytes(),
+                    "{name}"
+                );
+                for file in &checkpoint.tables {
+                    let parts =
+                        checkpoint.parts_of(file).flat_map(|part| repository.read_part(&part).unwrap());
+                    assert!(parts.eq(table(TableId(file.id))), "{name}");
+                }
+            }
         }
         // Readers do not believe one machine's clock that it is the future.
         if point.is_time_agreed() || !point.is_dated_after(self.now_us) {
