@@ -1,7 +1,7 @@
 //! Admission: limits how many requests and bytes a node works on at the same time.
 //!
-//! Invariant: a request beyond the limit is refused at once (RESOURCE_EXHAUSTED, OVERLOADED) and none of it is kept, so an
-//! overloaded node stays fast.
+//! Invariants: a request beyond the limit is refused at once (RESOURCE_EXHAUSTED, OVERLOADED) and none of it is kept, so an
+//! overloaded node stays fast; large requests leave some room for small ones.
 
 use std::sync::Arc;
 
@@ -10,8 +10,14 @@ use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
+/// From this size on, a request is large: a batch of about a hundred payments.
+#[doc(hidden)]
+pub const LARGE_BYTES: usize = 32 << 10;
+
 /// Limits the requests in work.
 pub struct Admission {
+    /// The bytes that large requests leave free. The largest one still fits into an idle node.
+    spared_bytes: usize,
     requests: Arc<Semaphore>,
     bytes: Arc<Semaphore>,
     geo_requests: Arc<Semaphore>,
@@ -30,6 +36,7 @@ impl Admission {
     pub fn new(requests: u64, bytes: u64) -> Self {
         let permits = |most: u64| usize::try_from(most).unwrap_or(usize::MAX).min(Semaphore::MAX_PERMITS);
         Self {
+            spared_bytes: permits((bytes / 32).min(bytes.saturating_sub(2 * MAX_REQUEST_BYTES as u64))),
             requests: Arc::new(Semaphore::new(permits(requests))),
             bytes: Arc::new(Semaphore::new(permits(bytes))),
             geo_requests: Arc::new(Semaphore::new(permits(requests.div_ceil(2)))),
@@ -42,7 +49,12 @@ impl Admission {
     /// # Errors
     /// OVERLOADED.
     pub fn admit(&self, bytes: usize) -> Result<Permit, Refusal> {
-        take(&self.requests, &self.bytes, bytes, "the node has")
+        let permit = take(&self.requests, &self.bytes, bytes, "the node has")?;
+        if bytes >= LARGE_BYTES && self.bytes.available_permits() < self.spared_bytes {
+            let why = "the node has too many bytes of large requests in work; try again shortly";
+            return Err(Refusal::new(Reason::Overloaded, "", why));
+        }
+        Ok(permit)
     }
 
     /// Admits a request of class `geo`, which may have to wait for the remote site. In addition to the limits of
@@ -84,6 +96,16 @@ mod tests {
         drop((first, second));
         assert!(admission.admit(100).is_ok());
     }
+
+    #[test]
+    fn large_requests_leave_room_for_small_ones() {
+        let admission = Admission::new(10_000, 64 << 20);
+        let large: Vec<_> = std::iter::from_fn(|| admission.admit(1 << 20).ok()).collect();
+        let small: Vec<_> = std::iter::from_fn(|| admission.admit(1 << 10).ok()).collect();
+        assert_eq!((large.len(), small.len()), (62, 2_048));
+        assert!(Admission::new(1, MAX_REQUEST_BYTES as u64).admit(MAX_REQUEST_BYTES).is_ok());
+    }
+
     #[test]
     fn waiting_requests_of_class_geo_leave_half_of_the_room() {
         let admission = Admission::new(4, 100);

@@ -29,6 +29,6 @@ pub mod telemetry;
 
 use tercet_ledger::{access, approval, ledger, placement};
 use tercet_replica::{
-    clock, data_dir, doors, epoch, identity, keys, level, proof, raft, rebirth, replica, requests, room,
-    stderr, succession, topology_truth,
+    admission, clock, data_dir, doors, epoch, identity, keys, level, proof, raft, rebirth, replica, requests,
+    room, stderr, succession, topology_truth,
 };

@@ -13,6 +13,7 @@ mod attempts;
 mod audit;
 mod backup;
 pub mod bodies;
+mod bulk;
 mod deadline;
 mod dialled;
 mod entries;

@@ -24,3 +24,12 @@ impl Visitor {
         request.extensions().get::<Self>().map(|Self(connection)| connection)
     }
 }
+
+impl Connection {
+    /// A number that the open connections of one origin share.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn origin_id(&self) -> usize {
+        Arc::as_ptr(&self.own).addr()
+    }
+}

@@ -504,8 +504,8 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                 responder.send(applied);
             }
         }
-        if self.state.checkpoint_if_due(self.turn) {
-            // Catching up may never wait for anything, and the checkpoint's task would not begin.
+        if self.state.checkpoint_if_due(self.turn) || bytes - yielded_at >= APPLY_TURN_BYTES {
+            // The next call may follow without any wait. Then neither the checkpoint's task nor a heartbeat would get its turn.
             tokio::task::yield_now().await;
         }
         if let Some(replay) = &mut self.replay

@@ -3,16 +3,17 @@
 //!
 //! Invariants: any other refusal is an answer like a receipt and does not end the stream; every request that was read is answered before
 //! the stream ends, and the stream ends successfully only after the client has closed its side; a message that cannot be decoded
-//! gets its own answer, and then the stream ends; at most [`APPENDS_AT_ONCE`] requests are in work, and no more are read meanwhile.
+//! gets its own answer, and then the stream ends; at most [`APPENDS_AT_ONCE`] requests are in work, and no more are read meanwhile, or while a
+//! large one waits for its turn.
 //! The stream has no task or channel of its own: it is driven by the code that sends the answers. If a client takes no answers, no
 //! more requests are read, but those that were read are still carried out (`in_work`).
 
 use std::future::{Future, Ready, ready};
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 
-use futures::future::Either;
-use futures::{Stream, StreamExt};
+use futures::future::{BoxFuture, Either};
+use futures::{FutureExt, Stream, StreamExt};
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
 use tercet_proto::v1;
@@ -21,6 +22,7 @@ use tokio::sync::watch;
 use tonic::{Status, Streaming};
 
 use super::answers::Room;
+use super::bulk::{Called, Place, Sieved};
 use super::in_work::{Answered, GaveUp, InWork};
 use super::named::broken_stream;
 use super::patient::CALLER_PATIENCE;
@@ -33,9 +35,46 @@ use crate::requests::stream::StreamOrder;
 /// Maximum number of appends of one stream that are in work at the same time.
 const APPENDS_AT_ONCE: usize = 64;
 
+/// A request or its refusal, and its turn if it is large.
+type Read = (Result<v1::AppendRequest, Refusal>, Option<Place>);
+
+/// The requests of a stream, small and large ones in their order.
+struct Requests {
+    messages: Streaming<v1::AppendRequest>,
+    sieved: Option<Sieved>,
+    /// How many messages have been read.
+    count: u64,
+    large: Option<BoxFuture<'static, Called<v1::AppendRequest>>>,
+}
+
+impl Requests {
+    fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<Read, Status>>> {
+        loop {
+            if let Some(large) = &mut self.large {
+                let called = ready!(large.poll_unpin(context));
+                self.large = None;
+                return Poll::Ready(Some(match called {
+                    Called::Turn(request, turn) => Ok((Ok(request), Some(turn))),
+                    Called::Shed(refusal) => Ok((Err(refusal), None)),
+                    Called::Malformed(error) => Err(Status::internal(error.to_string())),
+                }));
+            }
+            let Some(request) = ready!(self.messages.poll_next_unpin(context)).transpose()? else {
+                return Poll::Ready(None);
+            };
+            self.count += 1;
+            let sieved = self.sieved.as_ref().filter(|_| request.entries.is_empty());
+            match sieved.and_then(|sieved| sieved.take(self.count - 1)) {
+                Some(large) => self.large = Some(large.called().boxed()),
+                None => return Poll::Ready(Some(Ok((Ok(request), None)))),
+            }
+        }
+    }
+}
+
 struct Appends<W, F: Future<Output = Answered>> {
     /// None when the client has closed its side, or when nothing more is read.
-    requests: Option<Streaming<v1::AppendRequest>>,
+    requests: Option<Requests>,
     order: Arc<StreamOrder>,
     in_work: InWork<Either<F, Ready<Answered>>>,
     /// The memory reserved for the answers. It travels with them.
@@ -48,21 +87,21 @@ struct Appends<W, F: Future<Output = Answered>> {
     work: W,
 }
 
-/// Answers `requests`. `work` carries out one request, and gives back its place. When `stopping` is set, no more requests are read.
+/// Answers `requests`. `work` carries out one request, and gives back its places. When `stopping` is set, no more requests are read.
 pub(super) fn answers<W, F>(
-    requests: Streaming<v1::AppendRequest>,
+    (sieved, messages): (Option<Sieved>, Streaming<v1::AppendRequest>),
     order: Arc<StreamOrder>,
     stopping: watch::Receiver<bool>,
     (connection, room): (Option<Arc<Connection>>, Room),
     work: W,
 ) -> impl Stream<Item = Result<v1::AppendStreamResponse, Status>> + Send
 where
-    W: Fn(v1::AppendRequest, Option<Held>) -> F + Send,
+    W: Fn(Result<v1::AppendRequest, Refusal>, (Option<Held>, Option<Place>)) -> F + Send,
     F: Future<Output = Answered> + Send + 'static,
 {
     let (in_work, stopping) = (InWork::new(connection), Stopping::new(stopping));
     let mut appends = Appends {
-        requests: Some(requests),
+        requests: Some(Requests { messages, sieved, count: 0, large: None }),
         order,
         in_work,
         room,
@@ -76,7 +115,7 @@ where
 
 impl<W, F> Appends<W, F>
 where
-    W: Fn(v1::AppendRequest, Option<Held>) -> F,
+    W: Fn(Result<v1::AppendRequest, Refusal>, (Option<Held>, Option<Place>)) -> F,
     F: Future<Output = Answered> + Send + 'static,
 {
     /// HTTP/2 collects answers until none is ready, and then sends them. After that it may not poll again for long. So the requests
@@ -116,12 +155,12 @@ where
                 continue;
             }
             if self.in_work.takes_more(APPENDS_AT_ONCE)
-                && let Poll::Ready(message) = requests.poll_next_unpin(context)
+                && let Poll::Ready(message) = requests.poll_next(context)
             {
                 match message {
-                    Some(Ok(request)) => {
+                    Some(Ok((request, turn))) => {
                         let place = self.in_work.place();
-                        self.in_work.push(Either::Left((self.work)(request, place)));
+                        self.in_work.push(Either::Left((self.work)(request, (place, turn))));
                     }
                     None => self.requests = None,
                     Some(Err(status)) => self.cannot_read(&status),

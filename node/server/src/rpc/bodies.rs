@@ -4,7 +4,8 @@
 //! A layer wraps the body of every request in a [`Counted`]. It reads the gRPC frame headers as they pass (five bytes: a flag and a
 //! length, followed by the message), but not the messages. If a message does not arrive in one piece, memory for its announced
 //! length is reserved before more of it is read. While there is no memory, the caller's flow-control window closes, and the caller
-//! has to wait. Messages that are compressed with gzip are then inflated (`gzip`).
+//! has to wait. Messages that are compressed with gzip are then inflated (`gzip`). Large appends of clients never wait for memory: `bulk`
+//! reserves it, or sheds them.
 //!
 //! Invariants: everything that is held for a caller is counted before the request is admitted; a message that arrives in one piece
 //! needs no lock; every refusal has its reason; a caller is refused for making no progress, never for being slow.
@@ -29,6 +30,7 @@ use tonic::body::Body;
 use tonic::codegen::http::{Request, Response};
 use tower::{Layer, Service};
 
+use super::bulk::{self, Sieve, Sieved, Turns};
 use super::refuse;
 pub use crate::doors::Visitor;
 use crate::doors::{Connection, Full, Held, overloaded};
@@ -46,13 +48,20 @@ pub struct BodiesLayer {
     message_bytes_max: u32,
     /// The paths of the methods whose request is a stream.
     streaming: Arc<[String]>,
+    /// The turns of the port's large appends, and whether it is the port for nodes.
+    turns: Option<(Arc<Turns>, bool)>,
 }
 
 impl BodiesLayer {
     /// Makes a layer that accepts messages of at most `message_bytes_max` bytes.
     #[must_use]
     pub fn new(message_bytes_max: u32) -> Self {
-        Self { message_bytes_max, streaming: streaming_methods().into() }
+        Self { message_bytes_max, streaming: streaming_methods().into(), turns: None }
+    }
+
+    /// The same with large appends taking turns. Those of nodes come in pieces, and their service asks for the turn.
+    pub(super) fn with_turns(self, turns: Arc<Turns>, is_peers: bool) -> Self {
+        Self { turns: Some((turns, is_peers)), ..self }
     }
 }
 
@@ -106,8 +115,19 @@ where
             return self.inner.call(request);
         };
         let is_stream = self.layer.streaming.iter().any(|path| path == request.uri().path());
-        let reading = Reading::new(self.layer.message_bytes_max, is_stream);
+        let mut reading = Reading::new(self.layer.message_bytes_max, is_stream);
         let gzip = gzip::take_encoding(request.headers_mut()).then(|| connection.clone());
+        let mut sieve = None;
+        match (&self.layer.turns, bulk::large_from(request.uri().path())) {
+            (Some((turns, false)), Some(large_from)) => {
+                let sieved = Sieved::default();
+                request.extensions_mut().insert(sieved.clone());
+                reading.sieved_from = gzip.is_none().then_some(large_from);
+                sieve = Some((connection.clone(), (turns.clone(), large_from), sieved));
+            }
+            (Some((turns, true)), _) if is_stream => drop(request.extensions_mut().insert(turns.clone())),
+            _ => {}
+        }
         let request = request.map(|body| {
             let body = Body::new(Counted {
                 body,
@@ -118,10 +138,14 @@ where
                 refused: None,
                 owed: None,
             });
-            match gzip {
+            let body = match gzip {
                 Some(connection) => {
                     Body::new(gzip::Inflating::new(body, connection, self.layer.message_bytes_max))
                 }
+                None => body,
+            };
+            match sieve {
+                Some((connection, turns, sieved)) => Body::new(Sieve::new(body, connection, turns, sieved)),
                 None => body,
             }
         });
@@ -134,6 +158,8 @@ where
 struct Reading {
     message_bytes_max: u32,
     is_stream: bool,
+    /// The length from which the sieve reserves a message's memory.
+    sieved_from: Option<usize>,
     header: [u8; 5],
     header_bytes: usize,
     /// The bytes that are missing from the message whose header has been read.
@@ -149,7 +175,7 @@ struct Piece {
     good_bytes: usize,
     /// The fault after those bytes.
     wrong: Option<Wrong>,
-    /// The announced length of a message that has begun but is not complete.
+    /// The announced length of a message that has begun but is not complete, and needs its memory reserved here.
     begun: Option<u32>,
 }
 
@@ -161,7 +187,15 @@ enum Wrong {
 
 impl Reading {
     const fn new(message_bytes_max: u32, is_stream: bool) -> Self {
-        Self { message_bytes_max, is_stream, header: [0; 5], header_bytes: 0, to_come: 0, complete: 0 }
+        Self {
+            message_bytes_max,
+            is_stream,
+            sieved_from: None,
+            header: [0; 5],
+            header_bytes: 0,
+            to_come: 0,
+            complete: 0,
+        }
     }
 
     /// Whether the caller still has to send something: the rest of a message or, if the method takes a single one, the message and
@@ -198,7 +232,8 @@ impl Reading {
                     return piece;
                 }
                 self.to_come = u64::from(length);
-                piece.begun = Some(length);
+                piece.begun =
+                    Some(length).filter(|_| self.sieved_from.is_none_or(|from| (length as usize) < from));
             }
             let count = rest.len().min(usize::try_from(self.to_come).unwrap_or(usize::MAX));
             self.to_come -= count as u64;

@@ -16,6 +16,7 @@ use tonic::{Request, Response, Status, Streaming};
 use super::answers::Room;
 use super::append::{answer_counted, append_counted, room_for_receipts};
 use super::bodies::Visitor;
+use super::bulk::{self, Place, Sieved};
 use super::in_work::Answered;
 use super::{answer, append_many, append_stream, asker_of, attempts, caller_of, entries, guard, refuse};
 use crate::access::Act;
@@ -176,8 +177,9 @@ impl Ledger for LedgerService {
 
     async fn append(
         &self,
-        request: Request<v1::AppendRequest>,
+        mut request: Request<v1::AppendRequest>,
     ) -> Result<Response<v1::AppendResponse>, Status> {
+        let _turn = bulk::in_turn(&mut request).await.map_err(refuse)?;
         let caller = caller_of(&self.node, &request, self.from_peers)?;
         self.ensure(&request, act_of(request.get_ref()), &request.get_ref().journal)?;
         let room = room_for_receipts(Visitor::of(&request), request.get_ref()).map_err(refuse)?;
@@ -204,37 +206,45 @@ impl Ledger for LedgerService {
         let is_first_node = caller.hops == 0;
         let order = Arc::new(StreamOrder::new(caller, attempts::is_retry(request.metadata().as_ref())));
         let (service, at, of_stream) = (self.clone(), connection.clone(), order.clone());
-        let work = move |request: v1::AppendRequest, place: Option<Held>| {
-            let (service, order, journal) = (service.clone(), of_stream.clone(), request.journal.clone());
-            let allowed = service.judge(at.as_deref(), act_of(&request), &journal);
-            let (request, room) = match allowed.and_then(|()| room_for_receipts(at.as_ref(), &request)) {
-                Ok(room) => (Ok(request), room),
+        let work = move |request: Result<v1::AppendRequest, Refusal>,
+                         places: (Option<Held>, Option<Place>)| {
+            let (service, order) = (service.clone(), of_stream.clone());
+            // That of a shed request is not known.
+            let journal = request.as_ref().ok().map(|request| request.journal.clone());
+            let allowed = request.and_then(|request| {
+                service.judge(at.as_deref(), act_of(&request), &request.journal)?;
+                Ok((room_for_receipts(at.as_ref(), &request)?, request))
+            });
+            let (request, room) = match allowed {
+                Ok((room, request)) => (Ok(request), room),
                 Err(refusal) => (Err(refusal), None),
             };
             let is_counted = is_first_node && request.is_ok();
             // Here, and not in the future: this is called in the order of the requests.
             let ticket = order.submit(&service.node, request);
             async move {
-                let _place = place;
+                let _places = places;
                 let answer = answer_counted(&service.node, &order, ticket, is_counted).await;
                 let refused = answer.as_ref().err().filter(|_| is_first_node);
                 if let Some(reason) = refused.and_then(|refused| Reason::parse(&refused.reason)) {
                     service.node.metrics.refused(reason);
                 }
-                let (leader_id, epoch) = (service.leader_of(&journal), service.node.identity.epoch_number());
+                let leader_id = journal.map_or(0, |journal| service.leader_of(&journal));
+                let epoch = service.node.identity.epoch_number();
                 Answered { message: append_stream::message(answer, (leader_id, epoch)), room }
             }
         };
         let (room, stopping) = (Room::default(), self.node.stopping.clone());
-        let answers =
-            append_stream::answers(request.into_inner(), order, stopping, (connection, room.clone()), work);
+        let requests = (Sieved::of(&request).cloned(), request.into_inner());
+        let answers = append_stream::answers(requests, order, stopping, (connection, room.clone()), work);
         self.answer_in("", Ok((Box::pin(answers) as Self::AppendStreamStream, room)))
     }
 
     async fn append_many(
         &self,
-        request: Request<v1::AppendManyRequest>,
+        mut request: Request<v1::AppendManyRequest>,
     ) -> Result<Response<v1::AppendManyResponse>, Status> {
+        let _turn = bulk::in_turn(&mut request).await.map_err(refuse)?;
         let sender = append_many::Sender {
             caller: caller_of(&self.node, &request, self.from_peers)?,
             connection: Visitor::of(&request).cloned(),

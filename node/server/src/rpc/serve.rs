@@ -30,6 +30,7 @@ use super::answers::AnswersLayer;
 use super::attempts::AttemptsLayer;
 use super::audit;
 use super::bodies::BodiesLayer;
+use super::bulk::Turns;
 use super::deadline::DeadlineLayer;
 use super::guard::GuardLayer;
 use super::health;
@@ -96,6 +97,7 @@ type Layers = Stack<GuardLayer, Stack<BodiesLayer, Stack<Naming, Stack<AnswersLa
 type Outermost = Stack<AttemptsLayer, Stack<DeadlineLayer, Stack<RefusalsLayer, Identity>>>;
 
 fn server(bounds: &Http2, guard: GuardLayer) -> Server<Layers> {
+    let turns = Turns::new(guard.node.replica.topology.limits.inflight_bytes);
     Server::builder()
         .layer(RefusalsLayer((!guard.is_peers).then(|| guard.node.clone())))
         .layer(DeadlineLayer { is_peers: guard.is_peers })
@@ -111,7 +113,7 @@ fn server(bounds: &Http2, guard: GuardLayer) -> Server<Layers> {
         .http2_max_header_list_size(HEADER_BYTES_MAX)
         .http2_keepalive_interval(Some(KEEP_ALIVE.0))
         .http2_keepalive_timeout(Some(KEEP_ALIVE.1))
-        .layer(BodiesLayer::new(bounds.message_bytes_max))
+        .layer(BodiesLayer::new(bounds.message_bytes_max).with_turns(turns, guard.is_peers))
         .layer(guard)
 }
 

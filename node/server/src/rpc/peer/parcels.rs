@@ -20,6 +20,7 @@ use crate::raft::network::pieces::{Cut, Gathering, Piece};
 use crate::requests::Caller;
 use crate::requests::append::append_bundle;
 use crate::rpc::bodies::Visitor;
+use crate::rpc::bulk::{LARGE_MANY_BYTES, Turns};
 use crate::rpc::{append, caller_of, refuse};
 
 /// Time limit for the next piece. After that the message is given up.
@@ -102,6 +103,7 @@ pub(super) struct Forwarded {
     /// None once the append has been processed.
     pieces: Option<Streaming<v1::PeerForwardRequest>>,
     parcel: Parcel,
+    turns: Option<Arc<Turns>>,
 }
 
 impl Forwarded {
@@ -110,8 +112,8 @@ impl Forwarded {
         request: Request<Streaming<v1::PeerForwardRequest>>,
     ) -> Result<Self, Status> {
         let caller = caller_of(&service.node, &request, true)?;
-        let parcel = Parcel::of(&request);
-        Ok(Self { service, caller, pieces: Some(request.into_inner()), parcel })
+        let (parcel, turns) = (Parcel::of(&request), request.extensions().get().cloned());
+        Ok(Self { service, caller, pieces: Some(request.into_inner()), parcel, turns })
     }
 
     /// Answers each piece. The answer to the last one is that of the append.
@@ -134,7 +136,15 @@ impl Forwarded {
         };
         let message = next.ok().flatten()?;
         let came = Instant::now();
-        let result = match self.gathered(message) {
+        let whole = self.gathered(message);
+        // A bundle of single payments cannot be told from a batch before it is decoded, so only its size decides.
+        let _turn = match (&whole, &self.turns) {
+            (Ok(Some(bytes)), Some(turns)) if bytes.len() >= LARGE_MANY_BYTES => {
+                Some(Box::pin(turns.of_forwarded(bytes.len())).await)
+            }
+            _ => None,
+        };
+        let result = match whole.and_then(|whole| whole.map(Whole::decode).transpose().map_err(internal)) {
             Ok(None) => Said::Received(true),
             Ok(Some(Whole::Bundle(bundle))) => {
                 self.pieces = None;
@@ -156,11 +166,10 @@ impl Forwarded {
         Some(Ok(v1::PeerForwardResponse { result: Some(result), held_us }))
     }
 
-    fn gathered(&mut self, message: v1::PeerForwardRequest) -> Result<Option<Whole>, Status> {
+    fn gathered(&mut self, message: v1::PeerForwardRequest) -> Result<Option<Bytes>, Status> {
         self.service.accept(message.header.as_ref())?;
         let v1::PeerPiece { bytes, from, of } = message.piece.unwrap_or_default();
         self.parcel.makes_room(from, of)?;
-        let whole = self.parcel.gathering.add(&Piece { bytes, from, of }).map_err(internal)?;
-        whole.map(Whole::decode).transpose().map_err(internal)
+        self.parcel.gathering.add(&Piece { bytes, from, of }).map_err(internal)
     }
 }
