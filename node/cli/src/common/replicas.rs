@@ -4,11 +4,13 @@
 //! asked for its own copy (LOCAL, without following the leader); a replica that was not read through to the head never counts as
 //! verified.
 
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures::StreamExt;
 use futures::future::join_all;
 use serde_json::{Value, json};
+use tercet_proto::canonical::Hash;
 use tercet_proto::client::{Client, ClientError};
 use tercet_proto::limits::MAX_BALANCE_PAGE;
 use tercet_proto::reason::{Reason, Retry};
@@ -16,10 +18,10 @@ use tercet_proto::v1;
 use tercet_proto::v1::Consistency;
 use tokio::time::Instant;
 
-use self::chain::{Fault, Recomputed, key_of};
+use self::chain::{Fault, Kept, Recomputed, key_of};
 use crate::common::exit::{Exit, Failure};
 use crate::common::output::{counted, hex, printable};
-use crate::common::views::{gather, is_member};
+use crate::common::views::{NodeView, gather, is_member};
 
 pub(crate) mod chain;
 
@@ -42,6 +44,8 @@ pub struct Verdict {
 pub(crate) enum Finding {
     /// Everything is correct, through the head.
     Verified {
+        /// The entries up to this one were not read.
+        after_seq: u64,
         /// The head's seq.
         seq: u64,
         /// The chain hash there, in hexadecimal.
@@ -59,6 +63,17 @@ pub(crate) enum Finding {
     Unreachable(String),
 }
 
+/// What is verified of a replica. The default is everything.
+#[derive(Clone, Default)]
+pub(crate) struct Scope {
+    /// Where the recomputation begins, if not at the creation record.
+    pub(crate) start: Option<Arc<Recomputed>>,
+    /// A seq from there on, and the chain hash that it must have.
+    pub(crate) passes: Option<(u64, Hash)>,
+    /// Gets the recomputation at the head, from the first replica whose chain leads there.
+    pub(crate) at_head: Option<Arc<OnceLock<Kept>>>,
+}
+
 /// Verifies a journal on every node that belongs to its group, concurrently.
 ///
 /// # Errors
@@ -66,14 +81,28 @@ pub(crate) enum Finding {
 pub async fn verify_all(client: &Client, journal: &str, wait: Duration) -> Result<Vec<Verdict>, Failure> {
     let views = gather(client).await?;
     let head = client.get_journal(journal, Consistency::Linearizable).await?;
-    let members = views.iter().filter(|view| is_member(&views, head.group, view.info.id));
-    let checks = members.map(|view| view.info.clone()).map(|info| async {
-        let finding = match verify_replica(client, &info, &head, wait).await {
-            Ok(finding) | Err(finding) => finding,
-        };
-        Verdict { node: info.name, zone: info.zone, finding }
+    Ok(verify_each(client, &views, &head, wait, |_| Scope::default()).await)
+}
+
+/// Verifies the members of a journal's group up to `head`. Each has a task of its own, because hashing takes most of the time.
+pub(crate) async fn verify_each(
+    client: &Client,
+    views: &[NodeView],
+    head: &v1::Journal,
+    wait: Duration,
+    scope_of: impl Fn(&NodeView) -> Scope,
+) -> Vec<Verdict> {
+    let members = views.iter().filter(|view| is_member(views, head.group, view.info.id));
+    let checks = members.map(|view| {
+        let (client, info, head, scope) = (client.clone(), view.info.clone(), head.clone(), scope_of(view));
+        let check = tokio::spawn(async move { verify_replica(&client, &info, &head, wait, scope).await });
+        async move {
+            let (Ok(finding) | Err(finding)) =
+                check.await.unwrap_or_else(|error| Err(Finding::Unreadable(error.to_string())));
+            Verdict { node: view.info.name.clone(), zone: view.info.zone.clone(), finding }
+        }
     });
-    Ok(join_all(checks).await)
+    join_all(checks.collect::<Vec<_>>()).await
 }
 
 /// Converts the verdicts into success or a failure.
@@ -109,11 +138,14 @@ pub fn conclude(journal: &str, verdicts: &[Verdict], allow_unreachable: bool) ->
 /// Describes a replica's verdict in one line.
 pub fn describe(verdict: &Verdict) -> String {
     let found = match &verdict.finding {
-        Finding::Verified { seq, chain_hash, balances } => format!(
-            "ok: {}, chain hash {chain_hash}, {}",
-            counted(*seq, "entry", "entries"),
-            counted(*balances, "balance", "balances")
-        ),
+        Finding::Verified { after_seq, seq, chain_hash, balances } => {
+            let read = counted(seq - after_seq, "entry", "entries");
+            let read = match after_seq {
+                0 => read,
+                _ => format!("{read} behind seq {after_seq}, none up to it"),
+            };
+            format!("ok: {read}, chain hash {chain_hash}, {}", counted(*balances, "balance", "balances"))
+        }
         Finding::Wrong(what) => format!("WRONG: {what}"),
         Finding::Lagging(what) => format!("lagging: {what}"),
         Finding::Unreadable(why) => format!("not verified: {why}"),
@@ -124,9 +156,10 @@ pub fn describe(verdict: &Verdict) -> String {
 
 pub(crate) fn to_value(verdict: &Verdict) -> Value {
     let (word, detail) = match &verdict.finding {
-        Finding::Verified { seq, chain_hash, balances } => {
-            ("ok", json!({ "seq": seq, "chain_hash": chain_hash, "balances": balances }))
-        }
+        Finding::Verified { after_seq, seq, chain_hash, balances } => (
+            "ok",
+            json!({ "after_seq": after_seq, "seq": seq, "chain_hash": chain_hash, "balances": balances }),
+        ),
         Finding::Wrong(what) => ("wrong", json!(what)),
         Finding::Lagging(what) => ("lagging", json!(what)),
         Finding::Unreadable(why) => ("not_verified", json!(why)),
@@ -166,6 +199,7 @@ async fn verify_replica(
     replica: &v1::NodeInfo,
     head: &v1::Journal,
     wait: Duration,
+    scope: Scope,
 ) -> Result<Finding, Finding> {
     let client = client.only(&client.endpoint_of(replica), wait)?;
     let target = head.head.clone().unwrap_or_default();
@@ -174,18 +208,49 @@ async fn verify_replica(
         return Err(Finding::Wrong("its creation record is not that of the other replicas".to_owned()));
     }
     let mut recomputed = Recomputed::from_creation(&local)?;
+    if let Some(start) = scope.start.filter(|start| start.seq() > 0) {
+        // Without new entries, nothing else would show that this replica has the same history.
+        let own = entry_at(&client, &head.name, start.seq(), Consistency::Local).await?;
+        ensure_at(&start, (own.seq, &own.chain_hash), "its own is")?;
+        recomputed = Arc::unwrap_or_clone(start);
+    }
+    let after_seq = recomputed.seq();
+    if let Some((seq, chain_hash)) = scope.passes {
+        read_through(&client, &head.name, &mut recomputed, seq).await?;
+        ensure_at(&recomputed, (seq, &chain_hash), "it has to be")?;
+    }
     read_through(&client, &head.name, &mut recomputed, target.seq).await?;
+    ensure_at(&recomputed, (target.seq, &target.chain_hash), "the head's is")?;
     let chain_hash = hex(recomputed.chain_hash());
-    if recomputed.chain_hash().as_slice() != &target.chain_hash[..] {
-        let stated = hex(&target.chain_hash);
-        return Err(Finding::Wrong(format!(
-            "seq {}: chain hash {chain_hash}, the head's is {stated}",
-            target.seq
-        )));
+    if let Some(at_head) = scope.at_head {
+        at_head.get_or_init(|| recomputed.keep());
     }
     let balances = compare_balances(&client, &head.name, &mut recomputed).await?;
     recomputed.compare_currencies(&local)?;
-    Ok(Finding::Verified { seq: target.seq, chain_hash, balances })
+    Ok(Finding::Verified { after_seq, seq: target.seq, chain_hash, balances })
+}
+
+/// Checks that the recomputation stands at this seq with this chain hash.
+fn ensure_at(recomputed: &Recomputed, (seq, stated): (u64, &[u8]), whose: &str) -> Result<(), Finding> {
+    if recomputed.seq() == seq && recomputed.chain_hash() == stated {
+        return Ok(());
+    }
+    Err(Finding::Wrong(format!(
+        "seq {seq}: chain hash {}, {whose} {}",
+        hex(recomputed.chain_hash()),
+        hex(stated)
+    )))
+}
+
+/// The entry with this seq.
+pub(crate) async fn entry_at(
+    client: &Client,
+    journal: &str,
+    seq: u64,
+    consistency: Consistency,
+) -> Result<v1::StoredEntry, ClientError> {
+    let (journal, by) = (journal.to_owned(), Some(v1::get_entry_request::By::Seq(seq)));
+    client.get_entry(v1::GetEntryRequest { journal, by, consistency: consistency.into() }).await
 }
 
 /// Waits until the replica's head has reached `seq`, and returns the replica's copy of the journal.
@@ -295,7 +360,7 @@ mod tests {
     }
 
     fn verified() -> Finding {
-        Finding::Verified { seq: 6_471, chain_hash: "ab".to_owned(), balances: 14 }
+        Finding::Verified { after_seq: 0, seq: 6_471, chain_hash: "ab".to_owned(), balances: 14 }
     }
 
     #[test]

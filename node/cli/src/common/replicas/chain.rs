@@ -1,7 +1,9 @@
 //! Recomputes a journal from its creation record, entry by entry, using only what any reader gets (G4).
 //!
 //! Invariant: everything that is checked is recomputed here from the entries' content; no hash and no balance that a replica states
-//! is used to compute another one.
+//! is used to compute another one. `start` begins later, and says what it takes on trust.
+
+mod start;
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -11,6 +13,8 @@ use tercet_proto::v1;
 use tercet_proto::v1::entry::Body;
 use tercet_proto::v1::posting::Side;
 
+use self::start::Closed;
+pub(crate) use self::start::Kept;
 use crate::common::output::hex;
 
 /// A difference from what the journal must contain.
@@ -98,6 +102,10 @@ pub(crate) struct Recomputed {
     chain_hash: Hash,
     recorded_at_us: i64,
     balances: BTreeMap<AccountKey, Totals>,
+    /// If there is one, only the differences of the totals are known.
+    closed: Option<Closed>,
+    /// The key of the last posting. It is kept for its memory.
+    key: AccountKey,
 }
 
 impl Recomputed {
@@ -115,6 +123,8 @@ impl Recomputed {
             chain_hash: sha256(&journal.creation_record),
             recorded_at_us: record.created_at_us,
             balances: BTreeMap::new(),
+            closed: None,
+            key: AccountKey::default(),
         })
     }
 
@@ -154,7 +164,8 @@ impl Recomputed {
         check_hash(expected, "entry_hash", &stored.entry_hash, &entry_hash)?;
         let chain_hash = canonical::chain(&self.chain_hash, &entry_hash);
         check_hash(expected, "chain_hash", &stored.chain_hash, &chain_hash)?;
-        if result.is_booked() && entry.kind().moves_balances() {
+        let is_counted = self.closed.as_ref().is_some_and(|closed| closed.includes(stored));
+        if result.is_booked() && entry.kind().moves_balances() && !is_counted {
             self.post(entry).map_err(content)?;
         }
         if let (Some(Body::Amendment(amendment)), true) = (&entry.body, result.is_booked()) {
@@ -199,10 +210,14 @@ impl Recomputed {
             if !self.currencies.iter().any(|(known, _)| known.code == posting.currency) {
                 return Err(format!("currency {} is not one of the journal's", posting.currency));
             }
-            let totals =
-                self.balances.entry((posting.account.clone(), posting.currency.clone())).or_default();
+            self.key.0.clone_from(&posting.account);
+            self.key.1.clone_from(&posting.currency);
+            let totals = match self.balances.get_mut(&self.key) {
+                Some(known) => known,
+                None => self.balances.entry(self.key.clone()).or_default(),
+            };
             let side = if posting.side() == Side::Debit { &mut totals.debits } else { &mut totals.credits };
-            *side += u128::from(posting.amount.unsigned_abs());
+            *side = side.saturating_add(posting.amount.unsigned_abs().into());
         }
         Ok(())
     }
@@ -223,9 +238,12 @@ impl Recomputed {
         // Each page looks only at its own accounts, for there may be millions.
         let begin = after.map_or(Bound::Unbounded, Bound::Excluded);
         let behind = self.balances.range::<AccountKey, _>((begin, Bound::Unbounded));
-        let mut expected = behind.take_while(|(key, _)| is_in_page(key));
+        let is_net = self.closed.is_some();
+        let expected = behind.take_while(|(key, _)| is_in_page(key));
+        let mut expected = expected.filter(|(_, totals)| !is_net || totals.debits != totals.credits);
         // An account on which something is held may have no postings yet.
-        let mut stated = page.iter().filter(|balance| balance.debits != "0" || balance.credits != "0");
+        let stated = page.iter().filter(|balance| balance.debits != "0" || balance.credits != "0");
+        let mut stated = stated.filter(|balance| !is_net || !is_same_net(balance, Totals::default()));
         loop {
             match (expected.next(), stated.next()) {
                 (None, None) => return Ok(()),
@@ -246,7 +264,7 @@ impl Recomputed {
                     return Err(self.fault(&which, &stated, &computed));
                 }
                 (Some((key, totals)), Some(balance)) => {
-                    if !is_same(balance, *totals) {
+                    if !(if is_net { is_same_net } else { is_same })(balance, *totals) {
                         return Err(self.fault(key, &describe(balance), &totals.describe()));
                     }
                 }
@@ -275,11 +293,18 @@ fn describe(balance: &v1::Balance) -> String {
 }
 
 fn is_same(balance: &v1::Balance, totals: Totals) -> bool {
-    let signed = |sum: u128| i128::try_from(sum).ok();
-    let net = signed(totals.credits).zip(signed(totals.debits)).map(|(credits, debits)| credits - debits);
     balance.debits.parse() == Ok(totals.debits)
         && balance.credits.parse() == Ok(totals.credits)
-        && net.is_some_and(|net| balance.balance.parse() == Ok(net))
+        && is_same_net(balance, totals)
+}
+
+/// Whether the balance, and the difference of its credits and debits, are that of `totals`.
+fn is_same_net(balance: &v1::Balance, totals: Totals) -> bool {
+    let net =
+        |credits: u128, debits: u128| Some(i128::try_from(credits).ok()? - i128::try_from(debits).ok()?);
+    let stated = || net(balance.credits.parse().ok()?, balance.debits.parse().ok()?);
+    net(totals.credits, totals.debits)
+        .is_some_and(|net| stated() == Some(net) && balance.balance.parse() == Ok(net))
 }
 
 fn check_hash(seq: u64, which: &'static str, stated: &[u8], computed: &Hash) -> Result<(), Fault> {
@@ -485,6 +510,64 @@ mod tests {
         ] {
             let fault = recomputed.compare_balances(page, None, true).expect_err("a fault");
             assert!(matches!(&fault, Fault::Balance { account: found, .. } if found == account), "{fault}");
+        }
+    }
+
+    #[test]
+    fn a_kept_result_goes_on_like_the_run_that_has_made_it() {
+        let entries = three();
+        let kept = recompute(&entries[..2]).expect("no fault").keep();
+        let resumed = || recompute(&[]).expect("no fault").resumed(&kept).expect("well formed");
+        let mut same = resumed();
+        same.push(&entries[2]).expect("no fault");
+        assert_eq!(same.keep(), recompute(&entries).expect("no fault").keep());
+        let forked = stored(vec![entry("1", "AB", 100), entry("2", "CD", 251), entry("3", "AB", 7)]);
+        assert!(matches!(resumed().push(&forked[2]), Err(Fault::Hash { which: "chain_hash", .. })));
+    }
+
+    #[test]
+    fn behind_a_day_its_late_entries_count_once_and_balances_are_compared() {
+        use tercet_proto::canonical::{DayRecord, DayRow};
+        // The first entry stands for the cut-off, and the second is a late one of the same date.
+        let entries = three();
+        let record = DayRecord {
+            journal_hash: [0; 32],
+            date: BusinessDate::parse("1999-01-04").expect("a day"),
+            previous_day_hash: [0; 32],
+            booked: 2,
+            refused: 0,
+            rows: 3,
+            entries_root: [0; 32],
+            balances_root: [0; 32],
+            first_seq: 1,
+            cutoff_seq: 1,
+            frozen_seq: 2,
+            chain_before: [0; 32],
+            chain_after: [0; 32],
+            sessions: vec![1],
+        };
+        let rows = [("AB", 100), ("CD", 250), ("SENDER", -350)].map(|(name, opening)| DayRow {
+            account: name.into(),
+            currency: *b"CZK",
+            opening,
+            ..DayRow::default()
+        });
+        let mut recomputed =
+            Recomputed::from_day(&journal(), (&record, &rows), &entries[0]).expect("no fault");
+        entries[1..].iter().try_for_each(|entry| recomputed.push(entry)).expect("no fault");
+        let good =
+            [balance("AB", 40, 147), balance("BB", 9, 9), balance("CD", 0, 250), balance("SENDER", 357, 0)];
+        recomputed.compare_balances(&good, None, true).expect("no fault");
+        let changes: [fn(&mut [v1::Balance; 4]); 4] = [
+            |all| all[0] = balance("AB", 40, 148),
+            |all| all[0].debits = "41".into(),
+            |all| all[1] = balance("BB", 9, 10),
+            |all| all[2] = balance("CD", 250, 250),
+        ];
+        for change in changes {
+            let mut changed = good.clone();
+            change(&mut changed);
+            assert!(recomputed.compare_balances(&changed, None, true).is_err(), "{changed:?}");
         }
     }
 
