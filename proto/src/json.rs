@@ -10,12 +10,13 @@
 //! - every error names the field by its path, for example `postings[0].amount`.
 //!
 //! The generic reader and writer work from the descriptors, and define all this. Ordinary entries and receipts come by the million, so
-//! `direct` and `receipt` give the same results for them in one pass.
+//! `direct`, `receipt` and `stored` give the same results for them in one pass.
 
 mod base64;
 mod check;
 mod direct;
 mod receipt;
+mod stored;
 mod strict;
 
 use std::sync::LazyLock;
@@ -33,6 +34,8 @@ pub use direct::leading_entry;
 pub const ENTRY: &str = "tercet.v1.Entry";
 /// Full name of [`v1::Receipt`].
 const RECEIPT: &str = "tercet.v1.Receipt";
+/// Full name of [`v1::StoredEntry`].
+const STORED_ENTRY: &str = "tercet.v1.StoredEntry";
 
 static POOL: LazyLock<Result<DescriptorPool, String>> =
     LazyLock::new(|| DescriptorPool::decode(FILE_DESCRIPTOR_SET).map_err(|error| error.to_string()));
@@ -107,6 +110,12 @@ pub fn entry_from_json(text: &str) -> Result<v1::Entry, JsonError> {
 /// Writes a receipt as [`to_json`] does, but faster.
 pub fn receipt_to_json(receipt: &v1::Receipt) -> Result<String, JsonError> {
     receipt::write(receipt).map_or_else(|| to_json(receipt, RECEIPT), Ok)
+}
+
+/// Writes a stored entry as [`to_json`] does, but faster.
+#[doc(hidden)]
+pub fn stored_entry_to_json(stored: &v1::StoredEntry) -> Result<String, JsonError> {
+    stored::write(stored).map_or_else(|| to_json(stored, STORED_ENTRY), Ok)
 }
 
 fn descriptor(name: &str) -> Result<MessageDescriptor, JsonError> {

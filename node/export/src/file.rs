@@ -56,7 +56,10 @@ impl Column {
                 self.bytes.extend_from_slice(&value.to_be_bytes()[size_of::<i128>() - width..])
             }
             Cell::Bytes(value) => self.bytes.extend_from_slice(value),
-            Cell::Hex(value) => self.bytes.extend_from_slice(hex(value).as_bytes()),
+            Cell::Hex(value) => match value.try_into() {
+                Ok(hash) => self.bytes.extend_from_slice(&tercet_base::hex::encode_hash(hash)),
+                Err(_) => self.bytes.extend_from_slice(hex(value).as_bytes()),
+            },
         }
         if !matches!(cell, Cell::Int(_) | Cell::Long(_)) {
             self.ends.push(self.bytes.len());

@@ -6,12 +6,14 @@
 //! | `file` | writes one Parquet file |
 //! | `part` | the files of consecutive entries, by date |
 //! | `chain` | recomputes the hashes |
+//! | `ahead` | does that beside the writing |
 //! | `manifest` | what has been exported |
 //! | `folder` | the directory of a journal's export |
 //!
 //! Invariants: the manifest is replaced last, so after a kill the next run removes what it does not list, and every seq stands in
 //! exactly one file; only entries whose chain was recomputed are listed; after a fork nothing changes until the caller asks.
 
+mod ahead;
 mod chain;
 mod error;
 mod file;
@@ -22,12 +24,12 @@ mod rows;
 
 use std::path::PathBuf;
 
-use futures::TryStreamExt as _;
 use tercet_proto::canonical::sha256;
 use tercet_proto::client::Client;
 use tercet_proto::reason::Reason;
 use tercet_proto::v1::{self, Consistency};
 
+use self::ahead::Ahead;
 use self::chain::Chain;
 pub use self::error::ExportError;
 use self::folder::Folder;
@@ -120,7 +122,7 @@ async fn write_new(
     if head <= manifest.cursor.seq {
         return Ok(());
     }
-    let mut entries = client.read(v1::ReadRequest {
+    let entries = client.read(v1::ReadRequest {
         journal: journal.name.clone(),
         from_seq: manifest.cursor.seq + 1,
         to_seq: head,
@@ -128,14 +130,14 @@ async fn write_new(
         after_chain_hash: manifest.cursor.chain_hash.to_vec().into(),
         ..Default::default()
     });
-    let (digits, mut chain, mut part) = (Digits::of(journal), Chain::after(manifest.cursor), Part::default());
-    while let Some(stored) = entries.try_next().await? {
-        let entry = chain.push(&stored)?;
-        part.push(folder, &stored, entry, &digits)?;
+    let (digits, mut part) = (Digits::of(journal), Part::default());
+    let mut entries = Ahead::new(entries, Chain::after(manifest.cursor));
+    while let Some((stored, entry, cursor)) = entries.next().await? {
+        part.push(folder, &stored, &entry, &digits)?;
         progress(stored.seq);
         if part.is_full() || stored.seq == head {
             let mut next = manifest.clone();
-            next.extend(std::mem::take(&mut part).finish(folder)?, chain.cursor());
+            next.extend(std::mem::take(&mut part).finish(folder)?, cursor);
             folder.keep(&next)?;
             *manifest = next;
         }

@@ -15,6 +15,9 @@ use crate::v1::Entry;
 /// Length of every hash, in bytes.
 pub const HASH_BYTES: usize = 32;
 
+/// Enough for a payment with its references and its store part.
+const USUAL_HEAD_BYTES: usize = 512;
+
 /// A SHA-256 value.
 pub type Hash = [u8; HASH_BYTES];
 
@@ -112,10 +115,14 @@ impl EntryHasher {
     /// # Errors
     /// As [`encode_stored_entry`].
     pub fn of(entry: &Entry) -> Result<Self, Refusal> {
-        let mut client = Vec::new();
-        encode_stored_entry(entry, &mut client)?;
-        client.truncate(client.len().saturating_sub(entry.payload.len()));
-        Ok(Self::new(&client, &entry.payload))
+        // One allocation for an ordinary payment.
+        let mut content = Vec::with_capacity(USUAL_HEAD_BYTES + entry.payload.len());
+        encode_stored_entry(entry, &mut content)?;
+        if !entry.payload.is_empty() {
+            content.truncate(content.len().saturating_sub(entry.payload.len()));
+            content.extend_from_slice(&sha256(&entry.payload));
+        }
+        Ok(Self(content))
     }
 
     /// SHA-256(content): decides whether two entries have the same content.

@@ -46,8 +46,10 @@ pub(super) fn encode(bytes: &[u8], out: &mut Vec<u8>) {
         [DIGITS[bits >> 18], DIGITS[(bits >> 12) & 63], DIGITS[(bits >> 6) & 63], DIGITS[bits & 63]]
     };
     let (groups, rest) = bytes.as_chunks::<3>();
-    for group in groups {
-        out.extend_from_slice(&pack(*group));
+    let start = out.len();
+    out.resize(start + 4 * groups.len(), 0);
+    for (group, digits) in groups.iter().zip(out[start..].as_chunks_mut().0) {
+        *digits = pack(*group);
     }
     if !rest.is_empty() {
         let mut group = [0; 3];

@@ -65,12 +65,12 @@ pub(super) fn write(receipt: &Receipt) -> Option<String> {
 }
 
 /// Adds fields to an open object, unless they have their default value.
-struct Writer(Vec<u8>);
+pub(super) struct Writer(pub(super) Vec<u8>);
 
 impl Writer {
     /// Writes a name, and returns the place for its value.
     #[inline]
-    fn field(&mut self, name: &str) -> &mut Vec<u8> {
+    pub(super) fn field(&mut self, name: &str) -> &mut Vec<u8> {
         if self.0.last() != Some(&b'{') {
             self.0.push(b',');
         }
@@ -80,11 +80,11 @@ impl Writer {
         &mut self.0
     }
 
-    fn string(&mut self, name: &str, text: &str) -> Option<()> {
+    pub(super) fn string(&mut self, name: &str, text: &str) -> Option<()> {
         if text.is_empty() { Some(()) } else { serde_json::to_writer(self.field(name), text).ok() }
     }
 
-    fn bytes(&mut self, name: &str, bytes: &[u8]) {
+    pub(super) fn bytes(&mut self, name: &str, bytes: &[u8]) {
         if !bytes.is_empty() {
             let out = self.field(name);
             out.push(b'"');
@@ -101,7 +101,7 @@ impl Writer {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use bytes::Bytes;
     use rand::rngs::StdRng;
     use rand::{Rng, SeedableRng};
@@ -110,11 +110,11 @@ mod tests {
     use crate::json::{RECEIPT, receipt_to_json, to_json};
     use crate::v1::Refusal;
 
-    fn text(random: &mut StdRng) -> String {
+    pub(in crate::json) fn text(random: &mut StdRng) -> String {
         ["", "a", "2026-01-05", "工商\u{200b}\u{7f}", "\"\\/\n\u{1}{"][random.random_range(0..5)].to_owned()
     }
 
-    fn hash(random: &mut StdRng) -> Bytes {
+    pub(in crate::json) fn hash(random: &mut StdRng) -> Bytes {
         let length = [0, 1, 2, 3, 32, 32][random.random_range(0..6)];
         (0..length).map(|_| random.random::<u8>()).collect()
     }

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use clap::Args;
 use futures::StreamExt;
 use tercet_proto::client::EntryStream;
-use tercet_proto::json::{from_json, to_json};
+use tercet_proto::json::{from_json, stored_entry_to_json};
 use tercet_proto::v1;
 
 use crate::common::books::consistency;
@@ -15,8 +15,6 @@ use crate::common::connect::EndpointArgs;
 use crate::common::exit::Failure;
 use crate::common::output::Lines;
 
-/// Full name of [`v1::StoredEntry`].
-const STORED_ENTRY: &str = "tercet.v1.StoredEntry";
 /// Maximum number of entries that are written before the buffer is flushed.
 const CHUNK_ENTRIES: usize = 512;
 
@@ -121,7 +119,7 @@ async fn write_entries(entries: EntryStream) -> Result<(), Failure> {
     let mut chunks = entries.ready_chunks(CHUNK_ENTRIES);
     while let Some(chunk) = chunks.next().await {
         for entry in chunk {
-            let text = to_json(&entry?, STORED_ENTRY).map_err(|error| Failure::failed(error.to_string()))?;
+            let text = stored_entry_to_json(&entry?).map_err(|error| Failure::failed(error.to_string()))?;
             lines.line(&text)?;
         }
         lines.flush()?;
