@@ -20,6 +20,7 @@ mod help;
 mod hold;
 mod line;
 mod manual;
+mod memory;
 mod serve;
 mod signals;
 

@@ -22,7 +22,7 @@ use std::sync::Arc;
 
 pub use check::Check;
 pub use error::{Damage, TableError};
-pub use filter::{Filter, FilterLoader};
+pub use filter::{FILTER_WORDS, Filter, FilterLoader};
 pub use head::{DIR, TableId, TableInfo, id_of, path_of};
 pub use marks::{MarkRow, Marks};
 pub use merge::{Merge, choose_merge};
@@ -87,7 +87,13 @@ impl Table {
 
     /// Begins to read the filter into memory. Without it, [`Table::find`] reads a page for each new key.
     pub fn load_filter(&self) -> FilterLoader {
-        FilterLoader::new(self.file.clone(), self.info().keys)
+        self.load_filter_words(FILTER_WORDS)
+    }
+
+    /// The same with only so many words of each block, from 1 to [`FILTER_WORDS`]. Each takes an equal part of the memory.
+    #[doc(hidden)]
+    pub fn load_filter_words(&self, words: usize) -> FilterLoader {
+        FilterLoader::new(self.file.clone(), self.info().keys, words)
     }
 
     /// Exchanges the filter in memory, and returns the old one, which may take long to drop. Another table's filter is not taken.
@@ -155,8 +161,9 @@ pub fn find(tables: &[Table], hash: KeyHash) -> Result<Option<[u8; RECORD_BYTES]
     for table in tables.iter().rev() {
         let keys = table.info().keys;
         let place = match &table.filter {
-            Some(filter) => filter.place(&probe),
-            None => filter::place_on_disk(&table.file, keys, &probe)?,
+            Some(filter) if filter.words() == FILTER_WORDS => filter.place(&probe),
+            Some(filter) if !filter.passes(&probe) => None,
+            _ => filter::place_on_disk(&table.file, keys, &probe)?,
         };
         if let Some(place) = place
             && let Some(record) = rows::search(&table.file, keys, &place, hash)?

@@ -175,6 +175,14 @@ groups:
         annotations:
           summary: "Archiving on {{ $labels.node }} does not keep up with the log."
           runbook_url: docs/monitoring.md#the-log-outgrows-its-bound
+      - alert: TercetKeyFiltersFillingUp
+        expr: tercet_process{what="key_filter_bytes"} > ignoring (what) 0.8 * tercet_process{what="key_filter_cap_bytes"}
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: "The key filters of {{ $labels.node }} need more than 80 % of their memory."
+          runbook_url: docs/archive.md#tables
       - alert: TercetReplicasDiffer
         expr: tercet_group{what="disputed"} > 0
         for: 20s

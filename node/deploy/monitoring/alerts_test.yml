@@ -33,6 +33,20 @@ tests:
         eval_time: 90m
         exp_samples: []
 
+  - name: key filters warn before they outgrow their memory
+    interval: 1m
+    input_series:
+      - { series: 'tercet_process{job="tercet", instance="a1:7301", node="a1", what="key_filter_cap_bytes"}', values: "1000x140" }
+      - { series: 'tercet_process{job="tercet", instance="a1:7301", node="a1", what="key_filter_bytes"}', values: "800x69 801x70" }
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 69m
+        exp_samples: []
+      - expr: count by (alertname, node) (ALERTS{alertstate="firing"})
+        eval_time: 135m
+        exp_samples:
+          - { labels: '{alertname="TercetKeyFiltersFillingUp", node="a1"}', value: 1 }
+
   - name: a zone is down with its last node, also hours later
     interval: 1m
     input_series:

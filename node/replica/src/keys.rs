@@ -1,10 +1,11 @@
 //! Connects the ledger to the storage crate's index, and to the tables that are attached to it.
 //!
-//! `tender` merges tables, loads their filters and converts an older index. `check` reads the tables of a stopped node.
+//! `tender` merges tables, loads their filters and converts an older index. `filters` shares their memory. `check` reads the tables of a stopped node.
 //!
 //! Invariant: a search may take long, because the index is opened anew now and then; it holds up nothing but its caller.
 
 mod check;
+mod filters;
 mod tender;
 
 use std::cell::RefCell;
@@ -14,6 +15,7 @@ use tercet_storage::index::{Index, IndexError, Tables};
 use tercet_storage::mutants::Mutant;
 
 pub use self::check::{TablesChecked, check_tables};
+pub(crate) use self::filters::bytes_of as filter_bytes_of;
 pub use self::tender::TendError;
 pub(crate) use self::tender::{Allowance, Did, Owner, Tender};
 use crate::blocking::wait_for;

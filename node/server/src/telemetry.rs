@@ -168,6 +168,11 @@ fn read_gauges(node: &Node, metrics: &Metrics) {
     }
     metrics.process.with_label_values(&["resident_bytes"]).set(signed(resident_bytes()));
     metrics.process.with_label_values(&["log_messages_dropped"]).set(signed(crate::stderr::dropped()));
+    metrics
+        .process
+        .with_label_values(&["key_filter_bytes"])
+        .set(signed(crate::status::archive::key_filter_bytes(&told)));
+    metrics.process.with_label_values(&["key_filter_cap_bytes"]).set(signed(told.key_filter_cap_bytes));
     let warnings = told.warnings.len() as u64;
     metrics.process.with_label_values(&["warnings"]).set(signed(warnings));
     metrics.process.with_label_values(&["epoch"]).set(signed(node.identity.epoch_number()));

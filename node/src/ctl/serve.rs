@@ -6,13 +6,14 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use clap::builder::ArgPredicate;
 use tercet_proto::tls::Certs;
 use tercet_proto::topology::{Topology, port_of};
 use tercet_storage::LogError;
 use tercet_storage::cipher::WrappingKeys;
 
-use super::hold;
 use super::signals::StopSignals;
+use super::{hold, memory};
 use crate::identity::{IdentityError, key};
 use crate::level;
 use crate::raft::runtime::{PANICKED, vital};
@@ -72,9 +73,8 @@ pub(crate) struct ServeArgs {
     /// Instead of exiting with 70 or 78, idles without ports and files until it is told to stop. For supervisors that restart after any exit
     #[arg(long)]
     hold_after_fatal: bool,
-    /// The memory for filters of keys, of all groups together. A key takes 2 bytes. Beyond it, new keys cost reads from the disk
-    #[arg(long, value_name = "MIB", default_value_t = 256)]
-    key_filter_mib: u32,
+    #[command(flatten)]
+    filters: FilterArgs,
     /// A former data directory of this cluster, such as `tercet rejoin` leaves. A copy takes its units instead of fetching them
     #[arg(long, value_name = "DIR")]
     reuse: Option<PathBuf>,
@@ -92,6 +92,26 @@ pub(crate) struct ServeArgs {
     single_store: bool,
     #[command(flatten)]
     forming: FormingArgs,
+}
+
+/// The memory for the filters of keys.
+#[derive(Debug, Args)]
+struct FilterArgs {
+    /// Filters of keys may take this part of the machine's or cgroup's memory, if it is more than --key-filter-mib. 0 if only that flag is given
+    // It stands first, because clap would take the other one's default for a given value.
+    #[arg(long, value_name = "PERCENT", default_value_t = 25, value_parser = clap::value_parser!(u8).range(..=90),
+        default_value_if("key_filter_mib", ArgPredicate::IsPresent, "0"))]
+    key_filter_percent: u8,
+    /// The memory for filters of keys, of all groups together. A key takes 2 bytes. Beyond it, more and more new keys cost reads from the disk
+    #[arg(long, value_name = "MIB", default_value_t = 256)]
+    key_filter_mib: u32,
+}
+
+impl FilterArgs {
+    fn bytes(&self, memory_bytes: Option<u64>) -> u64 {
+        let part = memory_bytes.map_or(0, |bytes| bytes / 100 * u64::from(self.key_filter_percent));
+        part.max(u64::from(self.key_filter_mib) << 20)
+    }
 }
 
 /// What only the first start of a cluster heeds.
@@ -160,7 +180,7 @@ async fn run(args: ServeArgs, mut stop: StopSignals) -> Result<(), Failure> {
         ServerConfig { joins: args.join, certs, ..ServerConfig::new(topology, args.node, args.data_dir) };
     let mut options = StartOptions::default();
     (options.form_level, options.bind) = (args.forming.form_level, args.bind);
-    options.key_filter_bytes = u64::from(args.key_filter_mib) << 20;
+    options.key_filter_bytes = args.filters.bytes(memory::limit_bytes());
     options.reuse = reuse;
     options.calendar = args.calendar;
     options.keys = keys;
@@ -257,6 +277,27 @@ mod tests {
     use tercet_storage::disk::DiskError;
 
     use super::*;
+
+    #[test]
+    fn the_filters_follow_the_memory_unless_their_size_is_given() {
+        #[derive(clap::Parser)]
+        struct Command {
+            #[command(flatten)]
+            filters: FilterArgs,
+        }
+        for (flags, memory_mib, mib) in [
+            ("", Some(16_000), 4_000),
+            ("", Some(500), 256),
+            ("", None, 256),
+            ("--key-filter-mib 256", Some(16_000), 256),
+            ("--key-filter-percent 50", Some(16_000), 8_000),
+            ("--key-filter-mib 9 --key-filter-percent 1", Some(16_000), 160),
+        ] {
+            let words = std::iter::once("serve").chain(flags.split_whitespace());
+            let command = <Command as clap::Parser>::try_parse_from(words).expect("valid flags");
+            assert_eq!(command.filters.bytes(memory_mib.map(|mib: u64| mib << 20)), mib << 20, "{flags}");
+        }
+    }
 
     /// Regression: an fsync that failed while the node started ended it with code 1. So the supervisor started it again, and the node
     /// vouched for entries that were only in the system's memory.

@@ -4,6 +4,9 @@
 //! follow the order of the hashes. So a writer that gets sorted rows finishes one page after the other, and each page can name the
 //! rows that belong to it.
 //!
+//! Where memory is short, only the first words of each block are loaded. Such a *thin* filter denies fewer hashes, and the page is asked
+//! about the others.
+//!
 //! Invariants: the filter passes every hash of the table; a [`Place`] lies within the table's rows.
 
 use std::fmt;
@@ -17,6 +20,10 @@ use super::rows::{self, KeyHash, Place, scale, scale_index};
 /// Odd multipliers that map 32 bits of the hash to one bit of each word: those of the Parquet specification.
 const SALT: [u32; 8] =
     [0x47b6_137b, 0x4497_4d91, 0x8824_ad5b, 0xa2b7_289d, 0x7054_95c7, 0x2df1_424b, 0x9efc_4947, 0x5c6b_fb31];
+
+/// The words of a whole block.
+#[doc(hidden)]
+pub const FILTER_WORDS: usize = SALT.len();
 
 const BLOCK_BYTES: usize = size_of::<Block>();
 /// Behind a page's blocks stand two numbers of rows.
@@ -98,9 +105,15 @@ pub(super) fn place_on_disk(file: &TableFile, keys: u64, probe: &Probe) -> Resul
 #[derive(Default)]
 struct Loaded {
     table: u128,
+    /// How many words of each block are loaded.
+    words: usize,
+    pages: usize,
+    /// Those of a whole filter.
     blocks: Vec<Block>,
-    /// The rows of each page.
+    /// The rows of each page of a whole filter.
     rows: Vec<Range<u64>>,
+    /// The words of a thin filter.
+    thin: Vec<u32>,
 }
 
 /// A table's filter in memory. Clones share it.
@@ -109,7 +122,10 @@ pub struct Filter(Arc<Loaded>);
 
 impl fmt::Debug for Filter {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Filter").field("pages", &self.0.rows.len()).finish_non_exhaustive()
+        f.debug_struct("Filter")
+            .field("pages", &self.0.pages)
+            .field("words", &self.0.words)
+            .finish_non_exhaustive()
     }
 }
 
@@ -118,16 +134,37 @@ impl Filter {
         self.0.table
     }
 
+    /// How many words of each block are in memory.
+    #[doc(hidden)]
+    pub fn words(&self) -> usize {
+        self.0.words
+    }
+
+    /// The words of a thin filter for a hash with these upper bits.
+    #[inline]
+    fn thin_block(&self, upper: u64) -> &[u32] {
+        let Loaded { words, pages, thin, .. } = &*self.0;
+        let first = scale_index(upper, pages * BLOCKS_PER_PAGE) * words;
+        thin.get(first..first + words).unwrap_or_default()
+    }
+
+    /// Whether a thin filter passes the hash.
+    #[inline]
+    pub(super) fn passes(&self, probe: &Probe) -> bool {
+        self.thin_block(probe.upper).iter().zip(probe.bits.0).all(|(word, bit)| word & bit != 0)
+    }
+
     /// Reads the blocks of these hashes, so that the processor's cache has them.
     pub(super) fn prefetch(&self, hashes: &[KeyHash]) {
         let blocks = self.0.blocks.as_slice();
-        let word = |hash: &KeyHash| {
-            blocks.get(scale_index(hash.upper(), blocks.len())).map_or(0, |block| block.0[0])
+        let word = |hash: &KeyHash| match blocks.get(scale_index(hash.upper(), blocks.len())) {
+            Some(block) => block.0[0],
+            None => self.thin_block(hash.upper()).first().copied().unwrap_or(0),
         };
         std::hint::black_box(hashes.iter().fold(0, |all, hash| all ^ word(hash)));
     }
 
-    /// `None`: the table lacks the hash.
+    /// Asks a whole filter. `None`: the table lacks the hash.
     #[inline]
     pub(super) fn place(&self, probe: &Probe) -> Option<Place> {
         let Loaded { blocks, rows, .. } = &*self.0;
@@ -148,8 +185,8 @@ pub struct FilterLoader {
 }
 
 impl FilterLoader {
-    pub(super) fn new(file: Arc<TableFile>, keys: u64) -> Self {
-        let loaded = Loaded { table: file.id, ..Loaded::default() };
+    pub(super) fn new(file: Arc<TableFile>, keys: u64, words: usize) -> Self {
+        let loaded = Loaded { table: file.id, words: words.clamp(1, FILTER_WORDS), ..Loaded::default() };
         Self { scan: Scan::new(file, pages_of(keys)), keys, loaded, finished: None }
     }
 
@@ -160,16 +197,25 @@ impl FilterLoader {
         }
         let file = self.scan.file.clone();
         let all = usize::try_from(count_for(self.keys)).unwrap_or(usize::MAX);
-        let Loaded { blocks, rows, .. } = &mut self.loaded;
-        let reserved = blocks.try_reserve_exact(all.saturating_mul(BLOCKS_PER_PAGE) - blocks.len());
+        let Loaded { words, pages: done, blocks, rows, thin, .. } = &mut self.loaded;
+        let left = (all - *done).saturating_mul(BLOCKS_PER_PAGE);
+        let reserved = match *words {
+            FILTER_WORDS => blocks.try_reserve_exact(left),
+            words => thin.try_reserve_exact(left.saturating_mul(words)),
+        };
         reserved.map_err(|error| TableError::Shortage { path: file.path.clone(), source: error.into() })?;
-        for _ in 0..pages.min((all - rows.len()) as u64) {
+        for _ in 0..pages.min((all - *done) as u64) {
             let number = self.scan.position();
             let page = decode(self.keys, self.scan.next_page()?).ok_or_else(|| file.malformed(number))?;
-            blocks.extend(page.0.iter().map(Block::decode));
-            rows.push(page.1);
+            if *words == FILTER_WORDS {
+                blocks.extend(page.0.iter().map(Block::decode));
+                rows.push(page.1);
+            } else {
+                page.0.iter().for_each(|block| thin.extend_from_slice(&Block::decode(block).0[..*words]));
+            }
+            *done += 1;
         }
-        if rows.len() == all {
+        if *done == all {
             self.finished = Some(Filter(Arc::new(std::mem::take(&mut self.loaded))));
         }
         Ok(self.finished.clone())

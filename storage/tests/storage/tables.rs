@@ -263,6 +263,18 @@ fn a_large_table_is_small_on_disk_and_cheap_to_ask() {
         let pages = watched.pages_read();
         assert!(pages <= most_pages, "{pages} pages in place of {most_pages}");
     }
+    for (words, most_pages) in [(1, 860), (2, 390), (4, 100), (7, 25)] {
+        let mut thin = plain.clone();
+        let mut loader = plain.load_filter_words(words);
+        thin.set_filter(std::iter::repeat_with(|| loader.step(7).unwrap()).flatten().next());
+        for Row { hash, record } in (0..KEYS).step_by(50).map(row) {
+            assert_eq!(thin.find(hash).unwrap(), Some(record), "with {words} words");
+        }
+        watched.pages_read();
+        (KEYS..KEYS + 2_000).for_each(|number| assert_eq!(thin.find(row(number).hash).unwrap(), None));
+        let pages = watched.pages_read();
+        assert!(pages <= most_pages, "{pages} pages for 2,000 new keys with {words} words");
+    }
 }
 
 #[test]

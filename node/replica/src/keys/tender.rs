@@ -12,6 +12,7 @@ use tercet_storage::table::{
     FilterLoader, Merge, Table, TableError, TableId, TableInfo, choose_merge, path_of,
 };
 
+use super::filters::{Change, bytes_of, next_change};
 use crate::ledger::{Ledger, LedgerError, NewTable};
 
 /// So many merges are open at most. Each has files open.
@@ -109,27 +110,9 @@ struct Seen<'o, O> {
     owner: &'o O,
     group: u32,
     table: Table,
-    has_filter: bool,
+    /// How many words of its filter are loaded.
+    words: usize,
     is_listed: bool,
-}
-
-#[derive(Debug, PartialEq, Eq)]
-enum FilterChange {
-    Load(usize),
-    Drop(usize),
-}
-
-/// The next change that leads to the smallest filters being the loaded ones. Each filter has its size, and whether it is loaded. Any filter spares one
-/// read for each new key, so a small one is worth as much as a large one.
-fn next_filter_change(filters: &[(u64, bool)], free: u64, largest: u64) -> Option<FilterChange> {
-    let sizes = |loaded: bool| {
-        filters.iter().enumerate().filter(move |(_, one)| one.1 == loaded).map(|(at, one)| (one.0, at))
-    };
-    let (wanted, at) = sizes(false).min().filter(|(bytes, _)| *bytes <= largest)?;
-    if wanted <= free {
-        return Some(FilterChange::Load(at));
-    }
-    sizes(true).max().filter(|(bytes, _)| *bytes > wanted).map(|(_, at)| FilterChange::Drop(at))
 }
 
 /// See the module's description.
@@ -192,17 +175,20 @@ impl Tender {
     /// Begins to load a filter, or drops one to make room. False: the right ones are loaded.
     fn change_filters<O: Owner>(&mut self, seen: &[Seen<'_, O>], allowed: Allowance) -> bool {
         let keyed: Vec<_> = seen.iter().filter(|one| one.table.info().keys > 0).collect();
-        let filters: Vec<_> =
-            keyed.iter().map(|one| (one.table.info().filter_bytes(), one.has_filter)).collect();
-        match next_filter_change(&filters, self.files.free_filter_bytes(), allowed.filter_bytes) {
+        let filters: Vec<_> = keyed.iter().map(|one| (one.table.info().filter_bytes(), one.words)).collect();
+        match next_change(&filters, self.files.free_filter_bytes(), allowed.filter_bytes) {
             None => return false,
-            Some(FilterChange::Load(at)) => {
+            Some(Change::Load(at, words)) => {
                 let (group, table) = (keyed[at].group, &keyed[at].table);
-                let begin =
-                    |lease| Loading { group, id: table.info().id, loader: table.load_filter(), lease };
-                self.loading = self.files.lease_filter(table.info().filter_bytes()).map(begin);
+                let begin = |lease| Loading {
+                    group,
+                    id: table.info().id,
+                    loader: table.load_filter_words(words),
+                    lease,
+                };
+                self.loading = self.files.lease_filter(bytes_of(filters[at].0, words)).map(begin);
             }
-            Some(FilterChange::Drop(at)) => {
+            Some(Change::Drop(at)) => {
                 let former = keyed[at].owner.write().tables_mut().set_filter(keyed[at].table.info().id, None);
                 drop(former);
             }
@@ -287,9 +273,9 @@ fn look<O: Owner>(owner: &O) -> Vec<Seen<'_, O>> {
     let see = |table: &Table| {
         // A filter that is dropped must give its memory back at once, however long a merge keeps the table.
         let mut table = table.clone();
-        let has_filter = table.set_filter(None).is_some();
+        let words = table.set_filter(None).map_or(0, |filter| filter.words());
         let is_listed = ledger.unlisted_table() != Some(table.info().id);
-        Seen { owner, group: ledger.group(), table, has_filter, is_listed }
+        Seen { owner, group: ledger.group(), table, words, is_listed }
     };
     ledger.tables().list().iter().map(see).collect()
 }
@@ -309,25 +295,4 @@ fn commit_portion(owner: &impl Owner) -> Result<Did, TendError> {
     let mut ledger = owner.write();
     ledger.finish_portion();
     Ok(if ledger.is_converted() { Did::ConvertedAll(ledger.group()) } else { Did::Converted })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::FilterChange::{Drop, Load};
-    use super::*;
-
-    #[test]
-    fn the_smallest_filters_are_the_loaded_ones() {
-        let any = u64::MAX;
-        for (filters, free, largest, change) in [
-            (&[(8, false), (2, false), (4, true)][..], 100, any, Some(Load(1))),
-            (&[(8, true), (2, false), (4, true)], 1, any, Some(Drop(0))),
-            (&[(8, false), (2, true), (4, true)], 7, any, None),
-            (&[(4, false), (4, true)], 0, any, None),
-            (&[(8, false)], 100, 7, None),
-            (&[(8, true)], 0, any, None),
-        ] {
-            assert_eq!(next_filter_change(filters, free, largest), change, "{filters:?} with {free} free");
-        }
-    }
 }

@@ -5,12 +5,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tercet_storage::table::{Check, TableId, TableInfo};
+use tercet_storage::table::{Check, Table, TableId, TableInfo};
 use tokio::time::Instant;
 
 use super::Replica;
 use crate::blocking::wait_for;
-use crate::keys::{Allowance, Did, Tender, lost_tables};
+use crate::keys::{Allowance, Did, Tender, filter_bytes_of, lost_tables};
 use crate::raft::group::Group;
 
 /// The pause when there is nothing to do, between two steps, and after a failure.
@@ -34,7 +34,7 @@ pub struct TableStatus {
     pub bytes: u64,
     /// The size of all their filters.
     pub filter_bytes: u64,
-    /// The size of those that are in memory.
+    /// How much of them is in memory.
     pub loaded_filter_bytes: u64,
     /// Whether keys or marks are being moved from the index into tables.
     pub is_converting: bool,
@@ -53,14 +53,15 @@ impl Replica {
         let ledger = running.state().ledger();
         let tables = ledger.tables().list();
         let sum = |of: fn(&TableInfo) -> u64| tables.iter().map(|table| of(table.info())).sum();
-        let loaded = tables.iter().filter(|table| table.has_filter());
+        let loaded =
+            |table: &Table| Some(filter_bytes_of(table.info().filter_bytes(), table.filter()?.words()));
         TableStatus {
             tables: tables.len() as u64,
             keys: sum(|info| info.keys),
             marks: sum(|info| info.marks),
             bytes: sum(TableInfo::bytes),
             filter_bytes: sum(TableInfo::filter_bytes),
-            loaded_filter_bytes: loaded.map(|table| table.info().filter_bytes()).sum(),
+            loaded_filter_bytes: tables.iter().filter_map(loaded).sum(),
             is_converting: ledger.is_converting(),
             unconverted_keys: ledger.unconverted_keys(),
             lost,

@@ -135,9 +135,27 @@ fn unit_damage(damage: &Damage) -> v1::UnitDamage {
     }
 }
 
+/// The memory that the whole filters of all groups' keys need.
+pub(crate) fn key_filter_bytes(status: &v1::NodeStatus) -> u64 {
+    status.groups.iter().filter_map(|group| group.archive.as_ref()).map(|archive| archive.filter_bytes).sum()
+}
+
+/// Warns when the filters need four fifths of their memory.
+fn filter_warning(needed: u64, cap: u64) -> Option<String> {
+    let when = if needed > cap { "so" } else { "and beyond that" };
+    (needed > cap - cap / 5).then(|| {
+        format!(
+            "its key filters need {} MiB and may take {} MiB, {when} new keys cost reads: give it more memory, or raise --key-filter-mib",
+            needed.div_ceil(1 << 20),
+            cap >> 20
+        )
+    })
+}
+
 /// What operators must hear of the archive. `pinning` is the group with records in the oldest segment.
 fn warnings(status: &v1::NodeStatus, pinning: Option<u32>) -> Vec<String> {
     let mut warnings = store_warnings(status);
+    warnings.extend(filter_warning(key_filter_bytes(status), status.key_filter_cap_bytes));
     let (segments, bound) = (status.log_segments, status.log_bound_segments);
     if bound > 0 && segments > bound {
         let which = pinning.map(|group| format!(": group {group} is not archived yet")).unwrap_or_default();
@@ -208,6 +226,22 @@ mod tests {
         for (log_segments, log_bound_segments, warned) in [(8, 8, 0), (9, 8, 1), (900, 0, 0)] {
             let status = v1::NodeStatus { log_segments, log_bound_segments, ..Default::default() };
             assert_eq!(warnings(&status, Some(3)).len(), warned, "{log_segments} {log_bound_segments}");
+        }
+    }
+
+    #[test]
+    fn filters_are_a_warning_before_they_outgrow_their_memory() {
+        for (mib, said) in [(40, None), (41, Some("82 MiB and may take 100 MiB, and")), (51, Some("MiB, so"))]
+        {
+            let archive = Some(v1::ArchiveStatus { filter_bytes: mib << 20, ..Default::default() });
+            let groups = vec![v1::GroupStatus { archive, ..Default::default() }; 2];
+            let status = v1::NodeStatus { groups, key_filter_cap_bytes: 100 << 20, ..Default::default() };
+            let warned = warnings(&status, None).pop();
+            assert_eq!(warned.is_some(), said.is_some(), "{warned:?}");
+            assert!(
+                warned.as_ref().zip(said).is_none_or(|(warned, said)| warned.contains(said)),
+                "{warned:?}"
+            );
         }
     }
 

@@ -263,7 +263,7 @@ fn a_start_loads_no_filter_and_the_filters_stay_within_their_cap() {
         |node: &Node| node.state.ledger().tables().list().iter().filter(|one| one.has_filter()).count();
     assert_eq!(loaded(&node), 0);
     node.tend().unwrap();
-    assert_eq!((loaded(&node), node.files.free_filter_bytes()), (2, 0));
+    assert_eq!((loaded(&node), node.files.free_filter_bytes()), (3, 0), "each has a part");
     node.assert_finds_all();
     node.grow(1).unwrap();
     node.tend().unwrap();
