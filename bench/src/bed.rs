@@ -57,6 +57,9 @@ pub(crate) struct BedArgs {
     /// Keep the nodes' data and output
     #[arg(long)]
     keep: bool,
+    /// More arguments for `tercet serve`.
+    #[arg(skip)]
+    serve_flags: Vec<String>,
 }
 
 /// TLS, as an argument.
@@ -129,6 +132,11 @@ impl BedArgs {
         Self { tls: vec![tls], ..self.clone() }
     }
 
+    /// The same with these arguments for the nodes' processes.
+    pub(crate) fn with_serve_flags(&self, serve_flags: Vec<String>) -> Self {
+        Self { serve_flags, ..self.clone() }
+    }
+
     /// Whether the nodes speak TLS.
     pub(crate) fn speaks_tls(&self) -> bool {
         self.tls.first() == Some(&Tls::On)
@@ -177,7 +185,7 @@ impl BedArgs {
             true => None,
             false => {
                 let tercet = find_tercet(self.tercet.as_deref())?;
-                Some(Processes::start(&topology, &tercet, dir, self.speaks_tls())?)
+                Some(Processes::start(&topology, &tercet, dir, self.speaks_tls(), &self.serve_flags)?)
             }
         };
         // One thread for the load: more would compete with the nodes for the cores, and a single client would wake across threads.

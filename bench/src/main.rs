@@ -25,6 +25,7 @@ mod progress;
 mod recover;
 mod report;
 mod scratch;
+mod strain;
 mod sweep;
 mod work;
 
@@ -45,6 +46,7 @@ use neighbours::watched;
 use nvme::NvmeArgs;
 use progress::say;
 use recover::RecoverArgs;
+use strain::{FiltersArgs, OverloadArgs};
 use sweep::SweepArgs;
 
 #[derive(Parser)]
@@ -94,6 +96,10 @@ enum Verb {
     Clearing(ClearingArgs),
     /// How a node comes back as the ledger grows, and the cost of a lost or a new node
     Recover(RecoverArgs),
+    /// Far more batches than the cluster carries, with single payments beside them
+    Overload(OverloadArgs),
+    /// Batches with memory for a tenth of the key filters, beside those with all
+    Filters(FiltersArgs),
     /// Two runs side by side, and which differences are more than noise
     Diff(DiffArgs),
     /// Becomes PROGRAM, and ends when the parent does
@@ -147,6 +153,8 @@ fn run(verb: Verb) -> anyhow::Result<()> {
         Verb::Compare(args) => watched(|| compare::run(&args)),
         Verb::Clearing(args) => watched(|| clearing::run(&args)),
         Verb::Recover(args) => watched(|| recover::run(&args)),
+        Verb::Overload(args) => watched(|| strain::overload(&args)),
+        Verb::Filters(args) => watched(|| strain::filters(&args)),
         Verb::Diff(args) => diff::run(&args),
         Verb::Child(args) => Err(args.become_child().into()),
     }

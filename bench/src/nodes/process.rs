@@ -52,11 +52,24 @@ impl NodeProcess {
         workers: usize,
         pki: Option<&Pki>,
     ) -> Result<Self> {
+        Self::start_with(name, topology_file, (tercet, &[]), dir, workers, pki)
+    }
+
+    /// The same with more arguments for `tercet serve`.
+    fn start_with(
+        name: &str,
+        topology_file: &Path,
+        (tercet, flags): (&Path, &[String]),
+        dir: &Path,
+        workers: usize,
+        pki: Option<&Pki>,
+    ) -> Result<Self> {
         let launcher = Nursery::new(std::env::current_exe().context("finding this executable")?)?;
         let log = dir.join(format!("{name}.log"));
         let data = dir.join(name);
         let arguments = ["serve", "--node", name, "--topology"].map(OsString::from);
         let arguments = [&arguments[..], &[topology_file.into(), "--data-dir".into(), data.into()]].concat();
+        let arguments: Vec<_> = arguments.into_iter().chain(flags.iter().map(OsString::from)).collect();
         let environment: Vec<_> = [("TOKIO_WORKER_THREADS", workers.to_string())]
             .into_iter()
             .chain(pki.map(|pki| pki.of_node(name)))
@@ -106,16 +119,28 @@ impl NodeProcess {
 }
 
 impl Processes {
-    /// Starts all nodes of the topology with their data and output below `dir`.
-    pub(crate) fn start(topology: &Topology, tercet: &Path, dir: &Path, tls: bool) -> Result<Self> {
+    /// Starts all nodes of the topology with their data and output below `dir`. `flags` are more arguments for `tercet serve`.
+    pub(crate) fn start(
+        topology: &Topology,
+        tercet: &Path,
+        dir: &Path,
+        tls: bool,
+        flags: &[String],
+    ) -> Result<Self> {
         let topology_file = dir.join("topology.toml");
         write_topology(topology, &topology_file)?;
         let pki = tls.then(|| Pki::make(tercet, &topology_file, &dir.join("certs"))).transpose()?;
         let mut started = Self { nodes: Vec::new(), metrics: metrics_of(topology), pki };
         for node in &topology.nodes {
             let workers = workers_each(topology.nodes.len());
-            let node =
-                NodeProcess::start(&node.name, &topology_file, tercet, dir, workers, started.pki.as_ref())?;
+            let node = NodeProcess::start_with(
+                &node.name,
+                &topology_file,
+                (tercet, flags),
+                dir,
+                workers,
+                started.pki.as_ref(),
+            )?;
             started.nodes.push(node);
         }
         Ok(started)

@@ -1,0 +1,305 @@
+//! `tercet-bench overload` and `filters`: a cluster beyond one of its limits, beside one within it.
+//!
+//! Invariants: the two take turns, and each turn has a new cluster; a ratio is the median of the rounds, and every other figure their worst.
+
+use std::fmt;
+use std::time::Duration;
+
+use anyhow::{Context, Result, bail, ensure};
+use clap::Args;
+use serde::Serialize;
+use tercet_proto::client::{Client, ClientOptions};
+use tercet_proto::limits::MAX_REQUEST_ENTRIES;
+use tercet_proto::v1;
+
+use crate::WrongUsage;
+use crate::bed::{Bed, BedArgs, note};
+use crate::figures::ratio;
+use crate::load::{self, Case, Outcome, Pace};
+use crate::machine::mebibytes;
+use crate::progress::print_as;
+use crate::work::{WorkArgs, watched};
+
+/// The load with which a cluster reaches its best rate.
+const BEST: (Pace, usize) = (Pace::Closed { clients: 4 }, 1_000);
+/// Single payments a second beside the overload. They are due whether or not earlier ones are answered.
+const SINGLES_PER_SECOND: f64 = 20.0;
+/// A ledger is filled in steps of this length.
+const FILL_STEP: Duration = Duration::from_secs(1);
+const FILTER_BYTES_PER_KEY: u64 = 2;
+
+/// What both have in common.
+#[derive(Debug, Args)]
+struct Common {
+    /// Alternating rounds
+    #[arg(long, default_value_t = 1, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    rounds: u32,
+    #[command(flatten)]
+    work: WorkArgs,
+    #[command(flatten)]
+    bed: BedArgs,
+    /// Print JSON instead of a table
+    #[arg(long)]
+    json: bool,
+}
+
+/// Arguments of `tercet-bench overload`.
+#[derive(Debug, Args)]
+#[command(mut_arg("seconds", |seconds| seconds.default_value("60")))]
+pub(crate) struct OverloadArgs {
+    /// Callers with batches
+    #[arg(long, default_value_t = 64, value_name = "N")]
+    callers: usize,
+    /// Entries of each batch
+    #[arg(long, default_value_t = 8_000, value_name = "ENTRIES")]
+    batch: usize,
+    #[command(flatten)]
+    common: Common,
+}
+
+/// Arguments of `tercet-bench filters`.
+#[derive(Debug, Args)]
+#[command(mut_arg("payload", |payload| payload.default_value("0")))]
+pub(crate) struct FiltersArgs {
+    /// Entries of the ledger before the measurement
+    #[arg(long, default_value_t = 10_000_000, value_name = "N")]
+    entries: u64,
+    /// The filters get the memory for one in so many of their keys, and at least 1 MiB
+    #[arg(long, default_value_t = 10, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
+    part: u64,
+    #[command(flatten)]
+    common: Common,
+}
+
+/// A figure, and its target if it has one.
+#[derive(Debug, PartialEq, Serialize)]
+struct Row {
+    what: &'static str,
+    seen: f64,
+    at_least: Option<f64>,
+    at_most: Option<f64>,
+}
+
+impl Row {
+    const fn new(what: &'static str, seen: f64) -> Self {
+        Self { what, seen, at_least: None, at_most: None }
+    }
+
+    const fn at_least(self, limit: f64) -> Self {
+        Self { at_least: Some(limit), ..self }
+    }
+
+    const fn at_most(self, limit: f64) -> Self {
+        Self { at_most: Some(limit), ..self }
+    }
+}
+
+#[derive(Debug, Serialize)]
+struct Table {
+    rows: Vec<Row>,
+}
+
+impl fmt::Display for Table {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let line = |Row { what, seen, at_least, at_most }: &Row| {
+            let verdict = |is_met| if is_met { "met" } else { "MISSED" };
+            let low = at_least.map(|limit| format!("  at least {limit}: {}", verdict(*seen >= limit)));
+            let high = at_most.map(|limit| format!("  at most {limit}: {}", verdict(*seen <= limit)));
+            let digits = if seen.fract() == 0.0 || *seen >= 100.0 { 0 } else { 2 };
+            format!("{what:<44}{seen:>10.digits$}{}", low.or(high).unwrap_or_default())
+        };
+        f.write_str(&self.rows.iter().map(line).collect::<Vec<_>>().join("\n"))
+    }
+}
+
+/// What one cluster has done.
+#[derive(Debug, Default)]
+struct Turn {
+    entries_per_second: f64,
+    /// Requests that have ended without a receipt, after all their attempts.
+    failed: u64,
+    elections: u64,
+    peak_mebibytes: f64,
+    slowest_single_seconds: f64,
+    failed_singles: u64,
+    /// The part of the filters that is in memory in the end.
+    loaded: f64,
+}
+
+fn median(values: impl Iterator<Item = f64>) -> f64 {
+    let mut values: Vec<f64> = values.collect();
+    values.sort_by(f64::total_cmp);
+    // Of an even number, the lower one.
+    values.get(values.len().saturating_sub(1) / 2).copied().unwrap_or(f64::NAN)
+}
+
+fn worst(rounds: &[[Turn; 2]], of: fn(&Turn) -> f64) -> f64 {
+    rounds.iter().map(|[_, strained]| of(strained)).fold(0.0, f64::max)
+}
+
+/// The rates of both turns, and their ratio.
+fn rates(rounds: &[[Turn; 2]], names: [&'static str; 2], target: f64) -> Vec<Row> {
+    let rate = |which: usize| median(rounds.iter().map(|round| round[which].entries_per_second));
+    let ratios = rounds.iter().map(|[easy, strained]| strained.entries_per_second / easy.entries_per_second);
+    vec![
+        Row::new(names[0], rate(0)),
+        Row::new(names[1], rate(1)),
+        Row::new("the second over the first", median(ratios)).at_least(target),
+        Row::new("batches without a receipt", worst(rounds, |turn| ratio(turn.failed, 1.0))),
+    ]
+}
+
+async fn statuses(bed: &Bed) -> Result<Vec<v1::NodeStatus>> {
+    let client = bed.channels.first().context("no channel")?;
+    let mut all = Vec::new();
+    for address in bed.addresses.values() {
+        all.push(client.status(address).await.with_context(|| format!("the status of {address}"))?);
+    }
+    Ok(all)
+}
+
+/// The sum of the groups' terms, each as the node with the highest sum has them.
+fn terms(statuses: &[v1::NodeStatus]) -> u64 {
+    statuses.iter().map(|status| status.groups.iter().map(|group| group.term).sum()).max().unwrap_or(0)
+}
+
+/// Sends single payments over a connection and on a thread of their own: making the batches keeps the other thread busy.
+fn singles(bed: &Bed, mut case: Case) -> impl FnOnce() -> Result<Outcome> + Send + use<> {
+    let endpoints: Vec<String> = bed.addresses.values().cloned().collect();
+    let options = ClientOptions { certs: bed.nodes.certs().cloned(), ..ClientOptions::default() };
+    // The storm is worst when it begins.
+    (case.warm_up, case.measured, case.work.unary) = (Duration::ZERO, case.warm_up + case.measured, true);
+    move || {
+        tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
+            let recorder = load::recorder()?;
+            load::run(&case, &[Client::connect(endpoints, options)?], &recorder).await?;
+            Ok(recorder.outcome())
+        })
+    }
+}
+
+impl Common {
+    /// Fills a new cluster with so many entries, and measures one load on it.
+    fn turn(
+        &self,
+        bed: &BedArgs,
+        fill: u64,
+        (pace, entries): (Pace, usize),
+        has_singles: bool,
+    ) -> Result<Turn> {
+        let work = &self.work;
+        bed.run(work.entry_bytes(), async |bed: &mut Bed| {
+            work.make_journals(bed.channels.first().context("no channel")?).await?;
+            let (mut filled, mut number) = (0, 1);
+            while filled < fill {
+                number += 1;
+                let step = Case {
+                    warm_up: Duration::ZERO,
+                    measured: FILL_STEP,
+                    ..work.case(number, BEST.0, BEST.1)
+                };
+                let outcome = watched(&step, &bed.channels).await?;
+                ensure!(outcome.failed == 0, "filling: {}", outcome.first_error.unwrap_or_default());
+                filled += outcome.entries;
+                bed.nodes.check()?;
+            }
+            let (case, terms_before) = (work.case(0, pace, entries), terms(&statuses(bed).await?));
+            let beside = work.case(1, Pace::Open { per_second: SINGLES_PER_SECOND }, 1);
+            let beside = has_singles.then(|| tokio::task::spawn_blocking(singles(bed, beside)));
+            let outcome = watched(&case, &bed.channels).await?;
+            let mut turn = Turn::default();
+            if let Some(beside) = beside {
+                let beside = beside.await??;
+                turn.slowest_single_seconds = Duration::from_nanos(beside.appends.max()).as_secs_f64();
+                turn.failed_singles = beside.failed;
+            }
+            bed.nodes.check()?;
+            let after = statuses(bed).await?;
+            let tables =
+                after.iter().flat_map(|status| &status.groups).filter_map(|group| group.archive.as_ref());
+            let sum = |of: fn(&v1::ArchiveStatus) -> u64| tables.clone().map(of).sum::<u64>();
+            let peak = bed.nodes.usage()?.iter().map(|(_, usage)| usage.peak_bytes).max();
+            Ok(Turn {
+                entries_per_second: ratio(outcome.in_time.1, case.measured.as_secs_f64()),
+                failed: outcome.failed,
+                elections: terms(&after).saturating_sub(terms_before),
+                peak_mebibytes: mebibytes(peak.unwrap_or(0)),
+                loaded: ratio(
+                    sum(|one| one.loaded_filter_bytes),
+                    ratio(sum(|one| one.filter_bytes).max(1), 1.0),
+                ),
+                ..turn
+            })
+        })
+    }
+
+    fn rounds(&self, round: impl Fn() -> Result<[Turn; 2]>) -> Result<Vec<[Turn; 2]>> {
+        self.work.check().context(WrongUsage)?;
+        if self.bed.in_process {
+            return Err(
+                anyhow::anyhow!("--in-process: each node needs a process of its own").context(WrongUsage)
+            );
+        }
+        let numbered = |number| {
+            note(&format!("round {number} of {}", self.rounds));
+            round()
+        };
+        let rounds: Vec<_> = (1..=self.rounds).map(numbered).collect::<Result<_>>()?;
+        if rounds.iter().any(|[easy, _]| easy.entries_per_second == 0.0) {
+            bail!("no batch was answered in the measured time, even without strain: give more --seconds");
+        }
+        Ok(rounds)
+    }
+}
+
+/// Measures the overload beside the best rate, and prints the figures with their targets.
+pub(crate) fn overload(args: &OverloadArgs) -> Result<()> {
+    let OverloadArgs { callers, batch, common } = args;
+    if *callers == 0 || !(1..=MAX_REQUEST_ENTRIES).contains(batch) {
+        let why = anyhow::anyhow!("--callers: at least 1; --batch: from 1 to {MAX_REQUEST_ENTRIES}");
+        return Err(why.context(WrongUsage));
+    }
+    let overload = (Pace::Closed { clients: *callers }, *batch);
+    let rounds = common.rounds(|| {
+        Ok([common.turn(&common.bed, 0, BEST, false)?, common.turn(&common.bed, 0, overload, true)?])
+    })?;
+    let mut rows = rates(&rounds, ["entries/s of 4 callers, batches of 1,000", "entries/s in overload"], 0.8);
+    rows.extend([
+        Row::new("elections", worst(&rounds, |turn| ratio(turn.elections, 1.0))).at_most(0.0),
+        Row::new("a node's peak memory, MiB", worst(&rounds, |turn| turn.peak_mebibytes)).at_most(400.0),
+        Row::new("slowest single payment, s", worst(&rounds, |turn| turn.slowest_single_seconds))
+            .at_most(1.0),
+        Row::new("single payments without a receipt", worst(&rounds, |turn| ratio(turn.failed_singles, 1.0)))
+            .at_most(0.0),
+    ]);
+    print_as(common.json, &Table { rows })
+}
+
+/// Measures batches with too little memory for the filters beside those with enough, and prints the figures with their target.
+pub(crate) fn filters(args: &FiltersArgs) -> Result<()> {
+    let FiltersArgs { entries, part, common } = args;
+    let bytes = entries.saturating_mul(FILTER_BYTES_PER_KEY) / part;
+    let short =
+        common.bed.with_serve_flags(vec![format!("--key-filter-mib={}", bytes.div_ceil(1 << 20).max(1))]);
+    let rounds = common.rounds(|| {
+        Ok([common.turn(&common.bed, *entries, BEST, false)?, common.turn(&short, *entries, BEST, false)?])
+    })?;
+    let mut rows = rates(&rounds, ["entries/s with all filters", "entries/s with a part"], 0.7);
+    rows.push(Row::new("that part in the end", worst(&rounds, |turn| turn.loaded)));
+    print_as(common.json, &Table { rows })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_ratio_is_the_median_of_the_rounds_and_says_whether_it_meets_its_target() {
+        let turn = |entries_per_second| Turn { entries_per_second, ..Turn::default() };
+        let rounds = [[turn(100.0), turn(90.0)], [turn(200.0), turn(100.0)], [turn(400.0), turn(300.0)]];
+        for (target, verdict) in [(0.75, "at least 0.75: met"), (0.8, "at least 0.8: MISSED")] {
+            let table = Table { rows: rates(&rounds, ["a", "b"], target) }.to_string();
+            assert!(table.contains(&format!("0.75  {verdict}")), "{table}");
+        }
+    }
+}
