@@ -9,7 +9,7 @@
 //! | `probe` | payments outside of the table |
 //! | `header`, `builder`, `rows` | from cells to a table, for both |
 //! | `cell`, `amount`, `date` | one value in all its spellings |
-//! | `payments` | from a table to payments |
+//! | `payments`, `others` | from a table to payments, and to what their other columns say |
 //!
 //! Invariants: every spelling of a file gives the same rows; nothing is guessed, so what can mean two things is refused with its line
 //! and the flag that decides; only the used columns matter; no payment is passed over in silence; time and memory grow with the file, unpacked.
@@ -25,6 +25,7 @@ mod error;
 mod format;
 mod header;
 mod options;
+mod others;
 mod package;
 mod parts;
 mod payments;
@@ -62,6 +63,20 @@ pub fn read_payments(
     currencies: &[CurrencySpec],
 ) -> Result<Payments, TableError> {
     let (table, faults) = read_table(file, &PAYMENT_COLUMNS, options)?;
+    Payments::check(table, faults, currencies)
+}
+
+/// Like [`read_payments`], and keeps what [`Payments::others`] gives.
+///
+/// # Errors
+/// As [`read_payments`].
+#[doc(hidden)]
+pub fn read_whole_payments(
+    file: &[u8],
+    options: &Options,
+    currencies: &[CurrencySpec],
+) -> Result<Payments, TableError> {
+    let (table, faults) = read_table(file, &[&PAYMENT_COLUMNS[..], &[others::OTHERS]].concat(), options)?;
     Payments::check(table, faults, currencies)
 }
 

@@ -8,6 +8,8 @@ pub mod camt053;
 pub mod camt054;
 pub mod csv;
 pub mod file;
+#[doc(hidden)]
+pub mod forward;
 pub mod pacs002;
 pub mod pacs009;
 pub mod xml;

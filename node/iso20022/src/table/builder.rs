@@ -15,6 +15,7 @@ use super::date::Orders;
 use super::error::{Cause, Fault, Faults};
 use super::header::{Header, Wanted, folded};
 use super::options::Options;
+use super::others::{OTHERS, Others};
 use super::parts::Layout;
 use super::probe::Probe;
 use super::rows::{CELL_END, Table};
@@ -76,6 +77,7 @@ impl Builder {
             titles: Vec::new(),
             unread_columns: Vec::new(),
             title_figures: Vec::new(),
+            others: wanted.iter().any(|one| one.column == OTHERS).then(|| Others::new(&header)),
         };
         let (extent, mut beside) = (extent(&header), Probe::default());
         let outside = header.titles.iter().filter(|(at, _)| !extent.contains(at));
@@ -195,6 +197,7 @@ impl Builder {
             return self.table.cells.truncate(start);
         }
         self.table.lines.push(line);
+        self.table.others.iter_mut().for_each(|others| others.push(line, cells));
         self.table.totals.extend(is_total.then_some(line));
         for (text, &column) in self.table.cells[start..].split(CELL_END).zip(&self.table.present) {
             match self.table.wanted[column].column.kind {

@@ -126,6 +126,13 @@ impl Payments {
         ))
     }
 
+    /// The cells of a line that no payment needs, as a JSON object by their headers. Empty: there are none, or they were not kept.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn others(&self, line: u32) -> &str {
+        self.table.others.as_ref().map_or("", |others| others.of(line))
+    }
+
     /// The payments in the file's order.
     pub fn iter(&self) -> impl Iterator<Item = Payment<'_>> + Send {
         // After the check, only a total is no payment.

@@ -10,6 +10,7 @@ use super::date::Orders;
 use super::error::{Cause, Fault};
 use super::header::Wanted;
 use super::options::DecimalMark;
+use super::others::Others;
 use super::warning::Warning;
 
 /// Ends each cell of [`Table::cells`].
@@ -36,6 +37,8 @@ pub struct Table {
     pub(super) titles: Vec<Option<String>>,
     pub(super) unread_columns: Vec<String>,
     pub(super) title_figures: Vec<u32>,
+    /// None: nobody has asked for them.
+    pub(super) others: Option<Others>,
 }
 
 impl Table {

@@ -78,7 +78,7 @@ pub fn passes_for_bic(name: &str) -> bool {
             || COUNTRIES.contains(&name[4..6]) && &name[4..8] != "BANK")
 }
 
-fn is_uetr(text: &str) -> bool {
+pub(super) fn is_uetr(text: &str) -> bool {
     let fits = |(at, byte): (usize, u8)| match at {
         8 | 13 | 18 | 23 => byte == b'-',
         14 => byte == b'4',
@@ -88,7 +88,7 @@ fn is_uetr(text: &str) -> bool {
     text.len() == 36 && text.bytes().enumerate().all(fits)
 }
 
-const fn is_allowed(character: char) -> bool {
+pub(super) const fn is_allowed(character: char) -> bool {
     !matches!(character, '\0'..='\x08' | '\x0b' | '\x0c' | '\x0e'..='\x1f' | '\u{fffe}' | '\u{ffff}')
 }
 
