@@ -14,5 +14,6 @@ pub(crate) mod prove;
 pub(crate) mod reconcile;
 mod schedule;
 pub mod settle;
+pub(crate) mod signing;
 pub(crate) mod statement;
 pub(crate) mod table_args;

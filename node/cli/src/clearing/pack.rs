@@ -6,6 +6,7 @@
 //! | `sources` | checks the files that are hashed |
 //! | `derived`, `output` | write the other files, or compare them |
 //! | `folder` | lists a pack, and puts a new one into place |
+//! | `signed` | the signatures beside a pack |
 //! | `make`, `verify` | the verbs |
 
 mod derived;
@@ -13,6 +14,7 @@ mod folder;
 mod format;
 mod make;
 mod output;
+mod signed;
 mod sources;
 mod verify;
 
@@ -29,7 +31,7 @@ const SCRIPT: &str = include_str!("../../verify_day.py");
 pub(crate) enum PackCommand {
     /// Writes a sealed date's entries, balances and statements to a folder
     Make(make::MakeArgs),
-    /// Checks a pack or an inclusion proof, offline
+    /// Checks a pack, an inclusion proof or a signed folder, offline
     Verify(verify::VerifyArgs),
     /// Prints verify_day.py, which checks a pack with nothing but Python
     #[command(after_help = "\

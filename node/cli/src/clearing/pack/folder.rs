@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use tercet_base::durable::{self, Access, Owner};
 
 use super::format::{ACCOUNTS, BALANCES, BANKS, CAMT, POSITIONS, PackError, SOURCES, STATEMENT};
+use crate::clearing::signing;
 use crate::common::exit::Failure;
 use crate::common::output::printable;
 
@@ -50,10 +51,22 @@ fn is_pack_file(name: &str) -> bool {
     }
 }
 
+fn is_signed_file(name: &str) -> bool {
+    match name.split('/').collect::<Vec<_>>()[..] {
+        [BANKS, _, CAMT | STATEMENT] => true,
+        [name] | [BANKS, _, name] => signing::is_of_folder_list(name),
+        _ => false,
+    }
+}
+
+/// Whether a folder may be replaced although it has this file.
+type IsOwn = fn(&str) -> bool;
+
 /// The place in which a pack is built: `.NAME.part` beside its folder. A drop removes it, and so does the next run.
 pub(super) struct Staging {
     target: PathBuf,
     root: PathBuf,
+    is_own: IsOwn,
     /// Keeps a second run out.
     _lock: File,
 }
@@ -64,6 +77,15 @@ impl Staging {
     /// # Errors
     /// `out` has other files than those of a pack, or another run makes a pack there.
     pub(super) fn new(out: &Path) -> Result<Self, Failure> {
+        Self::of(out, is_pack_file)
+    }
+
+    /// The same for the signatures beside a pack.
+    pub(super) fn for_signatures(out: &Path) -> Result<Self, Failure> {
+        Self::of(out, is_signed_file)
+    }
+
+    fn of(out: &Path, is_own: IsOwn) -> Result<Self, Failure> {
         let failed = |error: io::Error| Failure::failed(format!("{}: {error}", out.display()));
         let target = out.canonicalize().or_else(|_| std::path::absolute(out)).map_err(failed)?;
         let is_in_use = std::env::current_dir().is_ok_and(|current| current.starts_with(&target));
@@ -72,14 +94,14 @@ impl Staging {
                 "--out: a pack needs a folder of its own, other than the current one",
             ));
         };
-        check_replaceable(&target)?;
+        check_replaceable(&target, is_own)?;
         let root = target.with_file_name(format!(".{}.part", name.to_string_lossy()));
         let lock =
             durable::make_dirs(&root, Access::Ordinary).and_then(|()| File::open(&root)).map_err(failed)?;
         if matches!(lock.try_lock(), Err(fs::TryLockError::WouldBlock)) {
             return Err(Failure::failed(format!("{}: another run is making a pack there", out.display())));
         }
-        let staging = Self { target, root, _lock: lock };
+        let staging = Self { target, root, is_own, _lock: lock };
         staging
             .clear()
             .and_then(|()| durable::make_dirs(&staging.dir(), Access::Ordinary))
@@ -111,7 +133,7 @@ impl Staging {
     /// # Errors
     /// Those of the file system. The folder then holds the earlier pack or the new one.
     pub(super) fn commit(self) -> Result<(), Failure> {
-        check_replaceable(&self.target)?;
+        check_replaceable(&self.target, self.is_own)?;
         let failed = |error: io::Error| Failure::failed(format!("{}: {error}", self.target.display()));
         durable::sync_tree(&self.dir(), Owner::of_tree(&self.target)).map_err(failed)?;
         durable::replace_dir(&self.dir(), &self.target, &self.aside()).map_err(failed)
@@ -124,7 +146,7 @@ impl Drop for Staging {
     }
 }
 
-fn check_replaceable(target: &Path) -> Result<(), Failure> {
+fn check_replaceable(target: &Path, is_own: IsOwn) -> Result<(), Failure> {
     let mut open = vec![String::new()];
     while let Some(prefix) = open.pop() {
         let failed = |error: io::Error| Failure::input(format!("--out {}: {error}", target.display()));
@@ -138,7 +160,7 @@ fn check_replaceable(target: &Path) -> Result<(), Failure> {
             let is_dir = entry.file_type().map_err(failed)?.is_dir();
             if is_dir && name.split('/').count() <= MAX_DEPTH && is_pack_file(&format!("{name}/{CAMT}")) {
                 open.push(format!("{name}/"));
-            } else if is_dir || !is_pack_file(&name) {
+            } else if is_dir || !is_own(&name) {
                 let (folder, name) = (target.display(), printable(&name));
                 let why = format!("--out {folder}: {name} is no part of a pack; name a new or empty folder");
                 return Err(Failure::input(why));

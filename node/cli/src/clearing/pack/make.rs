@@ -19,8 +19,10 @@ use super::format::{
     write_entry,
 };
 use super::output::Mode;
+use super::signed;
 use super::sources::{Day, read_record};
 use crate::clearing::hashed::parts_of;
+use crate::clearing::signing::SignArgs;
 use crate::clearing::statement::files::clearing_house;
 use crate::common::books::consistency;
 use crate::common::connect::EndpointArgs;
@@ -34,10 +36,12 @@ use crate::common::output::{counted, hex, print, printable, progress_bar, warn};
 #[command(after_help = "\
 Examples:
   tercet pack make 2026-01-05 --journal interbank --out pack/
+  tercet pack make 2026-01-05 --journal interbank --out pack/ --sign certs/house
   tercet pack make 2026-01-05 --journal interbank --out from-c1/ --local --endpoint 127.0.0.1:7205
 
 The date must be sealed. Every node gives the same bytes. The pack appears whole or not at all, and replaces an earlier pack in that folder; a
-folder with other files is refused. Give each bank only its own folder below banks/: the rest shows everybody's payments.")]
+folder with other files is refused. Give each bank only its own folder below banks/: the rest shows everybody's payments.
+Signatures go into DIR.signed, where each bank has a folder that it can verify alone.")]
 pub(crate) struct MakeArgs {
     #[command(flatten)]
     endpoint: EndpointArgs,
@@ -53,6 +57,8 @@ pub(crate) struct MakeArgs {
     /// Reads the day from the node at the first endpoint, and from no other
     #[arg(long)]
     local: bool,
+    #[command(flatten)]
+    sign: SignArgs,
     /// Prints one JSON object
     #[arg(long)]
     json: bool,
@@ -110,6 +116,7 @@ pub(super) fn complete(dir: &Path) -> Result<usize, PackError> {
 /// The date is not sealed, the cluster cannot be reached, or the files cannot be written. Exit code 5 if what the node has sent does not give
 /// the day hash.
 pub(super) async fn make(args: MakeArgs) -> Result<(), Failure> {
+    let signer = args.sign.load()?;
     let client = if args.local { args.endpoint.connect_to_one()? } else { args.endpoint.connect()? };
     let head = fetch_head(&client, &args).await?;
     let staging = Staging::new(&args.out)?;
@@ -125,7 +132,18 @@ pub(super) async fn make(args: MakeArgs) -> Result<(), Failure> {
     let completed = tokio::task::spawn_blocking(move || complete(&dir)).await;
     let folders = completed.map_err(|error| Failure::failed(error.to_string()))?;
     let folders = folders.map_err(|error| Failure::from(error).while_doing("no pack is made"))?;
+    let subject = format!("journal {}, date {}, day hash {}", args.journal, record.date, hex(&record.hash()));
+    let beside = signed::beside(&args.out)?;
+    let signatures =
+        signer.as_ref().map(|signer| signed::stage(&staging.dir(), &beside, signer, &subject)).transpose()?;
     staging.commit()?;
+    match signatures {
+        Some(signatures) => signatures.commit()?,
+        None if earlier.is_some() && beside.exists() => {
+            warn(&format!("{} is that of the earlier pack", beside.display()))
+        }
+        None => {}
+    }
     if let Some(earlier) = earlier {
         warn(&format!(
             "this has replaced the pack of {} with day hash {}",
@@ -136,16 +154,20 @@ pub(super) async fn make(args: MakeArgs) -> Result<(), Failure> {
     let (date, day_hash, entries) = (&args.date, hex(&record.hash()), record.booked + record.refused);
     if args.json {
         let out = args.out.to_string_lossy();
-        let made = json!({
+        let mut made = json!({
             "journal": args.journal, "date": date, "day_hash": day_hash, "entries": entries, "folders": folders, "out": out,
         });
+        if signer.is_some() {
+            made["signed"] = json!(beside.to_string_lossy());
+        }
         return print(&made.to_string());
     }
     let (entries, folders) =
         (counted(entries, "entry", "entries"), counted(folders as u64, "folder", "folders"));
     let (journal, out) = (printable(&args.journal), args.out.display());
+    let signed = signer.map(|_| format!("; signed in {}", beside.display())).unwrap_or_default();
     print(&format!(
-        "{journal}: the pack of {date} is in {out}: {entries}, {folders} with statements\nday hash {day_hash}"
+        "{journal}: the pack of {date} is in {out}: {entries}, {folders} with statements{signed}\nday hash {day_hash}"
     ))
 }
 

@@ -14,8 +14,10 @@ use super::derived::{derive, folders};
 use super::folder::list;
 use super::format::{BALANCES, POSITIONS, PackError, RECORD, ROWS, SOURCES, SUMMARY, ensure};
 use super::output::Mode;
+use super::signed;
 use super::sources::Day;
 use crate::clearing::inclusion::Proof;
+use crate::clearing::signing::{Trust, TrustArgs};
 use crate::common::exit::Failure;
 use crate::common::frozen::{json_of, parse_hash};
 use crate::common::output::{counted, hex, print, printable, warn};
@@ -30,9 +32,12 @@ Examples:
   tercet pack verify pack/ --expect DAY_HASH
   tercet pack verify pack/ --expect DAY_HASH --previous yesterday/
   tercet pack verify --proof proof.json --expect DAY_HASH
+  tercet pack verify pack/ --signer house.pem
+  tercet pack verify pack.signed/banks/ICBKCNBJ --signer house.pem
 
 Needs no cluster. Recomputes the chain, both Merkle roots and the day hash, writes every other file again and compares it. The exit code is 5 if
-a byte differs, or a file is missing or added. A pack is not signed: get the day hash from somebody whom you trust.")]
+a byte differs, or a file is missing or added. Get the day hash or the signer's certificate from somebody whom you trust.
+With --signer, DIR may also be a bank's signed folder, or one with signed instructions or notices.")]
 pub(crate) struct VerifyArgs {
     /// The folder of the pack; a proof can be checked without one
     #[arg(value_name = "DIR", required_unless_present = "proofs")]
@@ -49,6 +54,8 @@ pub(crate) struct VerifyArgs {
     /// The journal that the pack must be of
     #[arg(long, value_name = "NAME")]
     journal: Option<String>,
+    #[command(flatten)]
+    trust: TrustArgs,
     /// Prints one JSON object
     #[arg(long)]
     json: bool,
@@ -121,11 +128,47 @@ fn check_proof(path: &Path, day_hash: &Hash) -> Result<(Proof, String), Failure>
     Ok((proof, json_of(&entry, "Entry")?))
 }
 
+/// Verifies a signed folder that is no pack. Its lists say what it is of.
+fn verify_signed(dir: &Path, trust: &Trust, args: &VerifyArgs) -> Result<(), Failure> {
+    if args.previous.is_some() || !args.proofs.is_empty() {
+        return Err(Failure::input(format!(
+            "{} is no pack, which --previous and --proof need",
+            dir.display()
+        )));
+    }
+    let signed = trust.check_folder(dir)?;
+    let wanted = [
+        args.journal.as_ref().map(|name| format!("journal {name}")),
+        args.expect.map(|hash| format!("day hash {}", hex(&hash))),
+    ];
+    for (part, subject) in
+        wanted.iter().flatten().flat_map(|part| signed.subjects.iter().map(move |it| (part, it)))
+    {
+        let why = format!("it is signed as \"{}\", without the {part}", printable(subject));
+        ensure(subject.split(", ").take(3).any(|it| it == part), &dir.display().to_string(), &why)?;
+    }
+    if args.json {
+        return print(
+            &json!({ "result": "ok", "signed": true, "files": signed.files, "subjects": signed.subjects })
+                .to_string(),
+        );
+    }
+    let subjects =
+        signed.subjects.iter().map(|subject| format!("\n{}", printable(subject))).collect::<String>();
+    print(&format!("ok: {} signed{subjects}", counted(signed.files as u64, "file is", "files are")))
+}
+
 /// Verifies a pack, proofs, or both.
 ///
 /// # Errors
 /// Exit code 5 if anything is not what it must be.
 pub(super) fn verify(args: &VerifyArgs) -> Result<(), Failure> {
+    let trust = args.trust.load()?;
+    if let Some((dir, trust)) =
+        args.dir.as_deref().zip(trust.as_ref()).filter(|(dir, _)| !dir.join(RECORD).exists())
+    {
+        return verify_signed(dir, trust, args);
+    }
     let day = args.dir.as_deref().map(check_folder).transpose()?;
     let day_hash = day.as_ref().map(|day| day.record.hash()).or(args.expect).unwrap_or_default();
     let mut value = json!({ "result": "ok", "day_hash": hex(&day_hash), "expected": args.expect.is_some() });
@@ -145,6 +188,11 @@ pub(super) fn verify(args: &VerifyArgs) -> Result<(), Failure> {
         (value["journal"], value["date"]) = (json!(journal), json!(record.date.to_string()));
         (value["entries"], value["rows"]) = (json!(entries), json!(rows));
         value["seal"] = json!({ "seq": seal.seq, "time": seal.time, "chain_hash": seal.chain_hash });
+        if let Some((dir, trust)) = args.dir.as_deref().zip(trust.as_ref()) {
+            signed::check(dir, trust)?;
+            lines.push("ok: every file is signed".to_owned());
+            value["signed"] = true.into();
+        }
         if let Some(previous) = args.previous.as_deref().map(check_folder).transpose()? {
             check_follows(day, &previous)?;
             lines.push(format!("ok: it opens with the closing balances of {}", previous.record.date));
@@ -163,7 +211,7 @@ pub(super) fn verify(args: &VerifyArgs) -> Result<(), Failure> {
         proven.push(json!({ "date": date, "seq": seq, "booked": booked, "entry": entry }));
     }
     value["proofs"] = proven.into();
-    if args.expect.is_none() {
+    if args.expect.is_none() && trust.is_none() {
         warn("without --expect, this shows only that the pack agrees with itself");
     }
     print(&if args.json { value.to_string() } else { lines.join("\n") })

@@ -1,0 +1,95 @@
+"""Signed packs and instructions, as docs/audit.md has them: OpenSSL verifies ECDSA and SM2, and a bank its own folder alone."""
+
+import shutil
+import subprocess
+import sys
+
+from harness import ROOT, Cluster, run
+from trial_settlement import DAY, Journal, named, pay
+
+SM2 = "openssl dgst -sm3 -sigopt distid:1234567812345678"
+
+
+def shell(dir, command):
+    return subprocess.run(command, shell=True, cwd=dir, capture_output=True, timeout=60, check=False).returncode
+
+
+def make_key(dir, name, curve, digest):
+    (dir / name).mkdir()
+    key = f"openssl genpkey -algorithm EC -pkeyopt ec_paramgen_curve:{curve} -out key.pem"
+    certificate = f"openssl req -x509 -new -key key.pem -{digest} -subj /CN={name} -out cert.pem"
+    assert shell(dir / name, f"{key} && {certificate} && openssl x509 -in cert.pem -pubkey -noout > public.pem") == 0
+
+
+def check(j, folder, digest, key, trust):
+    """OpenSSL and Tercet accept a folder, and neither does after a changed byte in any file that counts."""
+    folder = j.dir / folder
+
+    def verdicts():
+        each = f'{digest} -verify {j.dir / key}/public.pem -signature "$list.sig" "$list" && sha256sum --strict -c "$list"'
+        said = j.tercet("pack", "verify", folder, *trust, own=False, code=(0, 5))[0]
+        return shell(folder, f"for list in *.sha256; do {each} || exit 1; done") == 0, said.startswith("ok")
+
+    assert verdicts() == (True, True), folder
+    for path in [path for path in folder.iterdir() if path.suffix != ".pem"]:
+        kept = path.read_bytes()
+        path.write_bytes(kept[:40] + bytes([kept[40] ^ 1]) + kept[41:])
+        assert verdicts() == (False, False), path
+        path.unlink()
+        assert not verdicts()[1], path
+        path.write_bytes(kept)
+    (folder / "added.xml").write_text("<Document/>")
+    assert not verdicts()[1]
+    (folder / "added.xml").unlink()
+
+
+def trial(dir):
+    with Cluster(dir / "cluster") as cluster:
+        j = Journal(cluster["a1"], dir, "signed", named("A", "B"))
+        for key in (("house", "P-256", "sha256"), ("stranger", "P-256", "sha256"), ("sm2", "SM2", "sm3")):
+            make_key(j.dir, *key)
+        j.append(pay("A", "B", 700))
+        j.cut()
+        j.tercet("day", "seal", DAY, "--close-late")
+        make = ["pack", "make", DAY, "--out"]
+        hsm = ["--sign-command", "openssl dgst -sha256 -sign house/key.pem"]
+        ecdsa = ("openssl dgst -sha256", "house", ["--signer", "house/cert.pem"])
+        sm2 = (SM2, "sm2", ["--verify-command", f'{SM2} -verify sm2/public.pem -signature "$TERCET_SIGNATURE"'])
+        j.tercet(*make, "plain")
+        for name, flags, how in (
+            ("key", ["--sign", "house"], ecdsa),
+            ("hsm", [*hsm, "--signer", "house/cert.pem"], ecdsa),
+            ("gm", ["--sign-command", f"{SM2} -sign sm2/key.pem", "--signer", "sm2/cert.pem"], sm2),
+        ):
+            for _ in range(2):
+                j.tercet(*make, name, *flags)
+            assert shell(j.dir, f"diff -r plain {name}") == 0, "signing leaves the pack as it is"
+            assert "every file is signed" in j.tercet("pack", "verify", name, *how[2])[0]
+            check(j, shutil.copytree(j.dir / f"{name}.signed/banks/A", j.dir / f"{name}-at-A"), *how)
+            j.tercet("settle", "prepare", 1, "--out", f"{name}-rtgs", *flags)
+            check(j, f"{name}-rtgs", *how)
+            sent = j.files(f"{name}-rtgs")
+            j.tercet("settle", "prepare", 1, "--out", f"{name}-rtgs", *flags)
+            assert j.files(f"{name}-rtgs") == sent and len(sent) == 8
+        assert shell(j.dir, f"{sys.executable} {ROOT}/node/cli/verify_day.py key") == 0
+
+        j.tercet("settle", "final", 1, "--reference", "R", "--expect", "key-rtgs", "--out", "notices", "--sign", "house")
+        (j.dir / "notice-at-B").mkdir()
+        for path in (j.dir / "notices").glob("*-B.camt054.xml*"):
+            shutil.copy(path, j.dir / "notice-at-B")
+        check(j, "notice-at-B", *ecdsa)
+
+        for folder in ("key", "key-at-A", "key-rtgs"):
+            j.tercet("pack", "verify", folder, "--signer", "stranger/cert.pem", code=5)
+            j.tercet("pack", "verify", folder, "--signer", "stranger/cert.pem", *ecdsa[2])
+        j.tercet("pack", "verify", "plain", *ecdsa[2], code=5)
+        j.tercet("pack", "verify", "key-at-A", *ecdsa[2], "--expect", "0" * 64, code=5)
+        j.tercet("pack", "verify", "key-at-A", *ecdsa[2], "--journal", "other", own=False, code=5)
+        assert "--verify-command" in j.tercet("pack", "verify", "gm", "--signer", "sm2/cert.pem", code=2)[1]
+        for flags, code in ((["--sign-command", "false"], 1), (["--sign-command", "cat > /dev/null"], 1), ([*hsm, "--signer", "stranger/cert.pem"], 2)):
+            j.tercet(*make, "never", *flags, code=code)
+            assert not list(j.dir.glob("*never*"))
+
+
+if __name__ == "__main__":
+    run(trial)
