@@ -2,6 +2,7 @@
 
 pub(crate) mod calendar;
 pub(crate) mod day;
+pub(crate) mod deliver;
 mod ends;
 pub(crate) mod geo;
 pub(crate) mod hashed;

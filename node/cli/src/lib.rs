@@ -4,7 +4,7 @@
 //! | folder | verbs |
 //! |---|---|
 //! | `journals` | journal, append, read, tail, entry, find, balance, account, hold, reverse, export |
-//! | `clearing` | import, calendar, session, day, positions, settle, statement, reconcile, prove, pack |
+//! | `clearing` | import, deliver, calendar, session, day, positions, settle, statement, reconcile, prove, pack |
 //! | `cluster` | status, console, topology, member, level, policy, transfer, switchover, evacuate, verify |
 //! | `recovery` | drill, takeover, certificate, rejoin, failback, salvage, epoch |
 //! | `storage` | backup, restore, archive, inspect, migrate |
@@ -26,7 +26,7 @@ use clap::Subcommand;
 use futures::future::LocalBoxFuture;
 
 pub use clearing::day::seal;
-use clearing::{calendar, day, import, pack, prove, reconcile, statement};
+use clearing::{calendar, day, deliver, import, pack, prove, reconcile, statement};
 pub use clearing::{positions, settle};
 pub use cluster::{console, status, verify};
 use cluster::{level, member, policy, switchover, topology, transfer};
@@ -60,6 +60,8 @@ pub enum Verb {
     Append(append::AppendArgs),
     /// Books the payments of ISO 20022, CSV and xlsx files, and answers them
     Import(import::ImportArgs),
+    /// Writes each bank's incoming payments and returns as numbered files
+    Deliver(deliver::DeliverArgs),
     /// Writes a range of entries as NDJSON
     Read(read::ReadArgs),
     /// Writes entries as NDJSON as they are appended
@@ -189,6 +191,7 @@ async fn dispatch(verb: Verb) -> Result<(), Failure> {
         Verb::Journal(command) => journal::journal(command).await,
         Verb::Append(args) => append::append(args).await,
         Verb::Import(args) => import::import(args).await,
+        Verb::Deliver(args) => Box::pin(deliver::deliver(args)).await,
         Verb::Read(args) => read::read(args).await,
         Verb::Tail(args) => read::tail(args).await,
         Verb::Export(args) => Box::pin(export::export(args)).await,

@@ -18,6 +18,7 @@ const HEADINGS: [(&str, &[&str]); 8] = [
         "Clearing",
         &[
             "import",
+            "deliver",
             "calendar",
             "session",
             "day",

@@ -13,7 +13,8 @@
 //! | `route` | who pays whom, and what is never booked |
 //! | `books`, `banks`, `calendar` | the journal, its participants and its dates |
 //! | `init`, `names`, `relays` | how `--init` makes them |
-//! | `keys`, `entries` | the entry of a transaction |
+//! | `keys`, `entries`, `payload` | the entry of a transaction |
+//! | `sources` | the transaction of an entry, for `tercet deliver` |
 //! | `returns`, `groups`, `originals` | the payments of a return |
 //! | `twins`, `versions` | what repeats a payment, or a message |
 //! | `guard`, `history`, `claims` | finds those in the journal, also while another import runs |
@@ -37,6 +38,7 @@ mod input;
 mod keys;
 mod names;
 mod originals;
+mod payload;
 mod relays;
 mod report;
 mod returns;
@@ -44,6 +46,7 @@ mod route;
 mod run;
 mod send;
 mod slots;
+pub(super) mod sources;
 mod twins;
 mod verdict;
 mod versions;
@@ -106,6 +109,9 @@ pub(crate) struct ImportArgs {
     /// Books messages whose header says that they are tests
     #[arg(long)]
     allow_test: bool,
+    /// What the journal keeps of each transaction, for good [default: all of a message's, and of a row only the columns that are read]
+    #[arg(long, value_enum, value_name = "WHAT")]
+    payload: Option<payload::Payload>,
     /// Only reads the files and shows what they hold; needs no cluster, and writes no answers
     #[arg(long, visible_alias = "dry-run")]
     check: bool,
@@ -133,6 +139,7 @@ pub(crate) async fn import(args: ImportArgs) -> Result<(), Failure> {
         sender: args.sender.map(Arc::from),
         is_check: args.check,
         takes_tests: args.allow_test,
+        payload: args.payload,
     };
     let mut reader = Reader::new(args.table.options(), rules);
     let Some(journal) = args.journal.filter(|_| !args.check) else {

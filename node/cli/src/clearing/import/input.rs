@@ -18,6 +18,7 @@ use super::banks::Banks;
 use super::books::Books;
 use super::files::InputFile;
 use super::originals::Paid;
+use super::payload::Payload;
 use super::route::{self, Objection};
 use super::verdict;
 use crate::common::output::warn;
@@ -50,6 +51,8 @@ pub(super) struct Rules {
     /// Whether there is no journal, so that aliases and delegates are unknown.
     pub(super) is_check: bool,
     pub(super) takes_tests: bool,
+    /// With any, rows are read with their other columns.
+    pub(super) payload: Option<Payload>,
 }
 
 impl Rules {
@@ -117,7 +120,7 @@ impl From<FileError> for Unreadable {
 pub(super) struct Reader<'f> {
     options: Options,
     rules: Rules,
-    currencies: Vec<CurrencySpec>,
+    pub(super) currencies: Vec<CurrencySpec>,
     /// The parts of the file that is likely to be asked for next.
     kept: Vec<Part<'f>>,
     /// The tables whose warnings are printed.
@@ -166,7 +169,9 @@ impl<'f> Reader<'f> {
         let bytes = read::load(&file.path)?;
         let form = Form::of(&bytes);
         if form != Form::Xml {
-            let payments = table::read_payments(&bytes, &self.options, &self.currencies);
+            let read =
+                if self.rules.payload.is_some() { table::read_whole_payments } else { table::read_payments };
+            let payments = read(&bytes, &self.options, &self.currencies);
             let payments = payments.map_err(|error| Unreadable::new(&error, false))?;
             if self.warned.insert(&file.path) {
                 payments.warnings().iter().for_each(|warning| warn(&format!("{}: {warning}", file.shown())));
@@ -275,12 +280,14 @@ impl Part<'_> {
         Some(format!("{source} {}, but it debits {}; {advice}", quote(sender), quote(bank)))
     }
 
-    /// Its transactions. Those of a table have no XML, and their date and amount only as values.
+    /// Its transactions. Those of a table have their other columns in place of XML, and their date and amount only as values.
     pub(super) fn transactions(&self) -> Box<dyn Iterator<Item = Instruction<'_>> + '_> {
         match &self.content {
             Content::Table(payments, _) => Box::new(payments.iter().zip(1..).map(|(row, position)| {
                 let objection = self.rules.forbids(row.from).then_some(verdict::Cause::OtherSender);
-                Instruction { objection, ..Instruction::plain(transaction_of(row, position)) }
+                let transaction =
+                    Transaction { xml: payments.others(row.line), ..transaction_of(row, position) };
+                Instruction { objection, ..Instruction::plain(transaction) }
             })),
             _ => Box::new((0..self.len()).filter_map(|index| self.transaction(index))),
         }

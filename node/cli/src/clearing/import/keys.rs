@@ -17,7 +17,7 @@ pub(super) const LAST_ATTEMPT: u8 = 9;
 pub(super) struct Key([u8; 16]);
 
 impl Key {
-    fn of(fields: &[&str]) -> Self {
+    pub(super) fn of(fields: &[&str]) -> Self {
         let mut hasher = Sha256::default();
         for field in fields {
             hasher.update((field.len() as u64).to_le_bytes());

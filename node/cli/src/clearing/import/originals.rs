@@ -5,6 +5,7 @@
 use bytes::Bytes;
 use tercet_iso20022::message::{Message, MessageType, Particulars, Transaction, minor_units};
 use tercet_iso20022::read::read_xml;
+use tercet_iso20022::write::forward::may_have_carried;
 use tercet_proto::canonical::{BusinessDate, CurrencySpec};
 use tercet_proto::v1;
 use tercet_proto::v1::entry::Kind;
@@ -12,6 +13,7 @@ use tercet_proto::v1::posting::Side;
 
 use super::banks::{Banks, bank_name};
 use super::keys::{Key, is_given};
+use super::payload::Kept;
 use super::verdict::Detail;
 use tercet_proto::limits::BUSINESS_DATE_BYTES;
 
@@ -30,7 +32,7 @@ pub(super) struct Paid {
     pub(super) dates: [Option<BusinessDate>; 2],
     /// Its message type, if its key has shown it.
     pub(super) kind: Option<MessageType>,
-    /// Its element. Empty: it was a row, or no import has made it.
+    /// What the journal has kept of its element. Empty, too, if no import has made it.
     pub(super) xml: Bytes,
 }
 
@@ -91,8 +93,12 @@ impl Paid {
     pub(super) fn message_type(&self, banks: &Banks) -> Option<MessageType> {
         let by_key = || banks.names(&self.debited).find_map(|bank| self.kind_by_key(bank));
         self.kind.or_else(by_key).or_else(|| {
-            if self.xml.is_empty() {
-                return Key::parse(&self.key).map(|_| MessageType::Pacs008);
+            match Kept::of(&self.xml) {
+                Kept::Nothing | Kept::Columns(_) => {
+                    return Key::parse(&self.key).map(|_| MessageType::Pacs008);
+                }
+                Kept::Withheld { kind, .. } => return kind,
+                Kept::Element(_) => {}
             }
             let message = self.message()?;
             let (payment, particulars) = message.instruction(0)?;
@@ -138,7 +144,10 @@ impl Paid {
             text.get(..10).and_then(BusinessDate::parse).is_some_and(|it| self.dates.contains(&Some(it)))
         };
         [
-            (differs(&ids.message_id, named.message_id), Detail::MessageId),
+            (
+                differs(&ids.message_id, named.message_id) && !may_have_carried(named.message_id, self.seq),
+                Detail::MessageId,
+            ),
             (named_type.is_some_and(is_other_type), Detail::MessageType),
             (has_other_reference, Detail::Reference),
             (!particulars.original_amounts.iter().flatten().all(is_amount), Detail::Amount),
@@ -149,8 +158,11 @@ impl Paid {
         .find_map(|(disagrees, detail)| disagrees.then_some(detail))
     }
 
-    /// An agent is the bank of the account, or the one behind it that the payment has named.
+    /// An agent is the bank of the account, or the one behind it that the payment has named. A withheld payment may have named any.
     fn has_other_agents(&self, named: [&str; 2], banks: &Banks) -> bool {
+        if matches!(Kept::of(&self.xml), Kept::Withheld { kind: Some(_), .. }) {
+            return false;
+        }
         [&self.debited, &self.credited].into_iter().zip(named).enumerate().any(|(side, (account, bank))| {
             if !is_given(bank) || banks.owns(bank, account) {
                 return false;
@@ -251,6 +263,8 @@ mod tests {
         for (path, text, expected) in [
             ("OrgnlGrpInf/OrgnlMsgId", "M1", None),
             ("OrgnlGrpInf/OrgnlMsgId", "NOTPROVIDED", None),
+            ("OrgnlGrpInf/OrgnlMsgId", "D0-5-abcdef", None),
+            ("OrgnlGrpInf/OrgnlMsgId", "D1-5-abcdef", Some(Detail::MessageId)),
             ("OrgnlGrpInf/OrgnlMsgId", "M9", Some(Detail::MessageId)),
             ("OrgnlGrpInf/OrgnlMsgNmId", "pacs.008.001.02", None),
             ("OrgnlGrpInf/OrgnlMsgNmId", "MT103", None),

@@ -19,7 +19,7 @@ use super::returns::{self, MAX_RETURNS};
 use super::send::Sender;
 use super::slots::{MAX_DRAFTS, PAYLOAD_BYTES, Slot};
 use super::verdict::{Cause, Verdict};
-use super::{groups, versions};
+use super::{groups, payload, versions};
 use crate::common::exit::Failure;
 
 /// Files are read until they have so many bytes, or [`MAX_DRAFTS`] transactions. Then they are booked and answered.
@@ -164,7 +164,10 @@ impl Run<'_> {
                     _ if key.is_some_and(|key| !seen.is_new(*at, key)) => {
                         Slot::Decided(Cause::Repeated.into())
                     }
-                    Ok(draft) => Slot::Waiting(Box::new(draft)),
+                    Ok(mut draft) => {
+                        payload::withhold(&mut draft, part.rules.payload, it.xml);
+                        Slot::Waiting(Box::new(draft))
+                    }
                     Err(cause) => Slot::Decided(cause.into()),
                 }
             });

@@ -1,0 +1,277 @@
+"""`tercet deliver`, as docs/delivery.md has it: banks that read only their files credit each customer exactly once.
+
+The stories: kills at every sync and rename, returns and reversals, payloads that are withheld, other people's messages, and a takeover.
+Where ../shared has the schemas, every message is validated against them.
+"""
+
+import base64
+import itertools
+import json
+import shutil
+import subprocess
+from collections import Counter
+from decimal import Decimal
+
+from harness import TERCET, Cluster, run, wait_for
+from lxml import etree
+from receiving_banks import UNKNOWN, Banks, text
+from trial_settlement import DAY, SCHEMAS, Journal, named, pay
+from trial_takeover import CITY, take_over
+
+A, B, C = BANKS = "AAAACNBJ", "BBBBCNSH", "CCCCCNGZ"
+SAMPLES = SCHEMAS.parent / "samples"
+
+
+def wrap(path, inner):
+    for tag in reversed(path.split("/")):
+        inner = f"<{tag}>{inner}</{tag.split()[0]}>"
+    return inner
+
+
+def agent(name, bank):
+    return wrap(f"{name}/FinInstnId/BICFI", bank)
+
+
+class House(Journal):
+    """A journal with an inbox. `due` is what its senders want each customer to get."""
+
+    def __init__(self, node, dir, name):
+        super().__init__(node, dir, name, named(*BANKS))
+        self.due, self.ids, self.banks = Counter(), itertools.count(1), Banks(self.dir / "out")
+        (self.dir / "inbox").mkdir()
+
+    def send(self, content, ending="xml"):
+        path = self.dir / "inbox" / f"{next(self.ids):04}.{ending}"
+        path.write_text(content, encoding="utf-8")
+        return path
+
+    def message(self, root, transactions, more=""):
+        header = f"<MsgId>M{next(self.ids)}</MsgId><NbOfTxs>{len(transactions)}</NbOfTxs><IntrBkSttlmDt>{DAY}</IntrBkSttlmDt>{more}"
+        return self.send(wrap(f"Document/{root}", wrap("GrpHdr", header) + "".join(transactions)))
+
+    def payment(self, payer, payee, is_bank=False, more=""):
+        """From the customer `from-N` to `to-N`, of N yuan."""
+        n = next(self.ids)
+        self.due[payee, f"to-{n}"] += n
+        parties = [agent("Dbtr", payer), agent("Cdtr", payee)] if is_bank else [wrap("Dbtr/Nm", "Secret 张"), wrap("Cdtr/Nm", "Secret &amp; 李")]
+        accounts = wrap("DbtrAcct/Id/Othr/Id", f"from-{n}") + wrap("CdtrAcct/Id/Othr/Id", f"to-{n}")
+        ids = wrap("PmtId", f"<EndToEndId>E{n}</EndToEndId><TxId>T{n}</TxId>") + wrap("IntrBkSttlmAmt Ccy='CNY'", n)
+        return wrap("CdtTrfTxInf", ids + "".join(parties) + accounts + agent("DbtrAgt", payer) + agent("CdtrAgt", payee) + more)
+
+    def table(self, *pairs):
+        lines = ["id,date,from,to,amount,currency,account_from,account_to,name"]
+        for (payer, payee), n in zip(pairs, self.ids, strict=False):
+            self.due[payee, f"to-{n}"] += n
+            lines.append(f"T{n},{DAY},{payer},{payee},{n},CNY,from-{n},to-{n},Secret 王")
+        return self.send("\n".join(lines), "csv")
+
+    def traffic(self):
+        """Some of every form."""
+        return [
+            self.message("FIToFICstmrCdtTrf", [self.payment(A, B), self.payment(A, C), self.payment(A, B)]),
+            self.message("FICdtTrf", [self.payment(B, A, is_bank=True)]),
+            self.table((C, A), (C, B)),
+        ]
+
+    def give_back(self, bank, form, amount):
+        """A bank returns a part of a payment, of which it knows only what was delivered."""
+        one = next(one for one in self.banks[bank].bookings if one.form == form)
+        payer = text(one.element, "InstgAgt/FinInstnId/BICFI")
+        self.due[payer, text(one.element, "DbtrAcct/Id/Othr/Id")] += amount
+        group = wrap("OrgnlGrpInf", wrap("OrgnlMsgId", one.message_id) + wrap("OrgnlMsgNmId", f"pacs.{form[4:]}.001.08"))
+        ids = wrap("OrgnlTxId", text(one.element, "PmtId/TxId")) + wrap("OrgnlClrSysRef", one.seq)
+        rest = wrap("RtrdIntrBkSttlmAmt Ccy='CNY'", amount) + wrap("RtrRsnInf", "<Rsn><Cd>AC04</Cd></Rsn><AddtlInf>Secret</AddtlInf>")
+        rest += wrap("OrgnlTxRef", agent("CdtrAgt", bank))
+        return self.message("PmtRtr", [wrap("TxInf", wrap("RtrId", f"R{next(self.ids)}") + group + ids + rest)], agent("InstgAgt", bank))
+
+    def reverse(self, bank, form):
+        """The operator undoes the last such payment that a bank has got."""
+        one = [one for one in self.banks[bank].bookings if one.form == form and one.customer.startswith("to-")][-1]
+        entry = json.loads(self.tercet("read", "--from", one.seq, "--to", one.seq)[0])["entry"]
+        self.tercet("reverse", "--key", entry["key"])
+        self.due[bank, one.customer] -= one.amount
+        self.due[entry["postings"][0]["account"], one.customer.replace("to", "from")] += one.amount
+
+    def deliver(self, *flags, code=0):
+        said = self.tercet("deliver", "--out", "out", *flags, code=code)[1]
+        self.banks.collect()
+        return said
+
+    def command(self, out):
+        return [str(TERCET), "deliver", "--out", self.dir / out, "--journal", self.name, "--endpoint", f"127.0.0.1:{self.node.client_port}"]
+
+    def check(self, banks=None):
+        got, due = (self.banks if banks is None else banks).collect().accounts(), {key: amount for key, amount in self.due.items() if amount}
+        assert got == due, set(got.items()) ^ set(due.items())
+
+
+def kills(node, dir):
+    """A run is killed before each of its syncs and renames. The banks take what is there, and two runs at once go on."""
+    j = House(node, dir, "kills")
+    j.tercet("import", *j.traffic(), "--payload", "full")
+    j.close(1)
+    j.settle(1)
+    killed = 0
+    for call in ("fsync", "/^rename"):
+        for nth in itertools.count(1):
+            out = j.dir / f"out-{killed}-{call[-4:]}"
+            tracer = ["strace", "-f", "-qq", "-o", "/dev/null", "-e", f"trace={call}", "-e", f"inject={call}:signal=KILL:when={nth}"]
+            first = subprocess.run([*tracer, *j.command(out)], capture_output=True, timeout=120, check=False)
+            assert first.returncode in (0, -9, 137), first
+            banks = Banks(out).collect()
+            twins = [subprocess.Popen(j.command(out), stdout=subprocess.DEVNULL) for _ in range(2)]
+            assert [twin.wait(120) for twin in twins] == [0, 0]
+            j.check(banks)
+            assert [bank.settled() for bank in banks.values()] == [{(1, "CNY"): "R1"}] * 3
+            if first.returncode == 0:
+                break
+            killed += 1
+    assert killed > 20, killed
+    return killed
+
+
+def a_day(node, dir):
+    """Returns, reversals, refusals, programs' entries, and what is settled."""
+    j = House(node, dir, "day")
+    j.tercet("import", *j.traffic(), "--payload", "full")
+    j.deliver("--envelope")
+    j.check()
+    j.tercet("import", j.give_back(B, "pacs008", Decimal("0.25")), j.give_back(A, "pacs009", 1))
+    j.reverse(C, "pacs008")
+    j.reverse(B, "credits")
+    j.append(pay(A, C, 700, payload=base64.b64encode(b'{"account_to":"by a program"}').decode()), pay(A, "fees", 1))
+    j.due[C, "by a program"] += 7
+    j.tercet("account", "freeze", C)
+    due = j.due.copy()
+    j.tercet("import", j.table((A, C)), code=6)
+    j.due = due
+    assert "no POSITION account" in j.deliver()
+    j.check()
+    returned = [one.element for one in j.banks[A].bookings if one.form == "pacs004"]
+    assert [text(one, "RtrRsnInf/Rsn/Cd") for one in returned] == ["AC04", "NARR"]
+    assert all(text(one, "OrgnlGrpInf/OrgnlMsgId").startswith("M") for one in returned), "the paying bank knows only its own MsgId"
+
+    j.append(pay("fees", A, 1))
+    j.due[A, UNKNOWN] += Decimal("0.01")
+    j.close(1)
+    j.tercet("import", j.message("FIToFICstmrCdtTrf", [j.payment(A, B)]))
+    j.tercet("settle", "prepare", 1, "--out", "rtgs")
+    j.deliver()
+    assert not any(bank.settled() for bank in j.banks.values())
+    j.tercet("settle", "final", 1, "--reference", "RTGS-1")
+    j.deliver()
+    j.check()
+    assert [bank.settled() for bank in j.banks.values()] == [{(1, "CNY"): "RTGS-1"}] * 3
+    assert [one.session for one in j.banks[B].bookings][-2:] == [1, 2]
+    assert j.rows("deliver", "--out", "out")[0]["files"] == 0
+    assert "another journal" in Journal(node, dir, "other", {}).tercet("deliver", "--out", j.dir / "out", code=2)[1]
+
+
+def withheld(node, dir):
+    """No name gets into the journal, the first answers stay, returns work, and delivery asks for the originals."""
+    for setting, other in (("hash", "full"), ("none", "hash")):
+        j = House(node, dir, setting)
+        files = j.traffic()
+        first = j.rows("import", *files, "--payload", setting)
+        head = j.head()
+        for again in (["--payload", other], []):
+            answers = j.rows("import", *files, *again)
+            assert [(row["status"], row["seq"]) for row in answers] == [(row["status"], row["seq"]) for row in first], answers
+        assert j.head() == head
+        assert "--originals" in j.deliver(code=6) and not j.banks
+
+        forged = j.dir / "forged.xml"
+        forged.write_text(files[0].read_text().replace("to-", "thief-"))
+        assert "--originals" in j.deliver("--originals", forged, *["inbox"] * (setting == "none"), code=6) and not j.banks
+        j.deliver("--originals", files[0], code=6)
+        assert len(j.banks.accounts()) == 3
+        j.deliver("--originals", "inbox")
+        j.check()
+
+        j.tercet("import", j.give_back(B, "pacs008", 1), j.give_back(A, "pacs009", 1), "--payload", setting)
+        j.reverse(C, "pacs008")
+        j.deliver("--originals", "inbox")
+        j.check()
+        payloads = [json.loads(line)["entry"].get("payload", "") for line in j.tercet("read")[0].splitlines()]
+        assert not any(word in base64.b64decode(payload) for payload in payloads for word in (b"Secret", b"to-"))
+
+        j.tercet("import", j.message("FIToFICstmrCdtTrf", [j.payment(A, B, more=wrap("RmtInf", wrap("Ustrd", "x" * 140) * 500))]), j.table((A, B)))
+        j.deliver(code=6)
+        j.deliver("--originals", "inbox")
+        j.check()
+        j.tercet("import", j.message("FIToFICstmrCdtTrf", [j.payment(A, B)]), "--payload", setting)
+        assert "no original" in j.deliver("--without-originals") and j.banks[B].bookings[-1].customer == UNKNOWN
+
+
+def other_peoples_messages(node, dir):
+    """Every version and dialect that is booked goes out valid, with every text that it had."""
+    delivered = 0
+    for at, path in enumerate(sorted(SAMPLES.glob("*pacs00[89]*.xml"))):
+        j = Journal.__new__(Journal)
+        j.node, j.dir, j.name = node, dir, f"sample-{at}"
+        booked = [row for row in map(json.loads, j.tercet("import", path, "--init", "--json", code=(0, 2, 6))[0].splitlines()) if row.get("status") == "ACSP"]
+        if not booked:
+            continue
+        j.tercet("deliver", "--out", j.name, "--originals", path)
+        got = {one.seq: one for bank in Banks(dir / j.name).collect().values() for one in bank.bookings}
+        assert sorted(got) == sorted(int(row["seq"]) for row in booked), path
+        for stored in map(json.loads, j.tercet("read")[0].splitlines()):
+            if one := got.get(int(stored["seq"])):
+                assert one.form in path.name, path
+                sent = etree.fromstring(base64.b64decode(stored["entry"]["payload"]), etree.XMLParser(recover=True, remove_comments=True))
+                texts = [] if sent is None else [it.text.strip() for it in sent.iter() if it.text and not it.tag.endswith("IntrBkSttlmAmt")]
+                all_got = "\n".join(one.element.itertext()).lower()
+                assert not [it for it in texts if it.lower() not in all_got], path
+                delivered += 1
+    return delivered
+
+
+def takeover(cluster, dir):
+    """What was delivered as geo outlasts the city. What was delivered as city stops the delivery, is taken back, and comes again."""
+    remote, j = cluster["c1"], House(cluster["a1"], dir, "lost")
+    j.tercet("import", *j.traffic(), "--payload", "full")
+    j.deliver()
+    remote.kill()
+    kept = j.due.copy()
+    j.tercet("import", *j.traffic(), "--payload", "full")
+    assert "--class city" in j.deliver(code=6) and j.banks.accounts() == kept
+    hasty = Banks(j.dir / "hasty")
+    j.tercet("deliver", "--out", "hasty", "--class", "city")
+    j.check(hasty)
+    for name in CITY:
+        cluster[name].kill()
+    j.node = remote.start()
+    wait_for("the remote node answers", remote.status)
+    take_over(remote)
+
+    fork = j.head() + 1
+    for more in (None, j.table((B, C))):
+        assert f"--void-from {fork}`" in j.tercet("deliver", "--out", "hasty", "--class", "city", "--void-from", 1, code=3)[1]
+        j.tercet("import", more or j.message("FIToFICstmrCdtTrf", [j.payment(C, A)]), "--payload", "full")
+    j.tercet("import", "inbox", "--payload", "full")
+    assert "HISTORY_FORKED" in j.tercet("deliver", "--out", "hasty", "--class", "city", code=3)[1]
+    assert not list(hasty.out.glob("[!.]*/*"))
+    for _ in range(2):
+        j.tercet("deliver", "--out", "hasty", "--class", "city", "--void-from", fork)
+        j.check(hasty)
+    assert "--class city" in j.deliver(code=6) and j.banks.accounts() == kept
+    j.deliver("--class", "city")
+    j.check()
+
+
+def trial(dir):
+    with Cluster(dir / "cluster", rtt_ms={"a-b": 1.0, "a-c": 10.0, "b-c": 10.0}) as cluster:
+        a_day(cluster["a1"], dir)
+        withheld(cluster["a1"], dir)
+        killed = kills(cluster["a1"], dir) if shutil.which("strace") else 0
+        samples = other_peoples_messages(cluster["a1"], dir)
+        takeover(cluster, dir)
+    if not killed:
+        print("SKIPPED the kills of trial_delivery: strace is missing")
+    if not SCHEMAS.is_dir():
+        print(f"SKIPPED the schemas and samples of trial_delivery: {SCHEMAS} is missing")
+    return f"{killed} kills, {samples} payments of other people's messages"
+
+
+if __name__ == "__main__":
+    run(trial)
