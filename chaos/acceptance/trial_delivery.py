@@ -108,13 +108,15 @@ class House(Journal):
 def kills(node, dir):
     """A run is killed before each of its syncs and renames. The banks take what is there, and two runs at once go on."""
     j = House(node, dir, "kills")
+    # strace counts each thread's calls, so those that make the folder must not hide those of the batch.
+    j.deliver()
     j.tercet("import", *j.traffic(), "--payload", "full")
     j.close(1)
     j.settle(1)
     killed = 0
     for call in ("fsync", "/^rename"):
         for nth in itertools.count(1):
-            out = j.dir / f"out-{killed}-{call[-4:]}"
+            out = shutil.copytree(j.dir / "out", j.dir / f"out-{killed}-{call[-4:]}")
             tracer = ["strace", "-f", "-qq", "-o", "/dev/null", "-e", f"trace={call}", "-e", f"inject={call}:signal=KILL:when={nth}"]
             first = subprocess.run([*tracer, *j.command(out)], capture_output=True, timeout=120, check=False)
             assert first.returncode in (0, -9, 137), first

@@ -23,6 +23,7 @@ use serde_json::json;
 use tercet_proto::client::{Client, ClientError};
 use tercet_proto::reason::Reason;
 use tercet_proto::v1;
+use tercet_proto::v1::account_rule::Role;
 use tercet_proto::v1::entry::Kind;
 use tercet_proto::v1::get_entry_request::By;
 use tercet_proto::v1::{Consistency, DurabilityClass};
@@ -178,13 +179,19 @@ fn with_advice(error: ClientError) -> Failure {
 /// Delivers what is new.
 ///
 /// # Errors
-/// Exit code 3 for a fork, 6 if entries are left, 2 for a folder of other deliveries, and 1 if a file cannot be written.
+/// Exit code 3 for a fork, 6 if entries are left, 2 for a folder of other deliveries or a journal without banks, and 1 if a file cannot be written.
 pub(crate) async fn deliver(args: DeliverArgs) -> Result<(), Failure> {
     let (client, timeout) = (args.endpoint.connect()?, args.endpoint.endpoints_and_options()?.1.deadline);
     let journal = client.get_journal(&args.journal, Consistency::Linearizable).await?;
     let accounts = client.accounts(&args.journal, None).await?;
     let sender = Sender { house: house_name(&accounts).to_owned(), envelope: args.envelope };
     let mut folder = Folder::open(&args.out, &journal, sender, timeout).await?;
+    if !accounts.iter().flat_map(|account| &account.rule).any(|rule| rule.role() == Role::Position) {
+        return Err(Failure::input(format!(
+            "{} has no POSITION account, and so no bank to deliver to",
+            args.journal
+        )));
+    }
     let originals = (&args.originals[..], args.table.options());
     let sources = Sources::new(originals, (&journal, &accounts), (&args.out, folder.scratch()))?;
     fork::check(&client, &args.journal, &mut folder, args.void_from).await?;

@@ -31,6 +31,8 @@ const MARKS: &str = "chain";
 const VERSION: u32 = 1;
 const NUMBER_DIGITS: usize = 8;
 const STATUS_ENDING: &str = ".status.csv";
+const MAX_THREADS: usize = 16;
+const MIN_BANKS_OF_THREAD: usize = 3;
 const LOCK_POLL: Duration = Duration::from_millis(50);
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -96,6 +98,22 @@ fn names_in(dir: &Path) -> Result<Vec<String>, Failure> {
     let mut names: Vec<_> = fs::read_dir(dir).and_then(|all| all.map(name).collect()).map_err(at(dir))?;
     names.sort_unstable();
     Ok(names)
+}
+
+/// Takes each bank's staged files in their order, and the banks side by side: syncs that wait together share the disk's flush.
+fn each_by_bank(names: &[String], take: impl Fn(&str) -> Result<(), Failure> + Sync) -> Result<(), Failure> {
+    let banks: Vec<_> =
+        names.chunk_by(|one, other| one.split('+').next() == other.split('+').next()).collect();
+    let take = |share: &[&[String]]| share.iter().copied().flatten().try_for_each(|name| take(name));
+    let mut shares = banks.chunks(banks.len().div_ceil(MAX_THREADS).max(MIN_BANKS_OF_THREAD));
+    std::thread::scope(|scope| {
+        let (own, take) = (shares.next().unwrap_or_default(), &take);
+        let others: Vec<_> = shares.map(|share| scope.spawn(move || take(share))).collect();
+        let ended = others
+            .into_iter()
+            .map(|thread| thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)));
+        take(own).and_then(|()| ended.collect())
+    })
 }
 
 /// Without the state, what such a file holds would be delivered again.
@@ -277,7 +295,11 @@ impl Folder {
     fn seal(&mut self, (seq, hash): (u64, Hash)) -> Result<(), Failure> {
         let staging = self.staging();
         if staging.exists() {
-            durable::sync_tree(&staging, None).map_err(at(&staging))?;
+            let sync = |name: &str| {
+                File::open(staging.join(name)).and_then(|file| file.sync_all()).map_err(at(&staging))
+            };
+            each_by_bank(&self.staged()?, sync)?;
+            durable::sync_dir(&staging).map_err(at(&staging))?;
         }
         (self.state.seq, self.state.chain_hash, self.chain_hash) = (seq, hex(&hash), hash);
         self.save()
@@ -292,27 +314,32 @@ impl Folder {
             .map_err(at(&path))
     }
 
-    fn publish(&mut self) -> Result<(), Failure> {
-        let staging = self.staging();
-        for name in if staging.exists() { names_in(&staging)? } else { Vec::new() } {
-            let Some((bank, file)) = name.split_once('+') else { continue };
-            let (from, dir) = (staging.join(&name), self.root.join(bank));
-            let to = dir.join(file);
-            // After a power cut, a file may have both names.
-            if to.symlink_metadata().is_ok()
-                && fs::read(&to).map_err(at(&to))? != fs::read(&from).map_err(at(&from))?
-            {
-                let why = format!(
-                    "{} is there already, with other content: is {OWN} older than the deliveries?",
-                    to.display()
-                );
-                return Err(Failure::new(Exit::Verification, why));
-            }
-            durable::make_dirs(&dir, Access::Ordinary)
-                .and_then(|()| durable::rename(&from, &to))
-                .map_err(at(&to))?;
-            self.written += 1;
+    /// The files that are written aside, in their order.
+    fn staged(&self) -> Result<Vec<String>, Failure> {
+        if self.staging().exists() { names_in(&self.staging()) } else { Ok(Vec::new()) }
+    }
+
+    fn place(&self, name: &str) -> Result<(), Failure> {
+        let Some((bank, file)) = name.split_once('+') else { return Ok(()) };
+        let (from, dir) = (self.staging().join(name), self.root.join(bank));
+        let to = dir.join(file);
+        // After a power cut, a file may have both names.
+        if to.symlink_metadata().is_ok()
+            && fs::read(&to).map_err(at(&to))? != fs::read(&from).map_err(at(&from))?
+        {
+            let why = format!(
+                "{} is there already, with other content: is {OWN} older than the deliveries?",
+                to.display()
+            );
+            return Err(Failure::new(Exit::Verification, why));
         }
+        durable::make_dirs(&dir, Access::Ordinary).and_then(|()| durable::rename(&from, &to)).map_err(at(&to))
+    }
+
+    fn publish(&mut self) -> Result<(), Failure> {
+        let names = self.staged()?;
+        each_by_bank(&names, |name| self.place(name))?;
+        self.written += names.len() as u64;
         let left = names_in(&self.own)?.into_iter().filter(|name| name.starts_with("batch-"));
         left.map(|name| self.own.join(name)).try_for_each(|dir| fs::remove_dir_all(&dir).map_err(at(&dir)))
     }
