@@ -223,8 +223,16 @@ impl Client {
     }
 
     /// Like [`Client::read`], followed by new entries as they are appended, until the stream is dropped.
+    ///
+    /// With class `geo` in the request, both show only what every site holds, and end with LEVEL_REFUSED at a node that is too old for that.
     pub fn tail(&self, request: v1::TailRequest) -> EntryStream {
         stream::tail(self.clone(), request)
+    }
+
+    /// The newest seq of a journal that is known to be in every site: where a read of class `geo` ends now.
+    #[doc(hidden)]
+    pub async fn safe_head(&self, journal: &str) -> Result<u64, ClientError> {
+        stream::safe_head(self.clone(), journal).await
     }
 
     /// All balances of a journal, or of one account. More than 10,000 need several calls, between which the journal may grow;

@@ -92,6 +92,7 @@ mutants! {
     CopyBeforeFloor "copy-before-floor": "an empty node copies a group before its floor is set",
     CopyOfOlderEpoch "copy-of-older-epoch": "a copy is installed although its offer is of an older epoch",
     FollowerLeftWaiting "follower-left-waiting": "a leader waits for a unit that its follower does not need",
+    SafeTailAsCity "safe-tail-as-city": "a safe tail shows what any other reader is shown",
 }
 
 #[cfg(feature = "mutants")]

@@ -10,3 +10,4 @@ pub(crate) mod hold;
 pub mod journal;
 pub(crate) mod read;
 pub mod reverse;
+mod safe;

@@ -16,3 +16,7 @@ pub const CORRECTIONS: u16 = 3;
 
 /// The level that settlements, seals and amendments need, and the reads that come with them.
 pub const SETTLEMENT: u16 = 2;
+
+/// The level that a read or tail of class `geo` needs.
+#[doc(hidden)]
+pub const SAFE_TAIL: u16 = 3;

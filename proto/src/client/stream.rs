@@ -2,7 +2,8 @@
 //!
 //! Invariant: the sequence numbers of the returned entries are consecutive. If a call breaks off, another one begins at the next
 //! number, at another node if necessary. An answer with a gap ends the stream with an error. Each call contains the chain hash of
-//! the entry before, so a stream never switches to another history.
+//! the entry before, so a stream never switches to another history. Each call also contains the class. With class `geo`, no entry is
+//! returned from a message that does not echo it.
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -17,6 +18,7 @@ use super::backoff::Backoff;
 use super::router::Prefer;
 use super::run::Call;
 use super::{Client, ClientError, ledger};
+use crate::reason::Reason;
 use crate::refusal::Refusal;
 use crate::v1;
 
@@ -25,6 +27,9 @@ pub type EntryStream = Pin<Box<dyn Stream<Item = Result<v1::StoredEntry, ClientE
 
 /// A call that lasted this long counts as a success, so the time for finding another one starts again.
 const STEADY: Duration = Duration::from_secs(1);
+/// The level from which nodes obey a reader's class.
+const SAFE_LEVEL: u32 = 3;
+const SAFE: i32 = v1::DurabilityClass::Geo as i32;
 
 pub(super) fn read(client: Client, request: v1::ReadRequest) -> EntryStream {
     let consistency = request.consistency();
@@ -33,7 +38,7 @@ pub(super) fn read(client: Client, request: v1::ReadRequest) -> EntryStream {
         if request.after_chain_hash.is_empty() { request.from_seq.max(1) } else { request.from_seq };
     stream(Follower::new(
         client,
-        request.journal,
+        (request.journal, request.durability_class),
         Mode::Read { to_seq: request.to_seq, consistency },
         (next_seq, request.after_chain_hash),
     ))
@@ -41,7 +46,23 @@ pub(super) fn read(client: Client, request: v1::ReadRequest) -> EntryStream {
 
 pub(super) fn tail(client: Client, request: v1::TailRequest) -> EntryStream {
     // 0 is resolved when the stream is first polled. With a hash it is a mistake, as in `read`.
-    stream(Follower::new(client, request.journal, Mode::Tail, (request.from_seq, request.after_chain_hash)))
+    let from = (request.from_seq, request.after_chain_hash);
+    stream(Follower::new(client, (request.journal, request.durability_class), Mode::Tail, from))
+}
+
+/// Reads behind the end of every journal, which yields only the first message.
+pub(super) async fn safe_head(client: Client, journal: &str) -> Result<u64, ClientError> {
+    let mode = Mode::Read { to_seq: 0, consistency: v1::Consistency::Linearizable };
+    let mut follower = Follower::new(client, (journal.to_owned(), SAFE), mode, (u64::MAX, Bytes::new()));
+    follower.next().await?;
+    Ok(follower.head_seq)
+}
+
+fn class_ignored(endpoint: &str) -> ClientError {
+    let why = format!(
+        "this needs level {SAFE_LEVEL}, and {endpoint} does not speak it: upgrade every node, then run `tercet level raise`"
+    );
+    ClientError::Refused(Refusal::new(Reason::LevelRefused, "durability_class", why))
 }
 
 fn stream(follower: Follower) -> EntryStream {
@@ -63,7 +84,11 @@ enum Mode {
 struct Follower {
     client: Client,
     journal: String,
+    /// As the request has it.
+    class: i32,
     mode: Mode,
+    /// That of the last message.
+    head_seq: u64,
     next_seq: u64,
     /// The chain hash of the entry before. Empty: not known.
     after: Bytes,
@@ -80,6 +105,8 @@ struct Open {
     messages: Streaming<v1::ReadResponse>,
     endpoint: String,
     since: Instant,
+    /// Whether the node has yet to show that it obeys class `geo`.
+    owes_echo: bool,
 }
 
 /// The result of waiting for one message.
@@ -89,13 +116,20 @@ enum Step {
 }
 
 impl Follower {
-    fn new(client: Client, journal: String, mode: Mode, (next_seq, after): (u64, Bytes)) -> Self {
+    fn new(
+        client: Client,
+        (journal, class): (String, i32),
+        mode: Mode,
+        (next_seq, after): (u64, Bytes),
+    ) -> Self {
         let options = &client.shared.options;
         let backoff = Backoff::new(options.backoff_min, options.backoff_max);
         Self {
             client,
             journal,
+            class,
             mode,
+            head_seq: 0,
             next_seq,
             after,
             waiting: VecDeque::new(),
@@ -131,11 +165,15 @@ impl Follower {
         };
         let received = match self.mode {
             // A journal without new entries is not a failure. The connection's keep-alive notices a lost node.
-            Mode::Tail => open.messages.message().await,
-            Mode::Read { .. } => {
+            Mode::Tail if !open.owes_echo => open.messages.message().await,
+            Mode::Tail | Mode::Read { .. } => {
                 let limit = self.client.shared.options.attempt_timeout;
                 match tokio::time::timeout(limit, open.messages.message()).await {
                     Ok(received) => received,
+                    // An older node is silent until the journal has a new entry.
+                    Err(_) if open.owes_echo && self.is_below_safe_level().await => {
+                        return Err(class_ignored(&open.endpoint));
+                    }
                     Err(_) => {
                         let text = format!("nothing came for {} ms", limit.as_millis());
                         return self.broken(&open, Failure::Lost(text)).await;
@@ -146,10 +184,11 @@ impl Follower {
         match received {
             Ok(Some(message)) => {
                 self.accept(message, &open.endpoint)?;
-                self.open = Some(open);
+                self.open = Some(Open { owes_echo: false, ..open });
                 Ok(Step::GoOn)
             }
             Ok(None) => match self.mode {
+                Mode::Read { .. } if open.owes_echo => Err(class_ignored(&open.endpoint)),
                 Mode::Read { .. } => Ok(Step::End),
                 Mode::Tail => self.broken(&open, Failure::Lost("the node ended the stream".to_owned())).await,
             },
@@ -157,9 +196,24 @@ impl Follower {
         }
     }
 
+    fn is_below_safe_level(&self) -> impl Future<Output = bool> + use<> {
+        let client = self.client.clone();
+        async move { client.topology().await.is_ok_and(|topology| topology.level < SAFE_LEVEL) }
+    }
+
     fn accept(&mut self, message: v1::ReadResponse, endpoint: &str) -> Result<(), ClientError> {
-        self.failing_since = None;
-        self.backoff.reset();
+        if self.class == SAFE && message.durability_class != SAFE {
+            return Err(class_ignored(endpoint));
+        }
+        // A node that fails after each first message must not be tried for ever.
+        if !message.entries.is_empty() {
+            self.failing_since = None;
+            self.backoff.reset();
+        }
+        self.head_seq = message.head_seq;
+        if self.class == SAFE && self.next_seq == 0 {
+            self.next_seq = message.head_seq.saturating_add(1);
+        }
         if let Mode::Read { to_seq, .. } = &mut self.mode
             && *to_seq == 0
         {
@@ -173,7 +227,7 @@ impl Follower {
                     message: format!("sent seq {} where {} was due", entry.seq, self.next_seq),
                 });
             }
-            self.next_seq += 1;
+            self.next_seq = self.next_seq.saturating_add(1);
             self.after = entry.chain_hash.clone();
             self.waiting.push_back(entry);
         }
@@ -194,13 +248,14 @@ impl Follower {
                     to_seq,
                     consistency: consistency.into(),
                     after_chain_hash: self.after.clone(),
-                    ..Default::default()
+                    durability_class: self.class,
                 };
                 let send = |channel, request| async move { ledger(channel).read(request).await };
                 self.client.run_until(call, request, deadline, send).await
             }
             Mode::Tail => {
-                if self.next_seq == 0 && self.after.is_empty() {
+                // A safe tail learns its head from the first message.
+                if self.next_seq == 0 && self.after.is_empty() && self.class != SAFE {
                     (self.next_seq, self.after) = self.after_head().await?;
                 }
                 let call = Call::read(Some(&journal), Prefer::Leader).streaming();
@@ -209,14 +264,14 @@ impl Follower {
                     journal: journal.clone(),
                     from_seq,
                     after_chain_hash,
-                    ..Default::default()
+                    durability_class: self.class,
                 };
                 let send = |channel, request| async move { ledger(channel).tail(request).await };
                 self.client.run_until(call, request, deadline, send).await
             }
         };
         let (messages, endpoint) = opened.map_err(|error| self.exhausted(error))?;
-        Ok(Open { messages, endpoint, since: Instant::now() })
+        Ok(Open { messages, endpoint, since: Instant::now(), owes_echo: self.class == SAFE })
     }
 
     /// The first sequence number after the current head, and the head's chain hash. It is requested only once: if each call let the node
@@ -230,7 +285,7 @@ impl Follower {
     /// Handles a broken call: pauses and continues, unless the request is definitely refused or the time is up.
     async fn broken(&mut self, open: &Open, failure: Failure) -> Result<Step, ClientError> {
         let now = Instant::now();
-        if self.failing_since.is_none() || now.duration_since(open.since) >= STEADY {
+        if self.failing_since.is_none() || (now.duration_since(open.since) >= STEADY && !open.owes_echo) {
             self.failing_since = Some(now);
             self.last_refusal = None;
         }

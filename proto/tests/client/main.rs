@@ -6,6 +6,7 @@
 mod cluster;
 mod combining;
 mod rules;
+mod safe;
 
 use std::time::{Duration, Instant};
 

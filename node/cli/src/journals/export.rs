@@ -7,11 +7,12 @@ use tercet_export::{ExportError, Exported, Request};
 use tercet_proto::client::Client;
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
-use tercet_proto::v1::Consistency;
+use tercet_proto::v1::{Consistency, Head};
 
+use super::safe::{ReadClass, tell_of_waiting};
 use crate::common::connect::{EndpointArgs, present_epoch};
 use crate::common::exit::{Exit, Failure};
-use crate::common::output::{counted, print, progress_bar};
+use crate::common::output::{counted, print, progress_bar, warn};
 
 /// Arguments of `tercet export`.
 #[derive(Debug, Args)]
@@ -37,6 +38,8 @@ pub(crate) struct ExportArgs {
     /// First compares the files of earlier runs with their SHA-256 in the manifest
     #[arg(long)]
     verify: bool,
+    #[command(flatten)]
+    class: ReadClass,
     /// Prints the result as JSON
     #[arg(long)]
     json: bool,
@@ -78,15 +81,29 @@ async fn cluster_of(client: &Client, journal: &str) -> Result<(String, u64), Fai
 /// # Errors
 /// 1: a file cannot be written, or another export runs. 2: the directory is another's. 3: a refusal or a fork. 5: a hash differs.
 pub(crate) async fn export(args: ExportArgs) -> Result<(), Failure> {
-    let ExportArgs { endpoint, journal: name, out, after_takeover, verify, json } = args;
+    let ExportArgs { endpoint, journal: name, out, after_takeover, verify, class, json } = args;
     let client = endpoint.connect()?;
-    let journal = client.get_journal(&name, Consistency::Linearizable).await?;
+    let mut journal = client.get_journal(&name, Consistency::Linearizable).await?;
+    let head = journal.head.as_ref().map_or(0, |head| head.seq);
+    let safe = if class.is_safe() { Some(client.safe_head(&name).await?) } else { None };
+    if let Some(seq) = safe.filter(|safe| *safe < head) {
+        journal.head = Some(Head { seq, ..Head::default() });
+    }
     let (cluster_id, epoch) = cluster_of(&client, &name).await?;
     let bar = progress_bar(journal.head.as_ref().map_or(0, |head| head.seq), "entries");
     let request = Request { journal, cluster_id, epoch, out, after_takeover, verify };
     let exported = tercet_export::export(&client, &request, &|seq| bar.set_position(seq)).await;
     bar.finish_and_clear();
     let exported = exported?;
+    if let Some(safe) = safe {
+        tell_of_waiting(&name, exported.last_seq, head);
+        if exported.last_seq > safe {
+            let last = exported.last_seq;
+            warn(&format!(
+                "earlier runs have exported up to seq {last}, and every site is known to hold only {safe}"
+            ));
+        }
+    }
     let text = match json {
         true => serde_json::to_string(&exported).map_err(|error| Failure::failed(error.to_string()))?,
         false => describe(&exported, &request),

@@ -6,10 +6,11 @@
 use bytes::Bytes;
 use clap::Args;
 use futures::StreamExt;
-use tercet_proto::client::EntryStream;
+use tercet_proto::client::{Client, EntryStream};
 use tercet_proto::json::{from_json, stored_entry_to_json};
 use tercet_proto::v1;
 
+use super::safe::{ReadClass, tell_of_waiting, watch_sites};
 use crate::common::books::consistency;
 use crate::common::connect::EndpointArgs;
 use crate::common::exit::Failure;
@@ -45,6 +46,8 @@ pub(crate) struct ReadArgs {
     /// Shows what the asked node has: it may lag, and no leader is needed
     #[arg(long)]
     local: bool,
+    #[command(flatten)]
+    class: ReadClass,
 }
 
 /// Arguments of `tercet tail`.
@@ -53,6 +56,7 @@ pub(crate) struct ReadArgs {
 Examples:
   tercet tail --journal interbank
   tercet tail --journal interbank --from 6472 >> mirror.ndjson
+  tercet tail --journal interbank --class geo
 
 Ends at Ctrl-C, or when whoever reads its output closes it.")]
 pub(crate) struct TailArgs {
@@ -67,6 +71,8 @@ pub(crate) struct TailArgs {
     /// chainHash of the entry before --from, as a line of `tercet read` has it: refused if another entry stands there now
     #[arg(long, value_name = "HASH", value_parser = chain_hash, requires = "from")]
     after: Option<Bytes>,
+    #[command(flatten)]
+    class: ReadClass,
 }
 
 /// Parses a hash as protobuf JSON writes it.
@@ -82,14 +88,30 @@ fn chain_hash(text: &str) -> Result<Bytes, String> {
 pub(crate) async fn read(args: ReadArgs) -> Result<(), Failure> {
     let client = args.endpoint.connect()?;
     let request = v1::ReadRequest {
-        journal: args.journal,
+        journal: args.journal.clone(),
         from_seq: args.from,
         to_seq: args.to.unwrap_or(0),
         consistency: consistency(args.local).into(),
         after_chain_hash: args.after.unwrap_or_default(),
-        ..Default::default()
+        durability_class: args.class.number(),
     };
-    write_entries(client.read(request)).await
+    match (args.class.is_safe(), request.to_seq) {
+        (false, _) => write_entries(client.read(request)).await.map(drop),
+        (true, 0) => read_what_is_safe(&client, request).await,
+        (true, to) => tokio::select! {
+            written = write_entries(client.read(request)) => written.map(drop),
+            never = watch_sites(&client, &args.journal, to) => match never {},
+        },
+    }
+}
+
+/// Writes what every site holds, and tells what is left out.
+async fn read_what_is_safe(client: &Client, request: v1::ReadRequest) -> Result<(), Failure> {
+    let journal = client.get_journal(&request.journal, request.consistency()).await?;
+    let before = request.from_seq.saturating_sub(1);
+    let last = write_entries(client.read(request)).await?.unwrap_or(before);
+    tell_of_waiting(&journal.name, last, journal.head.map_or(0, |head| head.seq));
+    Ok(())
 }
 
 /// Writes entries as they are appended, until Ctrl-C.
@@ -99,32 +121,36 @@ pub(crate) async fn read(args: ReadArgs) -> Result<(), Failure> {
 pub(crate) async fn tail(args: TailArgs) -> Result<(), Failure> {
     let client = args.endpoint.connect()?;
     let request = v1::TailRequest {
-        journal: args.journal,
+        journal: args.journal.clone(),
         from_seq: args.from.unwrap_or(0),
         after_chain_hash: args.after.unwrap_or_default(),
-        ..Default::default()
+        durability_class: args.class.number(),
     };
     let entries = client.tail(request);
     tokio::select! {
-        written = write_entries(entries) => written,
+        written = write_entries(entries) => written.map(drop),
+        never = watch_sites(&client, &args.journal, u64::MAX), if args.class.is_safe() => match never {},
         interrupted = tokio::signal::ctrl_c() => {
             interrupted.map_err(|error| Failure::failed(format!("cannot catch signals: {error}")))
         }
     }
 }
 
-async fn write_entries(entries: EntryStream) -> Result<(), Failure> {
-    let mut lines = Lines::new();
+/// Returns the seq of the last entry.
+async fn write_entries(entries: EntryStream) -> Result<Option<u64>, Failure> {
+    let (mut lines, mut last) = (Lines::new(), None);
     // Entries that have arrived together are flushed together, so a reader of a tail gets them without delay.
     let mut chunks = entries.ready_chunks(CHUNK_ENTRIES);
     while let Some(chunk) = chunks.next().await {
         for entry in chunk {
-            let text = stored_entry_to_json(&entry?).map_err(|error| Failure::failed(error.to_string()))?;
+            let entry = entry?;
+            let text = stored_entry_to_json(&entry).map_err(|error| Failure::failed(error.to_string()))?;
             lines.line(&text)?;
+            last = Some(entry.seq);
         }
         lines.flush()?;
     }
-    Ok(())
+    Ok(last)
 }
 
 #[cfg(test)]

@@ -1,7 +1,9 @@
 //! Read and Tail: streams of messages with entries. Each message is made when the client takes it.
 //!
 //! Invariants: a linearizable read gets the head from the leader, and reads the entries on this node; a local read never shows more
-//! than this node has applied and knows to be placed; memory for a message is reserved before it is made.
+//! than this node has applied and knows to be placed; memory for a message is reserved before it is made. A reader that asks for class
+//! `geo` (a *safe* one) gets an empty message first, and then only entries that every site holds. Its last chain hash is still compared
+//! with the whole journal: this node may know less of the sites than the one that it has read from.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,6 +30,8 @@ use crate::replica::Replica;
 
 /// A tail ends when no leader has been heard for this long.
 const TAIL_ISOLATED: Duration = Duration::from_secs(5);
+/// How long a safe read waits for the journal's head to reach every site.
+const SITES_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A message of entries, with its reserved memory.
 pub type Entries = (v1::ReadResponse, Option<Held>);
@@ -42,6 +46,61 @@ pub struct Feed {
     /// A proposal that is read but not fully sent yet. Dropped while the caller is slow.
     opened: Option<(Opened, Option<Held>)>,
     until: Until,
+    /// The class that the reader has asked for.
+    class: v1::DurabilityClass,
+    /// The head for the first message of a safe reader, until that is sent.
+    announced: Option<u64>,
+}
+
+/// How much of a journal a reader is shown.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Bound {
+    /// What has reached the journal's class, or counts as if it had.
+    Shown,
+    /// The part of that which every site holds.
+    Safe,
+}
+
+impl Bound {
+    fn of(class: v1::DurabilityClass) -> Self {
+        if class == v1::DurabilityClass::Geo { Self::Safe } else { Self::Shown }
+    }
+
+    /// The highest log index that may be shown now.
+    fn index(self, group: &Group, journal: &str) -> u64 {
+        let shown = group.visible().of(group.class_of_journal(journal));
+        if self == Self::Safe { shown.min(group.safe_index()) } else { shown }
+    }
+
+    async fn wait_above(self, group: &Group, journal: &str, index: u64) {
+        let class = group.class_of_journal(journal);
+        let is_safe = || self == Self::Shown || group.safe_index() > index;
+        group.wait_until(|| group.visible().of(class) > index && is_safe()).await;
+    }
+
+    /// The last entry that may be shown now.
+    fn head(self, group: &Group, journal: &str) -> Result<u64, Refusal> {
+        let index = self.index(group, journal);
+        let head = group.state().ledger().head_at(journal, index)?;
+        Ok(head.map_or(0, |head| head.seq))
+    }
+
+    /// The same on a blocking thread.
+    async fn head_for(self, group: &Arc<Group>, asker: &Asker, journal: &str) -> Result<u64, Refusal> {
+        let (group, journal) = (group.clone(), journal.to_owned());
+        asker.work(move || self.head(&group, &journal)).await
+    }
+
+    /// Waits until entry `seq` may be shown.
+    async fn reach(self, group: &Arc<Group>, asker: &Asker, journal: &str, seq: u64) -> Result<(), Refusal> {
+        loop {
+            let index = self.index(group, journal);
+            if self.head_for(group, asker, journal).await? >= seq {
+                return Ok(());
+            }
+            self.wait_above(group, journal, index).await;
+        }
+    }
 }
 
 /// Where the stream ends.
@@ -54,11 +113,22 @@ enum Until {
 
 impl Feed {
     fn open(group: Arc<Group>, journal: &str, asker: Asker, next: u64, until: Until) -> Self {
-        Self { group, journal: journal.into(), asker, next, opened: None, until }
+        let class = v1::DurabilityClass::Unspecified;
+        Self { group, journal: journal.into(), asker, next, opened: None, until, class, announced: None }
+    }
+
+    /// For a reader that has asked for `class`, whose head is `head` now.
+    fn of_class(self, class: v1::DurabilityClass, head: u64) -> Self {
+        Self { class, announced: (Bound::of(class) == Bound::Safe).then_some(head), ..self }
     }
 
     /// The next message. None: the stream is complete. Do not call this again after a refusal.
     pub async fn next(&mut self) -> Option<Result<Entries, Refusal>> {
+        if let Some(head_seq) = self.announced.take() {
+            let first =
+                v1::ReadResponse { entries: Vec::new(), head_seq, durability_class: self.class.into() };
+            return Some(Ok((first, None)));
+        }
         match self.until {
             Until::Seq { to, .. } if self.next > to => None,
             Until::Seq { to, head } => self.message(Some((to, head))).await.transpose(),
@@ -76,13 +146,14 @@ impl Feed {
         let mut room = self.asker.room(ENTRIES_BYTES_MAX).await?;
         let (group, journal, from) = (self.group.clone(), self.journal.clone(), self.next);
         let (opened, connection) = (self.opened.take(), self.asker.connection.clone());
-        let (message, opened) = self
+        let bound = Bound::of(self.class);
+        let (mut message, opened) = self
             .asker
             .work(move || {
                 let (to, head) = match range {
                     Some(range) => range,
                     None => {
-                        let head = shown_head(&group, &journal)?;
+                        let head = bound.head(&group, &journal)?;
                         (head, head)
                     }
                 };
@@ -97,6 +168,7 @@ impl Feed {
         let Some(last) = message.entries.last() else { return Ok(None) };
         self.next = last.seq.saturating_add(1);
         self.opened = opened;
+        message.set_durability_class(self.class);
         if let Some(room) = &mut room {
             room.shrink(message.encoded_len());
         }
@@ -104,9 +176,9 @@ impl Feed {
     }
 
     async fn news(&mut self) -> Result<Entries, Refusal> {
+        let bound = Bound::of(self.class);
         loop {
-            let class = self.group.class_of_journal(&self.journal);
-            let visible = self.group.visible().of(class);
+            let visible = bound.index(&self.group, &self.journal);
             // An entry is applied before it is shown. Most changes concern other journals, so this check saves reading.
             let applied =
                 self.group.state().ledger().journal(&self.journal).map_or(0, |journal| journal.head().seq);
@@ -128,7 +200,7 @@ impl Feed {
                     let why = "this node has lost the leader; tail on from the next seq";
                     return Err(Refusal::new(Reason::NoLeader, "", why));
                 }
-                () = self.group.wait_visible_above(class, visible) => {}
+                () = bound.wait_above(&self.group, &self.journal, visible) => {}
             }
         }
     }
@@ -149,11 +221,35 @@ async fn isolated(group: &Group) {
     }
 }
 
-/// The last entry of a journal that may be shown now.
-fn shown_head(group: &Group, journal: &str) -> Result<u64, Refusal> {
-    let visible = group.visible().of(group.class_of_journal(journal));
-    let head = group.state().ledger().head_at(journal, visible)?;
-    Ok(head.map_or(0, |head| head.seq))
+/// The class that a reader asks for.
+fn class_asked(value: i32) -> Result<v1::DurabilityClass, Refusal> {
+    v1::DurabilityClass::try_from(value).map_err(|_| {
+        Refusal::new(Reason::ClassInvalid, "durability_class", format!("{value} is no durability class"))
+    })
+}
+
+/// The head for a safe read of a journal that ends at `head`. A read that names its last entry gets all of its range, or nothing.
+async fn safe_read_head(
+    group: &Arc<Group>,
+    asker: &Asker,
+    request: &v1::ReadRequest,
+    head: u64,
+) -> Result<u64, Refusal> {
+    let (journal, owed) = (&request.journal, request.to_seq.min(head));
+    let awaited = match request.consistency() {
+        v1::Consistency::Linearizable if request.to_seq == 0 => head,
+        _ => owed,
+    };
+    let reached = tokio::time::timeout(SITES_TIMEOUT, Bound::Safe.reach(group, asker, journal, awaited));
+    if let Ok(reached) = reached.await {
+        reached?;
+    }
+    let safe = Bound::Safe.head_for(group, asker, journal).await?.min(head);
+    if safe < owed {
+        let why = format!("entry {owed} waits for a site: every site is known to hold only {safe} entries");
+        return Err(Refusal::new(Reason::PlacementUnreachable, "to_seq", why));
+    }
+    Ok(safe)
 }
 
 /// The head of a journal. It includes everything that was acknowledged before the call.
@@ -209,17 +305,7 @@ fn ensure_located(from_seq: u64, after: &bytes::Bytes) -> Result<(), Refusal> {
 
 /// Waits until this node may show entry `seq`.
 async fn wait_for_seq(group: &Arc<Group>, asker: &Asker, journal: &str, seq: u64) -> Result<(), Refusal> {
-    let reached = async {
-        loop {
-            let class = group.class_of_journal(journal);
-            let visible = group.visible().of(class);
-            let (shown, name) = (group.clone(), journal.to_owned());
-            if asker.work(move || shown_head(&shown, &name)).await? >= seq {
-                return Ok(());
-            }
-            group.wait_visible_above(class, visible).await;
-        }
-    };
+    let reached = Bound::Shown.reach(group, asker, journal, seq);
     let lags = || Refusal::new(Reason::Recovering, "", "this node lags behind the leader");
     tokio::time::timeout(REQUEST_TIMEOUT, reached).await.unwrap_or_else(|_| Err(lags()))
 }
@@ -269,6 +355,7 @@ pub async fn read<W: Forward>(
     request: &v1::ReadRequest,
 ) -> Result<Feed, W::Refused> {
     let wanted = consistency(request.consistency).map_err(refuse)?;
+    let class = class_asked(request.durability_class).map_err(refuse)?;
     ensure_located(request.from_seq, &request.after_chain_hash).map_err(refuse)?;
     if request.to_seq != 0 && request.from_seq > request.to_seq {
         let why = format!("from_seq {} is above to_seq {}", request.from_seq, request.to_seq);
@@ -289,8 +376,14 @@ pub async fn read<W: Forward>(
     let head_here = (head, wanted == v1::Consistency::Local);
     let after = (from, &request.after_chain_hash);
     ensure_follows(&group, &asker, &request.journal, after, head_here).await.map_err(refuse)?;
+    let head = if Bound::of(class) == Bound::Safe {
+        replica.ensure_level(crate::level::SAFE_TAIL, "durability_class").map_err(refuse)?;
+        safe_read_head(&group, &asker, request, head).await.map_err(refuse)?
+    } else {
+        head
+    };
     let to = if request.to_seq == 0 { head } else { request.to_seq.min(head) };
-    Ok(Feed::open(group, &request.journal, asker, from, Until::Seq { to, head }))
+    Ok(Feed::open(group, &request.journal, asker, from, Until::Seq { to, head }).of_class(class, head))
 }
 
 /// Tail: like [`read`], then new entries as they come, until `stopping`.
@@ -304,17 +397,28 @@ pub async fn tail<W: Forward>(
     request: &v1::TailRequest,
     stopping: watch::Receiver<bool>,
 ) -> Result<Feed, W::Refused> {
+    let class = class_asked(request.durability_class).map_err(refuse)?;
     ensure_located(request.from_seq, &request.after_chain_hash).map_err(refuse)?;
     let place = asker.connection.as_ref().map(|connection| connection.tail()).transpose();
     let place = place.map_err(|full| refuse(overloaded("tails", full)))?;
     let group = group_of_journal(replica, way, asker.caller.hops, &request.journal).await?;
     let head = linearizable_head(replica, way, &asker, &request.journal).await?;
-    let next = if request.from_seq == 0 { head + 1 } else { request.from_seq };
     if !request.after_chain_hash.is_empty() {
         wait_for_seq(&group, &asker, &request.journal, head).await.map_err(refuse)?;
-        let after = (next, &request.after_chain_hash);
+        let after = (request.from_seq, &request.after_chain_hash);
         ensure_follows(&group, &asker, &request.journal, after, (head, false)).await.map_err(refuse)?;
     }
+    let head = if Bound::of(class) == Bound::Safe {
+        replica.ensure_level(crate::level::SAFE_TAIL, "durability_class").map_err(refuse)?;
+        if request.from_seq == 0 {
+            // A node that is catching up would begin far in the past.
+            wait_for_seq(&group, &asker, &request.journal, head).await.map_err(refuse)?;
+        }
+        Bound::Safe.head_for(&group, &asker, &request.journal).await.map_err(refuse)?
+    } else {
+        head
+    };
+    let next = if request.from_seq == 0 { head + 1 } else { request.from_seq };
     let until = Until::News { stopping, _place: place };
-    Ok(Feed::open(group, &request.journal, asker, next, until))
+    Ok(Feed::open(group, &request.journal, asker, next, until).of_class(class, head))
 }

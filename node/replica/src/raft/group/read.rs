@@ -112,6 +112,15 @@ impl Group {
         self.gate.placed().shown.up_to(*self.state.applied().borrow())
     }
 
+    /// The highest index that this node has applied and knows to be in every site. Unlike [`Group::visible`] of class `geo`, it
+    /// covers neither degraded entries nor those that were acknowledged alone.
+    pub(crate) fn safe_index(&self) -> u64 {
+        if Mutant::SafeTailAsCity.is_planted() {
+            return self.visible().city;
+        }
+        self.gate.placed().known.geo.min(*self.state.applied().borrow())
+    }
+
     /// Waits until this node may show `index` as an entry of `class`.
     ///
     /// # Errors
@@ -131,8 +140,13 @@ impl Group {
 
     /// Waits until an index above `index` is visible here for `class`.
     pub async fn wait_visible_above(&self, class: Class, index: u64) {
+        self.wait_until(|| self.visible().of(class) > index).await;
+    }
+
+    /// Waits for a condition that depends on what is applied and placed.
+    pub(crate) async fn wait_until(&self, is_reached: impl Fn() -> bool) {
         let (mut applied, mut watermark) = (self.state.applied(), self.gate.watch());
-        while self.visible().of(class) <= index {
+        while !is_reached() {
             let ended = tokio::select! {
                 biased;
                 changed = applied.changed() => changed.is_err(),
