@@ -27,6 +27,7 @@ mod listing;
 mod lookout;
 mod options;
 mod pages;
+mod receipts;
 mod router;
 mod run;
 mod stream;
@@ -204,7 +205,9 @@ impl Client {
         timeout: Duration,
     ) -> Result<v1::AppendResponse, ClientError> {
         let call = Call::write(Some(&request.journal));
-        let send = |channel, request| async move { ledger(channel).append(request).await };
+        let (asked, journal) = (&receipts::Asked::of(request), &request.journal);
+        let send =
+            |channel, request| async move { asked.check(journal, ledger(channel).append(request).await?) };
         self.run_once(call, request.clone(), timeout, send).await
     }
 

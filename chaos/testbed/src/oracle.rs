@@ -9,6 +9,7 @@ mod affected;
 mod amendments;
 mod caps;
 mod links;
+mod net;
 mod seals;
 mod settlement;
 
@@ -90,6 +91,8 @@ pub struct Oracle {
     /// The SETTLEMENT entries of the request that has not ended, with their seqs.
     settling: Vec<(u64, Entry)>,
     last_seal: Option<DaySeal>,
+    /// The request with net limits that has not ended.
+    net: Option<net::Net>,
 }
 
 fn account(posting: &Posting) -> Account {
@@ -137,6 +140,7 @@ impl Oracle {
             settlements: BTreeMap::new(),
             settling: Vec::new(),
             last_seal: None,
+            net: None,
         }
     }
 
@@ -281,8 +285,10 @@ impl Oracle {
         if entry.kind() != Kind::Hold {
             self.book(entry, session);
         }
-        // What a POST books was held before, so it never moves an account towards a limit.
-        if let Some(refused) = self.beyond(entry, &ranges, &excesses) {
+        if let Some(net) = self.net.as_mut().filter(|_| entry.kind() == Kind::Payment) {
+            net.add(entry, &ranges, &excesses);
+        } else if let Some(refused) = self.beyond(entry, &ranges, &excesses) {
+            // What a POST books was held before, so it never moves an account towards a limit.
             self.restore(before);
             return refuse(refused);
         }

@@ -20,3 +20,7 @@ pub const SETTLEMENT: u16 = 2;
 /// The level that a read or tail of class `geo` needs.
 #[doc(hidden)]
 pub const SAFE_TAIL: u16 = 3;
+
+/// The level that an append with net limits needs.
+#[doc(hidden)]
+pub const NET_LIMITS: u16 = 3;

@@ -19,6 +19,7 @@ use tonic::transport::Channel;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::attempt::{Failure, bounded, classify, in_newest_epoch, may_change, response};
+use super::receipts::Asked;
 use super::router::Prefer;
 use super::run::{Call, only_attempt};
 use super::{Client, ClientError, EPOCH_METADATA, MAX_MESSAGE_BYTES, ledger};
@@ -70,12 +71,12 @@ impl Client {
             Ok(answers) => answers,
             Err(error) => return std::iter::repeat_n(Err(error), requests.len()).for_each(on_result),
         };
-        for owed in (1..=requests.len()).rev() {
+        for (request, owed) in requests.iter().zip((1..=requests.len()).rev()) {
             let mut has_ended = true;
             let next = async {
                 let answer = answers.message().await?.ok_or_else(stream_ended)?;
                 has_ended = false;
-                response(answer)
+                Asked::of(request).check(&request.journal, response(answer)?)
             };
             let answered = bounded(deadline.saturating_duration_since(Instant::now()), next).await;
             let result = in_newest_epoch(answered, &self.shared.epoch).map(|(appended, _)| appended);

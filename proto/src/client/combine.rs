@@ -16,6 +16,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use futures::FutureExt as _;
 use prost::Message;
 use tokio::runtime::{self, Handle};
 use tokio::sync::oneshot;
@@ -25,6 +26,7 @@ use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status};
 
 use super::attempt::{Failure, classify, response};
+use super::receipts::{Asked, FOREIGN};
 use super::router::Prefer;
 use super::run::Call;
 use super::{Client, ClientError, ledger};
@@ -95,6 +97,7 @@ pub(super) struct Alone {
     /// The endpoint and the failure of its first attempt, if it has made one.
     pub(super) failed: Option<Box<(String, Failure)>>,
     request: Encoded,
+    asked: Asked,
     deadline: Instant,
     _lane: Option<Arc<Lane>>,
 }
@@ -136,10 +139,12 @@ impl LanesState {
     }
 }
 
-/// Whether a request is small, and needs nothing of the leader that takes time: the targets of links are read from its disk.
+/// Whether a request is small, and needs nothing of the leader that takes time: the targets of links are read from its disk, and
+/// a request with net limits is proposed by itself.
 fn is_quick(request: &v1::AppendRequest, bytes: usize) -> bool {
     let is_plain = |entry: &v1::Entry| entry.link.is_none() && !entry.kind().needs_level_two();
-    bytes <= SMALL_BYTES && request.entries.len() <= SMALL_ENTRIES && request.entries.iter().all(is_plain)
+    let is_small = bytes <= SMALL_BYTES && request.entries.len() <= SMALL_ENTRIES;
+    is_small && !request.net_limits && request.entries.iter().all(is_plain)
 }
 
 impl Client {
@@ -158,8 +163,8 @@ impl Client {
         let (deadline, bytes) = (now + self.shared.options.deadline, encoded.encoded_len());
         let combines = self.combines && self.approval.is_none() && is_quick(&request, bytes);
         let lane = if combines { self.shared.lanes.lane_of(&request, now) } else { None };
-        let v1::AppendRequest { journal, entries, .. } = request;
-        drop(entries);
+        let v1::AppendRequest { journal, entries, brief_receipts, .. } = request;
+        let asked = Asked::new(entries.into_iter().map(|entry| entry.key), brief_receipts);
         let mut failed = None;
         if let Some((lane, true)) = &lane {
             let (wake, turn) = oneshot::channel();
@@ -169,14 +174,17 @@ impl Client {
                 Sender::spawn(self, lane);
             }
             failed = match turn.await {
-                Ok(Turn::Appended(appended)) => return ControlFlow::Break(appended),
+                Ok(Turn::Appended(appended)) if asked.is_answered_by(&journal, &appended) => {
+                    return ControlFlow::Break(appended);
+                }
+                Ok(Turn::Appended(_)) => Some(Box::new((String::new(), Failure::Lost(FOREIGN.to_owned())))),
                 Ok(Turn::Alone) => None,
                 Ok(Turn::Failed(failed)) => Some(failed),
                 Err(_) => Some(Box::new((String::new(), Failure::Lost("its sender has stopped".to_owned())))),
             };
         }
         let _lane = lane.map(|(lane, _)| lane);
-        ControlFlow::Continue(Alone { journal, failed, request: encoded, deadline, _lane })
+        ControlFlow::Continue(Alone { journal, failed, request: encoded, asked, deadline, _lane })
     }
 
     /// Makes the remaining attempts of a request with `send`.
@@ -188,7 +196,11 @@ impl Client {
     where
         Fut: Future<Output = Result<Response<v1::AppendResponse>, Status>>,
     {
-        let Alone { journal, failed, request, deadline, _lane } = alone;
+        let Alone { journal, failed, request, asked, deadline, _lane } = alone;
+        let (asked, name) = (&asked, journal.as_str());
+        let send = move |channel, request| {
+            send(channel, request).map(move |answer| answer.and_then(|answer| asked.check(name, answer)))
+        };
         // Boxed, so that the requests that are answered together do not copy this state.
         let done = Box::pin(self.run_after(Call::write(Some(&journal)), request, deadline, failed, send));
         done.await.map(|(appended, _)| appended)

@@ -58,8 +58,16 @@ pub(crate) const fn consistency(local: bool) -> Consistency {
 /// # Errors
 /// LEVEL_REFUSED for `field`, or why the cluster cannot be reached.
 pub(crate) async fn ensure_no_old_node(client: &Client, field: &str) -> Result<(), Failure> {
+    ensure_all_speak(client, level::PLAIN_NAMES, field).await
+}
+
+/// The same for any level.
+///
+/// # Errors
+/// As [`ensure_no_old_node`].
+pub(crate) async fn ensure_all_speak(client: &Client, level: u16, field: &str) -> Result<(), Failure> {
     let topology = client.topology().await?;
-    let needed = u32::from(level::PLAIN_NAMES);
+    let needed = u32::from(level);
     match topology.nodes.iter().find(|node| topology.level < needed && (1..needed).contains(&node.speaks)) {
         Some(old) => {
             let why = format!(

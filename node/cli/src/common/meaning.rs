@@ -35,22 +35,24 @@ fn proposal(payload: &[u8]) -> String {
         Err(error) => return format!("proposal that does not decode: {error}"),
     };
     // Requests for one journal are merged: only the number of entries per journal matters.
-    let mut appends: BTreeMap<&str, (u64, u64)> = BTreeMap::new();
+    let mut appends: BTreeMap<&str, (u64, u64, u64)> = BTreeMap::new();
     let mut others = Vec::new();
     for command in view.commands() {
         match command {
             Ok(CommandView::Append(append)) => {
-                let (requests, entries) = appends.entry(append.journal()).or_default();
+                let (requests, entries, netted) = appends.entry(append.journal()).or_default();
                 *requests += 1;
+                *netted += u64::from(append.netted().is_some());
                 *entries += u64::from(append.entry_count());
             }
             Ok(CommandView::Other(command)) => others.push(describe(&command)),
             Err(error) => others.push(format!("a command that does not decode: {error}")),
         }
     }
-    let appends = appends.into_iter().map(|(journal, (requests, entries))| {
+    let appends = appends.into_iter().map(|(journal, (requests, entries, netted))| {
         let entries = counted(entries, "entry", "entries");
-        format!("{entries} in {} for {journal}", counted(requests, "request", "requests"))
+        let netted = if netted > 0 { format!(" ({netted} with net limits)") } else { String::new() };
+        format!("{entries} in {}{netted} for {journal}", counted(requests, "request", "requests"))
     });
     let parts: Vec<String> = appends.chain(others).collect();
     let leader = view.header().leader;

@@ -39,6 +39,17 @@ pub(crate) struct Salvaged {
     /// The entry that books it in its stead, as protobuf JSON: with a key that is not refused, and a link to an entry that is booked.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) rebook: Option<Value>,
+    /// The request with net limits that it came with. Its lines follow each other, and are appended together or not at all.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) net_request: Option<NetRequest>,
+}
+
+/// A request with net limits.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct NetRequest {
+    pub(crate) id: String,
+    /// How many lines it has.
+    pub(crate) entries: usize,
 }
 
 /// What became of an entry in the lost city, and what has become of it since.
@@ -128,6 +139,7 @@ mod tests {
             now_seq: None,
             outcomes: None,
             rebook: None,
+            net_request: None,
         };
         let new = salvaged(Evidence::Possible, Now::New);
         let line = new.to_line(r#"{"key":"k"}"#).expect("JSON");

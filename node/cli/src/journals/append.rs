@@ -15,6 +15,7 @@ use indicatif::ProgressBar;
 use serde_json::json;
 use tercet_base::durable::Stream;
 use tercet_ledger::ledger::names_of;
+use tercet_ledger::level;
 use tercet_proto::client::{Client, ClientError};
 use tercet_proto::json::receipt_to_json;
 use tercet_proto::limits::MAX_REQUEST_ENTRIES;
@@ -29,6 +30,7 @@ use tercet_proto::v1::{Consistency, DurabilityClass};
 use self::ahead::ReadAhead;
 use self::input::{Batch, Batches, InputError};
 use self::stale::Stale;
+use crate::common::books::ensure_all_speak;
 use crate::common::connect::EndpointArgs;
 use crate::common::exit::{Exit, Failure, describe_refusal};
 use crate::common::output::{Lines, even_unread, hex, print, progress_bytes, progress_counter, warn};
@@ -91,6 +93,9 @@ pub(crate) struct AppendArgs {
     /// Books the others if the journal's state refuses an entry, and records the refusal: that is final for its key
     #[arg(long)]
     record_refusals: bool,
+    /// Sends the whole file as one request of payments, and judges limits on its net for each account and currency
+    #[arg(long, conflicts_with_all = ["batch", "record_refusals"])]
+    net_limits: bool,
     /// A stronger class than the journal's
     #[arg(long, value_enum)]
     class: Option<ClassArg>,
@@ -204,7 +209,8 @@ pub(crate) async fn append(args: AppendArgs) -> Result<(), Failure> {
     let (source, bar) = open(&args.file)?;
     let input = Batches::new(source, args.file.display().to_string(), args.journal.clone(), args.batch)
         .or_into(args.default_journal.clone())
-        .rebooking(args.rebook);
+        .rebooking(args.rebook)
+        .netting(args.net_limits);
     let client = args.endpoint.connect()?;
     let mut progress = Progress::default();
     if let Some(journal) = &args.journal {
@@ -259,7 +265,6 @@ async fn append_all(
     bar: &ProgressBar,
 ) -> Result<(), Failure> {
     let class = args.class.map_or(DurabilityClass::Unspecified, DurabilityClass::from);
-    let on_refusal = if args.record_refusals { OnRefusal::Record } else { OnRefusal::RefuseAll };
     let file = args.file.display().to_string();
     let mut lines = Lines::new();
     let mut replaced = args.receipts.as_deref().map(Replaced::create).transpose()?;
@@ -277,7 +282,12 @@ async fn append_all(
             }
         }
         let acknowledged = progress.of(client, &batch.journal).await?;
-        if !args.record_refusals {
+        if batch.net_limits {
+            ensure_all_speak(client, level::NET_LIMITS, "net_limits").await?;
+        }
+        let on_refusal =
+            if args.record_refusals && !batch.net_limits { OnRefusal::Record } else { OnRefusal::RefuseAll };
+        if on_refusal == OnRefusal::RefuseAll {
             for line in stale.take_out(client, &mut batch).await {
                 acknowledged.refused += 1;
                 if acknowledged.refused <= REFUSED_SHOWN {
@@ -296,7 +306,7 @@ async fn append_all(
             on_refusal: on_refusal.into(),
             // Whatever the summary counts apart has a whole receipt in any case: replays, refusals, and entries booked on another date.
             brief_receipts: !args.json && replaced.is_none(),
-            ..Default::default()
+            net_limits: batch.net_limits,
         };
         let response = client.append(request).await.map_err(|error| to_failure(error, &file, &batch))?;
         let sent = batch.salvaged.iter().zip(&batch.lines).zip(&dates);

@@ -48,7 +48,7 @@ use crate::common::meaning::describe;
 use crate::common::offload_args::OffloadArgs;
 use crate::common::output::{Column, Lines, hex, notice, table, utc};
 use crate::common::salvaged::now::{Dates, Now, has_import_suffix};
-use crate::common::salvaged::{Recorded, Salvaged};
+use crate::common::salvaged::{NetRequest, Recorded, Salvaged};
 use crate::common::scratch::Scratch;
 use crate::common::store_args::blocking;
 use crate::money::{format_amount, format_count};
@@ -211,7 +211,7 @@ async fn write_lines(
         judge.foresee(&old?);
     }
     let mut looked_up = stream::iter(entries()).map(|old| look_up(client, journals, old)).buffered(LOOKUPS);
-    let mut lines = Lines::new();
+    let (mut lines, mut request) = (Lines::new(), Vec::new());
     while let Some((old, holders)) = looked_up.try_next().await? {
         let Some(verdict) = judge.decide(&old, journals.get(&old.salvaged.journal), &holders) else {
             continue;
@@ -233,12 +233,34 @@ async fn write_lines(
         }
         (salvaged.now, salvaged.now_seq, salvaged.outcomes) =
             (verdict.now, verdict.now_seq, verdict.outcomes);
-        lines.line(&salvaged.to_line(&text_of(&entry)?).map_err(|error| failed(&error))?)?;
         listed.differences.add(&salvaged);
-        listed.sums.entry((salvaged.journal, salvaged.evidence, salvaged.now)).or_default().add(&entry);
+        listed
+            .sums
+            .entry((salvaged.journal.clone(), salvaged.evidence, salvaged.now))
+            .or_default()
+            .add(&entry);
+        if !request.last().is_some_and(|(before, _)| is_same_request(before, &salvaged)) {
+            write_request(&mut lines, &mut request)?;
+        }
+        request.push((salvaged, text_of(&entry)?));
     }
+    write_request(&mut lines, &mut request)?;
     lines.flush()?;
     Ok(listed)
+}
+
+fn is_same_request(one: &Salvaged, next: &Salvaged) -> bool {
+    one.net_request.is_some() && (&one.journal, &one.net_request) == (&next.journal, &next.net_request)
+}
+
+/// Writes an entry, or those of a request with net limits, whose number is known by now.
+fn write_request(lines: &mut Lines, request: &mut Vec<(Salvaged, String)>) -> Result<(), Failure> {
+    let entries = request.len();
+    for (mut salvaged, entry) in request.drain(..) {
+        salvaged.net_request = salvaged.net_request.map(|net| NetRequest { entries, ..net });
+        lines.line(&salvaged.to_line(&entry).map_err(|error| Failure::failed(error.to_string()))?)?;
+    }
+    Ok(())
 }
 
 impl From<Found> for Old {
@@ -261,6 +283,7 @@ impl From<Found> for Old {
             now_seq: None,
             outcomes: None,
             rebook: None,
+            net_request: found.net_request().map(|id| NetRequest { id: hex(&id[..16]), entries: 0 }),
             journal: found.journal,
         };
         Self { entry: found.entry, salvaged, then }

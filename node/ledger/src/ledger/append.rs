@@ -104,9 +104,13 @@ pub(super) fn append(
     (log_index, recorded_at_us): (u64, i64),
     admit: impl FnOnce(&Journal, &Effects, u64) -> Result<(), Refusal>,
 ) -> Result<Result<Appended, Declined>, LedgerError> {
+    if view.netted().is_some() && !journal.options.has_net_requests {
+        (journal.options.has_net_requests, journal.dirty) = (true, true);
+    }
     let mark = keys.mark();
     let mut attempt = Attempt::new(journal, keys, view, recorded_at_us);
     attempt.take_all(entries)?;
+    attempt.book_net(entries);
     let Attempt { effects, pending, conflicts, declined, refused, outcomes, skipped, seq, .. } = attempt;
     let (new, known) = ((outcomes.len() - skipped.len()) as u64, skipped.len() as u64);
     let declined =
@@ -168,7 +172,7 @@ impl<'a, 'p> Attempt<'a, 'p> {
             view,
             seq: journal.head.seq,
             witnesses: view.witnesses().collect(),
-            effects: Effects::new(journal, expected),
+            effects: Effects::new(journal, expected, view.netted().is_some()),
             pending: Pending::default(),
             journal,
             keys,
@@ -307,6 +311,25 @@ impl<'a, 'p> Attempt<'a, 'p> {
                 Ok((open, EntryResult::BOOKED))
             }
         }
+    }
+
+    /// Judges the limits of a request with net limits. Entries that were known before are part of the state, and not of the net.
+    fn book_net(&mut self, entries: &[HashedEntry<'p>]) {
+        let Err((line, short_by)) = self.journal.book_net(&mut self.effects) else { return };
+        let all = entries.iter().zip(&self.outcomes).enumerate();
+        let new = all.filter(|(_, (_, outcome))| matches!(outcome, EntryOutcome::New { .. }));
+        let mut postings = new.flat_map(|(number, (entry, _))| {
+            (0..entry.view.postings().len()).map(move |at| (number, entry, at))
+        });
+        let refusal = postings.nth(line).map(|(number, entry, at)| {
+            let refused = Refused::at(Reason::LimitExceeded, at).with(short_by);
+            self.journal.explain(refused, &entry.view).within(&format!("entries[{number}]"))
+        });
+        let message = "the net of the request would move the account beyond its limit".to_owned();
+        self.refuse(|| Refusal {
+            message,
+            ..refusal.unwrap_or_else(|| Refused::new(Reason::LimitExceeded).refusal())
+        });
     }
 
     /// These kinds are never recorded as refused.

@@ -246,14 +246,14 @@ impl Balances {
         })
     }
 
-    /// Checks the limits against the net of an entry, booked or only held. Returns the first posting whose account would move beyond its
-    /// limit. An account that is beyond it already may move back. `session` is where the entry lies.
-    pub(super) fn refused_by_limit(
+    /// Checks the limits against the net of postings, booked or only held. Returns the first one whose account would move beyond its
+    /// limit, and by how much. An account that is beyond it already may move back. `session` is where they lie.
+    pub(super) fn beyond_limit(
         &mut self,
         lines: &[Line],
         is_hold: bool,
         (date, session): (BusinessDate, u32),
-    ) -> Option<Refused> {
+    ) -> Option<(usize, u64)> {
         for line in lines {
             let terms = self.table.value_mut(line.balance as usize).terms.as_mut();
             if let Some(terms) = terms.filter(|terms| !terms.is_plain()) {
@@ -271,9 +271,7 @@ impl Balances {
             let sums = (slot.totals, change);
             let over_cap = self.caps.beyond((line.balance, terms), sums, is_hold, (date, session));
             let short_by = beyond(terms, sums, is_hold, date).max(over_cap);
-            if let Some(short_by) = short_by.filter(|_| refused.is_none()) {
-                refused = Some(Refused::at(Reason::LimitExceeded, at).with(short_by));
-            }
+            refused = refused.or(short_by.map(|short_by| (at, short_by)));
         }
         refused
     }

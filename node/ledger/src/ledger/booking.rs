@@ -2,7 +2,8 @@
 //!
 //! Invariants: an entry is judged by the state that the entries before it have left, those of the same request included; a refused entry
 //! changes nothing; rules are applied in a fixed order (date and session, accounts, status, target, limits), and then the first posting
-//! counts, so every replica finds the same reason.
+//! counts, so every replica finds the same reason. With net limits, payments are judged by all other rules first, and then limits once, for
+//! all their postings together.
 
 use std::collections::BTreeMap;
 
@@ -54,6 +55,8 @@ pub(super) struct Effects {
     participants: usize,
     /// The postings of the entry that is being judged.
     lines: Vec<Line>,
+    /// With net limits: the postings that wait for [`Journal::book_net`].
+    netted: Option<Vec<Line>>,
     posted: Vec<Line>,
     /// One for each of them, if the journal has sessions.
     positions: Vec<Position>,
@@ -69,6 +72,8 @@ pub(super) struct Effects {
 /// What an entry does beside booking its postings.
 enum Effect<'e> {
     Book,
+    /// Its postings wait for the rest of the request.
+    Net,
     Hold {
         expires_on: Option<BusinessDate>,
     },
@@ -93,11 +98,12 @@ enum Effect<'e> {
 
 impl Effects {
     /// For a request with about `entries` entries.
-    pub(super) fn new(journal: &Journal, entries: usize) -> Self {
+    pub(super) fn new(journal: &Journal, entries: usize, has_net_limits: bool) -> Self {
         Self {
             balances: journal.balances.mark(),
             participants: journal.accounts.participant_count(),
             lines: Vec::new(),
+            netted: has_net_limits.then(Vec::new),
             posted: Vec::with_capacity(2 * entries),
             positions: Vec::new(),
             settled: Vec::new(),
@@ -185,6 +191,9 @@ impl Journal {
             return Err(Refused::new(Reason::AccountsFull));
         }
         let (lines, date) = (&effects.lines, self.days.date());
+        if effects.netted.is_some() && entry.kind() == Kind::Payment {
+            return self.balances.refused_by_status(lines).map_or(Ok((booking, Effect::Net)), Err);
+        }
         // Most accounts are free.
         let is_free = lines.iter().all(|line| self.balances.terms(line.balance).is_none());
         if is_free && matches!(entry.kind(), Kind::Payment | Kind::Adjustment | Kind::Note) {
@@ -211,10 +220,20 @@ impl Journal {
             _ => Effect::Book,
         };
         let is_hold = matches!(effect, Effect::Hold { .. });
-        match self.balances.refused_by_limit(lines, is_hold, (date, booking.session)) {
-            Some(refused) => Err(refused),
+        match self.balances.beyond_limit(lines, is_hold, (date, booking.session)) {
+            Some((at, short_by)) => Err(Refused::at(Reason::LimitExceeded, at).with(short_by)),
             None => Ok((booking, effect)),
         }
+    }
+
+    /// Books the payments of a request with net limits, which all lie in the open session. Otherwise returns the first of their postings
+    /// whose account would end beyond its limit, and by how much.
+    pub(super) fn book_net(&mut self, effects: &mut Effects) -> Result<(), (usize, u64)> {
+        let Some(lines) = effects.netted.take() else { return Ok(()) };
+        let booking = self.days.open_booking();
+        self.balances.beyond_limit(&lines, false, (self.days.date(), booking.session)).map_or(Ok(()), Err)?;
+        self.post(&lines, booking, effects);
+        Ok(())
     }
 
     /// Finds the balances of an entry's postings. Those that are new are opened.
@@ -314,6 +333,7 @@ impl Journal {
         let lines = std::mem::take(&mut effects.lines);
         match effect {
             Effect::Book => self.post(&lines, booking, effects),
+            Effect::Net => effects.netted.get_or_insert_default().extend_from_slice(&lines),
             Effect::Reverse { target, undone } => {
                 self.post(&lines, booking, effects);
                 let before = self.reversals.set(target, undone);

@@ -13,8 +13,8 @@
 //! 25  geo_watermark    u64                           1  length  u32  of the body
 //! 33  commands         u32 count, then the commands  5  body
 //!
-//! append          journal u8 length + name, class u8 (0 the journal's, 1 city, 2 geo), on refusal u8 (0 refuse all, 1 record),
-//!                 author u8 length + name, entries u32 count, bytes u32, client parts,
+//! append          journal u8 length + name, class u8 (0 the journal's, 1 city, 2 geo), on refusal u8 (0 refuse all, 1 record,
+//!                 2 refuse all, with net limits), author u8 length + name, entries u32 count, bytes u32, client parts,
 //!                 witnesses u16 count, each: entry u32, length u32, the content of its link's target
 //! create journal  settings (canonical/creation.rs), with plain names or not
 //! map journal     u8 length + name
@@ -69,6 +69,9 @@ const CLOCK_AT: usize = 9;
 const COUNT_AT: usize = 33;
 /// Bytes of a command before its body.
 const FRAME_BYTES: usize = 5;
+
+/// In the place of an append's `on_refusal`: REFUSE_ALL, and limits are judged on the net. Level 3.
+const NET_LIMITS: u8 = 2;
 
 const KIND_APPEND: u8 = 1;
 const KIND_CREATE_JOURNAL: u8 = 2;

@@ -318,6 +318,7 @@ pub fn entries_of<'p>(mark: &Mark, payload: &'p [u8], journal: &str) -> Result<M
         entries: None,
         asked: v1::DurabilityClass::Unspecified,
         author: "",
+        netted: None,
         entry: 0,
         done: 0,
         chain: mark.chain_before,
@@ -337,6 +338,7 @@ pub struct MarkEntries<'p> {
     asked: v1::DurabilityClass,
     /// Who has sent it.
     author: &'p str,
+    netted: Option<&'p [u8]>,
     /// The number of the next entry in `entries`.
     entry: u32,
     done: u32,
@@ -355,6 +357,13 @@ impl<'p> MarkEntries<'p> {
     #[must_use]
     pub const fn passed(&self) -> Passed {
         Passed { count: self.done, chain: self.chain }
+    }
+
+    /// [`AppendView::netted`](super::AppendView::netted) of the request of the entry that was returned last.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn netted(&self) -> Option<&'p [u8]> {
+        self.netted
     }
 
     /// Skips to a former position, without decoding or hashing the entries before it again.
@@ -401,7 +410,8 @@ impl<'p> MarkEntries<'p> {
                 CommandView::Append(append)
                     if append.journal() == self.journal && !self.mark.skips(self.command, WHOLE_COMMAND) =>
                 {
-                    (self.asked, self.author) = (append.class(), append.author());
+                    (self.asked, self.author, self.netted) =
+                        (append.class(), append.author(), append.netted());
                     Some(append.entries())
                 }
                 _ => None,

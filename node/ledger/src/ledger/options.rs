@@ -1,4 +1,4 @@
-//! What a journal has beyond its creation record, which never changes: plain names, amendments, and its last seal. All of it is level 2.
+//! What a journal has beyond its creation record, which never changes: plain names, amendments, and its last seal. All of it is level 2 or above.
 //!
 //! Invariants: a currency keeps its digits and its place; session caps are never turned off; a journal without any of this stores nothing.
 
@@ -15,6 +15,7 @@ use crate::level;
 const PLAIN_NAMES: u8 = 1;
 const LEVEL_TWO_ENTRIES: u8 = 2;
 const CORRECTIONS: u8 = 4;
+const NET_REQUESTS: u8 = 8;
 
 /// See the module's description.
 pub(super) struct Options {
@@ -24,6 +25,8 @@ pub(super) struct Options {
     pub(super) has_level_two_entries: bool,
     /// Whether a settlement of it was retracted or corrected.
     pub(super) has_corrections: bool,
+    /// Whether the log has a request to it with net limits, booked or not.
+    pub(super) has_net_requests: bool,
     /// All its currencies. Those that were added are at the end.
     pub(super) currencies: Vec<CurrencySpec>,
     /// The log index at which each of those was added.
@@ -39,6 +42,7 @@ impl Options {
             plain_names: false,
             has_level_two_entries: false,
             has_corrections: false,
+            has_net_requests: false,
             currencies: settings.currencies.clone(),
             added_at: Vec::new(),
             caps: None,
@@ -49,6 +53,7 @@ impl Options {
     pub(super) const fn needed_level(&self) -> u16 {
         match (self.has_level_two_entries, self.plain_names) {
             _ if self.has_corrections => level::CORRECTIONS,
+            _ if self.has_net_requests => level::NET_LIMITS,
             (true, _) => level::SETTLEMENT,
             (false, true) => level::PLAIN_NAMES,
             (false, false) => level::FIRST,
@@ -105,13 +110,14 @@ impl Options {
         self.caps = self.caps.or(caps_from.map(|from| (from, log_index)));
     }
 
-    /// Flags u8 (1 plain names, 2 entries of level 2, 4 corrections). With 2: first session with caps u32 (0: none), log index u64; last
+    /// Flags u8 (1 plain names, 2 entries of level 2, 4 corrections, 8 net limits). With 2: first session with caps u32 (0: none), log index u64; last
     /// sealed date u32 (0: none), hash 32; for each added currency: code 3, digits u8, log index u64. None: there is nothing to store.
     pub(super) fn encode(&self) -> Option<Vec<u8>> {
         let flag = |is_set, flag| if is_set { flag } else { 0 };
         let flags = flag(self.plain_names, PLAIN_NAMES)
             | flag(self.has_level_two_entries, LEVEL_TWO_ENTRIES)
-            | flag(self.has_corrections, CORRECTIONS);
+            | flag(self.has_corrections, CORRECTIONS)
+            | flag(self.has_net_requests, NET_REQUESTS);
         let mut value = (flags != 0).then(|| vec![flags])?;
         if self.has_level_two_entries {
             let (from, amended) = self.caps.unwrap_or_default();
@@ -137,6 +143,7 @@ impl Options {
             self.plain_names = flags & PLAIN_NAMES != 0;
             self.has_level_two_entries = flags & LEVEL_TWO_ENTRIES != 0;
             self.has_corrections = flags & CORRECTIONS != 0;
+            self.has_net_requests = flags & NET_REQUESTS != 0;
             if self.has_level_two_entries {
                 self.caps = Some((reader.u32("")?, reader.u64("")?)).filter(|(from, _)| *from > 0);
                 self.last_seal = match (reader.u32("")?, reader.array("")?) {
@@ -148,7 +155,8 @@ impl Options {
                     self.added_at.push(reader.u64("")?);
                 }
             }
-            let is_known = (1..=PLAIN_NAMES | LEVEL_TWO_ENTRIES | CORRECTIONS).contains(&flags);
+            let is_known =
+                (1..=PLAIN_NAMES | LEVEL_TWO_ENTRIES | CORRECTIONS | NET_REQUESTS).contains(&flags);
             if is_known { Ok(()) } else { Err(CanonicalError::Invalid { what: "options" }) }
         })
     }

@@ -27,7 +27,7 @@ use tokio::sync::Semaphore;
 pub use self::bundle::append_bundle;
 pub use self::create::create_journal;
 use self::receipts::receipts;
-use super::level::{LEVEL_TWO_KINDS, at_level};
+use super::level::{CORRECTIONS, LEVEL_TWO_KINDS, NET_LIMITS, at_level};
 use super::reader::{journal_not_found, look_up_in_turn};
 use super::route::{Effect, Local, REQUEST_TIMEOUT, route};
 use super::size::ensure_receipts_fit;
@@ -123,17 +123,12 @@ impl Admitted {
         let local = || append_here(&group, request, prepared.clone());
         let effect = Effect::Writes(prepared.len_bytes());
         let forward = |to| way.append(to, caller, request, effect);
-        if !self.needs_level_two() {
+        let Some(needed) = self.needed_level() else {
             return route(replica, &group, caller.hops, effect, local, forward).await;
-        }
+        };
         // Boxed, so that the futures of other requests do not carry its size.
         Box::pin(async {
             let zero = replica.group_zero().map_err(refuse)?;
-            let corrects = |entry: &v1::Entry| {
-                matches!(&entry.body, Some(v1::entry::Body::Settlement(body)) if body.stage().is_correction())
-            };
-            let needed =
-                if request.entries.iter().any(corrects) { super::level::CORRECTIONS } else { LEVEL_TWO_KINDS };
             if let Some(answer) = at_level(replica, &zero, caller.hops, needed, forward).await? {
                 return Ok(answer);
             }
@@ -149,9 +144,14 @@ impl Admitted {
         .await
     }
 
-    /// Such a request has no entries of other kinds.
-    fn needs_level_two(&self) -> bool {
-        self.request.entries.first().is_some_and(|entry| entry.kind().needs_level_two())
+    /// None: the first. A request with a kind of level 2 has no entries of other kinds.
+    fn needed_level(&self) -> Option<(u16, &'static str)> {
+        if self.request.net_limits {
+            return Some(NET_LIMITS);
+        }
+        self.request.entries.first().filter(|entry| entry.kind().needs_level_two())?;
+        let corrects = |entry: &v1::Entry| matches!(&entry.body, Some(v1::entry::Body::Settlement(body)) if body.stage().is_correction());
+        Some(if self.request.entries.iter().any(corrects) { CORRECTIONS } else { LEVEL_TWO_KINDS })
     }
 }
 
@@ -349,7 +349,7 @@ async fn into_answer(
     match proposed {
         Proposed::Done { outcome: Outcome::Appended { entries, class, .. }, attestation } => {
             match receipts(group, request, (&entries, class), &attestation).await {
-                Ok(receipts) => Local::Done(v1::AppendResponse { receipts, ..Default::default() }),
+                Ok(receipts) => Local::Done(v1::AppendResponse { receipts, net_limits: request.net_limits }),
                 Err(refusal) => Local::Refused(refusal),
             }
         }

@@ -19,6 +19,9 @@ pub(super) const LEVEL_TWO_KINDS: (u16, &str) = (crate::level::SETTLEMENT, "entr
 /// The same for the stages that correct a settlement.
 pub(super) const CORRECTIONS: (u16, &str) = (crate::level::CORRECTIONS, "settlement.stage");
 
+/// The same for an append with net limits.
+pub(super) const NET_LIMITS: (u16, &str) = (crate::level::NET_LIMITS, "net_limits");
+
 /// None: the cluster has the level that `field` needs, and the request goes on here. Otherwise the answer of the leader of group 0.
 pub(super) async fn at_level<T, E, F>(
     replica: &Replica,

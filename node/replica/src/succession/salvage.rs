@@ -8,13 +8,13 @@
 //! `evidence` decides what can have been acknowledged.
 //!
 //! Invariants: no disk is changed; every entry behind the position is given once; sequence numbers and hashes are stated only if
-//! nothing before them is missing.
+//! nothing before them is missing; the entries of a request with net limits are given together, even one that another request had, too.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use tercet_proto::canonical::{EntryResult, EntryView, Hash};
+use tercet_proto::canonical::{EntryResult, EntryView, Hash, sha256};
 use tercet_proto::limits::RESERVED_JOURNAL_PREFIX;
 use tercet_proto::v1;
 use tercet_storage::index::Index;
@@ -111,6 +111,7 @@ pub struct Found {
     /// How certain it is that its client has a receipt.
     pub evidence: Evidence,
     outcome: Option<(EntryResult, Booking)>,
+    net_request: Option<Hash>,
 }
 
 fn fault(what: &dyn std::fmt::Display, error: &dyn std::fmt::Display) -> SalvageError {
@@ -365,10 +366,11 @@ impl<'a> History<'a> {
         let default = self.ledger.journal(append.journal()).map_or(Class::City, Journal::class);
         let class = Class::of_request(append.class(), default);
         let evidence = if self.gap.is_some() { Evidence::Possible } else { evidence };
+        let net_request = append.netted().map(sha256);
         for view in append.entries() {
             let view = view.map_err(|error| SalvageError::new(error.to_string()))?;
             let at = (append.journal(), recorded_at_us, class, evidence);
-            self.outside.push(Found::new(&view, at, None));
+            self.outside.push(Found { net_request, ..Found::new(&view, at, None) });
         }
         Ok(())
     }
@@ -431,10 +433,20 @@ impl<'a> History<'a> {
     #[doc(hidden)]
     pub fn entries_and_refusals(&self) -> impl Iterator<Item = Result<Found, SalvageError>> {
         let mut seen = BTreeSet::new();
-        let outside = self.outside.iter().filter_map(move |found| match self.has(found) {
-            Ok(true) => None,
-            Ok(false) => seen.insert((&found.journal, found.content_hash)).then(|| Ok(found.clone())),
-            Err(error) => Some(Err(error)),
+        let requests = self.outside.chunk_by(|one, next| {
+            one.net_request.is_some() && (&one.journal, one.net_request) == (&next.journal, next.net_request)
+        });
+        let outside = requests.flat_map(move |request| {
+            match request.iter().try_fold(true, |has_all, found| Ok(has_all && self.has(found)?)) {
+                Ok(true) => Vec::new(),
+                Ok(false) => {
+                    let unseen = request
+                        .iter()
+                        .filter(|one| seen.insert((&one.journal, one.content_hash, one.net_request)));
+                    unseen.cloned().map(Ok).collect()
+                }
+                Err(error) => vec![Err(error)],
+            }
         });
         let held = self.journals.iter().flat_map(|(journal, seqs)| self.of_journal(journal, seqs));
         held.chain(outside)
@@ -461,10 +473,13 @@ impl<'a> History<'a> {
         let record = mark.as_ref().map(|mark| self.log.read(mark.log_index)).transpose()?.flatten();
         let Some((mark, record)) = mark.zip(record) else { return Err(failed(&"it cannot be read again")) };
         let default = self.ledger.journal(journal).map_or(Class::City, Journal::class);
-        let stored = entries_of(&mark, &record.payload, journal).map_err(|error| failed(&error))?;
-        let mut found = Vec::new();
-        for stored in stored {
+        let mut entries = entries_of(&mark, &record.payload, journal).map_err(|error| failed(&error))?;
+        let (mut found, mut request, mut net_request) = (Vec::new(), None, None);
+        while let Some(stored) = entries.next() {
             let stored = stored.map_err(|error| failed(&error))?;
+            if request != entries.netted().map(<[u8]>::as_ptr) {
+                (request, net_request) = (entries.netted().map(<[u8]>::as_ptr), entries.netted().map(sha256));
+            }
             if stored.seq >= seq {
                 let class = Class::of_request(stored.asked, default);
                 // What the gap has changed, accounts and funds for example, is missing here. So what the city has booked may look refused,
@@ -477,7 +492,8 @@ impl<'a> History<'a> {
                 let receipt = is_exact.then_some((stored.seq, stored.entry_hash));
                 let one =
                     Found::new(&stored.entry, (journal, stored.recorded_at_us, class, evidence), receipt);
-                found.push(Found { outcome: is_exact.then_some((stored.result, stored.booking)), ..one });
+                let outcome = is_exact.then_some((stored.result, stored.booking));
+                found.push(Found { outcome, net_request, ..one });
             }
         }
         Ok(found)
@@ -500,6 +516,13 @@ impl Found {
         self.outcome
     }
 
+    /// Names its request, if that had net limits.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn net_request(&self) -> Option<Hash> {
+        self.net_request
+    }
+
     fn new(
         view: &EntryView<'_>,
         (journal, recorded_at_us, class, evidence): (&str, i64, Class, Evidence),
@@ -514,6 +537,7 @@ impl Found {
             class,
             evidence,
             outcome: None,
+            net_request: None,
         }
     }
 }

@@ -3,7 +3,10 @@
 //! A line is an entry, or an entry with what `tercet salvage` knows of it. The latter names its journal.
 //!
 //! Invariants: a batch is of one journal; it is complete and valid before anything of it is sent; every entry keeps its line
-//! number; a batch never exceeds the limits of one request; memory is bounded by one batch and one line.
+//! number; a batch never exceeds the limits of one request; memory is bounded by one batch and one line; a request with net limits
+//! is one batch, with all its lines or none.
+
+mod net;
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::io::BufRead;
@@ -81,9 +84,18 @@ pub(crate) struct Batch {
     pub(crate) lines: Vec<u64>,
     /// What is known of each entry from before a takeover.
     pub(crate) salvaged: Vec<Option<Salvaged>>,
+    /// Whether limits are judged on their net.
+    pub(crate) net_limits: bool,
 }
 
 impl Batch {
+    fn push(&mut self, item: Item) {
+        self.journal = item.journal;
+        self.entries.push(item.entry);
+        self.lines.push(item.line);
+        self.salvaged.push(item.salvaged);
+    }
+
     /// Splits a field like `entries[3].postings[0].amount` into the line of its entry and the rest.
     pub(crate) fn line_of<'a>(&self, field: &'a str) -> Option<(u64, &'a str)> {
         let (at, rest) = field.strip_prefix("entries[")?.split_once(']')?;
@@ -173,6 +185,8 @@ pub(crate) struct Batches<R> {
     left_out: BTreeMap<&'static str, u64>,
     /// Whether salvaged conflicts are booked under their other keys.
     rebooks: bool,
+    /// Whether the whole input is one request with net limits.
+    net_limits: bool,
     /// Checking an entry writes its canonical bytes, which nobody reads.
     checked: Vec<u8>,
 }
@@ -194,6 +208,7 @@ impl<R: BufRead> Batches<R> {
             left_over: None,
             left_out: BTreeMap::new(),
             rebooks: false,
+            net_limits: false,
             checked: Vec::new(),
         }
     }
@@ -232,6 +247,16 @@ impl<R: BufRead> Batches<R> {
         let mut bytes = REQUEST_OVERHEAD_BYTES;
         while batch.entries.len() < self.max_entries {
             let Some(item) = self.next_entry()? else { break };
+            if self.net_limits || item.net_request().is_some() {
+                if !batch.entries.is_empty() {
+                    self.left_over = Some(item);
+                    break;
+                }
+                match self.net_batch(item)? {
+                    None => continue,
+                    whole => return Ok(whole),
+                }
+            }
             let entry_bytes = item.entry.encoded_len() + ENTRY_OVERHEAD_BYTES;
             let fits = bytes + entry_bytes <= MAX_REQUEST_BYTES && item.journal == batch.journal;
             if !(batch.entries.is_empty() || fits && batch.goes_on_with(&item.entry, &mut keys)) {
@@ -239,10 +264,7 @@ impl<R: BufRead> Batches<R> {
                 break;
             }
             bytes += entry_bytes;
-            batch.journal = item.journal;
-            batch.entries.push(item.entry);
-            batch.lines.push(item.line);
-            batch.salvaged.push(item.salvaged);
+            batch.push(item);
         }
         Ok(if batch.entries.is_empty() { None } else { Some(batch) })
     }
@@ -272,7 +294,12 @@ impl<R: BufRead> Batches<R> {
             if !is_wanted {
                 continue;
             }
-            if let Some(why) = salvaged.as_ref().and_then(Salvaged::why_left_out) {
+            if self.net_limits && salvaged.is_some() {
+                let why = "a line of `tercet salvage` knows its own request: leave --net-limits out";
+                return Err(self.at_line(why.to_owned()));
+            }
+            let alone = salvaged.as_ref().filter(|salvaged| salvaged.net_request.is_none());
+            if let Some(why) = alone.and_then(Salvaged::why_left_out) {
                 *self.left_out.entry(why).or_default() += 1;
                 continue;
             }

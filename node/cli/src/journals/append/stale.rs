@@ -1,6 +1,7 @@
 //! Finds the salvaged entries that the journal has refused since their lines were written.
 //!
-//! Invariants: such an entry holds up no other, and neither does one that links to it; lines that are not salvaged stay as they are.
+//! Invariants: such an entry holds up no other, and neither does one that links to it; lines that are not salvaged stay as they are; a request
+//! with net limits is taken out as a whole.
 
 use std::collections::HashSet;
 
@@ -15,8 +16,7 @@ use super::input::Batch;
 const LOOKUPS: usize = 64;
 
 /// What is said of a line that is taken out.
-pub(super) const WHY: &str =
-    "conflict: the journal has refused this key, or the entry that it links to; run `tercet salvage` again";
+pub(super) const WHY: &str = "conflict: the journal has refused this key, one of its net request, or the entry that it links to; run `tercet salvage` again";
 
 /// The journals and keys that were taken out so far.
 #[derive(Debug, Default)]
@@ -35,10 +35,13 @@ impl Stale {
         };
         let requests: Vec<_> = batch.entries.iter().map(request).collect();
         let found = stream::iter(requests).map(|request| client.get_entry(request)).buffered(LOOKUPS);
-        let refused: Vec<bool> =
+        let mut refused: Vec<bool> =
             found.map(|found| found.is_ok_and(|stored| stored.refused.is_some())).collect().await;
+        if batch.net_limits && refused.contains(&true) {
+            refused.fill(true);
+        }
 
-        let Batch { journal, entries, lines, salvaged } = std::mem::take(batch);
+        let Batch { journal, entries, lines, salvaged, net_limits } = std::mem::take(batch);
         let mut taken_out = Vec::new();
         for (((entry, line), salvaged), is_refused) in
             entries.into_iter().zip(lines).zip(salvaged).zip(refused)
@@ -54,7 +57,7 @@ impl Stale {
                 batch.salvaged.push(salvaged);
             }
         }
-        batch.journal = journal;
+        (batch.journal, batch.net_limits) = (journal, net_limits);
         taken_out
     }
 }

@@ -18,7 +18,7 @@ use tercet_proto::v1::entry::{Body, Kind};
 use tercet_proto::v1::{AppendRequest, DurabilityClass, Entry};
 
 use super::super::names::has_odd_names;
-use super::{FRAME_BYTES, KIND_APPEND, PreparedCommand, frame, put_name};
+use super::{FRAME_BYTES, KIND_APPEND, NET_LIMITS, PreparedCommand, frame, put_name};
 
 /// The end of an append without witnesses.
 const NO_WITNESSES: [u8; 2] = [0; 2];
@@ -104,6 +104,7 @@ impl PreparedCommand {
         let class = check_class(request.durability_class)?;
         let on_refusal = check_on_refusal(request.on_refusal)?;
         let encoded_bytes = check_size(request)?;
+        let on_refusal = if request.net_limits { check_netted(request)? } else { on_refusal };
         check_alone(request)?;
         check_level_two(request)?;
         let count = u32::try_from(request.entries.len()).unwrap_or(u32::MAX);
@@ -195,6 +196,19 @@ fn check_on_refusal(asked: i32) -> Result<u8, Refusal> {
             Err(Refusal::new(Reason::RequestMalformed, "on_refusal", message))
         }
     }
+}
+
+/// A request with net limits is all or nothing, and has only payments. Those all lie in the open session.
+fn check_netted(request: &AppendRequest) -> Result<u8, Refusal> {
+    if request.on_refusal() == OnRefusal::Record {
+        let message = "a request with net limits is booked as a whole or not at all";
+        return Err(Refusal::new(Reason::RequestMalformed, "on_refusal", message));
+    }
+    let Some(at) = request.entries.iter().position(|entry| entry.kind() != Kind::Payment) else {
+        return Ok(NET_LIMITS);
+    };
+    let message = "a request with net limits has only PAYMENT entries";
+    Err(Refusal::new(Reason::KindInvalid, format!("entries[{at}].kind"), message))
 }
 
 fn check_size(request: &AppendRequest) -> Result<usize, Refusal> {

@@ -20,7 +20,7 @@ use super::{
     Command, KIND_ADOPT_JOURNAL, KIND_APPEND, KIND_CLOSE_ALONE, KIND_CREATE_JOURNAL,
     KIND_CREATE_WITH_PLAIN_NAMES, KIND_DEGRADED_FOR, KIND_FORM_CLUSTER, KIND_MAP_JOURNAL, KIND_OPEN_EPOCH,
     KIND_RAISE_LEVEL, KIND_REBIRTH, KIND_REGISTER_NODE, KIND_REVISE_TOPOLOGY, KIND_SET_ACCESS,
-    KIND_SET_OPERATION, KIND_SET_POLICY, KIND_SET_PREFERENCE, KIND_SET_REGIME, KIND_SET_TOPOLOGY,
+    KIND_SET_OPERATION, KIND_SET_POLICY, KIND_SET_PREFERENCE, KIND_SET_REGIME, KIND_SET_TOPOLOGY, NET_LIMITS,
     PROPOSAL_VERSION, PreparedCommand, ProposalHeader,
 };
 use crate::epoch::Record;
@@ -241,6 +241,7 @@ pub struct AppendView<'a> {
     journal: &'a str,
     class: DurabilityClass,
     on_refusal: OnRefusal,
+    net_limits: bool,
     author: &'a str,
     count: u32,
     entries: &'a [u8],
@@ -253,7 +254,9 @@ impl<'a> AppendView<'a> {
         let journal = reader.short_text("journal name")?;
         let class = DurabilityClass::try_from(i32::from(reader.u8("class")?))
             .map_err(|_| CanonicalError::Invalid { what: "class" })?;
-        let on_refusal = OnRefusal::try_from(i32::from(reader.u8("on refusal")?))
+        let on_refusal = reader.u8("on refusal")?;
+        let net_limits = on_refusal == NET_LIMITS;
+        let on_refusal = OnRefusal::try_from(if net_limits { 0 } else { i32::from(on_refusal) })
             .map_err(|_| CanonicalError::Invalid { what: "on refusal" })?;
         let author = reader.short_text("author")?;
         if author.len() > AUTHOR_BYTES_MAX {
@@ -275,7 +278,7 @@ impl<'a> AppendView<'a> {
         if !reader.is_empty() {
             return Err(CanonicalError::Invalid { what: "witnesses" });
         }
-        Ok(Self { journal, class, on_refusal, author, count, entries, witnesses, witness_count })
+        Ok(Self { journal, class, on_refusal, net_limits, author, count, entries, witnesses, witness_count })
     }
 
     /// The contents of the entries that the request's entries are about, by the numbers of the latter.
@@ -300,6 +303,13 @@ impl<'a> AppendView<'a> {
     #[must_use]
     pub fn records_refusals(&self) -> bool {
         self.on_refusal == OnRefusal::Record
+    }
+
+    /// The bytes of its entries, if limits are judged on their net.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn netted(&self) -> Option<&'a [u8]> {
+        if self.net_limits { Some(self.entries) } else { None }
     }
 
     /// Who has sent the request. Empty: nobody knows.

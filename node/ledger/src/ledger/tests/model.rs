@@ -4,6 +4,7 @@
 
 mod caps;
 mod clearing;
+mod net;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -49,6 +50,7 @@ struct Draft {
 enum Step {
     Append { journal: usize, drafts: Vec<Draft>, records: bool },
     Clear { journal: usize, draft: clearing::Clearing, records: bool },
+    Net { journal: usize, drafts: Vec<Draft> },
     Create { journal: usize, other_settings: bool },
     Map { journal: usize },
     Form { groups: u32 },
@@ -105,6 +107,7 @@ fn step() -> impl Strategy<Value = Step> {
             .prop_map(|(journal, drafts, records)| Step::Append { journal, drafts, records }),
         4 => (prop_oneof![3 => Just(0), 1 => 1..3_usize], prop::collection::vec(hold_draft(), 1..3), any::<bool>())
             .prop_map(|(journal, drafts, records)| Step::Append { journal, drafts, records }),
+        2 => (0..3_usize).prop_flat_map(net::step),
         2 => (0..3_usize, prop::bool::weighted(0.2))
             .prop_map(|(journal, other_settings)| Step::Create { journal, other_settings }),
         1 => (0..3_usize).prop_map(|journal| Step::Map { journal }),
@@ -337,6 +340,7 @@ struct Sent {
     journal: &'static str,
     entries: Vec<Entry>,
     records: bool,
+    net_limits: bool,
     /// The keys of the entries whose contents the leader has added.
     witnessed: Vec<String>,
 }
@@ -350,6 +354,9 @@ impl Model {
         let (before, oracle) = (journal.entries.len(), journal.oracle.clone());
         let (mut told, mut conflict, mut other) = (Vec::new(), false, None);
         let records = sent.records && !sent.entries[0].kind().needs_level_two();
+        if sent.net_limits {
+            journal.oracle.begin_net();
+        }
         for entry in &sent.entries {
             let known = journal.entries.iter().position(|known| known.entry.key == entry.key);
             match known {
@@ -387,6 +394,7 @@ impl Model {
                 }
             }
         }
+        let other = other.or(journal.oracle.end_net().err().map(|refused| Expected::Refused(refused.reason)));
         let other = other.or_else(|| Some(Expected::Refused(journal.oracle.end_request().err()?.reason)));
         if !conflict && other.is_none() {
             if journal.oracle.date() != oracle.date() {
@@ -438,12 +446,16 @@ fn sent(
     entries.retain(|entry| std::mem::take(&mut first) || !ends(entry));
     let links = entries.iter().filter_map(|entry| Some(entry.link.as_ref()?.key.clone()));
     let is_known = |key: &String| known.entries.iter().any(|known| known.entry.key == *key);
-    Sent { journal, witnessed: links.filter(is_known).collect(), entries, records }
+    Sent { journal, witnessed: links.filter(is_known).collect(), entries, records, net_limits: false }
 }
 
 fn command_of(model: &Model, sent: &Sent) -> PreparedCommand {
     let request = request(sent.journal, sent.entries.clone());
-    let command = PreparedCommand::append(&AppendRequest { on_refusal: i32::from(sent.records), ..request });
+    let command = PreparedCommand::append(&AppendRequest {
+        on_refusal: i32::from(sent.records),
+        net_limits: sent.net_limits,
+        ..request
+    });
     let command = command.unwrap_or_else(|refusal| panic!("{refusal}: {:?}", sent.entries));
     let content = |entry: &Entry| {
         let known = model.journals.get(sent.journal)?.entries.iter();
@@ -466,7 +478,7 @@ fn apply(replica: &mut Replica, model: &mut Model, clock_us: i64, steps: &[Step]
             Step::Clear { journal, draft, records } => {
                 let (journal, records) = (JOURNALS[*journal], *records);
                 let entries = draft.entries(&model.journals[journal].oracle);
-                let sent = Sent { journal, entries, records, witnessed: Vec::new() };
+                let sent = Sent { journal, entries, records, net_limits: false, witnessed: Vec::new() };
                 builder.push_prepared(&command_of(model, &sent));
                 all.push(Some(sent));
                 continue;
@@ -476,6 +488,12 @@ fn apply(replica: &mut Replica, model: &mut Model, clock_us: i64, steps: &[Step]
                 let before = all.iter().flatten().filter(|sent: &&Sent| sent.journal == journal);
                 let pending: Vec<Entry> = before.flat_map(|sent| sent.entries.clone()).collect();
                 let sent = sent(model, (journal, &pending), drafts, *records);
+                builder.push_prepared(&command_of(model, &sent));
+                all.push(Some(sent));
+                continue;
+            }
+            Step::Net { journal, drafts } => {
+                let sent = Sent { net_limits: true, ..sent(model, (JOURNALS[*journal], &[]), drafts, false) };
                 builder.push_prepared(&command_of(model, &sent));
                 all.push(Some(sent));
                 continue;

@@ -223,14 +223,14 @@ async fn propose(group: &Arc<Group>, term: u64, requests: &[Admitted]) -> v1::Pe
 
 /// Whether the leader's checks say nothing about this request in particular. They are made once for consecutive ones of this kind.
 fn is_plain(group: &Group, one: &Admitted) -> bool {
-    !one.needs_level_two()
+    one.needed_level().is_none()
         && one.request.entries.iter().all(|entry| entry.link.is_none())
         && group.class_of(&one.prepared) == Class::City
 }
 
 /// What is proposed for a request. None: it is refused, or it may have to be proposed twice because the target of a link is not applied.
 async fn command_of(group: &Arc<Group>, one: &Admitted) -> Option<Arc<PreparedCommand>> {
-    if one.needs_level_two() {
+    if one.needed_level().is_some() {
         return None;
     }
     ensure_allowed(group, &one.prepared).await.ok()?;

@@ -54,6 +54,7 @@ fn old(stored: &v1::StoredEntry) -> Old {
         now_seq: None,
         outcomes: None,
         rebook: None,
+        net_request: None,
     };
     Old { entry: stored.entry.clone().unwrap(), salvaged, then: outcome_of(stored).result }
 }

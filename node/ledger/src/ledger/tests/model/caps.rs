@@ -19,7 +19,7 @@ use crate::ledger::{Command, Outcome};
 const BANKS: [(&str, i64); 4] = [("A", 0), ("B", 5), ("C", 10), ("D", 20)];
 
 #[derive(Debug, Clone)]
-enum Action {
+pub(super) enum Action {
     /// A payment, a hold, or an adjustment in the late session.
     Move {
         kind: Kind,
@@ -51,7 +51,7 @@ fn action() -> impl Strategy<Value = Action> {
     ]
 }
 
-fn transfer(from: &str, to: &str, amount: i64) -> [Posting; 2] {
+pub(super) fn transfer(from: &str, to: &str, amount: i64) -> [Posting; 2] {
     let posting = |(account, side): (&str, Side)| Posting {
         account: account.into(),
         side: side.into(),
@@ -65,15 +65,15 @@ fn date(cuts: usize) -> String {
     format!("2026-{:02}-{:02}", 3 + (1 + cuts) / 28, 1 + (1 + cuts) % 28)
 }
 
-struct House {
-    replica: Replica,
+pub(super) struct House {
+    pub(super) replica: Replica,
     cuts: usize,
     holds: Vec<Entry>,
     settled: Vec<u32>,
 }
 
 impl House {
-    fn new() -> Self {
+    pub(super) fn new() -> Self {
         let mut house = Self { replica: Replica::new(), cuts: 0, holds: Vec::new(), settled: Vec::new() };
         let rules = JournalRules { declared_accounts: true, rolls_late: true, has_sessions: true };
         house.replica.command(&Command::CreateJournal(JournalSettings { rules, ..settings("j") }));
@@ -89,7 +89,7 @@ impl House {
         house
     }
 
-    fn entry(&self, kind: Kind, postings: Vec<Posting>) -> Entry {
+    pub(super) fn entry(&self, kind: Kind, postings: Vec<Posting>) -> Entry {
         let (key, business_date) = (self.replica.log.len().to_string(), date(self.cuts));
         Entry { key, kind: kind.into(), business_date, postings, ..Entry::default() }
     }
@@ -120,7 +120,7 @@ impl House {
         fitting.get(pick % fitting.len().max(1)).copied()
     }
 
-    fn act(&mut self, action: &Action) {
+    pub(super) fn act(&mut self, action: &Action) {
         match *action {
             Action::Move { kind, from, to, amount } => {
                 let mut entry = self.entry(kind, transfer(BANKS[from].0, BANKS[to].0, amount).to_vec());
@@ -177,7 +177,7 @@ impl House {
     }
 
     /// The worst order for a bank pays out all its credits, and then posts all its holds, before it pays anything in.
-    fn check(&self) {
+    pub(super) fn check(&self) {
         let (journal, unsettled) = (self.replica.ledger.journal("j").unwrap(), self.unsettled());
         for (at, (name, cap)) in BANKS.into_iter().enumerate() {
             let Some(row) = journal.balances(Some(name), None, 1, u64::MAX).pop() else { continue };

@@ -243,6 +243,7 @@ fn step(journal: usize, stages: &[Stage]) -> impl Strategy<Value = Step> + use<>
     prop_oneof![
         5 => (journal(), drafts, prop::bool::weighted(0.7))
             .prop_map(|(journal, drafts, records)| Step::Append { journal, drafts, records }),
+        1 => journal().prop_flat_map(super::net::step),
         3 => (journal(), clearing(stages), any::<bool>())
             .prop_map(|(journal, draft, records)| Step::Clear { journal, draft, records }),
     ]
