@@ -21,6 +21,7 @@
 //! | [`order`] | appends and reads are linearizable |
 //! | [`streams`] | a stream's requests are in F in the order sent, and none is acknowledged behind an unknown outcome |
 //! | [`reads`] | every read returned a part of F's prefix |
+//! | [`safe`] | F has all that a safe tail has shown, even after a takeover |
 //! | [`balances`] | every entry and every currency sum to zero; stated balances are those of F |
 //! | [`rules`] | every entry was booked or refused, and lies, as a naive model of the ledger has it; so do positions |
 //! | [`seals`] | every seal has the hashes that F gives its date and the date before |
@@ -49,6 +50,7 @@ mod reads;
 mod refused;
 mod replicas;
 mod rules;
+mod safe;
 mod salvaged;
 #[cfg(test)]
 mod sample;
@@ -85,6 +87,7 @@ const INVARIANTS: &[(&str, Invariant)] = &[
     ("order", order::check),
     ("streams", streams::check),
     ("reads", reads::check),
+    ("safe tail", safe::check),
     ("balances", balances::check),
     ("rules", rules::check),
     ("seals", seals::check),

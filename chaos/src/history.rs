@@ -131,6 +131,11 @@ pub enum Call {
         /// The first seq asked for.
         from: u64,
     },
+    /// The next entries of a tail of class `geo`.
+    TailSafe {
+        /// The first seq asked for.
+        from: u64,
+    },
 }
 
 /// An entry of an append.
@@ -158,7 +163,7 @@ pub enum Outcome {
         /// The chain hash after it.
         chain_hash: Hash32,
     },
-    /// The answer to [`Call::ReadFrom`].
+    /// The answer to [`Call::ReadFrom`] or [`Call::TailSafe`].
     Entries {
         /// The length of the prefix that the read saw.
         head: u64,
@@ -370,7 +375,7 @@ impl Building {
         let fits = match (&operation.call, &outcome) {
             (_, Outcome::Refused { .. } | Outcome::Unknown { .. })
             | (Call::ReadHead, Outcome::Head { .. })
-            | (Call::ReadFrom { .. }, Outcome::Entries { .. }) => true,
+            | (Call::ReadFrom { .. } | Call::TailSafe { .. }, Outcome::Entries { .. }) => true,
             (Call::Append { entries, .. }, Outcome::Appended { receipts }) => {
                 entries.iter().map(|sent| &sent.key).eq(receipts.iter().map(|receipt| &receipt.key))
             }

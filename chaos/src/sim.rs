@@ -38,6 +38,7 @@ pub mod plan;
 pub mod proofs;
 pub mod rejoin;
 pub mod rot;
+mod safe_reader;
 mod second_loss;
 pub mod standing;
 pub mod takeover;
@@ -62,6 +63,7 @@ use self::cluster::Cluster;
 use self::counts::Counts;
 use self::fault::{NODES, node_id};
 use self::plan::Plan;
+use self::safe_reader::SafeReader;
 use self::trace::Trace;
 use crate::checker::{Judgement, Salvaged, check, check_salvaged};
 use crate::history::{FinalLog, Hash32, History, Line, Recorder};
@@ -234,6 +236,7 @@ struct Clients {
     workload: Workload,
     auditor: Auditor,
     clearing: Clearing,
+    reader: SafeReader,
 }
 
 impl Clients {
@@ -247,7 +250,13 @@ impl Clients {
             let workload = Workload::start(&workload_plan(plan), journal, ledgers, recorder, seed);
             let auditor = cluster.ledger(0, CLIENT_PATIENCE);
             let clearing = Clearing::start(cluster.ledger(0, CLIENT_PATIENCE), journal, recorder, plan, seed);
-            Self { workload, clearing, auditor: Auditor::start(auditor, journal, seed, cluster.common.begun) }
+            let reader = SafeReader::start(cluster.ledger(0, CLIENT_PATIENCE), journal, recorder, seed);
+            Self {
+                workload,
+                clearing,
+                reader,
+                auditor: Auditor::start(auditor, journal, seed, cluster.common.begun),
+            }
         };
         (0..).zip(cluster.journals()).zip(&cluster.recorders).map(of_journal).collect()
     }
@@ -316,10 +325,10 @@ async fn happen(cluster: &Arc<Cluster>, plan: &Plan, archive: &ArchivePlan) -> R
     }
     let mut auditors = Vec::new();
     let mut cleared = Ok(());
-    for Clients { workload, auditor, clearing } in clients {
+    for Clients { workload, auditor, clearing, reader } in clients {
         workload.stop(CLIENT_PATIENCE * 2).await;
         cleared = cleared.and(clearing.finish(SETTLE).await);
-        auditors.push(auditor);
+        auditors.push((auditor, reader));
     }
     if let Some(why) = cluster.stopped() {
         return Err(format!("stopped: {why}"));
@@ -327,10 +336,13 @@ async fn happen(cluster: &Arc<Cluster>, plan: &Plan, archive: &ArchivePlan) -> R
     cleared?;
     archive::end::worked_off(cluster, &voters).await?;
     let mut finals = Vec::new();
-    for (group, (auditor, carried_on)) in (0..).zip(auditors.iter().zip(carried_on)) {
+    for (group, ((auditor, reader), carried_on)) in (0..).zip(auditors.iter().zip(carried_on)) {
         let logs = cluster.settled(group, &voters, SETTLE).await?;
         if let Some(log) = logs.first() {
             auditor.judge(log, carried_on)?;
+            if carried_on.is_none() {
+                reader.reaches(log.entries.len() as u64, SETTLE).await?;
+            }
             archive::end::check_keys(cluster, group, &voters, log)?;
         }
         finals.push(logs);

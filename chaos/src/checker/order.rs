@@ -13,7 +13,7 @@
 
 use super::evidence::Attempts;
 use super::{Evidence, Findings};
-use crate::history::Outcome;
+use crate::history::{Call, Outcome};
 
 enum Step {
     /// The append that got this seq is invoked.
@@ -37,6 +37,8 @@ pub(super) fn check(evidence: &Evidence<'_>, findings: &mut Findings) {
     }
     for operation in &evidence.history.operations {
         let (returned, saw) = match operation.returned {
+            // It lags on purpose.
+            _ if matches!(operation.call, Call::TailSafe { .. }) => continue,
             Some((t, Outcome::Head { seq, .. })) => (t, seq),
             Some((t, Outcome::Entries { head, .. })) => (t, head),
             _ => continue,

@@ -39,7 +39,12 @@ pub(super) fn check(evidence: &Evidence<'_>, findings: &mut Findings) {
     }
 }
 
-fn piece(evidence: &Evidence<'_>, from: u64, head: u64, entries: &[EntrySeen]) -> Result<(), String> {
+pub(super) fn piece(
+    evidence: &Evidence<'_>,
+    from: u64,
+    head: u64,
+    entries: &[EntrySeen],
+) -> Result<(), String> {
     if head > evidence.log.len() as u64 {
         return Err(format!("it saw head {head}; the final log ends at {}", evidence.log.len()));
     }

@@ -6,6 +6,7 @@ mod order;
 mod placement;
 mod raft;
 mod rules;
+mod safe;
 mod streams;
 mod sweep;
 

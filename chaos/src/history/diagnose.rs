@@ -70,6 +70,7 @@ const CALLS: &[(&str, &[Field])] = &[
     ("append", &[("entries", Kind::List(SENT))]),
     ("read_head", &[]),
     ("read_from", &[("from", Kind::Number)]),
+    ("tail_safe", &[("from", Kind::Number)]),
 ];
 const OUTCOMES: &[(&str, &[Field])] = &[
     ("appended", &[("receipts", Kind::List(RECEIPT))]),

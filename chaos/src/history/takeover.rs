@@ -2,14 +2,14 @@
 //! final log.
 //!
 //! Invariants: never excused are an undegraded receipt of class `geo`, an entry up to the last one that was known to be committed,
-//! and an answer to a request that was sent afterwards.
+//! what a safe tail has shown, and an answer to a request that was sent afterwards.
 
 use std::borrow::Cow;
 
 use serde::{Deserialize, Serialize};
 use tercet_proto::v1;
 
-use super::{Class, History, Outcome};
+use super::{Call, Class, History, Outcome};
 
 /// A takeover, as recorded in a history.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -51,7 +51,8 @@ impl History {
     pub fn carried_on(&self) -> Cow<'_, Self> {
         let Some(takeover) = self.takeover else { return Cow::Borrowed(self) };
         let mut history = self.clone();
-        for operation in history.operations.iter_mut().filter(|operation| operation.invoked <= takeover.t) {
+        let before = history.operations.iter_mut().filter(|operation| operation.invoked <= takeover.t);
+        for operation in before.filter(|operation| !matches!(operation.call, Call::TailSafe { .. })) {
             operation.returned.take_if(|(_, outcome)| takeover.voids(outcome));
         }
         Cow::Owned(history)

@@ -26,6 +26,7 @@ use tercet_replica::requests::stream::StreamOrder;
 use tercet_replica::requests::{
     Caller, Forward, ForwardBundle, Forwarded, StreamAnswer, Unanswered, balances, days, entries, read,
 };
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::net::{CLIENTS, Net};
@@ -35,6 +36,8 @@ use crate::workload::{self, Known, Ledger, hash, head_seen, journal as journal_r
 
 /// The network's error when a node does not run.
 const REFUSED: &str = "connection refused";
+/// How long a tail waits for entries.
+const TAIL_WINDOW: Duration = Duration::from_millis(400);
 
 /// A client's request.
 #[derive(Clone)]
@@ -126,6 +129,11 @@ impl SimLedger {
     /// One attempt to read a frozen date.
     pub(super) async fn read_day(&self, request: &v1::GetDayRequest) -> Result<v1::GetDayResponse, Refusal> {
         self.call(request, day).await
+    }
+
+    /// The first entries of a tail. None come if it has none within [`TAIL_WINDOW`].
+    pub(super) async fn tail(&self, request: &v1::TailRequest) -> Result<Vec<v1::StoredEntry>, Refusal> {
+        self.call(request, tailed).await
     }
 
     async fn call<M: Clone + Send + 'static, T: Send + 'static>(
@@ -396,6 +404,21 @@ fn balance_page(desk: Desk, request: v1::GetBalancesRequest) -> Answer<v1::GetBa
 
 fn day(desk: Desk, request: v1::GetDayRequest) -> Answer<v1::GetDayResponse> {
     async move { Ok(days::get_day(&desk.replica, &desk.way, &desk.asker(), &request).await?.0) }.boxed()
+}
+
+fn tailed(desk: Desk, request: v1::TailRequest) -> Answer<Vec<v1::StoredEntry>> {
+    async move {
+        let (_running, stopping) = watch::channel(false);
+        let mut feed = entries::tail(&desk.replica, &desk.way, desk.asker(), &request, stopping).await?;
+        while let Ok(Some(message)) = timeout(TAIL_WINDOW, feed.next()).await {
+            let (message, _room) = message?;
+            if !message.entries.is_empty() {
+                return Ok(message.entries);
+            }
+        }
+        Ok(Vec::new())
+    }
+    .boxed()
 }
 
 impl Way {
