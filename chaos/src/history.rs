@@ -211,7 +211,15 @@ pub(crate) fn via_stream(node: &str, stream: u64) -> String {
     format!("{node}{STREAM_MARK}{stream}")
 }
 
+/// The `via` of an append with net limits ends with this.
+pub(crate) const NET_MARK: &str = "+net";
+
 impl Operation {
+    /// Whether it is an append with net limits.
+    pub(crate) fn has_net_limits(&self) -> bool {
+        self.via.ends_with(NET_MARK)
+    }
+
     /// The name of the stream that carried it. A stream's operations were sent in the order of their numbers.
     pub(crate) fn stream(&self) -> Option<&str> {
         self.via.contains(STREAM_MARK).then_some(&self.via)

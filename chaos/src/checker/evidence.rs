@@ -113,6 +113,20 @@ impl<'a> Evidence<'a> {
         self.log.get(at)
     }
 
+    /// The request with net limits that has booked an entry. No client of the harness sends its keys in any other request.
+    pub(super) fn net_request(&self, logged: &Logged<'_>) -> Option<u64> {
+        let attempts = self.attempts(logged.view.as_ref().ok()?.key())?;
+        let booking =
+            attempts.all.iter().find(|attempt| attempt.operation.has_net_limits() && !attempt.refused());
+        booking.map(|attempt| attempt.operation.op)
+    }
+
+    /// Whether the entry of F at this position and the next one came in the same request with net limits.
+    pub(super) fn net_goes_on(&self, at: usize) -> bool {
+        let request = |at: usize| self.net_request(self.log.get(at)?);
+        request(at).is_some_and(|op| request(at + 1) == Some(op))
+    }
+
     /// Whether the loss of a whole site explains that the key is not in F.
     pub(super) fn excused(&self, attempts: &Attempts<'_>) -> bool {
         self.site_lost && attempts.promised() == Some(Class::City)

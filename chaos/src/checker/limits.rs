@@ -1,6 +1,6 @@
 //! No prefix of F breaks a limit: no booked entry moves a balance towards the floor or the ceiling of its account, and beyond it. This needs no
 //! model of the other rules. A part of a hold may move it, because the limit may be newer than the hold. So may a settlement, because
-//! the money has moved already.
+//! the money has moved already. The entries of a request with net limits count as one.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +15,9 @@ type Place<'a> = (&'a str, [u8; 3]);
 pub(super) fn check(evidence: &Evidence<'_>, findings: &mut Findings) {
     let mut limits: BTreeMap<Place<'_>, (Option<i64>, Option<i64>)> = BTreeMap::new();
     let mut balances: BTreeMap<Place<'_>, i128> = BTreeMap::new();
-    for logged in evidence.log.iter().filter(|logged| logged.entry.refused.is_empty()) {
+    let mut changes: BTreeMap<Place<'_>, i128> = BTreeMap::new();
+    for (at, logged) in evidence.log.iter().enumerate().filter(|(_, logged)| logged.entry.refused.is_empty())
+    {
         let Ok(view) = &logged.view else { continue };
         if let Some(BodyView::Account(rule)) = view.extras().body {
             let new =
@@ -25,13 +27,15 @@ pub(super) fn check(evidence: &Evidence<'_>, findings: &mut Findings) {
         if view.kind() == Kind::Hold {
             continue;
         }
-        let mut changes: BTreeMap<Place<'_>, i128> = BTreeMap::new();
         for posting in view.postings() {
             let amount = i128::from(posting.amount);
             let change = if posting.side == Side::Debit { -amount } else { amount };
             *changes.entry((posting.account, posting.currency)).or_default() += change;
         }
-        for (place, change) in changes {
+        if evidence.net_goes_on(at) {
+            continue;
+        }
+        for (place, change) in std::mem::take(&mut changes) {
             let balance = balances.entry(place).or_default();
             *balance += change;
             let (floor, ceiling) = limits.get(&place).copied().unwrap_or_default();

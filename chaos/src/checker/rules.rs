@@ -23,6 +23,9 @@ pub(super) fn check(evidence: &Evidence<'_>, findings: &mut Findings) {
             continue;
         };
         let (open, _) = oracle.open();
+        if evidence.net_request(logged).is_some() {
+            oracle.begin_net();
+        }
         // No client of the harness sends an entry together with one that it is about.
         let before = entry.seq.saturating_sub(1);
         let expected = match oracle.take(entry.seq, &view.to_proto(), before, |_| true) {
@@ -38,6 +41,11 @@ pub(super) fn check(evidence: &Evidence<'_>, findings: &mut Findings) {
                 entry.seq,
                 view.kind()
             ));
+        }
+        if !evidence.net_goes_on(at)
+            && let Err(refused) = oracle.end_net()
+        {
+            findings.add(format!("seq {} ends a request whose net the rules refuse: {refused:?}", entry.seq));
         }
         let goes_on =
             || evidence.log.get(at + 1).is_some_and(|next| are_sent_together(evidence, logged, next));

@@ -80,7 +80,12 @@ impl Auditor {
                 if !(std::mem::replace(&mut was_final, is_final) && is_final) {
                     let _judged = oracle.end_request();
                 }
+                // A booked payment may have come with net limits, which only the checker knows, too.
+                if entry.refused.is_empty() {
+                    oracle.begin_net();
+                }
                 oracle.take(entry.seq, &view.to_proto(), entry.seq.saturating_sub(1), |_| true);
+                let _judged = oracle.end_net();
             }
             if let Some(difference) = books.differences(&page.rows()).first() {
                 return Err(page.wrong(difference));

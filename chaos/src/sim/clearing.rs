@@ -6,6 +6,7 @@
 //!
 //! It is asked to catch up just before the city is lost, so that the takeover loses some of that work, and afterwards, to repeat it. It also
 //! sends what must be refused: a settlement or a seal once more under another key, a settlement that moves too much, a seal with another hash.
+//! And it sends rings of payments with net limits, each of which is beyond any limit of the workload.
 //!
 //! Invariants: every append is in the history, where the checker judges it; the client draws from a generator of its own, and its receipts do
 //! not count as the progress that liveness demands.
@@ -35,7 +36,7 @@ pub(super) use self::tally::Tally;
 use super::client::SimLedger;
 use super::node::mix;
 use super::plan::Plan;
-use crate::history::{Call, Class, Outcome, Recorder};
+use crate::history::{Call, Class, NET_MARK, Outcome, Recorder};
 use crate::workload::{self, Ledger as _};
 
 /// The longest pause between two relaxed rounds.
@@ -46,6 +47,9 @@ const RETRY: Duration = Duration::from_millis(100);
 const TRIES: u32 = 4;
 /// Its number in the history, which no client of the workload has.
 const CLIENT: u32 = 1_000;
+/// The least amount of a payment in a ring, and how much more it may be. The workload's limits are up to 6,000,000,000.
+const RING_AMOUNT: i64 = 20_000_000_000;
+const RING_SPREAD: i64 = 4_000_000_000;
 
 /// The client; see the module. Dropping it ends it.
 pub(super) struct Clearing {
@@ -199,6 +203,7 @@ impl Client {
         self.amend(&journal).await?;
         let accounts = self.accounts(&journal).await?;
         self.pay(&journal, &accounts).await?;
+        self.net(&journal, &accounts).await?;
         // A late session has the number after the first one of the next date.
         let newest = self.positions(0).await?.0.number + 1;
         for number in (1..=newest).rev() {
@@ -239,6 +244,28 @@ impl Client {
             let amount = self.random.random_range(1..1_000);
             let payment = entries::payment(self.new_key(), &journal.business_date, two, amount);
             self.attempt(vec![payment], None).await?;
+        }
+        Ok(())
+    }
+
+    /// Lets the participants pay each other in a ring. After an unknown outcome, and sometimes after a receipt, it is sent again.
+    async fn net(&mut self, journal: &v1::Journal, accounts: &Accounts) -> Result<(), Refusal> {
+        let currency = journal.currencies.iter().choose(&mut self.random).filter(|_| accounts.len() > 1);
+        let Some(currency) = currency else { return Ok(()) };
+        let legs: Vec<(&str, i64)> = accounts
+            .values()
+            .map(|account| (account.as_str(), RING_AMOUNT + self.random.random_range(0..RING_SPREAD)))
+            .collect();
+        let entries = entries::ring(&self.new_key(), &journal.business_date, &currency.code, &legs);
+        let request = v1::AppendRequest {
+            journal: self.journal.clone(),
+            entries,
+            net_limits: true,
+            ..Default::default()
+        };
+        let outcome = self.send(&request, None).await?;
+        if matches!(outcome, Outcome::Unknown { .. }) || self.random.random_ratio(1, 4) {
+            self.send(&request, None).await?;
         }
         Ok(())
     }
@@ -383,14 +410,18 @@ impl Client {
 
     /// One operation of the history.
     async fn attempt(&self, entries: Vec<Entry>, class: Option<Class>) -> Result<Outcome, Refusal> {
-        let sent = entries.iter().map(workload::sent).collect::<Result<_, _>>()?;
         let mut request = v1::AppendRequest { journal: self.journal.clone(), entries, ..Default::default() };
         if class == Some(Class::Geo) {
             request.set_durability_class(v1::DurabilityClass::Geo);
         }
-        let call = Call::Append { entries: sent, class, records: false };
-        let op = self.recorder.invoke(CLIENT, &self.ledger.via(), call);
-        let outcome = self.ledger.append(&request).await;
+        self.send(&request, class).await
+    }
+
+    async fn send(&self, request: &v1::AppendRequest, class: Option<Class>) -> Result<Outcome, Refusal> {
+        let entries = request.entries.iter().map(workload::sent).collect::<Result<_, _>>()?;
+        let via = self.ledger.via() + if request.net_limits { NET_MARK } else { "" };
+        let op = self.recorder.invoke(CLIENT, &via, Call::Append { entries, class, records: false });
+        let outcome = self.ledger.append(request).await;
         self.recorder.returned(op, outcome.clone());
         Ok(outcome)
     }

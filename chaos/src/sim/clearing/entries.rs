@@ -63,6 +63,16 @@ pub(super) fn payment(key: String, date: &str, [from, to]: [&str; 2], amount: i6
     Entry { key, kind: Kind::Payment.into(), business_date: date.into(), postings, ..Entry::default() }
 }
 
+/// The payments by which each account pays the next one, and the last pays the first.
+pub(super) fn ring(key: &str, date: &str, currency: &str, legs: &[(&str, i64)]) -> Vec<Entry> {
+    let leg = |(at, &(from, amount)): (usize, &(&str, i64))| {
+        let (to, _) = legs[(at + 1) % legs.len()];
+        let postings = vec![posting(from, -amount, currency), posting(to, amount, currency)];
+        Entry { postings, ..payment(format!("{key}-{at}"), date, [from, to], amount) }
+    };
+    legs.iter().enumerate().map(leg).collect()
+}
+
 pub(super) fn close_late(number: u32) -> Entry {
     entry(format!("close-late-{number}"), Kind::Session, Body::Session(Box::new(SessionClose { number })))
 }
