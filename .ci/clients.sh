@@ -74,7 +74,10 @@ released_python_client() {
     mkdir "$source"
     git archive "$1" proto | tar -x -C "$source"
     "$python" -m pip -q --disable-pip-version-check install --no-deps --target "$source/site" "$source/proto/clients/python"
-    PYTHONPATH=$source/site suite "python-$1" 0 -- "$python" "$source/proto/clients/python/adapter.py"
+    # The cases that this client was released with.
+    PYTHONPATH=$source/site suite "python-$1" 0 --case={calls,lost-answer,time-out,refusal-after-loss,bare-status,former-epoch} \
+        --case={concurrent-answers,concurrent-links,killed-leader,silent-zone,broken-tail,renewed-certificate,takeover} \
+        -- "$python" "$source/proto/clients/python/adapter.py"
 }
 
 # build_java GOAL... runs Maven. Maven's own code runs once, so optimising it would cost more than it gains.

@@ -5,6 +5,7 @@
 
 mod adapter;
 mod answers;
+mod callbacks;
 mod calls;
 mod concurrent;
 mod gateway;
@@ -48,10 +49,14 @@ pub enum Case {
     BareStatus,
     /// An answer comes from a former epoch
     FormerEpoch,
+    /// An answer belongs to another request
+    ForeignAnswer,
     /// Appends are made at once, and each meets another fate; AppendMany is missing, or spoilt
     ConcurrentAnswers,
     /// Appends are made at once, some are refused, and the connections break or the leader is killed
     ConcurrentLinks,
+    /// Hundreds of appends are made at once, and the callback of each blocks
+    SlowCallbacks,
     /// The leader is killed between appends
     KilledLeader,
     /// The leader's zone falls silent
@@ -82,8 +87,13 @@ impl Case {
             Self::RefusalAfterLoss => answers::refusal_after_loss(stage).await,
             Self::BareStatus => answers::bare_status(stage).await,
             Self::FormerEpoch => answers::former_epoch(stage).await,
+            Self::ForeignAnswer => {
+                answers::foreign_answer(stage).await?;
+                concurrent::exchanged_answers(stage).await
+            }
             Self::ConcurrentAnswers => concurrent::answers(stage).await,
             Self::ConcurrentLinks => concurrent::links(stage).await,
+            Self::SlowCallbacks => callbacks::slow_callbacks(stage).await,
             Self::KilledLeader => links::killed_leader(stage).await,
             Self::SilentZone => links::silent_zone(stage).await,
             Self::BrokenTail => links::broken_tail(stage).await,

@@ -31,7 +31,7 @@ pub(super) use require;
 
 /// A running adapter. Dropping it kills it.
 pub(super) struct Adapter {
-    _process: Child,
+    process: Child,
     input: ChildStdin,
     output: Lines<BufReader<ChildStdout>>,
 }
@@ -51,7 +51,12 @@ impl Adapter {
             .with_context(|| format!("starting the adapter {}", program.display()))?;
         let (input, output) =
             process.stdin.take().zip(process.stdout.take()).context("the adapter's pipes")?;
-        Ok(Self { _process: process, input, output: BufReader::new(output).lines() })
+        Ok(Self { process, input, output: BufReader::new(output).lines() })
+    }
+
+    /// The id of its process. None: it has ended.
+    pub(super) fn id(&self) -> Option<u32> {
+        self.process.id()
     }
 
     /// Sends a command and waits at most `limit` for its reply.

@@ -1,6 +1,7 @@
 //! The cases in which the gateway spoils answers: each decides whether the client knows when money may have moved.
 
 use anyhow::{Context, Result};
+use tercet_proto::canonical::EntryHasher;
 use tercet_proto::reason::{Outcome, Reason, Retry};
 use tercet_proto::refusal::DOMAIN;
 use tercet_proto::v1;
@@ -143,6 +144,37 @@ pub(super) async fn former_epoch(stage: &Stage<'_>) -> Result<()> {
     require!(matches!(reply, Reply::Unknown { .. }), "a receipt of a former epoch gave {reply}");
     for attempt in stage.gateway.attempts() {
         require!(attempt.epoch == NEWEST, "the client has seen epoch {NEWEST}, and sends {}", attempt.epoch);
+    }
+    Ok(())
+}
+
+pub(super) async fn foreign_answer(stage: &Stage<'_>) -> Result<()> {
+    stage.connect_to_gateway(PATIENT).await?;
+    let others = request(vec![stage.next_payment(), stage.next_payment()]);
+    stage.book_directly(others.entries.clone()).await?;
+    let receipts = stage.cluster.observer().append(others).await.context("the receipts of others")?.receipts;
+    type Spoil = fn(&mut Vec<v1::Receipt>);
+    let spoilt: [(&str, Spoil); 6] = [
+        ("another first key", |receipts| receipts[0].key = "other".to_owned()),
+        ("another last key", |receipts| receipts[1].key = "other".to_owned()),
+        ("its keys in another order", |receipts| receipts.swap(0, 1)),
+        ("another journal", |receipts| receipts.iter_mut().for_each(|one| one.journal = "other".to_owned())),
+        ("too few receipts", |receipts| receipts.truncate(1)),
+        ("no receipt", Vec::clear),
+    ];
+    for (what, spoil) in spoilt {
+        let asked = request(vec![stage.next_payment(), stage.next_payment()]);
+        // Apart from the one difference, it looks like the right answer.
+        let mut receipts = receipts.clone();
+        for (receipt, entry) in receipts.iter_mut().zip(&asked.entries) {
+            receipt.key.clone_from(&entry.key);
+            receipt.content_hash = EntryHasher::of(entry)?.content_hash().to_vec().into();
+        }
+        spoil(&mut receipts);
+        stage.gateway.keep(v1::AppendResponse { receipts, ..Default::default() });
+        let reply =
+            scripted(stage, &asked, &[Action::AnswerKept, Action::Refuse(Reason::PermissionDenied)]).await?;
+        require!(matches!(reply, Reply::Unknown { .. }), "an answer with {what} gave {reply}");
     }
     Ok(())
 }

@@ -86,7 +86,7 @@ impl Round {
     }
 
     async fn run(&self, stage: &Stage<'_>, when: &str) -> Result<()> {
-        let replies = stage.append_all(&self.requests).await?;
+        let replies = stage.append_all(&self.requests, None).await?;
         for ((request, expected), reply) in self.requests.iter().zip(&self.expected).zip(&replies) {
             let entry = &request.entries[0];
             require!(
@@ -140,6 +140,11 @@ pub(super) async fn answers(stage: &Stage<'_>) -> Result<()> {
     }
     let passed: &[Action] = &[PASS];
     through_gateway(stage, Many::OmitFirstAnswer, &WITH_LOSSES.map(|expected| (expected, passed))).await
+}
+
+pub(super) async fn exchanged_answers(stage: &Stage<'_>) -> Result<()> {
+    let passed: &[Action] = &[Action::InEpoch(NEWEST_EPOCH)];
+    through_gateway(stage, Many::RotateAnswers, &[(Expected::Receipt, passed)]).await
 }
 
 /// A round whose answers are slow. `fault` strikes when its first entry is booked, so that most answers are still on their way.

@@ -1,6 +1,6 @@
 //! A gRPC proxy in front of the cluster that spoils appends by a script, as load balancers and their timers do by chance.
 //!
-//! Invariants: every attempt is noted before anything is done with it; a receipt always comes from the real nodes; a late attempt of an
+//! Invariants: every attempt is noted before anything is done with it; a receipt always comes from the real nodes, if only for another request; a late attempt of an
 //! earlier script never reaches them.
 
 use std::collections::{HashMap, VecDeque};
@@ -54,6 +54,8 @@ pub(super) enum Action {
     Withhold,
     /// It is not forwarded, and refused as a node would.
     Refuse(Reason),
+    /// It is not forwarded, and gets the answer that was given to [`Gateway::keep`].
+    AnswerKept,
 }
 
 /// What is done with a call of `AppendMany`.
@@ -68,6 +70,8 @@ pub(super) enum Many {
     Forward,
     /// As `Forward`, and the first answer is missing.
     OmitFirstAnswer,
+    /// As `Forward`, and each request gets the answer of the next one.
+    RotateAnswers,
 }
 
 /// An attempt as it has arrived.
@@ -89,6 +93,7 @@ struct Script {
     many: Many,
     /// How many requests were forwarded from messages with several.
     combined: usize,
+    kept: v1::AppendResponse,
 }
 
 /// Takes the next action. The last one stays.
@@ -150,6 +155,11 @@ impl Gateway {
             script.requests.push(request.clone());
             script.concurrent.push((request.clone(), actions.iter().copied().collect()));
         }
+    }
+
+    /// Sets the answer of [`Action::AnswerKept`].
+    pub(super) fn keep(&self, answer: v1::AppendResponse) {
+        self.shared.script().kept = answer;
     }
 
     /// How many requests have arrived in a forwarded `AppendMany` together with others.
@@ -253,7 +263,7 @@ async fn append_many(
     let omitted = match many {
         Many::Unimplemented => return Err(Status::unimplemented("made by a proxy")),
         Many::Refuse(reason) => return Err(refused(reason)),
-        Many::Forward => 0,
+        Many::Forward | Many::RotateAnswers => 0,
         Many::OmitFirstAnswer => 1,
     };
     let mut attempts = Vec::new();
@@ -263,7 +273,10 @@ async fn append_many(
     if attempts.len() > 1 {
         shared.script().combined += attempts.len();
     }
-    let answers = join_all(attempts).await.into_iter().skip(omitted).map(one_of_many).collect();
+    let mut answers: Vec<_> = join_all(attempts).await.into_iter().skip(omitted).map(one_of_many).collect();
+    if matches!(many, Many::RotateAnswers) && !answers.is_empty() {
+        answers.rotate_left(1);
+    }
     Ok(v1::AppendManyResponse { answers })
 }
 
@@ -292,6 +305,7 @@ async fn append(attempt: Attempt, shared: &Shared, close: &Notify) -> Result<Ans
     match action {
         Action::Withhold => return Err(Status::unavailable("upstream connect error")),
         Action::Refuse(reason) => return Err(refused(reason)),
+        Action::AnswerKept => return Ok((shared.script().kept.clone(), None)),
         _ => {}
     }
     let answered = match shared.upstream.append(request).await {
@@ -300,7 +314,7 @@ async fn append(attempt: Attempt, shared: &Shared, close: &Notify) -> Result<Ans
         Err(error) => Err(Status::unavailable(error.to_string())),
     };
     match action {
-        Action::Pass | Action::Withhold | Action::Refuse(_) => answered,
+        Action::Pass | Action::Withhold | Action::Refuse(_) | Action::AnswerKept => answered,
         Action::InEpoch(epoch) => answered.map(|(response, _)| (response, Some(epoch))),
         Action::BookAndClose => {
             close.notify_one();

@@ -20,8 +20,12 @@ pub(super) enum Command {
     Connect(Settings),
     /// Makes one call of the library.
     Call { method: String, request: Value },
-    /// Makes these appends at once, each as a call of its own.
-    Appends { requests: Vec<Value> },
+    /// Makes these appends at once, each as a call of its own. With `callback_ms`, what takes each outcome blocks for so long.
+    Appends {
+        requests: Vec<Value>,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        callback_ms: Option<u64>,
+    },
     /// Replaces the reader by a new one.
     Open { method: String, request: Value },
     /// Takes the reader's next entry.

@@ -1,4 +1,4 @@
-//! The adapter of the Rust client, and two faulty variants that show that the suite can fail.
+//! The adapter of the Rust client, and faulty variants that show that the suite can fail.
 
 use std::io::{BufRead, Write};
 use std::time::{Duration, Instant};
@@ -24,7 +24,12 @@ pub enum Fault {
     ChangesKey,
     /// It reports an append that has run out of time as refused
     TimeoutIsRefusal,
+    /// It starts a thread for each callback that finds no idle one
+    UnboundedThreads,
 }
+
+/// The threads for callbacks that block.
+const CALLBACK_THREADS: usize = 32;
 
 #[derive(Default)]
 struct State {
@@ -38,7 +43,9 @@ struct State {
 /// # Errors
 /// A line is no command, or a reply cannot be written.
 pub fn serve(fault: Option<Fault>) -> Result<()> {
-    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
+    let threads = if fault == Some(Fault::UnboundedThreads) { 1 << 16 } else { CALLBACK_THREADS };
+    let runtime =
+        tokio::runtime::Builder::new_multi_thread().max_blocking_threads(threads).enable_all().build()?;
     let mut state = State::default();
     for line in std::io::stdin().lock().lines() {
         let command = serde_json::from_str(&line?).context("reading a command")?;
@@ -81,9 +88,15 @@ impl State {
                 };
                 Ok(Reply::Ok { response })
             }
-            Command::Appends { requests } => {
-                let (client, _) = connected?;
-                let calls = requests.iter().map(|request| Box::pin(call(&client, "Append", request)));
+            Command::Appends { requests, callback_ms } => {
+                let (client, _) = &connected?;
+                let calls = requests.iter().map(|request| async move {
+                    let result = Box::pin(call(client, "Append", request)).await;
+                    if let Some(pause) = callback_ms.map(Duration::from_millis) {
+                        tokio::task::spawn_blocking(move || std::thread::sleep(pause)).await?;
+                    }
+                    result
+                });
                 let reply =
                     |result: Result<Value>| result.map_or_else(failed, |response| Reply::Ok { response });
                 let replies: Vec<Reply> = join_all(calls).await.into_iter().map(reply).collect();
@@ -185,6 +198,7 @@ impl Fault {
         attempt_timeout: Duration,
     ) -> Result<v1::AppendResponse, ClientError> {
         match self {
+            Self::UnboundedThreads => client.append(request).await,
             Self::TimeoutIsRefusal => client.append(request).await.map_err(|error| match error {
                 ClientError::Unknown { message, .. } => {
                     ClientError::Refused(Refusal::new(Reason::DeadlineExceeded, "", message))

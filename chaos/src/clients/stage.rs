@@ -143,6 +143,11 @@ impl<'a> Stage<'a> {
         self.warm_up().await
     }
 
+    /// The id of the adapter's process.
+    pub(super) async fn adapter_id(&self) -> Result<u32> {
+        self.adapter.lock().await.0.id().ok_or_else(|| Finding("the adapter has ended".to_owned()).into())
+    }
+
     /// Undoes every fault, and waits for the cluster.
     pub(super) async fn heal(&self, within: Duration) -> Result<()> {
         self.set_links(None, |_, _| true);
@@ -224,16 +229,21 @@ impl<'a> Stage<'a> {
     }
 
     /// Lets the client make these appends at once, and returns a reply for each.
-    pub(super) async fn append_all(&self, requests: &[v1::AppendRequest]) -> Result<Vec<Reply>> {
+    pub(super) async fn append_all(
+        &self,
+        requests: &[v1::AppendRequest],
+        callback_ms: Option<u64>,
+    ) -> Result<Vec<Reply>> {
         let ops =
             requests.iter().map(|request| self.invoke(UNDER_TEST, request)).collect::<Result<Vec<_>>>()?;
         let encoded =
             requests.iter().map(|request| encode(request, "AppendRequest")).collect::<Result<_>>()?;
-        let replies: Vec<Reply> = match self.ask(&Command::Appends { requests: encoded }, SLACK).await? {
-            Reply::Ok { response } => serde_json::from_value(response["replies"].clone())
-                .map_err(|error| Finding(format!("`appends` gave no list of replies: {error}")))?,
-            reply => return Err(Finding(format!("`appends` gave {reply}")).into()),
-        };
+        let replies: Vec<Reply> =
+            match self.ask(&Command::Appends { requests: encoded, callback_ms }, SLACK).await? {
+                Reply::Ok { response } => serde_json::from_value(response["replies"].clone())
+                    .map_err(|error| Finding(format!("`appends` gave no list of replies: {error}")))?,
+                reply => return Err(Finding(format!("`appends` gave {reply}")).into()),
+            };
         require!(
             replies.len() == requests.len(),
             "{} appends gave {} replies",

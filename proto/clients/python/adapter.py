@@ -66,6 +66,8 @@ class Adapter:
         return {"outcome": "ok", "response": MessageToDict(response)}
 
     def appends(self, command: Line) -> Line:
+        if "callback_ms" in command:
+            return self.appends_with_callbacks(command)
         together = threading.Barrier(len(command["requests"]))
 
         def append(request: Line) -> Line:
@@ -73,6 +75,17 @@ class Adapter:
             return reply_of(self.call, {"method": "Append", "request": request})
 
         with ThreadPoolExecutor(together.parties) as threads:
+            return {"outcome": "ok", "response": {"replies": list(threads.map(append, command["requests"]))}}
+
+    def appends_with_callbacks(self, command: Line) -> Line:
+        """Calls block, so the application's own pool runs them and what follows them."""
+
+        def append(request: Line) -> Line:
+            reply = reply_of(self.call, {"method": "Append", "request": request})
+            time.sleep(command["callback_ms"] / 1000)
+            return reply
+
+        with ThreadPoolExecutor(64) as threads:
             return {"outcome": "ok", "response": {"replies": list(threads.map(append, command["requests"]))}}
 
     def open(self, command: Line) -> Line:

@@ -29,6 +29,7 @@ type command struct {
 	Requests          []json.RawMessage
 	DeadlineMs        time.Duration `json:"deadline_ms"`
 	AttemptTimeoutMs  time.Duration `json:"attempt_timeout_ms"`
+	CallbackMs        time.Duration `json:"callback_ms"`
 }
 
 type line = map[string]interface{}
@@ -103,6 +104,7 @@ func carryOut(ctx context.Context, asked command) (reply line, err error) {
 			go func(at int, request json.RawMessage) {
 				defer calls.Done()
 				replies[at] = replyTo(ctx, command{Op: "call", Method: "Append", Request: request})
+				time.Sleep(asked.CallbackMs * time.Millisecond)
 			}(at, request)
 		}
 		calls.Wait()

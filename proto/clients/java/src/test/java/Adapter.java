@@ -130,7 +130,8 @@ public final class Adapter {
       requests.add(builder.build());
     }
     List<CompletableFuture<AppendResponse>> calls = new ArrayList<>();
-    requests.forEach(request -> calls.add(client.appendAsync(request)));
+    long callbackMs = command.has("callback_ms") ? command.get("callback_ms").getAsLong() : 0;
+    requests.forEach(request -> calls.add(client.appendAsync(request).whenComplete((response, error) -> block(callbackMs))));
     JsonArray replies = new JsonArray();
     for (CompletableFuture<AppendResponse> call : calls) {
       replies.add(replyOf(() -> reply("ok", "response", json(await(call)))));
@@ -138,6 +139,14 @@ public final class Adapter {
     JsonObject response = new JsonObject();
     response.add("replies", replies);
     return response;
+  }
+
+  private static void block(long millis) {
+    try {
+      Thread.sleep(millis);
+    } catch (InterruptedException interrupted) {
+      Thread.currentThread().interrupt();
+    }
   }
 
   private void closeReader() {
