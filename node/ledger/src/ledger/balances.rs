@@ -6,15 +6,15 @@
 
 mod before;
 mod caps;
+mod checks;
 mod snapshot;
 mod terms;
 
 use std::collections::BTreeMap;
 
-use tercet_proto::canonical::{BusinessDate, EntryView, RawPosting, Refused};
+use tercet_proto::canonical::{BusinessDate, EntryView, RawPosting};
 use tercet_proto::limits::MAX_ACCOUNT_BYTES;
 use tercet_proto::reason::Reason;
-use tercet_proto::v1::account_rule::Status;
 
 use self::before::{Before, Dates, put_before, read_before};
 use self::caps::Caps;
@@ -22,7 +22,7 @@ use self::snapshot::Snapshots;
 pub use self::snapshot::{BalanceSnapshot, SnapshotPage};
 pub use self::terms::Totals;
 pub(super) use self::terms::{Line, Terms};
-use self::terms::{State, add, beyond, subtract};
+use self::terms::{State, add, subtract};
 use super::table::{ByteTable, Seed};
 use super::unplaced::Unplaced;
 
@@ -230,50 +230,6 @@ impl Balances {
     /// Whether anything was ever posted to a balance.
     pub(super) fn has_postings(&self, balance: u32) -> bool {
         self.table.value(balance as usize).totals != Totals::default()
-    }
-
-    /// Checks the status of the accounts. Returns the first posting that one refuses.
-    pub(super) fn refused_by_status(&self, lines: &[Line]) -> Option<Refused> {
-        lines.iter().enumerate().find_map(|(at, line)| {
-            let reason = match self.terms(line.balance)?.status {
-                Status::Unspecified | Status::Open => return None,
-                Status::NoDebit if !line.is_debit => return None,
-                Status::NoCredit if line.is_debit => return None,
-                Status::NoDebit | Status::NoCredit | Status::Frozen => Reason::AccountFrozen,
-                Status::Closed => Reason::AccountClosed,
-            };
-            Some(Refused::at(reason, at))
-        })
-    }
-
-    /// Checks the limits against the net of postings, booked or only held. Returns the first one whose account would move beyond its
-    /// limit, and by how much. An account that is beyond it already may move back. `session` is where they lie.
-    pub(super) fn beyond_limit(
-        &mut self,
-        lines: &[Line],
-        is_hold: bool,
-        (date, session): (BusinessDate, u32),
-    ) -> Option<(usize, u64)> {
-        for line in lines {
-            let terms = self.table.value_mut(line.balance as usize).terms.as_mut();
-            if let Some(terms) = terms.filter(|terms| !terms.is_plain()) {
-                add(&mut terms.pending, line);
-            }
-        }
-        let mut refused = None;
-        for (at, line) in lines.iter().enumerate() {
-            let slot = self.table.value_mut(line.balance as usize);
-            let Some(terms) = slot.terms.as_mut().filter(|terms| terms.pending != Totals::default()) else {
-                continue;
-            };
-            // The first posting to an account stands for all of them.
-            let change = std::mem::take(&mut terms.pending);
-            let sums = (slot.totals, change);
-            let over_cap = self.caps.beyond((line.balance, terms), sums, is_hold, (date, session));
-            let short_by = beyond(terms, sums, is_hold, date).max(over_cap);
-            refused = refused.or(short_by.map(|short_by| (at, short_by)));
-        }
-        refused
     }
 
     /// Adds one posting.

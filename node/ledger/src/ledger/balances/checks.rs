@@ -1,0 +1,56 @@
+//! Checks postings against the status and the limits of their accounts.
+//!
+//! Invariant: a check leaves every balance as it was.
+
+use tercet_proto::canonical::{BusinessDate, Refused};
+use tercet_proto::reason::Reason;
+use tercet_proto::v1::account_rule::Status;
+
+use super::Balances;
+use super::terms::{Line, Totals, add, beyond};
+
+impl Balances {
+    /// Checks the status of the accounts. Returns the first posting that one refuses.
+    pub(in crate::ledger) fn refused_by_status(&self, lines: &[Line]) -> Option<Refused> {
+        lines.iter().enumerate().find_map(|(at, line)| {
+            let reason = match self.terms(line.balance)?.status {
+                Status::Unspecified | Status::Open => return None,
+                Status::NoDebit if !line.is_debit => return None,
+                Status::NoCredit if line.is_debit => return None,
+                Status::NoDebit | Status::NoCredit | Status::Frozen => Reason::AccountFrozen,
+                Status::Closed => Reason::AccountClosed,
+            };
+            Some(Refused::at(reason, at))
+        })
+    }
+
+    /// Checks the limits against the net of postings, booked or only held. Returns the first one whose account would move beyond its
+    /// limit, and by how much. An account that is beyond it already may move back. `session` is where they lie.
+    pub(in crate::ledger) fn beyond_limit(
+        &mut self,
+        lines: &[Line],
+        is_hold: bool,
+        (date, session): (BusinessDate, u32),
+    ) -> Option<(usize, u64)> {
+        for line in lines {
+            let terms = self.table.value_mut(line.balance as usize).terms.as_mut();
+            if let Some(terms) = terms.filter(|terms| !terms.is_plain()) {
+                add(&mut terms.pending, line);
+            }
+        }
+        let mut refused = None;
+        for (at, line) in lines.iter().enumerate() {
+            let slot = self.table.value_mut(line.balance as usize);
+            let Some(terms) = slot.terms.as_mut().filter(|terms| terms.pending != Totals::default()) else {
+                continue;
+            };
+            // The first posting to an account stands for all of them.
+            let change = std::mem::take(&mut terms.pending);
+            let sums = (slot.totals, change);
+            let over_cap = self.caps.beyond((line.balance, terms), sums, is_hold, (date, session));
+            let short_by = beyond(terms, sums, is_hold, date).max(over_cap);
+            refused = refused.or(short_by.map(|short_by| (at, short_by)));
+        }
+        refused
+    }
+}
