@@ -20,12 +20,12 @@ var errForeign = status.Error(codes.Unavailable, "the answer belongs to another 
 func belongs(request, response interface{}) bool {
 	switch asked := request.(type) {
 	case *v1.AppendRequest:
-		return areReceiptsFor(asked, response.(*v1.AppendResponse).Receipts)
+		return areReceiptsFor(asked, response.(*v1.AppendResponse))
 	case *v1.AppendManyRequest:
 		answers := response.(*v1.AppendManyResponse).Answers
 		fits := len(answers) == len(asked.Requests)
 		for at := 0; fits && at < len(answers); at++ {
-			fits = answers[at].GetAppended() == nil || areReceiptsFor(asked.Requests[at], answers[at].GetAppended().Receipts)
+			fits = answers[at].GetAppended() == nil || areReceiptsFor(asked.Requests[at], answers[at].GetAppended())
 		}
 		return fits
 	case *v1.CreateJournalRequest:
@@ -53,13 +53,13 @@ func belongs(request, response interface{}) bool {
 	return true
 }
 
-func areReceiptsFor(request *v1.AppendRequest, receipts []*v1.Receipt) bool {
-	if len(receipts) != len(request.Entries) {
+func areReceiptsFor(request *v1.AppendRequest, answer *v1.AppendResponse) bool {
+	if len(answer.Receipts) != len(request.Entries) || answer.NetLimits && !request.NetLimits {
 		return false
 	}
 	// A brief receipt has only a seq. A whole one behind it vouches for it.
 	var unvouched uint64
-	for at, receipt := range receipts {
+	for at, receipt := range answer.Receipts {
 		entry := request.Entries[at]
 		switch {
 		case request.BriefReceipts && receipt.Key == "" && receipt.Seq != 0:

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/hex"
 	"net"
+	"path"
 	"testing"
 
 	"google.golang.org/grpc"
@@ -11,6 +12,28 @@ import (
 
 	v1 "tercet/v1"
 )
+
+// serve returns a connection to a server that answers the methods of Ledger by this script.
+func serve(t *testing.T, script func(method string, stream grpc.ServerStream) error) *Conn {
+	server := grpc.NewServer(grpc.UnknownServiceHandler(func(_ interface{}, stream grpc.ServerStream) error {
+		if method, _ := grpc.MethodFromServerStream(stream); path.Dir(method) == "/tercet.v1.Ledger" {
+			return script(path.Base(method), stream)
+		}
+		return stream.SendMsg(&emptypb.Empty{})
+	}))
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	go server.Serve(listener)
+	t.Cleanup(server.Stop)
+	conn, err := Dial("", listener.Addr().String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(conn.Close)
+	return conn
+}
 
 // An append is repeated until its own receipt comes. The entry is the worked example of WIRE.md.
 func TestOnlyTheReceiptOfTheRequestIsASuccess(t *testing.T) {
@@ -25,23 +48,9 @@ func TestOnlyTheReceiptOfTheRequestIsASuccess(t *testing.T) {
 	answers <- []*v1.Receipt{{Seq: 4, Journal: "j", Key: entry.Key, ContentHash: make([]byte, 32)}}
 	answers <- []*v1.Receipt{{Seq: 5, Journal: "j", Key: entry.Key, ContentHash: content}}
 	close(answers)
-	server := grpc.NewServer(grpc.UnknownServiceHandler(func(_ interface{}, stream grpc.ServerStream) error {
-		if method, _ := grpc.MethodFromServerStream(stream); method != "/tercet.v1.Ledger/Append" {
-			return stream.SendMsg(&emptypb.Empty{})
-		}
+	conn := serve(t, func(_ string, stream grpc.ServerStream) error {
 		return stream.SendMsg(&v1.AppendResponse{Receipts: <-answers})
-	}))
-	listener, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	go server.Serve(listener)
-	defer server.Stop()
-	conn, err := Dial("", listener.Addr().String())
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer conn.Close()
+	})
 	answer, err := v1.NewLedgerClient(conn).Append(context.Background(), &v1.AppendRequest{Journal: "j", Entries: []*v1.Entry{entry}})
 	if err != nil || len(answer.Receipts) != 1 || answer.Receipts[0].Seq != 5 {
 		t.Fatal(answer, err)

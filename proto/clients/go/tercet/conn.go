@@ -227,6 +227,9 @@ func (conn *Conn) inNewestEpoch(result error, answered metadata.MD) error {
 
 // refusalIn returns nil unless the status has a reason that this version knows. A code alone proves nothing.
 func refusalIn(err error) *Refused {
+	if own, isOwn := err.(*Refused); isOwn {
+		return own
+	}
 	said := status.Convert(err)
 	for _, detail := range said.Proto().GetDetails() {
 		info := &wire.ErrorInfo{}

@@ -3,6 +3,7 @@ package tercet
 import (
 	"context"
 	"io"
+	"math"
 	"time"
 
 	"google.golang.org/grpc"
@@ -15,15 +16,17 @@ import (
 
 // stream is one call with many answers.
 type stream struct {
-	conn   *Conn
-	call   grpc.ClientStream
-	cancel context.CancelFunc
+	conn       *Conn
+	endpoint   string
+	call       grpc.ClientStream
+	cancel     context.CancelFunc
+	hasMessage bool
 }
 
 // open returns when the node has begun its answer. The stream outlives ctx, which limits only the opening.
 func (conn *Conn) open(ctx context.Context, node *grpc.ClientConn, method string, request proto.Message) (*stream, error) {
 	own, cancel := context.WithCancel(conn.withEpoch(context.Background()))
-	opened := &stream{conn: conn, cancel: cancel}
+	opened := &stream{conn: conn, endpoint: node.Target(), cancel: cancel}
 	err := opened.within(ctx, func() (err error) {
 		if opened.call, err = node.NewStream(own, &grpc.StreamDesc{ServerStreams: true}, "/tercet.v1.Ledger/"+method); err == nil {
 			// If these fail, the first receive says why.
@@ -109,6 +112,8 @@ type Reader struct {
 	conn    *Conn
 	journal string
 	isTail  bool
+	// GEO: every call asks for it, and every message must echo it.
+	class v1.DurabilityClass
 	// The head at which a read has begun.
 	last    uint64
 	opened  *stream
@@ -123,6 +128,47 @@ func (conn *Conn) Read(journal string, after Cursor) *Reader {
 // Tail returns a reader of the entries behind a cursor, and of all later ones.
 func (conn *Conn) Tail(journal string, after Cursor) *Reader {
 	return &Reader{Cursor: after, conn: conn, journal: journal, isTail: true}
+}
+
+// SafeRead is a Read of what every site holds. A cluster below level 3 refuses that as LEVEL_REFUSED.
+func (conn *Conn) SafeRead(journal string, after Cursor) *Reader {
+	return &Reader{Cursor: after, conn: conn, journal: journal, class: v1.DurabilityClass_GEO}
+}
+
+// SafeTail is a Tail that gives an entry only when every site holds it, so that a takeover by an intact site keeps it. It waits while a
+// site is away. A cluster below level 3 refuses that as LEVEL_REFUSED.
+func (conn *Conn) SafeTail(journal string, after Cursor) *Reader {
+	return &Reader{Cursor: after, conn: conn, journal: journal, isTail: true, class: v1.DurabilityClass_GEO}
+}
+
+// SafeHead returns the newest seq that the asked node knows to be in every site, or 0. Another node may know less.
+func (conn *Conn) SafeHead(ctx context.Context, journal string) (head uint64, err error) {
+	err = conn.repeat(ctx, false, func(ctx context.Context, node *grpc.ClientConn) (err error) {
+		head, err = conn.safeHead(ctx, node, journal)
+		return err
+	})
+	return head, err
+}
+
+// safeHead is one attempt.
+func (conn *Conn) safeHead(ctx context.Context, node *grpc.ClientConn, journal string) (uint64, error) {
+	// From the highest seq, there is only the first message.
+	opened, err := conn.open(ctx, node, "Read", &v1.ReadRequest{Journal: journal, FromSeq: math.MaxUint64, DurabilityClass: v1.DurabilityClass_GEO})
+	defer opened.cancel()
+	first := &v1.ReadResponse{}
+	if err == nil {
+		err = opened.receive(ctx, first)
+	}
+	if err == io.EOF || err == nil && first.DurabilityClass != v1.DurabilityClass_GEO {
+		return 0, opened.tooOld()
+	}
+	return first.HeadSeq, err
+}
+
+// tooOld is the refusal for a node that has ignored the class of a read.
+func (opened *stream) tooOld() error {
+	why := " is too old to show only what every site holds: upgrade all nodes, and raise the cluster to level 3"
+	return &Refused{Reason: "LEVEL_REFUSED", Field: "durability_class", Message: "node " + opened.endpoint + why}
 }
 
 // Next waits for the next entry. It returns io.EOF behind the last one of a read, and the refusal HISTORY_FORKED if a takeover has gone
@@ -161,9 +207,10 @@ func (reader *Reader) Next(ctx context.Context) (*v1.StoredEntry, error) {
 // reopen is one attempt. It has succeeded when entries have come, or a tail has stayed open for a second.
 func (reader *Reader) reopen(ctx context.Context, node *grpc.ClientConn) error {
 	from, after := reader.Cursor.Seq+1, reader.Cursor.ChainHash
-	method, request := "Read", proto.Message(&v1.ReadRequest{Journal: reader.journal, FromSeq: from, ToSeq: reader.last, AfterChainHash: after})
+	method, request := "Read", proto.Message(&v1.ReadRequest{
+		Journal: reader.journal, FromSeq: from, ToSeq: reader.last, AfterChainHash: after, DurabilityClass: reader.class})
 	if reader.isTail {
-		method, request = "Tail", &v1.TailRequest{Journal: reader.journal, FromSeq: from, AfterChainHash: after}
+		method, request = "Tail", &v1.TailRequest{Journal: reader.journal, FromSeq: from, AfterChainHash: after, DurabilityClass: reader.class}
 	}
 	opened, err := reader.conn.open(ctx, node, method, request)
 	if err != nil {
@@ -172,7 +219,12 @@ func (reader *Reader) reopen(ctx context.Context, node *grpc.ClientConn) error {
 	reader.opened = opened
 	for begun := time.Now(); len(reader.waiting) == 0; {
 		if err := reader.receive(ctx); err != nil {
-			if reader.isTail && err == errSilence && time.Since(begun) >= time.Second {
+			if reader.isTail && err == errSilence && reader.class == v1.DurabilityClass_GEO && !opened.hasMessage {
+				// A safe tail begins with a message. The idle tail of an older node has none, and its answer to a read gives it away.
+				if _, err := reader.conn.safeHead(ctx, node, reader.journal); err != nil {
+					return err
+				}
+			} else if reader.isTail && err == errSilence && time.Since(begun) >= time.Second {
 				return nil
 			}
 			return err
@@ -185,6 +237,10 @@ func (reader *Reader) reopen(ctx context.Context, node *grpc.ClientConn) error {
 func (reader *Reader) receive(ctx context.Context) error {
 	message := &v1.ReadResponse{}
 	err := reader.opened.receive(ctx, message)
+	isEmptyRead := err == io.EOF && !reader.isTail && !reader.opened.hasMessage
+	if reader.class == v1.DurabilityClass_GEO && (isEmptyRead || err == nil && message.DurabilityClass != reader.class) {
+		err = reader.opened.tooOld()
+	}
 	chainHash := reader.Cursor.ChainHash
 	for at, entry := range message.Entries {
 		if due := reader.Cursor.Seq + 1 + uint64(at); err == nil && entry.Seq != due {
@@ -201,7 +257,7 @@ func (reader *Reader) receive(ctx context.Context) error {
 	if reader.last == 0 {
 		reader.last = message.HeadSeq
 	}
-	reader.waiting = message.Entries
+	reader.waiting, reader.opened.hasMessage = message.Entries, true
 	return nil
 }
 

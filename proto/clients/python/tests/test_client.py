@@ -36,9 +36,9 @@ def chain_hash(seq: int) -> bytes:
     return hashlib.sha256(chain_hash(seq - 1) + bytes([seq]) * 32).digest() if seq else bytes(32)
 
 
-def entries(*seqs: int, head: int = 0) -> Any:
+def entries(*seqs: int, head: int = 0, geo: bool = False) -> Any:
     stored = [v1.StoredEntry(seq=seq, entry_hash=bytes([seq]) * 32, chain_hash=chain_hash(seq)) for seq in seqs]
-    return v1.ReadResponse(entries=stored, head_seq=head)
+    return v1.ReadResponse(entries=stored, head_seq=head, durability_class=v1.GEO if geo else 0)
 
 
 def until_cancelled(context: Any) -> None:
@@ -48,9 +48,11 @@ def until_cancelled(context: Any) -> None:
 
 
 class Calls(unittest.TestCase):
-    def serve(self, method: str, handler: Callable[[Any, Any], Iterator[Any]]) -> str:
-        request = getattr(v1, f"{method}Request")
-        handlers = {method: grpc.unary_stream_rpc_method_handler(handler, request.FromString, lambda answer: answer.SerializeToString())}
+    def serve(self, methods: str, handler: Callable[[Any, Any], Iterator[Any]]) -> str:
+        handlers = {
+            method: grpc.unary_stream_rpc_method_handler(handler, getattr(v1, f"{method}Request").FromString, lambda answer: answer.SerializeToString())
+            for method in methods.split()
+        }
         server = grpc.server(ThreadPoolExecutor(8), [grpc.method_handlers_generic_handler("tercet.v1.Ledger", handlers)])
         port = server.add_insecure_port("127.0.0.1:0")
         server.start()
@@ -212,6 +214,45 @@ class Calls(unittest.TestCase):
             is_reopened = opened.acquire(timeout=30) and opened.acquire(timeout=30)
             reader.close()
             self.assertEqual((is_reopened, reading.result()), (True, []))
+
+    def test_a_safe_tail_keeps_its_class_and_takes_nothing_from_an_older_node(self) -> None:
+        asked = []
+
+        def answer(request: Any, _: Any) -> Iterator[Any]:
+            asked.append((request.from_seq, request.durability_class))
+            if request.from_seq != 4:
+                yield entries(head=1, geo=True)
+            if request.from_seq <= 4:
+                yield entries(request.from_seq, geo=request.from_seq != 4)
+
+        reader = self.client(self.serve("Read Tail", answer)).tail("j", geo=True)
+        self.assertEqual([next(reader)[0].seq for _ in range(2)], [2, 3])
+        self.assertRaisesRegex(tercet.Refused, "LEVEL_REFUSED.*too old", next, reader)
+        self.assertEqual((asked, reader.cursor.seq), ([(seq, v1.GEO) for seq in (2**64 - 1, 2, 3, 4)], 3))
+
+    def test_an_older_node_without_entries_is_refused_too(self) -> None:
+        def answer(request: Any, context: Any) -> Iterator[Any]:
+            context.send_initial_metadata([])
+            if isinstance(request, v1.TailRequest):
+                until_cancelled(context)
+            yield from ()
+
+        client = self.client(self.serve("Read Tail", answer))
+        for reader in (client.read("j", geo=True), client.tail("j", tercet.Cursor(), geo=True)):
+            self.assertRaisesRegex(tercet.Refused, "LEVEL_REFUSED.*too old", next, reader)
+        self.assertEqual(list(self.client(self.serve("Read", lambda *_: iter([entries(geo=True)]))).read("j", geo=True)), [])
+
+    def test_receipts_say_whether_limits_were_judged_on_the_net(self) -> None:
+        echoes, asked = [True, False, True, False], []
+
+        def append(request: Any, _: Any) -> Iterator[Any]:
+            asked.append(request.net_limits)
+            yield v1.AppendResponse(receipts=[v1.Receipt(journal="j", key="k")], net_limits=echoes.pop(0))
+
+        client = self.client(self.serve("Append", append))
+        self.assertEqual([client.append("j", PAYMENT, net_limits=net).net_limits for net in (True, True, False)], [True, False, False])
+        # An echo that was not asked for belongs to another request.
+        self.assertEqual(asked, [True, True, False, False])
 
     def test_a_fork_has_its_own_error(self) -> None:
         def tail(_: Any, context: Any) -> Iterator[Any]:

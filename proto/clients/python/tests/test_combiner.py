@@ -24,7 +24,7 @@ def payment(key: str, payload: bytes = b"") -> Any:
 
 
 def receipts(request: Any) -> Any:
-    return v1.AppendResponse(receipts=[v1.Receipt(journal=request.journal, key=request.entries[0].key)])
+    return v1.AppendResponse(receipts=[v1.Receipt(journal=request.journal, key=request.entries[0].key)], net_limits=request.net_limits)
 
 
 def by_key(message: Any, _: Any) -> Any:
@@ -82,8 +82,8 @@ class Combining(unittest.TestCase):
         self.stalled = [self.threads.submit(self.client.append, "j", payment("stalled")) for _ in range(2)]
         self.assertTrue(stalled.acquire(timeout=30) and stalled.acquire(timeout=30))
 
-    def waiting(self, key: str) -> Future[Any]:
-        call = self.threads.submit(self.client.append, "j", payment(key, b"x" * 200))
+    def waiting(self, key: str, **options: bool) -> Future[Any]:
+        call = self.threads.submit(self.client.append, "j", payment(key, b"x" * 200), **options)
         self.assertTrue(self.joined.acquire(timeout=30))
         return call
 
@@ -93,6 +93,12 @@ class Combining(unittest.TestCase):
         self.go_on.set()
         errors = [call.exception(30) for call in calls]
         return [str(getattr(error, "reason", type(error).__name__)) if error else call.result()[0].key for call, error in zip(calls, errors)]
+
+    def test_net_limits_stay_with_their_request(self) -> None:
+        self.start()
+        calls = [self.waiting("a"), self.waiting("b", net_limits=True), self.waiting("c")]
+        self.go_on.set()
+        self.assertEqual(([call.result(30).net_limits for call in calls], self.messages), ([False, True, False], [["a", "b", "c"]]))
 
     def test_each_request_has_its_own_outcome(self) -> None:
         self.start()

@@ -1,7 +1,7 @@
 """The client of Tercet, a replicated ledger store. The messages of its calls are in `tercet.v1`."""
 
 from tercet._amounts import decimal_amount, digits_of, minor_units
-from tercet._client import Client, pages
+from tercet._client import Client, Receipts, pages
 from tercet._entries import close_session, cutoff, declare_position, hold, payment, post_hold, reversal, void_hold
 from tercet._errors import CertificateError, ClientClosed, HistoryForked, OutcomeUnknown, Refused, TercetError, Unreachable
 from tercet._reader import Cursor, Reader
@@ -16,6 +16,7 @@ __all__ = [
     "OutcomeUnknown",
     "Reader",
     "Reason",
+    "Receipts",
     "Refused",
     "TercetError",
     "Unreachable",

@@ -58,7 +58,7 @@ def _is_receipt_for(receipt: v1.Receipt, request: v1.AppendRequest, entry: v1.En
 
 
 def _are_receipts_for(request: v1.AppendRequest, answer: v1.AppendResponse) -> bool:
-    if len(answer.receipts) != len(request.entries):
+    if len(answer.receipts) != len(request.entries) or (answer.net_limits and not request.net_limits):
         return False
     # A brief receipt has only a seq. A whole one behind it vouches for it.
     unvouched = 0

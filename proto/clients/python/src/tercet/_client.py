@@ -11,13 +11,20 @@ from typing import Any, TypeVar
 import tercet.v1 as v1
 from tercet._caller import Caller, Limits, Request
 from tercet._combiner import Combiner
-from tercet._reader import Cursor, Reader
+from tercet._reader import Cursor, Reader, safe_head
 from tercet._router import Router, Target
 
 Asked = TypeVar("Asked")
 Answer = TypeVar("Answer")
 
 START = Cursor()
+
+
+class Receipts(list[v1.Receipt]):
+    """A receipt for each entry of an append, in their order."""
+
+    #: Whether limits were judged on the net of the entries. If not, they were judged one by one; they are booked all the same.
+    net_limits = False
 
 
 class Client:
@@ -88,30 +95,47 @@ class Client:
             response = self._caller.collect(encoded) if streams else self._caller.unary(encoded, writes)
         return response
 
-    def append(self, journal: str, *entries: v1.Entry, record_refusals: bool = False, geo: bool = False) -> list[v1.Receipt]:
+    def append(self, journal: str, *entries: v1.Entry, record_refusals: bool = False, geo: bool = False, net_limits: bool = False) -> Receipts:
         """Appends all entries or none, and returns a receipt for each. Sending them again is safe.
 
         With `record_refusals`, an entry that the journal's rules refuse is recorded, and its receipt has `refused`. `geo` waits for the
-        remote site, too.
+        remote site, too. `net_limits` asks that limits be judged on the net of these payments for each account and currency; an older
+        node judges them one by one, and the result's `net_limits` is False then.
         """
-        request = v1.AppendRequest(journal=journal, entries=entries)
+        request = v1.AppendRequest(journal=journal, entries=entries, net_limits=net_limits)
         if record_refusals:
             request.on_refusal = v1.AppendRequest.RECORD
         if geo:
             request.durability_class = v1.GEO
-        return list(self.append_request(request).receipts)
+        answer = self.append_request(request)
+        receipts = Receipts(answer.receipts)
+        receipts.net_limits = answer.net_limits
+        return receipts
 
-    def read(self, journal: str, after: Cursor = START, *, to_seq: int = 0, local: bool = False) -> Reader:
-        """The entries behind `after`, up to `to_seq` or the present head. A `local` read works without a leader, and may lag."""
+    def read(self, journal: str, after: Cursor = START, *, to_seq: int = 0, local: bool = False, geo: bool = False) -> Reader:
+        """The entries behind `after`, up to `to_seq` or the present head. A `local` read works without a leader, and may lag.
+
+        With `geo`, it shows only what every site holds, as `tail` does.
+        """
         request = v1.ReadRequest(journal=journal, to_seq=to_seq, consistency=v1.LOCAL if local else v1.LINEARIZABLE)
-        return Reader(self._caller, journal, after, request)
+        return Reader(self._caller, journal, after, request, geo)
 
-    def tail(self, journal: str, after: Cursor | None = None) -> Reader:
-        """The entries behind `after`, or behind the present head, and all later ones until the reader is closed."""
-        if after is None:
+    def tail(self, journal: str, after: Cursor | None = None, *, geo: bool = False) -> Reader:
+        """The entries behind `after`, or behind the present head, and all later ones until the reader is closed.
+
+        With `geo`, an entry comes only when every site holds it, so that a takeover by an intact site keeps it, and the head is the
+        `safe_head`. The reader waits while a site is away. A cluster below level 3 refuses that as LEVEL_REFUSED.
+        """
+        if after is None and geo:
+            after = Cursor(self.safe_head(journal))
+        elif after is None:
             head = self.get_journal(v1.GetJournalRequest(name=journal)).head
             after = Cursor(head.seq, head.chain_hash)
-        return Reader(self._caller, journal, after, None)
+        return Reader(self._caller, journal, after, None, geo)
+
+    def safe_head(self, journal: str) -> int:
+        """The newest seq that the asked node knows to be in every site, or 0. Another node may know less."""
+        return self._caller.run(journal, False, lambda node, left: safe_head(self._caller, node, journal, left))
 
     def create_journal(self, request: v1.CreateJournalRequest) -> v1.Journal:
         """Makes a journal, or returns the one that exists with these settings."""

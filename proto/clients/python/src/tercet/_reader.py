@@ -1,6 +1,7 @@
 """Entries as one sequence, over as many calls as it takes.
 
 Invariants: seqs are consecutive; every call names the chain hash of the entry before, so a reader never slips into another history.
+A safe reader asks for class GEO in every call, and takes no message that does not echo it.
 """
 
 from __future__ import annotations
@@ -15,6 +16,8 @@ from tercet import _process as process
 from tercet._answers import follows
 from tercet._attempts import Failure, Kind
 from tercet._caller import Caller, Request, Silence, Stream, foreign_answer
+from tercet._errors import Refused
+from tercet._reason import Reason
 from tercet._router import Node
 
 #: A tail that stays open for so many seconds works, even if no entry comes.
@@ -39,14 +42,38 @@ class Cursor(NamedTuple):
         return cls(int(parts[1]), bytes.fromhex(parts[2] or ""))
 
 
+def _require_echo(node: Node, message: v1.ReadResponse | None) -> None:
+    """An older node ignores the class of a read. None stands for a read that has ended without any message."""
+    if message is None or message.durability_class != v1.GEO:
+        why = f"node {node.endpoint} is too old to show only what every site holds: upgrade all nodes, and raise the cluster to level 3"
+        refusal = Refused(Reason.LEVEL_REFUSED, "durability_class", {}, why)
+        raise Failure(Kind.REFUSED, str(refusal), refusal)
+
+
+def safe_head(caller: Caller, node: Node, journal: str, seconds: float) -> int:
+    """One attempt to learn the newest seq that every site holds."""
+    # From the highest seq, there is only the first message.
+    read = v1.ReadRequest(journal=journal, from_seq=2**64 - 1, durability_class=v1.GEO)
+    stream = Stream(caller, node, Request("Read", journal, read.SerializeToString(), v1.ReadResponse.FromString))
+    try:
+        first = stream.take(min(caller.limits.attempt, seconds))
+    finally:
+        stream.close()
+    _require_echo(node, first)
+    return int(first.head_seq)
+
+
 class Reader:
     """Iterates over pairs of an entry and its cursor. One thread reads, and any thread may close it.
 
     After an error it can be asked again, and goes on behind `cursor`.
     """
 
-    def __init__(self, caller: Caller, journal: str, after: Cursor, read: v1.ReadRequest | None) -> None:
+    def __init__(self, caller: Caller, journal: str, after: Cursor, read: v1.ReadRequest | None, geo: bool = False) -> None:
         self._stream: Stream | None = None
+        #: Whether that stream has brought a message.
+        self._has_message = False
+        self._is_safe = geo
         #: Where it stands.
         self.cursor = after
         self._caller = caller
@@ -92,12 +119,11 @@ class Reader:
         """One attempt. It has succeeded when entries have come, a read has ended, or a tail is steady."""
         if self._ended:
             return
-        from_seq, after = self.cursor.seq + 1, self.cursor.chain_hash
-        if self._read is None:
-            method, encoded = "Tail", v1.TailRequest(journal=self._journal, from_seq=from_seq, after_chain_hash=after).SerializeToString()
-        else:
-            self._read.from_seq, self._read.after_chain_hash = from_seq, after
-            method, encoded = "Read", self._read.SerializeToString()
+        method, asked = ("Tail", v1.TailRequest(journal=self._journal)) if self._read is None else ("Read", self._read)
+        asked.from_seq, asked.after_chain_hash = self.cursor.seq + 1, self.cursor.chain_hash
+        if self._is_safe:
+            asked.durability_class = v1.GEO
+        encoded, self._has_message = asked.SerializeToString(), False
         end = time.monotonic() + min(self._caller.limits.attempt, left)
         stream = self._stream = Stream(self._caller, node, Request(method, self._journal, encoded, v1.ReadResponse.FromString))
         try:
@@ -106,7 +132,10 @@ class Reader:
                     self._take(stream, min(STEADY, end - time.monotonic()))
                 except Silence:
                     if self._read is None and stream.metadata is not None:
-                        return
+                        if self._has_message or not self._is_safe:
+                            return
+                        # A safe tail begins with a message. The idle tail of an older node has none, and its answer to a read gives it away.
+                        safe_head(self._caller, node, self._journal, end - time.monotonic())
                     if time.monotonic() >= end:
                         raise
         except Failure:
@@ -116,6 +145,9 @@ class Reader:
 
     def _take(self, stream: Stream, seconds: float) -> None:
         message = stream.take(seconds)
+        if self._is_safe and (message is not None or (self._read is not None and not self._has_message)):
+            _require_echo(stream.node, message)
+        self._has_message = True
         if message is None:
             if self._read is None or self.cursor.seq < self._owed:
                 raise Failure(Kind.LOST, "the stream has ended early")

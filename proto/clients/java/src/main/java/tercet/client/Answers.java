@@ -17,7 +17,7 @@ final class Answers {
   /** A brief receipt has only its seq. The last receipt is never brief. */
   static boolean fits(AppendRequest request, AppendResponse answer) {
     int count = request.getEntriesCount();
-    boolean fits = answer.getReceiptsCount() == count;
+    boolean fits = answer.getReceiptsCount() == count && (request.getNetLimits() || !answer.getNetLimits());
     for (int at = 0; fits && at < count; at++) {
       Receipt receipt = answer.getReceipts(at);
       boolean isBrief = request.getBriefReceipts() && at < count - 1 && receipt.getKey().isEmpty() && receipt.getSeq() != 0;

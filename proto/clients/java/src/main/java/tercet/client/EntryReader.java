@@ -9,12 +9,14 @@ import tercet.client.Failure.Kind;
 import tercet.v1.LedgerOuterClass.ReadRequest;
 import tercet.v1.LedgerOuterClass.ReadResponse;
 import tercet.v1.LedgerOuterClass.TailRequest;
+import tercet.v1.Types.DurabilityClass;
 import tercet.v1.Types.StoredEntry;
 
 /**
  * Entries as one sequence, over as many calls as it takes. One thread reads, and any thread may close it.
  *
  * <p>Invariants: seqs are consecutive; every call names the chain hash of the entry before, so a reader never slips into another history.
+ * A safe reader asks for class GEO in every call, and takes no message that does not echo it.
  */
 public final class EntryReader implements AutoCloseable {
   /** A tail that stays open for so long works, even if no entry comes. */
@@ -22,17 +24,21 @@ public final class EntryReader implements AutoCloseable {
 
   private final Caller caller;
   private final String journal;
+  private final boolean isSafe;
   private final Queue<StoredEntry> waiting = new ArrayDeque<>();
   /** Null: this is a tail. */
   private ReadRequest read;
   /** The last seq that a node has promised for this read. */
   private long owed;
+  /** Whether the open stream has brought a message. */
+  private boolean hasMessage;
   private volatile Cursor cursor;
   private volatile Stream<ReadResponse> stream;
   private volatile CompletableFuture<Void> opening;
   private volatile boolean ended;
 
-  EntryReader(Caller caller, String journal, Cursor after, ReadRequest read) {
+  EntryReader(Caller caller, String journal, Cursor after, ReadRequest read, boolean isSafe) {
+    this.isSafe = isSafe;
     this.caller = caller;
     this.journal = journal;
     this.cursor = after;
@@ -106,6 +112,7 @@ public final class EntryReader implements AutoCloseable {
     long end = System.nanoTime() + Math.min(caller.attemptTimeout, left);
     Stream<ReadResponse> open = new Stream<>(caller, node, request());
     stream = open;
+    hasMessage = false;
     try {
       while (waiting.isEmpty() && !ended) {
         try {
@@ -113,7 +120,11 @@ public final class EntryReader implements AutoCloseable {
         } catch (Failure failure) {
           boolean isSilence = failure.kind == Kind.SILENCE;
           if (isSilence && read == null && open.hasBegun()) {
-            break;
+            if (hasMessage || !isSafe) {
+              break;
+            }
+            // A safe tail begins with a message. The idle tail of an older node has none, and its answer to a read gives it away.
+            SafeReads.head(caller, node, journal, end - System.nanoTime());
           }
           if (!isSilence || end - System.nanoTime() <= 0) {
             throw failure;
@@ -135,7 +146,8 @@ public final class EntryReader implements AutoCloseable {
   private Request<ReadResponse> request() {
     long from = cursor.seq() + 1;
     if (read == null) {
-      TailRequest tail = TailRequest.newBuilder().setJournal(journal).setFromSeq(from).setAfterChainHash(cursor.chainHash()).build();
+      TailRequest tail = TailRequest.newBuilder().setJournal(journal).setFromSeq(from).setAfterChainHash(cursor.chainHash())
+          .setDurabilityClass(isSafe ? DurabilityClass.GEO : DurabilityClass.DURABILITY_CLASS_UNSPECIFIED).build();
       return new Request<>("Tail", journal, tail, ReadResponse.parser());
     }
     return new Request<>("Read", journal, read.toBuilder().setFromSeq(from).setAfterChainHash(cursor.chainHash()).build(), ReadResponse.parser());
@@ -143,6 +155,10 @@ public final class EntryReader implements AutoCloseable {
 
   private void take(Stream<ReadResponse> open, long nanos) throws Failure {
     ReadResponse message = open.take(nanos);
+    if (isSafe && (message != null || (read != null && !hasMessage))) {
+      SafeReads.requireEcho(open.node, message);
+    }
+    hasMessage = true;
     if (message == null) {
       if (read == null || cursor.seq() < owed) {
         throw new Failure(Kind.LOST, "the stream has ended early");

@@ -3,6 +3,7 @@ package tercet.client;
 import com.google.protobuf.InvalidProtocolBufferException;
 import io.grpc.Metadata;
 import io.grpc.Status;
+import java.util.Collections;
 import java.util.EnumSet;
 import java.util.Map;
 import java.util.Set;
@@ -50,6 +51,12 @@ final class Failure extends Exception {
     this.kind = kind;
     this.refusal = refusal;
     this.isUnimplemented = isUnimplemented;
+  }
+
+  /** What a node that ignores a field would have said if it knew of it. */
+  static Failure levelRefused(String field, String message) {
+    Refused refusal = new Refused(Reason.LEVEL_REFUSED, Collections.singletonMap("field", field), message);
+    return new Failure(Kind.REFUSED, refusal.getMessage(), refusal, false);
   }
 
   /** The meaning of a gRPC status other than OK. */

@@ -1,5 +1,6 @@
 package tercet.client;
 
+import com.google.protobuf.ByteString;
 import java.nio.file.Path;
 import java.security.KeyStore;
 import java.time.Duration;
@@ -37,6 +38,7 @@ import tercet.v1.LedgerOuterClass.ReadRequest;
 import tercet.v1.LedgerOuterClass.StreamBalancesRequest;
 import tercet.v1.Types.Account;
 import tercet.v1.Types.Currency;
+import tercet.v1.Types.DurabilityClass;
 import tercet.v1.Types.Entry;
 import tercet.v1.Types.Head;
 import tercet.v1.Types.Journal;
@@ -184,29 +186,61 @@ public final class TercetClient implements AutoCloseable {
     return append(AppendRequest.newBuilder().setJournal(journal).addAllEntries(Arrays.asList(entries)).build()).getReceiptsList();
   }
 
-  /** The entries behind a cursor, up to the present head. */
-  public EntryReader read(String journal, Cursor after) {
-    return new EntryReader(caller, journal, Objects.requireNonNull(after), ReadRequest.newBuilder().setJournal(journal).build());
+  /**
+   * As {@link #append(String, Entry...)}, with limits judged on the net of these payments for each account and currency. If the answer's
+   * {@code getNetLimits()} is false, an older node has judged them one by one. They are booked all the same.
+   */
+  public AppendResponse appendNet(String journal, Entry... payments) throws TercetException {
+    return append(AppendRequest.newBuilder().setJournal(journal).addAllEntries(Arrays.asList(payments)).setNetLimits(true).build());
   }
 
-  /** The entries of a range. */
+  /** The entries behind a cursor, up to the present head. */
+  public EntryReader read(String journal, Cursor after) {
+    return new EntryReader(caller, journal, Objects.requireNonNull(after), ReadRequest.newBuilder().setJournal(journal).build(), false);
+  }
+
+  /** The entries behind a cursor that every site holds now. A cluster below level 3 refuses that as LEVEL_REFUSED. */
+  public EntryReader safeRead(String journal, Cursor after) {
+    ReadRequest request = ReadRequest.newBuilder().setJournal(journal).setDurabilityClass(DurabilityClass.GEO).build();
+    return new EntryReader(caller, journal, Objects.requireNonNull(after), request, true);
+  }
+
+  /** The entries of a range. With class GEO, it is a {@link #safeRead}. */
   public EntryReader read(ReadRequest request) {
     if (request.getFromSeq() == 0 && !request.getAfterChainHash().isEmpty()) {
       throw new IllegalArgumentException("after_chain_hash needs from_seq");
     }
     Cursor after = new Cursor(request.getFromSeq() == 0 ? 0 : request.getFromSeq() - 1, request.getAfterChainHash());
-    return new EntryReader(caller, request.getJournal(), after, request);
+    return new EntryReader(caller, request.getJournal(), after, request, request.getDurabilityClass() == DurabilityClass.GEO);
   }
 
   /** The entries behind a cursor, and all later ones until the reader is closed. */
   public EntryReader tail(String journal, Cursor after) {
-    return new EntryReader(caller, Objects.requireNonNull(journal), Objects.requireNonNull(after), null);
+    return new EntryReader(caller, Objects.requireNonNull(journal), Objects.requireNonNull(after), null, false);
   }
 
   /** The entries that are appended after this call. */
   public EntryReader tail(String journal) throws TercetException {
     Head head = getJournal(GetJournalRequest.newBuilder().setName(journal).build()).getHead();
     return tail(journal, new Cursor(head.getSeq(), head.getChainHash()));
+  }
+
+  /**
+   * As {@link #tail(String, Cursor)}, but an entry comes only when every site holds it, so that a takeover by an intact site keeps it. The
+   * reader waits while a site is away. A cluster below level 3 refuses that as LEVEL_REFUSED.
+   */
+  public EntryReader safeTail(String journal, Cursor after) {
+    return new EntryReader(caller, Objects.requireNonNull(journal), Objects.requireNonNull(after), null, true);
+  }
+
+  /** A safe tail behind the {@link #safeHead}. */
+  public EntryReader safeTail(String journal) throws TercetException {
+    return safeTail(journal, new Cursor(safeHead(journal), ByteString.EMPTY));
+  }
+
+  /** The newest seq that the asked node knows to be in every site, or 0. Another node may know less. */
+  public long safeHead(String journal) throws TercetException {
+    return Caller.await(caller.readBlocking(Objects.requireNonNull(journal), (node, left) -> SafeReads.head(caller, node, journal, left)), false);
   }
 
   /** Makes a journal, or returns the one that exists with these settings. */

@@ -1,6 +1,7 @@
 package tercet.client;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertInstanceOf;
 import static org.junit.jupiter.api.Assertions.assertNull;
 import static org.junit.jupiter.api.Assertions.assertThrows;
@@ -46,10 +47,8 @@ class CallsTest {
     }
   }
 
-  private String serve(String method, Script script) throws IOException {
+  private String serve(String methods, Script script) throws IOException {
     String name = InProcessServerBuilder.generateName();
-    MethodDescriptor<byte[], byte[]> described = MethodDescriptor.newBuilder(Request.BYTES, Request.BYTES)
-        .setType(MethodDescriptor.MethodType.SERVER_STREAMING).setFullMethodName("tercet.v1.Ledger/" + method).build();
     ServerCallHandler<byte[], byte[]> handler = (call, headers) -> {
       call.request(1);
       return new ServerCall.Listener<byte[]>() {
@@ -63,8 +62,12 @@ class CallsTest {
         }
       };
     };
-    Server server = InProcessServerBuilder.forName(name)
-        .addService(ServerServiceDefinition.builder("tercet.v1.Ledger").addMethod(described, handler).build()).build().start();
+    ServerServiceDefinition.Builder service = ServerServiceDefinition.builder("tercet.v1.Ledger");
+    for (String method : methods.split(" ")) {
+      service.addMethod(MethodDescriptor.newBuilder(Request.BYTES, Request.BYTES)
+          .setType(MethodDescriptor.MethodType.SERVER_STREAMING).setFullMethodName("tercet.v1.Ledger/" + method).build(), handler);
+    }
+    Server server = InProcessServerBuilder.forName(name).addService(service.build()).build().start();
     started.add(server::shutdownNow);
     return name + ":1";
   }
@@ -318,6 +321,61 @@ class CallsTest {
     opened.acquire(2);
     reader.close();
     assertNull(reading.get());
+  }
+
+  private static ReadResponse safe(ReadResponse message) {
+    return message.toBuilder().setDurabilityClass(DurabilityClass.GEO).build();
+  }
+
+  private static void assertTooOld(EntryReader reader) {
+    Refused refusal = assertThrows(Refused.class, reader::next);
+    assertEquals("LEVEL_REFUSED durability_class", refusal.reason() + " " + refusal.field());
+  }
+
+  @Test
+  void aSafeTailKeepsItsClassAndTakesNothingFromAnOlderNode() throws Exception {
+    EntryReader reader = client(60_000, serve("Read Tail", (encoded, call) -> {
+      if (call.getMethodDescriptor().getFullMethodName().endsWith("Read")) {
+        send(call, Status.OK, safe(entries(1)));
+        return;
+      }
+      TailRequest request = TailRequest.parseFrom(encoded);
+      long from = request.getFromSeq();
+      asked.add(from + " " + request.getDurabilityClass());
+      if (from < 4) {
+        send(call, Status.UNAVAILABLE, safe(entries(from)), safe(entries(from, from)));
+      } else {
+        send(call, null, entries(from, from));
+      }
+    })).safeTail("j");
+    assertEquals(2, reader.next().getSeq());
+    assertEquals(3, reader.next().getSeq());
+    assertTooOld(reader);
+    assertEquals(3, reader.cursor().seq());
+    assertEquals(Arrays.asList("2 GEO", "3 GEO", "4 GEO"), asked);
+  }
+
+  @Test
+  void anOlderNodeWithoutEntriesIsRefusedToo() throws Exception {
+    TercetClient client = client(60_000, serve("Read Tail", (request, call) ->
+        send(call, call.getMethodDescriptor().getFullMethodName().endsWith("Read") ? Status.OK : null)));
+    assertTooOld(client.safeRead("j", Cursor.START));
+    assertTooOld(client.read(ReadRequest.newBuilder().setJournal("j").setDurabilityClass(DurabilityClass.GEO).build()));
+    assertTooOld(client.safeTail("j", Cursor.START));
+    assertNull(client(60_000, serve("Read", (request, call) -> send(call, Status.OK, safe(entries(0))))).safeRead("j", Cursor.START).next());
+  }
+
+  @Test
+  void anAnswerSaysWhetherLimitsWereJudgedOnTheNet() throws Exception {
+    TercetClient client = client(60_000, serve("Append", (request, call) -> {
+      asked.add("" + AppendRequest.parseFrom(request).getNetLimits());
+      send(call, Status.OK, AppendResponse.newBuilder().addReceipts(Receipt.newBuilder().setJournal("j").setKey("k")).setNetLimits(asked.size() % 2 == 1).build());
+    }));
+    assertTrue(client.appendNet("j", PAYMENT).getNetLimits());
+    assertFalse(client.appendNet("j", PAYMENT).getNetLimits());
+    // An echo that was not asked for belongs to another request.
+    assertFalse(client.append(APPEND).getNetLimits());
+    assertEquals(Arrays.asList("true", "true", "false", "false"), asked);
   }
 
   @Test

@@ -142,6 +142,21 @@ class CombinerTest {
   }
 
   @Test
+  void netLimitsStayWithTheirRequest() throws Exception {
+    start(NEVER);
+    CompletableFuture<AppendResponse> plain = append("a");
+    CompletableFuture<AppendResponse> net = combiner.append(request("b").setNetLimits(true).build());
+    stalled.answer(answers("stalled").getAnswers(0).getAppended());
+    Arrived message = next("AppendMany");
+    assertEquals(AppendManyRequest.newBuilder().addRequests(request("a")).addRequests(request("b").setNetLimits(true)).build(),
+        AppendManyRequest.parseFrom(message.request));
+    AppendManyResponse.Builder answers = answers("a", "b").toBuilder();
+    answers.getAnswersBuilder(1).getAppendedBuilder().setNetLimits(true);
+    message.answer(answers.build());
+    assertEquals(Arrays.asList(false, true), Arrays.asList(plain.get().getNetLimits(), net.get().getNetLimits()));
+  }
+
+  @Test
   void eachRequestHasItsOwnOutcome() throws Exception {
     start(NEVER);
     String[] keys = {"a", "KEY_CONFLICT", "b", "OVERLOADED", "STREAM_ABORTED", "NO_LEADER", "OUTCOME_UNKNOWN", "OF_A_LATER_VERSION", "void"};
