@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import importlib.util
+import os
 import subprocess
 import sys
 import threading
@@ -13,6 +14,8 @@ from typing import Any
 import grpc
 import tercet.v1 as v1
 from test_client import until_cancelled
+
+from tercet import _process
 
 START = """
 import os, signal, sys, threading, time, tercet
@@ -57,7 +60,8 @@ class Process(unittest.TestCase):
         server.start()
         self.addCleanup(lambda: server.stop(0).wait())
         command = [sys.executable, "-u", "-c", f"{before}\n{START}{program}\nos._exit(0)", f"127.0.0.1:{port}"]
-        done = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
+        env = {name: value for name, value in os.environ.items() if name != "GRPC_ENABLE_FORK_SUPPORT"}
+        done = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False, env=env)
         self.assertEqual(done.returncode, 0, done.stderr)
         return done.stdout.splitlines()
 
@@ -72,19 +76,43 @@ print(pay(client, "parent"))
         self.assertRegex(said.pop(2), "^ClientClosed: .*forked.*make a new one")
         self.assertEqual(said, ["unused", "parent", "new", "parent"])
 
-    def test_a_fork_during_a_call_leaves_the_child_no_client(self) -> None:
-        # gRPC's own handlers crash the parent in some versions.
-        before = "import os; os.environ['GRPC_ENABLE_FORK_SUPPORT'] = '0'"
-        program = """
+    @unittest.skipIf(tuple(map(int, grpc.__version__.split(".")[:2])) < (1, 80), "this grpcio does not survive a fork during a call")
+    def test_after_a_fork_during_a_call_a_new_client_works(self) -> None:
+        used, *others = self.output_of("""
 threading.Thread(target=pay, args=(client, "stalled"), daemon=True).start()
 pay(client, "after")
+in_child(lambda: pay(client, "used"))
+in_child(lambda: pay(tercet.Client(sys.argv[1], connect_timeout=10), "new"))
+print(pay(client, "parent"))
+""")
+        self.assertRegex(used, "^ClientClosed: .*forked.*make a new one")
+        self.assertEqual(others, ["new", "parent"])
+
+    def test_a_child_is_refused_where_grpc_would_hang(self) -> None:
+        for version, setting, has_channels, is_busy, is_green, why in (
+            ("1.51.3", "", True, False, False, "^$"),
+            ("1.51.3", "1", True, False, True, "^$"),
+            ("1.86.1", "0", False, False, False, "^$"),
+            ("1.80.0rc1", "", True, True, False, "^$"),
+            ("2.0.0", "", True, True, False, "^$"),
+            ("1.78.2", "", True, True, False, "upgrade"),
+            ("1.86.1", "1", True, True, False, "unset"),
+            ("1.86.1", "False", True, False, False, "unset"),
+            ("1.86.1", "", True, True, True, "gevent"),
+        ):
+            self.assertRegex(_process.obstacle(version, setting, has_channels, is_busy, is_green), why)
+
+    def test_without_fork_support_an_open_client_leaves_the_child_none(self) -> None:
+        before = "import os; os.environ['GRPC_ENABLE_FORK_SUPPORT'] = '0'"
+        program = """
+pay(client, "before")
 in_child(lambda: pay(client, "used"))
 in_child(lambda: pay(tercet.Client(sys.argv[1]), "new"))
 print(pay(client, "parent"))
 """
         used, new, parent = self.output_of(program, before)
         for said in (used, new):
-            self.assertRegex(said, "^ClientClosed: .*under way.*forked")
+            self.assertRegex(said, "^ClientClosed: .*forked.*GRPC_ENABLE_FORK_SUPPORT=0")
         self.assertEqual(parent, "parent")
 
     @unittest.skipUnless(importlib.util.find_spec("gevent"), "gevent is not installed")

@@ -6,9 +6,12 @@ Invariant: a child never uses, cancels or closes what its parent has opened. Bot
 from __future__ import annotations
 
 import os
+import re
 import sys
 import weakref
 from typing import Any
+
+import grpc
 
 from tercet._errors import ClientClosed
 
@@ -18,14 +21,33 @@ _open: weakref.WeakSet[object] = weakref.WeakSet()
 busy: set[object] = set()
 #: What must not be collected, because gRPC would then cancel or close it: above all, what a child has of its parent's.
 kept: list[object] = []
-#: Whether a thread was within gRPC when this process was forked. Then even new channels hang or crash.
-_is_torn = False
+#: Why even new channels would hang or crash in this process. Empty: they work.
+_torn_by = ""
+FORK_SUPPORT = "GRPC_ENABLE_FORK_SUPPORT"
+#: From this version on, gRPC's own handlers give a child working channels, whatever the parent was doing.
+FORKS_DURING_CALLS = (1, 80)
+
+
+def obstacle(version: str, fork_support: str, has_channels: bool, is_busy: bool, has_greenlets: bool) -> str:
+    """What keeps gRPC from working in a child, by the parent's state at the fork. Empty: nothing."""
+    if has_channels and fork_support.lower() in ("0", "f", "false", "n", "no"):
+        return f"a client was open when this process was forked, and with {FORK_SUPPORT}={fork_support} gRPC does not survive that: unset it,"
+    if not is_busy:
+        return ""
+    during = "a call or a reader was under way when this process was forked, and gRPC does not survive that"
+    if has_greenlets:
+        return f"{during} under gevent:"
+    if tuple(map(int, re.findall("[0-9]+", version)[:2])) < FORKS_DURING_CALLS:
+        return f"{during} in grpcio {version}: upgrade to 1.80,"
+    # Turned on by name, it runs further handlers, which wait for the parent's calls.
+    return f"{during} with {FORK_SUPPORT}={fork_support}: unset it," if fork_support else ""
 
 
 def _after_fork() -> None:
-    global _is_torn
-    _is_torn = _is_torn or bool(busy)
-    kept.extend(_open)
+    global _torn_by
+    _torn_by = _torn_by or obstacle(grpc.__version__, os.environ.get(FORK_SUPPORT, ""), bool(_open), bool(busy), is_green())
+    kept.extend((*_open, *busy))
+    busy.clear()
 
 
 if hasattr(os, "register_at_fork"):
@@ -33,11 +55,8 @@ if hasattr(os, "register_at_fork"):
 
 
 def forked() -> ClientClosed:
-    if _is_torn:
-        return ClientClosed(
-            "a call or a reader was under way when this process was forked, and gRPC does not survive that: "
-            "fork before the first call, or start processes with `spawn`"
-        )
+    if _torn_by:
+        return ClientClosed(f"{_torn_by} fork before the first call, or start processes with `spawn`")
     return ClientClosed("this client was used before the process was forked, and its connections are the parent's: make a new one after the fork")
 
 
@@ -53,7 +72,7 @@ def _thread_pool() -> Any:
 
 def opening(router: object, channels: int) -> int:
     """Prepares for a router's channels. Returns the number of threads that gevent's pool has gained for them."""
-    if _is_torn:
+    if _torn_by:
         raise forked()
     _open.add(router)
     if not is_green():
