@@ -45,7 +45,11 @@ func belongs(request, response interface{}) bool {
 	case *v1.GetPositionsRequest:
 		return asked.Session == 0 || response.(*v1.GetPositionsResponse).GetSession().GetNumber() == asked.Session
 	case *v1.GetDayRequest:
-		return asked.Date == "" || response.(*v1.GetDayResponse).GetDay().GetDate() == asked.Date
+		day := response.(*v1.GetDayResponse)
+		return (asked.Date == "" || day.GetDay().GetDate() == asked.Date) && (asked.ProveSeq == 0 || day.GetProof().GetSeq() == asked.ProveSeq)
+	case *v1.ListAccountsRequest:
+		accounts := response.(*v1.ListAccountsResponse).Accounts
+		return asked.Participant == "" || len(accounts) == 0 || accounts[0].GetRule().GetParticipant() == asked.Participant
 	case *v1.GetStatementRequest:
 		closing := response.(*v1.GetStatementResponse).Closing
 		return len(closing) == 0 || closing[0].Account == asked.Account

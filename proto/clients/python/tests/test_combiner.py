@@ -94,6 +94,10 @@ class Combining(unittest.TestCase):
         errors = [call.exception(30) for call in calls]
         return [str(getattr(error, "reason", type(error).__name__)) if error else call.result()[0].key for call, error in zip(calls, errors)]
 
+    def test_no_refusal_counts_beside_a_misplaced_receipt(self) -> None:
+        self.start()
+        self.assertEqual(self.together("a", "KEY_CONFLICT", "mixed"), ["OutcomeUnknown"] * 3)
+
     def test_net_limits_stay_with_their_request(self) -> None:
         self.start()
         calls = [self.waiting("a"), self.waiting("b", net_limits=True), self.waiting("c")]
@@ -113,7 +117,6 @@ class Combining(unittest.TestCase):
             "OUTCOME_UNKNOWN": "OutcomeUnknown",
             "OF_A_LATER_VERSION": "OutcomeUnknown",
             "void": "OutcomeUnknown",
-            "mixed": "OutcomeUnknown",
         }
         self.assertEqual(self.together(*ends), list(ends.values()))
         self.assertEqual((self.messages, sorted(self.alone)), ([list(ends)], sorted(list(ends)[3:])))

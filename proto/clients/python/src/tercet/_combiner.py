@@ -189,6 +189,10 @@ class Combiner:
             answers = self.caller.exchange(node, Request("AppendMany", first.journal, encoded, v1.AppendManyResponse.FromString), left).answers
             if len(answers) != len(members):
                 raise Failure(Kind.LOST, f"it has given {len(answers)} answers to {len(members)} requests")
+            # Refusals name no request, so beside a misplaced receipt they may be misplaced, too.
+            for member, answer in zip(members, answers):
+                if answer.HasField("appended") and (mix_up := member.request.mix_up(answer.appended)):
+                    raise mix_up
         except Failure as failure:
             reason = failure.refusal and failure.refusal.reason
             if reason is Reason.PERMISSION_DENIED:
@@ -198,12 +202,12 @@ class Combiner:
             # A refusal of the message is no verdict on its requests.
             is_definite = failure.refusal is not None or failure.code == "UNIMPLEMENTED"
             return [None if is_definite else Failure(Kind.LOST, str(failure)) for _ in members]
-        return [self._outcome(member.request, answer) for member, answer in zip(members, answers)]
+        return [self._outcome(answer) for answer in answers]
 
-    def _outcome(self, request: Request, answer: v1.AppendStreamResponse) -> v1.AppendResponse | Failure | None:
+    def _outcome(self, answer: v1.AppendStreamResponse) -> v1.AppendResponse | Failure | None:
         is_current = self.caller.router.is_current(answer.epoch)
         if answer.HasField("appended"):
-            return (request.mix_up(answer.appended) or answer.appended) if is_current else former_epoch(answer.epoch)
+            return answer.appended if is_current else former_epoch(answer.epoch)
         if not answer.HasField("refused"):
             return Failure(Kind.LOST, "the answer has no result")
         refused = answer.refused

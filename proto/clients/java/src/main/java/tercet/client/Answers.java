@@ -1,8 +1,14 @@
 package tercet.client;
 
+import com.google.protobuf.ByteString;
+import java.util.function.Predicate;
 import tercet.v1.LedgerOuterClass.AppendRequest;
 import tercet.v1.LedgerOuterClass.AppendResponse;
 import tercet.v1.LedgerOuterClass.GetEntryRequest;
+import tercet.v1.LedgerOuterClass.GetStatementRequest;
+import tercet.v1.LedgerOuterClass.GetStatementResponse;
+import tercet.v1.Types.DayBalance;
+import tercet.v1.Types.Entry;
 import tercet.v1.Types.Receipt;
 import tercet.v1.Types.StoredEntry;
 
@@ -14,16 +20,46 @@ final class Answers {
     return new Failure(Failure.Kind.LOST, "its answer is for another request");
   }
 
-  /** A brief receipt has only its seq. The last receipt is never brief. */
+  /** A brief receipt has only a seq. A whole one behind it vouches for it. */
   static boolean fits(AppendRequest request, AppendResponse answer) {
-    int count = request.getEntriesCount();
-    boolean fits = answer.getReceiptsCount() == count && (request.getNetLimits() || !answer.getNetLimits());
-    for (int at = 0; fits && at < count; at++) {
-      Receipt receipt = answer.getReceipts(at);
-      boolean isBrief = request.getBriefReceipts() && at < count - 1 && receipt.getKey().isEmpty() && receipt.getSeq() != 0;
-      fits = isBrief || (receipt.getKey().equals(request.getEntries(at).getKey()) && receipt.getJournal().equals(request.getJournal()));
+    if (answer.getReceiptsCount() != request.getEntriesCount() || (answer.getNetLimits() && !request.getNetLimits())) {
+      return false;
     }
-    return fits;
+    long unvouched = 0;
+    for (int at = 0; at < answer.getReceiptsCount(); at++) {
+      Receipt receipt = answer.getReceipts(at);
+      if (request.getBriefReceipts() && receipt.getKey().isEmpty() && receipt.getSeq() != 0) {
+        unvouched = receipt.getSeq();
+      } else if (!fits(request, request.getEntries(at), receipt)) {
+        return false;
+      } else if (receipt.getSeq() > unvouched) {
+        unvouched = 0;
+      }
+    }
+    return unvouched == 0;
+  }
+
+  private static boolean fits(AppendRequest request, Entry entry, Receipt receipt) {
+    // The receipt of a key conflict has no hash. A node may complete a body, as with a currency's digits.
+    boolean hasOwnHash = !receipt.getContentHash().isEmpty() && entry.getBodyCase() == Entry.BodyCase.BODY_NOT_SET;
+    return receipt.getKey().equals(entry.getKey()) && receipt.getJournal().equals(request.getJournal())
+        && (!receipt.hasRefused() || request.getOnRefusal() == AppendRequest.OnRefusal.RECORD)
+        && (!hasOwnHash || receipt.getContentHash().equals(Hashes.content(entry)));
+  }
+
+  /** Whether an entry continues the history that ends with this hash. Without one, any does. */
+  static boolean follows(ByteString chainHash, StoredEntry entry) {
+    return chainHash.isEmpty() || entry.getChainHash().equals(Hashes.sha256(chainHash.concat(entry.getEntryHash())));
+  }
+
+  /** An empty question takes any answer. */
+  static boolean names(String asked, String answered) {
+    return asked.isEmpty() || asked.equals(answered);
+  }
+
+  static boolean fits(GetStatementRequest request, GetStatementResponse part) {
+    Predicate<DayBalance> isAsked = balance -> balance.getAccount().equals(request.getAccount());
+    return part.getOpeningList().stream().allMatch(isAsked) && part.getClosingList().stream().allMatch(isAsked);
   }
 
   static boolean fits(GetEntryRequest request, StoredEntry answer) {

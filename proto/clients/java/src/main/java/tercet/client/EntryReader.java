@@ -1,5 +1,6 @@
 package tercet.client;
 
+import com.google.protobuf.ByteString;
 import java.util.ArrayDeque;
 import java.util.Queue;
 import java.util.concurrent.CancellationException;
@@ -167,10 +168,15 @@ public final class EntryReader implements AutoCloseable {
       return;
     }
     long due = cursor.seq();
+    ByteString chainHash = cursor.chainHash();
     for (StoredEntry entry : message.getEntriesList()) {
       if (entry.getSeq() != ++due) {
         throw new Failure(Kind.UNEXPECTED, "it has sent seq " + entry.getSeq() + " where " + due + " was due");
       }
+      if (!Answers.follows(chainHash, entry)) {
+        throw Answers.foreign();
+      }
+      chainHash = entry.getChainHash();
     }
     if (read != null) {
       read = read.getToSeq() != 0 ? read : read.toBuilder().setToSeq(message.getHeadSeq()).build();

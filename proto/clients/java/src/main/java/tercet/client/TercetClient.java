@@ -302,7 +302,8 @@ public final class TercetClient implements AutoCloseable {
 
   /** As {@link #getBalances(GetBalancesRequest)}, without blocking. */
   public CompletableFuture<GetBalancesResponse> getBalancesAsync(GetBalancesRequest request) {
-    return caller.read(new Request<>("GetBalances", request.getJournal(), request, GetBalancesResponse.parser()));
+    return caller.read(new Request<>("GetBalances", request.getJournal(), request, GetBalancesResponse.parser())
+        .expecting(answer -> answer.getBalancesList().stream().allMatch(one -> Answers.names(request.getAccount(), one.getAccount()))));
   }
 
   /** A declared account, with its limits and balances. */
@@ -312,7 +313,8 @@ public final class TercetClient implements AutoCloseable {
 
   /** As {@link #getAccount(GetAccountRequest)}, without blocking. */
   public CompletableFuture<Account> getAccountAsync(GetAccountRequest request) {
-    return caller.read(new Request<>("GetAccount", request.getJournal(), request, Account.parser()));
+    return caller.read(new Request<>("GetAccount", request.getJournal(), request, Account.parser())
+        .expecting(account -> account.getRule().getAccount().equals(request.getAccount())));
   }
 
   /** One page of declared accounts. */
@@ -322,7 +324,8 @@ public final class TercetClient implements AutoCloseable {
 
   /** As {@link #listAccounts(ListAccountsRequest)}, without blocking. */
   public CompletableFuture<ListAccountsResponse> listAccountsAsync(ListAccountsRequest request) {
-    return caller.read(new Request<>("ListAccounts", request.getJournal(), request, ListAccountsResponse.parser()));
+    return caller.read(new Request<>("ListAccounts", request.getJournal(), request, ListAccountsResponse.parser())
+        .expecting(answer -> answer.getAccountsList().stream().allMatch(one -> Answers.names(request.getParticipant(), one.getRule().getParticipant()))));
   }
 
   /** One page of open holds. */
@@ -353,7 +356,8 @@ public final class TercetClient implements AutoCloseable {
 
   /** As {@link #getPositions(GetPositionsRequest)}, without blocking. */
   public CompletableFuture<GetPositionsResponse> getPositionsAsync(GetPositionsRequest request) {
-    return caller.read(new Request<>("GetPositions", request.getJournal(), request, GetPositionsResponse.parser()));
+    return caller.read(new Request<>("GetPositions", request.getJournal(), request, GetPositionsResponse.parser())
+        .expecting(answer -> request.getSession() == 0 || answer.getSession().getNumber() == request.getSession()));
   }
 
   /** A frozen business date, with its hash. */
@@ -363,7 +367,9 @@ public final class TercetClient implements AutoCloseable {
 
   /** As {@link #getDay(GetDayRequest)}, without blocking. */
   public CompletableFuture<GetDayResponse> getDayAsync(GetDayRequest request) {
-    return caller.read(new Request<>("GetDay", request.getJournal(), request, GetDayResponse.parser()));
+    return caller.read(new Request<>("GetDay", request.getJournal(), request, GetDayResponse.parser())
+        .expecting(answer -> Answers.names(request.getDate(), answer.getDay().getDate())
+            && (request.getProveSeq() == 0 || answer.getProof().getSeq() == request.getProveSeq())));
   }
 
   /** All balances, as of one seq. */
@@ -383,7 +389,8 @@ public final class TercetClient implements AutoCloseable {
 
   /** As {@link #getStatement(GetStatementRequest)}, without blocking. */
   public CompletableFuture<GetStatementResponse> getStatementAsync(GetStatementRequest request) {
-    return caller.collect(new Request<>("GetStatement", request.getJournal(), request, GetStatementResponse.parser()));
+    return caller.collect(new Request<>("GetStatement", request.getJournal(), request, GetStatementResponse.parser())
+        .expecting(part -> Answers.fits(request, part)));
   }
 
   /** All entries with one of some references. */

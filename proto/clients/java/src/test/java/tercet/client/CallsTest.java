@@ -109,9 +109,13 @@ class CallsTest {
   private static ReadResponse entries(long head, long... seqs) {
     ReadResponse.Builder message = ReadResponse.newBuilder().setHeadSeq(head);
     for (long seq : seqs) {
-      message.addEntries(StoredEntry.newBuilder().setSeq(seq).setChainHash(ByteString.copyFromUtf8("hash" + seq)));
+      message.addEntries(StoredEntry.newBuilder().setSeq(seq).setEntryHash(ByteString.copyFromUtf8("entry" + seq)).setChainHash(chainHash(seq)));
     }
     return message.build();
+  }
+
+  private static ByteString chainHash(long seq) {
+    return seq == 0 ? ByteString.EMPTY : Hashes.sha256(chainHash(seq - 1).concat(ByteString.copyFromUtf8("entry" + seq)));
   }
 
   private static Script naming(long seq, String leader) {
@@ -154,6 +158,8 @@ class CallsTest {
       AppendResponse.newBuilder().addReceipts(other.toBuilder().setJournal("other")).build(),
       AppendResponse.newBuilder().addReceipts(Receipt.newBuilder().setSeq(1)).build(),
       AppendResponse.newBuilder().addReceipts(other).addReceipts(other).build(),
+      AppendResponse.newBuilder().addReceipts(other.toBuilder().setContentHash(chainHash(1))).build(),
+      AppendResponse.newBuilder().addReceipts(other.toBuilder().setRefused(Refusal.newBuilder().setReason("LIMIT_EXCEEDED"))).build(),
       AppendResponse.newBuilder().addReceipts(own).build()};
     TercetClient client = client(60_000, serve("Append", (request, call) -> {
       asked.add("");
@@ -162,6 +168,31 @@ class CallsTest {
     assertEquals(Arrays.asList(own), client.append(APPEND.toBuilder().setBriefReceipts(true).build()).getReceiptsList());
     AppendResponse brief = AppendResponse.newBuilder().addReceipts(Receipt.newBuilder().setSeq(6)).addReceipts(own).build();
     assertTrue(Answers.fits(APPEND.toBuilder().addEntries(PAYMENT).setBriefReceipts(true).build(), brief));
+  }
+
+  /** The worked example of WIRE.md. */
+  @Test
+  void theContentHashIsThatOfTheNodes() {
+    Entry.Builder entry = Entries.payment("ord-29401", "2026-03-02", "SENDER", "清算行", 245200, "CZK").toBuilder().setPayload(ByteString.copyFromUtf8("rent"));
+    entry.getReferencesBuilder().setEndToEndId("E2E-7").setUetr("eb6305c9-1f7f-49de-aed0-16487c27b42d");
+    assertEquals(Cursor.parse("0:8fe1964bcb9ca832a6729b98f5e488dc25fbeec55c3e10cce32014cd11ca4d8e").chainHash(), Hashes.content(entry.build()));
+  }
+
+  @Test
+  void aReadTakesNoAnswerToAnotherQuestion() throws Exception {
+    TercetClient client = client(60_000, serve("Read GetBalances", (request, call) -> {
+      asked.add("");
+      boolean isForeign = asked.size() % 2 == 1;
+      if (asked.size() <= 2) {
+        send(call, Status.OK, GetBalancesResponse.newBuilder().addBalances(Balance.newBuilder().setAccount(isForeign ? "B" : "A")).build());
+      } else {
+        ReadResponse.Builder message = entries(2, 2).toBuilder();
+        message.getEntriesBuilder(0).setChainHash(chainHash(isForeign ? 9 : 2));
+        send(call, Status.OK, message.build());
+      }
+    }));
+    assertEquals("A", client.getBalances(GetBalancesRequest.newBuilder().setAccount("A").build()).getBalances(0).getAccount());
+    assertEquals(chainHash(2), client.read("j", new Cursor(1, chainHash(1))).next().getChainHash());
   }
 
   /** It answers once the gate is open, so that callbacks are attached in time. */
@@ -289,13 +320,13 @@ class CallsTest {
     ReadResponse[] answers = {entries(2, 1), entries(1), entries(9, 2)};
     EntryReader reader = client(60_000, serve("Read", (encoded, call) -> {
       ReadRequest request = ReadRequest.parseFrom(encoded);
-      asked.add(request.getFromSeq() + ".." + request.getToSeq() + " " + request.getAfterChainHash().toStringUtf8());
+      asked.add(request.getFromSeq() + ".." + request.getToSeq() + " " + request.getAfterChainHash().equals(chainHash(request.getFromSeq() - 1)));
       send(call, Status.OK, answers[asked.size() - 1]);
     })).read("j", Cursor.START);
     assertEquals(1, reader.next().getSeq());
     assertEquals(2, reader.next().getSeq());
     assertNull(reader.next());
-    assertEquals(Arrays.asList("1..0 ", "2..2 hash1", "2..2 hash1"), asked);
+    assertEquals(Arrays.asList("1..0 true", "2..2 true", "2..2 true"), asked);
   }
 
   @Test
