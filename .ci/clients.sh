@@ -95,6 +95,29 @@ build_java_in() {
         || { tail -60 "$scratch/maven.out"; exit 1; }
 }
 
+# Installs Flink as $FLINK_HOME, and builds the source and $FLINK_JOB as their page says. If that is impossible, it skips and returns 1.
+build_flink_job() {
+    local version debs page=$clients/flink/README.md job=$scratch/job
+    version=$(sed -n 's|.*<flink.version>\(.*\)</flink.version>|\1|p' "$clients/flink/pom.xml")
+    export FLINK_HOME=$target/ci/flink-$version/pyflink FLINK_JOB=$job/outflow.jar
+    mapfile -t debs < <(packages_of flink)
+    dpkg -s "${debs[@]}" > /dev/null 2>&1 || install_packages "${debs[@]}"
+    [ -d "$FLINK_HOME" ] || "$python" -m pip -q --disable-pip-version-check install --no-deps --target "${FLINK_HOME%/*}" "apache-flink-libraries==$version"
+    if [ ! -d "$FLINK_HOME" ] || ! dpkg -s "${debs[@]}" > /dev/null 2>&1; then
+        skip "release_flink: Flink $version or ${debs[*]} is not installed"
+        return 1
+    fi
+    # In a copy, so that no other stage loses the client that it runs.
+    mkdir "$job"
+    git ls-files -z -co --exclude-standard proto | tar -c --null -T - | tar -x -C "$job"
+    awk '/^```java$/ { on = 1; next } /^```$/ { on = 0 } on' "$page" > "$job/OutflowByMinute.java"
+    grep -E '^(mvn|cp|javac|jar) ' "$page" > "$job/build.sh"
+    MAVEN_OPTS="-XX:TieredStopAtLevel=1 -XX:+UseSerialGC" env -C "$job" bash -e build.sh > "$scratch/job.out" 2>&1 || fail "$(tail -60 "$scratch/job.out")"
+    if jar --list --file "$FLINK_JOB" | grep '\.class$' | grep -vE '^(tercet/flink/|OutflowByMinute)'; then
+        fail "the source's jar has classes that a job may have, too"
+    fi
+}
+
 # suite NAME CODE [OPTION...] -- ADAPTER...: runs the conformance suite, which must end with this exit code.
 suite() {
     local name=$1 wanted=$2 code=0
