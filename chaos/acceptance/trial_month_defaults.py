@@ -16,7 +16,20 @@ for name, value in {"DAYS": "5", "PAYMENTS": "60", "BANKS": "12", "KILLS": "0"}.
 
 from harness import ROOT, TERCET, Cluster, run
 from settlement_models import CentralBank, Readers, agree
-from trial_month import BANKS, DATES, DAYS, EXIT_REFUSED, HOUSE, SEED, Line, Month, Session, decimal, expect, statement_in_csv
+from trial_month import (
+    BANKS,
+    DATES,
+    DAYS,
+    EXIT_REFUSED,
+    HOUSE,
+    SEED,
+    Line,
+    Month,
+    Session,
+    decimal,
+    expect,
+    statement_in_csv,
+)
 from trial_survivors import CITY, NEAR, take_over
 
 COLLATERAL, FUND = 100_00, 1_000_00

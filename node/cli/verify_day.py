@@ -15,6 +15,7 @@ from typing import Any
 from xml.etree import ElementTree
 
 DEBIT, CREDIT, REVERSAL, HOLD, SETTLEMENT, DAY_SEAL, AMENDMENT = 1, 2, 4, 6, 11, 14, 15
+RETRACTED = 3
 KINDS = {1: "PAYMENT", 2: "ADJUSTMENT", 4: "REVERSAL", 7: "POST", 11: "SETTLEMENT"}
 MESSAGE, INSTRUCTION, END_TO_END, TRANSACTION, CLEARING_SYSTEM, UETR = range(1, 7)
 ISO_4217 = {  # Currencies by their decimals.
@@ -230,8 +231,11 @@ def camt_entry(pack: Pack, row: Row, entry: Entry, place: int, posting: Posting,
     references += text("UETR", is_uuid and is_uuid[0]) + text("TxId", ids(TRANSACTION)) + text("ClrSysRef", ids(CLEARING_SYSTEM))
     party = other and tag("RltdPties/CdtrAcct" if posting.side == DEBIT else "RltdPties/DbtrAcct", named("Id/Othr/Id", other, 34))
     details = tag("Refs", references) + amount + party + text("RltdDts/AccptncDtTm", iso_time(entry.time)) + text("AddtlTxInf", entry.key)
-    note = entry.kind == SETTLEMENT and f"Settlement of session {Bytes(entry.body).number(4)}, reference {entry.body[9:].decode()}"
-    status = text("RvslInd", entry.kind == REVERSAL and "true") + text("Sts/Cd", "BOOK") + text("BookgDt/Dt", pack.date) + text("ValDt/Dt", pack.date)
+    is_retracted = entry.kind == SETTLEMENT and entry.body[7] == RETRACTED
+    what = "Retracted settlement" if is_retracted else "Settlement"
+    note = entry.kind == SETTLEMENT and f"{what} of session {Bytes(entry.body).number(4)}, reference {entry.body[9:].decode()}"
+    status = text("RvslInd", (entry.kind == REVERSAL or is_retracted) and "true") + text("Sts/Cd", "BOOK")
+    status += text("BookgDt/Dt", pack.date) + text("ValDt/Dt", pack.date)
     return tag("Ntry", amount, status, own, text("BkTxCd/Prtry/Cd", KINDS[entry.kind]), tag("NtryDtls/TxDtls", details), text("AddtlNtryInf", note))
 
 def verify_csv(path: Path, header: str, due: Iterable[list[str]]) -> None:
