@@ -1,10 +1,11 @@
 """Signed packs and instructions, as docs/audit.md has them: OpenSSL verifies ECDSA and SM2, and a bank its own folder alone."""
 
+import shlex
 import shutil
 import subprocess
 import sys
 
-from harness import ROOT, Cluster, run
+from harness import ROOT, TERCET, Cluster, run
 from trial_settlement import DAY, Journal, named, pay
 
 SM2 = "openssl dgst -sm3 -sigopt distid:1234567812345678"
@@ -12,6 +13,10 @@ SM2 = "openssl dgst -sm3 -sigopt distid:1234567812345678"
 
 def shell(dir, command):
     return subprocess.run(command, shell=True, cwd=dir, capture_output=True, timeout=60, check=False).returncode
+
+
+def verify(j, *words):
+    return shell(j.dir, shlex.join(map(str, [TERCET, "pack", "verify", *words])))
 
 
 def make_key(dir, name, curve, digest):
@@ -27,19 +32,18 @@ def check(j, folder, digest, key, trust):
 
     def verdicts():
         each = f'{digest} -verify {j.dir / key}/public.pem -signature "$list.sig" "$list" && sha256sum --strict -c "$list"'
-        said = j.tercet("pack", "verify", folder, *trust, own=False, code=(0, 5))[0]
-        return shell(folder, f"for list in *.sha256; do {each} || exit 1; done") == 0, said.startswith("ok")
+        return shell(folder, f"for list in *.sha256; do {each} || exit 1; done") == 0, verify(j, folder, *trust)
 
-    assert verdicts() == (True, True), folder
+    assert verdicts() == (True, 0), folder
     for path in [path for path in folder.iterdir() if path.suffix != ".pem"]:
         kept = path.read_bytes()
         path.write_bytes(kept[:40] + bytes([kept[40] ^ 1]) + kept[41:])
-        assert verdicts() == (False, False), path
+        assert verdicts() == (False, 5), path
         path.unlink()
-        assert not verdicts()[1], path
+        assert verdicts()[1] == 5, path
         path.write_bytes(kept)
     (folder / "added.xml").write_text("<Document/>")
-    assert not verdicts()[1]
+    assert verdicts()[1] == 5
     (folder / "added.xml").unlink()
 
 
@@ -64,7 +68,7 @@ def trial(dir):
             for _ in range(2):
                 j.tercet(*make, name, *flags)
             assert shell(j.dir, f"diff -r plain {name}") == 0, "signing leaves the pack as it is"
-            assert "every file is signed" in j.tercet("pack", "verify", name, *how[2])[0]
+            assert verify(j, name, *how[2]) == 0
             check(j, shutil.copytree(j.dir / f"{name}.signed/banks/A", j.dir / f"{name}-at-A"), *how)
             j.tercet("settle", "prepare", 1, "--out", f"{name}-rtgs", *flags)
             check(j, f"{name}-rtgs", *how)
@@ -80,12 +84,12 @@ def trial(dir):
         check(j, "notice-at-B", *ecdsa)
 
         for folder in ("key", "key-at-A", "key-rtgs"):
-            j.tercet("pack", "verify", folder, "--signer", "stranger/cert.pem", code=5)
-            j.tercet("pack", "verify", folder, "--signer", "stranger/cert.pem", *ecdsa[2])
-        j.tercet("pack", "verify", "plain", *ecdsa[2], code=5)
-        j.tercet("pack", "verify", "key-at-A", *ecdsa[2], "--expect", "0" * 64, code=5)
-        j.tercet("pack", "verify", "key-at-A", *ecdsa[2], "--journal", "other", own=False, code=5)
-        assert "--verify-command" in j.tercet("pack", "verify", "gm", "--signer", "sm2/cert.pem", code=2)[1]
+            assert verify(j, folder, "--signer", "stranger/cert.pem") == 5
+            assert verify(j, folder, "--signer", "stranger/cert.pem", *ecdsa[2]) == 0
+        assert verify(j, "plain", *ecdsa[2]) == 5
+        assert verify(j, "key-at-A", *ecdsa[2], "--expect", "0" * 64) == 5
+        assert verify(j, "key-at-A", *ecdsa[2], "--journal", "other") == 5
+        assert verify(j, "gm", "--signer", "sm2/cert.pem") == 2
         for flags, code in ((["--sign-command", "false"], 1), (["--sign-command", "cat > /dev/null"], 1), ([*hsm, "--signer", "stranger/cert.pem"], 2)):
             j.tercet(*make, "never", *flags, code=code)
             assert not list(j.dir.glob("*never*"))

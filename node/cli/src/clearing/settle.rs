@@ -199,7 +199,7 @@ impl StageArgs {
         out: Option<&'a PathBuf>,
     ) -> Result<(Client, v1::Journal, Order<'a>), Failure> {
         let Self { which, currencies } = self;
-        let client = which.endpoint.connect()?;
+        let client = which.connect()?;
         let journal = client.get_journal(&which.journal, Consistency::Linearizable).await?;
         let order = Order {
             journal: &which.journal,

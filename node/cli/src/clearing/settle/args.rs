@@ -3,10 +3,13 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use tercet_proto::client::Client;
 use tercet_proto::limits::MAX_REFERENCE_CHARS;
 
 use super::instructions::Out;
+use crate::clearing::signing::SignArgs;
 use crate::common::connect::EndpointArgs;
+use crate::common::exit::Failure;
 
 /// What all verbs take.
 #[derive(Debug, Args)]
@@ -22,6 +25,8 @@ pub(super) struct SessionArgs {
     /// Puts a head.001 header before each Document
     #[arg(long, requires = "out")]
     envelope: bool,
+    #[command(flatten)]
+    pub(super) sign: SignArgs,
     /// Shows what would be done and what is implausible; appends and writes nothing
     #[arg(long, alias = "plan")]
     pub(super) dry_run: bool,
@@ -31,6 +36,11 @@ pub(super) struct SessionArgs {
 }
 
 impl SessionArgs {
+    /// A key that cannot sign fails here, before anything is appended.
+    pub(super) fn connect(&self) -> Result<Client, Failure> {
+        self.sign.load().and_then(|_| self.endpoint.connect())
+    }
+
     pub(super) fn out<'a>(&self, folder: Option<&'a PathBuf>) -> Option<Out<'a>> {
         folder.map(|folder| Out { folder: Path::new(folder), envelope: self.envelope })
     }

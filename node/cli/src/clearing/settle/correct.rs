@@ -52,7 +52,7 @@ fn newest(record: &Record, stage: Stage) -> Option<(usize, &Step, &String)> {
 /// Appends the stage CORRECTED or RETRACTED, and writes its notices.
 pub(super) async fn correct(args: &CorrectArgs, stage: Stage) -> Result<(), Failure> {
     let (which, reference) = (&args.which, &args.reference);
-    let client = which.endpoint.connect()?;
+    let client = which.connect()?;
     let books = Books::load(&client, &which.journal, which.session).await?;
     let currency = &books.currency(args.currency.as_ref())?;
     let (mut record, mut found) = (Record::load(&books, currency).await?, Findings::default());

@@ -74,7 +74,7 @@ fn defaulters<'a>(args: &'a CoverArgs, task: &Task<'_>) -> Result<BTreeMap<&'a s
 
 pub(super) async fn cover(args: &CoverArgs) -> Result<(), Failure> {
     let which = &args.step.which;
-    let client = which.endpoint.connect()?;
+    let client = which.connect()?;
     let books = Books::load(&client, &which.journal, which.session).await?;
     let currency = &books.currency(args.step.currency.as_ref())?;
     let sources = sources(&books, currency, &args.from)?;

@@ -60,7 +60,7 @@ fn sum(parts: &[Part]) -> i128 {
 
 pub(super) async fn repay(args: &RepayArgs) -> Result<(), Failure> {
     let (which, bank) = (&args.step.which, &args.defaulter);
-    let client = which.endpoint.connect()?;
+    let client = which.connect()?;
     let books = Books::load(&client, &which.journal, which.session).await?;
     let currency = &books.currency(args.step.currency.as_ref())?;
     let mut task = Task::load(&args.step, &books, currency).await?;

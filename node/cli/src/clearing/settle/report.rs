@@ -38,7 +38,11 @@ fn shown(path: &Path) -> String {
 }
 
 impl Report<'_> {
+    /// Signs the files first, if that is asked for.
     pub(super) fn print(self) -> Result<(), Failure> {
+        if let Some(signer) = self.which.sign.load()?.filter(|_| !self.which.dry_run) {
+            signer.sign_each(&self.which.journal, self.instructions.iter().chain(self.notices))?;
+        }
         print(&if self.which.json { self.in_json() } else { self.in_words() })
     }
 
