@@ -164,6 +164,10 @@ def a_day(node, dir):
     j.deliver()
     j.check()
     assert [bank.settled() for bank in j.banks.values()] == [{(1, "CNY"): "RTGS-1"}] * 3
+    for verb, reference, settled in (("correct", "RTGS-2", "RTGS-2"), ("retract", "RTGS-2", None), ("final", "RTGS-3", "RTGS-3")):
+        j.tercet("settle", verb, 1, "--reference", reference)
+        j.deliver()
+        assert [bank.settled().get((1, "CNY")) for bank in j.banks.values()] == [settled] * 3, verb
     assert [one.session for one in j.banks[B].bookings][-2:] == [1, 2]
     assert j.rows("deliver", "--out", "out")[0]["files"] == 0
     assert "another journal" in Journal(node, dir, "other", {}).tercet("deliver", "--out", j.dir / "out", code=2)[1]

@@ -12,6 +12,7 @@ use tercet_proto::v1::account_rule::Role;
 use tercet_proto::v1::entry::{Body, Kind};
 use tercet_proto::v1::link::Relation;
 use tercet_proto::v1::posting::Side;
+use tercet_proto::v1::settlement::Stage;
 
 use super::batch::{Batch, Form, Row, Status};
 use crate::clearing::import::sources::{Details, Sources};
@@ -83,14 +84,12 @@ impl Declared {
     }
 }
 
-/// What a stage means for the banks.
-fn status_of(stage: i32) -> Option<&'static str> {
+/// What a stage means for the banks. A cover settles nothing: its session stays prepared until FINAL.
+const fn status_of(stage: Stage) -> Option<&'static str> {
     match stage {
-        // FINAL, and CORRECTED with another reference.
-        2 | 4 => Some("SETTLED"),
-        // RETRACTED.
-        3 => Some("UNSETTLED"),
-        _ => None,
+        Stage::Final | Stage::Corrected => Some("SETTLED"),
+        Stage::Retracted => Some("UNSETTLED"),
+        Stage::Unspecified | Stage::Prepared => None,
     }
 }
 
@@ -137,7 +136,7 @@ impl Sorter {
             _ if stored.refused.is_some() => {}
             Some(Body::Account(rule)) => self.declared.add_account(rule),
             Some(Body::Amendment(amendment)) => self.declared.add_currencies(&amendment.add_currencies),
-            Some(Body::Settlement(it)) => batch.statuses.extend(status_of(it.stage).map(|status| {
+            Some(Body::Settlement(it)) => batch.statuses.extend(status_of(it.stage()).map(|status| {
                 let (currency, reference) = (it.currency.clone(), it.reference.clone());
                 (Status { status: status.to_owned(), session: it.session, currency, reference }, stored.seq)
             })),
