@@ -29,7 +29,8 @@ const BEGIN_MAX: Duration = Duration::from_millis(250);
 /// While a message has waited longer than this, only [`LATE_BYTES`] may wait.
 const WAIT_TARGET: Duration = Duration::from_secs(2);
 const LATE_BYTES: usize = 16 * MIB;
-/// A refusal is held back this long at most. The clients give an attempt 5 s.
+/// A refusal is held back this long at most, and a second more for each MiB, because each repetition has to be received. The clients give an
+/// attempt 5 s, and half a minute more for each MiB.
 const PAUSE_MAX: Duration = Duration::from_secs(3);
 /// How long the place of a refused message is kept. The clients pause for 200 ms at most.
 const AWAY_MAX: Duration = Duration::from_secs(1);
@@ -104,29 +105,31 @@ impl Queue {
         self.last_id
     }
 
-    fn state_of(&mut self, id: u64) -> Option<&mut State> {
-        self.places.iter_mut().find(|place| place.id == id).map(|place| &mut place.state)
+    fn place_of(&mut self, id: u64) -> Option<&mut Place> {
+        self.places.iter_mut().find(|place| place.id == id)
     }
 
     /// A message that was to be kept is shed after all.
     pub(super) fn shed(&mut self, id: u64) {
-        if let Some(state) = self.state_of(id) {
-            *state = State::Draining;
+        if let Some(place) = self.place_of(id) {
+            place.state = State::Draining;
         }
     }
 
     /// The last byte of a message has arrived.
     pub(super) fn arrived(&mut self, id: u64, now: Duration) {
-        match self.state_of(id) {
-            Some(state @ State::Arriving) => *state = State::Waiting { since: now },
-            Some(state @ State::Draining) => *state = State::Pausing { until: now + PAUSE_MAX },
+        let Some(Place { state, bytes, .. }) = self.place_of(id) else { return };
+        let pause = PAUSE_MAX + Duration::from_millis(*bytes as u64 * 1_000 / MIB as u64);
+        match state {
+            State::Arriving => *state = State::Waiting { since: now },
+            State::Draining => *state = State::Pausing { until: now + pause },
             _ => {}
         }
     }
 
     /// The work on a message that was called begins.
     pub(super) fn begin(&mut self, id: u64, now: Duration) {
-        if let Some(State::Working { counts_until, .. }) = self.state_of(id) {
+        if let Some(Place { state: State::Working { counts_until, .. }, .. }) = self.place_of(id) {
             *counts_until = now + TURN_MAX;
         }
     }

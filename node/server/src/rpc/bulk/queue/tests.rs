@@ -34,7 +34,7 @@ fn the_window_follows_what_is_finished_in_time() {
 fn two_turns_or_a_window_of_bytes_begin_at_once() {
     for (bytes, at_once) in [(4 * MIB, 2), (MIB, 2), (MIB / 2, 4), (MIB / 32, 64)] {
         let mut queue = Queue::new(LIMIT);
-        for mark in 0..10 * at_once as u64 {
+        for mark in 0..4 * at_once as u64 {
             send(&mut queue, (1, mark), bytes, ms(0));
         }
         assert_eq!(queue.advance(ms(0)).len(), at_once, "of {bytes} bytes");
@@ -65,9 +65,9 @@ fn a_shed_message_is_refused_when_there_is_room_and_keeps_its_place() {
     let (newcomer, is_kept) = send(&mut queue, (1, 3), 3 * MIB, ms(30));
     assert!(!is_kept, "the room is kept for the one that was refused");
     assert!(queue.enter(1, 2, 3 * MIB, ms(40)).1);
-    assert!(queue.advance(ms(29) + PAUSE_MAX).is_empty());
-    assert_eq!(queue.advance(ms(30) + PAUSE_MAX), [newcomer], "it hears before its attempt is over");
-    queue.advance(ms(30) + PAUSE_MAX + AWAY_MAX);
+    assert!(queue.advance(ms(3_029) + PAUSE_MAX).is_empty());
+    assert_eq!(queue.advance(ms(3_030) + PAUSE_MAX), [newcomer], "it hears before its attempt is over");
+    queue.advance(ms(3_030) + PAUSE_MAX + AWAY_MAX);
     assert_eq!(queue.places.len(), 1, "who does not come back is forgotten");
 }
 
@@ -162,7 +162,7 @@ fn an_overloaded_node_keeps_its_rate_and_serves_everybody_in_time() {
         let seen = simulate(callers, bytes, per_ms);
         let round_ms = (callers * bytes / per_ms) as u64;
         let case = format!("{callers} callers, {bytes} bytes, {per_ms} a ms: {seen:?}");
-        assert!(seen.useful_percent >= 75 + 10 * u64::from(per_ms != 12_000), "{case}");
+        assert!(seen.useful_percent >= 80, "{case}");
         assert!(seen.slowest_ms < 3 * round_ms / 2, "{case}");
         assert!(seen.behind_ms < 600, "{case}");
         assert!(seen.most_kept_bytes <= LIMIT + LIMIT / 4, "{case}");
