@@ -3,7 +3,7 @@
 //! Invariants: the two take turns, and each turn has a new cluster; a ratio is the median of the rounds, and every other figure their worst.
 
 use std::fmt;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use clap::Args;
@@ -26,6 +26,9 @@ const BEST: (Pace, usize) = (Pace::Closed { clients: 4 }, 1_000);
 const SINGLES_PER_SECOND: f64 = 20.0;
 /// A ledger is filled in steps of this length.
 const FILL_STEP: Duration = Duration::from_secs(1);
+/// How long the nodes are asked for their status, and the pause in between. One that catches up may not answer at once.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(60);
+const STATUS_PAUSE: Duration = Duration::from_millis(200);
 const FILTER_BYTES_PER_KEY: u64 = 2;
 
 /// What both have in common.
@@ -151,9 +154,14 @@ fn rates(rounds: &[[Turn; 2]], names: [&'static str; 2], target: f64) -> Vec<Row
 
 async fn statuses(bed: &Bed) -> Result<Vec<v1::NodeStatus>> {
     let client = bed.channels.first().context("no channel")?;
-    let mut all = Vec::new();
+    let (mut all, deadline) = (Vec::new(), Instant::now() + STATUS_TIMEOUT);
     for address in bed.addresses.values() {
-        all.push(client.status(address).await.with_context(|| format!("the status of {address}"))?);
+        let mut status = client.status(address).await;
+        while status.is_err() && Instant::now() < deadline {
+            tokio::time::sleep(STATUS_PAUSE).await;
+            status = client.status(address).await;
+        }
+        all.push(status.with_context(|| format!("the status of {address}"))?);
     }
     Ok(all)
 }
