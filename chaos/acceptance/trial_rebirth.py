@@ -30,6 +30,7 @@ from harness import (
     wait_for,
 )
 from trial_takeover import GEO, take_over
+from versions import speaks
 
 DAY, NEXT_DAY = "2026-01-05", "2026-01-06"
 # The entries after the original's takeover, each of 4 kB. A joining node is stopped in the middle of them.
@@ -301,7 +302,7 @@ def beside(dir: Path) -> None:
         admission(copy, backups, plan, other_plan)
         assert books(a1) == kept
         assert {(seen.epoch, seen.standing) for seen in map(status, copy.voters)} == {(1, "member")}
-        assert "adaptive" not in ask(a1, "policy", "show") and a1.levels().level == 2
+        assert "adaptive" not in ask(a1, "policy", "show") and a1.levels().level == speaks(TERCET)
         (again,) = append(a1, "j", [last.key], payload=b"x" * 4_000)
         assert again.replayed and (again.seq, again.chain_hash) == (last.seq, last.chain_hash), again
         try:

@@ -35,7 +35,7 @@ class Bank(Cluster):
             node.start("--key-file", str(self.node_key), *offload)
         for node in self:
             wait_for(f"{node.name} knows a leader", lambda node=node: (group := node.group()) and group.leader_id > 0)
-        # A new cluster raises itself, and a restored one begins at level 2.
+        # A new cluster raises itself, and a restored one keeps its level.
         wait_for("every node is at level 2 or above", lambda: all(node.levels().level >= 2 for node in self))
 
     def offload(self):

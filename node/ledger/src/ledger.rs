@@ -20,6 +20,7 @@
 //! | `day_builder`, `day_file` | a frozen business date, computed from its entries and never by applying |
 //! | `keys`, `table`, `filter` | the known idempotency keys |
 //! | `tables`, `runs`, `conversion` | stored keys and marks: in tables; below level 2 in the index; on their way from there into tables |
+//! | `facts`, `hold_rows` | from level 3 on: what only grows is in tables, too; open holds have slots in the index |
 //! | `names`, `odd_names`, `lookalikes` | the names of an entry; the known ones that are not plain; a leader's check for names that look like others |
 //! | `policies` | the operators' settings for class `geo` |
 //! | `access` | the access table |
@@ -46,9 +47,11 @@ mod day_builder;
 mod day_file;
 mod days;
 mod digest;
+mod facts;
 mod fates;
 mod filter;
 mod hashing;
+mod hold_rows;
 mod holds;
 mod journal;
 mod kept;
@@ -786,7 +789,7 @@ impl Ledger {
     /// The index cannot be read.
     pub fn session(&self, journal: &str, number: u32) -> Result<Option<SessionRecord>, LedgerError> {
         self.ensure_whole()?;
-        self.journal(journal).map_or(Ok(None), |journal| journal.session(number, self.keys.index()))
+        self.journal(journal).map_or(Ok(None), |journal| journal.session(number, &self.keys))
     }
 
     /// What reversals and returns have undone of an entry with these postings.
@@ -795,7 +798,7 @@ impl Ledger {
     /// The index cannot be read.
     pub fn undone(&self, journal: &str, seq: u64) -> Result<Option<Undone>, LedgerError> {
         self.ensure_whole()?;
-        self.journal(journal).map_or(Ok(None), |journal| journal.undone(seq, self.keys.index()))
+        self.journal(journal).map_or(Ok(None), |journal| journal.undone(seq, &self.keys))
     }
 
     fn marks_of<'a>(&'a self, journal: &'a Journal) -> MarkReader<'a> {

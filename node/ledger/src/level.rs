@@ -24,3 +24,7 @@ pub const SAFE_TAIL: u16 = 3;
 /// The level that an append with net limits needs.
 #[doc(hidden)]
 pub const NET_LIMITS: u16 = 3;
+
+/// The level from which tables hold what has become of holds, reversals, sessions and seals.
+#[doc(hidden)]
+pub const FACTS_IN_TABLES: u16 = 3;

@@ -215,6 +215,10 @@ impl Builder {
         if self.resumed.get(&group).is_none_or(|covered| record.index > *covered) {
             apply(ledger, &record)?;
         }
+        // The new cluster keeps this level.
+        if ledger.cluster().is_some_and(|cluster| cluster.level >= crate::level::FACTS_IN_TABLES) {
+            self.index.tables().inspect(|files| files.allow_facts());
+        }
         if ledger.is_checkpoint_due(CheckpointTurn::default()) {
             checkpoint_offline(ledger, &self.index).map_err(|error| BuildError::disk(dir, error))?;
         }
@@ -242,9 +246,9 @@ impl Builder {
                 return Err(BuildError::input("the new cluster has the id of the original"));
             }
         }
-        let mut ends = Vec::new();
+        let (level, mut ends) = (level_of(&self.ledgers), Vec::new());
         for ledger in &mut self.ledgers {
-            let records = new_records(ledger, &self.birth, std::mem::take(&mut journals))?;
+            let records = new_records(ledger, &self.birth, std::mem::take(&mut journals), level)?;
             records.iter().try_for_each(|record| apply(ledger, record))?;
             ends.push(records);
         }
@@ -320,11 +324,18 @@ fn unmapped(ledgers: &[Ledger]) -> Vec<(String, u32)> {
     unknown.map(|(name, group)| (name.to_string(), group)).collect()
 }
 
-/// The new voters, and the rebirth.
+/// The level that the original had reached. Group 0 may be cut before a raise that the entries of another group need.
+fn level_of(ledgers: &[Ledger]) -> u16 {
+    let of = |ledger: &Ledger| ledger.needed_level().max(ledger.cluster().map_or(0, |cluster| cluster.level));
+    ledgers.iter().map(of).max().unwrap_or(0)
+}
+
+/// The new voters, and the rebirth. That sets level 2, so a raise to the original's `level` follows it in the same proposal.
 fn new_records(
     ledger: &Ledger,
     birth: &Birth,
     journals: Vec<(String, u32)>,
+    level: u16,
 ) -> Result<[LogRecord; 2], BuildError> {
     let group = ledger.group();
     let missing = || BuildError::Record { group, index: 0, why: "it is missing".into() };
@@ -339,6 +350,9 @@ fn new_records(
         geo_watermark: last + 1,
     });
     proposal.push_prepared(&birth.command(group, journals)?);
+    if group == 0 && level > crate::level::SETTLEMENT {
+        proposal.push(&Command::RaiseLevel { level, outside: Vec::new() }).map_err(BuildError::input)?;
+    }
     let term = term.saturating_add(TERMS_APART);
     let record = |index, tag, payload| LogRecord { index, term, leader: 0, tag, payload };
     Ok([

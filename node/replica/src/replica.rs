@@ -193,9 +193,7 @@ impl Replica {
         if topology.level() >= crate::level::SETTLEMENT {
             ledgers.values().for_each(|ledger| ledger.keep_fates());
         }
-        if topology.kept_level() >= crate::level::SETTLEMENT {
-            params.index.tables().inspect(|tables| tables.allow_writing());
-        }
+        params.index.tables().inspect(|files| tables::allow(files, topology.kept_level()));
         let mut standings = Vec::new();
         for group in 0..topology.cluster.groups {
             standings.push(match held_by(&epoch) {

@@ -71,6 +71,7 @@ pub struct Tables {
     folder: Arc<dyn Folder>,
     options: TableOptions,
     is_writing: AtomicBool,
+    takes_facts: AtomicBool,
     leased: Arc<AtomicU64>,
     losses: Mutex<Losses>,
     on_loss: OnceLock<Box<dyn Fn() + Send + Sync>>,
@@ -82,6 +83,7 @@ impl Tables {
             folder,
             options,
             is_writing: AtomicBool::new(false),
+            takes_facts: AtomicBool::new(false),
             leased: Arc::default(),
             losses: Mutex::default(),
             on_loss: OnceLock::new(),
@@ -111,6 +113,18 @@ impl Tables {
     /// Whether [`Tables::allow_writing`] was called.
     pub fn is_writing(&self) -> bool {
         self.is_writing.load(Ordering::Relaxed)
+    }
+
+    /// From here on tables also take the ledger's facts, which a program that speaks only level 2 cannot read.
+    #[doc(hidden)]
+    pub fn allow_facts(&self) {
+        self.takes_facts.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether [`Tables::allow_facts`] was called.
+    #[doc(hidden)]
+    pub fn takes_facts(&self) -> bool {
+        self.takes_facts.load(Ordering::Relaxed)
     }
 
     /// Checks that a table of this size leaves the spare space free.

@@ -339,8 +339,7 @@ impl<'a, 'p> Attempt<'a, 'p> {
         number: usize,
         (entry, hashes): (&EntryView<'p>, &[u64]),
     ) -> Result<(), LedgerError> {
-        let judged =
-            self.pending.judge(self.journal, self.keys.index(), (self.seq, self.recorded_at_us), entry)?;
+        let judged = self.pending.judge(self.journal, self.keys, (self.seq, self.recorded_at_us), entry)?;
         let book =
             |()| self.journal.book_accepted((entry, hashes), &mut self.effects).map_err(Refused::refusal);
         if let Err(refusal) = judged.and_then(book) {
@@ -376,8 +375,8 @@ impl<'a, 'p> Attempt<'a, 'p> {
         if known.is_refused() {
             return refuse(Reason::TargetKind);
         }
-        let (seq, relation, index) = (known.seq(), link.relation, self.keys.index());
-        let undone = self.journal.undone(seq, index)?;
+        let (seq, relation) = (known.seq(), link.relation);
+        let undone = if entry.kind() == Kind::Reversal { self.journal.undone(seq, self.keys)? } else { None };
         let is_late = self.journal.days.late_date() == Some(entry.business_date());
         // The target has a mark: a leader has a witness only of what an earlier proposal has added.
         let booking = if is_late && entry.kind() == Kind::Reversal {

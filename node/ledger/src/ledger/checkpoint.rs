@@ -7,7 +7,6 @@
 //! A million balances may have changed, and appends must not wait for all of them. So beginning one only marks what belongs to it, and
 //! [`Ledger::fill_checkpoint`] takes that in small portions, between which entries are applied. What changes before its turn comes is saved first.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -18,10 +17,11 @@ use super::Ledger;
 use super::balances::{Line, Terms, Totals, split};
 use super::catalog::{Catalog, each};
 use super::days::SessionRecord;
+use super::facts::{Fact, NewFacts};
 use super::holds::Hold;
 use super::journal::Journal;
 use super::kept::{Kept, Stored, Taken};
-use super::keys::Frozen;
+use super::keys::{Frozen, Stage};
 use super::marks::Mark;
 use super::policies::Policies;
 use super::regime::{RegimeState, put_text, read_text};
@@ -49,23 +49,23 @@ pub struct Checkpoint {
     writes: Vec<(Vec<u8>, Option<Vec<u8>>)>,
     keys: Arc<Frozen>,
     marks: Vec<(u32, Arc<Vec<Mark>>)>,
-    /// Values by number, each map with the beginning of its keys.
-    numbered: Vec<(Vec<u8>, Arc<dyn Taken>)>,
-    sessions: Vec<(u32, Arc<BTreeMap<u64, SessionRecord>>)>,
+    /// The facts that go into the index, by tag and journal, and those that go into the table.
+    numbered: Vec<(u8, u32, Arc<dyn Taken>)>,
+    facts: NewFacts,
     /// The journals whose balances, accounts and holds it still has to take.
     unfilled: Vec<u32>,
 }
 
 impl Checkpoint {
-    /// Writes its keys and marks as a durable table, if its index has [tables](KeyIndex::tables) that may be written. Once that has succeeded, a
+    /// Writes its keys, marks and facts as a durable table, if its index has [tables](KeyIndex::tables) that may be written. Once that has succeeded, a
     /// further call does nothing.
     ///
     /// # Errors
-    /// The table cannot be written. Nothing is lost: call it again.
+    /// The table cannot be written. Nothing is lost: fill the checkpoint again, and call it again.
     pub fn write_table(&self) -> Result<(), TableError> {
         let marks = self.marks.iter();
-        self.keys
-            .write_table(marks.flat_map(|(journal, marks)| marks.iter().map(|mark| mark.to_row(*journal))))
+        let marks = marks.flat_map(|(journal, marks)| marks.iter().map(|mark| mark.to_row(*journal)));
+        self.keys.write_table(marks, &self.facts)
     }
 
     /// The index writes, sorted by key. Commit them together.
@@ -80,16 +80,9 @@ impl Checkpoint {
                 writes.push((key, Some(value)));
             }
         }
-        for (prefix, values) in &self.numbered {
-            let write =
-                |(number, value): (u64, _)| ([&prefix[..], &number.to_be_bytes()].concat(), Some(value));
+        for &(tag, journal, ref values) in &self.numbered {
+            let write = |(number, value)| (Fact { tag, journal, number }.key(self.group), Some(value));
             writes.extend(values.encoded().into_iter().map(write));
-        }
-        for (journal, sessions) in &self.sessions {
-            writes.extend(sessions.values().map(|record| {
-                let (key, value) = session_pair(self.group, *journal, record);
-                (key, Some(value))
-            }));
         }
         writes.sort_unstable_by(|a, b| a.0.cmp(&b.0));
         let twice = || writes.windows(2).find(|pair| pair[0].0 == pair[1].0);
@@ -104,13 +97,15 @@ impl Ledger {
     /// [`Ledger::finish_checkpoint`]. No other checkpoint contains these changes: the next one has only later ones.
     pub fn begin_checkpoint(&mut self) -> Option<Checkpoint> {
         let applied = self.applied?;
-        let writes_tables = self.keys.writes_tables();
-        let has_changes = self.checkpointed != self.applied || writes_tables && !self.keys.is_seed_stored;
+        let stage = self.keys.next_stage();
+        let (writes_tables, has_facts) = (stage > Stage::Runs, stage >= Stage::ConvertingFacts);
+        let has_changes = self.checkpointed != self.applied || stage != self.keys.stage;
         if self.checkpointing || self.ensure_whole().is_err() || !has_changes {
             return None;
         }
         let meta = self.encode_meta(applied);
         let name = [[TAG_META].as_slice(), &meta, &self.checkpointed_entries.to_le_bytes()].concat();
+        self.keys.enter(stage);
         self.checkpointing = true;
         self.checkpointed = self.applied;
         self.checkpointed_entries = self.entry_count();
@@ -129,7 +124,7 @@ impl Ledger {
         }
         let mut writes: Vec<_> = pairs.into_iter().map(|(key, value)| (key, Some(value))).collect();
         writes.extend(removed.into_iter().map(|key| (key, None)));
-        let (mut marks, mut numbered, mut sessions) = (Vec::new(), Vec::new(), Vec::new());
+        let (mut marks, mut numbered, mut facts) = (Vec::new(), Vec::new(), NewFacts::default());
         let mut unfilled = Vec::new();
         let shown_from = self.shown_from();
         for journal in &mut self.journals {
@@ -138,29 +133,39 @@ impl Ledger {
             journal.balances.freeze();
             journal.accounts.freeze();
             journal.holds.freeze();
+            journal.hold_rows.begin(has_facts);
             unfilled.push(journal.id);
             marks.extend(journal.marks.freeze().map(|frozen| (journal.id, frozen)));
-            if !self.keeps_fates.load(Ordering::Relaxed) {
+            if !has_facts && !self.keeps_fates.load(Ordering::Relaxed) {
                 journal.fates = Kept::default();
             }
-            let taken: [(u8, Option<Arc<dyn Taken>>); 4] = [
+            let closed = journal.days.closed.freeze();
+            let stored = std::mem::replace(&mut journal.stored_session, journal.days.newest_number());
+            if let Some(closed) = closed.as_ref().filter(|_| has_facts) {
+                // These had rows while they were open.
+                let key = |number| Fact { tag: TAG_SESSION, journal: journal.id, number }.key(self.group);
+                writes.extend(closed.range(..=u64::from(stored)).map(|(number, _)| (key(*number), None)));
+            }
+            let taken: [(u8, Option<Arc<dyn Taken>>); 5] = [
+                (TAG_SESSION, closed.map(|frozen| frozen as _)),
                 (TAG_REVERSAL, journal.reversals.freeze().map(|frozen| frozen as _)),
                 (TAG_SETTLEMENT, journal.settlements.freeze().map(|frozen| frozen as _)),
                 (TAG_SEAL, journal.seals.freeze().map(|frozen| frozen as _)),
                 (TAG_FATE, journal.fates.freeze().map(|frozen| frozen as _)),
             ];
-            numbered.extend(
-                taken
-                    .into_iter()
-                    .filter_map(|(tag, taken)| taken.map(|taken| (journal.key(tag, &[]), taken))),
-            );
-            sessions.extend(journal.days.closed.freeze().map(|frozen| (journal.id, frozen)));
+            for (tag, values) in taken.into_iter().filter_map(|(tag, values)| Some((tag, values?))) {
+                if has_facts {
+                    facts.add(tag, journal.id, values);
+                } else {
+                    numbered.push((tag, journal.id, values));
+                }
+            }
         }
         let (group, keys) = (self.group, self.keys.freeze(&name));
-        Some(Checkpoint { applied, group, writes, keys, marks, numbered, sessions, unfilled })
+        Some(Checkpoint { applied, group, writes, keys, marks, numbered, facts, unfilled })
     }
 
-    /// Takes the next portion of what belongs to a checkpoint. False: it has everything.
+    /// Takes the next portion of what belongs to a checkpoint. False: it has everything, or [`Checkpoint::write_table`] tells what it lacks.
     pub fn fill_checkpoint(&mut self, checkpoint: &mut Checkpoint) -> bool {
         while let Some(journal) = checkpoint.unfilled.last() {
             let journal = usize::try_from(*journal).ok().and_then(|number| self.journals.get_mut(number));
@@ -169,7 +174,7 @@ impl Ledger {
             }
             checkpoint.unfilled.pop();
         }
-        false
+        checkpoint.facts.number_some(&self.keys)
     }
 
     /// Like [`Ledger::begin_checkpoint`], and fills it at once: for callers that have the ledger for themselves.
@@ -206,8 +211,8 @@ impl Ledger {
             Some(files) => {
                 turn.is_table_due(entries, waiting)
                     || turn.is_due_by_bytes(self.bytes_since_checkpoint, files.options().checkpoint_bytes)
-                    // The conversion begins with a checkpoint.
-                    || !self.keys.is_seed_stored && self.is_converting()
+                    // A conversion begins with a checkpoint.
+                    || self.keys.next_stage() != self.keys.stage && self.is_converting()
             }
         }
     }
@@ -323,9 +328,8 @@ impl Ledger {
         self.each_of_journals(TAG_NET, "net", index, &mut |journal, key, value| {
             journal.balances.load_net(key, value).ok_or(LedgerError::Corrupt("net"))
         })?;
-        self.each_of_journals(TAG_HOLD, "hold", index, &mut |journal, seq, value| {
-            let seq = seq.try_into().map(u64::from_be_bytes).map_err(|_| LedgerError::Corrupt("hold"))?;
-            load_hold(journal, seq, value)
+        self.each_of_journals(TAG_HOLD, "hold", index, &mut |journal, key, value| {
+            journal.hold_rows.load(key, value)?.map_or(Ok(()), |(seq, hold)| load_hold(journal, seq, hold))
         })?;
         self.each_of_journals(TAG_UNPLACED, "balance", index, &mut |journal, log_index, value| {
             let log_index = log_index.try_into().map(u64::from_be_bytes);
@@ -370,10 +374,12 @@ fn take_frozen(journal: &mut Journal, writes: &mut Vec<(Vec<u8>, Option<Vec<u8>>
         let pair = |(name, value): (Box<str>, _)| (journal.key(TAG_ACCOUNT, name.as_bytes()), Some(value));
         writes.extend(accounts.into_iter().map(pair));
     } else if let Some(holds) = journal.holds.take_frozen(ROWS_AT_ONCE) {
-        writes.extend(holds.into_iter().map(|(seq, hold)| {
+        for (seq, hold) in holds {
             let value = hold.map(|hold| hold_pair(journal, seq, &hold).1);
-            (journal.key(TAG_HOLD, &seq.to_be_bytes()), value)
-        }));
+            if let Some((key, value)) = journal.hold_rows.write(seq, value) {
+                writes.push((journal.key(TAG_HOLD, &key.to_be_bytes()), value));
+            }
+        }
     } else {
         return false;
     }
@@ -420,6 +426,7 @@ fn load_sessions(
     let open = get(open)?.ok_or(LedgerError::Corrupt("session"))?;
     let late = if late == 0 { None } else { get(late)? };
     let names = journal.names();
+    journal.stored_session = newest;
     journal.days.load((open, late), newest, &names)
 }
 

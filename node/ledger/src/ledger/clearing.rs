@@ -13,9 +13,10 @@ use tercet_proto::v1::fate::State;
 use super::Ledger;
 use super::fates::Fate;
 use super::journal::Journal;
+use super::keys::Keys;
 use super::seals::Seal;
 use super::settlements::{Changed, Settling};
-use super::store::{KeyIndex, LedgerError, TAG_FATE, TAG_SEAL, TAG_SETTLEMENT};
+use super::store::{LedgerError, TAG_FATE, TAG_SEAL, TAG_SETTLEMENT};
 
 /// What the entries of a request will change. Most requests have none of these kinds.
 #[derive(Default)]
@@ -34,7 +35,7 @@ impl Pending {
     pub(super) fn judge(
         &mut self,
         journal: &Journal,
-        index: &dyn KeyIndex,
+        keys: &Keys,
         (seq, recorded_at_us): (u64, i64),
         entry: &EntryView<'_>,
     ) -> Result<Result<(), Refusal>, LedgerError> {
@@ -44,8 +45,8 @@ impl Pending {
                 let settling = &mut changes.settling;
                 if !settling.knows(body.session) && journal.days.has_sessions() {
                     let stages =
-                        journal.kept(&journal.settlements, (TAG_SETTLEMENT, body.session.into()), index)?;
-                    settling.learn(journal.session(body.session, index)?, stages.unwrap_or_default());
+                        journal.kept(&journal.settlements, (TAG_SETTLEMENT, body.session.into()), keys)?;
+                    settling.learn(journal.session(body.session, keys)?, stages.unwrap_or_default());
                 }
                 let has_currency = journal.currencies().iter().any(|known| known.code == body.currency);
                 let facts = (journal.days.has_sessions(), has_currency);
@@ -103,8 +104,7 @@ impl Ledger {
         session: u32,
     ) -> Result<Vec<v1::SessionSettlement>, LedgerError> {
         let Some(journal) = self.journal(journal) else { return Ok(Vec::new()) };
-        let stages =
-            journal.kept(&journal.settlements, (TAG_SETTLEMENT, session.into()), self.keys.index())?;
+        let stages = journal.kept(&journal.settlements, (TAG_SETTLEMENT, session.into()), &self.keys)?;
         Ok(stages.unwrap_or_default().to_proto())
     }
 
@@ -114,7 +114,7 @@ impl Ledger {
     /// The index cannot be read.
     pub fn seal(&self, journal: &str, date: BusinessDate) -> Result<Option<Seal>, LedgerError> {
         let Some(journal) = self.journal(journal) else { return Ok(None) };
-        journal.kept(&journal.seals, (TAG_SEAL, date.number().into()), self.keys.index())
+        journal.kept(&journal.seals, (TAG_SEAL, date.number().into()), &self.keys)
     }
 
     /// A number that grows with each seal that is applied.
@@ -135,9 +135,9 @@ impl Ledger {
         let told = |fate: Fate| fate.to_proto(head.seq, journal.days.date_at(shown));
         Ok(match journal.holds.get(seq) {
             Some(hold) => hold.expires_on.map(Fate::Expired).map_or(only(State::Open), told),
-            None => journal
-                .kept(&journal.fates, (TAG_FATE, seq), self.keys.index())?
-                .map_or(only(State::Ended), told),
+            None => {
+                journal.kept(&journal.fates, (TAG_FATE, seq), &self.keys)?.map_or(only(State::Ended), told)
+            }
         })
     }
 

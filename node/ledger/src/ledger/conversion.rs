@@ -1,4 +1,5 @@
 //! Moves the keys and marks that a group has stored below level 2 out of the index and into tables: the runs, newest first, and then the marks.
+//! From level 3 on, the facts follow.
 //!
 //! A portion takes three steps. [`Portion::write`] makes its table. [`Ledger::use_portion`] has lookups use that. Then one commit lists the table and
 //! deletes the old rows ([`Ledger::portion_commit`]).
@@ -13,17 +14,23 @@ use tercet_storage::mutants::Mutant;
 use tercet_storage::table::{MarkRow, Row, Seed, TableId};
 
 use super::Ledger;
+use super::days::SessionRecord;
+use super::facts::{self, Fact, FactRows};
+use super::kept::Stored;
 use super::keys::Stage;
 use super::marks::Mark;
 use super::runs;
-use super::store::{self, KeyIndex, LedgerError, TAG_KEY, TAG_MARK};
+use super::store::{self, KeyIndex, LedgerError, TAG_KEY, TAG_MARK, TAG_SESSION};
 use super::tables::{NewTable, Planned, listing};
+
+/// A portion of facts ends after so many bytes.
+const FACT_BYTES_AT_ONCE: usize = 8 << 20;
 
 /// How far the conversion is in this process.
 #[derive(Default)]
 pub(super) struct Conversion {
-    /// No mark in the index has a lower key. Searching from the beginning would pass all that was deleted.
-    next_mark: Vec<u8>,
+    /// Nothing that this stage still has to convert has a lower key. Searching from the beginning would pass all that was deleted.
+    next_key: Vec<u8>,
     /// The portion that is in use and not committed.
     uncommitted: Option<Converted>,
 }
@@ -34,9 +41,10 @@ pub struct Portion {
     index: Arc<dyn KeyIndex>,
     files: Arc<Tables>,
     seed: Seed,
-    /// The newest run. 0: there is none, and it is the marks' turn.
+    /// The newest run. 0: there is none, and it is the turn of the marks, or of the facts.
     run: u64,
-    next_mark: Vec<u8>,
+    is_of_facts: bool,
+    next_key: Vec<u8>,
     /// The write that ends the conversion.
     end: (Vec<u8>, Option<Vec<u8>>),
 }
@@ -51,9 +59,9 @@ pub struct Converted {
 
 enum Took {
     Run,
-    /// The marks up to this key.
-    Marks(Vec<u8>),
-    LastMarks,
+    /// The marks or facts up to this key.
+    Rows(Vec<u8>),
+    LastRows,
 }
 
 impl Portion {
@@ -62,25 +70,30 @@ impl Portion {
     /// # Errors
     /// The index cannot be read, or the table cannot be written. Nothing has changed.
     pub fn write(self) -> Result<Converted, LedgerError> {
-        let (mut rows, mut marks) = (Vec::new(), Vec::new());
+        let (mut rows, mut marks, mut facts) = (Vec::new(), Vec::new(), FactRows::default());
         let (gone, took, name) = if self.run > 0 {
             let blocks = runs::scan_run(self.group, self.index.as_ref(), self.run, &mut |key, record| {
                 let (journal, key) = runs::split(key);
                 rows.push(Row { hash: self.seed.hash(journal, key), record: record.to_bytes() });
             })?;
             (blocks, Took::Run, [[TAG_KEY].as_slice(), &self.run.to_be_bytes()].concat())
+        } else if self.is_of_facts {
+            let (keys, is_last) = self.read_facts(&mut facts)?;
+            let last = keys.last().cloned().unwrap_or_default();
+            (keys, if is_last { Took::LastRows } else { Took::Rows(last) }, facts::TAGS.to_vec())
         } else {
             let keys = self.read_marks(&mut marks)?;
             let last = keys.last().cloned().unwrap_or_default();
             let name = [[TAG_MARK].as_slice(), keys.first().unwrap_or(&last), &last].concat();
             let is_last = keys.len() < self.marks_at_once();
-            (keys, if is_last { Took::LastMarks } else { Took::Marks(last) }, name)
+            (keys, if is_last { Took::LastRows } else { Took::Rows(last) }, name)
         };
-        let table = Planned::new(self.files, self.group, &self.seed, &name).write(&rows, &marks);
+        let table = Planned::new(self.files, self.group, &self.seed, &name).write(rows, marks, &facts);
         let table = table.map_err(|error| LedgerError::Index(error.to_string()))?;
         let mut writes: SortedChanges = gone.into_iter().map(|key| (key, None)).collect();
-        writes.extend(matches!(took, Took::LastMarks).then_some(self.end));
+        writes.extend(matches!(took, Took::LastRows).then_some(self.end));
         writes.extend(table.iter().map(|new| listing(self.group, new.table.info())));
+        writes.sort_unstable();
         Ok(Converted { id: table.as_ref().map(|new| new.table.info().id), table, writes, took })
     }
 
@@ -92,7 +105,7 @@ impl Portion {
     fn read_marks(&self, marks: &mut Vec<MarkRow>) -> Result<Vec<Vec<u8>>, LedgerError> {
         let prefix = store::prefix(self.group, TAG_MARK);
         let mut pairs = Vec::new();
-        self.index.scan_from(&prefix, (&self.next_mark).max(&prefix), &mut |key, value| {
+        self.index.scan_from(&prefix, (&self.next_key).max(&prefix), &mut |key, value| {
             pairs.push((key.to_vec(), value.to_vec()));
             pairs.len() < self.marks_at_once()
         })?;
@@ -104,23 +117,63 @@ impl Portion {
         };
         pairs.into_iter().map(take).collect()
     }
+
+    /// Reads the next facts. Returns their keys, and whether they are the last ones.
+    fn read_facts(&self, rows: &mut FactRows) -> Result<(Vec<Vec<u8>>, bool), LedgerError> {
+        let (mut keys, mut bytes) = (Vec::new(), 0);
+        for prefix in facts::TAGS.map(|tag| store::prefix(self.group, tag)) {
+            if self.next_key.get(..prefix.len()) > Some(&prefix[..]) {
+                continue;
+            }
+            let mut take = |key: &[u8], value: &[u8]| -> Result<bool, LedgerError> {
+                let fact = Fact::of_key(self.group, key)?;
+                // An open session stays. The checkpoint that closes it removes its row.
+                if fact.tag != TAG_SESSION || SessionRecord::decode(value)?.session.is_closed {
+                    rows.push(&self.seed, (fact, 0), value.to_vec());
+                    keys.push(key.to_vec());
+                    bytes += value.len();
+                }
+                Ok(keys.len() < self.marks_at_once() && bytes < FACT_BYTES_AT_ONCE)
+            };
+            let mut has_room = Ok(true);
+            self.index.scan_from(&prefix, (&self.next_key).max(&prefix), &mut |key, value| {
+                has_room = take(key, value);
+                has_room == Ok(true)
+            })?;
+            if !has_room? {
+                return Ok((keys, false));
+            }
+        }
+        Ok((keys, true))
+    }
 }
 
 impl Ledger {
-    /// Whether the group writes tables, and still has keys or marks in the index.
+    /// Whether the group writes tables, and still has something in the index that belongs there.
     #[must_use]
     pub fn is_converting(&self) -> bool {
-        match self.keys.stage {
-            Stage::Runs => self.keys.writes_tables() && self.keys.run_count() > 0,
-            Stage::Converting => true,
-            Stage::Tables => false,
-        }
+        matches!(self.keys.next_stage(), Stage::Converting | Stage::ConvertingFacts)
     }
 
-    /// Whether all stored keys and marks are in tables.
+    /// Whether all stored keys and marks are in tables, and no facts are on their way there.
     #[must_use]
     pub fn is_converted(&self) -> bool {
-        self.keys.stage == Stage::Tables
+        matches!(self.keys.stage, Stage::Tables | Stage::Facts)
+    }
+
+    /// Whether checkpoints write facts into tables.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_facts_in_tables(&self) -> bool {
+        self.keys.stage >= Stage::ConvertingFacts
+    }
+
+    /// The number of keys in tables. Their rows are more, because facts have rows, too.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn keys_in_tables(&self) -> u64 {
+        let rows: u64 = self.tables().list().iter().map(|table| table.info().keys).sum();
+        rows.min(self.entry_count().saturating_sub(self.keys.unstored()))
     }
 
     /// The number of keys in the index.
@@ -133,7 +186,8 @@ impl Ledger {
     #[must_use]
     pub fn next_portion(&self) -> Option<Portion> {
         let keys = &self.keys;
-        let is_due = keys.stage == Stage::Converting && keys.is_seed_stored;
+        let is_of_facts = keys.stage == Stage::ConvertingFacts;
+        let is_due = (is_of_facts || keys.stage == Stage::Converting) && keys.is_seed_stored;
         let files = keys.tables.files().filter(|_| is_due && self.conversion.uncommitted.is_none())?;
         Some(Portion {
             group: self.group,
@@ -141,8 +195,9 @@ impl Ledger {
             files: files.clone(),
             seed: keys.seed,
             run: keys.run_count(),
-            next_mark: self.conversion.next_mark.clone(),
-            end: keys.seed_row(Stage::Tables),
+            is_of_facts,
+            next_key: self.conversion.next_key.clone(),
+            end: keys.seed_row(keys.stage.converted()),
         })
     }
 
@@ -177,8 +232,10 @@ impl Ledger {
         converted.table.into_iter().for_each(|table| self.keys.tables.add(table));
         match converted.took {
             Took::Run => {}
-            Took::Marks(last) => self.conversion.next_mark = last,
-            Took::LastMarks => self.keys.stage = Stage::Tables,
+            Took::Rows(last) => self.conversion.next_key = last,
+            Took::LastRows => {
+                (self.keys.stage, self.conversion.next_key) = (self.keys.stage.converted(), Vec::new());
+            }
         }
     }
 }

@@ -1,20 +1,21 @@
 //! A hash over a ledger's whole state, for tests and checks.
 //!
-//! Invariant: it depends on the applied log alone: not on where the checkpoints lie, on whether keys are in runs or in tables, or on the seed of their
+//! Invariant: it depends on the applied log alone: not on where the checkpoints lie, on what is in the index and what in tables, or on the seed of their
 //! hashes. So a key counts by its record, whose content hash covers the key's text.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 
 use tercet_proto::canonical::{Hash, Sha256};
 
 use super::Ledger;
 use super::checkpoint::{balance_pair, hold_pair, journal_pairs, mark_pair, open_sessions, session_pair};
+use super::facts::{self, Fact};
 use super::journal::Journal;
 use super::kept::{Kept, Stored};
 use super::store::{
-    self, LedgerError, Pair, TAG_ACCOUNT, TAG_KEY, TAG_MARK, TAG_META, TAG_NET, TAG_POLICIES, TAG_REGIME,
-    TAG_REVERSAL, TAG_SEAL, TAG_SESSION, TAG_SETTLEMENT,
+    self, LedgerError, Pair, TAG_ACCOUNT, TAG_FATE, TAG_KEY, TAG_MARK, TAG_META, TAG_NET, TAG_POLICIES,
+    TAG_REGIME, TAG_REVERSAL, TAG_SEAL, TAG_SESSION, TAG_SETTLEMENT,
 };
 
 impl Ledger {
@@ -61,6 +62,14 @@ impl Ledger {
                 true
             })?;
         }
+        // A replica may lack fates.
+        let mut in_tables = BTreeSet::new();
+        self.keys.tables.each_record(&mut |record| {
+            in_tables.extend(Fact::of_record(&record).filter(|fact| fact.tag != TAG_FATE));
+        })?;
+        for fact in in_tables {
+            pairs.insert(fact.key(group), self.keys.fact(fact)?.ok_or(LedgerError::Corrupt("fact"))?);
+        }
         for journal in &self.journals {
             pairs.extend(journal.marks.in_memory().map(|mark| mark_pair(group, journal.id, mark)));
             pairs.extend(numbered_pairs(journal, TAG_REVERSAL, &journal.reversals));
@@ -73,6 +82,9 @@ impl Ledger {
         }
         let mut sum = 0_u64;
         self.keys.tables.each_mark(&mut |mark| {
+            if facts::is_long_value(&mark) {
+                return;
+            }
             let key = store::journal_key(group, TAG_MARK, mark.journal, &mark.first_seq.to_be_bytes());
             if is_summed {
                 sum = add(sum, (key, mark.value));

@@ -14,7 +14,9 @@ use tercet_proto::v1::posting::Side;
 use super::accounts::{Account, Accounts};
 use super::balances::{BalancePage, BalanceRow, BalanceSnapshot, Balances, Line, SnapshotPage};
 use super::days::{Days, Names, SessionRecord};
+use super::facts::Fact;
 use super::fates::Fate;
+use super::hold_rows::HoldRows;
 use super::holds::Holds;
 use super::kept::{Kept, Stored};
 use super::keys::Keys;
@@ -23,7 +25,7 @@ use super::options::Options;
 use super::reversals::Undone;
 use super::seals::Seal;
 use super::settlements::Stages;
-use super::store::{self, KeyIndex, LedgerError, TAG_REVERSAL, TAG_SESSION, VALUE_VERSION};
+use super::store::{self, LedgerError, TAG_REVERSAL, TAG_SESSION, VALUE_VERSION};
 use crate::placement::Class;
 
 /// How many journals a reader of all may look at in one go. Applying entries waits meanwhile.
@@ -53,6 +55,9 @@ pub struct Journal {
     pub(super) accounts: Accounts,
     pub(super) balances: Balances,
     pub(super) holds: Holds,
+    pub(super) hold_rows: HoldRows,
+    /// The newest session as of the last checkpoint. No later one has a row in the index.
+    pub(super) stored_session: u32,
     /// What has been undone of entries, by their sequence numbers.
     pub(super) reversals: Kept<Undone>,
     /// How far sessions are settled, by their numbers.
@@ -81,6 +86,8 @@ impl Journal {
             accounts: Accounts::default(),
             balances: Balances::new(is_geo, settings.business_date),
             holds: Holds::default(),
+            hold_rows: HoldRows::default(),
+            stored_session: 0,
             reversals: Kept::default(),
             settlements: Kept::default(),
             seals: Kept::default(),
@@ -302,18 +309,18 @@ impl Journal {
     }
 
     /// What has been undone of an entry.
-    pub(super) fn undone(&self, seq: u64, index: &dyn KeyIndex) -> Result<Option<Undone>, LedgerError> {
-        self.kept(&self.reversals, (TAG_REVERSAL, seq), index)
+    pub(super) fn undone(&self, seq: u64, keys: &Keys) -> Result<Option<Undone>, LedgerError> {
+        self.kept(&self.reversals, (TAG_REVERSAL, seq), keys)
     }
 
-    /// The value of a number in one of its parts, which the index has under `tag`.
+    /// The value of a number in one of its parts, which is stored under `tag`.
     pub(super) fn kept<V: Stored>(
         &self,
         part: &Kept<V>,
         (tag, number): (u8, u64),
-        index: &dyn KeyIndex,
+        keys: &Keys,
     ) -> Result<Option<V>, LedgerError> {
-        part.get(number, index, || self.key(tag, &number.to_be_bytes()))
+        part.get(number, || keys.fact(Fact { tag, journal: self.id, number }))
     }
 
     /// Reads where its entries are.
@@ -322,16 +329,10 @@ impl Journal {
     }
 
     /// A session with its positions. 0: the open one. None: the journal has no such session.
-    pub(super) fn session(
-        &self,
-        number: u32,
-        index: &dyn KeyIndex,
-    ) -> Result<Option<SessionRecord>, LedgerError> {
+    pub(super) fn session(&self, number: u32, keys: &Keys) -> Result<Option<SessionRecord>, LedgerError> {
         match self.days.open_record(number, &self.names()) {
             Some(open) => Ok(Some(open)),
-            None => {
-                self.days.closed.get(number.into(), index, || self.key(TAG_SESSION, &number.to_be_bytes()))
-            }
+            None => self.kept(&self.days.closed, (TAG_SESSION, number.into()), keys),
         }
     }
 

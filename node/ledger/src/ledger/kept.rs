@@ -1,11 +1,12 @@
-//! Values by number that a journal keeps for ever but seldom needs: in memory from one checkpoint to the next, in the index after that.
+//! Values by number that a journal keeps for ever but seldom needs: in memory from one checkpoint to the next, and stored after that
+//! (`facts.rs`).
 //!
 //! Invariant: a lookup answers from the newest place that has the number.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::store::{KeyIndex, LedgerError};
+use super::store::LedgerError;
 
 /// A value that the index can hold.
 pub(super) trait Stored: Clone {
@@ -20,11 +21,18 @@ pub(super) trait Stored: Clone {
 pub(super) trait Taken: Send + Sync {
     /// Each number with the bytes of its value.
     fn encoded(&self) -> Vec<(u64, Vec<u8>)>;
+
+    /// The numbers.
+    fn numbers(&self) -> Vec<u64>;
 }
 
 impl<V: Stored + Send + Sync> Taken for BTreeMap<u64, V> {
     fn encoded(&self) -> Vec<(u64, Vec<u8>)> {
         self.iter().map(|(number, value)| (*number, value.encode())).collect()
+    }
+
+    fn numbers(&self) -> Vec<u64> {
+        self.keys().copied().collect()
     }
 }
 
@@ -41,17 +49,16 @@ impl<V> Default for Kept<V> {
 }
 
 impl<V: Stored> Kept<V> {
-    /// The value of a number. `key` makes its key in the index.
+    /// The value of a number. `stored` reads what checkpoints have written of it.
     pub(super) fn get(
         &self,
         number: u64,
-        index: &dyn KeyIndex,
-        key: impl FnOnce() -> Vec<u8>,
+        stored: impl FnOnce() -> Result<Option<Vec<u8>>, LedgerError>,
     ) -> Result<Option<V>, LedgerError> {
         let frozen = || self.frozen.as_ref().and_then(|frozen| frozen.get(&number));
         match self.hot.get(&number).or_else(frozen) {
             Some(value) => Ok(Some(value.clone())),
-            None => index.get(&key())?.map(|value| V::decode(&value)).transpose(),
+            None => stored()?.map(|value| V::decode(&value)).transpose(),
         }
     }
 

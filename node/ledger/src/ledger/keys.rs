@@ -14,6 +14,7 @@ use tercet_proto::limits::MAX_KEY_BYTES;
 use tercet_storage::index::SortedChanges;
 use tercet_storage::table::{KeyHash, MarkRow, Row, Seed, TableError};
 
+use super::facts::{Fact, NewFacts};
 use super::filter::GrowingFilter;
 use super::runs::{self, KeyRecord, Range, Run, Runs};
 use super::store::{self, KeyIndex, LedgerError, TAG_TABLE};
@@ -70,15 +71,31 @@ struct Hot {
     record: KeyRecord,
 }
 
-/// Where a group's checkpoints put keys and marks. It passes through these in their order, and skips the second if it has stored nothing.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+/// Where a group's checkpoints put keys, marks and facts. It passes through these in their order, and skips the conversions if it has stored
+/// nothing. The index has the number.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Stage {
     /// Into the index.
-    Runs,
-    /// Into tables. Older ones are still in the index (`conversion.rs`).
-    Converting,
-    /// Into tables, which have all of them.
-    Tables,
+    Runs = 0,
+    /// Keys and marks into tables. Older ones are still in the index (`conversion.rs`).
+    Converting = 1,
+    /// The same, and tables have all of them.
+    Tables = 2,
+    /// Facts into tables, too. Older ones are still in the index.
+    ConvertingFacts = 3,
+    /// The same, and tables have all of them.
+    Facts = 4,
+}
+
+impl Stage {
+    /// The stage after its conversion.
+    pub(super) const fn converted(self) -> Self {
+        match self {
+            Self::Converting => Self::Tables,
+            Self::ConvertingFacts => Self::Facts,
+            other => other,
+        }
+    }
 }
 
 /// The keys in the index.
@@ -93,7 +110,7 @@ pub(super) struct Keys {
     pub(super) index: Arc<dyn KeyIndex>,
     pub(super) seed: Seed,
     pub(super) stage: Stage,
-    /// Whether the index has the seed. No table is listed without it.
+    /// Whether the index has the seed, with the stage at which checkpoints are. No table is listed without it.
     pub(super) is_seed_stored: bool,
     hot: ByteTable<Hot>,
     frozen: Option<Arc<Frozen>>,
@@ -130,7 +147,11 @@ impl Frozen {
     }
 
     /// Writes their table, unless they have none or that is done.
-    pub(super) fn write_table(&self, marks: impl Iterator<Item = MarkRow>) -> Result<(), TableError> {
+    pub(super) fn write_table(
+        &self,
+        marks: impl Iterator<Item = MarkRow>,
+        facts: &NewFacts,
+    ) -> Result<(), TableError> {
         let Target::Table { planned, written, .. } = &self.target else { return Ok(()) };
         let mut written = lock(written);
         if !written.is_done {
@@ -139,7 +160,8 @@ impl Frozen {
                 record: hot.record.to_bytes(),
             };
             let rows: Vec<Row> = self.table.hashes_from(0).zip(self.table.iter()).map(row).collect();
-            *written = Written { table: planned.write(&rows, &marks.collect::<Vec<_>>())?, is_done: true };
+            let facts = facts.to_rows(planned.seed()).map_err(|why| planned.unwritten(why))?;
+            *written = Written { table: planned.write(rows, marks.collect(), &facts)?, is_done: true };
         }
         Ok(())
     }
@@ -208,6 +230,8 @@ impl Keys {
             (self.stage, self.seed) = match read {
                 (1, seed) => (Stage::Converting, Seed(seed)),
                 (2, seed) => (Stage::Tables, Seed(seed)),
+                (3, seed) => (Stage::ConvertingFacts, Seed(seed)),
+                (4, seed) => (Stage::Facts, Seed(seed)),
                 _ => return Err(LedgerError::Corrupt("seed")),
             };
             self.is_seed_stored = true;
@@ -215,7 +239,7 @@ impl Keys {
         } else if !listed.is_empty() {
             return Err(LedgerError::Corrupt("the seed of the tables is missing"));
         }
-        if self.stage == Stage::Tables || self.tables.lost().is_some() {
+        if self.stage >= Stage::Tables || self.tables.lost().is_some() {
             return Ok(());
         }
         let expected = usize::try_from(entries).unwrap_or(usize::MAX).min(EXPECTED_KEYS_MAX);
@@ -235,10 +259,9 @@ impl Keys {
         Ok(())
     }
 
-    /// The row of the index that has the seed: 1 while older keys or marks are in the index, otherwise 2; then the seed.
+    /// The row of the index that has the stage and the seed.
     pub(super) fn seed_row(&self, stage: Stage) -> (Vec<u8>, Option<Vec<u8>>) {
-        let stage = if stage == Stage::Tables { 2 } else { 1 };
-        (store::prefix(self.group, TAG_TABLE), Some([[stage].as_slice(), &self.seed.0].concat()))
+        (store::prefix(self.group, TAG_TABLE), Some([[stage as u8].as_slice(), &self.seed.0].concat()))
     }
 
     pub(super) fn index(&self) -> &dyn KeyIndex {
@@ -248,6 +271,33 @@ impl Keys {
     /// Whether the next checkpoint writes a table.
     pub(super) fn writes_tables(&self) -> bool {
         self.stage != Stage::Runs || self.tables.files().is_some_and(|files| files.is_writing())
+    }
+
+    /// The stage of the next checkpoint.
+    pub(super) fn next_stage(&self) -> Stage {
+        let takes_facts = || self.tables.files().is_some_and(|files| files.takes_facts());
+        match self.stage {
+            Stage::Runs if !self.writes_tables() => Stage::Runs,
+            Stage::Runs if self.run_count() > 0 => Stage::Converting,
+            // Each fact comes with a key, so there is none.
+            Stage::Runs if takes_facts() => Stage::Facts,
+            Stage::Runs => Stage::Tables,
+            Stage::Tables if takes_facts() => Stage::ConvertingFacts,
+            stage => stage,
+        }
+    }
+
+    /// Enters the stage of the checkpoint that begins.
+    pub(super) fn enter(&mut self, stage: Stage) {
+        if std::mem::replace(&mut self.stage, stage) != stage {
+            self.in_index = self.in_index.take().filter(|old| old.runs.count() > 0);
+            self.is_seed_stored = false;
+        }
+    }
+
+    /// The number of keys that are in memory only.
+    pub(super) fn unstored(&self) -> u64 {
+        (self.hot.len() + self.frozen.as_ref().map_or(0, |frozen| frozen.table.len())) as u64
     }
 
     /// The number of runs.
@@ -303,7 +353,7 @@ impl Keys {
         let (hash, hot) = (lower(key.hash), Hot { upper: upper(key.hash), record });
         match self.stage {
             Stage::Runs => self.hot.insert(hash, key.text(&mut [0; size_of::<Text>()]), hot),
-            Stage::Converting | Stage::Tables => self.hot.insert(hash, &[], hot),
+            _ => self.hot.insert(hash, &[], hot),
         };
     }
 
@@ -335,10 +385,6 @@ impl Keys {
     pub(super) fn freeze(&mut self, name: &[u8]) -> Arc<Frozen> {
         // Otherwise the keys of the other one would be forgotten, and could be appended again.
         assert!(self.frozen.is_none(), "group {}: the keys of a checkpoint are not written yet", self.group);
-        if self.stage == Stage::Runs && self.writes_tables() {
-            self.in_index = self.in_index.take().filter(|old| old.runs.count() > 0);
-            self.stage = if self.in_index.is_some() { Stage::Converting } else { Stage::Tables };
-        }
         let target = match self.tables.files().filter(|_| self.stage != Stage::Runs) {
             None => Target::Run { number: self.run_count() + 1, run: OnceLock::new() },
             Some(files) => Target::Table {
@@ -379,7 +425,11 @@ impl Keys {
         for number in 1..=self.run_count() {
             runs::scan_run(self.group, self.index(), number, &mut |_, record| each(record))?;
         }
-        self.tables.each_record(each)?;
+        self.tables.each_record(&mut |record| {
+            if Fact::of_record(&record).is_none() {
+                each(KeyRecord::from_bytes(record));
+            }
+        })?;
         let frozen = self.frozen.iter().map(|frozen| &frozen.table);
         frozen.chain([&self.hot]).flat_map(ByteTable::iter).for_each(|(_, hot)| each(hot.record));
         Ok(())

@@ -225,7 +225,7 @@ impl MarkReader<'_> {
         if let Some(mark) = self.marks.newest(|mark| mark.log_index <= log_index) {
             return Ok(Some(mark.clone()));
         }
-        if self.keys.stage == Stage::Tables {
+        if self.keys.stage >= Stage::Tables {
             let row = self.keys.tables.mark_by_log_index(self.journal, log_index)?;
             return row.as_ref().map(Mark::of_row).transpose();
         }
@@ -250,7 +250,7 @@ impl MarkReader<'_> {
     fn stored(&self, seq: u64) -> Result<Option<Mark>, LedgerError> {
         let covers = |row: &MarkRow| Ok(Some(Mark::of_row(row)?).filter(|mark| mark.last_seq() >= seq));
         let found = self.keys.tables.mark_by_seq((self.journal, seq), covers)?;
-        if found.is_some() || self.keys.stage == Stage::Tables {
+        if found.is_some() || self.keys.stage >= Stage::Tables {
             return Ok(found);
         }
         let prefix = store::journal_key(self.keys.group, TAG_MARK, self.journal, &[]);

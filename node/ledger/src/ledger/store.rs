@@ -11,7 +11,7 @@
 //!                                                  business date u32, open, late and newest session u32 each (0: none), creation record
 //! O  journal id u32                                what is not in the creation record (options.rs); none: nothing
 //! A  journal id u32, account                       a declared account (accounts.rs)
-//! H  journal id u32, seq u64                       a hold of which something is left (checkpoint.rs)
+//! H  journal id u32, seq u64                       a hold of which something is left; from level 3 on by its slot (hold_rows.rs)
 //! V  journal id u32, seq u64                       what has been undone of an entry (reversals.rs)
 //! S  journal id u32, session u32                   a session with its positions (days.rs)
 //! F  journal id u32, session u64                   how far a session is settled (settlements.rs)
@@ -25,8 +25,9 @@
 //!                                                  skipped u32 count, each: command u32, entry u32;
 //!                                                  refused u32 count, each: position u32, result;
 //!                                                  sessions u32 count, each: first position u32, session u32, date u32
-//! T  -                                             1 (some K or P are left) or 2 u8, the seed of the keys' hashes 16 (keys.rs)
-//! T  table id u128                                 a table, which has keys and marks in place of K and P (tables.rs)
+//! T  -                                             the stage u8, the seed of the keys' hashes 16 (keys.rs)
+//! T  table id u128                                 a table, which has keys and marks in place of K and P (tables.rs);
+//!                                                  from level 3 on also V, F, D, Z and the closed S (facts.rs)
 //! Y  place u16                                     some of the newest keys that are not plain (odd_names.rs)
 //! C  -                                             cluster id 16, version u64, level u16, operations (operations.rs),
 //!                                                  topology                                     (group 0)

@@ -1,18 +1,21 @@
-//! The [tables](tercet_storage::table) that hold a group's older keys and marks, and their list in the index.
+//! The [tables](tercet_storage::table) that hold a group's older keys, marks and facts, and their list in the index.
 //!
 //! Invariants: a key or a mark is in one table only; a table is durable before the index lists it, and is deleted only when the index does not
 //! list it and no lookup uses it; once a table cannot be read, no lookup is answered any more, because "not found" would let a key be used twice.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use tercet_storage::index::{FilterLease, SortedChanges, Tables};
 use tercet_storage::mutants::Mutant;
 use tercet_storage::table::{
-    self, Filter, KeyHash, MarkRow, Row, Seed, Table, TableError, TableId, TableInfo, TableWriter, path_of,
+    self, Filter, KeyHash, MarkRow, RECORD_BYTES, Row, Seed, Table, TableError, TableId, TableInfo,
+    TableWriter, path_of,
 };
 
+use super::facts::FactRows;
 use super::runs::KeyRecord;
 use super::store::{self, KeyIndex, LedgerError, TAG_TABLE};
 
@@ -85,26 +88,53 @@ impl NewTable {
 pub(super) struct Planned {
     files: Arc<Tables>,
     group: u32,
+    seed: Seed,
     id: TableId,
 }
 
 impl Planned {
-    /// `name` must differ from that of each other table with this seed, unless both have the same content.
+    /// `name` must differ from that of each other table with this seed, unless both have the same keys and marks.
     pub(super) fn new(files: Arc<Tables>, group: u32, seed: &Seed, name: &[u8]) -> Self {
         let id = TableId(seed.hash(NO_JOURNAL, &[&group.to_be_bytes(), name].concat()).0);
-        Self { files, group, id }
+        Self { files, group, seed: *seed, id }
+    }
+
+    pub(super) const fn seed(&self) -> &Seed {
+        &self.seed
+    }
+
+    /// The error for content that cannot be gathered.
+    pub(super) fn unwritten(&self, why: String) -> TableError {
+        TableError::Write { path: path_of(self.group, self.id), source: io::Error::other(why) }
     }
 
     /// Writes it durably. The marks ascend. None: there is nothing to write.
-    pub(super) fn write(&self, rows: &[Row], marks: &[MarkRow]) -> Result<Option<NewTable>, TableError> {
+    pub(super) fn write(
+        &self,
+        mut rows: Vec<Row>,
+        mut marks: Vec<MarkRow>,
+        facts: &FactRows,
+    ) -> Result<Option<NewTable>, TableError> {
+        // Two nodes with one seed may have other editions under the same name.
+        let mix = |id: u128, bytes: &[u8]| Seed(id.to_le_bytes()).hash(NO_JOURNAL, bytes).0;
+        let mut id = self.id.0;
+        for row in &facts.rows {
+            id = mix(mix(id, &row.hash.0.to_le_bytes()), &row.record);
+            rows.push(*row);
+        }
+        for mark in facts.marks() {
+            id = mix(id, &mark.value);
+            marks.push(mark);
+        }
+        let id = TableId(id);
         if rows.is_empty() && marks.is_empty() {
             return Ok(None);
         }
-        let (path, keys) = (path_of(self.group, self.id), rows.len() as u64);
+        let (path, keys) = (path_of(self.group, id), rows.len() as u64);
         let mark_bytes: u64 = marks.iter().map(|mark| MARK_BYTES + mark.value.len() as u64).sum();
         self.files.ensure_room(&path, keys * KEY_BYTES + mark_bytes)?;
-        let mut writer = TableWriter::create(self.files.folder().clone(), &path, self.id, keys)?;
-        table::sort_rows(rows).iter().try_for_each(|row| writer.push_row(row))?;
+        let mut writer = TableWriter::create(self.files.folder().clone(), &path, id, keys)?;
+        table::sort_rows(&rows).iter().try_for_each(|row| writer.push_row(row))?;
         for mark in marks {
             writer.push_mark(mark.journal, mark.first_seq, mark.log_index, &mark.value)?;
         }
@@ -251,6 +281,25 @@ impl TableSet {
         Ok(found.filter(|_| !Mutant::KeysLost.is_planted()).map(KeyRecord::from_bytes))
     }
 
+    /// The record with this hash, and the place of the table that has it.
+    pub(super) fn row(&self, hash: KeyHash) -> Result<Option<(usize, [u8; RECORD_BYTES])>, LedgerError> {
+        self.read(|| {
+            let found =
+                |(at, table): (usize, &Table)| Some(table.find(hash).transpose()?.map(|one| (at, one)));
+            self.tables.iter().enumerate().rev().find_map(found).transpose()
+        })
+    }
+
+    /// The value of the mark that begins exactly there, in the table at this place.
+    pub(super) fn mark_in(
+        &self,
+        at: usize,
+        (journal, seq): (u32, u64),
+    ) -> Result<Option<Vec<u8>>, LedgerError> {
+        let found = self.read(|| self.tables[at].mark_by_seq(journal, seq))?;
+        Ok(found.filter(|mark| mark.first_seq == seq).map(|mark| mark.value))
+    }
+
     /// The mark of a journal that begins at or before `seq`, and of which `covers` holds.
     pub(super) fn mark_by_seq<T>(
         &self,
@@ -274,11 +323,11 @@ impl TableSet {
         self.read(|| table::mark_by_log_index(&self.tables, journal, index))
     }
 
-    /// Visits the records of all keys.
-    pub(super) fn each_record(&self, each: &mut dyn FnMut(KeyRecord)) -> Result<(), LedgerError> {
+    /// Visits the records of all keys and facts.
+    pub(super) fn each_record(&self, each: &mut dyn FnMut([u8; RECORD_BYTES])) -> Result<(), LedgerError> {
         self.ensure_whole()?;
         for row in self.tables.iter().flat_map(Table::rows) {
-            each(KeyRecord::from_bytes(row.map_err(|error| self.fault(&error))?.record));
+            each(row.map_err(|error| self.fault(&error))?.record);
         }
         Ok(())
     }

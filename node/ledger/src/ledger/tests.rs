@@ -3,6 +3,7 @@
 mod accounts;
 mod apply;
 mod day_files;
+mod facts;
 mod links;
 mod lookalikes;
 mod model;

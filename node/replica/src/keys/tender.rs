@@ -82,8 +82,9 @@ pub(crate) enum Did {
     Tended,
     /// A part of a conversion.
     Converted,
-    /// The end of this group's conversion.
+    /// The end of the conversion of this group's keys and marks, and of that of its facts.
     ConvertedAll(u32),
+    ConvertedFacts(u32),
 }
 
 struct Loading {
@@ -294,5 +295,9 @@ fn commit_portion(owner: &impl Owner) -> Result<Did, TendError> {
     owner.index().commit(writes)?;
     let mut ledger = owner.write();
     ledger.finish_portion();
-    Ok(if ledger.is_converted() { Did::ConvertedAll(ledger.group()) } else { Did::Converted })
+    Ok(match (ledger.is_converted(), ledger.has_facts_in_tables()) {
+        (false, _) => Did::Converted,
+        (true, false) => Did::ConvertedAll(ledger.group()),
+        (true, true) => Did::ConvertedFacts(ledger.group()),
+    })
 }

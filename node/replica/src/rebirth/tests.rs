@@ -79,6 +79,26 @@ fn all_nodes_get_the_same_log_and_belong_to_the_new_cluster() {
 }
 
 #[test]
+fn the_new_cluster_has_the_level_of_the_original_and_at_least_level_2() {
+    for (had, has) in [(1, 2), (2, 2), (3, 3)] {
+        let above = tempfile::tempdir().unwrap();
+        let dir = above.path().join("a1");
+        let form =
+            Command::FormCluster { cluster_id: [7; 16], topology: Box::new(birth().topology.agreed()) };
+        let zero = log_of(&[&[form, Command::RaiseLevel { level: had, outside: Vec::new() }]]);
+        let mut builder = Builder::begin(&dir, "a1", birth(), &WrappingKeys::default()).unwrap();
+        for (group, records) in (0..).zip([zero, log_of(&[])]) {
+            records.into_iter().for_each(|record| builder.push(group, record).unwrap());
+        }
+        builder.finish().unwrap();
+        let index = Arc::new(Index::open(&dir.join("index")).unwrap());
+        index.attach(Arc::new(DirFolder::new(&dir)), TableOptions::default());
+        let zero = Ledger::restore(0, Arc::new(SledKeys(index))).unwrap();
+        assert_eq!((zero.cluster().unwrap().level, zero.has_facts_in_tables()), (has, has == 3));
+    }
+}
+
+#[test]
 fn its_units_are_those_that_an_archiver_writes() {
     let above = tempfile::tempdir().unwrap();
     let (restored, replayed) = (above.path().join("a1"), above.path().join("new"));

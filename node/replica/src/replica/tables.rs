@@ -5,12 +5,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use tercet_storage::index::Tables;
 use tercet_storage::table::{Check, Table, TableId, TableInfo};
 use tokio::time::Instant;
 
 use super::Replica;
 use crate::blocking::wait_for;
 use crate::keys::{Allowance, Did, Tender, filter_bytes_of, lost_tables};
+use crate::level;
 use crate::raft::group::Group;
 
 /// The pause when there is nothing to do, between two steps, and after a failure.
@@ -36,7 +38,7 @@ pub struct TableStatus {
     pub filter_bytes: u64,
     /// How much of them is in memory.
     pub loaded_filter_bytes: u64,
-    /// Whether keys or marks are being moved from the index into tables.
+    /// Whether keys, marks or facts are being moved from the index into tables.
     pub is_converting: bool,
     /// The keys that are in the index.
     pub unconverted_keys: u64,
@@ -57,7 +59,7 @@ impl Replica {
             |table: &Table| Some(filter_bytes_of(table.info().filter_bytes(), table.filter()?.words()));
         TableStatus {
             tables: tables.len() as u64,
-            keys: sum(|info| info.keys),
+            keys: ledger.keys_in_tables(),
             marks: sum(|info| info.marks),
             bytes: sum(TableInfo::bytes),
             filter_bytes: sum(TableInfo::filter_bytes),
@@ -90,15 +92,26 @@ impl Replica {
     }
 }
 
+/// Lets checkpoints write what a directory may hold whose file `TOPOLOGY` states this level.
+pub(super) fn allow(files: &Tables, kept_level: u16) {
+    // First, so that a new group has nothing to convert.
+    if kept_level >= level::FACTS_IN_TABLES {
+        files.allow_facts();
+    }
+    if kept_level >= level::SETTLEMENT {
+        files.allow_writing();
+    }
+}
+
 /// Looks after the tables until the future is dropped.
 pub(super) async fn run(replica: Arc<Replica>) {
     let Some(files) = replica.params.index.tables() else { return };
     while !replica.archives() {
         tokio::time::sleep(IDLE).await;
     }
-    files.allow_writing();
-    let (mut tender, mut is_failing) = (Tender::new(files), false);
+    let (mut tender, mut is_failing) = (Tender::new(files.clone()), false);
     loop {
+        allow(&files, replica.topology.kept_level());
         let running = replica.groups.running();
         // A group that applies nothing would not begin its conversion, nor repeat a checkpoint that has failed.
         running.iter().for_each(|group| group.checkpoint_if_due());
@@ -117,6 +130,12 @@ pub(super) async fn run(replica: Arc<Replica>) {
             Ok(Did::ConvertedAll(group)) => {
                 let what = format!("node {}: all stored keys of group {group} are in tables", replica.name);
                 replica.event(group, "tables_converted", what);
+                PAUSE
+            }
+            Ok(Did::ConvertedFacts(group)) => {
+                let what = "ended holds, reversals, closed sessions and seals";
+                let what = format!("node {}: all stored {what} of group {group} are in tables", replica.name);
+                replica.event(group, "facts_converted", what);
                 PAUSE
             }
             Err(error) => {

@@ -25,7 +25,8 @@ use tercet_testbed::oracle::{Oracle, Verdict};
 
 use super::support::{Replica, agreed, register, request, settings};
 use crate::ledger::{
-    Command, EntryOutcome, Outcome, PreparedCommand, ProposalBuilder, ProposalHeader, entries_of,
+    CheckpointTurn, Command, EntryOutcome, Outcome, PreparedCommand, ProposalBuilder, ProposalHeader,
+    entries_of,
 };
 
 const JOURNALS: [&str; 3] = ["alpha", "beta", "gamma"];
@@ -668,7 +669,7 @@ fn prelude() -> Vec<Vec<Step>> {
 }
 
 /// Applies the events to a replica that never stops and to one that restarts, and compares both with the model. Returns the model. In two runs of
-/// three the second one is raised on the way, and from then on converts and merges between the events.
+/// three the second one is raised on the way, mostly on to level 3, and from then on converts and merges between the events.
 fn run(prelude: &[Vec<Step>], events: &[Event]) -> Result<Model, TestCaseError> {
     let mut steady = Replica::new();
     let mut restarted = Replica::new();
@@ -689,6 +690,12 @@ fn run(prelude: &[Vec<Step>], events: &[Event]) -> Result<Model, TestCaseError> 
         if number == events.len() / 4 && !events.len().is_multiple_of(3) {
             restarted.checkpoint();
             restarted.raise();
+            restarted.checkpoint();
+        }
+        if number == events.len() / 2 && !events.len().is_multiple_of(5) {
+            restarted.allow_facts();
+        }
+        if number >= events.len() / 2 && restarted.ledger.is_checkpoint_due(CheckpointTurn::default()) {
             restarted.checkpoint();
         }
         restarted.convert();
@@ -740,8 +747,11 @@ fn run(prelude: &[Vec<Step>], events: &[Event]) -> Result<Model, TestCaseError> 
     check(&restarted, &model);
     restart(&mut restarted);
     check(&restarted, &model);
-    restarted.checkpoint();
-    while restarted.convert() {}
+    // The keys, and then the facts.
+    for _ in 0..2 {
+        restarted.checkpoint();
+        while restarted.convert() {}
+    }
     restart(&mut restarted);
     prop_assert_eq!(steady.ledger.digest().unwrap(), restarted.ledger.digest().unwrap());
     check(&restarted, &model);

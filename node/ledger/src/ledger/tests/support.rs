@@ -180,6 +180,11 @@ impl Replica {
         self.index.files().1.allow_writing();
     }
 
+    /// From here on tables take its facts.
+    pub(super) fn allow_facts(&self) {
+        self.index.files().1.allow_facts();
+    }
+
     /// Does the next step of the conversion. False: there is none.
     pub(super) fn convert(&mut self) -> bool {
         if let Some(writes) = self.ledger.portion_commit() {
