@@ -29,6 +29,7 @@ pub mod faults;
 mod folder;
 pub mod geo;
 pub mod invariants;
+mod known_facts;
 mod known_keys;
 mod members;
 pub mod net;

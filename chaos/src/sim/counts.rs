@@ -25,6 +25,8 @@ pub enum Counted {
     Damage,
     /// A damaged unit was replaced.
     Repair,
+    /// A node has moved the facts of level 2 into tables, with ended holds among them.
+    Holds,
 }
 
 /// The counts of one or more runs.
@@ -57,6 +59,7 @@ impl fmt::Display for Counts {
             (Counted::Table, "tables"),
             (Counted::Merge, "merges"),
             (Counted::Conversion, "conversions"),
+            (Counted::Holds, "conversions of ended holds"),
             (Counted::Copy, "copies"),
             (Counted::Crash, "crashes at a step"),
             (Counted::Damage, "damaged files"),

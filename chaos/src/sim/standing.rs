@@ -12,6 +12,7 @@ use tercet_replica::replica::groups::Standing;
 
 use super::common::Common;
 use super::counts::Counted;
+use super::known_facts::watch_facts;
 use super::known_keys::watch_conversion;
 use super::net::Target;
 
@@ -93,6 +94,7 @@ impl Standings {
             }
         });
         self.watch_gate(group);
+        self.scope.spawn(watch_facts(self.replica.clone(), group.clone(), self.common.witness.clone()));
         self.scope.spawn(watch_conversion(self.replica.clone(), group.clone(), self.common.witness.clone()));
         let witness = self.common.witness.clone();
         let (group, log) = (group.clone(), self.replica.log().clone());

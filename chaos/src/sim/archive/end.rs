@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use tercet_proto::canonical::EntryView;
+use tercet_replica::level::SPOKEN;
 use tercet_replica::replica::archive::log_bound_segments;
 use tokio::time::{Instant, sleep};
 
@@ -35,10 +36,16 @@ async fn until(patience: Duration, lacking: impl Fn() -> Option<String>) -> Resu
 /// # Errors
 /// One does not in time.
 pub(in crate::sim) async fn raised(cluster: &Cluster, nodes: &[u64]) -> Result<(), Unmet> {
-    let knows =
-        |id: u64| cluster.node(id).and_then(|node| node.desk()).is_some_and(|(_, node)| node.archives());
-    until(WORK_OFF, || nodes.iter().find(|id| !knows(**id)).map(|id| format!("node {id} is at level 1")))
-        .await
+    let knows = |id: u64| {
+        cluster
+            .node(id)
+            .and_then(|node| node.desk())
+            .is_some_and(|(_, node)| node.topology.kept_level() == SPOKEN)
+    };
+    until(WORK_OFF, || {
+        nodes.iter().find(|id| !knows(**id)).map(|id| format!("node {id} is not at level {SPOKEN}"))
+    })
+    .await
 }
 
 /// Waits until these nodes have applied all of group 0 that any of them holds now.
@@ -96,7 +103,7 @@ pub(in crate::sim) async fn worked_off(cluster: &Cluster, nodes: &[u64]) -> Resu
     until(WORK_OFF, || nodes.iter().find_map(lacking)).await
 }
 
-/// Checks that each of these nodes finds every entry of a group's final log by its key, and that all have the same tally.
+/// Checks that each of these nodes finds every entry of a group's final log by its key, and that all have the same tally and the same state.
 ///
 /// # Errors
 /// The first difference.
@@ -122,10 +129,11 @@ pub(in crate::sim) fn check_keys(
                 ));
             }
         }
-        let own = ledger.applied().map(|(_, index)| (index, ledger.tally_at(index)));
+        let digest = ledger.digest().map_err(|error| format!("keys: {}: {error}", node.name))?;
+        let own = ledger.applied().map(|(_, index)| (index, ledger.tally_at(index), digest));
         let (other, theirs) = *first.get_or_insert((&node.name, own));
         if own != theirs {
-            return Err(format!("keys: the tally is {own:?} on {}, and {theirs:?} on {other}", node.name));
+            return Err(format!("keys: the state is {own:?} on {}, and {theirs:?} on {other}", node.name));
         }
     }
     Ok(())

@@ -27,6 +27,15 @@ const RAISE_PAUSE: Duration = Duration::from_millis(200);
 /// Starts the raise and every fault at its time. Nothing begins or lasts beyond `faulty_ms`.
 pub(in crate::sim) fn start(cluster: &Arc<Cluster>, plan: &ArchivePlan, faulty_ms: u64) {
     let begin = Instant::now();
+    if plan.raise_at_ms > 0 && plan.stays_at_level_two {
+        let (cluster, after) = (cluster.clone(), Duration::from_millis(plan.raise_at_ms.min(faulty_ms) / 2));
+        tokio::spawn(async move {
+            sleep(after).await;
+            while !cluster.raise_to_two().await {
+                sleep(RAISE_PAUSE).await;
+            }
+        });
+    }
     if plan.raise_at_ms > 0 {
         let (cluster, at) = (cluster.clone(), begin + Duration::from_millis(plan.raise_at_ms.min(faulty_ms)));
         tokio::spawn(async move {
