@@ -26,7 +26,7 @@ const NEXT_DATE: &str = "2026-01-06";
 const PLAIN: &str = "plain";
 const CLEARING: &str = "clearing";
 /// The debit cap of every participant. No run of planned payments reaches it.
-const CAP: i64 = 1 << 50;
+pub(crate) const CAP: i64 = 1 << 50;
 /// Bytes of a payment in the log, for the floor.
 const ENTRY_BYTES: usize = 100;
 /// Appends that begin this long after the cut-off still belong to it.
@@ -238,7 +238,7 @@ async fn fill(client: &Client, entries: impl Iterator<Item = Entry>) -> Result<(
     Ok(())
 }
 
-fn journal(name: &str) -> v1::CreateJournalRequest {
+pub(crate) fn journal(name: &str) -> v1::CreateJournalRequest {
     v1::CreateJournalRequest {
         name: name.to_owned(),
         currencies: vec![v1::Currency { code: CURRENCY.to_owned(), digits: Some(2) }],
@@ -248,12 +248,12 @@ fn journal(name: &str) -> v1::CreateJournalRequest {
     }
 }
 
-fn request(journal: &str, entries: Vec<Entry>) -> v1::AppendRequest {
+pub(crate) fn request(journal: &str, entries: Vec<Entry>) -> v1::AppendRequest {
     let on_refusal = OnRefusal::Record.into();
     v1::AppendRequest { journal: journal.to_owned(), entries, on_refusal, ..Default::default() }
 }
 
-fn entry(key: String, kind: Kind) -> Entry {
+pub(crate) fn entry(key: String, kind: Kind) -> Entry {
     Entry { key, kind: kind.into(), business_date: BUSINESS_DATE.to_owned(), ..Default::default() }
 }
 
@@ -262,7 +262,7 @@ fn bank(number: usize) -> String {
 }
 
 /// A participant's position, with its debit cap.
-fn declaration(number: usize) -> Entry {
+pub(crate) fn declaration(number: usize) -> Entry {
     let limits = vec![Limit { currency: CURRENCY.to_owned(), floor: Some(-CAP), ceiling: None }];
     let (account, participant) = (bank(number), bank(number));
     let rule =
@@ -270,7 +270,7 @@ fn declaration(number: usize) -> Entry {
     Entry { body: Some(Body::Account(Box::new(rule))), ..entry(format!("account-{number}"), Kind::Account) }
 }
 
-fn transfer(number: usize, participants: usize, amount: i64) -> Vec<v1::Posting> {
+pub(crate) fn transfer(number: usize, participants: usize, amount: i64) -> Vec<v1::Posting> {
     let posting = |account: usize, side: Side| v1::Posting {
         account: bank(account % participants),
         side: side.into(),

@@ -46,6 +46,7 @@ use neighbours::watched;
 use nvme::NvmeArgs;
 use progress::say;
 use recover::RecoverArgs;
+use recover::age::AgeArgs;
 use strain::{FiltersArgs, OverloadArgs};
 use sweep::SweepArgs;
 
@@ -69,6 +70,7 @@ Examples:
   tercet-bench compare --with etcd
   tercet-bench compare --with tigerbeetle --batch 8189 --rounds 7
   tercet-bench recover --entries 1000000,2000000 --lone 10000,100000 --plot growth.svg
+  tercet-bench age --payments 1000000,10000000 --days 365,3650
   tercet-bench clearing --seconds 30
   tercet-bench diff before/report.json after/report.json
 
@@ -100,6 +102,8 @@ enum Verb {
     Overload(OverloadArgs),
     /// Batches with memory for a tenth of the key filters, beside those with all
     Filters(FiltersArgs),
+    /// Start and memory at two sizes: of holds, returns, refusals and sealed days
+    Age(AgeArgs),
     /// Two runs side by side, and which differences are more than noise
     Diff(DiffArgs),
     /// Becomes PROGRAM, and ends when the parent does
@@ -155,6 +159,7 @@ fn run(verb: Verb) -> anyhow::Result<()> {
         Verb::Recover(args) => watched(|| recover::run(&args)),
         Verb::Overload(args) => watched(|| strain::overload(&args)),
         Verb::Filters(args) => watched(|| strain::filters(&args)),
+        Verb::Age(args) => watched(|| recover::age::run(&args)),
         Verb::Diff(args) => diff::run(&args),
         Verb::Child(args) => Err(args.become_child().into()),
     }

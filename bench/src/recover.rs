@@ -7,6 +7,7 @@
 //!
 //! Invariant: nothing is left behind unless `--keep` is given or something failed.
 
+pub(crate) mod age;
 mod archive;
 mod cluster;
 mod copying;
