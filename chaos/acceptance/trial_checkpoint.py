@@ -278,7 +278,10 @@ def hole(dir):
         old("run", "--once")
         for one in cluster:
             wait_for(f"{one.name} has compressed", lambda one=one: (group := one.group()) and group.archive.purged_records and not group.archive.uncompressed_units)
-            one.kill()
+        # A clean stop writes a checkpoint, so the next start reads no unit.
+        for one in cluster:
+            one.terminate()
+        assert [one.wait_exit() for one in cluster] == [0] * 5
         for unit in [*cluster.dir.glob("*/archive/0/0-*.unit"), *(dir / "old-store").glob("*/units/0/0-*")]:
             flip(unit, unit.stat().st_size // 2)
         cluster.serve()
