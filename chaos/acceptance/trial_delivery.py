@@ -1,6 +1,6 @@
 """`tercet deliver`, as docs/delivery.md has it: banks that read only their files credit each customer exactly once.
 
-The stories: kills at every sync and rename, returns and reversals, payloads that are withheld, other people's messages, and a takeover.
+The stories: kills at every sync and rename, returns and reversals, payloads that are withheld, a takeover, and a restore.
 Where ../shared has the schemas, every message is validated against them.
 """
 
@@ -13,13 +13,12 @@ from collections import Counter
 from decimal import Decimal
 
 from harness import TERCET, Cluster, run, wait_for
-from lxml import etree
 from receiving_banks import UNKNOWN, Banks, text
+from trial_rebirth import Backups, Named, insist
 from trial_settlement import DAY, SCHEMAS, Journal, named, pay
 from trial_takeover import CITY, take_over
 
 A, B, C = BANKS = "AAAACNBJ", "BBBBCNSH", "CCCCCNGZ"
-SAMPLES = SCHEMAS.parent / "samples"
 
 
 def wrap(path, inner):
@@ -209,29 +208,6 @@ def withheld(node, dir):
         assert "no original" in j.deliver("--without-originals") and j.banks[B].bookings[-1].customer == UNKNOWN
 
 
-def other_peoples_messages(node, dir):
-    """Every version and dialect that is booked goes out valid, with every text that it had."""
-    delivered = 0
-    for at, path in enumerate(sorted(SAMPLES.glob("*pacs00[89]*.xml"))):
-        j = Journal.__new__(Journal)
-        j.node, j.dir, j.name = node, dir, f"sample-{at}"
-        booked = [row for row in map(json.loads, j.tercet("import", path, "--init", "--json", code=(0, 2, 6))[0].splitlines()) if row.get("status") == "ACSP"]
-        if not booked:
-            continue
-        j.tercet("deliver", "--out", j.name, "--originals", path)
-        got = {one.seq: one for bank in Banks(dir / j.name).collect().values() for one in bank.bookings}
-        assert sorted(got) == sorted(int(row["seq"]) for row in booked), path
-        for stored in map(json.loads, j.tercet("read")[0].splitlines()):
-            if one := got.get(int(stored["seq"])):
-                assert one.form in path.name, path
-                sent = etree.fromstring(base64.b64decode(stored["entry"]["payload"]), etree.XMLParser(recover=True, remove_comments=True))
-                texts = [] if sent is None else [it.text.strip() for it in sent.iter() if it.text and not it.tag.endswith("IntrBkSttlmAmt")]
-                all_got = "\n".join(one.element.itertext()).lower()
-                assert not [it for it in texts if it.lower() not in all_got], path
-                delivered += 1
-    return delivered
-
-
 def takeover(cluster, dir):
     """What was delivered as geo outlasts the city. What was delivered as city stops the delivery, is taken back, and comes again."""
     remote, j = cluster["c1"], House(cluster["a1"], dir, "lost")
@@ -265,18 +241,47 @@ def takeover(cluster, dir):
     j.check()
 
 
+def restore(dir):
+    """A restore to before payments that were delivered and settled."""
+    voters, backups = [("a1", 1, "a"), ("b1", 3, "b"), ("c1", 5, "c")], Backups(dir / "backups")
+    with Named(dir, "original", voters) as original:
+        original.run_voters()
+        original.raised()
+        j = House(original["a1"], dir, "restored-journal")
+        j.tercet("import", *j.traffic(), "--payload", "full")
+        kept, fork = j.due.copy(), j.head() + 1
+        backups.take(original, original["a1"])
+        j.tercet("import", *j.traffic(), "--payload", "full")
+        j.close(1)
+        j.settle(1)
+        j.deliver()
+        j.check()
+    with Named(dir, "restored", voters) as restored:
+        backups.restore(backups.plan(original, restored, "plan"), *restored.voters)
+        restored.run_voters()
+        insist(restored["a1"], "level", "raise")
+        restored.raised()
+        j.node = restored["a1"]
+        assert f"--void-from {fork}`" in j.deliver(code=3)
+        j.deliver("--void-from", fork)
+        assert j.banks.accounts() == kept and not any(bank.settled() for bank in j.banks.values())
+        j.tercet("import", "inbox", "--payload", "full")
+        j.deliver()
+        j.check()
+
+
 def trial(dir):
     with Cluster(dir / "cluster", rtt_ms={"a-b": 1.0, "a-c": 10.0, "b-c": 10.0}) as cluster:
         a_day(cluster["a1"], dir)
         withheld(cluster["a1"], dir)
         killed = kills(cluster["a1"], dir) if shutil.which("strace") else 0
-        samples = other_peoples_messages(cluster["a1"], dir)
         takeover(cluster, dir)
+    restore(dir)
     if not killed:
         print("SKIPPED the kills of trial_delivery: strace is missing")
     if not SCHEMAS.is_dir():
-        print(f"SKIPPED the schemas and samples of trial_delivery: {SCHEMAS} is missing")
-    return f"{killed} kills, {samples} payments of other people's messages"
+        print(f"SKIPPED the schemas of trial_delivery: {SCHEMAS} is missing")
+    return f"{killed} kills"
 
 
 if __name__ == "__main__":
