@@ -12,7 +12,8 @@ import urllib.request
 from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime, timedelta
 
-from harness import ROOT, TERCET, Cluster, run, wait_for
+from harness import ALONE, ROOT, TERCET, Cluster, run, wait_for
+from trial_takeover import CITY, take_over
 
 HOLIDAY_WEEK = """journals = ["week"]
 time_zone = "Asia/Shanghai"
@@ -54,6 +55,10 @@ class Desk:
 
     def rows(self, *words, **how):
         return [json.loads(line) for line in self(*words, "--json", **how).stdout.splitlines()]
+
+    def payments(self, journal):
+        stored = map(json.loads, self("read", "--journal", journal).stdout.splitlines())
+        return [one for one in stored if one["entry"]["kind"] == "PAYMENT"]
 
     def write(self, name, text):
         (self.dir / "new").write_text(text)
@@ -106,8 +111,7 @@ def a_holiday_week(desk):
         assert desk.state("week")[0] == min(open for open in BUSINESS_DAYS if open >= date), date
         assert desk.pay("week", payments[:count], *["--roll-late"] * (count % 2)) == expected[:count], date
     assert [(step["step"], step["due"]) for step in taken] == [(step["step"], step["due"]) for step in foreseen[:-1]]
-    booked = [one for one in desk.rows("read", "--journal", "week") if one["entry"]["kind"] == "PAYMENT"]
-    assert [one["accountingDate"] for one in booked] == [min(open for open in BUSINESS_DAYS if open >= date) for date in dates]
+    assert [one["accountingDate"] for one in desk.payments("week")] == [min(open for open in BUSINESS_DAYS if open >= date) for date in dates]
     assert "has run out" in desk("calendar", "run", file, code=6).stderr
     assert "has run out" in desk.unchanged("week", "calendar", "run", file, code=2)
     assert desk.sessions("week") == sorted(BUSINESS_DAYS * 2)
@@ -211,14 +215,18 @@ def alarms(desk):
 
     # The late session, number 5, gets a position, and ends after session 4.
     desk("calendar", "run", "nodes.toml")
-    first = next(one for one in desk.rows("read", "--journal", "live") if one["entry"]["kind"] == "PAYMENT")
-    desk("reverse", "--journal", "live", "--seq", first["seq"], "--business-date", day(-1))
+    desk("reverse", "--journal", "live", "--key", desk.payments("live")[0]["entry"]["key"], "--business-date", day(-1))
     settle(desk, 1)
     desk.alarms("live")
     desk("session", "close", 5, "--journal", "live")
     wait_for("the late session is unsettled", lambda: desk.gauges()["live", "unsettled_session"] == 5, pause=0.3)
     settle(desk, 5)
     wait_for("all is settled", lambda: desk.gauges()["live", "unsettled_session"] == 0, pause=0.3)
+    desk("settle", "retract", 1, "--journal", "live", "--reference", "R1", "--out", "notices")
+    wait_for("a retracted session is unsettled again", lambda: desk.gauges()["live", "unsettled_session"] == 1, pause=0.3)
+    assert desk.gauges()["live", "unsettled_seconds"] >= least - 1
+    desk.alarms("live", "cap_nearly_used", "session_unsettled")
+    desk("settle", "final", 1, "--journal", "live", "--reference", "R1-again")
 
     for text, kinds in [(living("live", through=5), ["calendar_ending"]), ("cut_off = 16.30", ["calendar_unreadable"])]:
         desk.write("nodes.toml", text)
@@ -231,6 +239,27 @@ def alarms(desk):
     desk.alarms("slip", "off_calendar", "session_unsettled")
 
 
+def roles_and_a_takeover(dir):
+    """A bank sees no alarm of another's journal, and a clearing operator's timer goes on with the one node that is left."""
+    grants = [("svc/trial", ["operator", "security-admin"], []), ("svc/timer", ["clearing-operator"], ["live"]), ("svc/bank", ["reader"], ["own"])]
+    table = "".join(f'[[grants]]\nwho = "{who}"\nroles = {roles}\n' + f"journals = {names}\n" * bool(names) for who, roles, names in grants)
+    with Cluster(dir, tls=True, start=False) as cluster:
+        desk, (timer, bank) = Desk(cluster), (("--certs", cluster.pki.client(who)) for who in ("svc/timer", "svc/bank"))
+        file = desk.write("nodes.toml", living("live"))
+        for node in cluster:
+            node.start("--calendar", str(dir / file))
+        cluster.whole().raised()
+        desk.create("live", day(-1), "--sessions")
+        desk("access", "apply", desk.write("access.toml", table + ALONE))
+        desk.alarms("live", "cut_off_missed")
+        assert "alarm: journal live" in desk("status", *timer).stdout and "journal live" not in desk("status", *bank).stdout
+        wait_for("c1 has all", lambda: cluster["c1"].group().applied_index == cluster.leader().group().last_index)
+        for name in CITY:
+            cluster[name].kill()
+        take_over(cluster["c1"])
+        assert desk.rows("calendar", "run", file, *timer, node="c1")[-1]["date"] == day(0)
+
+
 def trial(dir):
     subprocess.run([TERCET, "calendar", "check", ROOT / "node/deploy/calendar.toml"], check=True, capture_output=True)
     with Cluster(dir, groups=2, start=False) as cluster:
@@ -241,6 +270,7 @@ def trial(dir):
         cluster.whole().raised()
         for part in (a_holiday_week, closed_days_without_the_journals_rule, downtime_and_several_machines, slips, alarms):
             part(desk)
+    roles_and_a_takeover(dir / "roles")
     return f"{len(BUSINESS_DAYS)} business days in 18, three machines at once, and the alarms"
 
 
