@@ -15,7 +15,9 @@ mod folder;
 mod fork;
 mod sort;
 
+use std::collections::HashMap;
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use clap::{Args, ValueEnum};
 use futures::{StreamExt, TryStreamExt, stream};
@@ -40,8 +42,9 @@ use crate::common::exit::{Exit, Failure};
 use crate::common::once::{self, is_refused_as};
 use crate::common::output::{counted, print, progress_bar, warn};
 
-/// The payments of so many entries' reversals are looked up together.
+/// So many entries share a thread for their messages, and the look-ups for their reversals.
 const CHUNK_ENTRIES: usize = 256;
+const CHUNKS_IN_FLIGHT: usize = 4;
 const LOOKUPS_IN_FLIGHT: usize = 32;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -110,18 +113,20 @@ impl Writing {
     }
 }
 
-/// An entry, with the one that it undoes.
-async fn with_target(
+/// The entries that reversals undo, by the reversals' seqs.
+async fn targets(
     client: &Client,
     journal: &str,
-    stored: v1::StoredEntry,
-) -> Result<(v1::StoredEntry, Option<v1::StoredEntry>), ClientError> {
-    let reversal = stored.entry.as_ref().filter(|it| it.kind() == Kind::Reversal && stored.refused.is_none());
-    let target = match reversal.and_then(|it| it.link.as_ref()) {
-        Some(link) => Some(Box::pin(once::get(client, journal, By::Key(link.key.clone()))).await?),
-        None => None,
+    chunk: &[Result<v1::StoredEntry, ClientError>],
+) -> Result<HashMap<u64, v1::StoredEntry>, ClientError> {
+    let links = chunk.iter().flatten().filter(|stored| stored.refused.is_none()).filter_map(|stored| {
+        let reversal = stored.entry.as_ref().filter(|it| it.kind() == Kind::Reversal)?;
+        Some((stored.seq, reversal.link.as_ref()?.key.clone()))
+    });
+    let get = async |(seq, key): (u64, String)| {
+        once::get(client, journal, By::Key(key)).await.map(|target| (seq, target))
     };
-    Ok((stored, target))
+    stream::iter(links).map(get).buffer_unordered(LOOKUPS_IN_FLIGHT).try_collect().await
 }
 
 /// Delivers the entries after the folder's. Returns the folder, and why it has stopped early: what lies before that is delivered.
@@ -140,23 +145,36 @@ async fn run(
         durability_class: class.into(),
         ..Default::default()
     };
-    let (mut chunks, bar) = (client.read(request).ready_chunks(CHUNK_ENTRIES), progress_bar(head, "entries"));
+    let (declared, bar) = (Arc::new(sorter.declared()), progress_bar(head, "entries"));
+    let chunks = client.read(request).ready_chunks(CHUNK_ENTRIES).map(|chunk| {
+        let declared = Arc::clone(&declared);
+        tokio::task::spawn_blocking(move || {
+            let made: Vec<_> = chunk.iter().map(|stored| declared.message(stored.as_ref().ok()?)).collect();
+            (chunk, made)
+        })
+    });
+    let mut chunks = chunks.buffered(CHUNKS_IN_FLIGHT);
     let (mut writing, mut batch, mut ended) =
         (Writing::start(folder, Batch::default()), Batch::default(), Ok(()));
     while ended.is_ok()
         && let Some(chunk) = chunks.next().await
     {
-        let targets =
-            stream::iter(chunk).map(async |stored| with_target(client, &args.journal, stored?).await);
-        let mut targets = targets.buffered(LOOKUPS_IN_FLIGHT);
-        while let Some(next) = targets.try_next().await.transpose() {
-            ended = next.map_err(with_advice).and_then(|(stored, target)| {
-                bar.set_position(stored.seq);
-                sorter.sort(&stored, target.as_ref(), &mut batch)
-            });
+        let (chunk, made) = chunk.map_err(|error| Failure::failed(error.to_string()))?;
+        let targets = match targets(client, &args.journal, &chunk).await {
+            Ok(targets) => targets,
+            Err(error) => {
+                ended = Err(error.into());
+                break;
+            }
+        };
+        for (stored, made) in chunk.into_iter().zip(made) {
+            ended = stored
+                .map_err(with_advice)
+                .and_then(|stored| sorter.sort(&stored, targets.get(&stored.seq), made, &mut batch));
             if ended.is_err() {
                 break;
             } else if batch.is_full() {
+                bar.set_position(batch.end.unwrap_or_default().0);
                 writing = Writing::start(writing.end().await?, std::mem::take(&mut batch));
             }
         }

@@ -30,8 +30,8 @@ pub(super) struct Counts {
 }
 
 /// What the journal has declared. It only grows, so it is right for every entry that has been met.
-#[derive(Default)]
-struct Declared {
+#[derive(Clone, Default)]
+pub(super) struct Declared {
     /// By POSITION account: its participant.
     banks: HashMap<String, String>,
     digits: HashMap<String, u32>,
@@ -79,6 +79,22 @@ impl Declared {
         }
     }
 
+    /// The transaction of a usual payment, which needs nothing but its entry. So several threads can make these ahead of the sorter.
+    pub(super) fn message(&self, stored: &v1::StoredEntry) -> Option<(MessageType, String)> {
+        let entry = stored.entry.as_ref().filter(|it| is_payment(it) && stored.refused.is_none())?;
+        let [_, credit] = &entry.postings[..] else { return None };
+        let is_known =
+            |it: &v1::Posting| self.banks.contains_key(&it.account) && self.digits.contains_key(&it.currency);
+        let original = Sources::element(entry)
+            .filter(|_| credit.side() == Side::Credit && entry.postings.iter().all(is_known))?;
+        let mut shows_type = true;
+        let made = forward::payment(&Booked { original, ..self.booked(stored, entry, credit) }, || {
+            shows_type = false;
+            MessageType::Pacs008
+        });
+        made.filter(|_| shows_type)
+    }
+
     fn of_banks<'a>(&'a self, entry: &'a v1::Entry, side: Side) -> impl Iterator<Item = &'a v1::Posting> {
         entry.postings.iter().filter(move |it| it.side() == side && self.banks.contains_key(&it.account))
     }
@@ -118,11 +134,17 @@ impl Sorter {
         Self { declared, sources, may_lack_originals, counts: Counts::default() }
     }
 
-    /// Adds the journal's next entry to a batch. `target` is the one that it undoes. After a failure, the batch is as before.
+    pub(super) fn declared(&self) -> Declared {
+        self.declared.clone()
+    }
+
+    /// Adds the journal's next entry to a batch. `target` is the one that it undoes, and `made` its [`Declared::message`]. After a failure,
+    /// the batch is as before.
     pub(super) fn sort(
         &mut self,
         stored: &v1::StoredEntry,
         target: Option<&v1::StoredEntry>,
+        made: Option<(MessageType, String)>,
         batch: &mut Batch,
     ) -> Result<(), Failure> {
         let unknown = || {
@@ -132,6 +154,17 @@ impl Sorter {
         let hash = stored.chain_hash[..].try_into().map_err(|_| unknown())?;
         let target =
             target.and_then(|stored| Some((stored, stored.entry.as_ref().filter(|it| is_payment(it))?)));
+        if let (Some((kind, text)), [_, credit]) = (made, &entry.postings[..]) {
+            batch.add_transaction(
+                Form::of(kind),
+                &self.declared.booked(stored, entry, credit),
+                stored.session,
+                &text,
+            );
+            batch.pass(stored.seq, hash, stored.recorded_at_us);
+            self.counts.payments += 1;
+            return Ok(());
+        }
         match &entry.body {
             _ if stored.refused.is_some() => {}
             Some(Body::Account(rule)) => self.declared.add_account(rule),

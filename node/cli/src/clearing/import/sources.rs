@@ -163,6 +163,14 @@ impl Sources {
         Key::parse(&entry.key).is_some()
     }
 
+    /// The element of an imported entry, if the journal has it.
+    pub(crate) fn element(entry: &v1::Entry) -> Option<&str> {
+        match Kept::of(transaction_xml(entry)) {
+            Kept::Element(text) if Self::is_imported(entry) && entry.references.is_some() => Some(text),
+            _ => None,
+        }
+    }
+
     /// The type of the message that has brought a payment.
     pub(crate) fn message_type(&self, payment: &v1::StoredEntry) -> MessageType {
         let paid = Paid::of(payment.clone());
