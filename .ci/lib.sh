@@ -68,6 +68,16 @@ python_for() {
     fi
 } 8> "$temporary/venv.lock"
 
+# seaweedfs_for WHAT: puts `weed` on the path. If that is impossible, it skips WHAT and returns 1.
+seaweedfs_for() {
+    local folder=$target/ci/seaweedfs
+    if [ ! -x "$folder/bin/weed" ] && ! timeout 600 micromamba create -y -q -p "$folder" -c conda-forge seaweedfs; then
+        skip "$1: micromamba is missing, or cannot install seaweedfs"
+        return 1
+    fi
+    PATH=$PATH:$folder/bin
+}
+
 # Builds $TERCET_BIN and $chaos. Clusters are checked on optimised programs, because some miscompilations show in no others.
 # Cargo lets one stage build and the others wait. TERCET_PROGRAMS may name a directory with ready programs instead.
 build_optimised() {
