@@ -1,3 +1,5 @@
+//! Calendars as people type them, and what is due by them.
+
 use super::*;
 
 const CHINA: &str = r#"journals = ["interbank"]

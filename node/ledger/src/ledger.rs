@@ -20,7 +20,7 @@
 //! | `day_builder`, `day_file` | a frozen business date, computed from its entries and never by applying |
 //! | `keys`, `table`, `filter` | the known idempotency keys |
 //! | `tables`, `runs`, `conversion` | stored keys and marks: in tables; below level 2 in the index; on their way from there into tables |
-//! | `facts`, `hold_rows` | from level 3 on: what only grows is in tables, too; open holds have slots in the index |
+//! | `facts`, `editions`, `hold_rows` | from level 3 on: what only grows is in tables, too; open holds have slots in the index |
 //! | `names`, `odd_names`, `lookalikes` | the names of an entry; the known ones that are not plain; a leader's check for names that look like others |
 //! | `policies` | the operators' settings for class `geo` |
 //! | `access` | the access table |
@@ -47,6 +47,7 @@ mod day_builder;
 mod day_file;
 mod days;
 mod digest;
+mod editions;
 mod facts;
 mod fates;
 mod filter;

@@ -17,7 +17,8 @@ use super::Ledger;
 use super::balances::{Line, Terms, Totals, split};
 use super::catalog::{Catalog, each};
 use super::days::SessionRecord;
-use super::facts::{Fact, NewFacts};
+use super::editions::NewFacts;
+use super::facts::Fact;
 use super::holds::Hold;
 use super::journal::Journal;
 use super::kept::{Kept, Stored, Taken};
@@ -65,7 +66,7 @@ impl Checkpoint {
     pub fn write_table(&self) -> Result<(), TableError> {
         let marks = self.marks.iter();
         let marks = marks.flat_map(|(journal, marks)| marks.iter().map(|mark| mark.to_row(*journal)));
-        self.keys.write_table(marks, &self.facts)
+        self.keys.write_table(marks, |seed| self.facts.to_rows(seed))
     }
 
     /// The index writes, sorted by key. Commit them together.

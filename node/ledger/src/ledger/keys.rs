@@ -14,7 +14,7 @@ use tercet_proto::limits::MAX_KEY_BYTES;
 use tercet_storage::index::SortedChanges;
 use tercet_storage::table::{KeyHash, MarkRow, Row, Seed, TableError};
 
-use super::facts::{Fact, NewFacts};
+use super::facts::{Fact, FactRows};
 use super::filter::GrowingFilter;
 use super::runs::{self, KeyRecord, Range, Run, Runs};
 use super::store::{self, KeyIndex, LedgerError, TAG_TABLE};
@@ -150,7 +150,7 @@ impl Frozen {
     pub(super) fn write_table(
         &self,
         marks: impl Iterator<Item = MarkRow>,
-        facts: &NewFacts,
+        facts: impl FnOnce(&Seed) -> Result<FactRows, String>,
     ) -> Result<(), TableError> {
         let Target::Table { planned, written, .. } = &self.target else { return Ok(()) };
         let mut written = lock(written);
@@ -160,7 +160,7 @@ impl Frozen {
                 record: hot.record.to_bytes(),
             };
             let rows: Vec<Row> = self.table.hashes_from(0).zip(self.table.iter()).map(row).collect();
-            let facts = facts.to_rows(planned.seed()).map_err(|why| planned.unwritten(why))?;
+            let facts = facts(planned.seed()).map_err(|why| planned.unwritten(why))?;
             *written = Written { table: planned.write(rows, marks.collect(), &facts)?, is_done: true };
         }
         Ok(())

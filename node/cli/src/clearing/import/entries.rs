@@ -16,7 +16,8 @@ use super::banks::Banks;
 use super::calendar::Calendar;
 use super::input::Instruction;
 use super::keys::{Key, Mark, is_given};
-use super::originals::{ASKED_DATE, Paid, asked_date};
+use super::originals::{ASKED_DATE, Paid, asked_date, transaction_xml};
+use super::payload::{Payload, stand_in};
 use super::verdict::Cause;
 
 /// The date and the amount of a transaction that may be sent.
@@ -210,6 +211,13 @@ pub(super) fn marks(entry: &v1::Entry, banks: &Banks) -> [Option<Mark>; 2] {
         date.map(|date| Mark::of(&["tx", &bank, &date.to_string(), &ids.transaction_id])),
         is_given(&ids.uetr).then(|| Mark::of(&["uetr", &bank, &ids.uetr])),
     ]
+}
+
+/// Takes a transaction's text out of its draft, if that is asked for.
+pub(super) fn withhold(draft: &mut Draft<'_>, asked: Option<Payload>, text: &str) {
+    let Some(note) = stand_in(draft.kind, asked, text) else { return };
+    let date = &draft.entry.payload[..draft.entry.payload.len() - transaction_xml(&draft.entry).len()];
+    draft.entry.payload = [date, note.as_bytes()].concat().into();
 }
 
 #[cfg(test)]

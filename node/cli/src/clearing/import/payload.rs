@@ -7,8 +7,6 @@ use clap::ValueEnum;
 use tercet_iso20022::message::MessageType;
 use tercet_proto::canonical::{Hash, sha256};
 
-use super::entries::Draft;
-use super::originals::transaction_xml;
 use crate::common::output::hex;
 
 /// The value of `--payload`.
@@ -63,17 +61,13 @@ impl<'a> Kept<'a> {
     }
 }
 
-/// Takes a transaction's text out of its draft, if that is asked for.
-pub(super) fn withhold(draft: &mut Draft<'_>, asked: Option<Payload>, text: &str) {
-    let note = match asked.filter(|_| !text.is_empty()) {
-        Some(Payload::Hash) => {
-            format!("<!-- {} withheld, SHA-256 {} -->", draft.kind, hex(&sha256(text.as_bytes())))
-        }
-        Some(Payload::None) => format!("<!-- {} withheld -->", draft.kind),
-        Some(Payload::Full) | None => return,
-    };
-    let date = &draft.entry.payload[..draft.entry.payload.len() - transaction_xml(&draft.entry).len()];
-    draft.entry.payload = [date, note.as_bytes()].concat().into();
+/// What stands for a transaction's text, if that is to be withheld.
+pub(super) fn stand_in(kind: impl std::fmt::Display, asked: Option<Payload>, text: &str) -> Option<String> {
+    match asked.filter(|_| !text.is_empty())? {
+        Payload::Hash => Some(format!("<!-- {kind} withheld, SHA-256 {} -->", hex(&sha256(text.as_bytes())))),
+        Payload::None => Some(format!("<!-- {kind} withheld -->")),
+        Payload::Full => None,
+    }
 }
 
 #[cfg(test)]
@@ -82,9 +76,9 @@ mod tests {
     use tercet_proto::canonical::BusinessDate;
 
     use super::super::banks::example_banks;
-    use super::super::entries::Terms;
+    use super::super::entries::{Draft, Terms, withhold};
     use super::super::input::{Instruction, example};
-    use super::super::originals::asked_date;
+    use super::super::originals::{asked_date, transaction_xml};
     use super::*;
 
     #[test]

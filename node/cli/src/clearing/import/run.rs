@@ -10,7 +10,7 @@ use tercet_proto::limits::MAX_PAYLOAD_BYTES;
 
 use super::answers::Answers;
 use super::books::Books;
-use super::entries::{Draft, Terms};
+use super::entries::{Draft, Terms, withhold};
 use super::files::InputFile;
 use super::input::{Instruction, Part, Reader};
 use super::keys::Key;
@@ -19,7 +19,7 @@ use super::returns::{self, MAX_RETURNS};
 use super::send::Sender;
 use super::slots::{MAX_DRAFTS, PAYLOAD_BYTES, Slot};
 use super::verdict::{Cause, Verdict};
-use super::{groups, payload, versions};
+use super::{groups, versions};
 use crate::common::exit::Failure;
 
 /// Files are read until they have so many bytes, or [`MAX_DRAFTS`] transactions. Then they are booked and answered.
@@ -165,7 +165,7 @@ impl Run<'_> {
                         Slot::Decided(Cause::Repeated.into())
                     }
                     Ok(mut draft) => {
-                        payload::withhold(&mut draft, part.rules.payload, it.xml);
+                        withhold(&mut draft, part.rules.payload, it.xml);
                         Slot::Waiting(Box::new(draft))
                     }
                     Err(cause) => Slot::Decided(cause.into()),

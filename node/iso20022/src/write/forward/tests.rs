@@ -1,3 +1,5 @@
+//! A forwarded transaction keeps what its sender wrote, in a valid form.
+
 use super::*;
 
 const AGENTS: &str = "<InstgAgt><FinInstnId><BICFI>AAAACNBJ</BICFI></FinInstnId></InstgAgt>\

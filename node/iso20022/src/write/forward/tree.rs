@@ -7,7 +7,8 @@ use std::borrow::Cow;
 use quick_xml::events::Event;
 use quick_xml::{Reader, XmlVersion};
 
-use crate::read::MAX_DEPTH;
+/// No element that was read is nested deeper. It bounds the recursion.
+const MAX_DEPTH: usize = 64;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Element<'a> {
