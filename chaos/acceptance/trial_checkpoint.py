@@ -212,6 +212,12 @@ def damage(dir):
                 cluster.book(node, f"{name}-{number}", ["one"], 4, os.urandom(8000))
             cut(node)
             taken.append(checkpoint(backup))
+        beside = Backup(cluster, str(dir / "running-store"), node)
+        running = beside.start("--checkpoint", "always")
+        wait_for("a running backup takes a checkpoint", lambda: '"checkpoints/' in (cluster.dir / "points.log").read_text())
+        beside.wait_for_points(1, running)
+        running.kill()
+        assert beside("verify", "--deep")["clusters"][0]["points"][0]["replayed"]["checkpoints"] == 1
         restore, store = Restore(backup, Named(dir, "mended")), dir / "damaged-store"
 
         # Any damage to a checkpoint costs time, and nothing else. A plan that has not read it leaves that to the run.

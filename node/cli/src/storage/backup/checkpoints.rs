@@ -3,13 +3,15 @@
 //! Invariants: all of a checkpoint comes from one node, in one epoch; the node that gave the last one is asked first, because the store has
 //! most of its tables.
 
+use std::collections::BTreeMap;
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
 use clap::ValueEnum;
 use prost::Message as _;
 use tercet_backup::{
-    BackupError, Checkpoint, CheckpointName, Log as _, Repository, Size, StateFile, Store, Unit, View, is_due,
+    BackupError, Checkpoint, CheckpointName, ClusterId, EpochName, Log as _, Repository, Size, StateFile,
+    Store, Unit, View, is_due,
 };
 use tercet_proto::v1;
 use tercet_proto::v1::read_checkpoint_request::Step;
@@ -27,6 +29,8 @@ use crate::common::output::{printable, warn};
 const MAKE_LIMIT: Duration = Duration::from_secs(300);
 /// After a checkpoint the next one waits so many times as long as it has taken.
 const REST_FACTOR: u32 = 10;
+/// For so long a store is believed to have the checkpoints that it had.
+const BELIEVED: Duration = Duration::from_secs(600);
 /// The pause after a checkpoint that has failed.
 const CHECKPOINT_PAUSE: Duration = Duration::from_secs(60);
 
@@ -85,23 +89,17 @@ fn checkpoint_of(
     })
 }
 
-/// Takes a group's checkpoint if it is due.
+/// Takes a group's checkpoint, unless `newest` is of the present state.
 fn take(
-    repository: &Repository,
+    (repository, newest): (&Repository, Option<&Checkpoint>),
     (view, live): (&View, &mut Live<'_>),
     group: GroupId,
-    when: When,
 ) -> Result<Option<Taken>, BackupError> {
     let reader = repository.key_ids().first().map_or(0, |id| u64::from_be_bytes(id.0));
     let request =
         |step: Step| v1::ReadCheckpointRequest { group, step: step.into(), reader, ..Default::default() };
-    let asked = live
-        .ask_any(group, |live, endpoint| live.checkpoint_step(endpoint, request(Step::Unspecified), None))?;
-    let size = Size { entries: asked.entries, last_hole: asked.last_hole };
-    let newest = repository.newest_checkpoint(view.epoch, group)?;
     let applied_min = live.goal(group, 0)?.0.index;
-    let is_new = newest.as_ref().is_none_or(|newest| newest.name.index < applied_min);
-    if !is_new || !(when == When::Always || is_due(newest.as_ref(), size, view.time_us)) {
+    if newest.is_some_and(|newest| newest.name.index >= applied_min) {
         return Ok(None);
     }
     let origin = live.read(group, 0, 0)?.swap_remove(0);
@@ -119,7 +117,7 @@ fn take(
             Ok(live.checkpoint_step(endpoint, read, None)?.piece)
         };
         let name = checkpoint.name;
-        let bytes = repository.store_checkpoint(checkpoint, (newest.as_ref(), offer.rows_crc), &mut read);
+        let bytes = repository.store_checkpoint(checkpoint, (newest, offer.rows_crc), &mut read);
         // An offer that is not released expires.
         drop(live.checkpoint_step(endpoint, request(Step::Release), None));
         match bytes {
@@ -133,13 +131,23 @@ fn take(
 
 /// Takes the checkpoints of one store.
 pub(super) struct Taker {
-    pub(super) nodes: Nodes,
-    pub(super) store: Store,
-    pub(super) keys: WrappingKeys,
-    pub(super) taken: mpsc::Sender<Taken>,
+    nodes: Nodes,
+    store: Store,
+    keys: WrappingKeys,
+    taken: mpsc::Sender<Taken>,
+    /// Each group's newest checkpoint, and when the store was asked for it. That lists all its files, so it is not done in every round.
+    known: BTreeMap<(ClusterId, EpochName, GroupId), (Option<Checkpoint>, Instant)>,
 }
 
 impl Taker {
+    pub(super) fn new(
+        nodes: Nodes,
+        (store, keys): (&Store, &WrappingKeys),
+        taken: mpsc::Sender<Taken>,
+    ) -> Self {
+        Self { nodes, store: store.clone(), keys: keys.clone(), taken, known: BTreeMap::new() }
+    }
+
     /// Returns whether it has stored any.
     pub(super) fn take_due(&mut self, when: When) -> Result<bool, BackupError> {
         if when == When::Never {
@@ -149,9 +157,26 @@ impl Taker {
         if when == When::Auto && !live.gives_checkpoints() {
             return Ok(false);
         }
-        let (repository, mut has_stored) = (Repository::open(&self.store, view.cluster, &self.keys)?, false);
+        self.known.retain(|_, (_, asked)| asked.elapsed() < BELIEVED);
+        let mut has_stored = false;
         for group in 0..view.groups {
-            if let Some(taken) = take(&repository, (&view, &mut live), group, when)? {
+            let ask = || v1::ReadCheckpointRequest { group, ..Default::default() };
+            let asked = live.ask_any(group, |live, endpoint| live.checkpoint_step(endpoint, ask(), None))?;
+            let (size, key) = (
+                Size { entries: asked.entries, last_hole: asked.last_hole },
+                (view.cluster, view.epoch, group),
+            );
+            let is_wanted = |newest: &Option<Checkpoint>| {
+                when == When::Always || is_due(newest.as_ref(), size, view.time_us)
+            };
+            if self.known.get(&key).is_some_and(|(newest, _)| !is_wanted(newest)) {
+                continue;
+            }
+            let repository = Repository::open(&self.store, view.cluster, &self.keys)?;
+            let newest = repository.newest_checkpoint(view.epoch, group)?;
+            if !is_wanted(&newest) {
+                self.known.insert(key, (newest, Instant::now()));
+            } else if let Some(taken) = take((&repository, newest.as_ref()), (&view, &mut live), group)? {
                 has_stored = self.taken.send(taken).is_ok();
             }
         }

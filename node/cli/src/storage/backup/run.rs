@@ -145,12 +145,7 @@ impl Runner {
             keys.all()?;
         }
         let (sender, taken) = mpsc::channel();
-        let taker = Taker {
-            nodes: Nodes::new(&args.endpoint)?,
-            store: store.clone(),
-            keys: keys.clone(),
-            taken: sender,
-        };
+        let taker = Taker::new(Nodes::new(&args.endpoint)?, (&store, &keys), sender);
         let checkpoints = if args.once || args.repair {
             Checkpoints::Here(Box::new(taker))
         } else {
