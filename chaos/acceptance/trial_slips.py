@@ -218,11 +218,49 @@ def restore(original: Named, dir: Path) -> None:
         new.settle(1)
 
 
+def mistyped_cover(node: Any, dir: Path) -> None:
+    """The operator overstates what has arrived, and forgets the collateral. The next session was prepared without files."""
+    j, central, banks = (Journal(node, dir, "mistyped", named("A", "B", "C")), CentralBank(HOUSE, 0), Readers())
+
+    def send() -> None:
+        central.read(j.dir.glob("rtgs/*"))
+        banks.read(j.dir.glob("notices/*"))
+
+    j.tercet("account", "declare", "pledge", "--role", "internal", "--participant", "A", "--currency", "CNY", "--floor=-0.10")
+    (j.dir / "shares.csv").write_text("participant,share\nB,1\n")
+    j.append(pay("A", "C", 100))
+    j.close(1)
+    j.append(pay("C", "A", 7))
+    j.close(2)
+    j.tercet("settle", "prepare", 1, "--out", "rtgs")
+    j.tercet("settle", "prepare", 2)
+    central.can_pay = {"A": 9}
+    send()
+    folders = ["--out", "rtgs", "--notices", "notices"]
+    cover = ["settle", "cover", 1, "--share", "shares.csv", *folders, "--defaulter", "A", "--paid"]
+    assert '0.10 CNY of collateral on "pledge"' in dry(j, *cover, "0.90")
+    j.tercet(*cover, "0.90")
+    j.refused("--correct", *cover, "0.09")
+    j.refused("on other terms", *cover, "0.95", "--correct")
+    assert [j.rows(*cover, "0.09", "--correct")[0]["replayed"] for _ in range(2)] == [False, True]
+    assert j.balances()["claim:A"] == -91
+    j.refused("still owes 0.91", "settle", "prepare", 2, "--out", "later")
+    j.tercet("settle", "final", 1, "--reference", "R", "--expect", "rtgs", "--out", "notices")
+    send()
+    assert dict(central.cash) == {HOUSE: 0, "A": -9, "B": -91, "C": 100}, central.cash
+    repay = ["settle", "repay", 1, *folders, "--defaulter", "A", "--amount", "0.91", "--reference"]
+    assert "settlement of session 1" in dry(j, *repay, "R")
+    central.pay_late("A", 91)
+    j.tercet(*repay, "L")
+    send()
+    assert dict(central.cash) == {HOUSE: 0, "A": -100, "B": 0, "C": 100} and "claim:A" not in j.balances(), central.cash
+
+
 def trial(dir: Path) -> None:
     with Named(dir, "original", VOTERS) as original:
         original.run_voters()
         original.raised()
-        for story in (value_dates, wrong_finals, second_default):
+        for story in (value_dates, wrong_finals, second_default, mistyped_cover):
             story(original["a1"], dir)
         restore(original, dir)
 

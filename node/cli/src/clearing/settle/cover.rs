@@ -1,6 +1,6 @@
 //! `tercet settle cover`: others pay what a bank has not paid in, so that its session can be settled.
 //!
-//! Invariants: a bank is covered at most once in a session and currency, for what it was instructed to pay less what it has paid; no
+//! Invariants: a bank's covers in a session and currency add up to what it was instructed to pay less what it has paid; no
 //! defaulter shares in a loss; positions never change.
 
 use std::collections::BTreeMap;
@@ -12,9 +12,10 @@ use tercet_iso20022::write::derived_id;
 use tercet_iso20022::write::xml::MAX_AMOUNT;
 use tercet_proto::reason::Reason;
 use tercet_proto::text::quote;
+use tercet_proto::v1;
 
-use super::books::{Books, refused};
-use super::claims::covered_debts;
+use super::books::{Books, participant_of, refused};
+use super::claims::{covered_debts, is_own};
 use super::doubts::unsettled;
 use super::instructions::{instructions, pay_ins, to_cancel};
 use super::plan::Which;
@@ -44,6 +45,9 @@ pub(crate) struct CoverArgs {
     /// What has arrived from a defaulter; with several of them, BANK=AMOUNT for each that has paid a part
     #[arg(long, value_name = "AMOUNT", requires = "defaulter")]
     paid: Vec<String>,
+    /// An earlier cover has overstated --paid: covers the difference
+    #[arg(long, requires = "defaulter")]
+    correct: bool,
     /// INTERNAL accounts. One whose participant is a bank is that bank's collateral, and any other is a fund
     #[arg(long, value_name = "ACCOUNT", value_delimiter = ',')]
     from: Vec<String>,
@@ -90,10 +94,16 @@ pub(super) async fn cover(args: &CoverArgs) -> Result<(), Failure> {
         (defaulters(args, &task)?, derived_id(&[json!([args.from, weights]).to_string().as_bytes()]));
     let is_about_them =
         |cover: &Cover| cover.shortfalls.iter().any(|one| paid.contains_key(one.bank.as_str()));
+    let was_overstated = |(bank, paid): (&&str, &i64)| {
+        task.record.shortfall_of(bank).is_some_and(|earlier| earlier.paid > *paid)
+    };
+    let is_correction = args.correct && paid.iter().all(was_overstated);
     let known = task
         .record
         .covers()
-        .find(|(_, _, cover)| is_about_them(cover))
+        .filter(|(_, _, cover)| is_about_them(cover))
+        .last()
+        .filter(|_| !is_correction)
         .map(|(number, _, cover)| (number, cover.clone()));
     let (is_new, number) =
         (known.is_none(), known.as_ref().map_or(task.record.covers().count() + 1, |(number, _)| *number));
@@ -104,7 +114,8 @@ pub(super) async fn cover(args: &CoverArgs) -> Result<(), Failure> {
             if then != paid || cover.asked != asked || !task.agrees_with(&cover.value_date) {
                 let banks = then.keys().map(|bank| quote(bank)).collect::<Vec<_>>().join(" and ");
                 let why = format!(
-                    "cover {number} has covered {banks} on other terms; `tercet settle repay` takes money that comes after it"
+                    "cover {number} has covered {banks} on other terms; `tercet settle repay` takes money that comes after it, and \
+                     --correct covers the rest if less has arrived"
                 );
                 return Err(refused(Reason::SettlementMismatch, why));
             }
@@ -188,7 +199,21 @@ async fn shortfalls(
             Some(owed) => Ok(owed),
         };
         let owed = owed.map_err(refuse)?;
-        let parts = draw(bank, owed - paid, &mut sources, &survivors).map_err(|left| {
+        let covered = record.shortfall_of(bank).map_or(0, Shortfall::amount);
+        let is_pledged = |(name, account): &(&String, &v1::Account)| {
+            participant_of(account) == bank
+                && !is_own(name)
+                && sources.iter().all(|one| one.account != **name)
+        };
+        let forgotten: Vec<String> =
+            books.internal.iter().filter(is_pledged).map(|(name, _)| name.clone()).collect();
+        for one in super::sources::sources(books, currency, &forgotten)?.iter().filter(|one| one.holds > 0) {
+            let (account, holds) = (quote(&one.account), books.money(one.holds, currency));
+            found
+                .doubts
+                .push(format!("{name} has {holds} of collateral on {account}, which --from does not name"));
+        }
+        let parts = draw(bank, owed - paid - covered, &mut sources, &survivors).map_err(|left| {
             refuse(format!("{} of what {name} owes is not covered: give more accounts with --from, or survivors with --share", books.money(left, currency)))
         })?;
         for agent in parts.iter().filter_map(|part| part.agent()).filter(|agent| stopped.contains(agent)) {

@@ -21,6 +21,7 @@ use super::claims::{claim_account, owner_of, postings_of};
 use super::instructions::{Instruction, Out, instructions, prefix};
 use super::plan::{Which, difference};
 use super::record::{Cover, Record, Repay, Step};
+use super::waterfall::Shortfall;
 use crate::common::books::digits_of;
 use crate::common::exit::Failure;
 
@@ -181,10 +182,14 @@ impl<'a> Notices<'a> {
 
     /// What to tell a defaulter. Empty: the bank is none.
     fn default_of(&self, bank: &str) -> String {
-        self.record.shortfall_of(bank).map_or_else(String::new, |short| {
+        self.told_of(bank, self.record.shortfall_of(bank))
+    }
+
+    fn told_of(&self, bank: &str, shortfall: Option<&Shortfall>) -> String {
+        shortfall.map_or_else(String::new, |short| {
             let [paid, owed, covered] = [short.paid, short.owed, short.amount()].map(|amount| self.money(amount));
             let (session, claim) = (self.books.session.number, claim_account(bank));
-            format!("Default in session {session}: you paid {paid} of {owed}. {covered} was covered for you, and is owed on account {claim}.")
+            format!("Default in session {session}: you paid {paid} of {owed}. {covered} was covered for you. Account {claim} shows what is owed.")
         })
     }
 
@@ -195,9 +200,9 @@ impl<'a> Notices<'a> {
         let mut lines = lines_of(self.books, &postings_of(self.books, step).await?);
         let (which, session) = (Which::Cover(number), self.books.session.number);
         self.name_transfers(&mut lines, |other, _| other == which);
-        let remark = |owner: &str| match cover.shortfalls.iter().any(|short| short.bank == owner) {
-            true => self.default_of(owner),
-            false => format!(
+        let remark = |owner: &str| match cover.shortfalls.iter().find(|short| short.bank == owner) {
+            own @ Some(_) => self.told_of(owner, own),
+            None => format!(
                 "You cover a part of a default in session {session}, with value date {}. Late money repays you.",
                 cover.value_date
             ),

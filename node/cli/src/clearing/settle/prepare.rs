@@ -12,6 +12,7 @@ use tercet_proto::v1;
 use tercet_proto::v1::settlement::Stage;
 
 use super::books::{Books, refused, stage_in};
+use super::claims::covered_debts;
 use super::doubts::{Findings, of_payouts, of_value_date, unsettled};
 use super::instructions::{File, Out, instructions};
 use super::plan::{Nets, Which, difference};
@@ -68,9 +69,13 @@ pub(super) async fn prepare(
         if !left.is_empty() {
             of_value_date(&books, date, is_new && wishes.value_date.is_some(), &mut found);
         }
-        let payees = left.iter().filter(|(_, net)| **net > 0).map(|(bank, _)| bank.as_str());
-        of_payouts(&books, &others, (payees, date), &mut found)?;
-        if !is_new {
+        let mut payees = left.iter().filter(|(_, net)| **net > 0).map(|(bank, _)| bank.as_str());
+        of_payouts(&books, &others, (payees.clone(), date), &mut found)?;
+        // The session may have been prepared without files, before the bank defaulted.
+        let may_be_unsent = order.out.is_some() && earlier.there.legs(&currency).next().is_none();
+        let pays_defaulter = payees
+            .try_fold(false, |any, bank| covered_debts(&books, bank).map(|debts| any || !debts.is_empty()))?;
+        if !(is_new || may_be_unsent && pays_defaulter) {
             // These instructions are out, whatever speaks against them now.
             found.doubts.append(&mut found.risks);
         }

@@ -249,8 +249,14 @@ impl Record {
         self.counted(|deed| if let Deed::Corrected(reference) = deed { Some(reference) } else { None })
     }
 
+    /// A bank's shortfall in each cover. A later one corrects what the bank has paid, and its parts cover only the difference.
+    pub(super) fn shortfalls_of(&self, bank: &str) -> Vec<&Shortfall> {
+        let all = self.covers().flat_map(|(_, _, cover)| &cover.shortfalls);
+        all.filter(|shortfall| shortfall.bank == bank).collect()
+    }
+
     /// What a bank has failed to pay, if that is covered.
     pub(super) fn shortfall_of(&self, bank: &str) -> Option<&Shortfall> {
-        self.covers().flat_map(|(_, _, cover)| &cover.shortfalls).find(|shortfall| shortfall.bank == bank)
+        self.shortfalls_of(bank).pop()
     }
 }

@@ -51,7 +51,15 @@ fn plain(reference: &str) -> String {
 fn owed_for(record: &Record, bank: &str) -> Vec<Part> {
     let repaid =
         record.repayments().filter(|(_, _, repay)| repay.bank == bank).flat_map(|(_, _, repay)| &repay.parts);
-    outstanding(record.shortfall_of(bank).map_or(&[], |shortfall| &shortfall.parts), repaid)
+    let mut given: Vec<Part> = Vec::new();
+    for part in record.shortfalls_of(bank).into_iter().flat_map(|shortfall| &shortfall.parts) {
+        match given.iter_mut().find(|known| (known.tier, &known.name) == (part.tier, &part.name)) {
+            Some(known) => known.amount = known.amount.saturating_add(part.amount),
+            None => given.push(part.clone()),
+        }
+    }
+    given.sort_by_key(|part| part.tier as u8);
+    outstanding(&given, repaid)
 }
 
 fn sum(parts: &[Part]) -> i128 {
@@ -127,7 +135,16 @@ async fn plan(
         Failure::new(Exit::Refused, why)
     })?;
     let value_date = task.value_date(Which::Repay(number));
-    let others = unsettled(books, &books.sessions().await?).await?;
+    let sessions = books.sessions().await?;
+    let settles = |one: &v1::SessionSettlement| plain(&one.reference) == plain(&args.reference);
+    if let Some(settled) = sessions.iter().find(|session| session.settlements.iter().any(settles)) {
+        task.found.doubts.push(format!(
+            "{} is the reference of the settlement of session {}",
+            quote(&args.reference),
+            settled.number
+        ));
+    }
+    let others = unsettled(books, &sessions).await?;
     of_payouts(books, &others, (parts.iter().filter_map(Part::agent), &value_date), &mut task.found)?;
 
     let key =
