@@ -236,6 +236,16 @@ def damage(dir):
         flip(path, 70)
         assert backup("run", "--repair")["checkpoints"]
         backup("verify", "--deep")
+        cluster.book(node, "last", ["one"])
+        checkpoint(backup)
+
+    # A lost tail shows in a quick plan, and a checkpoint tells what a rebuilt point lacks.
+    copy = shutil.copytree(store, dir / "tailless")
+    for tail in copy.glob("*/tails/*/0/*"):
+        tail.unlink()
+    restore.plan("--quick", url=copy, code=5)
+    shutil.rmtree(next(copy.glob("*/points")))
+    assert "A checkpoint shows" in " ".join(restore.plan("--rebuild", url=copy)["notes"])
 
     # With the cluster gone, a block of an old unit costs only its own records, and never goes unsaid.
     unit = min(store.glob("*/units/0/*"))

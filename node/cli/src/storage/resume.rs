@@ -146,12 +146,6 @@ impl Resumer<'_> {
     /// Looks at a checkpoint's units, and returns the records that they lack.
     fn read_units(&self, checkpoint: &Checkpoint) -> Result<Vec<RangeInclusive<u64>>, Failure> {
         let (repository, group, mut lost) = (self.repository, checkpoint.name.group, Vec::new());
-        if self.reading == Reading::Quick
-            && repository.missing(self.point)?.is_empty()
-            && repository.holes(self.point)?.is_empty()
-        {
-            return Ok(lost);
-        }
         let numbers: Vec<usize> = (0..checkpoint.units.len()).collect();
         let is_partial = self.reading == Reading::Partial;
         let read = |number: &usize| {
@@ -200,9 +194,11 @@ impl Resumer<'_> {
             listed.transpose().map_err(|error: BackupError| Failure::from(error))?.unwrap_or_default();
         while let Some((borrower, checkpoint, ledger)) = self.choose(&mut names, is_before_cut)? {
             let name = checkpoint.name;
-            if self.reading != Reading::Quick
-                && let Err(failure) = self.read_own(&checkpoint)
-            {
+            // What a listing shows to be missing is judged as without the flag.
+            let is_quick = self.reading == Reading::Quick
+                && self.repository.missing(self.point)?.is_empty()
+                && self.repository.holes(self.point)?.is_empty();
+            if !is_quick && let Err(failure) = self.read_own(&checkpoint) {
                 self.pass_over(name, failure)?;
                 continue;
             }
@@ -211,7 +207,8 @@ impl Resumer<'_> {
                 self.records(group, name.index + 1)?.inspect(|record| is_log_at_fault.set(record.is_err()));
             match work(&mut Replay::resume(ledger, &borrower.scratch.index), &mut records) {
                 Ok(done) => {
-                    return Ok((done, Some(Begun { lost: self.read_units(&checkpoint)?, checkpoint })));
+                    let lost = if is_quick { Vec::new() } else { self.read_units(&checkpoint)? };
+                    return Ok((done, Some(Begun { checkpoint, lost })));
                 }
                 Err(failure) if is_log_at_fault.get() || failure.exit == Exit::Input => return Err(failure),
                 Err(failure) => self.pass_over(name, borrower.blame(name, &failure.message))?,

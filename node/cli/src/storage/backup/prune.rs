@@ -24,7 +24,8 @@ No entry is ever deleted: units and each epoch's newest point stay, and that poi
 later unit or tail holds, so a backup that is never pruned takes several times the room. Run this daily; --keep 0 frees most. It may run beside
 a backup or a restore, and can be repeated. It prunes every cluster of the store, unless --cluster names one.
 
-It first reads the objects that take the tails' place. If one is missing or damaged, it leaves that epoch alone and exits with 5. If the keys open
+It keeps the newest checkpoint before the oldest point, and all later ones. It first reads the objects that take the place of tails and
+checkpoints. If one is missing or damaged, it leaves that epoch alone and exits with 5. If the keys open
 only some of the clusters, it prunes those and exits with 6.")]
 pub(crate) struct PruneArgs {
     #[command(flatten)]

@@ -258,9 +258,17 @@ impl<'a> Planner<'a> {
         let beyond = self.repository.records_beyond(self.point)?;
         if beyond > 0 && self.repository.newest_name(own.epoch)? == Some(own) {
             notes.push(format!(
-                "The backup holds {} that no point names, and that are lost: its last round has not ended, or a newer point is missing.",
+                "The backup holds {} that no point names, and that are lost: its last round has not ended, or a newer point is missing. \
+                 --rebuild takes them, too.",
                 counted(beyond, "log record", "log records")
             ));
+        }
+        for (group, end) in self.point.numbered() {
+            let newest = self.repository.checkpoints(own.epoch, group)?.pop();
+            notes.extend(newest.filter(|newest| newest.index > end.last.index).map(|newest| {
+                let lost = counted(newest.index - end.last.index, "more log record", "more log records");
+                format!("A checkpoint shows that group {group} had at least {lost} than this point holds.")
+            }));
         }
         for epoch in self.repository.epochs()? {
             let Some(other) = self.repository.newest_good_point(epoch)?.0.filter(|other| other.name != own)
