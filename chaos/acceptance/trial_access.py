@@ -63,7 +63,7 @@ ALLOWED = {
     **dict.fromkeys(["Append", "AppendStream", "AppendMany"], {"svc/writer", "human/clearing"}),
     "CreateJournal": {"human/clearing"},
     **dict.fromkeys(OBSERVES, ALL_BUT_CLIENTS),
-    **dict.fromkeys(["ReadLog", "ReportBackup"], {"svc/backup"}),
+    **dict.fromkeys(["ReadLog", "ReadCheckpoint", "ReportBackup"], {"svc/backup"}),
     "SetAccess": {"human/security"},
     "UseApproval": ALL_BUT_CLIENTS,
 }
