@@ -12,10 +12,11 @@ use std::fs::{self, File, Metadata};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
 use std::path::Path;
+use std::sync::{Mutex, PoisonError};
 
 use rustix::fs::{
     AtFlags, CWD, Gid, Mode, OFlags, RenameFlags, Uid, fchown, mkdirat, openat, renameat, renameat_with,
-    unlinkat,
+    statat, unlinkat,
 };
 use rustix::io::Errno;
 
@@ -177,11 +178,23 @@ pub(super) fn make_dir(path: &Path, access: Access) -> io::Result<()> {
         owner.give(&made)?;
         made.sync_all().or_else(super::unless_unsupported)?;
         match renameat_with(&dir, &part, &dir, name, RenameFlags::NOREPLACE) {
-            Err(error) if is_unsupported(error) => Ok(renameat(&dir, &part, &dir, name)?),
+            Err(error) if is_unsupported(error) => rename_dir_if_free(&dir, &part, name),
             named => Ok(named?),
         }
     });
     named.inspect_err(|_| {
         let _ = unlinkat(&dir, &part, AtFlags::REMOVEDIR);
     })
+}
+
+/// For file systems whose renames always replace, as NFS. They would replace an empty directory that another thread has just made and opened.
+/// Only another process can still come between the look and the rename; what it then creates in its own directory fails.
+pub(super) fn rename_dir_if_free(dir: &File, from: &OsStr, to: &OsStr) -> io::Result<()> {
+    static TURN: Mutex<()> = Mutex::new(());
+    let _turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
+    match statat(dir, to, AtFlags::SYMLINK_NOFOLLOW) {
+        Ok(_) => Err(ErrorKind::AlreadyExists.into()),
+        Err(Errno::NOENT) => Ok(renameat(dir, from, dir, to)?),
+        Err(error) => Err(error.into()),
+    }
 }

@@ -140,6 +140,17 @@ fn a_name_is_not_taken_from_another_file_where_renames_always_replace() {
 }
 
 #[test]
+fn a_name_is_not_taken_from_an_empty_directory_where_renames_always_replace() {
+    let top = tempfile::tempdir().unwrap();
+    ["part", "taken"].iter().for_each(|name| fs::create_dir(top.path().join(name)).unwrap());
+    let dir = fs::File::open(top.path()).unwrap();
+    let rename = |to: &str| owner::rename_dir_if_free(&dir, "part".as_ref(), to.as_ref());
+    assert_eq!(rename("taken").unwrap_err().kind(), ErrorKind::AlreadyExists);
+    rename("free").unwrap();
+    assert_eq!(names(top.path()), ["free", "taken"]);
+}
+
+#[test]
 fn an_output_follows_the_umask_or_the_file_that_it_replaces() {
     let dir = tempfile::tempdir().unwrap();
     let (path, usual) = (dir.path().join("file"), dir.path().join("usual"));
