@@ -41,13 +41,22 @@ class CentralBank:
             content, is_new = file.read_bytes(), file not in self.files
             assert self.files.setdefault(file, content) == content, f"{file} has changed after it was sent"
             if is_new and file.suffix == ".csv":
-                for row in csv.DictReader(content.decode("utf-8-sig").splitlines()):
-                    order = self.orders[row["uetr"]]
-                    assert (order.debtor, order.left) == (row["debtor"], minor(row["amount"]) - minor(row["paid"])), (order, row)
+                for row, order, agrees in self._cancellations(content):
+                    assert agrees, (order, row)
                     order.left = 0
             elif is_new:
                 self._take(document(content, "pacs.009.001.08"))
         self.execute()
+
+    def refuse(self, file: Path) -> None:
+        """It cancels nothing by a list that misstates what was paid."""
+        self.files[file] = file.read_bytes()
+        assert not all(agrees for _, _, agrees in self._cancellations(self.files[file])), f"{file} is right"
+
+    def _cancellations(self, content: bytes) -> Iterable[tuple[dict[str, str], Order, bool]]:
+        for row in csv.DictReader(content.decode("utf-8-sig").splitlines()):
+            order = self.orders[row["uetr"]]
+            yield row, order, (order.debtor, order.left) == (row["debtor"], minor(row["amount"]) - minor(row["paid"]))
 
     def _take(self, message: Any) -> None:
         def bank(one: Any, side: str) -> str:

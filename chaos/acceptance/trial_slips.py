@@ -240,6 +240,7 @@ def mistyped_cover(node: Any, dir: Path) -> None:
     cover = ["settle", "cover", 1, "--share", "shares.csv", *folders, "--defaulter", "A", "--paid"]
     assert '0.10 CNY of collateral on "pledge"' in dry(j, *cover, "0.90")
     j.tercet(*cover, "0.90")
+    central.refuse(j.dir / "rtgs/mistyped-1-CNY-cover-1-cancel.csv")
     j.refused("--correct", *cover, "0.09")
     j.refused("on other terms", *cover, "0.95", "--correct")
     assert [j.rows(*cover, "0.09", "--correct")[0]["replayed"] for _ in range(2)] == [False, True]
