@@ -114,7 +114,7 @@ pub(crate) struct AppendArgs {
 #[derive(Debug, Default)]
 struct Acknowledged {
     /// The journal's head when the command began. A replay above it was appended by this command itself, whose answer had been
-    /// lost.
+    /// lost, unless it repeats a line that is counted already.
     head_before: u64,
     appended: u64,
     known: u64,
@@ -130,7 +130,7 @@ impl Acknowledged {
         if receipt.refused.is_none() && !["", business_date].contains(&&*receipt.accounting_date) {
             *self.rolled.entry(receipt.accounting_date.clone()).or_default() += 1;
         }
-        let was_there = receipt.replayed && receipt.seq <= self.head_before;
+        let was_there = receipt.replayed && receipt.seq <= self.head_before.max(self.last_seq);
         let count = match receipt.refused {
             Some(_) => &mut self.refused,
             None if was_there => &mut self.known,
@@ -485,6 +485,15 @@ mod tests {
             seen.count(&v1::Receipt { seq, replayed, ..v1::Receipt::default() }, "");
         }
         assert_eq!((seen.known, seen.appended, seen.last_seq), (1, 2, 12));
+    }
+
+    #[test]
+    fn a_line_that_stands_twice_is_appended_once() {
+        let mut seen = Acknowledged::default();
+        for (seq, replayed) in [(1, false), (2, false), (1, true), (2, true), (3, false)] {
+            seen.count(&v1::Receipt { seq, replayed, ..v1::Receipt::default() }, "");
+        }
+        assert_eq!((seen.known, seen.appended), (2, 3));
     }
 
     /// Regression: the command asked for the journal's head before the first batch, and ended there for whoever may only append.
