@@ -23,6 +23,7 @@ from backups import cut
 from day_marks import MIB, Cost, median
 from harness import TERCET, Cluster, run, wait_for
 
+BENCH = Path(f"{TERCET}-bench")
 JOURNAL = "bench-1"
 ROUND_SECONDS = 4
 # `tercet read` is timed on so many entries.
@@ -46,6 +47,26 @@ def show(work: str, cost: Cost | None = None, figure: str = "", is_met: bool | N
     print(f"{work:<40}{spent}  {figure}{'' if is_met is None else ': met' if is_met else ': MISSED'}", flush=True)
 
 
+def load(bench: Path, cluster: Any, seconds: float, payload: int) -> float:
+    """Appends batches, and returns their entries a second."""
+    words = ["cluster", "--clients", 0, "--payload", payload, "--seconds", seconds, "--warmup", 0.5, "--floor-seconds", 0.01]
+    words += ["--endpoints", ",".join(f"127.0.0.1:{node.client_port}" for node in cluster), "--json"]
+    done = subprocess.run([str(bench), *map(str, words)], capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stderr
+    return float(json.loads(done.stdout)["cases"][0]["entries_per_second"])
+
+
+def entries_of(cluster: Any) -> int:
+    client = cluster.leader().client
+    return int(client.call("GetJournal", client.type("GetJournalRequest")(name=JOURNAL)).head.seq)
+
+
+def fill(bench: Path, cluster: Any, goal: int, payload: int) -> None:
+    rate = load(bench, cluster, 1, payload)
+    while (missing := goal - entries_of(cluster)) > 0:
+        rate = load(bench, cluster, min(60, max(1, missing / rate)), payload)
+
+
 class Bench:
     def __init__(self, dir: Path, plain: Any, encrypted: Any, key: Path, options: argparse.Namespace) -> None:
         self.dir, self.plain, self.encrypted, self.options = dir, plain, encrypted, options
@@ -59,21 +80,7 @@ class Bench:
         return Cost(time.monotonic() - began, int(peak.read_text()) << 10)
 
     def load(self, cluster: Any, seconds: float) -> float:
-        """Appends batches, and returns their entries a second."""
-        words = ["cluster", "--clients", 0, "--payload", self.options.payload, "--seconds", seconds, "--warmup", 0.5, "--floor-seconds", 0.01]
-        words += ["--endpoints", ",".join(f"127.0.0.1:{node.client_port}" for node in cluster), "--json"]
-        done = subprocess.run([f"{TERCET}-bench", *map(str, words)], capture_output=True, text=True, check=False)
-        assert done.returncode == 0, done.stderr
-        return float(json.loads(done.stdout)["cases"][0]["entries_per_second"])
-
-    def entries(self, cluster: Any) -> int:
-        client = cluster.leader().client
-        return int(client.call("GetJournal", client.type("GetJournalRequest")(name=JOURNAL)).head.seq)
-
-    def fill(self, cluster: Any, goal: int) -> None:
-        rate = self.load(cluster, 1)
-        while (missing := goal - self.entries(cluster)) > 0:
-            rate = self.load(cluster, min(60, max(1, missing / rate)))
+        return load(BENCH, cluster, seconds, self.options.payload)
 
     def backup(self, *words: object) -> list[object]:
         return ["backup", "run", "--to", self.store, *self.keys, *endpoint(self.plain), *words]
@@ -141,14 +148,14 @@ class Bench:
     def export(self) -> None:
         read = self.measure("read", "--journal", JOURNAL, "--to", READ_ENTRIES, *endpoint(self.plain))
         cost = self.measure("export", "--journal", JOURNAL, "--out", self.dir / "lake", *endpoint(self.plain))
-        ratio = self.entries(self.plain) / cost.seconds / (READ_ENTRIES / read.seconds)
+        ratio = entries_of(self.plain) / cost.seconds / (READ_ENTRIES / read.seconds)
         show("export", cost, f"{ratio:.2f} of the rate of tercet read; at least 1", ratio >= 1)
         shutil.rmtree(self.dir / "lake")
 
     def at(self, goal: int) -> None:
         for cluster in [self.plain] if self.options.restore_only else [self.encrypted, self.plain]:
-            self.fill(cluster, goal)
-        print(f"\n{f'{self.entries(self.plain):,} entries':<40}{'seconds':>9}{'peak MiB':>10}", flush=True)
+            fill(BENCH, cluster, goal, self.options.payload)
+        print(f"\n{f'{entries_of(self.plain):,} entries':<40}{'seconds':>9}{'peak MiB':>10}", flush=True)
         if not self.options.restore_only:
             self.export()
         shutil.rmtree(self.store, ignore_errors=True)
