@@ -8,6 +8,7 @@ import shutil
 import subprocess
 import tempfile
 import threading
+import time
 import unittest
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -173,12 +174,37 @@ class Calls(unittest.TestCase):
         reader = self.client(self.serve("Read", lambda *_: iter([streams.pop(0)]))).read("j", tercet.Cursor(1, chain_hash(1)))
         self.assertEqual([cursor for _, cursor in reader], [(2, chain_hash(2))])
 
+    def test_listings_and_look_ups_take_no_rows_that_were_not_asked_for(self) -> None:
+        uetr = "eb6305c9-1f7f-49de-aed0-16487c27b42d"
+        for call, request, answer, other, own in (
+            ("list_holds", v1.ListHoldsRequest(account="A"), lambda of: v1.ListHoldsResponse(holds=[{"postings": [{"account": of}]}]), "B", "A"),
+            ("list_journals", v1.ListJournalsRequest(group=0), lambda of: v1.ListJournalsResponse(journals=[{"group": of}]), 1, 0),
+            ("get_statement", v1.GetStatementRequest(currency="CNY"), lambda of: v1.GetStatementResponse(closing=[{"currency": of}]), "EUR", "CNY"),
+            ("find_entries", v1.FindEntriesRequest(references=[uetr.upper()]),
+                lambda of: v1.FindEntriesResponse(entries=[{"entry": {"references": {"uetr": of}}}]), "other", uetr),
+        ):
+            answers = [answer(other), answer(own)]
+            client = self.client(self.serve(call.title().replace("_", ""), lambda *_, answers=answers: iter([answers.pop(0)])))
+            self.assertEqual(getattr(client, call)(request), answer(own))
+
+    def test_silence_amid_a_read_counts_against_its_deadline(self) -> None:
+        def read(request: Any, context: Any) -> Iterator[Any]:
+            yield entries(*range(request.from_seq, 2), head=2)
+            until_cancelled(context)
+
+        reader = self.client(self.serve("Read", read), deadline=2).read("j")
+        next(reader)
+        began = time.monotonic()
+        self.assertRaises(tercet.Unreachable, next, reader)
+        self.assertLess(time.monotonic() - began, 3.5)
+
     def test_a_read_outlives_a_want_of_threads(self) -> None:
-        for starts_before in (0, 1):
+        # The threads of the main thread's calls, of the stream, and of gRPC's channel.
+        for starts_before in (0, 1, 2):
             client, starts = self.client(self.serve("Read", lambda *_: iter([entries(1, head=1)]))), []
 
             def start(thread: Any, starts: Any = starts, fails: int = starts_before + 1, real: Any = threading.Thread.start) -> None:
-                if threading.current_thread() is threading.main_thread():
+                if threading.current_thread().name in ("MainThread", "tercet-calls"):
                     starts.append(thread)
                     if len(starts) == fails:
                         raise RuntimeError("can't start new thread")

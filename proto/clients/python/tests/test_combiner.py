@@ -157,8 +157,9 @@ class Combining(unittest.TestCase):
         first = self.waiting("a")
         [queue] = self.client._combiner._queues.values()
 
-        def wait(real: Any = queue.waiting.answered.wait, caller: Any = threading.current_thread()) -> Any:  # noqa: B008
-            if threading.current_thread() is caller:
+        # Under gevent, a handler may raise in any greenlet.
+        def wait(real: Any = queue.waiting.answered.wait) -> Any:
+            if threading.current_thread().name == "tercet-calls":
                 raise KeyboardInterrupt
             return real()
 

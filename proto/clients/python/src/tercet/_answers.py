@@ -72,6 +72,20 @@ def _are_receipts_for(request: v1.AppendRequest, answer: v1.AppendResponse) -> b
     return not unvouched
 
 
+def _are_found_by(request: v1.FindEntriesRequest, answer: v1.FindEntriesResponse) -> bool:
+    # A UETR is found in either case.
+    asked = {reference.lower() for reference in request.references}
+
+    def is_found(entry: v1.Entry) -> bool:
+        return any(text.lower() in asked for text in (entry.key, entry.link.key, *(getattr(entry.references, name) for name in REFERENCES)))
+
+    return all(is_found(stored.entry) for stored in answer.entries)
+
+
+def _is_statement_of(request: v1.GetStatementRequest, answer: v1.GetStatementResponse) -> bool:
+    return all(one.account == request.account and request.currency in ("", one.currency) for one in (*answer.opening, *answer.closing))
+
+
 #: By method. The other answers repeat nothing of their requests.
 RULES: dict[str, Callable[[Any, Any], bool]] = {
     "Append": _are_receipts_for,
@@ -81,10 +95,13 @@ RULES: dict[str, Callable[[Any, Any], bool]] = {
     "GetBalances": lambda asked, answer: all(asked.account in ("", one.account) for one in answer.balances),
     "GetAccount": lambda asked, answer: answer.rule.account == asked.account,
     "ListAccounts": lambda asked, answer: all(asked.participant in ("", one.rule.participant) for one in answer.accounts),
+    "ListHolds": lambda asked, answer: all(asked.account in ("", *(one.account for one in hold.postings)) for hold in answer.holds),
+    "ListJournals": lambda asked, answer: not asked.HasField("group") or all(one.group == asked.group for one in answer.journals),
     "GetSession": lambda asked, answer: asked.number in (0, answer.number),
     "GetPositions": lambda asked, answer: asked.session in (0, answer.session.number),
     "GetDay": lambda asked, answer: asked.date in ("", answer.day.date) and asked.prove_seq in (0, answer.proof.seq),
-    "GetStatement": lambda asked, answer: all(one.account == asked.account for one in (*answer.opening, *answer.closing)),
+    "GetStatement": _is_statement_of,
+    "FindEntries": _are_found_by,
 }
 
 

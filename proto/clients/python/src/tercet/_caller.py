@@ -19,8 +19,10 @@ import grpc
 from tercet import _process as process
 from tercet._answers import belongs
 from tercet._attempts import Attempts, Failure, Kind, classify
+from tercet._errors import ClientClosed, OutcomeUnknown, Unreachable
 from tercet._reason import Reason
 from tercet._router import Node, Router
+from tercet._shield import Task
 
 T = TypeVar("T")
 
@@ -31,6 +33,8 @@ FRESH = 1.0
 FIRST_PAUSE, LONGEST_PAUSE = 0.005, 0.2
 #: A shorter attempt would only turn a definite outcome into an unknown one.
 SHORTEST_ATTEMPT = 0.1
+#: Seconds behind its deadline at which a call ends even if gRPC has not ended its attempt.
+OVERDUE = 1.0
 #: Bytes a second. A large request gets the time that it needs on so slow a line, as it does at the node.
 SLOWEST_LINE = 32_000
 #: What gRPC says of connections that have failed before TLS could.
@@ -83,6 +87,10 @@ def former_epoch(epoch: int) -> Failure:
     return Failure(Kind.LOST, f"it is in epoch {epoch}, which is over")
 
 
+def overdue() -> Unreachable:
+    return Unreachable("no node has answered: the client's own thread has not ended the call by the deadline")
+
+
 def _invoke(method: Any, encoded: bytes, **options: Any) -> tuple[Any, Any]:
     """Returns the answer and the call."""
     if not process.is_green():
@@ -104,22 +112,43 @@ class Caller:
         self.limits = limits
 
     def run(self, journal: str, writes: bool, attempt: Callable[[Node, float], T]) -> T:
-        """Repeats `attempt(node, seconds left)`, which raises Failure, until it succeeds or the call has its error."""
+        """Makes a call. If the caller is interrupted, no further attempt begins."""
+        self._require_open()
+        deadline = time.monotonic() + self.limits.deadline
+        task: Task[T] = Task(lambda: self.repeat(journal, writes, attempt, deadline, lambda: task.is_abandoned))
+        try:
+            is_done = self.router.shield.wait(self.router.shield.start(task), deadline + OVERDUE)
+        finally:
+            is_unsent = task.abandon()
+        if is_done:
+            return task.result()
+        if is_unsent or not writes:
+            raise overdue()
+        raise OutcomeUnknown("the outcome is unknown: gRPC has not ended the attempt by the deadline")
+
+    def _require_open(self) -> None:
         if self.router.is_inherited:
             raise process.forked()
+        if self.router.closed:
+            raise ClientClosed("the client is closed")
+
+    def repeat(self, journal: str, writes: bool, attempt: Callable[[Node, float], T], deadline: float, is_abandoned: Callable[[], bool]) -> T:
+        """Repeats `attempt(node, seconds left)`, which raises Failure, until it succeeds or the call has its error. It needs the shield."""
+        self._require_open()
         process.busy.add(attempt)
         try:
-            return self._repeat(journal, writes, attempt)
+            return self._repeat(journal, writes, attempt, deadline, is_abandoned)
         finally:
             process.busy.discard(attempt)
 
-    def _repeat(self, journal: str, writes: bool, attempt: Callable[[Node, float], T]) -> T:
-        deadline = time.monotonic() + self.limits.deadline
+    def _repeat(self, journal: str, writes: bool, attempt: Callable[[Node, float], T], deadline: float, is_abandoned: Callable[[], bool]) -> T:
         attempts = Attempts(writes)
         node, step = self.router.choose(journal), FIRST_PAUSE
-        while not self.router.closed:
+        while not self.router.closed and not is_abandoned():
             try:
                 self._probe(node, deadline)
+                if is_abandoned():
+                    break
                 left = deadline - time.monotonic()
                 if left <= 0:
                     raise Failure(Kind.NOT_SENT, "the deadline has passed while connecting")

@@ -70,7 +70,10 @@ class Client:
         return self._combiner.caller
 
     def close(self) -> None:
-        """Closes the connections. A write that is under way ends as unknown, and any other call raises ClientClosed."""
+        """Closes the connections. A write that is under way ends as unknown, and any other call raises ClientClosed.
+
+        Any thread or signal handler may call it.
+        """
         self._closed = True
         if self._started:
             self._caller.router.close()

@@ -9,6 +9,7 @@ import os
 import re
 import sys
 import weakref
+from collections.abc import Callable
 from typing import Any
 
 import grpc
@@ -64,6 +65,16 @@ def is_green() -> bool:
     """Whether gevent has made threads greenlets."""
     monkey = sys.modules.get("gevent.monkey")
     return monkey is not None and bool(monkey.is_module_patched("threading"))
+
+
+def spawn(work: Callable[[], object]) -> None:
+    """Runs it in a greenlet of its own. Unlike the start of a thread, that does not wait."""
+    sys.modules["gevent"].spawn(work)
+
+
+def may_wait() -> bool:
+    """False in gevent's hub, where a signal handler runs while all greenlets wait."""
+    return not is_green() or sys.modules["gevent"].getcurrent() is not sys.modules["gevent"].get_hub()
 
 
 def _thread_pool() -> Any:

@@ -15,10 +15,11 @@ import tercet.v1 as v1
 from tercet import _process as process
 from tercet._answers import follows
 from tercet._attempts import Failure, Kind
-from tercet._caller import Caller, Request, Silence, Stream, foreign_answer
+from tercet._caller import OVERDUE, Caller, Request, Silence, Stream, foreign_answer, overdue
 from tercet._errors import Refused
 from tercet._reason import Reason
 from tercet._router import Node
+from tercet._shield import Task
 
 #: A tail that stays open for so many seconds works, even if no entry comes.
 STEADY = 1.0
@@ -64,9 +65,9 @@ def safe_head(caller: Caller, node: Node, journal: str, seconds: float) -> int:
 
 
 class Reader:
-    """Iterates over pairs of an entry and its cursor. One thread reads, and any thread may close it.
+    """Iterates over pairs of an entry and its cursor. One thread reads, and any thread or signal handler may close it.
 
-    After an error it can be asked again, and goes on behind `cursor`.
+    After an error or an interrupt it can be asked again, and goes on behind `cursor`.
     """
 
     def __init__(self, caller: Caller, journal: str, after: Cursor, read: v1.ReadRequest | None, geo: bool = False) -> None:
@@ -74,6 +75,8 @@ class Reader:
         #: Whether that stream has brought a message.
         self._has_message = False
         self._is_safe = geo
+        #: What is getting entries. It outlives an interrupt, and has the reader's state to itself until it is done.
+        self._fetching: Task[None] | None = None
         #: Where it stands.
         self.cursor = after
         self._caller = caller
@@ -92,28 +95,48 @@ class Reader:
         if self._caller.router.is_inherited:
             raise process.forked()
         while not self._ended:
-            if self._waiting:
-                entry = self._waiting.popleft()
-                self.cursor = Cursor(entry.seq, entry.chain_hash)
-                return entry, self.cursor
-            if self._read is not None and 0 < self._read.to_seq <= self.cursor.seq:
+            if self._fetching is not None:
+                self._await(self._fetching)
+            elif self._waiting:
+                entry = self._waiting[0]
+                cursor = Cursor(entry.seq, entry.chain_hash)
+                # No handler runs between these statements, because they call nothing.
+                del self._waiting[0]
+                self.cursor = cursor
+                return entry, cursor
+            elif self._read is not None and 0 < self._read.to_seq <= self.cursor.seq:
                 break
-            self._fetch()
+            else:
+                self._fetching = Task(self._fetch)
         self.close()
         raise StopIteration
 
+    def _await(self, task: Task[None]) -> None:
+        shield, limits = self._caller.router.shield, self._caller.limits
+        silence = 0 if self._read is not None else min(limits.attempt, limits.deadline)
+        if not shield.wait(shield.start(task), time.monotonic() + silence + limits.deadline + OVERDUE):
+            raise overdue()
+        self._fetching = None
+        task.result()
+
     def _fetch(self) -> None:
-        stream, limits = self._stream, self._caller.limits
-        if stream is None:
-            self._caller.run(self._journal, False, self._open)
-            return
-        try:
-            self._take(stream, min(limits.attempt, limits.deadline))
-        except Failure as failure:
-            # A silent tail is opened again, too: that shows whether its node is still there. A refusal that stands comes again.
+        stream, limits, began = self._stream, self._caller.limits, time.monotonic()
+        if stream is not None:
+            try:
+                # A read leaves half of its time to the other nodes.
+                return self._take(stream, min(limits.attempt, limits.deadline / (1 if self._read is None else 2)))
+            except Failure as failure:
+                # A silent tail is opened again, too: that shows whether its node is still there. A refusal that stands comes again.
+                self._drop()
+                if not self._ended and (self._read is not None or not isinstance(failure, Silence)):
+                    self._caller.router.leave(stream.node, is_silent=failure.refusal is None)
+        # Silence counts against a read, and not against a tail.
+        deadline = (time.monotonic() if self._read is None else began) + limits.deadline
+        if not self._ended:
+            self._caller.repeat(self._journal, False, self._open, deadline, lambda: False)
+        if self._ended:
             self._drop()
-            if not self._ended and (self._read is not None or not isinstance(failure, Silence)):
-                self._caller.router.leave(stream.node, is_silent=failure.refusal is None)
+        return None
 
     def _open(self, node: Node, left: float) -> None:
         """One attempt. It has succeeded when entries have come, a read has ended, or a tail is steady."""
@@ -173,7 +196,15 @@ class Reader:
     def close(self) -> None:
         """Ends the iteration, also in a thread that waits for an entry."""
         self._ended = True
-        self._drop()
+        self._release(waits=True)
+
+    def _release(self, waits: bool) -> None:
+        stream, router = self._stream, self._caller.router
+        if stream is not None and router.is_inherited:
+            process.kept.append(stream)
+        elif stream is not None:
+            router.release(stream.close, waits)
+            self._stream = None
 
     def __enter__(self) -> Reader:
         return self
@@ -182,4 +213,4 @@ class Reader:
         self.close()
 
     def __del__(self) -> None:
-        self._drop()
+        self._release(waits=False)

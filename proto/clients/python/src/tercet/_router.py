@@ -11,7 +11,7 @@ import os
 import re
 import threading
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
@@ -21,6 +21,7 @@ from tercet import _certificates as certificates
 from tercet import _handshake as handshake
 from tercet import _process as process
 from tercet._errors import CertificateError
+from tercet._shield import Shield, Task
 
 #: Seconds for which a failed node is not followed as leader.
 REST = 5.0
@@ -30,6 +31,8 @@ LOOK = 1.0
 GRACE = 30.0
 #: Seconds for which the cause of a failed handshake is remembered, and that none was found.
 CAUSE_HOLDS, NO_CAUSE_HOLDS = 5.0, 0.5
+#: Seconds for which `close` waits. Under gevent, a signal handler may have interrupted the greenlet that it would wait for.
+CLOSING = 1.0
 MAX_LEADERS = 4096
 OPTIONS = [
     ("grpc.keepalive_time_ms", 10_000),
@@ -102,6 +105,7 @@ class Router:
         self._current = self._nodes[0]
         self._leaders: dict[str, Node] = {}
         self._lock = threading.Lock()
+        self.shield = Shield()
         self.epoch = 0
         self.closed = False
 
@@ -179,11 +183,20 @@ class Router:
             if self._current is node:
                 self._current = self._nodes[(self._nodes.index(node) + 1) % len(self._nodes)]
 
+    def release(self, work: Callable[[], None], waits: bool = True) -> None:
+        """Closes something, from any thread or signal handler."""
+        task = self.shield.start(Task(work, is_urgent=True))
+        if waits and process.may_wait() and self.shield.wait(task, time.monotonic() + CLOSING):
+            task.result()
+
     def close(self) -> None:
-        if self.is_inherited:
-            return
-        with self._lock:
+        if not self.is_inherited:
             self.closed = True
+            self.release(self._close_channels)
+
+    def _close_channels(self) -> None:
+        self.shield.close()
+        with self._lock:
             channels = [node.channel for node in self._nodes] + [channel for _, channel in self._retired]
         for channel in channels:
             channel.close()
