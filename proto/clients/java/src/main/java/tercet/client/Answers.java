@@ -1,14 +1,22 @@
 package tercet.client;
 
 import com.google.protobuf.ByteString;
+import java.util.Arrays;
+import java.util.Set;
+import java.util.TreeSet;
 import java.util.function.Predicate;
 import tercet.v1.LedgerOuterClass.AppendRequest;
 import tercet.v1.LedgerOuterClass.AppendResponse;
+import tercet.v1.LedgerOuterClass.FindEntriesRequest;
+import tercet.v1.LedgerOuterClass.FindEntriesResponse;
 import tercet.v1.LedgerOuterClass.GetEntryRequest;
 import tercet.v1.LedgerOuterClass.GetStatementRequest;
 import tercet.v1.LedgerOuterClass.GetStatementResponse;
+import tercet.v1.LedgerOuterClass.ListHoldsRequest;
+import tercet.v1.LedgerOuterClass.ListHoldsResponse;
 import tercet.v1.Types.DayBalance;
 import tercet.v1.Types.Entry;
+import tercet.v1.Types.Posting;
 import tercet.v1.Types.Receipt;
 import tercet.v1.Types.StoredEntry;
 
@@ -58,8 +66,21 @@ final class Answers {
   }
 
   static boolean fits(GetStatementRequest request, GetStatementResponse part) {
-    Predicate<DayBalance> isAsked = balance -> balance.getAccount().equals(request.getAccount());
+    Predicate<DayBalance> isAsked = balance -> balance.getAccount().equals(request.getAccount()) && names(request.getCurrency(), balance.getCurrency());
     return part.getOpeningList().stream().allMatch(isAsked) && part.getClosingList().stream().allMatch(isAsked);
+  }
+
+  static boolean fits(ListHoldsRequest request, ListHoldsResponse answer) {
+    Predicate<Posting> isAsked = posting -> posting.getAccount().equals(request.getAccount());
+    return request.getAccount().isEmpty() || answer.getHoldsList().stream().allMatch(hold -> hold.getPostingsList().stream().anyMatch(isAsked));
+  }
+
+  /** A UETR is found in either case. */
+  static Predicate<FindEntriesResponse> foundBy(FindEntriesRequest request) {
+    Set<String> asked = new TreeSet<>(String.CASE_INSENSITIVE_ORDER);
+    asked.addAll(request.getReferencesList());
+    return part -> part.getEntriesList().stream().map(StoredEntry::getEntry).allMatch(entry -> asked.contains(entry.getKey())
+        || asked.contains(entry.getLink().getKey()) || Arrays.stream(Hashes.references(entry)).anyMatch(asked::contains));
   }
 
   static boolean fits(GetEntryRequest request, StoredEntry answer) {

@@ -4,6 +4,7 @@ import java.util.concurrent.Executor;
 import java.util.concurrent.Future;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.concurrent.atomic.AtomicReference;
 
 /** Where the application's callbacks run: never on the timer or a thread of the transport, whatever its executor does. */
 final class Callbacks {
@@ -14,6 +15,8 @@ final class Callbacks {
   private final Workers workers = new Workers();
   /** For calls that a running callback has made. It may be waiting for them, as may all other workers. */
   private final Workers nested = new Workers();
+  /** For those that the application's executor has not begun in time. All other workers may be stuck in it. */
+  private final Workers overdue = new Workers();
   /** Null: the application has brought none. */
   private final Executor executor;
 
@@ -29,7 +32,7 @@ final class Callbacks {
   /** Runs {@code callbacks} once. {@code origin} is what {@link #running} was when the call was made. */
   void run(Runnable callbacks, AtomicBoolean origin, long endsAt) {
     Workers own = origin != null && origin.get() ? nested : workers;
-    own.execute(executor == null ? () -> runHere(callbacks) : () -> handOver(callbacks, own, endsAt));
+    own.execute(executor == null ? () -> runHere(callbacks) : handingOver(callbacks, endsAt));
   }
 
   /** Runs a task behind the callbacks that are due. */
@@ -37,24 +40,30 @@ final class Callbacks {
     workers.execute(task);
   }
 
-  /** An executor may reject a task, drop it, or be busy beyond the deadline. */
-  private void handOver(Runnable callbacks, Workers own, long endsAt) {
-    AtomicBoolean begun = new AtomicBoolean();
+  /** An executor may reject a task, drop it, block whoever brings it, or be busy beyond the deadline. */
+  private Runnable handingOver(Runnable callbacks, long endsAt) {
+    // Emptied when they begin, so that a queue that is stuck holds no answers.
+    AtomicReference<Runnable> due = new AtomicReference<>(callbacks);
     Runnable once = () -> {
-      if (!begun.getAndSet(true)) {
-        runHere(callbacks);
+      Runnable taken = due.getAndSet(null);
+      if (taken != null) {
+        runHere(taken);
       }
     };
-    Future<?> overdue = Threads.after(Math.max(endsAt - System.nanoTime(), GRACE), () -> own.execute(once));
+    Future<?> timer = Threads.after(Math.max(endsAt - System.nanoTime(), GRACE), () -> overdue.execute(once));
     Runnable task = () -> {
-      overdue.cancel(false);
+      timer.cancel(false);
       once.run();
     };
-    try {
-      executor.execute(task);
-    } catch (RuntimeException | Error rejected) {
-      task.run();
-    }
+    return () -> {
+      try {
+        if (due.get() != null) {
+          executor.execute(task);
+        }
+      } catch (RuntimeException | Error rejected) {
+        task.run();
+      }
+    };
   }
 
   private static void runHere(Runnable callbacks) {

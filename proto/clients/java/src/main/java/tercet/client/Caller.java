@@ -146,12 +146,13 @@ final class Caller {
   }
 
   /** For a thread that waits for the result: each such call has one thread more. Its attempts end in time by themselves. */
-  <T> CompletableFuture<T> readBlocking(String journal, BlockingAttempt<T> attempt) {
+  <T> CompletableFuture<T> readBlocking(String journal, long began, BlockingAttempt<T> attempt) {
     Call<T> call = new Call<T>(journal, 0, false, (node, left, done) -> {
       if (!Threads.start(() -> finish(() -> attempt.make(node, left), done))) {
         done.accept(null, new Failure(Kind.NOT_SENT, "this process cannot start a thread"));
       }
     });
+    call.endsAt = began + deadline;
     call.attemptsEndInTime = true;
     return call.begin();
   }
@@ -283,7 +284,8 @@ final class Caller {
     private final Outcome<T> result = new Outcome<>();
     private final AtomicBoolean origin = Callbacks.running();
     private final AtomicBoolean hasEnded = new AtomicBoolean();
-    private final long endsAt = System.nanoTime() + deadline;
+    /** It does not change once the call has begun. */
+    private long endsAt = System.nanoTime() + deadline;
     private final String journal;
     private final Attempts attempts;
     private final Attempt<T> attempt;

@@ -6,6 +6,7 @@ import java.util.Queue;
 import java.util.concurrent.CancellationException;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.TimeUnit;
+import java.util.function.BooleanSupplier;
 import tercet.client.Failure.Kind;
 import tercet.v1.LedgerOuterClass.ReadRequest;
 import tercet.v1.LedgerOuterClass.ReadResponse;
@@ -37,6 +38,12 @@ public final class EntryReader implements AutoCloseable {
   private volatile Stream<ReadResponse> stream;
   private volatile CompletableFuture<Void> opening;
   private volatile boolean ended;
+  /** Held during an attempt, which runs on a thread of its own and may outlast an interrupt. */
+  private final Object attempting = new Object();
+  /** An attempt that was begun before the latest one stops. */
+  private volatile int interrupts;
+  /** Whether the last call of {@link #next} has ended by an interrupt. */
+  private boolean wasInterrupted;
 
   EntryReader(Caller caller, String journal, Cursor after, ReadRequest read, boolean isSafe) {
     this.isSafe = isSafe;
@@ -48,14 +55,24 @@ public final class EntryReader implements AutoCloseable {
 
   /**
    * Waits for the next entry. Returns null behind the last one of a read, and once the reader is closed. After an exception it can be asked
-   * again, and goes on behind {@link #cursor}. An interrupt closes it, with {@link Unreachable}.
+   * again, and goes on behind {@link #cursor}. An interrupt ends its call to the node, with {@link Unreachable}, and the thread's flag stays set.
    *
    * @throws HistoryForked a takeover has gone on without the cursor's entry
+   * @throws CancellationException it is asked again while that flag is still set
    */
   public StoredEntry next() throws TercetException {
+    if (wasInterrupted && !ended) {
+      // A loop that asks again after every Unreachable must end, and null would look like the end of the entries.
+      if (Thread.currentThread().isInterrupted()) {
+        throw new CancellationException("the thread is still interrupted, and the reader stands behind seq " + cursor.seq());
+      }
+      synchronized (attempting) {
+        wasInterrupted = false;
+      }
+    }
     while (!ended) {
       if (Thread.currentThread().isInterrupted()) {
-        close();
+        onInterrupt();
         throw new Unreachable("the thread was interrupted");
       }
       StoredEntry entry = waiting.poll();
@@ -77,45 +94,63 @@ public final class EntryReader implements AutoCloseable {
     return cursor;
   }
 
-  private void fetch() throws TercetException {
-    Stream<ReadResponse> open = stream;
-    if (open == null) {
-      reopen();
-      return;
-    }
-    try {
-      take(open, Math.min(caller.attemptTimeout, caller.deadline));
-    } catch (Failure failure) {
-      // A silent tail is opened again, too: that shows whether its node is still there. A refusal that stands comes again.
-      drop();
-      if (!ended && (read != null || failure.kind != Kind.SILENCE)) {
-        caller.router.leave(open.node, failure);
-      }
-    }
+  private void onInterrupt() {
+    wasInterrupted = true;
+    interrupts++;
+    drop();
   }
 
-  private void reopen() throws TercetException {
-    opening = caller.readBlocking(journal, this::open);
+  private void fetch() throws TercetException {
+    Stream<ReadResponse> open = stream;
+    long began = System.nanoTime();
+    if (open != null) {
+      try {
+        // A read leaves half of its time to the other nodes.
+        take(open, Math.min(caller.attemptTimeout, read == null ? caller.deadline : caller.deadline / 2));
+        return;
+      } catch (Failure failure) {
+        // A silent tail is opened again, too: that shows whether its node is still there. A refusal that stands comes again.
+        drop();
+        if (ended || Thread.currentThread().isInterrupted()) {
+          return;
+        }
+        if (read != null || failure.kind != Kind.SILENCE) {
+          caller.router.leave(open.node, failure);
+        }
+      }
+    }
+    // Silence counts against a read, and not against a tail.
+    reopen(read == null ? System.nanoTime() : began);
+  }
+
+  private void reopen(long began) throws TercetException {
+    int before = interrupts;
+    BooleanSupplier isWanted = () -> !ended && interrupts == before;
+    opening = caller.readBlocking(journal, began, (node, left) -> {
+      synchronized (attempting) {
+        return isWanted.getAsBoolean() ? open(node, left, isWanted) : null;
+      }
+    });
     try {
       Caller.await(opening, false);
     } catch (CancellationException closed) {
       // Only close() cancels it.
-    } finally {
-      // The attempt may still be running on its own thread.
-      if (opening.isCancelled()) {
-        close();
+    } catch (Unreachable error) {
+      if (Thread.currentThread().isInterrupted()) {
+        onInterrupt();
       }
+      throw error;
     }
   }
 
   /** One attempt. It has succeeded when entries have come, a read has ended, or a tail is steady. */
-  private Void open(Node node, long left) throws Failure {
+  private Void open(Node node, long left, BooleanSupplier isWanted) throws Failure {
     long end = System.nanoTime() + Math.min(caller.attemptTimeout, left);
     Stream<ReadResponse> open = new Stream<>(caller, node, request());
     stream = open;
     hasMessage = false;
     try {
-      while (waiting.isEmpty() && !ended) {
+      while (waiting.isEmpty() && isWanted.getAsBoolean()) {
         try {
           take(open, Math.min(STEADY, end - System.nanoTime()));
         } catch (Failure failure) {
@@ -134,11 +169,11 @@ public final class EntryReader implements AutoCloseable {
       }
     } catch (Failure failure) {
       drop();
-      if (!ended) {
+      if (isWanted.getAsBoolean()) {
         throw failure;
       }
     }
-    if (ended) {
+    if (!isWanted.getAsBoolean()) {
       drop();
     }
     return null;

@@ -26,6 +26,13 @@ final class Hashes {
     }
   }
 
+  /** In the order of their tags. */
+  static String[] references(Entry entry) {
+    References given = entry.getReferences();
+    return new String[] {given.getMessageId(), given.getInstructionId(), given.getEndToEndId(), given.getTransactionId(),
+      given.getClearingSystemReference(), given.getUetr()};
+  }
+
   /** That of an entry without a body. */
   static ByteString content(Entry entry) {
     // The version, and room for the length.
@@ -34,9 +41,7 @@ final class Hashes {
     for (Posting posting : entry.getPostingsList()) {
       out.number(posting.getSideValue(), 1).bytes(posting.getCurrencyBytes()).number(posting.getAmount(), 8).text(posting.getAccountBytes(), 1);
     }
-    References given = entry.getReferences();
-    String[] references = {given.getMessageId(), given.getInstructionId(), given.getEndToEndId(), given.getTransactionId(),
-      given.getClearingSystemReference(), given.getUetr()};
+    String[] references = references(entry);
     int count = 0;
     for (String reference : references) {
       count += reference.isEmpty() ? 0 : 1;

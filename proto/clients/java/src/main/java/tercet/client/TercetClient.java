@@ -240,7 +240,8 @@ public final class TercetClient implements AutoCloseable {
 
   /** The newest seq that the asked node knows to be in every site, or 0. Another node may know less. */
   public long safeHead(String journal) throws TercetException {
-    return Caller.await(caller.readBlocking(Objects.requireNonNull(journal), (node, left) -> SafeReads.head(caller, node, journal, left)), false);
+    Objects.requireNonNull(journal);
+    return Caller.await(caller.readBlocking(journal, System.nanoTime(), (node, left) -> SafeReads.head(caller, node, journal, left)), false);
   }
 
   /** Makes a journal, or returns the one that exists with these settings. */
@@ -272,7 +273,8 @@ public final class TercetClient implements AutoCloseable {
 
   /** As {@link #listJournals(ListJournalsRequest)}, without blocking. */
   public CompletableFuture<ListJournalsResponse> listJournalsAsync(ListJournalsRequest request) {
-    return caller.read(new Request<>("ListJournals", "", request, ListJournalsResponse.parser()));
+    return caller.read(new Request<>("ListJournals", "", request, ListJournalsResponse.parser())
+        .expecting(answer -> !request.hasGroup() || answer.getJournalsList().stream().allMatch(one -> one.getGroup() == request.getGroup())));
   }
 
   /** Appends all entries or none, and returns a receipt for each. Sending them again is safe. */
@@ -335,7 +337,7 @@ public final class TercetClient implements AutoCloseable {
 
   /** As {@link #listHolds(ListHoldsRequest)}, without blocking. */
   public CompletableFuture<ListHoldsResponse> listHoldsAsync(ListHoldsRequest request) {
-    return caller.read(new Request<>("ListHolds", request.getJournal(), request, ListHoldsResponse.parser()));
+    return caller.read(new Request<>("ListHolds", request.getJournal(), request, ListHoldsResponse.parser()).expecting(answer -> Answers.fits(request, answer)));
   }
 
   /** A session, and how far it is settled. */
@@ -400,6 +402,6 @@ public final class TercetClient implements AutoCloseable {
 
   /** As {@link #findEntries(FindEntriesRequest)}, without blocking. */
   public CompletableFuture<FindEntriesResponse> findEntriesAsync(FindEntriesRequest request) {
-    return caller.collect(new Request<>("FindEntries", request.getJournal(), request, FindEntriesResponse.parser()));
+    return caller.collect(new Request<>("FindEntries", request.getJournal(), request, FindEntriesResponse.parser()).expecting(Answers.foundBy(request)));
   }
 }

@@ -245,6 +245,20 @@ class CallsTest {
   }
 
   @Test
+  void callbacksRunEvenIfTheExecutorBlocksWhoeverBringsThem() throws Exception {
+    CompletableFuture<Void> gate = new CompletableFuture<>();
+    CompletableFuture<Void> room = new CompletableFuture<>();
+    started.add(() -> room.complete(null));
+    TercetClient client = client(1_000, TercetClient.builder(serveBehind(gate)).executor(task -> room.join()));
+    CountDownLatch ended = new CountDownLatch(3 * Workers.LIMIT);
+    for (int call = 0; call < 3 * Workers.LIMIT; call++) {
+      client.appendAsync(APPEND).whenComplete((answer, error) -> ended.countDown());
+    }
+    gate.complete(null);
+    assertTrue(ended.await(30, TimeUnit.SECONDS));
+  }
+
+  @Test
   void aCallBeyondTheMemoryLimitIsNotSent() throws Exception {
     TercetClient client = client(60_000, TercetClient.builder(serveBehind(new CompletableFuture<>())).maxPendingBytes(1));
     client.appendAsync(APPEND);
@@ -352,6 +366,43 @@ class CallsTest {
     opened.acquire(2);
     reader.close();
     assertNull(reading.get());
+  }
+
+  @Test
+  void anInterruptNeverLooksLikeTheEndOfATail() throws Exception {
+    Thread reading = Thread.currentThread();
+    EntryReader reader = client(60_000, serve("Tail", (request, call) -> {
+      long from = TailRequest.parseFrom(request).getFromSeq();
+      asked.add("" + from);
+      if (asked.size() == 1) {
+        reading.interrupt();
+      } else {
+        send(call, null, entries(from, from));
+      }
+    })).tail("j", Cursor.START);
+    // First while it opens its call, then with an open one.
+    for (long seq : new long[] {1, 2}) {
+      assertThrows(Unreachable.class, reader::next);
+      assertThrows(CancellationException.class, reader::next);
+      assertTrue(Thread.interrupted());
+      assertEquals(seq, reader.next().getSeq());
+      reading.interrupt();
+    }
+    assertThrows(Unreachable.class, reader::next);
+    reader.close();
+    assertNull(reader.next());
+    assertTrue(Thread.interrupted());
+    assertEquals(Arrays.asList("1", "1", "2"), asked);
+  }
+
+  @Test
+  void silenceAmidAReadCountsAgainstItsDeadline() throws Exception {
+    EntryReader reader = client(2_000, serve("Read", (request, call) ->
+        send(call, null, ReadRequest.parseFrom(request).getFromSeq() == 1 ? entries(2, 1) : entries(2)))).read("j", Cursor.START);
+    reader.next();
+    long began = System.nanoTime();
+    assertThrows(Unreachable.class, reader::next);
+    assertTrue(System.nanoTime() - began < TimeUnit.MILLISECONDS.toNanos(3_500));
   }
 
   private static ReadResponse safe(ReadResponse message) {
