@@ -34,12 +34,14 @@ func belongs(request, response interface{}) bool {
 		return response.(*v1.Journal).Name == asked.Name
 	case *v1.GetEntryRequest:
 		stored := response.(*v1.StoredEntry)
-		return stored.Seq == asked.GetSeq() || stored.GetEntry().GetKey() == asked.GetKey()
+		if asked.GetKey() != "" {
+			return stored.GetEntry().GetKey() == asked.GetKey()
+		}
+		return stored.Seq == asked.GetSeq()
 	case *v1.GetAccountRequest:
 		return response.(*v1.Account).GetRule().GetAccount() == asked.Account
 	case *v1.GetBalancesRequest:
-		balances := response.(*v1.GetBalancesResponse).Balances
-		return asked.Account == "" || len(balances) == 0 || balances[0].Account == asked.Account
+		return asked.Account == "" || all(response.(*v1.GetBalancesResponse).Balances, func(one *v1.Balance) bool { return one.Account == asked.Account })
 	case *v1.GetSessionRequest:
 		return asked.Number == 0 || response.(*v1.Session).Number == asked.Number
 	case *v1.GetPositionsRequest:
@@ -48,13 +50,45 @@ func belongs(request, response interface{}) bool {
 		day := response.(*v1.GetDayResponse)
 		return (asked.Date == "" || day.GetDay().GetDate() == asked.Date) && (asked.ProveSeq == 0 || day.GetProof().GetSeq() == asked.ProveSeq)
 	case *v1.ListAccountsRequest:
-		accounts := response.(*v1.ListAccountsResponse).Accounts
-		return asked.Participant == "" || len(accounts) == 0 || accounts[0].GetRule().GetParticipant() == asked.Participant
+		isAsked := func(one *v1.Account) bool { return one.GetRule().GetParticipant() == asked.Participant }
+		return asked.Participant == "" || all(response.(*v1.ListAccountsResponse).Accounts, isAsked)
+	case *v1.ListJournalsRequest:
+		return asked.Group == nil || all(response.(*v1.ListJournalsResponse).Journals, func(one *v1.Journal) bool { return one.Group == *asked.Group })
+	case *v1.ListHoldsRequest:
+		isOther := func(one *v1.Posting) bool { return one.Account != asked.Account }
+		return asked.Account == "" || all(response.(*v1.ListHoldsResponse).Holds, func(one *v1.Hold) bool { return !all(one.Postings, isOther) })
 	case *v1.GetStatementRequest:
-		closing := response.(*v1.GetStatementResponse).Closing
-		return len(closing) == 0 || closing[0].Account == asked.Account
+		return all(response.(*v1.GetStatementResponse).Closing, func(one *v1.DayBalance) bool {
+			return one.Account == asked.Account && (asked.Currency == "" || one.Currency == asked.Currency)
+		})
+	case *v1.FindEntriesRequest:
+		// A UETR is found in either case.
+		wanted := map[string]bool{}
+		for _, reference := range asked.References {
+			wanted[strings.ToLower(reference)] = true
+		}
+		return all(response.(*v1.FindEntriesResponse).Entries, func(one *v1.StoredEntry) bool {
+			texts := append(references(one.Entry), one.Entry.GetKey(), one.Entry.GetLink().GetKey())
+			return !all(texts, func(text string) bool { return !wanted[strings.ToLower(text)] })
+		})
 	}
 	return true
+}
+
+func all[T any](items []T, fits func(T) bool) bool {
+	for _, item := range items {
+		if !fits(item) {
+			return false
+		}
+	}
+	return true
+}
+
+// references are in the order of their tags.
+func references(entry *v1.Entry) []string {
+	given := entry.GetReferences()
+	return []string{given.GetMessageId(), given.GetInstructionId(), given.GetEndToEndId(), given.GetTransactionId(),
+		given.GetClearingSystemReference(), given.GetUetr()}
 }
 
 func areReceiptsFor(request *v1.AppendRequest, answer *v1.AppendResponse) bool {
@@ -95,10 +129,9 @@ func contentHash(entry *v1.Entry) []byte {
 	for _, posting := range entry.Postings {
 		head = text8(le.AppendUint64(append(append(head, byte(posting.Side)), posting.Currency...), uint64(posting.Amount)), posting.Account)
 	}
-	given, count := entry.References, len(head)
+	count := len(head)
 	head = append(head, 0)
-	for at, value := range []string{given.GetMessageId(), given.GetInstructionId(), given.GetEndToEndId(), given.GetTransactionId(),
-		given.GetClearingSystemReference(), given.GetUetr()} {
+	for at, value := range references(entry) {
 		if value != "" {
 			head = text8(append(head, byte(at+1)), value)
 			head[count]++

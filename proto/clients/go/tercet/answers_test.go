@@ -56,3 +56,20 @@ func TestOnlyTheReceiptOfTheRequestIsASuccess(t *testing.T) {
 		t.Fatal(answer, err)
 	}
 }
+
+func TestRowsThatWereNotAskedForGiveAnAnswerAway(t *testing.T) {
+	group := uint32(0)
+	holds := &v1.ListHoldsResponse{Holds: []*v1.Hold{{Postings: Payment("k", "2026-01-05", "A", "B", 1, "CNY").Postings}}}
+	found := &v1.FindEntriesResponse{Entries: []*v1.StoredEntry{{Entry: &v1.Entry{References: &v1.References{Uetr: "eb63"}}}}}
+	statement := &v1.GetStatementResponse{Closing: []*v1.DayBalance{{Currency: "CNY"}}}
+	for _, row := range []struct{ answer, own, other interface{} }{
+		{holds, &v1.ListHoldsRequest{Account: "B"}, &v1.ListHoldsRequest{Account: "C"}},
+		{found, &v1.FindEntriesRequest{References: []string{"EB63"}}, &v1.FindEntriesRequest{References: []string{"other"}}},
+		{statement, &v1.GetStatementRequest{Currency: "CNY"}, &v1.GetStatementRequest{Currency: "EUR"}},
+		{&v1.ListJournalsResponse{Journals: []*v1.Journal{{Group: 1}}}, &v1.ListJournalsRequest{}, &v1.ListJournalsRequest{Group: &group}},
+	} {
+		if !belongs(row.own, row.answer) || belongs(row.other, row.answer) {
+			t.Error(row)
+		}
+	}
+}

@@ -51,3 +51,21 @@ func TestAnOlderNodeWithoutEntriesIsRefusedToo(t *testing.T) {
 	requireTooOld(t, conn.SafeRead("j", Cursor{}))
 	requireTooOld(t, conn.SafeTail("j", Cursor{}))
 }
+
+func TestACancelledContextIsNotTheEndOfARead(t *testing.T) {
+	ctx, cancel := context.WithCancel(context.Background())
+	defer cancel()
+	reader := serve(t, func(_ string, stream grpc.ServerStream) error {
+		if ctx.Err() == nil {
+			cancel()
+			<-stream.Context().Done()
+		}
+		return stream.SendMsg(&v1.ReadResponse{HeadSeq: 1, Entries: []*v1.StoredEntry{{Seq: 1}}})
+	}).Read("j", Cursor{})
+	if entry, err := reader.Next(ctx); !errors.Is(err, ErrUnreachable) {
+		t.Fatal(entry, err)
+	}
+	if entry, err := reader.Next(context.Background()); err != nil || entry.Seq != 1 {
+		t.Fatal(entry, err)
+	}
+}
