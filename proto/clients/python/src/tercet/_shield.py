@@ -4,6 +4,7 @@ Python runs a handler in the main thread, between any two of its steps. One that
 the client waits for the locks of the code that it has interrupted.
 
 Invariant: the main thread, and any greenlet, only hands its work over and waits for it, in steps that may be broken off anywhere.
+Only in a process that can start no thread does it do the work itself.
 """
 
 from __future__ import annotations
@@ -119,7 +120,10 @@ class Shield:
             return
         try:
             threading.Thread(target=self._serve, name="tercet-calls", daemon=True).start()
-        except RuntimeError:
+        except RuntimeError as error:
+            # A handler may have raised it.
+            if "new thread" not in str(error):
+                raise
             task.run()
 
     def _serve(self) -> None:
