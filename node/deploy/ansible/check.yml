@@ -1,0 +1,24 @@
+---
+# Checks the topology and every machine, and changes nothing. The other playbooks begin with it.
+- name: Check the inventory
+  hosts: localhost
+  gather_facts: false
+  any_errors_fatal: true
+  tasks:
+    # Without this, a run that finds no machine would succeed.
+    - name: Check that a topology was read
+      ansible.builtin.assert:
+        that: groups.tercet_nodes is defined
+        fail_msg: Run this in a directory with the files of {{ playbook_dir }}/example.
+        quiet: true
+
+- name: Check the machines
+  hosts: tercet_nodes:tercet_backup:tercet_monitoring
+  gather_facts: false
+  become: true
+  any_errors_fatal: true
+  tasks:
+    - name: Check the machine
+      ansible.builtin.import_role:
+        name: tercet
+        tasks_from: check

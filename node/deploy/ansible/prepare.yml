@@ -1,0 +1,17 @@
+---
+# Gives every machine the package, its certificate and its settings, and starts nothing. deploy.yml begins with it, and so does a restore.
+- name: Check the machines
+  ansible.builtin.import_playbook: check.yml
+
+- name: Prepare the machines
+  hosts: tercet_nodes:tercet_backup:tercet_monitoring
+  gather_facts: false
+  become: true
+  any_errors_fatal: true
+  vars:
+    tercet_may_found: true
+  tasks:
+    - name: Prepare the machine
+      ansible.builtin.import_role:
+        name: tercet
+        tasks_from: prepare

@@ -1,0 +1,45 @@
+---
+# Set these in hosts.yml, or with -e. Paths are absolute.
+
+# The directory with topology.toml.
+tercet_dir: "{{ tercet_topology_file | dirname }}"
+# The tercet of the machine that runs the playbooks. It must be 0.3.0 or newer, whatever the nodes run.
+tercet_program: tercet
+# The deb, rpm or tarball. By default, it is the only one in that directory.
+tercet_package: ""
+# The first access table.
+tercet_access_file: "{{ tercet_dir }}/access.toml"
+
+# The certificate authorities. They are needed only when a certificate is due.
+tercet_ca: "{{ tercet_dir }}/safe/ca"
+tercet_valid_days: 90
+# A certificate is due when it ends within so many days.
+tercet_renew_days: 45
+# Who runs the playbooks, and where that key is kept. The access table must make this person an operator.
+tercet_operator: human/ops.1
+tercet_operator_certs: "{{ tercet_dir }}/certs/operator"
+
+# More flags of `tercet serve`, such as --key-file, and more variables, such as those of an S3 store.
+tercet_options: ""
+tercet_environment: {}
+# The address that a node listens on.
+tercet_bind: "{{ '::' if tercet_node.peer.startswith('[') else '0.0.0.0' }}"
+# Lets the playbooks replace NODE.env and backup.env that were written by hand. Put their flags into these settings first.
+tercet_adopt: false
+
+# Lets a site's only voter be stopped although class geo needs it. Payments of that class wait until it is back.
+tercet_pause_geo: false
+# How long a node may take to start and catch up, and how long the cluster may take until it can spare the next one.
+tercet_wait_seconds: 600
+tercet_spare_seconds: 30
+
+# A directory or s3://BUCKET/PREFIX.
+tercet_backup_url: /var/lib/tercet-backup
+# Flags for `backup run`, `prune` and `verify` alike, such as --instance-credentials, and their variables, such as AWS_ACCESS_KEY_ID.
+tercet_backup_options: ""
+tercet_backup_environment: {}
+# Where the backup's machine writes the second key of a new backup. Mount a removable disk there.
+tercet_safe_key: "{{ tercet_dir if ansible_connection == 'local' else '/root' }}/safe/safe.key"
+
+# Replaces a prometheus.yml that lacks Tercet's job, and keeps a copy. Otherwise merge /etc/prometheus/tercet/prometheus.yml into yours.
+tercet_prometheus_replace_config: false

@@ -1,0 +1,36 @@
+---
+# Starts the nodes that do not run, all at once, since that takes nothing from the cluster. Ends when all have caught up.
+- name: See what runs
+  ansible.builtin.import_tasks: state.yml
+
+- name: Leave a node alone whose storage has failed
+  ansible.builtin.assert:
+    that: tercet_state != 'broken'
+    fail_msg: >-
+      {{ tercet_unit }} has ended with exit code 70. Read its log, then start it by hand or replace it.
+      --limit '!{{ inventory_hostname }}' goes on without it.
+    quiet: true
+
+- name: Upgrade a node that does not run
+  ansible.builtin.import_tasks: install.yml
+  when: tercet_upgrades | default(false) and tercet_state == 'stopped'
+
+- name: Start the node
+  ansible.builtin.systemd:
+    name: "{{ tercet_unit }}"
+    state: started
+    enabled: true
+
+- name: Wait for the node
+  ansible.builtin.import_tasks: caught_up.yml
+
+- name: Note whether the node needs a restart
+  ansible.builtin.set_fact:
+    tercet_restarts: >-
+      {{ tercet_state == 'stale' or
+         (tercet_upgrades | default(false) and tercet_state == 'current' and tercet_found.package != tercet_package_file.stat.checksum) }}
+
+# So that a run which cannot finish does not begin.
+- name: Ask before the first restart
+  ansible.builtin.import_tasks: spare.yml
+  when: tercet_restarts

@@ -1,0 +1,20 @@
+---
+tercet_unit: tercet@{{ inventory_hostname }}
+tercet_env_file: /etc/tercet/{{ inventory_hostname }}.env
+tercet_endpoints: "{{ tercet_topology.nodes | map(attribute='client') | join(',') }}"
+tercet_connection:
+  - --endpoint={{ tercet_endpoints }}
+  - --certs={{ tercet_operator_certs }}
+tercet_cluster_py:
+  - "{{ ansible_playbook_python }}"
+  - "{{ role_path }}/files/cluster.py"
+tercet_packages: >-
+  {{ [tercet_package] if tercet_package else
+     query('ansible.builtin.fileglob', tercet_dir ~ '/tercet_*.deb', tercet_dir ~ '/tercet-*.rpm', tercet_dir ~ '/tercet-*.tar.gz') }}
+# What files/survey has found on this machine, and on all.
+tercet_found: "{{ tercet_survey.stdout_lines | last | from_json }}"
+tercet_found_anywhere: >-
+  {{ ansible_play_hosts_all | map('extract', hostvars, ['tercet_survey', 'stdout_lines']) | map('last') | map('from_json') }}
+# What files/unit-state has said.
+tercet_state: "{{ tercet_unit_state.stdout_lines | last }}"
+tercet_backup_dir: "{{ '' if tercet_backup_url.startswith('s3://') else tercet_backup_url | regex_replace('^file://', '') }}"
