@@ -47,7 +47,7 @@ verify_units() {
         sed 's#^ExecStart=/usr/bin/tercet #ExecStart=/bin/true #' "$unit" > "$scratch/units/${unit##*/}"
     done
     SYSTEMD_UNIT_PATH=$scratch/units: systemd-analyze verify --man=no --recursive-errors=no tercet@a1.service tercet-backup.service \
-        tercet-calendar.{service,timer} 2>&1 | tee "$scratch/verify.out"
+        tercet-{calendar,backup-prune,backup-verify}.{service,timer} 2>&1 | tee "$scratch/verify.out"
     [ ! -s "$scratch/verify.out" ] || fail "systemd-analyze has objections"
     echo "systemd-analyze accepts the units"
 }
@@ -86,6 +86,7 @@ check_packages() {
     # The tarball's units name /usr/local.
     diff -r -I /usr/ "$scratch/deb/usr" "$scratch/tar"
     gzip -t "$scratch"/deb/usr/share/man/man1/{tercet,tercet-serve,tercet-backup-run}.1.gz
+    diff -r -x __pycache__ node/deploy/ansible "$scratch/tar/share/tercet/ansible"
     grep -q serve "$scratch/deb/usr/share/bash-completion/completions/tercet"
     if python_for "the packages' documents"; then check_documents "$scratch/deb/usr/share/doc/tercet"; fi
     runs_sample "the deb's program" "$scratch/deb/usr/bin/tercet"

@@ -1,15 +1,17 @@
 """Machines for trials of whole deployments: each has its own network, host name, /usr, /etc, /var, /run and home.
 
 Invariants: the trial runs in namespaces of its own, so no packet leaves them, and every process and mount ends with it; what a machine
-writes lands in the trial's directory; names resolve through each machine's /etc/hosts only.
+writes lands in the trial's directory; names resolve through each machine's /etc/hosts only; a server's systemd can change nothing of
+the real machine, and knows no unit but the few that are named here and those that the trial installs.
 """
 
 import os
 import re
 import subprocess
 import sys
+from pathlib import Path
 
-from harness import ROOT
+from harness import ROOT, wait_for
 
 ISOLATE = ["unshare", "--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc"]
 PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
@@ -29,34 +31,88 @@ mv /etc/nsswitch.new /etc/nsswitch.conf
 # Indexing the manual takes long.
 rm -f /var/lib/man-db/auto-update
 ip link set lo up
+"""
+IDLE = "echo up; exec sleep infinity"
+
+SYSTEMD = """
+cd /usr/lib/systemd/system
+mkdir /run/kept
+cp -P systemd-journald.service systemd-journald.socket systemd-journald-dev-log.socket ssh.service /run/kept
+[ ! -f prometheus.service ] || cp prometheus.service /run/kept
+rm -rf ./* ../system-generators /etc/systemd/system/* /var/log/journal
+mv /run/kept/* .
+for target in sysinit basic timers network-online; do printf '[Unit]\\nDefaultDependencies=no\\n' > $target.target; done
+printf '[Unit]\\nWants=systemd-journald.service ssh.service timers.target\\n' > multi-user.target
+cd /
+tr -d - < /proc/sys/kernel/random/uuid > /etc/machine-id
+echo "$1" > /etc/hostname
+rm -f /etc/ssh/ssh_host_* /etc/ssh/ssh_config.d/* /etc/ssh/sshd_config.d/*
+ssh-keygen -q -t ed25519 -N '' -f /etc/ssh/ssh_host_ed25519_key
+echo 'UsePAM no' > /etc/ssh/sshd_config.d/trial.conf
+sed -i 's/^root:[^:]*:/root:*:/' /etc/shadow
+
+mkdir /run/dev
+mount -t tmpfs -o mode=755 tmpfs /run/dev
+cp -a /dev/null /dev/zero /dev/full /dev/random /dev/urandom /dev/tty /run/dev
+mkdir /run/dev/pts /run/dev/shm
+mount -t devpts -o newinstance,ptmxmode=0666,mode=620,gid=5 devpts /run/dev/pts
+ln -s pts/ptmx /run/dev/ptmx
+mount --move /run/dev /dev
+mount --bind "$2/home" /root
+mount -t tmpfs tmpfs /tmp
+mount -t sysfs -o ro sysfs /sys
+mount -t cgroup2 cgroup2 /sys/fs/cgroup
+mount --bind -o ro /proc/sys /proc/sys
+mount -o remount,bind,ro /
+mount --make-rshared /
 echo up
-exec sleep infinity
+exec env -i container=trial setpriv --bounding-set=-sys_time,-sys_module,-sys_boot,-sys_rawio,-syslog,-audit_control,-audit_read \\
+    /usr/lib/systemd/systemd --unit=multi-user.target --log-target=journal
 """
 
 
-def isolate():
-    """Starts this trial again as the first process of new namespaces, or ends it as skipped."""
+def skip(needs):
+    print(f"SKIPPED {os.path.basename(sys.argv[0])}: it needs {needs}")
+    sys.exit(0)
+
+
+def isolate(servers=False):
+    """Starts this trial again as the first process of new namespaces, or ends it as skipped. Servers also need a control group."""
     if os.getpid() == 1:
         sh("ip link set lo up; ip link add switch type bridge; ip address add 10.77.0.254/24 dev switch; ip link set switch up")
         return
     probe = subprocess.run([*ISOLATE, "sh", "-c", "ip link add type veth && grep -qw overlay /proc/filesystems"], check=False, capture_output=True)
     if probe.returncode != 0:
-        print(f"SKIPPED {os.path.basename(sys.argv[0])}: it needs root, iproute2, namespaces and overlayfs")
-        sys.exit(0)
-    os.execvp(ISOLATE[0], [*ISOLATE, sys.executable, *sys.argv])
+        skip("root, iproute2, namespaces and overlayfs")
+    again = [*ISOLATE, sys.executable, *sys.argv]
+    if not servers:
+        os.execvp(again[0], again)
+    mounted = re.search(r"^\S+ (\S+) cgroup2 rw", Path("/proc/mounts").read_text(), re.MULTILINE)
+    if not (mounted and os.path.exists("/usr/lib/systemd/systemd") and os.path.exists("/usr/sbin/sshd")):
+        skip("systemd, sshd and control groups of version 2")
+    own = re.search(r"^0::(.*)$", Path("/proc/self/cgroup").read_text(), re.MULTILINE)[1]
+    group = Path(f"{mounted[1]}{own}/tercet-trial-{os.getpid()}")
+    group.mkdir()
+    try:
+        code = subprocess.call(["setpriv", "--pdeathsig=KILL", *again], env=os.environ | {"TERCET_TRIAL_CGROUP": str(group)})
+    finally:
+        wait_for("the servers have ended", lambda: "populated 0" in (group / "cgroup.events").read_text())
+        for folder, _, _ in os.walk(group, topdown=False):
+            os.rmdir(folder)
+    sys.exit(code)
 
 
-def sh(script, *before, env=None, cwd=None):
+def sh(script, *before, env=None, cwd=None, timeout=240):
     """Runs a script up to its first failure, and returns its standard output."""
     command = [*before, "bash", "-euo", "pipefail", "-c", script]
-    done = subprocess.run(command, env=env, cwd=cwd, stdin=subprocess.DEVNULL, check=False, capture_output=True, text=True, timeout=240)
+    done = subprocess.run(command, env=env, cwd=cwd, stdin=subprocess.DEVNULL, check=False, capture_output=True, text=True, timeout=timeout)
     assert done.returncode == 0, f"exit code {done.returncode} of\n{script}\n{done.stdout[-3000:]}{done.stderr[-3000:]}"
     return done.stdout
 
 
-def blocks_of(heading):
-    """The shell blocks of docs/deployment.md below this heading of the second level."""
-    section = (ROOT / "docs/deployment.md").read_text().split(f"\n## {heading}\n")[1].split("\n## ")[0]
+def blocks_of(heading, page="deployment"):
+    """The shell blocks of a page of the manual from this heading to the next one of the second level."""
+    section = (ROOT / f"docs/{page}.md").read_text().split(f"# {heading}\n")[1].split("\n## ")[0]
     return re.findall(r"^```sh\n(.*?)^```$", section, re.DOTALL | re.MULTILINE)
 
 
@@ -68,20 +124,62 @@ class Machine:
         self.home, self.disk = self.dir / "home", self.dir / "disk"
         self.home.mkdir(parents=True)
         self.disk.mkdir()
-        self.env = {"PATH": PATH, "HOME": str(self.home), "MACHINES": str(dir), "LANG": "C.UTF-8"}
-        boot = ["unshare", "--net", "--mount", "--uts", "sh", "-ec", BOOT, "boot", name, self.dir]
-        self.holder = subprocess.Popen(boot, stdout=subprocess.PIPE, env=self.env)
-        assert self.holder.stdout.readline() == b"up\n", f"{name} does not boot"
-        self.enter = ["nsenter", f"--target={self.holder.pid}", "--net", "--mount", "--uts", "env", "-C", str(self.home)]
+        self.env = {"PATH": PATH, "HOME": str(self.home), "LANG": "C.UTF-8"}
+        self.boot()
         sh(f"ip link add to-{name} type veth peer name eth0 netns {self.holder.pid}; ip link set to-{name} master switch up")
         self.sh(f"ip address add {self.address}/24 dev eth0; ip link set eth0 up")
         self.resolve({})
 
-    def sh(self, script):
-        return sh(script, *self.enter, env=self.env)
+    def boot(self):
+        self.hold(["unshare", "--net", "--mount", "--uts"], BOOT + IDLE)
+        self.enter = ["nsenter", f"--target={self.holder.pid}", "--net", "--mount", "--uts", "env", "-C", str(self.home)]
+
+    def hold(self, unshare, script):
+        self.holder = subprocess.Popen([*unshare, "sh", "-ec", script, "boot", self.name, self.dir], stdout=subprocess.PIPE, env=self.env)
+        assert self.holder.stdout.readline() == b"up\n", f"{self.name} does not boot"
+
+    def sh(self, script, timeout=240):
+        return sh(script, *self.enter, env=self.env, timeout=timeout)
 
     def resolve(self, addresses):
         """Sets the names that it knows. As on Debian, its own name is a loopback address."""
         lines = ["127.0.0.1 localhost", f"127.0.1.1 {self.name}"]
         lines += [f"{address} {name}" for name, address in addresses.items() if name != self.name]
         self.sh("printf '%s\\n' " + " ".join(f"'{line}'" for line in lines) + " > /etc/hosts")
+
+
+class Server(Machine):
+    """A machine that systemd runs, with sshd, and with its own processes, /tmp and /dev. Its home is its /root."""
+
+    def boot(self):
+        group = Path(os.environ["TERCET_TRIAL_CGROUP"], f"{self.dir.parent.name}-{self.name}")
+        group.mkdir()
+        join = ["sh", "-ec", 'echo 0 > "$0/cgroup.procs"; exec "$@"', group]
+        self.hold([*join, *ISOLATE, "--uts", "--ipc", "--cgroup"], BOOT + SYSTEMD)
+        init = Path(f"/proc/{self.holder.pid}/task/{self.holder.pid}/children").read_text().strip()
+        self.root = Path(f"/proc/{init}/root")
+        self.enter = ["nsenter", f"--target={init}", "--all", "env", "-C", "/root"]
+        self.env["HOME"] = "/root"
+        wait_for(f"sshd runs on {self.name}", lambda: self.sh("systemctl is-active ssh 2>&1 || true") == "active\n", pause=0.2)
+
+    def pid(self, unit):
+        return int(self.sh(f"systemctl show --property=MainPID --value {unit}"))
+
+    def switch_off(self):
+        sh(f"ip link delete to-{self.name}")
+        self.holder.kill()
+        self.holder.wait()
+
+
+def introduce(ops, servers):
+    """Lets all resolve each other's names, and root on `ops` log in to each."""
+    ops.sh("[ -f .ssh/id_ed25519 ] || ssh-keygen -q -t ed25519 -N '' -f /root/.ssh/id_ed25519")
+    known = ""
+    for server in servers:
+        server.resolve({other.name: other.address for other in servers})
+        # An address may have moved to a new machine.
+        server.sh("ip neighbour flush all")
+        (server.home / ".ssh").mkdir(exist_ok=True)
+        (server.home / ".ssh/authorized_keys").write_text((ops.home / ".ssh/id_ed25519.pub").read_text())
+        known += f"{server.name} {(server.root / 'etc/ssh/ssh_host_ed25519_key.pub').read_text()}"
+    (ops.home / ".ssh/known_hosts").write_text(known)

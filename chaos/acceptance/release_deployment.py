@@ -1,93 +1,134 @@
-"""docs/deployment.md, followed word for word on six machines with the installed deb, ends in a monitored TLS cluster with a backup.
+"""The installation by hand of docs/deployment.md, on six machines with systemd and the deb, ends in a TLS cluster with a backup and its timers.
 
-`systemctl` and `scp` are stand-ins. Afterwards comes the second day: the package is installed again and removed, and a node restarts.
+Afterwards the package is installed again and removed, a node is killed, and a restored cluster runs in the same units beside the original.
 """
 
 import json
+import os
 import shutil
-import sys
 from pathlib import Path
 
 from harness import NODES, ROOT, TERCET, run, wait_for
-from machines import Machine, blocks_of, isolate, sh
+from machines import Server, blocks_of, introduce, isolate, sh
 
-SCP = """#!/bin/bash
-to=${!#}
-exec cp "${@:1:$#-1}" "$MACHINES/${to%:}/home"
+EXAMPLE = ROOT / "node/deploy/ansible/example"
+ENV = "export TERCET_ENDPOINT=a1:7201,b1:7201,c1:7201 TERCET_CERTS=/root/certs/ops.1\n"
+# Long election time-outs, so that a busy machine keeps its leaders.
+EDIT = "sed -i 's/= 30.0/= 300.0/g' topology.toml" if os.environ.get("TERCET_TRIAL_PATIENT") else "true"
+POSTINGS = [{"account": account, "side": side, "amount": "100", "currency": "CNY"} for account, side in (("A", "DEBIT"), ("B", "CREDIT"))]
+
+# What the page leaves to other pages.
+CERTIFICATES = """
+mkdir safe
+tercet certs init --ca safe/ca --cluster clearing
+tercet certs node --ca safe/ca --topology topology.toml --out certs
+for who in human/{ops.1,sec.1,clearing.1,audit.1} svc/gateway-1; do tercet certs client --ca safe/ca --valid 90d --out "certs/${who#*/}" "$who"; done
+tercet certs client --ca safe/ca --valid 90d --out backup svc/backup
+for node in a1 a2 b1 b2 c1; do scp -r topology.toml "certs/$node" "$node:"; done
 """
-# One shell's variables last from block to block.
-RESUME, SUSPEND = "[ ! -f ~/.exports ] || . ~/.exports\n", "\nexport -p > ~/.exports"
+FIRST_BACKUP = """
+tercet access apply access.toml --certs certs/sec.1 --timeout 120
+tercet keys new backup/backup.key
+tercet keys new safe/safe.key
+tercet backup run --once --to /var/lib/tercet-backup --key-file backup/backup.key --key-file safe/safe.key --certs backup
+"""
+RESTORE = """
+tercet backup run --once --to /var/lib/tercet-backup --key-file backup/backup.key --certs backup
+sed 's/"clearing"/"corrected"/; s/:7\\([123]\\)01/:8\\101/' topology.toml > new.toml
+tercet restore plan --from /var/lib/tercet-backup --key-file safe/safe.key --topology new.toml --out plan.json
+tercet certs init --ca safe/new --cluster corrected
+tercet certs node --ca safe/new --topology new.toml --out new
+tercet certs client --ca safe/new --out new/audit.1 human/audit.1
+for node in a1 a2 b1 b2 c1; do
+    tar -c -C /var/lib tercet-backup -C /root plan.json new.toml backup/backup.key "new/$node" | ssh "$node" tar -x
+done
+"""
+RESTORED_NODE = """
+node=$(hostname -s)
+tercet restore run plan.json --from tercet-backup --node $node --data-dir /var/lib/tercet/corrected/$node --key-file backup/backup.key
+install -m 0644 new.toml /etc/tercet/
+install -D -m 0640 -g tercet -t /etc/tercet/restored new/$node/*.pem
+cat > /etc/tercet/restored.env << END
+TERCET_TOPOLOGY=/etc/tercet/new.toml
+TERCET_NODE=$node
+TERCET_DATA_DIR=/var/lib/tercet/corrected/$node
+TERCET_OPTIONS="--bind 0.0.0.0"
+END
+systemctl start tercet@restored
+"""
+
+
+def payment(key):
+    return json.dumps({"key": key, "kind": "PAYMENT", "businessDate": "2026-01-05", "postings": POSTINGS})
+
+
+def package(dir):
+    return Path(sh(f"'{ROOT}/node/deploy/package' --binary '{TERCET}' --out {dir}/packages deb", timeout=900).strip())
 
 
 def boot(dir):
-    machines = {name: Machine(dir, name, number) for name, number, _ in [*NODES, ("ops", 9, None)]}
-    for machine in machines.values():
-        machine.resolve({name: other.address for name, other in machines.items()})
-        stand_ins = {"scp": SCP, "systemctl": f'#!/bin/sh\nexec {sys.executable} {Path(__file__).resolve().with_name("systemctl.py")} "$@"\n'}
-        for name, text in stand_ins.items():
-            (machine.dir / name).write_text(text)
-            machine.sh(f"install {machine.dir / name} /usr/local/bin/")
-    return machines
+    """The machine ops, and those of the nodes by name."""
+    nodes = {name: Server(dir, name, number) for name, number, _ in NODES}
+    ops = Server(dir, "ops", 9)
+    introduce(ops, [ops, *nodes.values()])
+    return ops, nodes
 
 
-def query(ops, expression):
-    """The series that Prometheus has for an expression, or None while it starts."""
-    answer = ops.sh(f"promtool query instant -o json http://localhost:9090 '{expression}' || echo null")
-    return json.loads(answer)
+def install_by_hand(ops, nodes, deb, has_timers=True):
+    on_each_node, on_ops = blocks_of("Install by hand")
+    for machine in (ops, *nodes.values()):
+        shutil.copy(deb, machine.home)
+        machine.sh("dpkg -i tercet_*.deb")
+    for name in ("topology.toml", "access.toml"):
+        shutil.copy(EXAMPLE / name, ops.home)
+    ops.sh(EDIT + CERTIFICATES)
+    for node in nodes.values():
+        node.sh(on_each_node)
+    ops.sh(ENV + FIRST_BACKUP + (on_ops if has_timers else on_ops.replace(" tercet-backup-{prune,verify}.timer", "")))
 
 
-def pid(machine, unit):
-    return int(machine.sh(f"systemctl show --property=MainPID --value {unit}"))
+def check_timers(ops):
+    """Both are scheduled, both jobs work, and verify fails its unit when an object is damaged."""
+    for job in ("prune", "verify"):
+        assert ops.sh(f"systemctl show --property=NextElapseUSecRealtime --value tercet-backup-{job}.timer").strip(), job
+        ops.sh(f"systemctl is-enabled tercet-backup-{job}.timer; systemctl start tercet-backup-{job}")
+    wrapped = next(file for file in (ops.root / "var/lib/tercet-backup").glob("*/keys/**/*") if file.is_file())
+    whole = wrapped.read_bytes()
+    wrapped.write_bytes(whole[:-8] + bytes(8))
+    assert ops.sh("systemctl start tercet-backup-verify || systemctl is-failed tercet-backup-verify") == "failed\n"
+    wrapped.write_bytes(whole)
+    ops.sh("systemctl start tercet-backup-verify")
 
 
 def trial(dir):
-    sh(f"'{ROOT}/node/deploy/package' --binary '{TERCET}' --out {dir}/packages deb")
-    machines = boot(dir)
-    ops = machines.pop("ops")
-    shutil.copy(next(dir.glob("packages/*.deb")), ops.home)
-    blocks = blocks_of("Install a cluster")
-    assert len(blocks) == 8, blocks
-    for block in blocks:
-        assert block.startswith(("# On ops\n", "# On each node")), block
-        for machine in machines.values() if block.startswith("# On each") else [ops]:
-            print(f"{machine.name}: {machine.sh(RESUME + block + SUSPEND)}", flush=True)
-
-    report = json.loads((ops.home / "first-report/report.json").read_text())
-    assert report["verdict"] == "passed", report["verdict"]
-    restored = json.loads((ops.home / "first-restore/report.json").read_text())
-    assert restored["verdict"] == "passed" and ("acceptance", 1) in [(one["name"], one["last_seq"]) for one in restored["journals"]], restored
-    # Without the removable disk, ops has no key of a CA or a node, and the running backup does without safe.key.
-    shutil.move(ops.home / "safe", dir / "safe")
-    assert not [*ops.home.rglob("*-ca.key"), *ops.home.rglob("safe.key"), *ops.home.glob("certs/[abc][12]")]
-    ops.sh(RESUME + "tercet journal create interbank --currency CNY --business-date 2026-01-05 --certs certs/clearing.1")
-    ops.sh(RESUME + "tercet append --journal interbank --file first.json --certs certs/gateway-1")
-    assert "PERMISSION_DENIED" in ops.sh(RESUME + "tercet append --journal interbank --file first.json --json --certs certs/audit.1 2>&1 || true")
-    for name, machine in machines.items():
-        status = Path(f"/proc/{pid(machine, f'tercet@{name}')}/status").read_text()
+    deb = package(dir)
+    ops, nodes = boot(dir)
+    install_by_hand(ops, nodes, deb)
+    ops.sh(ENV + "tercet journal create interbank --currency CNY --business-date 2026-01-05 --certs certs/clearing.1")
+    ops.sh(ENV + f"echo '{payment('first')}' | tercet append --journal interbank --file - --certs certs/gateway-1")
+    for name, node in nodes.items():
+        status = node.sh(f"cat /proc/{node.pid(f'tercet@{name}')}/status")
         assert "Uid:\t0\t" not in status and "Seccomp:\t2" in status, status
-        for line in (machine.dir / f"tercet@{name}.log").read_text().splitlines():
-            assert line.startswith("systemctl:") or isinstance(json.loads(line), dict), line
-    assert pid(ops, "tercet-backup"), "the backup runs"
-    # After the run by hand, the backup would be stale only after a day.
-    fresh = "tercet_backup_age_seconds < tercet_backup_stale_after_seconds and tercet_backup_stale_after_seconds < 3600"
-    wait_for("Prometheus sees the running backup at five nodes", lambda: len(query(ops, fresh) or []) == 5, pause=1)
-    watched = 'count by (who) (tercet_service_certificate_expires_in_seconds{who=~"svc/(backup|gateway-1|prometheus)"} > 80 * 86400)'
-    wait_for("Prometheus watches the services' certificates", lambda: len(query(ops, watched) or []) == 3, pause=1)
-    wait_for("no alert is pending or fires", lambda: query(ops, "ALERTS") == [], pause=1)
-    assert "error" in ops.sh("tercet status --endpoint a1:7201 --timeout 2 --json 2>&1 || true"), "no answer without a certificate"
+    check_timers(ops)
+    assert ops.pid("tercet-backup"), "the backup runs"
 
-    a1 = machines["a1"]
-    before = pid(a1, "tercet@a1")
+    a1 = nodes["a1"]
+    before = a1.pid("tercet@a1")
     a1.sh("dpkg -i tercet_*.deb; systemctl reload tercet@a1")
-    assert pid(a1, "tercet@a1") == before, "neither a package nor a reload ends a node"
-    a1.sh("systemctl stop tercet@a1; dpkg --purge tercet; test ! -e /usr/bin/tercet")
-    wait_for("a rule notices the stopped node", lambda: query(ops, 'ALERTS{alertname="TercetNodeDown"}') or None, pause=1)
-    a1.sh("dpkg -i tercet_*.deb; systemctl start tercet@a1")
-    read = RESUME + "tercet read --journal drill_probe --to 1 --local --endpoint a1:7201 || true"
-    wait_for("a1 has kept its data and settings", lambda: "chainHash" in ops.sh(read) or None, pause=0.5)
-    return "eight steps, a payment, both drills, and a second installation"
+    assert a1.pid("tercet@a1") == before, "neither a package nor a reload ends a node"
+    a1.sh(f"kill -KILL {before}")
+    wait_for("systemd starts a killed node again", lambda: a1.pid("tercet@a1") not in (0, before), pause=0.5)
+    a1.sh("systemctl stop tercet@a1; dpkg --purge tercet; test ! -e /usr/bin/tercet; dpkg -i tercet_*.deb; systemctl start tercet@a1")
+    read = "tercet read --journal interbank --local --endpoint {} --certs {} || true"
+    wait_for("a1 has kept its data and settings", lambda: '"first"' in ops.sh(read.format("a1:7201", "certs/audit.1")), pause=0.5)
+
+    ops.sh(ENV + RESTORE)
+    for node in nodes.values():
+        node.sh(RESTORED_NODE)
+    wait_for("the restored cluster serves", lambda: '"first"' in ops.sh(read.format("c1:8201", "new/audit.1")), pause=0.5)
+    return "a cluster by hand, its timers, a second installation, and a restored cluster beside it"
 
 
 if __name__ == "__main__":
-    isolate()
+    isolate(servers=True)
     run(trial)

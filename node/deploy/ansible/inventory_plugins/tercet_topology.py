@@ -13,7 +13,7 @@ from typing import Any
 from ansible.errors import AnsibleParserError
 from ansible.plugins.inventory import BaseInventoryPlugin
 
-if sys.version_info >= (3, 11):
+if sys.version_info >= (3, 11):  # noqa: UP036 (Ansible also runs on older versions)
     import tomllib
 else:
     import tomli as tomllib
