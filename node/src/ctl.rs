@@ -296,6 +296,8 @@ mod tests {
             include_str!("../../docs/audit.md"),
             include_str!("../../docs/reconciliation.md"),
             include_str!("../../docs/deployment.md"),
+            include_str!("../../docs/kubernetes.md"),
+            include_str!("../../docs/configuration.md"),
             include_str!("../../docs/operations.md"),
             include_str!("../../docs/console.md"),
             include_str!("../../docs/archive.md"),
