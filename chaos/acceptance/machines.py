@@ -149,7 +149,7 @@ class Machine:
 
 
 class Server(Machine):
-    """A machine that systemd runs, with sshd, and with its own processes, /tmp and /dev. Its home is its /root."""
+    """A machine that systemd runs, with sshd, and with its own processes, /tmp and /dev. Its home is its /root. NAME.log has its journal."""
 
     def boot(self):
         group = Path(os.environ["TERCET_TRIAL_CGROUP"], f"{self.dir.parent.name}-{self.name}")
@@ -161,6 +161,8 @@ class Server(Machine):
         self.enter = ["nsenter", f"--target={init}", "--all", "env", "-C", "/root"]
         self.env["HOME"] = "/root"
         wait_for(f"sshd runs on {self.name}", lambda: self.sh("systemctl is-active ssh 2>&1 || true") == "active\n", pause=0.2)
+        with (self.dir / f"{self.name}.log").open("w") as log:
+            subprocess.Popen([*self.enter, "journalctl", "--follow", "--lines=all"], env=self.env, stdout=log)
 
     def pid(self, unit):
         return int(self.sh(f"systemctl show --property=MainPID --value {unit}"))
