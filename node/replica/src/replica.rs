@@ -66,6 +66,7 @@ use crate::keys::lost_tables;
 use crate::ledger::{Ledger, Operation};
 use crate::placement::{Budget, Electorate, Policy};
 use crate::proof::ProofSink;
+use crate::raft::burden::Burden;
 use crate::raft::electorate;
 use crate::raft::group::{Group, GroupError};
 use crate::raft::network::transport::Transport;
@@ -194,11 +195,13 @@ impl Replica {
             ledgers.values().for_each(|ledger| ledger.keep_fates());
         }
         params.index.tables().inspect(|files| tables::allow(files, topology.kept_level()));
-        let mut standings = Vec::new();
+        let (mut standings, burden) = (Vec::new(), Arc::<Burden>::default());
         for group in 0..topology.cluster.groups {
             standings.push(match held_by(&epoch) {
                 Some(held) => Standing::Held(held),
-                None => begin(params.of_group(group, &topology), ledgers.remove(&group)).await?,
+                None => {
+                    begin(params.of_group(group, &topology), ledgers.remove(&group), burden.clone()).await?
+                }
             });
         }
         let replica = Arc::new(Self {
@@ -207,7 +210,7 @@ impl Replica {
             topology,
             params,
             epochs: Epochs::new(epochs),
-            groups: Groups::new(standings),
+            groups: Groups::sharing(standings, burden),
             started: Instant::now(),
             leaving: watch::Sender::new(false),
             scrubbed: watch::Sender::default(),
@@ -341,7 +344,7 @@ impl Replica {
         self.stop_groups(&Held { reason: Reason::Recovering, why }).await;
         for group in 0..self.groups.count() {
             let _one_at_a_time = self.groups.starting(group).await;
-            self.groups.let_go(group, begin(self.params_of(group), None).await?);
+            self.groups.let_go(group, begin(self.params_of(group), None, self.groups.burden.clone()).await?);
         }
         Ok(())
     }
@@ -425,7 +428,11 @@ fn held_by(epoch: &epoch::State) -> Option<Held> {
 }
 
 /// Starts a group, or quarantines it if it has lost records or a table, had better copy its index than replay, or needs a store.
-async fn begin(params: GroupParams, restored: Option<Box<Ledger>>) -> Result<Standing, GroupError> {
+async fn begin(
+    params: GroupParams,
+    restored: Option<Box<Ledger>>,
+    burden: Arc<Burden>,
+) -> Result<Standing, GroupError> {
     let (log, index, group) = (params.log.clone(), params.index.clone(), params.group);
     let is_lost = || lost_tables(&index, group).is_some();
     let applied = restored.as_ref().map(|ledger| ledger.applied().map(|(_, index)| index));
@@ -440,7 +447,7 @@ async fn begin(params: GroupParams, restored: Option<Box<Ledger>>) -> Result<Sta
     }
     let lacked_unit = repair::units::damaged(&log, group).is_some();
     let lacks_unit = || lacked_unit || repair::units::damaged(&log, group).is_some();
-    match Group::start(params, restored).await {
+    match Group::start_boxed(params, restored, burden).await {
         Ok(running) => Ok(Standing::Running(running)),
         Err(error) if log.is_damaged(group) || is_lost() || lacks_unit() => {
             tracing::warn!(group, %error, "the start has found rot");

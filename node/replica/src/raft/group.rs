@@ -47,6 +47,7 @@ pub use regime::RegimeNote;
 use seats::Seats;
 use standing::Contact;
 
+use super::burden::Burden;
 use super::gate::{Gate, GateParams};
 use super::log_store::LogStore;
 use super::network::NetworkFactory;
@@ -170,7 +171,8 @@ fn config(cluster_name: &str, timing: Timing) -> Config {
         // A restored leader could propose other content under log ids that followers already hold: openraft commits on the
         // followers' acknowledgements while the leader is still flushing.
         enable_leader_restore: Some(Mutant::LeaderRestored.is_planted()),
-        quorum_loss_probe_interval: Some(timing.election_max_ms.saturating_mul(2)),
+        // `burden` decides that: openraft would silence a leader whose followers are busy for one lease, and counts no late answer.
+        quorum_loss_probe_interval: None,
         // Backoff must stay short: a follower that comes back should catch up at once.
         backoff: "50ms 100ms 200ms ..500ms".into(),
         ..Config::default()
@@ -205,19 +207,24 @@ impl Group {
     /// # Errors
     /// The state cannot be restored, or openraft does not start.
     pub async fn start(params: GroupParams, restored: Option<Box<Ledger>>) -> Result<Arc<Self>, GroupError> {
-        Self::start_boxed(params, restored).await
+        Self::start_boxed(params, restored, Arc::default()).await
     }
 
-    /// Keeps openraft's core out of the callers' crates (docs/architecture.md, "Build time").
+    /// Like [`Group::start`], for one of a node's groups. Keeps openraft's core out of the callers' crates (docs/architecture.md, "Build time").
     #[inline(never)]
-    fn start_boxed(
+    pub(crate) fn start_boxed(
         params: GroupParams,
         restored: Option<Box<Ledger>>,
+        burden: Arc<Burden>,
     ) -> BoxFuture<'static, Result<Arc<Self>, GroupError>> {
-        Box::pin(Self::start_raft(params, restored))
+        Box::pin(Self::start_raft(params, restored, burden))
     }
 
-    async fn start_raft(params: GroupParams, restored: Option<Box<Ledger>>) -> Result<Arc<Self>, GroupError> {
+    async fn start_raft(
+        params: GroupParams,
+        restored: Option<Box<Ledger>>,
+        burden: Arc<Burden>,
+    ) -> Result<Arc<Self>, GroupError> {
         let group = params.group;
         let (flushes, flushed) = watch_flushes(&params.log);
         let (index, log) = (params.index.clone(), params.log.clone());
@@ -289,7 +296,8 @@ impl Group {
             flush_gate.local_flushed(index);
         });
         let store = LogStore::new(params.log.clone(), group, on_flush);
-        let network = NetworkFactory::new(params.peers.clone(), group, gate.clone(), params.log.clone());
+        let network = NetworkFactory::new(params.peers.clone(), group, gate.clone(), params.log.clone())
+            .checking_quorum(Duration::from_millis(params.timing.election_max_ms), burden.clone());
         let metrics = network.metrics();
         let raft_error = |why: String| GroupError::Raft { group, why };
         let config = Arc::new(
@@ -323,7 +331,7 @@ impl Group {
             gate,
             proposer,
             leadership,
-            contact: Contact::new(),
+            contact: Contact::new(burden),
             compared: Compared::default(),
             intake: Intake::new(),
             lookup,

@@ -55,6 +55,7 @@ use self::lane::Traffic;
 use self::link::{AppendLink, LinkError};
 use self::transport::Transport;
 use self::voted::Votes;
+use super::burden::{Burden, withholds_heartbeats};
 use super::codec::{
     CodecError, entry_to_wire, log_id_from_wire, log_id_to_wire, vote_from_wire, vote_to_wire,
 };
@@ -81,13 +82,22 @@ pub struct NetworkFactory {
     log: SegmentLog,
     votes: Votes,
     metrics: Metrics,
+    burden: Arc<Burden>,
+    /// None: heartbeats are never withheld.
+    lease: Option<Duration>,
 }
 
 impl NetworkFactory {
     /// Makes the networks of `group` to the nodes in `peers`. `log` is the group's log.
     #[must_use]
     pub fn new(peers: Transport, group: u32, gate: Arc<Gate>, log: SegmentLog) -> Self {
-        Self { peers, group, gate, log, votes: Votes::default(), metrics: Arc::default() }
+        let (votes, metrics, burden) = Default::default();
+        Self { peers, group, gate, log, votes, metrics, burden, lease: None }
+    }
+
+    /// Lets a leader fall silent that has not heard a majority for `lease`, or for as much longer as `burden` allows.
+    pub(super) fn checking_quorum(self, lease: Duration, burden: Arc<Burden>) -> Self {
+        Self { lease: Some(lease), burden, ..self }
     }
 
     /// The place for Raft's metrics. Fill it before the node can be elected.
@@ -121,6 +131,8 @@ impl NetworkFactory {
             log: self.log.clone(),
             votes: self.votes.clone(),
             metrics: self.metrics.clone(),
+            burden: self.burden.clone(),
+            lease: self.lease,
             term: 0,
             probed: None,
         }
@@ -139,6 +151,8 @@ pub struct Network {
     log: SegmentLog,
     votes: Votes,
     metrics: Metrics,
+    burden: Arc<Burden>,
+    lease: Option<Duration>,
     /// The leader's term, the same in all its requests; 0 before the first one.
     term: u64,
     /// The index that the last session could not read, if it was a probe.
@@ -169,6 +183,7 @@ impl Network {
         &self,
         rpc: AppendEntriesRequest<TypeConfig>,
     ) -> Result<v1::PeerAppendRequest, CodecError> {
+        self.burden.note(&rpc.entries);
         let committed = self.committed(&rpc);
         let entries: Result<Vec<_>, _> = rpc.entries.into_iter().map(entry_to_wire).collect();
         let placed = self.gate.placed();
@@ -287,6 +302,12 @@ impl openraft::network::NetStreamAppend<TypeConfig> for Network {
     where
         S: futures::Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
+        if self.traffic == Traffic::Control
+            && let Some((lost, lease)) = self.gate.without_quorum().zip(self.lease)
+            && withholds_heartbeats(lost, lease, self.burden.extension())
+        {
+            return Box::pin(std::future::ready(Err(unreachable("no majority answers this leader"))));
+        }
         let results = exchange(self, input);
         Box::pin(async move { Ok(results) })
     }

@@ -159,7 +159,11 @@ impl Large {
         self.place.called().await;
         match self.kept {
             Some((bytes, _room)) => match T::decode(bytes) {
-                Ok(message) => Called::Turn(message, self.place),
+                Ok(message) => {
+                    // Checking and hashing it take as long again.
+                    tokio::task::yield_now().await;
+                    Called::Turn(message, self.place)
+                }
                 Err(error) => Called::Malformed(error),
             },
             None => {

@@ -75,6 +75,7 @@ impl Group {
         let leader = vote.leader_id.voted_for;
         self.gate.led_by_another(vote.leader_id.term);
         self.led_elsewhere(vote.leader_id.term, leader);
+        self.contact.burden.note(&entries);
         let bytes = entries.iter().map(payload_bytes).sum();
         if !entries.is_empty()
             && let Some(why) = self.params.room.why_refused(&self.params.log, entries.len(), bytes)
@@ -188,7 +189,12 @@ impl Group {
         rpc.leadership_transfer = request.leadership_transfer;
         let voting = (!pre_vote).then(|| self.contact.voting());
         let answered = if pre_vote { self.raft.pre_vote(rpc).await } else { self.raft.vote(rpc).await };
-        let response = answered.map_err(|error| error.to_string())?;
+        let mut response = answered.map_err(|error| error.to_string())?;
+        if pre_vote
+            && self.contact.is_lease_extended(Duration::from_millis(self.params.timing.election_max_ms))
+        {
+            response.vote_granted = false;
+        }
         if response.vote_granted && !pre_vote {
             self.contact.voted();
         }

@@ -20,6 +20,7 @@ use tokio::time::Instant;
 
 use super::Group;
 use crate::placement::{Rival, Situation, StandingPolicy, Step};
+use crate::raft::burden::Burden;
 
 /// When a leader was last heard, and what has happened since.
 pub(super) struct Contact {
@@ -27,6 +28,7 @@ pub(super) struct Contact {
     /// Number of vote requests that are being answered.
     voting: AtomicUsize,
     changed: Notify,
+    pub(super) burden: Arc<Burden>,
 }
 
 /// Marks a vote request as being answered until it is dropped.
@@ -60,9 +62,9 @@ impl State {
 }
 
 impl Contact {
-    pub(super) fn new() -> Self {
+    pub(super) fn new(burden: Arc<Burden>) -> Self {
         let state = Mutex::new(State::heard(None, Duration::ZERO));
-        Self { state, voting: AtomicUsize::new(0), changed: Notify::new() }
+        Self { state, voting: AtomicUsize::new(0), changed: Notify::new(), burden }
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
@@ -114,12 +116,24 @@ impl Contact {
         state.heard.elapsed().saturating_add(state.without_quorum)
     }
 
+    /// How much of the leader's silence its work may explain. A closed connection is not explained by it.
+    fn excused(&self, state: &State) -> Duration {
+        if state.closed || state.leader.is_none() { Duration::ZERO } else { self.burden.extension() }
+    }
+
+    /// Whether the leader's lease lasts longer than openraft assumes, and has not run out.
+    pub(super) fn is_lease_extended(&self, lease: Duration) -> bool {
+        let state = *self.lock();
+        let excused = self.excused(&state);
+        !excused.is_zero() && state.heard.elapsed() < lease + excused
+    }
+
     fn situation(&self) -> (Situation, Option<u64>) {
         let state = *self.lock();
         let is_voting = self.voting.load(Ordering::Acquire) > 0;
         let voted = state.voted.map(|at| at.elapsed());
         let situation = Situation {
-            silence: state.heard.elapsed(),
+            silence: state.heard.elapsed().saturating_sub(self.excused(&state)),
             closed: state.closed,
             election: if is_voting { Some(Duration::ZERO) } else { voted },
             elections: state.votes,

@@ -269,6 +269,7 @@ impl Exchange<'_> {
         }
         let mut message = self.network.append_message(request).map_err(codec_error)?;
         message.answer_when_applied = self.is_slowed();
+        self.network.link.extension = self.network.burden.extension();
         self.network.link.send(message, MESSAGE_BYTES + bytes, now).map_err(link_error)
     }
 

@@ -118,6 +118,8 @@ pub struct AppendLink {
     quiet_since: Instant,
     /// Streams that were given up since the last answer.
     setbacks: u32,
+    /// How much longer the peer may be silent, because it works on large proposals.
+    pub(super) extension: Duration,
 }
 
 impl AppendLink {
@@ -137,6 +139,7 @@ impl AppendLink {
             pace: Pace::new(now),
             quiet_since: now,
             setbacks: 0,
+            extension: Duration::ZERO,
         }
     }
 
@@ -267,7 +270,7 @@ impl AppendLink {
     fn patience_ends(&self) -> Instant {
         // Capped, because a peer with a stalled disk may answer one request very late, and that says nothing about the line.
         let by_line = self.pace.took().min(LINE_TAKES_MAX) * PATIENCE;
-        let patience = (self.silence * (1 << self.setbacks)).max(by_line);
+        let patience = (self.silence * (1 << self.setbacks)).max(by_line) + self.extension;
         (self.quiet_since + patience).max(Instant::now() + GRACE)
     }
 
