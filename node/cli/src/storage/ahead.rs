@@ -1,6 +1,7 @@
 //! Fetches a few objects side by side, ahead of whoever takes them.
 //!
-//! Invariants: results are taken in the order of the items; at most one for each thread waits; the first failure ends the work.
+//! Invariants: results are taken in the order of the items; at most one for each thread waits; the first failure ends the work. A result
+//! is freed by the thread that has made it: mimalloc keeps up to 100 large buffers for each thread whose buffers others free.
 
 use std::sync::mpsc;
 
@@ -15,22 +16,30 @@ const THREADS: usize = 3;
 pub(crate) fn ahead<T: Sync, R: Send>(
     items: &[T],
     fetch: impl Fn(&T) -> Result<R, Failure> + Sync,
-    mut take: impl FnMut(R) -> Result<(), Failure>,
+    mut take: impl FnMut(&mut R) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
     std::thread::scope(|scope| {
         let start = |first| {
             let ((sender, results), fetch) = (mpsc::sync_channel(0), &fetch);
+            let (give_back, taken) = mpsc::channel::<R>();
             let work = move || {
-                items.iter().skip(first).step_by(THREADS).all(|item| sender.send(fetch(item)).is_ok())
+                items.iter().skip(first).step_by(THREADS).all(|item| {
+                    taken.try_iter().for_each(drop);
+                    sender.send(fetch(item)).is_ok()
+                })
             };
             let thread = std::thread::Builder::new().name("fetch".into()).spawn_scoped(scope, work);
             thread
-                .map(|_| results)
+                .map(|_| (results, give_back))
                 .map_err(|error| Failure::failed(format!("cannot start a thread: {error}")))
         };
         let lanes: Vec<_> = (0..THREADS.min(items.len())).map(start).collect::<Result<_, _>>()?;
-        let next =
-            |lane: &mpsc::Receiver<_>| lane.recv().map_err(|_| Failure::failed("a download has panicked"))?;
-        lanes.iter().cycle().take(items.len()).try_for_each(|lane| take(next(lane)?))
+        lanes.iter().cycle().take(items.len()).try_for_each(|(results, give_back)| {
+            let mut result = results.recv().map_err(|_| Failure::failed("a download has panicked"))??;
+            take(&mut result)?;
+            // The thread may have ended.
+            drop(give_back.send(result));
+            Ok(())
+        })
     })
 }

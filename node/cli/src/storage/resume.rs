@@ -162,7 +162,7 @@ impl Resumer<'_> {
             Err(Failure::new(Exit::Verification, why))
         };
         ahead(&numbers, read, |holes| {
-            lost.extend(holes);
+            lost.append(holes);
             Ok(())
         })?;
         Ok(lost)

@@ -39,7 +39,7 @@ fn copy_tables(repository: &Repository, checkpoint: &Checkpoint, heir: &Heir) ->
         let Some((table, left, file)) = &mut open else { return Ok(()) };
         let create = || heir.create_table(checkpoint.name.group, TableId(table.id));
         let file = file.take().map_or_else(create, Ok).map(|made| file.insert(made)).map_err(unwritten)?;
-        file.write_all(&bytes).map_err(unwritten)?;
+        file.write_all(bytes).map_err(unwritten)?;
         bar.inc(bytes.len() as u64 >> 20);
         *left -= bytes.len() as u64;
         if *left == 0 {
@@ -106,7 +106,14 @@ fn copy_units(
         heir.write_unit(plain).map_err(unwritten)
     };
     let bar = progress_bar(numbers.len() as u64, "units");
-    let copied = ahead(&numbers, fetch, |unit| heir.take(unit).map(|()| bar.inc(1)).map_err(unwritten));
+    let copied = ahead(
+        &numbers,
+        |number| fetch(number).map(Some),
+        |unit| {
+            bar.inc(1);
+            unit.take().into_iter().try_for_each(|unit| heir.take(unit)).map_err(unwritten)
+        },
+    );
     bar.finish_and_clear();
     copied
 }
