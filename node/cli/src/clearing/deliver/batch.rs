@@ -13,8 +13,9 @@ use tercet_iso20022::write::forward::{self, Booked, Transactions};
 use tercet_iso20022::write::xml::Heading;
 use tercet_proto::canonical::Hash;
 
-const MAX_ENTRIES: usize = 25_000;
-const MAX_BYTES: usize = 16 << 20;
+/// Each batch costs every bank a file and its syncs.
+const MAX_ENTRIES: usize = 50_000;
+const MAX_BYTES: usize = 24 << 20;
 /// So much of each chain hash is kept, to find a fork.
 pub(super) const MARK_BYTES: usize = 8;
 

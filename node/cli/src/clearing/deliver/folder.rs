@@ -333,12 +333,22 @@ impl Folder {
             );
             return Err(Failure::new(Exit::Verification, why));
         }
-        durable::make_dirs(&dir, Access::Ordinary).and_then(|()| durable::rename(&from, &to)).map_err(at(&to))
+        durable::make_dirs(&dir, Access::Ordinary).and_then(|()| fs::rename(&from, &to)).map_err(at(&to))
     }
 
     fn publish(&mut self) -> Result<(), Failure> {
         let names = self.staged()?;
         each_by_bank(&names, |name| self.place(name))?;
+        // After all renames, so that the first sync commits them together.
+        let mut banks: Vec<String> =
+            names.iter().filter_map(|name| Some(name.split_once('+')?.0.to_owned())).collect();
+        banks.dedup();
+        each_by_bank(&banks, |bank| {
+            durable::sync_dir(&self.root.join(bank)).map_err(at(&self.root.join(bank)))
+        })?;
+        if !names.is_empty() {
+            durable::sync_dir(&self.staging()).map_err(at(&self.own))?;
+        }
         self.written += names.len() as u64;
         let left = names_in(&self.own)?.into_iter().filter(|name| name.starts_with("batch-"));
         left.map(|name| self.own.join(name)).try_for_each(|dir| fs::remove_dir_all(&dir).map_err(at(&dir)))
