@@ -1,5 +1,6 @@
 //! The plans and reports of drills, which `drill` and `restore drill` write and the console shows.
 
+pub(crate) mod external;
 pub(crate) mod page;
 pub(crate) mod plan;
 pub(crate) mod report;

@@ -138,6 +138,11 @@ pub(crate) async fn certificate(command: CertificateCommand) -> Result<(), Failu
     }
 }
 
+/// What a certificate says, without its journals.
+pub(super) fn statements_of(certified: v1::PositionCertificate) -> Result<String, Failure> {
+    Ok(Certificate::new(&v1::PositionCertificate { journals: Vec::new(), ..certified })?.describe())
+}
+
 impl Certificate {
     fn new(certified: &v1::PositionCertificate) -> Result<Self, Failure> {
         let record = Record::decode(&certified.record)

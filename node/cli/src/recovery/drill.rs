@@ -6,20 +6,25 @@
 //! | `outlook` | what a step would do, by what the nodes say: for checks, and for drills that only observe |
 //! | `probe` | a client that appends every few milliseconds, and knows what it was told |
 //! | `live` | imposes the faults and watches over the drill |
+//! | `external`, `witness`, `presence` | watches a fault that people cause: asks the nodes, follows the stages, tells who is gone |
 //! | `report`, `page` | the report as JSON and as a page with a picture |
 //! | `restore` | the report of `tercet restore drill` |
 //!
 //! Invariants: a drill ends what it has begun: its faults and its operation, also when it is aborted; if this process dies, the nodes end
 //! the faults themselves within 6 s, and the operation within 30 s; it never changes where leadership belongs; nothing is imposed if a
-//! check fails.
+//! check fails; an external fault is only watched.
 
+mod external;
 pub(crate) mod live;
 mod outlook;
+mod presence;
 mod probe;
+mod witness;
 
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use tercet_proto::client::Client;
 use tercet_proto::v1;
 use time::OffsetDateTime;
 
@@ -67,9 +72,11 @@ pub(crate) struct CheckArgs {
 Examples:
   tercet drill run node/drills/zone-loss.toml --out reports/2026-12
   tercet drill run node/drills/zone-loss.toml --observe
+  tercet drill run node/drills/zone-off.toml --out reports/plug
 
 Writes report.json and report.html, and their digest into the journal _drills. Ctrl-C ends the drill and its faults.
-Exit code 3: a check has failed, and nothing was done. Exit code 5: the drill was aborted or has missed a target.")]
+In an external step, the drill says what to switch off, and watches: only people can end that fault.
+Exit code 3: a check has failed, and nothing was done. Exit code 5: the drill was aborted or has failed.")]
 pub(crate) struct RunArgs {
     #[command(flatten)]
     endpoint: EndpointArgs,
@@ -91,7 +98,8 @@ pub(crate) struct RunArgs {
 Examples:
   tercet drill heal
 
-Ends the drill, too, if its process is still there. Without one the nodes end the faults by themselves within 6 s.")]
+Ends the drill, too, if its process is still there. Without one the nodes end the faults by themselves within 6 s.
+It ends neither an external fault nor the drill that watches it.")]
 pub(crate) struct HealArgs {
     #[command(flatten)]
     endpoint: EndpointArgs,
@@ -168,7 +176,10 @@ async fn run(args: RunArgs) -> Result<(), Failure> {
     write(&out, "report.html", page::of(&report).as_bytes())?;
     // Whatever becomes of the output, the cluster gets the digest.
     let shown = print(&report.describe());
-    let recorded = record(&client, &json, begun).await?;
+    let recorded = match report.externals().next() {
+        None => record(&client, &json, begun).await?,
+        Some(_) => record_external(&client, &report, &json, begun).await?,
+    };
     shown?;
     print(&format!("{}: {recorded}", out.join("report.json").display()))?;
     ensure_fit(&drill, &checks)?;
@@ -176,6 +187,27 @@ async fn run(args: RunArgs) -> Result<(), Failure> {
         return Ok(());
     }
     Err(Failure::new(Exit::Verification, format!("drill {}: {}", drill.name, report.verdict)))
+}
+
+/// An external fault may have left the cluster without a majority. The verdict then matters more than the digest.
+async fn record_external(
+    client: &Client,
+    report: &Report,
+    json: &[u8],
+    begun: OffsetDateTime,
+) -> Result<String, Failure> {
+    let recorded = tokio::select! {
+        recorded = record(client, json, begun) => recorded,
+        why = live::interrupted() => {
+            Err(Failure::new(Exit::Unknown, format!("the report is written, but its digest may not be in the cluster: {why}")))
+        }
+    };
+    recorded.map_err(|failure| match report.passed() {
+        true => failure,
+        false => {
+            Failure::new(Exit::Verification, format!("drill {}: {}; {failure}", report.drill, report.verdict))
+        }
+    })
 }
 
 async fn heal(args: HealArgs) -> Result<(), Failure> {

@@ -9,6 +9,7 @@ use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 use time::macros::format_description;
 
+use super::external::{IS_EXTERNAL, TakenOver, Witnessed};
 use super::report::{Mark, Report, StepReport};
 use crate::money::format_count;
 use tercet_replica::html::{self, escaped};
@@ -38,6 +39,7 @@ pub(crate) fn of(report: &Report) -> String {
     );
     page.push_str(&figures(report));
     page.push_str(&facts(report));
+    page.extend(report.takeover.as_ref().map(loss));
     for (number, step) in (1..).zip(&report.steps) {
         let waited = step.rto_ms.map_or("Clients were not served.".into(), |ms| {
             format!("The longest time without an acknowledgement was {}.", duration(ms))
@@ -50,6 +52,7 @@ pub(crate) fn of(report: &Report) -> String {
             picture(step),
             marks(step)
         );
+        page.extend(step.external.as_ref().map(external));
     }
     page.push_str("<h2>Checks before the drill</h2>\n");
     page.push_str(&check_table(&report.checks));
@@ -113,6 +116,39 @@ fn facts(report: &Report) -> String {
         ("Version", report.version.clone()),
         ("Record", report.id.clone()),
     ])
+}
+
+/// What a takeover has given up.
+fn loss(takeover: &TakenOver) -> String {
+    let lines: String =
+        takeover.certificate.iter().map(|line| format!("<li>{}</li>\n", escaped(line))).collect();
+    format!(
+        "<h2>What was lost</h2>\n<p>{}</p>\n<p>The position certificate says of all clients' entries:</p>\n<ul>\n{lines}</ul>\n",
+        escaped(&takeover.statement())
+    )
+}
+
+/// The stages of an external fault, and the latency around it.
+fn external(seen: &Witnessed) -> String {
+    format!(
+        "<p>{IS_EXTERNAL} The step names {}.</p>\n{}{}<p><small>Appends of class city, by a client on the drill's machine that follows \
+         the leader. The fault counts from its beginning until its last stage has ended.</small></p>\n",
+        escaped(&seen.nodes.join(", ")),
+        number_table(&Witnessed::STAGES, &seen.stage_rows()),
+        number_table(&Witnessed::LATENCY, &seen.latency_rows())
+    )
+}
+
+/// A column of names, and columns of numbers. Nothing without a row.
+fn number_table(header: &[&str], rows: &[Vec<String>]) -> String {
+    fn row(tag: &str, cells: &[impl AsRef<str>]) -> String {
+        let cell = |(at, text): (usize, &str)| {
+            format!("<{tag}{}>{}</{tag}>", if at == 0 { "" } else { " class=\"num\"" }, escaped(text))
+        };
+        format!("<tr>{}</tr>\n", cells.iter().map(AsRef::as_ref).enumerate().map(cell).collect::<String>())
+    }
+    let body: String = rows.iter().map(|cells| row("td", cells)).collect();
+    if body.is_empty() { body } else { format!("<table>\n{}{body}</table>\n", row("th", header)) }
 }
 
 pub(crate) fn fact_table(rows: &[(&str, String)]) -> String {

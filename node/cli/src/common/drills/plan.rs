@@ -10,6 +10,7 @@
 //! steps = [
 //!     { do = "fault", kind = "cut", zone = "a", for = "10s" },          # or site = "west", or between = ["a", "b"]
 //!     { do = "fault", kind = "slow", by = "50ms", zone = "a", for = "10s" },
+//!     { do = "external", zone = "a", within = "10m" },                  # or site = "east", or nodes = ["a1"]; takeover = true
 //!     { do = "switchover", to = "b" },
 //!     { do = "wait", for = "5s" },
 //!     { do = "takeover", at = "c1" },                                   # only evaluated
@@ -28,6 +29,7 @@ use tercet_proto::canonical::sha256;
 use tercet_proto::v1;
 use time::{OffsetDateTime, Time, UtcOffset, Weekday};
 
+use super::external::External;
 use crate::common::exit::Failure;
 use crate::common::output::hex;
 use tercet_ledger::approval::DRILL;
@@ -113,6 +115,8 @@ pub(crate) enum Step {
         between: Option<[String; 2]>,
         r#for: Span,
     },
+    /// People switch nodes off, and on again.
+    External(External),
     /// Leadership moves to a zone.
     Switchover { to: String },
     /// Nothing happens for a while.
@@ -186,6 +190,11 @@ impl Step {
         }
     }
 
+    /// None: the step is no external fault.
+    pub(crate) const fn external(&self) -> Option<&External> {
+        if let Self::External(step) = self { Some(step) } else { None }
+    }
+
     fn ensure_valid(&self, mode: Mode) -> Result<(), String> {
         self.lines()?;
         match self {
@@ -198,8 +207,11 @@ impl Step {
                 Err("a slow line takes longer by more than nothing and less than 10 s: `by`".into())
             }
             Self::Fault { kind: Kind::Cut, by: Some(_), .. } => Err("`by` is for slow lines".into()),
+            Self::External(step) => step.ensure_valid(),
             Self::Takeover { .. } if mode == Mode::Live => {
-                Err("a takeover is never carried out in a drill: mode = \"observe\"".into())
+                Err("a drill never takes over itself: mode = \"observe\"; or let it \
+                 watch people do so: do = \"external\", takeover = true"
+                    .into())
             }
             _ => Ok(()),
         }
@@ -216,6 +228,7 @@ impl fmt::Display for Step {
                     _ => write!(f, "{lines}: cut for {}", r#for),
                 }
             }
+            Self::External(step) => step.fmt(f),
             Self::Switchover { to } => write!(f, "switchover to zone {to}"),
             Self::Wait { r#for } => write!(f, "wait for {}", r#for),
             Self::Takeover { at } => write!(f, "takeover by {at}"),
@@ -233,6 +246,11 @@ impl Drill {
         let text =
             std::fs::read_to_string(path).map_err(|error| Failure::failed(format!("{shown}: {error}")))?;
         text.parse().map_err(|why: String| Failure::input(format!("{shown}: {why}")))
+    }
+
+    /// The steps whose faults people cause.
+    pub(crate) fn externals(&self) -> impl Iterator<Item = &External> {
+        self.steps.iter().filter_map(Step::external)
     }
 
     /// The drill as the cluster, its audit and whoever approves it know it. It stands for the whole file.
@@ -262,6 +280,11 @@ impl Drill {
         }
         for (at, step) in drill.steps.iter().enumerate() {
             step.ensure_valid(drill.mode).map_err(|why| format!("steps[{at}]: {why}"))?;
+            if step.external().is_some_and(|step| step.takeover) && at + 1 < drill.steps.len() {
+                return Err(format!(
+                    "steps[{at}]: a takeover ends the drill's operation, so it is the last step"
+                ));
+            }
         }
         Ok(drill)
     }
@@ -421,6 +444,16 @@ mod tests {
             (r#"{ do = "fault", kind = "cut", zone = "a", for = "11m" }"#, "", "600 s"),
             (r#"{ do = "fault", kind = "cut", zone = "a", for = "soon" }"#, "", "is no time"),
             (r#"{ do = "takeover", at = "c1" }"#, "", "observe"),
+            (r#"{ do = "external", within = "1m" }"#, "", "give one"),
+            (r#"{ do = "external", zone = "a", nodes = ["c1"], within = "1m" }"#, "", "give one"),
+            (r#"{ do = "external", nodes = [], within = "1m" }"#, "", "there is none"),
+            (r#"{ do = "external", zone = "a", within = "9h" }"#, "", "to 8h"),
+            (r#"{ do = "external", zone = "a", within = "1m", for = "1s" }"#, "", "unknown field"),
+            (
+                r#"{ do = "external", site = "e", within = "1m", takeover = true }, { do = "wait", for = "1s" }"#,
+                "",
+                "the last step",
+            ),
             (cut, "colour = 1", "unknown field"),
         ] {
             let said = with(steps, more).expect_err(steps);

@@ -14,10 +14,11 @@ use time::format_description::well_known::Rfc3339;
 use time::macros::format_description;
 use time::{Date, OffsetDateTime};
 
+use super::external::{IS_EXTERNAL, TakenOver, Witnessed};
 use super::plan::{Drill, Mode, Targets};
 use crate::common::checks::Check;
 use crate::common::exit::Failure;
-use crate::common::output::{Column, hex, table};
+use crate::common::output::{Column, hex, printable, table};
 use crate::common::views;
 
 pub(crate) const FORMAT: u32 = 1;
@@ -45,6 +46,8 @@ pub(crate) struct Report {
     pub(crate) checks: Vec<Value>,
     pub(crate) steps: Vec<StepReport>,
     pub(crate) probed: Option<Probed>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) takeover: Option<TakenOver>,
     /// The longest time without an acknowledgement in any step.
     pub(crate) rto_ms: Option<f64>,
     /// Why it was aborted; empty: it was not.
@@ -67,6 +70,9 @@ pub(crate) struct StepReport {
     pub(crate) gap_ms: Option<(f64, f64)>,
     pub(crate) marks: Vec<Mark>,
     pub(crate) acknowledged: Picture,
+    /// None: the step is no external fault.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) external: Option<Witnessed>,
 }
 
 /// What the drill's own client has done and was told.
@@ -170,6 +176,7 @@ impl Report {
             checks: checks.iter().map(Check::to_value).collect(),
             steps: Vec::new(),
             probed: None,
+            takeover: None,
             rto_ms: None,
             aborted: String::new(),
             verdict: String::new(),
@@ -195,8 +202,18 @@ impl Report {
         if self.mode == Mode::Observe {
             return OBSERVED.into();
         }
+        if let Some((_, failed)) = self.externals().find(|(_, seen)| !seen.failure.is_empty()) {
+            return format!("failed: {}", failed.failure);
+        }
         if !self.aborted.is_empty() {
             return format!("aborted: {}", self.aborted);
+        }
+        // Nobody knows then since when clients have waited.
+        if self.externals().any(|(_, seen)| seen.latency.before.is_none()) {
+            return "failed: the fault began before the drill had measured anything".into();
+        }
+        if let Some(why) = self.takeover.as_ref().and_then(|takeover| takeover.loss?.broken_promise()) {
+            return format!("failed: {why}");
         }
         let Targets { rto, rpo } = drill.targets;
         let missing = self.probed.as_ref().map_or(0, |probed| probed.missing);
@@ -211,6 +228,11 @@ impl Report {
             }
             _ => PASSED.into(),
         }
+    }
+
+    /// The steps whose faults people were to cause.
+    pub(crate) fn externals(&self) -> impl Iterator<Item = (&StepReport, &Witnessed)> {
+        self.steps.iter().filter_map(|step| Some((step, step.external.as_ref()?)))
     }
 
     /// Whether the drill has done what it was to do.
@@ -245,6 +267,12 @@ impl Report {
         let mut text = String::new();
         if !self.steps.is_empty() {
             text = table(&columns, &self.steps.iter().map(row).collect::<Vec<_>>()) + "\n";
+        }
+        for (step, seen) in self.externals() {
+            text += &format!("\n{}\n{IS_EXTERNAL}\n{}\n", printable(&step.what), seen.describe());
+        }
+        if let Some(takeover) = &self.takeover {
+            text += &(takeover.statement() + "\n");
         }
         if let Some(probed) = &self.probed {
             let Probed { sent, acknowledged, refused, unknown, missing, .. } = probed;
@@ -295,6 +323,7 @@ impl Summary {
 mod tests {
     use std::time::Duration;
 
+    use super::super::external::{Latency, Loss};
     use super::*;
 
     fn report(rto_ms: Option<f64>, missing: u64) -> (Drill, Report) {
@@ -310,6 +339,7 @@ mod tests {
             gap_ms: None,
             marks: Vec::new(),
             acknowledged: Picture::around(0.0),
+            external: None,
         };
         let report = Report {
             format: FORMAT,
@@ -324,6 +354,7 @@ mod tests {
             checks: Vec::new(),
             steps: vec![step],
             probed: Some(Probed { missing, ..Probed::default() }),
+            takeover: None,
             rto_ms: None,
             aborted: String::new(),
             verdict: String::new(),
@@ -351,6 +382,46 @@ mod tests {
             "aborted: a blocked time has begun"
         );
         assert!(verdict(Some(1.0), 0, "", false).starts_with("refused"));
+    }
+
+    #[test]
+    fn an_external_fault_has_to_be_measured_and_a_takeover_to_keep_its_promises() {
+        let verdict = |failure: &str, samples: &[f64], loss: Loss| {
+            let (mut drill, mut report) = report(Some(900.0), loss.city_missing);
+            let mut seen = Witnessed { failure: failure.into(), ..Witnessed::default() };
+            seen.latency.before = Latency::of(samples.to_vec());
+            (drill.targets.rpo, report.steps[0].external) = (5, Some(seen));
+            report.takeover = Some(TakenOver { epoch: 2, loss: Some(loss), certificate: vec!["<b>".into()] });
+            report.conclude(&drill, true);
+            assert_eq!(Report::from_json(&report.to_json().unwrap()).unwrap(), report);
+            let page = super::super::page::of(&report);
+            assert!(page.contains(IS_EXTERNAL) && page.contains("&lt;b&gt;") && !page.contains("<b>"));
+            report.verdict
+        };
+        let none = Loss::default();
+        for (failure, samples, loss, expected) in [
+            ("", &[1.0][..], Loss { city_missing: 5, ..none }, "passed"),
+            ("", &[1.0], Loss { city_missing: 6, ..none }, "failed: 6 acknowledged"),
+            ("", &[1.0], Loss { geo_missing: 1, ..none }, "failed: 1 entry is missing of class geo"),
+            ("", &[1.0], Loss { later_missing: 2, ..none }, "failed: 2 entries are missing of those"),
+            ("", &[], none, "failed: the fault began before"),
+            ("zone <b> stayed", &[1.0], none, "failed: zone <b> stayed"),
+        ] {
+            let said = verdict(failure, samples, loss);
+            assert!(said.starts_with(expected), "{said}");
+        }
+    }
+
+    /// The digest is that of the entry which the same release has written into `_drills`.
+    #[test]
+    fn a_report_of_d48d819_keeps_its_summary_and_its_form() {
+        let json = include_bytes!("d48d819.json");
+        let report = Report::from_json(json).unwrap();
+        assert_eq!(
+            Summary::of(&report, json).report_sha256,
+            "eb9124a73c9845af5b80cd4a4aa568bcdb5a19ebf5a5d60622e4d661792e739c"
+        );
+        assert_eq!(report.to_json().unwrap(), json, "that release refuses a report with any other field");
     }
 
     #[test]

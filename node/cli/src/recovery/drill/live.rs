@@ -5,9 +5,9 @@
 //! ```
 //!
 //! Invariants: whatever ends the steps, the faults are healed and the operation is over; leadership stays where a step has moved it only
-//! while the operation lasts; a fault that the drill has not imposed aborts it; nodes that belong to no group are left alone.
+//! while the operation lasts; a fault that no step imposes or names aborts it; nodes that belong to no group are left alone.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use futures::StreamExt;
@@ -17,6 +17,7 @@ use tercet_proto::v1;
 use time::OffsetDateTime;
 use tokio::signal::unix::{SignalKind, signal};
 
+use super::external::Watch;
 use super::probe::Probe;
 use crate::common::drills::plan::{Drill, Kind, Lines, Step};
 use crate::common::drills::report::{Mark, Report, StepReport, ms_between};
@@ -40,7 +41,10 @@ const SERVED: Duration = Duration::from_millis(200);
 /// Before the first step. After each one, clients have to be served for so long.
 const CALM: Duration = Duration::from_secs(1);
 
-const NOT_OURS: &str = "a fault that is not the drill's";
+/// How long the operation's end is asked for. An external fault may have left no leader.
+const END_TIMEOUT: Duration = Duration::from_secs(5);
+
+pub(super) const NOT_OURS: &str = "a fault that is not the drill's";
 
 /// An event of a node, and when this process heard of it.
 struct Heard {
@@ -62,13 +66,17 @@ struct Run<'r> {
     topology: v1::TopologyInfo,
     /// What the nodes said before.
     before: Vec<NodeView>,
+    /// What they said when all were last well.
+    well: Mutex<Vec<NodeView>>,
+    /// The external step that is under way, or has ended the drill.
+    watch: Mutex<Option<Arc<Watch<'r>>>>,
     operation: u64,
     begun: Instant,
     present: Mutex<Option<Present<'r>>>,
     heard: Mutex<Vec<Heard>>,
 }
 
-fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+pub(super) fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -93,6 +101,8 @@ pub(super) async fn run(client: &Client, drill: &Drill, report: &mut Report) -> 
         client,
         drill,
         topology: v1::TopologyInfo { nodes, ..client.topology().await? },
+        well: Mutex::new(before.clone()),
+        watch: Mutex::default(),
         before,
         // 0 stands for every drill.
         operation: rand::random::<u64>().max(1),
@@ -106,27 +116,24 @@ pub(super) async fn run(client: &Client, drill: &Drill, report: &mut Report) -> 
     done
 }
 
-impl Run<'_> {
+impl<'r> Run<'r> {
     fn extension(&self, lasts_ms: u64) -> v1::SetOperationRequest {
         v1::SetOperationRequest { lasts_ms, ..beginning(self.drill, self.operation) }
     }
 
     /// What the members say now.
-    async fn gather(&self) -> Result<Vec<NodeView>, Failure> {
-        let mut views = views::gather(self.client).await?;
-        views.retain(|view| self.topology.nodes.iter().any(|member| member.id == view.info.id));
-        Ok(views)
+    async fn gather(&self) -> Vec<NodeView> {
+        views::ask_all(self.client, self.topology.nodes.clone()).await
+    }
+
+    fn watch(&self) -> Option<Arc<Watch<'r>>> {
+        locked(&self.watch).clone()
     }
 
     async fn with_probe(&self, report: &mut Report) -> Result<(), Failure> {
-        let probe = Probe::start(
-            self.client,
-            &self.topology.nodes,
-            &self.drill.probe,
-            &report.id,
-            &report.business_date(),
-        )
-        .await?;
+        let probe =
+            Probe::start(self.client, &self.topology.nodes, self.drill, &report.id, &report.business_date())
+                .await?;
         let carried_out = tokio::select! {
             biased;
             why = self.guard(&probe) => Err(why),
@@ -143,8 +150,20 @@ impl Run<'_> {
             report.aborted = why;
             report.steps.extend(self.report(&probe));
         }
-        match probe.finish().await {
-            Ok(probed) => report.probed = Some(probed),
+        let mut gone = None;
+        if let Some(watch) = self.watch() {
+            watch.leave();
+            (report.takeover, gone) = watch.takeover(self.client).await.unzip();
+        }
+        let finished = tokio::select! {
+            finished = probe.finish(gone) => finished,
+            why = interrupted() => Err(Failure::failed(why)),
+        };
+        match finished {
+            Ok((probed, loss)) => {
+                report.probed = Some(probed);
+                report.takeover.iter_mut().for_each(|takeover| takeover.loss = loss);
+            }
             // There is a report all the same.
             Err(failure) if report.aborted.is_empty() => {
                 report.aborted = format!("nobody knows what is missing: {failure}");
@@ -155,15 +174,27 @@ impl Run<'_> {
     }
 
     async fn steps(&self, probe: &Probe, reports: &mut Vec<StepReport>) -> Result<(), String> {
-        tokio::time::sleep(CALM).await;
-        self.announced().await?;
+        let mut is_announced = false;
         for step in &self.drill.steps {
-            notice(&format!("tercet: {step}"));
+            // An external step is watched from the first moment, because people may be early.
+            if step.external().is_none() {
+                *locked(&self.watch) = None;
+                if !std::mem::replace(&mut is_announced, true) {
+                    tokio::time::sleep(CALM).await;
+                    self.announced().await?;
+                }
+                notice(&format!("tercet: {step}"));
+            }
             *locked(&self.present) = Some(Present { step, begun: Instant::now(), imposed: None });
-            self.carry_out(step).await?;
+            let has_passed = self.carry_out(step, probe).await?;
             // Before the report: clients may have to wait for longer than the step takes.
-            self.recovered(probe).await?;
+            if has_passed {
+                self.recovered(probe).await?;
+            }
             reports.extend(self.report(probe));
+            if !has_passed {
+                break;
+            }
         }
         Ok(())
     }
@@ -173,7 +204,7 @@ impl Run<'_> {
         let begun = Instant::now();
         let what = self.extension(0).what;
         loop {
-            let views = self.gather().await.map_err(|failure| failure.message)?;
+            let views = self.gather().await;
             let knows = |view: &&NodeView| {
                 let running = view.status.as_ref().ok().and_then(|status| status.operation.as_ref());
                 running.is_some_and(|running| running.what == what)
@@ -188,8 +219,15 @@ impl Run<'_> {
         }
     }
 
-    async fn carry_out(&self, step: &Step) -> Result<(), String> {
-        match step {
+    /// Returns whether the step has passed.
+    async fn carry_out(&self, step: &'r Step, probe: &Probe) -> Result<bool, String> {
+        let done = match step {
+            Step::External(step) => {
+                let begun = locked(&self.present).as_ref().map_or_else(Instant::now, |present| present.begun);
+                let watch = Arc::new(Watch::new(step, begun, locked(&self.well).clone()));
+                *locked(&self.watch) = Some(Arc::clone(&watch));
+                return watch.run(self.client, probe).await;
+            }
             Step::Wait { r#for } => {
                 tokio::time::sleep(r#for.0).await;
                 Ok(())
@@ -202,7 +240,7 @@ impl Run<'_> {
                     .map_err(|error| error.to_string())
             }
             Step::Fault { kind, by, r#for, .. } => {
-                let Some(lines) = step.lines()? else { return Ok(()) };
+                let Some(lines) = step.lines()? else { return Ok(true) };
                 let by = by.filter(|_| *kind == Kind::Slow).map_or(Duration::ZERO, |by| by.0);
                 let until = Instant::now() + r#for.0;
                 self.inject(&lines, by).await?;
@@ -212,7 +250,8 @@ impl Run<'_> {
                 self.hold(&lines, by, until).await
             }
             Step::Takeover { at } => Err(format!("a takeover by {at} is only evaluated")),
-        }
+        };
+        done.map(|()| true)
     }
 
     /// Keeps a fault until its time is over, then ends it.
@@ -253,6 +292,9 @@ impl Run<'_> {
 
     /// Ends the drill's faults. A node that does not answer ends them by itself.
     async fn heal(&self) {
+        if !self.drill.steps.iter().any(|step| matches!(step, Step::Fault { .. })) {
+            return;
+        }
         let asked = self.topology.nodes.iter().map(|node| async {
             if let Err(error) = self.client.heal_faults(&self.client.endpoint_of(node), self.operation).await
             {
@@ -265,8 +307,13 @@ impl Run<'_> {
     /// Ends the faults and the operation. Leadership then returns to where it belongs.
     async fn clean_up(&self) {
         self.heal().await;
-        if let Err(error) = self.client.set_operation(self.extension(0)).await {
-            notice(&format!("tercet: the drill's operation ends by itself: {error}"));
+        if self.watch().is_some_and(|watch| watch.is_taken_over()) {
+            return;
+        }
+        match tokio::time::timeout(END_TIMEOUT, self.client.set_operation(self.extension(0))).await {
+            Ok(Ok(_)) => {}
+            Ok(Err(error)) => notice(&format!("tercet: the drill's operation ends by itself: {error}")),
+            Err(_) => notice("tercet: the drill's operation ends by itself: no leader answers"),
         }
     }
 
@@ -275,7 +322,7 @@ impl Run<'_> {
         let begun = Instant::now();
         let mut calm_since = begun;
         loop {
-            let views = self.gather().await.map_err(|failure| failure.message)?;
+            let views = self.gather().await;
             let follows = |group: &v1::GroupStatus| group.leader_id != 0 && group.without_quorum_ms < 1_000;
             let is_whole =
                 |view: &NodeView| view.status.as_ref().is_ok_and(|status| status.groups.iter().all(follows));
@@ -283,6 +330,7 @@ impl Run<'_> {
                 calm_since = Instant::now();
             }
             if calm_since.elapsed() >= CALM {
+                *locked(&self.well) = views;
                 return Ok(());
             }
             if begun.elapsed() > RECOVERY {
@@ -296,7 +344,9 @@ impl Run<'_> {
     async fn guard(&self, probe: &Probe) -> String {
         loop {
             tokio::time::sleep(GUARD_PAUSE).await;
-            if probe.waits_since(self.begun) > self.drill.max_gap.0 {
+            // A takeover takes as long as people do, and an abort would not shorten it.
+            let is_expected = self.watch().is_some_and(|watch| watch.awaits_takeover());
+            if !is_expected && probe.waits_since(self.begun) > self.drill.max_gap.0 {
                 return format!("clients have waited for longer than {}", self.drill.max_gap);
             }
             if let Some(blocked) =
@@ -307,12 +357,17 @@ impl Run<'_> {
         }
     }
 
-    /// Completes when a node does not answer, twice in a row: the drill does not touch the lines to clients.
+    /// Completes when a node does not answer, twice in a row: the drill does not touch the lines to clients. An external step
+    /// watches the nodes itself.
     async fn watch_nodes(&self) -> String {
         let mut was_missing = false;
         loop {
             tokio::time::sleep(LOOK_PAUSE).await;
-            let Ok(views) = self.gather().await else { continue };
+            if self.watch().is_some_and(|watch| !watch.has_ended()) {
+                was_missing = false;
+                continue;
+            }
+            let views = self.gather().await;
             let missing: Vec<String> = views
                 .iter()
                 .filter_map(|view| Some(format!("{}: {}", view.info.name, view.status.as_ref().err()?)))
@@ -328,25 +383,38 @@ impl Run<'_> {
     async fn extend(&self) -> String {
         loop {
             tokio::time::sleep(EXTEND_PAUSE).await;
-            // While nobody leads group 0, this takes long and fails.
-            drop(self.client.set_operation(self.extension(OPERATION_LASTS_MS)).await);
+            // While nobody leads group 0, this takes long and fails. It must not wait for a new epoch.
+            tokio::select! {
+                biased;
+                () = self.given_up() => {}
+                _ = self.client.set_operation(self.extension(OPERATION_LASTS_MS)) => {}
+            }
         }
     }
 
-    /// Remembers the events of all nodes. Completes only if none of them sends events any more.
-    async fn listen(&self) -> String {
-        let asked = self
-            .topology
-            .nodes
-            .iter()
-            .map(|node| async { self.client.watch_events(&self.client.endpoint_of(node)).await.ok() });
-        let mut events = futures::stream::select_all(join_all(asked).await.into_iter().flatten());
-        while let Some(event) = events.next().await {
-            if let Ok(event) = event {
-                locked(&self.heard).push(Heard { at: Instant::now(), event });
-            }
+    /// Completes once a takeover is due, which ends the operation. Beginning it again would need another approval, and would keep
+    /// leadership from returning.
+    async fn given_up(&self) {
+        while !self.watch().is_some_and(|watch| watch.gives_up_operation()) {
+            tokio::time::sleep(GUARD_PAUSE).await;
         }
-        "no node sends events any more".into()
+    }
+
+    /// Remembers the events of all nodes, also after their restarts. Never completes.
+    async fn listen(&self) -> String {
+        join_all(self.topology.nodes.iter().map(|node| self.listen_to(node))).await;
+        std::future::pending().await
+    }
+
+    async fn listen_to(&self, node: &v1::NodeInfo) {
+        loop {
+            if let Ok(mut events) = self.client.watch_events(&self.client.endpoint_of(node)).await {
+                while let Some(Ok(event)) = events.next().await {
+                    locked(&self.heard).push(Heard { at: Instant::now(), event });
+                }
+            }
+            tokio::time::sleep(LOOK_PAUSE).await;
+        }
     }
 
     /// Ends the present step. Returns what it has done to clients, and the nodes' part in it.
@@ -354,7 +422,8 @@ impl Run<'_> {
         let Present { step, begun, imposed } = locked(&self.present).take()?;
         let ended = Instant::now();
         let gap = probe.longest_gap(begun, ended);
-        let mut marks = Vec::new();
+        let (external, marks) = self.watch().map(|watch| watch.report(probe)).unzip();
+        let mut marks = marks.unwrap_or_default();
         let mut mark = |at: Instant, what: &str, who: &str| {
             marks.push(Mark { at_ms: ms_between(begun, at), what: what.into(), who: who.into() });
         };
@@ -390,12 +459,13 @@ impl Run<'_> {
             gap_ms: gap.map(|(from, to)| (ms_between(begun, from), ms_between(begun, to))),
             acknowledged: probe.picture(begun, last_mark),
             marks,
+            external,
         })
     }
 }
 
 /// Completes when an operator ends this process.
-async fn interrupted() -> String {
+pub(super) async fn interrupted() -> String {
     let mut ended = signal(SignalKind::terminate()).ok();
     let terminated = async {
         match &mut ended {

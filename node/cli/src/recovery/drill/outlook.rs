@@ -11,14 +11,18 @@ use tercet_proto::v1;
 use tercet_proto::v1::Consistency;
 use time::OffsetDateTime;
 
+use super::external::states;
+use super::presence::{Presence, presence, trusted_leader};
 use super::probe;
 use crate::common::checks::{self, Check};
+use crate::common::drills::external::External;
 use crate::common::drills::plan::{Drill, Kind, Lines, Mode, Step};
 use crate::common::exit::Failure;
 use crate::common::leadership::{Goal, successors};
 use crate::common::views::{self, NodeView, groups, leader_of};
 use crate::recovery::takeover;
 use tercet_ledger::access::{Act, Table};
+use tercet_ledger::placement::{Outlook, Ranked, Voter, outlook};
 
 /// How long a node may take to say what a takeover by it would do.
 const PLAN_TIMEOUT: Duration = Duration::from_secs(10);
@@ -57,6 +61,7 @@ fn evacuation(drill: &Drill, views: &[NodeView]) -> Check {
             Step::Fault { kind: Kind::Cut, zone: cut, .. } => {
                 cut.as_ref() != Some(zone) && !drill.expect_outage
             }
+            Step::External(step) => step.zone.as_ref() != Some(zone) && !drill.expect_outage,
             _ => false,
         })
     };
@@ -73,10 +78,20 @@ fn evacuation(drill: &Drill, views: &[NodeView]) -> Check {
 pub(super) fn stops(drill: &Drill, views: &[NodeView]) -> Vec<String> {
     let mut said = Vec::new();
     for (number, step) in (1..).zip(&drill.steps) {
-        let (Step::Fault { kind: Kind::Cut, .. }, Ok(Some(lines))) = (step, step.lines()) else { continue };
-        let effect = |group| match loss(views, &lines, group) {
-            Some((_, loss)) if loss.geo_writable && !checks::is_fatal(loss) => None,
-            Some((status, loss)) if !checks::is_fatal(loss) => Some(checks::geo_without_its_sites(status)),
+        if !matches!(step, Step::Fault { kind: Kind::Cut, .. } | Step::External(_)) {
+            continue;
+        }
+        // A group on its leader, and whether it would still take class city and class geo.
+        let writable = |group| match (step, step.lines()) {
+            (_, Ok(Some(lines))) => loss(views, &lines, group)
+                .map(|(status, loss)| (status, !checks::is_fatal(loss), loss.geo_writable)),
+            (Step::External(step), _) => without(views, step, group)
+                .map(|(status, left)| (status, left.city.reachable, left.geo.reachable)),
+            _ => None,
+        };
+        let effect = |group| match writable(group) {
+            Some((_, true, true)) => None,
+            Some((status, true, false)) => Some(checks::geo_without_its_sites(status)),
             _ => Some("appends are refused"),
         };
         let effects: BTreeSet<&str> = groups(views).into_iter().filter_map(effect).collect();
@@ -180,6 +195,13 @@ async fn of_step(
                 }
             }
         }
+        Step::External(step) => match (external(views, step, drill.expect_outage), step.takeover) {
+            (Ok(_), true) => match views.iter().find(|view| !step.names(&view.info)) {
+                Some(survivor) => takeover_by(client, &survivor.info).await?,
+                None => Err("no node would be left".into()),
+            },
+            (found, _) => found,
+        },
         Step::Switchover { to } if !topology.nodes.iter().any(|node| node.zone == *to) => {
             Err(format!("no node is in a zone {to:?}"))
         }
@@ -190,13 +212,54 @@ async fn of_step(
         }
         Step::Takeover { at } => match topology.nodes.iter().find(|node| node.name == *at) {
             None => Err(format!("there is no node {at:?}")),
-            Some(node) => {
-                let asked = client.only(&client.endpoint_of(node), PLAN_TIMEOUT)?;
-                let plan = asked.plan_takeover(v1::PlanTakeoverRequest::default()).await;
-                plan.map(|plan| takeover::outlook(&plan)).map_err(|error| error.to_string())
-            }
+            Some(node) => takeover_by(client, node).await?,
         },
     })
+}
+
+/// What a takeover by this node would carry on and give up now.
+async fn takeover_by(client: &Client, node: &v1::NodeInfo) -> Result<Result<String, String>, Failure> {
+    let asked = client.only(&client.endpoint_of(node), PLAN_TIMEOUT)?;
+    let plan = asked.plan_takeover(v1::PlanTakeoverRequest::default()).await;
+    Ok(plan.map(|plan| takeover::outlook(&plan)).map_err(|error| error.to_string()))
+}
+
+/// A group on its leader, and what is left of it without the nodes of an external step.
+fn without<'v>(views: &'v [NodeView], step: &External, group: u32) -> Option<(&'v v1::GroupStatus, Outlook)> {
+    let (_, status) = trusted_leader(views, group)?;
+    let nodes = || views.iter().map(|view| &view.info);
+    let ranked = |node: &v1::NodeInfo| Ranked {
+        voter: Voter::new(node.id, node.zone.as_str(), node.site.as_str()),
+        preference: 0,
+    };
+    let voters: Vec<Ranked> =
+        nodes().filter(|node| status.voter_ids.contains(&node.id)).map(ranked).collect();
+    let lost = nodes().filter(|node| step.names(node)).map(|node| node.id).collect();
+    Some((status, outlook(&voters, &lost, |_, _| None)))
+}
+
+/// What the cluster would do without the nodes of an external step. All must be there, or nobody could see them go.
+fn external(views: &[NodeView], step: &External, expect_outage: bool) -> Result<String, String> {
+    step.is_in(&views.iter().map(|view| view.info.clone()).collect::<Vec<_>>())?;
+    let mut absent: Vec<_> =
+        views.iter().map(|view| (view.info.name.clone(), presence(views, view))).collect();
+    absent.retain(|(_, found)| *found != Presence::Present);
+    if !absent.is_empty() {
+        return Err(format!("not every node is in contact with a leader: {}", states(&absent)));
+    }
+    let of_group = |group| {
+        let (_, left) = without(views, step, group).ok_or_else(|| format!("group {group} has no leader"))?;
+        match (left.city.reachable, left.geo.reachable) {
+            _ if step.takeover && left.quorum => {
+                Err(format!("group {group} would keep a majority: it needs no takeover"))
+            }
+            (true, true) => Ok(format!("group {group} goes on")),
+            (true, false) => Ok(format!("group {group} goes on, without class geo")),
+            (false, _) if expect_outage => Ok(format!("group {group} would stop")),
+            (false, _) => Err(format!("group {group} would stop")),
+        }
+    };
+    Ok(groups(views).into_iter().map(of_group).collect::<Result<Vec<_>, _>>()?.join("; "))
 }
 
 /// The site that is as if lost when `site` is cut off from the other one: the nodes of the larger side still have each other.
@@ -273,6 +336,32 @@ mod tests {
         for (journal, table, may) in rows {
             let said = may_probe("notes", journal, Some(&who), table);
             assert_eq!(said.is_ok(), may, "{journal:?} {}: {said:?}", table.toml);
+        }
+    }
+
+    #[test]
+    fn an_external_fault_needs_a_whole_cluster_and_leave_to_stop_it() {
+        for (step, letters, expect_outage, expected) in [
+            ("zone = 'a'", "Lffff", false, Ok("group 0 goes on")),
+            ("site = 'west'", "Lffff", false, Ok("group 0 goes on, without class geo")),
+            ("nodes = ['a1', 'b1', 'c1']", "Lffff", false, Err("group 0 would stop")),
+            ("site = 'east'", "Lffff", true, Ok("group 0 would stop")),
+            (
+                "zone = 'a'\ntakeover = true",
+                "Lffff",
+                true,
+                Err("group 0 would keep a majority: it needs no takeover"),
+            ),
+            (
+                "zone = 'a'",
+                "cfLff",
+                true,
+                Err("not every node is in contact with a leader: a1 answers, and no leader hears it"),
+            ),
+        ] {
+            let parsed = toml::from_str(&format!("{step}\nwithin = '1m'")).expect("a step");
+            let found = external(&super::super::presence::tests::cluster(letters), &parsed, expect_outage);
+            assert_eq!(found, expected.map(String::from).map_err(String::from), "{step}");
         }
     }
 
