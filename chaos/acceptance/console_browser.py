@@ -141,7 +141,7 @@ def trial(dir: Path) -> str:
         subprocess.run(["node", str(Path(__file__).parent / "console/browser.cjs"), json.dumps(setting)], check=True, timeout=900)
         cluster.extra[0].send_signal(signal.SIGINT)
         assert [process.wait(60) for process in cluster.extra] == [0, 0], "a console ends cleanly on SIGINT and on SIGTERM"
-    return "five screens in two languages and widths, with all nodes, without a zone, with only c1, and with none"
+    return "five screens and a node's page in two languages and widths, with all nodes, without a zone, with only c1, and with none"
 
 
 if __name__ == "__main__":

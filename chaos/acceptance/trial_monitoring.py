@@ -18,6 +18,7 @@ import time
 import urllib.error
 import urllib.parse
 import urllib.request
+from pathlib import Path
 
 from harness import (
     PATIENCE,
@@ -35,6 +36,7 @@ FILES = ROOT / "node/deploy/monitoring"
 QUIET_SECONDS = 6
 TYPES = {
     "node_info": "gauge",
+    "payments_accepted": "gauge",
     "leader_changes_total": "counter",
     "refusals_total": "counter",
     "replica_lag_records": "gauge",
@@ -205,6 +207,11 @@ def trial(dir):
         else:
             print("SKIPPED the full disk of trial_monitoring: no namespace for small file systems here")
 
+        cluster["c1"].pause()
+        prometheus.fires("TercetPaymentsRefused", "class", ["geo"])
+        cluster["c1"].resume()
+        prometheus.fires("TercetPaymentsRefused", "class", [])
+
         cluster.transfer("a1")
         changes = lambda: prometheus.query('tercet_leader_changes_total{node="b1"}')[0][1]
         before = changes()
@@ -217,14 +224,21 @@ def trial(dir):
         for name in ("b1", "b2"):
             cluster[name].kill()
         prometheus.fires("TercetNoQuorum", "group", ["0"])
+        cluster["c1"].kill()
+        prometheus.fires("TercetClusterDown", "job", ["tercet"])
         return f"{alerts} alerts with their runbooks, {queries} queries of the dashboard"
 
 
-if __name__ == "__main__":
+def run_with_prometheus(trial):
+    """Runs a trial in a namespace for small file systems, if one can be made."""
     if not shutil.which("prometheus"):
-        print("SKIPPED trial_monitoring: prometheus is not installed")
+        print(f"SKIPPED {Path(sys.argv[0]).stem}: prometheus is not installed")
     elif INSIDE in os.environ or subprocess.run(["unshare", "-Urm", "true"], check=False, capture_output=True).returncode != 0:
         run(trial)
     else:
         os.environ[INSIDE] = "1"
         os.execvp("unshare", ["unshare", "-Urm", sys.executable, *sys.argv])
+
+
+if __name__ == "__main__":
+    run_with_prometheus(trial)

@@ -31,7 +31,7 @@ use std::sync::LazyLock;
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use rustix::fs::Mode;
 use tercet_cli::exit::{EXIT_CODES_HELP, Exit, Failure};
-use tercet_cli::output;
+use tercet_cli::{HEALTH_UNKNOWN, output};
 use tercet_replica::{level, log_filter};
 
 use self::contexts::{Chosen, Environment};
@@ -150,6 +150,8 @@ pub fn main() -> ExitCode {
         drop(crate::stderr::detach());
         return hold::run(&failure);
     }
+    // Monitors take exit code 2 for an outage.
+    let is_health = line.path == ["health"];
     let parsed = line.parse(command, Environment::OF_PROCESS).and_then(|parsed| {
         if let Some(chosen) = &parsed.used {
             tell_of_context(chosen, is_json);
@@ -159,13 +161,16 @@ pub fn main() -> ExitCode {
     let verb = match parsed {
         Ok(cli) => cli.verb,
         Err(Refused::Context(failure)) => {
+            let failure = if is_health { Failure::new(HEALTH_UNKNOWN, failure.message) } else { failure };
             output::report_failure(&failure);
             return failure.exit.into();
         }
-        Err(Refused::Usage(error)) if (is_json || crate::stderr::is_json()) && error.use_stderr() => {
-            let text = error.to_string();
-            output::report_failure(&Failure::input(text.trim_start_matches("error: ").trim_end()));
-            return Exit::Input.into();
+        Err(Refused::Usage(error))
+            if (is_json || is_health || crate::stderr::is_json()) && error.use_stderr() =>
+        {
+            let (exit, text) = (if is_health { HEALTH_UNKNOWN } else { Exit::Input }, error.to_string());
+            output::report_failure(&Failure::new(exit, text.trim_start_matches("error: ").trim_end()));
+            return exit.into();
         }
         Err(Refused::Usage(error)) => error.exit(),
     };
@@ -196,7 +201,8 @@ pub fn main() -> ExitCode {
             ExitCode::SUCCESS
         }
         Err(failure) => {
-            if failure.exit != Exit::OutputClosed {
+            // A verdict has no message: it is on standard output.
+            if failure.exit != Exit::OutputClosed && !(is_health && failure.message.is_empty()) {
                 output::report_failure(&failure);
             }
             failure.exit.into()

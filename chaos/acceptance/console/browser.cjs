@@ -40,6 +40,7 @@ async function review(page, name) {
 async function screens(page) {
   for (const [name, path, selector, english, chinese] of [
     ["overview", "?", "h1", "Any one datacenter can be lost without losing data.", "任一数据中心"],
+    ["node", "node?name=c1&", "#spared", "class geo would stop", "异地级支付将中断"],
     ["events", "events?", "#events", "Leader ready", "主节点就绪"],
     ["drills", "drills?", "#drills", "Digest matches _drills", "摘要与 _drills 一致"],
     ["journals", "journals?", "#journals", "cnaps", "营业日"],
@@ -134,6 +135,21 @@ async function following(page) {
   await sees(page, "#entries", "while-selected");
 }
 
+// Disk space and latency are the nodes' own, and a tile leads to its node's page.
+async function nodes(page) {
+  await open(page, setting.auditor, "#nodes", /[\d.]+ [MGT]iB free of/);
+  for (const deadline = Date.now() + PATIENCE_MS; !/\d ms/.test(await page.locator("#nodes").innerText()); ) {
+    const input = JSON.stringify({ key: `timed-${Date.now()}`, kind: "NOTE", businessDate: "2026-01-05" });
+    execFileSync(setting.tercet, ["append", "--journal", "edge", "--file", "-", "--endpoint", setting.endpoint], { input, stdio: "pipe" });
+    assert(Date.now() < deadline, "no node shows a latency");
+  }
+  await sees(page, ".sparkline", /Latency p99\s*[\d.,]+ ms/);
+  await review(page, "latency");
+  await page.locator('.tile[data-node="b2"]').getByRole("link").click();
+  await sees(page, "#spared", "can be spared");
+  await sees(page, "#facts", "Certificate valid until");
+}
+
 async function withoutTheRole(page) {
   for (const path of ["journals", "journal?journal=cnaps", "positions", "search?q=E2E-7", "entry?journal=cnaps&seq=9", "accounts?journal=cnaps", "days?journal=cnaps"]) {
     await open(page, setting.operator + path, "main", "roles: reader");
@@ -153,7 +169,7 @@ async function losses(page) {
   await open(page, setting.auditor, "h1", "Accepting payments.");
   await page.getByRole("switch").first().focus();
   kill("a1", "a2");
-  await sees(page, "h1", /Accepting payments\. Datacenter a is out of contact\. Losing datacenter b or c would stop/);
+  await sees(page, "h1", /Accepting payments\. Datacenter a is out of contact\. Losing node b1 or b2 or c1 would stop payments\./);
   await page.locator('.wires .lost[data-to="a1"][d]').waitFor({ state: "attached" });
   await review(page, "zone-lost");
   kill("b1", "b2");
@@ -185,7 +201,7 @@ async function main() {
   page.on("pageerror", (error) => faults.push(`${page.url()}: ${error}`));
   page.on("console", (message) => /Content Security Policy/.test(message.text()) && faults.push(message.text()));
   try {
-    for (const part of [screens, forecasts, search, following, withoutTheRole, losses]) await part(page);
+    for (const part of [screens, forecasts, search, following, nodes, withoutTheRole, losses]) await part(page);
   } catch (error) {
     console.error(await page.locator("body").innerText(), faults);
     throw error;

@@ -1,6 +1,7 @@
 //! The verbs that show and change a running cluster.
 
 pub mod console;
+pub(crate) mod health;
 pub(crate) mod level;
 pub(crate) mod member;
 pub(crate) mod policy;

@@ -5,7 +5,7 @@
 //! |---|---|
 //! | `journals` | journal, append, read, tail, entry, find, balance, account, hold, reverse, export |
 //! | `clearing` | import, deliver, calendar, session, day, positions, settle, statement, reconcile, prove, pack |
-//! | `cluster` | status, console, topology, member, level, policy, transfer, switchover, evacuate, verify |
+//! | `cluster` | health, status, console, topology, member, level, policy, transfer, switchover, evacuate, verify |
 //! | `recovery` | drill, takeover, certificate, rejoin, failback, salvage, epoch |
 //! | `storage` | backup, restore, archive, inspect, migrate |
 //! | `security` | access, approval, audit, certs, keys |
@@ -28,8 +28,10 @@ use futures::future::LocalBoxFuture;
 pub use clearing::day::seal;
 use clearing::{calendar, day, deliver, import, pack, prove, reconcile, statement};
 pub use clearing::{positions, settle};
+#[doc(hidden)]
+pub use cluster::health::UNKNOWN as HEALTH_UNKNOWN;
 pub use cluster::{console, status, verify};
-use cluster::{level, member, policy, switchover, topology, transfer};
+use cluster::{health, level, member, policy, switchover, topology, transfer};
 #[doc(hidden)]
 pub use common::connect::parse_timeout;
 pub use common::{exit, offload_args, output, sample};
@@ -49,6 +51,9 @@ pub enum Verb {
     /// Checks topology files, and changes the cluster's topology
     #[command(subcommand)]
     Topology(topology::TopologyCommand),
+    /// Says whether payments are safe, with exit codes for monitors
+    #[doc(hidden)]
+    Health(health::HealthArgs),
     /// Shows every node of the cluster
     Status(status::StatusArgs),
     /// Serves a read-only web console on this machine
@@ -186,6 +191,7 @@ fn run_boxed(verb: Verb) -> LocalBoxFuture<'static, Result<(), Failure>> {
 async fn dispatch(verb: Verb) -> Result<(), Failure> {
     match verb {
         Verb::Topology(command) => topology::topology(command).await,
+        Verb::Health(args) => Box::pin(health::health(args)).await,
         Verb::Status(args) => status::status(args).await,
         Verb::Console(args) => Box::pin(console::console(args)).await,
         Verb::Journal(command) => journal::journal(command).await,

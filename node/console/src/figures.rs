@@ -45,6 +45,26 @@ pub(crate) fn duration(lang: Lang, ms: u64) -> String {
     }
 }
 
+/// Microseconds as milliseconds, without the unit: `0.75`, `12.5`, `1,250`.
+pub(crate) fn milliseconds(us: u64) -> String {
+    match us {
+        0..10_000 => format!("{}.{:02}", us / 1_000, us / 10 % 100),
+        10_000..100_000 => format!("{}.{}", us / 1_000, us / 100 % 10),
+        _ => format_count(us / 1_000),
+    }
+}
+
+/// `512 MiB`, `1.5 GiB`, rounded down.
+pub(crate) fn bytes(count: u64) -> String {
+    let (shift, unit) = match count >> 30 {
+        0 => return format!("{} MiB", count >> 20),
+        1..1_024 => (30, "GiB"),
+        _ => (40, "TiB"),
+    };
+    let tenths = (u128::from(count) * 10) >> shift;
+    format!("{}.{} {unit}", tenths / 10, tenths % 10)
+}
+
 /// The time between two moments. 0 if they are in the wrong order.
 pub(crate) fn ms_between(from_us: i64, to_us: i64) -> u64 {
     u64::try_from(to_us.saturating_sub(from_us) / 1_000).unwrap_or(0)
@@ -91,6 +111,8 @@ mod tests {
         assert_eq!(shown, ["0 ms", "999 ms", "1 s", "2.4 s", "59 s", "10 min", "24 h"]);
         assert_eq!(exact_moment(86_400 * SECOND + 250_000), "1970-01-02 00:00:00.250");
         assert_eq!(moment(i64::MAX), "");
+        assert_eq!([50, 12_560, 1_250_000].map(milliseconds), ["0.05", "12.5", "1,250"]);
+        assert_eq!([0, 512 << 20, 3 << 29, 2 << 40].map(bytes), ["0 MiB", "512 MiB", "1.5 GiB", "2.0 TiB"]);
     }
 
     #[test]

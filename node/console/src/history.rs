@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use tercet_proto::v1;
 
 use crate::figures::SECOND;
+use crate::latency::Window;
 
 /// How far the sparklines look back.
 pub(crate) const SAMPLED_US: i64 = 600 * SECOND;
@@ -17,13 +18,25 @@ const KEPT_SPANS: usize = 512;
 const MERGED_US: i64 = 5 * SECOND;
 
 /// The cluster's figures at one moment. None: nobody could say.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Sample {
     pub(crate) at_us: i64,
     pub(crate) entries_a_second: Option<u64>,
     /// Log records that the leader has and no other site.
     pub(crate) remote_lag: Option<u64>,
     pub(crate) budget_percent: Option<u64>,
+    /// The 99th percentile of the latency of all nodes' appends.
+    pub(crate) p99_us: Option<u64>,
+    pub(crate) nodes: BTreeMap<String, NodeSample>,
+}
+
+/// One node's figures at that moment.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct NodeSample {
+    pub(crate) p99_us: Option<u64>,
+    /// Log records that it lacks, in the group where it lacks most.
+    pub(crate) lag: Option<u64>,
+    pub(crate) free_bytes: Option<u64>,
 }
 
 /// An event, ordered by its time.
@@ -89,6 +102,8 @@ pub(crate) struct Merged<'a> {
 pub(crate) struct History {
     pub(crate) samples: VecDeque<Sample>,
     pub(crate) events: BTreeSet<Event>,
+    /// By node: its appends of the last seconds.
+    pub(crate) latencies: BTreeMap<String, Window>,
     /// By node: when its events are known.
     pub(crate) observed: BTreeMap<String, Spans>,
     /// By node: when the console has seen it lead a group.

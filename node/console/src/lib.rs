@@ -4,7 +4,7 @@
 //! | module | purpose |
 //! |---|---|
 //! | `server`, `route` | who is answered, and the address of each view |
-//! | `watch`, `history`, `health` | the nodes' statuses and events; what is remembered of them; the state in a sentence |
+//! | `watch`, `history`, `latency`, `health` | the nodes' statuses and events; what is remembered of them; the state in a sentence |
 //! | `cache`, `load`, `reader` | what a view reads of the journals, once for all viewers |
 //! | `page`, `words`, `figures` | HTML and SVG, in English and Chinese |
 
@@ -12,6 +12,7 @@ mod cache;
 mod figures;
 mod health;
 mod history;
+mod latency;
 mod load;
 mod page;
 mod reader;

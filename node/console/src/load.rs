@@ -62,7 +62,11 @@ pub(crate) async fn load(view: &View, sources: &Sources<'_>) -> Result<Content, 
     let kept = sources.before.filter(|_| sources.is_refresh);
     let trail_until = kept.is_none().then(|| Instant::now() + WITH_TRAIL);
     Ok(match view {
-        View::Overview { .. } | View::Events { .. } | View::Drills | View::Report { .. } => {
+        View::Overview { .. }
+        | View::Node { .. }
+        | View::Events { .. }
+        | View::Drills
+        | View::Report { .. } => {
             let kept = if let Some(Content::Drills(kept)) = kept { Some(kept) } else { None };
             Content::Drills(
                 drills::load(sources.reader, sources.reports, sources.has_certificate, kept).await,

@@ -10,10 +10,12 @@ mod drills;
 mod events;
 mod journals;
 mod map;
+mod nodes;
 mod overview;
 mod parts;
 mod positions;
 mod search;
+mod sparklines;
 #[cfg(test)]
 mod tests;
 mod voucher;
@@ -60,7 +62,7 @@ const SCREENS: [(Screen, &str, &str, &str); 5] = [
 
 pub(crate) fn render(context: &Context<'_>, history: &History, known: &Known) -> Markup {
     let Context { lang, view, cluster, .. } = *context;
-    let health = Health::of(&cluster.views);
+    let health = Health::of(cluster);
     let shown = SCREENS.iter().find(|(screen, ..)| *screen == view.screen());
     let name = shown.map_or("", |(_, english, chinese, _)| lang.t(english, chinese));
     html! {
@@ -84,6 +86,7 @@ pub(crate) fn render(context: &Context<'_>, history: &History, known: &Known) ->
                     @match view {
                         _ if cluster.is_denied => { h1 { (name) } (parts::needs(lang, "monitor, operator, auditor, reader")) }
                         View::Overview { group, lost } => { (overview::screen(context, history, &health, *group, lost)) }
+                        View::Node { name } => { (nodes::screen(context, history, &health, name)) }
                         View::Events { minutes, before_us } => { (events::screen(context, history, *minutes, *before_us)) }
                         _ => { (read_screen(context, name, known)) }
                     }
@@ -109,7 +112,7 @@ fn rail(&Context { lang, view, .. }: &Context<'_>) -> Markup {
     }
 }
 
-fn top_bar(&Context { lang, view, cluster, viewer, .. }: &Context<'_>, health: &Health) -> Markup {
+fn top_bar(&Context { lang, view, cluster, viewer, .. }: &Context<'_>, health: &Health<'_>) -> Markup {
     let (tone, word) = if cluster.is_denied {
         (Tone::Warn, lang.t("No access", "无权访问"))
     } else {

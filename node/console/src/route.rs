@@ -25,6 +25,9 @@ pub(crate) enum View {
         group: u32,
         lost: String,
     },
+    Node {
+        name: String,
+    },
     Events {
         minutes: u32,
         before_us: i64,
@@ -147,6 +150,7 @@ impl View {
         let (from, to) = (query.text("from"), query.text("to"));
         Some(match path {
             "" => Self::Overview { group: query.number("group")?, lost: query.text("lost") },
+            "node" => Self::Node { name: query.text("name") },
             "events" => {
                 Self::Events { minutes: query.number("minutes")?, before_us: query.number("before")? }
             }
@@ -174,6 +178,7 @@ impl View {
         }
         let (path, mut pairs) = match self.clone() {
             Self::Overview { group, lost } => ("./", vec![("group", number(group)), ("lost", lost)]),
+            Self::Node { name } => ("node", vec![("name", name)]),
             Self::Events { minutes, before_us } => {
                 ("events", vec![("minutes", number(minutes)), ("before", number(before_us))])
             }
@@ -231,7 +236,7 @@ impl View {
 
     pub(crate) const fn screen(&self) -> Screen {
         match self {
-            Self::Overview { .. } => Screen::Overview,
+            Self::Overview { .. } | Self::Node { .. } => Screen::Overview,
             Self::Events { .. } => Screen::Events,
             Self::Drills | Self::Report { .. } => Screen::Drills,
             Self::Positions { .. } => Screen::Positions,
@@ -254,6 +259,7 @@ mod tests {
         let odd = "<b>清算 &a=1+%41#/..";
         for view in [
             View::Overview { group: 3, lost: "zone:a".into() },
+            View::Node { name: odd.into() },
             View::Events { minutes: 10, before_us: 7 },
             View::Drills,
             View::Report { digest: "0".into() },

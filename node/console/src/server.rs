@@ -126,7 +126,7 @@ impl Server {
                 let report = respond(StatusCode::OK, HTML, self.reports.as_ref()?.page(digest).await?);
                 return Some(with(report, header::CONTENT_SECURITY_POLICY, REPORT_POLICY));
             }
-            View::Overview { .. } | View::Events { .. } => Known::default(),
+            View::Overview { .. } | View::Node { .. } | View::Events { .. } => Known::default(),
             _ => self.read(&view, is_refresh).await,
         };
         let cluster = self.watch.cluster();

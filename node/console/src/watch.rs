@@ -3,11 +3,12 @@
 //! Invariants: each node is asked by a task of its own, so a silent one delays no other and no page; nothing here needs a quorum; a node
 //! that has refused the viewer is rarely asked again, because each refusal is written into `_audit`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures::future::select_ok;
+use tercet_health::Earlier;
 use tercet_proto::client::{Client, ClientError};
 use tercet_proto::reason::Reason;
 use tercet_proto::v1;
@@ -17,8 +18,9 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
 use crate::figures::{now_us, rate};
-use crate::health::{self, working_leader};
-use crate::history::{History, Sample, Span};
+use crate::health::{self, Health, working_leader};
+use crate::history::{History, NodeSample, Sample, Span};
+use crate::latency::Histogram;
 use crate::reader::Reader;
 
 /// With the page's own second, these two show a silent node within three seconds.
@@ -33,6 +35,8 @@ const READ_TIMEOUT: Duration = Duration::from_secs(3);
 const SAMPLE: Duration = Duration::from_secs(2);
 /// The topology is read again after so many samples.
 const SAMPLES_A_TOPOLOGY: u32 = 3;
+/// A voter has caught up if it holds what was committed so many samples ago. Its own status may be one calm poll old.
+const SAMPLES_TO_CATCH_UP: usize = 2;
 const AFTER_DENIAL: Duration = Duration::from_secs(30);
 /// The level from which nodes list their past events.
 pub(crate) const LISTING_LEVEL: u32 = 2;
@@ -44,6 +48,8 @@ pub(crate) struct Cluster {
     pub(crate) level: u32,
     /// In the order of the topology.
     pub(crate) views: Vec<NodeView>,
+    /// What was committed a few seconds ago. None: the console has just started.
+    pub(crate) earlier: Option<Earlier>,
     /// By node: when it has last answered.
     pub(crate) heard_us: BTreeMap<String, i64>,
     /// By node: the last index of each group that it has told.
@@ -62,6 +68,8 @@ struct State {
     /// By node: a client that asks only it.
     clients: BTreeMap<String, Client>,
     history: History,
+    /// What was committed at the last samples, the oldest first.
+    looks: VecDeque<Earlier>,
 }
 
 /// The tasks' findings.
@@ -238,7 +246,7 @@ impl Watch {
                 self.after_denial().await;
                 continue;
             }
-            let is_calm = health::follows_calmly(&self.state().cluster.views, &node);
+            let is_calm = Health::of(&self.state().cluster).follows_calmly(&node);
             let _ = timeout_at(began + if is_calm { CALM_POLL } else { POLL }, stirred.changed()).await;
             sleep_until(began + SHORTEST_POLL).await;
         }
@@ -315,6 +323,7 @@ fn note(state: &mut State, node: &str, status: Result<v1::NodeStatus, String>, i
         if status.operation.as_ref().is_some_and(|running| running.what.starts_with("drill ")) {
             history.drilled.add(since);
         }
+        history.latencies.entry(node.to_owned()).or_default().add(now, status);
         let indexes = status.groups.iter().map(|group| (group.group, group.last_index));
         cluster.last_indexes.insert(node.to_owned(), indexes.collect());
     }
@@ -328,6 +337,10 @@ type Counted = (String, (u64, i64));
 
 /// Adds a sample. A rate compares two answers of one node, because nodes apply entries at different times.
 fn sample(state: &mut State, before: &mut Option<Counted>) {
+    state.looks.push_back(Earlier::of(&state.cluster.views));
+    if state.looks.len() > SAMPLES_TO_CATCH_UP {
+        state.cluster.earlier = state.looks.pop_front();
+    }
     let Cluster { views, heard_us, .. } = &state.cluster;
     let counted = views::steering(views).and_then(|status| {
         let entries = status.groups.iter().fold(0_u64, |sum, group| sum.saturating_add(group.entries));
@@ -351,8 +364,28 @@ fn sample(state: &mut State, before: &mut Option<Counted>) {
         let spent = geo.spent_entries.saturating_mul(100).div_ceil(geo.budget_entries.max(1));
         Some(if geo.exhausted.is_empty() { spent } else { 100 })
     };
+    let at_us = now_us();
+    let latency = |view: &NodeView| {
+        state.history.latencies.get(&view.info.name).map(|window| window.recent(at_us)).unwrap_or_default()
+    };
+    let of_node = |view: &NodeView| {
+        let lag = |&(_, leader): &(&str, &v1::GroupStatus)| {
+            // A new leader knows nothing of a node that it has not heard.
+            let known =
+                health::replica(leader, view.info.id).filter(|known| known.last_contact_ms.is_some())?;
+            Some(leader.last_index.saturating_sub(known.matched_index))
+        };
+        let sample = NodeSample {
+            p99_us: latency(view).percentile_us(99),
+            lag: leaders.iter().filter_map(lag).max(),
+            free_bytes: view.status.as_ref().ok().and_then(|status| Some(status.disk_space?.free_bytes)),
+        };
+        (view.info.name.clone(), sample)
+    };
     let sample = Sample {
-        at_us: now_us(),
+        at_us,
+        p99_us: views.iter().map(latency).fold(Histogram::default(), Histogram::plus).percentile_us(99),
+        nodes: views.iter().map(of_node).collect(),
         entries_a_second,
         remote_lag: leaders.iter().filter_map(remote_lag).max(),
         budget_percent: leaders.iter().filter_map(budget).max(),

@@ -1,4 +1,4 @@
-# Draining machines stops one node at a time.
+# Draining machines stops one node at a time, and none while another one is down, behind or without its vote.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:

@@ -70,9 +70,11 @@ spec:
             - { name: client, containerPort: 7201 }
             - { name: metrics, containerPort: 7301 }
             - { name: ready, containerPort: 7401 }
+          # The disruption budget counts ready pods, so only a voter that has caught up is ready.
           readinessProbe:
-            httpGet: { path: /ready, port: ready }
+            httpGet: { path: /voter, port: ready }
             periodSeconds: 2
+            timeoutSeconds: 2
           resources:
             requests: { cpu: "2", memory: 4Gi }
           securityContext:
@@ -167,9 +169,11 @@ spec:
             - { name: client, containerPort: 7201 }
             - { name: metrics, containerPort: 7301 }
             - { name: ready, containerPort: 7401 }
+          # The disruption budget counts ready pods, so only a voter that has caught up is ready.
           readinessProbe:
-            httpGet: { path: /ready, port: ready }
+            httpGet: { path: /voter, port: ready }
             periodSeconds: 2
+            timeoutSeconds: 2
           resources:
             requests: { cpu: "2", memory: 4Gi }
           securityContext:

@@ -1,8 +1,45 @@
-# Alerts for Tercet. The label `job` tells clusters apart. A refusal is an answer, so no rule counts refusals.
+# Alerts for Tercet. The label `job` tells clusters apart. No rule counts refusals that a caller has caused.
 # `runbook_url` is a section of Tercet's manual: put the address of your copy in front of it.
 groups:
   - name: tercet-service
     rules:
+      # Leaders say so, whether anybody pays or not. One that is deposed and does not know it yet is outvoted by its successor.
+      - alert: TercetPaymentsRefused
+        expr: max by (job, group, class) (tercet_payments_accepted) == 0
+        for: 20s
+        labels:
+          severity: critical
+        annotations:
+          summary: "Group {{ $labels.group }} refuses payments of class {{ $labels.class }}."
+          runbook_url: docs/monitoring.md#payments-are-refused
+      # For what comes and goes, what hits only some payments, and nodes of 0.2.0. It waits much longer than its window, so one fault does
+      # not fire it.
+      - alert: TercetAppendsRefused
+        expr: sum by (job, reason) (rate(tercet_refusals_total{reason=~"PLACEMENT_UNREACHABLE|DISK_FULL|DISK_STALLED|ACCOUNTS_FULL|HOLDS_FULL"}[2m])) > 0
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: "Appends keep being refused with {{ $labels.reason }}."
+          runbook_url: docs/monitoring.md#payments-are-refused
+      # Unlike TercetZoneDown it needs no earlier answer, so it also fires in a Prometheus that has never reached the cluster.
+      - alert: TercetClusterDown
+        expr: count by (job) (up{job=~"tercet.*"} == 0) > 1 unless on (job) up == 1
+        for: 30s
+        labels:
+          severity: critical
+        annotations:
+          summary: "No node answers Prometheus."
+          runbook_url: docs/monitoring.md#a-node-or-a-zone-is-down
+      # A group that is fenced, stopped for a takeover or quarantined has only the first of these series.
+      - alert: TercetGroupStopped
+        expr: count by (job, group) (tercet_group{what="quarantined"} and on (job, instance) up == 1) unless on (job, group) tercet_group{what="without_quorum_ms"}
+        for: 20s
+        labels:
+          severity: critical
+        annotations:
+          summary: "Group {{ $labels.group }} runs on no node that answers Prometheus. Ledger calls fail."
+          runbook_url: docs/monitoring.md#payments-are-refused
       - alert: TercetNodeDown
         expr: up{job=~"tercet.*"} == 0 or (up == 0 and on (job, instance) last_over_time(tercet_node_info[7d]))
         for: 1m
@@ -55,12 +92,22 @@ groups:
           runbook_url: docs/security.md#renew-certificates
       # The newest certificate that any node has seen counts. One with a short life is due only in its last third.
       - alert: TercetServiceCertificateExpiring
-        expr: max by (job, who) (tercet_service_certificate_expires_in_seconds - clamp_max(tercet_service_certificate_lifetime_seconds / 3, 14 * 86400)) < 0
+        expr: >-
+          max by (job, who) (tercet_service_certificate_expires_in_seconds - clamp_max(tercet_service_certificate_lifetime_seconds / 3, 14 * 86400)) < 0
+          and max by (job, who) (tercet_service_certificate_expires_in_seconds) > 0
         for: 30s
         labels:
           severity: warning
         annotations:
-          summary: "The certificate of {{ $labels.who }} expires soon, or has expired."
+          summary: "The certificate of {{ $labels.who }} expires soon."
+          runbook_url: docs/monitoring.md#a-services-certificate-expires
+      - alert: TercetServiceCertificateExpiring
+        expr: max by (job, who) (tercet_service_certificate_expires_in_seconds) <= 0
+        for: 30s
+        labels:
+          severity: critical
+        annotations:
+          summary: "The certificate of {{ $labels.who }} has expired, so its calls fail."
           runbook_url: docs/monitoring.md#a-services-certificate-expires
       - alert: TercetClientAuthorityExpiring
         expr: tercet_process{what="client_authority_expires_in_seconds"} < 30 * 86400

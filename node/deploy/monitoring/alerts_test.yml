@@ -94,6 +94,71 @@ tests:
         exp_samples:
           - { labels: '{alertname="TercetNoQuorum"}', value: 1 }
 
+  - name: a class is refused if no leader accepts it
+    interval: 1m
+    input_series:
+      - { series: 'tercet_payments_accepted{job="tercet", node="a1", group="0", class="city"}', values: "0x10" }
+      - { series: 'tercet_payments_accepted{job="tercet", node="a1", group="0", class="geo"}', values: "0x10" }
+      - { series: 'tercet_payments_accepted{job="tercet", node="b1", group="0", class="city"}', values: "1x10" }
+      - { series: 'tercet_payments_accepted{job="tercet", node="b1", group="0", class="geo"}', values: "1x5 0x5" }
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 5m
+        exp_samples: []
+      - expr: count by (alertname, class, severity) (ALERTS{alertstate="firing"})
+        eval_time: 7m
+        exp_samples:
+          - { labels: '{alertname="TercetPaymentsRefused", class="geo", severity="critical"}', value: 1 }
+
+  - name: refusals by the cluster's fault count when they go on
+    interval: 1m
+    input_series:
+      - { series: 'tercet_refusals_total{job="tercet", node="a1", reason="PLACEMENT_UNREACHABLE"}', values: "0 0 500x8 501+1x10" }
+    promql_expr_test:
+      - expr: max_over_time(ALERTS{alertstate="firing"}[10m])
+        eval_time: 10m
+        exp_samples: []
+      - expr: count by (alertname, reason, severity) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - { labels: '{alertname="TercetAppendsRefused", reason="PLACEMENT_UNREACHABLE", severity="critical"}', value: 1 }
+
+  - name: a cluster that has never answered is down, and so is a group that runs nowhere
+    interval: 1m
+    input_series:
+      - { series: 'up{job="tercet", instance="a1:7301"}', values: "0x5 1x10" }
+      - { series: 'up{job="tercet", instance="b1:7301"}', values: "0x5 1x10" }
+      - { series: 'tercet_group{job="tercet", instance="a1:7301", group="0", what="quarantined"}', values: "_x6 0x10" }
+      - { series: 'tercet_group{job="tercet", instance="b1:7301", group="0", what="quarantined"}', values: "_x6 0x10" }
+      - { series: 'tercet_group{job="tercet", instance="b1:7301", group="0", what="without_quorum_ms"}', values: "_x6 90x4 stale" }
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing", severity="critical"})
+        eval_time: 5m
+        exp_samples:
+          - { labels: '{alertname="TercetClusterDown"}', value: 1 }
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 10m
+        exp_samples: []
+      - expr: count by (alertname) (ALERTS{alertstate="firing", severity="critical"})
+        eval_time: 15m
+        exp_samples:
+          - { labels: '{alertname="TercetGroupStopped"}', value: 1 }
+
+  - name: a service's certificate is critical once it has expired
+    interval: 1m
+    input_series:
+      - { series: 'tercet_service_certificate_expires_in_seconds{job="tercet", node="a1", who="svc/gateway"}', values: "360-60x10" }
+      - { series: 'tercet_service_certificate_lifetime_seconds{job="tercet", node="a1", who="svc/gateway"}', values: "86400x10" }
+    promql_expr_test:
+      - expr: count by (severity) (ALERTS{alertstate="firing"})
+        eval_time: 5m
+        exp_samples:
+          - { labels: '{severity="warning"}', value: 1 }
+      - expr: count by (severity) (ALERTS{alertstate="firing"})
+        eval_time: 10m
+        exp_samples:
+          - { labels: '{severity="critical"}', value: 1 }
+
   - name: refusals do not hide unknown outcomes
     interval: 1m
     input_series:

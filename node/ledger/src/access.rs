@@ -323,6 +323,13 @@ impl Table {
         self.denied.iter().any(is_meant)
     }
 
+    /// Whether any certificate of this name is denied.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn denies_some_of(&self, who: &Who) -> bool {
+        self.denied.iter().any(|denied| denied.who == who.to_string())
+    }
+
     /// How many requests a caller may send each second. None: there is no limit.
     #[must_use]
     pub fn requests_per_second(&self, who: &Who) -> Option<u32> {

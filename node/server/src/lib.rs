@@ -5,6 +5,7 @@
 //! | [`rpc`] | gRPC services |
 //! | [`server`], [`node`], [`controller`] | start and wiring of a node; what its services share; cluster formation, node registry |
 //! | [`status`], [`metrics`], [`telemetry`] | status and Prometheus metrics |
+//! | `safety` | whether payments are accepted, whether this node counts as a voter, and whether a change would stop them |
 //! | [`audit`] | what operators have done |
 //! | `alarms` | caps, unsettled sessions, and what a calendar says is overdue |
 //! | `backup_age` | the newest point that a backup has reported |
@@ -23,6 +24,7 @@ pub mod drill;
 pub mod metrics;
 pub mod node;
 pub mod rpc;
+mod safety;
 pub mod server;
 pub mod status;
 pub mod telemetry;

@@ -5,6 +5,8 @@
 use std::sync::{Mutex, PoisonError};
 use std::time::Instant;
 
+use prometheus::core::Metric as _;
+use prometheus::proto::Bucket;
 use prometheus::{
     Encoder, Histogram, HistogramOpts, IntCounter, IntCounterVec, IntGaugeVec, Opts, Registry, TextEncoder,
 };
@@ -38,6 +40,7 @@ pub struct Metrics {
     refusals: IntCounterVec,
     pub(crate) leader_changes: IntCounter,
     pub(crate) node_info: IntGaugeVec,
+    pub(crate) payments_accepted: IntGaugeVec,
     pub(crate) replica_lag: IntGaugeVec,
     pub(crate) loss_rpo: IntGaugeVec,
     pub(crate) service_expires_in: IntGaugeVec,
@@ -64,6 +67,7 @@ impl Metrics {
         )?;
         let entries =
             IntCounter::new("tercet_entries_total", "Entries acknowledged to clients of this node")?;
+        // `NodeStatus.append_latency_counts` promises these bounds.
         let buckets = prometheus::exponential_buckets(0.000_25, 2.0, 16)?;
         let append_seconds = Histogram::with_opts(
             HistogramOpts::new("tercet_append_seconds", "Arrival of an append to its answer or time-out")
@@ -115,6 +119,11 @@ impl Metrics {
             journal: gauge("journal", "Caps, settlement and dates of a journal", &["journal", "what"])?,
             calendar: gauge("calendar", "The calendar of this node", &["what"])?,
             node_info: gauge("node_info", "Always 1", &["cluster", "site", "zone", "version"])?,
+            payments_accepted: gauge(
+                "payments_accepted",
+                "Whether a group that this node leads accepts payments of a class",
+                &["group", "class"],
+            )?,
             replica_lag: gauge(
                 "replica_lag_records",
                 "Log records that a peer lacks, in the groups that this node leads",
@@ -172,6 +181,16 @@ impl Metrics {
         })
     }
 
+    /// The number of appends in each bucket of the latency's histogram, and then of those beyond.
+    pub(crate) fn append_latency_counts(&self) -> Vec<u64> {
+        let metric = self.append_seconds.metric();
+        let histogram = metric.get_histogram();
+        let up_to = histogram.get_bucket().iter().map(Bucket::cumulative_count);
+        let mut before = 0;
+        let all = up_to.chain([histogram.get_sample_count()]);
+        all.map(|count| count.saturating_sub(std::mem::replace(&mut before, count))).collect()
+    }
+
     /// Counts a refusal to a client.
     pub(crate) fn refused(&self, reason: Reason) {
         self.refusals.with_label_values(&[reason.as_str()]).inc();
@@ -187,6 +206,7 @@ impl Metrics {
         for gauge in [group, node_info, replica_lag, loss_rpo, disk_free, backup_age, backup_stale_after] {
             gauge.reset();
         }
+        self.payments_accepted.reset();
         self.journal.reset();
         self.calendar.reset();
         self.backup_store_age.reset();
@@ -254,6 +274,15 @@ mod tests {
         let leads = |metrics: &Metrics| metrics.group.with_label_values(&["0", "is_leader"]).set(1);
         assert!(metrics.page(leads).contains("is_leader"));
         assert!(!metrics.page(|_| ()).contains("is_leader"));
+    }
+
+    #[test]
+    fn the_status_counts_each_append_in_the_bucket_that_the_protocol_names() {
+        let metrics = Metrics::new("a1").expect("metrics");
+        [0.000_2, 0.000_9, 0.000_9, 60.0]
+            .into_iter()
+            .for_each(|seconds| metrics.append_seconds.observe(seconds));
+        assert_eq!(metrics.append_latency_counts(), [1, 0, 2, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1]);
     }
 
     /// Regression: appends that timed out were not counted at all, so a cluster that answered nobody looked healthy.

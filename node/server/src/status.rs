@@ -194,6 +194,16 @@ impl Node {
         })
     }
 
+    /// The space on the file system of its data directory.
+    pub(crate) fn disk_space(&self) -> Option<v1::DiskSpace> {
+        let stat = rustix::fs::statvfs(self.identity.dir()).ok()?;
+        Some(v1::DiskSpace {
+            free_bytes: stat.f_bavail.saturating_mul(stat.f_frsize),
+            total_bytes: stat.f_blocks.saturating_mul(stat.f_frsize),
+            reserve_bytes: self.topology.limits.disk_reserve_bytes,
+        })
+    }
+
     /// Whether the cluster's registry lacks this node's data directory, as far as this node has applied the log. That is also the
     /// case while the cluster is being formed: entries are acknowledged before their holders are registered.
     fn is_unregistered(&self) -> bool {

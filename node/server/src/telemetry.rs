@@ -11,6 +11,7 @@ use axum::routing::get;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use hyper_util::service::TowerToHyperService;
+use tercet_health::Verdict;
 use tercet_proto::tls::now_s;
 use tercet_proto::v1::{self, DurabilityClass};
 use tokio::task::JoinSet;
@@ -21,6 +22,7 @@ use crate::node::Node;
 use crate::placement::Class;
 use crate::replica::groups::Standing;
 use crate::room::free_bytes;
+use crate::safety;
 
 // Their paths in commit 0160162.
 pub use crate::metrics::{Metrics, resident_bytes};
@@ -55,6 +57,13 @@ fn read_named(node: &Node, told: &v1::NodeStatus, metrics: &Metrics) {
             let labels = [door.port, who.as_str()];
             metrics.service_expires_in.with_label_values(&labels).set(valid.end - now_s);
             metrics.service_lifetime.with_label_values(&labels).set(valid.end - valid.start);
+        }
+    }
+    for group in safety::own(node, told.clone()).groups.iter().filter(|group| group.leader.is_some()) {
+        for class in Class::ALL {
+            let is_accepted = group.service(class).verdict() != Verdict::Refused;
+            let labels = [group.number.to_string(), class.to_string()];
+            metrics.payments_accepted.with_label_values(&labels).set(is_accepted.into());
         }
     }
     for group in told.groups.iter().filter(|group| group.leader_id == told.node_id) {

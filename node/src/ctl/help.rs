@@ -33,6 +33,7 @@ const HEADINGS: [(&str, &[&str]); 8] = [
     (
         "Cluster",
         &[
+            "health",
             "status",
             "console",
             "topology",

@@ -64,7 +64,8 @@ pub(crate) struct ServeArgs {
     /// Listens on this address, on the topology's ports; others still dial the topology's addresses. For NAT and containers
     #[arg(long, value_name = "IP")]
     bind: Option<IpAddr>,
-    /// Answers plain HTTP `/ready` on this HOST:PORT: 200 while ledger calls can be served, otherwise 503. For probes and load balancers
+    /// Answers probes in plain HTTP on this HOST:PORT: `/ready` with 200 while ledger calls can be served, `/voter` while the node also votes
+    /// and has caught up, and otherwise with 503
     #[arg(long, value_name = "ADDRESS", value_parser = host_and_port)]
     ready_listen: Option<String>,
     /// The calendar by which it raises alarms, such as for a missed cut-off; it is read again every few seconds

@@ -4,8 +4,6 @@
 //! For other changes group 0 comes last: it has the registry of nodes, and a replaced node may return only when it votes in no
 //! group any more.
 
-use std::time::{Duration, Instant};
-
 use clap::{Args, Subcommand};
 use serde_json::json;
 use tercet_proto::client::Client;
@@ -20,10 +18,6 @@ use crate::common::exit::Failure;
 use crate::common::members::{calls, change_all, changes};
 use crate::common::output::{notice, print, printable};
 use crate::common::views;
-
-/// How long a leader may take to hear from the members after a change.
-const SETTLE_TIMEOUT: Duration = Duration::from_secs(1);
-const SETTLE_PAUSE: Duration = Duration::from_millis(100);
 
 /// `tercet member VERB`.
 #[derive(Debug, Subcommand)]
@@ -149,14 +143,9 @@ async fn change(args: ChangeArgs, change: Change) -> Result<(), Failure> {
 
 /// What does not work after a change. The change is made, whether the nodes answer now or not.
 async fn weaknesses(client: &Client) -> Vec<String> {
-    let deadline = Instant::now() + SETTLE_TIMEOUT;
-    loop {
-        let found = checks::weaknesses(&views::gather(client).await.unwrap_or_default());
-        if found.is_empty() || Instant::now() >= deadline {
-            return found;
-        }
-        tokio::time::sleep(SETTLE_PAUSE).await;
-    }
+    let Ok(topology) = client.topology().await else { return Vec::new() };
+    let (safety, views) = views::confirmed(client, &topology.nodes).await;
+    checks::weaknesses(&safety, &views)
 }
 
 async fn list(args: ListArgs) -> Result<(), Failure> {

@@ -2,12 +2,14 @@
 
 use clap::{Args, Subcommand, ValueEnum};
 use serde_json::json;
+use tercet_health::{Class, Service};
 use tercet_proto::v1;
 
 use crate::common::approvals::{ApprovalArgs, call, in_each_group};
 use crate::common::connect::EndpointArgs;
 use crate::common::exit::Failure;
-use crate::common::output::print;
+use crate::common::output::{print, warn};
+use crate::common::views;
 
 /// `tercet policy VERB`.
 #[derive(Debug, Subcommand)]
@@ -81,12 +83,20 @@ pub(crate) async fn policy(command: PolicyCommand) -> Result<(), Failure> {
         PolicyCommand::Show(args) => (args.endpoint.connect()?, args.json),
         PolicyCommand::Set(args) => (args.endpoint.connect()?, args.json),
     };
-    let groups = client.topology().await?.groups;
+    let v1::TopologyInfo { groups, nodes, .. } = client.topology().await?;
     let mut shown = Vec::new();
     for group in 0..groups {
         shown.push(client.policy(group).await?);
     }
     if let PolicyCommand::Set(args) = &command {
+        if matches!(args.geo, Some(Regime::Required)) {
+            let (safety, _) = views::confirmed(&client, &nodes).await;
+            if safety.groups.iter().any(|group| group.service(Class::Geo) == Service::AsCity) {
+                warn(
+                    "class geo goes without the remote site now: under this policy it is refused until that is back",
+                );
+            }
+        }
         let request = |now: v1::GroupPolicy| v1::SetPolicyRequest {
             group: now.group,
             policy: Some(args.over(now.next.or(now.in_force).unwrap_or_default())),

@@ -32,7 +32,7 @@ Asks one endpoint for the topology, then every node of it for its own view. `lag
 from the leader's. Below, as the leader knows it: how far each class is placed, what is degraded and why, and for each zone
 and site what its loss would mean now: who would lead, the RPO of each class in entries and milliseconds, and whether entries
 would still be taken. Then the age and the store of the backup, if there is one.
-Exit code 0 as long as one endpoint answers; unreachable nodes are shown as such.")]
+Exit code 0 as long as one endpoint answers; unreachable nodes are shown as such. For monitors, use `tercet health`.")]
 pub(crate) struct StatusArgs {
     #[command(flatten)]
     endpoint: EndpointArgs,

@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use serde_json::{Value, json};
+use tercet_health::Safety;
 use tercet_proto::canonical::sha256;
 use tercet_proto::client::Client;
 use tercet_proto::v1;
@@ -18,7 +19,7 @@ use tercet_proto::v1;
 use crate::common::checks::{self, Check};
 use crate::common::connect::EndpointArgs;
 use crate::common::exit::{Exit, Failure};
-use crate::common::leadership::{ATTEMPT_PAUSE, Goal, ensure_zone, move_all, successors};
+use crate::common::leadership::{Goal, ensure_zone, move_all, successors};
 use crate::common::output::print;
 use crate::common::views::{self, NodeView};
 
@@ -26,7 +27,6 @@ use crate::common::views::{self, NodeView};
 const LASTS_MS: u64 = 30_000;
 /// How long a new leader may take to hear from the other nodes.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(5);
-const SETTLE_PAUSE: Duration = Duration::from_millis(50);
 
 /// Arguments that both verbs have.
 #[derive(Debug, Args)]
@@ -111,8 +111,9 @@ async fn carry_out(
 ) -> Result<(), Failure> {
     // In this order: before a leader names a successor, it finds out who is still in contact.
     let successors = successors(client, topology, goal).await?;
-    let views = views::gather(client).await?;
-    let checks = checks::checks(topology, &views, &successors, goal.evacuated.as_deref(), Some(&goal.what));
+    let (safety, views) = views::confirmed(client, &topology.nodes).await;
+    let evacuated = goal.evacuated.as_deref().map(|zone| (zone, &safety));
+    let checks = checks::checks(topology, &views, &successors, evacuated, Some(&goal.what));
     if !how.json {
         print(&checks::describe(&checks))?;
     }
@@ -123,11 +124,11 @@ async fn carry_out(
         Vec::new()
     };
     let after = match &goal.evacuated {
-        Some(zone) if !moved.is_empty() => Some((zone, settled_without(client, topology, goal, zone).await?)),
+        Some(zone) if !moved.is_empty() => Some((zone, settled_without(client, topology, goal, zone).await)),
         _ => None,
     };
-    let left = after.as_ref().map(|(zone, views)| checks::has_left(views, zone));
-    let newest = after.as_ref().map_or(&views, |(_, views)| views);
+    let left = after.as_ref().map(|(zone, (safety, views))| checks::has_left(safety, views, zone));
+    let newest = after.as_ref().map_or(&safety, |(_, (safety, _))| safety);
     let stops: Vec<&str> =
         goal.evacuated.iter().flat_map(|zone| checks::stops_without(newest, zone)).collect();
     if how.json {
@@ -162,12 +163,12 @@ async fn carry_out(
             Err(Failure::failed(format!("zone {zone} must not be stopped now: {why}; {mend}")))
         }
         _ if how.json => Ok(()),
-        _ => verdict(goal, &views, &stops, how.dry_run).map_or(Ok(()), |verdict| print(&verdict)),
+        _ => verdict(goal, &safety, &views, &stops, how.dry_run).map_or(Ok(()), |verdict| print(&verdict)),
     }
 }
 
-/// The last line of an operation that has passed its checks. `views` are from before it. None: there is nothing to add.
-fn verdict(goal: &Goal, views: &[NodeView], stops: &[&str], is_dry: bool) -> Option<String> {
+/// The last line of an operation that has passed its checks. `safety` and `views` are from before it. None: there is nothing to add.
+fn verdict(goal: &Goal, safety: &Safety, views: &[NodeView], stops: &[&str], is_dry: bool) -> Option<String> {
     if let Some(zone) = &goal.evacuated {
         let verdict = match is_dry {
             true => format!("nothing was done; zone {zone} can be evacuated"),
@@ -179,7 +180,7 @@ fn verdict(goal: &Goal, views: &[NodeView], stops: &[&str], is_dry: bool) -> Opt
     let ends = if is_dry { "would end" } else { "has ended" };
     let ended = checks::evacuated(views)
         .map(|zone| format!("the evacuation of zone {zone} {ends}: evacuate it again before you stop it"));
-    let said: Vec<String> = ended.into_iter().chain(checks::weaknesses(views)).collect();
+    let said: Vec<String> = ended.into_iter().chain(checks::weaknesses(safety, views)).collect();
     (!said.is_empty()).then(|| said.join("; "))
 }
 
@@ -215,24 +216,16 @@ async fn settled_without(
     topology: &v1::TopologyInfo,
     goal: &Goal,
     zone: &str,
-) -> Result<Vec<NodeView>, Failure> {
+) -> (Safety, Vec<NodeView>) {
     let deadline = Instant::now() + SETTLE_TIMEOUT;
-    let mut has_waited = false;
     loop {
-        let views = views::gather(client).await?;
-        if checks::led_from(&views, zone).next().is_some() && Instant::now() < deadline {
+        let (safety, views) = views::confirmed(client, &topology.nodes).await;
+        if checks::has_left(&safety, &views, zone).is_fine() || Instant::now() >= deadline {
+            return (safety, views);
+        }
+        if checks::led_from(&views, zone).next().is_some() {
             // An election has brought leadership back. If it cannot be moved again, the verdict says so.
             drop(move_all(client, topology, goal).await);
-            continue;
         }
-        let is_fine = checks::has_left(&views, zone).is_fine();
-        if is_fine && (has_waited || checks::stops_without(&views, zone).is_empty())
-            || Instant::now() >= deadline
-        {
-            return Ok(views);
-        }
-        // Class geo needs the most distant nodes, whose answers come last.
-        tokio::time::sleep(if is_fine { ATTEMPT_PAUSE } else { SETTLE_PAUSE }).await;
-        has_waited |= is_fine;
     }
 }

@@ -1,11 +1,13 @@
 //! The checks before leadership is moved on purpose, and before a drill.
 //!
-//! Invariant: the checks only read what the nodes have said, so a dry run sees what the operation itself would see.
+//! Invariants: the checks only read what the nodes have said, so a dry run sees what the operation itself would see; what a loss would stop
+//! is decided by [`tercet_health`].
 
 use std::collections::BTreeSet;
 use std::sync::LazyLock;
 
 use serde_json::{Value, json};
+use tercet_health::{Class, Safety, Service, Verdict};
 use tercet_proto::v1;
 
 use crate::common::output::{Column, table, utc};
@@ -39,13 +41,13 @@ impl Check {
     }
 }
 
-/// All checks. `successors` is the answer of each group's leader to who would lead, `evacuated` the zone that is to be left.
-/// `own` describes the operation that is to begin: an earlier run of it that has died is not in the way.
+/// All checks. `successors` is the answer of each group's leader to who would lead, `evacuated` the zone that is to be left,
+/// with the state of payments. `own` describes the operation that is to begin: an earlier run of it that has died is not in the way.
 pub(crate) fn checks(
     topology: &v1::TopologyInfo,
     views: &[NodeView],
     successors: &[(u32, Result<String, String>)],
-    evacuated: Option<&str>,
+    evacuated: Option<(&str, &Safety)>,
     own: Option<&str>,
 ) -> Vec<Check> {
     let successor = |(group, found): &(u32, Result<String, String>)| Check {
@@ -88,7 +90,7 @@ pub(crate) fn checks(
         why: "two operations at once would work against each other",
         mend: "wait until it has ended",
     });
-    if let Some(zone) = evacuated {
+    if let Some((zone, safety)) = evacuated {
         let other = self::evacuated(views).filter(|other| other != zone);
         checks.push(Check {
             what: "other evacuations".into(),
@@ -96,7 +98,7 @@ pub(crate) fn checks(
             why: "an evacuated zone may be stopped at any moment",
             mend: "end that with `tercet switchover` when the zone is back",
         });
-        checks.push(without(views, zone));
+        checks.push(without(safety, zone));
     }
     checks
 }
@@ -115,44 +117,49 @@ pub(crate) fn evacuated(views: &[NodeView]) -> Option<String> {
     Some(preference(views).avoided).filter(|zone| has_voter(views, zone))
 }
 
+const GEO_DEGRADED: &str = "class geo is degraded to city, and refused once its budget is spent";
+const GEO_REFUSED: &str = "class geo is refused";
+
 /// What becomes of class `geo` in a group while it cannot be reached.
 pub(crate) fn geo_without_its_sites(status: &v1::GroupStatus) -> &'static str {
-    if status.geo_regime == "adaptive" {
-        "class geo is degraded to city, and refused once its budget is spent"
-    } else {
-        "class geo is refused"
-    }
+    if status.geo_regime == "adaptive" { GEO_DEGRADED } else { GEO_REFUSED }
+}
+
+/// The members in a zone.
+fn nodes_of(safety: &Safety, zone: &str) -> BTreeSet<u64> {
+    let members = safety.groups.iter().flat_map(|group| &group.members);
+    members.filter(|member| member.zone == zone).map(|member| member.id).collect()
 }
 
 /// What stops working while a zone is down, although the cluster goes on.
-pub(crate) fn stops_without(views: &[NodeView], zone: &str) -> BTreeSet<&'static str> {
-    let keeps_geo = |loss: &v1::LossStatus| loss.kind == "zone" && loss.name == zone && loss.geo_writable;
-    let hit = leaders(views).filter(|(_, status)| !status.losses.iter().any(keeps_geo));
-    hit.map(|(_, status)| geo_without_its_sites(status)).collect()
+pub(crate) fn stops_without(safety: &Safety, zone: &str) -> BTreeSet<&'static str> {
+    let lost = nodes_of(safety, zone);
+    let effect = |service| match service {
+        Service::Accepted | Service::Alone => None,
+        Service::AsCity => Some(GEO_DEGRADED),
+        Service::Delayed => Some("class geo waits for a voter that has not caught up"),
+        _ => Some(GEO_REFUSED),
+    };
+    safety.groups.iter().filter_map(|group| effect(group.service_without(Class::Geo, &lost))).collect()
 }
 
-/// What does not work now, and which zones the cluster cannot do without.
-pub(crate) fn weaknesses(views: &[NodeView]) -> Vec<String> {
-    let (mut stopped, mut fatal) = (BTreeSet::new(), BTreeSet::new());
-    for (_, status) in leaders(views) {
-        let unreachable = |class| {
-            let found = status.classes.iter().find(|found| found.durability_class() == class);
-            found.map(|found| &found.unreachable).filter(|why| !why.is_empty())
-        };
-        if let Some(why) = unreachable(v1::DurabilityClass::City) {
-            stopped.insert(format!("all appends are refused ({why})"));
-        } else if let Some(why) = unreachable(v1::DurabilityClass::Geo) {
-            stopped.insert(format!("{} ({why})", geo_without_its_sites(status)));
-        }
-        let zones = status.losses.iter().filter(|loss| loss.kind == "zone" && is_fatal(loss));
-        fatal.extend(zones.map(|loss| loss.name.as_str()));
+/// What does not work now, and which zones and nodes the cluster cannot do without.
+pub(crate) fn weaknesses(safety: &Safety, views: &[NodeView]) -> Vec<String> {
+    let mut found = Vec::new();
+    match Class::ALL.map(|class| safety.service(class)) {
+        [city, _] if city.verdict() == Verdict::Refused => found.push(format!("all appends are {city}")),
+        [_, geo] if geo.verdict() == Verdict::Refused => found.push(format!("class geo is {geo}")),
+        [_, Service::AsCity] => found.push(GEO_DEGRADED.to_owned()),
+        _ => {}
     }
-    let mut found = Vec::from_iter(stopped);
-    if !fatal.is_empty() {
-        let zones: Vec<&str> = fatal.iter().copied().collect();
-        found.push(format!("the loss of zone {} would stop the cluster", zones.join(" or of zone ")));
+    let fatal = safety.smallest_losses(Class::City);
+    if !fatal.zones.is_empty() {
+        found.push(format!("the loss of zone {} would stop the cluster", fatal.zones.join(" or of zone ")));
     }
-    let evacuated = evacuated(views).filter(|zone| fatal.contains(zone.as_str()));
+    if let Some((1, nodes)) = fatal.any_of() {
+        found.push(format!("so would that of node {} alone", nodes.join(" or ")));
+    }
+    let evacuated = evacuated(views).filter(|zone| fatal.zones.contains(zone));
     found.extend(evacuated.map(|zone| format!("zone {zone} must not be stopped, although it is evacuated")));
     found
 }
@@ -163,21 +170,18 @@ pub(crate) fn is_fatal(loss: &v1::LossStatus) -> bool {
 }
 
 /// Whether the cluster can go on without a zone now, and what it would not do.
-pub(crate) fn without(views: &[NodeView], zone: &str) -> Check {
-    let of_zone = |(group, status): (u32, &v1::GroupStatus)| {
-        let loss = status.losses.iter().find(|loss| loss.kind == "zone" && loss.name == zone).cloned();
-        (group, loss.unwrap_or_default())
-    };
-    let losses: Vec<(u32, v1::LossStatus)> = leaders(views).map(of_zone).collect();
-    let stuck = losses.iter().filter(|(_, loss)| is_fatal(loss));
-    let stuck = stuck.map(|(group, _)| format!("group {group} could not go on"));
-    let is_geo_writable = losses.iter().all(|(_, loss)| loss.geo_writable);
-    let fine = if is_geo_writable { "the others go on" } else { "the others go on, without class geo" };
+pub(crate) fn without(safety: &Safety, zone: &str) -> Check {
+    let lost = nodes_of(safety, zone);
+    // A leader with a full disk refuses appends now, but an evacuation of its zone ends that.
+    let stuck = safety.groups.iter().filter(|group| group.could_place_without(&lost, false) != Some(true));
+    let stuck = stuck.map(|group| format!("group {} could not go on", group.number));
+    let keeps_geo = stops_without(safety, zone).is_empty();
+    let fine = if keeps_geo { "the others go on" } else { "the others go on, without class geo" };
     Check {
         what: format!("without zone {zone}"),
         found: all_fine(stuck, fine),
         why: "the other zones need a majority in two zones to acknowledge anything",
-        mend: "start the nodes that are missing in the other zones",
+        mend: "start the nodes that are missing in the other zones, and let them catch up",
     }
 }
 
@@ -191,8 +195,8 @@ pub(crate) fn led_from<'v>(views: &'v [NodeView], zone: &'v str) -> impl Iterato
 }
 
 /// Like [`without`], after an evacuation: no group may be led from the zone either.
-pub(crate) fn has_left(views: &[NodeView], zone: &str) -> Check {
-    let check = without(views, zone);
+pub(crate) fn has_left(safety: &Safety, views: &[NodeView], zone: &str) -> Check {
+    let check = without(safety, zone);
     match led_from(views, zone).next() {
         Some(group) if check.is_fine() => {
             Check { found: Err(format!("it leads group {group} again")), mend: "repeat the command", ..check }
@@ -253,29 +257,34 @@ fn disk_troubles(views: &[NodeView]) -> impl Iterator<Item = String> {
 mod tests {
     use super::*;
 
-    fn view(name: &str, group: v1::GroupStatus) -> NodeView {
-        let info = v1::NodeInfo { name: name.to_owned(), ..v1::NodeInfo::default() };
-        NodeView { info, status: Ok(v1::NodeStatus { groups: vec![group], ..v1::NodeStatus::default() }) }
-    }
-
-    fn leader() -> v1::GroupStatus {
-        let loss = v1::LossStatus {
-            kind: "zone".into(),
-            name: "a".into(),
-            leader_zone: "b".into(),
-            city_writable: true,
-            ..v1::LossStatus::default()
+    /// The default topology, led by a1. `change` gets the leader's status.
+    fn cluster(change: impl Fn(&mut v1::NodeStatus)) -> Vec<NodeView> {
+        let view = |(id, name): (u64, &str)| {
+            let (zone, site) = (name[..1].into(), if id == 5 { "west" } else { "east" }.into());
+            let info = v1::NodeInfo { id, name: name.into(), zone, site, ..Default::default() };
+            let replica = |node_id| v1::ReplicaStatus {
+                node_id,
+                matched_index: 9_000,
+                last_contact_ms: Some(0),
+                ..Default::default()
+            };
+            let geo =
+                v1::ClassStatus { durability_class: v1::DurabilityClass::Geo.into(), ..Default::default() };
+            let group = v1::GroupStatus {
+                role: if id == 1 { "leader" } else { "follower" }.into(),
+                committed_index: 9_000,
+                voter_ids: (1..=5).collect(),
+                replicas: (1..=5).map(replica).collect(),
+                classes: vec![geo],
+                ..Default::default()
+            };
+            let mut status = v1::NodeStatus { node: name.into(), groups: vec![group], ..Default::default() };
+            if id == 1 {
+                change(&mut status);
+            }
+            NodeView { info, status: Ok(status) }
         };
-        let geo = v1::ClassStatus {
-            durability_class: v1::DurabilityClass::Geo.into(),
-            ..v1::ClassStatus::default()
-        };
-        v1::GroupStatus {
-            role: "leader".into(),
-            losses: vec![loss],
-            classes: vec![geo],
-            ..Default::default()
-        }
+        (1..).zip(["a1", "a2", "b1", "b2", "c1"]).map(view).collect()
     }
 
     fn found(views: &[NodeView], successor: Result<String, String>) -> Vec<String> {
@@ -283,7 +292,7 @@ mod tests {
             &v1::TopologyInfo::default(),
             views,
             &[(0, successor)],
-            Some("a"),
+            Some(("a", &Safety::of(views, None))),
             Some("evacuation of zone a"),
         );
         let troubles =
@@ -293,65 +302,80 @@ mod tests {
 
     #[test]
     fn a_healthy_cluster_passes_and_says_what_it_would_do_without() {
-        let views = [view("a1", leader()), view("b1", v1::GroupStatus::default())];
+        let views = cluster(|_| {});
         assert_eq!(found(&views, Ok("b1".into())), Vec::<String>::new());
-        assert_eq!(without(&views, "a").found, Ok("the others go on, without class geo".into()));
+        let safety = Safety::of(&views, None);
+        assert_eq!(without(&safety, "a").found, Ok("the others go on".into()));
+        assert_eq!(without(&safety, "c").found, Ok("the others go on, without class geo".into()));
     }
 
     #[test]
     fn a_second_zone_is_not_evacuated_and_a_repetition_is_no_other_operation() {
-        let with = |zone: &str, voter_ids| {
-            let mut views = [view("a1", v1::GroupStatus { voter_ids, ..leader() })];
-            views[0].info.zone = zone.into();
-            let status = views[0].status.as_mut().unwrap();
-            status.leader_preference =
-                Some(v1::LeaderPreference { first: String::new(), avoided: zone.into() });
-            status.operation =
-                Some(v1::RunningOperation { what: "evacuation of zone a".into(), until_us: 0 });
+        let with = |zone: &str| {
+            let views = cluster(|status| {
+                status.leader_preference =
+                    Some(v1::LeaderPreference { first: String::new(), avoided: zone.into() });
+                status.operation =
+                    Some(v1::RunningOperation { what: "evacuation of zone a".into(), until_us: 0 });
+            });
             found(&views, Ok("c1".into()))
         };
-        assert_eq!(with("b", vec![0]), ["other evacuations: zone b is evacuated"]);
-        assert_eq!(with("a", vec![0]), [""; 0]);
-        assert_eq!(with("b", Vec::new()), [""; 0], "nobody votes there");
+        assert_eq!(with("b"), ["other evacuations: zone b is evacuated"]);
+        assert_eq!(with("a"), [""; 0]);
+        assert_eq!(with("d"), [""; 0], "nobody votes there");
     }
 
     #[test]
     fn a_zone_that_leads_again_is_not_evacuated() {
-        let mut views = [view("a1", leader())];
-        assert!(has_left(&views, "a").is_fine());
-        views[0].info.zone = "a".into();
-        assert_eq!(has_left(&views, "a").found, Err("it leads group 0 again".into()));
+        let views = cluster(|_| {});
+        let safety = Safety::of(&views, None);
+        assert!(has_left(&safety, &views, "b").is_fine());
+        assert_eq!(has_left(&safety, &views, "a").found, Err("it leads group 0 again".into()));
     }
 
     #[test]
     fn what_stops_depends_on_the_policy() {
-        let stops = |regime: &str, geo_writable| {
-            let mut led = v1::GroupStatus { geo_regime: regime.into(), ..leader() };
-            led.losses[0].geo_writable = geo_writable;
-            Vec::from_iter(stops_without(&[view("a1", led)], "a")).concat()
+        let stops = |regime: &str, zone| {
+            let views = cluster(|status| status.groups[0].geo_regime = regime.into());
+            Vec::from_iter(stops_without(&Safety::of(&views, None), zone)).concat()
         };
-        assert_eq!(stops("required", true), "");
-        assert_eq!(stops("required", false), "class geo is refused");
-        assert!(stops("adaptive", false).contains("degraded"));
+        assert_eq!(stops("required", "a"), "");
+        assert_eq!(stops("required", "c"), "class geo is refused");
+        assert!(stops("adaptive", "c").contains("degraded"));
     }
 
-    /// Regression: a group whose leader did not answer was skipped, and the zone could be stopped for all that the check knew.
+    /// Regression: a group whose leader did not answer was skipped, and so was the lag of a voter that answered.
     #[test]
-    fn a_group_without_a_leader_is_no_reason_to_stop_a_zone() {
-        let views = [view("a1", v1::GroupStatus::default()), view("b1", v1::GroupStatus::default())];
-        assert_eq!(without(&views, "a").found, Err("group 0 could not go on".into()));
+    fn a_zone_is_not_stopped_without_a_leader_or_for_a_voter_that_is_far_behind() {
+        let changes: [fn(&mut v1::NodeStatus); 2] =
+            [|status| status.groups[0].role.clear(), |status| status.groups[0].replicas[3].matched_index = 1];
+        for change in changes {
+            let safety = Safety::of(&cluster(change), None);
+            assert_eq!(without(&safety, "a").found, Err("group 0 could not go on".into()));
+        }
+    }
+
+    #[test]
+    fn single_nodes_that_the_cluster_depends_on_are_named() {
+        let views = cluster(|status| {
+            status.groups[0].replicas[2..4].iter_mut().for_each(|b| b.last_contact_ms = None)
+        });
+        assert_eq!(
+            weaknesses(&Safety::of(&views, None), &views),
+            [
+                "the loss of zone a or of zone c would stop the cluster",
+                "so would that of node a1 or a2 or c1 alone"
+            ]
+        );
     }
 
     #[test]
     fn everything_in_the_way_is_named() {
-        let mut led = leader();
-        led.losses[0].city_writable = false;
-        led.classes[0].oldest_wait_ms = 3_000;
-        led.replicas =
-            vec![v1::ReplicaStatus { takes_no_entries: "b2 is full".into(), ..Default::default() }];
-        let mut views = [view("a1", led), view("b1", v1::GroupStatus::default())];
-        let running = v1::RunningOperation { what: "drill".into(), until_us: 0 };
-        views[1].status.as_mut().unwrap().operation = Some(running);
+        let views = cluster(|status| {
+            status.groups[0].classes[0].oldest_wait_ms = 3_000;
+            status.groups[0].replicas[3].takes_no_entries = "b2 is full".into();
+            status.operation = Some(v1::RunningOperation { what: "drill".into(), until_us: 0 });
+        });
         assert_eq!(
             found(&views, Err("b1: it is 900 entries behind".into())),
             [

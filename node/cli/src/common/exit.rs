@@ -25,7 +25,8 @@ Exit codes:
   6   done in part: the message says what was refused
   70  the node stopped for good, because storage failed, or its whole directory was copied, put back or emptied: look before it is restarted
   78  the data directory is not whole, is another node's or has an older or newer format, or a key or certificate does not fit: starting again
-      does not help before somebody has looked";
+      does not help before somebody has looked
+  `tercet health` has the codes of monitoring plugins instead: see its help";
 
 /// The exit code of the process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

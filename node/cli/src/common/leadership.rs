@@ -11,8 +11,7 @@ use crate::common::views::NodeView;
 
 /// How many times a move is tried, and the pause in between. A successor may die, and the others have to notice.
 const ATTEMPTS: u32 = 3;
-
-pub(crate) const ATTEMPT_PAUSE: Duration = Duration::from_secs(1);
+const ATTEMPT_PAUSE: Duration = Duration::from_secs(1);
 
 /// What an operation is to achieve.
 pub(crate) struct Goal {

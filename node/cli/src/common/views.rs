@@ -5,6 +5,7 @@
 use std::time::Duration;
 
 use futures::future::join_all;
+use tercet_health::{Safety, Verdict};
 use tercet_proto::client::Client;
 use tercet_proto::v1;
 pub use tercet_proto::views::NodeView;
@@ -15,6 +16,8 @@ use crate::common::exit::Failure;
 
 /// Time limit for a node's answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+/// Only a topology with very long round trips takes this long to tell who is in contact.
+const CONFIRM_LIMIT: Duration = Duration::from_secs(30);
 
 /// Asks the cluster for its topology and every node of it for its status.
 ///
@@ -35,6 +38,12 @@ pub(crate) async fn ask_all(client: &Client, nodes: Vec<v1::NodeInfo>) -> Vec<No
         NodeView { info, status }
     });
     join_all(asked).await
+}
+
+/// Whether payments are safe, by statuses that are fresh enough for a decision; and the last of these.
+pub(crate) async fn confirmed(client: &Client, nodes: &[v1::NodeInfo]) -> (Safety, Vec<NodeView>) {
+    let is_safe = |safety: &Safety| safety.verdict() == Verdict::Safe;
+    tercet_health::confirm(|| ask_all(client, nodes.to_vec()), is_safe, CONFIRM_LIMIT).await
 }
 
 /// Where operators want leadership to be.

@@ -3,16 +3,17 @@
 //! Only the browser knows where the tiles lie, so the script gives each line its course.
 
 use maud::{Markup, html};
+use tercet_health::State;
 use tercet_proto::money::format_count;
 use tercet_proto::v1;
 use tercet_proto::views::{self, NodeState, NodeView};
 
-use super::Context;
 use super::parts::{badge, bar, button_to};
+use super::{Context, nodes};
 use crate::figures::{duration, ms_between};
-use crate::health::{self, working_leader};
+use crate::health::{self, Health, working_leader};
 use crate::route::View;
-use crate::words::{Lang, Tone, say};
+use crate::words::{Tone, say};
 
 /// The widest part that the style sheet knows, in tiles.
 const WIDEST: usize = 6;
@@ -24,6 +25,7 @@ pub(super) fn id_of(loss: &v1::LossStatus) -> String {
 
 struct Map<'a> {
     context: &'a Context<'a>,
+    health: &'a Health<'a>,
     group: u32,
     leader: Option<(&'a str, &'a v1::GroupStatus)>,
     /// The loss whose switch is on.
@@ -45,13 +47,49 @@ fn by_place<'a>(
     places
 }
 
-pub(super) fn map(context: &Context<'_>, group: u32, loss: Option<&v1::LossStatus>) -> Markup {
-    let views = &context.cluster.views;
-    let map = Map { context, group, leader: working_leader(views, group), loss };
-    // A voter that a takeover has left out stays on the map. One that was removed does not.
+/// A voter that a takeover has left out stays on the map. One that was removed does not.
+pub(super) fn shown(views: &[NodeView]) -> Vec<&NodeView> {
     let is_shown =
         |view: &&NodeView| view.info.role != "former" || views::state(views, view) != NodeState::NoMember;
-    let nodes: Vec<&NodeView> = views.iter().filter(is_shown).collect();
+    views.iter().filter(is_shown).collect()
+}
+
+/// What is to be said of a node first.
+pub(super) fn standing<'a>(
+    context: &Context<'_>,
+    health: &Health<'_>,
+    group: u32,
+    view: &'a NodeView,
+) -> (Tone, &'a str) {
+    let (lang, views) = (context.lang, &context.cluster.views);
+    let role = views::group_of(view, group).map_or("stopped", |status| status.role.as_str());
+    let leader = working_leader(views, group).map(|(name, _)| name);
+    match (views::state(views, view), health.state(group, view)) {
+        (NodeState::Unreachable, _) => (Tone::Bad, lang.t("Unreachable", "无法连接")),
+        (NodeState::NotFenced, _) => (Tone::Bad, lang.t("Not fenced", "未隔离")),
+        (NodeState::Fenced, _) => (Tone::Warn, lang.role("fenced")),
+        (NodeState::NoMember, _) => (Tone::Warn, lang.t("No member", "非成员")),
+        _ if ["stopped", "quarantined"].contains(&role) => (Tone::Bad, lang.role(role)),
+        (_, Some(State::Silent)) => (Tone::Bad, lang.t("Cut off", "与主节点失联")),
+        (_, Some(State::TakesNoEntries)) => (Tone::Warn, lang.t("Takes no entries", "暂停写入")),
+        (_, Some(State::Behind(_))) => (Tone::Warn, lang.t("Behind", "日志落后")),
+        _ if leader.is_none() && health.is_stopped(group) => (Tone::Warn, lang.t("No leader", "无主节点")),
+        _ if role == "leader" && leader.is_some_and(|name| name != view.info.name) => {
+            (Tone::Warn, lang.t("Former leader", "原主节点"))
+        }
+        _ => (Tone::Plain, lang.role(role)),
+    }
+}
+
+pub(super) fn map(
+    context: &Context<'_>,
+    health: &Health<'_>,
+    group: u32,
+    loss: Option<&v1::LossStatus>,
+) -> Markup {
+    let views = &context.cluster.views;
+    let map = Map { context, health, group, leader: working_leader(views, group), loss };
+    let nodes = shown(views);
     let led = |view: &&&NodeView| {
         map.leader.is_some_and(|(name, leader)| {
             name != view.info.name && health::replica(leader, view.info.id).is_some()
@@ -68,7 +106,7 @@ pub(super) fn map(context: &Context<'_>, group: u32, loss: Option<&v1::LossStatu
             }
             svg .wires aria-hidden="true" {
                 @for node in nodes.iter().filter(led) {
-                    path .lost[health::is_silent(views, group, node)] data-to=(node.info.name) {}
+                    path .lost[health.is_silent(group, node)] data-to=(node.info.name) {}
                 }
             }
         }
@@ -78,14 +116,13 @@ pub(super) fn map(context: &Context<'_>, group: u32, loss: Option<&v1::LossStatu
 impl Map<'_> {
     /// A city or a datacenter.
     fn area(&self, kind: &str, name: &str, nodes: &[&NodeView], inside: Markup) -> Markup {
-        let (lang, views) = (self.context.lang, &self.context.cluster.views);
+        let lang = self.context.lang;
         let id = format!("{kind}:{name}");
         let is_on = self.loss.is_some_and(|loss| id_of(loss) == id);
         let has_forecast =
             self.leader.is_some_and(|(_, leader)| leader.losses.iter().any(|loss| id_of(loss) == id));
-        let is_missing = nodes.iter().all(|node| !health::serves(views, node));
-        let is_down =
-            is_missing && !nodes.iter().any(|node| health::may_serve_unseen(views, self.group, node));
+        let is_missing = nodes.iter().all(|node| !self.health.serves(node));
+        let is_down = is_missing && !nodes.iter().any(|node| self.health.may_serve_unseen(self.group, node));
         let title = if kind == "zone" {
             say!(lang, "Datacenter {name}", "数据中心 {name}")
         } else {
@@ -113,41 +150,12 @@ impl Map<'_> {
         }
     }
 
-    /// What is to be said of a node first.
-    fn standing<'a>(&self, lang: Lang, view: &'a NodeView) -> (Tone, &'a str) {
-        let views = &self.context.cluster.views;
-        let role = views::group_of(view, self.group).map_or("stopped", |status| status.role.as_str());
-        let known = self.leader.and_then(|(_, leader)| health::replica(leader, view.info.id));
-        match views::state(views, view) {
-            NodeState::Unreachable => (Tone::Bad, lang.t("Unreachable", "无法连接")),
-            NodeState::NotFenced => (Tone::Bad, lang.t("Not fenced", "未隔离")),
-            NodeState::Fenced => (Tone::Warn, lang.role("fenced")),
-            NodeState::NoMember => (Tone::Warn, lang.t("No member", "非成员")),
-            NodeState::Up if ["stopped", "quarantined"].contains(&role) => (Tone::Bad, lang.role(role)),
-            NodeState::Up if health::is_silent(views, self.group, view) => {
-                (Tone::Bad, lang.t("Cut off", "与主节点失联"))
-            }
-            NodeState::Up if known.is_some_and(|known| !known.takes_no_entries.is_empty()) => {
-                (Tone::Warn, lang.t("Takes no entries", "暂停写入"))
-            }
-            NodeState::Up if self.leader.is_none() && health::service(views, self.group).is_stopped() => {
-                (Tone::Warn, lang.t("No leader", "无主节点"))
-            }
-            NodeState::Up
-                if role == "leader" && self.leader.is_some_and(|(name, _)| name != view.info.name) =>
-            {
-                (Tone::Warn, lang.t("Former leader", "原主节点"))
-            }
-            NodeState::Up => (Tone::Plain, lang.role(role)),
-        }
-    }
-
     fn tile(&self, view: &NodeView) -> Markup {
         let Context { lang, cluster, now_us, .. } = *self.context;
         let name = &view.info.name;
         let leads = self.leader.filter(|(leader, _)| leader == name).map(|(_, status)| status);
         let is_next = self.loss.is_some_and(|loss| loss.leader_nodes.contains(name));
-        let (tone, word) = self.standing(lang, view);
+        let (tone, word) = standing(self.context, self.health, self.group, view);
         let known =
             self.leader.and_then(|(_, leader)| Some((leader, health::replica(leader, view.info.id)?)));
         let heard_ms = known.and_then(|(_, known)| known.last_contact_ms);
@@ -156,7 +164,7 @@ impl Map<'_> {
         let index = views::group_of(view, self.group).map(|status| format_count(status.last_index));
         html! {
             div class={ "tile " (tone.class()) @if leads.is_some() { " leader" } @if is_next { " next" } } data-node=(name) {
-                p .name { strong { (name) } span { (word) } }
+                p .name { strong { (nodes::link(lang, name)) } span { (word) } }
                 p .flag { @if is_next { (lang.t("Would lead", "接任主节点")) } }
                 @if let Some(&v1::GroupStatus { term, .. }) = leads {
                     p { (say!(lang, "Term {term}", "任期 {term}")) }

@@ -1,17 +1,17 @@
-//! The overview: the state in a sentence, the map, the sparklines, and what each loss would mean.
-
-use std::fmt::Write as _;
+//! The overview: the state in a sentence, the map, the sparklines, the nodes, and what each loss would mean.
 
 use maud::{Markup, html};
+use tercet_health::{Class, Service};
 use tercet_proto::money::format_count;
 use tercet_proto::v1;
 use tercet_proto::views::{self, NodeState};
 
 use super::parts::{badge, columns, command, figure, icon, notice, text};
-use super::{Context, alarms, map};
-use crate::figures::{duration, entries, moment, percent};
-use crate::health::{self, Health, Service, working_leader};
-use crate::history::{History, SAMPLED_US, Sample};
+use super::sparklines::{self, Line};
+use super::{Context, alarms, map, nodes};
+use crate::figures::{duration, entries, milliseconds, moment};
+use crate::health::{Health, working_leader};
+use crate::history::{History, Sample};
 use crate::route::View;
 use crate::words::{Lang, Tone, say};
 
@@ -20,7 +20,7 @@ const CLASSES: [v1::DurabilityClass; 2] = [v1::DurabilityClass::City, v1::Durabi
 pub(super) fn screen(
     context: &Context<'_>,
     history: &History,
-    health: &Health,
+    health: &Health<'_>,
     group: u32,
     lost: &str,
 ) -> Markup {
@@ -32,21 +32,22 @@ pub(super) fn screen(
     html! {
         (headline(context, health))
         div .notices data-region {
-            @if groups.len() > 1 { (group_choice(context, &groups, group)) }
+            @if groups.len() > 1 { (group_choice(context, health, &groups, group)) }
             @if !cluster.unheard.is_empty() { (notice(Tone::Bad, text(&cluster.unheard))) }
             (alarms::notices(context))
         }
-        (map::map(context, group, loss))
+        (map::map(context, health, group, loss))
         div .notices data-region { @if let Some(loss) = loss { (what_if(lang, loss)) } }
         @match leader {
-            Some(leader) => { (sparklines(context, history)) (forecast(lang, leader, lost)) }
-            None => { (recovery(context, group)) (sparklines(context, history)) }
+            Some(leader) => { (sparklines(context, history)) (forecast(lang, health, leader, lost)) }
+            None => { (recovery(context, health, group)) (sparklines(context, history)) }
         }
+        (nodes::table(context, history))
         (warnings(context))
     }
 }
 
-fn headline(&Context { lang, cluster, .. }: &Context<'_>, health: &Health) -> Markup {
+fn headline(&Context { lang, cluster, .. }: &Context<'_>, health: &Health<'_>) -> Markup {
     let (tone, _) = health.badge(lang);
     let outline = match tone {
         Tone::Plain | Tone::Good => "M6 12.5l4 4 8-9",
@@ -84,13 +85,18 @@ fn backup(lang: Lang, backup: Option<&v1::BackupStatus>) -> Markup {
     }
 }
 
-fn group_choice(&Context { lang, cluster, .. }: &Context<'_>, groups: &[u32], shown: u32) -> Markup {
+fn group_choice(
+    &Context { lang, .. }: &Context<'_>,
+    health: &Health<'_>,
+    groups: &[u32],
+    shown: u32,
+) -> Markup {
     html! {
         nav .choice aria-label=(lang.t("Groups", "复制组")) {
             @for &group in groups {
                 a href=(View::Overview { group, lost: String::new() }.href(lang)) aria-current=[(group == shown).then_some("true")] {
                     (say!(lang, "Group {group}", "复制组 {group}"))
-                    @if health::service(&cluster.views, group).is_stopped() {
+                    @if health.is_stopped(group) {
                         " " (badge(Tone::Bad, lang.t("Stopped", "服务中断")))
                     }
                 }
@@ -153,7 +159,7 @@ fn what_if(lang: Lang, loss: &v1::LossStatus) -> Markup {
     }
 }
 
-fn forecast(lang: Lang, leader: &v1::GroupStatus, lost: &str) -> Markup {
+fn forecast(lang: Lang, health: &Health<'_>, leader: &v1::GroupStatus, lost: &str) -> Markup {
     let names = [
         lang.t("Lost", "故障范围"),
         lang.t("Next leader", "接任主节点"),
@@ -174,6 +180,9 @@ fn forecast(lang: Lang, leader: &v1::GroupStatus, lost: &str) -> Markup {
                     }
                 } }
             }
+            @for class in Class::ALL {
+                @if let Some(said) = health.would_stop(lang, class, &health.safety.smallest_losses(class)) { p { (said) } }
+            }
             p .muted { (lang.t(
                 "Class city waits for a majority in two datacenters. Class geo also waits for the remote city.",
                 "同城级 (city) 须经两个数据中心的多数派确认；异地级 (geo) 还须经异地灾备中心确认。",
@@ -183,12 +192,12 @@ fn forecast(lang: Lang, leader: &v1::GroupStatus, lost: &str) -> Markup {
 }
 
 /// In place of the forecast: how far each node's log goes, and the first step of a takeover if the nodes that answer have no leader.
-fn recovery(&Context { lang, cluster, .. }: &Context<'_>, group: u32) -> Markup {
+fn recovery(&Context { lang, cluster, .. }: &Context<'_>, health: &Health<'_>, group: u32) -> Markup {
     let last_index = |node: &str| cluster.last_indexes.get(node)?.get(&group).copied();
     let up = cluster.views.iter().filter(|view| views::state(&cluster.views, view) == NodeState::Up);
-    let service = health::service(&cluster.views, group);
-    let furthest = up.rev().max_by_key(|view| last_index(&view.info.name)).filter(|_| service.is_stopped());
-    let (title, advice) = match service {
+    let furthest =
+        up.rev().max_by_key(|view| last_index(&view.info.name)).filter(|_| health.is_stopped(group));
+    let (title, advice) = match health.service(group) {
         Service::Blind => (
             lang.t("The console cannot see the cluster", "控制台无法观测集群"),
             lang.t(
@@ -271,45 +280,26 @@ fn warnings(&Context { lang, cluster, .. }: &Context<'_>) -> Markup {
 
 fn sparklines(context: &Context<'_>, history: &History) -> Markup {
     let lang = context.lang;
-    let line = |name, unit, least, of| sparkline(context, history, (name, unit), least, of);
-    html! {
-        section .sparklines data-region aria-label=(lang.t("The last ten minutes", "最近十分钟")) {
-            (line(lang.t("Entries a second", "每秒分录数"), "", 10, |sample| sample.entries_a_second))
-            (line(lang.t("Remote lag", "异地复制延迟"), lang.t(" log records", " 条日志"), 10, |sample| sample.remote_lag))
-            (line(lang.t("Geo budget used", "异地级降级额度已用"), " %", 100, |sample| sample.budget_percent))
-        }
-    }
-}
-
-/// The scale reaches at least `least`, so that a quiet line lies low. It breaks where nothing is known.
-fn sparkline(
-    &Context { lang, now_us, .. }: &Context<'_>,
-    history: &History,
-    (name, unit): (&str, &str),
-    least: u64,
-    of: fn(&Sample) -> Option<u64>,
-) -> Markup {
-    let peak = history.samples.iter().filter_map(of).max().unwrap_or(0);
-    let (mut path, mut is_drawing) = (String::new(), false);
-    for sample in &history.samples {
-        if let Some(value) = of(sample) {
-            let x = percent(sample.at_us - (now_us - SAMPLED_US), SAMPLED_US);
-            let y = 100.0 - percent(value, peak.max(least));
-            let _ =
-                if is_drawing { write!(path, "L{x:.1} {y:.0}") } else { write!(path, "M{x:.1} {y:.0}h0") };
-        }
-        is_drawing = of(sample).is_some();
-    }
-    let (now, peak) = (history.samples.back().and_then(of), format_count(peak));
-    html! {
-        div .card.sparkline {
-            h2 { (name) }
-            p .value { (now.map_or_else(|| "–".to_owned(), format_count)) small { (unit) } }
-            svg viewBox="0 0 100 100" preserveAspectRatio="none" aria-hidden="true" {
-                path .base d="M0 100H100" {}
-                path .line d=(path) {}
-            }
-            p .ends { span { (lang.t("10 min ago", "10 分钟前")) } span { (say!(lang, "peak {peak}", "峰值 {peak}")) } span { (lang.t("now", "现在")) } }
-        }
-    }
+    let count = |name, unit, least, of: &'static dyn Fn(&Sample) -> Option<u64>| Line {
+        name,
+        unit,
+        least,
+        format: format_count,
+        of,
+    };
+    let latency = lang.t("Latency p99", "时延 p99");
+    let lines = [
+        count(lang.t("Entries a second", "每秒分录数"), "", 10, &|sample| sample.entries_a_second),
+        Line { name: latency, unit: " ms", least: 10_000, format: milliseconds, of: &|sample| sample.p99_us },
+        count(
+            lang.t("Remote lag", "异地复制延迟"),
+            lang.t(" log records", " 条日志"),
+            10,
+            &|sample| sample.remote_lag,
+        ),
+        count(lang.t("Geo budget used", "异地级降级额度已用"), " %", 100, &|sample| {
+            sample.budget_percent
+        }),
+    ];
+    sparklines::sparklines(context, history, &lines)
 }

@@ -53,7 +53,7 @@ fn healthy() -> Cluster {
                 last_contact_ms: Some(9),
                 ..Default::default()
             };
-            group.replicas = (2..=5).map(replica).collect();
+            group.replicas = (1..=5).map(replica).collect();
             group.losses = vec![
                 loss("zone", "a", &["b1", "b2"], 0),
                 loss("zone", "b", &["a1", "a2"], 0),
@@ -158,7 +158,7 @@ fn the_overview_says_each_state_in_a_sentence() {
         (
             |_| {},
             "good",
-            &["Accepting payments.", "Any one datacenter can be lost without losing data.", "Lag 10"],
+            &["Accepting payments.", "without losing data. Losing node c1 would stop class geo.", "Lag 10"],
             &["正常受理支付。", "任一数据中心"],
         ),
         (|_| {}, "good", &["No backup"], &["暂无备份"]),
@@ -192,17 +192,28 @@ fn the_overview_says_each_state_in_a_sentence() {
         (
             |all| {
                 lose(all, 2..4, 0);
-                leader(all).losses.iter_mut().for_each(|loss| loss.city_writable = false);
+                leader(all).replicas[2..4].iter_mut().for_each(|one| one.last_contact_ms = None);
             },
             "warn",
             &[
                 "Accepting payments.",
-                "Datacenter b is out of contact. Losing datacenter a would stop payments.",
+                "Datacenter b is out of contact. Losing node a1 or a2 or c1 would stop payments.",
             ],
-            &["数据中心 b 已失联。若再失去数据中心 a，支付将中断。"],
+            &["数据中心 b 已失联。若再失去节点 a1 或 a2 或 c1，支付将中断。"],
         ),
         (
-            |all| leader(all).replicas[3].last_contact_ms = Some(9_000),
+            |all| {
+                leader(all).committed_index = 1_190;
+                leader(all).replicas[1].matched_index = 7;
+            },
+            "warn",
+            &[
+                "Node a2 is behind. Losing datacenter b, or any 2 of the nodes a1, b1, b2 and c1, would stop payments.",
+            ],
+            &["节点 a2 日志落后。"],
+        ),
+        (
+            |all| leader(all).replicas[4].last_contact_ms = Some(9_000),
             "warn",
             &["Cut off", "class=\"lost\" data-to=\"c1\""],
             &["与主节点失联"],
@@ -215,7 +226,7 @@ fn the_overview_says_each_state_in_a_sentence() {
         ),
         (
             |all| leader(all).classes[1].unreachable = ODD.into(),
-            "warn",
+            "bad",
             &["class city only."],
             &["仅受理同城级"],
         ),
@@ -227,7 +238,7 @@ fn the_overview_says_each_state_in_a_sentence() {
         ),
         (
             |all| leader(all).classes[1].exhausted = "spent".into(),
-            "warn",
+            "bad",
             &["class city only."],
             &["仅受理同城级"],
         ),
@@ -281,7 +292,15 @@ fn the_overview_says_each_state_in_a_sentence() {
             &["former epoch still run", "Not fenced", "Epoch 2"],
             &["旧纪元"],
         ),
-        (|all| node(all, 4).standing = "fenced".into(), "warn", &["Fenced"], &["已隔离"]),
+        (
+            |all| {
+                node(all, 3).standing = "fenced".into();
+                leader(all).replicas[3].last_contact_ms = None;
+            },
+            "warn",
+            &["Fenced"],
+            &["已隔离"],
+        ),
         (
             |all| {
                 node(all, 0).groups.push(v1::GroupStatus {
@@ -333,7 +352,7 @@ fn lack_of_contact_is_not_called_an_outage() {
     }
     let mut cluster = healthy();
     lose(&mut cluster, 4..5, 0);
-    leader(&mut cluster).replicas[3].last_contact_ms = Some(9_000);
+    leader(&mut cluster).replicas[4].last_contact_ms = Some(9_000);
     overview(&cluster, [&[">Down<"], &[">不可用<"]]);
     lose(&mut cluster, 0..2, 2_000);
     overview(&cluster, [&[">Down<", "have no leader", ">No leader<"], &["没有主节点"]]);
@@ -358,6 +377,28 @@ fn a_switch_greys_its_area_and_says_what_the_leader_says() {
         "site:east",
         [&["nobody would lead", "Still writable: nothing.", "1,234 entries (40 ms)"], &["将丢失 1,234 笔"]],
     );
+}
+
+#[test]
+fn nodes_show_their_latency_and_disk_and_whether_they_can_be_spared() {
+    let (mut cluster, mut history) = (healthy(), History::default());
+    let b1 = node(&mut cluster, 2);
+    b1.disk_space =
+        Some(v1::DiskSpace { free_bytes: 3 << 29, total_bytes: 100 << 30, reserve_bytes: 1 << 20 });
+    b1.data_dir = ODD.into();
+    for (ago, count) in [(2, 5), (0, 15)] {
+        b1.append_latency_counts = vec![0, 0, count, 0];
+        history.latencies.entry("b1".into()).or_default().add(NOW - ago * SECOND, b1);
+    }
+    let page = |view: &View, texts| shows(&cluster, &history, view, &Known::default(), texts);
+    let of = |name: &str| View::Node { name: name.into() };
+    let figures: [&[&str]; 2] =
+        [&["1.5 GiB free of 100.0 GiB", "Nearly full", "0.75 ms", "0.99 ms"], &["可用 1.5 GiB"]];
+    assert!(page(&View::of(Screen::Overview), figures).contains("href=\"node?name=b1&amp;lang=en\""));
+    page(&of("b1"), figures);
+    page(&of("b1"), [&["can be spared now", ESCAPED], &["可以停机"]]);
+    page(&of("c1"), [&["class geo would stop"], &["异地级支付将中断"]]);
+    page(&of(ODD), [&["no such node", ESCAPED], &["没有此节点"]]);
 }
 
 #[test]

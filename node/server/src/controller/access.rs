@@ -18,6 +18,7 @@ use crate::ledger::{AccessText, Command, CommandView, Ledger, ProposalView};
 use crate::level;
 use crate::node::Node;
 use crate::raft::runtime::run_blocking;
+use crate::safety;
 
 /// How often the table is looked at: a role that was taken away ends within a second.
 const LOOK: Duration = Duration::from_millis(200);
@@ -195,6 +196,7 @@ pub async fn set(node: &Node, request: v1::SetAccessRequest) -> Result<v1::Acces
             ..refusal
         })?;
     }
+    safety::ensure_deniable(node, &table).await?;
     zero.carry_out(&Command::SetAccess { follows, toml }).await?;
     show(node)
 }

@@ -34,6 +34,7 @@ use crate::replica::leadership;
 use crate::requests::Caller;
 use crate::requests::append::append_to_system;
 use crate::requests::forward::forwarded;
+use crate::safety;
 use crate::succession::takeover;
 
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -65,7 +66,12 @@ impl Admin for AdminService {
         let caller = Visitor::of(&request).cloned();
         let sees = |journal: &str| super::guard::observes(&self.node, caller.as_deref(), journal);
         let clearing_alarms = self.node.alarms.raised(&self.node, sees);
-        Ok(Response::new(v1::NodeStatus { clearing_alarms, ..self.node.status() }))
+        Ok(Response::new(v1::NodeStatus {
+            clearing_alarms,
+            disk_space: self.node.disk_space(),
+            append_latency_counts: self.node.metrics.append_latency_counts(),
+            ..self.node.status()
+        }))
     }
 
     async fn get_topology(
@@ -490,6 +496,9 @@ impl AdminService {
     ) -> Result<Members, Refusal> {
         if change != Change::Add && !force {
             group.confirm_contacts().await;
+        }
+        if change == Change::Remove && !force {
+            safety::ensure_removable(&self.node, group.id(), node).await?;
         }
         let members = match change {
             Change::Unspecified => Err(Refusal::new(Reason::RequestMalformed, "change", "is not given")),

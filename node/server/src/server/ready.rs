@@ -1,7 +1,7 @@
-//! Answers `/ready` in plain HTTP, for probes and load balancers, which have no certificate.
+//! Answers `/ready` and `/voter` in plain HTTP, for probes and load balancers, which have no certificate.
 //!
-//! Invariants: the answer is 200 exactly while the health service says that `Ledger` is SERVING, and 503 otherwise, also during the start; it
-//! tells nothing else.
+//! Invariants: `/ready` is 200 exactly while the health service says that `Ledger` is SERVING, and `/voter` while the node also votes and has
+//! caught up; both are 503 otherwise, also during the start; they tell nothing else.
 
 use std::io;
 use std::sync::{Arc, OnceLock, Weak};
@@ -16,6 +16,7 @@ use super::Server;
 use crate::doors::{Bounds, Door, Doorway};
 use crate::node::Node;
 use crate::rpc::is_serving;
+use crate::safety;
 use crate::telemetry::serve_pages;
 
 /// The open port. It is closed when this is dropped.
@@ -43,7 +44,17 @@ impl Readiness {
                 (StatusCode::SERVICE_UNAVAILABLE, "not ready\n")
             })
         };
-        let pages = Router::new().route("/ready", get(page));
+        let followed = node.clone();
+        let voter = move || {
+            let node = followed.get().and_then(Weak::upgrade);
+            async move {
+                match node {
+                    Some(node) if safety::is_caught_up_voter(&node).await => (StatusCode::OK, "voter\n"),
+                    _ => (StatusCode::SERVICE_UNAVAILABLE, "not a voter that has caught up\n"),
+                }
+            }
+        };
+        let pages = Router::new().route("/ready", get(page)).route("/voter", get(voter));
         Ok(Self { node, serving: tokio::spawn(serve_pages(doorway, pages, std::future::pending())) })
     }
 

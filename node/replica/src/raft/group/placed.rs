@@ -91,6 +91,7 @@ impl Group {
             behind_entries: if leads { self.entries_between(class, watermark, applied) } else { 0 },
             behind_ms: if leads { self.age_ms(watermark) } else { 0 },
             unreachable: self.gate.reachable(class).err().unwrap_or_default(),
+            refused: leads && self.ensure_reachable(class).is_err(),
             ..Default::default()
         };
         let ledger = self.state.ledger();

@@ -33,8 +33,16 @@ impl Group {
         let ledger = self.state.ledger();
         let placed = self.gate.placed().known;
         let refusals = self.gate.refusals();
+        let halves = metrics.membership_config.membership().get_joint_config();
+        let (joining_ids, leaving_ids) = match halves.as_slice() {
+            [old, new] => (new.difference(old).copied().collect(), old.difference(new).copied().collect()),
+            _ => Default::default(),
+        };
         v1::GroupStatus {
             classes,
+            contact_timeout_ms: u64::try_from(self.contact_lost_after().as_millis()).unwrap_or(u64::MAX),
+            joining_ids,
+            leaving_ids,
             losses: Vec::new(),
             archive: None,
             copy: None,

@@ -1,0 +1,195 @@
+//! The answer of `tercet health`, as text and as JSON.
+//!
+//! Invariant: the first line of the text is the verdict with its reason, because monitors show no more.
+
+use std::collections::BTreeSet;
+
+use serde_json::{Value, json};
+use tercet_health::{Class, Finding, Losses, Safety, Service, Trouble, Verdict};
+
+use super::exit_of;
+use crate::common::exit::Exit;
+use crate::common::output::{counted, printable};
+use crate::common::views::NodeView;
+
+/// What was found.
+pub(super) struct Report {
+    safety: Safety,
+    views: Vec<NodeView>,
+    /// The nodes of `--without`.
+    without: Option<BTreeSet<u64>>,
+    /// Why the nodes could not be asked.
+    error: Option<String>,
+}
+
+impl Report {
+    pub(super) const fn new(safety: Safety, views: Vec<NodeView>, without: Option<BTreeSet<u64>>) -> Self {
+        Self { safety, views, without, error: None }
+    }
+
+    pub(super) fn unknown(why: String) -> Self {
+        Self { error: Some(why), ..Self::new(Safety::of(&[], None), Vec::new(), None) }
+    }
+
+    /// The answer to the question that was asked.
+    pub(super) fn verdict(&self) -> Verdict {
+        match self.without.as_ref().map(|lost| self.safety.spares(lost)) {
+            None => self.safety.verdict(),
+            Some(Some(true)) => Verdict::Safe,
+            Some(Some(false)) => Verdict::Refused,
+            Some(None) => Verdict::Unknown,
+        }
+    }
+
+    fn names(&self, ids: &BTreeSet<u64>) -> Vec<&str> {
+        self.views
+            .iter()
+            .filter(|view| ids.contains(&view.info.id))
+            .map(|view| view.info.name.as_str())
+            .collect()
+    }
+
+    fn summary(&self) -> String {
+        if let Some(error) = &self.error {
+            return error.clone();
+        }
+        let Some(lost) = &self.without else {
+            let now = payments(|class| self.safety.service(class));
+            let troubles = self.safety.findings.iter().filter(|finding| !finding.is_learner);
+            let mut said = vec![now];
+            said.extend(troubles.map(|finding| format!("{} {}", finding.node, words(finding.trouble).1)));
+            if self.safety.groups.iter().any(|group| group.is_changing) {
+                said.push("the members are changing".into());
+            }
+            let vital = self.safety.smallest_losses(Class::City).zones;
+            if said.len() == 1 && !vital.is_empty() {
+                said.push(format!("the loss of zone {} would stop them", vital.join(" or ")));
+            }
+            return said.join("; ");
+        };
+        let answer = match self.verdict() {
+            Verdict::Safe => "can be spared",
+            Verdict::Unknown => "may be needed",
+            _ => "cannot be spared",
+        };
+        let after = payments(|class| self.safety.service_without(class, lost));
+        format!("{} {answer}: without that, {after}", self.names(lost).join(", "))
+    }
+
+    /// The verdict, then a line for each class, for each group that is worse off than another, and for each node in trouble.
+    pub(super) fn describe(&self) -> String {
+        let mut lines = vec![format!("{}: {}", word(self.verdict()).to_uppercase(), self.summary())];
+        for class in Class::ALL.into_iter().filter(|_| self.error.is_none()) {
+            let worst = self.safety.service(class);
+            let mut line = format!("class {class} is {worst}");
+            let hit = self.safety.groups.iter().filter(|group| group.service(class) == worst);
+            let hit: Vec<String> = hit.map(|group| group.number.to_string()).collect();
+            if hit.len() < self.safety.groups.len() {
+                line += &format!(" (group {})", hit.join(", "));
+            }
+            if let Some(losses) = in_words(&self.safety.smallest_losses(class)) {
+                line += &format!("; it stops with the loss of {losses}");
+            }
+            lines.push(line);
+        }
+        lines.extend(self.safety.findings.iter().map(|finding| self.about(finding)));
+        lines.iter().map(|line| printable(line)).collect::<Vec<_>>().join("\n")
+    }
+
+    fn about(&self, Finding { node, trouble, is_learner }: &Finding) -> String {
+        let view = self.views.iter().find(|view| view.info.name == *node);
+        let why = match (trouble, view.map(|view| &view.status)) {
+            (_, Some(Err(why))) => format!(": {why}"),
+            (Trouble::Behind(records @ 1..), _) => format!(": {}", counted(*records, "record", "records")),
+            (Trouble::TakesNoEntries, Some(Ok(status))) if !status.warnings.is_empty() => {
+                format!(": {}", status.warnings.join("; "))
+            }
+            _ => String::new(),
+        };
+        format!("{} {node} {}{why}", if *is_learner { "learner" } else { "node" }, words(*trouble).1)
+    }
+
+    pub(super) fn to_value(&self) -> Value {
+        let Self { safety, .. } = self;
+        let mut classes = by_class(|class| safety.service(class));
+        for class in Class::ALL {
+            let Losses { nodes, zones } = safety.smallest_losses(class);
+            classes[class.as_str()]["smallest_losses"] = json!({ "nodes": nodes, "zones": zones });
+        }
+        let groups = safety.groups.iter().map(|group| {
+            let voters = group.members.iter().filter(|member| member.votes);
+            let caught_up = voters.clone().filter(|voter| group.counts_on(voter.id));
+            json!({
+                "group": group.number, "leader": group.leader, "classes": by_class(|class| group.service(class)),
+                "voters": voters.map(|voter| &voter.name).collect::<Vec<_>>(),
+                "caught_up": caught_up.map(|voter| &voter.name).collect::<Vec<_>>(),
+            })
+        });
+        let findings = safety.findings.iter().map(|finding| {
+            json!({
+                "node": finding.node, "kind": words(finding.trouble).0, "learner": finding.is_learner,
+                "message": self.about(finding),
+            })
+        });
+        let without = self.without.as_ref().map(|lost| {
+            let classes = by_class(|class| safety.service_without(class, lost));
+            json!({ "nodes": self.names(lost), "spared": safety.spares(lost), "classes": classes })
+        });
+        json!({
+            "verdict": word(self.verdict()), "exit_code": exit_of(self.verdict()).map_or(0, Exit::code),
+            "summary": self.summary(), "classes": classes, "groups": groups.collect::<Vec<_>>(),
+            "findings": findings.collect::<Vec<_>>(), "without": without,
+        })
+    }
+}
+
+const fn word(verdict: Verdict) -> &'static str {
+    match verdict {
+        Verdict::Safe => "safe",
+        Verdict::Degraded => "degraded",
+        Verdict::Refused => "refused",
+        Verdict::Unknown => "unknown",
+    }
+}
+
+/// A stable word for programs, and a phrase for people.
+const fn words(trouble: Trouble) -> (&'static str, &'static str) {
+    match trouble {
+        Trouble::Unanswered => ("unanswered", "does not answer this command"),
+        Trouble::NoVote => ("no_vote", "does not vote"),
+        Trouble::Behind(_) => ("behind", "is behind"),
+        Trouble::TakesNoEntries => ("takes_no_entries", "takes no entries"),
+        Trouble::CutOff => ("cut_off", "is cut off from its leader"),
+        Trouble::Down => ("down", "is down"),
+        Trouble::NotFenced => ("not_fenced", "is NOT FENCED, and must be stopped"),
+    }
+}
+
+/// What becomes of both classes, in one clause if it is the same.
+fn payments(service: impl Fn(Class) -> Service) -> String {
+    match Class::ALL.map(service) {
+        [city, geo] if city == geo => format!("payments are {city}"),
+        [city, geo] => format!("class city is {city}, and class geo is {geo}"),
+    }
+}
+
+fn by_class(service: impl Fn(Class) -> Service) -> Value {
+    let of = |class: Class| {
+        let service = service(class);
+        let accepted = (service.verdict() != Verdict::Unknown).then(|| service.verdict() != Verdict::Refused);
+        (class.as_str().to_owned(), json!({ "accepted": accepted, "state": service.words().0 }))
+    };
+    Value::Object(Class::ALL.into_iter().map(of).collect())
+}
+
+/// `any 2 of a2, b1, b2, c1, or of zone b`. None: no such loss is known.
+fn in_words(losses: &Losses) -> Option<String> {
+    let nodes = match losses.any_of() {
+        Some((1, names)) => names.join(" or "),
+        Some((count, names)) if count < names.len() => format!("any {count} of {}", names.join(", ")),
+        _ => losses.nodes.iter().map(|set| set.join(" and ")).collect::<Vec<_>>().join(", or of "),
+    };
+    let zones = (!losses.zones.is_empty()).then(|| format!("zone {}", losses.zones.join(" or ")));
+    let all: Vec<String> = Some(nodes).filter(|nodes| !nodes.is_empty()).into_iter().chain(zones).collect();
+    (!all.is_empty()).then(|| all.join(", or of "))
+}
