@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::LazyLock;
 
 use serde_json::{Value, json};
-use tercet_health::{Class, Safety, Service, Verdict};
+use tercet_health::{Class, Group, Safety, Service, Verdict};
 use tercet_proto::v1;
 
 use crate::common::output::{Column, table, utc};
@@ -118,12 +118,6 @@ pub(crate) fn evacuated(views: &[NodeView]) -> Option<String> {
 }
 
 const GEO_DEGRADED: &str = "class geo is degraded to city, and refused once its budget is spent";
-const GEO_REFUSED: &str = "class geo is refused";
-
-/// What becomes of class `geo` in a group while it cannot be reached.
-pub(crate) fn geo_without_its_sites(status: &v1::GroupStatus) -> &'static str {
-    if status.geo_regime == "adaptive" { GEO_DEGRADED } else { GEO_REFUSED }
-}
 
 /// The members in a zone.
 fn nodes_of(safety: &Safety, zone: &str) -> BTreeSet<u64> {
@@ -134,13 +128,17 @@ fn nodes_of(safety: &Safety, zone: &str) -> BTreeSet<u64> {
 /// What stops working while a zone is down, although the cluster goes on.
 pub(crate) fn stops_without(safety: &Safety, zone: &str) -> BTreeSet<&'static str> {
     let lost = nodes_of(safety, zone);
-    let effect = |service| match service {
+    safety.groups.iter().filter_map(|group| geo_without(group, &lost)).collect()
+}
+
+/// What becomes of class `geo` in a group that goes on without these nodes. None: it goes on, too.
+pub(crate) fn geo_without(group: &Group, lost: &BTreeSet<u64>) -> Option<&'static str> {
+    match group.service_without(Class::Geo, lost) {
         Service::Accepted | Service::Alone => None,
         Service::AsCity => Some(GEO_DEGRADED),
         Service::Delayed => Some("class geo waits for a voter that has not caught up"),
-        _ => Some(GEO_REFUSED),
-    };
-    safety.groups.iter().filter_map(|group| effect(group.service_without(Class::Geo, &lost))).collect()
+        _ => Some("class geo is refused"),
+    }
 }
 
 /// What does not work now, and which zones and nodes the cluster cannot do without.
@@ -162,11 +160,6 @@ pub(crate) fn weaknesses(safety: &Safety, views: &[NodeView]) -> Vec<String> {
     let evacuated = evacuated(views).filter(|zone| fatal.zones.contains(zone));
     found.extend(evacuated.map(|zone| format!("zone {zone} must not be stopped, although it is evacuated")));
     found
-}
-
-/// Whether nothing would be acknowledged after this loss.
-pub(crate) fn is_fatal(loss: &v1::LossStatus) -> bool {
-    loss.leader_zone.is_empty() || !loss.city_writable
 }
 
 /// Whether the cluster can go on without a zone now, and what it would not do.

@@ -135,11 +135,13 @@ pub(crate) async fn drill(command: DrillCommand) -> Result<(), Failure> {
 async fn check(args: CheckArgs) -> Result<(), Failure> {
     let drill = Drill::load(&args.file)?;
     let (client, who) = (args.endpoint.connect()?, args.endpoint.certs().map(who_in).transpose()?);
-    let checks = outlook::all(&client, &drill, who.as_ref(), OffsetDateTime::now_utc()).await?;
+    let (safety, views) = outlook::look(&client).await?;
+    let checks =
+        outlook::all(&client, &drill, &safety, &views, who.as_ref(), OffsetDateTime::now_utc()).await?;
     print(&checks::describe(&checks))?;
     print(&format!("an approval of this file is for {:?}", drill.operation()))?;
     ensure_fit(&drill, &checks)?;
-    let stops = outlook::stops(&drill, &views::gather_members(&client).await?);
+    let stops = outlook::stops(&drill, &safety, &views);
     if stops.is_empty() { Ok(()) } else { print(&stops.join("; ")) }
 }
 
@@ -157,7 +159,8 @@ async fn run(args: RunArgs) -> Result<(), Failure> {
     }
     let (client, who) = (args.endpoint.connect()?, args.endpoint.certs().map(who_in).transpose()?);
     let begun = OffsetDateTime::now_utc();
-    let checks = outlook::all(&client, &drill, who.as_ref(), begun).await?;
+    let (safety, views) = outlook::look(&client).await?;
+    let checks = outlook::all(&client, &drill, &safety, &views, who.as_ref(), begun).await?;
     print(&checks::describe(&checks))?;
     let is_fit = checks.iter().all(Check::is_fine);
     let begins = call("SetOperation", &live::beginning(&drill, 0))?;

@@ -1,10 +1,12 @@
 //! What a drill would meet and do, by what the nodes say. Changes nothing.
 //!
-//! Invariant: a drill that only observes and one that is carried out see the same checks.
+//! Invariants: a drill that only observes and one that is carried out see the same checks; what a step would stop is decided by
+//! [`tercet_health`].
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use tercet_health::{Group, Safety};
 use tercet_proto::client::Client;
 use tercet_proto::tls::Who;
 use tercet_proto::v1;
@@ -12,20 +14,28 @@ use tercet_proto::v1::Consistency;
 use time::OffsetDateTime;
 
 use super::external::states;
-use super::presence::{Presence, presence, trusted_leader};
+use super::presence::{Presence, presence};
 use super::probe;
 use crate::common::checks::{self, Check};
 use crate::common::drills::external::External;
 use crate::common::drills::plan::{Drill, Kind, Lines, Mode, Step};
 use crate::common::exit::Failure;
 use crate::common::leadership::{Goal, successors};
-use crate::common::views::{self, NodeView, groups, leader_of};
+use crate::common::views::{self, NodeView, leader_of};
 use crate::recovery::takeover;
 use tercet_ledger::access::{Act, Table};
-use tercet_ledger::placement::{Outlook, Ranked, Voter, outlook};
 
 /// How long a node may take to say what a takeover by it would do.
 const PLAN_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Whether payments are safe, and what the members have said.
+///
+/// # Errors
+/// No node answers.
+pub(super) async fn look(client: &Client) -> Result<(Safety, Vec<NodeView>), Failure> {
+    let members: Vec<_> = views::gather_members(client).await?.into_iter().map(|view| view.info).collect();
+    Ok(views::confirmed(client, &members).await)
+}
 
 /// The checks before a drill by `who`: of the cluster, and one for each step.
 ///
@@ -34,18 +44,19 @@ const PLAN_TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) async fn all(
     client: &Client,
     drill: &Drill,
+    safety: &Safety,
+    views: &[NodeView],
     who: Option<&Who>,
     now: OffsetDateTime,
 ) -> Result<Vec<Check>, Failure> {
     let topology = client.topology().await?;
-    let views = views::gather_members(client).await?;
-    let mut found = vec![hours(drill, now), nodes(drill, &views), journal(client, drill, who).await];
-    found.extend(checks::checks(&topology, &views, &[], None, None));
-    found.push(evacuation(drill, &views));
+    let mut found = vec![hours(drill, now), nodes(drill, views), journal(client, drill, who).await];
+    found.extend(checks::checks(&topology, views, &[], None, None));
+    found.push(evacuation(drill, views));
     for (number, step) in (1..).zip(&drill.steps) {
         found.push(Check {
             what: format!("step {number}: {step}"),
-            found: of_step(client, drill, &topology, &views, step).await?,
+            found: of_step(client, drill, &topology, safety, views, step).await?,
             why: "a drill must not do what nobody expects",
             mend: "change the step, or allow it: expect_outage = true",
         });
@@ -75,26 +86,23 @@ fn evacuation(drill: &Drill, views: &[NodeView]) -> Check {
 }
 
 /// What stops working during the drill, a sentence for each step and effect.
-pub(super) fn stops(drill: &Drill, views: &[NodeView]) -> Vec<String> {
+pub(super) fn stops(drill: &Drill, safety: &Safety, views: &[NodeView]) -> Vec<String> {
     let mut said = Vec::new();
     for (number, step) in (1..).zip(&drill.steps) {
         if !matches!(step, Step::Fault { kind: Kind::Cut, .. } | Step::External(_)) {
             continue;
         }
-        // A group on its leader, and whether it would still take class city and class geo.
-        let writable = |group| match (step, step.lines()) {
-            (_, Ok(Some(lines))) => loss(views, &lines, group)
-                .map(|(status, loss)| (status, !checks::is_fatal(loss), loss.geo_writable)),
-            (Step::External(step), _) => without(views, step, group)
-                .map(|(status, left)| (status, left.city.reachable, left.geo.reachable)),
-            _ => None,
+        let effect = |group: &Group| {
+            let lost = match (step, step.lines()) {
+                (_, Ok(Some(lines))) => loss(views, &lines, group.number).map(|loss| nodes_of(views, loss)),
+                _ => step.external().map(|step| ids(views, |node| step.names(node))),
+            };
+            match lost.filter(|lost| goes_on(group, lost)) {
+                Some(lost) => checks::geo_without(group, &lost),
+                None => Some("appends are refused"),
+            }
         };
-        let effect = |group| match writable(group) {
-            Some((_, true, true)) => None,
-            Some((status, true, false)) => Some(checks::geo_without_its_sites(status)),
-            _ => Some("appends are refused"),
-        };
-        let effects: BTreeSet<&str> = groups(views).into_iter().filter_map(effect).collect();
+        let effects: BTreeSet<&str> = safety.groups.iter().filter_map(effect).collect();
         said.extend(effects.into_iter().map(|what| format!("during step {number}, {what}")));
     }
     said
@@ -178,6 +186,7 @@ async fn of_step(
     client: &Client,
     drill: &Drill,
     topology: &v1::TopologyInfo,
+    safety: &Safety,
     views: &[NodeView],
     step: &Step,
 ) -> Result<Result<String, String>, Failure> {
@@ -190,12 +199,11 @@ async fn of_step(
             match lines.are_in(&members) {
                 Err(why) => Err(why),
                 Ok(()) if *kind == Kind::Slow => Ok("everything goes on, slower".into()),
-                Ok(()) => {
-                    cut(views, &lines).or_else(|why| if drill.expect_outage { Ok(why) } else { Err(why) })
-                }
+                Ok(()) => cut(safety, views, &lines)
+                    .or_else(|why| if drill.expect_outage { Ok(why) } else { Err(why) }),
             }
         }
-        Step::External(step) => match (external(views, step, drill.expect_outage), step.takeover) {
+        Step::External(step) => match (external(safety, views, step, drill.expect_outage), step.takeover) {
             (Ok(_), true) => match views.iter().find(|view| !step.names(&view.info)) {
                 Some(survivor) => takeover_by(client, &survivor.info).await?,
                 None => Err("no node would be left".into()),
@@ -224,22 +232,31 @@ async fn takeover_by(client: &Client, node: &v1::NodeInfo) -> Result<Result<Stri
     Ok(plan.map(|plan| takeover::outlook(&plan)).map_err(|error| error.to_string()))
 }
 
-/// A group on its leader, and what is left of it without the nodes of an external step.
-fn without<'v>(views: &'v [NodeView], step: &External, group: u32) -> Option<(&'v v1::GroupStatus, Outlook)> {
-    let (_, status) = trusted_leader(views, group)?;
-    let nodes = || views.iter().map(|view| &view.info);
-    let ranked = |node: &v1::NodeInfo| Ranked {
-        voter: Voter::new(node.id, node.zone.as_str(), node.site.as_str()),
-        preference: 0,
-    };
-    let voters: Vec<Ranked> =
-        nodes().filter(|node| status.voter_ids.contains(&node.id)).map(ranked).collect();
-    let lost = nodes().filter(|node| step.names(node)).map(|node| node.id).collect();
-    Some((status, outlook(&voters, &lost, |_, _| None)))
+fn ids(views: &[NodeView], is_meant: impl Fn(&v1::NodeInfo) -> bool) -> BTreeSet<u64> {
+    views.iter().filter(|view| is_meant(&view.info)).map(|view| view.info.id).collect()
+}
+
+/// The nodes of a lost zone or site.
+fn nodes_of(views: &[NodeView], loss: &v1::LossStatus) -> BTreeSet<u64> {
+    ids(views, |node| loss.name == if loss.kind == "zone" { node.zone.as_str() } else { node.site.as_str() })
+}
+
+fn goes_on(group: &Group, lost: &BTreeSet<u64>) -> bool {
+    group.could_place_without(lost, false) == Some(true)
+}
+
+/// The end of a sentence about a group that goes on.
+fn but_geo(group: &Group, lost: &BTreeSet<u64>) -> &'static str {
+    checks::geo_without(group, lost).map_or("", |_| ", without class geo")
 }
 
 /// What the cluster would do without the nodes of an external step. All must be there, or nobody could see them go.
-fn external(views: &[NodeView], step: &External, expect_outage: bool) -> Result<String, String> {
+fn external(
+    safety: &Safety,
+    views: &[NodeView],
+    step: &External,
+    expect_outage: bool,
+) -> Result<String, String> {
     step.is_in(&views.iter().map(|view| view.info.clone()).collect::<Vec<_>>())?;
     let mut absent: Vec<_> =
         views.iter().map(|view| (view.info.name.clone(), presence(views, view))).collect();
@@ -247,19 +264,23 @@ fn external(views: &[NodeView], step: &External, expect_outage: bool) -> Result<
     if !absent.is_empty() {
         return Err(format!("not every node is in contact with a leader: {}", states(&absent)));
     }
-    let of_group = |group| {
-        let (_, left) = without(views, step, group).ok_or_else(|| format!("group {group} has no leader"))?;
-        match (left.city.reachable, left.geo.reachable) {
-            _ if step.takeover && left.quorum => {
-                Err(format!("group {group} would keep a majority: it needs no takeover"))
-            }
-            (true, true) => Ok(format!("group {group} goes on")),
-            (true, false) => Ok(format!("group {group} goes on, without class geo")),
-            (false, _) if expect_outage => Ok(format!("group {group} would stop")),
-            (false, _) => Err(format!("group {group} would stop")),
+    let lost = ids(views, |node| step.names(node));
+    let of_group = |group: &Group| {
+        let number = group.number;
+        let voters = || group.members.iter().filter(|member| member.votes);
+        let keeps_majority =
+            voters().filter(|voter| !lost.contains(&voter.id)).count() * 2 > voters().count();
+        if step.takeover && keeps_majority {
+            Err(format!("group {number} would keep a majority: it needs no takeover"))
+        } else if goes_on(group, &lost) {
+            Ok(format!("group {number} goes on{}", but_geo(group, &lost)))
+        } else if expect_outage {
+            Ok(format!("group {number} would stop"))
+        } else {
+            Err(format!("group {number} would stop"))
         }
     };
-    Ok(groups(views).into_iter().map(of_group).collect::<Result<Vec<_>, _>>()?.join("; "))
+    Ok(safety.groups.iter().map(of_group).collect::<Result<Vec<_>, _>>()?.join("; "))
 }
 
 /// The site that is as if lost when `site` is cut off from the other one: the nodes of the larger side still have each other.
@@ -270,12 +291,8 @@ fn smaller_side<'v>(views: &'v [NodeView], voter_ids: &[u64], site: &'v str) -> 
     other.filter(|_| inside * 2 > voters().count()).unwrap_or(site)
 }
 
-/// A group on its leader, and the loss that these lines are to it.
-fn loss<'v>(
-    views: &'v [NodeView],
-    lines: &Lines,
-    group: u32,
-) -> Option<(&'v v1::GroupStatus, &'v v1::LossStatus)> {
+/// The loss that these lines are to a group, as its leader foresees it.
+fn loss<'v>(views: &'v [NodeView], lines: &Lines, group: u32) -> Option<&'v v1::LossStatus> {
     let (leader, status) = leader_of(views, group)?;
     let leads_in = views.iter().find(|view| view.info.name == leader).map(|view| &view.info.zone);
     let (kind, name) = match lines {
@@ -284,20 +301,20 @@ fn loss<'v>(
         // The leader stays with the remote site, as if the other zone were lost.
         Lines::Between([a, b]) => ("zone", if leads_in == Some(a) { b.as_str() } else { a.as_str() }),
     };
-    Some((status, status.losses.iter().find(|loss| loss.kind == kind && loss.name == *name)?))
+    status.losses.iter().find(|loss| loss.kind == kind && loss.name == *name)
 }
 
 /// What the cluster would do without these lines.
-fn cut(views: &[NodeView], lines: &Lines) -> Result<String, String> {
+fn cut(safety: &Safety, views: &[NodeView], lines: &Lines) -> Result<String, String> {
     let mut said = Vec::new();
-    for group in groups(views) {
-        match loss(views, lines, group) {
-            Some((_, loss)) if !checks::is_fatal(loss) => {
-                let geo = if loss.geo_writable { "" } else { ", without class geo" };
-                said.push(format!("group {group} goes on, led in zone {}{geo}", loss.leader_zone));
+    for group in &safety.groups {
+        let number = group.number;
+        match loss(views, lines, number).map(|loss| (&loss.leader_zone, nodes_of(views, loss))) {
+            Some((zone, lost)) if !zone.is_empty() && goes_on(group, &lost) => {
+                said.push(format!("group {number} goes on, led in zone {zone}{}", but_geo(group, &lost)));
             }
-            _ if leader_of(views, group).is_none() => return Err(format!("group {group} has no leader")),
-            _ => return Err(format!("group {group} would stop")),
+            _ if leader_of(views, number).is_none() => return Err(format!("group {number} has no leader")),
+            _ => return Err(format!("group {number} would stop")),
         }
     }
     Ok(said.join("; "))
@@ -305,6 +322,7 @@ fn cut(views: &[NodeView], lines: &Lines) -> Result<String, String> {
 
 #[cfg(test)]
 mod tests {
+    use super::super::presence::tests::cluster;
     use super::*;
 
     /// Regression: all checks passed and the approval was used up before the drill's own client was refused.
@@ -343,6 +361,7 @@ mod tests {
     fn an_external_fault_needs_a_whole_cluster_and_leave_to_stop_it() {
         for (step, letters, expect_outage, expected) in [
             ("zone = 'a'", "Lffff", false, Ok("group 0 goes on")),
+            ("zone = 'a'", "Lffsf", false, Err("group 0 would stop")),
             ("site = 'west'", "Lffff", false, Ok("group 0 goes on, without class geo")),
             ("nodes = ['a1', 'b1', 'c1']", "Lffff", false, Err("group 0 would stop")),
             ("site = 'east'", "Lffff", true, Ok("group 0 would stop")),
@@ -360,34 +379,37 @@ mod tests {
             ),
         ] {
             let parsed = toml::from_str(&format!("{step}\nwithin = '1m'")).expect("a step");
-            let found = external(&super::super::presence::tests::cluster(letters), &parsed, expect_outage);
+            let views = cluster(letters);
+            let found = external(&Safety::of(&views, None), &views, &parsed, expect_outage);
             assert_eq!(found, expected.map(String::from).map_err(String::from), "{step}");
         }
     }
 
-    #[test]
-    fn a_city_that_is_cut_off_from_the_remote_site_goes_on() {
-        let view = |(name, site): (&str, &str)| {
-            let (name, site) = (name.to_owned(), site.to_owned());
-            let zone = name.chars().take(1).collect();
-            let info = v1::NodeInfo { name, site, zone, role: "voter".into(), ..Default::default() };
-            NodeView { info, status: Ok(v1::NodeStatus::default()) }
-        };
-        let mut views = [("a1", "east"), ("b1", "east"), ("c1", "west")].map(view);
-        let loss = |name: &str, goes_on: bool| v1::LossStatus {
-            kind: "site".into(),
+    fn cut_of(letters: &str, lines: &Lines) -> Result<String, String> {
+        let loss = |(kind, name, leader_zone): (&str, &str, &str)| v1::LossStatus {
+            kind: kind.into(),
             name: name.into(),
-            leader_zone: if goes_on { "a".into() } else { String::new() },
-            city_writable: goes_on,
+            leader_zone: leader_zone.into(),
             ..Default::default()
         };
-        let losses = vec![loss("east", false), loss("west", true)];
-        let group =
-            v1::GroupStatus { role: "leader".into(), losses, voter_ids: vec![0], ..Default::default() };
-        views[0].status = Ok(v1::NodeStatus { groups: vec![group], ..Default::default() });
+        let mut views = cluster(letters);
+        views[0].status.as_mut().expect("a leader").groups[0].losses =
+            [("zone", "a", "b"), ("site", "east", ""), ("site", "west", "a")].map(loss).into();
+        cut(&Safety::of(&views, None), &views, lines)
+    }
+
+    #[test]
+    fn a_city_that_is_cut_off_from_the_remote_site_goes_on() {
         for site in ["east", "west"] {
-            let said = cut(&views, &Lines::OfSite(site.into()));
+            let said = cut_of("Lffff", &Lines::OfSite(site.into()));
             assert_eq!(said, Ok("group 0 goes on, led in zone a, without class geo".into()), "{site}");
         }
+    }
+
+    #[test]
+    fn a_zone_is_not_cut_off_while_a_voter_that_is_then_needed_is_far_behind() {
+        let zone = Lines::OfZone("a".into());
+        assert_eq!(cut_of("Lffff", &zone), Ok("group 0 goes on, led in zone b".into()));
+        assert_eq!(cut_of("Lffsf", &zone), Err("group 0 would stop".into()));
     }
 }

@@ -101,7 +101,8 @@ pub(super) mod tests {
         let nodes = || (1_u64..).zip(letters.chars());
         let replica = |(node_id, letter)| {
             let last_contact_ms = (letter != 'n').then_some(if "xco".contains(letter) { 5_000 } else { 20 });
-            v1::ReplicaStatus { node_id, last_contact_ms, ..Default::default() }
+            let matched_index = if letter == 's' { 100 } else { 900 };
+            v1::ReplicaStatus { node_id, last_contact_ms, matched_index, ..Default::default() }
         };
         let view = |((id, letter), name): ((u64, char), &str)| {
             let (zone, site) = (name[..1].into(), if name == "c1" { "west" } else { "east" }.into());
@@ -116,7 +117,7 @@ pub(super) mod tests {
                 ..Default::default()
             };
             let (groups, start) = (vec![group], u64::from(letter == 'r'));
-            let status = v1::NodeStatus { groups, start, epoch: 1, ..Default::default() };
+            let status = v1::NodeStatus { node: name.into(), groups, start, epoch: 1, ..Default::default() };
             NodeView {
                 info: v1::NodeInfo { id, name: name.into(), zone, site, ..Default::default() },
                 status: if "xh".contains(letter) { Err("no answer".into()) } else { Ok(status) },
