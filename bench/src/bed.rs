@@ -4,6 +4,7 @@
 //! Invariants: floor and nodes use the same disk layer on the same file system; of a cluster elsewhere nothing is said that can only be
 //! seen on its machines.
 
+mod connect;
 mod elsewhere;
 
 use std::collections::BTreeMap;
@@ -25,6 +26,7 @@ use crate::preflight::free_bytes;
 use crate::scratch;
 
 pub(crate) use crate::progress::note;
+pub(crate) use connect::ConnectArgs;
 pub(crate) use elsewhere::ElsewhereArgs;
 
 /// Arguments of every benchmark that runs nodes.

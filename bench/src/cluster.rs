@@ -35,7 +35,7 @@ pub(crate) struct ClusterArgs {
     #[arg(long, default_value_t = 1, value_name = "N")]
     entries: usize,
     /// One client instead, with the links between zones delayed as declared: class city and class geo beside their floors
-    #[arg(long, conflicts_with_all = ["rate", "in_process", "groups", "class", "disk", "endpoints"])]
+    #[arg(long, conflicts_with_all = ["rate", "in_process", "groups", "class", "disk", "endpoints", "context"])]
     link_delays: bool,
     #[command(flatten)]
     work: WorkArgs,

@@ -8,9 +8,11 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, bail};
 use clap::Args;
 use serde::Deserialize;
+use tercet_proto::text;
 
 use crate::failover::cluster::Fault;
 use crate::load::Second;
+use crate::nvme::deployed::{self, words};
 use crate::nvme::run::{FORMAT, Figures, Outcome, Run};
 use crate::plot::grouped;
 use crate::progress::print;
@@ -54,6 +56,8 @@ struct Side {
     figures: Vec<Figure>,
     /// Acknowledged payments that were lost, if that was measured.
     lost: Option<usize>,
+    /// The bottleneck of a deployed cluster, in words.
+    bottleneck: Option<String>,
 }
 
 /// What a difference means.
@@ -106,7 +110,7 @@ pub(crate) fn run(args: &DiffArgs) -> Result<()> {
             Verdict::Noise => "noise",
         };
         let ratio = format!("{:.2}", new.value / old.value);
-        rows.add_row([old.name.clone(), old.shown(), new.shown(), ratio, said.to_owned()]);
+        rows.add_row([text::shown(&old.name).into_owned(), old.shown(), new.shown(), ratio, said.to_owned()]);
         count += 1;
     }
     if count == 0 {
@@ -116,9 +120,12 @@ pub(crate) fn run(args: &DiffArgs) -> Result<()> {
     if let Some(lost) = lost(a.lost, b.lost) {
         print(&lost)?;
     }
+    for (run, bottleneck) in [("A", &a.bottleneck), ("B", &b.bottleneck)] {
+        bottleneck.iter().try_for_each(|words| print(&format!("{run}: {}", text::shown(words))))?;
+    }
     for (run, here, there) in [("A", before, after), ("B", after, before)] {
         let only = here.iter().filter(|figure| there.iter().all(|other| other.name != figure.name));
-        let only: Vec<&str> = only.map(|figure| figure.name.as_str()).collect();
+        let only: Vec<_> = only.map(|figure| text::shown(&figure.name)).collect();
         if !only.is_empty() {
             print(&format!("only in {run}:\n  {}", only.join("\n  ")))?;
         }
@@ -149,14 +156,45 @@ fn read(path: &Path) -> Result<Side> {
     match kind.format.as_deref() {
         None => {
             let figures = of_report(&serde_json::from_str(&text).with_context(what)?);
-            Ok(Side { figures, lost: None })
+            Ok(Side { figures, lost: None, bottleneck: None })
         }
         Some(FORMAT) => {
             let run: Run = serde_json::from_str(&text).with_context(what)?;
-            Ok(Side { figures: of_run(&run), lost: run.failovers().map(failover::report::Report::lost) })
+            Ok(Side {
+                figures: of_run(&run),
+                lost: run.failovers().map(failover::report::Report::lost),
+                bottleneck: None,
+            })
         }
-        Some(other) => bail!("{name} has the format {other:?}; this version reads {FORMAT:?}"),
+        Some(deployed::report::FORMAT) => {
+            let run: deployed::report::Run = serde_json::from_str(&text).with_context(what)?;
+            Ok(Side { figures: of_deployed(&run), lost: None, bottleneck: Some(words::bottleneck(&run)) })
+        }
+        Some(other) => {
+            let known = [FORMAT, deployed::report::FORMAT];
+            bail!("{name} has the format {other:?}; this version reads {known:?}")
+        }
     }
+}
+
+fn of_deployed(run: &deployed::report::Run) -> Vec<Figure> {
+    // There are several disks, and each has a row of its own.
+    let floor_us = 1.0;
+    let writes = run.cluster.nodes.iter().filter_map(|node| {
+        let p50_us = node.host.as_ref()?.write.latency.p50_us;
+        Some(floor(&format!("one durable 4 KiB write on {}", node.name), p50_us, SINGLE))
+    });
+    let links = run.links().into_iter().map(|link| Figure {
+        name: format!("round trip from {} to {}", link.from, link.to),
+        ..floor("", link.measured_ms * 1e3, SINGLE)
+    });
+    let rates = run.report_of(run.rates());
+    let highest = highest_rate(&rates, floor_us).zip(run.rates().next()).map(|(figure, case)| Figure {
+        name: format!("{}, class {}", figure.name, case.class.name()),
+        ..figure
+    });
+    let cases = of_cases(&run.report_of(run.lone()), floor_us).into_iter().chain(of_cases(&rates, floor_us));
+    writes.chain(links).chain(highest).chain(cases).collect()
 }
 
 fn of_run(run: &Run) -> Vec<Figure> {

@@ -24,6 +24,8 @@ const WARM_UP: u64 = 200;
 /// Longest that one operation may take.
 const PATIENCE: Duration = Duration::from_secs(30);
 const SEGMENT_BYTES: u64 = 64 << 20;
+/// The size of a large write. A segment holds a whole number of them.
+pub(crate) const LARGE_BYTES: usize = 1 << 20;
 
 /// The floors of a disk.
 #[derive(Debug)]
@@ -52,8 +54,15 @@ pub(crate) fn measure(
 /// Measures only the durable 4 KiB write, in the same way. Also returns the disk's description of itself.
 pub(crate) fn durable_write(dir: &Path, setting: DiskSetting, seconds: Duration) -> Result<(String, Floor)> {
     let raw = below(dir, "floor-disk")?;
-    let (disk, write) = measure_write(raw.path(), choice(setting), seconds)?;
+    let (disk, write) = measure_write(raw.path(), choice(setting), seconds, BLOCK_BYTES)?;
     Ok((disk, floor("one durable 4 KiB write", seconds, &write)))
+}
+
+/// Measures durable writes of [`LARGE_BYTES`], which show how much the disk takes in a second.
+pub(crate) fn large_write(dir: &Path, setting: DiskSetting, seconds: Duration) -> Result<Floor> {
+    let raw = below(dir, "floor-disk")?;
+    let (_, write) = measure_write(raw.path(), choice(setting), seconds, LARGE_BYTES)?;
+    Ok(floor("one durable 1 MiB write", seconds, &write))
 }
 
 fn floor(name: &str, seconds: Duration, histogram: &Histogram<u64>) -> Floor {
@@ -68,12 +77,17 @@ fn choice(setting: DiskSetting) -> DiskChoice {
     }
 }
 
-fn measure_write(dir: &Path, choice: DiskChoice, seconds: Duration) -> Result<(String, Histogram<u64>)> {
+fn measure_write(
+    dir: &Path,
+    choice: DiskChoice,
+    seconds: Duration,
+    bytes: usize,
+) -> Result<(String, Histogram<u64>)> {
     let disk = open_directory(dir, choice)?;
     let mut segment = 1;
     disk.create(segment, SEGMENT_BYTES)?;
-    let mut buffer = AlignedBuffer::with_capacity(BLOCK_BYTES);
-    buffer.set_len(BLOCK_BYTES);
+    let mut buffer = AlignedBuffer::with_capacity(bytes);
+    buffer.set_len(bytes);
     buffer.as_mut_slice().fill(0x5a);
     let mut histogram = new_histogram()?;
     let mut done = Vec::new();
@@ -81,7 +95,7 @@ fn measure_write(dir: &Path, choice: DiskChoice, seconds: Duration) -> Result<(S
     let mut warm = None;
     for token in 0_u64.. {
         interrupt::check()?;
-        if token == WARM_UP {
+        if token == WARM_UP / (bytes / BLOCK_BYTES) as u64 {
             warm = Some(Instant::now());
         }
         if warm.is_some_and(|warm| warm.elapsed() >= seconds) {
@@ -102,7 +116,7 @@ fn measure_write(dir: &Path, choice: DiskChoice, seconds: Duration) -> Result<(S
         let Some(completion) = done.pop() else { bail!("the disk completed nothing") };
         completion.result?;
         buffer = completion.buffer;
-        offset += BLOCK_BYTES as u64;
+        offset += bytes as u64;
         if warm.is_some() {
             histogram.saturating_record(nanos(took));
         }

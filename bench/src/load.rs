@@ -32,9 +32,12 @@ const HIGHEST_NS: u64 = 120_000_000_000;
 const OUTSTANDING_MAX: usize = 8_192;
 /// Append streams of each connection that the requests of an open loop share, as those of a gateway do. Each has one request under way,
 /// and any more wait. A node takes 256 on a connection.
-const STREAMS_EACH: usize = 128;
+pub(crate) const STREAMS_EACH: usize = 128;
 /// How long an open loop may go on after its end, if it has fallen behind.
 const DRAIN: Duration = Duration::from_secs(10);
+
+/// The error of requests that an open loop gives up, because it has fallen too far behind.
+pub(crate) const ABANDONED: &str = "no answer long after the end";
 
 /// Requests a second that an open loop can be asked for.
 pub(crate) const RATE_MAX: f64 = 10_000_000.0;

@@ -11,6 +11,7 @@ mod diff;
 mod failover;
 mod figures;
 mod floor;
+mod host;
 mod interrupt;
 mod kept;
 mod load;
@@ -41,6 +42,7 @@ use cluster::ClusterArgs;
 use compare::CompareArgs;
 use diff::DiffArgs;
 use failover::FailoverArgs;
+use host::HostArgs;
 use log::LogArgs;
 use neighbours::watched;
 use nvme::NvmeArgs;
@@ -59,6 +61,8 @@ use sweep::SweepArgs;
 #[command(after_help = "\
 Examples:
   tercet-bench nvme --minutes 10 --dir /data/bench
+  tercet-bench host --data-dir /var/lib/tercet/a1 > a1.json
+  tercet-bench nvme --endpoints a1:7201 --certs pki/bench --topology topology.toml --hosts hosts/*.json
   tercet-bench cluster
   tercet-bench cluster --clients 256 --seconds 30 --json > figures.json
   tercet-bench log --sizes 512,4096 --depths 1,16
@@ -82,8 +86,10 @@ struct Cli {
 
 #[derive(Subcommand)]
 enum Verb {
-    /// Everything that one wants to know of a machine, in the minutes given, as one page
+    /// Everything that one wants to know of a machine, or of a deployed cluster, in the minutes given, as one page
     Nvme(NvmeArgs),
+    /// The checks and the disk floor of one node's host, as JSON for `nvme --hosts`
+    Host(HostArgs),
     /// Five nodes on this machine under load, closed or open loop
     Cluster(ClusterArgs),
     /// The segment log beside the bare disk under it, by record size and depth
@@ -150,6 +156,7 @@ fn run(verb: Verb) -> anyhow::Result<()> {
     }
     match verb {
         Verb::Nvme(args) => nvme::run(&args),
+        Verb::Host(args) => host::run(&args),
         Verb::Cluster(args) => watched(|| cluster::run(&args)),
         Verb::Log(args) => watched(|| log::run(&args)),
         Verb::Failover(args) => watched(|| failover::run(&args)),

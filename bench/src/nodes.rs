@@ -19,7 +19,7 @@ use tercet_proto::tls::Certs;
 use tercet_proto::topology::{DiskSetting, Topology};
 use tercet_replica::loopback::free_address;
 
-pub(crate) use counters::LogCounters;
+pub(crate) use counters::{LogCounters, metrics_page};
 pub(crate) use in_process::InProcess;
 pub(crate) use process::{NodeProcess, Processes, workers_each};
 pub(crate) use usage::{Usage, bytes_below, cpu_seconds_with_children, ticks_per_second};

@@ -1,11 +1,12 @@
 //! `tercet-bench nvme`: everything that one wants to know of a machine, in the minutes given, as one page.
 //!
 //! The machine is checked, then one command of `tercet-bench` follows the other (`plan`, `step`). What they find is one value (`run`),
-//! of which the page is made (`page`).
+//! of which the page is made (`page`). With `--endpoints` a deployed cluster is measured instead (`deployed`).
 //!
 //! Invariants: page and JSON are written before the first step and after each one, so that an interrupted or killed run keeps what it
 //! has; a step that fails does not end the run; after an interruption no data is left on the disk.
 
+pub(crate) mod deployed;
 mod disturbed;
 mod page;
 mod plan;
@@ -72,6 +73,8 @@ pub(crate) struct NvmeArgs {
     /// The `tercet` executable [default: that of $TERCET_BIN, else beside this one, else target/release/tercet]
     #[arg(long, value_name = "FILE")]
     tercet: Option<PathBuf>,
+    #[command(flatten)]
+    deployed: deployed::DeployedArgs,
 }
 
 fn number_in(text: &str, range: RangeInclusive<f64>) -> Result<f64, String> {
@@ -94,6 +97,9 @@ fn limit_ms(text: &str) -> Result<f64, String> {
 
 /// Runs everything and writes the page.
 pub(crate) fn run(args: &NvmeArgs) -> Result<()> {
+    if args.deployed.is_given() {
+        return deployed::run(args);
+    }
     let begun = OffsetDateTime::now_utc();
     let out = make_place(args.out.clone(), begun)?;
     // An early error is better than six steps that fail.
@@ -222,8 +228,12 @@ fn shown(words: &[OsString]) -> String {
 
 /// Writes `report.json` and `report.html` into a directory. Each is replaced at once, so that there is always a whole one.
 fn write(run: &Run, dir: &Path) -> Result<()> {
+    write_both(run, &page::of(run), dir)
+}
+
+fn write_both(run: &impl serde::Serialize, page: &str, dir: &Path) -> Result<()> {
     replace(&dir.join("report.json"), &serde_json::to_string_pretty(run)?)?;
-    replace(&dir.join("report.html"), &page::of(run))
+    replace(&dir.join("report.html"), page)
 }
 
 fn replace(path: &Path, text: &str) -> Result<()> {

@@ -68,11 +68,26 @@ pub(crate) fn free_bytes(dir: &Path) -> Result<u64> {
 
 /// Checks everything. Takes a second, in which other load is watched.
 pub(crate) fn all(subject: Subject<'_>, machine: &Machine) -> Result<Vec<Finding>> {
+    let of_five_nodes = vec![
+        judge::free_space(free_bytes(subject.dir)?, subject.needed_bytes),
+        judge::cores(machine.cores),
+        judge::memory(available_memory_bytes()),
+        judge::build(cfg!(debug_assertions)),
+    ];
+    with(of_five_nodes, subject.dir, subject.disk, machine)
+}
+
+/// Checks the host of one node, which need not have room for five.
+pub(crate) fn of_host(dir: &Path, disk: DiskSetting, machine: &Machine) -> Result<Vec<Finding>> {
+    with(Vec::new(), dir, disk, machine)
+}
+
+fn with(more: Vec<Finding>, dir: &Path, disk: DiskSetting, machine: &Machine) -> Result<Vec<Finding>> {
     let before = Moment::now()?;
     std::thread::sleep(WATCHED);
     let neighbours = Moment::now()?.since(&before);
     let mountinfo = std::fs::read_to_string("/proc/self/mountinfo").context("/proc/self/mountinfo")?;
-    let dir = std::fs::canonicalize(subject.dir).with_context(|| subject.dir.display().to_string())?;
+    let dir = std::fs::canonicalize(dir).with_context(|| dir.display().to_string())?;
     let mut findings = Vec::new();
     if let Some(mount) = mount::holding(&mountinfo, &dir) {
         let disks = device::behind(&mount, &mountinfo);
@@ -83,16 +98,13 @@ pub(crate) fn all(subject: Subject<'_>, machine: &Machine) -> Result<Vec<Finding
     }
     findings.push(judge::power_loss());
     findings.extend(judge::leftovers(&left_in(&dir)));
-    findings.push(judge::free_space(free_bytes(&dir)?, subject.needed_bytes));
-    findings.push(judge::access(subject.disk, uring_available().err().map(|why| why.to_string())));
-    findings.push(judge::cores(machine.cores));
+    findings.push(judge::access(disk, uring_available().err().map(|why| why.to_string())));
     #[cfg(target_arch = "x86_64")]
     findings.push(judge::sha256(std::arch::is_x86_feature_detected!("sha")));
     findings.push(judge::governor(&governors()));
-    findings.push(judge::memory(available_memory_bytes()));
     findings.push(judge::kernel(&machine.kernel));
     findings.push(judge::neighbours(neighbours));
-    findings.push(judge::build(cfg!(debug_assertions)));
+    findings.extend(more);
     findings.sort_by_key(|finding| std::cmp::Reverse(finding.level));
     Ok(findings)
 }

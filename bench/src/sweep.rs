@@ -22,7 +22,7 @@ use crate::plot;
 use crate::progress::{print, print_as};
 use crate::report::Report;
 use crate::work::{WorkArgs, measure_case};
-use search::Search;
+pub(crate) use search::Search;
 
 /// The least share of due requests that must be answered in time; below it, the rate is too high.
 pub(crate) const KEPT_UP: f64 = 0.95;
@@ -87,24 +87,25 @@ impl SweepArgs {
 
     /// Why the rate of this case is too high, if it is: for the cluster, or for the load.
     fn too_high(&self, figures: &CaseFigures) -> Option<String> {
-        let why = self.broken(figures)?;
+        let why = broken(figures, self.p99_limit_ms, self.work.read_share())?;
         Some(match &figures.load_limit {
             Some(limit) => format!("{why}, but the load was the limit: {limit}"),
             None => why,
         })
     }
+}
 
-    fn broken(&self, figures: &CaseFigures) -> Option<String> {
-        let due = figures.due_per_second.unwrap_or(0.0) * (1.0 - self.work.read_share());
-        if let Some(error) = &figures.first_error {
-            return Some(format!("{} requests failed, the first: {error}", figures.failed));
-        }
-        if figures.latency.p99_us > self.p99_limit_ms * 1e3 {
-            return Some(format!("p99 is above {} ms", self.p99_limit_ms));
-        }
-        (figures.appends_per_second < due * KEPT_UP)
-            .then(|| format!("{:.0} appends/s of {due:.0} were answered in time", figures.appends_per_second))
+/// What the rate of this case did not keep, if anything.
+pub(crate) fn broken(figures: &CaseFigures, p99_limit_ms: f64, read_share: f64) -> Option<String> {
+    let due = figures.due_per_second.unwrap_or(0.0) * (1.0 - read_share);
+    if let Some(error) = &figures.first_error {
+        return Some(format!("{} requests failed, the first: {error}", figures.failed));
     }
+    if figures.latency.p99_us > p99_limit_ms * 1e3 {
+        return Some(format!("p99 is above {p99_limit_ms} ms"));
+    }
+    (figures.appends_per_second < due * KEPT_UP)
+        .then(|| format!("{:.0} appends/s of {due:.0} were answered in time", figures.appends_per_second))
 }
 
 /// Runs the benchmark and prints its figures.

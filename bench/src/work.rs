@@ -28,7 +28,7 @@ const ENTRY_OVERHEAD_BYTES: usize = 84;
 /// What a UUID and the longer names of a realistic load add to that.
 const REALISTIC_BYTES: usize = 20;
 /// A load that uses more than this share of a core could not send more.
-const BUSY: f64 = 0.9;
+pub(crate) const BUSY: f64 = 0.9;
 const TICK: Duration = Duration::from_millis(250);
 /// How often memory and disk space are looked at.
 const SAMPLE: Duration = Duration::from_secs(1);
@@ -173,17 +173,22 @@ impl WorkArgs {
     /// Creates the journals. One that exists already is used again.
     pub(crate) async fn make_journals(&self, client: &Client) -> Result<()> {
         for name in self.work().journals {
-            let request = v1::CreateJournalRequest {
-                name,
-                currencies: vec![v1::Currency { code: CURRENCY.to_owned(), digits: Some(2) }],
-                default_class: v1::DurabilityClass::City.into(),
-                business_date: BUSINESS_DATE.to_owned(),
-                ..Default::default()
-            };
-            client.create_journal(request).await.context("making a journal")?;
+            make_journal(client, name).await?;
         }
         Ok(())
     }
+}
+
+/// Creates a journal for the load, or returns the one that exists with the same settings.
+pub(crate) async fn make_journal(client: &Client, name: String) -> Result<v1::Journal> {
+    let request = v1::CreateJournalRequest {
+        name,
+        currencies: vec![v1::Currency { code: CURRENCY.to_owned(), digits: Some(2) }],
+        default_class: v1::DurabilityClass::City.into(),
+        business_date: BUSINESS_DATE.to_owned(),
+        ..Default::default()
+    };
+    client.create_journal(request).await.context("making a journal")
 }
 
 /// Runs one case on the bed and returns its figures.

@@ -4,15 +4,13 @@
 //! memory, CPU and log counters of the nodes are left out.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
-use clap::Args;
-use tercet_proto::client::{Client, ClientOptions};
-use tercet_proto::tls::Certs;
+use clap::{ArgGroup, Args};
+use tercet_proto::client::Client;
 
-use super::{Bed, BedArgs};
+use super::{Bed, BedArgs, ConnectArgs};
 use crate::WrongUsage;
 use crate::figures::{Floor, Latency};
 use crate::interrupt::or_signal;
@@ -20,25 +18,20 @@ use crate::load::{nanos, new_histogram};
 use crate::nodes::{Nodes, ready};
 use crate::progress::note;
 
-/// The environment variable that names the directory with certificates, as for the `tercet` command.
-const CERTS: &str = "TERCET_CERTS";
 /// Calls before the measured ones.
 const WARM_UP: usize = 20;
 
 /// Arguments of benchmarks that can use a cluster elsewhere.
 #[derive(Debug, Clone, Args)]
+#[command(group(
+    ArgGroup::new("elsewhere")
+        .args(["endpoints", "context"])
+        .multiple(true)
+        .conflicts_with_all(["tercet", "in_process", "dir", "disk", "tls", "groups", "keep"])
+))]
 pub(crate) struct ElsewhereArgs {
-    /// Measure the cluster with these client addresses, and start nothing
-    #[arg(
-        long,
-        value_delimiter = ',',
-        value_name = "HOST:PORT,...",
-        conflicts_with_all = ["tercet", "in_process", "dir", "disk", "tls", "groups", "keep"]
-    )]
-    endpoints: Vec<String>,
-    /// The directory with this client's certificates for --endpoints; with them only TLS is spoken [env: TERCET_CERTS]
-    #[arg(long, value_name = "DIR", requires = "endpoints")]
-    certs: Option<PathBuf>,
+    #[command(flatten)]
+    connect: ConnectArgs,
 }
 
 impl ElsewhereArgs {
@@ -49,7 +42,7 @@ impl ElsewhereArgs {
         entry_bytes: usize,
         work: impl AsyncFnOnce(&mut Bed) -> Result<T>,
     ) -> Result<T> {
-        if self.endpoints.is_empty() {
+        if !self.connect.is_given() {
             return bed.run(entry_bytes, work);
         }
         bed.check().context(WrongUsage)?;
@@ -60,16 +53,9 @@ impl ElsewhereArgs {
         }))
     }
 
-    fn options(&self) -> Result<ClientOptions> {
-        // Not by clap: a variable of the environment would count as given, and be refused without --endpoints.
-        let dir = self.certs.clone().or_else(|| std::env::var_os(CERTS).map(PathBuf::from));
-        let certs = dir.map(|dir| Certs::open(&dir).context("--certs")).transpose()?;
-        Ok(ClientOptions { certs, ..ClientOptions::default() })
-    }
-
     async fn bed(&self, args: &BedArgs) -> Result<Bed> {
-        let options = self.options()?;
-        let channels = args.connect(&self.endpoints, &options).context("--endpoints")?;
+        let (endpoints, options) = self.connect.resolve()?;
+        let channels = args.connect(&endpoints, &options).context("--endpoints")?;
         let first = channels.first().context("no channel")?;
         let topology = first.topology().await.context("--endpoints: asking for the topology")?;
         let addresses: BTreeMap<_, _> =

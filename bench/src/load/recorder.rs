@@ -12,7 +12,7 @@ use hdrhistogram::Histogram;
 use serde::{Deserialize, Serialize};
 use tercet_proto::client::ClientError;
 
-use super::{Window, nanos, new_histogram};
+use super::{ABANDONED, Window, nanos, new_histogram};
 
 /// One second of the window.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
@@ -125,7 +125,7 @@ impl Recorder {
     pub(super) fn abandon(&self, requests: u64) {
         let mut inner = self.inner();
         inner.failed += requests;
-        inner.first_error.get_or_insert_with(|| "no answer long after the end".to_owned());
+        inner.first_error.get_or_insert_with(|| ABANDONED.to_owned());
     }
 
     /// Records why the load was the limit, and not the cluster.

@@ -10,6 +10,8 @@ use tokio::net::TcpStream;
 
 /// How long a page may take.
 const PATIENCE: Duration = Duration::from_secs(5);
+/// Far more than a node with the most groups and journals sends.
+const PAGE_BYTES_MAX: u64 = 16 << 20;
 
 /// Sums over all nodes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -35,12 +37,16 @@ impl Sub for LogCounters {
 pub(super) async fn read(addresses: &[String], certs: Option<&Loaded>) -> Result<LogCounters> {
     let mut sum = LogCounters::default();
     for address in addresses {
-        let page =
-            tokio::time::timeout(PATIENCE, get(address, certs)).await.with_context(|| address.clone())??;
+        let page = metrics_page(address, certs).await?;
         sum.flushes += value(&page, "batches").context("no batches on the metrics page")?;
         sum.written_bytes += value(&page, "written_bytes").context("no written_bytes on the metrics page")?;
     }
     Ok(sum)
+}
+
+/// The answer to a request for a node's metrics, with its HTTP headers.
+pub(crate) async fn metrics_page(address: &str, certs: Option<&Loaded>) -> Result<String> {
+    tokio::time::timeout(PATIENCE, get(address, certs)).await.with_context(|| address.to_owned())?
 }
 
 async fn get(address: &str, certs: Option<&Loaded>) -> Result<String> {
@@ -55,7 +61,7 @@ async fn get_on(mut stream: impl AsyncRead + AsyncWrite + Unpin, address: &str) 
     let request = format!("GET /metrics HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n");
     stream.write_all(request.as_bytes()).await?;
     let mut page = String::new();
-    stream.read_to_string(&mut page).await?;
+    stream.take(PAGE_BYTES_MAX).read_to_string(&mut page).await?;
     Ok(page)
 }
 

@@ -4,6 +4,7 @@
 //! table, too.
 
 mod answers;
+pub(super) mod deployed;
 mod parts;
 mod sections;
 
@@ -102,8 +103,12 @@ fn warnings(run: &Run) -> String {
 }
 
 fn machine(run: &Run) -> String {
-    let rows: Vec<Vec<String>> = run
-        .findings
+    let summary = format!("{} checks", run.findings.len());
+    format!("<h2>The machine</h2>\n{}", details(&summary, &checks(&run.findings)))
+}
+
+fn checks(findings: &[Finding]) -> String {
+    let rows: Vec<Vec<String>> = findings
         .iter()
         .map(|finding| {
             let level = match finding.level {
@@ -114,8 +119,7 @@ fn machine(run: &Run) -> String {
             vec![finding.what.clone(), level.to_owned(), finding.found.clone(), finding.why.clone()]
         })
         .collect();
-    let checks = table(&["checked", "", "found", "why it matters"], &rows);
-    format!("<h2>The machine</h2>\n{}", details(&format!("{} checks", rows.len()), &checks))
+    table(&["checked", "", "found", "why it matters"], &rows)
 }
 
 /// The medians beside what the disk needs.

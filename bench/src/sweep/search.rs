@@ -7,7 +7,7 @@ const PARTS: f64 = 10.0;
 
 /// The rates that were measured, and what is to come.
 #[derive(Debug)]
-pub(super) struct Search {
+pub(crate) struct Search {
     from: f64,
     to: f64,
     factor: f64,
@@ -25,12 +25,12 @@ pub(super) struct Search {
 
 impl Search {
     /// Begins with `from`. No rate is above `to`, except those of `also`; `between` rates come after the first that is bad.
-    pub(super) fn new(from: f64, to: f64, factor: f64, between: usize, also: Vec<f64>) -> Self {
+    pub(crate) fn new(from: f64, to: f64, factor: f64, between: usize, also: Vec<f64>) -> Self {
         Self { from, to, factor, between, also, good: None, bad: None, again: None }
     }
 
     /// The next rate; none at the end.
-    pub(super) fn next(&mut self) -> Option<f64> {
+    pub(crate) fn next(&mut self) -> Option<f64> {
         self.again.or_else(|| self.searched()).or_else(|| self.also.pop())
     }
 
@@ -48,7 +48,7 @@ impl Search {
     }
 
     /// Notes how a rate went.
-    pub(super) fn learn(&mut self, rate: f64, is_good: bool) {
+    pub(crate) fn learn(&mut self, rate: f64, is_good: bool) {
         let broke_before = self.again.take().is_some();
         self.also.retain(|also| also.total_cmp(&rate).is_ne());
         if is_good {

@@ -263,6 +263,22 @@ pub fn resident_bytes() -> u64 {
     pages.saturating_mul(u64::try_from(rustix::param::page_size()).unwrap_or(4096))
 }
 
+/// What this process has had of the processors, by the label `what`. What /proc does not report is left out.
+pub(crate) fn processor_gauges() -> impl Iterator<Item = (&'static str, u64)> {
+    let used = rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime);
+    let used_ms = u64::try_from(used.tv_sec * 1_000 + used.tv_nsec / 1_000_000).ok();
+    let threads = std::fs::read_dir("/proc/self/task").into_iter().flatten().flatten();
+    // The second field is how long a thread was ready to run, and did not. It goes with a thread that ends.
+    let waited_ns = threads.filter_map(|thread| {
+        let stat = std::fs::read_to_string(thread.path().join("schedstat")).ok()?;
+        stat.split(' ').nth(1)?.parse::<u64>().ok()
+    });
+    let waited_ms = waited_ns.reduce(u64::saturating_add).map(|ns| ns / 1_000_000);
+    let cores = std::thread::available_parallelism().ok().map(|cores| cores.get() as u64);
+    let all = [("cpu_ms", used_ms), ("cpu_wait_ms", waited_ms), ("cores", cores)];
+    all.into_iter().filter_map(|(what, value)| Some((what, value?)))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

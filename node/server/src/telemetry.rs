@@ -176,6 +176,9 @@ fn read_gauges(node: &Node, metrics: &Metrics) {
         set("refused_tls", since_start(&door.counts.refused_tls.count));
     }
     metrics.process.with_label_values(&["resident_bytes"]).set(signed(resident_bytes()));
+    for (what, value) in crate::metrics::processor_gauges() {
+        metrics.process.with_label_values(&[what]).set(signed(value));
+    }
     metrics.process.with_label_values(&["log_messages_dropped"]).set(signed(crate::stderr::dropped()));
     metrics
         .process

@@ -1,0 +1,329 @@
+#!/usr/bin/env python3
+"""Measures one release build on this machine, and writes the figures into README and docs/performance.md.
+
+A page has a block for each table: a line `<!-- figures: NAME -->`, and later a line `<!-- /figures -->`. Only what some block needs is
+measured. The pages change only when every measurement has succeeded, so their figures are always of one machine and one build.
+"""
+
+import argparse
+import datetime
+import hashlib
+import json
+import os
+import platform
+import re
+import statistics
+import subprocess
+import sys
+from collections.abc import Callable, Iterable
+from pathlib import Path
+from typing import Any
+
+REPOSITORY = Path(__file__).resolve().parents[1]
+PAGES = ["README.md", "docs/zh/README.md", "docs/performance.md"]
+PLOT = "docs/sweep.svg"
+OPENING = re.compile(r"<!-- figures: (\S+) -->")
+CLOSING = "<!-- /figures -->"
+MIB = 1 << 20
+
+BRIEF = "--seconds 0.5 --warmup 0.2 --floor-seconds 0.1"
+# The arguments of each measurement: for figures, and for --tiny.
+COMMANDS = {
+    "cluster": ("cluster --seconds 10", f"cluster --batch 20 {BRIEF}"),
+    "distance": ("cluster --link-delays --seconds 10", f"cluster --link-delays {BRIEF}"),
+    "sweep": ("sweep --from 2000 --p99-limit-ms 30 --seconds 5", f"sweep --from 50 --to 100 --p99-limit-ms 5000 {BRIEF}"),
+    "failover": ("failover --rounds 10", "failover --rounds 1"),
+    "log": ("log --sizes 4096,1048576 --depths 1,16", "log --sizes 4096 --depths 1 --seconds 0.1"),
+    "stores": ("compare --rounds 7 --seconds 5", f"compare --with batches --rounds 1 --clients 4 --batch 20 {BRIEF}"),
+    "growth": (
+        "recover --entries 1000000,10000000 --lone 100000 --payload 0 --only start,archive --brief --repeats 3",
+        "recover --entries 500,1000 --lone 50 --batch 50 --payload 0 --only start,archive --brief --away 0.2",
+    ),
+}
+STORES = {
+    "etcd": "etcd",
+    "nats": "NATS JetStream",
+    "postgres": "PostgreSQL",
+    "tigerbeetle-ascending": "TigerBeetle, ascending ids",
+    "tigerbeetle-random": "TigerBeetle, random ids",
+    "batches": "Tercet with batches",
+}
+
+
+class Failure(Exception):
+    """Why no page is written."""
+
+
+class Measurements:
+    """Runs each measurement when it is first needed, and keeps its result for --resume."""
+
+    def __init__(self, programs: Path, work: Path, is_tiny: bool, resumes: bool) -> None:
+        self.tercet, self.bench = programs / "tercet", programs / "tercet-bench"
+        self.work, self.is_tiny, self.resumes = work, is_tiny, resumes
+        self.version = subprocess.run([self.tercet, "--version"], capture_output=True, text=True, check=True).stdout.strip()
+        self.origin = self.current_origin()
+        self.plot = work / "sweep.svg"
+        self.results: dict[str, Any] = {}
+        work.mkdir(parents=True, exist_ok=True)
+
+    def current_origin(self) -> list[str]:
+        """What tells this machine and this build from others."""
+        digests = [hashlib.sha256(program.read_bytes()).hexdigest() for program in (self.tercet, self.bench)]
+        return [platform.node(), platform.release(), str(len(os.sched_getaffinity(0))), *digests]
+
+    def command(self, name: str) -> str:
+        return COMMANDS[name][self.is_tiny]
+
+    def __getitem__(self, name: str) -> Any:
+        if name not in self.results:
+            file, key = self.work / f"{name}.json", [*self.origin, self.command(name)]
+            kept = json.loads(file.read_text()) if self.resumes and file.exists() else {}
+            if kept.get("key") != key:
+                file.unlink(missing_ok=True)
+                kept = {"key": key, **self.measure(name)}
+                replace(file, json.dumps(kept, indent=1))
+            self.results[name] = kept
+        return self.results[name]["figures"]
+
+    def measure(self, name: str) -> dict[str, Any]:
+        print(f"tercet-bench {self.command(name)}", file=sys.stderr, flush=True)
+        words = [str(self.bench), *self.command(name).split(), "--json", "--dir", str(self.work / "data")]
+        words += ["--plot", str(self.plot)] if name == "sweep" else []
+        done = subprocess.run(words, capture_output=True, text=True, check=False, env={**os.environ, "TERCET_BIN": str(self.tercet)})
+        sys.stderr.write(done.stderr)
+        if done.returncode != 0:
+            raise Failure(f"{name} has failed; --resume keeps what was measured before it")
+        if self.current_origin() != self.origin:
+            raise Failure("a program was built again during the run")
+        if "lies in memory" in done.stderr:
+            raise Failure(f"{self.work} lies in memory: give a --work on the disk")
+        figures = json.loads(done.stdout)
+        if name in ("cluster", "distance") and any(case["failed"] for case in figures.get("cases") or figures["classes"]):
+            raise Failure(f"requests have failed in {name}")
+        warnings = re.findall(r"^tercet-bench: warning: (.*)$", done.stderr, re.MULTILINE)
+        return {"figures": figures, "warnings": warnings, "date": str(datetime.datetime.now(datetime.UTC).date())}
+
+    def caption(self, name: str) -> str:
+        """The command of a measurement that was made, and what disturbed it."""
+        warnings = "".join(f" Warning: {warning.rstrip('.')}." for warning in self.results[name]["warnings"])
+        return f"Measured by `tercet-bench {self.command(name)}`.{warnings}"
+
+
+def duration(us: float) -> str:
+    if us < 1_000:
+        return f"{us:.0f} us"
+    return f"{us / 1e3:.{2 if us < 10_000 else 1 if us < 100_000 else 0}f} ms"
+
+
+def percentiles(latency: dict[str, float]) -> list[str]:
+    return [duration(latency["p50_us"]), duration(latency["p99_us"])]
+
+
+def table(header: list[str], rows: Iterable[list[str]]) -> str:
+    lines = ["| " + " | ".join(cell.replace("|", "\\|") for cell in row) + " |" for row in [header, *rows]]
+    return "\n".join([lines[0], "|---" * len(header) + "|", *lines[1:]])
+
+
+def machine(measured: Measurements) -> str:
+    report = measured["cluster"]
+    host = report["machine"]
+    return (
+        f"Measured on {measured.results['cluster']['date']} with {measured.version}. Five nodes and the load share {host['cores']} cores "
+        f"of {host['cpu']}, {host['memory_bytes'] / (1 << 30):.0f} GiB of memory and one disk ({report['disk']}), under Linux {host['kernel']}."
+    )
+
+
+def throughput(measured: Measurements) -> str:
+    report = measured["cluster"]
+    floor = report["floors"][0]
+    rows = [[f"floor: {floor['name']}", f"{floor['latency']['count'] / floor['seconds']:,.0f}", *percentiles(floor["latency"]), ""]]
+    for case in report["cases"]:
+        rows.append([case["name"], f"{case['entries_per_second']:,.0f}", *percentiles(case["latency"]), f"{case['cpu_us_per_entry']:,.0f} us"])
+    return table(["work", "entries/s", "p50", "p99", "CPU an entry, nodes and load"], rows)
+
+
+def distance(measured: Measurements) -> str:
+    rows = [
+        [f"`{one['class']}`", duration(one["round_trip"]["p50_us"]), *percentiles(one["append"]), f"{one['p50_over_floor']:.2f}"]
+        for one in measured["distance"]["classes"]
+    ]
+    return table(["class", "round trip", "p50", "p99", "p50 / floor"], rows)
+
+
+def sweep(measured: Measurements) -> str:
+    carried = [case["due_per_second"] for case in measured["sweep"]["cases"] if case["too_high"] is None]
+    said = f"The highest rate within the limit is {max(carried):,.0f} appends a second." if carried else "No rate kept the limit."
+    return f"![Latency against throughput]({Path(PLOT).name})\n\n{said}"
+
+
+def losses(measured: Measurements, kind: str, field: str) -> list[float]:
+    return [one[field] for one in measured["failover"]["rounds"] if one["kind"] == kind]
+
+
+def failover(measured: Measurements) -> str:
+    rows = []
+    for kind, name in (("kill", "`kill -9`"), ("blackhole", "blackhole")):
+        gaps = losses(measured, kind, "gap_ms")
+        counts = [f"{sum(losses(measured, kind, field)):,}" for field in ("acknowledged", "lost")]
+        rows.append([name, f"{statistics.median(gaps):,.0f} ms", f"{max(gaps):,.0f} ms", *counts])
+    return table(["leader's zone lost by", "median gap", "longest gap", "acknowledged", "lost"], rows)
+
+
+def log(measured: Measurements) -> str:
+    rows = []
+    for cell in measured["log"]["cells"]:
+        side = cell["log"]
+        rate = f"{side['appends_per_second']:,.0f}"
+        rows.append([f"{cell['size_bytes'] >> 10:,} KiB", str(cell["depth"]), rate, duration(side["p50_us"]), f"{cell['ratio']:.2f}"])
+    return table(["record", "depth", "appends/s", "p50", "ratio to the floor"], rows)
+
+
+def stores(measured: Measurements) -> str:
+    rows = []
+    for name, ratios in measured["stores"]["ratios"].items():
+        ranges = [(ratios[what], ratios[f"{what}_range"]) for what in ("throughput", "p50", "p99")]
+        shown = [f"{median:.2f} ({ends['min']:.2f} to {ends['max']:.2f})" for median, ends in ranges]
+        rows.append([STORES[name], ratios["version"], *shown])
+    return table(["Tercet over", "version", "throughput", "p50", "p99"], rows)
+
+
+def growth(measured: Measurements) -> str:
+    def start(size: Any, after: str) -> str:
+        return next((f"{one['serves_seconds']:.2f} s" for one in size["starts"] if one["after"] == after), "")
+
+    def row(size: Any, how: str) -> list[str]:
+        disk = sum(size[f"{part}_bytes"] for part in ("log", "index", "archive", "table"))
+        filling, reads = size["filling"], size["reads"]
+        return [
+            f"{size['goal']:,} {how}",
+            *([f"{filling['entries_per_second']:,.0f}", f"{filling['resident_bytes'] / MIB:,.0f} MiB"] if filling else ["", ""]),
+            f"{disk / MIB:,.0f} MiB",
+            start(size, "kill"),
+            start(size, "clean_stop"),
+            f"{reads['old_us'] / reads['recent_us']:.2f}" if reads else "",
+        ]
+
+    report = measured["growth"]
+    rows = [row(size, "in batches") for size in report["sizes"]] + [row(size, "one by one") for size in report["lone_sizes"]]
+    header = ["entries", "entries/s", "a node's memory", "its disk", "start after `kill -9`", "after a clean stop", "old read / recent read"]
+    return table(header, rows)
+
+
+def headlines(measured: Measurements, header: list[str], rows: list[list[str]]) -> str:
+    one, _, many, batches = measured["cluster"]["cases"]
+    values = {
+        "batches": f"{batches['entries_per_second']:,.0f}",
+        "clients": many["clients"],
+        "appends": f"{many['appends_per_second']:,.0f}",
+        "p99": f"{many['latency']['p99_us'] / 1e3:.0f}",
+        "p50": f"{one['latency']['p50_us'] / 1e3:.1f}",
+        **{kind: f"{statistics.median(losses(measured, kind, 'gap_ms')) / 1e3:.2f}" for kind in ("kill", "blackhole")},
+    }
+    return table(header, ([cell.format(**values) for cell in row] for row in rows))
+
+
+def summary(measured: Measurements) -> str:
+    rows = [
+        ["batches", "{batches} entries/s"],
+        ["{clients} clients", "{appends} appends/s, p99 {p99} ms"],
+        ["one client", "p50 {p50} ms"],
+        ["recovery after a lost zone", "{kill} s after `kill -9`, {blackhole} s after a silent cut"],
+    ]
+    return f"{machine(measured)}\n\n{headlines(measured, ['measurement', 'result'], rows)}"
+
+
+def summary_zh(measured: Measurements) -> str:
+    rows = [
+        ["批量追加", "每秒 {batches} 笔分录"],
+        ["{clients} 个客户端", "每秒 {appends} 次追加，p99 为 {p99} 毫秒"],
+        ["单个客户端", "p50 为 {p50} 毫秒"],
+        ["失去一个数据中心后的恢复时间", "`kill -9` 后 {kill} 秒，静默断网后 {blackhole} 秒"],
+    ]
+    host = measured["cluster"]["machine"]
+    where = f"测于 {measured.results['cluster']['date']}，版本为 {measured.version}。五个节点和负载共用 {host['cpu']} 的 {host['cores']} 个核心和一块磁盘。"
+    return f"{where}\n\n{headlines(measured, ['测试项', '结果'], rows)}"
+
+
+# What writes each block, and the measurement whose command stands below it.
+BLOCKS: dict[str, tuple[Callable[[Measurements], str], str | None]] = {
+    "summary": (summary, None),
+    "summary-zh": (summary_zh, None),
+    "machine": (machine, None),
+    "throughput": (throughput, "cluster"),
+    "distance": (distance, "distance"),
+    "sweep": (sweep, "sweep"),
+    "failover": (failover, "failover"),
+    "log": (log, "log"),
+    "stores": (stores, "stores"),
+    "growth": (growth, "growth"),
+}
+
+
+def filled(page: Path, content: Callable[[str], str]) -> str:
+    """The text of a page with new content in its blocks."""
+    lines, block = [], None
+    for number, line in enumerate(page.read_text(encoding="utf-8").split("\n"), 1):
+        opening = OPENING.fullmatch(line.strip())
+        if opening and block is None and opening[1] in BLOCKS:
+            block = opening[1]
+            lines.append(line)
+        elif line.strip() == CLOSING and block is not None:
+            lines += ["", content(block), "", line]
+            block = None
+        elif re.match(r"\s*<!--\s*/?figures", line):
+            raise Failure(f"{page}:{number}: this marker is out of place, or names none of {', '.join(BLOCKS)}")
+        elif block is None:
+            lines.append(line)
+    if block is not None:
+        raise Failure(f"{page}: the block {block} lacks {CLOSING}")
+    return "\n".join(lines)
+
+
+def replace(file: Path, text: str) -> None:
+    new = file.with_name(f"{file.name}.tmp")
+    new.write_text(text, encoding="utf-8")
+    new.replace(file)
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--programs", type=Path, help="the directory with a release build of tercet and tercet-bench; by default they are built")
+    parser.add_argument("--work", type=Path, default=REPOSITORY / "target/figures", help="for data and results, on the disk to be measured")
+    parser.add_argument("--resume", action="store_true", help="take the results in --work that are of this machine, build and command")
+    parser.add_argument("--root", type=Path, default=REPOSITORY, help="the directory with the pages")
+    parser.add_argument("--tiny", action="store_true", help="try this script at sizes that say nothing; needs a --root with copies")
+    options = parser.parse_args()
+    if options.tiny and options.root.resolve() == REPOSITORY:
+        parser.error("--tiny would write false figures into the repository: give a --root with copies of the pages")
+    pages = [options.root / page for page in PAGES if (options.root / page).exists()]
+    # A wrong marker is found before anything is measured.
+    for page in pages:
+        filled(page, str)
+    if not any(CLOSING in page.read_text(encoding="utf-8") for page in pages):
+        raise Failure(f"no page below {options.root} has a block")
+    if options.programs is None:
+        build = ["cargo", "build", "--release", "--locked", "--workspace", "--bin", "tercet", "--bin", "tercet-bench"]
+        subprocess.run(build, cwd=REPOSITORY, check=True)
+    programs = options.programs or REPOSITORY / os.environ.get("CARGO_TARGET_DIR", "target") / "release"
+    measured = Measurements(programs.resolve(), options.work.resolve(), options.tiny, options.resume)
+
+    def content(block: str) -> str:
+        write, source = BLOCKS[block]
+        return write(measured) + (f"\n\n{measured.caption(source)}" if source else "")
+
+    # All measurements come first, so that what people have edited meanwhile is kept.
+    for page in pages:
+        filled(page, content)
+    texts = {page: filled(page, content) for page in pages}
+    if "sweep" in measured.results:
+        texts[options.root / PLOT] = measured.plot.read_text(encoding="utf-8")
+    for file, text in texts.items():
+        replace(file, text)
+        print(file)
+
+
+if __name__ == "__main__":
+    try:
+        main()
+    except (Failure, OSError, subprocess.CalledProcessError) as error:
+        sys.exit(f"figures: {error}")
