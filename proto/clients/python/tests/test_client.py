@@ -5,6 +5,7 @@ from __future__ import annotations
 import hashlib
 import pickle
 import shutil
+import socket
 import subprocess
 import tempfile
 import threading
@@ -49,12 +50,14 @@ def until_cancelled(context: Any) -> None:
 
 
 class Calls(unittest.TestCase):
-    def serve(self, methods: str, handler: Callable[[Any, Any], Iterator[Any]]) -> str:
+    def serve(self, methods: str, handler: Callable[[Any, Any], Iterator[Any]], calls: int = 256) -> str:
+        """A connection carries so many calls at once."""
         handlers = {
             method: grpc.unary_stream_rpc_method_handler(handler, getattr(v1, f"{method}Request").FromString, lambda answer: answer.SerializeToString())
             for method in methods.split()
         }
-        server = grpc.server(ThreadPoolExecutor(8), [grpc.method_handlers_generic_handler("tercet.v1.Ledger", handlers)])
+        service = grpc.method_handlers_generic_handler("tercet.v1.Ledger", handlers)
+        server = grpc.server(ThreadPoolExecutor(256), [service], options=[("grpc.max_concurrent_streams", calls)])
         port = server.add_insecure_port("127.0.0.1:0")
         server.start()
         self.addCleanup(lambda: server.stop(0).wait())
@@ -240,6 +243,39 @@ class Calls(unittest.TestCase):
             is_reopened = opened.acquire(timeout=30) and opened.acquire(timeout=30)
             reader.close()
             self.assertEqual((is_reopened, reading.result()), (True, []))
+
+    def test_closing_ends_a_reader_while_no_node_answers(self) -> None:
+        with socket.create_server(("127.0.0.1", 0)) as node, ThreadPoolExecutor(1) as thread:
+            client = tercet.Client(f"127.0.0.1:{node.getsockname()[1]}", deadline=600)
+            with client, client.tail("j", tercet.Cursor()) as reader:
+                reading = thread.submit(list, reader)
+                node.settimeout(30)
+                node.accept()[0].close()
+                reader.close()
+                self.assertEqual(reading.result(30), [])
+
+    def test_many_tails_leave_room_for_calls(self) -> None:
+        def answer(request: Any, context: Any) -> Iterator[Any]:
+            if isinstance(request, v1.AppendRequest):
+                yield v1.AppendResponse(receipts=[v1.Receipt(journal="j", key="k", seq=2)])
+            else:
+                yield entries(1)
+                until_cancelled(context)
+
+        client = self.client(self.serve("Append Tail", answer, calls=60))
+        tails = [client.tail("j", tercet.Cursor()) for _ in range(60)]
+        self.assertEqual({next(tail)[1].seq for tail in tails}, {1})
+        self.assertEqual(client.append("j", PAYMENT)[0].seq, 2)
+
+    def test_a_reader_passes_full_nodes_whichever_leads(self) -> None:
+        def full(_: Any, context: Any) -> Iterator[Any]:
+            refuse(context, "OVERLOADED")
+            yield
+
+        client = self.client(self.serve("Tail", full), self.serve("Tail", full), self.serve("Tail", lambda *_: iter([entries(1)])), deadline=10)
+        # So it is while the answers of busy readers keep naming the first node as leader.
+        with mock.patch("tercet._router.Router.choose", lambda router, _: router._nodes[0]):
+            self.assertEqual(next(client.tail("j", tercet.Cursor()))[1].seq, 1)
 
     def test_a_safe_tail_keeps_its_class_and_takes_nothing_from_an_older_node(self) -> None:
         asked = []

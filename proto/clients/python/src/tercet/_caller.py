@@ -154,8 +154,9 @@ class Caller:
                     raise Failure(Kind.NOT_SENT, "the deadline has passed while connecting")
                 return attempt(node, left)
             except Failure as failure:
+                reason = failure.refusal and failure.refusal.reason
                 # Another node would only begin to build the same day file.
-                stays = failure.is_final or (failure.refusal is not None and failure.refusal.reason is Reason.DAY_NOT_READY)
+                stays = failure.is_final or reason is Reason.DAY_NOT_READY
                 if not stays:
                     self.router.leave(node, is_silent=failure.refusal is None)
                 error = attempts.note(node.endpoint, failure)
@@ -165,7 +166,11 @@ class Caller:
             if time.monotonic() + pause + SHORTEST_ATTEMPT >= deadline:
                 break
             time.sleep(pause)
-            node = node if stays else self.router.choose(journal)
+            if reason is Reason.OVERLOADED and not writes:
+                # The answers to other calls would lead back to the full node.
+                node = self.router.after(node)
+            elif not stays:
+                node = self.router.choose(journal)
         raise attempts.on_close() if self.router.closed else attempts.give_up()
 
     def _probe(self, node: Node, deadline: float) -> None:
@@ -266,12 +271,13 @@ class Stream:
         except RuntimeError as error:
             raise Failure(Kind.NOT_SENT, str(error)) from None
         try:
-            method = node.channel.unary_stream(LEDGER + request.method, response_deserializer=request.decode)
+            channel = caller.router.channel_for(node, self)
+            method = channel.unary_stream(LEDGER + request.method, response_deserializer=request.decode)
             self._call = method(request.encoded, metadata=caller.headers())
         except (grpc.RpcError, ValueError) as error:
             raise Failure(Kind.LOST, str(error)) from None
         except RuntimeError as error:
-            caller.router.reopen(node)
+            caller.router.reopen(node, channel)
             raise Failure(Kind.LOST, str(error)) from None
         finally:
             begun.set()
@@ -279,6 +285,7 @@ class Stream:
     def _receive(self, begun: threading.Event) -> None:
         begun.wait()
         if self._call is None:
+            self.node.streams.discard(self)
             return
         process.busy.add(self)
         try:
@@ -292,6 +299,7 @@ class Stream:
         except ValueError as closed:
             self._arrived.put(Failure(Kind.LOST, str(closed)))
         finally:
+            self.node.streams.discard(self)
             process.busy.discard(self)
 
     def take(self, seconds: float) -> Any:

@@ -16,7 +16,7 @@ from tercet import _process as process
 from tercet._answers import follows
 from tercet._attempts import Failure, Kind
 from tercet._caller import OVERDUE, Caller, Request, Silence, Stream, foreign_answer, overdue
-from tercet._errors import Refused
+from tercet._errors import Refused, TercetError
 from tercet._reason import Reason
 from tercet._router import Node
 from tercet._shield import Task
@@ -132,8 +132,12 @@ class Reader:
                     self._caller.router.leave(stream.node, is_silent=failure.refusal is None)
         # Silence counts against a read, and not against a tail.
         deadline = (time.monotonic() if self._read is None else began) + limits.deadline
-        if not self._ended:
-            self._caller.repeat(self._journal, False, self._open, deadline, lambda: False)
+        try:
+            if not self._ended:
+                self._caller.repeat(self._journal, False, self._open, deadline, lambda: self._ended)
+        except TercetError:
+            if not self._ended:
+                raise
         if self._ended:
             self._drop()
         return None

@@ -34,6 +34,8 @@ CAUSE_HOLDS, NO_CAUSE_HOLDS = 5.0, 0.5
 #: Seconds for which `close` waits. Under gevent, a signal handler may have interrupted the greenlet that it would wait for.
 CLOSING = 1.0
 MAX_LEADERS = 4096
+#: A connection carries 256 calls. Beyond so many, streams get a connection of their own, because they may never end.
+SHARED_STREAMS = 50
 OPTIONS = [
     ("grpc.keepalive_time_ms", 10_000),
     ("grpc.keepalive_timeout_ms", 6_000),
@@ -66,6 +68,9 @@ class Node:
     def __init__(self, endpoint: str, channel: grpc.Channel) -> None:
         self.endpoint = endpoint
         self.channel = channel
+        #: The streams on that channel, and the channel for further ones.
+        self.streams: set[object] = set()
+        self.spare: grpc.Channel | None = None
         self.answered_at = -math.inf
         self.failed_at = -math.inf
         #: Before this time it gets no AppendMany.
@@ -97,7 +102,7 @@ class Router:
     def __init__(self, target: Target) -> None:
         parsed, self._directory, self._certificates = target
         self._pid = os.getpid()
-        self._pool_threads = process.opening(self, len(parsed))
+        self._pool_threads = process.opening(self, 2 * len(parsed))
         self._looked_at = -math.inf
         self._complaint = ""
         self._retired: list[tuple[float, grpc.Channel]] = []
@@ -119,10 +124,22 @@ class Router:
         """Whether this process is a fork of the one that has opened the channels."""
         return self._pid != os.getpid()
 
-    def reopen(self, node: Node) -> None:
+    def channel_for(self, node: Node, stream: object) -> grpc.Channel:
+        """When the stream has ended, it takes itself out of `node.streams`."""
+        with self._lock:
+            if len(node.streams) < SHARED_STREAMS or self.closed:
+                node.streams.add(stream)
+                return node.channel
+            node.spare = node.spare or self._open(node.endpoint)
+            return node.spare
+
+    def reopen(self, node: Node, channel: grpc.Channel) -> None:
         """Gives up a channel whose thread could not be started. It would receive nothing any more, and closing it would wait for that."""
-        process.kept.append(node.channel)
-        node.channel = self._open(node.endpoint)
+        process.kept.append(channel)
+        if channel is node.spare:
+            node.spare = None
+        elif channel is node.channel:
+            node.channel = self._open(node.endpoint)
 
     def cause(self, node: Node, seconds: float) -> str:
         """Why TLS with a node fails. Empty: nothing is found. Without seconds, it only remembers."""
@@ -137,6 +154,9 @@ class Router:
         with self._lock:
             self._renew(time.monotonic())
             return self._leaders.get(journal, self._current)
+
+    def after(self, node: Node) -> Node:
+        return self._nodes[(self._nodes.index(node) + 1) % len(self._nodes)]
 
     def _renew(self, now: float) -> None:
         if self._directory is None or self.closed or now - self._looked_at < LOOK:
@@ -156,8 +176,8 @@ class Router:
             return
         self._certificates, self._complaint = files, ""
         for node in self._nodes:
-            self._retired.append((now, node.channel))
-            node.channel, node.answered_at = self._open(node.endpoint), -math.inf
+            self._retired += [(now, channel) for channel in (node.channel, node.spare) if channel]
+            node.channel, node.spare, node.answered_at = self._open(node.endpoint), None, -math.inf
 
     def is_current(self, epoch: int) -> bool:
         """Notes the epoch of an answer, 0 for none. False: a takeover has ended that epoch."""
@@ -181,7 +201,7 @@ class Router:
                 node.answered_at, node.failed_at = -math.inf, time.monotonic()
             self._leaders = {journal: leader for journal, leader in self._leaders.items() if leader is not node}
             if self._current is node:
-                self._current = self._nodes[(self._nodes.index(node) + 1) % len(self._nodes)]
+                self._current = self.after(node)
 
     def release(self, work: Callable[[], None], waits: bool = True) -> None:
         """Closes something, from any thread or signal handler."""
@@ -197,7 +217,8 @@ class Router:
     def _close_channels(self) -> None:
         self.shield.close()
         with self._lock:
-            channels = [node.channel for node in self._nodes] + [channel for _, channel in self._retired]
+            channels = [channel for node in self._nodes for channel in (node.channel, node.spare) if channel]
+            channels += [channel for _, channel in self._retired]
         for channel in channels:
             channel.close()
         process.closed(self, self._pool_threads)
