@@ -239,7 +239,7 @@ final class Caller {
       }
     };
     try {
-      request.send(node, MethodType.UNARY, CallOptions.DEFAULT.withDeadlineAfter(limit, TimeUnit.NANOSECONDS), router.epoch(), listener);
+      request.send(node.channel, MethodType.UNARY, CallOptions.DEFAULT.withDeadlineAfter(limit, TimeUnit.NANOSECONDS), router.epoch(), listener);
     } catch (RuntimeException | Error error) {
       listener.onClose(Status.UNKNOWN.withCause(error), new Metadata());
     }
@@ -287,6 +287,7 @@ final class Caller {
     /** It does not change once the call has begun. */
     private long endsAt = System.nanoTime() + deadline;
     private final String journal;
+    private final boolean writes;
     private final Attempts attempts;
     private final Attempt<T> attempt;
     /** It takes the place of the next attempt, unless it is null. */
@@ -301,6 +302,7 @@ final class Caller {
     Call(String journal, int requestBytes, boolean writes, Attempt<T> attempt) {
       this.journal = journal;
       this.bytes = CALL_BYTES + 3L * requestBytes;
+      this.writes = writes;
       this.attempts = new Attempts(writes);
       this.attempt = attempt;
       heldBytes.addAndGet(bytes);
@@ -412,8 +414,11 @@ final class Caller {
     }
 
     private void onFailure(Node node, Failure failure) {
+      Reason reason = failure.refusal == null ? null : failure.refusal.reason();
       // Another node would only begin to build the same day file.
-      boolean stays = failure.isFinal() || (failure.refusal != null && failure.refusal.reason() == Reason.DAY_NOT_READY);
+      boolean stays = failure.isFinal() || reason == Reason.DAY_NOT_READY;
+      // The answers to other calls would lead back to the full node.
+      boolean movesOn = reason == Reason.OVERLOADED && !writes;
       if (!stays) {
         router.leave(node, failure);
       }
@@ -423,7 +428,7 @@ final class Caller {
       if (error != null) {
         end(null, error);
       } else if (endsAt - System.nanoTime() > pause + SHORTEST_ATTEMPT) {
-        Threads.after(pause, () -> probe(stays ? node : router.choose(journal)));
+        Threads.after(pause, () -> probe(stays ? node : movesOn ? router.after(node) : router.choose(journal)));
       } else {
         giveUp();
       }

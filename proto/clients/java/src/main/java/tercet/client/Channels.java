@@ -6,8 +6,8 @@ import io.grpc.ManagedChannel;
 @FunctionalInterface
 public interface Channels {
   /**
-   * Makes a new channel to one node. The client shuts it down, and asks again when its certificates are renewed. The channel must not retry
-   * or hedge: the client has to see every attempt.
+   * Makes a new channel to one node. The client shuts it down, and asks again when its certificates are renewed or it has many
+   * readers. The channel must not retry or hedge: the client has to see every attempt.
    *
    * @param certificates null if the client has no certificates
    */

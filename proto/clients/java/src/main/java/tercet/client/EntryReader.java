@@ -131,6 +131,10 @@ public final class EntryReader implements AutoCloseable {
         return isWanted.getAsBoolean() ? open(node, left, isWanted) : null;
       }
     });
+    if (ended) {
+      // close() may have seen the one before.
+      opening.cancel(false);
+    }
     try {
       Caller.await(opening, false);
     } catch (CancellationException closed) {

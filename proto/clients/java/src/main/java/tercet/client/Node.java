@@ -1,11 +1,15 @@
 package tercet.client;
 
 import io.grpc.ManagedChannel;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.Set;
+import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.TimeUnit;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
 
-/** One endpoint, its channel, and when it has last answered or failed. */
+/** One endpoint, its channels, and when it has last answered or failed. */
 final class Node {
   private static final Pattern ENDPOINT = Pattern.compile("(?:(https?)://)?((?:([\\w.-]+)|\\[([0-9a-fA-F:.]+)\\]):(\\d{1,5}))/?");
   /** How long an answer shows that the node can be reached. */
@@ -19,6 +23,12 @@ final class Node {
   final String host;
   final int port;
   volatile ManagedChannel channel;
+  /** The streams on that channel. */
+  final Set<Stream<?>> streams = ConcurrentHashMap.newKeySet();
+  /** For further streams. Null until one needs it. */
+  volatile ManagedChannel spare;
+  /** All that may still have calls. The router's lock of nodes guards it. */
+  private final List<ManagedChannel> opened = new ArrayList<>();
   private volatile long freshUntil = System.nanoTime();
   private volatile long restsUntil = freshUntil;
   private volatile long redialsAt = freshUntil;
@@ -63,14 +73,23 @@ final class Node {
     restsUntil = freshUntil + REST;
   }
 
-  /** Calls on the former channel run to their end. */
+  /** Calls on the former channels run to their end. */
   void use(ManagedChannel next) {
-    ManagedChannel former = channel;
     freshUntil = System.nanoTime();
     channel = next;
-    if (former != null) {
-      former.shutdown();
-    }
+    spare = null;
+    opened.forEach(ManagedChannel::shutdown);
+    opened.removeIf(ManagedChannel::isTerminated);
+    opened.add(next);
+  }
+
+  void useAsSpare(ManagedChannel next) {
+    spare = next;
+    opened.add(next);
+  }
+
+  void close() {
+    opened.forEach(ManagedChannel::shutdownNow);
   }
 
   /** By itself, gRPC waits up to two minutes before it dials a failed node again. */
@@ -78,6 +97,10 @@ final class Node {
     if (System.nanoTime() - redialsAt >= 0) {
       redialsAt = System.nanoTime() + REDIAL;
       channel.resetConnectBackoff();
+      ManagedChannel second = spare;
+      if (second != null) {
+        second.resetConnectBackoff();
+      }
     }
   }
 }

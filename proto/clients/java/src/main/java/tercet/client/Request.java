@@ -5,6 +5,7 @@ import com.google.protobuf.InvalidProtocolBufferException;
 import com.google.protobuf.MessageLite;
 import com.google.protobuf.Parser;
 import io.grpc.CallOptions;
+import io.grpc.Channel;
 import io.grpc.ClientCall;
 import io.grpc.Context;
 import io.grpc.KnownLength;
@@ -52,14 +53,14 @@ final class Request<R> {
   }
 
   /** Sends it, and asks for the first message of the answer. */
-  ClientCall<byte[], byte[]> send(Node node, MethodDescriptor.MethodType type, CallOptions options, long epoch, ClientCall.Listener<byte[]> listener) {
+  ClientCall<byte[], byte[]> send(Channel channel, MethodDescriptor.MethodType type, CallOptions options, long epoch, ClientCall.Listener<byte[]> listener) {
     MethodDescriptor<byte[], byte[]> method = MethodDescriptor.newBuilder(BYTES, BYTES).setType(type).setFullMethodName(path).build();
     Metadata headers = new Metadata();
     headers.put(EPOCH, Long.toString(epoch));
     // The client's deadline counts, and not that of a gRPC call which the calling thread is serving.
     Context callers = Context.ROOT.attach();
     try {
-      ClientCall<byte[], byte[]> call = node.channel.newCall(method, options.withMaxInboundMessageSize(MAX_ANSWER_BYTES));
+      ClientCall<byte[], byte[]> call = channel.newCall(method, options.withMaxInboundMessageSize(MAX_ANSWER_BYTES));
       call.start(listener, headers);
       call.request(1);
       call.sendMessage(encoded);

@@ -1,5 +1,6 @@
 package tercet.client;
 
+import io.grpc.Channel;
 import java.util.ArrayList;
 import java.util.HashMap;
 import java.util.List;
@@ -18,6 +19,8 @@ import java.util.logging.Logger;
 final class Router {
   private static final Logger LOG = Logger.getLogger("tercet.client");
   private static final int MAX_LEADERS = 4096;
+  /** What {@link Slots} leave of a connection. Further streams get one of their own, because they may never end. */
+  private static final int SHARED_STREAMS = 50;
 
   private final List<Node> nodes = new ArrayList<>();
   private final AtomicLong epoch = new AtomicLong();
@@ -67,6 +70,20 @@ final class Router {
         node.use(channels.open(node.host, node.port, next));
       }
       certificates = next;
+    }
+  }
+
+  /** When the stream has ended, it takes itself out of the node's streams. */
+  Channel channelFor(Node node, Stream<?> stream) {
+    synchronized (nodes) {
+      if (node.streams.size() < SHARED_STREAMS || closed) {
+        node.streams.add(stream);
+        return node.channel;
+      }
+      if (node.spare == null) {
+        node.useAsSpare(channels.open(node.host, node.port, certificates));
+      }
+      return node.spare;
     }
   }
 
@@ -121,8 +138,12 @@ final class Router {
     }
     leaders.values().removeIf(leader -> leader == node);
     if (current == node) {
-      current = nodes.get((nodes.indexOf(node) + 1) % nodes.size());
+      current = after(node);
     }
+  }
+
+  Node after(Node node) {
+    return nodes.get((nodes.indexOf(node) + 1) % nodes.size());
   }
 
   long epoch() {
@@ -154,7 +175,7 @@ final class Router {
 
   private void shutDownChannels() {
     synchronized (nodes) {
-      nodes.stream().filter(node -> node.channel != null).forEach(node -> node.channel.shutdownNow());
+      nodes.forEach(Node::close);
     }
   }
 }

@@ -26,7 +26,7 @@ final class Stream<R> implements AutoCloseable {
     this.caller = caller;
     this.node = node;
     this.request = request;
-    call = request.send(node, MethodType.SERVER_STREAMING, CallOptions.DEFAULT, caller.router.epoch(), new ClientCall.Listener<byte[]>() {
+    ClientCall.Listener<byte[]> listener = new ClientCall.Listener<byte[]>() {
       @Override
       public void onHeaders(Metadata received) {
         headers = received;
@@ -39,9 +39,16 @@ final class Stream<R> implements AutoCloseable {
 
       @Override
       public void onClose(Status status, Metadata trailers) {
+        node.streams.remove(Stream.this);
         arrived.add(status.isOk() ? END : caller.failed(node, status, headers(), trailers));
       }
-    });
+    };
+    try {
+      call = request.send(caller.router.channelFor(node, this), MethodType.SERVER_STREAMING, CallOptions.DEFAULT, caller.router.epoch(), listener);
+    } catch (RuntimeException | Error error) {
+      node.streams.remove(this);
+      throw error;
+    }
   }
 
   private Metadata headers() {

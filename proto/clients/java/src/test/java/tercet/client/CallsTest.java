@@ -12,7 +12,9 @@ import com.google.protobuf.Message;
 import io.grpc.*;
 import io.grpc.inprocess.InProcessChannelBuilder;
 import io.grpc.inprocess.InProcessServerBuilder;
+import io.grpc.netty.NettyServerBuilder;
 import java.io.IOException;
+import java.net.InetSocketAddress;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.Arrays;
@@ -49,6 +51,11 @@ class CallsTest {
 
   private String serve(String methods, Script script) throws IOException {
     String name = InProcessServerBuilder.generateName();
+    start(InProcessServerBuilder.forName(name), methods, script);
+    return name + ":1";
+  }
+
+  private Server start(ServerBuilder<?> builder, String methods, Script script) throws IOException {
     ServerCallHandler<byte[], byte[]> handler = (call, headers) -> {
       call.request(1);
       return new ServerCall.Listener<byte[]>() {
@@ -67,9 +74,9 @@ class CallsTest {
       service.addMethod(MethodDescriptor.newBuilder(Request.BYTES, Request.BYTES)
           .setType(MethodDescriptor.MethodType.SERVER_STREAMING).setFullMethodName("tercet.v1.Ledger/" + method).build(), handler);
     }
-    Server server = InProcessServerBuilder.forName(name).addService(service.build()).build().start();
+    Server server = builder.addService(service.build()).build().start();
     started.add(server::shutdownNow);
-    return name + ":1";
+    return server;
   }
 
   private TercetClient client(long deadlineMs, String... endpoints) {
@@ -366,6 +373,54 @@ class CallsTest {
     opened.acquire(2);
     reader.close();
     assertNull(reading.get());
+  }
+
+  @Test
+  void manyTailsLeaveRoomForCalls() throws Exception {
+    Script append = naming(2, "none");
+    ServerBuilder<?> narrow = NettyServerBuilder.forAddress(new InetSocketAddress("127.0.0.1", 0)).maxConcurrentCallsPerConnection(60)
+        .permitKeepAliveTime(1, TimeUnit.SECONDS);
+    Server server = start(narrow, "Append Tail", (request, call) -> {
+      if (call.getMethodDescriptor().getFullMethodName().endsWith("Tail")) {
+        send(call, null, entries(1, 1));
+      } else {
+        append.answer(request, call);
+      }
+    });
+    try (TercetClient client = TercetClient.builder("127.0.0.1:" + server.getPort()).connectTimeout(Duration.ofSeconds(6)).build()) {
+      for (int tail = 0; tail < 60; tail++) {
+        assertEquals(1, client.tail("j", Cursor.START).next().getSeq());
+      }
+      assertEquals(2, client.append("j", PAYMENT).get(0).getSeq());
+    }
+  }
+
+  @Test
+  void aReaderPassesFullNodesWhicheverLeads() throws Exception {
+    CompletableFuture<String> leader = new CompletableFuture<>();
+    Script full = (request, call) -> {
+      if (call.getMethodDescriptor().getFullMethodName().endsWith("Tail")) {
+        refuse(call, Reason.OVERLOADED);
+      } else {
+        naming(1, leader.join()).answer(request, call);
+      }
+    };
+    leader.complete(serve("Append Tail", full));
+    String free = serve("Append Tail", (request, call) -> {
+      if (call.getMethodDescriptor().getFullMethodName().endsWith("Tail")) {
+        send(call, null, entries(1, 1));
+      } else {
+        full.answer(request, call);
+      }
+    });
+    TercetClient client = client(10_000, leader.join(), serve("Append Tail", full), free);
+    FutureTask<StoredEntry> reading = new FutureTask<>(client.tail("j", Cursor.START)::next);
+    new Thread(reading).start();
+    // Each answer names the leader.
+    while (!reading.isDone()) {
+      client.append(APPEND);
+    }
+    assertEquals(1, reading.get().getSeq());
   }
 
   @Test
