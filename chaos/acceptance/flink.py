@@ -125,6 +125,13 @@ class Flink:
                 names.append((task / "comm").read_text().strip())
         return names
 
+    def has_classes_of_jobs(self):
+        """Whether the TaskManager has any after a full collection."""
+        pid = str(self.processes["taskmanager"].pid)
+        for command in ("GC.run", "VM.classloader_stats"):
+            said = subprocess.run(["jcmd", "-J-XX:TieredStopAtLevel=1", pid, command], capture_output=True, text=True, timeout=START, check=True).stdout
+        return "ChildFirstClassLoader" in said
+
     def check_ports(self):
         sockets = set()
         for process in self.processes.values():

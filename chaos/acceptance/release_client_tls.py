@@ -1,6 +1,6 @@
-"""The clients for Python and Go name the cause when TLS with real nodes fails, and follow no proxy.
+"""The clients for Python, Go and Java name the cause when TLS with real nodes fails, and follow no proxy.
 
-It needs the wheel on PYTHONPATH, and the programs of proto/clients/go/build.
+It needs the wheel on PYTHONPATH, the programs of proto/clients/go/build, and the built Java client.
 """
 
 import json
@@ -14,12 +14,14 @@ from concurrent.futures import ThreadPoolExecutor
 from harness import ROOT, Cluster, Pki, run
 
 ADAPTERS = [[sys.executable, ROOT / "proto/clients/python/adapter.py"], [ROOT / "proto/clients/go/target/bin/adapter"]]
+# Without OpenSSL, as in the Flink source, it has the JDK's TLS.
+JAVA = [ROOT / "proto/clients/java/run", "-XX:TieredStopAtLevel=1", "-Dio.netty.handler.ssl.noOpenSsl=true", "Adapter"]
 
 
 def ask(adapter, endpoint, certs, env=None):
     """The outcome of one call, and its message."""
     nodes = [{"name": "a1", "endpoint": endpoint}]
-    connect = {"op": "connect", "nodes": nodes, "certs": certs and str(certs), "deadline_ms": 5000, "attempt_timeout_ms": 2000}
+    connect = {"op": "connect", "nodes": nodes, "certs": certs and str(certs), "deadline_ms": 15_000 if adapter is JAVA else 5000, "attempt_timeout_ms": 2000}
     call = {"op": "call", "method": "GetJournal", "request": {"name": "j"}}
     lines = "".join(json.dumps(line) + "\n" for line in (connect, call))
     done = subprocess.run(adapter, input=lines, capture_output=True, text=True, timeout=60, env=env, check=True)
@@ -27,13 +29,13 @@ def ask(adapter, endpoint, certs, env=None):
     return reply["outcome"], reply.get("message", "")
 
 
-def check(cases):
+def check(cases, adapters=ADAPTERS):
     def one(adapter, endpoint, certs, cause):
         outcome, message = ask(adapter, endpoint, certs)
         assert outcome == "unreachable" and cause in message, (adapter[-1], cause, outcome, message)
 
     with ThreadPoolExecutor() as threads:
-        for done in [threads.submit(one, adapter, *case) for adapter in ADAPTERS for case in cases]:
+        for done in [threads.submit(one, adapter, *case) for adapter in adapters for case in cases]:
             done.result()
 
 
@@ -46,6 +48,9 @@ def trial(dir):
         stranger = shutil.copytree(foreign, dir / "stranger")
         shutil.copy(own / "node-ca.pem", stranger)
         check([(endpoint, None, "speaks TLS, and this client has no certificate"), (endpoint, stranger, "refuses th"), (endpoint, foreign, "certificate")])
+        misnamed = f"localhost:{leader.client_port}"
+        check([(endpoint, stranger, "client's certificate"), (endpoint, foreign, "has signed the node's"), (misnamed, own, "does not name the host")], [JAVA])
+        assert ask(JAVA, endpoint, own)[0] == "ok"
         # Go exempts loopback from proxies, but not this spelling of it.
         with socket.create_server(("127.0.0.1", 0)) as proxy:
             env = {name: value for name, value in os.environ.items() if not name.lower().endswith("_proxy")}

@@ -118,6 +118,20 @@ def check_sums(node, out):
     return f"{len(counted)} entries in {len({minute for minute, _ in booked})} minutes"
 
 
+def check_mistakes(flink, job, dir):
+    """Of two equal options the job takes the last."""
+    job = [*job, "--out", (dir / "mistaken").as_uri()]
+    try:
+        flink.run(*job, "--nodes", "127.0.0.1")
+    except AssertionError as refusal:
+        assert 'endpoint "127.0.0.1" is not host:port' in str(refusal), refusal
+    else:
+        raise AssertionError("a job with a node without a port is submitted")
+    failing = flink.run(*job, "--certs", dir / "nowhere")
+    said = flink.wait_for("the job without certificates fails twice", lambda: len(failures := flink.failures(failing)) > 1 and failures)
+    assert all(f"{dir}/nowhere/" in failure for failure in said), said
+
+
 def trial(dir):
     with Cluster(dir / "nodes", rtt_ms=LONG_RTT_MS, tls=True) as cluster, Flink(dir / "flink") as flink, ThreadPoolExecutor(1) as thread:
         remote, out, enough = cluster["c1"], dir / "safe", threading.Event()
@@ -177,12 +191,15 @@ def trial(dir):
         for name in JOURNALS:
             eventually(lambda name=name: remote.client.append(name, ["last"]))
         await_counted(flink, safe, out, heads(remote))
+        assert flink.has_classes_of_jobs()
         flink.command("stop", "--drain", *savepoints, safe)
         said = check_sums(remote, out)
         assert "given up" not in {one.entry.key for one in remote.client.read(JOURNALS[0])}
         # They would keep the job's classes in the TaskManager for ever.
         flink.wait_for("the source's threads have ended", lambda: not [name for name in flink.threads() if name.startswith(("grpc", "tercet-source"))])
+        flink.wait_for("the jobs' classes are unloaded", lambda: not flink.has_classes_of_jobs())
         assert "NoClassDefFoundError: tercet" not in (flink.dir / "taskmanager.log").read_text(), "they have outlived the job's class loader"
+        check_mistakes(flink, job, dir)
         return said
 
 

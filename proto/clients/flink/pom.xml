@@ -65,6 +65,8 @@
                   <include>io.perfmark:*</include>
                   <include>org.jctools:*</include>
                 </includes>
+                <!-- Its native library would keep every job's classes and buffers in the TaskManager. -->
+                <excludes><exclude>io.netty:netty-tcnative*</exclude></excludes>
               </artifactSet>
               <!-- The dots at the end keep strings such as the errors' domain "tercet.v1" as they are. -->
               <relocations>
@@ -123,31 +125,9 @@
         </dependency>
       </dependencies>
     </profile>
-    <!-- Debian's Netty needs OpenSSL for TLS. It unpacks the library from the jar, under a name that has its own new package. -->
     <profile>
       <id>debian</id>
       <properties><surefire.version>2.22.3</surefire.version></properties>
-      <build>
-        <plugins>
-          <plugin>
-            <artifactId>maven-antrun-plugin</artifactId>
-            <version>3.1.0</version>
-            <executions>
-              <execution>
-                <phase>process-resources</phase>
-                <goals><goal>run</goal></goals>
-                <configuration>
-                  <target>
-                    <copy tofile="${project.build.outputDirectory}/META-INF/native/libtercet_flink_shaded_netty_tcnative.so">
-                      <fileset dir="/usr/lib" includes="*/jni/libnetty-tcnative.so"/>
-                    </copy>
-                  </target>
-                </configuration>
-              </execution>
-            </executions>
-          </plugin>
-        </plugins>
-      </build>
     </profile>
   </profiles>
 </project>

@@ -174,7 +174,7 @@
         <surefire.version>2.22.3</surefire.version>
       </properties>
       <dependencies>
-        <!-- Debian's Netty lacks the JDK's ALPN, so TLS needs OpenSSL. -->
+        <!-- Debian's Netty lacks the JDK's ALPN, so its own TLS needs OpenSSL. -->
         <dependency>
           <groupId>io.netty</groupId>
           <artifactId>netty-tcnative</artifactId>

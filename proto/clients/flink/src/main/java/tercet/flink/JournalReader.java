@@ -27,8 +27,7 @@ final class JournalReader implements SourceReader<JournalEntry, JournalSplit> {
   private final Counter recordsIn;
   private final List<Followed> followed = new ArrayList<>();
   private final List<JournalSplit> dormant = new ArrayList<>();
-  /** Null until there is a journal to read. */
-  private TercetClient client;
+  private final TercetClient client;
   /** Whose turn it is, so that a busy journal starves no other. */
   private int turn;
   private boolean hasAllSplits;
@@ -49,6 +48,8 @@ final class JournalReader implements SourceReader<JournalEntry, JournalSplit> {
     this.source = source;
     this.context = context;
     this.recordsIn = context.metricGroup().getIOMetricGroup().getNumRecordsInCounter();
+    // Once the reader is registered, Flink would report a failure as an event that the task has lost.
+    this.client = source.connect();
   }
 
   @Override
@@ -61,7 +62,6 @@ final class JournalReader implements SourceReader<JournalEntry, JournalSplit> {
         dormant.add(split);
         continue;
       }
-      client = client != null ? client : source.connect();
       Followed one = new Followed();
       one.journal = split.journal;
       one.cursor = split.cursor;
@@ -140,8 +140,6 @@ final class JournalReader implements SourceReader<JournalEntry, JournalSplit> {
   @Override
   public void close() {
     followed.forEach(one -> one.fetcher.close());
-    if (client != null) {
-      client.close();
-    }
+    client.close();
   }
 }

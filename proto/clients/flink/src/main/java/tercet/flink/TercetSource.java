@@ -61,6 +61,11 @@ public final class TercetSource implements Source<JournalEntry, JournalSplit, Se
     private Duration deadline = Duration.ofMinutes(1);
 
     private Builder(String[] endpoints) {
+      for (String endpoint : endpoints) {
+        if (!endpoint.trim().matches("(https?://)?([\\w.-]+|\\[[0-9a-fA-F:.]+\\]):\\d{1,5}/?")) {
+          throw new IllegalArgumentException("endpoint \"" + endpoint + "\" is not host:port");
+        }
+      }
       this.endpoints = endpoints;
     }
 

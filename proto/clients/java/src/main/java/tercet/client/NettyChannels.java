@@ -3,10 +3,13 @@ package tercet.client;
 import io.grpc.ManagedChannel;
 import io.grpc.netty.GrpcSslContexts;
 import io.grpc.netty.NettyChannelBuilder;
+import io.netty.handler.ssl.SslContext;
+import java.io.IOException;
+import java.security.GeneralSecurityException;
 import java.util.concurrent.TimeUnit;
 import javax.net.ssl.SSLException;
 
-/** The default channels. No other class names Netty, so a program that supplies its own needs none. */
+/** The default channels. Only they name Netty, so a program that supplies its own needs none. */
 final class NettyChannels {
   private NettyChannels() {}
 
@@ -21,21 +24,24 @@ final class NettyChannels {
             .disableServiceConfigLookUp()
             // The client's listeners never block.
             .directExecutor();
-    if (certificates == null) {
-      return builder.usePlaintext().build();
-    }
+    return (certificates == null ? builder.usePlaintext() : builder.sslContext(tls(certificates))).build();
+  }
+
+  private static SslContext tls(Certificates certificates) {
     try {
       // Some builds of Netty offer TLS 1.3 only if they are asked for it by name.
-      return builder
-          .sslContext(
-              GrpcSslContexts.forClient()
-                  .protocols("TLSv1.3")
-                  .keyManager(certificates.key(), certificates.chain())
-                  .trustManager(certificates.nodeAuthorities())
-                  .build())
+      return GrpcSslContexts.forClient()
+          .protocols("TLSv1.3")
+          .keyManager(certificates.key(), certificates.chain())
+          .trustManager(certificates.nodeAuthorities())
           .build();
-    } catch (SSLException | IllegalStateException | UnsupportedOperationException error) {
-      throw new IllegalStateException("Netty cannot speak TLS 1.3 with ALPN here. With Debian's Netty, java.library.path needs libnetty_tcnative.so", error);
+    } catch (SSLException | IllegalStateException | UnsupportedOperationException withoutAlpn) {
+      try {
+        return new JdkTls(certificates);
+      } catch (GeneralSecurityException | IOException | NoSuchMethodException error) {
+        error.addSuppressed(withoutAlpn);
+        throw new IllegalStateException("neither Netty nor this JDK can speak TLS 1.3 with ALPN", error);
+      }
     }
   }
 }

@@ -1,10 +1,11 @@
 package tercet.client;
 
 import java.util.concurrent.Executor;
-import java.util.concurrent.Executors;
 import java.util.concurrent.Future;
 import java.util.concurrent.ScheduledThreadPoolExecutor;
 import java.util.concurrent.Semaphore;
+import java.util.concurrent.SynchronousQueue;
+import java.util.concurrent.ThreadPoolExecutor;
 import java.util.concurrent.TimeUnit;
 
 /**
@@ -14,8 +15,10 @@ import java.util.concurrent.TimeUnit;
  * of the application's futures.
  */
 final class Threads {
+  /** Seconds after which an idle thread ends. Until then it keeps the classes of an application that has been stopped. */
+  private static final long IDLE = 10;
   /** Each user limits how many tasks it has here. */
-  private static final Executor POOL = Executors.newCachedThreadPool(Threads::daemon);
+  private static final Executor POOL = new ThreadPoolExecutor(0, Integer.MAX_VALUE, IDLE, TimeUnit.SECONDS, new SynchronousQueue<>(), Threads::daemon);
   private static final ScheduledThreadPoolExecutor TIMER = single();
   private static final ScheduledThreadPoolExecutor RESERVE = single();
   private static int clients;
@@ -24,7 +27,7 @@ final class Threads {
 
   private static ScheduledThreadPoolExecutor single() {
     ScheduledThreadPoolExecutor executor = new ScheduledThreadPoolExecutor(1, Threads::daemon);
-    executor.setKeepAliveTime(1, TimeUnit.MINUTES);
+    executor.setKeepAliveTime(IDLE, TimeUnit.SECONDS);
     executor.allowCoreThreadTimeOut(true);
     executor.setRemoveOnCancelPolicy(true);
     return executor;
