@@ -48,8 +48,11 @@ def trial(dir):
         stranger = shutil.copytree(foreign, dir / "stranger")
         shutil.copy(own / "node-ca.pem", stranger)
         check([(endpoint, None, "speaks TLS, and this client has no certificate"), (endpoint, stranger, "refuses th"), (endpoint, foreign, "certificate")])
-        misnamed = f"localhost:{leader.client_port}"
-        check([(endpoint, stranger, "client's certificate"), (endpoint, foreign, "has signed the node's"), (misnamed, own, "does not name the host")], [JAVA])
+        (dir / "hosts").write_text("127.0.0.1 localhost other.test\n")
+        os.environ["JDK_JAVA_OPTIONS"] = f"-Djdk.net.hosts.file={dir}/hosts"
+        misnamed = f"other.test:{leader.client_port}"
+        cases = [(endpoint, stranger, "authority that it trusts"), (endpoint, foreign, "has signed the node's"), (misnamed, own, "not name the host")]
+        check(cases, [JAVA])
         assert ask(JAVA, endpoint, own)[0] == "ok"
         # Go exempts loopback from proxies, but not this spelling of it.
         with socket.create_server(("127.0.0.1", 0)) as proxy:
