@@ -80,6 +80,25 @@ public final class Certificates {
     return new Certificates("the key store", keys, password, authorities.toArray(new X509Certificate[0]));
   }
 
+  /** Reads the files whenever it is asked. It decodes only changed ones, because the check of a key takes milliseconds. */
+  static Supplier<Certificates> in(Path directory) {
+    return new Supplier<Certificates>() {
+      private byte[][] lastBytes;
+      private Certificates last;
+
+      @Override
+      public synchronized Certificates get() {
+        byte[][] bytes = {read(directory.resolve("cert.pem")), read(directory.resolve("key.pem")), read(directory.resolve("node-ca.pem"))};
+        if (!Arrays.deepEquals(bytes, lastBytes)) {
+          last = new Certificates(directory);
+          lastBytes = bytes;
+        }
+        last.requireValid();
+        return last;
+      }
+    };
+  }
+
   /** Reads the files whenever it is asked. It decrypts only a changed one, because that is slow by design. */
   static Supplier<Certificates> pkcs12(Path file, char[] password, Path nodeCa) {
     return new Supplier<Certificates>() {

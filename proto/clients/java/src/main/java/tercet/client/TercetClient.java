@@ -87,8 +87,7 @@ public final class TercetClient implements AutoCloseable {
 
     /** A directory with cert.pem, key.pem and node-ca.pem, which may be renewed while the client runs. Without one there is no TLS. */
     public Builder certificates(Path directory) {
-      Path absolute = directory.toAbsolutePath();
-      certificates = () -> new Certificates(absolute);
+      certificates = Certificates.in(directory.toAbsolutePath());
       return this;
     }
 

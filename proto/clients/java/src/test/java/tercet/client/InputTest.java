@@ -109,7 +109,7 @@ class InputTest {
     Path folder = issue("used", 1);
     Path renewed = issue("renewed", 2);
     List<Certificates> opened = new ArrayList<>();
-    Router router = new Router(Arrays.asList("node:1"), () -> new Certificates(folder), (host, port, certificates) -> {
+    Router router = new Router(Arrays.asList("node:1"), Certificates.in(folder), (host, port, certificates) -> {
       opened.add(certificates);
       return InProcessChannelBuilder.forName(host).build();
     });
