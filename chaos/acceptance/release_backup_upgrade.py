@@ -14,7 +14,15 @@ from pathlib import Path
 
 from backups import Backup, cut, endpoint
 from harness import eventually, run
-from trial_checkpoint import JOURNALS, Named, Restore, assert_known, checkpoint, heads_of, starts
+from trial_checkpoint import (
+    JOURNALS,
+    Named,
+    Restore,
+    assert_known,
+    checkpoint,
+    heads_of,
+    starts,
+)
 
 RELEASED = Path(os.environ.get("TERCET_RELEASED_BIN", ""))
 
