@@ -18,7 +18,7 @@ use crate::figures::Floor;
 use crate::machine::Machine;
 use crate::preflight::{self, Finding, Level, free_bytes};
 use crate::progress::{print, say};
-use crate::{WrongUsage, floor};
+use crate::{WrongUsage, floor, number_in};
 
 const FORMAT: &str = "tercet-bench host 1";
 /// The file that makes a directory a node's.
@@ -44,7 +44,7 @@ pub(crate) struct HostArgs {
     #[arg(long, value_enum, default_value_t = DiskArg::Auto)]
     disk: DiskArg,
     /// Seconds of small writes; large ones take a fifth of that
-    #[arg(long, default_value_t = 5.0, value_parser = crate::nvme::deployed::seconds)]
+    #[arg(long, default_value_t = 5.0, value_parser = seconds)]
     seconds: f64,
 }
 
@@ -208,6 +208,11 @@ impl Host {
             large_write: floor(1_000.0),
         }
     }
+}
+
+/// The length of one measurement.
+pub(crate) fn seconds(text: &str) -> Result<f64, String> {
+    number_in(text, 0.1..=3_600.0)
 }
 
 #[cfg(test)]

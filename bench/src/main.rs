@@ -171,3 +171,12 @@ fn run(verb: Verb) -> anyhow::Result<()> {
         Verb::Child(args) => Err(args.become_child().into()),
     }
 }
+
+fn number_in(text: &str, range: std::ops::RangeInclusive<f64>) -> Result<f64, String> {
+    let number = text.parse::<f64>().map_err(|_| "it is no number".to_owned())?;
+    if range.contains(&number) {
+        Ok(number)
+    } else {
+        Err(format!("at least {}, at most {}", range.start(), range.end()))
+    }
+}

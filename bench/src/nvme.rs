@@ -15,7 +15,6 @@ mod step;
 
 use std::ffi::{OsStr, OsString};
 use std::io::ErrorKind;
-use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -32,6 +31,7 @@ use crate::bed::DiskArg;
 use crate::failover::report::Report as Failover;
 use crate::interrupt::{self, caused};
 use crate::machine::Machine;
+use crate::number_in;
 use crate::preflight::{self, Level, Subject, free_bytes};
 use crate::progress::{print, say, styled_bar};
 use plan::{MINUTES_MIN, Plan, Planned, plan};
@@ -75,15 +75,6 @@ pub(crate) struct NvmeArgs {
     tercet: Option<PathBuf>,
     #[command(flatten)]
     deployed: deployed::DeployedArgs,
-}
-
-fn number_in(text: &str, range: RangeInclusive<f64>) -> Result<f64, String> {
-    let number = text.parse::<f64>().map_err(|_| "it is no number".to_owned())?;
-    if range.contains(&number) {
-        Ok(number)
-    } else {
-        Err(format!("at least {}, at most {}", range.start(), range.end()))
-    }
 }
 
 /// Payments a second. A run of seconds says nothing of fewer.

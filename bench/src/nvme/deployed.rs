@@ -10,6 +10,7 @@ pub(crate) mod bottleneck;
 mod hosts;
 mod metrics;
 mod observer;
+mod page;
 pub(crate) mod report;
 mod samples;
 pub(crate) mod words;
@@ -27,11 +28,11 @@ use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
 use super::run::{Asked, State};
-use super::{NvmeArgs, make_place, number_in, page, shown, write_both};
+use super::{NvmeArgs, make_place, shown, write_both};
 use crate::WrongUsage;
 use crate::bed::ConnectArgs;
 use crate::figures::{CaseFigures, Latency};
-use crate::host::{Host, ensure_outside_data};
+use crate::host::{Host, ensure_outside_data, seconds};
 use crate::interrupt::{caused, or_signal};
 use crate::load::{Pace, STREAMS_EACH};
 use crate::machine::Machine;
@@ -97,11 +98,6 @@ impl DeployedArgs {
     pub(super) fn is_given(&self) -> bool {
         self.connect.is_given()
     }
-}
-
-/// The length of one measurement.
-pub(crate) fn seconds(text: &str) -> Result<f64, String> {
-    number_in(text, 0.1..=3_600.0)
 }
 
 /// Says something that may hold text of files or nodes.
@@ -192,7 +188,7 @@ impl Bench {
 
     fn write(&mut self) -> Result<()> {
         self.run.bottleneck = bottleneck::find(&self.run);
-        write_both(&self.run, &page::deployed::of(&self.run), &self.out)
+        write_both(&self.run, &page::of(&self.run), &self.out)
     }
 
     async fn measure_all(&mut self, args: &NvmeArgs) -> Result<()> {

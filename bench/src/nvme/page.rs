@@ -4,8 +4,7 @@
 //! table, too.
 
 mod answers;
-pub(super) mod deployed;
-mod parts;
+pub(super) mod parts;
 mod sections;
 
 use tercet_replica::html;
@@ -15,7 +14,7 @@ use super::run::{Outcome, Run, State, Step};
 use crate::preflight::{Finding, Level};
 use parts::{Verdict, details, list, table, text, verdict};
 
-const STYLE: &str = "\
+pub(super) const STYLE: &str = "\
 h2{border-top:1px solid var(--line);padding-top:24px}h3{font-size:1rem;margin:1.5rem 0 .3rem}\
 .verdict{font-size:1.15rem;font-weight:600}.wide{overflow-x:auto}li,p{overflow-wrap:anywhere}td{overflow-wrap:break-word}td.num{white-space:nowrap}\
 figure{margin:1rem 0;max-width:36rem}.beside{display:grid;gap:0 1.5rem;grid-template-columns:repeat(auto-fit,minmax(min(100%,20rem),1fr))}figcaption,.small{font-size:.85rem;color:var(--muted)}\
@@ -107,7 +106,7 @@ fn machine(run: &Run) -> String {
     format!("<h2>The machine</h2>\n{}", details(&summary, &checks(&run.findings)))
 }
 
-fn checks(findings: &[Finding]) -> String {
+pub(super) fn checks(findings: &[Finding]) -> String {
     let rows: Vec<Vec<String>> = findings
         .iter()
         .map(|finding| {

@@ -10,7 +10,6 @@ use tercet_health::{Class, Group, Losses, Safety, Service, State, Trouble, Verdi
 use tercet_proto::v1;
 use tercet_proto::views::{self, NodeState, NodeView};
 
-use crate::watch::Cluster;
 use crate::words::{Lang, Tone, say};
 
 /// What the pages say of payments and nodes.
@@ -31,8 +30,8 @@ pub(crate) fn class(status: &v1::GroupStatus, class: v1::DurabilityClass) -> Opt
 }
 
 impl<'a> Health<'a> {
-    pub(crate) fn of(cluster: &'a Cluster) -> Self {
-        Self { safety: Safety::of(&cluster.views, cluster.earlier.as_ref()), views: &cluster.views }
+    pub(crate) fn new(views: &'a [NodeView], earlier: Option<&tercet_health::Earlier>) -> Self {
+        Self { safety: Safety::of(views, earlier), views }
     }
 
     fn group(&self, number: u32) -> Option<&Group> {

@@ -61,6 +61,12 @@ pub(crate) struct Cluster {
     pub(crate) hides_events: bool,
 }
 
+impl<'a> Health<'a> {
+    pub(crate) fn of(cluster: &'a Cluster) -> Self {
+        Self::new(&cluster.views, cluster.earlier.as_ref())
+    }
+}
+
 #[derive(Default)]
 struct State {
     cluster: Cluster,

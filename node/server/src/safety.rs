@@ -20,7 +20,6 @@ use tokio::time::{sleep, timeout};
 use crate::access::Table;
 use crate::node::Node;
 use crate::requests::forward::forwarded;
-use crate::rpc::is_serving;
 
 /// Time limit for another node's status.
 const ANSWER_TIMEOUT: Duration = Duration::from_millis(700);
@@ -59,10 +58,10 @@ pub(crate) fn own(node: &Node, status: v1::NodeStatus) -> Safety {
     Safety::of(&own_views(node, status), None)
 }
 
-/// Whether this node serves, and in every group votes, takes entries, and applies within a moment what its leader has acknowledged.
+/// Whether this node in every group votes, takes entries, and applies within a moment what its leader has acknowledged.
 pub(crate) async fn is_caught_up_voter(node: &Node) -> bool {
     // Before its recovery a node may not have heard from its leader how far the log goes.
-    if !is_serving(node) || !node.groups.running().iter().all(|group| group.is_recovered()) {
+    if !node.groups.running().iter().all(|group| group.is_recovered()) {
         return false;
     }
     let acknowledged = |group: &v1::GroupStatus| group.classes.iter().map(|class| class.acknowledged).max();

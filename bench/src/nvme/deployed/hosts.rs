@@ -4,7 +4,6 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::report::Node;
 use crate::host::Host;
 use crate::preflight::Level;
 
@@ -85,6 +84,18 @@ pub(super) fn assign(
         nodes.iter().filter(|node| node.host.is_none()).map(|node| node.name.clone()).collect();
     doubts.extend((!missing.is_empty()).then_some(Doubt::Missing { nodes: missing }));
     doubts
+}
+
+/// A member of the cluster.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct Node {
+    pub(crate) name: String,
+    pub(crate) zone: String,
+    pub(crate) site: String,
+    /// The number of its data directory; none if it did not answer.
+    pub(crate) incarnation: Option<String>,
+    /// None: no file of its host is used.
+    pub(crate) host: Option<Host>,
 }
 
 #[cfg(test)]

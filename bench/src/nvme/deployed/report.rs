@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::bottleneck::Bottleneck;
 use super::hosts::Doubt;
+pub(crate) use super::hosts::Node;
 use crate::figures::CaseFigures;
 use crate::host::Host;
 use crate::machine::Machine;
@@ -52,18 +53,6 @@ pub(crate) struct Cluster {
     pub(crate) nodes: Vec<Node>,
     /// None: there was no topology file.
     pub(crate) declared: Option<Vec<Declared>>,
-}
-
-/// A member of the cluster.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct Node {
-    pub(crate) name: String,
-    pub(crate) zone: String,
-    pub(crate) site: String,
-    /// The number of its data directory; none if it did not answer.
-    pub(crate) incarnation: Option<String>,
-    /// None: no file of its host is used.
-    pub(crate) host: Option<Host>,
 }
 
 /// The round trip that the topology declares from one zone to another.

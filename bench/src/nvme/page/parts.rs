@@ -18,7 +18,7 @@ fn is_number(text: &str) -> bool {
 }
 
 /// A table that can be moved sideways on a narrow screen. Numbers stand on the right.
-pub(super) fn table(header: &[&str], rows: &[Vec<String>]) -> String {
+pub(in crate::nvme) fn table(header: &[&str], rows: &[Vec<String>]) -> String {
     let cell = |tag: &str, text: &str, number: bool| {
         let class = if number { " class=\"num\"" } else { "" };
         format!("<{tag}{class}>{}</{tag}>", escaped(text))
@@ -41,13 +41,13 @@ pub(super) fn table(header: &[&str], rows: &[Vec<String>]) -> String {
 }
 
 /// A paragraph.
-pub(super) fn text(text: &str) -> String {
+pub(in crate::nvme) fn text(text: &str) -> String {
     format!("<p>{}</p>\n", escaped(text))
 }
 
 /// What a paragraph that stands out says.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Verdict {
+pub(in crate::nvme) enum Verdict {
     Good,
     Bad,
     /// The figures do not tell.
@@ -56,13 +56,13 @@ pub(super) enum Verdict {
 
 impl Verdict {
     /// Good or bad.
-    pub(super) fn of(is_good: bool) -> Self {
+    pub(in crate::nvme) fn of(is_good: bool) -> Self {
         if is_good { Self::Good } else { Self::Bad }
     }
 }
 
 /// A paragraph that stands out.
-pub(super) fn verdict(verdict: Verdict, text: &str) -> String {
+pub(in crate::nvme) fn verdict(verdict: Verdict, text: &str) -> String {
     let class = match verdict {
         Verdict::Good => "verdict good",
         Verdict::Bad => "verdict bad",
@@ -72,18 +72,18 @@ pub(super) fn verdict(verdict: Verdict, text: &str) -> String {
 }
 
 /// A list.
-pub(super) fn list(items: &[String]) -> String {
+pub(in crate::nvme) fn list(items: &[String]) -> String {
     let items: String = items.iter().map(|item| format!("<li>{}</li>\n", escaped(item))).collect();
     format!("<ul>\n{items}</ul>\n")
 }
 
 /// HTML that is shown when one asks for it.
-pub(super) fn details(summary: &str, html: &str) -> String {
+pub(in crate::nvme) fn details(summary: &str, html: &str) -> String {
     format!("<details><summary>{}</summary>\n{html}</details>\n", escaped(summary))
 }
 
 /// A plot with its caption, and nothing if there are no points.
-pub(super) fn figure(plot: &Plot, caption: &str) -> String {
+pub(in crate::nvme) fn figure(plot: &Plot, caption: &str) -> String {
     let Ok(svg) = plot.svg() else { return String::new() };
     // In a page it needs no name space, and the page names no address.
     let svg = svg.replace(" xmlns=\"http://www.w3.org/2000/svg\"", " role=\"img\"");
@@ -91,12 +91,12 @@ pub(super) fn figure(plot: &Plot, caption: &str) -> String {
 }
 
 /// The first figure in some HTML.
-pub(super) fn first_figure(html: &str) -> Option<&str> {
+pub(in crate::nvme) fn first_figure(html: &str) -> Option<&str> {
     html.get(html.find("<figure>")?..html.find("</figure>")? + "</figure>".len())
 }
 
 /// Marks an answer or a plot as disturbed, and nothing if it was not.
-pub(super) fn mark(disturbed_by: &[String]) -> String {
+pub(in crate::nvme) fn mark(disturbed_by: &[String]) -> String {
     if disturbed_by.is_empty() {
         return String::new();
     }
@@ -104,12 +104,12 @@ pub(super) fn mark(disturbed_by: &[String]) -> String {
 }
 
 /// Figures beside each other, where the screen is wide enough.
-pub(super) fn beside(figures: &[String]) -> String {
+pub(in crate::nvme) fn beside(figures: &[String]) -> String {
     format!("<div class=\"beside\">\n{}</div>\n", figures.concat())
 }
 
 /// Microseconds as milliseconds, with as many digits as matter.
-pub(super) fn ms(us: f64) -> String {
+pub(in crate::nvme) fn ms(us: f64) -> String {
     let ms = us / 1e3;
     match ms {
         _ if ms < 10.0 => format!("{ms:.2} ms"),

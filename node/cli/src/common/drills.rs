@@ -5,6 +5,7 @@ pub(crate) mod page;
 pub(crate) mod plan;
 pub(crate) mod report;
 pub(crate) mod restore;
+mod span;
 
 use std::path::Path;
 

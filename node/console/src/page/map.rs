@@ -8,8 +8,8 @@ use tercet_proto::money::format_count;
 use tercet_proto::v1;
 use tercet_proto::views::{self, NodeState, NodeView};
 
-use super::parts::{badge, bar, button_to};
-use super::{Context, nodes};
+use super::Context;
+use super::parts::{badge, bar, button_to, link};
 use crate::figures::{duration, ms_between};
 use crate::health::{self, Health, working_leader};
 use crate::route::View;
@@ -164,7 +164,7 @@ impl Map<'_> {
         let index = views::group_of(view, self.group).map(|status| format_count(status.last_index));
         html! {
             div class={ "tile " (tone.class()) @if leads.is_some() { " leader" } @if is_next { " next" } } data-node=(name) {
-                p .name { strong { (nodes::link(lang, name)) } span { (word) } }
+                p .name { strong { (link(lang, name)) } span { (word) } }
                 p .flag { @if is_next { (lang.t("Would lead", "接任主节点")) } }
                 @if let Some(&v1::GroupStatus { term, .. }) = leads {
                     p { (say!(lang, "Term {term}", "任期 {term}")) }

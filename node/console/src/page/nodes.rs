@@ -6,24 +6,18 @@ use tercet_proto::money::format_count;
 use tercet_proto::v1;
 use tercet_proto::views::{self, NodeView};
 
-use super::parts::{badge, bar, columns, fact, figure, notice, text};
+use super::parts::{badge, bar, columns, fact, figure, link, notice, text};
 use super::sparklines::{Line, sparklines};
 use super::{Context, map};
 use crate::figures::{SECOND, bytes, duration, exact_moment, milliseconds, moment, percent};
 use crate::health::Health;
 use crate::history::{History, NodeSample, Sample};
-use crate::route::View;
 use crate::words::events::describe;
 use crate::words::{Lang, Tone, say};
 
 const EVENTS: usize = 10;
 /// A disk is nearly full if less than this part of it is left for appends.
 const LOW_PERCENT: f64 = 10.0;
-
-/// A node's name, as a link to its page.
-pub(super) fn link(lang: Lang, name: &str) -> Markup {
-    html! { a href=(View::Node { name: name.to_owned() }.href(lang)) { (name) } }
-}
 
 fn or_dash(value: Option<String>) -> String {
     value.unwrap_or_else(|| "–".to_owned())

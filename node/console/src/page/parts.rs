@@ -111,3 +111,8 @@ pub(super) fn problem(lang: Lang, problem: &Problem) -> Markup {
         ),
     }
 }
+
+/// A node's name, as a link to its page.
+pub(super) fn link(lang: Lang, name: &str) -> Markup {
+    html! { a href=(View::Node { name: name.to_owned() }.href(lang)) { (name) } }
+}

@@ -12,9 +12,6 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::network::payload_bytes;
-use super::types::Entry;
-
 /// Up to this size, a proposal is work of a few milliseconds.
 const SMALL_BYTES: usize = 256 << 10;
 /// The extension is a second for each further MiB, up to this. It stays below the time after which health checks report a lost quorum.
@@ -36,9 +33,9 @@ impl Burden {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Notes entries that are sent or received.
-    pub(super) fn note(&self, entries: &[Entry]) {
-        let extension = extension_for(entries.iter().map(payload_bytes).max().unwrap_or(0));
+    /// Notes the sizes of the proposals in a message.
+    pub(super) fn note(&self, sizes: impl Iterator<Item = usize>) {
+        let extension = extension_for(sizes.max().unwrap_or(0));
         if extension.is_zero() {
             return;
         }
@@ -66,10 +63,7 @@ pub(super) fn withholds_heartbeats(without_quorum: Duration, lease: Duration, ex
 
 #[cfg(test)]
 mod tests {
-    use openraft::EntryPayload;
-
     use super::*;
-    use crate::raft::types::{Proposal, log_id};
 
     const MS: Duration = Duration::from_millis(1);
 
@@ -89,11 +83,7 @@ mod tests {
         ];
         for (pause, sizes, extension) in steps {
             tokio::time::advance(MS * pause).await;
-            let entry = |kib: &usize| Entry {
-                log_id: log_id(1, 1),
-                payload: EntryPayload::Normal(Proposal(vec![0; kib << 10].into())),
-            };
-            burden.note(&sizes.iter().map(entry).collect::<Vec<_>>());
+            burden.note(sizes.iter().map(|kib| kib << 10));
             assert_eq!(burden.extension(), MS * extension, "after {sizes:?}");
         }
     }

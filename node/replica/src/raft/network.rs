@@ -183,7 +183,7 @@ impl Network {
         &self,
         rpc: AppendEntriesRequest<TypeConfig>,
     ) -> Result<v1::PeerAppendRequest, CodecError> {
-        self.burden.note(&rpc.entries);
+        self.burden.note(rpc.entries.iter().map(payload_bytes));
         let committed = self.committed(&rpc);
         let entries: Result<Vec<_>, _> = rpc.entries.into_iter().map(entry_to_wire).collect();
         let placed = self.gate.placed();

@@ -49,7 +49,9 @@ impl Readiness {
             let node = followed.get().and_then(Weak::upgrade);
             async move {
                 match node {
-                    Some(node) if safety::is_caught_up_voter(&node).await => (StatusCode::OK, "voter\n"),
+                    Some(node) if is_serving(&node) && safety::is_caught_up_voter(&node).await => {
+                        (StatusCode::OK, "voter\n")
+                    }
                     _ => (StatusCode::SERVICE_UNAVAILABLE, "not a voter that has caught up\n"),
                 }
             }

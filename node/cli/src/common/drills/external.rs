@@ -8,8 +8,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use tercet_proto::v1;
 
-use super::page::duration;
-use super::plan::Span;
+use super::span::{Span, duration};
 use crate::common::output::{Column, counted, table};
 
 /// The drill's own client appends, and remembers its answers, for the whole time.

@@ -11,6 +11,7 @@ use time::macros::format_description;
 
 use super::external::{IS_EXTERNAL, TakenOver, Witnessed};
 use super::report::{Mark, Report, StepReport};
+pub(crate) use super::span::duration;
 use crate::money::format_count;
 use tercet_replica::html::{self, escaped};
 
@@ -57,16 +58,6 @@ pub(crate) fn of(report: &Report) -> String {
     page.push_str("<h2>Checks before the drill</h2>\n");
     page.push_str(&check_table(&report.checks));
     html::page(&format!("Drill {}", report.id), STYLE, &page)
-}
-
-/// `350 ms`, `2.45 s` or `3 min 5 s`.
-pub(crate) fn duration(ms: f64) -> String {
-    let seconds = (ms / 1e3).round();
-    match ms.abs() {
-        ..1e3 => format!("{ms:.0} ms"),
-        ..12e4 => format!("{} s", (ms / 10.0).round() / 100.0),
-        _ => format!("{} min {} s", (seconds / 60.0).floor(), seconds % 60.0),
-    }
 }
 
 /// When the drill began, and how long it took.

@@ -30,6 +30,7 @@ use tercet_proto::v1;
 use time::{OffsetDateTime, Time, UtcOffset, Weekday};
 
 use super::external::External;
+pub(crate) use super::span::Span;
 use crate::common::exit::Failure;
 use crate::common::output::hex;
 use tercet_ledger::approval::DRILL;
@@ -287,35 +288,6 @@ impl Drill {
             }
         }
         Ok(drill)
-    }
-}
-
-/// A length of time: `20s`, `250ms`, `2m`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(try_from = "String", into = "String")]
-pub(crate) struct Span(pub(crate) Duration);
-
-impl TryFrom<String> for Span {
-    type Error = String;
-
-    fn try_from(text: String) -> Result<Self, String> {
-        // Reports and faults count in milliseconds.
-        let parsed =
-            tercet_base::duration::parse(&text).ok().filter(|span| span.subsec_nanos() % 1_000_000 == 0);
-        parsed.map(Self).ok_or_else(|| format!("{text:?} is no time such as 20s, 250ms or 2m"))
-    }
-}
-
-impl From<Span> for String {
-    fn from(span: Span) -> Self {
-        span.to_string()
-    }
-}
-
-impl fmt::Display for Span {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let ms = self.0.as_millis();
-        if ms.is_multiple_of(1_000) { write!(f, "{}s", ms / 1_000) } else { write!(f, "{ms}ms") }
     }
 }
 

@@ -10,15 +10,16 @@ use futures::future::join_all;
 use tercet_proto::client::Client;
 use tercet_proto::v1;
 
-use super::live::{NOT_OURS, locked};
 use super::presence::Presence;
-use super::probe::Probe;
+use super::probe::{Probe, locked};
 use super::witness::{STEADY, Stage, Stop, Witness};
 use crate::common::drills::external::{External, Latencies, TakenOver, Timed, Witnessed};
 use crate::common::drills::report::{Mark, ms_between};
 use crate::common::output::notice;
 use crate::common::views::{NodeView, ask_all};
 use crate::recovery::certificate;
+
+pub(super) const NOT_OURS: &str = "a fault that is not the drill's";
 
 const LOOK_PAUSE: Duration = Duration::from_millis(200);
 /// A node whose last answer is older does not answer.

@@ -7,7 +7,7 @@
 //! Invariants: whatever ends the steps, the faults are healed and the operation is over; leadership stays where a step has moved it only
 //! while the operation lasts; a fault that no step imposes or names aborts it; nodes that belong to no group are left alone.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use futures::StreamExt;
@@ -17,8 +17,8 @@ use tercet_proto::v1;
 use time::OffsetDateTime;
 use tokio::signal::unix::{SignalKind, signal};
 
-use super::external::Watch;
-use super::probe::Probe;
+use super::external::{NOT_OURS, Watch};
+use super::probe::{Probe, locked};
 use crate::common::drills::plan::{Drill, Kind, Lines, Step};
 use crate::common::drills::report::{Mark, Report, StepReport, ms_between};
 use crate::common::exit::Failure;
@@ -43,8 +43,6 @@ const CALM: Duration = Duration::from_secs(1);
 
 /// How long the operation's end is asked for. An external fault may have left no leader.
 const END_TIMEOUT: Duration = Duration::from_secs(5);
-
-pub(super) const NOT_OURS: &str = "a fault that is not the drill's";
 
 /// An event of a node, and when this process heard of it.
 struct Heard {
@@ -74,10 +72,6 @@ struct Run<'r> {
     begun: Instant,
     present: Mutex<Option<Present<'r>>>,
     heard: Mutex<Vec<Heard>>,
-}
-
-pub(super) fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// The request that begins a drill's operation.

@@ -75,7 +75,7 @@ impl Group {
         let leader = vote.leader_id.voted_for;
         self.gate.led_by_another(vote.leader_id.term);
         self.led_elsewhere(vote.leader_id.term, leader);
-        self.contact.burden.note(&entries);
+        self.contact.burden.note(entries.iter().map(payload_bytes));
         let bytes = entries.iter().map(payload_bytes).sum();
         if !entries.is_empty()
             && let Some(why) = self.params.room.why_refused(&self.params.log, entries.len(), bytes)

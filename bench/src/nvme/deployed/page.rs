@@ -5,11 +5,11 @@
 use tercet_replica::html;
 use time::OffsetDateTime;
 
-use super::parts::{Verdict, details, figure, list, ms, table, text, verdict};
-use super::{STYLE, checks};
 use crate::nvme::deployed::bottleneck::Way;
 use crate::nvme::deployed::report::{Measurement, NodeFigures, Run};
 use crate::nvme::deployed::words;
+use crate::nvme::page::parts::{Verdict, details, figure, list, ms, table, text, verdict};
+use crate::nvme::page::{STYLE, checks};
 use crate::nvme::run::State;
 use crate::plot::{grouped, throughput_and_latency};
 use crate::preflight::Level;
