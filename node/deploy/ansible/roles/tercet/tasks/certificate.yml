@@ -27,7 +27,7 @@
     - name: Install the certificate
       ansible.builtin.script:
         cmd: >-
-          certificate install {{ holder.dir | quote }} {{ holder.group | quote }} {{ (tercet_signed.stdout ~ '\n') | b64encode }}
+          certificate install {{ holder.dir | quote }} {{ holder.group | quote }} {{ tercet_signed.stdout | b64encode }}
           {{ lookup('ansible.builtin.file', tercet_ca ~ '/node-ca.pem', rstrip=false) | b64encode }}
           {{ lookup('ansible.builtin.file', tercet_ca ~ '/client-ca.pem', rstrip=false) | b64encode }}
       changed_when: true
