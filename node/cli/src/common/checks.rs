@@ -337,7 +337,7 @@ mod tests {
         assert!(stops("adaptive", "c").contains("degraded"));
     }
 
-    /// Regression: a group whose leader did not answer was skipped, and so was the lag of a voter that answered.
+    /// A group without a leader, or a needed voter that lags, is a reason to keep a zone running.
     #[test]
     fn a_zone_is_not_stopped_without_a_leader_or_for_a_voter_that_is_far_behind() {
         let changes: [fn(&mut v1::NodeStatus); 2] =
