@@ -69,10 +69,10 @@ def caught_up(ask: Ask, name: str) -> Iterator[str | None]:
 
 
 def only_geo_needs(health: dict[str, Any], status: dict[str, Any], name: str) -> bool:
-    """Whether the node is its site's only voter, and class city does without it."""
+    """Whether the node is its site's only voter, and class city does without it and waits for no other."""
     sites = {node["name"]: node["site"] for node in status["nodes"] if node.get("member_role") == "voter"}
     is_alone = name in sites and list(sites.values()).count(sites[name]) == 1
-    return is_alone and health["without"]["classes"]["city"]["accepted"] is True
+    return is_alone and health["without"]["classes"]["city"]["state"] in ("accepted", "alone")
 
 
 def spare(ask: Ask, name: str, but_geo: bool) -> Iterator[str | None]:
