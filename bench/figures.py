@@ -34,7 +34,7 @@ COMMANDS = {
     "sweep": ("sweep --from 2000 --p99-limit-ms 30 --seconds 5", f"sweep --from 50 --to 100 --p99-limit-ms 5000 {BRIEF}"),
     "failover": ("failover --rounds 10", "failover --rounds 1"),
     "log": ("log --sizes 4096,1048576 --depths 1,16", "log --sizes 4096 --depths 1 --seconds 0.1"),
-    "stores": ("compare --rounds 7 --seconds 5", f"compare --with batches --rounds 1 --clients 4 --batch 20 {BRIEF}"),
+    "stores": ("compare --rounds 7 --seconds 5 --batch 8189", f"compare --with batches --rounds 1 --clients 4 --batch 20 {BRIEF}"),
     "growth": (
         "recover --entries 1000000,10000000 --lone 100000 --payload 0 --only start,archive --brief --repeats 3",
         "recover --entries 500,1000 --lone 50 --batch 50 --payload 0 --only start,archive --brief --away 0.2",
@@ -151,8 +151,11 @@ def distance(measured: Measurements) -> str:
 
 
 def sweep(measured: Measurements) -> str:
-    carried = [case["due_per_second"] for case in measured["sweep"]["cases"] if case["too_high"] is None]
+    cases = measured["sweep"]["cases"]
+    carried = [case["due_per_second"] for case in cases if case["too_high"] is None]
     said = f"The highest rate within the limit is {max(carried):,.0f} appends a second." if carried else "No rate kept the limit."
+    if any(case["load_limit"] for case in cases if case["too_high"] and case["due_per_second"] > max(carried, default=0)):
+        said += " At a higher rate the load generator was the limit."
     return f"![Latency against throughput]({Path(PLOT).name})\n\n{said}"
 
 
@@ -184,7 +187,10 @@ def stores(measured: Measurements) -> str:
         ranges = [(ratios[what], ratios[f"{what}_range"]) for what in ("throughput", "p50", "p99")]
         shown = [f"{median:.2f} ({ends['min']:.2f} to {ends['max']:.2f})" for median, ends in ranges]
         rows.append([STORES[name], ratios["version"], *shown])
-    return table(["Tercet over", "version", "throughput", "p50", "p99"], rows)
+    # `compare` leaves out a store whose program is not on the PATH.
+    missing = [title for name, title in STORES.items() if name != "batches" and name not in measured["stores"]["ratios"]]
+    note = f"\n\nNot measured: {'; '.join(missing)}." if missing else ""
+    return table(["Tercet over", "version", "throughput", "p50", "p99"], rows) + note
 
 
 def growth(measured: Measurements) -> str:
@@ -227,7 +233,7 @@ def summary(measured: Measurements) -> str:
         ["batches", "{batches} entries/s"],
         ["{clients} clients", "{appends} appends/s, p99 {p99} ms"],
         ["one client", "p50 {p50} ms"],
-        ["recovery after a lost zone", "{kill} s after `kill -9`, {blackhole} s after a silent cut"],
+        ["recovery after a lost zone", "{kill} s after `kill -9`, {blackhole} s after a blackhole"],
     ]
     return f"{machine(measured)}\n\n{headlines(measured, ['measurement', 'result'], rows)}"
 
