@@ -14,6 +14,7 @@ use crate::error::ClusterError;
 use crate::history::{Recorder, Takeover};
 use crate::members::{Member, Members};
 use crate::probe::{BlackholeProof, prove};
+use crate::scenario::grey::Grey;
 use crate::scenario::{Step, When};
 use crate::workload::JOURNAL;
 use tercet_testbed::proxy::{Endpoint, LinkFault};
@@ -29,6 +30,7 @@ const ACKNOWLEDGEMENT_PATIENCE: Duration = Duration::from_secs(30);
 struct Blowing {
     number: u64,
     blow: Blow,
+    grey: Grey,
     hit: Vec<Member>,
     pairs: Vec<(Endpoint, Endpoint)>,
     what: String,
@@ -57,10 +59,21 @@ pub async fn drive(
     steps: &[Step],
     recovery_within: Duration,
 ) -> Result<Driven, ClusterError> {
+    drive_grey(cluster, recorder, steps, &vec![Grey::default(); steps.len()], recovery_within).await
+}
+
+/// Like [`drive`], with what is grey about each step.
+pub(crate) async fn drive_grey(
+    cluster: &Arc<ProcessCluster>,
+    recorder: &Recorder,
+    steps: &[Step],
+    greys: &[Grey],
+    recovery_within: Duration,
+) -> Result<Driven, ClusterError> {
     let start = Instant::now();
     let mut driven = Driven::default();
     let mut undoing = Undoing::new();
-    for (number, step) in (1_u64..).zip(steps) {
+    for (number, (step, grey)) in (1_u64..).zip(steps.iter().zip(greys)) {
         match step.when {
             When::At(at) => tokio::time::sleep_until((start + at).into()).await,
             When::AfterRecovery(pause) => {
@@ -69,7 +82,7 @@ pub async fn drive(
                 tokio::time::sleep(pause).await;
             }
         }
-        let blowing = aim(cluster, number, step).await?;
+        let blowing = aim(cluster, number, step, *grey).await?;
         if step.on_acknowledgement {
             tokio::time::timeout(ACKNOWLEDGEMENT_PATIENCE, recorder.next_acknowledgement())
                 .await
@@ -111,7 +124,12 @@ async fn all_undone(undoing: &mut Undoing, driven: &mut Driven) -> Result<(), Cl
 }
 
 /// Resolves the targets of a step.
-async fn aim(cluster: &ProcessCluster, number: u64, step: &Step) -> Result<Blowing, ClusterError> {
+async fn aim(
+    cluster: &ProcessCluster,
+    number: u64,
+    step: &Step,
+    grey: Grey,
+) -> Result<Blowing, ClusterError> {
     let members = cluster.members();
     let needs_leader = match &step.target {
         Target::Leader | Target::LeaderZone => true,
@@ -134,25 +152,26 @@ async fn aim(cluster: &ProcessCluster, number: u64, step: &Step) -> Result<Blowi
     };
     pairs.sort_unstable();
     pairs.dedup();
-    let what = describe(step, &hit, members, leader);
-    Ok(Blowing { number, blow: step.blow, hit, pairs, what })
+    let what = describe(step, grey, &hit, members, leader);
+    Ok(Blowing { number, blow: step.blow, grey, hit, pairs, what })
 }
 
 /// A description for people: `blackhole a1, a2 <-> clients, b1`.
-fn describe(step: &Step, hit: &[Member], members: &Members, leader: Option<&Member>) -> String {
+fn describe(step: &Step, grey: Grey, hit: &[Member], members: &Members, leader: Option<&Member>) -> String {
     let objects: Vec<String> = match &step.target {
         Target::Wires(wires) => wires.iter().map(|wire| wire.describe(members, leader)).collect(),
         _ => vec![hit.iter().map(|member| member.name.as_str()).collect::<Vec<_>>().join(", ")],
     };
-    let mut text = format!("{} {}", step.blow.verb(), objects.join("; "));
-    if let Some(flap) = step.blow.flap() {
+    let verb = grey.loss.map_or(step.blow.verb().into(), |loss| format!("drop {loss} of"));
+    let mut text = format!("{verb} {}", objects.join("; "));
+    if let Some(flap) = step.blow.flap().or(grey.stutter) {
         text.push_str(&format!(", every {flap:?}"));
     }
     text
 }
 
 fn begin(cluster: &Arc<ProcessCluster>, blowing: &Blowing, driven: &mut Driven) -> Result<(), ClusterError> {
-    let Blowing { number, blow, hit, pairs, .. } = blowing;
+    let Blowing { blow, hit, .. } = blowing;
     driven.faults += 1;
     if matches!(blow, Blow::Kill | Blow::Wipe | Blow::Replace | Blow::PowerLoss) {
         driven.kills += hit.len() as u64;
@@ -168,7 +187,14 @@ fn begin(cluster: &Arc<ProcessCluster>, blowing: &Blowing, driven: &mut Driven) 
         Blow::Stall { .. } => Ok(()),
         // It takes a while: see `drive`.
         Blow::TakeOver | Blow::Rejoin => Ok(()),
-        Blow::Link { fault, .. } => cluster.impose(*number, pairs, *fault),
+        Blow::Link { fault, .. } => impose(cluster, blowing, *fault),
+    }
+}
+
+fn impose(cluster: &ProcessCluster, blowing: &Blowing, fault: LinkFault) -> Result<(), ClusterError> {
+    match blowing.grey.loss {
+        some @ Some(_) => cluster.drop_packets(blowing.number, &blowing.pairs, some),
+        None => cluster.impose(blowing.number, &blowing.pairs, fault),
     }
 }
 
@@ -185,7 +211,7 @@ async fn last(
                 tokio::time::sleep(flap).await;
                 cluster.lift(blowing.number, &blowing.pairs)?;
                 tokio::time::sleep(flap).await;
-                cluster.impose(blowing.number, &blowing.pairs, fault)?;
+                impose(cluster, blowing, fault)?;
             }
             tokio::time::sleep_until(end.into()).await;
             Ok(Vec::new())
@@ -194,6 +220,23 @@ async fn last(
             while Instant::now() < end {
                 cluster.stall(&blowing.hit, flap).await?;
                 tokio::time::sleep(flap).await;
+            }
+            Ok(Vec::new())
+        }
+        Blow::Pause if blowing.grey.stutter.is_some() => {
+            while let Some(stutter) = blowing.grey.stutter.filter(|_| Instant::now() < end) {
+                tokio::time::sleep(stutter).await;
+                cluster.resume(&blowing.hit)?;
+                tokio::time::sleep(stutter).await;
+                cluster.pause(&blowing.hit)?;
+            }
+            Ok(Vec::new())
+        }
+        Blow::Link { .. } if blowing.grey.loss.is_some() => {
+            let before = cluster.packets_dropped()?;
+            tokio::time::sleep_until(end.into()).await;
+            if cluster.packets_dropped()? == before {
+                return Err(ClusterError::Harness(format!("{:?} has met no packet", blowing.what)));
             }
             Ok(Vec::new())
         }
@@ -243,7 +286,7 @@ mod tests {
             leader_changes_at_most: None,
         };
         let hit: Vec<Member> = members.of_zone("a").cloned().collect();
-        describe(&step, &hit, &members, members.node("b1"))
+        describe(&step, Grey::default(), &hit, &members, members.node("b1"))
     }
 
     #[test]

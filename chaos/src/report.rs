@@ -156,6 +156,10 @@ impl Acknowledgements {
             .unwrap_or(0)
     }
 
+    pub(crate) fn begin(&self) -> u64 {
+        self.begin
+    }
+
     /// When the last operation returned, in nanoseconds.
     pub fn end(&self) -> u64 {
         self.end

@@ -3,6 +3,7 @@
 //! Invariants: the run is judged from the written files, read back, so `tercet-chaos check` gives the same verdict; a run that the
 //! harness could not carry out is an error and never a pass.
 
+mod grey;
 mod panics;
 mod provenance;
 
@@ -20,7 +21,7 @@ use crate::checker::check;
 use crate::cluster::loop_disk::Cache;
 use crate::cluster::process::{ClusterOptions, ProcessCluster};
 use crate::error::ClusterError;
-use crate::faults::{Driven, drive};
+use crate::faults::{Driven, drive_grey};
 use crate::history::{FORMAT, FinalLog, Header, History, Observation, Place, Places, Recorder};
 use crate::members::{Member, Members};
 use crate::report::{Acknowledgements, FaultReport, LinkReport, Report, Verdict, leaders, page, terms_led};
@@ -150,7 +151,7 @@ async fn happen(
     let begun = Instant::now();
     let driven = {
         let driving = async {
-            let driven = drive(cluster, recorder, scenario.steps(), within).await?;
+            let driven = drive_grey(cluster, recorder, scenario.steps(), &scenario.greys, within).await?;
             let length = Duration::from(scenario.workload.duration);
             tokio::time::sleep_until((begun + length).into()).await;
             tokio::time::sleep(scenario.workload.tail.into()).await;
@@ -305,6 +306,8 @@ fn judge(
         }
     }
     unmet.extend(writes_unmet(scenario, &acknowledgements, &faults));
+    let leaders = leaders(history);
+    unmet.extend(grey::unmet(&scenario.greys, &acknowledgements, &faults, &leaders));
     let pass = unmet.is_empty() && judgement.as_ref().is_some_and(|judgement| judgement.pass);
     Report {
         scenario: scenario.name.clone(),
@@ -320,7 +323,7 @@ fn judge(
         judgement,
         rto_ms: acknowledgements.rto_ms(),
         faults,
-        leaders: leaders(history),
+        leaders,
         links: Vec::new(),
         unmet,
         verdict: if pass { Verdict::Pass } else { Verdict::Violation },

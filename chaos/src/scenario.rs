@@ -4,6 +4,7 @@
 //! others; every fault except a wiped disk has an end; every named site, zone and node exists; and no step waits for one that comes
 //! after it.
 
+pub(crate) mod grey;
 mod span;
 mod step;
 
@@ -19,6 +20,7 @@ pub use step::{Step, When, Writes};
 use crate::blow::Blow;
 use crate::members::Members;
 use crate::namespace::Needs;
+use grey::Grey;
 use step::StepFile;
 
 /// Room for three log segments and an index.
@@ -46,6 +48,9 @@ pub struct Scenario {
     pub expect: Expectations,
     #[serde(skip)]
     resolved: Vec<Step>,
+    /// One for each step.
+    #[serde(skip)]
+    pub(crate) greys: Vec<Grey>,
 }
 
 /// `[cluster]`: the network's own shape. Five nodes in 2-2-1.
@@ -215,13 +220,18 @@ impl Scenario {
         let members = Members::default_five();
         scenario.check_cluster(&members)?;
         scenario.check_workload()?;
-        for (at, step) in scenario.steps.iter().enumerate() {
-            let step = step.resolve(&format!("steps[{at}]"), &members)?;
+        for (at, written) in scenario.steps.iter().enumerate() {
+            let field = format!("steps[{at}]");
+            let (step, grey) = (written.resolve(&field, &members)?, written.grey(&field)?);
+            if grey.loss.is_some() && scenario.cluster.network != NetworkKind::Namespace {
+                return invalid(format!("{field}.fault"), "it needs `[cluster] network = \"namespace\"`");
+            }
             let needs_disk = matches!(step.blow, Blow::PowerLoss | Blow::Fill | Blow::Stall { .. });
             if needs_disk && scenario.cluster.loop_disk_mib.is_none() {
-                return invalid(format!("steps[{at}].fault"), "it needs `[cluster] loop_disk_mib`");
+                return invalid(format!("{field}.fault"), "it needs `[cluster] loop_disk_mib`");
             }
             scenario.resolved.push(step);
+            scenario.greys.push(grey);
         }
         Ok(scenario)
     }
@@ -416,6 +426,11 @@ mod tests {
                 "steps[0].links",
             ),
             (step("at = '1s'\nfault = 'half-open'\nzone = 'a'\nflap = '1s'\nfor = '1s'"), "steps[0].flap"),
+            (step("at = '1s'\nfault = 'loss'\nzone = 'a'\nfor = '1s'"), "loss needs"),
+            (step("at = '1s'\nfault = 'loss'\nzone = 'a'\nloss_percent = 5\nfor = '1s'"), "namespace"),
+            (step("at = '1s'\nfault = 'loss'\nzone = 'a'\nloss_percent = 101\nfor = '1s'"), "0.01 to 100"),
+            (step("at = '1s'\nfault = 'reset'\nzone = 'a'\nloss_percent = 5\nfor = '1s'"), "means nothing"),
+            (step("at = '1s'\nfault = 'kill'\nzone = 'a'\nrate_at_least = 90\nfor = '1s'"), "from 0 to 1"),
             ("[cluster]\nclock_skew_ms = { z9 = 1 }".into(), "cluster.clock_skew_ms"),
             ("[cluster]\nnetwork = 'magic'".into(), "magic"),
             ("[cluster]\nloop_disk_mib = 10".into(), "cluster.loop_disk_mib"),

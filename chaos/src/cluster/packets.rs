@@ -1,4 +1,4 @@
-//! Blackholes in the kernel: nftables drops the packets of a link, in the harness's own network namespace.
+//! Blackholes and lossy links in the kernel: nftables drops the packets of a link, in the harness's own network namespace.
 //!
 //! Every proxy has its own address there, which identifies a link's packets. For a connection that X dials to Y over the proxy at
 //! L, port P,
@@ -11,7 +11,8 @@
 //! and a connection that Y dials to X has the same two directions the other way round. Dropped packets are lost: TCP retransmits
 //! them, a new connection is not even accepted, and after healing both ends find out by themselves.
 //!
-//! Packets are dropped on arrival. A rule on the sender's outgoing side would tell the sender.
+//! Packets are dropped on arrival. A rule on the sender's outgoing side would tell the sender. A lossy link drops them only between
+//! X and L, so that each packet meets the odds once.
 //!
 //! Invariants: the rules in force are always exactly those of the faults in force, changed in one transaction; they end with the
 //! namespace.
@@ -23,10 +24,14 @@ use std::process::{Command, Stdio};
 use std::sync::{Mutex, PoisonError};
 
 use crate::namespace::run;
+use crate::scenario::grey::Loss;
 use tercet_testbed::proxy::Endpoint;
 
 /// Two ends, and where the proxy between them listens.
 pub(crate) type Dialled = (Endpoint, Endpoint, SocketAddr);
+
+/// The links of a fault, and the packets that they drop; none: all.
+type Fault = (Vec<(Endpoint, Endpoint)>, Option<Loss>);
 
 const TABLE: &str = "\
 table ip chaos {
@@ -50,7 +55,7 @@ pub(crate) fn address_of(from: Endpoint, to: Endpoint) -> Ipv4Addr {
 /// The faults in force.
 #[derive(Debug, Default)]
 pub(crate) struct PacketFilter {
-    faults: Mutex<BTreeMap<u64, Vec<(Endpoint, Endpoint)>>>,
+    faults: Mutex<BTreeMap<u64, Fault>>,
 }
 
 impl PacketFilter {
@@ -68,14 +73,9 @@ impl PacketFilter {
     ///
     /// # Errors
     /// nft refuses.
-    pub(crate) fn impose(
-        &self,
-        number: u64,
-        pairs: &[(Endpoint, Endpoint)],
-        dialled: &[Dialled],
-    ) -> io::Result<()> {
+    pub(crate) fn impose(&self, number: u64, fault: Fault, dialled: &[Dialled]) -> io::Result<()> {
         let mut faults = self.faults.lock().unwrap_or_else(PoisonError::into_inner);
-        faults.insert(number, pairs.to_vec());
+        faults.insert(number, fault);
         nft(&rules(&faults, dialled))
     }
 
@@ -115,21 +115,24 @@ pub fn why_not() -> Option<String> {
     tried.map(drop).and(removed).err().map(|error| format!("packets cannot be dropped here: {error}"))
 }
 
-fn rules(faults: &BTreeMap<u64, Vec<(Endpoint, Endpoint)>>, dialled: &[Dialled]) -> String {
+fn rules(faults: &BTreeMap<u64, Fault>, dialled: &[Dialled]) -> String {
     let mut text = "flush chain ip chaos in\n".to_owned();
     for (from, to, proxy) in dialled {
         let (address, port) = (proxy.ip(), proxy.port());
-        let is_cut = |link: (Endpoint, Endpoint)| faults.values().any(|pairs| pairs.contains(&link));
         let mut add = |rule: String| {
             text.push_str(&format!("add rule ip chaos in {rule} counter name dropped drop\n"));
         };
-        if is_cut((*from, *to)) {
-            add(format!("ip daddr {address} tcp dport {port}"));
-            add(format!("ip saddr {address} tcp sport != {port}"));
-        }
-        if is_cut((*to, *from)) {
-            add(format!("ip saddr {address} tcp sport {port}"));
-            add(format!("ip daddr {address} tcp dport != {port}"));
+        for (link, near, far) in [((*from, *to), 'd', 's'), ((*to, *from), 's', 'd')] {
+            for (_, loss) in faults.values().filter(|(pairs, _)| pairs.contains(&link)) {
+                let first_leg = format!("ip {near}addr {address} tcp {near}port {port}");
+                if let Some(Loss { percent, larger_than }) = loss {
+                    let odds = (percent * 100.0).round() - 1.0;
+                    add(format!("{first_leg} meta length > {larger_than} numgen random mod 10000 <= {odds}"));
+                } else {
+                    add(first_leg);
+                    add(format!("ip {far}addr {address} tcp {far}port != {port}"));
+                }
+            }
         }
     }
     text
@@ -164,7 +167,9 @@ mod tests {
         let dialled: Vec<Dialled> = [(a1, b1, 7000), (b1, a1, 7001), (Endpoint::Clients, b1, 7002)]
             .map(|(from, to, port)| (from, to, SocketAddr::new(address_of(from, to).into(), port)))
             .to_vec();
-        let mut faults = BTreeMap::from([(1, vec![(a1, b1)])]);
+        let loss = Loss { percent: 2.5, larger_than: 1400 };
+        let mut faults =
+            BTreeMap::from([(1, (vec![(a1, b1)], None)), (2, (vec![(b1, Endpoint::Clients)], Some(loss)))]);
         let drops: Vec<String> = rules(&faults, &dialled)
             .lines()
             .skip(1)
@@ -177,8 +182,9 @@ mod tests {
                 "ip saddr 127.200.1.3 tcp sport != 7000",
                 "ip saddr 127.200.3.1 tcp sport 7001",
                 "ip daddr 127.200.3.1 tcp dport != 7001",
+                "ip saddr 127.200.0.3 tcp sport 7002 meta length > 1400 numgen random mod 10000 <= 249",
             ],
-            "what a1 sends to b1, over connections that either has dialled"
+            "what a1 sends to b1, over connections that either has dialled, and some of its answers to clients"
         );
         faults.clear();
         assert_eq!(rules(&faults, &dialled), "flush chain ip chaos in\n");

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use serde::Deserialize;
 
+use super::grey::{Grey, Loss};
 use super::{ScenarioError, Span, invalid};
 use crate::blow::{Blow, Party, Target, Wire};
 use crate::members::Members;
@@ -28,9 +29,13 @@ pub(super) struct StepFile {
     delay: Option<Span>,
     jitter: Option<Span>,
     bytes_per_second: Option<u64>,
+    loss_percent: Option<f64>,
+    larger_than_bytes: Option<u16>,
     writes: Option<Writes>,
     gap_at_most: Option<Span>,
     leader_changes_at_most: Option<u64>,
+    rate_at_least: Option<f64>,
+    leader_moves_within: Option<Span>,
 }
 
 /// The expected effect of a fault on appends while it lasts.
@@ -118,6 +123,30 @@ impl StepFile {
         })
     }
 
+    pub(super) fn grey(&self, field: &str) -> Result<Grey, ScenarioError> {
+        let loss = match (self.loss_percent, self.larger_than_bytes) {
+            (None, None) if self.fault == "loss" => {
+                return invalid(field, "loss needs `loss_percent` or `larger_than_bytes`");
+            }
+            (None, None) => None,
+            (percent, bytes) => {
+                Some(Loss { percent: percent.unwrap_or(100.0), larger_than: bytes.unwrap_or(0) })
+            }
+        };
+        if loss.is_some_and(|loss| !(0.01..=100.0).contains(&loss.percent)) {
+            return invalid(format!("{field}.loss_percent"), "must be from 0.01 to 100");
+        }
+        if self.rate_at_least.is_some_and(|share| !(0.0..=1.0).contains(&share)) {
+            return invalid(format!("{field}.rate_at_least"), "must be a share from 0 to 1");
+        }
+        Ok(Grey {
+            loss,
+            stutter: self.flap.filter(|_| self.fault == "pause").map(Duration::from),
+            rate_at_least: self.rate_at_least,
+            leader_moves_within: self.leader_moves_within.map(Duration::from),
+        })
+    }
+
     fn nodes(&self, field: &str, members: &Members) -> Result<Target, ScenarioError> {
         Ok(match (self.zone.as_deref(), self.node.as_deref()) {
             (Some("leader"), None) => Target::LeaderZone,
@@ -199,7 +228,7 @@ impl StepFile {
                 Some(flap) => Blow::Stall { flap },
                 None => return invalid(field, "stall needs `flap`: how long each stall is"),
             },
-            "blackhole" => link(LinkFault::Blackhole),
+            "blackhole" | "loss" => link(LinkFault::Blackhole),
             "reset" => link(LinkFault::Reset),
             "half-open" => link(LinkFault::HalfOpen),
             "slow" => link(LinkFault::Slow {
@@ -208,7 +237,7 @@ impl StepFile {
                 bytes_per_second: self.bytes_per_second,
             }),
             other => {
-                let known = "blackhole, reset, half-open, slow, kill, wipe, replace, takeover, rejoin, pause, power-loss, fill and stall";
+                let known = "blackhole, loss, reset, half-open, slow, kill, wipe, replace, takeover, rejoin, pause, power-loss, fill and stall";
                 return invalid(
                     format!("{field}.fault"),
                     format!("{other:?} is not known; there are {known}"),
@@ -226,7 +255,9 @@ impl StepFile {
             ("from", self.from.is_some(), of_links),
             ("links", self.links.is_some(), of_links),
             ("direction", self.direction.is_some(), of_links),
-            ("flap", self.flap.is_some(), (of_links && !half_open) || stall),
+            ("flap", self.flap.is_some(), (of_links && !half_open) || stall || blow == Blow::Pause),
+            ("loss_percent", self.loss_percent.is_some(), self.fault == "loss"),
+            ("larger_than_bytes", self.larger_than_bytes.is_some(), self.fault == "loss"),
             ("delay", self.delay.is_some(), slow),
             ("jitter", self.jitter.is_some(), slow),
             ("bytes_per_second", self.bytes_per_second.is_some(), slow),
@@ -239,7 +270,7 @@ impl StepFile {
                 );
             }
         }
-        if slow && !given[4..].iter().any(|(_, given, _)| *given) {
+        if slow && !given[6..].iter().any(|(_, given, _)| *given) {
             return invalid(field, "slow needs `delay`, `jitter` or `bytes_per_second`");
         }
         if self.flap.is_some_and(Span::is_zero) {

@@ -14,6 +14,7 @@ use crate::cluster::loop_disk::LoopDisk;
 use crate::cluster::packets::{Dialled, PacketFilter};
 use crate::error::ClusterError;
 use crate::members::Member;
+use crate::scenario::grey::Loss;
 use tercet_testbed::proxy::{Endpoint, LinkCounts, LinkFault};
 
 impl ProcessCluster {
@@ -27,15 +28,26 @@ impl ProcessCluster {
         pairs: &[(Endpoint, Endpoint)],
         fault: LinkFault,
     ) -> Result<(), ClusterError> {
-        if let (LinkFault::Blackhole, Some(packets)) = (fault, &self.packets) {
-            let dialled: Vec<Dialled> = self.network.addresses().collect();
-            return tokio::task::block_in_place(|| packets.impose(number, pairs, &dialled))
-                .map_err(|error| ClusterError::io("dropping packets", &error));
+        if fault == LinkFault::Blackhole && self.packets.is_some() {
+            return self.drop_packets(number, pairs, None);
         }
         for link in pairs.iter().filter_map(|(from, to)| self.network.link(*from, *to)) {
             link.impose(number, fault);
         }
         Ok(())
+    }
+
+    /// Drops some packets of these links until [`ProcessCluster::lift`], or all of them.
+    pub(crate) fn drop_packets(
+        &self,
+        number: u64,
+        pairs: &[(Endpoint, Endpoint)],
+        some: Option<Loss>,
+    ) -> Result<(), ClusterError> {
+        let packets = self.packets.as_ref().ok_or_else(|| ClusterError::Harness("no namespace".into()))?;
+        let dialled: Vec<Dialled> = self.network.addresses().collect();
+        tokio::task::block_in_place(|| packets.impose(number, (pairs.to_vec(), some), &dialled))
+            .map_err(|error| ClusterError::io("dropping packets", &error))
     }
 
     /// Lifts a fault from links.
