@@ -7,6 +7,7 @@
 //! | `groups` | the groups, each running or quarantined |
 //! | `disk` | monitors the free space on the disk |
 //! | `leadership` | reports the leader, and moves leadership to the preferred zone |
+//! | `probes`, `promptness` | measures the lines to the other voters; tells which voters are slow |
 //! | `level` | refuses requests that need a higher level |
 //! | `regime` | reports the regime of the remote site |
 //! | `scrub`, `repair` | searches for rot; restores damaged records from the peers |
@@ -35,6 +36,9 @@ pub mod groups;
 pub mod leadership;
 mod level;
 pub mod original;
+#[doc(hidden)]
+pub mod probes;
+mod promptness;
 pub mod regime;
 pub mod repair;
 pub mod scrub;
@@ -143,6 +147,7 @@ pub struct Replica {
     damaged: watch::Sender<u64>,
     pub(crate) days: Arc<Days>,
     copies: copy::Copies,
+    probes: probes::Probes,
     keep_local_days: OnceLock<u32>,
     expects_raise: AtomicBool,
     /// See [`Replica::leader_changes`].
@@ -217,6 +222,7 @@ impl Replica {
             damaged: watch::Sender::new(0),
             days: Arc::default(),
             copies: copy::Copies::default(),
+            probes: probes::Probes::default(),
             keep_local_days: OnceLock::new(),
             expects_raise,
             leader_changes: AtomicU64::new(0),
@@ -253,6 +259,7 @@ impl Replica {
             Box::pin(tables::run(self.clone())),
             Box::pin(archive::run(self.clone())),
             Box::pin(archive::compress(self.clone())),
+            Box::pin(probes::run(self.clone())),
         ];
         if let Some(days) = self.keep_local_days.get() {
             tasks.push(Box::pin(archive::offload::run(self.clone(), *days)));

@@ -14,7 +14,7 @@ use tercet_storage::index::INDEX_DESCRIPTORS;
 /// Three listeners, LOCK, NODE or a proof while it is written, and reading the process' own statistics. Descriptors that were open
 /// before the node started (standard streams, the runtime's own) are counted at the start.
 const FOR_NODE: u64 = 8;
-/// Three connections to and three from each of four peers. A connection that is being replaced uses the spare descriptors.
+/// Three connections to and three from each of four peers. Their probes, and a connection that is being replaced, use the spare descriptors.
 const FOR_PEERS: u64 = 24;
 /// Spare descriptors for connections that are being refused or replaced, and for the metrics page.
 const SPARE: u64 = 40;

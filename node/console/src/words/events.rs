@@ -14,6 +14,7 @@ const KINDS: &[(&str, Tone, &str, &str)] = &[
     ("handed_over", Plain, "Leadership handed over", "主节点已移交"),
     ("peer_lost", Bad, "Contact lost", "节点失联"),
     ("peer_regained", Good, "Contact regained", "节点恢复联系"),
+    ("peer_slow", Warn, "Node slow", "节点响应迟缓"),
     ("members_changed", Plain, "Members changed", "成员变更"),
     ("removed", Warn, "Node removed", "节点已移除"),
     ("topology_changed", Plain, "Topology changed", "拓扑变更"),

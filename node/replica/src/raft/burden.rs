@@ -47,7 +47,7 @@ impl Burden {
     }
 
     /// By how much silence may exceed the lease now.
-    pub(super) fn extension(&self) -> Duration {
+    pub(crate) fn extension(&self) -> Duration {
         self.lock().filter(|(at, _)| at.elapsed() < MEMORY).map_or(Duration::ZERO, |(_, extension)| extension)
     }
 }

@@ -1,4 +1,4 @@
-//! openraft's network over gRPC. Each peer gets three connections, and each group one append stream and one heartbeat stream per
+//! openraft's network over gRPC. Each peer gets four connections, and each group one append stream and one heartbeat stream per
 //! peer.
 //!
 //! Invariants: pre-vote, leader transfer and the append stream are all implemented (openraft's defaults grant, refuse and

@@ -7,7 +7,9 @@
 //! locally, and the memory for waiting ones is limited. While its disk is stalled, the node is not a candidate for any leader
 //! (`Group::candidates`). After that it first has to be stable for a while again.
 //!
-//! Invariant: only the leader moves leadership, and only to a node that has just answered.
+//! A leader that is slow while another voter is sound ([`super::promptness`]) steps down for it, and a slow voter does not get leadership back.
+//!
+//! Invariant: only the leader moves leadership, and only to a node that has lately answered.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -19,6 +21,7 @@ use tercet_proto::refusal::Refusal;
 use tokio::time::{Instant, MissedTickBehavior};
 
 use super::Replica;
+use super::promptness::Verdict;
 use crate::ledger::Preference;
 use crate::placement::{Candidate, LeadershipPolicy, better_leader, refuge};
 use crate::raft::group::Group;
@@ -29,11 +32,15 @@ const LOOK: Duration = Duration::from_millis(250);
 const LOOK_AROUND_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a transfer may take.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(3);
+/// For how long a leader has to be slow. Like the wait for a preferred zone, it doubles with recent changes of leader.
+const SLOW_FOR: Duration = Duration::from_secs(1);
 
 /// Reports every change of a group's leader, and moves leadership while this node leads.
 pub(super) async fn keep(replica: Arc<Replica>, group: u32) {
     let mut keeper = Keeper {
         policy: LeadershipPolicy::new(replica.topology.leader_steady()),
+        flight: LeadershipPolicy::new(SLOW_FOR),
+        slow: BTreeSet::new(),
         origin: Instant::now(),
         last: None,
         replica,
@@ -52,6 +59,10 @@ pub(super) async fn keep(replica: Arc<Replica>, group: u32) {
 struct Keeper {
     replica: Arc<Replica>,
     policy: LeadershipPolicy,
+    /// Decides when a slow leader steps down.
+    flight: LeadershipPolicy,
+    /// The voters that were last reported as slow.
+    slow: BTreeSet<u64>,
     origin: Instant,
     /// The term and leader that were reported last.
     last: Option<(u64, Option<u64>)>,
@@ -95,6 +106,8 @@ impl Keeper {
         if leader.is_some() {
             self.replica.leader_changes.fetch_add(1, Ordering::Relaxed);
             self.policy.leader_changed(self.origin.elapsed());
+            self.flight.leader_changed(self.origin.elapsed());
+            self.slow.clear();
         }
     }
 
@@ -109,6 +122,14 @@ impl Keeper {
         }
         let own = replica.id();
         let candidates = self.candidates(group);
+        let verdict = replica.probes.verdict(own, &candidates.iter().map(|one| one.node_id).collect());
+        self.report_slow(group, &verdict.slow);
+        if let Some(to) = self.flight.look(self.origin.elapsed(), own, &refuges(own, &candidates, &verdict)) {
+            return self.step_down(group, to).await;
+        }
+        let prompt =
+            |one: &Candidate| Candidate { fit: one.fit && !verdict.slow.contains(&one.node_id), ..*one };
+        let candidates: Vec<Candidate> = candidates.iter().map(prompt).collect();
         let Some(to) = self.policy.look(self.origin.elapsed(), own, &candidates) else { return };
         if let Err(refusal) = group.may_transfer(to) {
             tracing::debug!(to, %refusal, "leadership does not move yet");
@@ -131,6 +152,28 @@ impl Keeper {
         }
     }
 
+    fn report_slow(&mut self, group: &Group, slow: &BTreeSet<u64>) {
+        for node in slow.difference(&self.slow) {
+            let name = self.replica.name_of(*node);
+            let what =
+                format!("{name} exchanges messages late with most voters: it loses packets, or is starved");
+            self.replica.event(group.id(), "peer_slow", what);
+        }
+        self.slow.clone_from(slow);
+    }
+
+    async fn step_down(&mut self, group: &Group, to: u64) {
+        let name = self.replica.name_of(to);
+        let what = format!("leadership goes to {name}: this node is slow, and {name} is not");
+        self.replica.event(group.id(), "leader_moving", what);
+        if let Err(refusal) = group.step_down_for(to, TRANSFER_TIMEOUT).await
+            && group.is_leader()
+        {
+            self.flight.transfer_failed(self.origin.elapsed());
+            self.replica.event(group.id(), "leader_not_moved", format!("{name} does not lead: {refusal}"));
+        }
+    }
+
     fn candidates(&self, group: &Group) -> Vec<Candidate> {
         let topology = &self.replica.topology;
         group.candidates(|id| {
@@ -150,6 +193,22 @@ impl Keeper {
             self.replica.event(group.id(), "leader_not_moved", format!("{name} does not lead: {refusal}"));
         }
     }
+}
+
+/// The candidates as a slow leader ranks them: every sound voter is better than itself. One that lags behind will do if no other does, because
+/// the leader's own lines may be why it lags.
+fn refuges(own: u64, candidates: &[Candidate], verdict: &Verdict) -> Vec<Candidate> {
+    const LAGGING: u32 = u32::MAX / 2;
+    let ranked = |one: &Candidate| Candidate {
+        node_id: one.node_id,
+        preference: match (one.node_id == own, one.fit) {
+            (true, _) => u32::MAX,
+            (false, true) => one.preference,
+            (false, false) => one.preference.saturating_add(LAGGING),
+        },
+        fit: verdict.slow.contains(&own) && verdict.sound.contains(&one.node_id),
+    };
+    candidates.iter().map(ranked).collect()
 }
 
 /// Whether `to` reaches every voter that this leader reaches.

@@ -35,7 +35,7 @@ use crate::node::Node;
 use crate::placement::{GoneBack, LogEnd, Remembered};
 use crate::raft::electorate;
 use crate::raft::group::Group;
-use crate::replica::{compare, copy, repair};
+use crate::replica::{compare, copy, probes, repair};
 use crate::succession::{complete_answer, fence, takeover};
 
 /// A larger snapshot is not read into memory. Only one is received at a time.
@@ -466,6 +466,15 @@ impl Peer for PeerService {
         let group = this.admitted_group(request.header.as_ref())?;
         let header = this.header(request.header.as_ref());
         Ok(Response::new(v1::PeerCompareResponse { header, ..compare::answer(&group, &request) }))
+    }
+
+    async fn probe(
+        &self,
+        request: Request<v1::PeerProbeRequest>,
+    ) -> Result<Response<v1::PeerProbeResponse>, Status> {
+        let (this, header) = (self.of(&request), request.get_ref().header.as_ref());
+        this.accept_greeting(header)?;
+        Ok(Response::new(v1::PeerProbeResponse { header: this.header(header), ..probes::answer(&this.node) }))
     }
 
     async fn offer_copy(

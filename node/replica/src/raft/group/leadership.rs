@@ -157,10 +157,13 @@ impl Group {
     /// TRANSFER_REFUSED if no other voter takes over in time.
     pub async fn hand_over(&self, timeout: Duration) -> Result<u64, Refusal> {
         let limit = Duration::from_millis(self.params.timing.election_max_ms);
+        let refusals = self.gate.refusals();
         let in_contact = self.gate.replicas().into_iter().filter(|(node, _, contact)| {
             *node != self.params.node_id && contact.is_some_and(|age| age <= limit)
         });
-        let Some((node, ..)) = in_contact.max_by_key(|(_, matched, _)| *matched) else {
+        let Some((node, ..)) =
+            in_contact.max_by_key(|(node, matched, _)| (!refusals.contains_key(node), *matched))
+        else {
             return Err(Refusal::new(Reason::TransferRefused, "to", "no other voter is in contact"));
         };
         self.transfer_leader(node, timeout).await.map(|_| node)
@@ -370,7 +373,7 @@ impl Group {
         self.params.log.state(self.params.group).last.map_or(0, |point| point.index)
     }
 
-    /// Whether leadership can be moved to `to` now: it is a voter, in contact and caught up.
+    /// Whether leadership can be moved to `to` now: it is a voter, in contact and caught up, and takes entries.
     ///
     /// # Errors
     /// TRANSFER_REFUSED with the reason.
@@ -388,6 +391,11 @@ impl Group {
                 let limit = Duration::from_millis(self.params.timing.election_max_ms);
                 if contact > limit {
                     return refuse(format!("it has not answered for {} ms", contact.as_millis()));
+                }
+                // Leadership does not leave a full disk by itself. Between two of them it makes no difference.
+                let has_room = self.params.room.why_not(&self.params.log).is_none();
+                if let Some(why) = self.gate.refusals().remove(&to).filter(|_| has_room) {
+                    return refuse(why);
                 }
                 let behind = self.last_index().saturating_sub(matched);
                 if behind > ENTRIES_PER_REQUEST_MAX {
@@ -447,11 +455,16 @@ impl Group {
     /// # Errors
     /// TRANSFER_REFUSED with the reason; PLACEMENT_UNREACHABLE if the new leader places nothing.
     pub async fn transfer_leader(&self, to: u64, timeout: Duration) -> Result<u64, Refusal> {
-        let refuse = |why: String| Refusal::new(Reason::TransferRefused, "to", why);
         if to == self.params.node_id && self.is_leader() {
             return Ok(self.raft.server_metrics().borrow_watched().vote.leader_id.term);
         }
         self.may_transfer(to)?;
+        self.step_down_for(to, timeout).await
+    }
+
+    /// Like [`Group::transfer_leader`], whether `to` can take over or not. If it cannot, the others elect when the lease is over.
+    pub(crate) async fn step_down_for(&self, to: u64, timeout: Duration) -> Result<u64, Refusal> {
+        let refuse = |why: String| Refusal::new(Reason::TransferRefused, "to", why);
         let deadline = Instant::now() + timeout;
         // The proposals so far are answered first. New ones wait for the next leader instead of ending as unknown.
         let quiet = self.proposer.pause();

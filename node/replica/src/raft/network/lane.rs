@@ -5,6 +5,7 @@
 //! | control | heartbeats, votes, greetings, leader transfers | HTTP/2 keep-alive, and unanswered heartbeats |
 //! | entries | append requests with log entries | unanswered requests (`link`) |
 //! | calls | forwarded calls of clients, records for repair, snapshots | HTTP/2 keep-alive with long time-outs |
+//! | probes | measurements of the line | an unanswered probe |
 //!
 //! A ping waits behind the other data on its connection. So on a busy connection a late pong means nothing.
 //!
@@ -105,7 +106,10 @@ impl Lane {
 }
 
 /// The lanes to one peer.
-pub(super) struct Lanes([Arc<Lane>; 3]);
+pub(super) struct Lanes {
+    by_traffic: [Arc<Lane>; 3],
+    pub(super) probes: Lane,
+}
 
 impl Lanes {
     /// Lanes to `host:port`, on this line. Must be called within the runtime.
@@ -118,15 +122,16 @@ impl Lanes {
             .max_frame_size(FRAME_BYTES)
             .initial_stream_window_size(WINDOW_BYTES)
             .initial_connection_window_size(WINDOW_BYTES);
-        Ok(Self([Traffic::Control, Traffic::Entries, Traffic::Calls].map(|traffic| {
+        let by_traffic = [Traffic::Control, Traffic::Entries, Traffic::Calls].map(|traffic| {
             let (interval, timeout) = traffic.keep_alive();
             let endpoint = endpoint.clone().http2_keep_alive_interval(interval).keep_alive_timeout(timeout);
             Arc::new(Lane::new(endpoint, line.clone(), tls.clone()))
-        })))
+        });
+        Ok(Self { by_traffic, probes: Lane::new(endpoint, line.clone(), tls) })
     }
 
     pub(super) const fn of(&self, traffic: Traffic) -> &Arc<Lane> {
-        let [control, entries, calls] = &self.0;
+        let [control, entries, calls] = &self.by_traffic;
         match traffic {
             Traffic::Control => control,
             Traffic::Entries => entries,

@@ -165,6 +165,21 @@ impl Peers {
         Ok(answer)
     }
 
+    /// Probes the line to a node. None: it has not answered as that node. The caller sets the time limit.
+    pub(crate) async fn probe(&self, node: u64, padding: &'static [u8]) -> Option<v1::PeerProbeResponse> {
+        let (mut client, _) = self.lanes.get(&node)?.probes.client();
+        let request = v1::PeerProbeRequest { header: Some(self.header(node, 0)), padding: padding.into() };
+        let answer = client.probe(request).await.ok()?.into_inner();
+        self.comes_from(node, answer.header.as_ref()).ok().map(|()| answer)
+    }
+
+    /// Gives up the connection of the probes to a node.
+    pub(crate) fn renew_probes(&self, node: u64) {
+        if let Some(lanes) = self.lanes.get(&node) {
+            lanes.probes.renew(lanes.probes.channel().1);
+        }
+    }
+
     /// The header of a message.
     #[must_use]
     pub fn header(&self, to_node: u64, group: u32) -> v1::Header {
