@@ -1,12 +1,19 @@
 //! `tercet level`: shows the levels that the nodes support, and raises the cluster's level after an upgrade.
 
+use std::time::{Duration, Instant};
+
 use clap::{Args, Subcommand};
 use serde_json::json;
+use tercet_proto::client::{Client, ClientError};
 use tercet_proto::v1;
 
 use crate::common::connect::EndpointArgs;
 use crate::common::exit::{Exit, Failure};
 use crate::common::output::print;
+
+/// The cluster registers a node's start within moments, or forgets it after 5 s if the node has stopped again.
+const START_PATIENCE: Duration = Duration::from_secs(15);
+const START_PAUSE: Duration = Duration::from_millis(200);
 
 /// `tercet level VERB`.
 #[derive(Debug, Subcommand)]
@@ -67,20 +74,33 @@ pub(crate) async fn level(command: LevelCommand) -> Result<(), Failure> {
 async fn raise(args: RaiseArgs) -> Result<(), Failure> {
     let client = args.endpoint.connect()?;
     let before = client.topology().await?;
-    let mut level = client.raise_level(args.to).await?.level;
+    let mut level = raise_when_known(&client, args.to).await?;
     if args.to != 0 && level > args.to {
         let why = format!("the cluster is at level {level}, and a level is never lowered to {}", args.to);
         return Err(Failure::new(Exit::Refused, why));
     }
     if args.to == 0 && level == before.level && voters(&before).any(|node| node.speaks > level) {
         // The upgrade is not finished. The cluster's refusal names the nodes that are left.
-        level = client.raise_level(level + 1).await?.level;
+        level = raise_when_known(&client, level + 1).await?;
     }
     print(&if args.json {
         json!({ "level": level }).to_string()
     } else {
         format!("the cluster is at level {level}")
     })
+}
+
+/// Raises the level, and waits while the cluster cannot know yet what a node speaks that has just started.
+async fn raise_when_known(client: &Client, to: u32) -> Result<u32, ClientError> {
+    let began = Instant::now();
+    loop {
+        match client.raise_level(to).await {
+            Err(ClientError::Refused(refusal))
+                if refusal.message.contains("has just started") && began.elapsed() < START_PATIENCE => {}
+            answer => return answer.map(|raised| raised.level),
+        }
+        tokio::time::sleep(START_PAUSE).await;
+    }
 }
 
 fn voters(topology: &v1::TopologyInfo) -> impl Iterator<Item = &v1::NodeInfo> {
