@@ -198,6 +198,14 @@ pub struct Table {
     approvals: Counts,
 }
 
+/// The line that lets a table replace version `follows` even if payments stop. It is a comment, so that every version reads the table and
+/// approvers sign it. It names the version, so that it forces no later table.
+#[doc(hidden)]
+#[must_use]
+pub fn forcing_line(follows: u64) -> String {
+    format!("# This table replaces version {follows} even if payments stop.\n")
+}
+
 impl Table {
     /// Reads a table that is in force. Its rules were checked when it was applied: a version with stricter ones must not lock everybody out.
     ///

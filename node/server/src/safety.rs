@@ -143,7 +143,7 @@ pub(crate) async fn ensure_deniable(node: &Node, table: &Table) -> Result<(), Re
     let is_hit = |group: &&Group| !goes_on(group) && group.members.iter().any(is_lost);
     safety.groups.iter().find(is_hit).map_or(Ok(()), |group| {
         let why = format!(
-            "{}; start the others first, or give the denied node a new certificate",
+            "{}; start the others first, or give the denied node a new certificate; --force denies it all the same",
             others(group, &denied)
         );
         Err(Refusal::new(Reason::AccessRefused, "toml", why))

@@ -120,7 +120,7 @@ pub(crate) fn evacuated(views: &[NodeView]) -> Option<String> {
 const GEO_DEGRADED: &str = "class geo is degraded to city, and refused once its budget is spent";
 
 /// The members in a zone.
-fn nodes_of(safety: &Safety, zone: &str) -> BTreeSet<u64> {
+pub(crate) fn nodes_of(safety: &Safety, zone: &str) -> BTreeSet<u64> {
     let members = safety.groups.iter().flat_map(|group| &group.members);
     members.filter(|member| member.zone == zone).map(|member| member.id).collect()
 }

@@ -1,16 +1,22 @@
 //! `tercet access`: who may do what.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use serde_json::json;
+use tercet_health::Safety;
+use tercet_proto::client::Client;
+use tercet_proto::tls::Who;
 use tercet_proto::v1;
 
 use crate::common::approvals::{ApprovalArgs, call};
+use crate::common::checks;
 use crate::common::connect::EndpointArgs;
 use crate::common::exit::Failure;
-use crate::common::output::{notice, print};
-use tercet_ledger::access::Table;
+use crate::common::output::{notice, print, warn};
+use crate::common::views::{NodeView, ask_all};
+use tercet_ledger::access::{Table, forcing_line};
 
 /// `tercet access VERB`.
 #[derive(Debug, Subcommand)]
@@ -76,6 +82,9 @@ pub(crate) struct ApplyArgs {
     /// The new table
     #[arg(value_name = "FILE")]
     file: PathBuf,
+    /// Denies nodes even if payments stop without them
+    #[arg(long)]
+    force: bool,
 }
 
 /// Shows or replaces the table.
@@ -99,10 +108,16 @@ pub(crate) async fn access(command: AccessCommand) -> Result<(), Failure> {
             let toml = std::fs::read_to_string(&args.file)
                 .map_err(|error| Failure::input(format!("{}: {error}", args.file.display())))?;
             // Nobody should sign a table that will be refused.
-            Table::parse(&toml).map_err(|why| Failure::input(format!("{}: {why}", args.file.display())))?;
+            let table = Table::parse(&toml)
+                .map_err(|why| Failure::input(format!("{}: {why}", args.file.display())))?;
             let client = args.endpoint.connect()?;
             let follows = client.access().await?.version;
+            let toml =
+                if args.force { format!("{}\n{}", toml.trim_end(), forcing_line(follows)) } else { toml };
             let request = v1::SetAccessRequest { toml, follows };
+            for cost in cost_of_denials(&client, &table).await {
+                warn(&format!("without the denied nodes, {cost}"));
+            }
             let calls = vec![call("SetAccess", &request)?];
             let Some(client) = args.approval.client(&args.endpoint, client, calls).await? else {
                 return Ok(());
@@ -118,6 +133,34 @@ pub(crate) async fn access(command: AccessCommand) -> Result<(), Failure> {
             print(&format!("the access table is version {} now", now.version))
         }
     }
+}
+
+/// What is lost with the nodes that a table denies, although class city goes on. Nothing is said to a caller that may not ask the nodes.
+async fn cost_of_denials(client: &Client, table: &Table) -> BTreeSet<String> {
+    let nodes = client.topology().await.map(|topology| topology.nodes).unwrap_or_default();
+    if !nodes.iter().any(|node| table.denies_some_of(&Who::Node(node.id))) {
+        return BTreeSet::new();
+    }
+    let views = ask_all(client, nodes).await;
+    let is_denied = |view: &&NodeView| {
+        let certificate = view.status.as_ref().ok().and_then(|status| status.certificate.as_ref());
+        certificate.is_some_and(|certificate| table.denies(&Who::Node(view.info.id), &certificate.serial))
+    };
+    let denied: BTreeSet<u64> = views.iter().filter(is_denied).map(|view| view.info.id).collect();
+    let safety = Safety::of(&views, None);
+    let groups = || safety.groups.iter().filter(|group| denied.iter().any(|id| group.counts_on(*id)));
+    let is_needed = |zone: &String| {
+        let lost = &denied | &checks::nodes_of(&safety, zone);
+        groups().any(|group| group.could_place_without(&lost, false) == Some(false))
+    };
+    let evacuated = checks::evacuated(&views).filter(is_needed);
+    let evacuated =
+        evacuated.map(|zone| format!("zone {zone} must not be stopped, although it is evacuated"));
+    groups()
+        .filter_map(|group| checks::geo_without(group, &denied))
+        .map(str::to_owned)
+        .chain(evacuated)
+        .collect()
 }
 
 #[cfg(test)]

@@ -196,7 +196,9 @@ pub async fn set(node: &Node, request: v1::SetAccessRequest) -> Result<v1::Acces
             ..refusal
         })?;
     }
-    safety::ensure_deniable(node, &table).await?;
+    if !toml.ends_with(&crate::access::forcing_line(follows)) {
+        safety::ensure_deniable(node, &table).await?;
+    }
     zero.carry_out(&Command::SetAccess { follows, toml }).await?;
     show(node)
 }
