@@ -182,7 +182,7 @@ impl<'w> Watch<'w> {
                     Stage::Gone => format!("{place} was not seen to go"),
                     Stage::TakenOver => "nobody took over".into(),
                     Stage::Returned => format!("{place} did not come back"),
-                    Stage::CaughtUp => format!("{place} did not catch up"),
+                    Stage::CaughtUp => format!("{place} did not catch up and take entries"),
                     Stage::FailedBack => "the failback was not done".into(),
                     Stage::Leading => "leadership did not return".into(),
                 };
@@ -204,6 +204,12 @@ impl<'w> Watch<'w> {
             marks.push(Mark { at_ms: ms(*at), what: self.event(*stage), who });
             from = *at;
         }
+        marks.extend(witness.strays.iter().map(|(at, stray)| Mark {
+            at_ms: ms(*at),
+            what: format!("{} is missed, although the step does not name it", stray.0),
+            who: states(std::slice::from_ref(stray)),
+        }));
+        marks.sort_by(|one, other| one.at_ms.total_cmp(&other.at_ms));
         let between = |from, to| probe.latency(self.begun + from..self.begun + to);
         let (onset, ended) = (witness.onset(), witness.ended());
         let latency = Latencies {

@@ -96,7 +96,7 @@ pub(super) mod tests {
 
     /// The nodes a1, a2, b1, b2 and c1, a letter for each. `L`: it leads. `f`: it follows. `x`: it is off. `c`: it is cut off. `o`: it is
     /// cut off, and has led. `h`: it follows, and does not answer. `n`: it follows a leader that has not heard it yet. `s`: it follows
-    /// far behind. `l`: it is a learner. `r`: it follows, and was restarted.
+    /// far behind. `l`: it is a learner. `r`: it follows, and was restarted. `d`: it follows, and its disk is stalled.
     pub(in super::super) fn cluster(letters: &str) -> Vec<NodeView> {
         let nodes = || (1_u64..).zip(letters.chars());
         let replica = |(node_id, letter)| {
@@ -117,7 +117,15 @@ pub(super) mod tests {
                 ..Default::default()
             };
             let (groups, start) = (vec![group], u64::from(letter == 'r'));
-            let status = v1::NodeStatus { node: name.into(), groups, start, epoch: 1, ..Default::default() };
+            let disk_stalled_ms = if letter == 'd' { 5_000 } else { 0 };
+            let status = v1::NodeStatus {
+                node: name.into(),
+                groups,
+                start,
+                epoch: 1,
+                disk_stalled_ms,
+                ..Default::default()
+            };
             NodeView {
                 info: v1::NodeInfo { id, name: name.into(), zone, site, ..Default::default() },
                 status: if "xh".contains(letter) { Err("no answer".into()) } else { Ok(status) },

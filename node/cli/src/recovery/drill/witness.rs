@@ -11,6 +11,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use tercet_health::{State, own_state};
 use tercet_proto::v1;
 use tercet_proto::views::{group_of, newest_epoch};
 
@@ -88,6 +89,8 @@ pub(super) struct Witness<'w> {
     pub(super) reached: Vec<(Stage, Duration)>,
     /// How the named nodes were gone.
     pub(super) gone: Vec<(String, Presence)>,
+    /// When another node began to be missed, and how.
+    pub(super) strays: Vec<(Duration, (String, Presence))>,
     /// The epoch that a takeover has begun.
     pub(super) epoch: Option<u64>,
 }
@@ -124,6 +127,7 @@ impl<'w> Witness<'w> {
             troubled: None,
             reached: Vec::new(),
             gone: Vec::new(),
+            strays: Vec::new(),
             epoch: None,
         }
     }
@@ -184,8 +188,6 @@ impl<'w> Witness<'w> {
     }
 
     fn track(&mut self, now: Duration, views: &[NodeView], found: &[Presence]) {
-        // Until the fault is seen, an election may be the reason.
-        let needs_leader = !self.is_outage && !self.reached.is_empty();
         for ((track, view), found) in self.tracks.iter_mut().zip(views).zip(found) {
             if let Ok(status) = &view.status {
                 if std::mem::replace(&mut track.process, process_of(status)) != track.process {
@@ -195,9 +197,12 @@ impl<'w> Witness<'w> {
             }
             let is_missed = match found {
                 Presence::Present | Presence::Unsettled => false,
-                Presence::Leaderless => needs_leader,
+                Presence::Leaderless => !self.is_outage,
                 _ => true,
             };
+            if is_missed && track.missed.is_none() && !track.is_named && *found != Presence::Leaderless {
+                self.strays.push((now, (track.name.clone(), *found)));
+            }
             track.missed = is_missed.then(|| track.missed.unwrap_or(now));
         }
         let of_group = |group| Some((group, trusted_leader(views, group)?.1.committed_index));
@@ -213,10 +218,15 @@ impl<'w> Witness<'w> {
         views: &[NodeView],
         found: &[Presence],
     ) -> Result<(), Stop> {
-        let tolerated = if self.is_outage { TOLERATED_IN_OUTAGE } else { TOLERATED };
+        let tolerated = |found: &Presence| {
+            // Until the fault is seen, an election may be the reason.
+            let is_election = *found == Presence::Leaderless && self.reached.is_empty();
+            if self.is_outage || is_election { TOLERATED_IN_OUTAGE } else { TOLERATED }
+        };
         let others = || self.tracks.iter().zip(found).filter(|(track, _)| !track.is_named);
-        let is_lost = |track: &Track| track.missed.is_some_and(|since| now >= since + tolerated);
-        if !others().any(|(track, _)| track.restarted.is_some() || is_lost(track)) {
+        let is_lost =
+            |track: &Track, found| track.missed.is_some_and(|since| now >= since + tolerated(found));
+        if !others().any(|(track, found)| track.restarted.is_some() || is_lost(track, found)) {
             return Ok(());
         }
         if views.iter().all(|view| view.status.is_err()) {
@@ -310,8 +320,9 @@ impl<'w> Witness<'w> {
     fn has_caught_up(&self, views: &[NodeView], view: &NodeView) -> bool {
         groups(views).into_iter().all(|group| {
             let mut known = self.committed.iter().flat_map(|(_, committed)| committed);
-            let goal = known.find(|(of, _)| *of == group).zip(group_of(view, group));
-            goal.is_some_and(|((_, goal), own)| own.copy.is_none() && own.applied_index >= *goal)
+            let own = view.status.as_ref().ok().zip(group_of(view, group));
+            let both = known.find(|(of, _)| *of == group).zip(own);
+            both.is_some_and(|((_, goal), (node, own))| own_state(node, own, *goal) == State::CaughtUp)
         })
     }
 
@@ -379,11 +390,13 @@ mod tests {
             ("it never returns", "Lffff xxLff", overdue(Returned, "a1 a2", Off)),
             ("half of it returns", "Lffff xxLff fxLff", overdue(Returned, "a2", Off)),
             ("it stays behind", "Lffff xxLff sfLff", overdue(CaughtUp, "a1", Present)),
+            ("its disk is full", "Lffff xxLff dfLff", overdue(CaughtUp, "a1", Present)),
             ("it does not vote", "Lffff xxLff lfLff", overdue(CaughtUp, "a1", Present)),
             ("it goes again", "Lffff xxLff ffLff! xfLff", overdue(CaughtUp, "a1", Off)),
             ("the wrong zone", "Lffff Lfxxf Lffff", others("b1 b2", Some(Off))),
             ("one more", "Lffff xxccx ffLff", others("c1", Some(OffWithMajority))),
             ("one more is cut off", "Lffff xxLff xxocc ffLff", others("b1 b2 c1", Some(Leaderless))),
+            ("all are cut off first", "Lffff occcc occcc ccLff ffLff", others("b1 b2 c1", Some(Leaderless))),
             ("one more reboots", "Lffff xxLff xxLfr! ffLfr", others("c1", None)),
             ("the drill's own network", "Lffff hhhhh Lffff", Err(Stop::Blind)),
             ("a takeover", "Lffff xxLff | xxLff", Err(Stop::UnplannedTakeover)),
