@@ -140,6 +140,10 @@ def losses(dir):
             done, said = cluster["b1"].command("access", "apply", harmless, certs=admin)
             assert done, said
             is_true_at(cluster["b1"], becomes(cluster, DEGRADED))
+            # A stolen key can be locked out at the price of payments.
+            done, said = cluster["b1"].command("access", "apply", table(cluster, 'who = "node/5"'), "--force", certs=admin)
+            assert done, said
+            becomes(cluster, REFUSED, geo="no_quorum")
 
         kill(cluster, "b1")
         is_true_at(cluster["b2"], becomes(cluster, REFUSED, geo="no_quorum"))
@@ -180,6 +184,35 @@ def behind(dir):
         probes_become("b2", 200, 200)
 
 
+def unpaid(dir):
+    """What would stop payments is told before anybody pays."""
+    with Cluster(dir, start=False) as cluster:
+        begin(cluster)
+        assert command(cluster, "evacuate", "a").returncode == 0
+        assert health(cluster, "--without", "b1")["exit_code"] == REFUSED
+        assert command(cluster, "switchover", "--to", "a").returncode == 0
+        becomes(cluster, SAFE, "--without", "b1")
+
+        kill(cluster, "b2")
+        full = cluster.dir / "full.toml"
+        full.write_text(f"{cluster.toml('b2')}[limits]\ndisk_reserve_bytes = {1 << 60}\n")
+        cluster["b2"].start(topology=full)
+        wait_for("b2 is full", lambda: findings(health(cluster)) == {"b2": "takes_no_entries"})
+        assert "takes no entries" in refuses(cluster["a1"], "transfer", "--to", "b2")
+        kill(cluster, "b2")
+        start(cluster, "b2")
+        becomes(cluster, SAFE)
+
+        adaptive = ("policy", "set", "--geo", "adaptive", "--degrade-after-ms")
+        assert command(cluster, *adaptive, "60000", "--budget-seconds", "600").returncode == 0
+        becomes(cluster, REFUSED, "--without", "c1")
+        assert command(cluster, *adaptive, "200", "--budget-seconds", "5").returncode == 0
+        becomes(cluster, SAFE, "--without", "c1")
+        kill(cluster, "c1")
+        is_true_at(cluster["b1"], becomes(cluster, DEGRADED, geo="as_city"))
+        is_true_at(cluster["b1"], becomes(cluster, REFUSED, geo="budget_spent"))
+
+
 def takeover(dir):
     """Class geo goes without the remote site; then that site goes without the city."""
     with Cluster(dir, tail='[durability]\ngeo_regime = "adaptive"\ndegrade_after_ms = 2000\n', start=False) as cluster:
@@ -204,7 +237,7 @@ def takeover(dir):
 
 
 def trial(dir):
-    stories = [story for story in (losses, behind, takeover) if story.__name__ in sys.argv[1:] or not sys.argv[1:]]
+    stories = [story for story in (losses, behind, unpaid, takeover) if story.__name__ in sys.argv[1:] or not sys.argv[1:]]
     for story in stories:
         # A cluster with TLS leaves it behind.
         os.environ.pop("TERCET_CERTS", None)

@@ -117,7 +117,7 @@ pub struct Group {
     /// The voters, or the old and the new ones. None: they are not known.
     halves: Option<Vec<Vec<Voter>>>,
     is_alone: bool,
-    /// Whether class geo goes on without the remote site.
+    /// Whether class geo goes on without the remote site, before callers give up.
     may_degrade: bool,
     /// By the leader's word, and without regard to members that are behind.
     city: Service,
@@ -159,7 +159,8 @@ impl Group {
             let found = leader.classes.iter().find(|found| found.durability_class() == class.into());
             found.cloned().unwrap_or_default()
         });
-        let may_degrade = geo.degraded || leader.geo_regime == "adaptive";
+        let may_degrade =
+            geo.degraded || leader.geo_regime == "adaptive" && geo.degrade_after_ms < STALLED_MS;
         let city = match node {
             Some(node) if is_disputed(node, number) => Service::Disputed,
             Some(node) if has_no_room(node) => Service::LeaderDisk,

@@ -279,6 +279,14 @@ fn each_other_cause_has_its_word() {
             |all| leader(all).classes[1].unreachable = "nobody votes in site north".into(),
             [Accepted, Unreachable],
         ),
+        (
+            |all| {
+                let group = leader(all);
+                (group.geo_regime, group.classes[1].degrade_after_ms) = ("adaptive".into(), 10_000);
+                group.classes[1].unreachable = "no voter of site west answers".into();
+            },
+            [Accepted, Unreachable],
+        ),
         (|all| leader(all).classes[1].behind_ms = 10_000, [Accepted, Stalled]),
         (|all| (leader(all).alone, leader(all).classes[0].behind_ms) = (true, 10_000), [Alone; 2]),
         (|all| node(all, 4).groups[0].copy = Some(v1::CopyStatus::default()), [Accepted, Delayed]),

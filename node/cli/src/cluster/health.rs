@@ -16,6 +16,7 @@ use tercet_proto::v1;
 use tercet_proto::views::steering;
 
 use self::report::Report;
+use crate::common::checks;
 use crate::common::connect::EndpointArgs;
 use crate::common::exit::{Exit, Failure};
 use crate::common::output::print;
@@ -41,7 +42,7 @@ Exit codes:
   3   unknown: no node answers, or the leader does not, or the command line is wrong
 
 With --without the code is 0 if every class that is accepted now would stay accepted by voters that have caught up. It is 2 if not, and if
-nothing is accepted now.")]
+nothing is accepted now. An evacuated zone counts as named, too.")]
 pub(crate) struct HealthArgs {
     #[command(flatten)]
     endpoint: EndpointArgs,
@@ -102,7 +103,10 @@ async fn ask(args: &HealthArgs) -> Result<Report, Failure> {
         (safety, views) = views::confirmed(&client, &nodes).await;
     }
     let without = (!args.without.is_empty()).then(|| named(&nodes, &args.without)).transpose()?;
-    Ok(Report::new(safety, views, without))
+    // An evacuated zone may be stopped at any moment.
+    let evacuated =
+        checks::evacuated(&views).map(|zone| checks::nodes_of(&safety, &zone)).unwrap_or_default();
+    Ok(Report::new(safety, views, without.map(|named| &named | &evacuated)))
 }
 
 /// The leader of group 0, if a group has a member that the views lack.

@@ -95,7 +95,7 @@ impl Request {
 pub struct Proposer {
     requests: mpsc::UnboundedSender<Request>,
     load: Arc<Load>,
-    times: Arc<Times>,
+    pub(super) times: Arc<Times>,
 }
 
 /// The proposer's current load.

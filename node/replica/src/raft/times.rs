@@ -48,6 +48,11 @@ impl Times {
         self.is_degraded.store(degraded.is_some(), Ordering::Release);
     }
 
+    /// For how many seconds the regime has been degraded.
+    pub(super) fn degraded_seconds(&self) -> Option<u64> {
+        self.regime().elapsed_ms(self.origin.elapsed()).map(|(_, elapsed_ms)| elapsed_ms / 1_000)
+    }
+
     /// The command that precedes a proposal's other commands while the regime is degraded. It states for how long.
     #[must_use]
     pub fn of_regime(&self) -> Option<PreparedCommand> {

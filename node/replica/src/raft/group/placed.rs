@@ -94,6 +94,11 @@ impl Group {
             refused: leads && self.ensure_reachable(class).is_err(),
             ..Default::default()
         };
+        let policy = self.gate.policy();
+        if class == Class::Geo && policy.adaptive {
+            status.degrade_after_ms = policy.degrade_after_ms;
+        }
+        let seconds = self.proposer.times.degraded_seconds();
         let ledger = self.state.ledger();
         if class == Class::Geo
             && let Some(degraded) = ledger.regime().degraded()
@@ -104,6 +109,8 @@ impl Group {
             status.spent_entries = degraded.spent.entries;
             status.budget_entries = degraded.budget.entries;
             status.exhausted = degraded.exhausted.clone().unwrap_or_default();
+            // The log learns of the time only with the next append.
+            status.refused |= leads && !ledger.is_alone() && seconds >= Some(degraded.budget.seconds);
             let short = &self.regime.borrow().short;
             if !short.is_empty() {
                 let before = if status.unreachable.is_empty() { "" } else { "; " };
