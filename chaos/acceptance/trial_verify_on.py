@@ -39,7 +39,7 @@ def from_a_day(journal: Journal) -> None:
     lines = journal.json("verify", "--from-day", DAYS[0], "--day-hash", day_hash)
     assert list(covered(lines).values()) == [(cutoff, head)] * 5 and lines[0]["continues"]["day_hash"] == day_hash, lines
     said = journal.run("verify", "--from-day", DAYS[0]).stdout
-    assert "as the cluster states it" in said and said.count(f"behind seq {cutoff}, none up to it") == 5, said
+    assert "as the cluster states it" in said and said.count(f"after seq {cutoff}, which is where reading began") == 5, said
     assert "HISTORY_FORKED" in journal.run("verify", "--from-day", DAYS[0], "--day-hash", "00" * 32, code=3).stderr
 
 

@@ -98,7 +98,7 @@ pub(crate) struct ServeArgs {
 /// The memory for the filters of keys.
 #[derive(Debug, Args)]
 struct FilterArgs {
-    /// Filters of keys may take this part of the machine's or cgroup's memory, if it is more than --key-filter-mib. 0 if only that flag is given
+    /// Filters of keys may take this part of the machine's or cgroup's memory, up to 90, or --key-filter-mib if that is more and at most half of it. 0 if only that flag is given
     // It stands first, because clap would take the other one's default for a given value.
     #[arg(long, value_name = "PERCENT", default_value_t = 25, value_parser = clap::value_parser!(u8).range(..=90),
         default_value_if("key_filter_mib", ArgPredicate::IsPresent, "0"))]
@@ -111,7 +111,9 @@ struct FilterArgs {
 impl FilterArgs {
     fn bytes(&self, memory_bytes: Option<u64>) -> u64 {
         let part = memory_bytes.map_or(0, |bytes| bytes / 100 * u64::from(self.key_filter_percent));
-        part.max(u64::from(self.key_filter_mib) << 20)
+        // Only a size that is given alone may take more than half of a small container.
+        let most = memory_bytes.filter(|_| self.key_filter_percent > 0).map_or(u64::MAX, |bytes| bytes / 2);
+        part.max((u64::from(self.key_filter_mib) << 20).min(most))
     }
 }
 
@@ -288,7 +290,9 @@ mod tests {
         }
         for (flags, memory_mib, mib) in [
             ("", Some(16_000), 4_000),
-            ("", Some(500), 256),
+            ("", Some(600), 256),
+            ("", Some(256), 128),
+            ("--key-filter-mib 256", Some(256), 256),
             ("", None, 256),
             ("--key-filter-mib 256", Some(16_000), 256),
             ("--key-filter-percent 50", Some(16_000), 8_000),

@@ -15,16 +15,17 @@ use tercet_proto::client::Client;
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
 use tercet_proto::v1::{self, Consistency};
+use tercet_proto::views::group_of;
 
 use self::last::{Last, replica_of};
 use crate::common::connect::{EndpointArgs, present_epoch};
 use crate::common::exit::{Exit, Failure};
 use crate::common::frozen::{day_of, of_read, parse_hash, progress};
-use crate::common::output::{hex, print, printable};
+use crate::common::output::{hex, print, printable, warn};
 use crate::common::replicas::chain::Recomputed;
 use crate::common::replicas::{Finding, Scope, entry_at, to_value, verify_each};
 pub use crate::common::replicas::{Verdict, conclude, describe, verify_all};
-use crate::common::views::gather;
+use crate::common::views::{NodeView, gather};
 
 /// Arguments of `tercet verify`.
 #[derive(Debug, Args)]
@@ -105,6 +106,16 @@ fn wrong(why: impl std::fmt::Display) -> Failure {
     Failure::new(Exit::Verification, why.to_string())
 }
 
+/// What is not read again may have been lost since it was verified.
+fn warn_of_holes(views: &[NodeView], group: u32) {
+    let mut archives = views.iter().filter_map(|view| group_of(view, group)?.archive.as_ref());
+    if archives.any(|archive| archive.holes > 0) {
+        warn(
+            "the nodes know of lost records in this journal's group, which this run may not read: verify without --resume and --from-day",
+        );
+    }
+}
+
 async fn resume(args: &VerifyArgs, client: &Client, path: &Path) -> Result<(), Failure> {
     let last = Last::read(path, &args.journal)?;
     let views = gather(client).await?;
@@ -124,6 +135,7 @@ async fn resume(args: &VerifyArgs, client: &Client, path: &Path) -> Result<(), F
         }
         let start = Recomputed::from_creation(&head).map_err(wrong)?.resumed(&last.recomputed);
         let start = start.ok_or_else(|| last::malformed(path))?;
+        warn_of_holes(&views, head.group);
         let chain_hash = hex(start.chain_hash());
         whole.passes = Some((seq, *start.chain_hash()));
         rest.start = Some(Arc::new(start));
@@ -182,6 +194,7 @@ async fn from_day(args: &VerifyArgs, client: &Client, date: &str) -> Result<(), 
         .ok_or_else(|| wrong(format!("the journal or the balances of {date} are not those of its record")))?;
     let cutoff = entry_at(client, &args.journal, record.cutoff_seq, Consistency::Linearizable).await?;
     let start = Recomputed::from_day(&head, (&record, &rows), &cutoff).map_err(wrong)?;
+    warn_of_holes(&views, head.group);
     let passes = Some((record.frozen_seq, record.chain_after));
     let scope = Scope { start: Some(Arc::new(start)), passes, at_head: None };
     let verdicts = verify_each(client, &views, &head, args.wait(), |_| scope.clone()).await;

@@ -142,7 +142,7 @@ pub fn describe(verdict: &Verdict) -> String {
             let read = counted(seq - after_seq, "entry", "entries");
             let read = match after_seq {
                 0 => read,
-                _ => format!("{read} behind seq {after_seq}, none up to it"),
+                _ => format!("{read} after seq {after_seq}, which is where reading began"),
             };
             format!("ok: {read}, chain hash {chain_hash}, {}", counted(*balances, "balance", "balances"))
         }

@@ -117,6 +117,8 @@ struct Acknowledged {
     /// lost, unless it repeats a line that is counted already.
     head_before: u64,
     appended: u64,
+    /// Those of the appended entries whose receipt was a replay: another caller may have sent them meanwhile.
+    replayed: u64,
     known: u64,
     /// Entries without effect: recorded as refused, now or before, or whose key another entry has.
     refused: u64,
@@ -131,6 +133,7 @@ impl Acknowledged {
             *self.rolled.entry(receipt.accounting_date.clone()).or_default() += 1;
         }
         let was_there = receipt.replayed && receipt.seq <= self.head_before.max(self.last_seq);
+        self.replayed += u64::from(receipt.replayed && !was_there && receipt.refused.is_none());
         let count = match receipt.refused {
             Some(_) => &mut self.refused,
             None if was_there => &mut self.known,
@@ -222,6 +225,13 @@ pub(crate) async fn append(args: AppendArgs) -> Result<(), Failure> {
     bar.finish_and_clear();
     if !omitted.is_empty() {
         warn(&left_out(&omitted));
+    }
+    let replayed: u64 = progress.0.values().map(|seen| seen.replayed).sum();
+    if replayed > 0 {
+        warn(&format!(
+            "{} of the appended entries were there when the last attempt came: an earlier attempt or another caller has just booked them, once",
+            format_count(replayed)
+        ));
     }
     match result {
         Ok(()) => {
@@ -426,7 +436,7 @@ fn to_failure(error: ClientError, file: &str, batch: &Batch) -> Failure {
             "; this run appended nothing of its batch; if an earlier run ended with an unknown outcome, that one may have",
         ),
         Exit::Unknown => failure.message.push_str(
-            "; the batch may have been appended or not: running the same file again is safe and tells",
+            "; the batch may have been appended or not: running the same file again is safe, and tells which",
         ),
         _ => {}
     }
@@ -484,7 +494,7 @@ mod tests {
         for (seq, replayed) in [(10, true), (11, true), (12, false)] {
             seen.count(&v1::Receipt { seq, replayed, ..v1::Receipt::default() }, "");
         }
-        assert_eq!((seen.known, seen.appended, seen.last_seq), (1, 2, 12));
+        assert_eq!((seen.known, seen.appended, seen.replayed, seen.last_seq), (1, 2, 1, 12));
     }
 
     #[test]

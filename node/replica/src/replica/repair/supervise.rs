@@ -153,7 +153,7 @@ async fn bring_back(replica: &Arc<Replica>, group: u32) -> bool {
             replica.groups.remember_repair(
                 group,
                 format!(
-                    "repaired {} s after the start of the node, {restored} records restored from peers; rot had taken {lost}",
+                    "repaired {} s after the start of the node, {restored} records restored from peers; the damage was: {lost}",
                     replica.started.elapsed().as_secs()
                 ),
             );
