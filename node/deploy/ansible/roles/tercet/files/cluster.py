@@ -1,8 +1,9 @@
-"""Asks a cluster about one node until the answer is yes, or the time is over. It changes nothing.
+"""Asks a cluster about a node until the answer is yes, or the time is over. It changes nothing.
 
-    cluster.py spare|spare-but-geo|caught-up NODE SECONDS TERCET [CONNECTION FLAG...]
+    cluster.py spare|spare-but-geo|caught-up|rejoined NODE SECONDS TERCET [CONNECTION FLAG...]
+    cluster.py harmless NODE,NODE... SECONDS TERCET [CONNECTION FLAG...]
 
-Invariant: the exit code is 0 only after a yes; what cannot be told counts as no.
+Invariant: the exit code is 0 only after a yes; what cannot be told counts as no, except for `harmless`.
 """
 
 from __future__ import annotations
@@ -19,9 +20,16 @@ CONTACT_MS_MAX = 3000
 Ask = Callable[..., "subprocess.CompletedProcess[str]"]
 
 
+def newest_epoch(status: dict[str, Any]) -> list[dict[str, Any]]:
+    """The statuses of the nodes in the newest epoch. Those that a takeover has given up may still have a leader of their own."""
+    answers = [node["status"] for node in status.get("nodes", []) if node.get("status")]
+    newest = max((int(own.get("epoch", 0)) for own in answers), default=0)
+    return [own for own in answers if int(own.get("epoch", 0)) == newest and own.get("standing") != "fenced"]
+
+
 def leaders(status: dict[str, Any]) -> dict[int, Any] | None:
     """Each group's status at its leader, or None unless all have one."""
-    groups = [group for node in status.get("nodes", []) for group in (node.get("status") or {}).get("groups", [])]
+    groups = [group for own in newest_epoch(status) for group in own.get("groups", [])]
     leading = sorted((group for group in groups if group.get("role") == "leader"), key=lambda group: int(group["term"]))
     found = {group.get("group", 0): group for group in leading}
     return found if found and len(found) == len(status["groups"]) else None
@@ -68,6 +76,27 @@ def caught_up(ask: Ask, name: str) -> Iterator[str | None]:
         goals = {number: int(group.get("committedIndex", 0)) for number, group in led.items()}
 
 
+def rejoined(ask: Ask, name: str) -> Iterator[str | None]:
+    while True:
+        done = ask("status", "--json")
+        status = answer(done)
+        if not (led := leaders(status)):
+            yield f"no leader answers {done.stderr}"
+        elif not is_member(status, led, name):
+            yield "it is no member"
+        else:
+            yield None if any(own["node"] == name for own in newest_epoch(status)) else "it does not answer in the present epoch"
+
+
+def harmless(ask: Ask, names: list[str]) -> Iterator[str | None]:
+    """No node that answers calls one of these unfenced. Silence is a yes, or a cluster that is down could never be started."""
+    while True:
+        unfenced = {name for own in newest_epoch(answer(ask("status", "--json"))) for name in own.get("unfenced", [])}
+        found = sorted(unfenced.intersection(names))
+        limit = ":".join(f"!{name}" for name in found)
+        yield f"NOT FENCED: {', '.join(found)}. Run rejoin.yml for each, or leave them out with --limit '{limit}'." if found else None
+
+
 def only_geo_needs(health: dict[str, Any], status: dict[str, Any], name: str) -> bool:
     """Whether the node is its site's only voter, and class city does without it and waits for no other."""
     sites = {node["name"]: node["site"] for node in status["nodes"] if node.get("member_role") == "voter"}
@@ -98,6 +127,10 @@ def main(question: str, name: str, seconds: str, tercet: str, *connection: str) 
 
     if question == "caught-up":
         objections, verdict = caught_up(ask, name), f"{name} has not caught up; see `journalctl -u tercet@{name}` there"
+    elif question == "rejoined":
+        objections, verdict = rejoined(ask, name), f"{name} has not rejoined; see `journalctl -u tercet@{name}` there"
+    elif question == "harmless":
+        objections, verdict = harmless(ask, name.split(",")), "nodes that a takeover has given up could acknowledge payments"
     else:
         objections, verdict = spare(ask, name, question == "spare-but-geo"), f"the cluster cannot spare {name}"
     deadline = time.monotonic() + float(seconds)

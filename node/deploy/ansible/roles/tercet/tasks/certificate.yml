@@ -15,7 +15,7 @@
       vars:
         expected: signed for spiffe://{{ tercet_domain }}/{{ holder.who }}{{ ' at ' ~ holder.hosts | join(', ') if holder.hosts else '' }}, valid
       ansible.builtin.command:
-        argv: ["{{ tercet_program }}", certs, sign, "--ca={{ tercet_ca }}", "--valid={{ tercet_valid_days }}d", /dev/stdin]
+        argv: ["{{ tercet_program }}", certs, sign, "--ca={{ tercet_ca }}", "--valid={{ holder.valid | default(tercet_valid_days ~ 'd') }}", /dev/stdin]
         stdin: "{{ tercet_request.stdout_lines | join('\n') }}"
       register: tercet_signed
       changed_when: true

@@ -28,8 +28,7 @@
 - name: Decide what is left to do
   vars:
     member_roles: "{{ tercet_members.stdout_lines | map('from_json') | selectattr('node', 'eq', inventory_hostname) | map(attribute='role') }}"
-    file: "{{ [tercet_dir, approval] | path_join if approval is defined else '' }}"
-    token: "{{ lookup('ansible.builtin.file', file) | hash('sha256') if file else 'unapproved' }}"
+    token: "{{ lookup('ansible.builtin.file', tercet_approval_file) | hash('sha256') if tercet_approval_file else 'unapproved' }}"
     # A node that votes again and has stopped since needs a new replacement.
     is_moved: "{{ tercet_replaced.stdout == token and (tercet_state in ['current', 'stale'] or 'voter' not in member_roles) }}"
   ansible.builtin.set_fact:
@@ -38,7 +37,6 @@
       token: "{{ token }}"
       is_moved: "{{ is_moved }}"
       demotes: "{{ 'voter' in member_roles and not is_moved }}"
-      approval: "{{ ['--approved', file] + ['--sig'] | product(query('ansible.builtin.fileglob', file ~ '.*.sig')) | flatten if file else [] }}"
 
 - name: Check that the node is a member
   ansible.builtin.assert:
@@ -65,7 +63,7 @@
     # It is refused until the leader has noticed that the node is gone.
     - name: Declare its data lost
       ansible.builtin.command:
-        argv: "{{ [tercet_program, 'member', 'replace', inventory_hostname] + tercet_plan.approval + tercet_connection }}"
+        argv: "{{ [tercet_program, 'member', 'replace', inventory_hostname] + tercet_approval + tercet_connection }}"
       register: tercet_declared
       until: tercet_declared.rc == 0 or tercet_declared.stderr is search('APPROVAL|PERMISSION') or tercet_declared.attempts >= 10
       retries: 10

@@ -1,5 +1,14 @@
 ---
 # Starts the nodes that do not run, all at once, since that takes nothing from the cluster. Ends when all have caught up.
+# They may be a majority of the old epoch, which would acknowledge payments.
+- name: Leave nodes alone that a takeover has given up and not fenced
+  ansible.builtin.command:
+    argv: "{{ tercet_cluster_py + ['harmless', ansible_play_hosts_all | join(','), 0, tercet_program] + tercet_connection }}"
+  changed_when: false
+  run_once: true # noqa: run-once[task]
+  delegate_to: localhost
+  become: false
+
 - name: See what runs
   ansible.builtin.import_tasks: state.yml
 

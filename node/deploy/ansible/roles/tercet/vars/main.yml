@@ -17,4 +17,10 @@ tercet_found_anywhere: >-
   {{ ansible_play_hosts_all | map('extract', hostvars, ['tercet_survey', 'stdout_lines']) | map('last') | map('from_json') }}
 # What files/unit-state has said.
 tercet_state: "{{ tercet_unit_state.stdout_lines | last }}"
+tercet_cluster_id: >-
+  {{ (tercet_status.stdout | from_json).nodes | map(attribute='status.clusterId', default='') | select | first }}
+# The approval that -e approval=FILE names, the signatures beside it, and the flags for both.
+tercet_approval_file: "{{ [tercet_dir, approval] | path_join if approval is defined else '' }}"
+tercet_signatures: "{{ query('ansible.builtin.fileglob', tercet_approval_file ~ '.*.sig') if tercet_approval_file else [] }}"
+tercet_approval: "{{ ['--approved', tercet_approval_file] + ['--sig'] | product(tercet_signatures) | flatten if tercet_approval_file else [] }}"
 tercet_backup_dir: "{{ '' if tercet_backup_url.startswith('s3://') else tercet_backup_url | regex_replace('^file://', '') }}"

@@ -1,0 +1,65 @@
+---
+# `tercet rejoin` runs on the node's machine, as an operator. So a key for an hour is made there, in memory, and removed afterwards.
+- name: Check that the node would not form another cluster on an empty directory
+  ansible.builtin.assert:
+    that: tercet_found.joins
+    fail_msg: Add --join to TERCET_OPTIONS in {{ tercet_env_file }}.
+    quiet: true
+
+- name: See whether the node has rejoined
+  ansible.builtin.command:
+    argv: "{{ tercet_cluster_py + ['rejoined', inventory_hostname, 0, tercet_program] + tercet_connection }}"
+  register: tercet_rejoined
+  changed_when: false
+  failed_when: false
+  delegate_to: localhost
+  become: false
+
+- name: Exchange the node's directory
+  when: tercet_rejoined.rc != 0
+  vars:
+    holder: {who: "{{ tercet_operator }}", dir: /run/tercet-rejoin, group: "", hosts: [], valid: 1h}
+  block:
+    - name: Ask the cluster
+      ansible.builtin.import_tasks: spare.yml
+
+    - name: Issue the operator a certificate on this machine
+      ansible.builtin.import_tasks: certificate.yml
+
+    - name: Copy the approval
+      ansible.builtin.copy:
+        src: "{{ item }}"
+        dest: "{{ holder.dir }}/"
+        mode: "0600"
+      loop: "{{ [tercet_approval_file] | select + tercet_signatures }}"
+
+    - name: Stop the node
+      ansible.builtin.systemd:
+        name: "{{ tercet_unit }}"
+        state: stopped
+
+    - name: Rejoin
+      ansible.builtin.command:
+        argv: >-
+          {{ [tercet_found.program, 'rejoin', '--data-dir=/var/lib/tercet/' ~ inventory_hostname, '--endpoint=' ~ tercet_endpoints, '--certs=.']
+             + tercet_approval | map('basename') }}
+        chdir: "{{ holder.dir }}"
+      changed_when: true
+  always:
+    - name: Remove the operator's key
+      ansible.builtin.file:
+        path: "{{ holder.dir }}"
+        state: absent
+
+- name: Start the node
+  ansible.builtin.systemd:
+    name: "{{ tercet_unit }}"
+    state: started
+    enabled: true
+
+- name: Wait until the node is in the present epoch
+  ansible.builtin.command:
+    argv: "{{ tercet_cluster_py + ['rejoined', inventory_hostname, tercet_wait_seconds, tercet_program] + tercet_connection }}"
+  changed_when: false
+  delegate_to: localhost
+  become: false
