@@ -27,17 +27,32 @@
         mode: "0644"
       loop: [tercet-backup, tercet-backup-prune]
 
-- name: See whether the backup has begun at this URL
+- name: Ask for the cluster's id
   ansible.builtin.command:
-    argv: [grep, -qsxF, -e, "TERCET_BACKUP_URL={{ tercet_backup_url | quote }}", /etc/tercet/backup.env]
-  register: tercet_begun
+    argv: "{{ [tercet_program, 'status', '--json'] + tercet_connection }}"
+  register: tercet_status
+  changed_when: false
+  delegate_to: localhost
+  become: false
+
+- name: Read what has been backed up, and where
+  ansible.builtin.command:
+    argv: [grep, -sE, "^(TERCET_BACKUP_URL|CLUSTER_ID)=", /etc/tercet/backup.env]
+  register: tercet_backed_up
   changed_when: false
   failed_when: false
+
+# A restored cluster has another id. A file that was written by hand has none, and counts by its URL.
+- name: Note whether this cluster's backup has begun at this URL
+  vars:
+    url: TERCET_BACKUP_URL={{ tercet_backup_url | quote }}
+  ansible.builtin.set_fact:
+    tercet_begun: "{{ tercet_backed_up.stdout_lines in [[url], [url, 'CLUSTER_ID=' ~ tercet_cluster_id]] }}"
 
 - name: Write backup.env
   ansible.builtin.template:
     src: backup.env.j2
-    dest: /etc/tercet/backup.env{{ '' if tercet_begun.rc == 0 else '.new' }}
+    dest: /etc/tercet/backup.env{{ '' if tercet_begun else '.new' }}
     mode: "0600"
   diff: false
 
@@ -45,7 +60,7 @@
   ansible.builtin.script:
     cmd: begin-backup {{ tercet_safe_key | quote }}
   changed_when: true
-  when: tercet_begun.rc != 0
+  when: not tercet_begun
 
 - name: Run the backup
   ansible.builtin.import_tasks: backup_units.yml

@@ -16,6 +16,15 @@
         - (tercet_operator_certs ~ '/cert.pem') is not exists
         - tercet_found_anywhere | selectattr('has_certificate') | length == 0
 
+    - name: Check that the cluster's name can be read
+      ansible.builtin.assert:
+        that: (tercet_ca ~ '/node-ca.pem') is exists or (tercet_operator_certs ~ '/cert.pem') is exists
+        fail_msg: >-
+          Neither {{ tercet_ca }} nor {{ tercet_operator_certs }} has a certificate, and no authority is made while a machine has one.
+          Mount the authorities. Or, for a restore, clear the lost cluster's certificates from the machines of the backup and of Prometheus:
+          `systemctl stop tercet-backup; rm -f /etc/tercet/backup/*.pem /etc/prometheus/tercet/*.pem`
+        quiet: true
+
     - name: Read the cluster's name from its authorities, or from the operator's certificate
       ansible.builtin.command:
         argv: ["{{ tercet_program }}", certs, show, --json, "{{ tercet_ca if (tercet_ca ~ '/node-ca.pem') is exists else tercet_operator_certs }}"]
