@@ -1,7 +1,8 @@
 """The five commands of docs/deployment.md end in a monitored TLS cluster whose backup passes a drill, and the runbooks fit that cluster.
 
-The machines run systemd and sshd. Certificates are renewed, nodes are replaced, and a zone takes the place of another. Each playbook is
-repeated, some after they were killed, and none goes on while the cluster cannot spare a node.
+The machines run systemd and sshd. Certificates are renewed, the city fails back after a takeover, nodes are replaced, a zone takes the
+place of another, and the backup is restored. Playbooks are repeated, some after they were killed, and none goes on while the cluster
+cannot spare a node.
 """
 
 import json
@@ -13,7 +14,22 @@ from machines import Server, blocks_of, introduce, isolate
 from playbooks import PAUSE_GEO, changed, kill_after, pids, play, play_twice
 from release_deployment import EDIT, boot, check_timers, package
 
-SECOND_OPERATOR = "tercet certs client --ca safe/ca --out certs/ops.2 human/ops.2"
+PEOPLE = "for who in ops.2 ops.3 audit.1; do tercet certs client --ca safe/ca --out certs/$who human/$who; done"
+TAKE_OVER = """
+. ./env; export TERCET_ENDPOINT=c1:7201
+rm -f takeover*
+hash=$(tercet takeover --plan | sed -n 's/.*--confirm //p') &&
+tercet takeover --confirm $hash --ask takeover --reason "the city has no power" &&
+tercet approval sign takeover --certs certs/ops.2 && tercet approval sign takeover --certs certs/ops.3 &&
+tercet takeover --confirm $hash --approved takeover --sig takeover.ops.2.sig --sig takeover.ops.3.sig 2>&1 || true
+"""
+RESTORE = """
+tercet restore plan --from /var/lib/tercet-backup --key-file old/safe/safe.key --topology topology.toml --out plan.json
+for node in {}; do
+    tar -c -C /var/lib tercet-backup -C /root plan.json -C /etc/tercet/backup backup.key | ssh $node tar -x
+    ssh $node tercet restore run plan.json --from tercet-backup --node $node --data-dir /var/lib/tercet/$node --key-file backup.key
+done
+"""
 RULES = 'import urllib.request as r; print(r.urlopen("http://localhost:9090/api/v1/rules").read())'
 SOON = "-e tercet_spare_seconds=3"
 
@@ -93,11 +109,38 @@ def renew(ops, nodes, keys):
     ops.sh("systemctl start tercet-backup-verify")
 
 
-def approve_replacement(ops, name):
-    """Returns the call of the page's playbook."""
-    ask, sign, call = blocks_of("Replace a node", "operations")[0].replace("b2", name).splitlines()
+def approve(ops, block):
+    """Asks and signs as a page's block says, and returns the call of its playbook."""
+    ask, sign, call = block.splitlines()
     ops.sh(f". ./env\n{ask}\nTERCET_CERTS=certs/ops.2 {sign}")
     return call.rpartition("/")[2]
+
+
+def approve_replacement(ops, name):
+    return approve(ops, blocks_of("Replace a node", "operations")[0].replace("b2", name))
+
+
+def fail_back(ops, nodes):
+    """Of the nodes that were given up, a1 runs and is fenced when it rejoins, and the others are stopped."""
+    city = {name: nodes[name] for name in ("b2", "b1", "a2", "a1")}
+    for name, node in city.items():
+        node.sh(f"systemctl disable --now tercet@{name}")
+    wait_for("c1 takes over", lambda: "has begun" in ops.sh(TAKE_OVER), patience=120, pause=2)
+    for call in ("deploy.yml", "upgrade.yml"):
+        play(ops, call, refusal="NOT FENCED: a1, a2, b1, b2.")
+    assert not changed(play(ops, "deploy.yml --limit '!a1:!a2:!b1:!b2'"))
+    assert not any(pids(city).values())
+
+    city["a1"].sh("systemctl start tercet@a1")
+    wait_for("a1 is fenced", lambda: "NOT FENCED: a2, b1, b2." in tercet(ops, "status"), pause=1)
+    play(ops, "rejoin.yml -e node=a2", refusal="APPROVAL_NEEDED")
+    assert not city["a2"].pid("tercet@a2") and not (city["a2"].root / "run/tercet-rejoin").exists()
+    _, rejoin, failback = blocks_of("Fail back", "disaster-recovery")
+    for name, node in sorted(city.items()):
+        (play_twice if name == "a1" else play)(ops, approve(ops, rejoin.replace("a1", name)))
+        node.sh(f"test -f /var/lib/tercet/{name}.epoch-1/NODE; test ! -e /run/tercet-rejoin; systemctl is-enabled tercet@{name}")
+    assert "the city votes again" in ops.sh(f". ./env\n{failback.strip()} 2>&1")
+    assert voters(ops) == set(nodes)
 
 
 def refuse(ops, nodes):
@@ -162,17 +205,42 @@ def exchange_zone(dir, ops, nodes):
     assert not any(warnings), warnings
 
 
+def restore(ops, nodes):
+    """The nodes are lost, and ops is not. The new cluster gets another backup.key, which does not open the original's backup."""
+    for name, node in nodes.items():
+        node.sh(f"systemctl disable --now tercet@{name}; rm -r /etc/tercet/* /var/lib/tercet/*")
+    ops.sh("""mkdir old; mv safe certs env old; sed -i 's/"clearing"/"restored"/' topology.toml""")
+    said = play(ops, "prepare.yml", refusal="for a restore")
+    ops.sh(re.search(r"`(systemctl stop .*?)`", " ".join(said.split()))[1])
+    play(ops, "prepare.yml")
+    ops.sh(RESTORE.format(" ".join(nodes)) + "rm /etc/tercet/backup/backup.key")
+    play(ops, "deploy.yml", refusal="safe.key is missing")
+    ops.sh("cp old/safe/safe.key safe")
+    play(ops, "deploy.yml")
+    for key, opened in (("old/safe/safe.key", {"clearing", "restored"}), ("/etc/tercet/backup/backup.key", {"restored"})):
+        clusters = json.loads(ops.sh(f"tercet backup list --from /var/lib/tercet-backup --key-file {key} --json"))["clusters"]
+        assert len(clusters) == 2 and {one["cluster_name"] for one in clusters if one["opened"]} == opened, clusters
+    ops.sh("systemctl start tercet-backup-prune tercet-backup-verify; systemctl is-active tercet-backup")
+    check_targets(ops, nodes)
+
+    # A file without the cluster's id, as one that was written by hand, counts by its URL.
+    ops.sh("rm safe/safe.key; sed -i /^CLUSTER_ID=/d /etc/tercet/backup.env")
+    play(ops, "deploy.yml --limit ops -e tercet_backup_url=/var/lib/other", refusal="safe.key is missing")
+    play(ops, "deploy.yml --limit ops")
+
+
 def trial(dir):
     deb = package(dir)
     ops, nodes = boot(dir)
     shutil.copy(deb, ops.home)
     renew(ops, nodes, install(ops, nodes))
-    ops.sh(SECOND_OPERATOR)
+    ops.sh(PEOPLE)
+    fail_back(ops, nodes)
     replace(dir, ops, nodes, refuse(ops, nodes))
     exchange_zone(dir, ops, nodes)
-    ops.sh("tercet certs client --ca safe/ca --out certs/audit.1 human/audit.1")
     assert tercet(ops, "verify --journal acceptance --certs certs/audit.1").count("ok: 1 entr") == 5
-    return "five commands, a renewal, two replacements and another zone"
+    restore(ops, nodes)
+    return "five commands, a renewal, a failback, two replacements, another zone and a restore"
 
 
 if __name__ == "__main__":
