@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
+use std::panic::resume_unwind;
 
 use tercet_proto::canonical::{BusinessDate, Hash};
 use tercet_proto::v1;
@@ -33,6 +34,17 @@ struct Dated {
 impl Dated {
     fn buffered_bytes(&self) -> usize {
         self.files.iter().map(ParquetFile::buffered_bytes).sum()
+    }
+
+    /// Encodes both files at the same time, if a thread can be had: nothing is read meanwhile.
+    fn flush(&mut self) -> Result<(), ExportError> {
+        let [entries, postings] = &mut self.files;
+        std::thread::scope(|scope| {
+            let beside = std::thread::Builder::new().spawn_scoped(scope, || postings.flush());
+            entries.flush()?;
+            beside.map_or(Ok(()), |beside| beside.join().unwrap_or_else(|panic| resume_unwind(panic)))
+        })?;
+        postings.flush()
     }
 }
 
@@ -83,7 +95,7 @@ impl Part {
         {
             self.flushes += 1;
             self.buffered_bytes -= largest.buffered_bytes();
-            largest.files.iter_mut().try_for_each(ParquetFile::flush)?;
+            largest.flush()?;
         }
         Ok(())
     }
