@@ -111,7 +111,8 @@ fn runtime() -> std::io::Result<tokio::runtime::Runtime> {
     } else {
         tokio::runtime::Builder::new_multi_thread()
     };
-    builder.enable_all().build()
+    // The allocator keeps several MiB for each thread, and a burst of blocking work makes many.
+    builder.thread_keep_alive(std::time::Duration::from_millis(50)).enable_all().build()
 }
 
 /// Chooses the format of standard error for a command that runs until it is stopped. The others are read by people, or have `--json`.

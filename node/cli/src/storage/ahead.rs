@@ -1,7 +1,7 @@
 //! Fetches a few objects side by side, ahead of whoever takes them.
 //!
 //! Invariants: results are taken in the order of the items; at most one for each thread waits; the first failure ends the work. A result
-//! is freed by the thread that has made it: mimalloc keeps up to 100 large buffers for each thread whose buffers others free.
+//! is freed by the thread that has made it, so that the allocator can use its memory for the next.
 
 use std::sync::mpsc;
 

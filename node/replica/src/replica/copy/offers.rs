@@ -320,8 +320,7 @@ pub(super) async fn read_piece(
         (locate(replica, asker, request)?, archive_of(replica)?.clone(), request.offset);
     let most = piece_bytes_max(archive.limits().block_bytes).min(request.bytes as usize);
     let (folder, log_batch) = (archive.folder().clone(), replica.log().durable_batch());
-    // Allocated here, because mimalloc lets a thread reuse what other threads have freed only at every hundredth large allocation.
-    // Each blocking thread would keep a hundred pieces.
+    // Allocated here, because the allocator keeps memory for each thread, and the blocking ones are many.
     let mut piece = Vec::with_capacity(most);
     let read = run_blocking(move || {
         let answer = |file_bytes, piece: Vec<u8>| v1::FetchFileResponse {
