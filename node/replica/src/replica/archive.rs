@@ -250,7 +250,11 @@ async fn write(replica: &Replica, archive: &Arc<Archive>, unit: &Complete) -> Re
     let space = replica.space(archive);
     let (within, group, last) = (archive.clone(), unit.group, unit.last);
     let is_backlog = policy::is_backlog(unit.age, replica.groups.count());
-    let pace = if is_backlog { Pace::Half } else { Pace::Full };
+    let pace = match () {
+        () if is_backlog => Pace::Half,
+        () if policy::has_time(unit.age) && !space.is_short() => Pace::Yielding,
+        () => Pace::Full,
+    };
     job::run(replica, archive, pace, move || within.write_next(group, last, space.codec())).await
 }
 

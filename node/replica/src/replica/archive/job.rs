@@ -42,6 +42,8 @@ pub(super) enum Pace {
     Full,
     /// Each step is followed by a pause of its length.
     Half,
+    /// While the log is written, each step is followed by a pause of twice its length.
+    Yielding,
     /// What nothing else wants, and little while the log is written.
     Idle,
 }
@@ -102,6 +104,8 @@ pub(super) async fn run(
         let rest = match pace {
             Pace::Full => Duration::ZERO,
             Pace::Half => began.elapsed().max(Duration::from_millis(1)),
+            Pace::Yielding if replica.log().durable_batch() == batch => Duration::ZERO,
+            Pace::Yielding => began.elapsed() * 2,
             Pace::Idle => {
                 replica.space(archive).idle_rest(began.elapsed(), replica.log().durable_batch() != batch)
             }

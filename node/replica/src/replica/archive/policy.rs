@@ -38,6 +38,12 @@ pub(super) fn is_backlog(age: u32, groups: u32) -> bool {
     age > 2 * log_bound_segments(groups)
 }
 
+/// Whether a unit of this age can be written slowly. All nodes write it at the same moment, and at full speed that holds up appends. If they
+/// fall behind by that, the next unit is older.
+pub(super) const fn has_time(age: u32) -> bool {
+    age < CUT_AGE
+}
+
 /// Where a node with stores keeps a unit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Place {

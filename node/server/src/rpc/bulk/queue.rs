@@ -10,7 +10,7 @@
 //! storm, and are served in the order of their first attempts.
 //!
 //! Invariants: no estimate sheds a message, only bytes that are there and a wait that has happened; an origin's first message is always kept;
-//! [`TURNS_MIN`] messages may always be in work; a turn that waits for something else stops counting, so the queue never stands still.
+//! one message may always be in work; a turn that waits for something else stops counting, so the queue never stands still.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -18,8 +18,6 @@ use std::time::Duration;
 const MIB: usize = 1 << 20;
 /// How long a message should be in work.
 const TURN_TARGET: Duration = Duration::from_millis(200);
-/// One is replicated while the next is decoded.
-const TURNS_MIN: usize = 2;
 /// So many bytes may always be in work: on a long line, a turn takes long although nobody is busy.
 const WINDOW_BYTES_MIN: usize = 2 * MIB;
 /// A turn stops counting after this time. It waits for a remote site or for a leader.
@@ -159,7 +157,7 @@ impl Queue {
         let mut called = Vec::new();
         for place in self.places.iter_mut().filter(|place| matches!(place.state, State::Waiting { .. })) {
             (turns, load) = (turns + 1, load + place.bytes);
-            if turns > TURNS_MIN && load > self.window_bytes {
+            if turns > 1 && load > self.window_bytes {
                 break;
             }
             place.state = State::Working { since: now, counts_until: now + BEGIN_MAX, load };

@@ -31,8 +31,8 @@ fn the_window_follows_what_is_finished_in_time() {
 }
 
 #[test]
-fn two_turns_or_a_window_of_bytes_begin_at_once() {
-    for (bytes, at_once) in [(4 * MIB, 2), (MIB, 2), (MIB / 2, 4), (MIB / 32, 64)] {
+fn one_turn_or_a_window_of_bytes_begin_at_once() {
+    for (bytes, at_once) in [(4 * MIB, 1), (MIB, 2), (MIB / 2, 4), (MIB / 32, 64)] {
         let mut queue = Queue::new(LIMIT);
         for mark in 0..4 * at_once as u64 {
             send(&mut queue, (1, mark), bytes, ms(0));
@@ -45,7 +45,7 @@ fn two_turns_or_a_window_of_bytes_begin_at_once() {
 fn turns_that_wait_for_something_else_stop_counting() {
     for (is_begun, counts_for) in [(true, TURN_MAX), (false, BEGIN_MAX)] {
         let mut queue = Queue::new(LIMIT);
-        let ids: Vec<u64> = (0..3).map(|mark| send(&mut queue, (1, mark), 3 * MIB, ms(0)).0).collect();
+        let ids: Vec<u64> = (0..3).map(|mark| send(&mut queue, (1, mark), MIB, ms(0)).0).collect();
         assert_eq!(queue.advance(ms(0)), ids[..2]);
         ids[..2].iter().filter(|_| is_begun).for_each(|id| queue.begin(*id, ms(0)));
         assert!(queue.advance(counts_for - ms(1)).is_empty());
