@@ -459,11 +459,21 @@ impl Group {
             return Ok(self.raft.server_metrics().borrow_watched().vote.leader_id.term);
         }
         self.may_transfer(to)?;
-        self.step_down_for(to, timeout).await
+        self.pass_to(to, timeout).await
     }
 
-    /// Like [`Group::transfer_leader`], whether `to` can take over or not. If it cannot, the others elect when the lease is over.
+    /// Like [`Group::transfer_leader`], whether `to` can take over or not. If it cannot, the others elect when the lease is over. It first
+    /// gets some time to receive the whole log, without which it would win neither way.
     pub(crate) async fn step_down_for(&self, to: u64, timeout: Duration) -> Result<u64, Refusal> {
+        let (_quiet, deadline) = (self.proposer.pause(), Instant::now() + self.contact_lost_after());
+        let lags = |(node, matched, _): &(u64, u64, _)| *node == to && *matched < self.last_index();
+        while self.gate.replicas().iter().any(lags) && Instant::now() < deadline {
+            tokio::time::sleep(ANSWERED_LOOK).await;
+        }
+        self.pass_to(to, timeout).await
+    }
+
+    async fn pass_to(&self, to: u64, timeout: Duration) -> Result<u64, Refusal> {
         let refuse = |why: String| Refusal::new(Reason::TransferRefused, "to", why);
         let deadline = Instant::now() + timeout;
         // The proposals so far are answered first. New ones wait for the next leader instead of ending as unknown.
