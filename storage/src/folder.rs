@@ -66,6 +66,10 @@ pub trait Folder: Send + Sync {
         self.create(path)
     }
 
+    /// Says that these bytes will soon be read, and does not wait for them.
+    #[doc(hidden)]
+    fn will_read(&self, _path: &str, _bytes: std::ops::Range<u64>) {}
+
     /// Reads a file from its beginning, from the disk and not from the page cache. Only a folder in memory may keep this default.
     fn read_uncached(&self, path: &str) -> io::Result<Box<dyn io::Read + Send>> {
         Ok(Box::new(io::Cursor::new(self.read(path)?)))

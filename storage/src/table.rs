@@ -155,6 +155,16 @@ pub fn prefetch(tables: &[Table], hashes: &[KeyHash]) {
     tables.iter().filter_map(Table::filter).for_each(|filter| filter.prefetch(hashes));
 }
 
+/// Prepares [`find`] for hashes that the tables probably have. The disk then reads their pages side by side, and not one after the other.
+#[doc(hidden)]
+pub fn read_ahead(tables: &[Table], hashes: &[KeyHash]) {
+    for table in tables {
+        let Some(filter) = table.filter().filter(|filter| filter.words() == FILTER_WORDS) else { continue };
+        let places = hashes.iter().filter_map(|hash| filter.place(&Probe::new(*hash)));
+        places.for_each(|place| table.file.will_read(place.page()));
+    }
+}
+
 /// The record of a key in any of the tables. The last one is asked first.
 pub fn find(tables: &[Table], hash: KeyHash) -> Result<Option<[u8; RECORD_BYTES]>, TableError> {
     let probe = Probe::new(hash);

@@ -10,7 +10,7 @@
 use std::io::{self, ErrorKind, Read, Write};
 use std::sync::Arc;
 
-use super::block::{HEADER_BYTES, PLAIN, STORED, STORED_BLOCK_BYTES, Salt, Sealer, plain_len};
+use super::block::{HEADER_BYTES, PLAIN, STORED, STORED_BLOCK_BYTES, Salt, Sealer, plain_len, stored_range};
 use super::error::CipherError;
 use super::file::{Encryptor, decrypt, decrypt_range, open_blocks, read_blocks};
 use super::key::Key;
@@ -119,6 +119,10 @@ impl Folder for EncryptedFolder {
         let bytes = decrypt_range(&self.key, NAME, plain, stored);
         into.copy_from_slice(&bytes.map_err(|error| failed(&self.key, path, error))?);
         Ok(())
+    }
+
+    fn will_read(&self, path: &str, bytes: std::ops::Range<u64>) {
+        self.inner.will_read(path, stored_range(bytes));
     }
 
     fn read(&self, path: &str) -> io::Result<Vec<u8>> {

@@ -178,6 +178,14 @@ impl Folder for DirFolder {
         }
     }
 
+    fn will_read(&self, path: &str, bytes: std::ops::Range<u64>) {
+        let length = std::num::NonZeroU64::new(bytes.end.saturating_sub(bytes.start));
+        if let (Ok(file), Some(length)) = (self.reader(path), length) {
+            // Only advice: the read itself reports what is wrong.
+            let _ = rustix::fs::fadvise(&*file, bytes.start, Some(length), Advice::WillNeed);
+        }
+    }
+
     fn free_bytes(&self) -> Option<u64> {
         let space = rustix::fs::statvfs(&self.root).ok()?;
         Some(space.f_bavail.saturating_mul(space.f_frsize))

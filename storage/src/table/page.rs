@@ -100,6 +100,11 @@ impl TableFile {
         read.map_err(|error| TableError::reading(&self.path, Some(first), error))
     }
 
+    pub(super) fn will_read(&self, number: u64) {
+        let at = number.saturating_mul(PAGE_BYTES as u64);
+        self.folder.will_read(&self.path, at..at.saturating_add(PAGE_BYTES as u64));
+    }
+
     /// Reads one page.
     pub(super) fn read<'p>(&self, number: u64, page: &'p mut Page) -> Result<(Kind, &'p [u8]), TableError> {
         self.fill(number, page)?;

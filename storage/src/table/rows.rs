@@ -134,6 +134,13 @@ pub(super) struct Place {
     pub(super) fraction: u64,
 }
 
+impl Place {
+    /// The page where the row is expected.
+    pub(super) fn page(&self) -> u64 {
+        (self.rows.start + scale(self.fraction, self.rows.end - self.rows.start)) / ROWS_PER_PAGE
+    }
+}
+
 /// Looks for a row, from the page where it is expected towards the one where it must be.
 pub(super) fn search(
     file: &TableFile,
@@ -143,7 +150,7 @@ pub(super) fn search(
 ) -> Result<Option<[u8; RECORD_BYTES]>, TableError> {
     let Range { start, end } = place.rows;
     let mut pages = start / ROWS_PER_PAGE..pages_for(end);
-    let mut number = (start + scale(place.fraction, end - start)) / ROWS_PER_PAGE;
+    let mut number = place.page();
     let mut page = [0; PAGE_BYTES];
     while !pages.is_empty() {
         number = number.clamp(pages.start, pages.end - 1);

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
 
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
@@ -174,6 +174,8 @@ struct Watched {
     inner: SimFolder,
     bytes_read: AtomicU64,
     is_short: AtomicBool,
+    /// Where reads were announced. These are not counted.
+    announced: Mutex<Vec<u64>>,
 }
 
 impl Watched {
@@ -182,6 +184,7 @@ impl Watched {
             inner: folder.clone(),
             bytes_read: AtomicU64::new(0),
             is_short: AtomicBool::new(false),
+            announced: Mutex::default(),
         })
     }
 
@@ -196,8 +199,13 @@ impl Folder for Watched {
         if self.is_short.load(Ordering::Relaxed) {
             return Err(io::Error::from_raw_os_error(libc::EMFILE));
         }
-        self.bytes_read.fetch_add(into.len() as u64, Ordering::Relaxed);
+        if !self.announced.lock().unwrap().contains(&offset) {
+            self.bytes_read.fetch_add(into.len() as u64, Ordering::Relaxed);
+        }
         self.inner.read_at(path, offset, into)
+    }
+    fn will_read(&self, _: &str, bytes: std::ops::Range<u64>) {
+        self.announced.lock().unwrap().push(bytes.start);
     }
     fn list(&self, dir: &str) -> io::Result<Vec<Listed>> {
         self.inner.list(dir)
@@ -275,6 +283,11 @@ fn a_large_table_is_small_on_disk_and_cheap_to_ask() {
         let pages = watched.pages_read();
         assert!(pages <= most_pages, "{pages} pages for 2,000 new keys with {words} words");
     }
+    // Of a run of known keys, few wait for the disk by themselves.
+    let hashes: Vec<KeyHash> = (0..100).map(|number| row(number).hash).collect();
+    table::read_ahead(std::slice::from_ref(&loaded), &hashes);
+    assert!(hashes.iter().all(|hash| loaded.find(*hash).unwrap().is_some()));
+    assert!(watched.pages_read() <= 30);
 }
 
 #[test]

@@ -151,6 +151,8 @@ pub struct TableSet {
     leases: BTreeMap<u128, FilterLease>,
     /// The place of the table that had the last mark. Readers ask for the marks in a row.
     last_hit: AtomicUsize,
+    /// How many keys were found since the last prefetch.
+    found: AtomicUsize,
     lost: OnceLock<String>,
     is_closed: bool,
 }
@@ -163,6 +165,7 @@ impl TableSet {
             tables: Vec::new(),
             leases: BTreeMap::new(),
             last_hit: AtomicUsize::new(0),
+            found: AtomicUsize::new(0),
             lost: OnceLock::new(),
             is_closed: false,
         }
@@ -270,6 +273,10 @@ impl TableSet {
 
     pub(super) fn prefetch(&self, hashes: &[KeyHash]) {
         table::prefetch(&self.tables, hashes);
+        // Known keys come in runs, because callers repeat whole batches.
+        if self.found.swap(0, Ordering::Relaxed) > hashes.len() / 4 {
+            table::read_ahead(&self.tables, hashes);
+        }
     }
 
     #[inline]
@@ -278,6 +285,9 @@ impl TableSet {
             Err(_) if Mutant::BadPageIsNew.is_planted() => Ok(None),
             found => found,
         })?;
+        if found.is_some() {
+            self.found.fetch_add(1, Ordering::Relaxed);
+        }
         Ok(found.filter(|_| !Mutant::KeysLost.is_planted()).map(KeyRecord::from_bytes))
     }
 
