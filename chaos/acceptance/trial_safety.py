@@ -143,7 +143,7 @@ def losses(dir):
             # A stolen key can be locked out at the price of payments.
             done, said = cluster["b1"].command("access", "apply", table(cluster, 'who = "node/5"'), "--force", certs=admin)
             assert done, said
-            becomes(cluster, REFUSED, geo="no_quorum")
+            becomes(cluster, REFUSED, geo="no_leader")
 
         kill(cluster, "b1")
         is_true_at(cluster["b2"], becomes(cluster, REFUSED, geo="no_quorum"))

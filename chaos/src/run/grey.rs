@@ -35,11 +35,10 @@ pub(super) fn unmet(
                 ));
             }
         }
-        if let Some(within) = grey.leader_moves_within {
-            if !has_moved(leaders, begin, begin.saturating_add(nanos(within)).min(end), end) {
-                unmet
-                    .push(format!("leadership has not left its node for good within {within:?} of {what:?}"));
-            }
+        if let Some(within) = grey.leader_moves_within
+            && !has_moved(leaders, begin, begin.saturating_add(nanos(within)).min(end), end)
+        {
+            unmet.push(format!("leadership has not left its node for good within {within:?} of {what:?}"));
         }
     }
     unmet
