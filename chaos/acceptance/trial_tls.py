@@ -113,12 +113,13 @@ def rotate(cluster, seconds, first):
 
     load = Load(cluster, "j", clients=16, through="b2")
     wait_for("load", lambda: load.acknowledged > 100)
+    serial = lambda node: node.status().certificate.serial
+    before = {node.name: serial(node) for node in cluster}
     pki.nodes(valid="1m")
     shutil.copytree(pki.dir, first)
     renewing = threading.Thread(target=renew)
     renewing.start()
-    serial = lambda node: node.status().certificate.serial
-    before, began = {node.name: serial(node) for node in cluster}, time.monotonic()
+    began = time.monotonic()
     wait_for("all nodes use new ones", lambda: all(serial(node) != before[node.name] for node in cluster), 30)
     took = time.monotonic() - began
     time.sleep(max(0.0, seconds - took))
