@@ -7,7 +7,7 @@ ended with exit code 70, then the next leader did, and the next. A start with to
 import resource
 from pathlib import Path
 
-from harness import LEVEL, Client, Cluster, Refused, run, wait_for
+from harness import Client, Cluster, Refused, run, wait_for
 
 STORAGE = "scrub_mib_per_second = 0"
 LOW_LIMIT = 160
@@ -91,7 +91,7 @@ def a_long_log_at_a_low_limit(dir):
 def wait_for_probes(cluster):
     """The voters of a new cluster open the connections of their probes within a second."""
     nodes, known = list(cluster), cluster["a1"].status()
-    asker = {"cluster_id": known.cluster_id.encode(), "cluster_name": "outside", "epoch": known.epoch, "protocol_version": LEVEL}
+    asker = {"cluster_id": known.cluster_id.encode(), "cluster_name": "outside", "epoch": known.epoch, "protocol_version": 1}
     asker |= {"from_node": known.node_id, "incarnation": known.incarnation}
     # Reflection still uses the channel of the cluster before.
     Client._pool = None
