@@ -1,4 +1,4 @@
-//! Judges what a scenario expects during a grey failure: the rate that is kept, and a leadership that moves and stays away.
+//! Judges what a scenario expects during a grey failure: the rate that is kept, and a leadership that moves and stays.
 
 use crate::report::{Acknowledgements, FaultReport, LeaderReport, to_ms};
 use crate::scenario::grey::Grey;
@@ -38,18 +38,16 @@ pub(super) fn unmet(
         if let Some(within) = grey.leader_moves_within
             && !has_moved(leaders, begin, begin.saturating_add(nanos(within)).min(end), end)
         {
-            unmet.push(format!("leadership has not left its node for good within {within:?} of {what:?}"));
+            unmet.push(format!("leadership has not moved within {within:?} of {what:?}, or has not stayed"));
         }
     }
     unmet
 }
 
-/// Whether the node that led at `begin` does not lead from `limit` to `end`.
+/// Whether another node leads at `limit` than at `begin`, and nobody is elected from then to `end`.
 fn has_moved(leaders: &[LeaderReport], begin: u64, limit: u64, end: u64) -> bool {
     let at = |t: u64| leaders.iter().filter(|leader| leader.t <= t).max_by_key(|leader| leader.term);
-    let mut later =
-        at(limit).into_iter().chain(leaders.iter().filter(|leader| (limit..end).contains(&leader.t)));
-    at(begin).is_some_and(|old| later.all(|leader| leader.node != old.node))
+    matches!([begin, limit, end].map(at), [Some(old), Some(new), Some(last)] if new.node != old.node && new.term == last.term)
 }
 
 #[cfg(test)]
@@ -57,12 +55,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn leadership_has_to_move_in_time_and_stay_away() {
+    fn leadership_has_to_move_in_time_and_stay() {
         // The fault lasts from 10 to 40, and the limit is 20. Each case has the later leaders, with their times.
         type Later = &'static [(u64, &'static str)];
-        let cases: [(Later, bool); 6] = [
+        let cases: [(Later, bool); 7] = [
             (&[(15, "a2")], true),
-            (&[(12, "b1"), (22, "a2"), (45, "a1")], true),
+            (&[(12, "b1"), (45, "a1")], true),
+            (&[(12, "b1"), (22, "a2")], false),
             (&[], false),
             (&[(25, "a2")], false),
             (&[(12, "b1"), (18, "a1")], false),

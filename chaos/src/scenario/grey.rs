@@ -31,6 +31,6 @@ pub(crate) struct Grey {
     pub(crate) stutter: Option<Duration>,
     /// The least rate of acknowledgements during the fault, as a share of the rate before it.
     pub(crate) rate_at_least: Option<f64>,
-    /// From this time on, and until the fault ends, the leader of its beginning must not lead.
+    /// By this time another node must lead, and go on leading until the fault ends.
     pub(crate) leader_moves_within: Option<Duration>,
 }

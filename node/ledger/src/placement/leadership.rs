@@ -75,6 +75,12 @@ impl LeadershipPolicy {
         self.fit_since.clear();
     }
 
+    /// Replaces the usual waiting time. What was observed so far still counts.
+    #[doc(hidden)]
+    pub const fn set_steady(&mut self, steady: Duration) {
+        self.steady = steady;
+    }
+
     /// A transfer that this leader began has failed.
     pub fn transfer_failed(&mut self, now: Duration) {
         self.changes.extend([now, now]);

@@ -7,7 +7,8 @@
 //! locally, and the memory for waiting ones is limited. While its disk is stalled, the node is not a candidate for any leader
 //! (`Group::candidates`). After that it first has to be stable for a while again.
 //!
-//! A leader that is slow while another voter is sound ([`super::promptness`]) steps down for it, and a slow voter does not get leadership back.
+//! A leader that is slow while another voter is sound ([`super::promptness`]) steps down for it. Leadership does not return to a slow
+//! voter, nor from within the site to its zone.
 //!
 //! Invariant: only the leader moves leadership, and only to a node that has lately answered.
 
@@ -18,6 +19,7 @@ use std::time::Duration;
 
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
+use tercet_proto::topology::Topology;
 use tokio::time::{Instant, MissedTickBehavior};
 
 use super::Replica;
@@ -43,6 +45,7 @@ pub(super) async fn keep(replica: Arc<Replica>, group: u32) {
         slow: BTreeSet::new(),
         origin: Instant::now(),
         last: None,
+        predecessor: None,
         replica,
     };
     loop {
@@ -66,6 +69,8 @@ struct Keeper {
     origin: Instant,
     /// The term and leader that were reported last.
     last: Option<(u64, Option<u64>)>,
+    /// The last leader other than this node.
+    predecessor: Option<u64>,
 }
 
 impl Keeper {
@@ -101,6 +106,7 @@ impl Keeper {
             return;
         }
         self.last = Some((term, leader));
+        self.predecessor = leader.filter(|id| *id != self.replica.id()).or(self.predecessor);
         let who = leader.map_or("nobody".into(), |id| self.replica.name_of(id));
         self.replica.event(group.id(), "leader_changed", format!("leader is {who} in term {term}"));
         if leader.is_some() {
@@ -121,20 +127,24 @@ impl Keeper {
             return;
         }
         let own = replica.id();
-        let candidates = self.candidates(group);
+        let mut candidates = self.candidates(group);
         let verdict = replica.probes.verdict(own, &candidates.iter().map(|one| one.node_id).collect());
         self.report_slow(group, &verdict.slow);
         if let Some(to) = self.flight.look(self.origin.elapsed(), own, &refuges(own, &candidates, &verdict)) {
             return self.step_down(group, to).await;
         }
-        let prompt =
-            |one: &Candidate| Candidate { fit: one.fit && !verdict.slow.contains(&one.node_id), ..*one };
-        let candidates: Vec<Candidate> = candidates.iter().map(prompt).collect();
-        let Some(to) = self.policy.look(self.origin.elapsed(), own, &candidates) else { return };
+        // A slow leader leaves logs of different lengths, so any voter may win the election, even a remote one. The preferred voters were never
+        // away, and have little to prove.
+        let steady = replica.topology.leader_steady();
+        let stands_in = self.predecessor.is_some_and(|id| verdict.slow.contains(&id));
+        self.policy.set_steady(if stands_in { steady / 10 } else { steady });
+        let targets = targets(&replica.topology, own, &candidates, &verdict.slow);
+        let Some(to) = self.policy.look(self.origin.elapsed(), own, &targets) else { return };
         if let Err(refusal) = group.may_transfer(to) {
             tracing::debug!(to, %refusal, "leadership does not move yet");
             return;
         }
+        candidates.retain(|one| !verdict.slow.contains(&one.node_id));
         if let Err(why) = reaches_as_much(&replica, to, &candidates).await {
             tracing::info!(group = group.id(), to = replica.name_of(to), why, "leadership does not move yet");
             self.policy.doubt(to);
@@ -211,6 +221,24 @@ fn refuges(own: u64, candidates: &[Candidate], verdict: &Verdict) -> Vec<Candida
     candidates.iter().map(ranked).collect()
 }
 
+/// The candidates for a move by preference. The zone of a slow voter is left out, because its nodes share switches and hosts, and a move within
+/// the site gains too little for that risk. But a leader that ranks last is evacuated or has a wrong clock, and takes any voter that is not slow.
+fn targets(
+    topology: &Topology,
+    leader: u64,
+    candidates: &[Candidate],
+    slow: &BTreeSet<u64>,
+) -> Vec<Candidate> {
+    let zone_of = |id| topology.node_by_id(id).map(|node| &node.zone);
+    let last = candidates.iter().map(|one| one.preference).max();
+    let may_stay = candidates.iter().any(|one| one.node_id == leader && Some(one.preference) < last);
+    let is_suspect = |id| {
+        let can_wait = may_stay && topology.site_of(id) == topology.site_of(leader);
+        slow.iter().any(|slow| *slow == id || can_wait && zone_of(*slow) == zone_of(id))
+    };
+    candidates.iter().map(|one| Candidate { fit: one.fit && !is_suspect(one.node_id), ..*one }).collect()
+}
+
 /// Whether `to` reaches every voter that this leader reaches.
 async fn reaches_as_much(replica: &Replica, to: u64, candidates: &[Candidate]) -> Result<(), String> {
     let answer = tokio::time::timeout(LOOK_AROUND_TIMEOUT, replica.params.peers.in_reach_of(to)).await;
@@ -277,5 +305,31 @@ impl Replica {
     #[must_use]
     pub fn leader_changes(&self) -> u64 {
         self.leader_changes.load(Ordering::Relaxed)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn leadership_stays_out_of_a_slow_voters_zone_if_it_can_stay_in_the_site() {
+        // The nodes 1 and 2 are in zone a, 3 and 4 in b, and 5 is remote.
+        let topology = Topology::parse(include_str!("../../../../topology.toml")).unwrap();
+        let cases: [(&str, [u32; 5], u64, &[u64], _); 7] = [
+            ("nobody is slow", [1, 1, 2, 2, 3], 3, &[], Some(1)),
+            ("a1 is slow", [1, 1, 2, 2, 3], 3, &[1], None),
+            ("another zone has the slow one", [1, 1, 2, 2, 3], 3, &[4, 5], Some(1)),
+            ("the remote site leads", [1, 1, 2, 2, 3], 5, &[1], Some(2)),
+            ("the same while b is evacuated", [1, 1, 3, 3, 2], 5, &[1], Some(2)),
+            ("the leader is evacuated", [1, 1, 3, 3, 2], 3, &[1], Some(2)),
+            ("the leader's clock is off", [1, 1, u32::MAX, 2, 3], 3, &[1], Some(2)),
+        ];
+        for (what, ranks, leader, slow, expected) in cases {
+            let candidate = |(node_id, preference)| Candidate { node_id, preference, fit: true };
+            let candidates: Vec<_> = (1..).zip(ranks).map(candidate).collect();
+            let targets = targets(&topology, leader, &candidates, &slow.iter().copied().collect());
+            assert_eq!(better_leader(leader, &targets), expected, "{what}");
+        }
     }
 }

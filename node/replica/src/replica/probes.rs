@@ -19,9 +19,10 @@ use crate::raft::network::transport::Transport;
 /// The pause between two probes of a line, and that while some are late. Each is varied widely, so that it keeps no step with a fault.
 const CALM_PAUSE: Duration = Duration::from_millis(400);
 const ALERT_PAUSE: Duration = Duration::from_millis(100);
-/// So often, a probe is larger than a packet of Ethernet.
+/// So often, a probe is larger than a packet of Ethernet. These sizes take turns, and the last exceeds a jumbo frame.
 const LARGE_EVERY: Duration = Duration::from_secs(1);
-static PADDING: [u8; 1_600] = [0; 1_600];
+const LARGE_BYTES: [usize; 4] = [1_600, 1_600, 1_600, 9_100];
+static PADDING: [u8; 9_100] = [0; 9_100];
 /// For how long a peer's report counts.
 const REPORT_LASTS: Duration = Duration::from_secs(3);
 
@@ -72,7 +73,7 @@ pub(super) async fn run(replica: Arc<Replica>) {
 
 async fn watch(replica: &Replica, peers: &Peers, node: u64) {
     let lease = Duration::from_millis(replica.params.timing.election_max_ms);
-    let (mut pause, mut large_at) = (CALM_PAUSE, None::<Instant>);
+    let (mut pause, mut large_at, mut sizes) = (CALM_PAUSE, None::<Instant>, LARGE_BYTES);
     loop {
         sleep(pause.mul_f64(rand::random_range(0.2..1.8))).await;
         pause = CALM_PAUSE;
@@ -88,10 +89,13 @@ async fn watch(replica: &Replica, peers: &Peers, node: u64) {
             answer.inspect_err(|_| peers.renew_probes(node)).ok().flatten()
         };
         let (began, is_large) = (Instant::now(), large_at.is_none_or(|at| at.elapsed() >= LARGE_EVERY));
-        let mut answer = ask(if is_large { &PADDING } else { &[] }).await;
+        let mut answer = ask(if is_large { &PADDING[..sizes[0]] } else { &[] }).await;
         let took = began.elapsed();
         let probed = if answer.is_some() {
-            large_at = if is_large { Some(began) } else { large_at };
+            if is_large {
+                large_at = Some(began);
+                sizes.rotate_left(1);
+            }
             Probed::Answered(took)
         } else if is_large && took >= lease {
             answer = ask(&[]).await;
