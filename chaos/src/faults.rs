@@ -98,7 +98,12 @@ pub(crate) async fn drive_grey(
             cluster.rejoin(node).await?;
         }
         let lasts = step.lasts;
-        tracing::info!(fault = number, "{} for {lasts:?}", blowing.what);
+        tracing::info!(
+            fault = number,
+            "{}{}",
+            blowing.what,
+            lasts.map(|lasts| format!(" for {lasts:?}")).unwrap_or_default()
+        );
         let (cluster, recorder) = (Arc::clone(cluster), recorder.clone());
         if let Some(lasts) = lasts {
             undoing.spawn(async move {
@@ -225,9 +230,10 @@ async fn last(
         }
         Blow::Pause if blowing.grey.stutter.is_some() => {
             while let Some(stutter) = blowing.grey.stutter.filter(|_| Instant::now() < end) {
-                tokio::time::sleep(stutter).await;
+                let turn = || tokio::time::sleep(stutter.min(end.saturating_duration_since(Instant::now())));
+                turn().await;
                 cluster.resume(&blowing.hit)?;
-                tokio::time::sleep(stutter).await;
+                turn().await;
                 cluster.pause(&blowing.hit)?;
             }
             Ok(Vec::new())

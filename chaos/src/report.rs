@@ -36,7 +36,8 @@ pub struct FaultReport {
     pub span: FaultSpan,
     /// Longest time without an acknowledgement around it, in milliseconds.
     pub rto_ms: f64,
-    /// How often another node, or the same one in another term, began to lead from the fault's beginning to the next fault's.
+    /// How often another node, or the same one in another term, began to lead from the fault's beginning to the next fault's, or to its own
+    /// end if that is later.
     pub leader_changes: u64,
 }
 
@@ -120,7 +121,10 @@ impl Acknowledgements {
             end = end.max(operation.invoked);
             let Some((t, outcome)) = &operation.returned else { continue };
             end = end.max(*t);
-            if matches!((&operation.call, outcome), (Call::Append { .. }, Outcome::Appended { .. })) {
+            // The ends of sessions are small and of class `city`, so they may pass while no payment does.
+            if let (Call::Append { entries, .. }, Outcome::Appended { .. }) = (&operation.call, outcome)
+                && !entries.iter().all(|entry| entry.key.starts_with(crate::workload::SESSION_END))
+            {
                 times.push(*t);
             }
         }
@@ -177,20 +181,21 @@ impl Acknowledgements {
 
     /// Each fault with the longest gap around it, and the number of terms in `led` that began.
     pub fn around(&self, faults: &[FaultSpan], led: &BTreeMap<u64, u64>) -> Vec<FaultReport> {
-        let next_begin = |fault: &FaultSpan| {
+        let until = |fault: &FaultSpan| {
             faults
                 .iter()
                 .map(|other| other.begin)
                 .filter(|begin| *begin > fault.begin)
                 .min()
                 .unwrap_or(self.end)
+                .max(fault.end.unwrap_or(0).min(self.end))
         };
         faults
             .iter()
             .map(|fault| FaultReport {
                 span: fault.clone(),
-                rto_ms: to_ms(self.longest_gap(fault.begin, next_begin(fault))),
-                leader_changes: led.values().filter(|t| (fault.begin..next_begin(fault)).contains(*t)).count()
+                rto_ms: to_ms(self.longest_gap(fault.begin, until(fault))),
+                leader_changes: led.values().filter(|t| (fault.begin..until(fault)).contains(*t)).count()
                     as u64,
             })
             .collect()

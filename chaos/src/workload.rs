@@ -34,6 +34,9 @@ pub use remote::{Remote, Seat};
 pub(crate) use remote::{appended, hash, head_seen};
 use streams::StreamClient;
 
+/// How the key of an entry begins that ends a session.
+pub(crate) const SESSION_END: &str = "end-";
+
 /// The journal that a run of real processes appends to.
 pub(crate) const JOURNAL: &str = "chaos";
 

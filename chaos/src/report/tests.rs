@@ -29,6 +29,26 @@ fn each_fault_is_charged_until_the_next_begins() {
     assert_eq!(changes, [2, 1], "the first leader is nobody's fault");
 }
 
+#[test]
+fn a_fault_is_charged_as_long_as_it_lasts_although_another_begins() {
+    let fault = |fault, begin, end| FaultSpan { fault, what: String::new(), begin, end: Some(end) };
+    let reports = acknowledgements().around(&[fault(1, 11, 105), fault(2, 12, 14)], &[(2, 40)].into());
+    assert_eq!((reports[0].rto_ms * 1e6, reports[0].leader_changes), (80.0, 1));
+}
+
+#[test]
+fn the_end_of_a_session_does_not_show_that_payments_go_on() {
+    let (_, mut history) = report();
+    assert_ne!(Acknowledgements::of(&history).between(0, u64::MAX), 0);
+    for operation in &mut history.operations {
+        let Call::Append { entries, .. } = &mut operation.call else { continue };
+        for entry in entries {
+            entry.key = "end-1".into();
+        }
+    }
+    assert_eq!(Acknowledgements::of(&history).between(0, u64::MAX), 0);
+}
+
 fn report() -> (Report, crate::history::History) {
     use crate::history::{History, Line};
     let lines = include_str!("../../tests/data/history.jsonl");

@@ -22,7 +22,7 @@ pub(super) fn end_of_session(ended: u32) -> Entry {
         let cutoff = Cutoff { closing: closing.clone(), next: business_date(cuts + 1), session: 0 };
         (Kind::Cutoff, Body::Cutoff(Box::new(cutoff)))
     };
-    let (key, kind) = (format!("end-{ended}"), kind.into());
+    let (key, kind) = (format!("{}{ended}", super::SESSION_END), kind.into());
     Entry { key, kind, business_date: closing, body: Some(body), ..Default::default() }
 }
 
