@@ -13,6 +13,7 @@
 //! | `scrub`, `repair` | searches for rot; restores damaged records from the peers |
 //! | `archive` | moves the log into units, and purges it |
 //! | `tables` | merges the tables of keys, loads their filters, and converts an older index |
+//! | `background` | does the steps of `scrub` and `tables` on blocking threads |
 //! | `copy` | copies a group's files from another node instead of applying its whole history |
 //! | `compare` | checks that the replicas of a group hold the same entries |
 //! | `cursor` | finds a journal's entries in the log |
@@ -24,6 +25,7 @@
 //! the wall clock, and has files only if it is given a folder for them; a group that has lost records does not take part until it is repaired.
 
 pub mod archive;
+mod background;
 mod build_days;
 pub mod compare;
 pub mod copy;

@@ -13,6 +13,7 @@ use tercet_storage::archive::{Archive, UnitScrub};
 use tercet_storage::{ScrubFinding, Scrubber};
 use tokio::time::{Instant, sleep, sleep_until};
 
+use super::background::Background;
 use super::{Replica, tables};
 use crate::blocking::wait_for;
 
@@ -66,7 +67,7 @@ pub(super) async fn scrub(replica: Arc<Replica>) {
         Part::Tables(tables::Scrubber::default()),
     ];
     // Each with the time of its next step.
-    let mut parts = parts.map(|part| (Instant::now(), part));
+    let mut parts = parts.map(|part| (Instant::now(), Background::new((part, replica.clone()))));
     let (mut stored, mut counted) = (stored_bytes(&replica), Instant::now());
     while let Some((due, part)) = parts.iter_mut().min_by_key(|(due, _)| *due) {
         if counted.elapsed() >= ROUND_PAUSE {
@@ -74,7 +75,7 @@ pub(super) async fn scrub(replica: Arc<Replica>) {
         }
         let Some(pause) = step_pause(replica.topology.storage.scrub_mib_per_second, stored) else { return };
         sleep_until(*due).await;
-        let step = wait_for(|| part.step(&replica));
+        let step = part.step(|(part, replica)| part.step(replica)).await;
         replica.scrubbed.send_modify(|scrubbed| scrubbed.bytes += step.bytes);
         // A step through a unit may be longer than the others, and opening a small file costs more than its bytes.
         let share = u32::try_from((step.bytes * 16 / STEP_BYTES).max(1)).unwrap_or(u32::MAX);

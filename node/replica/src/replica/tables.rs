@@ -10,8 +10,8 @@ use tercet_storage::table::{Check, Table, TableId, TableInfo};
 use tokio::time::Instant;
 
 use super::Replica;
-use crate::blocking::wait_for;
-use crate::keys::{Allowance, Did, Tender, filter_bytes_of, lost_tables};
+use super::background::Background;
+use crate::keys::{Allowance, Did, TendError, Tender, filter_bytes_of, lost_tables};
 use crate::level;
 use crate::raft::group::Group;
 
@@ -109,18 +109,13 @@ pub(super) async fn run(replica: Arc<Replica>) {
     while !replica.archives() {
         tokio::time::sleep(IDLE).await;
     }
-    let (mut tender, mut is_failing) = (Tender::new(files.clone()), false);
+    let (work, mut is_failing) = (Background::new((Tender::new(files.clone()), replica.clone())), false);
     loop {
         allow(&files, replica.topology.kept_level());
-        let running = replica.groups.running();
         // A group that applies nothing would not begin its conversion, nor repeat a checkpoint that has failed.
-        running.iter().for_each(|group| group.checkpoint_if_due());
-        let states: Vec<_> = running.iter().map(|group| group.state()).collect();
-        let allowed =
-            Allowance { room: replica.room_for_tables(), filter_bytes: u64::MAX, may_convert: true };
+        replica.groups.running().iter().for_each(|group| group.checkpoint_if_due());
         let began = Instant::now();
-        let did = wait_for(|| tender.step(&states, allowed));
-        drop(running);
+        let did = work.step(|(tender, replica)| tend(tender, replica)).await;
         let was_failing = std::mem::replace(&mut is_failing, did.is_err());
         let pause = match did {
             Ok(Did::Nothing) => IDLE,
@@ -147,6 +142,15 @@ pub(super) async fn run(replica: Arc<Replica>) {
         };
         tokio::time::sleep(pause).await;
     }
+}
+
+fn tend(tender: &mut Tender, replica: &Replica) -> Result<Did, TendError> {
+    let running = replica.groups.running();
+    let states: Vec<_> = running.iter().map(|group| group.state()).collect();
+    tender.step(
+        &states,
+        Allowance { room: replica.room_for_tables(), filter_bytes: u64::MAX, may_convert: true },
+    )
 }
 
 /// What one step of a [`Scrubber`] has done.
