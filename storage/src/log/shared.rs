@@ -399,11 +399,14 @@ impl State {
 
     /// Evicts the oldest cached entries beyond the limit, except those that are not durable yet.
     pub(crate) fn shrink_cache(&mut self, limit_bytes: usize) {
+        // A small entry keeps the whole buffer alive that it has arrived in. A follower in step is never so many behind.
+        const ENTRIES_PER_GROUP: usize = 1_024;
         while let Some((group, index)) = self.cached.front().copied() {
             // The entry was truncated, purged or replaced since. A later item of this list stands for it.
             let stale = self.groups.get(&group).is_none_or(|log| !log.is_oldest_recent(index));
             if !stale {
-                let over = self.cached_bytes > limit_bytes;
+                let over = self.cached_bytes > limit_bytes
+                    || self.cached.len() > ENTRIES_PER_GROUP * self.groups.len();
                 if !over || self.change(group, |log| log.evict(index)) == Evicted::Pinned {
                     return;
                 }

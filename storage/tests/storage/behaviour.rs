@@ -461,3 +461,16 @@ fn a_truncation_does_not_name_what_a_later_one_kept_from_being_written() {
     assert!(again.report.quarantined.is_empty(), "{:?}", again.report);
     assert_eq!(all(&again.log, 1).unwrap(), records(1..3, 1, 50));
 }
+
+#[test]
+fn the_cache_keeps_few_small_entries_and_the_others_are_read_from_the_disk() {
+    let options = LogOptions { cache_bytes: 12 << 20, ..small() };
+    let mut stepped = Stepped::open(&SimDisk::new(1), options).unwrap();
+    let cached = [0..3_000, 3_000..6_000].map(|indexes| {
+        stepped.log.append(1, records(indexes, 1, 8), ignore()).unwrap();
+        stepped.confirm();
+        stepped.log.stats().cached_bytes
+    });
+    assert_eq!(cached[0], cached[1]);
+    assert_eq!(all(&stepped.log, 1).unwrap(), records(0..6_000, 1, 8));
+}
