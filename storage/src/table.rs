@@ -7,6 +7,7 @@
 //! Invariants: nothing is taken from a page whose checksum is wrong, and the checksum covers the table's id and the page's number;
 //! a page that cannot be read is an error, never "absent"; opening reads one page; no answer depends on whether the filter is loaded.
 
+mod batch;
 mod check;
 mod error;
 mod filter;
@@ -20,6 +21,7 @@ mod writer;
 use std::fmt;
 use std::sync::Arc;
 
+pub use batch::may_have;
 pub use check::Check;
 pub use error::{Damage, TableError};
 pub use filter::{FILTER_WORDS, Filter, FilterLoader};
@@ -153,16 +155,6 @@ pub fn are_pages_intact(id: TableId, first: u64, bytes: &[u8]) -> bool {
 /// the memory of many hashes at once.
 pub fn prefetch(tables: &[Table], hashes: &[KeyHash]) {
     tables.iter().filter_map(Table::filter).for_each(|filter| filter.prefetch(hashes));
-}
-
-/// Prepares [`find`] for hashes that the tables probably have. The disk then reads their pages side by side, and not one after the other.
-#[doc(hidden)]
-pub fn read_ahead(tables: &[Table], hashes: &[KeyHash]) {
-    for table in tables {
-        let Some(filter) = table.filter().filter(|filter| filter.words() == FILTER_WORDS) else { continue };
-        let places = hashes.iter().filter_map(|hash| filter.place(&Probe::new(*hash)));
-        places.for_each(|place| table.file.will_read(place.page()));
-    }
 }
 
 /// The record of a key in any of the tables. The last one is asked first.

@@ -269,6 +269,8 @@ struct Batch<'p> {
     missed: Vec<(&'p str, u32)>,
     /// The entries of the appends that are not applied yet.
     entries: &'p [HashedEntry<'p>],
+    /// Their keys.
+    keys: &'p [Option<keys::JournalKey<'p>>],
     unchained: Vec<Unchained<'p>>,
 }
 
@@ -377,8 +379,16 @@ impl Ledger {
         #[cfg(feature = "mutants")]
         self.regime.led_by(header.leader);
         let entries = &hashing::read_entries(&proposal)?;
-        let mut batch =
-            Batch { log_index, touched: Vec::new(), missed: Vec::new(), entries, unchained: Vec::new() };
+        let keys = &self.keys_of(&proposal, entries)?;
+        self.count_closings(entries);
+        let mut batch = Batch {
+            log_index,
+            touched: Vec::new(),
+            missed: Vec::new(),
+            entries,
+            keys,
+            unchained: Vec::new(),
+        };
         // A command has at least five bytes, so the payload bounds the count.
         let mut outcomes = Vec::with_capacity(usize::try_from(proposal.command_count()).unwrap_or(0));
         for (number, command) in (0_u32..).zip(proposal.commands()) {
@@ -401,14 +411,32 @@ impl Ledger {
         Ok(outcomes)
     }
 
+    /// The key of each of a proposal's entries, if its journal exists yet.
+    fn keys_of<'p>(
+        &self,
+        proposal: &ProposalView<'p>,
+        entries: &[HashedEntry<'p>],
+    ) -> Result<Vec<Option<keys::JournalKey<'p>>>, LedgerError> {
+        let (mut keys, mut entries) = (Vec::with_capacity(entries.len()), entries.iter());
+        for command in proposal.commands() {
+            let CommandView::Append(append) = command? else { continue };
+            let journal = self.journal(append.journal());
+            let own = entries.by_ref().take(append.entry_count() as usize);
+            keys.extend(own.map(|entry| self.keys.journal_key(journal?.id, entry.view.key())));
+        }
+        self.keys.ask_tables(&mut keys);
+        Ok(keys)
+    }
+
     fn apply_append<'p>(
         &mut self,
         batch: &mut Batch<'p>,
         number: u32,
         append: &AppendView<'p>,
     ) -> Result<Outcome, LedgerError> {
-        let entries;
+        let (entries, keys);
         (entries, batch.entries) = batch.entries.split_at(append.entry_count() as usize);
+        (keys, batch.keys) = batch.keys.split_at(entries.len());
         let shown_from = self.shown_from();
         let found = self.by_name.get(append.journal()).copied();
         let Some((at, journal)) = found.and_then(|at| Some((at, self.journals.get_mut(at)?))) else {
@@ -428,7 +456,8 @@ impl Ledger {
         let others = self.accounts - journal.account_count();
         journal.limit_accounts(others);
         let (balances_before, last_seal) = (journal.balances.len(), journal.last_sealed());
-        let applied = append::append(journal, &mut self.keys, (append, entries), (log_index, now_us), admit)?;
+        let applied =
+            append::append(journal, &mut self.keys, (append, entries, keys), (log_index, now_us), admit)?;
         self.accounts = others + journal.account_count();
         self.seals_applied += u64::from(journal.last_sealed() != last_seal);
         let declined = match applied {

@@ -121,8 +121,8 @@ impl Folder for EncryptedFolder {
         Ok(())
     }
 
-    fn will_read(&self, path: &str, bytes: std::ops::Range<u64>) {
-        self.inner.will_read(path, stored_range(bytes));
+    fn will_read(&self, path: &str, ranges: &[std::ops::Range<u64>]) {
+        self.inner.will_read(path, &ranges.iter().cloned().map(stored_range).collect::<Vec<_>>());
     }
 
     fn read(&self, path: &str) -> io::Result<Vec<u8>> {

@@ -4,12 +4,15 @@
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
-use std::io::{self, ErrorKind, Seek as _};
+use std::io::{self, ErrorKind, IoSliceMut, Seek as _};
+use std::num::NonZeroU64;
+use std::ops::Range;
 use std::os::unix::fs::FileExt as _;
 use std::path::{Component, Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use rustix::fs::{Advice, OFlags};
+use rustix::io::ReadWriteFlags;
 use tercet_base::durable;
 
 use super::direct::Direct;
@@ -18,6 +21,8 @@ use crate::files;
 
 /// How many files stay open for reading, unless the owner says otherwise.
 const READERS: usize = 64;
+/// Announcing a read costs half as much as a cached read itself. So of many, one in so many is tried first.
+const CACHE_SAMPLE: usize = 16;
 
 /// The files that were read last, each with the number of its last use.
 #[derive(Default)]
@@ -85,6 +90,11 @@ impl DirFolder {
         readers.open.insert(path.to_owned(), (file.clone(), now));
         Ok(file)
     }
+}
+
+/// Whether a byte can be read without waiting. False where the file system cannot tell.
+fn is_cached(file: &File, offset: u64) -> bool {
+    rustix::io::preadv2(file, &mut [IoSliceMut::new(&mut [0])], offset, ReadWriteFlags::NOWAIT) == Ok(1)
 }
 
 impl Writer for File {
@@ -178,11 +188,16 @@ impl Folder for DirFolder {
         }
     }
 
-    fn will_read(&self, path: &str, bytes: std::ops::Range<u64>) {
-        let length = std::num::NonZeroU64::new(bytes.end.saturating_sub(bytes.start));
-        if let (Ok(file), Some(length)) = (self.reader(path), length) {
-            // Only advice: the read itself reports what is wrong.
-            let _ = rustix::fs::fadvise(&*file, bytes.start, Some(length), Advice::WillNeed);
+    fn will_read(&self, path: &str, ranges: &[Range<u64>]) {
+        // Only advice: the read itself reports what is wrong.
+        let Ok(file) = self.reader(path) else { return };
+        let mut samples = ranges.iter().step_by(CACHE_SAMPLE);
+        if samples.len() > 2 && samples.all(|range| is_cached(&file, range.start)) {
+            return;
+        }
+        for range in ranges.iter().filter(|range| !range.is_empty()) {
+            let length = NonZeroU64::new(range.end - range.start);
+            let _ = rustix::fs::fadvise(&*file, range.start, length, Advice::WillNeed);
         }
     }
 

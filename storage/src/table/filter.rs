@@ -74,6 +74,11 @@ impl Probe {
         Self { upper: hash.upper(), bits: Block(bits) }
     }
 
+    /// The number of its page in a table with so many keys.
+    pub(super) const fn page_in(&self, keys: u64) -> u64 {
+        pages_of(keys).start + self.page(count_for(keys)).0
+    }
+
     /// Its page among so many, and how far into that page it lies, in 2^-64.
     #[inline]
     const fn page(&self, pages: u64) -> (u64, u64) {
@@ -94,10 +99,18 @@ pub(super) fn place_on_disk(file: &TableFile, keys: u64, probe: &Probe) -> Resul
     if keys == 0 {
         return Ok(None);
     }
-    let (number, fraction) = probe.page(count_for(keys));
-    let number = pages_of(keys).start + number;
-    let mut page = [0; PAGE_BYTES];
-    let (blocks, rows) = decode(keys, file.read(number, &mut page)?).ok_or_else(|| file.malformed(number))?;
+    place_in(file, keys, file.read(probe.page_in(keys), &mut [0; PAGE_BYTES])?, probe)
+}
+
+/// The same with the probe's page at hand.
+pub(super) fn place_in(
+    file: &TableFile,
+    keys: u64,
+    page: (Kind, &[u8]),
+    probe: &Probe,
+) -> Result<Option<Place>, TableError> {
+    let (_, fraction) = probe.page(count_for(keys));
+    let (blocks, rows) = decode(keys, page).ok_or_else(|| file.malformed(probe.page_in(keys)))?;
     let block = Block::decode(&blocks[scale_index(fraction, BLOCKS_PER_PAGE)]);
     Ok(block.has(&probe.bits).then_some(Place { rows, fraction }))
 }

@@ -95,14 +95,18 @@ impl TableFile {
         self.damaged(Some(page), Damage::Malformed)
     }
 
-    fn fill(&self, first: u64, into: &mut [u8]) -> Result<(), TableError> {
+    pub(super) fn fill(&self, first: u64, into: &mut [u8]) -> Result<(), TableError> {
         let read = self.folder.read_at(&self.path, first.saturating_mul(PAGE_BYTES as u64), into);
         read.map_err(|error| TableError::reading(&self.path, Some(first), error))
     }
 
-    pub(super) fn will_read(&self, number: u64) {
-        let at = number.saturating_mul(PAGE_BYTES as u64);
-        self.folder.will_read(&self.path, at..at.saturating_add(PAGE_BYTES as u64));
+    /// Lets the disk read these runs of pages side by side.
+    pub(super) fn will_read(&self, runs: &[Range<u64>]) {
+        let offset = |number: u64| number.saturating_mul(PAGE_BYTES as u64);
+        let ranges: Vec<_> = runs.iter().map(|run| offset(run.start)..offset(run.end)).collect();
+        if !ranges.is_empty() {
+            self.folder.will_read(&self.path, &ranges);
+        }
     }
 
     /// Reads one page.

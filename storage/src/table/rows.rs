@@ -135,9 +135,16 @@ pub(super) struct Place {
 }
 
 impl Place {
-    /// The page where the row is expected.
-    pub(super) fn page(&self) -> u64 {
-        (self.rows.start + scale(self.fraction, self.rows.end - self.rows.start)) / ROWS_PER_PAGE
+    /// The number that the row is expected to have.
+    fn guess(&self) -> u64 {
+        self.rows.start + scale(self.fraction, self.rows.end - self.rows.start)
+    }
+
+    /// The pages that all but a few in ten thousand searches keep to.
+    pub(super) fn likely_pages(&self) -> Range<u64> {
+        const OFF_BY: u64 = 80;
+        self.guess().saturating_sub(OFF_BY).max(self.rows.start) / ROWS_PER_PAGE
+            ..pages_for(self.guess().saturating_add(OFF_BY).min(self.rows.end))
     }
 }
 
@@ -150,7 +157,7 @@ pub(super) fn search(
 ) -> Result<Option<[u8; RECORD_BYTES]>, TableError> {
     let Range { start, end } = place.rows;
     let mut pages = start / ROWS_PER_PAGE..pages_for(end);
-    let mut number = place.page();
+    let mut number = place.guess() / ROWS_PER_PAGE;
     let mut page = [0; PAGE_BYTES];
     while !pages.is_empty() {
         number = number.clamp(pages.start, pages.end - 1);

@@ -204,8 +204,11 @@ impl Folder for Watched {
         }
         self.inner.read_at(path, offset, into)
     }
-    fn will_read(&self, _: &str, bytes: std::ops::Range<u64>) {
-        self.announced.lock().unwrap().push(bytes.start);
+    fn will_read(&self, _: &str, ranges: &[std::ops::Range<u64>]) {
+        self.announced
+            .lock()
+            .unwrap()
+            .extend(ranges.iter().flat_map(|range| range.clone().step_by(PAGE_BYTES)));
     }
     fn list(&self, dir: &str) -> io::Result<Vec<Listed>> {
         self.inner.list(dir)
@@ -283,11 +286,39 @@ fn a_large_table_is_small_on_disk_and_cheap_to_ask() {
         let pages = watched.pages_read();
         assert!(pages <= most_pages, "{pages} pages for 2,000 new keys with {words} words");
     }
-    // Of a run of known keys, few wait for the disk by themselves.
-    let hashes: Vec<KeyHash> = (0..100).map(|number| row(number).hash).collect();
-    table::read_ahead(std::slice::from_ref(&loaded), &hashes);
-    assert!(hashes.iter().all(|hash| loaded.find(*hash).unwrap().is_some()));
-    assert!(watched.pages_read() <= 30);
+}
+
+#[test]
+fn a_batch_denies_only_new_keys_and_waits_for_no_page_alone() {
+    const KEYS: u64 = 40_000;
+    let folder = SimFolder::new(0);
+    let written = [0..KEYS - 9, KEYS - 9..KEYS].map(|numbers| {
+        write(&folder, numbers.start.into(), &numbers.map(row).collect::<Vec<_>>(), &[]).unwrap()
+    });
+    let hashes = |numbers: std::ops::Range<u64>| numbers.map(|number| row(number).hash).collect::<Vec<_>>();
+    for (words, count) in
+        [0, 1, 3, 8].into_iter().flat_map(|words| [1, 12, 2_000].map(|count| (words, count)))
+    {
+        let watched = Watched::new(&folder);
+        let tables = written.each_ref().map(|table| {
+            let mut table = Table::open(watched.clone(), table.path(), table.info()).unwrap();
+            table.set_filter(table.load_filter_words(words).step(u64::MAX).unwrap().filter(|_| words > 0));
+            table
+        });
+        watched.pages_read();
+        let asked = hashes(KEYS - count..KEYS + count);
+        let answers = table::may_have(&tables, &asked).unwrap();
+        let (known, new) = answers.split_at(asked.len() / 2);
+        assert!(!known.contains(&false), "{count} with {words} words");
+        assert!(new.iter().filter(|may| **may).count() * 100 <= new.len(), "{count} with {words} words");
+        for hash in &asked[..known.len()] {
+            assert!(table::find(&tables, *hash).unwrap().is_some());
+        }
+        assert_eq!(watched.pages_read(), 0, "every read is announced");
+    }
+    let last_of_filter = usize::try_from(written[0].info().key_bytes()).unwrap() - PAGE_BYTES;
+    folder.damage(written[0].path(), |bytes| bytes[last_of_filter] ^= 1).unwrap();
+    assert!(table::may_have(&written, &hashes(KEYS..KEYS + 2_000)).is_err());
 }
 
 #[test]

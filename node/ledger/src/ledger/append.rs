@@ -100,7 +100,7 @@ struct Conflict<'p> {
 pub(super) fn append(
     journal: &mut Journal,
     keys: &mut Keys,
-    (view, entries): (&AppendView<'_>, &[HashedEntry<'_>]),
+    (view, entries, prepared): (&AppendView<'_>, &[HashedEntry<'_>], &[Option<JournalKey<'_>>]),
     (log_index, recorded_at_us): (u64, i64),
     admit: impl FnOnce(&Journal, &Effects, u64) -> Result<(), Refusal>,
 ) -> Result<Result<Appended, Declined>, LedgerError> {
@@ -109,7 +109,7 @@ pub(super) fn append(
     }
     let mark = keys.mark();
     let mut attempt = Attempt::new(journal, keys, view, recorded_at_us);
-    attempt.take_all(entries)?;
+    attempt.take_all(entries, prepared)?;
     attempt.book_net(entries);
     let Attempt { effects, pending, conflicts, declined, refused, outcomes, skipped, seq, .. } = attempt;
     let (new, known) = ((outcomes.len() - skipped.len()) as u64, skipped.len() as u64);
@@ -184,14 +184,19 @@ impl<'a, 'p> Attempt<'a, 'p> {
         }
     }
 
-    /// Takes the request's entries in their order: some at a time, so that their keys and balances can be prefetched.
-    fn take_all(&mut self, entries: &[HashedEntry<'p>]) -> Result<(), LedgerError> {
+    /// Takes the request's entries in their order: some at a time, so that their keys and balances can be prefetched. `prepared` has their keys,
+    /// unless the journal is as new as the proposal.
+    fn take_all(
+        &mut self,
+        entries: &[HashedEntry<'p>],
+        prepared: &[Option<JournalKey<'p>>],
+    ) -> Result<(), LedgerError> {
         let most = READ_AHEAD.min(entries.len());
         let (mut keys, mut hashes) = (Vec::with_capacity(most), Vec::with_capacity(2 * most));
         for (ahead, first) in entries.chunks(READ_AHEAD).zip((0..).step_by(READ_AHEAD)) {
             keys.clear();
-            for entry in ahead {
-                let key = self.keys.journal_key(self.journal.id, entry.view.key());
+            for (entry, key) in ahead.iter().zip(&prepared[first..]) {
+                let key = key.or_else(|| self.keys.journal_key(self.journal.id, entry.view.key()));
                 keys.push(key.ok_or(LedgerError::Corrupt("a key is longer than keys can be"))?);
             }
             self.keys.prefetch(&keys);

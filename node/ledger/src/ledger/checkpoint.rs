@@ -10,7 +10,8 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use tercet_proto::canonical::{BusinessDate, CanonicalError, Reader};
+use tercet_proto::canonical::{BusinessDate, CanonicalError, HashedEntry, Reader};
+use tercet_proto::v1::entry::Kind;
 use tercet_storage::table::TableError;
 
 use super::Ledger;
@@ -216,6 +217,18 @@ impl Ledger {
                     || self.keys.next_stage() != self.keys.stage && self.is_converting()
             }
         }
+    }
+
+    /// A closed session keeps all its positions in memory until the next checkpoint, however small the entry is that closes it. So that entry
+    /// counts as a share of a checkpoint's bytes.
+    pub(super) fn count_closings(&mut self, entries: &[HashedEntry<'_>]) {
+        const CLOSINGS_MAX: u64 = 256;
+        let closings =
+            entries.iter().filter(|entry| matches!(entry.view.kind(), Kind::Cutoff | Kind::Session));
+        let each =
+            self.keys.tables.files().map_or(0, |files| files.options().checkpoint_bytes / CLOSINGS_MAX);
+        let bytes = each.saturating_mul(closings.count() as u64);
+        self.bytes_since_checkpoint = self.bytes_since_checkpoint.saturating_add(bytes);
     }
 
     /// (term, index) of the last log entry in the newest checkpoint that has begun.

@@ -88,7 +88,7 @@ impl Portion {
             let is_last = keys.len() < self.marks_at_once();
             (keys, if is_last { Took::LastRows } else { Took::Rows(last) }, name)
         };
-        let table = Planned::new(self.files, self.group, &self.seed, &name).write(rows, marks, &facts);
+        let table = Planned::new(self.files, self.group, &self.seed, &name).write(rows, marks, facts);
         let table = table.map_err(|error| LedgerError::Index(error.to_string()))?;
         let mut writes: SortedChanges = gone.into_iter().map(|key| (key, None)).collect();
         writes.extend(matches!(took, Took::LastRows).then_some(self.end));

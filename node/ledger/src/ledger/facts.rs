@@ -115,12 +115,12 @@ impl FactRows {
     }
 
     /// The marks of the long values, ascending. They follow those of all journals.
-    pub(super) fn marks(&self) -> impl Iterator<Item = MarkRow> {
-        self.marks.iter().map(|(&(journal, first_seq), value)| MarkRow {
+    pub(super) fn into_marks(self) -> impl Iterator<Item = MarkRow> {
+        self.marks.into_iter().map(|((journal, first_seq), value)| MarkRow {
             journal,
             first_seq,
             log_index: first_seq,
-            value: value.clone(),
+            value,
         })
     }
 }

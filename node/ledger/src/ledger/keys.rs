@@ -28,10 +28,13 @@ pub(super) const READ_AHEAD: usize = 32;
 const EXPECTED_KEYS_MAX: usize = 1 << 22;
 
 /// A key of a journal, with its hash.
+#[derive(Clone, Copy)]
 pub(super) struct JournalKey<'k> {
     journal: u32,
     key: &'k str,
     hash: KeyHash,
+    /// False: the filters of all tables have denied it, within the proposal that is being applied.
+    may_be_in_tables: bool,
 }
 
 /// Room for the longest text of a [`JournalKey`].
@@ -159,9 +162,10 @@ impl Frozen {
                 hash: KeyHash(u128::from(hot.upper) << u64::BITS | u128::from(lower)),
                 record: hot.record.to_bytes(),
             };
-            let rows: Vec<Row> = self.table.hashes_from(0).zip(self.table.iter()).map(row).collect();
             let facts = facts(planned.seed()).map_err(|why| planned.unwritten(why))?;
-            *written = Written { table: planned.write(rows, marks.collect(), &facts)?, is_done: true };
+            let mut rows = Vec::with_capacity(self.table.len() + facts.rows.len());
+            rows.extend(self.table.hashes_from(0).zip(self.table.iter()).map(row));
+            *written = Written { table: planned.write(rows, marks.collect(), facts)?, is_done: true };
         }
         Ok(())
     }
@@ -311,20 +315,26 @@ impl Keys {
             journal,
             key,
             hash: self.seed.hash(journal, key.as_bytes()),
+            may_be_in_tables: true,
         })
+    }
+
+    /// Asks the tables about the keys of a proposal in one batch. The keys must not outlive it, because a new table may have them.
+    pub(super) fn ask_tables(&self, keys: &mut [Option<JournalKey<'_>>]) {
+        let hashes: Vec<KeyHash> = keys.iter().flatten().map(|key| key.hash).collect();
+        for (key, may_have) in keys.iter_mut().flatten().zip(self.tables.may_have(&hashes)) {
+            key.may_be_in_tables = may_have;
+        }
     }
 
     /// Prepares the look-up of up to [`READ_AHEAD`] keys. Tables and filters are far larger than the processor's cache. So the processor waits for
     /// the memory of all of them at once.
     pub(super) fn prefetch(&self, keys: &[JournalKey<'_>]) {
-        let mut hashes = [KeyHash(0); READ_AHEAD];
-        for (hash, key) in hashes.iter_mut().zip(keys) {
-            *hash = key.hash;
+        for key in keys {
             self.hot.prefetch(lower(key.hash));
             self.in_index.iter().for_each(|old| old.filter.prefetch(lower(key.hash)));
             self.frozen.iter().for_each(|frozen| frozen.table.prefetch(lower(key.hash)));
         }
-        self.tables.prefetch(&hashes[..keys.len().min(READ_AHEAD)]);
     }
 
     /// Looks up the record of a key.
@@ -340,7 +350,8 @@ impl Keys {
         if let Some(record) = self.frozen.as_ref().and_then(|frozen| key.find_in(&frozen.table)) {
             return Ok(Some(record));
         }
-        match (self.tables.find(key.hash)?, old) {
+        let in_tables = if key.may_be_in_tables { self.tables.find(key.hash)? } else { None };
+        match (in_tables, old) {
             (None, Some(old)) => {
                 old.runs.find(self.group, self.index(), (hash, key.text(&mut [0; size_of::<Text>()])))
             }

@@ -113,7 +113,7 @@ impl Planned {
         &self,
         mut rows: Vec<Row>,
         mut marks: Vec<MarkRow>,
-        facts: &FactRows,
+        facts: FactRows,
     ) -> Result<Option<NewTable>, TableError> {
         // Two nodes with one seed may have other editions under the same name.
         let mix = |id: u128, bytes: &[u8]| Seed(id.to_le_bytes()).hash(NO_JOURNAL, bytes).0;
@@ -122,7 +122,7 @@ impl Planned {
             id = mix(mix(id, &row.hash.0.to_le_bytes()), &row.record);
             rows.push(*row);
         }
-        for mark in facts.marks() {
+        for mark in facts.into_marks() {
             id = mix(id, &mark.value);
             marks.push(mark);
         }
@@ -151,8 +151,6 @@ pub struct TableSet {
     leases: BTreeMap<u128, FilterLease>,
     /// The place of the table that had the last mark. Readers ask for the marks in a row.
     last_hit: AtomicUsize,
-    /// How many keys were found since the last prefetch.
-    found: AtomicUsize,
     lost: OnceLock<String>,
     is_closed: bool,
 }
@@ -165,7 +163,6 @@ impl TableSet {
             tables: Vec::new(),
             leases: BTreeMap::new(),
             last_hit: AtomicUsize::new(0),
-            found: AtomicUsize::new(0),
             lost: OnceLock::new(),
             is_closed: false,
         }
@@ -271,12 +268,9 @@ impl TableSet {
         self.leases.clear();
     }
 
-    pub(super) fn prefetch(&self, hashes: &[KeyHash]) {
-        table::prefetch(&self.tables, hashes);
-        // Known keys come in runs, because callers repeat whole batches.
-        if self.found.swap(0, Ordering::Relaxed) > hashes.len() / 4 {
-            table::read_ahead(&self.tables, hashes);
-        }
+    /// For each hash, whether it needs [`TableSet::find`]. After an error all do, and that reports it.
+    pub(super) fn may_have(&self, hashes: &[KeyHash]) -> Vec<bool> {
+        table::may_have(&self.tables, hashes).unwrap_or_else(|_| vec![true; hashes.len()])
     }
 
     #[inline]
@@ -285,9 +279,6 @@ impl TableSet {
             Err(_) if Mutant::BadPageIsNew.is_planted() => Ok(None),
             found => found,
         })?;
-        if found.is_some() {
-            self.found.fetch_add(1, Ordering::Relaxed);
-        }
         Ok(found.filter(|_| !Mutant::KeysLost.is_planted()).map(KeyRecord::from_bytes))
     }
 

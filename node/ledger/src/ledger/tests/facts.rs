@@ -11,7 +11,7 @@ use tercet_proto::v1::entry::{Body, Kind};
 use tercet_proto::v1::fate::State;
 use tercet_proto::v1::link::Relation;
 use tercet_proto::v1::settlement::Stage;
-use tercet_proto::v1::{AppendRequest, Cutoff, DaySeal, Entry, Link, Settlement};
+use tercet_proto::v1::{AppendRequest, Cutoff, DaySeal, Entry, Link, SessionClose, Settlement};
 use tercet_storage::table::PAGE_BYTES;
 
 use super::support::{Replica, payment, request, settings};
@@ -153,6 +153,17 @@ fn live(replica: &mut Replica, day: usize) {
     let cut = Cutoff { closing: date(day), next: date(day + 1), session: 0 };
     assert_eq!(append(replica, control(Kind::Cutoff, "cut", day, Body::Cutoff(cut.into())), None), None);
     replica.checkpoint();
+}
+
+#[test]
+fn closed_sessions_do_not_pile_up_in_the_memory_of_a_quiet_ledger() {
+    let mut replica = house(3);
+    let due_after = (1..1_000).find(|&number| {
+        let close = control(Kind::Session, "close", 0, Body::Session(SessionClose { number }.into()));
+        assert_eq!(append(&mut replica, Entry { key: format!("close-{number}"), ..close }, None), None);
+        replica.ledger.is_checkpoint_due(crate::ledger::CheckpointTurn::default())
+    });
+    assert_eq!(due_after, Some(256));
 }
 
 /// All that a reader is told of facts.

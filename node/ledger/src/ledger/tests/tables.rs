@@ -182,6 +182,21 @@ fn a_page_that_cannot_be_read_never_means_a_new_key() {
     assert!(restored.locate_key("j", "k0").is_err() && restored.apply_other(1, 5).is_err());
 }
 
+/// A restart leaves the filters on disk, so each proposal asks them in one batch.
+#[test]
+fn a_key_that_the_filters_have_denied_is_known_once_it_is_in_a_table() {
+    let mut replica = Replica::with_journal();
+    replica.raise();
+    for _ in 0..3 {
+        grow(&mut replica, 1);
+        assert_finds_all(&replica);
+        replica.restart();
+    }
+    let batch = |keys: [&str; 3]| keys.map(|key| payment(key, "AB", 1)).to_vec();
+    replica.append_all(&[batch(["k1", "new", "k24"]), batch(["new", "k9", "newer"])]);
+    assert_eq!(replica.ledger.entry_count(), 26);
+}
+
 #[test]
 fn a_damaged_list_of_tables_is_refused() {
     let mut replica = Replica::with_journal();
