@@ -67,6 +67,18 @@ pub(super) fn next_change(filters: &[Filter], free: u64, largest: u64) -> Option
     Some(if filters[at].1 == 0 { Change::Load(at, planned[at]) } else { Change::Drop(at) })
 }
 
+/// Two tables that are worth merging ahead of time, because each costs a read for a sixth of the new keys or more. That spares a third of the
+/// reads, and writes two thirds more. Returns their positions, ascending.
+pub(super) fn costly_pair(filters: &[Filter]) -> Option<[usize; 2]> {
+    const WORDS_MAX: usize = 2;
+    const SIZE_RATIO_MAX: u64 = 4;
+    let mut costly: Vec<usize> =
+        (0..filters.len()).filter(|at| matches!(filters[*at], (1.., ..=WORDS_MAX))).collect();
+    costly.sort_by_key(|at| filters[*at].0);
+    let pair = costly.windows(2).find(|pair| filters[pair[1]].0 / SIZE_RATIO_MAX <= filters[pair[0]].0)?;
+    Some([pair[0].min(pair[1]), pair[0].max(pair[1])])
+}
+
 #[cfg(test)]
 mod tests {
     use super::Change::{Drop, Load};
@@ -87,6 +99,19 @@ mod tests {
             (&[(64, 8)], 0, any, None),
         ] {
             assert_eq!(next_change(filters, free, largest), change, "{filters:?} with {free} free");
+        }
+    }
+
+    #[test]
+    fn only_costly_tables_of_like_size_are_merged_ahead_of_time() {
+        for (filters, pair) in [
+            (&[(64, 8), (64, 8), (64, 3)][..], None),
+            (&[(640, 0), (64, 1), (4, 8), (16, 2)], Some([1, 3])),
+            (&[(640, 0), (64, 1)], None),
+            // Tables without keys have no filter to load.
+            (&[(0, 0), (0, 0)], None),
+        ] {
+            assert_eq!(costly_pair(filters), pair, "{filters:?}");
         }
     }
 

@@ -12,7 +12,7 @@ use tercet_storage::table::{
     FilterLoader, Merge, Table, TableError, TableId, TableInfo, choose_merge, path_of,
 };
 
-use super::filters::{Change, bytes_of, next_change};
+use super::filters::{Change, bytes_of, costly_pair, next_change};
 use crate::ledger::{Ledger, LedgerError, NewTable};
 
 /// So many merges are open at most. Each has files open.
@@ -225,7 +225,12 @@ impl Tender {
         let of_group = |tables: &[Seen<'o, O>]| {
             let free: Vec<_> = tables.iter().filter(is_free).collect();
             let bytes: Vec<u64> = free.iter().map(|one| one.table.info().bytes()).collect();
-            let chosen = choose_merge(&bytes, Some(room))?;
+            // During a replay, filters stay on disk although there is memory for them.
+            let filters = free.iter().map(|one| (one.table.info().filter_bytes(), one.words));
+            let costly = costly_pair(&filters.collect::<Vec<_>>()).filter(|[one, other]| {
+                allowed.filter_bytes == u64::MAX && bytes[*one] + bytes[*other] <= room
+            });
+            let chosen = choose_merge(&bytes, Some(room)).or(costly.map(Vec::from))?;
             let inputs = chosen.iter().map(|at| free[*at].table.clone()).collect();
             let sum: u64 = chosen.iter().map(|at| bytes[*at]).sum();
             tables.first().map(|first| (sum, (first.owner, first.group, inputs)))
