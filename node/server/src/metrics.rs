@@ -2,6 +2,7 @@
 //!
 //! Invariant: every node has its own registry, because `dev` runs five nodes in one process.
 
+use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 use std::time::Instant;
 
@@ -263,17 +264,41 @@ pub fn resident_bytes() -> u64 {
     pages.saturating_mul(u64::try_from(rustix::param::page_size()).unwrap_or(4096))
 }
 
+/// Adds up how long threads have waited for a core. The kernel's figure goes with a thread that ends, but this sum never falls.
+struct Waits {
+    by_thread: BTreeMap<u32, u64>,
+    sum: u64,
+}
+
+impl Waits {
+    const NONE: Self = Self { by_thread: BTreeMap::new(), sum: 0 };
+
+    fn add(&mut self, by_thread: BTreeMap<u32, u64>) -> Option<u64> {
+        for (thread, now) in &by_thread {
+            let before = self.by_thread.get(thread).filter(|before| *before <= now).unwrap_or(&0);
+            self.sum = self.sum.saturating_add(now - before);
+        }
+        self.by_thread = by_thread;
+        (!self.by_thread.is_empty()).then_some(self.sum)
+    }
+}
+
 /// What this process has had of the processors, by the label `what`. What /proc does not report is left out.
 pub(crate) fn processor_gauges() -> impl Iterator<Item = (&'static str, u64)> {
+    static WAITS: Mutex<Waits> = Mutex::new(Waits::NONE);
+    let mut waits = WAITS.lock().unwrap_or_else(PoisonError::into_inner);
     let used = rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime);
     let used_ms = u64::try_from(used.tv_sec * 1_000 + used.tv_nsec / 1_000_000).ok();
     let threads = std::fs::read_dir("/proc/self/task").into_iter().flatten().flatten();
-    // The second field is how long a thread was ready to run, and did not. It goes with a thread that ends.
+    // The second field is how long a thread was ready to run, and did not.
     let waited_ns = threads.filter_map(|thread| {
         let stat = std::fs::read_to_string(thread.path().join("schedstat")).ok()?;
-        stat.split(' ').nth(1)?.parse::<u64>().ok()
+        Some((
+            thread.file_name().to_str()?.parse::<u32>().ok()?,
+            stat.split(' ').nth(1)?.parse::<u64>().ok()?,
+        ))
     });
-    let waited_ms = waited_ns.reduce(u64::saturating_add).map(|ns| ns / 1_000_000);
+    let waited_ms = waits.add(waited_ns.collect()).map(|ns| ns / 1_000_000);
     let cores = std::thread::available_parallelism().ok().map(|cores| cores.get() as u64);
     let all = [("cpu_ms", used_ms), ("cpu_wait_ms", waited_ms), ("cores", cores)];
     all.into_iter().filter_map(|(what, value)| Some((what, value?)))
@@ -282,6 +307,14 @@ pub(crate) fn processor_gauges() -> impl Iterator<Item = (&'static str, u64)> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_wait_for_a_core_keeps_what_ended_threads_have_waited() {
+        let mut waits = Waits::NONE;
+        assert_eq!(waits.add([(1, 10), (2, 500)].into()), Some(510));
+        assert_eq!(waits.add([(1, 30), (3, 5)].into()), Some(535));
+        assert_eq!(waits.add([(1, 30), (3, 2)].into()), Some(537), "a new thread has the id 3");
+    }
 
     /// Regression: a leader that a takeover had fenced was still shown as leader, until it was started again.
     #[test]

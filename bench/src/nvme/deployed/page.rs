@@ -132,7 +132,7 @@ fn load(run: &Run) -> String {
     let highest = rates
         .highest_rate()
         .map(|rate| text(&format!("The highest rate that was carried is {} a second.", grouped(rate))));
-    let header = ["", "payments/s", "p50", "p99", "slowest", "floor", "leader", "waits for", ""];
+    let header = ["", "payments/s", "p50", "p99", "slowest", "floor", "leader", "floor set by", ""];
     let has_geo = run.measurements.iter().any(|case| case.class == crate::nvme::deployed::report::Class::Geo);
     [
         "<h2>The load</h2>\n".to_owned(),

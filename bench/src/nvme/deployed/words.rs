@@ -175,7 +175,11 @@ impl Display for Evidence {
                 write!(f, "A call from the load's machine to the leader {node} takes {}.", ms(*took))
             }
             Self::RoundTrip { from, to, ms: took, declared_ms } => {
-                write!(f, "A payment waits for {to}. The round trip from {from} takes {}", ms(*took))?;
+                write!(
+                    f,
+                    "By round trips and disk floors, a payment waits for {to}. The round trip from {from} takes {}",
+                    ms(*took)
+                )?;
                 match declared_ms {
                     Some(declared) => write!(f, ", and {} are declared.", ms(*declared)),
                     None => f.write_str("."),

@@ -44,7 +44,7 @@ fn payments(run: &Run) -> String {
     html += &text(&format!("Each rate was measured for {} s.", report.seconds));
     if found != Verdict::Good {
         html += &text(&format!(
-            "Here five nodes and the clients share {} cores. tercet-bench cluster --endpoints measures nodes that have machines of their own.",
+            "Here five nodes and the clients share {} cores. tercet-bench nvme --endpoints measures nodes that have machines of their own.",
             run.machine.cores
         ));
     }
