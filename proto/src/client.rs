@@ -48,7 +48,7 @@ pub use error::ClientError;
 pub use listing::Listing;
 pub use options::ClientOptions;
 pub use pages::Beginning;
-pub use stream::EntryStream;
+pub use stream::{EntryChunks, EntryStream};
 
 use crate::limits::{MAX_JOURNAL_PAGE, MAX_MESSAGE_BYTES};
 use crate::v1;
@@ -222,6 +222,12 @@ impl Client {
     /// Reads the entries of a range, in order. Continues at another node if one fails. Ends with an error only after a definite
     /// refusal, or if no node has answered for the whole deadline.
     pub fn read(&self, request: v1::ReadRequest) -> EntryStream {
+        stream::one_by_one(self.read_chunks(request))
+    }
+
+    /// [`Client::read`] for those who read much.
+    #[doc(hidden)]
+    pub fn read_chunks(&self, request: v1::ReadRequest) -> EntryChunks {
         stream::read(self.clone(), request)
     }
 
@@ -229,6 +235,12 @@ impl Client {
     ///
     /// With class `geo` in the request, both show only what every site holds, and end with LEVEL_REFUSED at a node that is too old for that.
     pub fn tail(&self, request: v1::TailRequest) -> EntryStream {
+        stream::one_by_one(self.tail_chunks(request))
+    }
+
+    /// [`Client::tail`] for those who read much.
+    #[doc(hidden)]
+    pub fn tail_chunks(&self, request: v1::TailRequest) -> EntryChunks {
         stream::tail(self.clone(), request)
     }
 

@@ -4,7 +4,7 @@
 //! bounded; the task ends with its reader.
 
 use futures::TryStreamExt as _;
-use tercet_proto::client::EntryStream;
+use tercet_proto::client::EntryChunks;
 use tercet_proto::v1;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
@@ -13,45 +13,36 @@ use crate::chain::Chain;
 use crate::error::ExportError;
 use crate::manifest::Cursor;
 
-/// A chunk ends when its entries take about so much memory.
-const CHUNK_BYTES: usize = 512 << 10;
+/// So many of a node's messages are read ahead. Each takes about half a MiB.
 const CHUNKS_AHEAD: usize = 16;
-/// About what an entry takes without its postings and its payload, and what a posting takes.
-const ENTRY_BYTES: usize = 1 << 10;
-const POSTING_BYTES: usize = 128;
 
-/// An entry, its content, and the chain after it.
-pub(crate) type Checked = (v1::StoredEntry, v1::Entry, Cursor);
+/// Entries, and the chain after each one that continues it.
+pub(crate) struct Checked(Vec<v1::StoredEntry>, Vec<Cursor>);
+
+impl Checked {
+    /// Each entry, its content, and the chain after it.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&v1::StoredEntry, &v1::Entry, Cursor)> {
+        let checked = self.0.iter().zip(&self.1);
+        checked.map_while(|(stored, cursor)| Some((stored, stored.entry.as_ref()?, *cursor)))
+    }
+}
 
 pub(crate) struct Ahead {
-    chunks: mpsc::Receiver<Vec<Checked>>,
-    chunk: std::vec::IntoIter<Checked>,
+    chunks: mpsc::Receiver<Checked>,
     task: JoinSet<Result<(), ExportError>>,
 }
 
 impl Ahead {
-    pub(crate) fn new(entries: EntryStream, chain: Chain) -> Self {
+    pub(crate) fn new(entries: EntryChunks, chain: Chain) -> Self {
         let (send, chunks) = mpsc::channel(CHUNKS_AHEAD);
         let mut task = JoinSet::new();
-        task.spawn(async move {
-            let mut chunk = Vec::new();
-            let ended = check(entries, chain, &mut chunk, &send).await;
-            // The reader may have gone.
-            drop(send.send(chunk).await);
-            ended
-        });
-        Self { chunks, chunk: Vec::new().into_iter(), task }
+        task.spawn(check(entries, chain, send));
+        Self { chunks, task }
     }
 
     pub(crate) async fn next(&mut self) -> Result<Option<Checked>, ExportError> {
-        loop {
-            if let Some(checked) = self.chunk.next() {
-                return Ok(Some(checked));
-            }
-            match self.chunks.recv().await {
-                Some(chunk) => self.chunk = chunk.into_iter(),
-                None => break,
-            }
+        if let Some(chunk) = self.chunks.recv().await {
+            return Ok(Some(chunk));
         }
         match self.task.join_next().await {
             Some(Ok(ended)) => ended.map(|()| None),
@@ -61,24 +52,18 @@ impl Ahead {
     }
 }
 
-/// Sends full chunks, and leaves the rest in `chunk`.
 async fn check(
-    mut entries: EntryStream,
+    mut entries: EntryChunks,
     mut chain: Chain,
-    chunk: &mut Vec<Checked>,
-    send: &mpsc::Sender<Vec<Checked>>,
+    send: mpsc::Sender<Checked>,
 ) -> Result<(), ExportError> {
-    let mut bytes = 0;
-    while let Some(mut stored) = entries.try_next().await? {
-        let entry = chain.push(&stored)?;
-        bytes += ENTRY_BYTES + entry.postings.len() * POSTING_BYTES + entry.payload.len();
-        let entry = stored.entry.take().unwrap_or_default();
-        chunk.push((stored, entry, chain.cursor()));
-        if bytes >= CHUNK_BYTES {
-            bytes = 0;
-            let next = Vec::with_capacity(chunk.len());
-            drop(send.send(std::mem::replace(chunk, next)).await);
-        }
+    while let Some(chunk) = entries.try_next().await? {
+        let mut cursors = Vec::with_capacity(chunk.len());
+        let checked =
+            chunk.iter().try_for_each(|stored| chain.push(stored).map(|_| cursors.push(chain.cursor())));
+        // The reader may have gone.
+        drop(send.send(Checked(chunk, cursors)).await);
+        checked?;
     }
     Ok(())
 }

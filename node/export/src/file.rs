@@ -25,6 +25,10 @@ use crate::rows::{Cell, Table};
 
 /// Columns whose values seldom repeat.
 const WITHOUT_DICTIONARY: [&str; 6] = ["seq", "key", "payload", "content_hash", "entry_hash", "chain_hash"];
+/// Snappy finds nothing in these.
+const UNCOMPRESSED: [&str; 3] = ["content_hash", "entry_hash", "chain_hash"];
+/// A column goes on without its dictionary from this size on. Accounts repeat within it, and amounts and references seldom do.
+const DICTIONARY_BYTES_MAX: usize = 64 << 10;
 /// Without this in the footer, Spark 3 cannot tell the calendar, and refuses a file with a date before 1582-10-15. From this version on, it
 /// means the proleptic Gregorian one (`DataSourceUtils.datetimeRebaseSpec`).
 const SPARK_CALENDAR: (&str, &str) = ("org.apache.spark.version", "3.0.0");
@@ -112,9 +116,13 @@ impl ParquetFile {
         let properties = WriterProperties::builder()
             .set_key_value_metadata(Some(vec![calendar]))
             .set_compression(Compression::SNAPPY)
+            .set_dictionary_page_size_limit(DICTIONARY_BYTES_MAX)
             .set_statistics_enabled(EnabledStatistics::Chunk);
         let properties = WITHOUT_DICTIONARY.into_iter().fold(properties, |properties, name| {
             properties.set_column_dictionary_enabled(name.into(), false)
+        });
+        let properties = UNCOMPRESSED.into_iter().fold(properties, |properties, name| {
+            properties.set_column_compression(name.into(), Compression::UNCOMPRESSED)
         });
         let schema = Arc::new(parse_message_type(table.schema()).map_err(at(&path))?);
         let writer =

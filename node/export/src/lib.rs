@@ -122,7 +122,7 @@ async fn write_new(
     if head <= manifest.cursor.seq {
         return Ok(());
     }
-    let entries = client.read(v1::ReadRequest {
+    let entries = client.read_chunks(v1::ReadRequest {
         journal: journal.name.clone(),
         from_seq: manifest.cursor.seq + 1,
         to_seq: head,
@@ -132,14 +132,16 @@ async fn write_new(
     });
     let (digits, mut part) = (Digits::of(journal), Part::default());
     let mut entries = Ahead::new(entries, Chain::after(manifest.cursor));
-    while let Some((stored, entry, cursor)) = entries.next().await? {
-        part.push(folder, &stored, &entry, &digits)?;
-        progress(stored.seq);
-        if part.is_full() || stored.seq == head {
-            let mut next = manifest.clone();
-            next.extend(std::mem::take(&mut part).finish(folder)?, cursor);
-            folder.keep(&next)?;
-            *manifest = next;
+    while let Some(chunk) = entries.next().await? {
+        for (stored, entry, cursor) in chunk.iter() {
+            part.push(folder, stored, entry, &digits)?;
+            progress(stored.seq);
+            if part.is_full() || stored.seq == head {
+                let mut next = manifest.clone();
+                next.extend(std::mem::take(&mut part).finish(folder)?, cursor);
+                folder.keep(&next)?;
+                *manifest = next;
+            }
         }
     }
     // Only a takeover between the two requests makes a journal shorter.

@@ -5,12 +5,11 @@
 //! the entry before, so a stream never switches to another history. Each call also contains the class. With class `geo`, no entry is
 //! returned from a message that does not echo it.
 
-use std::collections::VecDeque;
 use std::pin::Pin;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use futures::Stream;
+use futures::{Stream, TryStreamExt as _};
 use tonic::{Code, Streaming};
 
 use super::attempt::{self, Failure};
@@ -25,13 +24,17 @@ use crate::v1;
 /// Entries in the order of their sequence numbers, each once.
 pub type EntryStream = Pin<Box<dyn Stream<Item = Result<v1::StoredEntry, ClientError>> + Send>>;
 
+/// The same as they have arrived together, never none. An entry is large, and moving each through a stream costs more than decoding it.
+#[doc(hidden)]
+pub type EntryChunks = Pin<Box<dyn Stream<Item = Result<Vec<v1::StoredEntry>, ClientError>> + Send>>;
+
 /// A call that lasted this long counts as a success, so the time for finding another one starts again.
 const STEADY: Duration = Duration::from_secs(1);
 /// The level from which nodes obey a reader's class.
 const SAFE_LEVEL: u32 = 3;
 const SAFE: i32 = v1::DurabilityClass::Geo as i32;
 
-pub(super) fn read(client: Client, request: v1::ReadRequest) -> EntryStream {
+pub(super) fn read(client: Client, request: v1::ReadRequest) -> EntryChunks {
     let consistency = request.consistency();
     // With a hash, 0 is a mistake, and the nodes say so.
     let next_seq =
@@ -44,7 +47,7 @@ pub(super) fn read(client: Client, request: v1::ReadRequest) -> EntryStream {
     ))
 }
 
-pub(super) fn tail(client: Client, request: v1::TailRequest) -> EntryStream {
+pub(super) fn tail(client: Client, request: v1::TailRequest) -> EntryChunks {
     // 0 is resolved when the stream is first polled. With a hash it is a mistake, as in `read`.
     let from = (request.from_seq, request.after_chain_hash);
     stream(Follower::new(client, (request.journal, request.durability_class), Mode::Tail, from))
@@ -65,9 +68,13 @@ fn class_ignored(endpoint: &str) -> ClientError {
     ClientError::Refused(Refusal::new(Reason::LevelRefused, "durability_class", why))
 }
 
-fn stream(follower: Follower) -> EntryStream {
+pub(super) fn one_by_one(chunks: EntryChunks) -> EntryStream {
+    Box::pin(chunks.map_ok(|chunk| futures::stream::iter(chunk.into_iter().map(Ok))).try_flatten())
+}
+
+fn stream(follower: Follower) -> EntryChunks {
     Box::pin(futures::stream::try_unfold(follower, |mut follower| async move {
-        Ok(follower.next().await?.map(|entry| (entry, follower)))
+        Ok(follower.next().await?.map(|chunk| (chunk, follower)))
     }))
 }
 
@@ -92,7 +99,7 @@ struct Follower {
     next_seq: u64,
     /// The chain hash of the entry before. Empty: not known.
     after: Bytes,
-    waiting: VecDeque<v1::StoredEntry>,
+    waiting: Vec<v1::StoredEntry>,
     open: Option<Open>,
     backoff: Backoff,
     /// Since when nothing has arrived. None while everything works.
@@ -132,7 +139,7 @@ impl Follower {
             head_seq: 0,
             next_seq,
             after,
-            waiting: VecDeque::new(),
+            waiting: Vec::new(),
             open: None,
             backoff,
             failing_since: None,
@@ -140,10 +147,10 @@ impl Follower {
         }
     }
 
-    async fn next(&mut self) -> Result<Option<v1::StoredEntry>, ClientError> {
+    async fn next(&mut self) -> Result<Option<Vec<v1::StoredEntry>>, ClientError> {
         loop {
-            if let Some(entry) = self.waiting.pop_front() {
-                return Ok(Some(entry));
+            if !self.waiting.is_empty() {
+                return Ok(Some(std::mem::take(&mut self.waiting)));
             }
             if let Mode::Read { to_seq, .. } = self.mode
                 && to_seq != 0
@@ -219,7 +226,7 @@ impl Follower {
         {
             *to_seq = message.head_seq;
         }
-        for entry in message.entries {
+        for entry in &message.entries {
             if entry.seq != self.next_seq {
                 return Err(ClientError::Unexpected {
                     endpoint: endpoint.to_owned(),
@@ -228,9 +235,11 @@ impl Follower {
                 });
             }
             self.next_seq = self.next_seq.saturating_add(1);
-            self.after = entry.chain_hash.clone();
-            self.waiting.push_back(entry);
         }
+        if let Some(last) = message.entries.last() {
+            self.after = last.chain_hash.clone();
+        }
+        self.waiting = message.entries;
         Ok(())
     }
 

@@ -48,7 +48,7 @@ pub(crate) struct VerifyArgs {
     /// The journal
     #[arg(long, value_name = "NAME")]
     journal: String,
-    /// Goes on from the result in this file, and keeps the new result there. Without the file, everything is read
+    /// Goes on from the result in this file, and keeps the new result there. If it is missing, everything is read
     #[arg(long, value_name = "FILE")]
     resume: Option<PathBuf>,
     /// Begins behind the cut-off of this sealed business date, with its closing balances

@@ -300,9 +300,9 @@ pub(crate) async fn read_through(
         consistency: Consistency::Local.into(),
         ..Default::default()
     };
-    let mut entries = client.read(request);
-    while let Some(entry) = entries.next().await {
-        recomputed.push(&entry?)?;
+    let mut chunks = client.read_chunks(request);
+    while let Some(chunk) = chunks.next().await {
+        chunk?.iter().try_for_each(|entry| recomputed.push(entry))?;
     }
     if recomputed.seq() == seq {
         return Ok(());

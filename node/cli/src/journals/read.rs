@@ -3,10 +3,14 @@
 //! Invariant: lines come in the order of the sequence numbers, without gaps; standard output contains the cluster's entries as the
 //! protobuf JSON of StoredEntry, and nothing else.
 
+use std::os::fd::AsFd;
+use std::time::Duration;
+
 use bytes::Bytes;
 use clap::Args;
 use futures::StreamExt;
-use tercet_proto::client::{Client, EntryStream};
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use tercet_proto::client::{Client, EntryChunks};
 use tercet_proto::json::{from_json, stored_entry_to_json};
 use tercet_proto::v1;
 
@@ -15,9 +19,6 @@ use crate::common::books::consistency;
 use crate::common::connect::EndpointArgs;
 use crate::common::exit::Failure;
 use crate::common::output::Lines;
-
-/// Maximum number of entries that are written before the buffer is flushed.
-const CHUNK_ENTRIES: usize = 512;
 
 /// Arguments of `tercet read`.
 #[derive(Debug, Args)]
@@ -37,7 +38,7 @@ pub(crate) struct ReadArgs {
     /// First seq
     #[arg(long, value_name = "SEQ", default_value_t = 1)]
     from: u64,
-    /// Last seq; the head when the read begins if it is left out
+    /// Last seq; the head when the read begins if it is 0 or left out
     #[arg(long, value_name = "SEQ")]
     to: Option<u64>,
     /// chainHash of the entry before --from, as a line of `tercet read` has it: refused if another entry stands there now
@@ -96,10 +97,10 @@ pub(crate) async fn read(args: ReadArgs) -> Result<(), Failure> {
         durability_class: args.class.number(),
     };
     match (args.class.is_safe(), request.to_seq) {
-        (false, _) => write_entries(client.read(request)).await.map(drop),
+        (false, _) => write_entries(client.read_chunks(request)).await.map(drop),
         (true, 0) => read_what_is_safe(&client, request).await,
         (true, to) => tokio::select! {
-            written = write_entries(client.read(request)) => written.map(drop),
+            written = write_entries(client.read_chunks(request)) => written.map(drop),
             never = watch_sites(&client, &args.journal, to) => match never {},
         },
     }
@@ -109,7 +110,7 @@ pub(crate) async fn read(args: ReadArgs) -> Result<(), Failure> {
 async fn read_what_is_safe(client: &Client, request: v1::ReadRequest) -> Result<(), Failure> {
     let journal = client.get_journal(&request.journal, request.consistency()).await?;
     let before = request.from_seq.saturating_sub(1);
-    let last = write_entries(client.read(request)).await?.unwrap_or(before);
+    let last = write_entries(client.read_chunks(request)).await?.unwrap_or(before);
     tell_of_waiting(&journal.name, last, journal.head.map_or(0, |head| head.seq));
     Ok(())
 }
@@ -126,25 +127,36 @@ pub(crate) async fn tail(args: TailArgs) -> Result<(), Failure> {
         after_chain_hash: args.after.unwrap_or_default(),
         durability_class: args.class.number(),
     };
-    let entries = client.tail(request);
+    let entries = client.tail_chunks(request);
     tokio::select! {
         written = write_entries(entries) => written.map(drop),
         never = watch_sites(&client, &args.journal, u64::MAX), if args.class.is_safe() => match never {},
+        () = reader_gone(std::io::stdout()) => Ok(()),
         interrupted = tokio::signal::ctrl_c() => {
             interrupted.map_err(|error| Failure::failed(format!("cannot catch signals: {error}")))
         }
     }
 }
 
+/// Completes when `output` is a pipe that has lost its reader. On a quiet journal no write would notice that.
+async fn reader_gone(output: impl AsFd) {
+    while !is_broken(&output) {
+        tokio::time::sleep(Duration::from_millis(250)).await;
+    }
+}
+
+fn is_broken(output: &impl AsFd) -> bool {
+    let mut polled = [PollFd::new(output, PollFlags::empty())];
+    poll(&mut polled, Some(&Timespec::default())).is_ok() && polled[0].revents().contains(PollFlags::ERR)
+}
+
 /// Returns the seq of the last entry.
-async fn write_entries(entries: EntryStream) -> Result<Option<u64>, Failure> {
+async fn write_entries(mut chunks: EntryChunks) -> Result<Option<u64>, Failure> {
     let (mut lines, mut last) = (Lines::new(), None);
     // Entries that have arrived together are flushed together, so a reader of a tail gets them without delay.
-    let mut chunks = entries.ready_chunks(CHUNK_ENTRIES);
     while let Some(chunk) = chunks.next().await {
-        for entry in chunk {
-            let entry = entry?;
-            let text = stored_entry_to_json(&entry).map_err(|error| Failure::failed(error.to_string()))?;
+        for entry in &chunk? {
+            let text = stored_entry_to_json(entry).map_err(|error| Failure::failed(error.to_string()))?;
             lines.line(&text)?;
             last = Some(entry.seq);
         }
@@ -161,6 +173,15 @@ mod tests {
     struct Cli {
         #[command(subcommand)]
         verb: crate::Verb,
+    }
+
+    #[tokio::test]
+    async fn a_reader_that_goes_is_noticed_without_a_write() {
+        let (reader, writer) = std::io::pipe().unwrap();
+        let mut gone = Box::pin(super::reader_gone(writer));
+        assert!(futures::poll!(&mut gone).is_pending());
+        drop(reader);
+        tokio::time::timeout(std::time::Duration::from_secs(20), gone).await.unwrap();
     }
 
     /// Regression: without --from, `read --after` compared the hash with the first entry's predecessor and reported another history, and

@@ -74,7 +74,7 @@ Examples:
   tercet drill run node/drills/zone-loss.toml --observe
   tercet drill run node/drills/zone-off.toml --out reports/plug
 
-Writes report.json and report.html, and their digest into the journal _drills. Ctrl-C ends the drill and its faults.
+Writes report.json and report.html, and the digest of report.json into the journal _drills. Ctrl-C ends the drill and its faults.
 In an external step, the drill says what to switch off, and watches: only people can end that fault.
 Exit code 3: a check has failed, and nothing was done. Exit code 5: the drill was aborted or has failed.")]
 pub(crate) struct RunArgs {

@@ -35,6 +35,10 @@ impl Filling {
         if self.bytes + more > READ_MESSAGE_BYTES && !self.entries.is_empty() {
             return false;
         }
+        // Entries are large, and a list that doubles would move them all several times. The first few tell how many will fit.
+        if self.entries.len() == 16 {
+            self.entries.reserve_exact(16 * READ_MESSAGE_BYTES / self.bytes);
+        }
         self.bytes += more;
         self.entries.push(entry);
         true
