@@ -107,6 +107,7 @@ pub struct Report {
 #[derive(Debug)]
 pub struct Acknowledgements {
     times: Vec<u64>,
+    session_ends: Vec<u64>,
     begin: u64,
     end: u64,
 }
@@ -114,7 +115,7 @@ pub struct Acknowledgements {
 impl Acknowledgements {
     /// Collects the acknowledgements of a history.
     pub fn of(history: &History) -> Self {
-        let mut times = Vec::new();
+        let (mut times, mut session_ends) = (Vec::new(), Vec::new());
         let (mut begin, mut end) = (u64::MAX, 0);
         for operation in &history.operations {
             begin = begin.min(operation.invoked);
@@ -122,14 +123,16 @@ impl Acknowledgements {
             let Some((t, outcome)) = &operation.returned else { continue };
             end = end.max(*t);
             // The ends of sessions are small and of class `city`, so they may pass while no payment does.
-            if let (Call::Append { entries, .. }, Outcome::Appended { .. }) = (&operation.call, outcome)
-                && !entries.iter().all(|entry| entry.key.starts_with(crate::workload::SESSION_END))
-            {
-                times.push(*t);
+            if let (Call::Append { entries, .. }, Outcome::Appended { .. }) = (&operation.call, outcome) {
+                if entries.iter().all(|entry| entry.key.starts_with(crate::workload::SESSION_END)) {
+                    session_ends.push(*t);
+                } else {
+                    times.push(*t);
+                }
             }
         }
         times.sort_unstable();
-        Self { times, begin: begin.min(end), end }
+        Self { times, session_ends, begin: begin.min(end), end }
     }
 
     /// The workload's length, in seconds.
@@ -172,6 +175,11 @@ impl Acknowledgements {
     /// How many appends were acknowledged in `from..to`.
     pub fn between(&self, from: u64, to: u64) -> usize {
         self.times.iter().filter(|t| (from..to).contains(*t)).count()
+    }
+
+    /// The same with the ends of sessions.
+    pub(crate) fn all_between(&self, from: u64, to: u64) -> usize {
+        self.between(from, to) + self.session_ends.iter().filter(|t| (from..to).contains(*t)).count()
     }
 
     /// The longest gap between acknowledgements in the whole run, in milliseconds.

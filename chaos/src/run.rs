@@ -351,7 +351,7 @@ fn writes_unmet(
             Some(Writes::Stop) => {
                 // As expected, nothing is acknowledged while it lasts.
                 most = most.map(|most| most + step.lasts.unwrap_or_default());
-                match acknowledgements.between(settled, end) {
+                match acknowledgements.all_between(settled, end) {
                     0 => {}
                     count => unmet.push(format!("{count} appends were acknowledged during {what:?}")),
                 }

@@ -3,7 +3,7 @@
 use super::*;
 
 fn acknowledgements() -> Acknowledgements {
-    Acknowledgements { times: vec![10, 20, 100, 110, 300], begin: 0, end: 320 }
+    Acknowledgements { times: vec![10, 20, 100, 110, 300], session_ends: vec![], begin: 0, end: 320 }
 }
 
 #[test]
@@ -14,7 +14,7 @@ fn gaps_are_found_where_they_touch_the_window() {
     assert_eq!(acks.longest_gap(100, 111), 190);
     assert_eq!(acks.longest_gap(0, 15), 10);
     assert_eq!(acks.longest_gap(301, 320), 20, "to the end of the workload");
-    let none = Acknowledgements { times: vec![], begin: 5, end: 50 };
+    let none = Acknowledgements { times: vec![], session_ends: vec![], begin: 5, end: 50 };
     assert_eq!(none.longest_gap(5, 50), 45);
 }
 
@@ -47,6 +47,7 @@ fn the_end_of_a_session_does_not_show_that_payments_go_on() {
         }
     }
     assert_eq!(Acknowledgements::of(&history).between(0, u64::MAX), 0);
+    assert_ne!(Acknowledgements::of(&history).all_between(0, u64::MAX), 0, "nor have writes stopped");
 }
 
 fn report() -> (Report, crate::history::History) {
