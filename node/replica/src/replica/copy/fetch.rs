@@ -26,6 +26,9 @@ use crate::raft::runtime::run_blocking;
 
 /// How long a piece may take.
 const PIECE_TIMEOUT: Duration = Duration::from_secs(10);
+/// After this time without a piece its node is asked whether it is there, and has as long to answer. A piece holds lanes that the other
+/// groups' copies wait for, and a quorum may need any of these groups.
+const PROBE_INTERVAL: Duration = Duration::from_secs(2);
 /// A file is synced after this many bytes, so that the log's flushes never wait behind much.
 const SYNC_BYTES: u64 = 16 << 20;
 /// The pages of a table that are checked at once.
@@ -310,8 +313,8 @@ impl<'a> Transfer<'a> {
             bytes: u32::try_from(bytes).unwrap_or(u32::MAX),
         };
         let asked = Instant::now();
-        let answer = timeout(PIECE_TIMEOUT, replica.params.peers.fetch_file(node, request)).await;
-        let answer = answer.unwrap_or_else(|_| Err("no answer in time".into())).map_err(Unsent::Silent)?;
+        let answer = replica.params.peers.fetch_file(node, request);
+        let answer = while_there(answer, || self.is_there(node)).await.map_err(Unsent::Silent)?;
         if !answer.declined.is_empty() {
             return Err(Unsent::Declined(answer.declined));
         }
@@ -328,6 +331,13 @@ impl<'a> Transfer<'a> {
             sleep(pause).await;
         }
         Ok(answer)
+    }
+
+    /// Whether a node answers at all, even if it would make no new offer.
+    async fn is_there(&self, node: u64) -> bool {
+        let peers = &self.attempt.replica.params.peers;
+        let header = Some(peers.header(node, self.attempt.group));
+        peers.offer_copy(node, v1::OfferCopyRequest { header, ..Default::default() }).await.is_ok()
     }
 
     /// Gives the file at `path` its final name if it is intact, and removes it otherwise.
@@ -364,6 +374,24 @@ impl<'a> Transfer<'a> {
     }
 }
 
+/// Waits for a piece: long if its node is only slow, and briefly if that does not answer `probe` either.
+async fn while_there<T, Probe: Future<Output = bool>>(
+    piece: impl Future<Output = Result<T, String>>,
+    probe: impl Fn() -> Probe,
+) -> Result<T, String> {
+    let gone = async {
+        sleep(PROBE_INTERVAL).await;
+        while timeout(PROBE_INTERVAL, probe()).await == Ok(true) {
+            sleep(PROBE_INTERVAL).await;
+        }
+    };
+    tokio::select! {
+        biased;
+        answer = piece => answer,
+        _ = timeout(PIECE_TIMEOUT, gone) => Err("no answer in time".into()),
+    }
+}
+
 /// Checks a table in steps, because it may be very large. Its name states its id.
 async fn is_table_intact(folder: Arc<dyn Folder>, path: String) -> bool {
     let Ok(Ok(table)) = run_blocking(move || Table::open_unlisted(folder, &path)).await else { return false };
@@ -373,6 +401,33 @@ async fn is_table_intact(folder: Arc<dyn Folder>, path: String) -> bool {
             Ok((Ok(false), unfinished)) => check = unfinished,
             Ok((Ok(true), _)) => return true,
             Ok((Err(_), _)) | Err(_) => return false,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_slow_node_is_waited_for_and_a_lost_one_is_not() {
+        const NEVER: u64 = 1_000;
+        // In seconds: when the piece arrives, when its node falls silent, and when the wait ends.
+        for (arrives, falls_silent, expected) in [
+            (9, NEVER, Ok(9)),
+            (3, 0, Ok(3)),
+            (NEVER, 0, Err(4)),
+            (NEVER, 3, Err(6)),
+            (NEVER, NEVER, Err(10)),
+        ] {
+            let began = Instant::now();
+            let now = || began.elapsed().as_secs();
+            let piece = async {
+                sleep(Duration::from_secs(arrives)).await;
+                Ok(now())
+            };
+            let probe = || async { now() < falls_silent || std::future::pending().await };
+            assert_eq!(while_there(piece, probe).await.map_err(|_| now()), expected);
         }
     }
 }
