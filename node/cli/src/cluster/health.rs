@@ -19,7 +19,7 @@ use self::report::Report;
 use crate::common::checks;
 use crate::common::connect::EndpointArgs;
 use crate::common::exit::{Exit, Failure};
-use crate::common::output::print;
+use crate::common::output::{print, printable, warn};
 use crate::common::views::{self, NodeView};
 
 /// The variant of [`Exit`] that has the number of "unknown".
@@ -36,7 +36,7 @@ Examples:
 Asks every node, and changes nothing. Name an endpoint in each zone. It waits a few seconds for an election, or for a voter that catches up.
 
 Exit codes:
-  0   safe: every class of payments is accepted, every voter has caught up, and any one zone may be lost
+  0   safe: every class of payments is accepted, every voter has caught up, and class city survives the loss of any one zone
   1   degraded: payments are accepted, but a voter is missing, or class geo goes without the remote site
   2   refused: some class of payments is not accepted
   3   unknown: no node answers, or the leader does not, or the command line is wrong
@@ -102,11 +102,28 @@ async fn ask(args: &HealthArgs) -> Result<Report, Failure> {
         nodes.extend(added);
         (safety, views) = views::confirmed(&client, &nodes).await;
     }
+    warn_of_damage(&views);
     let without = (!args.without.is_empty()).then(|| named(&nodes, &args.without)).transpose()?;
     // An evacuated zone may be stopped at any moment.
     let evacuated =
         checks::evacuated(&views).map(|zone| checks::nodes_of(&safety, &zone)).unwrap_or_default();
     Ok(Report::new(safety, views, without.map(|named| &named | &evacuated)))
+}
+
+/// New payments do not depend on old records, so damage there changes no verdict.
+fn warn_of_damage(views: &[NodeView]) {
+    for view in views {
+        let groups = view.status.iter().flat_map(|status| &status.groups);
+        if groups
+            .flat_map(|group| &group.archive)
+            .any(|archive| archive.holes > 0 || archive.damaged_units > 0)
+        {
+            warn(&format!(
+                "{} has damaged or lost records in its archive: see `tercet status`",
+                printable(&view.info.name)
+            ));
+        }
+    }
 }
 
 /// The leader of group 0, if a group has a member that the views lack.
