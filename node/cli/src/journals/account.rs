@@ -449,7 +449,10 @@ async fn report(
     let (role, status) =
         (rule.role().as_str_name().to_lowercase(), rule.status().as_str_name().to_lowercase());
     let by = format!("by seq {} of {}", receipt.seq, printable(&which.journal));
-    let state = if account.changed_seq > receipt.seq {
+    let state = if let Some((tie, name)) = Tie::of(&rule) {
+        let relation = if tie == Tie::Alias { "is another name of" } else { "may send for" };
+        format!("{} {relation} {}; {by}", printable(name), printable(&rule.participant))
+    } else if account.changed_seq > receipt.seq {
         format!("{role} account; {by}; since seq {} it is {status}, {limits}", account.changed_seq)
     } else {
         format!("{status}, {limits}; {role} account; {by}")
