@@ -85,7 +85,10 @@ fn main() -> ExitCode {
         Ok(Verdict::Pass) => ExitCode::SUCCESS,
         Ok(Verdict::Violation) => ExitCode::from(EXIT_VIOLATION),
         Err(error) => {
-            output::notice(format!("tercet-chaos: {error:#}"));
+            // Some errors quote their cause.
+            let mut causes: Vec<String> = error.chain().map(ToString::to_string).collect();
+            causes.dedup_by(|cause, effect| effect.ends_with(cause.as_str()));
+            output::notice(format!("tercet-chaos: {}", causes.join(": ")));
             ExitCode::from(EXIT_HARNESS)
         }
     }

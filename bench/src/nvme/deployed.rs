@@ -304,8 +304,7 @@ fn obstacle(leader: Option<&v1::GroupStatus>, class: Class) -> Option<String> {
         _ if class == Class::City => None,
         None => Some("class geo may be degraded, since the leader's status cannot be read".to_owned()),
         Some(geo) if geo.degraded => Some("class geo is degraded".to_owned()),
-        Some(geo) => (!geo.unreachable.is_empty())
-            .then(|| format!("class geo cannot be reached ({})", geo.unreachable)),
+        Some(geo) => (!geo.unreachable.is_empty()).then(|| geo.unreachable.clone()),
     }
 }
 
