@@ -201,6 +201,7 @@ fn the_first_fault_is_named() {
         (changed("T1", "T\n1"), "CH16"),
         (changed("</TxId>", "</TxId><UETR>7E2CE700-0000-4000-A000-000000000101</UETR>"), ""),
         (changed("</TxId>", "</TxId><UETR>7e2ce700-0000-1000-8000-000000000101</UETR>"), "CH16"),
+        (changed("</TxId>", "</TxId><UETR>7e2ce700-0000-4000-c000-000000000101</UETR>"), "CH16"),
         (changed("<DbtrAgt>", &format!("{}<DbtrAgt>", agent("InstgAgt", "<Nm>Bank</Nm>"))), "RC03"),
         (changed("CdtrAgt", "Cdtr"), "RC04"),
     ] {
@@ -244,11 +245,26 @@ fn returns_and_statuses_name_their_payment() {
 }
 
 #[test]
+fn only_a_return_that_says_so_and_lists_nothing_gives_back_a_whole_message() {
+    for (root, flag, listed, expected) in [
+        ("PmtRtr", "true", "", true),
+        ("PmtRtr", "1", "", true),
+        ("PmtRtr", "false", "", false),
+        ("PmtRtr", "true", "<TxInf><RtrId>R1</RtrId></TxInf>", false),
+        ("FICdtTrf", "true", "", false),
+    ] {
+        let text = format!("<{root}><GrpHdr><GrpRtr>{flag}</GrpRtr></GrpHdr>{listed}</{root}>");
+        assert_eq!(read(&text)[0].group_return().is_some(), expected, "{text}");
+    }
+}
+
+#[test]
 fn an_entry_is_split_only_into_details_with_their_own_amounts() {
     assert_eq!(
         rows(STATEMENT),
         ["a||2026-01-05|400|||", "|b|2026-01-05|100|||", "c||2026-01-06|500|||", "|||7|||"]
     );
+    assert_eq!(rows(STATEMENT.replace(">7<", ">0<"))[3], "|||0|||", "a statement may show zero");
     let message = read(STATEMENT).remove(0);
     let sides: Vec<_> =
         message.transactions().map(|one| format!("{} {}", one.detail(), one.status)).collect();

@@ -239,6 +239,7 @@ mod tests {
             ("CCCCCNGZ", Some("c")),
             ("BANK\u{a0}A", Some("spaced")),
             ("10310000001", None),
+            ("AAAACNBJ Leasing", None),
             ("CITIBANKLDN", None),
             ("TERCET", None),
             ("工商银行", None),
@@ -261,6 +262,25 @@ mod tests {
             ("BBBBCNSH", "AAAACNBJ", false),
         ] {
             assert_eq!(example_banks().may_send(sender, bank), may, "{sender} for {bank}");
+        }
+    }
+
+    #[test]
+    fn earlier_payments_are_looked_for_under_all_names_and_accounts_of_a_bank() {
+        let banks = example_banks();
+        let accounts: HashSet<_> = banks.accounts_of("1002").collect();
+        assert_eq!(accounts, ["a-old", "a-1", "a-2", "1001"].into());
+        assert!(banks.declared().any(|name| name == "1002"));
+        // Whether it is its participant's own name, an undeclared branch, and of a participant with aliases.
+        for (bank, expected) in [
+            ("AAAACNBJXXX", [true, false, true]),
+            ("AAAACNBJ001", [true, false, false]),
+            ("AAAACNBJ002", [false, true, true]),
+            ("1001", [false, false, true]),
+            ("ZZZZCNBJ001", [true, false, false]),
+        ] {
+            let found = [banks.is_own_name(bank), banks.is_undeclared_branch(bank), banks.has_aliases(bank)];
+            assert_eq!(found, expected, "{bank}");
         }
     }
 }

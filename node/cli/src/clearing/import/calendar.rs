@@ -113,13 +113,18 @@ mod tests {
 
     #[test]
     fn a_few_early_payments_begin_no_journal() {
-        let cases: [(&[(&str, u64)], bool); 7] = [
+        let cases: [(&[(&str, u64)], bool); 12] = [
             (&[("2026-01-05", 1)], false),
             (&[("2025-01-05", 1), ("2026-01-05", 1)], true),
             (&[("2025-12-05", 1), ("2025-12-06", 1), ("2026-01-05", 3)], true),
             (&[("2026-01-05", 1), ("2026-01-15", 50)], true),
             (&[("2026-01-02", 1), ("2026-01-05", 500)], false),
             (&[("2026-02-13", 40), ("2026-02-24", 50)], false),
+            (&[("2026-01-05", 1), ("2026-01-19", 1)], false),
+            (&[("2026-01-05", 1), ("2026-01-20", 1)], true),
+            (&[("2026-01-05", 1), ("2026-01-09", 9)], false),
+            (&[("2026-01-05", 1), ("2026-01-10", 9)], true),
+            (&[("2026-01-05", 1), ("2026-01-10", 8)], false),
             (&[("2026-01-05", 2), ("2062-01-05", 1)], false),
         ];
         for (payments, is_outlying) in cases {
@@ -147,5 +152,16 @@ mod tests {
                 sent
             );
         }
+    }
+
+    #[test]
+    fn the_last_business_date_is_not_closed_and_only_sessions_roll_it() {
+        let (friday, today) = (date("2026-01-09"), Some(date("2026-01-12")));
+        assert_eq!(plus_days(friday, 3), today);
+        let mut calendar = Calendar { today, ..Calendar::default() };
+        assert!(calendar.is_closed(friday) && calendar.roll_closed_days().is_err());
+        (calendar.previous, calendar.first_seqs) = (Some(friday), Some([1, 1]));
+        assert!(!calendar.is_closed(friday) && calendar.roll_closed_days().is_ok());
+        assert_eq!(Some(calendar.entry_date(friday)), today);
     }
 }

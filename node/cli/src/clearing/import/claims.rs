@@ -106,3 +106,40 @@ impl Claims {
         rivals.map(|(claimed, _)| *claimed).collect()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use tercet_iso20022::message::{MessageType, Transaction};
+
+    use super::super::entries::example_draft;
+    use super::super::input::example;
+    use super::*;
+
+    fn draft(tx_id: &'static str, uetr: &'static str) -> Draft<'static> {
+        example_draft(MessageType::Pacs008, "M", Transaction { tx_id, uetr, ..example() })
+    }
+
+    /// The values are those of another implementation of SHA-256.
+    #[test]
+    fn claims_never_change() {
+        let note = claim([draft("T1", "")].iter(), example().date.unwrap());
+        assert_eq!(hex(&note.payload), "42c8629134b3aca0ca4af519ec29a48a01cb1ac7dbc6cb1ac7dbc6");
+        assert_eq!(note.key, "import-claim-2026-01-05-21e1a1f36538394e522d7500f691fcd7");
+        assert_eq!((note.kind(), &*note.business_date), (Kind::Note, "2026-01-05"));
+        assert_eq!(note.references.unwrap().transaction_id, "import-claim-2026-01-05");
+    }
+
+    #[test]
+    fn the_later_of_two_twins_waits_until_the_earlier_key_is_taken() {
+        let [other, mut first, mut second] = [draft("T2", ""), draft("T1", ""), draft("T1", "u")];
+        let mut claims = Claims::default();
+        claims.open(5, &claim([&other, &first].into_iter(), first.date), None);
+        claims.open(6, &claim([&second].into_iter(), first.date), Some(&first.marks().collect()));
+        (first.claim, second.claim) = (claims.of(&first), claims.of(&second));
+        assert_eq!([first.claim, second.claim, claims.of(&draft("T3", "u"))], [Some(5), Some(6), None]);
+        assert_eq!(claims.rivals([&first].into_iter()), []);
+        assert_eq!(claims.rivals([&second].into_iter()), [(first.key, 1)]);
+        claims.close((first.key, 1));
+        assert_eq!(claims.rivals([&second].into_iter()), []);
+    }
+}

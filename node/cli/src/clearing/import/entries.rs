@@ -220,8 +220,22 @@ pub(super) fn withhold(draft: &mut Draft<'_>, asked: Option<Payload>, text: &str
     draft.entry.payload = [date, note.as_bytes()].concat().into();
 }
 
+/// The terms of a transaction that is booked on its own date.
+#[cfg(test)]
+pub(super) fn example_terms(it: &Transaction<'_>) -> Terms {
+    Terms { date: it.date.unwrap(), entry_date: it.date.unwrap(), amount: it.amount.unwrap() }
+}
+
+/// The draft of a payment between the example banks.
+#[cfg(test)]
+pub(super) fn example_draft<'a>(kind: MessageType, message_id: &str, payment: Transaction<'a>) -> Draft<'a> {
+    let (terms, banks) = (example_terms(&payment), super::banks::example_banks());
+    Draft::of_payment(kind, message_id, &Instruction::plain(payment), terms, &banks).unwrap()
+}
+
 #[cfg(test)]
 mod tests {
+    use super::super::banks::example_banks;
     use super::super::input::example;
     use super::*;
 
@@ -235,5 +249,51 @@ mod tests {
         assert_eq!(cause("2026-02-01", 2), None);
         assert_eq!(cause("2026-01-04", 2), Some(Cause::FutureDate));
         assert_eq!(cause("2026-01-05", 3), Some(Cause::OtherDigits));
+    }
+
+    #[test]
+    fn a_payment_of_an_unknown_bank_is_at_most_looked_up() {
+        let (a, b) = ("AAAACNBJ", "BBBBCNSH");
+        let key_of_a = example_draft(MessageType::Pacs008, "M", example()).key;
+        // The first agent that it names, its banks, and its bar and former key.
+        for (first, debited_agent, credited_agent, expected) in [
+            (a, a, b, Ok((None, None))),
+            ("Z", "Z", b, Err(Cause::UnknownPayer)),
+            (a, a, "Z", Err(Cause::UnknownPayee)),
+            (a, a, "CITIBANKLDN", Ok((Some(Cause::UnknownPayee), None))),
+            (a, "Z", b, Ok((Some(Cause::UnknownPayer), Some(key_of_a)))),
+            ("TERCET", a, b, Ok((None, None))),
+        ] {
+            let mut it = Instruction::plain(Transaction { debited_agent, credited_agent, ..example() });
+            it.addressed[0] = first;
+            let draft =
+                Draft::of_payment(MessageType::Pacs008, "M", &it, example_terms(&it), &example_banks());
+            assert_eq!(draft.map(|it| (it.bar, it.former_key)), expected, "{it:?}");
+        }
+    }
+
+    #[test]
+    fn a_return_pays_back_between_the_accounts_of_its_payment_and_keeps_its_bar() {
+        let paid = Paid { key: "p".into(), debited: "a-2".into(), credited: "b-1".into(), ..Paid::default() };
+        let back = Transaction { clearing_system_reference: "C", ..example() };
+        let back = Instruction { objection: Some(Cause::OtherSender), ..Instruction::plain(back) };
+        let Draft { entry, bar, marks, .. } =
+            Draft::of_return("M", &back, example_terms(&back), &paid, &example_banks());
+        let postings: Vec<_> = entry.postings.iter().map(|it| (&*it.account, it.side(), it.amount)).collect();
+        assert_eq!(postings, [("b-1", Side::Debit, 100), ("a-2", Side::Credit, 100)]);
+        assert_eq!((entry.kind(), bar), (Kind::Reversal, back.objection));
+        assert_eq!(marks, [Some(Mark::of(&["return", "p", "100"])), None]);
+        assert_eq!(entry.references.unwrap().clearing_system_reference, "C");
+    }
+
+    #[test]
+    fn the_keys_of_a_group_return_do_not_depend_on_the_order_of_its_payments() {
+        let paid = Paid::default();
+        let key = |position, returned| {
+            let back = Instruction { returned, ..Instruction::plain(Transaction { position, ..example() }) };
+            Draft::of_return("M", &back, example_terms(&back), &paid, &example_banks()).key
+        };
+        assert_eq!(key(1, Some(&paid)), key(2, Some(&paid)));
+        assert_ne!(key(1, None), key(2, None));
     }
 }

@@ -120,6 +120,7 @@ mod tests {
             ("2026-01-05T09:00:00", "2", "1.07", "CNY", Ok(2)),
             ("2026-01-06T09:00:00", "0", "0.5", "CNY", Ok(1)),
             ("", "2", "1.07", "CNY", Err(Cause::SeveralPayments)),
+            ("2026-01-04T09:00:00", "2", "1.07", "CNY", Err(Cause::SeveralPayments)),
             ("2026-01-07T09:00:00", "1", "0.5", "CNY", Err(Cause::NoPayment)),
             ("2026-01-05T09:00:00", "3", "1.07", "CNY", Err(Cause::Disagrees(Detail::Count))),
             ("2026-01-05T09:00:00", "2", "1", "CNY", Err(Cause::Disagrees(Detail::Sum))),
@@ -135,5 +136,18 @@ mod tests {
             let found = of_one_message(payments, &group, &[CurrencySpec::of_iso("CNY").unwrap()]);
             assert_eq!(found.map(|payments| payments.len()), expected, "{group:?}");
         }
+    }
+
+    #[test]
+    fn a_control_sum_adds_currencies_with_different_decimals() {
+        let codes = ["JPY", "CNY"];
+        let payments = codes.map(|code| Paid { minor_units: 5, currency: code.into(), ..Paid::default() });
+        let group =
+            GroupReturn { count: None, sums: [None, Some("5.05")], currency: None, original_created: "" };
+        let currencies = codes.map(|code| CurrencySpec::of_iso(code).unwrap());
+        let found = of_one_message(payments.into(), &group, &currencies).unwrap();
+        assert!(
+            found.iter().map(|it| it.1).eq(currencies.map(|currency| Amount { minor_units: 5, currency }))
+        );
     }
 }

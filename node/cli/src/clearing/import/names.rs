@@ -147,7 +147,17 @@ mod tests {
             assert_eq!(doubted(&[name]), [name]);
         }
         assert_eq!(
-            doubted(&["AAAACNBK", "AAAACNSH001", "X", "10", "100", "工商银行", "Credit Sud", "TBC Bank"]),
+            doubted(&[
+                "AAAACNBK",
+                "AAAACNSH001",
+                "XX",
+                "10",
+                "100",
+                "100XXX",
+                "工商银行",
+                "Credit Sud",
+                "TBC Bank"
+            ]),
             [""; 0]
         );
         assert_eq!(doubted(&["BBBBCNSH", "bbbbcnsh", "Acme", "ACME"]), ["ACME", "Acme", "bbbbcnsh"]);

@@ -204,6 +204,7 @@ mod tests {
     use tercet_iso20022::message::Original;
 
     use super::super::banks::example_banks;
+    use super::super::entries::example_draft;
     use super::super::input::Instruction;
     use super::super::input::example;
     use super::*;
@@ -223,7 +224,7 @@ mod tests {
                 end_to_end_id,
                 instruction_id,
                 message_id,
-                ..Default::default()
+                clearing_system_reference: "C1".into(),
             },
             dates: ["2026-01-04", "2026-01-05"].map(BusinessDate::parse),
             xml: "<CdtTrfTxInf><CdtrAgt><FinInstnId><BIC>YYYYUS33</BIC></FinInstnId></CdtrAgt></CdtTrfTxInf>"
@@ -267,11 +268,15 @@ mod tests {
             ("OrgnlGrpInf/OrgnlMsgId", "D1-5-abcdef", Some(Detail::MessageId)),
             ("OrgnlGrpInf/OrgnlMsgId", "M9", Some(Detail::MessageId)),
             ("OrgnlGrpInf/OrgnlMsgNmId", "pacs.008.001.02", None),
+            ("OrgnlGrpInf/OrgnlMsgNmId", "hvps.111.001.01", None),
             ("OrgnlGrpInf/OrgnlMsgNmId", "MT103", None),
             ("OrgnlGrpInf/OrgnlMsgNmId", "pacs.009.001.08", Some(Detail::MessageType)),
             ("OrgnlInstrId", "I2", Some(Detail::Reference)),
             ("OrgnlEndToEndId", "E2", Some(Detail::Reference)),
             ("OrgnlTxId", "T2", Some(Detail::Reference)),
+            ("OrgnlClrSysRef", "C1", None),
+            ("OrgnlClrSysRef", "0", None),
+            ("OrgnlClrSysRef", "C2", Some(Detail::Reference)),
             ("OrgnlIntrBkSttlmAmt Ccy='CNY'", "100.000", None),
             ("OrgnlIntrBkSttlmAmt Ccy='USD'", "100", Some(Detail::Amount)),
             ("OrgnlTxRef/IntrBkSttlmAmt Ccy='CNY'", "30", Some(Detail::Amount)),
@@ -295,5 +300,37 @@ mod tests {
             );
             assert_eq!(found, expected, "{path} {text}");
         }
+    }
+
+    #[test]
+    fn a_payment_is_told_from_its_cover_by_its_key_or_else_its_parties() {
+        use MessageType::{Pacs008, Pacs009};
+        let of_bank = "<CdtTrfTxInf><Dbtr><FinInstnId><BIC>YYYYUS33</BIC></FinInstnId></Dbtr></CdtTrfTxInf>";
+        for (kind, payer, xml) in [
+            (Pacs009, "1001", ""),
+            (Pacs009, "AAAACNBJ002", of_bank),
+            (Pacs009, "AAAACNBJ002", "<!-- pacs.009 withheld -->"),
+            (Pacs008, "AAAACNBJ002", "<CdtTrfTxInf><Dbtr><Nm>Li</Nm></Dbtr></CdtTrfTxInf>"),
+            (Pacs008, "AAAACNBJ002", ""),
+        ] {
+            let by_tx_id = Key::by_tx_id(kind, payer, paid().dates[0].unwrap(), "T1");
+            for (uetr, key) in [("u", Key::by_uetr(kind, payer, "u")), ("", by_tx_id)] {
+                let mut paid = Paid { key: key.text(2), xml: xml.into(), ..paid() };
+                paid.references.uetr = uetr.into();
+                assert_eq!(paid.message_type(&example_banks()), Some(kind), "{paid:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_payment_has_one_debit_and_one_credit() {
+        let mut entry = example_draft(MessageType::Pacs008, "M", example()).entry;
+        let accounts = |entry| {
+            let paid = Paid::of(v1::StoredEntry { entry: Some(entry), ..Default::default() })?;
+            Some(format!("{}>{}", paid.debited, paid.credited))
+        };
+        assert_eq!(accounts(entry.clone()).as_deref(), Some("a-1>BBBBCNSH"));
+        entry.postings.extend_from_within(..);
+        assert_eq!(accounts(entry), None);
     }
 }

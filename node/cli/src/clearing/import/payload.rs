@@ -92,6 +92,8 @@ mod tests {
             ("", Some(Payload::Hash), Kept::Nothing),
             (xml, Some(Payload::Hash), Kept::Withheld { kind, hash: hash(xml) }),
             (xml, Some(Payload::None), Kept::Withheld { kind, hash: None }),
+            (&large[..60_000], None, Kept::Element(&large[..60_000])),
+            (&large[..32], None, Kept::Element(&large[..32])),
             (&large, None, Kept::Withheld { kind: None, hash: hash(&large) }),
             (&large, Some(Payload::Hash), Kept::Withheld { kind, hash: hash(&large) }),
         ] {
@@ -103,5 +105,10 @@ mod tests {
             withhold(&mut draft, asked, text);
             assert_eq!((Kept::of(transaction_xml(&draft.entry)), asked_date(&draft.entry)), (kept, it.date));
         }
+    }
+
+    #[test]
+    fn a_hash_may_begin_like_an_element() {
+        assert_eq!(Kept::of(&[b'<'; 32]), Kept::Withheld { kind: None, hash: Some([b'<'; 32]) });
     }
 }

@@ -53,3 +53,34 @@ impl Relays {
         self.relays(bank) && self.behind[bank].len() > 1
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::super::input::example;
+    use super::*;
+
+    #[test]
+    fn a_name_that_only_gets_bulks_for_several_others_looks_like_the_house() {
+        // A payment is its paying bank, its InstdAgt and its CdtrAgt.
+        for (payments, method, is_bulk, expected) in [
+            ("AHB AHC", "CLRG", true, [true, true]),
+            ("AHB CHB", "CLRG", true, [true, false]),
+            ("AHB AHC", "CLRG", false, [true, false]),
+            ("AHB AHC", "INDA", true, [false, false]),
+            ("AHB AHC AHH", "CLRG", true, [false, false]),
+            ("AHB AHC HBB", "CLRG", true, [false, false]),
+        ] {
+            let mut relays = Relays::default();
+            for banks in payments.split(' ') {
+                let mut it = Instruction::plain(example());
+                let Instruction { transaction, particulars, .. } = &mut it;
+                (transaction.debited_agent, transaction.credited_agent) = (&banks[..1], &banks[1..2]);
+                particulars.chain.instructed = Some(&banks[1..2]);
+                particulars.chain.creditor_agent = Some(&banks[2..]);
+                (particulars.settlement_method, particulars.is_addressed_by_group) = (method, is_bulk);
+                relays.add(&it);
+            }
+            assert_eq!([relays.relays("H"), relays.looks_like_house("H")], expected, "{payments} {method}");
+        }
+    }
+}

@@ -205,6 +205,7 @@ async fn one_of(
 
 #[cfg(test)]
 mod tests {
+    use super::super::banks::example_banks;
     use super::super::input::example;
     use super::*;
 
@@ -241,5 +242,17 @@ mod tests {
             let found = fitting(&back, [paid()].iter(), &Banks::new(&accounts, "TERCET")).err();
             assert_eq!(found, cause, "{debited_agent} to {credited_agent}");
         }
+    }
+
+    #[test]
+    fn a_payment_is_looked_for_under_each_alias_and_by_the_strongest_references() {
+        let mut back = Transaction { credited_agent: "AAAACNBJ", uetr: "u", end_to_end_id: "E", ..example() };
+        back.original.date = back.date;
+        let keys = possible_keys(&back, &example_banks());
+        for kind in [MessageType::Pacs008, MessageType::Pacs009] {
+            assert!(keys.contains(&(kind, Key::by_uetr(kind, "1001", "u"))));
+            assert!(keys.contains(&(kind, Key::by_tx_id(kind, "1002", back.date.unwrap(), "T1"))));
+        }
+        assert!(searched_references(&back).eq(["u", "T1"]));
     }
 }

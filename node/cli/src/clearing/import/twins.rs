@@ -109,23 +109,15 @@ pub(super) fn judge<'s>(draft: &Draft<'_>, entries: &[&'s v1::StoredEntry], bank
 
 #[cfg(test)]
 mod tests {
-    use tercet_iso20022::message::MessageType::{self, Pacs008, Pacs009};
+    use tercet_iso20022::message::MessageType::{Pacs008, Pacs009};
     use tercet_iso20022::message::Transaction;
     use tercet_proto::canonical::BusinessDate;
 
     use super::super::banks::example_banks;
-    use super::super::entries::Terms;
+    use super::super::claims::void;
+    use super::super::entries::{example_draft as draft, example_terms};
     use super::super::input::{Instruction, example};
     use super::*;
-
-    fn draft(kind: MessageType, message_id: &str, payment: Transaction<'static>) -> Draft<'static> {
-        let terms = Terms {
-            date: payment.date.unwrap(),
-            entry_date: payment.date.unwrap(),
-            amount: payment.amount.unwrap(),
-        };
-        Draft::of_payment(kind, message_id, &Instruction::plain(payment), terms, &example_banks()).unwrap()
-    }
 
     fn stored(entry: v1::Entry, is_refused: bool) -> v1::StoredEntry {
         v1::StoredEntry {
@@ -196,6 +188,49 @@ mod tests {
                 !repeats || ours.marks().any(|mark| booked.marks().any(|other| other == mark)),
                 "{ours:?}"
             );
+        }
+    }
+
+    #[test]
+    fn a_first_answer_stays_and_a_rejected_payment_can_be_resent_eight_times() {
+        let sent = |id, attempt, is_refused| {
+            let mut draft = draft(Pacs008, id, example());
+            draft.set_attempt(attempt);
+            stored(draft.entry, is_refused)
+        };
+        let ours = draft(Pacs008, "M", example());
+        let rejected: Vec<_> = (1..=9).map(|attempt| sent("N", attempt, true)).collect();
+        let resent = [sent("M", 1, true), sent("N", 2, false)];
+        for (entries, expected) in [
+            (&resent[..], Finding::Known(&resent[0])),
+            (&resent[1..], Finding::Duplicate(Cause::KeyTaken)),
+            (&[stored(void((ours.key, 1), ours.date), false)], Finding::Free(2)),
+            (&rejected[..8], Finding::Free(9)),
+            (&rejected, Finding::Duplicate(Cause::KeysUsedUp)),
+        ] {
+            assert_eq!(judge(&ours, &Vec::from_iter(entries), &example_banks()), expected);
+        }
+    }
+
+    #[test]
+    fn a_return_without_an_id_repeats_one_of_the_same_payment_and_amount() {
+        let banks = example_banks();
+        let back = |message_id, return_id, key: &str, minor_units| {
+            let back = Instruction::plain(Transaction { return_id, ..example() });
+            let mut terms = example_terms(&back);
+            terms.amount.minor_units = minor_units;
+            Draft::of_return(message_id, &back, terms, &Paid { key: key.into(), ..Paid::default() }, &banks)
+        };
+        let booked = stored(back("M", "R1", "p", 30).entry, false);
+        for (ours, expected) in [
+            (back("M", "R1", "p", 30), Finding::Known(&booked)),
+            (back("N", "R1", "p", 30), Finding::Duplicate(Cause::KeyTaken)),
+            (back("N", "", "p", 30), Finding::Duplicate(Cause::ReturnedAlike)),
+            (back("N", "R2", "p", 30), Finding::Free(1)),
+            (back("N", "", "q", 30), Finding::Free(1)),
+            (back("N", "", "p", 31), Finding::Free(1)),
+        ] {
+            assert_eq!(judge(&ours, &[&booked], &banks), expected, "{ours:?}");
         }
     }
 }

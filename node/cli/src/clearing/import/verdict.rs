@@ -250,6 +250,7 @@ mod tests {
     fn a_booked_payment_is_changed_only_by_another_date() {
         for (date, status) in [("2026-01-05", "ACSP"), ("", "ACSP"), ("2026-01-06", "ACWC")] {
             assert_eq!(answer(of_receipt(date, None)), (status, ""));
+            assert_eq!(of_receipt(date, None).booking().map(|it| it.seq), Some(1));
         }
     }
 
@@ -281,6 +282,7 @@ mod tests {
             (Cause::NoPayment, ("PDNG", "NARR")),
             (Cause::NotTaken(Reason::AccountsFull), ("PDNG", "NARR")),
             (Cause::NotPaid, ("RJCT", "AGNT")),
+            (Cause::Objection(Objection::Announcement), ("RJCT", "AG03")),
             (Cause::KeyTaken, ("RJCT", "AM05")),
         ] {
             assert_eq!(answer(Verdict::Unrecorded(cause)), expected);

@@ -205,3 +205,27 @@ async fn append_notes(books: &Books, mut notes: &[(usize, v1::Entry)]) -> Result
     }
     Ok(lost)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::super::files::InputFile;
+    use super::super::input::{Reader, Rules};
+    use super::*;
+
+    #[test]
+    fn a_moved_payment_makes_another_version_and_a_spelling_does_not() {
+        let version = |amounts: [&str; 2]| {
+            let [first, second] =
+                amounts.map(|it| format!("<CdtTrfTxInf><IntrBkSttlmAmt>{it}</IntrBkSttlmAmt></CdtTrfTxInf>"));
+            let header = "<GrpHdr><MsgId>M</MsgId><IntrBkSttlmDt>2026-01-05</IntrBkSttlmDt></GrpHdr>";
+            let saved = tempfile::NamedTempFile::new().unwrap();
+            std::fs::write(&saved, format!("<FICdtTrf>{header}{first}{second}</FICdtTrf>")).unwrap();
+            let file = InputFile { path: saved.path().into(), bytes: 0, is_passed_over: false };
+            let parts = Reader::new(Default::default(), Rules::default()).read(&file).unwrap();
+            assert_eq!(indexes_by_key(&parts[0]).len(), 2);
+            hash(&parts[0])
+        };
+        assert_eq!(version(["1", "2"]), version(["1.00", "02"]));
+        assert_ne!(version(["1", "2"]), version(["2", "1"]));
+    }
+}
