@@ -31,6 +31,8 @@ mod sent;
 mod sources;
 mod stages;
 mod step;
+#[cfg(test)]
+mod tests;
 mod waterfall;
 
 use std::path::PathBuf;

@@ -352,3 +352,25 @@ impl<'a> Books<'a> {
         Ok(found)
     }
 }
+
+#[cfg(test)]
+impl Books<'static> {
+    /// Session 2 of journal `j`, a day later, without accounts. Its client is never called.
+    pub(super) fn example(positions: Vec<v1::Position>) -> Self {
+        let client = Client::connect(vec!["unused.invalid:1".into()], Default::default()).unwrap();
+        let currencies =
+            ["CNY", "USD"].map(|code| v1::Currency { code: code.into(), digits: Some(2) }).into();
+        let (name, business_date) = ("j".into(), "2026-01-06".into());
+        Self {
+            client: Box::leak(Box::new(client)),
+            journal: v1::Journal { name, business_date, currencies, ..Default::default() },
+            session: super::tests::session(2, &[]),
+            creation_hash: [7; 32],
+            positions,
+            banks: BTreeMap::new(),
+            houses: Vec::new(),
+            internal: BTreeMap::new(),
+            restored_seq: None,
+        }
+    }
+}

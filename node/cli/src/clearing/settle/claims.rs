@@ -155,3 +155,14 @@ pub(super) fn entries(
     let last = v1::Entry { payload: payload(deed)?, ..note(books, key.to_owned()) };
     Ok(rules.into_iter().enumerate().map(declare).chain(adjustments).chain([last]).collect())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_source_with_any_name_has_an_account_for_what_is_drawn() {
+        assert_eq!(drawn_account(&"f".repeat(58)), format!("drawn:{}", "f".repeat(58)));
+        assert!(drawn_account(&"f".repeat(59)).len() <= MAX_ACCOUNT_BYTES);
+    }
+}

@@ -235,3 +235,29 @@ async fn shortfalls(
     }
     Ok(shortfalls)
 }
+
+#[cfg(test)]
+mod tests {
+    use clap::FromArgMatches;
+
+    use super::*;
+
+    #[test]
+    fn what_is_paid_counts_for_exactly_one_defaulter() {
+        let books = Books::example(Vec::new());
+        for (flags, paid) in [
+            ("--paid 3.00", Some([("A", 300)].into())),
+            ("--defaulter B --paid B=3.00", Some([("A", 0), ("B", 300)].into())),
+            ("--defaulter B --paid 3.00", None),
+            ("--paid B=3.00", None),
+            ("--paid 3.00 --paid A=3.00", None),
+            ("--paid A=-3.00", None),
+        ] {
+            let line = format!("cover 2 --journal j --defaulter A {flags}");
+            let matches =
+                CoverArgs::augment_args(clap::Command::new("cover")).try_get_matches_from(line.split(' '));
+            let args = CoverArgs::from_arg_matches(&matches.unwrap()).unwrap();
+            assert_eq!(defaulters(&args, &Task::example(&args.step, &books)).ok(), paid, "{flags}");
+        }
+    }
+}

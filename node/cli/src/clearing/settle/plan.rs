@@ -278,6 +278,7 @@ mod tests {
             (nets([100]), 1),
             (nets((1..=250).flat_map(|amount| [amount * 3, -amount])), 4),
             (nets([huge, -huge + 1, -1]), 1),
+            (nets([-1, -huge, huge + 1]), 1),
             (nets([-huge]), 47),
         ] {
             let entries = SUBJECT.final_entries(&nets, "HOUSE", ("R1", 0));
@@ -343,5 +344,28 @@ mod tests {
         ] {
             assert_ne!(uetr(other, "A", 1), first);
         }
+    }
+
+    /// The central bank must recognise an instruction that a later version repeats.
+    #[test]
+    fn ids_are_the_same_in_every_version() {
+        assert_eq!(SUBJECT.message_id(Which::Leg(0, Leg::PayIn)), "025df91a929b09a81ebc339654832a78");
+        assert_eq!(SUBJECT.notice_id("", "A"), "12b10fddeac73734d424d9d3e65df4a7");
+        for (which, id) in [
+            (Which::Leg(0, Leg::PayIn), "c745a23e3671818e8dd6ca4739dd2296"),
+            (Which::Leg(1, Leg::PayIn), "e63f8fb166b3f8704bfc0e837e0bda49"),
+            (Which::Cover(1), "cf96b7f5f01b83782bb4d848b55d4834"),
+        ] {
+            assert_eq!(SUBJECT.transfers_of(which, "A", -1, "H")[0].id, id);
+        }
+    }
+
+    #[test]
+    fn a_final_after_a_retraction_is_no_repetition() {
+        let [first, again] =
+            [0, 1].map(|count| SUBJECT.final_entries(&nets([1]), "H", ("R1", count)).remove(0));
+        assert_eq!([first.key, again.key], ["settle-3-CNY-final-1", "settle-3-CNY-final-again-1-1"]);
+        assert_ne!(first.references, again.references);
+        assert_eq!(first.references.unwrap().end_to_end_id, "R1");
     }
 }

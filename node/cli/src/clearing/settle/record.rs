@@ -260,3 +260,53 @@ impl Record {
         self.shortfalls_of(bank).pop()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::super::claims::note;
+    use super::super::tests::{cover, session};
+    use super::*;
+
+    fn stored(entry: v1::Entry) -> v1::StoredEntry {
+        v1::StoredEntry { entry: Some(entry), ..Default::default() }
+    }
+
+    #[test]
+    fn prepared_keeps_its_terms() {
+        let books = Books::example(Vec::new());
+        let sent = vec![[("A".into(), i128::MIN)].into()];
+        let terms = Terms { value_date: Some("2026-01-07".into()), created_us: Some(1), sent };
+        assert_eq!(Terms::of(&stored(terms.entry(books.subject("CNY")).unwrap())), terms);
+        assert!(Terms::default().entry(books.subject("CNY")).unwrap().payload.is_empty());
+    }
+
+    #[test]
+    fn only_booked_notes_and_corrections_of_the_session_are_its_steps() {
+        let (books, deed) = (Books::example(Vec::new()), cover("A", 0, Vec::new()));
+        let note = v1::Entry { payload: payload(&deed).unwrap(), ..note(&books, "note".into()) };
+        let stage = |currency, stage, reference| stored(books.subject(currency).entry("", stage, reference));
+        let found = [
+            stored(note.clone()),
+            stage("CNY", Stage::Retracted, "R1"),
+            stage("CNY", Stage::Corrected, "R2"),
+            stage("USD", Stage::Retracted, "R3"),
+            stage("CNY", Stage::Final, "R4"),
+            v1::StoredEntry { refused: Some(Default::default()), ..stored(note.clone()) },
+            stored(v1::Entry { key: "payment".into(), kind: Kind::Payment.into(), ..note }),
+        ];
+        let steps = found.into_iter().filter_map(|one| Step::of(one, books.subject("CNY"))).collect();
+        let record = Record { steps, used: 7, ..Record::default() };
+        assert_eq!(record.covers().map(|(_, step, _)| step.key()).collect::<Vec<_>>(), ["note"]);
+        let references = record.retractions().chain(record.corrections()).map(|(_, _, reference)| reference);
+        assert_eq!(references.collect::<Vec<_>>(), ["R1", "R2"]);
+        assert_eq!(record.next_step(), "step-8");
+    }
+
+    #[test]
+    fn only_final_settles() {
+        for stage in [Stage::Prepared, Stage::Final] {
+            let record = Record { settlement: session(2, &[stage]).settlements.pop(), ..Record::default() };
+            assert_eq!(record.settled().is_some(), stage == Stage::Final);
+        }
+    }
+}

@@ -162,3 +162,31 @@ async fn plan(
     }
     Ok((Repay { value_date, bank: bank.clone(), amount, reference: args.reference.clone(), parts }, more))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::super::tests::{cover, repay};
+    use super::super::waterfall::Tier;
+    use super::*;
+
+    #[test]
+    fn a_bank_owes_all_its_covers_less_its_own_repayments() {
+        let fund = |amount| Part { tier: Tier::Fund, name: "fund".into(), keeper: None, amount };
+        let own = |amount| Part { tier: Tier::Collateral, name: "of-A".into(), ..fund(amount) };
+        let record = Record::default()
+            .with(cover("A", 900, vec![fund(100)]))
+            .with(cover("A", 850, vec![own(20), fund(30)]))
+            .with(cover("D", 993, vec![fund(7)]))
+            .with(repay("A", vec![fund(40)]))
+            .with(repay("D", vec![fund(7)]));
+        assert_eq!(record.shortfall_of("A").unwrap().amount(), 150);
+        assert_eq!(owed_for(&record, "A"), [own(20), fund(90)]);
+        assert_eq!(sum(&owed_for(&record, "A")), 110);
+        assert_eq!(owed_for(&record, "D"), []);
+    }
+
+    #[test]
+    fn a_reference_is_the_same_however_it_is_typed() {
+        assert_eq!(plain(" rtgs-1 "), "RTGS-1");
+    }
+}

@@ -147,6 +147,7 @@ fn short_by(account: &v1::Account, currency: &str, payout: i128) -> Result<Optio
 
 #[cfg(test)]
 mod tests {
+    use super::super::tests::session;
     use super::*;
 
     #[test]
@@ -172,5 +173,20 @@ mod tests {
             };
             assert_eq!(short_by(&account, "CNY", payout).unwrap(), short, "{account:?}");
         }
+    }
+
+    #[test]
+    fn a_risk_refuses_without_anyway() {
+        assert!(accept(&["a risk".into()], false).is_err());
+        assert!(accept(&[], false).is_ok());
+    }
+
+    #[test]
+    fn settlements_by_hand_are_sought_behind_the_last_earlier_settled_session() {
+        use Stage::{Final, Prepared};
+        let stages = [&[Final][..], &[Final], &[Final, Prepared], &[], &[Final], &[Final]];
+        let sessions: Vec<_> = (1..).zip(stages).map(|(number, stages)| session(number, stages)).collect();
+        assert_eq!(recent_sessions(&sessions, 1), sessions);
+        assert_eq!(recent_sessions(&sessions, 5), &sessions[2..]);
     }
 }

@@ -260,3 +260,11 @@ fn step_of(record: &Record, which: Which) -> Option<&super::record::Step> {
     let repayments = record.repayments().map(|(number, step, _)| (Which::Repay(number), step));
     covers.chain(repayments).find(|(other, _)| *other == which).map(|(_, step)| step)
 }
+
+#[cfg(test)]
+impl<'a> Task<'a> {
+    pub(super) fn example(args: &'a StepArgs, books: &'a Books<'a>) -> Self {
+        let (record, found, sent) = Default::default();
+        Self { args, books, currency: "CNY", record, found, sent }
+    }
+}

@@ -201,6 +201,7 @@ mod tests {
     #[test]
     fn the_largest_remainders_get_the_last_units() {
         assert_eq!(split(10, &[1, 2, 4]), [1, 3, 6]);
+        assert_eq!(split(200, &[2, 1]), [133, 67]);
         assert_eq!(split(i64::MAX, &[i64::MAX, i64::MAX]), [i64::MAX / 2 + 1, i64::MAX / 2]);
     }
 
