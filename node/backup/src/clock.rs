@@ -45,6 +45,7 @@ mod tests {
         for (case, others, correction) in [
             ("alone", &[][..], 0),
             ("all agree", &[900, -40_000, 7], 0),
+            ("all agree within a second", &[-900_000, -40_000], 0),
             ("this one is ahead", &[-HOUR, -HOUR], -HOUR),
             ("this one is behind", &[HOUR, HOUR, HOUR], HOUR),
             ("a node is ahead", &[HOUR, 0], 0),

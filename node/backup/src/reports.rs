@@ -114,4 +114,22 @@ mod tests {
             assert_eq!(reports.watched().map(|known| known.key_id).collect::<Vec<_>>(), watched, "{case}");
         }
     }
+
+    #[test]
+    fn a_store_is_judged_by_its_own_youngest_report() {
+        for (case, reported, expected) in [
+            ("in order", &[("a", 1, 5, 5), ("a", 1, 7, 7)][..], Some(7)),
+            ("a late report", &[("a", 1, 7, 7), ("a", 1, 5, 8)], Some(7)),
+            ("the clock was set back", &[("a", 1, 7, 7), ("a", 1, 5, 5)], Some(5)),
+            ("a copy is ahead", &[("a", 1, 5, 5), ("b", 1, 7, 7)], Some(5)),
+            ("only copies", &[("b", 1, 5, 5), ("c", 1, 7, 7)], Some(7)),
+            ("another backup", &[("a", 2, 5, 5)], None),
+        ] {
+            let mut reports = Reports::default();
+            for &(url, key_id, at_us, now_us) in reported {
+                reports.note(Report { url: url.into(), key_id, at_us, ..Report::default() }, now_us);
+            }
+            assert_eq!(reports.of("a", 1).map(|known| known.at_us), expected, "{case}");
+        }
+    }
 }

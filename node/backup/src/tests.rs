@@ -1,7 +1,9 @@
 //! Whole backups, in a store that fails and loses objects.
 
+mod checkpoints;
 mod doubles;
 mod model;
+mod points;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -232,14 +234,20 @@ fn a_new_backup_is_announced_once_and_a_repair_adds_no_key() {
 }
 
 #[test]
-fn a_lost_point_shows_also_if_its_round_wrote_only_a_unit() {
-    let (memory, store) = Memory::store();
-    let mut history = fill(&store);
-    history.cut(0);
-    let lost = round(&mut writer(&store), &mut history).unwrap().point.name;
-    memory.objects().remove(&format!("{CLUSTER}/{lost}"));
-    let (repository, verified) = (open(&store), open(&store).verify(&mut |_| {}).unwrap());
-    assert_eq!((verified.unnamed_records, repository.records_beyond(&verified.newest[0]).unwrap()), (1, 1));
+fn a_lost_point_shows_whether_its_round_wrote_a_unit_or_a_tail() {
+    for grow in [History::cut, |history: &mut History, group| history.append(group, 1)] {
+        let (memory, store) = Memory::store();
+        let mut history = fill(&store);
+        grow(&mut history, 0);
+        let lost = round(&mut writer(&store), &mut history).unwrap().point;
+        assert_eq!(open(&store).records_beyond(&lost), Ok(0));
+        memory.objects().remove(&format!("{CLUSTER}/{}", lost.name));
+        let (repository, verified) = (open(&store), open(&store).verify(&mut |_| {}).unwrap());
+        assert_eq!(
+            (verified.unnamed_records, repository.records_beyond(&verified.newest[0]).unwrap()),
+            (1, 1)
+        );
+    }
 }
 
 #[test]
@@ -256,10 +264,10 @@ fn an_object_under_another_name_is_damaged() {
 fn a_writer_fills_a_store_that_has_lost_everything() {
     let (memory, store) = Memory::store();
     let (mut history, mut writer) = (fill(&store), writer(&store));
-    round(&mut writer, &mut history).unwrap();
+    let former = round(&mut writer, &mut history).unwrap().key_id;
     memory.objects().clear();
-    let Round { point, damage, .. } = round(&mut writer, &mut history).unwrap();
-    assert_eq!((damage, damaged(&store)), (vec![], vec![]));
+    let Round { point, damage, key_id, .. } = round(&mut writer, &mut history).unwrap();
+    assert_eq!((damage, damaged(&store), key_id), (vec![], vec![], former));
     assert_restores(&open(&store), &point, &history);
 }
 
@@ -294,6 +302,28 @@ fn a_lost_unit_is_not_mistaken_for_its_twin_of_another_epoch() {
 }
 
 #[test]
+fn a_lost_tail_is_not_written_again_with_the_records_of_another_epoch() {
+    let (memory, store) = Memory::store();
+    let mut history = fill(&store);
+    let lost = memory.names("/0/50-51");
+    memory.objects().remove(&lost[0]);
+    history.take_over([51, 1]);
+    writer(&store).repair(&history.view(), &mut history).unwrap();
+    assert_eq!(damaged(&store), lost);
+}
+
+#[test]
+fn a_round_is_not_whole_while_it_lacks_objects_that_the_nodes_cannot_give_and_names_each() {
+    let (memory, store) = Memory::store();
+    let mut history = fill(&store);
+    let lost = [memory.names("/0/50-51"), memory.names("/units/0/40-")].concat();
+    memory.objects().retain(|name, _| !lost.contains(name));
+    history.lost = Some(crate::Unit { last: 50, ..history.units(0)[2] });
+    let Round { damage, is_whole, .. } = round(&mut writer(&store), &mut history).unwrap();
+    assert_eq!((Vec::from_iter(damage.into_iter().map(|found| found.object)), is_whole), (lost, false));
+}
+
+#[test]
 fn a_wrong_or_missing_key_changes_nothing() {
     let (memory, store) = Memory::store();
     let mut history = fill(&store);
@@ -318,6 +348,25 @@ fn of_writers_that_begin_at_once_only_those_go_on_that_can_read_each_other() {
         let written = round(&mut Writer::new(store.clone(), keys(&[second]), CUTS), &mut history);
         assert_eq!((written.is_ok(), memory.names("/keys/").len()), (goes_on, 1 + usize::from(goes_on)));
         assert_eq!(damaged(&store), [""; 0]);
+    }
+}
+
+#[test]
+fn a_restored_cluster_takes_over_the_originals_key_only_if_it_gets_some_of_its_keys_and_no_other() {
+    for (given, opening, takes_over) in [
+        (&[1][..], &[1, 2, 3][..], true),
+        (&[1, 2, 3], &[1, 2, 3], false),
+        (&[1, 4], &[1, 4], false),
+        (&[4], &[4], false),
+    ] {
+        let ((_, store), restored) = (Memory::store(), crate::ClusterId([2; 16]));
+        Writer::new(store.clone(), keys(&[1, 2, 3]), CUTS).prepare(CLUSTER).unwrap();
+        let mut writer = Writer::new(store.clone(), keys(given), CUTS);
+        writer.succeed(&open(&store)).unwrap();
+        writer.prepare(restored).unwrap();
+        let with = |secret| Repository::open(&store, restored, &keys(&[secret]));
+        assert_eq!(Vec::from_iter((1..=4).filter(|secret| with(*secret).is_ok())), opening);
+        assert_eq!(with(given[0]).unwrap().key_ids() == open(&store).key_ids(), takes_over, "{given:?}");
     }
 }
 
@@ -406,13 +455,16 @@ fn a_prune_spares_a_writer_and_a_reader_and_leaves_only_what_the_newest_point_na
 }
 
 #[test]
-fn tails_stay_while_the_unit_that_replaces_them_is_damaged() {
-    let (memory, store) = Memory::store();
-    let unit = format!("{CLUSTER}/{}", fill(&store).units(0)[0].name(0));
-    memory.flip(&unit, 100);
-    let before = memory.objects().clone();
-    assert_eq!(open(&store).prune(i64::MAX, false).unwrap().damage[0].object, unit);
-    assert_eq!(*memory.objects(), before);
+fn tails_stay_while_an_object_that_replaces_them_is_damaged() {
+    for part in ["/units/0/0-", "/0/50-51"] {
+        let (memory, store) = Memory::store();
+        fill(&store);
+        let name = memory.names(part).remove(0);
+        memory.flip(&name, 100);
+        let before = memory.objects().clone();
+        assert_eq!(open(&store).prune(i64::MAX, false).unwrap().damage[0].object, name);
+        assert_eq!(*memory.objects(), before);
+    }
 }
 
 /// `golden/` is a backup of the first release, and is never written again. Every later one reads it, and writes the same content.

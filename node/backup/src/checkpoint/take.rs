@@ -118,6 +118,8 @@ impl Repository {
 #[cfg(test)]
 mod tests {
     use tercet_storage::LogRecord;
+    use tercet_storage::folder::{Folder as _, SimFolder};
+    use tercet_storage::table::TableWriter;
 
     use super::*;
     use crate::checkpoint::CheckpointName;
@@ -148,6 +150,21 @@ mod tests {
         ] {
             let due = is_due(had.map(newest).as_ref(), Size { entries, last_hole }, days * 86_400_000_000);
             assert_eq!(due, expected, "{had:?}, {entries}, {last_hole:?}, {days}");
+        }
+    }
+
+    #[test]
+    fn each_part_of_a_table_has_exactly_its_pages_wherever_the_nodes_pieces_end() {
+        let folder = std::sync::Arc::new(SimFolder::new(0));
+        let mut writer = TableWriter::create(folder.clone(), "table", TableId(1), 0).unwrap();
+        writer.push_mark(0, 1, 1, b"mark").unwrap();
+        writer.finish().unwrap();
+        let table = folder.read("table").unwrap();
+        let mut read =
+            |_, at| Ok(table.iter().copied().skip(usize::try_from(at).unwrap()).take(1_000).collect());
+        for offset in [0, PAGE_BYTES] {
+            let part = Part { name: String::new(), offset: offset as u64, bytes: PAGE_BYTES as u64 };
+            assert_eq!(gather(&part, Some(TableId(1)), &mut read).unwrap(), table[offset..][..PAGE_BYTES]);
         }
     }
 }

@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::Bytes;
-use tercet_storage::archive::{Cluster, Codec, Cuts, Start, TermSpan, UnitBuilder, UnitId};
+use tercet_storage::archive::{Cluster, Codec, Cuts, Start, TermSpan, UnitBuilder, UnitId, with_holes};
 use tercet_storage::folder::{Folder as _, SimFolder};
 use tercet_storage::table::{TableId, TableWriter};
 use tercet_storage::{GroupId, LogPoint, LogRecord};
@@ -122,6 +122,8 @@ pub(super) struct History {
     pub(super) logs: [Vec<LogRecord>; 2],
     /// Whether its nodes have written the units that are due.
     pub(super) has_archived: bool,
+    /// Records of group 0, not its first, that every node has lost. If they are exactly a unit, a node gives it as a hole.
+    pub(super) lost: Option<Unit>,
     time_us: i64,
 }
 
@@ -146,6 +148,7 @@ impl History {
             epoch,
             logs: Default::default(),
             has_archived: true,
+            lost: None,
             time_us: 1_798_315_200_000_000,
         };
         (0..2).for_each(|group| history.append(group, 1));
@@ -255,7 +258,16 @@ impl Log for History {
 
     fn read(&mut self, group: GroupId, first: u64, last: u64) -> Result<Vec<LogRecord>> {
         let wanted = self.logs[group as usize].iter().filter(|record| (first..=last).contains(&record.index));
-        let records: Vec<_> = wanted.take(7).cloned().collect();
+        let is_lost =
+            |index| group == 0 && self.lost.is_some_and(|unit| (unit.first..=unit.last).contains(&index));
+        let records: Vec<_> = wanted.take_while(|record| !is_lost(record.index)).take(7).cloned().collect();
         if records.is_empty() { Err(BackupError::Source("not applied".into())) } else { Ok(records) }
+    }
+
+    fn unit_with_holes(&mut self, group: GroupId, unit: &Unit) -> Result<Option<Vec<u8>>> {
+        let Some(Unit { first, last, id }) = self.lost.filter(|lost| lost == unit) else { return Ok(None) };
+        let (previous, origin) = (self.unit_at(group, first - 1)?.unwrap().id, self.read(group, 0, 0)?.pop());
+        let start = Start { cluster: Cluster::named(&self.cluster.0), group, first, previous, origin };
+        Ok(Some(with_holes(&[], start, id, &[TermSpan { term: self.epoch.number, first, last }]).unwrap().0))
     }
 }
