@@ -44,6 +44,10 @@ impl<'a> Amount<'a> {
         let first = text.find(|letter: char| letter.is_ascii_digit() || matches!(letter, '.' | ','))?;
         let last = text.rfind(|letter: char| letter.is_ascii_digit())?;
         let (before, figures, after) = (&text[..first], text.get(first..=last)?, &text[last + 1..]);
+        // The point of `kr.500` may end an abbreviation.
+        if figures.starts_with(['.', ',']) && before.ends_with(char::is_alphabetic) {
+            return None;
+        }
         // `1.200,-` has no cents, and shows its mark.
         let dash = [",--", ".--", ",-", ".-"].into_iter().find(|dash| after.starts_with(dash));
         let (figures, after) =

@@ -118,6 +118,7 @@ fn an_amount_is_exact_or_refused() {
         ".e-2",
         "1x2",
         "1/2",
+        "EUR.25",
         "5.1.2026",
     ] {
         assert_eq!(amounts(&[text], "EUR", None), Err(Cause::NotAmount), "{text}");
