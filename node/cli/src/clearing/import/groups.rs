@@ -74,7 +74,10 @@ fn of_one_message(mut payments: Vec<Paid>, group: &GroupReturn<'_>, currencies: 
     let created = group.original_created.get(..10).and_then(BusinessDate::parse);
     // A message settles on the day on which it is made, or later.
     payments.retain(|paid| paid.dates.iter().any(|date| *date >= created));
-    if messages(&payments) > 1 && payments.iter().any(|paid| paid.dates[0] == created) {
+    // Payments of later days may be the rest of the same message. Only a count or a sum shows that they are not.
+    let has_totals =
+        group.count.is_some_and(|count| count.parse() != Ok(0)) || group.sums.iter().any(Option::is_some);
+    if has_totals && messages(&payments) > 1 && payments.iter().any(|paid| paid.dates[0] == created) {
         payments.retain(|paid| paid.dates[0] == created);
     }
     match messages(&payments) {
@@ -119,6 +122,9 @@ mod tests {
         for (original_created, count, total, currency, expected) in [
             ("2026-01-05T09:00:00", "2", "1.07", "CNY", Ok(2)),
             ("2026-01-06T09:00:00", "0", "0.5", "CNY", Ok(1)),
+            ("2026-01-05T09:00:00", "2", "", "CNY", Ok(2)),
+            ("2026-01-05T09:00:00", "0", "1.07", "CNY", Ok(2)),
+            ("2026-01-05T09:00:00", "0", "", "CNY", Err(Cause::SeveralPayments)),
             ("", "2", "1.07", "CNY", Err(Cause::SeveralPayments)),
             ("2026-01-04T09:00:00", "2", "1.07", "CNY", Err(Cause::SeveralPayments)),
             ("2026-01-07T09:00:00", "1", "0.5", "CNY", Err(Cause::NoPayment)),
@@ -128,7 +134,7 @@ mod tests {
         ] {
             let group = GroupReturn {
                 count: Some(count),
-                sums: [Some(total), None],
+                sums: [Some(total).filter(|it| !it.is_empty()), None],
                 currency: Some(currency),
                 original_created,
             };
