@@ -145,7 +145,13 @@ impl Repository {
         }
         for (&group, &reached) in &reached {
             let dir = self.path(format_args!("tails/{epoch}/{group}"));
-            let is_needless = |(first, last)| last <= reached && !named.contains(&(group, first, last));
+            // A tail may be the last copy of what a unit has lost.
+            let holed = self.marked_units(group)?;
+            let is_needless = |(first, last)| {
+                last <= reached
+                    && !named.contains(&(group, first, last))
+                    && !holed.iter().any(|unit| first <= unit.last && unit.first <= last)
+            };
             self.store.batches(&dir, |batch| {
                 let needless = batch.iter().filter(|(name, _)| range(name).is_some_and(is_needless));
                 let (names, sizes): (Vec<_>, Vec<u64>) =

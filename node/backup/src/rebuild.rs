@@ -8,6 +8,7 @@ use tercet_storage::{GroupId, LogPoint};
 use crate::error::{BackupError, Damage, Result, sift};
 use crate::name::{EpochName, PointName, Unit, tail_name};
 use crate::point::{GroupPoint, Point, Tail, check_of};
+use crate::records::Follow;
 use crate::repository::{Fetched, Repository};
 
 /// Ranges that follow each other from `next` to the end of the last of `tails`. One that is not among those stands for a gap.
@@ -77,17 +78,37 @@ impl Repository {
         Ok(GroupPoint { last: LogPoint { term: 0, index }, tally: 0, unit, tails, last_crc: 0, units_sum: 0 })
     }
 
-    fn newest_unit(&self, epoch: EpochName, group: GroupId, tails: &[(u64, u64)]) -> Result<Option<Unit>> {
+    /// The units from a record on that the points of earlier epochs lead to.
+    fn units_of_ended(&self, epoch: EpochName, group: GroupId, from: u64) -> Result<Vec<Unit>> {
+        let mut units = Vec::new();
+        for ended in self.epochs()?.into_iter().filter(|other| other.number < epoch.number) {
+            let newest = self.newest_good_point(ended)?.0.and_then(|it| it.groups.get(group as usize)?.unit);
+            let chain = sift(self.chain(group, newest, from, Follow::Ids))?;
+            units.extend(chain.into_iter().flat_map(|chain| chain.units).chain(newest));
+        }
+        Ok(units)
+    }
+
+    pub(crate) fn newest_unit(
+        &self,
+        epoch: EpochName,
+        group: GroupId,
+        tails: &[(u64, u64)],
+    ) -> Result<Option<Unit>> {
         let (units, epochs) = (Vec::from_iter(self.units(group)?.into_keys()), self.known_epochs()?);
-        if units.is_empty() || epochs == [epoch] {
-            return Ok(units.into_iter().max_by_key(|unit| unit.last));
+        // An epoch that was given up leaves its units behind.
+        let is_unforked = epochs == [epoch] && units.is_sorted_by(|one, next| one.last < next.first);
+        if units.is_empty() || is_unforked && epoch.number <= 1 {
+            return Ok(units.last().copied());
         }
         let unknown = || {
             let why = format!("no tail of group {group} tells which units are those of epoch {epoch}");
             BackupError::from(Damage { why, ..Damage::missing(self.path(format_args!("points/{epoch}"))) })
         };
         let intact = tails.iter().rev().find_map(|range| self.fetch_tail(epoch, group, *range).transpose());
-        let Fetched { head, plain, .. } = intact.transpose()?.ok_or_else(unknown)?;
+        let Some(Fetched { head, plain, .. }) = intact.transpose()? else {
+            return if is_unforked { Ok(units.last().copied()) } else { Err(unknown()) };
+        };
         let mut newest = units.iter().copied().find(|unit| unit.id == head.start.previous);
         if epochs.last() != Some(&epoch) {
             return Ok(newest);
@@ -99,7 +120,10 @@ impl Repository {
         };
         let own = last_of(&head, &plain, head.last);
         for unit in units.iter().filter(|unit| unit.last >= head.last) {
-            let read = self.fetch_unit(group, unit)?;
+            let read = match sift(self.fetch_unit(group, unit))? {
+                Err(_) if self.units_of_ended(epoch, group, head.last)?.contains(unit) => continue,
+                read => read?,
+            };
             let follows = |before: Unit| before.last >= head.last && before.id == read.head.start.previous;
             if newest.is_some_and(follows)
                 || (own.is_some() && last_of(&read.head, &read.plain, head.last) == own)

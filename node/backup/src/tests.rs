@@ -2,6 +2,7 @@
 
 mod checkpoints;
 mod doubles;
+mod mishaps;
 mod model;
 mod points;
 

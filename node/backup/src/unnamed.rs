@@ -1,8 +1,8 @@
 //! Finds tails and units that no point names. They show a round that was interrupted, or a point that is lost.
 //!
-//! Invariant: it only lists names.
+//! Invariant: it only reads.
 
-use crate::error::Result;
+use crate::error::{Result, sift};
 use crate::name::{EpochName, range};
 use crate::point::{GroupPoint, Point};
 use crate::repository::Repository;
@@ -17,12 +17,13 @@ impl Repository {
         Ok(end)
     }
 
-    /// The only epoch, and the number of records that a group's units hold. `None` after a takeover: a unit's name does not show its epoch.
+    /// The only epoch, and the number of records that its units of a group hold. `None` if there are several epochs.
     pub(crate) fn units_end(&self, group: u32) -> Result<Option<(EpochName, u64)>> {
         let mut epochs = self.epochs_of("points")?;
         epochs.extend(self.epochs_of("tails")?);
         let Some(only) = epochs.pop_first().filter(|_| epochs.is_empty()) else { return Ok(None) };
-        Ok(self.units(group)?.keys().map(|unit| (only, unit.last + 1)).max())
+        let tails = Vec::from_iter(self.tail_ranges(only, group)?);
+        Ok(sift(self.newest_unit(only, group, &tails))?.ok().flatten().map(|unit| (only, unit.last + 1)))
     }
 
     /// How many records the objects of a point's epoch hold beyond it.

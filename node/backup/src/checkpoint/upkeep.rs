@@ -104,7 +104,17 @@ impl Repository {
         let Some(newest) = names.last().copied() else { return Ok(Amount::default()) };
         let indexes: Vec<u64> = names.iter().map(|name| name.index).collect();
         let hole_ends: Vec<u64> = self.marked_units(group)?.iter().map(|unit| unit.last).collect();
-        let doomed = needless(&indexes, reached, &hole_ends);
+        let mut doomed = needless(&indexes, reached, &hole_ends);
+        // A takeover may have dropped the records of the newest, and goes on from an older one.
+        for later in self.epochs()?.into_iter().filter(|other| other.number > epoch.number) {
+            if !doomed.is_empty()
+                && let (Some(point), _) = self.newest_good_point(later)?
+            {
+                let inherited =
+                    self.checkpoints_before(&point, group)?.into_iter().rfind(|it| it.epoch == epoch);
+                doomed.retain(|index| inherited.is_none_or(|it| it.index != *index));
+            }
+        }
         let (doomed, mut kept): (Vec<_>, Vec<_>) =
             names.into_iter().partition(|name| doomed.contains(&name.index));
         if let (Some(oldest), Some(heir)) =
