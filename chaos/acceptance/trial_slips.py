@@ -139,6 +139,22 @@ def second_default(node: Any, dir: Path) -> None:
     agree(central, banks, {}, {})
 
 
+def failing_fund(node: Any, dir: Path) -> None:
+    """A fund's keeper does not pay it in. What is left in that fund covers nothing."""
+    j, central = Journal(node, dir, "keeper", named("A", "B", "C")), CentralBank(HOUSE, 0)
+    j.tercet("account", "declare", "line", "--role", "internal", "--participant", "FUNDCNBJ", "--currency", "CNY", "--floor=-0.50")
+    (j.dir / "shares.csv").write_text("participant,share\nB,1\n")
+    j.append(pay("A", "C", 20))
+    j.close(1)
+    j.tercet("settle", "prepare", 1, "--out", "rtgs")
+    central.can_pay = {"A": 0, "FUNDCNBJ": 0}
+    for defaulter in ("A", "FUNDCNBJ"):
+        central.read(j.dir.glob("rtgs/*"))
+        j.tercet("settle", "cover", 1, "--from", "line", "--share", "shares.csv", "--out", "rtgs", "--defaulter", defaulter)
+    central.read(j.dir.glob("rtgs/*"))
+    assert (+central.cash, -central.cash) == ({"C": 20}, {"B": 20}), central.cash
+
+
 def restore(original: Named, dir: Path) -> None:
     j, central, banks = (Journal(original["a1"], dir, "paid", named("A", "B", "C")), CentralBank(HOUSE, 0), Readers())
     backups = Backups(dir / "backups")
@@ -261,7 +277,7 @@ def trial(dir: Path) -> None:
     with Named(dir, "original", VOTERS) as original:
         original.run_voters()
         original.raised()
-        for story in (value_dates, wrong_finals, second_default, mistyped_cover):
+        for story in (value_dates, wrong_finals, second_default, failing_fund, mistyped_cover):
             story(original["a1"], dir)
         restore(original, dir)
 

@@ -1,7 +1,7 @@
 //! `tercet settle cover`: others pay what a bank has not paid in, so that its session can be settled.
 //!
 //! Invariants: a bank's covers in a session and currency add up to what it was instructed to pay less what it has paid; no
-//! defaulter shares in a loss; positions never change.
+//! defaulter shares in a loss, or pays in a fund; positions never change.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -176,11 +176,28 @@ async fn shortfalls(
         return Err(refused(Reason::SettledAlready, why));
     }
     let (mut survivors, stopped) = (Weights::new(), books.stopped());
+    let has_defaulted = |bank: &str| -> Result<bool, Failure> {
+        Ok(paid.contains_key(bank)
+            || record.shortfall_of(bank).is_some()
+            || !covered_debts(books, bank)?.is_empty())
+    };
+    for source in &mut sources {
+        if let Some(keeper) = &source.keeper
+            && has_defaulted(keeper)?
+        {
+            source.holds = 0;
+            found.doubts.push(format!(
+                "{} gives nothing, because {} would pay it in, and has defaulted",
+                quote(&source.account),
+                quote(keeper)
+            ));
+        }
+    }
     for (bank, weight) in weights.into_iter().filter(|(bank, _)| !paid.contains_key(bank.as_str())) {
-        if record.shortfall_of(&bank).is_none() && covered_debts(books, &bank)?.is_empty() {
-            survivors.insert(bank, weight);
-        } else {
+        if has_defaulted(&bank)? {
             found.doubts.push(format!("{} takes no share, because it has defaulted itself", quote(&bank)));
+        } else {
+            survivors.insert(bank, weight);
         }
     }
     let (all, positions, mut shortfalls) =
@@ -207,7 +224,10 @@ async fn shortfalls(
         };
         let forgotten: Vec<String> =
             books.internal.iter().filter(is_pledged).map(|(name, _)| name.clone()).collect();
-        for one in super::sources::sources(books, currency, &forgotten)?.iter().filter(|one| one.holds > 0) {
+        for one in super::sources::sources(books, currency, &forgotten)?
+            .iter()
+            .filter(|one| one.holds > 0 && one.keeper.is_none())
+        {
             let (account, holds) = (quote(&one.account), books.money(one.holds, currency));
             found
                 .doubts
