@@ -177,6 +177,18 @@ def what_needs_anyway(node: Any, dir: Path) -> None:
     j.settle(3)
 
 
+def payouts_add_up(node: Any, dir: Path) -> None:
+    """A prepared payout counts against the cap, although a later session is settled already."""
+    j = Journal(node, dir, "waiting", named("A", "B", "C", "D"), cap=100)
+    for session, payment in enumerate([pay("A", "B", 100), pay("D", "C", 1), pay("C", "B", 100)], 1):
+        j.append(payment)
+        j.close(session)
+    j.tercet("settle", "prepare", 1, "--out", "rtgs")
+    j.settle(2)
+    j.append(pay("B", "D", 200))
+    j.refused('"B" 1.00 CNY beyond its cap', "settle", "prepare", 3, "--out", "rtgs")
+
+
 def many_and_odd(node: Any, dir: Path) -> None:
     """500 banks, names that look like markup or paths, a bank with two accounts, and a position above 2^63."""
     odd = ["=1+1", "<b>&", "../x", "..", "bank", "BANK", "工商银行"]
@@ -261,7 +273,7 @@ def takeover(cluster: Any, dir: Path) -> None:
 
 def trial(dir: Path) -> None:
     with Cluster(dir / "cluster", rtt_ms={"a-b": 1.0, "a-c": 10.0, "b-c": 10.0}) as cluster:
-        for story in (second_day, what_needs_anyway, many_and_odd, amendments_and_fates):
+        for story in (second_day, what_needs_anyway, payouts_add_up, many_and_odd, amendments_and_fates):
             story(cluster["a1"], dir)
         takeover(cluster, dir)
     if not SCHEMAS.is_dir():

@@ -1,6 +1,6 @@
 //! Finds what speaks against sending instructions: payouts beyond a cap, and settlements by hand.
 //!
-//! Both look back to the newest earlier session that is settled. Whoever settled that has judged what came before it.
+//! The search for the latter goes back to the newest earlier session that is settled. Whoever settled that has judged what came before it.
 
 use tercet_proto::text::quote;
 use tercet_proto::v1;
@@ -54,7 +54,7 @@ pub(super) async fn risks(
         risks.extend(settled_by_hand(books, recent, account, currency).await?);
     }
     if has_caps {
-        risks.extend(beyond_caps(books, recent, currency, nets).await?);
+        risks.extend(beyond_caps(books, sessions, currency, nets).await?);
     }
     Ok(risks)
 }
@@ -104,13 +104,13 @@ async fn settled_by_hand(
 /// The payouts of other sessions that are PREPARED count, too: their instructions are out.
 async fn beyond_caps(
     books: &Books<'_>,
-    recent: &[v1::Session],
+    sessions: &[v1::Session],
     currency: &str,
     nets: &Nets,
 ) -> Result<Vec<String>, Failure> {
     let mut payouts: Nets =
         nets.iter().filter(|(_, net)| **net > 0).map(|(name, net)| (name.clone(), *net)).collect();
-    let others = recent.iter().filter(|session| session.number != books.session.number);
+    let others = sessions.iter().filter(|session| session.number != books.session.number);
     for other in others.filter(|session| stage_in(session, currency) == Stage::Prepared) {
         let (_, positions) = books.client.positions(&books.journal.name, other.number).await?;
         for (name, net) in books.by_account(other, &positions, currency).await? {
