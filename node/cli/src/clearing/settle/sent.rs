@@ -38,6 +38,8 @@ pub(super) struct Read {
     transfers: BTreeSet<Instructed>,
     /// A transaction that was added to a file, or doubled in it, leaves the header's count or sum wrong.
     is_faulty: bool,
+    /// Two copies of it have different transactions.
+    has_versions: bool,
     pub(super) date: Option<String>,
     pub(super) created_us: Option<i64>,
 }
@@ -109,6 +111,7 @@ impl Sent {
     }
 
     fn add(&mut self, books: &Books<'_>, message: &Message) {
+        let mut copies = BTreeMap::<_, Read>::new();
         for one in message.transactions().filter(|_| message.kind == MessageType::Pacs009) {
             let subject = books.subject(one.currency);
             let ids = || Which::all().map(|which| (subject.message_id(which), which)).collect();
@@ -117,12 +120,21 @@ impl Sent {
             let digits = u8::try_from(digits_of(&books.journal, one.currency)).unwrap_or(0);
             let amount = minor_units(one.amount_text, digits).ok().map(i64::unsigned_abs);
             let (debtor, creditor) = (as_read(one.debited_agent), as_read(one.credited_agent));
-            let read = self.messages.entry(one.currency.to_owned()).or_default().entry(*which).or_default();
+            let read = copies.entry((one.currency, *which)).or_default();
             read.transfers.insert(Instructed { uetr: one.uetr.to_owned(), debtor, creditor, amount });
             read.is_faulty |= message.fault.is_some();
             read.date = BusinessDate::parse(one.date_text).map(|date| date.to_string());
             let created = OffsetDateTime::parse(message.created(), &Rfc3339).ok();
             read.created_us = created.and_then(|at| i64::try_from(at.unix_timestamp_nanos() / 1_000).ok());
+        }
+        for ((currency, which), mut read) in copies {
+            let messages = self.messages.entry(currency.to_owned()).or_default();
+            if let Some(earlier) = messages.remove(&which) {
+                read.has_versions = earlier.has_versions || earlier.transfers != read.transfers;
+                read.is_faulty |= earlier.is_faulty;
+                read.transfers.extend(earlier.transfers);
+            }
+            messages.insert(which, read);
         }
     }
 
@@ -188,6 +200,9 @@ impl Sent {
             None => match undue.last() {
                 Some(sent) => {
                     Some(format!("there is an instruction for {}, and no such {what}", words(sent)))
+                }
+                None if read.has_versions => {
+                    Some(format!("the {label} message in {currency} is there in two versions"))
                 }
                 None => read
                     .is_faulty

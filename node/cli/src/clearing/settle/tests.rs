@@ -221,7 +221,7 @@ fn after_a_restore_only_the_difference_from_the_sent_files_is_instructed() {
 
     let is_refused =
         |folders: &[_]| Sent::read(&restored, folders).unwrap().rounds(&restored, "CNY").is_err();
-    write(&restored, &Record::default(), &other);
+    write(&books(&[&before[..], &[("C", 30), ("D", -30)]].concat()), &Record::default(), &other);
     assert!(is_refused(&[first.clone(), other]), "two versions");
     let names = ["j-2-CNY-pay-in.pacs009.xml", "j-2-CNY-pay-out.pacs009.xml"];
     names.iter().for_each(|name| std::fs::remove_file(both.join(name)).unwrap());
