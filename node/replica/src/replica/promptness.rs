@@ -103,8 +103,12 @@ pub(super) fn judge(voters: &BTreeSet<u64>, reports: &BTreeMap<u64, Report>) -> 
             verdict.sound.insert(node);
         }
     }
-    // Where all are slow, none is to blame.
-    if verdict.sound.is_empty() { Verdict::default() } else { verdict }
+    // Where most are slow, none is to blame: the others are prompt only because they have least to do.
+    if verdict.sound.is_empty() || 2 * verdict.slow.len() > voters.len() {
+        Verdict::default()
+    } else {
+        verdict
+    }
 }
 
 #[cfg(test)]
@@ -140,7 +144,7 @@ mod tests {
     fn a_voter_is_slow_only_if_another_would_do_better() {
         // Row i is what node i says of the nodes 1 to 5: late probes, or `-` for no answer. An empty row is no report.
         type Ids = &'static [u64];
-        let cases: [(&str, [&str; 5], Ids, Ids); 9] = [
+        let cases: [(&str, [&str; 5], Ids, Ids); 10] = [
             ("all is well", ["00000"; 5], &[], &[1, 2, 3, 4, 5]),
             (
                 "1 is starved and does not notice",
@@ -152,6 +156,7 @@ mod tests {
             ("the uplink of zone a", ["00999", "00999", "99000", "99000", "99000"], &[1, 2], &[3, 4, 5]),
             ("the line in the city", ["00990", "00990", "99000", "99000", "00000"], &[], &[1, 2, 3, 4, 5]),
             ("all are busy", ["99999"; 5], &[], &[]),
+            ("all but 4 are busy", ["09909", "90909", "99009", "00000", "99900"], &[], &[]),
             ("1 is busiest", ["09999", "90444", "94044", "94404", "94440"], &[], &[]),
             (
                 "1 is cut off, which is Raft's matter",
