@@ -13,7 +13,7 @@ patient=()
 width_of() {
     case $1 in
         # These measure pauses or rates.
-        trial_switchover | trial_attacks) echo "$lanes" ;;
+        trial_switchover | trial_attacks | trial_audit) echo "$lanes" ;;
         trial_grpc | trial_monitoring) echo 1 ;;
         *) echo 2 ;;
     esac
@@ -78,7 +78,7 @@ run_trial() { in_lanes "$(width_of "$1")" check "$1"; }
 # Whether a scenario has failed only by being slow or by changes of the leader, which a busy machine can cause. What breaks a guarantee, or
 # ends a node, is no such failure.
 is_only_slow() {
-    is_scenario "$1" && awk '/^NOT MET +(RTO of|the leader changed|[0-9]+ appends were acknowledged; at least)/ { slow = 1; next }
+    is_scenario "$1" && awk '/^NOT MET +(RTO of|the leader changed|leadership has not moved within|[0-9]+ appends were acknowledged; at least)/ { slow = 1; next }
         /^(VIOLATED|NOT MET|tercet-chaos:)/ { broken = 1 }
         END { exit !slow || broken }' "$scratch/$1.out"
 }

@@ -54,12 +54,9 @@ class Bank(Cluster):
         for unit in range(count):
             for request in range(requests):
                 self.append([f"{name}-{unit}-{request}-{n}" for n in range(entries)])
+            # Asked first, because the nodes may append records of their own behind the cut.
+            cut = self.leader().group().last_index + 1
             wait_for("a cut", lambda: self.leader().command("archive", "cut")[0])
-        self.archived()
-
-    def archived(self):
-        """Waits until every running node has purged all that the leader has cut."""
-        cut = self.leader().group().last_index
         for node in self.running():
             wait_for(f"{node.name} archives", lambda node=node: bool(units(node)) and span(units(node)[-1])[1] >= cut)
 
