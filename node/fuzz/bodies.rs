@@ -10,17 +10,17 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use prost::Message;
-use tercet_node::ledger::{
+use tercet_ledger::ledger::{
     Command, CommandView, IndexFault, KeyIndex, Ledger, Pair, ProposalBuilder, ProposalHeader, ProposalView,
 };
-use tercet_node::raft::codec::{
-    decode_membership, decode_vote, encode_membership, encode_vote, entry_from_wire, entry_to_wire,
-    from_record, log_id_from_wire, log_id_to_wire, to_record, vote_from_wire, vote_to_wire,
-};
-use tercet_node::raft::snapshot::{decode_meta, decode_pairs, encode_meta, encode_pairs};
 use tercet_proto::canonical::{BusinessDate, CurrencySpec, JournalSettings};
 use tercet_proto::topology::Topology;
 use tercet_proto::v1::{DurabilityClass, PeerAppendRequest, PeerLogEntry};
+use tercet_replica::raft::codec::{
+    decode_membership, decode_vote, encode_membership, encode_vote, entry_from_wire, entry_to_wire,
+    from_record, log_id_from_wire, log_id_to_wire, to_record, vote_from_wire, vote_to_wire,
+};
+use tercet_replica::raft::snapshot::{decode_meta, decode_pairs, encode_meta, encode_pairs};
 use tercet_storage::LogRecord;
 
 /// The group of the bodies.
@@ -49,7 +49,7 @@ pub(crate) fn record(bytes: &[u8]) {
         LogRecord { index: 7, term: 3, leader: 2, tag: *tag, payload: Bytes::copy_from_slice(payload) };
     if let Ok(entry) = from_record(record.clone()) {
         let again = to_record(entry, 2).expect("it was encoded");
-        let is_blank = *tag == tercet_node::raft::codec::TAG_BLANK;
+        let is_blank = *tag == tercet_replica::raft::codec::TAG_BLANK;
         assert!(again == record || (is_blank && again.payload.is_empty()), "{again:?}");
     }
 }

@@ -3,6 +3,8 @@
 
 #[path = "../../fuzz/bodies.rs"]
 mod bodies;
+#[path = "../../../storage/fuzz/corpus.rs"]
+mod corpus;
 
 use proptest::prelude::*;
 use prost::Message;
@@ -43,6 +45,7 @@ fn mutated(valid: &[u8], rng: &mut StdRng) -> Vec<u8> {
 
 /// Runs a body over variations of each valid input, so many of each.
 fn run(valid: &[Vec<u8>], each: u64, body: impl Fn(&[u8])) {
+    corpus::seed(std::any::type_name_of_val(&body), valid);
     for (number, valid) in (0..).zip(valid) {
         body(valid);
         (0..valid.len().min(2_000)).for_each(|cut| body(&valid[..cut]));

@@ -2,6 +2,8 @@
 
 #[path = "../../fuzz/bodies.rs"]
 pub(crate) mod bodies;
+#[path = "../../fuzz/corpus.rs"]
+mod corpus;
 
 use bytes::Bytes;
 use rand::rngs::StdRng;
@@ -48,6 +50,7 @@ fn mutated(valid: &[u8], rng: &mut StdRng) -> Vec<u8> {
 
 /// Runs a body over variations of each valid input, so many of each.
 fn run(valid: &[Vec<u8>], each: u64, body: impl Fn(&[u8])) {
+    corpus::seed(std::any::type_name_of_val(&body), valid);
     for (number, valid) in (0..).zip(valid) {
         body(valid);
         for seed in 0..each {

@@ -1,5 +1,8 @@
 //! Files that are changed at random, from fixed seeds: nothing panics, and what is read is well-formed.
 
+#[path = "../../../../../storage/fuzz/corpus.rs"]
+mod corpus;
+
 use proptest::prelude::Rng;
 use proptest::test_runner::{RngAlgorithm, TestRng};
 
@@ -83,6 +86,7 @@ fn no_changed_csv_file_panics() {
         utf16(german, u16::to_le_bytes),
     ];
     assert!(seeds.iter().all(|seed| check(seed)));
+    corpus::seed("table", &seeds);
     let read = seeds.iter().cycle().take(5_000).filter(|seed| {
         let mut file = (*seed).clone();
         mutate(&mut file, &mut rng);
@@ -100,6 +104,8 @@ fn no_changed_workbook_panics() {
     ));
     let seed = parts("", &[(r#"name="A""#, &rows)]);
     assert!(check(&zipped(&seed)));
+    let unzipped: Vec<&[u8]> = seed.iter().flat_map(|(name, bytes)| [name.as_bytes(), bytes]).collect();
+    corpus::seed("table", &[zipped(&seed), unzipped.join(&0)]);
     let read = (0..1_000).filter(|round| {
         let (mut parts, at) = (seed.clone(), round % (seed.len() + 1));
         if let Some((_, bytes)) = parts.get_mut(at) {
