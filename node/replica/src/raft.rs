@@ -7,6 +7,7 @@ pub(crate) mod burden;
 pub mod codec;
 pub(crate) mod copy_advice;
 pub mod electorate;
+mod following;
 pub mod gate;
 pub mod group;
 pub mod log_store;

@@ -6,15 +6,18 @@
 use std::time::Duration;
 
 use openraft::ReadPolicy;
+use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::RaftError;
+use openraft::raft::linearizable_read::Linearizer;
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
 use tercet_storage::mutants::Mutant;
+use tokio::time::Instant;
 
 use super::{Group, recovering};
 use crate::placement::{Class, Watermarks};
 use crate::raft::proposer::forward_of;
-use crate::raft::types::TypeConfig;
+use crate::raft::types::{TypeConfig, term_of};
 
 /// Why this node cannot provide a read point.
 #[derive(Debug)]
@@ -50,10 +53,10 @@ impl Group {
             return Ok(self.visible());
         }
         self.ensure_undisputed().map_err(NoReadPoint::Refused)?;
-        let confirmed = tokio::time::timeout(timeout, self.raft.get_read_linearizer(ReadPolicy::ReadIndex));
+        let confirmed = tokio::time::timeout(timeout, self.confirm_leadership());
         let linearizer = match confirmed.await {
             Ok(Ok(linearizer)) => linearizer,
-            Ok(Err(error)) => return Err(self.no_read_point(&error)),
+            Ok(Err(error)) => return Err(error),
             Err(_) => return Err(NoReadPoint::NotLeader(None)),
         };
         let index = linearizer.read_log_id().index();
@@ -84,6 +87,20 @@ impl Group {
         };
         assert!(point.of(class) >= owed, "a read that owes class {class} through {owed} shows {point:?}");
         Ok(point)
+    }
+
+    /// Asks for rounds of heartbeats until a quorum has answered requests that were sent after this call: see `following`.
+    async fn confirm_leadership(&self) -> Result<Linearizer<TypeConfig>, NoReadPoint> {
+        let (began, metrics) = (Instant::now(), self.raft.server_metrics());
+        loop {
+            let confirmed = self.raft.get_read_linearizer(ReadPolicy::ReadIndex).await;
+            let linearizer = confirmed.map_err(|error| self.no_read_point(&error))?;
+            let members = metrics.borrow_watched().membership_config.clone();
+            let term = term_of(linearizer.read_log_id().log_id());
+            if self.gate.is_followed(members.membership().get_joint_config(), term, began) {
+                return Ok(linearizer);
+            }
+        }
     }
 
     /// The class that governs when a journal's entries become visible. `city` if there is no such journal.

@@ -353,6 +353,7 @@ fn append_result(
     match &response.result {
         Some(Answer::Matched(matched)) => {
             let log_id = log_id_from_wire(matched.log_id);
+            gate.followed(term, target, sent);
             gate.acknowledged(term, target, matched.incarnation, log_id.map(|id| id.index), sent);
             Ok(Ok(log_id))
         }
@@ -362,6 +363,7 @@ fn append_result(
                 // openraft assumes that this cannot happen, and would keep counting entries that the follower has lost.
                 return Err(super::unreachable("its log has gone back behind what it had acknowledged"));
             }
+            gate.followed(term, target, sent);
             match log_id_from_wire(Some(*at)) {
                 Some(log_id) => Ok(Err(StreamAppendError::Conflict(log_id))),
                 None => Err(broken("a conflict without a log id")),

@@ -1,5 +1,6 @@
-//! A group on one real node. The test plays a former leader. The other nodes vote for this one, and answer nothing else.
+//! A group on one real node. The test plays a former leader. The other nodes vote for this one, and answer only what the test does.
 
+use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::pending;
 use std::io;
@@ -37,8 +38,24 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 /// Everything around the node.
 struct Surroundings {
     floor: AtomicU64,
-    /// The node's requests that carry entries.
-    sent: mpsc::UnboundedSender<v1::PeerAppendRequest>,
+    sent: mpsc::UnboundedSender<Sent>,
+}
+
+/// An append request of the node.
+struct Sent {
+    to: u64,
+    request: v1::PeerAppendRequest,
+    stream: mpsc::UnboundedSender<Result<v1::PeerAppendResponse, String>>,
+}
+
+impl Sent {
+    fn accept(&self) {
+        let last = self.request.entries.last().map(|it| v1::PeerLogId { term: it.term, index: it.index });
+        let log_id = last.or(self.request.prev);
+        let result =
+            Some(v1::peer_append_response::Result::Matched(v1::PeerMatched { log_id, incarnation: 0 }));
+        drop(self.stream.send(Ok(v1::PeerAppendResponse { result, ..Default::default() })));
+    }
 }
 
 macro_rules! unanswered {
@@ -65,18 +82,16 @@ impl Carrier for Surroundings {
 
     fn append_entries(
         &self,
-        _: u64,
+        to: u64,
         mut requests: mpsc::UnboundedReceiver<v1::PeerAppendRequest>,
     ) -> BoxFuture<'static, Result<CarriedAnswers, String>> {
-        let sent = self.sent.clone();
-        Box::pin(async move {
+        let (sent, (stream, answers)) = (self.sent.clone(), mpsc::unbounded_channel());
+        tokio::spawn(async move {
             while let Some(request) = requests.recv().await {
-                if !request.entries.is_empty() {
-                    drop(sent.send(request));
-                }
+                drop(sent.send(Sent { to, request, stream: stream.clone() }));
             }
-            pending().await
-        })
+        });
+        Box::pin(ready(Ok(answers)))
     }
 
     fn in_reach_of(&self, _: u64) -> BoxFuture<'static, Result<Vec<u64>, String>> {
@@ -146,8 +161,8 @@ fn topology() -> Topology {
     Topology::default_on(20_000).expect("the default topology")
 }
 
-/// Starts an empty node. Returns its group, and the requests with entries that it sends.
-async fn start(node_id: u64) -> (Arc<Group>, mpsc::UnboundedReceiver<v1::PeerAppendRequest>) {
+/// Starts an empty node. Returns its group, and the append requests that it sends.
+async fn start(node_id: u64) -> (Arc<Group>, mpsc::UnboundedReceiver<Sent>) {
     let (sent, requests) = mpsc::unbounded_channel();
     let around = Arc::new(Surroundings { floor: AtomicU64::new(0), sent });
     let (log, _) = SegmentLog::open(Box::new(SimDisk::new(1)), LogOptions::default()).expect("a log");
@@ -215,7 +230,10 @@ async fn an_empty_node_gets_its_floor_from_a_leader_that_has_not_committed_anyth
         let (leader, mut sent) = start(1).await;
         follow(&leader, &log, heard).await;
         leader.raft.trigger().elect(false).await.expect("Raft runs");
-        let mut request = timeout(TIMEOUT, sent.recv()).await.expect("it is elected").expect("a request");
+        let mut request = v1::PeerAppendRequest::default();
+        while request.entries.is_empty() {
+            request = timeout(TIMEOUT, sent.recv()).await.expect("it is elected").expect("a request").request;
+        }
         assert_eq!(request.prev, None);
         // A slow line delivers the first entry alone.
         request.entries.truncate(1);
@@ -252,5 +270,59 @@ async fn a_journals_group_and_class_follow_the_ledger() {
         follow(&zero, &log, committed).await;
         let ask = || (zero.mapped_group("j"), zero.class_of_journal("j"));
         assert_eq!([ask(), ask()], [(group, class); 2], "after entry {committed}");
+    }
+}
+
+/// A leader wakes from a pause with answers in its sockets. They say nothing about who leads by now.
+#[tokio::test]
+async fn answers_to_earlier_requests_confirm_no_read() {
+    let (leader, mut sent) = start(1).await;
+    follow(&leader, &[members(&[1, 2, 3, 4, 5], &[]), EntryPayload::Blank], 1).await;
+    let (is_writing, mut unread) = (Cell::new(false), BTreeMap::<u64, Sent>::new());
+    let write = async {
+        loop {
+            if leader.linearizable_point(None, TIMEOUT).await.is_ok() {
+                is_writing.set(true);
+                let EntryPayload::Normal(entry) =
+                    proposal(&[Command::AdoptJournal { name: "j".into(), group: 0 }])
+                else {
+                    return;
+                };
+                drop(leader.raft.client_write(entry).await);
+            } else if !leader.is_leader() {
+                leader.raft.trigger().elect(false).await.expect("Raft runs");
+                drop(leader.raft.wait(Some(Duration::from_secs(1))).current_leader(1, "elected").await);
+            }
+        }
+    };
+    let hold_answers = async {
+        while unread.len() < 4 {
+            let next = sent.recv().await.expect("a request");
+            if is_writing.get() && !next.request.entries.is_empty() {
+                unread.entry(next.to).or_insert(next);
+            } else if !unread.values().any(|held| held.stream.same_channel(&next.stream)) {
+                next.accept();
+            }
+        }
+    };
+    tokio::select! {
+        biased;
+        () = hold_answers => {}
+        _ = timeout(TIMEOUT, write) => panic!("the entry is not sent to every follower"),
+    }
+    // Two answers commit the entry. The other two are read when the news of that commit has left.
+    let wake = async {
+        [2, 3].iter().for_each(|node| unread.remove(node).expect("an answer").accept());
+        while let Some(next) = sent.recv().await {
+            let tells_commit = |_: &u64, held: &mut Sent| {
+                held.stream.same_channel(&next.stream) && next.request.committed == next.request.prev
+            };
+            unread.extract_if(.., tells_commit).for_each(|(_, held)| held.accept());
+        }
+    };
+    tokio::select! {
+        biased;
+        point = leader.linearizable_point(None, TIMEOUT) => assert!(point.is_err(), "a read at {point:?}"),
+        () = wake => panic!("the node has ended"),
     }
 }
