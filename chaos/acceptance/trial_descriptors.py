@@ -7,7 +7,7 @@ ended with exit code 70, then the next leader did, and the next. A start with to
 import resource
 from pathlib import Path
 
-from harness import Client, Cluster, Refused, run, wait_for
+from harness import Cluster, Refused, run, wait_for
 
 STORAGE = "scrub_mib_per_second = 0"
 LOW_LIMIT = 160
@@ -88,31 +88,15 @@ def a_long_log_at_a_low_limit(dir):
         return f"{segments(sender.leader)} segments and a restart at a limit of {LOW_LIMIT}"
 
 
-def wait_for_probes(cluster):
-    """The voters of a new cluster open the connections of their probes within a second."""
-    nodes, known = list(cluster), cluster["a1"].status()
-    asker = {"cluster_id": known.cluster_id.encode(), "cluster_name": "outside", "epoch": known.epoch, "protocol_version": 1}
-    asker |= {"from_node": known.node_id, "incarnation": known.incarnation}
-    # Reflection still uses the channel of the cluster before.
-    Client._pool = None
-    cluster["a1"].client.type("PeerProbeRequest")
-    # Each node is asked in the name of the process that has answered before it.
-    for node in [nodes[1], *nodes[2:], *nodes[:2]]:
-        peer = Client(node.peer)
-        request = peer.type("PeerProbeRequest")(header=peer.type("Header")(**asker, to_node=node.id))
-        ask = lambda peer=peer, request=request: peer.call("Probe", request, service="Peer")
-        own = ask().header
-        if "nonce" in asker:
-            wait_for(f"{node.name} probes all others", lambda ask=ask: sum(line.HasField("late") for line in ask().lines) == len(nodes) - 1)
-        asker |= {"from_node": node.id, "incarnation": own.incarnation, "start": own.start, "nonce": own.nonce}
-
-
 def shortages(dir):
-    with Cluster(dir, storage=STORAGE) as cluster:
+    with Cluster(dir, storage=STORAGE, start=False) as cluster:
+        # Level 1 has neither archive nor probes: the log keeps its segments, and only they can take more descriptors.
+        for node in cluster:
+            node.start("--form-level", "1")
+        cluster.whole()
         sender = Sender(cluster)
         append, leader = sender.append, sender.leader
         append()
-        wait_for_probes(cluster)
         before = {node.name: node.descriptors() for node in cluster}
         for node in cluster:
             allow(node, 9)
@@ -121,6 +105,11 @@ def shortages(dir):
         grown = max(node.descriptors() - before[node.name] for node in cluster)
         assert all(node.is_running() for node in cluster), [node.process.poll() for node in cluster]
         assert grown <= 9, f"{grown} descriptors more for {segments(leader)} segments"
+        for node in cluster:
+            limit(node, None)
+        is_raised, said = cluster.leader().command("level", "raise")
+        assert is_raised, said
+        cluster.raised()
 
         leader = cluster.leader()
         # Not one is left, not even one that is closed meanwhile, and the next segment cannot be made: refused, before anything is
