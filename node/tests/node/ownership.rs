@@ -34,7 +34,7 @@ const ROOMS: &[(&str, &[&str])] = &[
     ("Group::start(", &["node/replica/src/replica*"]),
     ("LeadershipPolicy::new(", &["node/replica/src/replica/leadership.rs", "node/ledger/src/placement*"]),
     (".last_leader()", &["node/replica/src/requests/route.rs", "node/replica/src/raft*"]),
-    (".linearizable_point(", &["node/replica/src/requests*"]),
+    (".linearizable_point(", &["node/replica/src/requests*", "node/replica/src/raft/group/tests/node.rs"]),
 ];
 
 /// Ways to make or name a file that neither sync it nor mind whose tree it is in. The product uses `tercet_base::durable`.
