@@ -324,6 +324,15 @@ impl Cluster {
         others < self.most_ailing && self.is_lost(id).is_none()
     }
 
+    /// Whether a group has no majority without this node, as its leader knows, or else some node.
+    pub(super) fn is_one_of_two_voters(&self, id: u64) -> bool {
+        let is_needed = |members: Members| members.voters.len() < 3 && members.voters.contains(&id);
+        self.common.groups().any(|group| match self.members(group) {
+            Some(members) => is_needed(members),
+            None => self.nodes.iter().filter_map(|node| node.group(group)).any(|it| is_needed(it.members())),
+        })
+    }
+
     /// The data that nodes once held and lack now. A lost data directory does not count, because the node comes back as another.
     fn ailing(&self) -> impl Iterator<Item = String> + '_ {
         let there = self.nodes.iter().filter(|node| self.is_lost(node.id).is_none());

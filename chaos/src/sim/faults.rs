@@ -48,7 +48,8 @@ async fn happen(cluster: &Arc<Cluster>, number: u64, fault: &Fault, end: Instant
                 node.drop_index();
             }
             // If more than a minority had rot, acknowledged entries could be lost.
-            FaultKind::Rot | FaultKind::SameRot | FaultKind::LatentRot if !cluster.may_ail(node.id) => {}
+            FaultKind::Rot | FaultKind::SameRot | FaultKind::LatentRot
+                if !cluster.may_ail(node.id) || cluster.is_one_of_two_voters(node.id) => {}
             FaultKind::Rot => {
                 node.kill(PowerLoss::LosesAll);
                 node.rot(fault.amount, number);
