@@ -231,11 +231,22 @@ def returns(cluster):
     assert journal.balances() == {A: -61, B: 61} and journal.reports()
 
 
+def many_returns(cluster):
+    """Every return of a file is booked, also when they have more references than one search takes."""
+    journal = Journal(cluster, "many-returns")
+    ids = [str(number) for number in range(501)]
+    journal.expect([message("M", *(pay(id, A, B, 3) for id in ids))], ["ACSP"] * len(ids), "--init")
+    # Without the payment's date, a return names no key and is searched by both of its references.
+    returned = [back(f"R{id}", id, B, A, 2, more=f"<OrgnlEndToEndId>E{id}</OrgnlEndToEndId>") for id in ids]
+    journal.expect([message("R", *returned)], ["ACSP"] * len(ids))
+    assert journal.balances() == {A: -len(ids), B: len(ids)}
+
+
 def trial(dir: Path) -> None:
     with Cluster(dir) as cluster:
         for part in (elements, unnamed_house, nothing_vanishes, repeats, types, changed_messages, at_once):
             part(cluster)
-        for part in (after_a_kill, new_banks_and_dates, senders, returns):
+        for part in (after_a_kill, new_banks_and_dates, senders, returns, many_returns):
             part(cluster)
 
 
