@@ -85,6 +85,7 @@ check_packages() {
     rpm --dbpath "$scratch/rpm" -qp --dump "$1"/*.rpm | awk '$5 ~ /^010/ { print $4, $1 }' | sort | diff "$scratch/deb.files" -
     # The tarball's units name /usr/local.
     diff -r -I /usr/ "$scratch/deb/usr" "$scratch/tar"
+    ! grep -rE '/usr/(bin|share)/' "$scratch/tar/lib/systemd" || fail "a unit of the tarball names a path of the deb"
     gzip -t "$scratch"/deb/usr/share/man/man1/{tercet,tercet-serve,tercet-backup-run}.1.gz
     diff -r -x __pycache__ node/deploy/ansible "$scratch/tar/share/tercet/ansible"
     grep -q serve "$scratch/deb/usr/share/bash-completion/completions/tercet"
