@@ -344,7 +344,7 @@ async fn happen(cluster: &Arc<Cluster>, plan: &Plan, archive: &ArchivePlan) -> R
             if carried_on.is_none() {
                 reader.reaches(log.entries.len() as u64, SETTLE).await?;
             }
-            archive::end::check_keys(cluster, group, &voters, log)?;
+            archive::end::check_keys(cluster, group, &voters, log).await?;
         }
         finals.push(logs);
     }

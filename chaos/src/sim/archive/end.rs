@@ -107,12 +107,19 @@ pub(in crate::sim) async fn worked_off(cluster: &Cluster, nodes: &[u64]) -> Resu
 ///
 /// # Errors
 /// The first difference.
-pub(in crate::sim) fn check_keys(
+pub(in crate::sim) async fn check_keys(
     cluster: &Cluster,
     group: u32,
     nodes: &[u64],
     log: &FinalLog,
 ) -> Result<(), Unmet> {
+    // States are equal only at one index, and a move of leadership adds an entry at any time.
+    let applied = |id: &u64| cluster.node(*id)?.group(group)?.state().ledger().applied();
+    let differing = || {
+        let all: Vec<_> = nodes.iter().map(applied).collect();
+        all.iter().any(|one| *one != all[0]).then(|| format!("the nodes have applied {all:?}"))
+    };
+    until(CATCH_UP, differing).await?;
     let keys =
         log.entries.iter().map(|entry| Ok((EntryView::parse(&entry.client_part.0)?.0.key(), entry.seq)));
     let keys: Vec<(&str, u64)> = keys.collect::<anyhow::Result<_>>().map_err(|error| error.to_string())?;
