@@ -47,6 +47,7 @@ use tercet_replica::epoch::State;
 use tercet_replica::proof::Proof;
 use tercet_replica::raft::group::Group;
 use tercet_replica::raft::runtime::watch;
+use tercet_storage::archive::TermSpan;
 use tercet_storage::{LogPoint, LostRecord, SegmentLog};
 use tokio::time::Instant;
 
@@ -417,6 +418,11 @@ impl Witness {
         let Watched { disks, electorates, shown: kept, .. } = &mut *watched;
         let judgement = kept.shows(node, shown, |index| log.point(group.id(), index), disks, electorates);
         self.judge(judgement);
+    }
+
+    /// A node starts while faults have damaged the units with these entries.
+    pub(super) fn starts_without(&self, seat: Seat, damaged: Vec<TermSpan>) {
+        self.group(seat.0).committed.starts_without(seat.1, damaged);
     }
 
     /// A node has applied its log up to `applied`.

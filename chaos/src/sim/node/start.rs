@@ -171,9 +171,12 @@ impl SimNode {
         let mut found = recovered(log, group, &lost);
         // A damaged unit does not hold its group back, and need not be found at a start.
         let purged = log.state(group).purged.map_or(0, |purged| purged.index + 1);
-        for span in self.directory.noted().damaged_terms(group).filter(|span| span.last < purged) {
+        let damaged: Vec<_> =
+            self.directory.noted().damaged_terms(group).filter(|span| span.last < purged).copied().collect();
+        for span in &damaged {
             found.terms.extend((span.first..=span.last).map(|index| (index, span.term)));
         }
+        self.common.witness.starts_without((group, self.id), damaged);
         let durable = state.durable.entry(group).or_default().followed_by(found);
         self.common.net.trace().event(format_args!(
             "{} recovers {} entries of group {group}, vote {:?}, lost {lost:?}",
