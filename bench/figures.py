@@ -12,10 +12,12 @@ import json
 import os
 import platform
 import re
+import shutil
 import statistics
 import subprocess
 import sys
 from collections.abc import Callable, Iterable
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -25,6 +27,8 @@ PLOT = "docs/sweep.svg"
 OPENING = re.compile(r"<!-- figures: (\S+) -->")
 CLOSING = "<!-- /figures -->"
 MIB = 1 << 20
+# On a virtual machine nearly every measurement has this warning, so it stands once, with the machine.
+STOLEN = re.compile(r"the hypervisor took (\d+) % of the CPU[^;]*")
 
 BRIEF = "--seconds 0.5 --warmup 0.2 --floor-seconds 0.1"
 # The arguments of each measurement: for figures, and for --tiny.
@@ -39,7 +43,31 @@ COMMANDS = {
         "recover --entries 1000000,10000000 --lone 100000 --payload 0 --only start,archive --brief --repeats 3",
         "recover --entries 500,1000 --lone 50 --batch 50 --payload 0 --only start,archive --brief --away 0.2",
     ),
+    "age": ("age", "age --payments 2000,4000 --days 2,4"),
+    "overload": ("overload --callers 64 --batch 8000 --seconds 60", f"overload --callers 2 --batch 20 {BRIEF}"),
+    "day": ("bench/day_marks.py --entries 1000000", "bench/day_marks.py --entries 1000 --rounds 1"),
+    "backup": ("bench/backup_marks.py --entries 10000000 --restore-only", "bench/backup_marks.py --entries 200000 --restore-only --rounds 1"),
 }
+# The measurements that a script makes: which of its lines are shown, and under which name.
+SCRIPTS = {
+    "day": {
+        "import of the day, with answers": "`import`, with answers",
+        "R: read of the day": "`read`",
+        "statement with ten entries": "`statement` with ten entries",
+        "one look-up": "`find`",
+        "pack make": "`pack make`",
+        "pack verify": "`pack verify`",
+    },
+    "backup": {
+        "the first backup": "the first `backup run`",
+        "backup verify": "`backup verify`",
+        "backup verify --deep": "`backup verify --deep`",
+        "restore plan --quick": "`restore plan --quick`",
+        "restore run": "`restore run` for one node",
+    },
+}
+# A script's line with the name of a work, its seconds and its peak memory in MiB.
+COST = re.compile(r"^(\S.*?) +(\d+\.\d+) +(\d+\.\d+)\b", re.MULTILINE)
 STORES = {
     "etcd": "etcd",
     "nats": "NATS JetStream",
@@ -72,7 +100,7 @@ class Measurements:
         return [platform.node(), platform.release(), str(len(os.sched_getaffinity(0))), *digests]
 
     def command(self, name: str) -> str:
-        return COMMANDS[name][self.is_tiny]
+        return ("" if name in SCRIPTS else "tercet-bench ") + COMMANDS[name][self.is_tiny]
 
     def __getitem__(self, name: str) -> Any:
         if name not in self.results:
@@ -86,10 +114,16 @@ class Measurements:
         return self.results[name]["figures"]
 
     def measure(self, name: str) -> dict[str, Any]:
-        print(f"tercet-bench {self.command(name)}", file=sys.stderr, flush=True)
-        words = [str(self.bench), *self.command(name).split(), "--json", "--dir", str(self.work / "data")]
-        words += ["--plot", str(self.plot)] if name == "sweep" else []
-        done = subprocess.run(words, capture_output=True, text=True, check=False, env={**os.environ, "TERCET_BIN": str(self.tercet)})
+        print(self.command(name), file=sys.stderr, flush=True)
+        program, *words = self.command(name).split()
+        environment = {**os.environ, "TERCET_BIN": str(self.tercet)}
+        if name in SCRIPTS:
+            words = [sys.executable, str(REPOSITORY / program), *words]
+            environment["TMPDIR"] = str(self.work)
+        else:
+            words = [str(self.bench), *words, "--json", "--dir", str(self.work / "data")]
+            words += ["--plot", str(self.plot)] if name == "sweep" else []
+        done = subprocess.run(words, capture_output=True, text=True, check=False, env=environment)
         sys.stderr.write(done.stderr)
         if done.returncode != 0:
             raise Failure(f"{name} has failed; --resume keeps what was measured before it")
@@ -97,7 +131,7 @@ class Measurements:
             raise Failure("a program was built again during the run")
         if "lies in memory" in done.stderr:
             raise Failure(f"{self.work} lies in memory: give a --work on the disk")
-        figures = json.loads(done.stdout)
+        figures = costs_of(name, done.stdout) if name in SCRIPTS else json.loads(done.stdout)
         if name in ("cluster", "distance") and any(case["failed"] for case in figures.get("cases") or figures["classes"]):
             raise Failure(f"requests have failed in {name}")
         warnings = re.findall(r"^tercet-bench: warning: (.*)$", done.stderr, re.MULTILINE)
@@ -105,8 +139,25 @@ class Measurements:
 
     def caption(self, name: str) -> str:
         """The command of a measurement that was made, and what disturbed it."""
-        warnings = "".join(f" Warning: {warning.rstrip('.')}." for warning in self.results[name]["warnings"])
-        return f"Measured by `tercet-bench {self.command(name)}`.{warnings}"
+        own = [warning for warning in self.results[name]["warnings"] if not STOLEN.fullmatch(warning)]
+        warnings = "".join(f" Warning: {warning.rstrip('.')}." for warning in own)
+        return f"Measured by `{'python ' if name in SCRIPTS else ''}{self.command(name)}`.{warnings}"
+
+
+def costs_of(script: str, output: str) -> dict[str, list[float]]:
+    found = {work: [float(seconds), float(peak)] for work, seconds, peak in COST.findall(output)}
+    if missing := [work for work in SCRIPTS[script] if work not in found]:
+        raise Failure(f"{script} has printed no time for: {'; '.join(missing)}")
+    return found
+
+
+def check_scripts() -> None:
+    """What the scripts lack is named before anything is measured."""
+    started = subprocess.run([sys.executable, REPOSITORY / "bench/backup_marks.py", "--help"], stdout=subprocess.DEVNULL, check=False)
+    if started.returncode != 0:
+        raise Failure(f"{sys.executable} cannot start the scripts, which need: pip install -r chaos/acceptance/requirements.txt")
+    if not shutil.which("time"):
+        raise Failure("GNU time is not installed")
 
 
 def duration(us: float) -> str:
@@ -127,10 +178,11 @@ def table(header: list[str], rows: Iterable[list[str]]) -> str:
 def machine(measured: Measurements) -> str:
     report = measured["cluster"]
     host = report["machine"]
+    stolen = [int(share) for result in measured.results.values() for warning in result["warnings"] for share in STOLEN.findall(warning)]
     return (
         f"Measured on {measured.results['cluster']['date']} with {measured.version}. Five nodes and the load share {host['cores']} cores "
         f"of {host['cpu']}, {host['memory_bytes'] / (1 << 30):.0f} GiB of memory and one disk ({report['disk']}), under Linux {host['kernel']}."
-    )
+    ) + (f" The hypervisor took up to {max(stolen)} % of the CPU, and its pauses are in the p99." if stolen else "")
 
 
 def throughput(measured: Measurements) -> str:
@@ -212,7 +264,32 @@ def growth(measured: Measurements) -> str:
     report = measured["growth"]
     rows = [row(size, "in batches") for size in report["sizes"]] + [row(size, "one by one") for size in report["lone_sizes"]]
     header = ["entries", "entries/s", "a node's memory", "its disk", "start after `kill -9`", "after a clean stop", "old read / recent read"]
-    return table(header, rows)
+    last = report["sizes"][-1]
+    entries, seeded, copied = last["archived"]["entries"], last["copying"]["seed_seconds"], last["copying"]["plain_seconds"]
+    return f"{table(header, rows)}\n\nA new node gets {entries:,} entries in {seeded:.1f} s; a plain copy of the files takes {copied:.1f} s."
+
+
+def age(measured: Measurements) -> str:
+    names = {"holds": "posted holds", "returns": "payments, a tenth returned", "refusals": "payments, a tenth refused", "days": "sealed days"}
+    rows = []
+    for aged in measured["age"]["works"]:
+        for one in aged["sizes"]:
+            memory = max(one["load_peak_bytes"], one["start_peak_bytes"]) / MIB
+            rows.append([f"{one['size']:,} {names[aged['work']]}", f"{one['start_seconds']:.2f} s", f"{memory:,.0f} MiB"])
+    return table(["history", "start after a clean stop", "a follower's peak memory"], rows)
+
+
+def overload(measured: Measurements) -> str:
+    rows = [[row["what"], f"{row['seen']:,.{2 if row['seen'] < 100 and row['seen'] % 1 else 0}f}"] for row in measured["overload"]["rows"]]
+    return table(["measurement", "result"], rows)
+
+
+def costs(script: str, measured: Measurements) -> str:
+    rows = []
+    for work, name in SCRIPTS[script].items():
+        seconds, peak = measured[script][work]
+        rows.append([name, f"{seconds:.1f} s" if seconds >= 1 else f"{seconds * 1e3:.0f} ms", f"{peak:,.0f} MiB"])
+    return table(["command", "time", "its peak memory"], rows)
 
 
 def headlines(measured: Measurements, header: list[str], rows: list[list[str]]) -> str:
@@ -235,7 +312,9 @@ def summary(measured: Measurements) -> str:
         ["one client", "p50 {p50} ms"],
         ["recovery after a lost zone", "{kill} s after `kill -9`, {blackhole} s after a blackhole"],
     ]
-    return f"{machine(measured)}\n\n{headlines(measured, ['measurement', 'result'], rows)}"
+    host, date = measured["cluster"]["machine"], measured.results["cluster"]["date"]
+    where = f"Measured on {date} with {measured.version}. Five nodes and the load share {host['cores']} cores of {host['cpu']} and one disk."
+    return f"{where}\n\n{headlines(measured, ['measurement', 'result'], rows)}"
 
 
 def summary_zh(measured: Measurements) -> str:
@@ -262,6 +341,9 @@ BLOCKS: dict[str, tuple[Callable[[Measurements], str], str | None]] = {
     "log": (log, "log"),
     "stores": (stores, "stores"),
     "growth": (growth, "growth"),
+    "age": (age, "age"),
+    "overload": (overload, "overload"),
+    **{script: (partial(costs, script), script) for script in SCRIPTS},
 }
 
 
@@ -307,6 +389,8 @@ def main() -> None:
         filled(page, str)
     if not any(CLOSING in page.read_text(encoding="utf-8") for page in pages):
         raise Failure(f"no page below {options.root} has a block")
+    if any(block in SCRIPTS for page in pages for block in OPENING.findall(page.read_text(encoding="utf-8"))):
+        check_scripts()
     if options.programs is None:
         build = ["cargo", "build", "--release", "--locked", "--workspace", "--bin", "tercet", "--bin", "tercet-bench"]
         subprocess.run(build, cwd=REPOSITORY, check=True)
