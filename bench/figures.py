@@ -29,6 +29,8 @@ CLOSING = "<!-- /figures -->"
 MIB = 1 << 20
 # On a virtual machine nearly every measurement has this warning, so it stands once, with the machine.
 STOLEN = re.compile(r"the hypervisor took (\d+) % of the CPU[^;]*")
+# In an open loop, one such pause of the bare disk decides the p99 of a whole rate.
+STALL_US = 100_000
 
 BRIEF = "--seconds 0.5 --warmup 0.2 --floor-seconds 0.1"
 # The arguments of each measurement: for figures, and for --tiny.
@@ -106,7 +108,9 @@ class Measurements:
         if name not in self.results:
             file, key = self.work / f"{name}.json", [*self.origin, self.command(name)]
             kept = json.loads(file.read_text()) if self.resumes and file.exists() else {}
-            if kept.get("key") != key:
+            for _ in range(3):
+                if kept.get("key") == key and not stall_of(kept["figures"]):
+                    break
                 file.unlink(missing_ok=True)
                 kept = {"key": key, **self.measure(name)}
                 replace(file, json.dumps(kept, indent=1))
@@ -131,7 +135,7 @@ class Measurements:
             raise Failure("a program was built again during the run")
         if "lies in memory" in done.stderr:
             raise Failure(f"{self.work} lies in memory: give a --work on the disk")
-        figures = costs_of(name, done.stdout) if name in SCRIPTS else json.loads(done.stdout)
+        figures: Any = costs_of(name, done.stdout) if name in SCRIPTS else json.loads(done.stdout)
         if name in ("cluster", "distance") and any(case["failed"] for case in figures.get("cases") or figures["classes"]):
             raise Failure(f"requests have failed in {name}")
         warnings = re.findall(r"^tercet-bench: warning: (.*)$", done.stderr, re.MULTILINE)
@@ -140,8 +144,16 @@ class Measurements:
     def caption(self, name: str) -> str:
         """The command of a measurement that was made, and what disturbed it."""
         own = [warning for warning in self.results[name]["warnings"] if not STOLEN.fullmatch(warning)]
+        if stall := stall_of(self[name]):
+            own.append(f"one write to the bare disk took {duration(stall)}")
         warnings = "".join(f" Warning: {warning.rstrip('.')}." for warning in own)
         return f"Measured by `{'python ' if name in SCRIPTS else ''}{self.command(name)}`.{warnings}"
+
+
+def stall_of(figures: Any) -> float | None:
+    """The slowest write of the floor, if that was a stall. Tercet's own figures never cause a repetition."""
+    slowest: float = figures["floors"][0]["latency"]["max_us"] if figures.get("floors") else 0
+    return slowest if slowest > STALL_US else None
 
 
 def costs_of(script: str, output: str) -> dict[str, list[float]]:
