@@ -26,8 +26,14 @@ const TAGS: &str = "ABCDEFGHIJKLMNOPRSTUVWXYZ";
 const TAG_KEY: u8 = b'K';
 /// The list of tables, which have the keys from level 2 on. The same holds for it, and it has a random seed.
 const TAG_TABLE: u8 = b'T';
+/// Open holds. From level 3 on their keys end with a slot, which depends on when checkpoints were taken.
+const TAG_HOLD: u8 = b'H';
+/// The first byte of the row `T` from which tables hold the facts, too.
+const STAGE_OF_FACTS: u8 = 3;
 
 const ENCRYPTED: &str = "an encrypted index";
+const FACTS: &str = "facts in tables";
+const SLOT: &str = "a hold in a slot";
 
 /// Whether each optional part of a checkpoint was seen.
 type Coverage = BTreeMap<String, bool>;
@@ -35,7 +41,7 @@ type Coverage = BTreeMap<String, bool>;
 #[test]
 fn checkpoints_are_read_and_written_as_before() {
     let mut coverage: Coverage = TAGS.chars().map(|tag| (format!("tag {tag}"), false)).collect();
-    coverage.insert(ENCRYPTED.into(), false);
+    coverage.extend([ENCRYPTED, FACTS, SLOT].map(|part| (part.into(), false)));
     for fixture in fixtures() {
         let cluster = Cluster::unpack(&fixture);
         for node in &cluster.topology.nodes {
@@ -75,8 +81,10 @@ fn check_node(cluster: &Cluster, directory: &Path, place: &str, coverage: &mut C
         coverage.extend(stored.keys().map(|key| (format!("tag {}", char::from(key[4])), true)));
         coverage.extend(key.as_ref().map(|_| (ENCRYPTED.into(), true)));
         let tables = tempfile::tempdir().expect("a temporary folder");
-        let has_tables = stored.keys().any(|key| key[4] == TAG_TABLE);
-        let mut replayed = replay(&log, group, applied, has_tables.then(|| tables.path()));
+        let stage = stored.iter().find(|(key, _)| key[4..] == [TAG_TABLE]).map(|(_, value)| value[0]);
+        coverage.extend((stage >= Some(STAGE_OF_FACTS)).then(|| (FACTS.into(), true)));
+        coverage.extend(stored.keys().any(|key| is_slot(key)).then(|| (SLOT.into(), true)));
+        let mut replayed = replay(&log, group, applied, stage, tables.path());
         assert_same_state(&restored, &replayed, place);
 
         let checkpoint = replayed.whole_checkpoint().expect("a checkpoint");
@@ -86,6 +94,7 @@ fn check_node(cluster: &Cluster, directory: &Path, place: &str, coverage: &mut C
             writes.into_iter().filter_map(|(key, value)| Some((key, value?))).collect();
         stored.retain(|key, _| ![TAG_KEY, TAG_TABLE].contains(&key[4]));
         written.retain(|key, _| ![TAG_KEY, TAG_TABLE].contains(&key[4]));
+        let [stored, written] = [stored, written].map(without_slots);
         for key in stored.keys().chain(written.keys()).collect::<BTreeSet<_>>() {
             assert_eq!(stored.get(key), written.get(key), "{place}: key {}", key.escape_ascii());
         }
@@ -101,14 +110,32 @@ fn check_node(cluster: &Cluster, directory: &Path, place: &str, coverage: &mut C
     log.close();
 }
 
-/// The ledger that today's code makes of the log up to an index. With a folder for `tables`, its checkpoint is one of level 2.
-fn replay(log: &SegmentLog, group: u32, last: u64, tables: Option<&Path>) -> Ledger {
+/// Whether a key is the group, `H`, the journal and a slot, whose highest bit is set.
+fn is_slot(key: &[u8]) -> bool {
+    key[4] == TAG_HOLD && key[9] >= 0x80
+}
+
+/// Puts each hold that has a slot under its sequence number, with which its value begins, and leaves free slots out.
+fn without_slots(rows: BTreeMap<Vec<u8>, Vec<u8>>) -> BTreeMap<Vec<u8>, Vec<u8>> {
+    let by_seq = |(key, value): (Vec<u8>, Vec<u8>)| match value.get(..8) {
+        _ if !is_slot(&key) => Some((key, value)),
+        seq => Some(([&key[..9], b"slot", seq?].concat(), value)),
+    };
+    rows.into_iter().filter_map(by_seq).collect()
+}
+
+/// The ledger that today's code makes of the log up to an index. Its checkpoint has the level of one whose tables are at this `stage`.
+fn replay(log: &SegmentLog, group: u32, last: u64, stage: Option<u8>, folder: &Path) -> Ledger {
     let index = Arc::new(Index::in_memory());
-    if let Some(folder) = tables {
-        index.attach(Arc::new(DirFolder::new(folder)), TableOptions::default()).allow_writing();
+    if let Some(stage) = stage {
+        let tables = index.attach(Arc::new(DirFolder::new(folder)), TableOptions::default());
+        tables.allow_writing();
+        if stage >= STAGE_OF_FACTS {
+            tables.allow_facts();
+        }
     }
     let mut ledger = Ledger::new(group, Arc::new(SledKeys(index)));
-    if tables.is_some() {
+    if stage.is_some() {
         ledger.keep_fates();
     }
     let mut records = Vec::new();

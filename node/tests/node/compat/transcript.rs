@@ -52,6 +52,8 @@ enum Step {
     Metrics { certs: Option<String>, fields: BTreeSet<String> },
     Same { recorded: String, written: String },
     Remove { file: String },
+    Listing { folder: String, values: String },
+    Bytes { file: String, values: String },
     Run(Run),
 }
 
@@ -173,6 +175,15 @@ fn perform(
         Step::Remove { file } => {
             fs::remove_file(cluster.path(file)).map_err(|error| format!("{file}: {error}"))
         }
+        Step::Listing { folder, values } => {
+            check_same(folder, &recorded(cluster, values), &names_in(&cluster.path(folder)).into())
+        }
+        Step::Bytes { file, values } => {
+            let bytes = fs::read(cluster.path(file)).map_err(|error| format!("{file}: {error}"))?;
+            // They are recorded as one character for each byte.
+            let text: String = bytes.into_iter().map(char::from).collect();
+            check_same(file, &recorded(cluster, values), &text.into())
+        }
         Step::Run(run) => {
             let fill =
                 |line: String, (name, value): (&String, &String)| line.replace(&format!("{{{name}}}"), value);
@@ -195,7 +206,9 @@ fn check_run(cluster: &mut Cluster, run: &Run, line: &str) -> Result<Value, Stri
         let ended = cluster.run(line)?;
         if ended.code != Some(run.exit) || !ended.stderr.contains(&run.says) {
             let why = format!("not {} {}, but {ended:?}", run.exit, run.says);
-            let is_final = ended.code == Some(2) || cluster.check_running().is_err();
+            // The code of a wrong command line, except that `health` has it while payments are refused.
+            let is_wrong = ended.code == Some(2) && !line.starts_with("health");
+            let is_final = is_wrong || cluster.check_running().is_err();
             return if is_final { Ok(Err(why)) } else { Err(why) };
         }
         let told: String = ended.stderr.split_inclusive('\n').filter(|line| line.starts_with('{')).collect();
@@ -212,9 +225,18 @@ fn check_run(cluster: &mut Cluster, run: &Run, line: &str) -> Result<Value, Stri
         check_fields(&run.fields, &fields(&lines)).map(|()| Ok(lines.into()))
     })??;
     if let Some(name) = &run.values {
-        check_values(&serde_json::from_str(&cluster.read(name)).expect("recorded values"), &output, "")?;
+        check_values(&recorded(cluster, name), &output, "")?;
     }
     Ok(output)
+}
+
+/// What the release has answered or left behind, from a file of its archive.
+fn recorded(cluster: &Cluster, name: &str) -> Value {
+    serde_json::from_str(&cluster.read(name)).expect("recorded values")
+}
+
+fn check_same(what: &str, recorded: &Value, today: &Value) -> Result<(), String> {
+    if recorded == today { Ok(()) } else { Err(format!("{what} was {recorded} and is {today}")) }
 }
 
 fn check_fields(recorded: &BTreeSet<String>, today: &BTreeSet<String>) -> Result<(), String> {
@@ -235,8 +257,7 @@ fn check_values(recorded: &Value, today: &Value, path: &str) -> Result<(), Strin
                 check_values(recorded, today, &format!("{path}[{at}]"))
             })
         }
-        _ if recorded == today => Ok(()),
-        _ => Err(format!("{path} was {recorded} and is {today}")),
+        _ => check_same(path, recorded, today),
     }
 }
 

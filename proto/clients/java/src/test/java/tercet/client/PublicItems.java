@@ -1,12 +1,16 @@
 package tercet.client;
 
 import java.io.File;
+import java.io.IOException;
 import java.lang.reflect.Executable;
 import java.lang.reflect.Field;
 import java.lang.reflect.Member;
 import java.lang.reflect.Method;
 import java.lang.reflect.Modifier;
 import java.lang.reflect.Type;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.nio.file.Paths;
 import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.List;
@@ -17,26 +21,57 @@ import java.util.TreeSet;
 import java.util.stream.Collectors;
 
 /**
- * Lists what other packages can use of the client, as lines of {@code subject: fact fact ...}. node/tests/fixtures/record runs it for a
- * release, and CompatTest compares today's items with such lists.
+ * Lists what other packages can use of the client or the Flink source, as lines of {@code subject: fact fact ...}.
+ * node/tests/fixtures/record runs it for a release. CompatTest and the stage {@code flink} compare today's items with such lists.
  */
 final class PublicItems {
   private PublicItems() {}
 
-  public static void main(String[] args) throws ClassNotFoundException {
-    of(new File(args[0])).forEach((subject, facts) -> System.out.println((subject + ": " + String.join(" ", facts)).trim()));
+  /** {@code CLASSES PACKAGE} prints the items. {@code CLASSES PACKAGE FIXTURES LIST} fails if one of a release's list is lost. */
+  public static void main(String[] args) throws ClassNotFoundException, IOException {
+    Map<String, Set<String>> today = of(new File(args[0]), args[1]);
+    if (args.length == 2) {
+      today.forEach((subject, facts) -> System.out.println((subject + ": " + String.join(" ", facts)).trim()));
+      return;
+    }
+    List<String> lost = lost(today, Paths.get(args[2]), args[3]);
+    lost.forEach(System.err::println);
+    System.exit(lost.isEmpty() ? 0 : 1);
   }
 
-  /** The items in a folder of classes, which must be on the class path. */
-  static Map<String, Set<String>> of(File classes) throws ClassNotFoundException {
+  /** What the releases' lists of this name have and today's items lack. */
+  static List<String> lost(Map<String, Set<String>> today, Path fixtures, String name) throws IOException {
+    List<String> recorded = new ArrayList<>();
+    for (String release : Files.readAllLines(fixtures.resolve("releases.txt"))) {
+      Path list = fixtures.resolve(release).resolve(name);
+      if (Files.exists(list)) {
+        recorded.addAll(Files.readAllLines(list));
+      }
+    }
+    if (recorded.isEmpty()) {
+      throw new IOException("no release has the list " + name);
+    }
+    List<String> lost = new ArrayList<>();
+    for (String line : recorded) {
+      String[] parts = line.split(": ", 2);
+      Set<String> facts = today.get(parts[0]);
+      if (facts == null || !facts.containsAll(Arrays.asList(parts[1].split(" ")))) {
+        lost.add(line + (facts == null ? " is gone" : " is now " + facts));
+      }
+    }
+    return lost;
+  }
+
+  /** The items of a package in a folder of classes, which must be on the class path. */
+  static Map<String, Set<String>> of(File classes, String name) throws ClassNotFoundException {
     Map<String, Set<String>> items = new TreeMap<>();
-    for (String file : new File(classes, "tercet/client").list((folder, name) -> name.endsWith(".class"))) {
-      Class<?> type = Class.forName("tercet.client." + file.substring(0, file.lastIndexOf('.')), false, PublicItems.class.getClassLoader());
+    for (String file : new File(classes, name.replace('.', '/')).list((folder, child) -> child.endsWith(".class"))) {
+      Class<?> type = Class.forName(name + "." + file.substring(0, file.lastIndexOf('.')), false, PublicItems.class.getClassLoader());
       if (isVisible(type)) {
         items.put(type.getName(), factsOf(type));
         // Members count where callers find them, also if they are inherited.
         List<Member> members = new ArrayList<>(Arrays.asList(type.getDeclaredConstructors()));
-        for (Class<?> owner = type; owner != null && owner.getName().startsWith("tercet.client."); owner = owner.getSuperclass()) {
+        for (Class<?> owner = type; owner != null && isOurs(owner); owner = owner.getSuperclass()) {
           members.addAll(Arrays.asList(owner.getDeclaredFields()));
           members.addAll(Arrays.asList(owner.getDeclaredMethods()));
         }
@@ -48,6 +83,10 @@ final class PublicItems {
       }
     }
     return items;
+  }
+
+  private static boolean isOurs(Class<?> type) {
+    return type.getName().startsWith("tercet.");
   }
 
   private static boolean isVisible(int modifiers) {
@@ -89,7 +128,7 @@ final class PublicItems {
       if (owner != type && isVisible(owner)) {
         facts.add("is=" + owner.getName());
       }
-      if (owner.getName().startsWith("tercet.client.")) {
+      if (isOurs(owner)) {
         Arrays.stream(owner.getGenericInterfaces()).forEach(implemented -> facts.add("is=" + names(implemented)));
       }
     }
