@@ -11,4 +11,4 @@ pub(crate) const PROBES: u16 = 3;
 
 /// The highest level that this build supports; it supports all lower ones, too. The feature makes it a build of the next version,
 /// for tests of an upgrade.
-pub const SPOKEN: u16 = if cfg!(feature = "next-level") { 4 } else { 3 };
+pub const SPOKEN: u16 = if cfg!(feature = "next-level") { 5 } else { 4 };
