@@ -64,9 +64,16 @@ python_client_versions() {
     done
 }
 
+# released_cases COMMIT: the flags for the cases of the conformance suite that the clients of this commit were released with.
+released_cases() {
+    printf -- '--case=%s\n' calls lost-answer time-out refusal-after-loss bare-status former-epoch concurrent-answers concurrent-links \
+        killed-leader silent-zone broken-tail renewed-certificate takeover
+    [ "$1" = d48d819 ] || printf -- '--case=%s\n' foreign-answer slow-callbacks
+}
+
 # released_python_client COMMIT: the client of this commit passes the conformance suite against today's nodes.
 released_python_client() {
-    local source=$scratch/client-$1
+    local cases source=$scratch/client-$1
     if ! git cat-file -e "$1:proto/clients/python" 2> /dev/null; then
         skip "the Python client of $1: the git history lacks it"
         return 0
@@ -74,10 +81,23 @@ released_python_client() {
     mkdir "$source"
     git archive "$1" proto | tar -x -C "$source"
     "$python" -m pip -q --disable-pip-version-check install --no-deps --target "$source/site" "$source/proto/clients/python"
-    # The cases that this client was released with.
-    PYTHONPATH=$source/site suite "python-$1" 0 --case={calls,lost-answer,time-out,refusal-after-loss,bare-status,former-epoch} \
-        --case={concurrent-answers,concurrent-links,killed-leader,silent-zone,broken-tail,renewed-certificate,takeover} \
-        -- "$python" "$source/proto/clients/python/adapter.py"
+    mapfile -t cases < <(released_cases "$1")
+    PYTHONPATH=$source/site suite "python-$1" 0 "${cases[@]}" -- "$python" "$source/proto/clients/python/adapter.py"
+}
+
+# released_java_client COMMIT: the same for Java.
+released_java_client() {
+    local cases source=$scratch/java-$1
+    if ! git cat-file -e "$1^{commit}" 2> /dev/null; then
+        skip "the Java client of $1: the git history lacks it"
+        return 0
+    fi
+    mkdir "$source"
+    git archive "$1" proto | tar -x -C "$source"
+    build_java_in "$source/proto/clients/java" -DskipTests package
+    mapfile -t cases < <(released_cases "$1")
+    suite "java-$1" 0 "${cases[@]}" -- "$source/proto/clients/java/run" -XX:TieredStopAtLevel=1 Adapter
+    combines "java-$1"
 }
 
 # build_java GOAL... runs Maven. Maven's own code runs once, so optimising it would cost more than it gains.
@@ -116,6 +136,9 @@ build_flink_job() {
     if jar --list --file "$FLINK_JOB" | grep '\.class$' | grep -vE '^(tercet/flink/|OutflowByMinute)'; then
         fail "the source's jar has classes that a job may have, too"
     fi
+    CLASSPATH="$job/proto/clients/flink/target/classes:$FLINK_HOME/lib/*" "$job/proto/clients/java/run" \
+        "$clients/java/src/test/java/tercet/client/PublicItems.java" "$job/proto/clients/flink/target/classes" tercet.flink \
+        node/tests/fixtures flink.txt || fail "the source has lost public items of a release"
 }
 
 # suite NAME CODE [OPTION...] -- ADAPTER...: runs the conformance suite, which must end with this exit code.

@@ -52,6 +52,12 @@ install_fault_tools() {
     install_programs nft:nftables ip:iproute2 unshare:util-linux mkfs.ext4:e2fsprogs perl:perl-base strace:strace
 }
 
+# The same, and what trials give a program a wrong clock with, and make its keys with.
+install_trial_tools() {
+    install_fault_tools
+    install_programs faketime:faketime openssl:openssl
+}
+
 # python_for WHAT: makes $python with the pinned packages, once. If that is impossible, it skips WHAT and returns 1.
 python_for() {
     local venv=$target/ci/venv wanted

@@ -55,6 +55,13 @@ skips_in() {
     sed -n "s/^SKIPPED:\? /$current_stage: /p" "$1" >> "$skips"
 }
 
+# has_forbidden_skip STAGE: whether it has skipped a check, other than those that --allow-missing-data excuses.
+has_forbidden_skip() {
+    awk -v stage="$1: " -v allowed="${allows_missing_data:-}" '
+        index($0, stage) == 1 && !(allowed && /: outside data is missing: /) { found = 1 }
+        END { exit !found }' "$skips"
+}
+
 # Terminates every process below this one, and adds it to $terminated: a trial has nodes, and cargo has compilers.
 terminate_children() {
     local list child children
@@ -118,7 +125,7 @@ run_stage() {
     if [ "$status" != 0 ]; then
         verdict=FAILED
         echo ">>> $1 has failed at $SECONDS s; until its turn, its output is in $scratch.out"
-    elif [ "${CI:-}" = true ] && grep -q "^$1: " "$skips"; then
+    elif [ "${CI:-}" = true ] && has_forbidden_skip "$1"; then
         verdict="FAILED: with CI=true nothing may be skipped"
     fi
     read -r wall cpu < "$scratch.seconds"
@@ -135,17 +142,15 @@ list_stages() {
 }
 
 usage() {
-    printf 'usage: %s [--list] [STAGE...]\n\nRuns these stages, or all. With CI=true a skipped check is a failure.\n\n' "$0"
+    printf 'usage: %s [--list] [--allow-missing-data] [STAGE...]\n\n' "$0"
+    printf 'Runs these stages, or all. With CI=true a skipped check is a failure. --allow-missing-data excuses the checks that need\n'
+    printf 'samples or schemas from outside the repository.\n\n'
     list_stages
 }
 
 # Prints the summary, and fails unless every stage has passed.
 summarize() {
     local name passed=0
-    if [ -s "$temporary/seconds" ]; then
-        printf '\n=== trials and scenarios\n'
-        sort -k 2,2nr "$temporary/seconds"
-    fi
     printf '\n=== summary (%s s)\n' "$SECONDS"
     for name in "${selected[@]}"; do
         cat "$temporary/$name.summary"
@@ -159,12 +164,13 @@ summarize() {
 
 # Runs the stages that the command line names. A failed stage does not stop the others.
 main() {
-    local argument name selected=() earlier=()
+    local argument name selected=() earlier=() allows_missing_data=""
     local -A named=() process=()
     for argument in "$@"; do
         case $argument in
             --list) list_stages; return ;;
             -h | --help) usage; return ;;
+            --allow-missing-data) allows_missing_data=1; continue ;;
         esac
         if [ -z "$argument" ] || [ -z "${description[$argument]:-}" ]; then
             { printf 'there is no stage "%s"\n\n' "$argument"; usage; } >&2
@@ -173,7 +179,7 @@ main() {
         named[$argument]=1
     done
     for name in "${stages[@]}"; do
-        if [ $# = 0 ] || [ -n "${named[$name]:-}" ]; then selected+=("$name"); fi
+        if [ ${#named[@]} = 0 ] || [ -n "${named[$name]:-}" ]; then selected+=("$name"); fi
     done
 
     temporary=$(mktemp -d)

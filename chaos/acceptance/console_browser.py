@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
 
+import pytest
 from google.protobuf.json_format import ParseDict
 from harness import ALONE, TERCET, Client, Cluster, Pki, eventually, run
 
@@ -115,6 +116,7 @@ def refusals(url: str) -> None:
     assert [get(url, method)[0].status for method in ("POST", "PUT", "DELETE", "HEAD")] == [405] * 4
 
 
+@pytest.mark.stage("console")
 def trial(dir: Path) -> str:
     with Cluster(dir, tls=True, tail="[drills]\nallow = true\n") as cluster:
         pki: Pki = cluster.pki

@@ -12,6 +12,7 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+import pytest
 from console_browser import (
     DAY,
     UETR,
@@ -90,6 +91,8 @@ def cores_used(cluster: Cluster, each_second: Callable[[], object]) -> float:
     return (used() - before) / (time.monotonic() - began)
 
 
+@pytest.mark.long
+@pytest.mark.stage("console-scale")
 def trial(dir: Path) -> str:
     with Cluster(dir) as cluster:
         fill(cluster)

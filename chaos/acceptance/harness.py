@@ -1,7 +1,7 @@
 """Five real nodes, seen from outside: processes, sockets, and a gRPC client that is not ours.
 
 A trial is a file `trial_*.py` with a function `trial(dir)` that builds a `Cluster`, does something to it and asserts what a
-user would see. It runs by itself: `python trial_x.py`; exit code 0 means that all was as documented.
+user would see. pytest runs it (conftest.py). It also runs by itself, with its own flags: `python trial_x.py`.
 
 Invariants: nothing of Tercet's own code is used but the `tercet` binary (TERCET_BIN, default target/release/tercet); every
 address is on loopback and this trial's own; everything that was started is ended by its own pid, whatever happens; nothing sleeps to
@@ -13,30 +13,30 @@ import errno
 import os
 import random
 import resource
-import shutil
 import signal
 import socket
 import subprocess
 import sys
-import tempfile
 import threading
 import time
 import traceback
 import uuid
 from pathlib import Path
+from unittest import SkipTest
 
 # Nodes are started while channels are open: gRPC's handlers around fork would end some of the children.
 os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "0")
 
 import grpc  # noqa: E402
+import processes
+import pytest
 from google.protobuf.descriptor_pool import DescriptorPool
 from google.protobuf.message_factory import GetMessageClass
 from google.rpc import error_details_pb2
 from grpc_reflection.v1alpha.proto_reflection_descriptor_database import ProtoReflectionDescriptorDatabase
 from grpc_status import rpc_status
+from surroundings import ROOT, TERCET, clear_folder, last_words, new_folder, skipped_parts
 
-ROOT = Path(__file__).resolve().parents[2]
-TERCET = Path(os.environ.get("TERCET_BIN", ROOT / "target/release/tercet"))
 # How long a condition may take on a busy machine.
 PATIENCE = 60.0
 # Name, id, zone of the default topology, 2-2-1.
@@ -78,6 +78,11 @@ def free_port():
                 continue
         _claims.append(claim)
         return port
+
+
+def release_ports():
+    while _claims:
+        _claims.pop().close()
 
 
 class Line:
@@ -692,24 +697,36 @@ def on_a_steady_disk(trial):
     return repeated
 
 
+def cases(*names, long=(), flag=None, covers=None):
+    """The marker by which pytest runs a trial once for each of these words on its command line, behind `flag` if there is one.
+
+    Those in `long` are marked so, and `covers` may give a case its subcommands.
+    """
+    marks = lambda name: [pytest.mark.long] * (name in long) + [pytest.mark.covers(*(covers or {}).get(name, ()))]
+    each = [pytest.param([flag, name] if flag else [name], id=name, marks=marks(name)) for name in names]
+    return pytest.mark.parametrize("arguments", each, indirect=True)
+
+
 def run(trial):
-    """Runs a trial in a directory of its own and ends the process: 0 if it passed."""
-    dir = Path(tempfile.mkdtemp(prefix="tercet-outside-"))
-    began, name = time.monotonic(), Path(sys.argv[0]).stem
+    """Runs a trial without pytest, in a directory of its own, and ends the process: 0 if it passed."""
+    began, name, dir, code = time.monotonic(), Path(sys.argv[0]).stem, None, 0
     try:
+        # What pytest calls before a file's tests.
+        getattr(sys.modules["__main__"], "setup_module", lambda: None)()
+        processes.interrupt_on_sigterm()
+        dir = new_folder()
         said = trial(dir)
+        verdict = f"PASS {name} in {time.monotonic() - began:.1f} s{': ' + said if said else ''}"
+    except SkipTest as why:
+        verdict = f"SKIPPED {name}: {why}"
     except BaseException:
         traceback.print_exc()
-        # The directory may be gone when somebody reads this.
-        for log in sorted(dir.rglob("*.log"), key=lambda log: log.stat().st_mtime)[-6:]:
-            for said in log.read_text(errors="replace").splitlines()[-2:]:
-                print(f"{log.stem}: {said[:300]}")
-        # What the nodes have written stays, and not their data: the next trial needs room.
-        for data in [path for path in dir.rglob("log") if path.is_dir()]:
-            shutil.rmtree(data, ignore_errors=True)
-        print(f"FAILED {name} after {time.monotonic() - began:.1f} s; the nodes' words are in {dir}", flush=True)
-        os._exit(1)
-    shutil.rmtree(dir, ignore_errors=True)
-    print(f"PASS {name} in {time.monotonic() - began:.1f} s{': ' + said if said else ''}", flush=True)
+        for log, words in last_words(dir).items() if dir else ():
+            print(f"--- {log}\n{words}")
+        code, verdict = 1, f"FAILED {name} after {time.monotonic() - began:.1f} s; the nodes' words are in {dir}"
+    processes.end_descendants()
+    if dir:
+        clear_folder(dir, has_failed=code != 0)
+    print(*(f"SKIPPED {name}: {part}" for part in skipped_parts), verdict, sep="\n", flush=True)
     # Threads of gRPC may still wait for something.
-    os._exit(0)
+    os._exit(code)

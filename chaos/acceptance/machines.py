@@ -12,6 +12,7 @@ import sys
 from pathlib import Path
 
 from harness import ROOT, wait_for
+from surroundings import skip
 
 ISOLATE = ["unshare", "--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc"]
 PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
@@ -71,11 +72,6 @@ exec env -i container=trial setpriv --bounding-set=-sys_time,-sys_module,-sys_bo
 """
 
 
-def skip(needs):
-    print(f"SKIPPED {os.path.basename(sys.argv[0])}: it needs {needs}")
-    sys.exit(0)
-
-
 def isolate(servers=False):
     """Starts this trial again as the first process of new namespaces, or ends it as skipped. Servers also need a control group."""
     if os.getpid() == 1:
@@ -83,13 +79,13 @@ def isolate(servers=False):
         return
     probe = subprocess.run([*ISOLATE, "sh", "-c", "ip link add type veth && grep -qw overlay /proc/filesystems"], check=False, capture_output=True)
     if probe.returncode != 0:
-        skip("root, iproute2, namespaces and overlayfs")
-    again = [*ISOLATE, sys.executable, *sys.argv]
+        skip("it needs root, iproute2, namespaces and overlayfs")
+    again = [*ISOLATE, sys.executable, *sys.orig_argv[1:]]
     if not servers:
         os.execvp(again[0], again)
     mounted = re.search(r"^\S+ (\S+) cgroup2 rw", Path("/proc/mounts").read_text(), re.MULTILINE)
     if not (mounted and os.path.exists("/usr/lib/systemd/systemd") and os.path.exists("/usr/sbin/sshd")):
-        skip("systemd, sshd and control groups of version 2")
+        skip("it needs systemd, sshd and control groups of version 2")
     own = re.search(r"^0::(.*)$", Path("/proc/self/cgroup").read_text(), re.MULTILINE)[1]
     group = Path(f"{mounted[1]}{own}/tercet-trial-{os.getpid()}")
     group.mkdir()
@@ -99,7 +95,8 @@ def isolate(servers=False):
         wait_for("the servers have ended", lambda: "populated 0" in (group / "cgroup.events").read_text())
         for folder, _, _ in os.walk(group, topdown=False):
             os.rmdir(folder)
-    sys.exit(code)
+    # The process in the namespaces has reported the result.
+    os._exit(code)
 
 
 def sh(script, *before, env=None, cwd=None, timeout=240):

@@ -9,6 +9,7 @@ import json
 import re
 import shutil
 
+import pytest
 from harness import ROOT, run, wait_for
 from machines import Server, blocks_of, introduce, isolate
 from playbooks import PAUSE_GEO, changed, kill_after, pids, play, play_twice
@@ -229,6 +230,10 @@ def restore(ops, nodes):
     play(ops, "deploy.yml --limit ops")
 
 
+@pytest.mark.long
+@pytest.mark.root
+@pytest.mark.patient
+@pytest.mark.stage("ansible")
 def trial(dir):
     deb = package(dir)
     ops, nodes = boot(dir)
@@ -243,6 +248,9 @@ def trial(dir):
     return "five commands, a renewal, a failback, two replacements, another zone and a restore"
 
 
-if __name__ == "__main__":
+def setup_module():
     isolate(servers=True)
+
+
+if __name__ == "__main__":
     run(trial)

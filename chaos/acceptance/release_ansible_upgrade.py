@@ -11,6 +11,7 @@ import shutil
 import threading
 from concurrent.futures import ThreadPoolExecutor
 
+import pytest
 from harness import run
 from machines import blocks_of, isolate
 from playbooks import PAUSE_GEO, kill_after, pids, play, play_twice
@@ -51,6 +52,10 @@ def runs(machine, unit):
     return machine.sh(f"/proc/{machine.pid(unit)}/exe --version")
 
 
+@pytest.mark.long
+@pytest.mark.root
+@pytest.mark.patient
+@pytest.mark.stage("ansible")
 def trial(dir):
     deb = package(dir)
     ops, nodes = boot(dir)
@@ -88,6 +93,9 @@ def trial(dir):
     return "an upgrade that was killed twice, a way back, and the playbooks' adoption of the cluster"
 
 
-if __name__ == "__main__":
+def setup_module():
     isolate(servers=True)
+
+
+if __name__ == "__main__":
     run(trial)

@@ -8,10 +8,10 @@ TERCET_RELEASED_BIN is a released `tercet` that has `backup`, and TERCET_BIN thi
 import json
 import os
 import subprocess
-import sys
 from functools import partial
 from pathlib import Path
 
+import pytest
 from backups import Backup, cut, endpoint
 from harness import eventually, run
 from trial_checkpoint import (
@@ -33,6 +33,8 @@ def released(*words):
     return json.loads(done.stdout)
 
 
+@pytest.mark.long
+@pytest.mark.stage("upgrade")
 def trial(dir):
     with Named(dir, "original", groups=2) as original, Named(dir, "restored", groups=2) as new:
         original.start(program=RELEASED)
@@ -81,7 +83,9 @@ def trial(dir):
     return f"{entries} entries of one backup that both programs have written"
 
 
+def setup_module():
+    assert RELEASED.is_file(), "TERCET_RELEASED_BIN must name the released tercet"
+
+
 if __name__ == "__main__":
-    if not RELEASED.is_file():
-        sys.exit("TERCET_RELEASED_BIN must name the released tercet")
     run(trial)

@@ -11,6 +11,7 @@ import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
 
+import pytest
 from harness import ROOT, Cluster, Pki, run
 
 ADAPTERS = [[sys.executable, ROOT / "proto/clients/python/adapter.py"], [ROOT / "proto/clients/go/target/bin/adapter"]]
@@ -39,6 +40,8 @@ def check(cases, adapters=ADAPTERS):
             done.result()
 
 
+@pytest.mark.long
+@pytest.mark.stage("python-client")
 def trial(dir):
     with Cluster(dir / "tls", tls=True) as cluster:
         leader = cluster.leader()

@@ -8,6 +8,7 @@ import os
 import shutil
 from pathlib import Path
 
+import pytest
 from harness import NODES, ROOT, TERCET, run, wait_for
 from machines import Server, blocks_of, introduce, isolate, sh
 
@@ -100,6 +101,9 @@ def check_timers(ops):
     ops.sh("systemctl start tercet-backup-verify")
 
 
+@pytest.mark.long
+@pytest.mark.root
+@pytest.mark.stage("deployment")
 def trial(dir):
     deb = package(dir)
     ops, nodes = boot(dir)
@@ -129,6 +133,9 @@ def trial(dir):
     return "a cluster by hand, its timers, a second installation, and a restored cluster beside it"
 
 
-if __name__ == "__main__":
+def setup_module():
     isolate(servers=True)
+
+
+if __name__ == "__main__":
     run(trial)

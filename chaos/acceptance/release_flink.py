@@ -14,6 +14,7 @@ import time
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 
+import pytest
 from flink import Flink
 from harness import LONG_RTT_MS, TERCET, Cluster, Refused, eventually, run, wait_for
 from trial_takeover import CITY, take_over
@@ -132,6 +133,8 @@ def check_mistakes(flink, job, dir):
     assert all(f"{dir}/nowhere/" in failure for failure in said), said
 
 
+@pytest.mark.long
+@pytest.mark.stage("flink")
 def trial(dir):
     with Cluster(dir / "nodes", rtt_ms=LONG_RTT_MS, tls=True) as cluster, Flink(dir / "flink") as flink, ThreadPoolExecutor(1) as thread:
         remote, out, enough = cluster["c1"], dir / "safe", threading.Event()

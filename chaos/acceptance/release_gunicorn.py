@@ -14,6 +14,7 @@ import threading
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+import pytest
 from harness import Cluster, eventually, run, wait_for
 
 SERVERS = {
@@ -73,6 +74,8 @@ def pay_through_a_death(cluster, name, port):
     return reported
 
 
+@pytest.mark.long
+@pytest.mark.stage("python-client")
 def trial(dir):
     with Cluster(dir) as cluster:
         client = cluster.leader().client

@@ -7,10 +7,10 @@ TERCET_RELEASED_BIN is a released `tercet` that has `import`, and TERCET_BIN thi
 
 import os
 import random
-import sys
 from dataclasses import replace
 from pathlib import Path
 
+import pytest
 from backups import PATIENT
 from harness import TERCET, Cluster, run
 from payment_banks import Banks, days_after, has_ids
@@ -112,6 +112,8 @@ class Upgrade:
         self.journal.ask("day", "cut", "--closing", closing, "--next", self.banks.date)
 
 
+@pytest.mark.long
+@pytest.mark.stage("upgrade")
 def trial(dir):
     with Cluster(dir, rtt_ms=PATIENT, start=False) as cluster:
         cluster.start(program=RELEASED)
@@ -134,7 +136,9 @@ def trial(dir):
     return f"{len(upgrade.journal.accepted)} payments and returns, each booked once at {levels}"
 
 
+def setup_module():
+    assert RELEASED.is_file(), "TERCET_RELEASED_BIN must name the released tercet"
+
+
 if __name__ == "__main__":
-    if not RELEASED.is_file():
-        sys.exit("TERCET_RELEASED_BIN must name the released tercet")
     run(trial)

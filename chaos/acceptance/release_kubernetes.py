@@ -11,6 +11,7 @@ import shutil
 import subprocess
 import urllib.request
 
+import pytest
 from harness import NODES, ROOT, TERCET, run, wait_for
 from machines import PATH, Machine, blocks_of, isolate, sh
 
@@ -88,6 +89,9 @@ class Pod:
             return getattr(error, "code", None)
 
 
+@pytest.mark.long
+@pytest.mark.root
+@pytest.mark.stage("kubernetes")
 def trial(dir):
     dir.chmod(0o755)
     (dir / "bin").mkdir()
@@ -136,6 +140,9 @@ def trial(dir):
     return "the manifests are accepted, and the nodes start twice"
 
 
-if __name__ == "__main__":
+def setup_module():
     isolate()
+
+
+if __name__ == "__main__":
     run(trial)

@@ -13,7 +13,6 @@ import itertools
 import json
 import os
 import subprocess
-import sys
 import threading
 import traceback
 from collections.abc import Callable, Iterator
@@ -21,13 +20,17 @@ from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple
 
+import pytest
 from harness import TERCET, Client, Cluster, Node, eventually, run, wait_for
 from versions import speaks
 
 
 class Version(NamedTuple):
     program: Path
-    speaks: int
+
+    @property
+    def speaks(self) -> int:
+        return speaks(self.program)
 
 
 class Place(NamedTuple):
@@ -38,9 +41,7 @@ class Place(NamedTuple):
 
 
 RELEASED = Path(os.environ.get("TERCET_RELEASED_BIN", ""))
-if not RELEASED.is_file():
-    sys.exit("TERCET_RELEASED_BIN must name the released tercet")
-OLD, NEW = (Version(program, speaks(program)) for program in (RELEASED, TERCET))
+OLD, NEW = Version(RELEASED), Version(TERCET)
 # The level of units, tables, settlements and seals.
 ARCHIVING = 2
 JOURNAL = "load"
@@ -547,11 +548,17 @@ def form_at_the_old_level(dir: Path) -> None:
         mixed.expect_refused_raise()
 
 
+@pytest.mark.long
+@pytest.mark.stage("upgrade")
 def trial(dir: Path) -> str:
     appends = upgrade(dir / "upgraded")
     form_at_the_new_level(dir / "new")
     form_at_the_old_level(dir / "held")
     return f"from level {OLD.speaks} to {NEW.speaks}, {appends} acknowledged entries, each once on every replica"
+
+
+def setup_module():
+    assert RELEASED.is_file(), "TERCET_RELEASED_BIN must name the released tercet"
 
 
 if __name__ == "__main__":

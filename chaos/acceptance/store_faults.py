@@ -6,6 +6,7 @@ Invariants: appends go on and the backup resumes; without credentials no request
 import os
 import shutil
 
+import pytest
 from backups import JOURNAL, PATIENT, PLANTED, Backup, append, cut
 from harness import Cluster, Load, eventually, run, wait_for
 from stores import BUCKET, FaultyStore, InstanceMetadata, SeaweedFs, environment
@@ -77,6 +78,7 @@ def damage_is_named_and_mended(backup, store):
     assert len(backup("list", "--limit", "1000")["clusters"][0]["epochs"][0]["points"]) == sum("/points/" in name for name in store.names(PREFIX))
 
 
+@pytest.mark.stage("store")
 def trial(dir):
     with SeaweedFs(shutil.which("weed"), dir / "weed") as store, Cluster(dir, rtt_ms=PATIENT) as cluster:
         a1, proxy = cluster["a1"], FaultyStore(store)

@@ -7,6 +7,7 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 
 import grpc
+import pytest
 from harness import ALONE, Client, Cluster, Pki, Refused, run, wait_for
 
 TABLE = """
@@ -199,6 +200,7 @@ def a_role_that_ends(cluster, clients, apply):
     return took
 
 
+@pytest.mark.patient
 def trial(dir):
     with Cluster(dir, tls=True) as cluster:
         credentials = {who: Pki.credentials(cluster.pki.client(who)) for who in HOLDERS}

@@ -5,6 +5,7 @@ Messages stay below 4 MiB, whatever was appended; refusals below 8 KiB of header
 
 import subprocess
 
+import pytest
 from harness import TERCET, Client, Cluster, Refused, run, wait_for
 
 LONG = "北京市商业银行股份有限公司清算中心" * 400
@@ -146,6 +147,7 @@ def operators(cluster):
     assert cluster.leader() is target
 
 
+@pytest.mark.long
 def trial(dir):
     with Cluster(dir) as cluster:
         # No options: what grpcio takes by default.

@@ -11,6 +11,7 @@ import shutil
 import subprocess
 
 import grpc
+import pytest
 from harness import TERCET, Client, Cluster, Pki, Refused, run, wait_for
 from trial_takeover import CITY
 
@@ -181,6 +182,7 @@ def without_a_quorum(cluster, people):
     assert remote.status().epoch == 2
 
 
+@pytest.mark.patient
 def trial(dir):
     with Cluster(dir, tls=True, groups=2, rtt_ms={"a-b": 1.0, "a-c": 10.0, "b-c": 10.0}) as cluster:
         people = People(cluster, dir)

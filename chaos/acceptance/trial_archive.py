@@ -15,6 +15,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+import pytest
 from harness import ROOT, TERCET, Cluster, Node, Refused, eventually, run, wait_for
 
 JOURNAL = "old"
@@ -223,6 +224,7 @@ def hole_is_filled(cluster: Cluster, file: str) -> None:
     cluster.whole()
 
 
+@pytest.mark.patient
 def trial(dir: Path) -> str:
     with Cluster(dir, groups=2, storage="scrub_mib_per_second = 64", tls=False) as cluster:
         client = cluster["a1"].client

@@ -18,9 +18,11 @@ import shutil
 import subprocess
 import sys
 
-from harness import TERCET, Cluster, Refused, eventually, run, wait_for
+import pytest
+from harness import TERCET, Cluster, Refused, cases, eventually, run, wait_for
+from surroundings import INSIDE, enter_namespace, skip_part
 from trial_accepted_loss import accept, flip_a_bit
-from trial_full_disks import INSIDE, fill, refusal
+from trial_full_disks import fill, refusal
 from trial_salvage import by_key, files, salvage
 from trial_takeover import CITY, plan_of, take_over
 
@@ -372,11 +374,13 @@ def full(dir):
         ctypes.CDLL(None).umount(bytes(disk))
 
 
+@pytest.mark.long
+@cases("rot", "hole", "city", "behind", "full")
 def trial(dir):
     stories = {story.__name__: story for story in (rot, hole, city, behind, full)}
     chosen = sys.argv[1:] or list(stories)
     if "full" in chosen and INSIDE not in os.environ:
-        print("SKIPPED full: no namespace for small file systems here")
+        skip_part("full: no namespace for small file systems here")
         chosen.remove("full")
     for name in chosen:
         stories[name](dir / name)
@@ -384,8 +388,9 @@ def trial(dir):
     return ", ".join(chosen)
 
 
+def setup_module():
+    enter_namespace()
+
+
 if __name__ == "__main__":
-    if INSIDE not in os.environ and subprocess.run(["unshare", "-Urm", "true"], capture_output=True, check=False).returncode == 0:
-        os.environ[INSIDE] = "1"
-        os.execvp("unshare", ["unshare", "-Urm", sys.executable, *sys.argv])
     run(trial)

@@ -33,6 +33,7 @@ import h2.connection
 import h2.exceptions
 import h2.settings
 
+import pytest
 from harness import Client, Cluster, Refused, run, wait_for
 
 # These touch no node. They show what the others' figures are worth on this machine.
@@ -400,6 +401,8 @@ def attack(cluster, name, seconds, requests):
     return said
 
 
+@pytest.mark.long
+@pytest.mark.quiet
 def trial(dir, only=(), seconds=8.0):
     with Cluster(dir, rtt_ms={"a-b": 10.0, "a-c": 200.0, "b-c": 200.0}) as cluster:
         leader = cluster.leader()
@@ -425,6 +428,11 @@ def trial(dir, only=(), seconds=8.0):
         return "; ".join(one.split("),")[0] + ")" for one in said)
 
 
+def setup_module():
+    _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
+
+
 if __name__ == "__main__":
     parser = argparse.ArgumentParser()
     parser.add_argument("--only", action="append", choices=MEASURES + ATTACKS)
@@ -433,8 +441,7 @@ if __name__ == "__main__":
     parser.add_argument("--ports")
     parser.add_argument("--load")
     options = parser.parse_args()
-    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
+    setup_module()
     if options.load:
         port, journal, until = options.load.split(",")
         load(int(port), journal, float(until))

@@ -15,6 +15,7 @@ import time
 
 import hpack
 
+import pytest
 from harness import ALONE, TERCET, Client, Cluster, Load, Pki, Refused, run, wait_for
 
 
@@ -173,7 +174,9 @@ def is_refused(node, certs):
         caller.close()
 
 
-def trial(dir, seconds):
+@pytest.mark.long
+@pytest.mark.quiet
+def trial(dir, seconds=12.0):
     with Cluster(dir, tls=True, lines=[("c1", "a1"), ("c1", "a2")]) as cluster:
         certs = {who: cluster.pki.client(who) for who in ("human/li.wei", "human/security", "human/auditor", "svc/shouter")}
         table = dir / "access.toml"

@@ -11,6 +11,7 @@ import json
 import os
 import shutil
 
+import pytest
 from backups import JOURNAL, PATIENT, PLANTED, Backup, append, cut, endpoint, tercet
 from harness import Cluster, Load, eventually, run, wait_for
 
@@ -179,6 +180,7 @@ def takeover(cluster, backup):
     assert "has seen a takeover" in backup("run", "--once", "--timeout", "3", code=1)
 
 
+@pytest.mark.long
 def trial(dir):
     parser = argparse.ArgumentParser()
     parser.add_argument("--mib", type=int, default=3)

@@ -9,6 +9,7 @@ import shutil
 import time
 from datetime import datetime
 
+import pytest
 from backups import JOURNAL, PATIENT, Backup, append, endpoint, tercet
 from harness import Cluster, eventually, run
 
@@ -63,6 +64,7 @@ def one_of_two_stores_is_set_back(cluster, north):
     assert "no node knows" in tercet("backup", "forget", "--store", north.url, *ask, code=2)
 
 
+@pytest.mark.patient
 def trial(dir):
     with Cluster(dir, rtt_ms=PATIENT, start=False) as cluster:
         cluster.start(env={"TERCET_TEST_CLOCK_SKEW_MS": str(-1_000 * YEAR)})

@@ -10,6 +10,7 @@ import subprocess
 import threading
 from pathlib import Path
 
+import pytest
 from harness import TERCET, Cluster, run, wait_for
 
 INSIDE = "127.0.0.2"
@@ -42,6 +43,7 @@ def forward(port: int) -> None:
     threading.Thread(target=accept, daemon=True).start()
 
 
+@pytest.mark.long
 def trial(dir: Path) -> None:
     with Cluster(dir, start=False, tls=False) as cluster:
         a1, b1 = cluster["a1"], cluster["b1"]

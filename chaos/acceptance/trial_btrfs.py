@@ -7,11 +7,12 @@ import contextlib
 import os
 import shutil
 import subprocess
-import sys
 from pathlib import Path
 
+import pytest
 from harness import Cluster, Node, run, wait_for
-from trial_full_disks import INSIDE, refusal
+from surroundings import enter_namespace, skip
+from trial_full_disks import refusal
 
 DISK_MIB = 1024
 
@@ -69,6 +70,8 @@ def on(disk: Path, dir: Path) -> None:
         assert "with copy-on-write" in node.said()
 
 
+@pytest.mark.long
+@pytest.mark.root
 def trial(dir: Path) -> str:
     image, disk = dir / "image", dir / "disk"
     disk.mkdir()
@@ -76,9 +79,7 @@ def trial(dir: Path) -> str:
         file.truncate(DISK_MIB << 20)
     subprocess.run(["mkfs.btrfs", "-q", str(image)], check=True, capture_output=True)
     if subprocess.run(["mount", "-o", "loop", str(image), str(disk)], capture_output=True, check=False).returncode != 0:
-        print("SKIPPED trial_btrfs: btrfs cannot be mounted here", flush=True)
-        shutil.rmtree(dir)
-        os._exit(0)
+        skip("btrfs cannot be mounted here")
     try:
         on(disk, dir)
     finally:
@@ -87,11 +88,10 @@ def trial(dir: Path) -> str:
     return "two elections and two restarts on a full disk"
 
 
+def setup_module():
+    if not shutil.which("mkfs.btrfs") or not enter_namespace("-m"):
+        skip("it needs root and mkfs.btrfs")
+
+
 if __name__ == "__main__":
-    if INSIDE in os.environ:
-        run(trial)
-    elif not shutil.which("mkfs.btrfs") or subprocess.run(["unshare", "-m", "true"], capture_output=True, check=False).returncode:
-        print("SKIPPED trial_btrfs: it needs root and mkfs.btrfs")
-    else:
-        os.environ[INSIDE] = "1"
-        os.execvp("unshare", ["unshare", "-m", sys.executable, *sys.argv])
+    run(trial)

@@ -12,7 +12,9 @@ import urllib.request
 from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime, timedelta
 
+import pytest
 from harness import ALONE, ROOT, TERCET, Cluster, run, wait_for
+from surroundings import skip_part
 from trial_takeover import CITY, take_over
 
 HOLIDAY_WEEK = """journals = ["week"]
@@ -148,7 +150,7 @@ def downtime_and_several_machines(desk):
         desk("calendar", "run", desk.write("slow.toml", living("slow")), before=["faketime", "-f", "-3d"])
         assert desk.state("slow")[0] == day(0)
     else:
-        print("SKIPPED the wrong clock of trial_calendar: faketime is not installed")
+        skip_part("the wrong clock: faketime is not installed")
     # An operator has stood in for the timer, and another journal's name is mistyped.
     desk.create("hand", day(0), "--sessions")
     desk("session", "close", 1, "--journal", "hand")
@@ -260,6 +262,7 @@ def roles_and_a_takeover(dir):
         assert desk.rows("calendar", "run", file, *timer, node="c1")[-1]["date"] == day(0)
 
 
+@pytest.mark.long
 def trial(dir):
     subprocess.run([TERCET, "calendar", "check", ROOT / "node/deploy/calendar.toml"], check=True, capture_output=True)
     with Cluster(dir, groups=2, start=False) as cluster:

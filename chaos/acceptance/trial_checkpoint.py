@@ -13,8 +13,9 @@ import os
 import shutil
 from functools import partial
 
+import pytest
 from backups import Backup, cut, tercet
-from harness import ALONE, Client, Cluster, Pki, Refused, eventually, run, wait_for
+from harness import ALONE, Client, Cluster, Pki, Refused, cases, eventually, run, wait_for
 from stores import BUCKET, SeaweedFs, environment
 from trial_damaged_backup import flip
 from trial_takeover import CITY, take_over
@@ -319,6 +320,8 @@ def hole(dir):
     serves_around_a_hole(restore, cluster)
 
 
+@pytest.mark.long
+@cases("damage", "hole", "story", flag="--only")
 def trial(dir):
     parser = argparse.ArgumentParser()
     parser.add_argument("--only", choices=["story", "damage", "hole"])

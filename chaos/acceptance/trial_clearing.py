@@ -14,6 +14,7 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from datetime import date, timedelta
 
+import pytest
 from harness import Cluster, Refused, eventually, run
 
 PAYMENT, ADJUSTMENT, REVERSAL, CUTOFF, HOLD, POST, VOID, ACCOUNT, SESSION = 1, 2, 4, 5, 6, 7, 8, 9, 10
@@ -268,6 +269,7 @@ def two_operators(node):
             assert (limit.floor, limit.ceiling) == (-100 * amount, 100 * amount), (amount, limit)
 
 
+@pytest.mark.patient
 def trial(dir, cuts=12, kills=2):
     with Cluster(dir) as cluster:
         follower = next(node for node in cluster if node is not cluster.leader())

@@ -5,6 +5,7 @@ In the end every payment is booked as often as the city told its bank, however o
 
 import json
 
+import pytest
 from harness import Cluster, run, wait_for
 from trial_import import A, B, C, D, back, message, said
 from trial_import import pay as transfer
@@ -48,6 +49,7 @@ def in_the_city(j):
     j.append(pay(C, D, 700, key="last"))
 
 
+@pytest.mark.patient
 def trial(dir):
     with Cluster(dir / "cluster") as cluster:
         remote, j = cluster["c1"], Journal(cluster["a1"], dir, "interbank", named(A, B, C, D), cap=10000)

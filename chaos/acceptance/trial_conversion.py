@@ -10,6 +10,7 @@ from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 
+import pytest
 from harness import Cluster, Load, Node, eventually, on_a_steady_disk, run, wait_for
 
 JOURNAL = "old"
@@ -101,6 +102,8 @@ def heal(cluster: Cluster, node: Node, damage: Callable[[Path], None], first: Re
     assert not list(node.dir.glob("tables/*/*.bad")) and not table.exists()
 
 
+@pytest.mark.patient
+@on_a_steady_disk
 def trial(dir: Path) -> str:
     with Cluster(dir, start=False) as cluster:
         first = grow(cluster)
@@ -144,4 +147,4 @@ def trial(dir: Path) -> str:
 
 
 if __name__ == "__main__":
-    run(on_a_steady_disk(trial))
+    run(trial)

@@ -11,6 +11,7 @@ import os
 import shutil
 import subprocess
 
+import pytest
 from backups import Backup, cut, endpoint, tercet
 from harness import TERCET, Cluster, eventually, run
 from trial_takeover import CITY, take_over
@@ -153,6 +154,7 @@ def salvage(cluster, backup, restores):
     assert states(listed(backup.url)) == late("present")
 
 
+@pytest.mark.patient
 def trial(dir):
     lines = [(name, "c1") for name in CITY] + [("c1", name) for name in CITY]
     with Cluster(dir / "city", groups=2, lines=lines) as cluster:

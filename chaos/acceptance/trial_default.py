@@ -6,6 +6,7 @@ import re
 import subprocess
 from pathlib import Path
 
+import pytest
 from harness import ROOT, TERCET, Cluster, run
 from settlement_models import CentralBank, Readers, agree
 
@@ -13,6 +14,7 @@ A, B, C, D = (letter * 4 + "CNBJ" for letter in "ABCD")
 DEPOSITS = {"collateral-A": 200_00, "fund": 300_00}
 
 
+@pytest.mark.patient
 def trial(dir: Path) -> None:
     page = (ROOT / "docs/default.md").read_text(encoding="utf-8")
     session, ready, cover, final, late, rest = re.findall(r"^```sh\n(.*?)^```$", page, re.MULTILINE | re.DOTALL)

@@ -12,10 +12,12 @@ import subprocess
 from collections import Counter
 from decimal import Decimal
 
+import pytest
 from harness import TERCET, Cluster, run, wait_for
 from receiving_banks import UNKNOWN, Banks, text
+from surroundings import skip_part
 from trial_rebirth import Backups, Named, insist
-from trial_settlement import DAY, SCHEMAS, Journal, named, pay
+from trial_settlement import DAY, Journal, named, pay
 from trial_takeover import CITY, take_over
 
 A, B, C = BANKS = "AAAACNBJ", "BBBBCNSH", "CCCCCNGZ"
@@ -270,6 +272,7 @@ def restore(dir):
         j.check()
 
 
+@pytest.mark.long
 def trial(dir):
     with Cluster(dir / "cluster", rtt_ms={"a-b": 1.0, "a-c": 10.0, "b-c": 10.0}) as cluster:
         a_day(cluster["a1"], dir)
@@ -278,9 +281,7 @@ def trial(dir):
         takeover(cluster, dir)
     restore(dir)
     if not killed:
-        print("SKIPPED the kills of trial_delivery: strace is missing")
-    if not SCHEMAS.is_dir():
-        print(f"SKIPPED the schemas of trial_delivery: {SCHEMAS} is missing")
+        skip_part("the kills: strace is missing")
     return f"{killed} kills"
 
 

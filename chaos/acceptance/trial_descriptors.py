@@ -7,6 +7,7 @@ ended with exit code 70, then the next leader did, and the next. A start with to
 import resource
 from pathlib import Path
 
+import pytest
 from harness import Cluster, Refused, run, wait_for
 
 STORAGE = "scrub_mib_per_second = 0"
@@ -61,6 +62,7 @@ class Sender:
         self.count += ENTRIES
 
 
+@pytest.mark.long
 def trial(dir):
     dir = Path(dir)
     little = a_long_log_at_a_low_limit(dir / "low")

@@ -8,7 +8,9 @@ ended all five nodes at once.
 import os
 from pathlib import Path
 
+import pytest
 from harness import TERCET, Cluster, Refused, run, wait_for
+from surroundings import skip_part
 
 STOPPED = 70
 NOBODY = 65534
@@ -129,6 +131,7 @@ def owner_changed(dir):
         cluster.whole()
 
 
+@pytest.mark.long
 def trial(dir):
     with Cluster(dir) as cluster:
         cluster.leader().client.create_journal("j")
@@ -138,8 +141,8 @@ def trial(dir):
         unmounted(cluster)
     if os.getuid() == 0:
         owner_changed(dir)
-        return None
-    return "without the changed owner, which needs root"
+    else:
+        skip_part("the changed owner: that needs root")
 
 
 if __name__ == "__main__":

@@ -7,6 +7,7 @@ import json
 import subprocess
 import time
 
+import pytest
 from harness import TERCET, Cluster, Load, Refused, run, wait_for
 
 # The report and another client see the same gap, each at its own appends: 15 ms apart on two idle cores. The machine may be busy.
@@ -147,6 +148,7 @@ def nobody_else_may(cluster):
     raise AssertionError("a fault without a drill")
 
 
+@pytest.mark.long
 def trial(dir):
     with Cluster(dir / "cluster", tail="[drills]\nallow = true") as cluster:
         cluster.leader().client.create_journal("j")

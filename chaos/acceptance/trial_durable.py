@@ -10,10 +10,11 @@ import os
 import shutil
 import stat
 import subprocess
-import sys
 
+import pytest
 from backups import cut
 from harness import ROOT, TERCET, Cluster, run, wait_for
+from surroundings import skip, skip_part
 from syscalls import STRACE, fault_of, follow
 from trial_takeover import CITY, take_over
 
@@ -184,6 +185,7 @@ def lost_city(home, cluster):
     home("rejoin", "--data-dir", dir, private=True)
 
 
+@pytest.mark.patient
 def trial(dir):
     home = Home(dir)
     try:
@@ -203,12 +205,14 @@ def trial(dir):
         print(*home.faults, sep="\n", end="\n" if home.faults else "")
     assert not home.faults, f"{len(home.faults)} of {home.commands} commands are at fault"
     if not IS_ROOT:
-        print("SKIPPED the owners of trial_durable: it needs root")
+        skip_part("the owners: that needs root")
     return f"{home.commands} commands, {home.files} files and directories"
 
 
-if __name__ == "__main__":
+def setup_module():
     if not shutil.which("strace") or subprocess.run([*STRACE, "true"], capture_output=True, check=False).returncode:
-        print("SKIPPED trial_durable: strace is not installed, or may not trace here")
-        sys.exit(0)
+        skip("strace is not installed, or may not trace here")
+
+
+if __name__ == "__main__":
     run(trial)

@@ -22,7 +22,8 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from harness import TERCET, Cluster, Node, Refused, eventually, run, wait_for
+import pytest
+from harness import TERCET, Cluster, Node, Refused, cases, eventually, run, wait_for
 from trial_accepted_loss import accept
 from trial_archive import finished, flip, gauge, stop
 from trial_takeover import CITY, plan_of, take_over
@@ -368,6 +369,8 @@ def level(dir: Path, entries: int) -> None:
         cluster.hides()
 
 
+@pytest.mark.long
+@cases("mixed", "city", "level")
 def trial(dir: Path) -> str:
     stories = {story.__name__: story for story in (mixed, city, level)}
     parser = argparse.ArgumentParser()

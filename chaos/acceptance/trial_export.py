@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import Any
 
 import duckdb
+import pytest
 from harness import ROOT, TERCET, Cluster, run, wait_for
 from trial_settlement import DAY, NEXT_DAY, Journal
 from trial_takeover import CITY, take_over
@@ -185,6 +186,7 @@ def takeover(cluster: Any, lake: Path) -> None:
     assert_equal(remote, lake)
 
 
+@pytest.mark.patient
 def trial(dir: Path) -> None:
     with Cluster(dir / "cluster") as cluster:
         cluster.raised()

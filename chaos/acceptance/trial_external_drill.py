@@ -12,6 +12,7 @@ import subprocess
 import sys
 import time
 
+import pytest
 from harness import NODES, ROOT, TERCET, Cluster, Line, run, wait_for
 from trial_approval import TABLE, People
 from trial_takeover import CITY
@@ -255,6 +256,7 @@ def yearly(dir):
         return f"the yearly exercise lost {missing} entries in {loss['window_ms']:.0f} ms, and salvage lists {salvaged}"
 
 
+@pytest.mark.long
 def trial(dir):
     is_wanted = lambda story: story.__name__ in sys.argv[1:] or not sys.argv[1:]
     stories = [the_right_zone, frozen_cut_off_and_rebooted, nothing, the_wrong_zone, half_a_zone, one_more, never_returns, interrupted]

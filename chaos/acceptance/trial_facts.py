@@ -9,6 +9,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+import pytest
 from harness import (
     TERCET,
     Cluster,
@@ -75,6 +76,8 @@ def told(node: Node, receipts: list[Any]) -> list[tuple[int, int]]:
     return [(entry.fate.by_seq, entry.undone.by_seq) for entry in found]
 
 
+@pytest.mark.long
+@on_a_steady_disk
 def trial(dir: Path) -> str:
     key = dir / "key"
     with Cluster(dir, start=False) as cluster:
@@ -188,4 +191,4 @@ def trial(dir: Path) -> str:
 
 
 if __name__ == "__main__":
-    run(on_a_steady_disk(trial))
+    run(trial)

@@ -11,7 +11,7 @@ import urllib.request
 from collections.abc import Callable
 from pathlib import Path
 
-from harness import ALONE, Client, Cluster, Node, Pki, free_port, run, wait_for
+from harness import ALONE, Client, Cluster, Node, Pki, cases, free_port, run, wait_for
 from trial_survivors import (
     CITY,
     NEAR,
@@ -132,6 +132,7 @@ def out_of_reach(cluster: Cluster) -> None:
 STORIES: list[Callable[[Cluster], None]] = [denied, denied_and_moved, new_authority, out_of_the_file, out_of_reach]
 
 
+@cases(*(story.__name__ for story in STORIES))
 def trial(dir: Path) -> str:
     stories = [story for story in STORIES if story.__name__ in sys.argv[1:]] or STORIES
     for story in stories:

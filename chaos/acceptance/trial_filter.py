@@ -9,7 +9,9 @@ import os
 import struct
 import subprocess
 
+import pytest
 from harness import TERCET, Cluster, run
+from surroundings import skip
 
 IO_URING_SETUP, IO_URING_ENTER = 425, 426
 PR_SET_SECCOMP, PR_SET_NO_NEW_PRIVS, SECCOMP_MODE_FILTER = 22, 38, 2
@@ -31,10 +33,10 @@ def forbid(call):
     assert libc.prctl(PR_SET_SECCOMP, SECCOMP_MODE_FILTER, ctypes.byref(program), 0, 0) == 0, ctypes.get_errno()
 
 
+@pytest.mark.long
 def trial(dir):
     if os.environ.get("TERCET_DISK") == "portable":
-        print("SKIPPED trial_filter: the portable disk enters no ring")
-        return None
+        skip("the portable disk enters no ring")
     with Cluster(dir, start=False) as cluster:
         node = cluster["a1"]
         command = [TERCET, "serve", "--topology", node.topology, "--node", "a1", "--data-dir", node.dir]

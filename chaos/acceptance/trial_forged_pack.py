@@ -22,6 +22,7 @@ import subprocess
 from decimal import Decimal
 from xml.etree import ElementTree
 
+import pytest
 from harness import TERCET, Cluster, run
 from trial_sealed_day import (
     DAYS,
@@ -283,7 +284,8 @@ def laid_out_otherwise(name, data):
     return json.dumps(json.loads(data), sort_keys=True).encode() if name.endswith(".json") else data
 
 
-def trial(dir, seed, share):
+@pytest.mark.patient
+def trial(dir, seed=1, share=0.1):
     with Cluster(dir / "cluster") as cluster:
         hashes = make(Journal(cluster["a1"], "interbank"), dir)
     first, pack, proof, draw = dir / DAYS[0], dir / DAYS[1], dir / "proof.json", random.Random(seed)

@@ -7,12 +7,13 @@ import base64
 import json
 import random
 
+import pytest
 from harness import Cluster, run
 from lxml import etree
 from receiving_banks import DEFINITIONS, Banks
-from trial_settlement import SCHEMAS, Journal, named, pay
+from surroundings import NO_DATA, SAMPLES, SCHEMAS, has_data, skip
+from trial_settlement import Journal, named, pay
 
-SAMPLES = SCHEMAS.parent / "samples"
 XS = "{http://www.w3.org/2001/XMLSchema}"
 VALUES = {
     "BIC": "ZZZZCNBJ001", "CurrencyCode": "USD", "CountryCode": "CN", "Exact2": "07", "Exact4": "Ab12", "IBAN": "DE89370400440532013000",
@@ -99,13 +100,13 @@ def every_element(node, dir):
         assert is_spoilt or "SplmtryData" not in tags and {it.tag for it in sent.iter() if "OrgnlGrpInf" not in sent.getroottree().getpath(it)} <= tags, one
 
 
+@pytest.mark.long
 def trial(dir):
-    if not SCHEMAS.is_dir():
-        print(f"SKIPPED trial_forwarding: {SCHEMAS} is missing")
-        return None
+    if not has_data(SCHEMAS):
+        skip(f"{NO_DATA}: {SCHEMAS}")
     with Cluster(dir / "cluster") as cluster:
         every_element(cluster["a1"], dir)
-        return f"{other_peoples_messages(cluster['a1'], dir)} payments of other people's messages"
+        return f"{other_peoples_messages(cluster['a1'], dir) if has_data(SAMPLES) else 0} payments of other people's messages"
 
 
 if __name__ == "__main__":

@@ -5,13 +5,11 @@ Each node's directory is a small file system of its own, in a namespace of the t
 
 import ctypes
 import os
-import subprocess
-import sys
 from pathlib import Path
 
 from harness import Cluster, Refused, run, wait_for
+from surroundings import enter_namespace, skip
 
-INSIDE = "TERCET_TRIAL_INSIDE"
 # Two segments, the ballast, and what has to be free for that.
 DISK_MIB = 160
 
@@ -103,12 +101,10 @@ def trial(dir):
             assert keys == [f"k{n}" for n in range(50)] + ["room"], keys
 
 
+def setup_module():
+    if not enter_namespace():
+        skip("no namespace for small file systems here")
+
+
 if __name__ == "__main__":
-    if INSIDE in os.environ:
-        run(trial)
-    elif subprocess.run(["unshare", "-Urm", "true"], capture_output=True).returncode != 0:
-        print("SKIPPED trial_full_disks: no namespace for small file systems here")
-    else:
-        # Nodes are started while calls are under way: a forked child must not wake gRPC's threads before it is a node.
-        os.environ[INSIDE], os.environ["GRPC_ENABLE_FORK_SUPPORT"] = "1", "0"
-        os.execvp("unshare", ["unshare", "-Urm", sys.executable, *sys.argv])
+    run(trial)

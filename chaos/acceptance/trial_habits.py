@@ -7,6 +7,7 @@ import subprocess
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+import pytest
 from harness import TERCET, Cluster, run, wait_for
 
 DAY = "2026-01-05"
@@ -72,6 +73,7 @@ def retries(tercet, dead):
     assert "retrying" in shown, shown
 
 
+@pytest.mark.patient
 def trial(dir: Path) -> None:
     with Cluster(dir, start=False, tls=False) as cluster:
         cluster.start(env={"TERCET_LOG": "tercet_node=debug"})

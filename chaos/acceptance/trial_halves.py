@@ -6,6 +6,7 @@ did not see each other. Both acknowledged, and after healing all was "up" with l
 
 import shutil
 
+import pytest
 from harness import Cluster, Line, Node, Refused, run, wait_for
 
 NEAR, FAR = ["a1", "a2"], ["b2", "c1"]
@@ -72,6 +73,7 @@ def settled(sides):
     return None
 
 
+@pytest.mark.long
 def trial(dir):
     lines = [(a, b) for a in [*NEAR, "b1"] for b in FAR] + [(b, a) for a in [*NEAR, "b1"] for b in FAR]
     with Cluster(dir, lines=lines) as cluster:

@@ -6,6 +6,7 @@ Once they said SERVING for ever, and status named the dead leader and warned of 
 import threading
 
 import grpc
+import pytest
 from google.protobuf.message_factory import GetMessageClass
 
 from harness import Client, Cluster, run, wait_for
@@ -40,6 +41,7 @@ class Health:
         threading.Thread(target=read, daemon=True).start()
 
 
+@pytest.mark.long
 def trial(dir):
     with Cluster(dir) as cluster:
         leader = cluster.leader()

@@ -9,13 +9,13 @@ from decimal import Decimal
 from pathlib import Path
 from typing import Any
 
-from harness import ROOT, TERCET, Cluster, run
+import pytest
+from harness import TERCET, Cluster, run
 from lxml import etree
 from pyiso20022.pacs.pacs_002_001_10 import Document
+from surroundings import SAMPLES, SCHEMAS, has_data
 from xsdata.formats.dataclass.parsers import XmlParser
 
-SHARED = ROOT.parent / "shared/data/iso20022"
-SAMPLES = SHARED / "samples"
 DAY, NEXT = "2026-01-05", "2026-01-06"
 A, B, C, D = "AAAACNBJ", "BBBBCNSH", "CCCCCNGZ", "DDDDCNCD"
 Row = dict[str, Any]
@@ -99,8 +99,8 @@ class Journal:
     def reports(self) -> list[Any]:
         """The pacs.002 as another program reads them. With the schema at hand, each is validated."""
         paths = sorted(self.answers.glob("*.xml"))
-        if SHARED.exists():
-            schema = etree.XMLSchema(etree.parse(SHARED / "xsd/pacs.002.001.10.xsd"))
+        if has_data(SCHEMAS):
+            schema = etree.XMLSchema(etree.parse(SCHEMAS / "pacs.002.001.10.xsd"))
             for path in paths:
                 schema.assertValid(etree.parse(path))
         return [XmlParser().parse(str(path), Document).fito_fipmt_sts_rpt for path in paths]
@@ -298,18 +298,17 @@ def killed_and_repeated(cluster: Any) -> None:
     assert journal.balances()[B] == 2 * count and len(journal.written()) == 2
 
 
+@pytest.mark.patient
 def trial(dir: Path) -> None:
     with Cluster(dir, start=False) as cluster:
         for node in cluster:
             node.start("--form-level", "1")
         cluster.whole()
         at_level_1(cluster)
-        if SHARED.exists():
+        if has_data(SAMPLES):
             samples_give_their_rows()
             made_day(cluster)
             public_samples(cluster)
-        else:
-            print(f"SKIPPED the samples and the schema of trial_import: {SHARED} is missing")
         keys(cluster)
         look_alike(cluster, returns_and_late_payments(cluster))
         tables_and_bad_files(cluster)

@@ -5,6 +5,7 @@ import subprocess
 from itertools import pairwise
 from pathlib import Path
 
+import pytest
 from harness import Cluster, run
 from trial_import import (
     DAY,
@@ -242,6 +243,7 @@ def many_returns(cluster):
     assert journal.balances() == {A: -len(ids), B: len(ids)}
 
 
+@pytest.mark.patient
 def trial(dir: Path) -> None:
     with Cluster(dir) as cluster:
         for part in (elements, unnamed_house, nothing_vanishes, repeats, types, changed_messages, at_once):

@@ -7,6 +7,7 @@ import threading
 from pathlib import Path
 from typing import Any
 
+import pytest
 from harness import TERCET, Cluster, Refused, eventually, run, wait_for
 
 DAY = "2026-01-05"
@@ -133,6 +134,7 @@ def listings(node: Any) -> None:
         writer.join()
 
 
+@pytest.mark.patient
 def trial(dir: Path) -> None:
     with Cluster(dir, start=False) as cluster:
         while_forming(cluster)

@@ -12,6 +12,7 @@ import random
 import threading
 import time
 
+import pytest
 from harness import Cluster, eventually, run
 
 PAYMENT, CUTOFF, HOLD, ACCOUNT = 1, 5, 6, 9
@@ -159,6 +160,7 @@ def cut(client, accounts, holds):
     return usual * 1000, there * 1000
 
 
+@pytest.mark.long
 def trial(dir, entries=30_000, participants=500, accounts=20_000, holds=5_000):
     with Cluster(dir) as cluster:
         leader = cluster.leader()

@@ -13,13 +13,12 @@ import os
 import re
 import shutil
 import subprocess
-import sys
 import time
 import urllib.error
 import urllib.parse
 import urllib.request
-from pathlib import Path
 
+import pytest
 from harness import (
     PATIENCE,
     ROOT,
@@ -30,7 +29,8 @@ from harness import (
     run,
     wait_for,
 )
-from trial_full_disks import INSIDE, fill, mount, refusal
+from surroundings import INSIDE, enter_namespace, skip, skip_part
+from trial_full_disks import fill, mount, refusal
 
 FILES = ROOT / "node/deploy/monitoring"
 QUIET_SECONDS = 6
@@ -177,6 +177,7 @@ def metrics_and_dashboard(prometheus):
     return len(queries)
 
 
+@pytest.mark.stage("monitoring")
 def trial(dir):
     alerts = runbooks_exist()
     cluster = Cluster(dir, tls=True, start=False)
@@ -205,7 +206,7 @@ def trial(dir):
             (dir / "disk/filling").unlink()
             prometheus.fires("TercetDiskFull", "node", [])
         else:
-            print("SKIPPED the full disk of trial_monitoring: no namespace for small file systems here")
+            skip_part("the full disk: no namespace for small file systems here")
 
         cluster["c1"].pause()
         prometheus.fires("TercetPaymentsRefused", "class", ["geo"])
@@ -229,16 +230,12 @@ def trial(dir):
         return f"{alerts} alerts with their runbooks, {queries} queries of the dashboard"
 
 
-def run_with_prometheus(trial):
-    """Runs a trial in a namespace for small file systems, if one can be made."""
+def setup_module():
+    """The trial runs in a namespace for small file systems, if one can be made."""
     if not shutil.which("prometheus"):
-        print(f"SKIPPED {Path(sys.argv[0]).stem}: prometheus is not installed")
-    elif INSIDE in os.environ or subprocess.run(["unshare", "-Urm", "true"], check=False, capture_output=True).returncode != 0:
-        run(trial)
-    else:
-        os.environ[INSIDE] = "1"
-        os.execvp("unshare", ["unshare", "-Urm", sys.executable, *sys.argv])
+        skip("prometheus is not installed")
+    enter_namespace()
 
 
 if __name__ == "__main__":
-    run_with_prometheus(trial)
+    run(trial)

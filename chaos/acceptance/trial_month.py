@@ -24,6 +24,7 @@ from string import ascii_uppercase
 from typing import Any, NamedTuple
 from xml.etree import ElementTree
 
+import pytest
 from harness import ROOT, TERCET, Cluster, run, wait_for
 from trial_survivors import CITY, NEAR, take_over
 
@@ -573,6 +574,7 @@ class Month:
         self.tercet.text("verify")
 
 
+@pytest.mark.long
 def trial(dir: Path) -> str:
     assert 3 <= DAYS <= 30, "the takeover needs a day on either side, and a return finds its payment within 30"
     print(f"seed {SEED}", flush=True)

@@ -14,6 +14,7 @@ from typing import Any
 for name, value in {"DAYS": "5", "PAYMENTS": "60", "BANKS": "12", "KILLS": "0"}.items():
     os.environ.setdefault(f"TERCET_MONTH_{name}", value)
 
+import pytest
 from harness import ROOT, TERCET, Cluster, run
 from settlement_models import CentralBank, Readers, agree
 from trial_month import (
@@ -194,6 +195,7 @@ class BadMonth(Month):
         self.tercet.text("verify")
 
 
+@pytest.mark.long
 def trial(dir: Path) -> str:
     print(f"seed {SEED}", flush=True)
     with Cluster(dir / "cluster", rtt_ms=NEAR) as cluster:

@@ -8,6 +8,7 @@ A pays B, B pays C and C pays A 100 each, with caps of 10.
 import json
 import subprocess
 
+import pytest
 from google.protobuf.json_format import ParseDict
 from harness import TERCET, Cluster, run, wait_for
 from trial_rejoin import cut
@@ -80,6 +81,7 @@ def offline(*arguments):
     return done.stdout
 
 
+@pytest.mark.long
 def trial(dir):
     lines = [(name, "c1") for name in CITY] + [("c1", name) for name in CITY]
     with Cluster(dir, lines=lines, start=False) as cluster:

@@ -21,6 +21,7 @@ import subprocess
 import time
 import urllib.request
 
+import pytest
 from harness import TERCET, Cluster, Refused, eventually, run, wait_for
 from trial_takeover import CITY, take_over
 
@@ -363,6 +364,7 @@ def salvage(bank, _):
 STORIES = [flags, away, lost, seeding, home, salvage]
 
 
+@pytest.mark.long
 def trial(dir):
     parser = argparse.ArgumentParser()
     parser.add_argument("--units", type=int, default=4, help="at least 3")

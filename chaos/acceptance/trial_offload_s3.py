@@ -13,6 +13,7 @@ import time
 from email.utils import formatdate
 from urllib.parse import parse_qsl, unquote, urlsplit
 
+import pytest
 from harness import Cluster, Load, eventually, run, wait_for
 from stores import BUCKET, Server, environment, reply
 from trial_offload import LOCAL, PATIENT, files, history, refusal, tercet, warnings
@@ -177,6 +178,7 @@ def restored(bank, expected):
         assert wait_for("all entries", lambda: history(again["a2"])) == expected
 
 
+@pytest.mark.long
 def trial(dir):
     parser = argparse.ArgumentParser()
     parser.add_argument("--entries", type=int, default=100, help="of 32 kB each")

@@ -8,9 +8,12 @@ It needs what trial_monitoring needs. Every node's directory is a small file sys
 import os
 import uuid
 
-from harness import PATIENCE, Cluster, eventually, wait_for
-from trial_full_disks import INSIDE, fill, mount, refusal
-from trial_monitoring import Prometheus, run_with_prometheus
+import pytest
+import trial_monitoring
+from harness import PATIENCE, Cluster, eventually, run, wait_for
+from surroundings import INSIDE, skip_part
+from trial_full_disks import fill, mount, refusal
+from trial_monitoring import Prometheus
 from trial_safety import CLASSES, DEGRADED, REFUSED, SAFE, UNKNOWN, becomes
 from trial_survivors import CITY, fenced, kill, says, start, take_over
 
@@ -61,7 +64,7 @@ def the_budget_is_spent(cluster, prometheus):
 
 def disks_are_full(cluster, prometheus):
     if INSIDE not in os.environ:
-        print("SKIPPED the full disks of trial_outages: no namespace for small file systems here")
+        skip_part("the full disks: no namespace for small file systems here")
         return
     for names, state in [(["b1", "b2", "c1"], "unreachable"), (["a1", "a2"], "leader_disk")]:
         for name in names:
@@ -101,6 +104,7 @@ def the_nodes_are_fenced(cluster, prometheus):
     is_critical(prometheus, "TercetGroupStopped")
 
 
+@pytest.mark.long
 def trial(dir):
     cluster = Cluster(dir, tls=True, start=False, lines=[pair for name in CITY for pair in [(name, "c1"), ("c1", name)]])
     cluster.pki.nodes(valid="90d")
@@ -119,5 +123,7 @@ def trial(dir):
     return f"{len(stories)} ways of stopping payments"
 
 
+setup_module = trial_monitoring.setup_module
+
 if __name__ == "__main__":
-    run_with_prometheus(trial)
+    run(trial)

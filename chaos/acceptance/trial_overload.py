@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Any
 
 import grpc
+import pytest
 from harness import LONG_RTT_MS, Client, Cluster, Refused, eventually, run
 
 CALLERS, ENTRIES, PAYLOAD = 18, 16, b"x" * 60_000
@@ -40,6 +41,7 @@ def caller(node: Any, number: int) -> list[tuple[str, int | str]]:
     return [(request.entries[0].key, one) for request, one in zip(requests, said, strict=True)]
 
 
+@pytest.mark.long
 def trial(dir: Path) -> str:
     with Cluster(dir, tail=f"[limits]\ninflight_bytes = {10 << 20}", rtt_ms=LONG_RTT_MS) as cluster:
         leader = cluster.leader()

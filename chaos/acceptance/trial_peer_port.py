@@ -6,6 +6,7 @@ entries that are not placed yet. AppendEntries gathers a request in pieces only 
 
 import re
 
+import pytest
 from harness import ROOT, Client, Cluster, Refused, run
 
 LEVEL = int(re.search(r"FIRST: u16 = (\d+)", (ROOT / "node/ledger/src/level.rs").read_text()).group(1))
@@ -21,6 +22,7 @@ def refused(call, *reasons):
     raise AssertionError(f"it was answered, not refused as {reasons}")
 
 
+@pytest.mark.patient
 def trial(dir):
     with Cluster(dir) as cluster:
         leader = cluster.leader()

@@ -5,6 +5,7 @@
 
 import json
 
+import pytest
 from harness import ALONE, Client, Cluster, Pki, Refused, eventually, run, wait_for
 
 TABLE = """
@@ -51,6 +52,7 @@ def whole_log(client, last, max_bytes):
     return [(record.term, record.tag, record.payload) for record in records]
 
 
+@pytest.mark.long
 def trial(dir):
     with Cluster(dir, tls=True, start=False) as cluster:
         for node in cluster:

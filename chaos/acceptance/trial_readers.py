@@ -11,6 +11,7 @@ import time
 
 import grpc
 
+import pytest
 from harness import Client, Cluster, Refused, run, wait_for
 from trial_attacks import Http2
 
@@ -110,6 +111,7 @@ def untaken_answers(cluster, leader):
         link.socket.close()
 
 
+@pytest.mark.long
 def trial(dir):
     with Cluster(dir, tail=f"[limits]\ninflight_requests = {ADMITTED}") as cluster:
         leader = cluster.leader()

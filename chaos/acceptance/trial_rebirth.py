@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import Any
 
 import grpc
+import pytest
 from harness import (
     ALONE,
     TERCET,
@@ -25,6 +26,7 @@ from harness import (
     Node,
     Pki,
     Refused,
+    cases,
     eventually,
     run,
     wait_for,
@@ -385,6 +387,8 @@ def access(dir: Path) -> None:
         ask(leader, "audit", "verify", "--certs", copy.pki.client("human/auditor"))
 
 
+@pytest.mark.long
+@cases("beside", "access")
 def trial(dir: Path) -> None:
     for story in (beside, access):
         if story.__name__ in sys.argv[1:] or not sys.argv[1:]:

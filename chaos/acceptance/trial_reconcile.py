@@ -5,6 +5,7 @@ import re
 import subprocess
 from pathlib import Path
 
+import pytest
 from harness import ROOT, TERCET, Cluster, run
 
 DAY, NEXT_DAY = "2026-01-05", "2026-01-06"
@@ -53,6 +54,7 @@ def planted(desk: Desk, text: str, date: str) -> None:
     desk.expect("closing_balance", "388.98".join(text.rsplit("388.99", 1)))
 
 
+@pytest.mark.patient
 def trial(dir: Path) -> None:
     with Cluster(dir / "cluster") as cluster:
         desk = Desk(cluster["a1"].client_port, dir)

@@ -5,6 +5,7 @@
 By raw gRPC and through followers. A repeated request gets the same words from every node, also after a failover.
 """
 
+import pytest
 from harness import Cluster, Refused, run, wait_for
 
 RECORD = 1
@@ -23,6 +24,7 @@ def told(receipts):
     return [(r.seq, r.key, r.entry_hash, r.refused.reason, r.refused.message) for r in receipts]
 
 
+@pytest.mark.patient
 def trial(dir):
     with Cluster(dir) as cluster:
         client = cluster["a1"].client

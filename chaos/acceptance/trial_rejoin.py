@@ -9,6 +9,7 @@ old, which is the first that the log holds.
 import subprocess
 import time
 
+import pytest
 from harness import TERCET, Cluster, Load, run, wait_for
 from trial_takeover import CITY, take_over
 
@@ -61,6 +62,7 @@ def killed_at_each_step(endpoint):
             return steps
 
 
+@pytest.mark.long
 def trial(dir):
     lines = [("c1", name) for name in CITY] + [(name, "c1") for name in CITY]
     with Cluster(dir / "back", lines=lines, groups=2, rtt_ms={"a-b": 1.0, "a-c": 10.0, "b-c": 10.0}) as cluster:

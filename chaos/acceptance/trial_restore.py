@@ -24,6 +24,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+import pytest
 from harness import ROOT, TERCET, Client, Cluster, Refused, eventually, run, wait_for
 from trial_sealed_day import BANKS, DAYS, Journal, payment, two_days
 from trial_takeover import CITY, take_over
@@ -403,7 +404,13 @@ def record(operator: Operator, node: Any, golden: Path) -> None:
     (golden / "heads.json").write_text(json.dumps(heads, indent=2) + "\n")
 
 
-def trial(arguments: argparse.Namespace, dir: Path) -> str:
+@pytest.mark.long
+def trial(dir: Path) -> str:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--entries", type=int, default=0)
+    parser.add_argument("--only", choices=["batch", "loss"])
+    parser.add_argument("--golden", type=lambda text: Path(text).resolve())
+    arguments = parser.parse_args()
     operator = Operator(dir)
     with Named(dir, "original") as original:
         original.start()
@@ -436,8 +443,4 @@ def trial(arguments: argparse.Namespace, dir: Path) -> str:
 
 
 if __name__ == "__main__":
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--entries", type=int, default=0)
-    parser.add_argument("--only", choices=["batch", "loss"])
-    parser.add_argument("--golden", type=lambda text: Path(text).resolve())
-    run(partial(trial, parser.parse_args()))
+    run(trial)

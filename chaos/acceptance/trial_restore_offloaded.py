@@ -6,6 +6,7 @@ Then the restored cluster offloads to a backup of its own in the same store, and
 import shutil
 from functools import partial
 
+import pytest
 from backups import PLANTED, Backup, cut, tercet
 from harness import Cluster, eventually, run, wait_for
 from trial_sealed_day import BANKS, DAYS, Journal, payment, two_days
@@ -71,6 +72,7 @@ def assert_duplicate(cluster, first):
     assert again.replayed and (again.seq, again.chain_hash) == (1, first.chain_hash), again
 
 
+@pytest.mark.patient
 def trial(dir):
     tercet("keys", "new", dir / "backup.key")
     with Bank(dir, "original") as original:

@@ -8,6 +8,7 @@ The remote site is cut off, and the city acknowledges entries of class city and 
 import json
 import subprocess
 
+import pytest
 from harness import TERCET, Cluster, Refused, eventually, run, wait_for
 from trial_rejoin import cut, rejoin
 from trial_salvage import ADAPTIVE
@@ -94,6 +95,7 @@ def export(cluster):
     return json.loads(done.stdout)["last_seq"], done.stderr
 
 
+@pytest.mark.long
 def trial(dir):
     lines = [(name, "c1") for name in CITY] + [("c1", name) for name in CITY]
     with Cluster(dir, groups=2, tail=ADAPTIVE, lines=lines, start=False) as cluster:

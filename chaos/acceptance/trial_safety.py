@@ -14,7 +14,8 @@ import urllib.error
 import urllib.request
 import uuid
 
-from harness import ALONE, TERCET, Cluster, eventually, free_port, run, wait_for
+import pytest
+from harness import ALONE, TERCET, Cluster, cases, eventually, free_port, run, wait_for
 from trial_full_disks import refusal
 from trial_survivors import CITY, fenced, kill, refuses, take_over
 
@@ -236,6 +237,8 @@ def takeover(dir):
         is_true_at(cluster["a1"], becomes(cluster, REFUSED, geo="fenced"))
 
 
+@pytest.mark.long
+@cases("losses", "behind", "unpaid", "takeover")
 def trial(dir):
     stories = [story for story in (losses, behind, unpaid, takeover) if story.__name__ in sys.argv[1:] or not sys.argv[1:]]
     for story in stories:

@@ -11,7 +11,9 @@ from decimal import Decimal
 from pathlib import Path
 from typing import Any
 
+import pytest
 from harness import ROOT, TERCET, Cluster, run, wait_for
+from surroundings import SCHEMAS, has_data
 
 DAYS = ["2026-01-05", "2026-01-06", "2026-01-07"]
 BANKS = ["AAAACNBJ", "=1+1", "<b>", "../x"]
@@ -19,7 +21,7 @@ BANKS = ["AAAACNBJ", "=1+1", "<b>", "../x"]
 LONG = "工商银行/" + "long-" * 8
 UETR = "eb6305c9-1f7f-49de-aed0-16487c27b42d"
 SCRIPT = ROOT / "node/cli/verify_day.py"
-SCHEMA = ROOT.parent / "shared/data/iso20022/xsd/camt.053.001.08.xsd"
+SCHEMA = SCHEMAS / "camt.053.001.08.xsd"
 
 
 def finished(command: list[Any], code: int, stdin: str | None = None) -> subprocess.CompletedProcess[str]:
@@ -246,8 +248,7 @@ def packs(cluster: Any, journal: Journal, dir: Path, hashes: list[str]) -> None:
 
 def schemas(dir: Path) -> str:
     """Every camt.053 is valid, and another library reads sums that lead from its opening to its closing balance."""
-    if not SCHEMA.exists():
-        print(f"SKIPPED the schema of trial_sealed_day: {SCHEMA} is missing")
+    if not has_data(SCHEMA):
         return ""
     from lxml import etree
     from pyiso20022.camt.camt_053_001_08 import Document
@@ -305,6 +306,7 @@ def without_sessions(cluster: Any, dir: Path) -> None:
     verified(dir / "plain", "--expect", sealed["day_hash"], "--previous", dir / "empty")
 
 
+@pytest.mark.patient
 def trial(dir: Path) -> str:
     assert len(SCRIPT.read_text().splitlines()) <= 350
     assert finished([TERCET, "pack", "script"], 0).stdout == SCRIPT.read_text()

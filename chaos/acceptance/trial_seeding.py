@@ -20,6 +20,7 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
 from harness import (
     TERCET,
     Client,
@@ -374,6 +375,7 @@ def guards(bank):
 STORIES = {"empty": empty, "behind": behind, "index": index, "reuse": reuse, "newcomer": newcomer, "memory": memory, "guards": guards}
 
 
+@pytest.mark.long
 def trial(dir):
     with Bank(dir) as bank:
         return "; ".join(f"{name}: {STORIES[name](bank)}" for name in sys.argv[1:] or STORIES)

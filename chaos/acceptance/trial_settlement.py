@@ -11,15 +11,16 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import unquote
 
-from harness import ROOT, TERCET, Cluster, run, wait_for
+import pytest
+from harness import TERCET, Cluster, run, wait_for
 from lxml import etree
 from pyiso20022.camt.camt_054_001_08 import Document as Notice
 from pyiso20022.pacs.pacs_009_001_08 import Document as Instructions
+from surroundings import SCHEMAS, has_data
 from trial_takeover import CITY, take_over
 from xsdata.formats.dataclass.parsers import XmlParser
 
 DAY, NEXT_DAY = "2026-01-05", "2026-01-06"
-SCHEMAS = ROOT.parent / "shared/data/iso20022/xsd"
 
 
 class Journal:
@@ -104,7 +105,7 @@ def document(content: bytes, definition: str) -> Any:
     root = etree.fromstring(content)
     header, found = (None, root) if root.tag.endswith("}Document") else root
     for element, name in ((header, "head.001.001.02"), (found, definition)):
-        if element is not None and SCHEMAS.is_dir():
+        if element is not None and has_data(SCHEMAS):
             if name not in _schemas:
                 _schemas[name] = etree.XMLSchema(etree.parse(SCHEMAS / f"{name}.xsd"))
             _schemas[name].assertValid(element)
@@ -271,13 +272,12 @@ def takeover(cluster: Any, dir: Path) -> None:
     assert not j.balances()
 
 
+@pytest.mark.patient
 def trial(dir: Path) -> None:
     with Cluster(dir / "cluster", rtt_ms={"a-b": 1.0, "a-c": 10.0, "b-c": 10.0}) as cluster:
         for story in (second_day, what_needs_anyway, payouts_add_up, many_and_odd, amendments_and_fates):
             story(cluster["a1"], dir)
         takeover(cluster, dir)
-    if not SCHEMAS.is_dir():
-        print(f"SKIPPED the schemas of trial_settlement: {SCHEMAS} is missing")
 
 
 if __name__ == "__main__":

@@ -5,6 +5,7 @@ import shutil
 import subprocess
 import sys
 
+import pytest
 from harness import ROOT, TERCET, Cluster, run
 from trial_settlement import DAY, Journal, named, pay
 
@@ -47,6 +48,7 @@ def check(j, folder, digest, key, trust):
     (folder / "added.xml").unlink()
 
 
+@pytest.mark.long
 def trial(dir):
     with Cluster(dir / "cluster") as cluster:
         j = Journal(cluster["a1"], dir, "signed", named("A", "B"))

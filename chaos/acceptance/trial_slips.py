@@ -6,6 +6,7 @@ A central bank reads the instructions that are sent. It must have moved exactly 
 from pathlib import Path
 from typing import Any
 
+import pytest
 from harness import run
 from settlement_models import CentralBank, Readers, agree
 from trial_rebirth import Backups, Named, insist
@@ -273,6 +274,7 @@ def mistyped_cover(node: Any, dir: Path) -> None:
     assert dict(central.cash) == {HOUSE: 0, "A": -100, "B": 0, "C": 100} and "claim:A" not in j.balances(), central.cash
 
 
+@pytest.mark.long
 def trial(dir: Path) -> None:
     with Named(dir, "original", VOTERS) as original:
         original.run_voters()

@@ -13,10 +13,11 @@ from pathlib import Path
 from typing import Any
 
 import openpyxl
+import pytest
 from harness import TERCET, run
 from openpyxl.utils.datetime import CALENDAR_MAC_1904
+from surroundings import DATA, has_data
 
-DATA = Path(__file__).resolve().parents[3] / "shared" / "data"
 HEADER = ["id", "date", "from", "to", "amount", "currency"]
 FIELDS = ["tx_id", "settlement_date", "debited_agent", "credited_agent", "minor_units", "currency"]
 DAY = datetime.date(2026, 1, 5)
@@ -62,8 +63,7 @@ def workbook(file: Path, table: list[list[Any]], mac: bool = False) -> Path:
 def real_orders(dir: Path) -> None:
     """The orders give the sums of their README, and the same rows however they are saved."""
     source = DATA / "interbank-orders.csv"
-    if not source.exists():
-        print(f"SKIPPED the real orders of trial_spreadsheets: {source} is missing")
+    if not has_data(source):
         return
     names = ["--column", "id=order_id", "--column", "to=bank_to"]
     clean = rows(source, *names, "--set", f"date={DAY}", "--set", "from=NORTH", "--set", "currency=CZK")
@@ -178,6 +178,7 @@ def limits(dir: Path) -> None:
     refused(dir / "orders.zip", "unpack")
 
 
+@pytest.mark.patient
 def trial(dir: Path) -> None:
     real_orders(dir)
     ambiguities(dir)

@@ -9,6 +9,7 @@ import socket
 import threading
 import time
 
+import pytest
 from harness import Client, Cluster, Load, run, wait_for
 
 # Promised are 2 s and 100 ms; the machine may be busy.
@@ -31,6 +32,7 @@ def hold(stub, *arguments):
     return stream
 
 
+@pytest.mark.long
 def trial(dir):
     with Cluster(dir) as cluster:
         leader = cluster.leader()

@@ -11,6 +11,7 @@ import subprocess
 from email.utils import formatdate
 from urllib.parse import unquote, urlsplit
 
+import pytest
 from harness import TERCET, Cluster, eventually, run, wait_for
 from stores import BUCKET, Server, environment, reply
 from trial_offload import PATIENT, files, warnings
@@ -76,6 +77,7 @@ def a_private_authority(dir, bucket, key, rootless):
     tercet(*verify, env={**rootless, "AWS_CA_BUNDLE": str(pem)})
 
 
+@pytest.mark.long
 def trial(dir):
     key, new, bucket, shared = dir / "backup.key", dir / "new.key", Picky(dir / "bucket"), dir / "shared"
     for path in (key, new):

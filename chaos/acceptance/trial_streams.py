@@ -6,6 +6,7 @@ another language may get wrong: a cut message, one in an unknown encoding, none 
 
 
 import grpc
+import pytest
 from harness import Client, Cluster, Refused, run
 
 GBK = "工商银行".encode("gbk")
@@ -141,6 +142,7 @@ def stopping_node(cluster):
     return ended.reason or ended.code.name
 
 
+@pytest.mark.patient
 def trial(dir):
     with Cluster(dir) as cluster:
         node = cluster.followers()[0]

@@ -13,7 +13,9 @@ import socket
 import subprocess
 from pathlib import Path
 
+import pytest
 from harness import TERCET, Cluster, free_port, run, wait_for
+from surroundings import skip_part
 
 JSON = {"TERCET_LOG_FORMAT": "json"}
 
@@ -89,6 +91,7 @@ def manuals(dir):
     return len(pages)
 
 
+@pytest.mark.long
 def trial(dir):
     with Cluster(dir, tls=True, start=False) as cluster:
         ready = {node.name: free_port() for node in cluster}
@@ -128,7 +131,7 @@ def trial(dir):
             b2.start(*flags(b2), env=JSON, data_dir=c1.dir, program=wrapper)
             holds(lambda: int(Path(f"/proc/{b2.pid}/task/{b2.pid}/children").read_text()), b2, 78, [ready["b2"], b2.peer])
         else:
-            print("SKIPPED process 1 of trial_supervised: no namespace for processes here")
+            skip_part("process 1: no namespace for processes here")
         assert b2.start(env=JSON, data_dir=c1.dir).wait_exit() == 78, "without the flag"
 
         cluster["b1"].kill()

@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import Any
 
-from harness import TERCET, Cluster, Node, eventually, run, wait_for
+from harness import TERCET, Cluster, Node, cases, eventually, run, wait_for
 from trial_approval import TABLE, People
 
 GEO = 2
@@ -267,6 +267,7 @@ def approved(cluster: Cluster) -> None:
 STORIES: list[Callable[[Cluster], None]] = [one_zone, both_sites, learners, fenced_nodes, older_copy, fork, approved]
 
 
+@cases(*(story.__name__ for story in STORIES))
 def trial(dir: Path) -> str:
     stories = [story for story in STORIES if story.__name__ in sys.argv[1:]] or STORIES
     for story in stories:

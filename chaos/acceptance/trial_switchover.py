@@ -10,6 +10,7 @@ import json
 import subprocess
 import time
 
+import pytest
 from harness import TERCET, Cluster, Load, Refused, run, wait_for
 
 # Promised for a move; the machine may be busy.
@@ -30,6 +31,7 @@ def all_led_from(cluster, zone):
     return all(cluster.leader(group).zone == zone for group in range(cluster.groups))
 
 
+@pytest.mark.quiet
 def trial(dir, clients=64, rounds=3):
     with Cluster(dir, groups=2) as cluster:
         remote = cluster["c1"].client

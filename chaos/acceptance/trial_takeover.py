@@ -252,7 +252,7 @@ def cut_off(dir):
         return f"the city was fenced {took:.1f} s after the lines had healed"
 
 
-def trial(dir, entries):
+def trial(dir, entries=0):
     said = lost(dir, entries)
     return said if entries else f"{said}; {cut_off(dir)}"
 

@@ -9,11 +9,11 @@ The remote node's directory is a small file system of its own; where none can be
 import os
 import re
 import shutil
-import subprocess
-import sys
 
+import pytest
 from harness import Cluster, free_port, run, wait_for
-from trial_full_disks import INSIDE, fill, mount, refusal
+from surroundings import INSIDE, enter_namespace, skip_part
+from trial_full_disks import fill, mount, refusal
 from trial_takeover import CITY, take_over
 
 
@@ -80,6 +80,7 @@ def majority_without_the_remote(cluster):
     assert keys == ["both", "not fenced", "alone", "alone again"], keys
 
 
+@pytest.mark.long
 def trial(dir):
     disk = dir / "disk-c1" if INSIDE in os.environ else None
     with Cluster(dir / "cluster", rtt_ms={"a-b": 1.0, "a-c": 10.0, "b-c": 10.0}, start=False) as cluster:
@@ -94,13 +95,13 @@ def trial(dir):
         full_disk(cluster, disk)
         majority_without_the_remote(cluster)
         if not disk:
-            print("SKIPPED trial_takeover_mishaps, its full disk: no namespace for small file systems here")
+            skip_part("its full disk: no namespace for small file systems here")
         return "a copy fenced nobody; taken over" + (" on a full disk" if disk else "")
 
 
+def setup_module():
+    enter_namespace()
+
+
 if __name__ == "__main__":
-    if INSIDE in os.environ or subprocess.run(["unshare", "-Urm", "true"], capture_output=True).returncode != 0:
-        run(trial)
-    else:
-        os.environ[INSIDE], os.environ["GRPC_ENABLE_FORK_SUPPORT"] = "1", "0"
-        os.execvp("unshare", ["unshare", "-Urm", sys.executable, *sys.argv])
+    run(trial)

@@ -9,6 +9,7 @@ The lines here have one queue for all connections, as a router has: what is sent
 import time
 from contextlib import contextmanager
 
+import pytest
 from harness import Cluster, Load, Refused, on_a_steady_disk, run, wait_for
 
 CITY, GEO = 1, 2
@@ -126,6 +127,8 @@ def cluster_with_journal(dir, rate, delay, **how):
         yield cluster
 
 
+@pytest.mark.long
+@on_a_steady_disk
 def trial(dir):
     with cluster_with_journal(dir / "near", 500_000, 0.015) as cluster:
         said = [backlog(cluster), one_large_append(cluster), through_the_remote(cluster)]
@@ -136,4 +139,4 @@ def trial(dir):
 
 
 if __name__ == "__main__":
-    run(on_a_steady_disk(trial))
+    run(trial)

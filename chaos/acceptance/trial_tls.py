@@ -14,6 +14,7 @@ import time
 import urllib.request
 
 import grpc
+import pytest
 from harness import Client, Cluster, Load, Pki, Refused, run, wait_for
 
 
@@ -191,7 +192,8 @@ def all_expired(cluster, old):
     cluster.start()
 
 
-def trial(dir, seconds):
+@pytest.mark.long
+def trial(dir, seconds=60.0):
     with Cluster(dir, tls=True) as cluster:
         client = cluster.leader().client
         client.create_journal("j")

@@ -4,6 +4,7 @@
 """
 
 import grpc
+import pytest
 from harness import Cluster, Refused, eventually, on_a_steady_disk, run
 
 COUNT = 200
@@ -95,6 +96,7 @@ def without_a_majority(cluster):
         assert reason == "OUTCOME_UNKNOWN" or f"stuck-{number}" not in booked, (number, reason)
 
 
+@pytest.mark.patient
 @on_a_steady_disk
 def trial(dir):
     with Cluster(dir, groups=2) as cluster:

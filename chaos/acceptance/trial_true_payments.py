@@ -14,6 +14,7 @@ from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 
+import pytest
 from backups import PATIENT
 from harness import Cluster, run
 from harness import Line as SlowLink
@@ -347,7 +348,11 @@ def play_seed(cluster, seed, kinds):
     return game.seen + Counter(booked=len(game.journal.accepted), imports=len(game.journal.runs))
 
 
-def trial(dir, seeds, kinds):
+SEEDS = range(4)
+
+
+@pytest.mark.patient
+def trial(dir, seeds=SEEDS, kinds=tuple(KINDS)):
     with Cluster(dir, rtt_ms=PATIENT) as cluster, ThreadPoolExecutor(2) as pool:
         seen = sum(pool.map(lambda seed: play_seed(cluster, seed, kinds), seeds), Counter())
     assert not seen["wrong"], f"{seen['wrong']} of {len(seeds)} seeds went wrong"
@@ -365,7 +370,7 @@ def seed_range(text):
 
 if __name__ == "__main__":
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--seeds", type=seed_range, default=range(4), metavar="A..B", help="from A to before B, or one seed")
+    parser.add_argument("--seeds", type=seed_range, default=SEEDS, metavar="A..B", help="from A to before B, or one seed")
     parser.add_argument("--kinds", type=lambda text: text.split(","), default=list(KINDS), help="some of: " + ", ".join(KINDS))
     parser.add_argument("--without", type=lambda text: text.split(","), default=[], metavar="KINDS", help="leaves these kinds out")
     parser.add_argument("--no-workbooks", action="store_true", help="leaves out " + ", ".join(WORKBOOKS))

@@ -7,6 +7,7 @@ import fcntl
 import os
 import time
 
+import pytest
 from harness import Cluster, run
 
 F_SETPIPE_SZ = 1031
@@ -20,6 +21,7 @@ def unread():
     return reading, writing
 
 
+@pytest.mark.long
 def trial(dir):
     cluster = Cluster(dir, start=False)
     pipes = []

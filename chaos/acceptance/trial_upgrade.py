@@ -4,13 +4,14 @@ TERCET_NEXT_BIN is that version (`cargo build -p tercet-node --features next-lev
 """
 
 import os
-import sys
 
+import pytest
 from harness import TERCET, Cluster, Load, run, wait_for
+from surroundings import skip
 from versions import speaks
 
 NEXT = os.environ.get("TERCET_NEXT_BIN")
-LEVEL = speaks(TERCET)
+LEVEL = speaks(TERCET) if NEXT else 0
 RAISED = LEVEL + 1
 EXIT_DIRECTORY = 78
 # What a client may hear of a node that is being replaced. Each says that nothing was done, and the next node does it.
@@ -34,6 +35,8 @@ def refused_raise(node):
     return said
 
 
+@pytest.mark.long
+@pytest.mark.stage("next-level")
 def trial(dir):
     with Cluster(dir) as cluster:
         nodes = list(cluster)
@@ -83,8 +86,10 @@ def trial(dir):
         return f"{load.acknowledged} appends, retried {load.errors or 'never'}, longest pause {load.longest_gap():.2f} s"
 
 
-if __name__ == "__main__":
+def setup_module():
     if not NEXT:
-        print("SKIPPED trial_upgrade: TERCET_NEXT_BIN names no binary")
-        sys.exit(0)
+        skip("TERCET_NEXT_BIN names no binary")
+
+
+if __name__ == "__main__":
     run(trial)

@@ -4,6 +4,7 @@ import signal
 import subprocess
 from pathlib import Path
 
+import pytest
 from harness import TERCET, Cluster, run, wait_for
 
 EXIT_INPUT, EXIT_REFUSED = 2, 3
@@ -83,6 +84,7 @@ def a_killed_drill_leaves_no_preference(cluster: Cluster, drill: Path) -> None:
     assert not cluster.leader().status().HasField("leader_preference")
 
 
+@pytest.mark.long
 def trial(dir: Path) -> None:
     with Cluster(dir, tail="[drills]\nallow = true") as cluster:
         a_killed_drill_leaves_no_preference(cluster, dir / "drill.toml")

@@ -5,6 +5,7 @@ import shutil
 from pathlib import Path
 from typing import Any
 
+import pytest
 from harness import Cluster, run, wait_for
 from trial_sealed_day import BANKS, DAYS, Journal, payment
 
@@ -43,6 +44,7 @@ def from_a_day(journal: Journal) -> None:
     assert "HISTORY_FORKED" in journal.run("verify", "--from-day", DAYS[0], "--day-hash", "00" * 32, code=3).stderr
 
 
+@pytest.mark.long
 def trial(dir: Path) -> str:
     file = dir / "verified.json"
     with Cluster(dir / "one") as cluster:

@@ -8,6 +8,7 @@ import json
 import subprocess
 from pathlib import Path
 
+import pytest
 from harness import TERCET, Cluster, Load, Node, eventually, run, wait_for
 from trial_rejoin import rejoin
 from trial_takeover import take_over
@@ -100,6 +101,7 @@ class Operator:
         self.do("member", "remove", gone[0].name)
 
 
+@pytest.mark.long
 def trial(dir: Path) -> str:
     with Cluster(dir, groups=2, rtt_ms=dict.fromkeys(("a-b", "a-c", "b-c"), RTT_MS), tail="[drills]\nallow = true") as cluster:
         operator = Operator(cluster)

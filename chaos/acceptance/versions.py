@@ -2,8 +2,10 @@
 
 import re
 import subprocess
+from functools import cache
 
 
+@cache
 def speaks(program):
     """The newest level of a program, which is the default of --form-level. Release 0.1.0 has level 1, and no such flag."""
     text = subprocess.run([program, "serve", "-h"], capture_output=True, text=True, timeout=60, check=True).stdout
