@@ -10,6 +10,7 @@
 //!
 //! | invariant | promises |
 //! |---|---|
+//! | [`coverage`] | there is something to judge, and no node's final log is missing |
 //! | [`replicas`] | all replicas hold the same log and the same balances |
 //! | [`dense`] | seq is 1, 2, 3 ... without a gap |
 //! | [`chain`] | every hash recomputes, from the creation record on |
@@ -36,6 +37,7 @@ mod answers;
 mod atomic;
 pub(crate) mod balances;
 mod chain;
+mod coverage;
 mod dense;
 mod evidence;
 mod exactly_once;
@@ -68,6 +70,8 @@ use serde::Serialize;
 use crate::history::{Call, Class, FinalLog, History, Outcome};
 use evidence::Evidence;
 
+#[doc(hidden)]
+pub use coverage::Checked;
 pub use salvaged::{Salvaged, check_salvaged};
 
 /// The most messages that are kept per invariant.
@@ -185,8 +189,24 @@ pub struct Judgement {
 /// Judges a history. `finals` holds one log for each group of replicas that returned the same; one log if all agree.
 ///
 /// After a takeover, answers that only the lost city gave violate nothing (see [`History::carried_on`]). They are counted all the same:
-/// an excused loss is a loss.
+/// an excused loss is a loss. Missing evidence is a violation.
 pub fn check(history: &History, finals: &[FinalLog]) -> Judgement {
+    let mut judgement = check_invariants(history, finals);
+    let messages = coverage::missing(history, finals);
+    if !messages.is_empty() {
+        judgement.pass = false;
+        judgement.violations.push(Violation {
+            invariant: "evidence",
+            count: messages.len() as u64,
+            messages,
+        });
+    }
+    judgement
+}
+
+/// Like [`check`], for callers that make sure of the evidence themselves. The simulation changes the members, which a history does not
+/// show, and a case of the conformance suite may be about appends that all fail.
+pub(crate) fn check_invariants(history: &History, finals: &[FinalLog]) -> Judgement {
     let violations = violations(&history.carried_on(), finals);
     let evidence = Evidence::new(history, finals);
     let (appends, reads) = count(history);

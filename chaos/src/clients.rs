@@ -22,11 +22,12 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result};
 use clap::ValueEnum;
 
-use crate::checker::check;
+use crate::checker::{Checked, check_invariants};
 use crate::history::{FORMAT, Header, History, Recorder};
 use crate::output::print;
 use crate::report::Verdict;
-use crate::run::{RunOptions, places, save_and_load};
+use crate::results::{ADAPTER_LOG, HISTORY, Results};
+use crate::run::{RunOptions, places};
 use crate::workload::JOURNAL;
 use adapter::Finding;
 use stage::Stage;
@@ -109,8 +110,19 @@ impl Case {
 /// # Errors
 /// The harness could not carry it out, or the adapter does not start.
 pub async fn run(command: &[OsString], cases: &[Case], options: &RunOptions) -> Result<Verdict> {
-    let cluster = stage::start_cluster(options).await?;
-    let history_file = options.out.join("history.jsonl");
+    Box::pin(run_into(command, cases, options, &Results::claim(&options.out, &[ADAPTER_LOG])?)).await
+}
+
+/// Like [`run`], for a caller that has claimed `options.out`.
+#[doc(hidden)]
+pub async fn run_into(
+    command: &[OsString],
+    cases: &[Case],
+    options: &RunOptions,
+    results: &Results,
+) -> Result<Verdict> {
+    let cluster = stage::start_cluster(options, results).await?;
+    let history_file = results.files().create_file(HISTORY)?;
     let header = Header {
         format: FORMAT,
         journal: JOURNAL.into(),
@@ -123,7 +135,7 @@ pub async fn run(command: &[OsString], cases: &[Case], options: &RunOptions) -> 
 
     let mut failed = 0;
     let chosen = Case::value_variants().iter().filter(|case| cases.is_empty() || cases.contains(case));
-    for (number, case) in (1..).zip(chosen) {
+    for (number, case) in (1..).zip(chosen.clone()) {
         let begun = Instant::now();
         recorder.fault_begins(number, &case.to_string());
         let finding = match Box::pin(case.run(&stage)).await.map_err(anyhow::Error::downcast::<Finding>) {
@@ -146,13 +158,16 @@ pub async fn run(command: &[OsString], cases: &[Case], options: &RunOptions) -> 
     let finals = cluster.final_logs(JOURNAL, RECOVERY).await?;
     cluster.stop().await?;
     recorder.finish()?;
-    let judgement = check(&History::load(&history_file)?, &save_and_load(&options.out, &finals)?);
+    let (history, finals) = (History::load(&history_file)?, results.save_and_load(&finals)?);
+    let judgement = check_invariants(&history, &finals);
     let appends = judgement.appends;
     print(format!(
         "history    {} appends: {} acknowledged, {} definitely not, {} unknown; {} entries in the journal",
         appends.invoked, appends.ok, appends.refused, appends.unknown, judgement.final_entries
     ))?;
     print(format!("combined   {combined} appends went through the gateway in AppendMany, beside others"))?;
+    let (run, all) = (chosen.count(), Case::value_variants().len());
+    print(format!("checked    {run} of {all} cases; {}", Checked::of(&history, &finals)))?;
     for violation in &judgement.violations {
         print(format!("VIOLATED   {violation}"))?;
     }

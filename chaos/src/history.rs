@@ -220,6 +220,12 @@ impl Operation {
         self.via.ends_with(NET_MARK)
     }
 
+    /// The node that the request went to. `None` if it went to whichever node led.
+    pub(crate) fn node(&self) -> Option<&str> {
+        let via = self.via.strip_suffix(NET_MARK).unwrap_or(&self.via);
+        via.split(STREAM_MARK).next().filter(|node| !["", "leader"].contains(node))
+    }
+
     /// The name of the stream that carried it. A stream's operations were sent in the order of their numbers.
     pub(crate) fn stream(&self) -> Option<&str> {
         self.via.contains(STREAM_MARK).then_some(&self.via)

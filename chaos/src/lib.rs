@@ -12,6 +12,7 @@
 //! | [`history`] | the clients' requests and the answers (`chaos/HISTORY.md`) |
 //! | [`checker`] | the verdict, one file per invariant |
 //! | [`report`] | the results of a run |
+//! | `results` | the directory that they are written to |
 //! | [`run`] | runs a scenario from start to verdict |
 //! | [`clients`] | the conformance suite for client libraries (`chaos/CLIENTS.md`) |
 //! | [`output`] | what the commands print |
@@ -31,6 +32,8 @@ pub mod namespace;
 pub mod output;
 pub mod probe;
 pub mod report;
+#[doc(hidden)]
+pub mod results;
 pub mod run;
 pub mod scenario;
 pub mod sim;

@@ -1,6 +1,6 @@
 //! The `tercet-chaos` command; each subcommand has its own file in [`verbs`].
 //!
-//! Exit codes: 0 everything holds, 1 the harness could not do its work, 2 wrong usage, 5 a violation.
+//! Exit codes: 0 a pass, or a skip without `--fail-on-skip`, 1 the harness could not do its work, 2 wrong usage, 5 a violation.
 
 mod verbs;
 
@@ -29,7 +29,8 @@ Examples:
   tercet-chaos run chaos/scenarios/zone-blackhole.toml
   tercet-chaos check target/chaos/zone-blackhole/history.jsonl --final target/chaos/zone-blackhole/final.jsonl
 
-Exit codes: 0 everything holds, 1 the harness could not do its work, 2 wrong usage, 5 a violation.")]
+Exit codes: 0 a pass or a SKIPPED scenario (`run --fail-on-skip` makes that 1), 1 the harness could not do its work, 2 wrong usage, \
+5 a violation or missing evidence.")]
 struct Cli {
     #[command(subcommand)]
     verb: Verb,

@@ -10,12 +10,14 @@ mod tests;
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::time::Duration;
 
 use serde::Serialize;
 
-use crate::checker::{ByClass, Judgement};
+use crate::checker::{ByClass, Checked, Judgement};
 use crate::history::{Call, Class, FaultSpan, History, Outcome};
 use crate::probe::BlackholeProof;
+use crate::scenario::timeline::AFTERMATH;
 use tercet_testbed::proxy::LinkCounts;
 
 /// How a run ended.
@@ -135,6 +137,11 @@ impl Acknowledgements {
         Self { times, session_ends, begin: begin.min(end), end }
     }
 
+    /// Extends the workload to `t`, for clients that were idle before they were stopped.
+    pub(crate) fn lasting_until(self, t: u64) -> Self {
+        Self { end: self.end.max(t), ..self }
+    }
+
     /// The workload's length, in seconds.
     pub fn seconds(&self) -> f64 {
         to_ms(self.end - self.begin) / 1e3
@@ -177,7 +184,12 @@ impl Acknowledgements {
         self.times.iter().filter(|t| (from..to).contains(*t)).count()
     }
 
-    /// The same with the ends of sessions.
+    /// The time of the first acknowledgement at or after `t`.
+    pub(crate) fn first_from(&self, t: u64) -> Option<u64> {
+        self.times.iter().copied().find(|time| *time >= t)
+    }
+
+    /// The same as [`Acknowledgements::between`], with the ends of sessions.
     pub(crate) fn all_between(&self, from: u64, to: u64) -> usize {
         self.between(from, to) + self.session_ends.iter().filter(|t| (from..to).contains(*t)).count()
     }
@@ -196,7 +208,7 @@ impl Acknowledgements {
                 .filter(|begin| *begin > fault.begin)
                 .min()
                 .unwrap_or(self.end)
-                .max(fault.end.unwrap_or(0).min(self.end))
+                .max(end_of_effect(fault).min(self.end))
         };
         faults
             .iter()
@@ -208,6 +220,15 @@ impl Acknowledgements {
             })
             .collect()
     }
+}
+
+/// When a fault was undone; for one that never was, when its immediate effects are over.
+pub(crate) fn end_of_effect(fault: &FaultSpan) -> u64 {
+    fault.end.unwrap_or(fault.begin.saturating_add(nanos(AFTERMATH)))
+}
+
+pub(crate) fn nanos(duration: Duration) -> u64 {
+    u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
 }
 
 /// Converts nanoseconds to milliseconds.
@@ -250,8 +271,30 @@ fn classes(judgement: &Judgement) -> String {
     judgement.by_class.iter().map(of_class).collect()
 }
 
+/// A report with the amount of evidence behind it, as `report.json` has it.
+#[doc(hidden)]
+#[derive(Debug, Clone, PartialEq, Serialize)]
+pub struct CheckedReport {
+    #[serde(flatten)]
+    pub report: Report,
+    /// `None` if there was no final log to check.
+    pub checked: Option<Checked>,
+}
+
+impl fmt::Display for CheckedReport {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.report.write(f, self.checked.as_ref())
+    }
+}
+
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.write(f, None)
+    }
+}
+
+impl Report {
+    fn write(&self, f: &mut fmt::Formatter<'_>, checked: Option<&Checked>) -> fmt::Result {
         writeln!(
             f,
             "scenario   {} (seed {}, disk {}, version {})",
@@ -304,6 +347,9 @@ impl fmt::Display for Report {
         let leaders: Vec<String> =
             self.leaders.iter().map(|seen| format!("{} (term {})", seen.node, seen.term)).collect();
         writeln!(f, "leaders    {}", leaders.join(", "))?;
+        if let Some(checked) = checked {
+            writeln!(f, "checked    {checked}")?;
+        }
         for violation in self.judgement.iter().flat_map(|judgement| &judgement.violations) {
             writeln!(f, "VIOLATED   {violation}")?;
         }

@@ -3,29 +3,31 @@
 //! Invariants: the run is judged from the written files, read back, so `tercet-chaos check` gives the same verdict; a run that the
 //! harness could not carry out is an error and never a pass.
 
+mod expectations;
 mod grey;
 mod panics;
 mod provenance;
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
-use tercet_base::durable::{self, Access};
+use futures::future::join_all;
 use tercet_proto::client::{Client, ClientError, ClientOptions};
 use tokio::task::AbortHandle;
 
 use crate::blow::Blow;
-use crate::checker::check;
+use crate::checker::{Checked, check};
 use crate::cluster::loop_disk::Cache;
 use crate::cluster::process::{ClusterOptions, ProcessCluster};
 use crate::error::ClusterError;
 use crate::faults::{Driven, drive_grey};
 use crate::history::{FORMAT, FinalLog, Header, History, Observation, Place, Places, Recorder};
 use crate::members::{Member, Members};
-use crate::report::{Acknowledgements, FaultReport, LinkReport, Report, Verdict, leaders, page, terms_led};
-use crate::scenario::{Scenario, Writes};
+use crate::report::{Acknowledgements, CheckedReport, LinkReport, Report, Verdict, leaders, page, terms_led};
+use crate::results::{HISTORY, REPORT_HTML, REPORT_JSON, Results};
+use crate::scenario::Scenario;
 use crate::workload::{JOURNAL, Remote, Seat, Workload, create_journal};
 
 /// How often nodes are asked for their term and role.
@@ -34,9 +36,6 @@ const OBSERVE_EVERY: Duration = Duration::from_millis(200);
 const SAY_EVERY: Duration = Duration::from_secs(5);
 /// How long clients may take beyond their time-out to finish.
 const FINISH_PATIENCE: Duration = Duration::from_secs(5);
-
-/// By then, the acknowledgement of an append from before a fault has reached its client.
-const UNDER_WAY: Duration = Duration::from_secs(1);
 
 /// The programs and directories of a run.
 #[derive(Debug, Clone)]
@@ -59,6 +58,8 @@ struct Happened {
     driven: Driven,
     /// Empty if the replicas could not be read.
     finals: Vec<FinalLog>,
+    /// When the clients were told to stop, in nanoseconds of the history.
+    stopped: u64,
     unmet: Vec<String>,
     packets_dropped: Option<u64>,
 }
@@ -68,9 +69,14 @@ struct Happened {
 /// # Errors
 /// The harness could not carry it out.
 pub async fn run(scenario: &Scenario, options: &RunOptions) -> Result<Report> {
-    durable::make_dirs(&options.out, Access::Ordinary).with_context(|| options.out.display().to_string())?;
+    Ok(Box::pin(run_into(scenario, options, &Results::claim(&options.out, &[])?)).await?.report)
+}
+
+/// Like [`run`], for a caller that has claimed `options.out`.
+#[doc(hidden)]
+pub async fn run_into(scenario: &Scenario, options: &RunOptions, results: &Results) -> Result<CheckedReport> {
     let cuts_power = scenario.steps().iter().any(|step| step.blow == Blow::PowerLoss);
-    let logs = options.out.join("nodes");
+    let logs = results.prepare_nodes()?;
     let cluster_options = ClusterOptions {
         tercet: options.tercet.clone(),
         launcher: options.launcher.clone(),
@@ -86,7 +92,7 @@ pub async fn run(scenario: &Scenario, options: &RunOptions) -> Result<Report> {
     let status = cluster.status(&leader).await.context("asking the leader for its status")?;
     tracing::info!(leader = leader.name, disk = status.disk, "five nodes serve");
 
-    let history_file = options.out.join("history.jsonl");
+    let history_file = results.files().create_file(HISTORY)?;
     let header = Header {
         format: FORMAT,
         journal: JOURNAL.into(),
@@ -95,18 +101,16 @@ pub async fn run(scenario: &Scenario, options: &RunOptions) -> Result<Report> {
         places: places(cluster.members()),
     };
     let recorder = Recorder::create(&history_file, header)?;
-    let mut happened = match happen(scenario, options.seed, &cluster, &recorder).await {
-        Ok(happened) => happened,
-        Err(error) => match error.downcast_ref::<ClusterError>() {
-            Some(broken) if broken.is_violation() => {
-                Happened { unmet: vec![broken.to_string()], ..Happened::default() }
-            }
+    let mut happened = Happened::default();
+    if let Err(error) = happen(scenario, options.seed, &cluster, &recorder, &mut happened).await {
+        match error.downcast_ref::<ClusterError>() {
+            Some(broken) if broken.is_violation() => happened.unmet.push(broken.to_string()),
             _ => return Err(error),
-        },
-    };
+        }
+    }
     recorder.finish()?;
     happened.unmet.extend(panics::of_nodes(cluster.members(), &logs)?);
-    let finals = save_and_load(&options.out, &happened.finals)?;
+    let finals = results.save_and_load(&happened.finals)?;
     let history = History::load(&history_file)?;
     let report = Report {
         commit: provenance::commit(),
@@ -117,13 +121,11 @@ pub async fn run(scenario: &Scenario, options: &RunOptions) -> Result<Report> {
         links: link_reports(&cluster),
         ..judge(scenario, options.seed, &history, &finals, happened)
     };
-    let report_file = options.out.join("report.json");
-    let json = serde_json::to_string_pretty(&report)?;
-    durable::write(&report_file, (json + "\n").as_bytes())
-        .with_context(|| report_file.display().to_string())?;
-    let page_file = options.out.join("report.html");
-    durable::write(&page_file, page::render(&report, &history).as_bytes())
-        .with_context(|| page_file.display().to_string())?;
+    let page = page::render(&report, &history);
+    let report =
+        CheckedReport { report, checked: (!finals.is_empty()).then(|| Checked::of(&history, &finals)) };
+    results.files().write(REPORT_JSON, (serde_json::to_string_pretty(&report)? + "\n").as_bytes())?;
+    results.files().write(REPORT_HTML, page.as_bytes())?;
     Ok(report)
 }
 
@@ -133,7 +135,8 @@ async fn happen(
     seed: u64,
     cluster: &Arc<ProcessCluster>,
     recorder: &Recorder,
-) -> Result<Happened> {
+    happened: &mut Happened,
+) -> Result<()> {
     let seats: Vec<Seat> = cluster
         .client_addresses()
         .map(|(member, address)| Seat {
@@ -144,35 +147,46 @@ async fn happen(
         })
         .collect();
     make_journal(&seats).await.context("making the journal")?;
-    let _observing = observe(cluster, recorder);
+    let _observing = observe(cluster, recorder).await;
     let ledgers = ledgers(scenario, &seats).context("the clients' addresses")?;
     let workload = Workload::start(&scenario.workload, JOURNAL, ledgers, recorder, seed);
     let within = Duration::from(scenario.expect.recovery_within);
     let begun = Instant::now();
     let driven = {
         let driving = async {
-            let driven = drive_grey(cluster, recorder, scenario.steps(), &scenario.greys, within).await?;
+            drive_grey(cluster, recorder, scenario.steps(), &scenario.greys, within, &mut happened.driven)
+                .await?;
+            // A gap is measured to its end, or until it is too long for every step.
+            let rto_at_most = scenario.expect.rto_at_most.map(Duration::from);
+            let limits =
+                scenario.steps().iter().filter_map(|step| expectations::gap_limit(step, rto_at_most));
+            if let Some(longest) = limits.max() {
+                // If none comes, the judgement says so.
+                let _ = tokio::time::timeout(longest.min(within), recorder.next_acknowledgement()).await;
+            }
             let length = Duration::from(scenario.workload.duration);
             tokio::time::sleep_until((begun + length).into()).await;
-            tokio::time::sleep(scenario.workload.tail.into()).await;
-            Ok::<Driven, ClusterError>(driven)
+            // Long enough to observe the last change of the leader.
+            tokio::time::sleep(Duration::from(scenario.workload.tail).max(OBSERVE_EVERY * 2)).await;
+            Ok::<(), ClusterError>(())
         };
         tokio::select! {
             driven = driving => driven,
             never = say(workload.progress()) => match never {},
         }
     };
+    happened.stopped = recorder.now();
     workload.stop(Duration::from(scenario.workload.timeout) * 2 + FINISH_PATIENCE).await;
-    let driven = driven?;
+    driven?;
     tracing::info!("healed; reading every replica");
-    let finals = cluster.final_logs(JOURNAL, within).await?;
-    let packets_dropped = cluster.packets_dropped()?;
+    happened.finals = cluster.final_logs(JOURNAL, within).await?;
+    happened.packets_dropped = cluster.packets_dropped()?;
     let incarnations = cluster.incarnations().await?;
     cluster.stop().await?;
     for vote in cluster.stored_votes(&incarnations).await? {
         recorder.vote(vote);
     }
-    Ok(Happened { driven, finals, unmet: Vec::new(), packets_dropped })
+    Ok(())
 }
 
 pub(crate) fn places(members: &Members) -> Places {
@@ -224,41 +238,21 @@ impl Drop for Observing {
     }
 }
 
-/// Asks every node repeatedly for its term and role, and records changes.
-fn observe(cluster: &Arc<ProcessCluster>, recorder: &Recorder) -> Observing {
-    let tasks = cluster.members().iter().cloned().map(|member| {
+/// Records every node's term and role, then goes on asking for them, and records changes.
+async fn observe(cluster: &Arc<ProcessCluster>, recorder: &Recorder) -> Observing {
+    let first = join_all(cluster.members().iter().map(|member| observations(cluster, member))).await;
+    let tasks = cluster.members().iter().cloned().zip(first).map(|(member, first)| {
         let (cluster, recorder) = (Arc::clone(cluster), recorder.clone());
+        let mut before = first.unwrap_or_default();
+        before.iter().for_each(|seen| recorder.observe(seen.clone()));
         let task = tokio::spawn(async move {
-            let mut before: Vec<Observation> = Vec::new();
             loop {
-                let start = cluster.starts(&member);
-                if let Ok(status) = cluster.status(&member).await
-                    && cluster.starts(&member) == start
-                    // Otherwise its groups do not run, and it has nothing to report about them.
-                    && status.standing == "member"
-                {
-                    let now: Vec<Observation> = status
-                        .groups
-                        .iter()
-                        .map(|group| Observation {
-                            t: 0,
-                            node: status.node.clone(),
-                            incarnation: status.incarnation,
-                            start,
-                            group: group.group,
-                            term: group.term,
-                            role: group.role.clone(),
-                            leader: group.leader.clone(),
-                            committed: group.committed_index,
-                            applied: group.applied_index,
-                        })
-                        .collect();
-                    for seen in now.iter().filter(|seen| !before.contains(seen)) {
-                        recorder.observe(seen.clone());
-                    }
-                    before = now;
-                }
                 tokio::time::sleep(OBSERVE_EVERY).await;
+                let Some(now) = observations(&cluster, &member).await else { continue };
+                for seen in now.iter().filter(|seen| !before.contains(seen)) {
+                    recorder.observe(seen.clone());
+                }
+                before = now;
             }
         });
         task.abort_handle()
@@ -266,19 +260,23 @@ fn observe(cluster: &Arc<ProcessCluster>, recorder: &Recorder) -> Observing {
     Observing(tasks.collect())
 }
 
-/// Writes the final logs and reads them back, so that the stored files are judged.
-pub(crate) fn save_and_load(out: &Path, logs: &[FinalLog]) -> Result<Vec<FinalLog>> {
-    let mut loaded = Vec::new();
-    for (at, log) in logs.iter().enumerate() {
-        let name = match at {
-            0 => "final.jsonl".to_owned(),
-            _ => format!("final-{}.jsonl", log.replicas.join("-")),
-        };
-        let path = out.join(name);
-        log.save(&path)?;
-        loaded.push(FinalLog::load(&path)?);
-    }
-    Ok(loaded)
+/// A node's state in each group. `None` if it does not answer, was restarted meanwhile, or runs no group because it is no member.
+async fn observations(cluster: &ProcessCluster, member: &Member) -> Option<Vec<Observation>> {
+    let start = cluster.starts(member);
+    let status = cluster.status(member).await.ok()?;
+    let seen = status.groups.iter().map(|group| Observation {
+        t: 0,
+        node: status.node.clone(),
+        incarnation: status.incarnation,
+        start,
+        group: group.group,
+        term: group.term,
+        role: group.role.clone(),
+        leader: group.leader.clone(),
+        committed: group.committed_index,
+        applied: group.applied_index,
+    });
+    (cluster.starts(member) == start && status.standing == "member").then(|| seen.collect())
 }
 
 fn link_reports(cluster: &ProcessCluster) -> Vec<LinkReport> {
@@ -294,20 +292,9 @@ fn judge(
 ) -> Report {
     let mut unmet = happened.unmet;
     let judgement = (!finals.is_empty()).then(|| check(history, finals));
-    let acknowledgements = Acknowledgements::of(history);
+    let acknowledgements = Acknowledgements::of(history).lasting_until(happened.stopped);
     let faults = acknowledgements.around(&history.faults, &terms_led(history));
-    if let Some(judgement) = &judgement {
-        let wanted = scenario.expect.acknowledged_at_least;
-        if judgement.appends.ok < wanted {
-            unmet.push(format!(
-                "{} appends were acknowledged; at least {wanted} were expected",
-                judgement.appends.ok
-            ));
-        }
-    }
-    unmet.extend(writes_unmet(scenario, &acknowledgements, &faults));
-    let leaders = leaders(history);
-    unmet.extend(grey::unmet(&scenario.greys, &acknowledgements, &faults, &leaders));
+    unmet.extend(expectations::unmet(scenario, history, &acknowledgements, judgement.is_some()));
     let pass = unmet.is_empty() && judgement.as_ref().is_some_and(|judgement| judgement.pass);
     Report {
         scenario: scenario.name.clone(),
@@ -323,62 +310,9 @@ fn judge(
         judgement,
         rto_ms: acknowledgements.rto_ms(),
         faults,
-        leaders,
+        leaders: leaders(history),
         links: Vec::new(),
         unmet,
         verdict: if pass { Verdict::Pass } else { Verdict::Violation },
     }
-}
-
-/// Expectations about appends around faults that were not met.
-fn writes_unmet(
-    scenario: &Scenario,
-    acknowledgements: &Acknowledgements,
-    faults: &[FaultReport],
-) -> Vec<String> {
-    let mut unmet = Vec::new();
-    for (fault, step) in faults.iter().filter_map(|fault| {
-        let at = usize::try_from(fault.span.fault.checked_sub(1)?).ok()?;
-        Some((fault, scenario.steps().get(at)?))
-    }) {
-        let what = &fault.span.what;
-        // Undoing a fault may take longer than the fault itself, because nodes start one by one.
-        let lasted = step.lasts.map_or(u64::MAX, |lasts| fault.span.begin + nanos(lasts));
-        let end = fault.span.end.unwrap_or(acknowledgements.end()).min(lasted);
-        let settled = fault.span.begin + nanos(UNDER_WAY);
-        let mut most = step.gap_at_most.or(scenario.expect.rto_at_most.map(Duration::from));
-        match step.writes {
-            Some(Writes::Stop) => {
-                // As expected, nothing is acknowledged while it lasts.
-                most = most.map(|most| most + step.lasts.unwrap_or_default());
-                match acknowledgements.all_between(settled, end) {
-                    0 => {}
-                    count => unmet.push(format!("{count} appends were acknowledged during {what:?}")),
-                }
-            }
-            Some(Writes::GoOn)
-                if acknowledgements.between(settled + (end - settled.min(end)) / 2, end) == 0 =>
-            {
-                unmet.push(format!("no append was acknowledged in the second half of {what:?}"));
-            }
-            _ => {}
-        }
-        if let Some(most) = step.leader_changes_at_most.filter(|most| fault.leader_changes > *most) {
-            unmet.push(format!(
-                "the leader changed {} times around {what:?}; at most {most} was expected",
-                fault.leader_changes
-            ));
-        }
-        if let Some(most) = most.filter(|most| fault.rto_ms > most.as_secs_f64() * 1e3) {
-            unmet.push(format!(
-                "RTO of {:.0} ms around {what:?}; at most {most:?} was expected",
-                fault.rto_ms
-            ));
-        }
-    }
-    unmet
-}
-
-fn nanos(duration: Duration) -> u64 {
-    u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
 }

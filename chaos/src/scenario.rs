@@ -1,12 +1,13 @@
 //! Scenario files: the clients' workload, the faults, and the expectations of the cluster.
 //!
 //! Invariants of a scenario that [`Scenario::parse`] returned: every step names a fault with the fields that it needs and no
-//! others; every fault except a wiped disk has an end; every named site, zone and node exists; and no step waits for one that comes
-//! after it.
+//! others; every fault except a wiped disk has an end; every named site, zone and node exists; every fault can select something and begin
+//! at its time; and every expectation can be evaluated.
 
 pub(crate) mod grey;
 mod span;
 mod step;
+pub(crate) mod timeline;
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -40,7 +41,7 @@ pub struct Scenario {
     /// `[workload]`
     #[serde(default)]
     pub workload: WorkloadPlan,
-    /// `[[steps]]`, in the order in which they are taken.
+    /// `[[steps]]`
     #[serde(default)]
     steps: Vec<StepFile>,
     /// `[expect]`
@@ -233,10 +234,11 @@ impl Scenario {
             scenario.resolved.push(step);
             scenario.greys.push(grey);
         }
+        timeline::check(&scenario.resolved, &scenario.greys, &scenario.expect)?;
         Ok(scenario)
     }
 
-    /// The faults, in the order in which they begin.
+    /// The faults, in the order of the file.
     pub fn steps(&self) -> &[Step] {
         &self.resolved
     }
@@ -255,6 +257,12 @@ impl Scenario {
         }
         if let Some(node) = self.cluster.clock_skew_ms.keys().find(|node| members.node(node).is_none()) {
             return invalid("cluster.clock_skew_ms", format!("there is no node {node:?}"));
+        }
+        if !self.cluster.jitter.is_zero() && self.cluster.delay.is_empty() {
+            return invalid("cluster.jitter", "means nothing without `delay`");
+        }
+        if self.cluster.degrade_after.is_some() && self.cluster.geo_regime != GeoRegime::Adaptive {
+            return invalid("cluster.degrade_after", "means nothing without `geo_regime = \"adaptive\"`");
         }
         for pair in self.cluster.delay.keys() {
             let known = pair.split_once('-').is_some_and(|(zone, other)| {
@@ -443,6 +451,73 @@ mod tests {
             assert!(error.contains(why), "{text}: {error}");
         }
         assert!(Scenario::parse("name = 'A b'\ndescription = ''").is_err());
+    }
+
+    /// Steps as inline tables.
+    fn steps(steps: &[&str]) -> String {
+        format!("steps = [{{{}}}]\n", steps.join("}, {"))
+    }
+
+    #[test]
+    fn what_would_not_happen_as_written_or_could_not_be_judged_is_refused() {
+        let cut = |links: &str| steps(&[&format!("at = '1s', fault = 'blackhole', for = '2s', {links}")]);
+        let kill = |rest: &str| steps(&[&format!("fault = 'kill', node = 'c1', {rest}")]);
+        let (takeover, rejoin) =
+            ("at = '1s', fault = 'takeover', node = 'c1'", "at = '2s', fault = 'rejoin', node = 'c1'");
+        let pause = |when: &str| format!("{when}, fault = 'pause', node = 'c1', for = '2s'");
+        // The text, and a part of the reason if it is refused.
+        let cases = [
+            (cut("links = ['east <-> b']"), Some("smaller side first")),
+            (cut("links = ['east <-> b, c']"), Some("smaller side first")),
+            (cut("links = ['b <-> east']"), None),
+            (cut("links = ['a <-> a']"), Some("selects no link")),
+            (cut("links = ['a <-> b', 'clients -> clients']"), Some("selects no link")),
+            (cut("links = ['leader <-> leader']"), Some("selects no link")),
+            (cut("links = ['leader-zone <-> leader']"), Some("selects no link")),
+            (cut("links = ['others <-> east, west']"), Some("selects no link")),
+            (cut("links = ['east <-> leader']"), None),
+            (cut("zone = 'a', from = []"), Some("steps[0].from: selects no link")),
+            (cut("zone = 'a', from = ['a1']"), Some("steps[0].from: selects no link")),
+            (cut("zone = 'a', from = ['a', 'b']"), None),
+            (cut("zone = 'a', flap = '2s'"), Some("steps[0].flap")),
+            (steps(&["at = '1s', fault = 'slow', zone = 'a', delay = '0s', for = '1s'"]), Some("slow needs")),
+            (kill("at = '1s', for = '1s', writes = 'stop'"), Some("steps[0].writes")),
+            (kill("at = '1s', for = '1.5s', writes = 'stop'"), None),
+            (kill("at = '1s', for = '1s', writes = 'go on'"), Some("steps[0].writes")),
+            (kill("at = '0s', for = '2s', rate_at_least = 0.5"), Some("steps[0].rate_at_least")),
+            (kill("at = '2s', for = '100ms', rate_at_least = 0.5"), Some("steps[0].rate_at_least")),
+            (kill("at = '2s', for = '2s', rate_at_least = 0"), Some("steps[0].rate_at_least")),
+            (
+                kill("at = '1s', for = '1s', gap_at_most = '9s'") + "[expect]\nrto_at_most = '1s'",
+                Some("rto_at_most"),
+            ),
+            (kill("at = '1s', for = '1s', gap_at_most = '1s'") + "[expect]\nrto_at_most = '9s'", None),
+            (steps(&["at = '1s', fault = 'takeover', node = 'all'"]), Some("exactly one")),
+            (steps(&["at = '1s', fault = 'takeover', zone = 'c'"]), None),
+            (steps(&[rejoin]), Some("no takeover")),
+            (steps(&[takeover, takeover]), Some("only one takeover")),
+            (steps(&[takeover, rejoin, rejoin]), Some("steps[2].fault")),
+            (steps(&[rejoin, takeover]), None),
+            (steps(&[&pause("at = '1s'"), &pause("after = '1s'"), &pause("at = '3s'")]), Some("steps[2].at")),
+            (steps(&[&pause("at = '1s'"), &pause("after = '1s'"), &pause("at = '5s'")]), None),
+            ("[cluster]\njitter = '1ms'".into(), Some("cluster.jitter")),
+            ("[cluster]\ndegrade_after = '1s'".into(), Some("cluster.degrade_after")),
+        ];
+        for (text, why) in cases {
+            match (scenario(&text), why) {
+                (Ok(_), None) => {}
+                (Err(error), Some(why)) => assert!(error.to_string().contains(why), "{text}: {error}"),
+                (parsed, _) => panic!("{text}: {:?}", parsed.map(drop)),
+            }
+        }
+    }
+
+    #[test]
+    fn steps_begin_in_the_order_of_their_times() {
+        let times = ["at = '2s'", "at = '1s'", "at = '1s'", "after = '1s'", "at = '20s'", "at = '10s'"];
+        let written = times.map(|when| format!("{when}, fault = 'pause', node = 'c1', for = '1s'"));
+        let parsed = scenario(&steps(&written.each_ref().map(String::as_str))).unwrap();
+        assert_eq!(timeline::order(parsed.steps()), [1, 2, 0, 3, 5, 4]);
     }
 
     #[test]

@@ -34,6 +34,7 @@ mod known_keys;
 mod members;
 pub mod net;
 pub mod node;
+mod outputs;
 mod panics;
 pub mod plan;
 pub mod proofs;
@@ -66,7 +67,7 @@ use self::fault::{NODES, node_id};
 use self::plan::Plan;
 use self::safe_reader::SafeReader;
 use self::trace::Trace;
-use crate::checker::{Judgement, Salvaged, check, check_salvaged};
+use crate::checker::{Judgement, Salvaged, check_invariants, check_salvaged};
 use crate::history::{FinalLog, Hash32, History, Line, Recorder};
 use crate::scenario::{Span, WorkloadPlan};
 use crate::workload::Workload;
@@ -181,10 +182,10 @@ async fn run_here(
             {
                 let lines = recorder.take();
                 if let Some(file) = trace_file {
-                    write_history(&lines, &file.with_extension(format!("{journal}.jsonl")))?;
+                    write_history(&lines, &outputs::history_file(file, journal))?;
                 }
                 let history = History::from_lines(lines)?;
-                let judged = check(&history, finals);
+                let judged = check_invariants(&history, finals);
                 if let Some(log) = finals.first() {
                     tally.add(Tally::of(&history, log));
                 }

@@ -55,6 +55,27 @@ fn a_true_history_passes() {
 }
 
 #[test]
+fn missing_evidence_is_no_pass_and_the_verdict_says_how_much_there_was() {
+    let (_, text) = check(HISTORY, &[FINAL, FINAL]);
+    assert!(text.contains("checked: 7 operations against 3 entries on 5 of 5 replicas\n"), "{text}");
+    let header = |file: &'static str| file.split_inclusive('\n').next().unwrap();
+    let of = |replicas: &str| FINAL.replacen(r#"["a1","a2","b1","b2","c1"]"#, replicas, 1);
+    let (remote, nobody) = (of(r#"["c1"]"#), of("[]"));
+    let cases: [(&str, &[&str], &str); 4] = [
+        (HISTORY, &[&remote], "no final log of a1, a2, b1, b2"),
+        (HISTORY, &[remote.as_str(); 5], "on 1 of 5 replicas"),
+        (HISTORY, &[&nobody], "names no replica"),
+        (header(HISTORY), &[header(FINAL)], "has no operation"),
+    ];
+    for (history, finals, why) in cases {
+        let (code, text) = check(history, finals);
+        assert_eq!(code, 5, "{text}");
+        assert!(text.contains("VIOLATED evidence") && text.contains(why), "{text}");
+    }
+    assert_eq!(check(HISTORY, &[&remote, &of(r#"["a1","a2","b1","b2"]"#)]).0, 0);
+}
+
+#[test]
 fn a_lost_acknowledgement_is_a_violation() {
     let last = FINAL.trim_end().rfind('\n').unwrap();
     let (code, text) = check(HISTORY, &[&FINAL[..=last]]);

@@ -8,7 +8,7 @@ use tercet_proto::v1;
 use tercet_proto::v1::entry::Kind;
 use tercet_proto::v1::posting::Side;
 
-use super::{Judgement, check};
+use super::{Judgement, check_invariants};
 use crate::history::{
     Attested, Call, Class, EntrySeen, FORMAT, FinalEntry, FinalLog, Hash32, Header, HexBytes, History, Line,
     Observation, Outcome, Place, ReceiptSeen, Sent, StoredVote,
@@ -268,6 +268,6 @@ impl Forge {
     }
 
     pub(super) fn judge(&self) -> Judgement {
-        check(&self.history(), std::slice::from_ref(&self.log))
+        check_invariants(&self.history(), std::slice::from_ref(&self.log))
     }
 }

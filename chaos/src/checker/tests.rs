@@ -1,6 +1,7 @@
 //! Forged histories that must be rejected, each by the invariant that should catch it, and correct ones that must pass.
 
 mod clearing;
+mod coverage;
 mod log;
 mod order;
 mod placement;
@@ -65,7 +66,7 @@ fn a_true_history_with_unknowns_passes() {
 }
 
 #[test]
-fn an_empty_history_passes() {
+fn an_empty_history_violates_no_invariant() {
     assert!(Forge::new().judge().pass);
 }
 

@@ -23,6 +23,7 @@ use super::protocol::{Command, Cursor, Node, Reply, Settings, decode, encode};
 use crate::cluster::loop_disk::Cache;
 use crate::cluster::process::{ClusterOptions, ProcessCluster};
 use crate::history::{Call, Outcome, Recorder};
+use crate::results::{ADAPTER_LOG, Results};
 use crate::run::RunOptions;
 use crate::scenario::ClusterPlan;
 use crate::workload::{JOURNAL, appended, create_journal, hash, sent};
@@ -60,19 +61,20 @@ impl Limits {
     }
 }
 
-/// Five nodes with TLS, and the journal.
-pub(super) async fn start_cluster(options: &RunOptions) -> Result<ProcessCluster> {
+/// Five nodes with TLS, the journal, and an empty log for the adapter.
+pub(super) async fn start_cluster(options: &RunOptions, results: &Results) -> Result<ProcessCluster> {
     let cluster_options = ClusterOptions {
         tercet: options.tercet.clone(),
         launcher: options.launcher.clone(),
         data_dir: options.data.clone(),
-        log_dir: options.out.join("nodes"),
+        log_dir: results.prepare_nodes()?,
         cache: Cache::None,
         seed: options.seed,
     };
     let plan = ClusterPlan { tls: true, ..ClusterPlan::default() };
     let cluster = ProcessCluster::start(&plan, cluster_options).await.context("starting the cluster")?;
     create_journal(cluster.observer(), JOURNAL).await.context("making the journal")?;
+    results.files().create_file(ADAPTER_LOG)?;
     Ok(cluster)
 }
 
@@ -120,8 +122,7 @@ impl<'a> Stage<'a> {
         command: &'a [OsString],
         options: &'a RunOptions,
     ) -> Result<Self> {
-        let log = options.out.join("adapter.log");
-        std::fs::write(&log, "").with_context(|| log.display().to_string())?;
+        let log = options.out.join(ADAPTER_LOG);
         let adapter = Mutex::new((Adapter::start(command, &log)?, PATIENT.deadline));
         let gateway = Gateway::start(cluster.observer().clone()).await.context("the gateway")?;
         let stage = Self { cluster, gateway, recorder, options, command, adapter, keys: AtomicU64::new(1) };
@@ -139,7 +140,7 @@ impl<'a> Stage<'a> {
 
     /// After a finding, the adapter may still be busy with its last command.
     pub(super) async fn restart_adapter(&self) -> Result<()> {
-        self.adapter.lock().await.0 = Adapter::start(self.command, &self.options.out.join("adapter.log"))?;
+        self.adapter.lock().await.0 = Adapter::start(self.command, &self.options.out.join(ADAPTER_LOG))?;
         self.warm_up().await
     }
 

@@ -14,6 +14,7 @@ use super::protocol::{Command, Node, Reply, encode};
 use super::stage::{PATIENT, START, payment, request, start_cluster};
 use crate::cluster::process::ProcessCluster;
 use crate::output::print;
+use crate::results::{ADAPTER_LOG, Results};
 use crate::run::RunOptions;
 use crate::workload::JOURNAL;
 
@@ -42,14 +43,25 @@ impl Tally {
 /// Prints the entries a second of both clients. Each runs each load for `duration`, after a warm-up that is as long.
 ///
 /// # Errors
-/// A client fails, or reports more or fewer appends than the journal has got.
+/// A client fails, appends nothing, or reports more or fewer appends than the journal has got.
 pub async fn measure(command: &[OsString], duration: Duration, options: &RunOptions) -> Result<()> {
-    let cluster = start_cluster(options).await?;
+    measure_into(command, duration, options, &Results::claim(&options.out, &[ADAPTER_LOG])?).await
+}
+
+/// Like [`measure`], for a caller that has claimed `options.out`.
+#[doc(hidden)]
+pub async fn measure_into(
+    command: &[OsString],
+    duration: Duration,
+    options: &RunOptions,
+    results: &Results,
+) -> Result<()> {
+    let cluster = start_cluster(options, results).await?;
     let nodes =
         cluster.direct_addresses().map(|(member, at)| Node { id: member.id, endpoint: at.to_owned() });
     let settings = PATIENT.settings(nodes.collect(), cluster.certs().map(|certs| certs.dir().to_owned()));
     let rust = [options.launcher.clone().into(), "adapter".into()];
-    let log = options.out.join("adapter.log");
+    let log = options.out.join(ADAPTER_LOG);
     let mut adapters = [Adapter::start(&rust, &log)?, Adapter::start(command, &log)?];
     for adapter in &mut adapters {
         let reply = adapter.ask(&Command::Connect(settings.clone()), START).await?;
@@ -100,5 +112,6 @@ async fn load(
         reported == Some(entries),
         "the client reports {response}, and the journal has got {entries} entries"
     );
+    ensure!(entries > 0, "the client has appended nothing in {time:.1?}");
     Ok(Tally { entries, time })
 }

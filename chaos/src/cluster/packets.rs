@@ -96,8 +96,19 @@ impl PacketFilter {
     /// # Errors
     /// nft gives no count.
     pub(crate) fn dropped(&self) -> io::Result<u64> {
-        let output =
-            Command::new("nft").args(["-j", "list", "counter", "ip", "chaos", "dropped"]).output()?;
+        self.count("dropped")
+    }
+
+    /// How many of them a fault that drops only some packets has taken.
+    ///
+    /// # Errors
+    /// nft gives no count.
+    pub(crate) fn lost(&self, number: u64) -> io::Result<u64> {
+        self.count(&format!("lost{number}"))
+    }
+
+    fn count(&self, counter: &str) -> io::Result<u64> {
+        let output = Command::new("nft").args(["-j", "list", "counter", "ip", "chaos", counter]).output()?;
         let said: serde_json::Value = serde_json::from_slice(&output.stdout)?;
         let counters = said["nftables"].as_array().into_iter().flatten();
         counters
@@ -117,17 +128,23 @@ pub fn why_not() -> Option<String> {
 
 fn rules(faults: &BTreeMap<u64, Fault>, dialled: &[Dialled]) -> String {
     let mut text = "flush chain ip chaos in\n".to_owned();
+    for (number, _) in faults.iter().filter(|(_, (_, loss))| loss.is_some()) {
+        // A counter that exists keeps its value.
+        text.push_str(&format!("add counter ip chaos lost{number}\n"));
+    }
     for (from, to, proxy) in dialled {
         let (address, port) = (proxy.ip(), proxy.port());
         let mut add = |rule: String| {
             text.push_str(&format!("add rule ip chaos in {rule} counter name dropped drop\n"));
         };
         for (link, near, far) in [((*from, *to), 'd', 's'), ((*to, *from), 's', 'd')] {
-            for (_, loss) in faults.values().filter(|(pairs, _)| pairs.contains(&link)) {
+            for (number, (_, loss)) in faults.iter().filter(|(_, (pairs, _))| pairs.contains(&link)) {
                 let first_leg = format!("ip {near}addr {address} tcp {near}port {port}");
-                if let Some(Loss { percent, larger_than }) = loss {
-                    let odds = (percent * 100.0).round() - 1.0;
-                    add(format!("{first_leg} meta length > {larger_than} numgen random mod 10000 <= {odds}"));
+                if let Some(Loss { share, larger_than }) = loss {
+                    let odds = share.basis_points().saturating_sub(1);
+                    add(format!(
+                        "{first_leg} meta length > {larger_than} numgen random mod 10000 <= {odds} counter name lost{number}"
+                    ));
                 } else {
                     add(first_leg);
                     add(format!("ip {far}addr {address} tcp {far}port != {port}"));
@@ -160,6 +177,7 @@ fn nft(script: &str) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::scenario::grey::Share;
 
     #[test]
     fn the_rules_are_those_of_the_faults_in_force() {
@@ -167,7 +185,7 @@ mod tests {
         let dialled: Vec<Dialled> = [(a1, b1, 7000), (b1, a1, 7001), (Endpoint::Clients, b1, 7002)]
             .map(|(from, to, port)| (from, to, SocketAddr::new(address_of(from, to).into(), port)))
             .to_vec();
-        let loss = Loss { percent: 2.5, larger_than: 1400 };
+        let loss = Loss { share: Share::from_fraction(0.025).unwrap(), larger_than: 1400 };
         let mut faults =
             BTreeMap::from([(1, (vec![(a1, b1)], None)), (2, (vec![(b1, Endpoint::Clients)], Some(loss)))]);
         let drops: Vec<String> = rules(&faults, &dialled)
@@ -178,11 +196,12 @@ mod tests {
         assert_eq!(
             drops,
             [
+                "add counter ip chaos lost2",
                 "ip daddr 127.200.1.3 tcp dport 7000",
                 "ip saddr 127.200.1.3 tcp sport != 7000",
                 "ip saddr 127.200.3.1 tcp sport 7001",
                 "ip daddr 127.200.3.1 tcp dport != 7001",
-                "ip saddr 127.200.0.3 tcp sport 7002 meta length > 1400 numgen random mod 10000 <= 249",
+                "ip saddr 127.200.0.3 tcp sport 7002 meta length > 1400 numgen random mod 10000 <= 249 counter name lost2",
             ],
             "what a1 sends to b1, over connections that either has dialled, and some of its answers to clients"
         );

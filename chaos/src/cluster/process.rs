@@ -7,6 +7,7 @@
 //! data; a node that ends by itself is an error; dropping the cluster kills every process.
 
 mod blows;
+mod recovery;
 mod rejoin;
 mod replace;
 mod settle;
@@ -104,6 +105,8 @@ struct Process {
     child: Option<Child>,
     /// The process should be running: no fault has killed it since its start.
     wanted: bool,
+    /// It has been sent SIGSTOP, and no SIGCONT since.
+    paused: bool,
     /// Its disk is gone, and the node does not come back.
     gone: bool,
     /// A takeover has gone on without it.
@@ -119,6 +122,11 @@ impl Node {
 
     fn is_gone(&self) -> bool {
         self.process().gone
+    }
+
+    fn is_running(&self) -> bool {
+        let process = self.process();
+        process.wanted && !process.paused
     }
 
     /// Whether the node takes part in the ledger.
@@ -213,6 +221,11 @@ impl ProcessCluster {
         self.nodes.iter().filter(|node| node.is_gone()).map(|node| &node.member).collect()
     }
 
+    /// The members that a takeover has gone on without.
+    pub(crate) fn left_behind(&self) -> Vec<Member> {
+        self.nodes.iter().filter(|node| node.process().left_behind).map(|node| node.member.clone()).collect()
+    }
+
     /// How often the node was started.
     pub fn starts(&self, member: &Member) -> u64 {
         self.of(std::slice::from_ref(member)).map(|node| node.process().starts).sum()
@@ -257,7 +270,7 @@ impl ProcessCluster {
         self.observer.status(&node.real_client).await
     }
 
-    /// The node that leads group 0, according to the node with the highest term. Waits until there is one.
+    /// The node that leads group 0, according to the node with the highest term. Waits until there is one that no fault has killed.
     ///
     /// # Errors
     /// None is known in time.
@@ -268,9 +281,9 @@ impl ProcessCluster {
             let groups = statuses.iter().flatten().filter_map(|status| status.groups.first());
             let newest = groups.max_by_key(|group| (group.term, group.leader_id));
             let leader = newest.and_then(|group| self.members.by_id(group.leader_id));
-            let takes_part = |member: &&Member| self.of(std::slice::from_ref(*member)).all(Node::takes_part);
-            let leader = leader.filter(takes_part);
-            if let Some(leader) = leader {
+            let can_lead = |node: &Node| node.takes_part() && node.process().wanted;
+            if let Some(leader) = leader.filter(|member| self.of(std::slice::from_ref(*member)).all(can_lead))
+            {
                 return Ok(leader);
             }
             if Instant::now() >= deadline {
@@ -287,27 +300,6 @@ impl ProcessCluster {
         }
         let asked = self.nodes.iter().map(|node| self.observer.status(&node.real_client));
         Ok(join_all(asked).await.into_iter().map(Result::ok).collect())
-    }
-
-    /// Waits until every node answers, knows a leader and has applied everything that any of them had committed when all first
-    /// answered.
-    ///
-    /// # Errors
-    /// This does not happen in time, or a process has ended by itself.
-    pub async fn recovered(&self, within: Duration) -> Result<(), ClusterError> {
-        let deadline = Instant::now() + within;
-        let mut goals: Option<BTreeMap<u32, u64>> = None;
-        loop {
-            let statuses = self.statuses().await?;
-            let state = match lagging(&self.nodes, &statuses, &mut goals) {
-                None => return Ok(()),
-                Some(state) => state,
-            };
-            if Instant::now() >= deadline {
-                return Err(not_recovered(within, state));
-            }
-            tokio::time::sleep(POLL).await;
-        }
     }
 
     /// Asks every process to stop, and waits until it has.
@@ -365,6 +357,7 @@ impl ProcessCluster {
         let mut process = node.process();
         process.child = Some(child);
         process.wanted = true;
+        process.paused = false;
         process.starts += 1;
         Ok(())
     }
@@ -376,8 +369,8 @@ impl ProcessCluster {
                 Ok(_) => return Ok(()),
                 Err(error) => error,
             };
-            // Another fault has killed the node again, and will start it again.
-            if !node.process().wanted {
+            // Another fault has stopped the node again, and will bring it back.
+            if !node.is_running() {
                 return Ok(());
             }
             node.check()?;
@@ -394,57 +387,6 @@ impl ProcessCluster {
 
 fn not_recovered(within: Duration, state: impl Into<String>) -> ClusterError {
     ClusterError::NotRecovered { within, state: state.into() }
-}
-
-/// What is missing until all nodes have caught up; none if they have.
-fn lagging(
-    nodes: &[Node],
-    statuses: &[Option<v1::NodeStatus>],
-    goals: &mut Option<BTreeMap<u32, u64>>,
-) -> Option<String> {
-    let mut answered = Vec::new();
-    let is_fenced =
-        |status: &Option<v1::NodeStatus>| status.as_ref().is_some_and(|it| it.standing == "fenced");
-    for (node, status) in nodes.iter().zip(statuses) {
-        if node.process().left_behind && !is_fenced(status) {
-            return Some(format!(
-                "node {} was left behind by a takeover and is not fenced",
-                node.member.name
-            ));
-        }
-    }
-    let gone: Vec<u64> = nodes.iter().filter(|node| !node.takes_part()).map(|node| node.member.id).collect();
-    for (node, status) in nodes.iter().zip(statuses).filter(|(node, _)| !gone.contains(&node.member.id)) {
-        match status {
-            Some(status) => answered.push(status),
-            None => return Some(format!("node {} does not answer", node.member.name)),
-        }
-    }
-    let goals = goals.get_or_insert_with(|| {
-        let mut goals = BTreeMap::new();
-        for group in answered.iter().flat_map(|status| &status.groups) {
-            let goal: &mut u64 = goals.entry(group.group).or_default();
-            *goal = group.committed_index.max(*goal);
-        }
-        goals
-    });
-    for status in answered {
-        for (group, goal) in &*goals {
-            let Some(state) = status.groups.iter().find(|state| state.group == *group) else {
-                return Some(format!("node {} does not run group {group}", status.node));
-            };
-            if state.leader_id == 0 || gone.contains(&state.leader_id) {
-                return Some(format!("node {} knows no leader of group {group}", status.node));
-            }
-            if state.applied_index < *goal {
-                return Some(format!(
-                    "node {} has applied {} of {goal} in group {group}",
-                    status.node, state.applied_index
-                ));
-            }
-        }
-    }
-    None
 }
 
 fn real_addresses(members: &Members) -> Result<BTreeMap<u64, Addresses>, ClusterError> {

@@ -1,47 +1,56 @@
 //! Judges what a scenario expects during a grey failure: the rate that is kept, and a leadership that moves and stays.
 
-use crate::report::{Acknowledgements, FaultReport, LeaderReport, to_ms};
-use crate::scenario::grey::Grey;
+use std::time::Duration;
 
-use super::nanos;
+use crate::history::FaultSpan;
+use crate::report::{Acknowledgements, LeaderReport, end_of_effect, nanos, to_ms};
+use crate::scenario::grey::Share;
+use crate::scenario::timeline::SHORTEST_WINDOW;
 
-/// The expectations that were not met. `greys` has those of each step.
-pub(super) fn unmet(
-    greys: &[Grey],
+/// Why the rate from the fault's beginning to `end` is not `least` of the rate without faults. `None` if it is.
+pub(super) fn rate_unmet(
+    least: Share,
     acknowledgements: &Acknowledgements,
-    faults: &[FaultReport],
-    leaders: &[LeaderReport],
-) -> Vec<String> {
-    let mut unmet = Vec::new();
-    for (fault, grey) in faults.iter().zip(greys) {
-        let (what, begin) = (&fault.span.what, fault.span.begin);
-        let end = fault.span.end.unwrap_or(acknowledgements.end());
-        if let Some(least) = grey.rate_at_least {
-            let ended = faults.iter().filter_map(|other| other.span.end).filter(|ended| *ended <= begin);
-            let calm = ended.max().unwrap_or(acknowledgements.begin());
-            let rate = |from: u64, to: u64| {
-                let count = u32::try_from(acknowledgements.between(from, to)).unwrap_or(u32::MAX);
-                f64::from(count) / to_ms(to.saturating_sub(from))
-            };
-            let share = rate(begin, end) / rate(calm, begin);
-            tracing::info!(fault = fault.span.fault, "{share:.2} of the rate was kept during {what:?}");
-            if !share.is_finite() {
-                unmet.push(format!(
-                    "no append was acknowledged just before {what:?}, to compare the rate with"
-                ));
-            } else if share < least {
-                unmet.push(format!(
-                    "{share:.2} of the rate was kept during {what:?}; at least {least} was expected"
-                ));
-            }
-        }
-        if let Some(within) = grey.leader_moves_within
-            && !has_moved(leaders, begin, begin.saturating_add(nanos(within)).min(end), end)
-        {
-            unmet.push(format!("leadership has not moved within {within:?} of {what:?}, or has not stayed"));
-        }
+    faults: &[FaultSpan],
+    fault: &FaultSpan,
+    end: u64,
+) -> Option<String> {
+    let (what, least) = (&fault.what, least.fraction());
+    let (calm_from, calm_to) = calm_before(faults, fault.begin, acknowledgements.begin());
+    // The outage of an earlier fault may outlast it, and would lower the rate to compare with.
+    let calm_from = acknowledgements.first_from(calm_from).unwrap_or(calm_to);
+    if calm_to.saturating_sub(calm_from) < nanos(SHORTEST_WINDOW) / 2 || end <= fault.begin {
+        return Some(format!(
+            "too few appends were acknowledged without a fault before {what:?}, to compare the rate with"
+        ));
     }
-    unmet
+    let rate = |from: u64, to: u64| {
+        f64::from(u32::try_from(acknowledgements.between(from, to)).unwrap_or(u32::MAX)) / to_ms(to - from)
+    };
+    let share = rate(fault.begin, end) / rate(calm_from, calm_to);
+    tracing::info!(fault = fault.fault, "{share:.2} of the rate was kept during {what:?}");
+    (share < least)
+        .then(|| format!("{share:.2} of the rate was kept during {what:?}; at least {least} was expected"))
+}
+
+/// The latest interval without any fault that ends at or before `t`. The workload began at `start`.
+fn calm_before(faults: &[FaultSpan], mut t: u64, start: u64) -> (u64, u64) {
+    while let Some(covering) = faults.iter().find(|fault| fault.begin < t && t < end_of_effect(fault)) {
+        t = covering.begin;
+    }
+    (faults.iter().map(end_of_effect).filter(|ended| *ended <= t).max().unwrap_or(start), t)
+}
+
+/// Why leadership has not moved as expected. `None` if it has.
+pub(super) fn move_unmet(
+    within: Duration,
+    leaders: &[LeaderReport],
+    fault: &FaultSpan,
+    run_end: u64,
+) -> Option<String> {
+    let (what, begin, end) = (&fault.what, fault.begin, fault.end.unwrap_or(run_end));
+    (!has_moved(leaders, begin, begin.saturating_add(nanos(within)).min(end), end))
+        .then(|| format!("leadership has not moved within {within:?} of {what:?}, or has not stayed"))
 }
 
 /// Whether another node leads at `limit` than at `begin`, and nobody is elected from then to `end`.

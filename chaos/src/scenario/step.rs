@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde::Deserialize;
 
-use super::grey::{Grey, Loss};
+use super::grey::{Grey, Loss, Share};
 use super::{ScenarioError, Span, invalid};
 use crate::blow::{Blow, Party, Target, Wire};
 use crate::members::Members;
@@ -108,8 +108,13 @@ impl StepFile {
             Blow::Link { .. } => self.wires(field, members)?,
             _ => self.nodes(field, members)?,
         };
-        if self.lasts.is_some_and(Span::is_zero) {
-            return invalid(format!("{field}.for"), "must be above zero");
+        let is_one_node = match &target {
+            Target::Node(_) | Target::Leader => true,
+            Target::Zone(zone) => members.of_zone(zone).count() == 1,
+            _ => false,
+        };
+        if matches!(blow, Blow::TakeOver | Blow::Rejoin) && !is_one_node {
+            return invalid(field, format!("{} needs exactly one `node`", self.fault));
         }
         Ok(Step {
             when,
@@ -130,19 +135,20 @@ impl StepFile {
             }
             (None, None) => None,
             (percent, bytes) => {
-                Some(Loss { percent: percent.unwrap_or(100.0), larger_than: bytes.unwrap_or(0) })
+                let Some(share) = Share::from_fraction(percent.unwrap_or(100.0) / 100.0) else {
+                    return invalid(format!("{field}.loss_percent"), "must be from 0.01 to 100");
+                };
+                Some(Loss { share, larger_than: bytes.unwrap_or(0) })
             }
         };
-        if loss.is_some_and(|loss| !(0.01..=100.0).contains(&loss.percent)) {
-            return invalid(format!("{field}.loss_percent"), "must be from 0.01 to 100");
-        }
-        if self.rate_at_least.is_some_and(|share| !(0.0..=1.0).contains(&share)) {
-            return invalid(format!("{field}.rate_at_least"), "must be a share from 0 to 1");
+        let rate_at_least = self.rate_at_least.map(Share::from_fraction);
+        if rate_at_least == Some(None) {
+            return invalid(format!("{field}.rate_at_least"), "must be a share from 0 to 1, and above 0");
         }
         Ok(Grey {
             loss,
             stutter: self.flap.filter(|_| self.fault == "pause").map(Duration::from),
-            rate_at_least: self.rate_at_least,
+            rate_at_least: rate_at_least.flatten(),
             leader_moves_within: self.leader_moves_within.map(Duration::from),
         })
     }
@@ -167,7 +173,11 @@ impl StepFile {
     /// The affected links: as written, or those of a node or a zone.
     fn wires(&self, field: &str, members: &Members) -> Result<Target, ScenarioError> {
         let Some(links) = &self.links else {
-            return Ok(Target::Wires(vec![self.wire_of_nodes(field, members)?]));
+            let wire = self.wire_of_nodes(field, members)?;
+            return match wire.flaw(members) {
+                Some(flaw) => invalid(format!("{field}.from"), flaw),
+                None => Ok(Target::Wires(vec![wire])),
+            };
         };
         if links.is_empty() {
             return invalid(format!("{field}.links"), "names no link");
@@ -178,6 +188,7 @@ impl StepFile {
         }
         let wires = links.iter().map(|text| {
             Wire::parse(text, members)
+                .and_then(|wire| wire.flaw(members).map_or(Ok(wire), |flaw| Err(format!("{text:?} {flaw}"))))
                 .map_err(|why| ScenarioError::Invalid { field: format!("{field}.links"), why })
         });
         Ok(Target::Wires(wires.collect::<Result<_, _>>()?))
@@ -270,8 +281,15 @@ impl StepFile {
                 );
             }
         }
-        if slow && !given[6..].iter().any(|(_, given, _)| *given) {
-            return invalid(field, "slow needs `delay`, `jitter` or `bytes_per_second`");
+        let delays = [self.delay, self.jitter].into_iter().flatten().any(|span| !span.is_zero());
+        if slow && !delays && self.bytes_per_second.is_none() {
+            return invalid(field, "slow needs `delay`, `jitter` or `bytes_per_second`, above zero");
+        }
+        if self.lasts.is_some_and(Span::is_zero) {
+            return invalid(format!("{field}.for"), "must be above zero");
+        }
+        if !stall && self.flap.zip(self.lasts).is_some_and(|(flap, lasts)| flap >= lasts) {
+            return invalid(format!("{field}.flap"), "must be shorter than `for`, or nothing flaps");
         }
         if self.flap.is_some_and(Span::is_zero) {
             return invalid(format!("{field}.flap"), "must be above zero");

@@ -33,7 +33,7 @@ use crate::sim::invariants::Witness;
 use crate::workload::Ledger as _;
 
 /// The journals of the workload, each in the group with its number: the ledger puts a new journal into the least used group.
-const JOURNALS: [&str; GROUPS_MAX as usize] = ["sim", "sim1"];
+pub(super) const JOURNALS: [&str; GROUPS_MAX as usize] = ["sim", "sim1"];
 /// Small, so that a run uses many segments.
 const SEGMENT_BYTES: u64 = 512 << 10;
 const POLL: Duration = Duration::from_millis(20);

@@ -13,14 +13,13 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
-use tercet_base::durable::{self, Access};
 use tercet_storage::mutants::{self, Mutant};
 
 use super::archive_plan::ArchivePlan;
 use super::clearing::Tally;
 use super::counts::Counts;
 use super::plan::Plan;
-use super::{Outcome, Tallied, run_tallied};
+use super::{Outcome, Tallied, outputs, run_tallied};
 use crate::output::{notice, print};
 use crate::report::Verdict;
 
@@ -116,6 +115,7 @@ pub fn replay(args: &ReplayArgs) -> Result<Verdict> {
     let load =
         || anyhow::Ok((Plan::load(&args.plan)?, ArchivePlan::parse(&std::fs::read_to_string(&args.plan)?)?));
     let (plan, archive) = load().with_context(|| args.plan.display().to_string())?;
+    let _claimed = args.trace.as_deref().map(|trace| outputs::claim_trace(trace, plan.groups)).transpose()?;
     let outcome = run_tallied(&plan, &archive, args.trace.as_deref())?.outcome;
     print_one(&outcome, args.json)?;
     for violation in &outcome.violations {
@@ -212,19 +212,22 @@ pub fn sim(args: &SimArgs) -> Result<Verdict> {
 }
 
 fn say_failed(outcome: &Outcome, out: &Path) -> Result<()> {
-    durable::make_dirs(out, Access::Ordinary).with_context(|| out.display().to_string())?;
-    let file = out.join(format!("plan-{}.toml", outcome.seed));
-    let text = text_of(outcome.seed)?;
-    durable::write(&file, text.as_bytes()).with_context(|| file.display().to_string())?;
-    notice(format!("seed {}:", outcome.seed));
+    let seed = outcome.seed;
+    notice(format!("seed {seed}:"));
     for violation in &outcome.violations {
         notice(format!("  {violation}"));
     }
-    notice(format!(
-        "  repeat it with: tercet-chaos replay {} --trace {}",
-        file.display(),
-        file.with_extension("trace").display()
-    ));
+    // The violation is the result, whether or not its plan can be saved.
+    match outputs::save_plan(out, seed, &text_of(seed)?) {
+        Ok(file) => notice(format!(
+            "  repeat it with: tercet-chaos replay {} --trace {}",
+            file.display(),
+            file.with_extension("trace").display()
+        )),
+        Err(error) => {
+            notice(format!("  its plan was not saved: {error}; `tercet-chaos plan {seed}` prints it"))
+        }
+    }
     Ok(())
 }
 
@@ -308,7 +311,10 @@ fn spread(
         match rx.recv_timeout(patience / 10) {
             Ok((seed, outcome)) => drop(waiting.insert(seed, outcome)),
             Err(RecvTimeoutError::Timeout) => {}
-            Err(RecvTimeoutError::Disconnected) => return Ok(()),
+            Err(RecvTimeoutError::Disconnected) => {
+                anyhow::ensure!(due >= seeds.end, "seed {due} has ended without an outcome");
+                return Ok(());
+            }
         }
         while let Some(outcome) = waiting.remove(&due) {
             due += 1;

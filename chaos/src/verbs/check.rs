@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use anyhow::Result;
-use tercet_chaos::checker::{Judgement, check};
+use tercet_chaos::checker::{Checked, Judgement, check};
 use tercet_chaos::history::{FinalLog, History};
 use tercet_chaos::output::print;
 use tercet_chaos::report::Verdict;
@@ -20,19 +20,27 @@ pub(crate) struct CheckArgs {
     json: bool,
 }
 
+#[derive(serde::Serialize)]
+struct Json<'a> {
+    #[serde(flatten)]
+    judgement: &'a Judgement,
+    checked: &'a Checked,
+}
+
 pub(crate) fn check_files(args: &CheckArgs) -> Result<Verdict> {
     let history = History::load(&args.history)?;
     let finals = args.finals.iter().map(|path| FinalLog::load(path)).collect::<Result<Vec<_>, _>>()?;
     let judgement = check(&history, &finals);
+    let checked = Checked::of(&history, &finals);
     if args.json {
-        print(serde_json::to_string_pretty(&judgement)?)?;
+        print(serde_json::to_string_pretty(&Json { judgement: &judgement, checked: &checked })?)?;
     } else {
-        print(describe(&judgement))?;
+        print(describe(&judgement, &checked))?;
     }
     Ok(if judgement.pass { Verdict::Pass } else { Verdict::Violation })
 }
 
-fn describe(judgement: &Judgement) -> String {
+fn describe(judgement: &Judgement, checked: &Checked) -> String {
     let mut lines = Vec::new();
     for (name, counts) in [("appends", judgement.appends), ("reads", judgement.reads)] {
         lines.push(format!(
@@ -48,6 +56,7 @@ fn describe(judgement: &Judgement) -> String {
         judgement.unknown_present,
         judgement.unknown_absent
     ));
+    lines.push(format!("checked: {checked}"));
     lines.extend(judgement.violations.iter().map(|violation| format!("VIOLATED {violation}")));
     lines.push(format!("verdict: {}", if judgement.pass { "PASS" } else { "VIOLATION" }));
     lines.join("\n")

@@ -8,10 +8,11 @@ use anyhow::{Context, Result};
 use tercet_chaos::clients::reference::{self, Fault};
 use tercet_chaos::clients::{self, Case, throughput};
 use tercet_chaos::report::Verdict;
+use tercet_chaos::results::{DATA, OF_CLIENTS, Results};
 use tercet_chaos::run::RunOptions;
 use tercet_testbed::program::find_tercet;
 
-use super::run::{DATA, absolute, remove_results, until_signal};
+use super::run::{absolute, until_signal};
 
 #[derive(clap::Args)]
 #[command(after_help = "\
@@ -49,27 +50,24 @@ pub(crate) struct AdapterArgs {
 
 pub(crate) fn judge_client(args: &ClientsArgs) -> Result<Verdict> {
     let out = absolute(&args.out)?;
-    remove_results(&out).with_context(|| out.display().to_string())?;
+    let results = Results::claim(&out, &OF_CLIENTS)?;
     let options = RunOptions {
         tercet: find_tercet(args.tercet.as_deref())?,
         launcher: std::env::current_exe().context("finding this executable")?,
-        data: out.join(DATA),
+        data: results.files().create_dir(DATA)?,
         out,
         seed: rand::random(),
     };
-    let remove_data = || match options.data.exists() {
-        true => std::fs::remove_dir_all(&options.data).with_context(|| options.data.display().to_string()),
-        false => Ok(()),
-    };
-    remove_data()?;
     let verdict = until_signal(Box::pin(async {
         match args.throughput.map(Duration::from_secs) {
-            Some(each) => throughput::measure(&args.command, each, &options).await.map(|()| Verdict::Pass),
-            None => clients::run(&args.command, &args.cases, &options).await,
+            Some(each) => throughput::measure_into(&args.command, each, &options, &results)
+                .await
+                .map(|()| Verdict::Pass),
+            None => clients::run_into(&args.command, &args.cases, &options, &results).await,
         }
     }));
     // What is judged is the client, so the nodes' data explains nothing.
-    remove_data()?;
+    results.files().remove(DATA)?;
     verdict
 }
 

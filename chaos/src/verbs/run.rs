@@ -1,22 +1,22 @@
 //! `tercet-chaos run`: runs a scenario against five real processes, in its own namespaces if it needs them.
 
-use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use tercet_chaos::cluster::{loop_disk, packets};
 use tercet_chaos::namespace;
 use tercet_chaos::output::print;
 use tercet_chaos::report::Verdict;
-use tercet_chaos::run::{RunOptions, run};
+use tercet_chaos::results::{DATA, Results};
+use tercet_chaos::run::{RunOptions, run_into};
 use tercet_chaos::scenario::{NetworkKind, Scenario};
 use tercet_testbed::program::find_tercet;
 use tokio::signal::unix::{SignalKind, signal};
 
-/// The nodes' data below `--out`. It is deleted before and after a run, so nothing else may have this name.
-pub(super) const DATA: &str = "tercet-chaos-data";
-
 #[derive(clap::Args)]
+#[command(after_help = "\
+Exit codes: 0 the scenario has passed or was SKIPPED (see --fail-on-skip), 1 it was refused or could not be carried out as written, \
+2 wrong usage, 5 a violation or an unmet expectation.")]
 pub(crate) struct RunArgs {
     /// The scenario file
     scenario: PathBuf,
@@ -32,53 +32,60 @@ pub(crate) struct RunArgs {
     /// Seed of the random choices [default: at random]
     #[arg(long)]
     seed: Option<u64>,
+    /// Exit with 1 instead of 0 if the scenario is skipped because this machine or user cannot make its faults
+    #[arg(long)]
+    fail_on_skip: bool,
 }
 
 pub(crate) fn run_scenario(args: &RunArgs) -> Result<Verdict> {
     let scenario = Scenario::load(&args.scenario).with_context(|| args.scenario.display().to_string())?;
     let out = args.out.clone().unwrap_or_else(|| Path::new("target/chaos").join(&scenario.name));
-    remove_results(&out).with_context(|| out.display().to_string())?;
+    if let Some(keep) = args.keep.as_ref().filter(|keep| keep.symlink_metadata().is_ok()) {
+        bail!("--keep {}: exists already; the cluster must start from nothing", keep.display());
+    }
     let needs = scenario.needs();
+    let mut why_skipped = None;
     if !needs.nothing() && !namespace::is_inside() {
-        if let Some(why) = needs.why_not() {
-            return skipped(&scenario, &why);
+        why_skipped = needs.why_not();
+        if why_skipped.is_none() {
+            return Err(namespace::enter(needs)).context("namespaces of the harness's own");
         }
-        return Err(namespace::enter(needs)).context("namespaces of the harness's own");
+    } else if scenario.cluster.network == NetworkKind::Namespace {
+        why_skipped = packets::why_not();
     }
-    if scenario.cluster.network == NetworkKind::Namespace
-        && let Some(why) = packets::why_not()
-    {
-        return skipped(&scenario, &why);
+    if let Some(why) = why_skipped.as_ref().filter(|_| !out.exists()) {
+        return skipped(args, &scenario, why);
     }
-    let data = args.keep.clone().unwrap_or_else(|| out.join(DATA));
-    if data.exists() && args.keep.is_some() {
-        bail!("--keep {}: exists already; the cluster must start from nothing", data.display());
-    }
-    if data.exists() {
-        std::fs::remove_dir_all(&data).with_context(|| data.display().to_string())?;
+    let results = Results::claim(&absolute(&out)?, if args.keep.is_none() { &[DATA] } else { &[] })?;
+    if let Some(why) = why_skipped {
+        return skipped(args, &scenario, &why);
     }
     let options = RunOptions {
         tercet: find_tercet(args.tercet.as_deref())?,
         launcher: std::env::current_exe().context("finding this executable")?,
         out: absolute(&out)?,
-        data: absolute(&data)?,
+        data: match &args.keep {
+            Some(keep) => absolute(keep)?,
+            None => results.files().create_dir(DATA)?,
+        },
         seed: args.seed.unwrap_or_else(rand::random),
     };
     if scenario.cluster.loop_disk_mib.is_some() {
-        std::fs::create_dir_all(&data).with_context(|| data.display().to_string())?;
-        if let Some(why) = loop_disk::why_not(&data) {
-            return skipped(&scenario, &why);
+        std::fs::create_dir_all(&options.data).with_context(|| options.data.display().to_string())?;
+        if let Some(why) = loop_disk::why_not(&options.data) {
+            return skipped(args, &scenario, &why);
         }
     }
     tracing::info!(scenario = scenario.name, seed = options.seed, out = %out.display(), "run");
-    let report = until_signal(Box::pin(run(&scenario, &options)))?;
-    print(&report)?;
-    if args.keep.is_none() && report.verdict == Verdict::Pass {
-        std::fs::remove_dir_all(&data).with_context(|| data.display().to_string())?;
+    let checked = until_signal(Box::pin(run_into(&scenario, &options, &results)))?;
+    print(&checked)?;
+    let verdict = checked.report.verdict;
+    if args.keep.is_none() && verdict == Verdict::Pass {
+        results.files().remove(DATA)?;
     } else {
-        print(format!("data       {}", data.display()))?;
+        print(format!("data       {}", args.keep.clone().unwrap_or_else(|| out.join(DATA)).display()))?;
     }
-    Ok(report.verdict)
+    Ok(verdict)
 }
 
 /// Runs `work` until it ends, or a signal ends it.
@@ -96,26 +103,9 @@ pub(super) fn until_signal<T>(work: impl Future<Output = Result<T>>) -> Result<T
     })
 }
 
-/// Removes the results of an earlier run, so that none of them is taken for those of a run that fails, ends early or is skipped.
-pub(super) fn remove_results(out: &Path) -> std::io::Result<()> {
-    let entries = match std::fs::read_dir(out) {
-        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
-        entries => entries?,
-    };
-    for entry in entries {
-        let entry = entry?;
-        let name = entry.file_name();
-        let name = name.to_string_lossy();
-        let is_final = name.starts_with("final-") && name.ends_with(".jsonl");
-        if is_final || ["report.html", "report.json", "history.jsonl", "final.jsonl"].contains(&&*name) {
-            std::fs::remove_file(entry.path())?;
-        }
-    }
-    Ok(())
-}
-
-fn skipped(scenario: &Scenario, why: &str) -> Result<Verdict> {
+fn skipped(args: &RunArgs, scenario: &Scenario, why: &str) -> Result<Verdict> {
     print(format!("SKIPPED {}: {why}", scenario.name))?;
+    ensure!(!args.fail_on_skip, "{} was skipped, and --fail-on-skip is given", scenario.name);
     Ok(Verdict::Pass)
 }
 

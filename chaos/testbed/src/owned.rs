@@ -20,7 +20,7 @@ use tercet_base::hex;
 use tercet_proto::canonical::{Sha256, sha256};
 
 /// Decides from its contents whether a file or directory is an output of this program. It is asked about names that are not in the
-/// record (releases up to 0.4.0 kept none), and about files that a dead run was still writing.
+/// record (earlier releases kept none), and about files that a dead run was still writing.
 pub type Recogniser = fn(&Path) -> bool;
 
 /// First line of a record. Every other line is `FINGERPRINT NAME`.

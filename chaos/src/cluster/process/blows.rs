@@ -7,7 +7,6 @@ use std::io;
 use std::time::Duration;
 
 use futures::future::join_all;
-use tercet_testbed::child::Child;
 
 use super::ProcessCluster;
 use crate::cluster::loop_disk::LoopDisk;
@@ -73,6 +72,12 @@ impl ProcessCluster {
         dropped.map_err(|error| ClusterError::io("counting packets", &error))
     }
 
+    /// How many packets the `loss` fault with this number has dropped.
+    pub(crate) fn packets_lost(&self, number: u64) -> Result<u64, ClusterError> {
+        let lost = self.packets.as_ref().map_or(Ok(0), |packets| packets.lost(number));
+        lost.map_err(|error| ClusterError::io("counting packets", &error))
+    }
+
     /// The counts of every link: from, to, counts.
     pub fn link_counts(&self) -> Vec<(String, String, LinkCounts)> {
         let name = |end| self.members.name_of(end);
@@ -125,14 +130,28 @@ impl ProcessCluster {
         Ok(())
     }
 
-    /// Starts killed nodes again and waits until they answer. Skips a node that the end of another fault has already started.
+    /// Starts killed nodes again and waits until they answer. Nodes that run are left alone.
     ///
     /// # Errors
     /// One does not come back.
     pub async fn restart(&self, hit: &[Member]) -> Result<(), ClusterError> {
-        for node in self.of(hit).filter(|node| !node.process().wanted) {
-            self.launch(node)?;
-        }
+        self.launch_killed(hit)?;
+        self.all_answer(hit).await
+    }
+
+    /// Starts those of them that are killed, and returns these.
+    pub(crate) fn launch_killed(&self, hit: &[Member]) -> Result<Vec<Member>, ClusterError> {
+        let killed = self.of(hit).filter(|node| !node.process().wanted);
+        killed.map(|node| self.launch(node).map(|()| node.member.clone())).collect()
+    }
+
+    /// How many of them have a process, running or paused.
+    pub(crate) fn alive(&self, hit: &[Member]) -> u64 {
+        self.of(hit).filter(|node| node.process().wanted).count() as u64
+    }
+
+    /// Waits until each of them answers, or has been stopped again.
+    pub(crate) async fn all_answer(&self, hit: &[Member]) -> Result<(), ClusterError> {
         join_all(self.of(hit).map(|node| self.answers(node))).await.into_iter().collect()
     }
 
@@ -141,7 +160,7 @@ impl ProcessCluster {
     /// # Errors
     /// One had ended by itself, or the system refuses.
     pub fn pause(&self, hit: &[Member]) -> Result<(), ClusterError> {
-        self.signal(hit, "pausing it", Child::pause)
+        self.set_paused(hit, true)
     }
 
     /// Sends SIGCONT to all of them that are not killed.
@@ -149,22 +168,20 @@ impl ProcessCluster {
     /// # Errors
     /// One had ended by itself, or the system refuses.
     pub fn resume(&self, hit: &[Member]) -> Result<(), ClusterError> {
-        self.signal(hit, "resuming it", Child::resume)
+        self.set_paused(hit, false)
     }
 
-    fn signal(
-        &self,
-        hit: &[Member],
-        what: &str,
-        signal: impl Fn(&mut Child) -> io::Result<()>,
-    ) -> Result<(), ClusterError> {
+    fn set_paused(&self, hit: &[Member], paused: bool) -> Result<(), ClusterError> {
         for node in self.of(hit) {
             node.check()?;
             let mut process = node.process();
             if process.wanted
                 && let Some(child) = &mut process.child
             {
-                signal(child).map_err(|error| node.error(what, &error))?;
+                let (sent, what) =
+                    if paused { (child.pause(), "pausing it") } else { (child.resume(), "resuming it") };
+                sent.map_err(|error| node.error(what, &error))?;
+                process.paused = paused;
             }
         }
         Ok(())

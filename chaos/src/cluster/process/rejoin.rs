@@ -25,13 +25,13 @@ impl ProcessCluster {
         let survivor =
             survivor.ok_or_else(|| ClusterError::Harness(format!("there is no node {}", through.name)))?;
         let endpoint = survivor.real_client.clone();
-        let left_out = self.nodes.iter().filter(|node| node.process().left_behind);
-        let hit: Vec<Member> = left_out.map(|node| node.member.clone()).collect();
+        let hit = self.left_behind();
         self.kill(&hit)?;
         for node in self.of(&hit) {
             let dir = node.data_dir.display().to_string();
             self.command(&["rejoin", "--data-dir", &dir, "--endpoint", &endpoint]).await?;
-            node.process().left_behind = false;
+            let mut process = node.process();
+            (process.left_behind, process.gone) = (false, false);
         }
         self.restart(&hit).await?;
         self.command(&["failback", "--endpoint", &endpoint]).await

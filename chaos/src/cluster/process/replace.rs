@@ -29,7 +29,8 @@ impl ProcessCluster {
         Ok(())
     }
 
-    async fn change_member(&self, member: &Member, change: Change) -> Result<(), ClusterError> {
+    /// Asks the leader for a change until it is made.
+    pub(crate) async fn change_member(&self, member: &Member, change: Change) -> Result<(), ClusterError> {
         let deadline = Instant::now() + PATIENCE;
         let request = v1::ChangeMemberRequest {
             group: 0,
