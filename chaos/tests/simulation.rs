@@ -88,6 +88,40 @@ fn what_rot_takes_comes_back_from_the_other_nodes() {
     assert!(count(" is repaired (") >= 2, "and repair gives it back");
 }
 
+#[test]
+fn a_node_stays_down_until_its_last_fault_ends_and_only_a_trace_is_replaced() {
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let (file, trace) = (dir.path().join("plan.toml"), dir.path().join("trace"));
+    let plan = "seed = 1\nfaulty_ms = 2000\nclients = 1\nthink_ms = 500\ncore = ['a1', 'a2', 'b1']\nfaults = [\n\
+        { at_ms = 100, for_ms = 1500, kind = 'kill', nodes = ['c1'] },\n\
+        { at_ms = 200, for_ms = 100, kind = 'power-loss', nodes = ['c1'] }]";
+    std::fs::write(&file, plan).expect("a writable directory");
+    let traced = || {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_tercet-chaos"));
+        command.arg("replay").arg(&file).arg("--trace").arg(&trace).output().expect("tercet-chaos runs")
+    };
+    for taken in [trace.clone(), trace.with_extension("sim.jsonl")] {
+        std::fs::write(&taken, "2026 notes\n").expect("a writable directory");
+        assert_eq!(traced().status.code(), Some(1), "{}", taken.display());
+        assert_eq!(std::fs::read_to_string(&taken).expect("it is there"), "2026 notes\n");
+        std::fs::remove_file(&taken).expect("a writable directory");
+        assert_eq!(std::fs::read_dir(dir.path()).expect("it is there").count(), 1, "only the plan");
+    }
+    for _ in 0..2 {
+        let ran = traced();
+        assert!(ran.status.success(), "{}", String::from_utf8_lossy(&ran.stderr));
+    }
+    let events = std::fs::read_to_string(&trace).expect("a trace");
+    let time_of = |what: &str| {
+        let line = events
+            .lines()
+            .skip_while(|line| !line.contains("fault 1 begins"))
+            .find(|line| line.contains(what));
+        line.and_then(|line| line.split(' ').next()?.parse::<u64>().ok()).expect(what)
+    };
+    assert!(time_of("c1 finds") - time_of("c1 is killed") >= 1_500_000);
+}
+
 /// No fault made a write or fdatasync fail under a running node, so nothing showed what a cluster does then (G9).
 #[test]
 fn a_leader_whose_disk_fails_stops_and_others_go_on() {

@@ -93,6 +93,12 @@ pub enum FaultKind {
     ReplaceMember,
 }
 
+impl FaultKind {
+    pub(super) fn is_of_links(self) -> bool {
+        matches!(self, Self::Cut | Self::Flap | Self::SlowLink | Self::Lossy)
+    }
+}
+
 /// A node's number.
 #[must_use]
 pub fn node_id(name: &str) -> Option<u64> {

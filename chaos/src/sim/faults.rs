@@ -1,9 +1,10 @@
 //! Carries out a fault plan.
 //!
-//! Invariants: a fault is undone when its time is over, or by [`Cluster::heal`]; faults may overlap, so cuts are counted, and a
-//! node that two faults have killed comes back with the first that ends.
+//! Invariants: a fault is undone when its time is over, or by [`Cluster::heal`]; faults may overlap, and a node, disk or link
+//! is restored only when the last fault with that effect on it ends.
 
-use std::sync::Arc;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -15,19 +16,46 @@ use super::fault::{Fault, FaultKind, NODES, ends, node_id};
 use super::members;
 use super::plan::Plan;
 
+/// The faults that have begun and not ended, by number, each with the nodes that it has selected.
+#[derive(Default)]
+struct InForce(Mutex<BTreeMap<u64, (Fault, Vec<u64>)>>);
+
+impl InForce {
+    fn faults(&self) -> MutexGuard<'_, BTreeMap<u64, (Fault, Vec<u64>)>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The largest `amount` among the faults with the effect of `kind` that `covers` accepts. `None` if there is no such fault.
+    fn strongest(&self, kind: FaultKind, covers: impl Fn(&Fault, &[u64]) -> bool) -> Option<i64> {
+        let faults = self.faults();
+        let alike =
+            faults.values().filter(|(other, _)| other.kind == kind || stops(other.kind) && stops(kind));
+        alike.filter(|(other, nodes)| covers(other, nodes)).map(|(other, _)| other.amount).max()
+    }
+}
+
+/// Whether the end of such a fault starts its nodes again.
+fn stops(kind: FaultKind) -> bool {
+    use FaultKind::{Kill, LostIndex, PowerLoss, Rot, SameRot, SyncFails, TornPower, WriteFails};
+    matches!(kind, Kill | PowerLoss | TornPower | LostIndex | Rot | SameRot | WriteFails | SyncFails)
+}
+
 /// Starts every fault at its time; completes when the plan's time is over.
 pub async fn drive(cluster: &Arc<Cluster>, plan: &Plan) {
     let begin = Instant::now();
     let end = begin + Duration::from_millis(plan.faulty_ms);
-    for (number, fault) in (1..).zip(&plan.faults) {
+    let in_force = Arc::new(InForce::default());
+    let mut faults: Vec<(u64, &Fault)> = (1..).zip(&plan.faults).collect();
+    faults.sort_by_key(|(_, fault)| fault.at_ms);
+    for (number, fault) in faults {
         sleep_until(begin + Duration::from_millis(fault.at_ms)).await;
-        let (cluster, fault) = (cluster.clone(), fault.clone());
-        tokio::spawn(async move { happen(&cluster, number, &fault, end).await });
+        let (cluster, fault, in_force) = (cluster.clone(), fault.clone(), in_force.clone());
+        tokio::spawn(async move { happen(&cluster, &in_force, number, &fault, end).await });
     }
     sleep_until(end).await;
 }
 
-async fn happen(cluster: &Arc<Cluster>, number: u64, fault: &Fault, end: Instant) {
+async fn happen(cluster: &Arc<Cluster>, in_force: &InForce, number: u64, fault: &Fault, end: Instant) {
     // The groups take turns.
     let group = u32::try_from(number).unwrap_or(0) % cluster.common.groups().end;
     let id_of = |name: &String| if name == "leader" { cluster.leader(group) } else { node_id(name) };
@@ -35,6 +63,7 @@ async fn happen(cluster: &Arc<Cluster>, number: u64, fault: &Fault, end: Instant
     let what = format!("{:?} {} {:?} {:?} {}", fault.kind, fault.shape, nodes, fault.links, fault.amount);
     cluster.trace().event(format_args!("fault {number} begins: {what}"));
     cluster.recorders.iter().for_each(|recorder| recorder.fault_begins(number, &what));
+    in_force.faults().insert(number, (fault.clone(), nodes.clone()));
     let over = Instant::now() + Duration::from_millis(fault.for_ms);
     let last_of = |id: &u64| cluster.node(*id).and_then(|node| node.durable_last(group));
     let last_common = nodes.iter().map(last_of).min().flatten();
@@ -101,7 +130,8 @@ async fn happen(cluster: &Arc<Cluster>, number: u64, fault: &Fault, end: Instant
             change_links(cluster, kind, &links, fault.amount, true);
         }
     }
-    undo(cluster, fault, &nodes).await;
+    in_force.faults().remove(&number);
+    undo(cluster, in_force, fault, &nodes).await;
     cluster.trace().event(format_args!("fault {number} is over"));
     cluster.recorders.iter().for_each(|recorder| recorder.fault_ended(number));
 }
@@ -109,9 +139,7 @@ async fn happen(cluster: &Arc<Cluster>, number: u64, fault: &Fault, end: Instant
 /// The affected links: those named, and all links of the named nodes.
 fn links(fault: &Fault, nodes: &[u64]) -> Vec<(u64, u64)> {
     let mut links: Vec<(u64, u64)> = fault.links.iter().filter_map(|link| ends(link)).collect();
-    let is_net =
-        matches!(fault.kind, FaultKind::Cut | FaultKind::Flap | FaultKind::SlowLink | FaultKind::Lossy);
-    for &node in nodes.iter().filter(|_| is_net) {
+    for &node in nodes.iter().filter(|_| fault.kind.is_of_links()) {
         for other in (1..=NODES.len() as u64).filter(|other| *other != node) {
             links.extend([(node, other), (other, node)]);
         }
@@ -136,27 +164,25 @@ fn change_links(cluster: &Cluster, kind: FaultKind, links: &[(u64, u64)], amount
     }
 }
 
-async fn undo(cluster: &Arc<Cluster>, fault: &Fault, nodes: &[u64]) {
+async fn undo(cluster: &Arc<Cluster>, in_force: &InForce, fault: &Fault, nodes: &[u64]) {
+    for link in links(fault, nodes).into_iter().filter(|_| fault.kind == FaultKind::Lossy) {
+        if let Some(amount) = in_force.strongest(fault.kind, |other, hit| links(other, hit).contains(&link)) {
+            change_links(cluster, fault.kind, &[link], amount, false);
+        }
+    }
     for node in nodes.iter().filter_map(|id| cluster.node(*id)) {
-        match fault.kind {
-            FaultKind::Kill
-            | FaultKind::PowerLoss
-            | FaultKind::TornPower
-            | FaultKind::LostIndex
-            | FaultKind::Rot
-            | FaultKind::SameRot => {
-                cluster.start_node(node.id).await;
+        if matches!(fault.kind, FaultKind::WriteFails | FaultKind::SyncFails) && node.is_failing() {
+            node.kill(PowerLoss::Tears);
+        }
+        let remaining = in_force.strongest(fault.kind, |_, hit| hit.contains(&node.id));
+        match (fault.kind, remaining) {
+            (kind, None) if stops(kind) => cluster.start_node(node.id).await,
+            (FaultKind::Pause, None) => node.pause(false),
+            (FaultKind::DiskFull, None) => node.fill_disk(false),
+            (FaultKind::SlowDisk, _) => {
+                node.slow_disk(Duration::from_millis(remaining.unwrap_or(0).unsigned_abs()))
             }
-            FaultKind::WriteFails | FaultKind::SyncFails => {
-                if node.is_failing() {
-                    node.kill(PowerLoss::Tears);
-                }
-                cluster.start_node(node.id).await;
-            }
-            FaultKind::Pause => node.pause(false),
-            FaultKind::SlowDisk => node.slow_disk(Duration::ZERO),
-            FaultKind::DiskFull => node.fill_disk(false),
-            FaultKind::Skew => node.skew(-fault.amount.saturating_mul(1_000)),
+            (FaultKind::Skew, _) => node.skew(-fault.amount.saturating_mul(1_000)),
             _ => {}
         }
     }

@@ -130,7 +130,17 @@ impl Plan {
         let (text, _) = ArchivePlan::split(&text);
         let plan: Self = toml::from_str(text)
             .map_err(|error| anyhow::anyhow!(tercet_proto::text::spelling::explain_toml(text, error)))?;
-        for fault in &plan.faults {
+        for (number, fault) in (1..).zip(&plan.faults) {
+            let is_of_links = fault.kind.is_of_links();
+            let cuts = |link: &String| ends(link).is_none_or(|(from, to)| from != to);
+            anyhow::ensure!(
+                is_of_links || fault.links.is_empty(),
+                "fault {number}: `links` means nothing with its kind"
+            );
+            anyhow::ensure!(
+                fault.nodes.len() + fault.links.len() > 0 && fault.links.iter().all(cuts),
+                "fault {number} selects no node or link"
+            );
             for name in &fault.nodes {
                 anyhow::ensure!(name == "leader" || node_id(name).is_some(), "there is no node {name:?}");
             }
@@ -328,6 +338,21 @@ mod tests {
             let path = dir.path().join("plan.toml");
             std::fs::write(&path, plan.text().unwrap()).unwrap();
             assert_eq!(Plan::load(&path).unwrap(), plan, "seed {seed}");
+        }
+    }
+
+    #[test]
+    fn a_fault_that_would_not_happen_is_refused() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        for (fault, why) in [
+            ("at_ms = 1, kind = 'kill'", "selects no node"),
+            ("at_ms = 1, kind = 'cut', links = ['a1>a1']", "selects no node or link"),
+            ("at_ms = 1, kind = 'kill', nodes = ['a1'], links = ['a1>b1']", "means nothing"),
+        ] {
+            let head = "seed = 1\nfaulty_ms = 5000\nclients = 1\nthink_ms = 100\ncore = ['a1', 'a2', 'b1']";
+            std::fs::write(file.path(), format!("{head}\nfaults = [{{ for_ms = 100, {fault} }}]")).unwrap();
+            let error = Plan::load(file.path()).unwrap_err().to_string();
+            assert!(error.contains(why), "{fault}: {error}");
         }
     }
 
