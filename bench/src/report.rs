@@ -140,6 +140,11 @@ impl Report {
         self.rates().iter().rev().find(|case| case.too_high.is_none())?.due_per_second
     }
 
+    /// Whether a sweep has found a rate that is too high.
+    pub(crate) fn has_limit(&self) -> bool {
+        self.rates().iter().any(|case| case.too_high.is_some())
+    }
+
     fn latency_table(&self) -> Table {
         let mut table =
             table(&["work", "appends/s", "entries/s", "p50", "p99", "p99.9", "max", "p50 / floor", "failed"]);

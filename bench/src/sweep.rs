@@ -36,7 +36,7 @@ pub(crate) struct SweepArgs {
     /// The first rate, in requests per second
     #[arg(long, default_value_t = 1_000.0, value_name = "PER_SECOND")]
     from: f64,
-    /// The highest rate
+    /// The highest rate, which is measured unless a lower one is too high
     #[arg(long, default_value_t = 100_000.0, value_name = "PER_SECOND")]
     to: f64,
     /// The factor from each rate to the next
@@ -135,6 +135,9 @@ fn carried(report: &Report) -> String {
         Some(format!("{}: too much, {why}\n", case.name))
     });
     let highest = match report.highest_rate() {
+        Some(rate) if !report.has_limit() => format!(
+            "highest rate that was carried: {rate:.0}/s\nno rate failed, so the limit was not found; a higher --to looks further"
+        ),
         Some(rate) => format!("highest rate that was carried: {rate:.0}/s"),
         None => "not even the lowest rate was carried; --from begins lower".to_owned(),
     };

@@ -22,10 +22,10 @@ pub(super) fn pace(begin: Instant, to: Instant, per_second: f64) -> Result<mpsc:
     std::thread::Builder::new().name("pace".to_owned()).spawn(move || {
         let mut number = 0_u32;
         loop {
-            let at = begin + Duration::from_secs_f64(f64::from(number) / per_second);
-            if at >= to {
+            let offset = Duration::try_from_secs_f64(f64::from(number) / per_second).ok();
+            let Some(at) = offset.and_then(|offset| begin.checked_add(offset)).filter(|at| *at < to) else {
                 return;
-            }
+            };
             let now = Instant::now();
             if at > now {
                 std::thread::sleep((at - now).max(GRAIN));

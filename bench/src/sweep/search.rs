@@ -1,9 +1,11 @@
 //! Which rate a sweep measures next.
 //!
-//! Invariant: rates rise by the factor until one breaks; then come those between, and at last those that are measured in any case.
+//! Invariant: rates rise by the factor until one breaks or the highest has been measured; then come those between, and at last those that are measured in any case.
 
 /// Rates are rounded to this many parts of their power of ten, so that people can read them.
 const PARTS: f64 = 10.0;
+/// A step that ends this close below the highest rate goes to the highest rate instead, so rounding errors add no step.
+const NEARLY: f64 = 0.999;
 
 /// The rates that were measured, and what is to come.
 #[derive(Debug)]
@@ -37,12 +39,16 @@ impl Search {
     fn searched(&mut self) -> Option<f64> {
         match (self.good, self.bad) {
             (None, None) => Some(self.from),
-            (Some(good), None) => Some(good * self.factor).filter(|rate| *rate <= self.to),
+            (Some(good), None) => {
+                let next = good * self.factor;
+                (good < self.to).then_some(if next < self.to * NEARLY { next } else { self.to })
+            }
             (good, Some(bad)) => {
                 self.between = self.between.checked_sub(1)?;
                 // Without any good rate, those below the first are tried.
                 let good = good.unwrap_or(bad / self.factor / self.factor);
-                Some(readable((good * bad).sqrt())).filter(|rate| good < *rate && *rate < bad)
+                Some(readable((good * bad).sqrt()))
+                    .filter(|rate| good < *rate && *rate < bad && *rate <= self.to)
             }
         }
     }
@@ -89,7 +95,7 @@ mod tests {
         assert_eq!(rates(search(0), 25_000.0), up);
         assert_eq!(rates(search(2), 25_000.0), [&up[..], &[28e3, 28e3, 24e3]].concat());
         assert_eq!(rates(search(2), 30_000.0), [&up[..], &[28e3, 33e3, 33e3]].concat());
-        assert_eq!(rates(search(2), 1e9), [5e3, 1e4, 2e4, 4e4, 8e4], "nothing breaks");
+        assert_eq!(rates(search(2), 1e9), [5e3, 1e4, 2e4, 4e4, 8e4, 1e5], "nothing breaks");
         assert_eq!(
             rates(search(2), 2_000.0),
             [5e3, 5e3, 2500.0, 2500.0, 1300.0],
@@ -114,5 +120,20 @@ mod tests {
         assert_eq!(search.next(), Some(100.0));
         search.learn(100.0, true);
         assert_eq!(search.next(), Some(200.0));
+    }
+
+    #[test]
+    fn the_highest_rate_is_measured_once_and_nothing_above_it() {
+        for (from, to, factor, also, limit, expected) in [
+            (100.0, 200.0, 1.5, None, 1e9, &[100.0, 150.0, 200.0][..]),
+            (100.0, 200.0, 2.0, None, 1e9, &[100.0, 200.0]),
+            (100.0, 100.0, 1.5, None, 1e9, &[100.0]),
+            (100.0, 196.0, 1.4, None, 1e9, &[100.0, 140.0, 196.0]),
+            (100.0, 200.0, 1.5, None, 180.0, &[100.0, 150.0, 200.0, 200.0, 170.0]),
+            (100.0, 100.0, 1.5, Some(900.0), 500.0, &[100.0, 900.0, 900.0]),
+        ] {
+            let search = Search::new(from, to, factor, 1, Vec::from_iter(also));
+            assert_eq!(rates(search, limit), expected, "{from} to {to}");
+        }
     }
 }
