@@ -102,8 +102,14 @@ pub(super) fn figures(id: u64, samples: &Samples, leader: Option<&Samples>) -> N
         |group: &v1::GroupStatus| group.replicas.iter().find(|replica| replica.node_id == id).cloned();
     let is_leader = leader.is_some_and(|leader| leader.node == samples.node);
     let led = || leader.into_iter().flat_map(Samples::of_case).filter(|sample| sample.leads);
+    // The leader still reports its last measurement of a node that died just before the case. Only an answer within the case counts.
+    let began_ms = led().next().map_or(0.0, |sample| sample.at_ms);
+    let has_answered = led().any(|sample| {
+        let silent_ms = replica(&sample.group).and_then(|replica| replica.last_contact_ms);
+        silent_ms.is_some_and(|ms| ms as f64 <= sample.at_ms - began_ms)
+    });
     let in_contact = || {
-        let replicas = led().filter_map(|sample| replica(&sample.group));
+        let replicas = led().filter(|_| has_answered).filter_map(|sample| replica(&sample.group));
         replicas.filter(|replica| replica.last_contact_ms.is_some_and(|ms| ms <= CONTACT_MS_MAX))
     };
     let is_voter = led().any(|sample| sample.group.voter_ids.contains(&id));
@@ -206,5 +212,22 @@ mod tests {
         for (row, (samples, event)) in rows.into_iter().enumerate() {
             assert_eq!(events(&[samples]), Vec::from_iter(event), "row {row}");
         }
+    }
+
+    #[test]
+    fn a_node_that_died_just_before_the_case_has_no_round_trip() {
+        let sample = |at_ms| {
+            let mut sample = sample(at_ms);
+            sample.group.replicas[0].last_contact_ms = Some(300 + u64::from(at_ms));
+            sample
+        };
+        let leader = Samples {
+            before: Some(sample(0)),
+            during: vec![sample(100)],
+            after: Some(sample(500)),
+            ..steady()
+        };
+        let dead = figures(2, &Samples { node: "b1".into(), ..Samples::default() }, Some(&leader));
+        assert_eq!((dead.counts, dead.round_trip_ms, dead.behind_ms), (false, None, None));
     }
 }
