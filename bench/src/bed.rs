@@ -18,10 +18,13 @@ use tercet_proto::topology::{DiskSetting, Topology};
 use tercet_testbed::program::find_tercet;
 
 use crate::WrongUsage;
+use crate::conditions::Conditions;
 use crate::figures::Floor;
 use crate::floor;
+use crate::guard::members::Members;
+use crate::guard::{Guard, Target};
 use crate::interrupt::or_signal;
-use crate::nodes::{InProcess, Nodes, Processes, bytes_below, ready, topology};
+use crate::nodes::{InProcess, Nodes, Processes, ready, topology};
 use crate::preflight::free_bytes;
 use crate::scratch;
 
@@ -110,16 +113,32 @@ pub(crate) struct Bed {
     pub(crate) leader: String,
     /// The nodes' disk layer, as they describe it.
     pub(crate) disk: String,
-    /// The nodes in words.
-    pub(crate) described: String,
+    /// Guards the cases, and observes their conditions.
+    pub(crate) guard: Guard,
+    /// The name of a cluster elsewhere.
+    cluster_name: String,
+    /// Whether nodes and load speak TLS.
+    has_tls: bool,
     /// Where the nodes have their data, if that is on this machine.
     data_dir: Option<PathBuf>,
 }
 
 impl Bed {
-    /// The size of the log of the node that led at the start; none if it is not on this machine.
-    pub(crate) fn log_bytes(&self) -> Option<u64> {
-        bytes_below(&self.data_dir.as_ref()?.join(&self.leader).join("log")).ok()
+    /// The log of the node that led at the start; none if it is not on this machine.
+    pub(crate) fn log_dir(&self) -> Option<PathBuf> {
+        Some(self.data_dir.as_ref()?.join(&self.leader).join("log"))
+    }
+
+    /// The nodes in words, as they were observed.
+    pub(crate) fn describe(&self, seen: &Conditions) -> String {
+        let (count, tls) = (seen.answering.len(), if self.has_tls { ", TLS" } else { "" });
+        let started = if seen.absent.is_empty() { "five".to_owned() } else { count.to_string() };
+        let nodes = match self.nodes {
+            Nodes::Elsewhere => format!("cluster {} of {count} nodes elsewhere{tls}", self.cluster_name),
+            Nodes::InProcess(_) => format!("{started} nodes (one process)"),
+            Nodes::Processes(_) => format!("{started} nodes (processes{tls})"),
+        };
+        nodes + &seen.absence().map(|absence| format!(" ({absence})")).unwrap_or_default()
     }
 
     /// What is free on the nodes' disk; none if it is not on this machine.
@@ -215,13 +234,18 @@ impl BedArgs {
         let options = ClientOptions { certs: nodes.certs().cloned(), ..ClientOptions::default() };
         let channels = self.connect(&addresses.values().cloned().collect::<Vec<_>>(), &options)?;
         let (leader, disk) = ready(&mut nodes, &addresses, channels.first().context("no channel")?).await?;
-        let described = match (self.in_process, self.speaks_tls()) {
-            (true, _) => "five nodes (one process)",
-            (false, false) => "five nodes (processes)",
-            (false, true) => "five nodes (processes, TLS)",
-        };
-        let (described, data_dir) = (described.to_owned(), Some(dir.to_path_buf()));
-        Ok(Bed { addresses, nodes, channels, floors, leader, disk, described, data_dir })
+        Ok(Bed {
+            addresses,
+            nodes,
+            channels,
+            floors,
+            leader,
+            disk,
+            guard: Guard::new(Target::OwnNodes, Members::of_topology(topology, &options)?),
+            cluster_name: topology.cluster.name.clone(),
+            has_tls: self.speaks_tls(),
+            data_dir: Some(dir.to_path_buf()),
+        })
     }
 
     /// Makes the clients that share the load.

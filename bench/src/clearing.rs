@@ -67,7 +67,7 @@ struct Figures {
     clearing_per_second: f64,
     /// Payments beyond a cap, recorded as refused.
     refused: usize,
-    /// Holds that were open at the cut-off.
+    /// Holds that were no longer open after the cut-off.
     expired_holds: usize,
     cutoff_ms: f64,
     /// The slowest append that was under way during the cut-off or began within a second after it.
@@ -151,11 +151,12 @@ async fn measure(args: &ClearingArgs, bed: &mut Bed) -> Result<Figures> {
     let (clearing, cut) =
         tokio::try_join!(load(args, &bed.channels, CLEARING, args.breaches, half * 2), cut)?;
     let is_at_cutoff = |one: &&Answered| one.end >= cut.0 && one.begin <= cut.1 + AFTER_CUT;
+    let open_holds = client.holds(CLEARING, None).await.context("listing the open holds")?.len();
     Ok(Figures {
         plain_per_second: per_second(&plain, args.seconds),
         clearing_per_second: per_second(&clearing, args.seconds),
         refused: clearing.iter().map(|one| one.refused).sum(),
-        expired_holds: args.holds,
+        expired_holds: args.holds.saturating_sub(open_holds),
         cutoff_ms: millis(cut.1 - cut.0),
         stall_at_cutoff_ms: slowest(clearing.iter().filter(is_at_cutoff)),
         stall_ms: slowest(clearing.iter()),
@@ -163,8 +164,11 @@ async fn measure(args: &ClearingArgs, bed: &mut Bed) -> Result<Figures> {
     })
 }
 
+/// The last answers arrive after the planned `seconds`, so the time until then counts.
 #[expect(clippy::cast_precision_loss, reason = "a figure for people")]
 fn per_second(answered: &[Answered], seconds: f64) -> f64 {
+    let span = answered.iter().map(|one| one.begin).min().zip(answered.iter().map(|one| one.end).max());
+    let seconds = span.map_or(seconds, |(begin, end)| seconds.max((end - begin).as_secs_f64()));
     answered.iter().map(|one| one.entries).sum::<usize>() as f64 / seconds
 }
 

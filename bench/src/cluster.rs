@@ -10,6 +10,7 @@ use clap::Args;
 use crate::WrongUsage;
 use crate::bed::{Bed, BedArgs, ElsewhereArgs};
 use crate::delayed;
+use crate::guard::failures;
 use crate::kept::Kept;
 use crate::load::{Case, Pace, RATE_MAX};
 use crate::progress::{print, print_as};
@@ -92,15 +93,17 @@ pub(crate) fn run(args: &ClusterArgs) -> Result<()> {
         })?;
         return figures.print_as(args.json);
     }
-    let mut reports = Vec::new();
-    let ended = args.bed.tls.iter().try_for_each(|tls| {
-        let Kept { figures, ended } = measure(args, &args.bed.with_tls(*tls))?;
-        if !args.json {
-            print(&figures)?;
+    let (mut reports, mut ended) = (Vec::new(), Ok(()));
+    for tls in &args.bed.tls {
+        ended = measure(args, &args.bed.with_tls(*tls)).and_then(|Kept { figures, ended }| {
+            let printed = if args.json { Ok(()) } else { print(&figures) };
+            reports.push(figures);
+            printed.and(ended)
+        });
+        if ended.is_err() {
+            break;
         }
-        reports.push(figures);
-        ended
-    });
+    }
     match &reports[..] {
         [] => {}
         _ if !args.json => {}
@@ -108,8 +111,7 @@ pub(crate) fn run(args: &ClusterArgs) -> Result<()> {
         // One document, whatever was asked for.
         all => print(&serde_json::to_string_pretty(all)?)?,
     }
-    ended?;
-    reports.iter().try_for_each(Report::ensure_answered)
+    ended
 }
 
 /// Measures all cases, with the first of the given TLS settings.
@@ -121,16 +123,15 @@ pub(crate) fn figures(args: &ClusterArgs) -> Result<Kept<Report>> {
 fn measure(args: &ClusterArgs, bed_args: &BedArgs) -> Result<Kept<Report>> {
     let mut report = None;
     let ended = args.elsewhere.run(bed_args, args.work.entry_bytes(), async |bed: &mut Bed| {
-        if let Some(first) = bed.channels.first() {
-            args.work.make_journals(first).await?;
-        }
         for case in args.cases() {
-            let figures = measure_case(bed, &args.work, &case).await?;
-            report.get_or_insert_with(|| Report::new(bed, &args.work)).cases.push(figures);
+            let figures = measure_case(bed, &case).await?;
+            let goes_on = failures::ensure_not_stopped(&figures);
+            Report::add(&mut report, bed, &args.work, figures);
+            goes_on?;
         }
         Ok(())
     });
-    Kept::of(report, ended)
+    Report::end(report, ended, |report| report.cases.iter().try_for_each(failures::ensure_complete))
 }
 
 #[cfg(test)]

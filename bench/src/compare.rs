@@ -23,6 +23,8 @@ use tercet_proto::limits::MAX_REQUEST_ENTRIES;
 
 use crate::WrongUsage;
 use crate::bed::{Bed, BedArgs, note};
+use crate::conditions::Conditions;
+use crate::guard::failures;
 use crate::interrupt::{caused, or_signal};
 use crate::kept::Kept;
 use crate::load::{Case, Load, Pace};
@@ -258,12 +260,11 @@ fn take_turn(args: &CompareArgs, step: Step) -> Result<Turn> {
 
 fn tercet(bed: &BedArgs, work: &WorkArgs, case: &Case) -> Result<Turn> {
     bed.run(work.entry_bytes(), async |bed: &mut Bed| {
-        if let Some(first) = bed.channels.first() {
-            work.make_journals(first).await?;
-        }
-        let figures = measure_case(bed, work, case).await?;
-        if let Some(error) = figures.first_error {
-            bail!("{} of tercet's requests failed: {error}", figures.failed);
+        let figures = measure_case(bed, case).await?;
+        failures::ensure_not_stopped(&figures)?;
+        failures::ensure_none("tercet", figures.failed, figures.first_error.as_deref())?;
+        for deviation in figures.conditions.iter().flat_map(Conditions::deviations) {
+            say(&format!("warning: in a turn of tercet, {deviation}"));
         }
         Ok(Turn { per_second: figures.entries_per_second, latency: figures.latency })
     })

@@ -16,6 +16,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail};
 use hdrhistogram::Histogram;
 use serde::Serialize;
+use tercet_proto::client::ClientOptions;
 use tercet_proto::topology::Topology;
 use tercet_proto::v1::DurabilityClass;
 use tercet_testbed::program::find_tercet;
@@ -23,16 +24,19 @@ use tercet_testbed::proxy::{Endpoint, LinkShape, Network};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
+use crate::conditions::Conditions;
 use crate::failover::cluster::FaultyCluster;
 use crate::figures::Latency;
 use crate::floor;
+use crate::guard::members::Members;
+use crate::guard::{Guard, Target, failures};
 use crate::kept::Kept;
-use crate::load::{Pace, nanos, new_histogram};
+use crate::load::{Pace, nanos, new_histogram, recorder};
 use crate::machine::Machine;
 use crate::nodes::topology;
 use crate::report::{shown, table};
 use crate::scratch::run_in;
-use crate::work::{WorkArgs, watched};
+use crate::work::WorkArgs;
 
 /// How long it may take until all nodes are in contact and caught up.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -61,7 +65,11 @@ struct ClassFigures {
     between: [&'static str; 2],
     round_trip: Latency,
     append: Latency,
+    /// Latency of a read, with `--reads`.
+    reads: Option<Latency>,
     failed: u64,
+    first_error: Option<String>,
+    conditions: Conditions,
     /// The sum of one durable write and one round trip, medians.
     floor_p50_us: f64,
     p50_over_floor: f64,
@@ -103,7 +111,8 @@ async fn measure(
     let mut cluster = FaultyCluster::start(tercet, dir, declared.storage.disk).await?;
     let leader = led_from(&mut cluster, "a").await?;
     let client = cluster.observer()?;
-    settings.work.make_journals(&client).await?;
+    let members = Members::of_topology(cluster.topology(), &ClientOptions::default())?;
+    let (mut guard, mut judged) = (Guard::new(Target::OwnNodes, members), Ok(()));
     let figures = into.insert(Figures {
         machine: Machine::this(),
         disk: disk.disk,
@@ -119,21 +128,28 @@ async fn measure(
         let round_trip = Latency::of(&round_trips(&declared, between, settings.floor).await?);
         let mut case = settings.work.case(number, Pace::Closed { clients: 1 }, 1);
         case.work.class = class;
-        let outcome = watched(&case, std::slice::from_ref(&client)).await?;
-        let append = Latency::of(&outcome.appends);
+        guard.admit(&client, &case).await?;
+        let guarded = guard.run(&case, std::slice::from_ref(&client), &recorder()?).await?;
+        let measured = guarded.figures(&write);
+        failures::ensure_not_stopped(&measured)?;
+        judged = judged.and(failures::ensure_complete(&measured).with_context(|| format!("class {name}")));
+        let append = measured.latency;
         let floor_p50_us = write.p50_us + round_trip.p50_us;
         figures.classes.push(ClassFigures {
             class: name,
             between,
             round_trip,
             append,
-            failed: outcome.failed,
+            reads: measured.reads,
+            failed: measured.failed,
+            first_error: measured.first_error,
+            conditions: guarded.conditions,
             floor_p50_us,
             p50_over_floor: append.p50_us / floor_p50_us,
             p50_over_floor_max: most,
         });
     }
-    Ok(())
+    judged
 }
 
 /// Waits until a node of this zone leads and all nodes are in contact; returns its name.
@@ -235,8 +251,16 @@ impl fmt::Display for Figures {
                 format!("{:.1}", class.p50_over_floor_max),
             ];
             rows.add_row(row(&format!("class {}", class.class), &class.append, rest));
+            if let Some(reads) = &class.reads {
+                rows.add_row(row("  its reads", reads, none()));
+            }
         }
         write!(f, "{rows}")?;
+        for class in &self.classes {
+            for deviation in class.conditions.deviations() {
+                write!(f, "\nclass {}: {deviation}", class.class)?;
+            }
+        }
         for class in self.classes.iter().filter(|class| class.failed > 0) {
             write!(f, "\nclass {}: {} requests failed", class.class, class.failed)?;
         }

@@ -19,6 +19,7 @@ use tercet_testbed::program::find_tercet;
 
 use crate::WrongUsage;
 use crate::bed::DiskArg;
+use crate::guard::failures;
 use crate::kept::Kept;
 use crate::progress::{self, note, print_as};
 use crate::scratch::run_in;
@@ -65,8 +66,8 @@ pub(crate) struct FailoverArgs {
 pub(crate) fn run(args: &FailoverArgs) -> Result<()> {
     let Kept { figures: report, ended } = figures(args)?;
     print_as(args.json, &report)?;
-    ended?;
-    report.ensure_nothing_lost()
+    report.ensure_nothing_lost()?;
+    ended
 }
 
 /// Measures all rounds.
@@ -110,7 +111,11 @@ async fn measure(
         }
     }
     bar.finish_and_clear();
-    Ok(())
+    failures::ensure_none(
+        "the writing client",
+        report.as_ref().map_or(0, |report| report.failed_requests),
+        None,
+    )
 }
 
 async fn round(

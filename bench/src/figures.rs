@@ -3,6 +3,7 @@
 use hdrhistogram::Histogram;
 use serde::{Deserialize, Serialize};
 
+use crate::conditions::Conditions;
 use crate::load::{Case, Outcome, Pace, Second};
 use crate::nodes::{LogCounters, Usage};
 
@@ -127,6 +128,12 @@ pub(crate) struct CaseFigures {
     pub(crate) too_high: Option<String>,
     /// The figures of each second.
     pub(crate) seconds: Vec<Second>,
+    /// What was observed meanwhile. Reports of earlier releases lack it.
+    #[serde(default)]
+    pub(crate) conditions: Option<Conditions>,
+    /// Why the guard ended the case early. The figures are those of the time until then.
+    #[serde(default)]
+    pub(crate) stopped: Option<String>,
 }
 
 impl CaseFigures {
@@ -159,6 +166,8 @@ impl CaseFigures {
             written_per_entry_byte: None,
             too_high: None,
             seconds: outcome.series.clone(),
+            conditions: None,
+            stopped: None,
         }
     }
 
@@ -235,6 +244,8 @@ impl CaseFigures {
             written_per_entry_byte: None,
             too_high: None,
             seconds: Vec::new(),
+            conditions: None,
+            stopped: None,
         }
     }
 }
@@ -266,26 +277,7 @@ mod tests {
         for ms in 1..=100 {
             latency.record(ms * 1_000_000).unwrap();
         }
-        let case = Case {
-            pace: Pace::Closed { clients: 4 },
-            entries: 1_000,
-            work: crate::load::Work {
-                load: crate::load::Load::Constant,
-                journals: vec!["bench".into()],
-                payload_bytes: 256,
-                class: tercet_proto::v1::DurabilityClass::City,
-                accounts: 1_000,
-                hot_percent: 0,
-                read_percent: 0,
-                consistency: tercet_proto::v1::Consistency::Linearizable,
-                unary: false,
-                combines: true,
-                brief_receipts: false,
-            },
-            warm_up: std::time::Duration::ZERO,
-            measured: std::time::Duration::from_secs(10),
-            prefix: "0".into(),
-        };
+        let case = Case::example(Pace::Closed { clients: 4 }, 1_000);
         let outcome = Outcome {
             appends: latency,
             reads: new_histogram().unwrap(),
@@ -294,6 +286,7 @@ mod tests {
             failed: 1,
             first_error: Some("x".into()),
             load_limit: None,
+            receipts: crate::load::Receipts::default(),
             series: Vec::new(),
         };
         let floor = Latency { count: 1, p50_us: 200.0, p99_us: 0.0, p999_us: 0.0, max_us: 0.0 };

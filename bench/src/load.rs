@@ -7,6 +7,7 @@
 mod callers;
 mod content;
 mod pace;
+mod receipts;
 mod recorder;
 mod requests;
 
@@ -19,9 +20,11 @@ use tercet_proto::client::{Appender, Client, ClientError};
 use tercet_proto::v1;
 use tokio::task::JoinSet;
 
+pub(crate) use receipts::Receipts;
 pub(crate) use recorder::{Outcome, Recorder, Second};
 pub(crate) use requests::{BUSINESS_DATE, CURRENCY, Load, Work};
 
+use crate::progress;
 use callers::{Callers, Trip};
 use pace::pace;
 use requests::{Request, Requests};
@@ -35,6 +38,8 @@ const OUTSTANDING_MAX: usize = 8_192;
 pub(crate) const STREAMS_EACH: usize = 128;
 /// How long an open loop may go on after its end, if it has fallen behind.
 const DRAIN: Duration = Duration::from_secs(10);
+/// Interval between updates of the progress bar.
+const TICK: Duration = Duration::from_millis(250);
 
 /// The error of requests that an open loop gives up, because it has fallen too far behind.
 pub(crate) const ABANDONED: &str = "no answer long after the end";
@@ -90,6 +95,9 @@ impl Case {
         let who = match self.pace {
             Pace::Closed { clients: 1 } => "1 client".to_owned(),
             Pace::Closed { clients } => format!("{clients} clients"),
+            Pace::Open { per_second } if per_second < 10.0 => {
+                format!("{}/s open loop", (per_second * 100.0).round() / 100.0)
+            }
             Pace::Open { per_second } => format!("{per_second:.0}/s open loop"),
         };
         let what = match self.entries {
@@ -123,6 +131,40 @@ pub(crate) async fn run(case: &Case, channels: &[Client], recorder: &Arc<Recorde
     match case.pace {
         Pace::Closed { clients } => closed(case, clients, &channels, window, recorder).await,
         Pace::Open { per_second } => open(case, per_second, &channels, window, recorder).await,
+    }
+}
+
+/// Runs a case and shows its progress on a terminal.
+pub(crate) async fn watched(case: &Case, channels: &[Client]) -> Result<Outcome> {
+    watched_by(case, channels, &recorder()?).await
+}
+
+/// The same with a recorder that can be read meanwhile.
+pub(crate) async fn watched_by(
+    case: &Case,
+    channels: &[Client],
+    recorder: &Arc<Recorder>,
+) -> Result<Outcome> {
+    let total = case.warm_up + case.measured;
+    let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
+    let bar = progress::bar(millis(total), "{msg:50} [{wide_bar}] {elapsed}");
+    let begin = Instant::now();
+    let mut before = 0;
+    let mut tick = tokio::time::interval(TICK);
+    let mut work = std::pin::pin!(run(case, channels, recorder));
+    loop {
+        tokio::select! {
+            done = &mut work => {
+                bar.finish_and_clear();
+                return done.map(|()| recorder.outcome());
+            }
+            _ = tick.tick() => {
+                let answered = recorder.answered_so_far();
+                bar.set_message(format!("{}: {} requests/s", case.name(), (answered - before) * 4));
+                before = answered;
+                bar.set_position(millis(begin.elapsed()));
+            }
+        }
     }
 }
 
@@ -234,7 +276,7 @@ async fn send(
                 None => channel.append(request).await?,
             };
             if let Some(last) = answer.receipts.last() {
-                recorder.learn_seq(&last.journal, last.seq);
+                recorder.acknowledged(last);
             }
             Ok(())
         }

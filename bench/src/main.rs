@@ -6,11 +6,13 @@ mod bed;
 mod clearing;
 mod cluster;
 mod compare;
+mod conditions;
 mod delayed;
 mod diff;
 mod failover;
 mod figures;
 mod floor;
+mod guard;
 mod host;
 mod interrupt;
 mod kept;
@@ -150,25 +152,27 @@ fn main() -> ExitCode {
 }
 
 fn run(verb: Verb) -> anyhow::Result<()> {
-    // A child becomes another program, which has its own way with signals.
-    if !matches!(verb, Verb::Child(_)) {
-        interrupt::listen()?;
-    }
-    match verb {
-        Verb::Nvme(args) => nvme::run(&args),
-        Verb::Host(args) => host::run(&args),
-        Verb::Cluster(args) => watched(|| cluster::run(&args)),
-        Verb::Log(args) => watched(|| log::run(&args)),
-        Verb::Failover(args) => watched(|| failover::run(&args)),
-        Verb::Sweep(args) => watched(|| sweep::run(&args)),
-        Verb::Compare(args) => watched(|| compare::run(&args)),
-        Verb::Clearing(args) => watched(|| clearing::run(&args)),
-        Verb::Recover(args) => watched(|| recover::run(&args)),
-        Verb::Overload(args) => watched(|| strain::overload(&args)),
-        Verb::Filters(args) => watched(|| strain::filters(&args)),
-        Verb::Age(args) => watched(|| recover::age::run(&args)),
-        Verb::Diff(args) => diff::run(&args),
+    let measure = || match &verb {
+        Verb::Nvme(args) => nvme::run(args),
+        Verb::Host(args) => host::run(args),
+        Verb::Cluster(args) => cluster::run(args),
+        Verb::Log(args) => log::run(args),
+        Verb::Failover(args) => failover::run(args),
+        Verb::Sweep(args) => sweep::run(args),
+        Verb::Compare(args) => compare::run(args),
+        Verb::Clearing(args) => clearing::run(args),
+        Verb::Recover(args) => recover::run(args),
+        Verb::Overload(args) => strain::overload(args),
+        Verb::Filters(args) => strain::filters(args),
+        Verb::Age(args) => recover::age::run(args),
+        Verb::Diff(args) => diff::run(args),
         Verb::Child(args) => Err(args.become_child().into()),
+    };
+    match verb {
+        // A child becomes another program, which has its own way with signals.
+        Verb::Child(_) => measure(),
+        Verb::Diff(_) => interrupt::listen().and_then(|()| measure()),
+        _ => interrupt::listen().and_then(|()| watched(measure)),
     }
 }
 

@@ -58,17 +58,25 @@ impl Neighbours {
         }
         seen
     }
+
+    /// The same as a warning; none if nothing moves the figures.
+    pub(crate) fn warning(&self) -> Option<String> {
+        let seen = self.disturbances();
+        (!seen.is_empty()).then(|| format!("{}. Without that the figures are better.", seen.join("; ")))
+    }
 }
 
 /// Measures something, and says afterwards if others disturbed it.
 pub(crate) fn watched<T>(measure: impl FnOnce() -> Result<T>) -> Result<T> {
     let before = Moment::now()?;
-    let done = measure()?;
-    let seen = Moment::now()?.since(&before).disturbances();
-    if !seen.is_empty() {
-        say(&format!("warning: {}. Without that the figures are better.", seen.join("; ")));
+    let done = measure();
+    let Ok(now) = Moment::now() else { return done };
+    // A run that fails may still have printed figures. One that is refused at once has none, and is too short to judge.
+    let has_measured = done.is_ok() || now.seconds_since(&before) >= 1.0;
+    if let Some(warning) = now.since(&before).warning().filter(|_| has_measured) {
+        say(&format!("warning: {warning}"));
     }
-    Ok(done)
+    done
 }
 
 /// The counters at one moment, in seconds.

@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
+use futures::future::join_all;
 use tercet_proto::client::Client;
 use tercet_proto::tls::Certs;
 use tercet_proto::topology::{DiskSetting, Topology};
@@ -121,18 +122,14 @@ pub(crate) async fn ready(
     };
     loop {
         nodes.check()?;
-        let mut leaders = Vec::new();
-        let mut disk = String::new();
-        for address in addresses.values() {
-            if let Ok(status) = client.status(address).await {
-                leaders.extend(status.groups.first().map(|group| group.leader.clone()));
-                disk = status.disk;
-            }
-        }
-        let first = leaders.first().cloned().unwrap_or_default();
-        let agreed = leaders.len() >= enough && leaders.iter().all(|leader| *leader == first);
-        if agreed && !first.is_empty() {
-            return Ok((first, disk));
+        let statuses = join_all(addresses.values().map(|address| client.status(address))).await;
+        let statuses: Vec<_> = statuses.into_iter().flatten().collect();
+        let leaders: Vec<&String> =
+            statuses.iter().filter_map(|status| Some(&status.groups.first()?.leader)).collect();
+        let is_agreed = |leader: &String| leaders.iter().filter(|other| **other == leader).count() >= enough;
+        // Followers go on naming a leader for a moment after it has died, so it must answer itself.
+        if let Some(leader) = statuses.iter().find(|status| is_agreed(&status.node)) {
+            return Ok((leader.node.clone(), leader.disk.clone()));
         }
         if Instant::now() >= deadline {
             bail!("the nodes have no leader after {START_PATIENCE:?}; they see {leaders:?}");

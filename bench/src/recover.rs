@@ -31,6 +31,7 @@ use tercet_testbed::program::find_tercet;
 
 use crate::WrongUsage;
 use crate::bed::DiskArg;
+use crate::guard::failures;
 use crate::kept::Kept;
 use crate::plot;
 use crate::progress::{note, print_as};
@@ -222,6 +223,16 @@ pub(crate) fn figures(args: &RecoverArgs) -> Result<Kept<Report>> {
         measure(args, &tercet, dir, &mut found).await
     });
     let Found { sizes, lone_sizes, seeding, turns } = found;
+    let ended = ended.and_then(|()| {
+        let seeding = seeding.iter().map(|load| (&load.load, load.failed, &load.first_error));
+        let down = turns
+            .iter()
+            .flat_map(|turn| &turn.loads)
+            .map(|load| (&load.name, load.failed, &load.first_error));
+        seeding
+            .chain(down)
+            .try_for_each(|(name, failed, error)| failures::ensure_none(name, failed, error.as_deref()))
+    });
     let has_figures = !sizes.is_empty() || seeding.is_some() || !turns.is_empty();
     let down = (!turns.is_empty()).then(|| Down::new(turns));
     Kept::of(

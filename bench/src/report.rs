@@ -2,13 +2,15 @@
 
 use std::fmt;
 
-use anyhow::{Result, bail};
+use anyhow::Result;
 use comfy_table::presets::UTF8_FULL_CONDENSED;
 use comfy_table::{CellAlignment, Table};
 use serde::{Deserialize, Serialize};
 
 use crate::bed::Bed;
+use crate::conditions::Conditions;
 use crate::figures::{CaseFigures, Floor, Latency, ratio};
+use crate::kept::Kept;
 use crate::machine::{Machine, mebibytes};
 use crate::work::WorkArgs;
 
@@ -26,9 +28,9 @@ pub(crate) struct Report {
     /// What entries consist of. A report that does not say so had a constant load.
     #[serde(default = "constant_load")]
     pub(crate) load: String,
-    /// Durability class.
+    /// The durability class that the receipts had.
     pub(crate) class: String,
-    /// The nodes in words.
+    /// The nodes that took part, in words.
     pub(crate) nodes: String,
     /// Counted seconds of each case.
     pub(crate) seconds: f64,
@@ -36,6 +38,9 @@ pub(crate) struct Report {
     pub(crate) floors: Vec<Floor>,
     /// The cases, in their order.
     pub(crate) cases: Vec<CaseFigures>,
+    /// Why the run failed or ended early.
+    #[serde(default)]
+    pub(crate) failure: Option<String>,
 }
 
 /// Creates an empty table; all columns but the first hold numbers.
@@ -86,23 +91,40 @@ fn latencies(latency: &Latency) -> [String; 4] {
 }
 
 impl Report {
-    /// A report of work on a bed, without any case yet.
-    pub(crate) fn new(bed: &Bed, work: &WorkArgs) -> Self {
-        Self {
+    /// Adds a case that was measured on a bed. The first one begins the report.
+    pub(crate) fn add(report: &mut Option<Self>, bed: &Bed, work: &WorkArgs, case: CaseFigures) {
+        let mut cases = report.take().map(|report| report.cases).unwrap_or_default();
+        cases.push(case);
+        let seen = Conditions::of_all(cases.iter().flat_map(|case| &case.conditions));
+        *report = Some(Self {
             machine: Machine::this(),
             disk: bed.disk.split(',').next().unwrap_or_default().to_owned(),
             leader: bed.leader.clone(),
             payload_bytes: work.payload,
             load: work.load_name(),
-            class: work.class_name(),
-            nodes: bed.described.clone(),
+            class: seen.receipts.class(&work.class_name()),
+            nodes: bed.describe(&seen),
             seconds: work.seconds,
             floors: bed.floors.clone(),
-            cases: Vec::new(),
-        }
+            cases,
+            failure: None,
+        });
     }
 
-    /// The cases of a sweep by rising rate. Of a rate that was measured twice, the better measurement counts.
+    /// Ends a report. The run fails if it `ended` with an error, or else if `judge` finds one in the figures.
+    pub(crate) fn end(
+        report: Option<Self>,
+        ended: Result<()>,
+        judge: impl FnOnce(&Self) -> Result<()>,
+    ) -> Result<Kept<Self>> {
+        let Kept { mut figures, ended } = Kept::of(report, ended)?;
+        let ended = ended.and_then(|()| judge(&figures));
+        figures.failure = ended.as_ref().err().map(|error| format!("{error:#}"));
+        Ok(Kept { figures, ended })
+    }
+
+    /// The cases of a sweep by rising rate. Of a rate that was measured twice, the better measurement counts. A case that was
+    /// stopped says nothing of its rate.
     pub(crate) fn rates(&self) -> Vec<&CaseFigures> {
         let due = |case: &CaseFigures| case.due_per_second.unwrap_or(0.0);
         let is_better = |case: &CaseFigures, known: &CaseFigures| {
@@ -116,7 +138,7 @@ impl Report {
             }
         };
         let mut rates: Vec<&CaseFigures> = Vec::new();
-        for case in &self.cases {
+        for case in self.cases.iter().filter(|case| case.stopped.is_none()) {
             match rates.iter_mut().find(|known| due(known).total_cmp(&due(case)).is_eq()) {
                 Some(known) if is_better(case, known) => *known = case,
                 Some(_) => {}
@@ -125,14 +147,6 @@ impl Report {
         }
         rates.sort_by(|one, other| due(one).total_cmp(&due(other)));
         rates
-    }
-
-    /// An error if nothing was answered in some case: its figures say nothing.
-    pub(crate) fn ensure_answered(&self) -> Result<()> {
-        match self.cases.iter().find(|case| case.latency.count == 0 && case.reads.is_none()) {
-            Some(case) => bail!("{}: no request was answered", case.name),
-            None => Ok(()),
-        }
     }
 
     /// The highest rate of a sweep that was not too high. None: not even the lowest.
@@ -168,8 +182,9 @@ impl Report {
             row.extend([over_floor, case.failed.to_string()]);
             table.add_row(row);
             if let Some(reads) = &case.reads {
-                let per_second = ratio(reads.count, self.seconds);
-                let mut row = vec!["  its reads".to_owned(), format!("{per_second:.0}"), String::new()];
+                let per_second =
+                    case.stopped.is_none().then(|| format!("{:.0}", ratio(reads.count, self.seconds)));
+                let mut row = vec!["  its reads".to_owned(), per_second.unwrap_or_default(), String::new()];
                 row.extend(latencies(reads));
                 table.add_row(row);
             }
@@ -238,6 +253,12 @@ impl fmt::Display for Report {
             write!(f, "\n{table}")?;
         }
         for case in &self.cases {
+            for deviation in case.conditions.iter().flat_map(Conditions::deviations) {
+                write!(f, "\n{}: {deviation}", case.name)?;
+            }
+            if let Some(why) = &case.stopped {
+                write!(f, "\n{}: stopped early, so its figures are of a shorter time: {why}", case.name)?;
+            }
             if let Some(error) = &case.first_error {
                 write!(f, "\n{}: first error: {error}", case.name)?;
             }
@@ -266,6 +287,7 @@ impl Report {
             seconds: 3.0,
             floors: vec![Floor { name: "one durable 4 KiB write".into(), seconds: 0.5, latency }],
             cases,
+            failure: None,
         }
     }
 }

@@ -5,7 +5,7 @@
 use std::fmt;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, bail};
 use clap::Args;
 use serde::Serialize;
 use tercet_proto::client::{Client, ClientOptions};
@@ -15,10 +15,11 @@ use tercet_proto::v1;
 use crate::WrongUsage;
 use crate::bed::{Bed, BedArgs, note};
 use crate::figures::ratio;
-use crate::load::{self, Case, Outcome, Pace};
+use crate::guard::failures;
+use crate::load::{self, Case, Outcome, Pace, watched};
 use crate::machine::mebibytes;
 use crate::progress::print_as;
-use crate::work::{WorkArgs, watched};
+use crate::work::WorkArgs;
 
 /// The load with which a cluster reaches its best rate.
 const BEST: (Pace, usize) = (Pace::Closed { clients: 4 }, 1_000);
@@ -121,12 +122,19 @@ struct Turn {
     entries_per_second: f64,
     /// Requests that have ended without a receipt, after all their attempts.
     failed: u64,
+    first_error: Option<String>,
     elections: u64,
     peak_mebibytes: f64,
     slowest_single_seconds: f64,
     failed_singles: u64,
     /// The part of the filters that is in memory in the end.
     loaded: f64,
+}
+
+impl Turn {
+    fn ensure_no_failures(&self) -> Result<()> {
+        failures::ensure_none("batches", self.failed, self.first_error.as_deref())
+    }
 }
 
 fn median(values: impl Iterator<Item = f64>) -> f64 {
@@ -207,7 +215,7 @@ impl Common {
                     ..work.case(number, BEST.0, BEST.1)
                 };
                 let outcome = watched(&step, &bed.channels).await?;
-                ensure!(outcome.failed == 0, "filling: {}", outcome.first_error.unwrap_or_default());
+                failures::ensure_none("filling", outcome.failed, outcome.first_error.as_deref())?;
                 filled += outcome.entries;
                 bed.nodes.check()?;
             }
@@ -230,6 +238,7 @@ impl Common {
             Ok(Turn {
                 entries_per_second: ratio(outcome.in_time.1, case.measured.as_secs_f64()),
                 failed: outcome.failed,
+                first_error: outcome.first_error,
                 elections: terms(&after).saturating_sub(terms_before),
                 peak_mebibytes: mebibytes(peak.unwrap_or(0)),
                 loaded: ratio(
@@ -280,7 +289,9 @@ pub(crate) fn overload(args: &OverloadArgs) -> Result<()> {
         Row::new("single payments without a receipt", worst(&rounds, |turn| ratio(turn.failed_singles, 1.0)))
             .at_most(0.0),
     ]);
-    print_as(common.json, &Table { rows })
+    print_as(common.json, &Table { rows })?;
+    // Refusals are expected in overload, but not in the turns that it is compared with.
+    rounds.iter().try_for_each(|[easy, _]| easy.ensure_no_failures())
 }
 
 /// Measures batches with too little memory for the filters beside those with enough, and prints the figures with their target.
@@ -294,7 +305,8 @@ pub(crate) fn filters(args: &FiltersArgs) -> Result<()> {
     })?;
     let mut rows = rates(&rounds, ["entries/s with all filters", "entries/s with a part"], 0.7);
     rows.push(Row::new("that part in the end", worst(&rounds, |turn| turn.loaded)));
-    print_as(common.json, &Table { rows })
+    print_as(common.json, &Table { rows })?;
+    rounds.iter().flatten().try_for_each(Turn::ensure_no_failures)
 }
 
 #[cfg(test)]

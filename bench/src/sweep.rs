@@ -16,6 +16,7 @@ use tercet_base::durable::{self, Stream};
 use crate::WrongUsage;
 use crate::bed::{Bed, BedArgs, ElsewhereArgs, note};
 use crate::figures::CaseFigures;
+use crate::guard::failures;
 use crate::kept::Kept;
 use crate::load::{Pace, RATE_MAX};
 use crate::plot;
@@ -26,9 +27,6 @@ pub(crate) use search::Search;
 
 /// The least share of due requests that must be answered in time; below it, the rate is too high.
 pub(crate) const KEPT_UP: f64 = 0.95;
-
-/// What must be free besides: the next segments of five logs, and what the nodes keep free.
-const SPARE_BYTES: f64 = 512e6;
 
 /// Arguments of `tercet-bench sweep`.
 #[derive(Debug, Args)]
@@ -119,13 +117,14 @@ pub(crate) fn run(args: &SweepArgs) -> Result<()> {
         true => Ok(()),
         false => print(&carried(&report)),
     });
-    if let Some(file) = &args.plot {
+    // A sweep that failed at its first rate has no curve, and that failure is the one to report.
+    let has_curve = ended.is_ok() || report.rates().iter().any(|case| case.entries_per_second > 0.0);
+    if let Some(file) = args.plot.as_ref().filter(|_| has_curve) {
         let svg = plot::throughput_and_latency(&report, args.p99_limit_ms).svg()?;
         durable::write(file, svg.as_bytes()).with_context(|| format!("--plot {}", file.display()))?;
     }
     printed?;
-    ended?;
-    report.ensure_answered()
+    ended
 }
 
 /// Which rates were too high, and the highest that was not.
@@ -135,6 +134,12 @@ fn carried(report: &Report) -> String {
         Some(format!("{}: too much, {why}\n", case.name))
     });
     let highest = match report.highest_rate() {
+        Some(rate) if report.failure.is_some() => {
+            format!(
+                "highest rate that was carried: {rate:.0}/s\nthe sweep has failed, so the limit is not known"
+            )
+        }
+        None if report.failure.is_some() => "the sweep has failed before any rate was carried".to_owned(),
         Some(rate) if !report.has_limit() => format!(
             "highest rate that was carried: {rate:.0}/s\nno rate failed, so the limit was not found; a higher --to looks further"
         ),
@@ -144,87 +149,53 @@ fn carried(report: &Report) -> String {
     too_high.collect::<String>() + &highest
 }
 
-/// The disk before a rate was measured.
-#[derive(Debug, Clone, Copy)]
-struct Before {
-    rate: f64,
-    free_bytes: f64,
-    /// What the nodes write at this rate if each request is a write of its own.
-    most_bytes: f64,
-}
-
-/// An error if the disk may get full at this rate: it takes no more than the last one did, times the ratio of the two. On a full disk the
-/// nodes refuse appends, which would look like a rate that is too high. What others write meanwhile is not multiplied without limit.
-fn ensure_room(now: Before, last: Option<Before>) -> Result<()> {
-    let taken = last
-        .map_or(0.0, |last| (last.free_bytes - now.free_bytes).max(0.0) * (now.rate / last.rate).max(1.0))
-        .min(now.most_bytes);
-    if now.free_bytes < taken + SPARE_BYTES {
-        bail!(
-            "the disk is too full for {:.0}/s: {:.1} GB are free, and {:.1} GB may be needed",
-            now.rate,
-            now.free_bytes / 1e9,
-            (taken + SPARE_BYTES) / 1e9
-        );
-    }
-    Ok(())
-}
-
 /// Measures all rates.
 pub(crate) fn figures(args: &SweepArgs) -> Result<Kept<Report>> {
     args.check().context(WrongUsage)?;
     let mut report = None;
     let ended = args.elsewhere.run(&args.bed, args.work.entry_bytes(), async |bed: &mut Bed| {
-        if let Some(first) = bed.channels.first() {
-            args.work.make_journals(first).await?;
-        }
         let mut search = Search::new(args.from, args.to, args.factor, args.refine, args.also.clone());
-        let (mut number, mut last) = (0, None);
+        let mut number = 0;
         while let Some(rate) = search.next() {
-            #[expect(clippy::cast_precision_loss, reason = "an estimate")]
-            let now = bed.free_bytes().map(|free| Before {
-                rate,
-                free_bytes: free as f64,
-                most_bytes: rate * args.work.bytes_at_most(args.entries),
-            });
-            now.map_or(Ok(()), |now| ensure_room(now, last))?;
-            last = now;
             let case = args.work.case(number, Pace::Open { per_second: rate }, args.entries);
             number += 1;
-            let mut figures = measure_case(bed, &args.work, &case).await?;
+            let mut figures = measure_case(bed, &case).await?;
             let latency = figures.latency;
             note(&format!("{rate:.0}/s: p50 {:.0} us, p99 {:.0} us", latency.p50_us, latency.p99_us));
-            figures.too_high = args.too_high(&figures);
+            figures.too_high = args.too_high(&figures).filter(|_| figures.stopped.is_none());
             search.learn(rate, figures.too_high.is_none());
-            let is_answered = figures.latency.count > 0;
-            report.get_or_insert_with(|| Report::new(bed, &args.work)).cases.push(figures);
-            if !is_answered {
-                // The cluster does not work any more, for example because the disk is full. No other rate would tell more.
-                break;
-            }
+            // If nothing was answered, the cluster does not work any more, and no other rate would tell more.
+            let goes_on = failures::ensure_answered(&figures);
+            Report::add(&mut report, bed, &args.work, figures);
+            goes_on?;
         }
         Ok(())
     });
-    Kept::of(report, ended)
+    Report::end(report, ended, |report| {
+        report.cases.iter().try_for_each(|case| failures::ensure_expected(case, report.has_limit()))
+    })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::figures::Latency;
 
-    /// Regression: the rates filled the disk until the nodes refused appends, and that was taken for the highest rate of the machine.
     #[test]
-    fn a_rate_that_may_fill_the_disk_is_not_tried() {
-        let before =
-            |rate, free_gb: f64| Before { rate, free_bytes: free_gb * 1e9, most_bytes: rate * 200e3 };
-        assert!(ensure_room(before(1_000.0, 8.0), None).is_ok());
-        assert!(ensure_room(before(1_000.0, 0.4), None).is_err());
-        let last = Some(before(20_000.0, 5.0));
-        assert!(ensure_room(before(20_000.0, 4.0), last).is_ok());
-        assert!(ensure_room(before(40_000.0, 3.0), last).unwrap_err().to_string().contains("40000/s"));
-        assert!(ensure_room(before(10_000.0, 3.0), last).is_ok(), "a lower rate takes no more");
-        assert!(ensure_room(before(40_000.0, 6.0), last).is_ok(), "somebody has removed data");
-        let last = Some(before(1_000.0, 50.0));
-        assert!(ensure_room(before(20_000.0, 45.0), last).is_ok(), "others have written most of it");
+    fn the_last_line_says_whether_the_limit_was_found() {
+        let latency = Latency { count: 9, p50_us: 1.0, p99_us: 1.0, p999_us: 1.0, max_us: 1.0 };
+        let rate = |rate, too_high: Option<&str>| CaseFigures {
+            too_high: too_high.map(str::to_owned),
+            ..CaseFigures::of_open_loop(rate, latency)
+        };
+        let stopped = CaseFigures { stopped: Some("full".into()), ..rate(200.0, None) };
+        for (second, failure, expected) in [
+            (rate(200.0, None), None, "200/s\nno rate failed, so the limit was not found"),
+            (rate(200.0, Some("slow")), None, "too much, slow\nhighest rate that was carried: 100/s"),
+            (stopped, Some("full".to_owned()), "100/s\nthe sweep has failed, so the limit is not known"),
+        ] {
+            let said = carried(&Report { failure, ..Report::of_cases(vec![rate(100.0, None), second]) });
+            assert!(said.contains(expected), "{said}");
+        }
     }
 }

@@ -5,7 +5,8 @@
 
 use std::convert::Infallible;
 use std::hash::{BuildHasher, RandomState};
-use std::sync::{Arc, LazyLock};
+use std::path::Path;
+use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
@@ -13,23 +14,15 @@ use clap::{Args, ValueEnum};
 use tercet_proto::client::Client;
 use tercet_proto::limits::MAX_PAYLOAD_BYTES;
 use tercet_proto::v1;
-use tercet_storage::disk::BLOCK_BYTES;
 
 use crate::bed::Bed;
-use crate::figures::{CaseFigures, Sample};
-use crate::load::{
-    BUSINESS_DATE, CURRENCY, Case, Load, Outcome, Pace, Recorder, Work, recorder, run as run_load,
-};
-use crate::nodes::{Nodes, Usage, ready};
-use crate::progress;
+use crate::figures::{CaseFigures, Sample, ratio};
+use crate::guard::{self, Guarded};
+use crate::load::{Case, Load, Pace, Recorder, Work, recorder};
+use crate::nodes::{Nodes, Usage, bytes_below, ready};
 
-/// Bytes that a stored entry has besides its payload: key, two postings, dates, hashes' inputs.
-const ENTRY_OVERHEAD_BYTES: usize = 84;
-/// What a UUID and the longer names of a realistic load add to that.
-const REALISTIC_BYTES: usize = 20;
 /// A load that uses more than this share of a core could not send more.
 pub(crate) const BUSY: f64 = 0.9;
-const TICK: Duration = Duration::from_millis(250);
 /// How often memory and disk space are looked at.
 const SAMPLE: Duration = Duration::from_secs(1);
 /// Makes the keys of this run differ from those of any other: 40 random bits.
@@ -109,15 +102,7 @@ impl WorkArgs {
 
     /// The approximate size of an entry in the log.
     pub(crate) fn entry_bytes(&self) -> usize {
-        self.payload + ENTRY_OVERHEAD_BYTES + if self.load == Load::Realistic { REALISTIC_BYTES } else { 0 }
-    }
-
-    /// What five nodes write into logs and indexes during a case, for each request per second, if every request of so many entries is a
-    /// write of its own.
-    #[expect(clippy::cast_precision_loss, reason = "an estimate")]
-    pub(crate) fn bytes_at_most(&self, entries: usize) -> f64 {
-        let request = entries * self.entry_bytes() + BLOCK_BYTES;
-        (self.seconds + self.warmup) * (5 * 2 * request) as f64
+        self.work().entry_bytes()
     }
 
     /// The share of reads among the requests, from 0 to 1.
@@ -170,30 +155,15 @@ impl WorkArgs {
         }
     }
 
-    /// Creates the journals. One that exists already is used again.
+    /// Creates the journals on nodes of this program's own.
     pub(crate) async fn make_journals(&self, client: &Client) -> Result<()> {
-        for name in self.work().journals {
-            make_journal(client, name).await?;
-        }
-        Ok(())
+        guard::make_journals(client, &self.work().journals).await.map(drop)
     }
 }
 
-/// Creates a journal for the load, or returns the one that exists with the same settings.
-pub(crate) async fn make_journal(client: &Client, name: String) -> Result<v1::Journal> {
-    let request = v1::CreateJournalRequest {
-        name,
-        currencies: vec![v1::Currency { code: CURRENCY.to_owned(), digits: Some(2) }],
-        default_class: v1::DurabilityClass::City.into(),
-        business_date: BUSINESS_DATE.to_owned(),
-        ..Default::default()
-    };
-    client.create_journal(request).await.context("making a journal")
-}
-
-/// Runs one case on the bed and returns its figures.
-pub(crate) async fn measure_case(bed: &mut Bed, args: &WorkArgs, case: &Case) -> Result<CaseFigures> {
-    let done = measured(bed, args, case).await;
+/// Runs one case on the bed, under its guard, and returns its figures. The first case creates the journals.
+pub(crate) async fn measure_case(bed: &mut Bed, case: &Case) -> Result<CaseFigures> {
+    let done = measured(bed, case).await;
     if done.is_err() {
         // If a node has ended, that is the cause.
         bed.nodes.check()?;
@@ -201,36 +171,41 @@ pub(crate) async fn measure_case(bed: &mut Bed, args: &WorkArgs, case: &Case) ->
     done
 }
 
-async fn measured(bed: &mut Bed, args: &WorkArgs, case: &Case) -> Result<CaseFigures> {
+async fn measured(bed: &mut Bed, case: &Case) -> Result<CaseFigures> {
     let first = bed.channels.first().context("no channel")?.clone();
     let (leader, _) = ready(&mut bed.nodes, &bed.addresses, &first).await?;
+    if let Some(free_bytes) = bed.free_bytes() {
+        (0..bed.addresses.len())
+            .for_each(|member| bed.guard.learn_free_bytes(member, ratio(free_bytes, 1.0)));
+    }
+    bed.guard.admit(&first, case).await?;
     let (before, load_before) = (bed.nodes.usage()?, Usage::of(std::process::id())?);
     let begin = Instant::now();
     let disk_before = bed.nodes.log_counters().await?;
     let recorder = recorder()?;
     let mut samples = Vec::new();
-    let outcome = tokio::select! {
-        outcome = watched_by(case, &bed.channels, &recorder) => outcome?,
-        never = sample(bed, &recorder, &mut samples) => match never? {},
+    let log_dir = bed.log_dir();
+    let guarded = tokio::select! {
+        guarded = bed.guard.run(case, &bed.channels, &recorder) => guarded?,
+        never = sample(&bed.nodes, log_dir.as_deref(), &recorder, &mut samples) => match never? {},
     };
+    let Guarded { case, outcome, .. } = &guarded;
     bed.nodes.check()?;
     let disk_after = bed.nodes.log_counters().await?;
     let (after, load_after) = (bed.nodes.usage()?, Usage::of(std::process::id())?);
     let took = begin.elapsed();
     let floor = bed.floors.first().context("no floor")?;
-    let mut figures = CaseFigures::new(case, &outcome, &floor.latency).with_usage(
-        &leader,
-        &before,
-        &after,
-        (&load_before, &load_after),
-    );
+    let mut figures =
+        guarded.figures(&floor.latency).with_usage(&leader, &before, &after, (&load_before, &load_after));
     figures.samples = samples;
     // With the nodes in this process, their CPU time is in the load's.
     let load_seconds = if matches!(bed.nodes, Nodes::InProcess(_)) { 0.0 } else { figures.load_cpu_seconds };
     figures.load_limit = busy(load_seconds, took).or(figures.load_limit);
     let figures = figures.with_cpu_per_entry(load_seconds, outcome.entries);
     Ok(match disk_before.zip(disk_after) {
-        Some((before, after)) => figures.with_disk(case, outcome.entries, args.entry_bytes(), after - before),
+        Some((before, after)) => {
+            figures.with_disk(case, outcome.entries, case.work.entry_bytes(), after - before)
+        }
         None => figures,
     })
 }
@@ -242,44 +217,21 @@ fn busy(cpu_seconds: f64, took: Duration) -> Option<String> {
 }
 
 /// Looks at the nodes' memory and disk space each second, for as long as it is polled.
-async fn sample(bed: &Bed, recorder: &Recorder, into: &mut Vec<Sample>) -> Result<Infallible> {
+async fn sample(
+    nodes: &Nodes,
+    log_dir: Option<&Path>,
+    recorder: &Recorder,
+    into: &mut Vec<Sample>,
+) -> Result<Infallible> {
     let begin = Instant::now();
     let mut tick = tokio::time::interval(SAMPLE);
     loop {
         tick.tick().await;
-        let largest = bed.nodes.usage()?.iter().map(|(_, usage)| usage.resident_bytes).max();
-        if let Some((resident_bytes, log_bytes)) = largest.zip(bed.log_bytes()) {
+        let largest = nodes.usage()?.iter().map(|(_, usage)| usage.resident_bytes).max();
+        if let Some((resident_bytes, log_bytes)) = largest.zip(log_dir.and_then(|dir| bytes_below(dir).ok()))
+        {
             let (seconds, entries) = (begin.elapsed().as_secs_f64(), recorder.entries_so_far());
             into.push(Sample { seconds, entries, resident_bytes, log_bytes });
-        }
-    }
-}
-
-/// Runs a case and shows its progress on a terminal.
-pub(crate) async fn watched(case: &Case, channels: &[Client]) -> Result<Outcome> {
-    watched_by(case, channels, &recorder()?).await
-}
-
-async fn watched_by(case: &Case, channels: &[Client], recorder: &Arc<Recorder>) -> Result<Outcome> {
-    let total = case.warm_up + case.measured;
-    let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
-    let bar = progress::bar(millis(total), "{msg:50} [{wide_bar}] {elapsed}");
-    let begin = Instant::now();
-    let mut before = 0;
-    let mut tick = tokio::time::interval(TICK);
-    let mut work = std::pin::pin!(run_load(case, channels, recorder));
-    loop {
-        tokio::select! {
-            done = &mut work => {
-                bar.finish_and_clear();
-                return done.map(|()| recorder.outcome());
-            }
-            _ = tick.tick() => {
-                let answered = recorder.answered_so_far();
-                bar.set_message(format!("{}: {} requests/s", case.name(), (answered - before) * 4));
-                before = answered;
-                bar.set_position(millis(begin.elapsed()));
-            }
         }
     }
 }

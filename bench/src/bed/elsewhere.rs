@@ -13,6 +13,8 @@ use tercet_proto::client::Client;
 use super::{Bed, BedArgs, ConnectArgs};
 use crate::WrongUsage;
 use crate::figures::{Floor, Latency};
+use crate::guard::members::Members;
+use crate::guard::{Guard, Target};
 use crate::interrupt::or_signal;
 use crate::load::{nanos, new_histogram};
 use crate::nodes::{Nodes, ready};
@@ -55,21 +57,28 @@ impl ElsewhereArgs {
 
     async fn bed(&self, args: &BedArgs) -> Result<Bed> {
         let (endpoints, options) = self.connect.resolve()?;
+        let (members, topology) = Members::discover(&endpoints, &options).await?;
         let channels = args.connect(&endpoints, &options).context("--endpoints")?;
         let first = channels.first().context("no channel")?;
-        let topology = first.topology().await.context("--endpoints: asking for the topology")?;
         let addresses: BTreeMap<_, _> =
-            topology.nodes.iter().map(|node| (node.name.clone(), first.endpoint_of(node))).collect();
+            members.iter().map(|member| (member.name.clone(), member.endpoint.clone())).collect();
         let mut nodes = Nodes::Elsewhere;
         let (leader, disk) = ready(&mut nodes, &addresses, first).await?;
         let address = addresses.get(&leader).context("the leader is not in the topology")?;
         note("measuring the round trip to the leader");
         let floor = round_trip(first, address, Duration::from_secs_f64(args.floor_seconds)).await?;
-        let tls = if options.certs.is_some() { ", TLS" } else { "" };
-        let described =
-            format!("cluster {} of {} nodes elsewhere{tls}", topology.cluster_name, addresses.len());
-        let floors = vec![floor];
-        Ok(Bed { addresses, nodes, channels, floors, leader, disk, described, data_dir: None })
+        Ok(Bed {
+            addresses,
+            nodes,
+            channels,
+            floors: vec![floor],
+            leader,
+            disk,
+            guard: Guard::new(Target::Running, members),
+            cluster_name: topology.cluster_name,
+            has_tls: options.certs.is_some(),
+            data_dir: None,
+        })
     }
 }
 

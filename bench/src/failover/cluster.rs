@@ -143,6 +143,11 @@ impl FaultyCluster {
         Ok(())
     }
 
+    /// The topology, with the nodes' own addresses.
+    pub(crate) fn topology(&self) -> &Topology {
+        &self.topology
+    }
+
     /// The zone of a node; empty if there is no such node.
     pub(crate) fn zone_of(&self, name: &str) -> String {
         self.topology.node(name).map(|node| node.zone.clone()).unwrap_or_default()

@@ -11,8 +11,9 @@ use anyhow::Result;
 use hdrhistogram::Histogram;
 use serde::{Deserialize, Serialize};
 use tercet_proto::client::ClientError;
+use tercet_proto::v1;
 
-use super::{ABANDONED, Window, nanos, new_histogram};
+use super::{ABANDONED, Receipts, Window, nanos, new_histogram};
 
 /// One second of the window.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
@@ -46,6 +47,8 @@ pub(crate) struct Outcome {
     pub(crate) first_error: Option<String>,
     /// Why the load could not send more, if the cluster could have answered more.
     pub(crate) load_limit: Option<String>,
+    /// The classes that the receipts attested.
+    pub(crate) receipts: Receipts,
     /// The figures of each second.
     pub(crate) series: Vec<Second>,
 }
@@ -64,6 +67,7 @@ struct Inner {
     answered: u64,
     entries: u64,
     highest_seq: BTreeMap<String, u64>,
+    receipts: Receipts,
 }
 
 /// Shared by the clients of one case.
@@ -84,6 +88,7 @@ impl Recorder {
             answered: 0,
             entries: 0,
             highest_seq: BTreeMap::new(),
+            receipts: Receipts::default(),
         })))
     }
 
@@ -133,11 +138,13 @@ impl Recorder {
         self.inner().load_limit = Some(why);
     }
 
-    pub(super) fn learn_seq(&self, journal: &str, seq: u64) {
+    /// Records the last receipt of an append.
+    pub(super) fn acknowledged(&self, receipt: &v1::Receipt) {
         let mut inner = self.inner();
-        match inner.highest_seq.get_mut(journal) {
-            Some(highest) => *highest = seq.max(*highest),
-            None => drop(inner.highest_seq.insert(journal.to_owned(), seq)),
+        inner.receipts.count(receipt.attestation.as_ref());
+        match inner.highest_seq.get_mut(&receipt.journal) {
+            Some(highest) => *highest = receipt.seq.max(*highest),
+            None => drop(inner.highest_seq.insert(receipt.journal.clone(), receipt.seq)),
         }
     }
 
@@ -155,6 +162,11 @@ impl Recorder {
         self.inner().entries
     }
 
+    /// The classes of their receipts.
+    pub(crate) fn receipts_so_far(&self) -> Receipts {
+        self.inner().receipts
+    }
+
     /// The results so far.
     pub(crate) fn outcome(&self) -> Outcome {
         let mut inner = self.inner();
@@ -167,6 +179,7 @@ impl Recorder {
             failed: inner.failed,
             first_error: inner.first_error.clone(),
             load_limit: inner.load_limit.clone(),
+            receipts: inner.receipts,
             series: inner.series.clone(),
         }
     }

@@ -19,6 +19,10 @@ pub(crate) const BUSINESS_DATE: &str = "2026-01-05";
 pub(crate) const CURRENCY: &str = "CNY";
 /// The largest amount of a realistic payment, in minor units.
 const AMOUNT_MAX: u64 = 1_000_000;
+/// Bytes that a stored entry has besides its payload: key, two postings, dates, hashes' inputs.
+const ENTRY_OVERHEAD_BYTES: usize = 84;
+/// What a UUID and the longer names of a realistic load add to that.
+const REALISTIC_BYTES: usize = 20;
 
 /// What entries consist of.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -54,6 +58,15 @@ pub(crate) struct Work {
     pub(crate) combines: bool,
     /// Appends ask for brief receipts.
     pub(crate) brief_receipts: bool,
+}
+
+impl Work {
+    /// The approximate size of an entry in the log.
+    pub(crate) fn entry_bytes(&self) -> usize {
+        self.payload_bytes
+            + ENTRY_OVERHEAD_BYTES
+            + if self.load == Load::Realistic { REALISTIC_BYTES } else { 0 }
+    }
 }
 
 /// One request.
@@ -176,9 +189,30 @@ impl Requests {
 }
 
 #[cfg(test)]
+impl Case {
+    /// Ten seconds of the default load.
+    pub(crate) fn example(pace: super::Pace, entries: usize) -> Self {
+        let work = Work {
+            load: Load::Realistic,
+            journals: vec!["bench".into()],
+            payload_bytes: 256,
+            class: v1::DurabilityClass::City,
+            accounts: 1_000,
+            hot_percent: 0,
+            read_percent: 0,
+            consistency: v1::Consistency::Linearizable,
+            unary: false,
+            combines: true,
+            brief_receipts: false,
+        };
+        let (warm_up, measured) = (std::time::Duration::ZERO, std::time::Duration::from_secs(10));
+        Self { pace, entries, work, warm_up, measured, prefix: "3".into() }
+    }
+}
+
+#[cfg(test)]
 mod tests {
     use std::collections::BTreeSet;
-    use std::time::Duration;
 
     use tercet_proto::canonical::encode_entry;
 
@@ -186,26 +220,10 @@ mod tests {
     use crate::load::Pace;
 
     fn case(read_percent: u64, hot_percent: u64) -> Case {
-        Case {
-            pace: Pace::Closed { clients: 2 },
-            entries: 100,
-            work: Work {
-                load: Load::Realistic,
-                journals: vec!["bench".into(), "other".into()],
-                payload_bytes: 256,
-                class: v1::DurabilityClass::City,
-                accounts: 1_000,
-                hot_percent,
-                read_percent,
-                consistency: v1::Consistency::Linearizable,
-                unary: false,
-                combines: true,
-                brief_receipts: false,
-            },
-            warm_up: Duration::ZERO,
-            measured: Duration::ZERO,
-            prefix: "3".into(),
-        }
+        let mut case = Case::example(Pace::Closed { clients: 2 }, 100);
+        case.work.journals.push("other".into());
+        (case.work.read_percent, case.work.hot_percent) = (read_percent, hot_percent);
+        case
     }
 
     #[test]
@@ -241,8 +259,9 @@ mod tests {
         let recorder = Recorder::new().unwrap();
         let mut client = Requests::new(&case(30, 50), 0);
         assert!(!client.next(&recorder).is_read(), "there is nothing to read yet");
-        recorder.learn_seq("bench", 1_000);
-        recorder.learn_seq("other", 1_000);
+        for journal in ["bench", "other"] {
+            recorder.acknowledged(&v1::Receipt { journal: journal.into(), seq: 1_000, ..Default::default() });
+        }
         let (mut reads, mut hot, mut entries) = (0, 0, 0);
         for _ in 0..1_000 {
             match client.next(&recorder) {

@@ -3,8 +3,8 @@
 //! The hosts' files (`hosts`) give each disk's floor. One client and then rising rates are the load, while the nodes are watched
 //! (`observer`, `samples`, `metrics`). What is found is one value (`report`), from which the bottleneck follows (`bottleneck`).
 //!
-//! Invariants: the cluster is changed only by making one journal and appending to it; all arguments are checked before that; no case begins
-//! that could fill a disk that is known, or spend the budget of a degraded class; no rate above one that is too high is tried.
+//! Invariants: the cluster is changed only by making one journal and appending to it; all arguments are checked before that; every case
+//! runs under the guard; no rate above one that is too high is tried.
 
 pub(crate) mod bottleneck;
 mod hosts;
@@ -23,7 +23,7 @@ use clap::{ArgGroup, Args, FromArgMatches};
 use tercet_proto::client::Client;
 use tercet_proto::text;
 use tercet_proto::topology::Topology;
-use tercet_proto::v1::{self, DurabilityClass};
+use tercet_proto::v1::DurabilityClass;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
@@ -32,15 +32,18 @@ use super::{NvmeArgs, make_place, shown, write_both};
 use crate::WrongUsage;
 use crate::bed::ConnectArgs;
 use crate::figures::{CaseFigures, Latency};
+use crate::guard::members::Members;
+use crate::guard::{Guard, Target, failures};
 use crate::host::{Host, ensure_outside_data, seconds};
 use crate::interrupt::{caused, or_signal};
-use crate::load::{Pace, STREAMS_EACH};
+use crate::load::{Pace, STREAMS_EACH, recorder};
 use crate::machine::Machine;
+use crate::neighbours::Moment;
 use crate::plot::grouped;
 use crate::progress::{print, say};
 use crate::sweep::{Search, broken};
-use crate::work::{BUSY, WorkArgs, make_journal, watched};
-use observer::{Before, Observer};
+use crate::work::{BUSY, WorkArgs};
+use observer::Observer;
 use report::{Class, FORMAT, Measurement, Run};
 
 /// The only journal that is written.
@@ -51,12 +54,6 @@ const FIRST_SHARE: f64 = 8.0;
 const CASES: f64 = 12.0;
 /// How often a rate is measured again because of an event, in the whole run.
 const REPEATS_MAX: u32 = 3;
-/// A lone payment takes a block of each node's log, and its share of the archive and the index.
-const PAYMENT_BYTES_MAX: f64 = 5_000.0;
-/// What the load leaves free on each node's disk.
-const SPARE_BYTES: f64 = 1e9;
-/// More than one client appends in a second.
-const LONE_RATE_MAX: f64 = 20_000.0;
 
 /// The arguments of `tercet-bench nvme` for a deployed cluster.
 #[derive(Debug, Args)]
@@ -126,6 +123,9 @@ struct Bench {
     run: Run,
     out: PathBuf,
     observer: Observer,
+    guard: Guard,
+    /// The CPU counters when the run began.
+    began: Moment,
     channels: Vec<Client>,
     work: WorkArgs,
     max_rate: f64,
@@ -149,8 +149,9 @@ impl Bench {
         let files = own.hosts.iter().map(|path| Ok((path.display().to_string(), Host::read(path)?)));
         let files = files.collect::<Result<_>>().context("--hosts").context(WrongUsage)?;
         let (endpoints, options) = own.connect.resolve()?;
+        let (members, info) = Members::discover(&endpoints, &options).await?;
         let (observer, mut cluster) =
-            Observer::discover(&endpoints, &options, topology.as_ref(), JOURNAL).await?;
+            Observer::begin(&members, &info, &options, topology.as_ref(), JOURNAL).await?;
         let doubts = hosts::assign(&mut cluster.nodes, &cluster.id, files, begun.unix_timestamp());
         let asked = Asked { per_second: args.rate, p99_ms: args.p99_limit_ms };
         let count = own.channels.map_or_else(|| channels_for(asked), usize::from);
@@ -171,6 +172,7 @@ impl Bench {
             machine: Machine::this(),
             cluster,
             doubts,
+            neighbours: None,
             measurements: Vec::new(),
             bottleneck: bottleneck::Bottleneck::default(),
         };
@@ -179,6 +181,8 @@ impl Bench {
             run,
             out: make_place(args.out.clone(), begun)?,
             observer,
+            guard: Guard::new(Target::Deployed, members),
+            began: Moment::now()?,
             channels,
             work,
             max_rate,
@@ -195,30 +199,22 @@ impl Bench {
         self.write()?;
         words::early_warnings(&self.run).iter().for_each(|warning| tell(&format!("warning: {warning}")));
         tell(&format!(
-            "appending up to {} payments a second to the journal {JOURNAL} of the cluster {}. They stay in its ledger for ever, and its \
-             other clients will wait longer meanwhile",
-            grouped(self.max_rate),
-            self.run.cluster.name
+            "the load on {} rises up to {} payments a second",
+            self.run.cluster.name,
+            grouped(self.max_rate)
         ));
-        let client = self.channels.first().context("no channel")?;
-        let journal = make_journal(client, JOURNAL.to_owned()).await.context(JOURNAL)?;
-        self.run.cluster.group = journal.group;
-        self.observer.follow(journal.group).await;
         for class in [Class::City, Class::Geo] {
-            let before = self.observer.before().await?;
-            match obstacle(before.leader(), class) {
-                Some(why) if class != args.deployed.class => {
-                    tell(&format!("warning: {why}, and is left out"))
-                }
-                _ => drop(self.measure(before, class, Pace::Closed { clients: 1 }).await?),
+            let is_optional = class == Class::Geo && args.deployed.class != class;
+            match if is_optional { self.guard.geo_obstacle().await } else { None } {
+                Some(why) => tell(&format!("warning: class geo is left out: {why}")),
+                None => drop(self.measure(class, Pace::Closed { clients: 1 }).await?),
             }
         }
         let mut search = Search::new(args.rate / FIRST_SHARE, self.max_rate, 2.0, 1, Vec::new());
         let mut repeats = 0;
         while let Some(per_second) = search.next() {
             loop {
-                let before = self.observer.before().await?;
-                let case = self.measure(before, args.deployed.class, Pace::Open { per_second }).await?;
+                let case = self.measure(args.deployed.class, Pace::Open { per_second }).await?;
                 let is_carried = case.load.too_high.is_none();
                 if is_carried || case.events.is_empty() || repeats == REPEATS_MAX {
                     search.learn(per_second, is_carried);
@@ -227,38 +223,49 @@ impl Bench {
                 repeats += 1;
             }
         }
-        Ok(())
+        self.run.lone().try_for_each(|case| failures::ensure_complete(&case.load))?;
+        let has_limit = self.run.report_of(self.run.rates()).has_limit();
+        self.run.rates().try_for_each(|case| failures::ensure_expected(&case.load, has_limit))
     }
 
     /// Measures one case, and writes the page.
-    async fn measure(&mut self, before: Before, class: Class, pace: Pace) -> Result<&Measurement> {
+    async fn measure(&mut self, class: Class, pace: Pace) -> Result<&Measurement> {
         let mut case = self.work.case(self.run.measurements.len(), pace, 1);
         (case.work.journals, case.work.class) = (vec![JOURNAL.to_owned()], durability(class));
         let (name, time) = (format!("{}, class {}", case.name(), class.name()), case.warm_up + case.measured);
         ensure!(Instant::now() + time <= self.deadline, "--minutes leaves no time for {name}");
-        if let Some(why) = obstacle(before.leader(), class) {
-            bail!("{why}");
+        let mut before = self.observer.before().await?;
+        for (member, free_bytes) in before.free_bytes().enumerate() {
+            free_bytes.into_iter().for_each(|free_bytes| self.guard.learn_free_bytes(member, free_bytes));
         }
-        let rate = if let Pace::Open { per_second } = pace { per_second } else { LONE_RATE_MAX };
-        for (node, free) in self.run.cluster.nodes.iter().zip(before.free_bytes()) {
-            ensure_room(&node.name, free, rate * time.as_secs_f64())
-                .with_context(|| format!("{name} is not tried"))?;
+        let client = self.channels.first().context("no channel")?;
+        self.guard.admit(client, &case).await.with_context(|| format!("class {}", class.name()))?;
+        if self.run.measurements.is_empty() {
+            self.run.cluster.group = self.guard.group();
+            self.observer.follow(self.guard.group()).await;
+            before = self.observer.before().await?;
         }
+        let recorder = recorder()?;
         let work = async {
             let (begin, wanted) = (Instant::now(), wanted_cpu_seconds());
-            let outcome = watched(&case, &self.channels).await;
+            let outcome = self.guard.run(&case, &self.channels, &recorder).await;
             (
                 outcome,
                 wanted_cpu_seconds().zip(wanted).and_then(|(now, then)| busy(now - then, begin.elapsed())),
             )
         };
-        let ((outcome, is_busy), seen) = self.observer.watch(before, work).await;
-        let outcome = outcome?;
+        let ((guarded, is_busy), seen) = self.observer.watch(before, work).await;
+        let guarded = guarded?;
+        let outcome = &guarded.outcome;
+        self.run.neighbours = Some(Moment::now()?.since(&self.began));
+        if let Some(why) = &guarded.stopped {
+            bail!("{name} was stopped after {} payments: {why}", outcome.entries);
+        }
         // The floor of a class is known only with the round trips of the whole run, so the page divides by it.
         let mut load = CaseFigures {
-            name,
+            name: format!("{}, class {}", case.name(), outcome.receipts.class(class.name())),
             p50_over_floor: 0.0,
-            ..CaseFigures::new(&case, &outcome, &Latency::of(&outcome.appends))
+            ..guarded.figures(&Latency::of(&outcome.appends))
         };
         load.load_limit = is_busy.or(load.load_limit);
         load.too_high = load.due_per_second.and_then(|_| broken(&load, self.run.asked.p99_ms, 0.0));
@@ -266,13 +273,7 @@ impl Bench {
         tell(&format!("{}: {} a second, p50 {p50}, p99 {p99}", load.name, grouped(load.entries_per_second)));
         // Without an event that explains it, another case would tell no more.
         let is_dead = load.latency.count == 0 && outcome.entries == 0 && seen.events.is_empty();
-        let dead = is_dead.then(|| {
-            anyhow!(
-                "{}: no request was answered: {}",
-                load.name,
-                load.first_error.as_deref().unwrap_or("none ended")
-            )
-        });
+        let goes_on = if is_dead { failures::ensure_answered(&load) } else { Ok(()) };
         let (leader, nodes, events) = (seen.leader, seen.nodes, seen.events);
         self.run.measurements.push(Measurement {
             class,
@@ -283,7 +284,7 @@ impl Bench {
             events,
         });
         self.write()?;
-        dead.map_or(Ok(()), Err)?;
+        goes_on?;
         self.run.measurements.last().context("no measurement")
     }
 }
@@ -292,30 +293,6 @@ fn durability(class: Class) -> DurabilityClass {
     match class {
         Class::City => DurabilityClass::City,
         Class::Geo => DurabilityClass::Geo,
-    }
-}
-
-/// Why no load of class `geo` may be sent now. A degraded entry spends a budget that is meant for real payments.
-fn obstacle(leader: Option<&v1::GroupStatus>, class: Class) -> Option<String> {
-    let geo = leader.and_then(|group| {
-        group.classes.iter().find(|status| status.durability_class() == DurabilityClass::Geo)
-    });
-    match geo {
-        _ if class == Class::City => None,
-        None => Some("class geo may be degraded, since the leader's status cannot be read".to_owned()),
-        Some(geo) if geo.degraded => Some("class geo is degraded".to_owned()),
-        Some(geo) => (!geo.unreachable.is_empty()).then(|| geo.unreachable.clone()),
-    }
-}
-
-/// An error if so many payments may leave a node too little room.
-fn ensure_room(node: &str, free_bytes: Option<f64>, payments: f64) -> Result<()> {
-    let needed = payments * PAYMENT_BYTES_MAX + SPARE_BYTES;
-    match free_bytes {
-        Some(free) if free < needed => {
-            bail!("{node} has {:.1} GB free, and {:.1} GB may be needed", free / 1e9, needed / 1e9)
-        }
-        _ => Ok(()),
     }
 }
 
@@ -345,8 +322,6 @@ fn wanted_cpu_seconds() -> Option<f64> {
 mod tests {
     use clap::Parser;
 
-    use super::*;
-
     #[test]
     fn the_flags_of_a_deployed_cluster_and_of_this_machine_do_not_mix() {
         let parses =
@@ -373,25 +348,5 @@ mod tests {
         ] {
             assert!(!parses(line), "{line}");
         }
-    }
-
-    #[test]
-    fn the_load_spends_no_budget_and_fills_no_disk() {
-        let leader = |degraded, unreachable: &str| {
-            let (durability_class, unreachable) = (DurabilityClass::Geo.into(), unreachable.to_owned());
-            let geo = v1::ClassStatus { durability_class, degraded, unreachable, ..Default::default() };
-            Some(v1::GroupStatus { classes: vec![geo], ..Default::default() })
-        };
-        for (leader, is_sent) in [
-            (leader(false, ""), true),
-            (leader(true, ""), false),
-            (leader(false, "west"), false),
-            (None, false),
-        ] {
-            assert_eq!(obstacle(leader.as_ref(), Class::Geo).is_none(), is_sent, "{leader:?}");
-            assert_eq!(obstacle(leader.as_ref(), Class::City), None);
-        }
-        assert!(ensure_room("a1", Some(7e9), 1e6).is_ok());
-        assert!(ensure_room("a1", Some(5e9), 1e6).unwrap_err().to_string().contains("a1 has 5.0 GB free"));
     }
 }

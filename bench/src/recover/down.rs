@@ -15,10 +15,9 @@ use super::cluster::{Cluster, followers_to_lose};
 use super::pressure::Loads;
 use super::start::start;
 use crate::figures::Latency;
-use crate::load::Case;
+use crate::load::{Case, watched};
 use crate::progress::note;
 use crate::report::median;
-use crate::work::watched;
 
 /// One load in one turn.
 #[derive(Debug, Clone, Serialize, Deserialize)]

@@ -16,6 +16,7 @@ use tercet_proto::client::Client;
 use super::cluster::{Cluster, Point};
 use super::disk::segments;
 use crate::figures::ratio;
+use crate::guard::failures;
 use crate::load::{Case, Outcome, Pace, Recorder, recorder, run as run_load};
 use crate::progress;
 use crate::work::WorkArgs;
@@ -169,10 +170,7 @@ pub(super) async fn fill(
 
 /// An error if a request was not answered.
 pub(super) fn answered(outcome: &Outcome) -> Result<()> {
-    match &outcome.first_error {
-        Some(error) => bail!("{} requests failed, the first: {error}", outcome.failed),
-        None => Ok(()),
-    }
+    failures::ensure_none("the load", outcome.failed, outcome.first_error.as_deref())
 }
 
 /// A progress bar on a terminal; hidden elsewhere.

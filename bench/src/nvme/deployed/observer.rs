@@ -1,14 +1,13 @@
 //! Finds out what a cluster consists of, and watches its nodes during a case.
 //!
-//! Invariants: it only reads; a node that does not answer is a finding, not an error; it has connections of its own, so that its calls do
-//! not wait behind the load.
+//! Invariants: it only reads; a node that does not answer is a finding, not an error.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use futures::future::join_all;
-use tercet_proto::client::{Client, ClientOptions};
+use tercet_proto::client::ClientOptions;
 use tercet_proto::tls::Certs;
 use tercet_proto::topology::{Topology, is_loopback, reachable_from};
 use tercet_proto::v1;
@@ -17,18 +16,16 @@ use super::metrics::Counters;
 use super::report::{Cluster, Declared, Event, Node, NodeFigures};
 use super::samples::{self, Sample, Samples};
 use crate::WrongUsage;
+use crate::guard::members::{Member, Members};
 use crate::nodes::metrics_page;
 
-const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 /// The pause between two statuses of a node under load.
 const PAUSE: Duration = Duration::from_millis(50);
 const LEADER_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Where a node is reached.
-struct Member {
-    id: u64,
-    name: String,
-    endpoint: String,
+/// A node that is watched.
+struct Watched {
+    node: Member,
     /// The address of its metrics, or why there is none.
     metrics: Result<String, &'static str>,
     /// Its status after the last case.
@@ -37,12 +34,11 @@ struct Member {
 
 /// Watches the nodes of one cluster.
 pub(super) struct Observer {
-    client: Client,
+    cluster: Members,
     certs: Option<Arc<Certs>>,
     cluster_name: String,
-    cluster_id: String,
     group: u32,
-    members: Vec<Member>,
+    members: Vec<Watched>,
     origin: Instant,
 }
 
@@ -63,12 +59,6 @@ pub(super) struct Seen {
 }
 
 impl Before {
-    /// What the leader says of its group.
-    pub(super) fn leader(&self) -> Option<&v1::GroupStatus> {
-        let leaders = self.samples.iter().flatten().filter(|sample| sample.leads);
-        leaders.map(|sample| &sample.group).max_by_key(|group| group.term)
-    }
-
     /// What is free on each node's disk, in the cluster's order.
     pub(super) fn free_bytes(&self) -> impl Iterator<Item = Option<f64>> {
         self.scrapes.iter().map(|scrape| scrape.as_ref().ok()?.0.free_bytes)
@@ -76,48 +66,29 @@ impl Before {
 }
 
 impl Observer {
-    /// Asks the endpoints for their cluster. `topology` must be that cluster's.
-    pub(super) async fn discover(
-        endpoints: &[String],
+    /// Begins to watch the members of a cluster, and describes it. `topology` must be that cluster's.
+    pub(super) async fn begin(
+        members: &Members,
+        info: &v1::TopologyInfo,
         options: &ClientOptions,
         topology: Option<&Topology>,
         journal: &str,
     ) -> Result<(Self, Cluster)> {
-        let quick = ClientOptions { attempt_timeout: CALL_TIMEOUT, ..options.clone() };
-        let client = Client::connect(endpoints.to_vec(), quick).context("--endpoints").context(WrongUsage)?;
-        let info = client.topology().await.context("--endpoints: asking for the topology")?;
-        let given = join_all(endpoints.iter().map(|endpoint| client.status(endpoint))).await;
-        let given: Vec<_> =
-            endpoints.iter().zip(given).filter_map(|(at, status)| Some((at, status.ok()?))).collect();
-        let mut ids = given.iter().map(|(_, status)| &status.cluster_id).filter(|id| !id.is_empty());
-        let cluster_id =
-            ids.next().context("--endpoints: none is a node of a cluster that has been formed")?.clone();
-        if ids.any(|id| *id != cluster_id) {
-            return Err(anyhow!("--endpoints: they are nodes of more than one cluster").context(WrongUsage));
-        }
-        let members: Vec<&v1::NodeInfo> = info.nodes.iter().filter(|node| node.role != "former").collect();
-        topology.map_or(Ok(()), |file| ensure_same(file, &info)).context("--topology").context(WrongUsage)?;
-        let member = |node: &&v1::NodeInfo| {
-            // An address that was given may be the only way to a node.
-            let given = given.iter().find(|(_, status)| status.node_id == node.id);
-            Member {
-                id: node.id,
-                name: node.name.clone(),
-                endpoint: given.map_or_else(|| client.endpoint_of(node), |(at, _)| (*at).clone()),
-                metrics: metrics_address(topology, node),
-                last: None,
-            }
+        topology.map_or(Ok(()), |file| ensure_same(file, info)).context("--topology").context(WrongUsage)?;
+        let watched = |(member, node): (&Member, &v1::NodeInfo)| Watched {
+            node: member.clone(),
+            metrics: metrics_address(topology, node),
+            last: None,
         };
         let observer = Self {
-            members: members.iter().map(member).collect(),
-            client: client.clone(),
+            members: members.iter().zip(&info.nodes).map(watched).collect(),
+            cluster: members.clone(),
             certs: options.certs.clone(),
             cluster_name: info.cluster_name.clone(),
-            cluster_id: cluster_id.clone(),
             group: 0,
             origin: Instant::now(),
         };
-        let nodes = members.iter().zip(observer.sample_all().await).map(|(node, sample)| Node {
+        let nodes = info.nodes.iter().zip(observer.sample_all().await).map(|(node, sample)| Node {
             name: node.name.clone(),
             zone: node.zone.clone(),
             site: node.site.clone(),
@@ -126,7 +97,7 @@ impl Observer {
         });
         let cluster = Cluster {
             name: info.cluster_name.clone(),
-            id: cluster_id,
+            id: members.cluster_id().to_owned(),
             has_tls: options.certs.is_some(),
             groups: info.groups,
             journal: journal.to_owned(),
@@ -144,19 +115,16 @@ impl Observer {
         self.members.iter_mut().zip(samples).for_each(|(member, sample)| member.last = sample);
     }
 
-    async fn sample(&self, member: &Member) -> Option<Sample> {
+    async fn sample(&self, member: &Watched) -> Option<Sample> {
         let sent = Instant::now();
-        let status = self.client.status(&member.endpoint).await.ok()?;
+        let status = self.cluster.status(&member.node).await?;
         let call_ms = sent.elapsed().as_secs_f64() * 1e3;
-        if status.node_id != member.id || status.cluster_id != self.cluster_id {
-            return None;
-        }
         let group = status.groups.into_iter().find(|group| group.group == self.group).unwrap_or_default();
         Some(Sample {
             at_ms: self.origin.elapsed().as_secs_f64() * 1e3,
             call_ms,
             process: (status.incarnation, status.start),
-            leads: group.leader_id == member.id,
+            leads: group.leader_id == member.node.id,
             group,
         })
     }
@@ -165,10 +133,10 @@ impl Observer {
         join_all(self.members.iter().map(|member| self.sample(member))).await
     }
 
-    async fn scrape(&self, member: &Member) -> Scrape {
+    async fn scrape(&self, member: &Watched) -> Scrape {
         let address = member.metrics.as_ref().map_err(|why| anyhow!(*why))?;
         let page = metrics_page(address, self.certs.as_ref().map(|certs| certs.current()).as_deref()).await?;
-        Ok((Counters::parse(&page, &self.cluster_name, &member.name)?, Instant::now()))
+        Ok((Counters::parse(&page, &self.cluster_name, &member.node.name)?, Instant::now()))
     }
 
     async fn scrape_all(&self) -> Vec<Scrape> {
@@ -214,7 +182,7 @@ impl Observer {
         let (after, scrapes) = tokio::join!(self.sample_all(), self.scrape_all());
         let all: Vec<Samples> = (self.members.iter_mut().zip(before.samples).zip(during).zip(after))
             .map(|(((member, before), during), after)| Samples {
-                node: member.name.clone(),
+                node: member.node.name.clone(),
                 earlier: std::mem::replace(&mut member.last, after.clone()),
                 before,
                 during,
@@ -232,7 +200,7 @@ impl Observer {
             NodeFigures {
                 no_metrics: rates.as_ref().err().map(|error| format!("{error:#}")),
                 metrics: rates.ok(),
-                ..samples::figures(member.id, samples, leader)
+                ..samples::figures(member.node.id, samples, leader)
             }
         });
         let (leader, events) = (leader.map(|leader| leader.node.clone()), samples::events(&all));

@@ -22,15 +22,16 @@ pub(in crate::nvme) fn of(run: &Run) -> String {
     let (title, cluster) = ("What this cluster carries", &run.cluster);
     let tls = if cluster.has_tls { "with" } else { "without" };
     let (is_carried, answer) = words::answer(run);
+    let seen = run.conditions();
+    let nodes_seen = match seen.absence() {
+        Some(absence) => format!("{} nodes ({absence})", seen.answering.len()),
+        None => format!("{} nodes", cluster.nodes.len()),
+    };
     let body = [
         format!("<h1>{title}</h1>\n"),
         text(&format!(
-            "The cluster {} with {} nodes, {tls} TLS. Measured on {} by tercet-bench {}, from {}.",
-            cluster.name,
-            cluster.nodes.len(),
-            run.begun,
-            run.version,
-            run.machine
+            "The cluster {} with {nodes_seen}, {tls} TLS. Measured on {} by tercet-bench {}, from {}.",
+            cluster.name, run.begun, run.version, run.machine
         )),
         state(run),
         verdict(is_carried.map_or(Verdict::Open, Verdict::of), &answer),
@@ -102,8 +103,14 @@ fn warnings(run: &Run) -> String {
             format!("Host of {}, {}: {}. {}", node.name, finding.what, finding.found, finding.why)
         })
     });
-    let all: Vec<String> =
-        words::warnings(run).into_iter().chain(words::early_warnings(run)).chain(of_hosts).collect();
+    let other_load =
+        run.neighbours.and_then(|seen| Some(format!("On the load's machine, {}", seen.warning()?)));
+    let all: Vec<String> = words::warnings(run)
+        .into_iter()
+        .chain(words::early_warnings(run))
+        .chain(other_load)
+        .chain(of_hosts)
+        .collect();
     "<h2>Warnings</h2>\n".to_owned() + &if all.is_empty() { text("Nothing was found.") } else { list(&all) }
 }
 

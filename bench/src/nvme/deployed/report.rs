@@ -7,9 +7,11 @@ use serde::{Deserialize, Serialize};
 use super::bottleneck::Bottleneck;
 use super::hosts::Doubt;
 pub(crate) use super::hosts::Node;
+use crate::conditions::Conditions;
 use crate::figures::CaseFigures;
 use crate::host::Host;
 use crate::machine::Machine;
+use crate::neighbours::Neighbours;
 use crate::nvme::run::{Asked, State};
 use crate::report::Report;
 
@@ -35,6 +37,9 @@ pub(crate) struct Run {
     pub(crate) cluster: Cluster,
     /// What is wrong with the hosts' files.
     pub(crate) doubts: Vec<Doubt>,
+    /// What others took of the load's machine. None: no case has been measured.
+    #[serde(default)]
+    pub(crate) neighbours: Option<Neighbours>,
     /// One client for each class, then the rates.
     pub(crate) measurements: Vec<Measurement>,
     pub(crate) bottleneck: Bottleneck,
@@ -210,6 +215,11 @@ impl Run {
         links
     }
 
+    /// What was observed in all measurements together.
+    pub(crate) fn conditions(&self) -> Conditions {
+        Conditions::of_all(self.measurements.iter().flat_map(|measurement| &measurement.load.conditions))
+    }
+
     /// The measurements with a rate.
     pub(crate) fn rates(&self) -> impl Iterator<Item = &Measurement> {
         self.measurements.iter().filter(|measurement| measurement.load.due_per_second.is_some())
@@ -237,6 +247,7 @@ impl Run {
             seconds: 0.0,
             floors: Vec::new(),
             cases: measurements.filter(counts).map(|measurement| measurement.load.clone()).collect(),
+            failure: None,
         }
     }
 }

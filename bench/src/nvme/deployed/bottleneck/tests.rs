@@ -75,6 +75,7 @@ pub(crate) fn overloaded(change: impl FnOnce(&mut Run)) -> Run {
             nodes: nodes.into(),
             declared: Some(vec![Declared { zones: ["a".into(), "b".into()], round_trip_ms: 1.0 }]),
         },
+        neighbours: None,
         doubts: Vec::new(),
         measurements: vec![case(10_000.0, 3.0, 9.0), case(20_000.0, 5.0, 100.0)],
         bottleneck: Bottleneck::default(),
