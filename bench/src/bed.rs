@@ -27,6 +27,7 @@ use crate::interrupt::or_signal;
 use crate::nodes::{InProcess, Nodes, Processes, ready, topology};
 use crate::preflight::free_bytes;
 use crate::scratch;
+use crate::settings::Settings;
 
 pub(crate) use crate::progress::note;
 pub(crate) use connect::ConnectArgs;
@@ -40,7 +41,7 @@ pub(crate) struct BedArgs {
     groups: u32,
     /// Connections that the clients share
     #[arg(long, default_value_t = 4, value_name = "N")]
-    channels: usize,
+    pub(crate) channels: usize,
     /// Seconds for each of the two floors
     #[arg(long, default_value_t = 2.0, value_name = "SECONDS")]
     pub(crate) floor_seconds: f64,
@@ -61,7 +62,7 @@ pub(crate) struct BedArgs {
     pub(crate) tercet: Option<PathBuf>,
     /// Keep the nodes' data and output
     #[arg(long)]
-    keep: bool,
+    pub(crate) keep: bool,
     /// More arguments for `tercet serve`.
     #[arg(skip)]
     serve_flags: Vec<String>,
@@ -115,6 +116,8 @@ pub(crate) struct Bed {
     pub(crate) disk: String,
     /// Guards the cases, and observes their conditions.
     pub(crate) guard: Guard,
+    /// How the nodes were started or reached.
+    pub(crate) settings: Settings,
     /// The name of a cluster elsewhere.
     cluster_name: String,
     /// Whether nodes and load speak TLS.
@@ -168,8 +171,37 @@ impl BedArgs {
         &self.dir
     }
 
+    /// The arguments that can move a figure.
+    pub(crate) fn settings(&self) -> Settings {
+        let Self {
+            groups,
+            channels,
+            floor_seconds,
+            dir,
+            disk,
+            tls: _,
+            in_process,
+            tercet,
+            keep: _,
+            serve_flags: _,
+        } = self;
+        let program = find_tercet(tercet.as_deref()).ok().filter(|_| !in_process);
+        Settings::default()
+            .with("groups", groups)
+            .with("channels", channels)
+            .with("floor-seconds", floor_seconds)
+            .with("dir", dir.display())
+            .with_choice("disk", disk)
+            .with("tls", if self.speaks_tls() { "on" } else { "off" })
+            .with("in-process", in_process)
+            .with("tercet", program.map_or("-".to_owned(), |program| program.display().to_string()))
+    }
+
     /// Checks the bounds of the arguments.
     pub(crate) fn check(&self) -> Result<()> {
+        if self.tls.len() > 1 {
+            bail!("--tls: only `cluster` measures several settings in one run");
+        }
         if self.channels == 0 || self.groups == 0 {
             bail!("--channels and --groups: at least 1 each");
         }
@@ -242,6 +274,7 @@ impl BedArgs {
             leader,
             disk,
             guard: Guard::new(Target::OwnNodes, Members::of_topology(topology, &options)?),
+            settings: self.settings(),
             cluster_name: topology.cluster.name.clone(),
             has_tls: self.speaks_tls(),
             data_dir: Some(dir.to_path_buf()),

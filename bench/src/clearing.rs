@@ -21,6 +21,7 @@ use crate::WrongUsage;
 use crate::bed::{Bed, BedArgs, note};
 use crate::kept::Kept;
 use crate::load::{BUSINESS_DATE, CURRENCY};
+use crate::settings::Setup;
 
 const NEXT_DATE: &str = "2026-01-06";
 const PLAIN: &str = "plain";
@@ -75,11 +76,14 @@ struct Figures {
     /// The slowest append of the clearing journal at any time.
     stall_ms: f64,
     leader_changed: bool,
+    #[serde(flatten)]
+    setup: Setup,
 }
 
 impl fmt::Display for Figures {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let ratio = self.clearing_per_second / self.plain_per_second;
+        writeln!(f, "{}", self.setup)?;
         writeln!(f, "plain payments     {:>9.0} entries/s", self.plain_per_second)?;
         writeln!(f, "clearing           {:>9.0} entries/s, {ratio:.2} of that", self.clearing_per_second)?;
         writeln!(f, "beyond their caps  {:>9} entries, all refused and recorded", self.refused)?;
@@ -161,6 +165,7 @@ async fn measure(args: &ClearingArgs, bed: &mut Bed) -> Result<Figures> {
         stall_at_cutoff_ms: slowest(clearing.iter().filter(is_at_cutoff)),
         stall_ms: slowest(clearing.iter()),
         leader_changed: term != self::term(bed, &client).await?,
+        setup: Setup { settings: bed.settings.clone(), floor: bed.floors.first().cloned() },
     })
 }
 

@@ -8,18 +8,21 @@ use anyhow::{Context, Result, bail};
 use clap::Args;
 
 use crate::WrongUsage;
-use crate::bed::{Bed, BedArgs, ElsewhereArgs};
+use crate::bed::{Bed, BedArgs, ElsewhereArgs, Tls};
 use crate::delayed;
 use crate::guard::failures;
 use crate::kept::Kept;
 use crate::load::{Case, Pace, RATE_MAX};
 use crate::progress::{print, print_as};
 use crate::report::Report;
+use crate::settings::Given;
 use crate::work::{WorkArgs, measure_case};
 
 /// Arguments of `tercet-bench cluster`.
 #[derive(Debug, Args)]
 pub(crate) struct ClusterArgs {
+    #[command(flatten)]
+    given: Given,
     /// Closed-loop cases with one entry per request: numbers of clients; 0: none
     #[arg(long, value_delimiter = ',', default_values_t = [1, 64, 256], value_name = "N,N...")]
     clients: Vec<usize>,
@@ -63,7 +66,43 @@ impl ClusterArgs {
         if self.rate.is_empty() && self.clients == [0] && self.batch == 0 {
             bail!("--clients 0 with --batch 0 leaves nothing to measure");
         }
+        self.check_combination()?;
         self.work.check()
+    }
+
+    /// A value that asks for what happens anyway, such as `--batch 0` beside `--rate`, is accepted.
+    fn check_combination(&self) -> Result<()> {
+        let (given, is_open) = (&self.given, !self.rate.is_empty());
+        given.refuse(
+            &["--clients"],
+            is_open && self.clients != [0],
+            "with --rate, which replaces the closed loops",
+        )?;
+        given.refuse(
+            &["--batch"],
+            is_open && self.batch > 0,
+            "with --rate; --entries makes batches of an open loop",
+        )?;
+        given.refuse(
+            &["--entries"],
+            !is_open && self.entries > 1,
+            "without --rate; --batch makes batches of a closed loop",
+        )?;
+        given.refuse(
+            &["--batch-clients"],
+            is_open || self.batch == 0 || self.link_delays,
+            "without the batch case",
+        )?;
+        let is_different = [
+            ("--clients", self.clients != [1]),
+            ("--batch", self.batch > 0),
+            ("--channels", self.bed.channels != 1),
+            ("--tls", self.bed.tls != [Tls::Off]),
+        ];
+        let when = "with --link-delays, which measures one client on one connection without TLS";
+        is_different
+            .into_iter()
+            .try_for_each(|(flag, differs)| given.refuse(&[flag], self.link_delays && differs, when))
     }
 
     fn cases(&self) -> Vec<Case> {
@@ -90,6 +129,13 @@ pub(crate) fn run(args: &ClusterArgs) -> Result<()> {
             tercet: args.bed.tercet.as_deref(),
             floor: Duration::from_secs_f64(args.bed.floor_seconds),
             work: &args.work,
+            keep: args.bed.keep,
+            recorded: args
+                .work
+                .settings()
+                .and(args.bed.settings())
+                .with("channels", 1)
+                .with("class", "city,geo"),
         })?;
         return figures.print_as(args.json);
     }

@@ -24,6 +24,7 @@ use tercet_proto::limits::MAX_REQUEST_ENTRIES;
 use crate::WrongUsage;
 use crate::bed::{Bed, BedArgs, note};
 use crate::conditions::Conditions;
+use crate::figures::Floor;
 use crate::guard::failures;
 use crate::interrupt::{caused, or_signal};
 use crate::kept::Kept;
@@ -31,6 +32,7 @@ use crate::load::{Case, Load, Pace};
 use crate::machine::Machine;
 use crate::progress::{print_as, say};
 use crate::scratch;
+use crate::settings::{Given, Setup};
 use crate::work::{WorkArgs, measure_case};
 use rival::{Peer, Rival, Step, steps};
 use summary::{Comparison, Ratios, Round};
@@ -45,6 +47,8 @@ const PATIENCE: Duration = Duration::from_secs(180);
 // The other stores get numbered keys and one payload, too.
 #[command(mut_arg("load", |arg| arg.default_value("constant")))]
 pub(crate) struct CompareArgs {
+    #[command(flatten)]
+    given: Given,
     /// What to compare with [default: all other stores whose programs are installed]
     #[arg(long, value_enum, value_delimiter = ',', value_name = "STORE,...")]
     pub(crate) with: Vec<Peer>,
@@ -87,8 +91,36 @@ impl CompareArgs {
         if may_run && (self.batch > BATCH_MAX || self.batch_clients > CLIENTS_MAX) {
             bail!("tigerbeetle takes --batch up to {BATCH_MAX} and --batch-clients up to {CLIENTS_MAX}");
         }
+        if !self.takes_all_stores() {
+            let named = self.with.iter().flat_map(|peer| peer.rivals(&self.ids));
+            let named: Vec<Rival> =
+                named.chain(self.with_tercet.iter().map(|_| Rival::OtherTercet)).collect();
+            self.each_unused(&named, |flags, is_ignored, when| self.given.refuse(flags, is_ignored, when))?;
+        }
         self.work.check()?;
         self.bed.check()
+    }
+
+    /// Passes `report` each group of flags, whether no turn against these rivals uses it, and the reason.
+    fn each_unused(
+        &self,
+        rivals: &[Rival],
+        report: impl Fn(&[&str], bool, &str) -> Result<()>,
+    ) -> Result<()> {
+        let has_tigerbeetle = rivals.iter().any(|rival| rival.ids().is_some());
+        let has_batches = has_tigerbeetle || rivals.contains(&Rival::Batches);
+        let is_alone = rivals.iter().all(|rival| rival.ids().is_some());
+        let when = "against tigerbeetle alone, which gets batches without payloads or reads, with the load that --ids implies";
+        report(&["--ids"], !has_tigerbeetle, "without tigerbeetle")?;
+        report(&["--batch", "--batch-clients"], !has_batches, "without tigerbeetle or batches")?;
+        report(&["--clients", "--load"], is_alone, when)?;
+        let case = self.singles().work;
+        let differs = [
+            ("--payload", case.payload_bytes > 0),
+            ("--hot", case.hot_percent > 0),
+            ("--reads", case.read_percent > 0),
+        ];
+        differs.into_iter().try_for_each(|(flag, differs)| report(&[flag], is_alone && differs, when))
     }
 
     fn takes_all_stores(&self) -> bool {
@@ -143,13 +175,20 @@ pub(crate) fn run(args: &CompareArgs) -> Result<()> {
 fn measure(args: &CompareArgs) -> Result<Kept<Comparison>> {
     args.check().context(WrongUsage)?;
     let versions = rivals(args, Peer::version)?;
+    // Without --with, the command line is right, and it is a store that is missing.
+    args.each_unused(&Vec::from_iter(versions.keys().copied()), |flags, is_ignored, when| {
+        args.given.warn(flags, is_ignored, when);
+        Ok(())
+    })?;
+    let mut setup = Setup { settings: args.work.settings().and(args.bed.settings()), floor: None };
     let mut warnings = Vec::from_iter(versions.get(&Rival::Nats).and_then(|version| nats::warning(version)));
     warnings.extend(args.one_sided(versions.keys().copied()).into_iter().map(str::to_owned));
     for warning in &warnings {
         say(&format!("warning: {warning}"));
     }
     let (mut rounds, mut failed) = (Vec::new(), BTreeMap::new());
-    let ended = take_turns(args, versions.keys().copied().collect(), &mut rounds, &mut failed);
+    let ended =
+        take_turns(args, versions.keys().copied().collect(), &mut rounds, &mut failed, &mut setup.floor);
     let ratios = |(rival, version)| Some((rival, Ratios::new(rival, version, &rounds)?));
     let comparison = Comparison {
         version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -162,6 +201,7 @@ fn measure(args: &CompareArgs) -> Result<Kept<Comparison>> {
         failed,
         rounds,
         warnings,
+        setup,
     };
     Kept::of(Some(comparison).filter(|comparison| !comparison.rounds.is_empty()), ended)
 }
@@ -172,12 +212,13 @@ fn take_turns(
     mut rivals: BTreeSet<Rival>,
     rounds: &mut Vec<Round>,
     failed: &mut BTreeMap<Rival, String>,
+    floor: &mut Option<Floor>,
 ) -> Result<()> {
     for number in 1..=args.rounds {
         let mut round = Round::default();
         for step in steps(&rivals, number) {
             note(&format!("round {number} of {}: {}", args.rounds, step.name()));
-            match (take_turn(args, step), step) {
+            match (take_turn(args, step, floor), step) {
                 (Ok(turn), _) => round.insert(step, turn),
                 // What the others have done remains.
                 (Err(error), Step::Rival(rival)) if !caused(&error) => {
@@ -223,8 +264,8 @@ fn rivals(
     Ok(found)
 }
 
-/// Starts a store on new data, runs the load, and removes everything.
-fn take_turn(args: &CompareArgs, step: Step) -> Result<Turn> {
+/// Starts a store on new data, runs the load, and removes everything. A turn of Tercet also measures the `floor`.
+fn take_turn(args: &CompareArgs, step: Step, floor: &mut Option<Floor>) -> Result<Turn> {
     let singles = args.singles();
     let load = Loop {
         clients: args.clients,
@@ -239,13 +280,13 @@ fn take_turn(args: &CompareArgs, step: Step) -> Result<Turn> {
         store(dir, name, load, async |dir| tigerbeetle::turn(dir, load, batches).await)
     };
     let turn = match step {
-        Step::Tercet(None) => tercet(&args.bed, &args.work, &singles),
-        Step::Tercet(Some(ids)) => tercet(&args.bed, &args.work, &args.transfers(ids)),
-        Step::Rival(Rival::Batches) => tercet(&args.bed, &args.work, &args.batches()),
+        Step::Tercet(None) => tercet(&args.bed, &args.work, &singles, floor),
+        Step::Tercet(Some(ids)) => tercet(&args.bed, &args.work, &args.transfers(ids), floor),
+        Step::Rival(Rival::Batches) => tercet(&args.bed, &args.work, &args.batches(), floor),
         Step::Rival(Rival::OtherTercet) => {
             let mut bed = args.bed.clone();
             bed.tercet.clone_from(&args.with_tercet);
-            tercet(&bed, &args.work, &singles)
+            tercet(&bed, &args.work, &singles, floor)
         }
         Step::Rival(Rival::Etcd) => store(dir, name, load, async |dir| etcd::turn(dir, load).await),
         Step::Rival(Rival::Nats) => store(dir, name, load, async |dir| nats::turn(dir, load).await),
@@ -258,8 +299,9 @@ fn take_turn(args: &CompareArgs, step: Step) -> Result<Turn> {
     Ok(turn)
 }
 
-fn tercet(bed: &BedArgs, work: &WorkArgs, case: &Case) -> Result<Turn> {
+fn tercet(bed: &BedArgs, work: &WorkArgs, case: &Case, floor: &mut Option<Floor>) -> Result<Turn> {
     bed.run(work.entry_bytes(), async |bed: &mut Bed| {
+        *floor = bed.floors.first().cloned();
         let figures = measure_case(bed, case).await?;
         failures::ensure_not_stopped(&figures)?;
         failures::ensure_none("tercet", figures.failed, figures.first_error.as_deref())?;

@@ -36,6 +36,7 @@ use crate::machine::Machine;
 use crate::nodes::topology;
 use crate::report::{shown, table};
 use crate::scratch::run_in;
+use crate::settings;
 use crate::work::WorkArgs;
 
 /// How long it may take until all nodes are in contact and caught up.
@@ -55,6 +56,10 @@ pub(crate) struct Settings<'a> {
     pub(crate) floor: Duration,
     /// The kind of requests.
     pub(crate) work: &'a WorkArgs,
+    /// Whether the nodes' data and output stay.
+    pub(crate) keep: bool,
+    /// The flags, for the result.
+    pub(crate) recorded: settings::Settings,
 }
 
 /// One class beside its floor.
@@ -87,13 +92,14 @@ pub(crate) struct Figures {
     write: Latency,
     append_to_log: Latency,
     classes: Vec<ClassFigures>,
+    settings: settings::Settings,
 }
 
 /// Measures all floors and cases.
 pub(crate) fn run(settings: &Settings<'_>) -> Result<Kept<Figures>> {
     let tercet = find_tercet(settings.tercet)?;
     let mut figures = None;
-    let ended = run_in(settings.dir, "delayed", false, async |dir: &Path| {
+    let ended = run_in(settings.dir, "delayed", settings.keep, async |dir: &Path| {
         measure(settings, dir, tercet, &mut figures).await
     });
     Kept::of(figures.filter(|figures| !figures.classes.is_empty()), ended)
@@ -121,6 +127,7 @@ async fn measure(
         write,
         append_to_log: disk.append.latency,
         classes: Vec::new(),
+        settings: settings.recorded.clone(),
     });
     let cases =
         [(DurabilityClass::City, "city", ["a", "b"], 1.5), (DurabilityClass::Geo, "geo", ["a", "c"], 1.3)];

@@ -28,6 +28,7 @@ mod progress;
 mod recover;
 mod report;
 mod scratch;
+mod settings;
 mod strain;
 mod sweep;
 mod work;

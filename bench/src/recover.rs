@@ -36,6 +36,7 @@ use crate::kept::Kept;
 use crate::plot;
 use crate::progress::{note, print_as};
 use crate::scratch::run_in;
+use crate::settings::{Given, Settings};
 use crate::work::WorkArgs;
 use cluster::{Cluster, followers_to_lose};
 use disk::Disk;
@@ -49,6 +50,8 @@ use size::Size;
 #[derive(Debug, Args)]
 #[command(mut_arg("seconds", |arg| arg.default_value("3")), mut_arg("warmup", |arg| arg.default_value("1")))]
 pub(crate) struct RecoverArgs {
+    #[command(flatten)]
+    given: Given,
     /// Sizes of the ledger, rising: at each size a follower is started several times
     #[arg(long, value_delimiter = ',', default_values_t = [1_000_000], value_name = "N,N...")]
     entries: Vec<u64>,
@@ -148,7 +151,29 @@ impl RecoverArgs {
         if self.work.read_share() > 0.0 {
             bail!("--reads: the load of recover only appends");
         }
+        let (given, has_turns) = (&self.given, self.does(Part::Seed) || self.does(Part::Down));
+        given.refuse(&["--brief", "--repeats"], !self.does(Part::Start), "without the part start")?;
+        given.refuse(&["--down", "--rounds"], !self.does(Part::Down), "without the part down")?;
+        given.refuse(&["--clients"], !has_turns, "without the part seed or down")?;
+        given.refuse(
+            &["--entries"],
+            !self.grows() && self.entries.len() > 1,
+            "beyond its first size without the part start or archive",
+        )?;
         self.work.check()
+    }
+
+    fn warn_of_unused_times(&self) {
+        let has_turns = self.does(Part::Seed) || self.does(Part::Down);
+        self.given.warn(&["--away"], !self.does(Part::Start), "without the part start");
+        self.given.warn(&["--seconds", "--warmup"], !has_turns, "without the part seed or down");
+    }
+
+    /// The arguments that decide what the loads consist of.
+    fn settings(&self) -> Settings {
+        let mut settings = self.work.settings().with("channels", self.channels);
+        settings.0.retain(|name, _| !["seconds", "warmup"].contains(&name.as_str()));
+        settings
     }
 
     fn does(&self, part: Part) -> bool {
@@ -176,6 +201,10 @@ impl RecoverArgs {
             let mut report: Box<Report> = serde_json::from_slice(&std::fs::read(file)?)?;
             if report.loads != self.describe() {
                 bail!("it has other loads: {}", report.loads);
+            }
+            // Reports of earlier releases have no settings.
+            if !report.settings.0.is_empty() && report.settings != self.settings() {
+                bail!("it has other settings: {}", report.settings);
             }
             let shares = |sizes: &[Size], goals: &[u64]| sizes.iter().any(|size| goals.contains(&size.goal));
             if !shares(&report.sizes, &self.entries) && !shares(&report.lone_sizes, &self.lone) {
@@ -216,6 +245,7 @@ pub(crate) fn run(args: &RecoverArgs) -> Result<()> {
 /// Measures all parts.
 pub(crate) fn figures(args: &RecoverArgs) -> Result<Kept<Report>> {
     args.check().context(WrongUsage)?;
+    args.warn_of_unused_times();
     let baseline = args.baseline().context(WrongUsage)?;
     let tercet = find_tercet(args.tercet.as_deref())?;
     let mut found = Found::default();
@@ -236,7 +266,10 @@ pub(crate) fn figures(args: &RecoverArgs) -> Result<Kept<Report>> {
     let has_figures = !sizes.is_empty() || seeding.is_some() || !turns.is_empty();
     let down = (!turns.is_empty()).then(|| Down::new(turns));
     Kept::of(
-        has_figures.then(|| Report::new(args.describe(), [sizes, lone_sizes], seeding, down, baseline)),
+        has_figures.then(|| Report {
+            settings: args.settings(),
+            ..Report::new(args.describe(), [sizes, lone_sizes], seeding, down, baseline)
+        }),
         ended,
     )
 }
@@ -368,11 +401,14 @@ mod tests {
         let file = tempfile::NamedTempFile::new().unwrap();
         let sizes = vec![Size { goal: 5, ..Size::default() }];
         let report = Report::new(parsed("").describe(), [sizes, Vec::new()], None, None, None);
+        let report = Report { settings: parsed("").settings(), ..report };
         serde_json::to_writer(&file, &report).unwrap();
         let read =
             |arguments| RecoverArgs { baseline: Some(file.path().into()), ..parsed(arguments) }.baseline();
         assert!(read("--entries 5,6").unwrap().is_some());
-        for wrong in ["--entries 6", "--entries 5 --payload 0", "--entries 5 --load constant"] {
+        for wrong in
+            ["--entries 6", "--entries 5 --payload 0", "--entries 5 --load constant", "--entries 5 --hot 50"]
+        {
             assert!(read(wrong).is_err(), "{wrong}");
         }
     }

@@ -12,6 +12,7 @@ use crate::conditions::Conditions;
 use crate::figures::{CaseFigures, Floor, Latency, ratio};
 use crate::kept::Kept;
 use crate::machine::{Machine, mebibytes};
+use crate::settings::Settings;
 use crate::work::WorkArgs;
 
 /// All figures of one run.
@@ -38,6 +39,9 @@ pub(crate) struct Report {
     pub(crate) floors: Vec<Floor>,
     /// The cases, in their order.
     pub(crate) cases: Vec<CaseFigures>,
+    /// The values of all flags that can move a figure. Reports of earlier releases lack them.
+    #[serde(default)]
+    pub(crate) settings: Settings,
     /// Why the run failed or ended early.
     #[serde(default)]
     pub(crate) failure: Option<String>,
@@ -107,6 +111,7 @@ impl Report {
             seconds: work.seconds,
             floors: bed.floors.clone(),
             cases,
+            settings: work.settings().and(bed.settings.clone()),
             failure: None,
         });
     }
@@ -287,6 +292,7 @@ impl Report {
             seconds: 3.0,
             floors: vec![Floor { name: "one durable 4 KiB write".into(), seconds: 0.5, latency }],
             cases,
+            settings: Settings::default(),
             failure: None,
         }
     }

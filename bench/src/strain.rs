@@ -14,11 +14,12 @@ use tercet_proto::v1;
 
 use crate::WrongUsage;
 use crate::bed::{Bed, BedArgs, note};
-use crate::figures::ratio;
+use crate::figures::{Floor, ratio};
 use crate::guard::failures;
 use crate::load::{self, Case, Outcome, Pace, watched};
 use crate::machine::mebibytes;
 use crate::progress::print_as;
+use crate::settings::Setup;
 use crate::work::WorkArgs;
 
 /// The load with which a cluster reaches its best rate.
@@ -101,6 +102,8 @@ impl Row {
 #[derive(Debug, Serialize)]
 struct Table {
     rows: Vec<Row>,
+    #[serde(flatten)]
+    setup: Setup,
 }
 
 impl fmt::Display for Table {
@@ -112,7 +115,7 @@ impl fmt::Display for Table {
             let digits = if seen.fract() == 0.0 || *seen >= 100.0 { 0 } else { 2 };
             format!("{what:<44}{seen:>10.digits$}{}", low.or(high).unwrap_or_default())
         };
-        f.write_str(&self.rows.iter().map(line).collect::<Vec<_>>().join("\n"))
+        write!(f, "{}\n{}", self.setup, self.rows.iter().map(line).collect::<Vec<_>>().join("\n"))
     }
 }
 
@@ -129,6 +132,7 @@ struct Turn {
     failed_singles: u64,
     /// The part of the filters that is in memory in the end.
     loaded: f64,
+    floor: Option<Floor>,
 }
 
 impl Turn {
@@ -245,13 +249,23 @@ impl Common {
                     sum(|one| one.loaded_filter_bytes),
                     ratio(sum(|one| one.filter_bytes).max(1), 1.0),
                 ),
+                floor: bed.floors.first().cloned(),
                 ..turn
             })
         })
     }
 
+    fn print(&self, rows: Vec<Row>, rounds: &[[Turn; 2]]) -> Result<()> {
+        let floor = rounds.last().and_then(|[_, last]| last.floor.clone());
+        let setup = Setup { settings: self.work.settings().and(self.bed.settings()), floor };
+        print_as(self.json, &Table { rows, setup })
+    }
+
     fn rounds(&self, round: impl Fn() -> Result<[Turn; 2]>) -> Result<Vec<[Turn; 2]>> {
         self.work.check().context(WrongUsage)?;
+        if self.work.read_share() >= 1.0 {
+            return Err(anyhow::anyhow!("--reads 100 leaves no batches to measure").context(WrongUsage));
+        }
         if self.bed.in_process {
             return Err(
                 anyhow::anyhow!("--in-process: each node needs a process of its own").context(WrongUsage)
@@ -289,7 +303,7 @@ pub(crate) fn overload(args: &OverloadArgs) -> Result<()> {
         Row::new("single payments without a receipt", worst(&rounds, |turn| ratio(turn.failed_singles, 1.0)))
             .at_most(0.0),
     ]);
-    print_as(common.json, &Table { rows })?;
+    common.print(rows, &rounds)?;
     // Refusals are expected in overload, but not in the turns that it is compared with.
     rounds.iter().try_for_each(|[easy, _]| easy.ensure_no_failures())
 }
@@ -305,7 +319,7 @@ pub(crate) fn filters(args: &FiltersArgs) -> Result<()> {
     })?;
     let mut rows = rates(&rounds, ["entries/s with all filters", "entries/s with a part"], 0.7);
     rows.push(Row::new("that part in the end", worst(&rounds, |turn| turn.loaded)));
-    print_as(common.json, &Table { rows })?;
+    common.print(rows, &rounds)?;
     rounds.iter().flatten().try_for_each(Turn::ensure_no_failures)
 }
 
@@ -318,7 +332,8 @@ mod tests {
         let turn = |entries_per_second| Turn { entries_per_second, ..Turn::default() };
         let rounds = [[turn(100.0), turn(90.0)], [turn(200.0), turn(100.0)], [turn(400.0), turn(300.0)]];
         for (target, verdict) in [(0.75, "at least 0.75: met"), (0.8, "at least 0.8: MISSED")] {
-            let table = Table { rows: rates(&rounds, ["a", "b"], target) }.to_string();
+            let table =
+                Table { rows: rates(&rounds, ["a", "b"], target), setup: Setup::default() }.to_string();
             assert!(table.contains(&format!("0.75  {verdict}")), "{table}");
         }
     }

@@ -22,6 +22,7 @@ use crate::load::{Pace, RATE_MAX};
 use crate::plot;
 use crate::progress::{print, print_as};
 use crate::report::Report;
+use crate::settings::Settings;
 use crate::work::{WorkArgs, measure_case};
 pub(crate) use search::Search;
 
@@ -77,10 +78,24 @@ impl SweepArgs {
         if !(self.factor > 1.0 && self.factor <= 100.0) {
             bail!("--factor {}: above 1, at most 100", self.factor);
         }
+        if self.p99_limit_ms.is_nan() || self.p99_limit_ms <= 0.0 {
+            bail!("--p99-limit-ms {}: above 0", self.p99_limit_ms);
+        }
         if self.entries == 0 {
             bail!("--entries: at least 1");
         }
         self.work.check()
+    }
+
+    /// The arguments of the search.
+    fn settings(&self) -> Settings {
+        Settings::default()
+            .with("from", self.from)
+            .with("to", self.to)
+            .with("factor", self.factor)
+            .with("refine", self.refine)
+            .with("p99-limit-ms", self.p99_limit_ms)
+            .with("also", format!("{:?}", self.also))
     }
 
     /// Why the rate of this case is too high, if it is: for the cluster, or for the load.
@@ -171,6 +186,9 @@ pub(crate) fn figures(args: &SweepArgs) -> Result<Kept<Report>> {
         }
         Ok(())
     });
+    if let Some(report) = &mut report {
+        report.settings = std::mem::take(&mut report.settings).and(args.settings());
+    }
     Report::end(report, ended, |report| {
         report.cases.iter().try_for_each(|case| failures::ensure_expected(case, report.has_limit()))
     })

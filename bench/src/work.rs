@@ -20,6 +20,7 @@ use crate::figures::{CaseFigures, Sample, ratio};
 use crate::guard::{self, Guarded};
 use crate::load::{Case, Load, Pace, Recorder, Work, recorder};
 use crate::nodes::{Nodes, Usage, bytes_below, ready};
+use crate::settings::Settings;
 
 /// A load that uses more than this share of a core could not send more.
 pub(crate) const BUSY: f64 = 0.9;
@@ -94,6 +95,14 @@ impl WorkArgs {
         if self.journals == 0 || self.accounts == 0 {
             bail!("--journals and --accounts: at least 1 each");
         }
+        if self.accounts == 1 && self.load == Load::Realistic {
+            bail!(
+                "--accounts 1: a realistic payment needs two accounts; --load constant has one payer and one payee"
+            );
+        }
+        if self.local_reads && self.reads == 0 {
+            bail!("--local-reads would have no effect without --reads");
+        }
         if self.reads > 100 || self.hot > 100 {
             bail!("--reads and --hot: at most 100 percent");
         }
@@ -109,6 +118,39 @@ impl WorkArgs {
     #[expect(clippy::cast_precision_loss, reason = "a percentage")]
     pub(crate) fn read_share(&self) -> f64 {
         self.reads as f64 / 100.0
+    }
+
+    /// Every one of these arguments.
+    pub(crate) fn settings(&self) -> Settings {
+        let Self {
+            load,
+            payload,
+            class,
+            journals,
+            accounts,
+            hot,
+            reads,
+            local_reads,
+            unary,
+            no_combining,
+            brief_receipts,
+            seconds,
+            warmup,
+        } = self;
+        Settings::default()
+            .with_choice("load", load)
+            .with("payload", payload)
+            .with_choice("class", class)
+            .with("journals", journals)
+            .with("accounts", accounts)
+            .with("hot", hot)
+            .with("reads", reads)
+            .with("local-reads", local_reads)
+            .with("unary", unary)
+            .with("no-combining", no_combining)
+            .with("brief-receipts", brief_receipts)
+            .with("seconds", seconds)
+            .with("warmup", warmup)
     }
 
     /// The class' name.

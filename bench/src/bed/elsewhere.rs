@@ -19,6 +19,7 @@ use crate::interrupt::or_signal;
 use crate::load::{nanos, new_histogram};
 use crate::nodes::{Nodes, ready};
 use crate::progress::note;
+use crate::settings::Settings;
 
 /// Calls before the measured ones.
 const WARM_UP: usize = 20;
@@ -75,6 +76,12 @@ impl ElsewhereArgs {
             leader,
             disk,
             guard: Guard::new(Target::Running, members),
+            settings: Settings::default()
+                .with("endpoints", endpoints.join(","))
+                .with("groups", topology.groups)
+                .with("channels", args.channels)
+                .with("floor-seconds", args.floor_seconds)
+                .with("tls", if options.certs.is_some() { "on" } else { "off" }),
             cluster_name: topology.cluster_name,
             has_tls: options.certs.is_some(),
             data_dir: None,

@@ -12,6 +12,7 @@ use super::tigerbeetle::Ids;
 use super::turn::Turn;
 use crate::machine::Machine;
 use crate::report::{median, shown, table};
+use crate::settings::Setup;
 
 /// One turn of every store.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -72,6 +73,9 @@ pub(crate) struct Comparison {
     pub(crate) ratios: BTreeMap<Rival, Ratios>,
     /// Why a ratio is not fair.
     pub(crate) warnings: Vec<String>,
+    /// The settings of Tercet's turns.
+    #[serde(flatten)]
+    pub(crate) setup: Setup,
 }
 
 impl Round {
@@ -146,7 +150,7 @@ impl Comparison {
                 "against tigerbeetle: {batch_clients} clients, no payload, {batch} entries a request"
             )?;
         }
-        Ok(())
+        writeln!(f, "{}", self.setup)
     }
 }
 

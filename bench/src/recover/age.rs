@@ -23,6 +23,7 @@ use crate::bed::DiskArg;
 use crate::kept::Kept;
 use crate::progress::note;
 use crate::scratch::run_in;
+use crate::settings::Given;
 
 /// No date is sealed beyond the year 2300.
 const DAYS_MAX: u64 = 100_000;
@@ -30,6 +31,8 @@ const DAYS_MAX: u64 = 100_000;
 /// Arguments of `tercet-bench age`.
 #[derive(Debug, Args)]
 pub(crate) struct AgeArgs {
+    #[command(flatten)]
+    given: Given,
     /// The two sizes, in payments
     #[arg(long, value_delimiter = ',', default_values_t = [1_000_000, 10_000_000], value_name = "N,N")]
     payments: Vec<u64>,
@@ -69,7 +72,10 @@ impl AgeArgs {
         ensure!(are_two(&self.days), "--days: two sizes above 0, the smaller one first");
         ensure!(self.days.iter().all(|days| *days <= DAYS_MAX), "--days: at most {DAYS_MAX}");
         ensure!(self.clients > 0 && self.batch > 0, "--clients and --batch: at least 1 each");
-        Ok(())
+        let (has_days, is_all) = (self.only.contains(&Work::Days), self.only.is_empty());
+        let has_only_days = !is_all && self.only.iter().all(|work| *work == Work::Days);
+        self.given.refuse(&["--days"], !is_all && !has_days, "without the work days")?;
+        self.given.refuse(&["--payments", "--batch", "--clients"], has_only_days, "on the work days")
     }
 }
 

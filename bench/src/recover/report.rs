@@ -13,6 +13,7 @@ use super::size::{Grown, Size};
 use super::start::{After, Start};
 use crate::machine::{Machine, mebibytes};
 use crate::report::{shown, table};
+use crate::settings::Settings;
 
 const MILLION: f64 = 1e6;
 /// The marks for starts apply from this size on.
@@ -27,6 +28,9 @@ pub(crate) struct Report {
     pub(crate) machine: Machine,
     /// The loads and the payload, in words.
     pub(crate) loads: String,
+    /// The flags of the loads.
+    #[serde(default)]
+    pub(crate) settings: Settings,
     /// The sizes of the ledger, rising.
     pub(crate) sizes: Vec<Size>,
     /// The sizes of the ledger that lone appends have filled, rising.
@@ -71,6 +75,7 @@ impl Report {
         let mut report = Self {
             machine: Machine::this(),
             loads,
+            settings: Settings::default(),
             sizes,
             lone_sizes,
             baseline,

@@ -14,6 +14,7 @@ use crate::machine::Machine;
 use crate::neighbours::Neighbours;
 use crate::nvme::run::{Asked, State};
 use crate::report::Report;
+use crate::settings::Settings;
 
 /// What a file must begin with to be read as such a run.
 pub(crate) const FORMAT: &str = "tercet-bench nvme deployed 1";
@@ -247,6 +248,7 @@ impl Run {
             seconds: 0.0,
             floors: Vec::new(),
             cases: measurements.filter(counts).map(|measurement| measurement.load.clone()).collect(),
+            settings: Settings::default(),
             failure: None,
         }
     }
