@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 use hdrhistogram::Histogram;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use tercet_proto::client::ClientOptions;
 use tercet_proto::topology::Topology;
 use tercet_proto::v1::DurabilityClass;
@@ -26,7 +26,7 @@ use tokio::net::{TcpListener, TcpStream};
 
 use crate::conditions::Conditions;
 use crate::failover::cluster::FaultyCluster;
-use crate::figures::Latency;
+use crate::figures::{Latency, number_or_null};
 use crate::floor;
 use crate::guard::members::Members;
 use crate::guard::{Guard, Target, failures};
@@ -63,36 +63,39 @@ pub(crate) struct Settings<'a> {
 }
 
 /// One class beside its floor.
-#[derive(Debug, Serialize)]
-struct ClassFigures {
-    class: &'static str,
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct ClassFigures {
+    pub(crate) class: String,
     /// The zones at the ends of the round trip.
-    between: [&'static str; 2],
-    round_trip: Latency,
-    append: Latency,
+    pub(crate) between: [String; 2],
+    pub(crate) round_trip: Latency,
+    pub(crate) append: Latency,
     /// Latency of a read, with `--reads`.
     reads: Option<Latency>,
-    failed: u64,
+    pub(crate) failed: u64,
     first_error: Option<String>,
-    conditions: Conditions,
+    #[serde(default)]
+    pub(crate) conditions: Conditions,
     /// The sum of one durable write and one round trip, medians.
     floor_p50_us: f64,
+    #[serde(deserialize_with = "number_or_null")]
     p50_over_floor: f64,
     /// The mark for this ratio.
     p50_over_floor_max: f64,
 }
 
 /// All figures of the measurement.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Figures {
-    machine: Machine,
-    disk: String,
-    leader: String,
-    payload_bytes: usize,
-    write: Latency,
-    append_to_log: Latency,
-    classes: Vec<ClassFigures>,
-    settings: settings::Settings,
+    pub(crate) machine: Machine,
+    pub(crate) disk: String,
+    pub(crate) leader: String,
+    pub(crate) payload_bytes: usize,
+    pub(crate) write: Latency,
+    pub(crate) append_to_log: Latency,
+    pub(crate) classes: Vec<ClassFigures>,
+    #[serde(default)]
+    pub(crate) settings: settings::Settings,
 }
 
 /// Measures all floors and cases.
@@ -143,8 +146,8 @@ async fn measure(
         let append = measured.latency;
         let floor_p50_us = write.p50_us + round_trip.p50_us;
         figures.classes.push(ClassFigures {
-            class: name,
-            between,
+            class: name.to_owned(),
+            between: between.map(str::to_owned),
             round_trip,
             append,
             reads: measured.reads,
@@ -248,7 +251,7 @@ impl fmt::Display for Figures {
         rows.add_row(row("floor: one durable 4 KiB write", &self.write, none()));
         rows.add_row(row("floor: segment log, one entry", &self.append_to_log, none()));
         for class in &self.classes {
-            let [here, there] = class.between;
+            let [here, there] = &class.between;
             rows.add_row(row(&format!("floor: round trip {here}-{there}"), &class.round_trip, none()));
         }
         for class in &self.classes {

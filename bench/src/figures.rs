@@ -1,7 +1,7 @@
 //! The figures of one case: latencies, rates, and the nodes' use of CPU, memory and disk; and the floors beside them.
 
 use hdrhistogram::Histogram;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::conditions::Conditions;
 use crate::load::{Case, Outcome, Pace, Second};
@@ -57,6 +57,11 @@ pub(crate) fn ratio(count: u64, seconds: f64) -> f64 {
     count as f64 / seconds
 }
 
+/// Reads a ratio. JSON has `null` for one whose divisor was zero.
+pub(crate) fn number_or_null<'de, D: Deserializer<'de>>(from: D) -> Result<f64, D::Error> {
+    Ok(Option::deserialize(from)?.unwrap_or(f64::NAN))
+}
+
 /// A node's figures for one case.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct NodeFigures {
@@ -105,6 +110,7 @@ pub(crate) struct CaseFigures {
     /// Latency of a read.
     pub(crate) reads: Option<Latency>,
     /// The median as a multiple of the floor's write.
+    #[serde(deserialize_with = "number_or_null")]
     pub(crate) p50_over_floor: f64,
     /// Requests without an answer.
     pub(crate) failed: u64,

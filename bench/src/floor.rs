@@ -19,6 +19,8 @@ use crate::interrupt;
 use crate::load::{nanos, new_histogram};
 use crate::scratch::below;
 
+/// The name of the floor that measures the bare disk.
+pub(crate) const DURABLE_WRITE: &str = "one durable 4 KiB write";
 /// Operations before the measured ones.
 const WARM_UP: u64 = 200;
 /// Longest that one operation may take.
@@ -55,7 +57,7 @@ pub(crate) fn measure(
 pub(crate) fn durable_write(dir: &Path, setting: DiskSetting, seconds: Duration) -> Result<(String, Floor)> {
     let raw = below(dir, "floor-disk")?;
     let (disk, write) = measure_write(raw.path(), choice(setting), seconds, BLOCK_BYTES)?;
-    Ok((disk, floor("one durable 4 KiB write", seconds, &write)))
+    Ok((disk, floor(DURABLE_WRITE, seconds, &write)))
 }
 
 /// Measures durable writes of [`LARGE_BYTES`], which show how much the disk takes in a second.
