@@ -8,7 +8,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
 use clap::Args;
 use serde::{Deserialize, Serialize};
 use tercet_base::clock::now_s;
@@ -16,13 +16,12 @@ use tercet_base::clock::now_s;
 use crate::bed::DiskArg;
 use crate::figures::Floor;
 use crate::machine::Machine;
+use crate::outputs::{NODE, ensure_outside_data};
 use crate::preflight::{self, Finding, Level, free_bytes};
 use crate::progress::{print, say};
 use crate::{WrongUsage, floor, number_in};
 
 const FORMAT: &str = "tercet-bench host 1";
-/// The file that makes a directory a node's.
-const NODE: &str = "NODE";
 /// The floor takes one segment. The rest is for a node that runs beside it.
 const FREE_BYTES_MIN: u64 = 512 << 20;
 /// A host's file has a few kilobytes.
@@ -37,7 +36,7 @@ pub(crate) struct HostArgs {
     /// Instead, before the node has a data directory: its name
     #[arg(long, value_name = "NAME", conflicts_with = "data_dir", requires = "dir")]
     node: Option<String>,
-    /// Where the floor is measured: a directory on the node's file system [default: the one that holds --data-dir]
+    /// Where the floor is measured: a directory on the node's file system, created if necessary [default: the one that holds --data-dir]
     #[arg(long)]
     dir: Option<PathBuf>,
     /// How the disk is accessed
@@ -114,6 +113,7 @@ struct Owner {
 /// Measures this host, and prints the JSON.
 pub(crate) fn run(args: &HostArgs) -> Result<()> {
     let (owner, dir) = place(args).context(WrongUsage)?;
+    std::fs::create_dir_all(&dir).with_context(|| format!("--dir {}", dir.display()))?;
     let free = free_bytes(&dir)?;
     ensure!(
         free >= FREE_BYTES_MIN,
@@ -143,41 +143,29 @@ pub(crate) fn run(args: &HostArgs) -> Result<()> {
     print(&serde_json::to_string_pretty(&host)?)
 }
 
-/// Whose host this is, and where the floor is measured.
+/// Whose host this is, and where the floor is measured. That directory may not exist yet.
 fn place(args: &HostArgs) -> Result<(Owner, PathBuf)> {
-    let resolved = |dir: &Path| std::fs::canonicalize(dir).with_context(|| dir.display().to_string());
     let Some(data_dir) = &args.data_dir else {
         let (node, dir) = args.node.clone().zip(args.dir.as_deref()).context("--node needs --dir")?;
         ensure_outside_data(dir).context("--dir")?;
-        return Ok((Owner { node, cluster_id: None, incarnation: None }, resolved(dir)?));
+        return Ok((Owner { node, cluster_id: None, incarnation: None }, dir.to_owned()));
     };
-    let data_dir = resolved(data_dir).context("--data-dir")?;
+    let data_dir = data_dir.canonicalize().with_context(|| format!("--data-dir: {}", data_dir.display()))?;
     let file = data_dir.join(NODE);
     let read = || anyhow::Ok(toml::from_str(&std::fs::read_to_string(&file)?)?);
     let owner = read().with_context(|| format!("--data-dir: {}", file.display()))?;
-    let dir = resolved(args.dir.as_deref().or(data_dir.parent()).context("--dir is needed")?)?;
+    let dir = std::path::absolute(args.dir.as_deref().or(data_dir.parent()).context("--dir is needed")?)?;
     ensure_outside_data(&dir).context("--dir")?;
+    let existing =
+        dir.ancestors().find_map(|part| part.metadata().ok()).context("no part of --dir exists")?;
     ensure!(
-        dir.metadata()?.dev() == data_dir.metadata()?.dev(),
+        existing.dev() == data_dir.metadata()?.dev(),
         "{} is on another file system than {}: give a --dir on the node's disk. If the data directory is all of that disk, measure it with \
          --node before the node's first start",
         dir.display(),
         data_dir.display()
     );
     Ok((owner, dir))
-}
-
-/// An error if making or using this directory would write into the data directory of a node.
-pub(crate) fn ensure_outside_data(dir: &Path) -> Result<()> {
-    let dir = std::path::absolute(dir).with_context(|| dir.display().to_string())?;
-    // What does not exist yet is made below the last part that does.
-    let existing = dir.ancestors().find_map(|part| part.canonicalize().ok()).unwrap_or_default();
-    if let Some(data) = existing.ancestors().find(|part| part.join(NODE).is_file()) {
-        bail!("{} is the data directory of a node, and nothing may be written into it", data.display());
-    }
-    let climbs = dir.components().any(|part| part == std::path::Component::ParentDir);
-    ensure!(!climbs || dir.exists(), "{} does not exist: name it without `..`", dir.display());
-    Ok(())
 }
 
 #[cfg(test)]
@@ -218,21 +206,6 @@ pub(crate) fn seconds(text: &str) -> Result<f64, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn no_way_leads_into_a_data_directory() {
-        let dir = tempfile::tempdir().unwrap();
-        let at = |name: &str| dir.path().join(name);
-        std::fs::create_dir_all(at("a1/log")).unwrap();
-        std::fs::write(at("a1/NODE"), "").unwrap();
-        std::os::unix::fs::symlink(at("a1/log"), at("link")).unwrap();
-        for inside in ["a1", "a1/log", "a1/new/er", "link", "link/new", "link/..", "new/../a1"] {
-            assert!(ensure_outside_data(&at(inside)).is_err(), "{inside}");
-        }
-        for outside in ["", "new/er", "a1/..", "a10"] {
-            ensure_outside_data(&at(outside)).unwrap();
-        }
-    }
 
     #[test]
     fn only_a_hosts_file_with_possible_times_is_read() {

@@ -22,6 +22,7 @@ mod machine;
 mod neighbours;
 mod nodes;
 mod nvme;
+mod outputs;
 mod plot;
 mod preflight;
 mod progress;

@@ -21,8 +21,9 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail};
 use clap::{Args, ValueEnum};
 use indicatif::{ProgressBar, ProgressState, ProgressStyle};
-use tercet_base::durable::{self, Access};
+use tercet_base::durable;
 use tercet_proto::topology::DiskSetting;
+use tercet_testbed::owned::{OutputDir, beginning};
 use tercet_testbed::program::find_tercet;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
@@ -31,14 +32,18 @@ use crate::bed::DiskArg;
 use crate::failover::report::Report as Failover;
 use crate::interrupt::{self, caused};
 use crate::machine::Machine;
-use crate::number_in;
+use crate::outputs::{claim_dir, ensure_outside_data};
 use crate::preflight::{self, Level, Subject, free_bytes};
 use crate::progress::{print, say, styled_bar};
+use crate::{WrongUsage, number_in, scratch};
 use plan::{MINUTES_MIN, Plan, Planned, plan};
 use run::{Asked, FORMAT, Kind, Outcome, Run, State, Step};
 
 /// Where nodes have their data if nothing else is said, for every command.
 const DIR: &str = "target/bench";
+/// The two files of a report.
+const PAGE: &str = "report.html";
+const JSON: &str = "report.json";
 
 /// A step begins only if the run will end within this many times the minutes given.
 const OVERRUN: f64 = 1.1;
@@ -52,7 +57,7 @@ pub(crate) struct NvmeArgs {
     /// A directory on the disk to be measured
     #[arg(long, default_value = DIR)]
     dir: PathBuf,
-    /// How long all of it may take
+    /// How long all of it may take; at least 2
     #[arg(long, default_value_t = 10, value_name = "N", value_parser = clap::value_parser!(u32).range(i64::from(MINUTES_MIN)..=1_440))]
     minutes: u32,
     /// Payments a second that the machine shall carry: the page says whether it does
@@ -92,22 +97,23 @@ pub(crate) fn run(args: &NvmeArgs) -> Result<()> {
         return deployed::run(args);
     }
     let begun = OffsetDateTime::now_utc();
-    let out = make_place(args.out.clone(), begun)?;
     // An early error is better than six steps that fail.
     find_tercet(args.tercet.as_deref())?;
-    std::fs::create_dir_all(&args.dir).with_context(|| format!("--dir {}", args.dir.display()))?;
+    ensure_outside_data(&args.dir).context("--dir").context(WrongUsage)?;
+    let out = make_place(args.out.as_deref(), begun)?;
+    scratch::make(&args.dir)?;
     let asked = Asked { per_second: args.rate, p99_ms: args.p99_limit_ms };
     let plan = plan(args.minutes, args.entries, asked, free_bytes(&args.dir)?);
     let subject = Subject { dir: &args.dir, disk: args.disk.setting(), needed_bytes: plan.needed_bytes };
     let begin = Instant::now();
     let mut run = begin_run(args, begun, asked, &plan, subject)?;
     write(&run, &out)?;
-    say(&format!("{} grows with each step", out.join("report.html").display()));
+    say(&format!("{} grows with each step", out.path().join(PAGE).display()));
     let ended = steps(&mut run, &plan, subject, args, begin, &out);
     run.state = if ended.is_ok() { State::Ended } else { State::Interrupted };
     run.seconds = begin.elapsed().as_secs_f64();
     write(&run, &out)?;
-    print(&out.join("report.html").display())?;
+    print(&out.path().join(PAGE).display())?;
     conclusion(&run, ended)
 }
 
@@ -122,30 +128,41 @@ fn conclusion(run: &Run, ended: Result<()>) -> Result<()> {
     }
 }
 
-/// Makes the directory for the report, before anything is measured.
-fn make_place(out: Option<PathBuf>, begun: OffsetDateTime) -> Result<PathBuf> {
-    let (date, time) = (begun.date(), begun.time());
-    let Some(out) = out else {
-        let (hour, minute, second) = time.as_hms();
-        let name = format!("nvme-{date}-{hour:02}{minute:02}{second:02}");
-        // Another run that began in the same second has its own.
-        return (1..=SAME_SECOND_MAX)
-            .map(|number| if number == 1 { name.clone() } else { format!("{name}-{number}") })
-            .find_map(|name| match std::fs::create_dir(&name) {
-                Err(error) if error.kind() == ErrorKind::AlreadyExists => None,
-                made => Some(
-                    made.and_then(|()| durable::sync_dir(Path::new(".")))
-                        .map(|()| PathBuf::from(&name))
-                        .context(name),
-                ),
-            })
-            .context("too many runs in this second")?;
-    };
-    durable::make_dirs(&out, Access::Ordinary).with_context(|| format!("--out {}", out.display()))?;
-    if out.join("report.json").exists() {
+/// Makes and reserves the directory for the report, before anything is measured.
+fn make_place(out: Option<&Path>, begun: OffsetDateTime) -> Result<OutputDir> {
+    let out = out.map_or_else(|| new_directory(begun), |out| Ok(out.to_owned()))?;
+    let place = claim_dir(&out, &[PAGE, JSON], is_report)?;
+    if out.join(JSON).exists() {
         bail!("--out: {} holds a report already", out.display());
     }
-    Ok(out)
+    Ok(place)
+}
+
+/// Makes a directory below the current one, named by the time.
+fn new_directory(begun: OffsetDateTime) -> Result<PathBuf> {
+    ensure_outside_data(Path::new(".")).context("--out").context(WrongUsage)?;
+    let (hour, minute, second) = begun.time().as_hms();
+    let name = format!("nvme-{}-{hour:02}{minute:02}{second:02}", begun.date());
+    // Another run that began in the same second has its own.
+    (1..=SAME_SECOND_MAX)
+        .map(|number| if number == 1 { name.clone() } else { format!("{name}-{number}") })
+        .find_map(|name| match std::fs::create_dir(&name) {
+            Err(error) if error.kind() == ErrorKind::AlreadyExists => None,
+            made => Some(
+                made.and_then(|()| durable::sync_dir(Path::new(".")))
+                    .map(|()| PathBuf::from(&name))
+                    .context(name),
+            ),
+        })
+        .context("too many runs in this second")?
+}
+
+/// Whether a file is the page or the JSON of a run of an earlier release, which kept no record of its files.
+fn is_report(path: &Path) -> bool {
+    let text = beginning(path, 64 << 10);
+    let is_page =
+        |of| text.contains(&format!("<header>Tercet</header><main>\n<h1>What this {of} carries</h1>"));
+    text.starts_with("{\n  \"format\": \"tercet-bench nvme ") || is_page("machine") || is_page("cluster")
 }
 
 fn begin_run(
@@ -218,17 +235,14 @@ fn shown(words: &[OsString]) -> String {
 }
 
 /// Writes `report.json` and `report.html` into a directory. Each is replaced at once, so that there is always a whole one.
-fn write(run: &Run, dir: &Path) -> Result<()> {
+fn write(run: &Run, dir: &OutputDir) -> Result<()> {
     write_both(run, &page::of(run), dir)
 }
 
-fn write_both(run: &impl serde::Serialize, page: &str, dir: &Path) -> Result<()> {
-    replace(&dir.join("report.json"), &serde_json::to_string_pretty(run)?)?;
-    replace(&dir.join("report.html"), page)
-}
-
-fn replace(path: &Path, text: &str) -> Result<()> {
-    durable::write(path, text.as_bytes()).with_context(|| path.display().to_string())
+fn write_both(run: &impl serde::Serialize, page: &str, dir: &OutputDir) -> Result<()> {
+    dir.write(JSON, serde_json::to_string_pretty(run)?.as_bytes())?;
+    dir.write(PAGE, page.as_bytes())?;
+    Ok(())
 }
 
 /// Measures one step after the other. Ends early only if a signal arrives or the page cannot be written.
@@ -238,7 +252,7 @@ fn steps(
     subject: Subject<'_>,
     args: &NvmeArgs,
     begin: Instant,
-    out: &Path,
+    out: &OutputDir,
 ) -> Result<()> {
     let count = plan.steps.len();
     for (at, planned) in plan.steps.iter().enumerate() {
@@ -314,9 +328,13 @@ mod tests {
     fn a_report_is_never_overwritten() {
         let dir = tempfile::tempdir().unwrap();
         let now = OffsetDateTime::UNIX_EPOCH;
-        let out = Some(dir.path().join("new"));
-        make_place(out.clone(), now).unwrap();
-        std::fs::write(dir.path().join("new/report.json"), "{}").unwrap();
-        assert!(make_place(out, now).unwrap_err().to_string().contains("holds a report already"));
+        let out = dir.path().join("new");
+        let place = make_place(Some(&out), now).unwrap();
+        write_both(&"a run", "a page", &place).unwrap();
+        assert!(
+            format!("{:#}", make_place(Some(&out), now).unwrap_err()).contains("another run is using it")
+        );
+        drop(place);
+        assert!(make_place(Some(&out), now).unwrap_err().to_string().contains("holds a report already"));
     }
 }

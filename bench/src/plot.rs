@@ -3,6 +3,7 @@
 //! Invariant: series differ by marker and dash, not only by colour, so that a plot can be read in black and white.
 
 use std::ops::Range;
+use std::path::Path;
 
 use anyhow::{Result, anyhow, bail};
 use plotters::coord::Shift;
@@ -10,6 +11,7 @@ use plotters::coord::combinators::{BindKeyPoints, WithKeyPoints};
 use plotters::coord::ranged1d::{AsRangedCoord, ValueFormatter};
 use plotters::element::{DashedPathElement, DynElement, IntoDynElement as _};
 use plotters::prelude::*;
+use tercet_testbed::owned::beginning;
 
 use crate::report::Report;
 
@@ -28,6 +30,7 @@ const LEGEND_LINE: i32 = 20;
 const LETTER_WIDTH: i32 = 8;
 /// The most labels of a logarithmic axis.
 const LABELS_MAX: usize = 9;
+const LATENCY_AXIS: &str = "latency from the due time, ms";
 
 /// An axis.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -85,7 +88,7 @@ pub(crate) fn throughput_and_latency(report: &Report, p99_limit_ms: f64) -> Plot
     let limit = ends.into_iter().flatten().map(|end| (end, p99_limit_ms)).collect();
     Plot {
         x: Axis { name: "payments/s answered", is_logarithmic: true },
-        y: Axis { name: "latency from the due time, ms", is_logarithmic: true },
+        y: Axis { name: LATENCY_AXIS, is_logarithmic: true },
         shape: Shape::Lines,
         series: vec![
             series("p50", |latency| latency.p50_us),
@@ -93,6 +96,16 @@ pub(crate) fn throughput_and_latency(report: &Report, p99_limit_ms: f64) -> Plot
             Series { name: format!("{p99_limit_ms} ms, allowed for the p99"), points: limit },
         ],
     }
+}
+
+/// Whether a file is the curve of a sweep or a [`sheet`], of this release or an earlier one.
+pub(crate) fn is_own(path: &Path) -> bool {
+    let text = beginning(path, 16 << 20);
+    let plot = format!("<svg width=\"{0}\" height=\"{1}\" viewBox=\"0 0 {0} {1}\"", SIZE.0, SIZE.1);
+    let is_curve = text.starts_with(&plot) && text.contains(&format!("\n{LATENCY_AXIS}\n"));
+    let sheet = format!("<svg xmlns=\"http://www.w3.org/2000/svg\" width=\"{}\" height=", 2 * SIZE.0);
+    let first = format!("fill=\"white\"/>\n<g transform=\"translate(0 0)\">{plot}");
+    (is_curve || text.starts_with(&sheet) && text.contains(&first)) && text.trim_end().ends_with("</svg>")
 }
 
 /// Draws plots as one picture, two in a row.
@@ -326,6 +339,25 @@ mod tests {
             [(0.25, "0.25"), (2.0, "2"), (12.3, "12"), (20_000.0, "20,000"), (-1_234_567.0, "-1,234,567")];
         for (value, text) in rows {
             assert_eq!(grouped(value), text);
+        }
+    }
+
+    #[test]
+    fn only_the_plots_of_this_program_are_recognised() {
+        let latency =
+            crate::figures::Latency { count: 9, p50_us: 1e3, p99_us: 2e3, p999_us: 3e3, max_us: 4e3 };
+        let report = Report::of_cases(vec![crate::figures::CaseFigures::of_open_loop(100.0, latency)]);
+        let plot = throughput_and_latency(&report, 30.0);
+        let (curve, file) = (plot.svg().unwrap(), tempfile::NamedTempFile::new().unwrap());
+        for (text, is_recognised) in [
+            (curve.clone(), true),
+            (sheet([&plot].into_iter()).unwrap(), true),
+            (curve.replace(LATENCY_AXIS, "sales"), false),
+            (curve + "my notes", false),
+            ("<svg xmlns=\"http://www.w3.org/2000/svg\"></svg>".to_owned(), false),
+        ] {
+            std::fs::write(&file, &text).unwrap();
+            assert_eq!(is_own(file.path()), is_recognised, "{text}");
         }
     }
 }

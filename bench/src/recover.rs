@@ -21,18 +21,20 @@ mod seed;
 pub(crate) mod size;
 pub(crate) mod start;
 
+use std::fs::File;
+use std::io::BufReader;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use clap::{Args, ValueEnum};
-use tercet_base::durable::{self, Stream};
 use tercet_testbed::program::find_tercet;
 
 use crate::WrongUsage;
 use crate::bed::DiskArg;
 use crate::guard::failures;
 use crate::kept::Kept;
+use crate::outputs::Output;
 use crate::plot;
 use crate::progress::{note, print_as};
 use crate::scratch::run_in;
@@ -141,6 +143,9 @@ impl RecoverArgs {
         if !self.grows() && (!self.lone.is_empty() || self.plot.is_some() || self.baseline.is_some()) {
             bail!("--lone, --plot and --baseline need the part start or archive");
         }
+        if self.plot.is_some() && self.plot == self.save {
+            bail!("--plot and --save name the same file");
+        }
         let counts = [self.clients, self.batch_clients, self.batch, self.channels, self.rounds, self.repeats];
         if counts.contains(&0) {
             bail!("--clients, --batch-clients, --batch, --channels, --rounds and --repeats: at least 1 each");
@@ -224,22 +229,22 @@ impl RecoverArgs {
 /// Runs the benchmark and prints its figures.
 pub(crate) fn run(args: &RecoverArgs) -> Result<()> {
     args.check().context(WrongUsage)?;
-    for file in args.plot.iter().chain(&args.save) {
-        // An early error is better than figures that are lost.
-        Stream::append(file).with_context(|| file.display().to_string())?;
-    }
+    let curves = Output::claim("--plot", args.plot.as_deref(), plot::is_own)?;
+    let saved = Output::claim("--save", args.save.as_deref(), is_report)?;
     let Kept { figures: report, ended } = figures(args)?;
     let printed = print_as(args.json, &report);
-    let write = |file: &Path, text: String| {
-        durable::write(file, text.as_bytes()).with_context(|| file.display().to_string())
-    };
-    if let Some(file) = &args.save {
-        write(file, serde_json::to_string_pretty(&report)?)?;
+    if let Some(saved) = saved {
+        saved.write(&serde_json::to_string_pretty(&report)?)?;
     }
-    if let Some(file) = &args.plot {
-        write(file, plot::sheet(curves::plots(&report.ledgers()).iter().map(|(plot, _)| plot))?)?;
+    if let Some(curves) = curves {
+        curves.write(&plot::sheet(curves::plots(&report.ledgers()).iter().map(|(plot, _)| plot))?)?;
     }
     printed.and(ended)
+}
+
+/// Whether a file is what `--save` writes.
+fn is_report(path: &Path) -> bool {
+    File::open(path).is_ok_and(|file| serde_json::from_reader::<_, Report>(BufReader::new(file)).is_ok())
 }
 
 /// Measures all parts.

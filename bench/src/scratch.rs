@@ -8,8 +8,10 @@ use std::path::Path;
 use anyhow::{Context, Result};
 use tempfile::TempDir;
 
+use crate::WrongUsage;
 use crate::interrupt::{caused, or_signal};
 use crate::machine::is_in_memory;
+use crate::outputs::ensure_outside_data;
 use crate::progress::say;
 
 /// What the names of all scratch directories begin with. Nothing else in the directory of a run may be taken for one.
@@ -30,9 +32,15 @@ pub(crate) fn below(dir: &Path, work: &str) -> Result<TempDir> {
     tempfile::Builder::new().prefix(&prefix).tempdir_in(dir).with_context(|| dir.display().to_string())
 }
 
-/// The same for a run. `dir` is made, too, and a warning says if it lies in memory.
+/// Makes the directory of `--dir`, unless it lies in the data directory of a node.
+pub(crate) fn make(dir: &Path) -> Result<()> {
+    ensure_outside_data(dir).context("--dir").context(WrongUsage)?;
+    std::fs::create_dir_all(dir).with_context(|| format!("--dir {}", dir.display()))
+}
+
+/// Like [`below`], for a run. `dir` is made, too, and a warning says if it lies in memory.
 pub(crate) fn directory(dir: &Path, work: &str) -> Result<TempDir> {
-    std::fs::create_dir_all(dir).with_context(|| dir.display().to_string())?;
+    make(dir)?;
     if is_in_memory(dir)? {
         let dir = dir.display();
         say(&format!("{dir} lies in memory: flushes cost nothing there, and the figures say nothing"));

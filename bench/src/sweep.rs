@@ -11,7 +11,6 @@ use std::path::PathBuf;
 
 use anyhow::{Context, Result, bail};
 use clap::Args;
-use tercet_base::durable::{self, Stream};
 
 use crate::WrongUsage;
 use crate::bed::{Bed, BedArgs, ElsewhereArgs, note};
@@ -19,6 +18,7 @@ use crate::figures::CaseFigures;
 use crate::guard::failures;
 use crate::kept::Kept;
 use crate::load::{Pace, RATE_MAX};
+use crate::outputs::Output;
 use crate::plot;
 use crate::progress::{print, print_as};
 use crate::report::Report;
@@ -123,10 +123,8 @@ pub(crate) fn broken(figures: &CaseFigures, p99_limit_ms: f64, read_share: f64) 
 
 /// Runs the benchmark and prints its figures.
 pub(crate) fn run(args: &SweepArgs) -> Result<()> {
-    if let Some(file) = &args.plot {
-        // An early error is better than a curve that is lost.
-        Stream::append(file).with_context(|| format!("--plot {}", file.display()))?;
-    }
+    args.check().context(WrongUsage)?;
+    let curve = Output::claim("--plot", args.plot.as_deref(), plot::is_own)?;
     let Kept { figures: report, ended } = figures(args)?;
     let printed = print_as(args.json, &report).and_then(|()| match args.json {
         true => Ok(()),
@@ -134,9 +132,8 @@ pub(crate) fn run(args: &SweepArgs) -> Result<()> {
     });
     // A sweep that failed at its first rate has no curve, and that failure is the one to report.
     let has_curve = ended.is_ok() || report.rates().iter().any(|case| case.entries_per_second > 0.0);
-    if let Some(file) = args.plot.as_ref().filter(|_| has_curve) {
-        let svg = plot::throughput_and_latency(&report, args.p99_limit_ms).svg()?;
-        durable::write(file, svg.as_bytes()).with_context(|| format!("--plot {}", file.display()))?;
+    if let Some(curve) = curve.filter(|_| has_curve) {
+        curve.write(&plot::throughput_and_latency(&report, args.p99_limit_ms).svg()?)?;
     }
     printed?;
     ended

@@ -15,7 +15,7 @@ pub(crate) mod report;
 mod samples;
 pub(crate) mod words;
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
@@ -24,17 +24,18 @@ use tercet_proto::client::Client;
 use tercet_proto::text;
 use tercet_proto::topology::Topology;
 use tercet_proto::v1::DurabilityClass;
+use tercet_testbed::owned::OutputDir;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
 use super::run::{Asked, State};
-use super::{NvmeArgs, make_place, shown, write_both};
+use super::{NvmeArgs, PAGE, make_place, shown, write_both};
 use crate::WrongUsage;
 use crate::bed::ConnectArgs;
 use crate::figures::{CaseFigures, Latency};
 use crate::guard::members::Members;
 use crate::guard::{Guard, Target, failures};
-use crate::host::{Host, ensure_outside_data, seconds};
+use crate::host::{Host, seconds};
 use crate::interrupt::{caused, or_signal};
 use crate::load::{Pace, STREAMS_EACH, recorder};
 use crate::machine::Machine;
@@ -114,14 +115,14 @@ pub(super) fn run(args: &NvmeArgs) -> Result<()> {
     words::warnings(&bench.run).iter().for_each(|warning| tell(&format!("warning: {warning}")));
     tell(&words::answer(&bench.run).1);
     tell(&words::bottleneck(&bench.run));
-    print(&bench.out.join("report.html").display())?;
+    print(&bench.out.path().join(PAGE).display())?;
     ended
 }
 
 /// A run that goes on.
 struct Bench {
     run: Run,
-    out: PathBuf,
+    out: OutputDir,
     observer: Observer,
     guard: Guard,
     /// The CPU counters when the run began.
@@ -142,9 +143,6 @@ impl Bench {
         if max_rate < args.rate {
             return Err(anyhow!("--max-rate is below --rate {}", args.rate).context(WrongUsage));
         }
-        ensure_outside_data(args.out.as_deref().unwrap_or(Path::new(".")))
-            .context("--out")
-            .context(WrongUsage)?;
         let topology = own.topology.as_deref().map(Topology::load).transpose().context(WrongUsage)?;
         let files = own.hosts.iter().map(|path| Ok((path.display().to_string(), Host::read(path)?)));
         let files = files.collect::<Result<_>>().context("--hosts").context(WrongUsage)?;
@@ -179,7 +177,7 @@ impl Bench {
         let channels = channels.collect::<Result<_, _>>()?;
         Ok(Self {
             run,
-            out: make_place(args.out.clone(), begun)?,
+            out: make_place(args.out.as_deref(), begun)?,
             observer,
             guard: Guard::new(Target::Deployed, members),
             began: Moment::now()?,
