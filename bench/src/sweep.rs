@@ -130,9 +130,10 @@ pub(crate) fn run(args: &SweepArgs) -> Result<()> {
         true => Ok(()),
         false => print(&carried(&report)),
     });
-    // A sweep that failed at its first rate has no curve, and that failure is the one to report.
-    let has_curve = ended.is_ok() || report.rates().iter().any(|case| case.entries_per_second > 0.0);
-    if let Some(curve) = curve.filter(|_| has_curve) {
+    // Without an answered rate there is no curve, and the reason for that is the error to report.
+    let has_curve = report.rates().iter().any(|case| case.latency.count > 0 && case.entries_per_second > 0.0);
+    let ended = ended.and_then(|()| report.cases.iter().try_for_each(failures::ensure_answered));
+    if let Some(curve) = curve.filter(|_| has_curve || ended.is_ok()) {
         curve.write(&plot::throughput_and_latency(&report, args.p99_limit_ms).svg()?)?;
     }
     printed?;
@@ -176,10 +177,13 @@ pub(crate) fn figures(args: &SweepArgs) -> Result<Kept<Report>> {
             note(&format!("{rate:.0}/s: p50 {:.0} us, p99 {:.0} us", latency.p50_us, latency.p99_us));
             figures.too_high = args.too_high(&figures).filter(|_| figures.stopped.is_none());
             search.learn(rate, figures.too_high.is_none());
-            // If nothing was answered, the cluster does not work any more, and no other rate would tell more.
-            let goes_on = failures::ensure_answered(&figures);
+            let (goes_on, is_answered) = (failures::ensure_not_stopped(&figures), figures.latency.count > 0);
             Report::add(&mut report, bed, &args.work, figures);
             goes_on?;
+            if !is_answered {
+                // The cluster does not work any more, or is far behind. No other rate would tell more.
+                break;
+            }
         }
         Ok(())
     });

@@ -203,7 +203,8 @@ impl Bench {
         ));
         for class in [Class::City, Class::Geo] {
             let is_optional = class == Class::Geo && args.deployed.class != class;
-            match if is_optional { self.guard.geo_obstacle().await } else { None } {
+            let obstacle = if is_optional { self.guard.geo_obstacle().await } else { None };
+            match obstacle {
                 Some(why) => tell(&format!("warning: class geo is left out: {why}")),
                 None => drop(self.measure(class, Pace::Closed { clients: 1 }).await?),
             }
@@ -221,7 +222,7 @@ impl Bench {
                 repeats += 1;
             }
         }
-        self.run.lone().try_for_each(|case| failures::ensure_complete(&case.load))?;
+        self.run.lone().try_for_each(|case| failures::ensure_expected(&case.load, false))?;
         let has_limit = self.run.report_of(self.run.rates()).has_limit();
         self.run.rates().try_for_each(|case| failures::ensure_expected(&case.load, has_limit))
     }
@@ -234,7 +235,9 @@ impl Bench {
         ensure!(Instant::now() + time <= self.deadline, "--minutes leaves no time for {name}");
         let mut before = self.observer.before().await?;
         for (member, free_bytes) in before.free_bytes().enumerate() {
-            free_bytes.into_iter().for_each(|free_bytes| self.guard.learn_free_bytes(member, free_bytes));
+            if let Some(free_bytes) = free_bytes {
+                self.guard.learn_free_bytes(member, free_bytes);
+            }
         }
         let client = self.channels.first().context("no channel")?;
         self.guard.admit(client, &case).await.with_context(|| format!("class {}", class.name()))?;

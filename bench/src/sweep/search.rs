@@ -1,6 +1,7 @@
 //! Which rate a sweep measures next.
 //!
-//! Invariant: rates rise by the factor until one breaks or the highest has been measured; then come those between, and at last those that are measured in any case.
+//! Invariant: rates rise by the factor until one breaks or the highest has been measured; then come those between, and at last those that
+//! are measured in any case.
 
 /// Rates are rounded to this many parts of their power of ten, so that people can read them.
 const PARTS: f64 = 10.0;
