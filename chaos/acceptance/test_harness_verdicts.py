@@ -1,16 +1,15 @@
 """The chaos harness against real nodes: a scenario that violates an expectation fails, and so does one whose fault does not happen.
 
-Each test asserts the reason for the failure, so that a slow machine cannot make it pass for another one. The programs are those of
-TERCET_BIN and TERCET_CHAOS.
+Each test asserts the reason for the failure, so that a slow machine cannot make it pass for another one.
 """
 
 import json
-import os
 import re
 import subprocess
 from pathlib import Path
 
 import pytest
+from surroundings import CHAOS
 
 pytestmark = pytest.mark.long
 
@@ -31,7 +30,7 @@ def command(directory: Path, steps: list[str], tables: str = "") -> list[str]:
     listed = ", ".join(f"{{ {step} }}" for step in steps)
     workload = "[workload]\nclients = 4\nduration = '1s'\ntail = '500ms'"
     scenario.write_text(f"name = 'x'\ndescription = ''\nsteps = [{listed}]\n{workload}\n{tables}\n")
-    return [os.environ["TERCET_CHAOS"], "run", str(scenario), "--out", str(directory / "out")]
+    return [str(CHAOS), "run", str(scenario), "--out", str(directory / "out")]
 
 
 def run(directory: Path, steps: list[str], tables: str, code: int, reason: str) -> str:
@@ -62,18 +61,18 @@ def report(directory: Path) -> dict:
         pytest.param("node = 'c1'", "acknowledged_at_least = 1_000_000", r"\d+ appends .*; at least", id="count"),
     ],
 )
-def test_a_violated_expectation_fails(tmp_path: Path, step: str, expect: str, reason: str) -> None:
+def test_a_violated_expectation_fails(dir: Path, step: str, expect: str, reason: str) -> None:
     steps = [f"at = '2s', fault = 'kill', for = '3s', {step}"]
-    run(tmp_path, steps, f"[expect]\n{expect}", VIOLATION, f"NOT MET +{reason}")
+    run(dir, steps, f"[expect]\n{expect}", VIOLATION, f"NOT MET +{reason}")
 
 
-def test_a_slow_recovery_fails_even_if_a_later_step_gives_it_time(tmp_path: Path) -> None:
+def test_a_slow_recovery_fails_even_if_a_later_step_gives_it_time(dir: Path) -> None:
     steps = [
         "at = '1s', fault = 'kill', node = 'all', for = '500ms'",
         "at = '10s', fault = 'blackhole', links = ['clients <-> c1'], for = '100ms'",
     ]
-    run(tmp_path, steps, "[expect]\nrecovery_within = '20ms'", VIOLATION, "NOT MET +the cluster has not recovered")
-    assert (len(report(tmp_path)["faults"]), report(tmp_path)["kills"]) == (1, 5)
+    run(dir, steps, "[expect]\nrecovery_within = '20ms'", VIOLATION, "NOT MET +the cluster has not recovered")
+    assert (len(report(dir)["faults"]), report(dir)["kills"]) == (1, 5)
 
 
 def on_disks(step: str, name: str) -> object:
@@ -118,26 +117,26 @@ def on_disks(step: str, name: str) -> object:
         on_disks("fault = 'stall', node = 'all', flap = '3s', for = '3s', writes = 'go on'", name="stall"),
     ],
 )
-def test_each_fault_has_its_effect(tmp_path: Path, step: str, tables: str, reason: str) -> None:
-    run(tmp_path, [f"at = '1s', {step}"], tables, VIOLATION, reason)
+def test_each_fault_has_its_effect(dir: Path, step: str, tables: str, reason: str) -> None:
+    run(dir, [f"at = '1s', {step}"], tables, VIOLATION, reason)
 
 
-def test_a_takeover_and_a_rejoin_have_their_effects(tmp_path: Path) -> None:
+def test_a_takeover_and_a_rejoin_have_their_effects(dir: Path) -> None:
     steps = [
         *LOST_CITY,
         "at = '2s', fault = 'takeover', node = 'c1', leader_changes_at_most = 0",
         "after = '1s', fault = 'rejoin', node = 'c1', writes = 'stop'",
     ]
-    output = run(tmp_path, steps, "", VIOLATION, NEW_LEADER + ".*take over with c1")
+    output = run(dir, steps, "", VIOLATION, NEW_LEADER + ".*take over with c1")
     assert re.search("NOT MET .* acknowledged during .bring the others back", output), output
     assert "on 5 of 5 replicas" in output
     assert "VIOLATED" not in output
 
     # The city has joined again, so the takeover no longer excuses it from a final log.
-    header, entries = (tmp_path / "out/final.jsonl").read_text().split("\n", 1)
-    remote = tmp_path / "remote.jsonl"
+    header, entries = (dir / "out/final.jsonl").read_text().split("\n", 1)
+    remote = dir / "remote.jsonl"
     remote.write_text(json.dumps(json.loads(header) | {"replicas": ["c1"]}) + "\n" + entries)
-    check = [os.environ["TERCET_CHAOS"], "check", str(tmp_path / "out/history.jsonl"), "--final", str(remote)]
+    check = [str(CHAOS), "check", str(dir / "out/history.jsonl"), "--final", str(remote)]
     ran = subprocess.run(check, capture_output=True, text=True, timeout=300, check=False)
     assert ran.returncode == VIOLATION, ran.stdout
     assert "no final log of a1, a2, b1, b2" in ran.stdout
@@ -152,12 +151,12 @@ def test_a_takeover_and_a_rejoin_have_their_effects(tmp_path: Path) -> None:
         pytest.param("kill", "power-loss", DISKS, marks=pytest.mark.root, id="kill-power-loss"),
     ],
 )
-def test_the_end_of_a_short_fault_does_not_end_a_long_one(tmp_path: Path, long: str, short: str, tables: str) -> None:
+def test_the_end_of_a_short_fault_does_not_end_a_long_one(dir: Path, long: str, short: str, tables: str) -> None:
     steps = [f"at = '1s', fault = '{long}', zone = '{zone}', for = '8s', writes = 'go on'" for zone in "ab"]
     steps.append(f"at = '1s', fault = '{short}', node = 'all', for = '500ms'")
-    run(tmp_path, steps, tables, VIOLATION, NO_WRITES)
-    begin = report(tmp_path)["faults"][2]["begin"]
-    lines = map(json.loads, (tmp_path / "out/history.jsonl").read_text().splitlines())
+    run(dir, steps, tables, VIOLATION, NO_WRITES)
+    begin = report(dir)["faults"][2]["begin"]
+    lines = map(json.loads, (dir / "out/history.jsonl").read_text().splitlines())
     reports = [line for line in lines if line["type"] == "observe" and line["node"] != "c1"]
     assert not [line for line in reports if 1e9 < line["t"] - begin < 4e9], "a node of the city has answered"
 
@@ -201,28 +200,28 @@ def test_the_end_of_a_short_fault_does_not_end_a_long_one(tmp_path: Path, long: 
         ),
     ],
 )
-def test_a_fault_that_does_not_happen_is_no_pass(tmp_path: Path, steps: list[str], tables: str, reason: str) -> None:
-    run(tmp_path, steps, tables, REFUSED, f"tercet-chaos: {reason}")
+def test_a_fault_that_does_not_happen_is_no_pass(dir: Path, steps: list[str], tables: str, reason: str) -> None:
+    run(dir, steps, tables, REFUSED, f"tercet-chaos: {reason}")
 
 
-def test_only_the_files_of_a_finished_or_dead_run_are_replaced(tmp_path: Path) -> None:
-    out = tmp_path / "out"
+def test_only_the_files_of_a_finished_or_dead_run_are_replaced(dir: Path) -> None:
+    out = dir / "out"
     out.mkdir()
     users = out / "final-payments-2026.jsonl"
     users.write_text("payments\n")
     steps = ["at = '1s', fault = 'pause', node = 'c1', for = '10m'"]
-    with subprocess.Popen(command(tmp_path, steps), stderr=subprocess.PIPE, text=True) as living:
+    with subprocess.Popen(command(dir, steps), stderr=subprocess.PIPE, text=True) as living:
         try:
             assert living.stderr is not None
             assert any("pause c1" in line for line in living.stderr)
-            run(tmp_path, [], "", REFUSED, "tercet-chaos: .*another run is using it")
+            run(dir, [], "", REFUSED, "tercet-chaos: .*another run is using it")
         finally:
             living.kill()
-    run(tmp_path, [], "", PASS, r"checked +\d+ operations against \d+ entries on 5 of 5 replicas")
+    run(dir, [], "", PASS, r"checked +\d+ operations against \d+ entries on 5 of 5 replicas")
     # Earlier releases wrote the same files, but no record of them.
     (out / ".tercet-chaos-files").unlink()
-    run(tmp_path, [], "", PASS, "verdict +PASS")
+    run(dir, [], "", PASS, "verdict +PASS")
     (out / "report.html").write_text("notes\n")
-    run(tmp_path, [], "", REFUSED, "tercet-chaos: .*report.html was not written by")
+    run(dir, [], "", REFUSED, "tercet-chaos: .*report.html was not written by")
     assert (out / "report.json").exists()
     assert users.read_text() == "payments\n"

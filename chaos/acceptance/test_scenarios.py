@@ -25,7 +25,10 @@ MAIN = {
 }
 SCENARIOS = {path.stem: path for path in sorted((ROOT / "chaos/scenarios").glob("*.toml"))}
 assert MAIN <= SCENARIOS.keys()
-SLOW = re.compile(r"NOT MET +(RTO of|the leader changed|leadership has not moved within|\d+ appends were acknowledged; at least)")
+SLOW = re.compile(
+    r"NOT MET +(RTO of|the leader changed|leadership has not moved within|\d+ appends were acknowledged; at least)"
+    r"|tercet-chaos: fault \d+ .* was due at"
+)
 
 
 def case(name, path):
