@@ -15,7 +15,7 @@ pub(crate) struct Conditions {
     pub(crate) answering: BTreeSet<String>,
     /// Members that were down, out of contact or restarted at some point.
     pub(crate) absent: BTreeSet<String>,
-    /// The absent members that still took part when the case began.
+    /// The absent members whose process ended during the case.
     pub(crate) lost: BTreeSet<String>,
     /// The leaders of group 0, in order.
     pub(crate) leaders: Vec<String>,

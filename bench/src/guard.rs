@@ -35,6 +35,8 @@ use space::{Disks, Margin};
 
 /// Interval between two checks of a running load.
 const CHECK_INTERVAL: Duration = Duration::from_millis(20);
+/// A status call that fails sooner than this was refused. One to an overloaded member runs into a timeout instead.
+const REFUSED_WITHIN: Duration = Duration::from_millis(500);
 /// How long class `geo` may take to become reachable, for example right after an election or an overloaded case.
 const GEO_PATIENCE: Duration = Duration::from_secs(3);
 
@@ -196,7 +198,11 @@ impl Guard {
         let polling = join_all(members.iter().enumerate().map(async |(at, member)| {
             loop {
                 tokio::time::sleep(target.poll_interval()).await;
+                let sent = Instant::now();
                 let status = members.status(member).await;
+                if status.is_none() && sent.elapsed() < REFUSED_WITHIN {
+                    attendance.borrow_mut().learn_ended(at);
+                }
                 disks.borrow_mut().learn(at, status.as_ref());
                 attendance.borrow_mut().learn(at, status);
             }
@@ -209,7 +215,7 @@ impl Guard {
             let is_degraded = recorder.receipts_so_far().degraded > 0;
             let degraded = is_degraded.then(|| budget::DEGRADED.to_owned());
             let budget = || budget::danger(attendance.statuses(), case, budget_entries).filter(|_| may_spend);
-            degraded.or_else(budget).or_else(|| disks.danger(case, |node| attendance.is_absent(node)))
+            degraded.or_else(budget).or_else(|| disks.danger(case, |node| attendance.is_away(node)))
         };
         let begin = Instant::now();
         let stopped = {

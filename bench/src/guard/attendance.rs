@@ -27,6 +27,8 @@ pub(super) struct Attendance {
     processes: BTreeMap<usize, (u64, u64)>,
     absent: BTreeSet<String>,
     absent_at_start: BTreeSet<String>,
+    /// Members whose process has ended, as opposed to those that were only slow.
+    ended: BTreeSet<String>,
     /// The leaders of group 0, by term.
     leaders: BTreeMap<u64, String>,
     versions: BTreeSet<String>,
@@ -41,6 +43,7 @@ impl Attendance {
             processes: BTreeMap::new(),
             absent: BTreeSet::new(),
             absent_at_start: BTreeSet::new(),
+            ended: BTreeSet::new(),
             leaders: BTreeMap::new(),
             versions: BTreeSet::new(),
         };
@@ -57,6 +60,7 @@ impl Attendance {
             let process = (status.incarnation, status.start);
             if *self.processes.entry(member).or_insert(process) != process {
                 self.absent.extend(self.members.get(member).map(|(_, name)| name.clone()));
+                self.learn_ended(member);
             }
             let led = status.groups.iter().filter(|group| group.group == 0 && !group.leader.is_empty());
             self.leaders.extend(led.map(|group| (group.term, group.leader.clone())));
@@ -80,8 +84,15 @@ impl Attendance {
         &self.latest
     }
 
-    pub(super) fn is_absent(&self, name: &str) -> bool {
-        self.absent.contains(name)
+    /// Records that the member's process has ended: it has restarted, or refuses connections.
+    pub(super) fn learn_ended(&mut self, member: usize) {
+        self.ended.extend(self.members.get(member).map(|(_, name)| name.clone()));
+    }
+
+    /// Whether this member is absent and still does not answer.
+    pub(super) fn is_away(&self, name: &str) -> bool {
+        let mut latest = self.members.iter().zip(&self.latest);
+        self.absent.contains(name) && latest.any(|((_, member), status)| member == name && status.is_none())
     }
 
     pub(super) fn conditions(self, receipts: Receipts) -> Conditions {
@@ -90,7 +101,7 @@ impl Attendance {
         leaders.dedup();
         Conditions {
             answering: names.filter(|name| !self.absent.contains(name)).collect(),
-            lost: self.absent.difference(&self.absent_at_start).cloned().collect(),
+            lost: &(&self.absent & &self.ended) - &self.absent_at_start,
             absent: self.absent,
             leaders,
             versions: self.versions,
@@ -148,13 +159,19 @@ mod tests {
         ] {
             let mut attendance = attendance(leader(Some(5)), follower(1));
             attendance.learn(0, leader(silence_ms));
+            let is_silent = status.is_none();
             attendance.learn(1, status);
+            assert_eq!(attendance.is_away("b1"), is_absent && is_silent, "{what}");
+            if what == "killed" {
+                attendance.learn_ended(1);
+            }
             // Coming back does not undo it.
             attendance.learn(0, leader(Some(5)));
             let seen = attendance.conditions(Receipts::default());
             let found =
                 [!seen.answering.contains("b1"), seen.absent.contains("b1"), seen.lost.contains("b1")];
-            assert_eq!(found, [is_absent; 3], "{what}");
+            let is_lost = ["killed", "restarted"].contains(&what);
+            assert_eq!(found, [is_absent, is_absent, is_lost], "{what}");
             assert!(seen.answering.contains("a1"), "{what}");
         }
     }
@@ -163,6 +180,7 @@ mod tests {
     fn a_member_that_was_down_before_is_not_lost_and_leaders_are_listed_in_order() {
         let mut attendance = attendance(leader(Some(100)), None);
         attendance.learn(0, leader(Some(900)));
+        attendance.learn_ended(1);
         let mut later = leader(None).unwrap();
         (later.groups[0].term, later.groups[0].leader) = (2, "c1".into());
         attendance.learn(0, Some(later));

@@ -160,10 +160,10 @@ impl Disks {
         self.all.iter().find_map(|disk| self.shortage(disk, bytes))
     }
 
-    /// Why this running case must stop. Absent nodes write nothing.
-    pub(super) fn danger(&self, case: &Case, is_absent: impl Fn(&str) -> bool) -> Option<String> {
+    /// Why this running case must stop. Nodes that are away write nothing.
+    pub(super) fn danger(&self, case: &Case, is_away: impl Fn(&str) -> bool) -> Option<String> {
         let bytes = bytes_within(case, LOOK_AHEAD_SECONDS);
-        self.all.iter().filter(|disk| !is_absent(&disk.node)).find_map(|disk| self.shortage(disk, bytes))
+        self.all.iter().filter(|disk| !is_away(&disk.node)).find_map(|disk| self.shortage(disk, bytes))
     }
 
     fn shortage(&self, disk: &Disk, bytes_each: f64) -> Option<String> {
