@@ -1,6 +1,6 @@
 """Runs the trials under pytest: finds them, gives each its folder, ports and processes, and reports. docs/testing.md has the manual.
 
-A trial is the function `trial(dir)` of a file, unless the file has functions `test_*`. pyproject.toml describes the markers.
+Every function whose name begins with `trial` or `test_` is run. pyproject.toml describes the markers.
 """
 
 import argparse
@@ -8,6 +8,7 @@ import fcntl
 import os
 import subprocess
 import sys
+import threading
 from pathlib import Path
 
 import pytest
@@ -35,13 +36,6 @@ def pytest_configure(config):
 
 
 # --- Finding the trials
-
-
-@pytest.hookimpl(tryfirst=True)
-def pytest_pycollect_makeitem(collector, name, obj):
-    if name.startswith("trial") and (name != "trial" or any(other.startswith("test_") for other in vars(collector.obj))):
-        return []
-    return None
 
 
 def pytest_collectreport(report):
@@ -139,6 +133,7 @@ def started(ports, monkeypatch):
 def dir(request, started):
     """An empty folder. Only the logs of a failed trial outlast it."""
     folder = surroundings.new_folder()
+    request.node.user_properties.append(("folder", str(folder)))
     yield folder
     processes.end_descendants()
     surroundings.clear_folder(folder, request.node.stash.get(HAS_FAILED, False))
@@ -149,10 +144,22 @@ def dir(request, started):
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_pyfunc_call(pyfuncitem):
-    """Unlike a plain test, a trial may return a line about what it has seen."""
+    """Unlike a plain test, a trial may return a line about what it has seen, and fails if an assertion fails in one of its threads."""
+    failures = []
+
+    def note(ended):
+        threading.__excepthook__(ended)
+        if isinstance(ended.exc_value, AssertionError):
+            failures.append(ended.exc_value)
+
+    threading.excepthook = note
     code = pyfuncitem.obj.__code__
     names = code.co_varnames[: code.co_argcount]
     said = pyfuncitem.obj(**{name: value for name, value in pyfuncitem.funcargs.items() if name in names})
+    if failures:
+        raise failures[0]
+    if not isinstance(said, str | None):
+        pytest.fail(f"a trial returns a line of text or nothing, and not {said!r}")
     pyfuncitem.user_properties += [("said", said or ""), *(("skipped", part) for part in surroundings.skipped_parts)]
     if missing := subcommands.missing(covered_by(pyfuncitem), pyfuncitem.funcargs["started"]):
         pytest.fail(f"the marker `covers` names subcommands that have not succeeded in this trial: {missing}")

@@ -15,6 +15,7 @@ from pathlib import Path
 
 import processes
 import pytest
+import surroundings
 
 ENVIRONMENT = pytest.StashKey[dict[str, str]]()
 
@@ -81,11 +82,16 @@ def reports_of(item: pytest.Item) -> list[pytest.TestReport]:
     reports = [config.hook.pytest_report_from_serializable(config=config, data=json.loads(line)) for line in lines]
     if code != 0 or not reports or reports[-1].when != "teardown":
         why = f"the test's process has ended with {code} before its last report\n{said}"
-        reports = [pytest.TestReport(item.nodeid, item.location, {}, "failed", why, "call")]
+        folders = [Path(value) for report in reports for name, value in report.user_properties if name == "folder"]
+        logs = [log for folder in folders[:1] for log in surroundings.last_words(folder).items()]
+        reports = [pytest.TestReport(item.nodeid, item.location, {}, "failed", why, "call", sections=logs)]
     after = os.times()
     cpu = after.children_user + after.children_system - before.children_user - before.children_system
     for report in reports:
         report.nodeid = item.nodeid
+        # JSON has made lists of tuples.
+        if isinstance(report.longrepr, list):
+            report.longrepr = tuple(report.longrepr)
         report.user_properties = [*map(tuple, report.user_properties), ("cpu_seconds", round(cpu))]
     return reports
 

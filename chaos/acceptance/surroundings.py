@@ -17,6 +17,7 @@ BENCH = Path(os.environ.get("TERCET_BENCH") or TERCET.with_name("tercet-bench"))
 DATA = ROOT.parent / "shared/data"
 SAMPLES = DATA / "iso20022/samples"
 SCHEMAS = Path(os.environ.get("TERCET_ISO_SCHEMAS") or DATA / "iso20022/xsd").absolute()
+SCHEMA_NAMES = ["camt.053.001.08", "camt.054.001.08", "head.001.001.02", "pacs.002.001.10", "pacs.004.001.09", "pacs.008.001.08", "pacs.009.001.08"]
 # .ci/stages.sh knows a skip for want of them by these words.
 NO_DATA = "outside data is missing"
 
@@ -41,10 +42,12 @@ def skip_part(why: str) -> None:
 
 def has_data(path: Path) -> bool:
     """Whether a folder or file of other people is there. If it is not, the checks that need it are noted as skipped."""
+    if path.is_relative_to(SCHEMAS) and os.environ.get("TERCET_ISO_SCHEMAS"):
+        missing = [name for name in SCHEMA_NAMES if not (SCHEMAS / f"{name}.xsd").is_file()]
+        if missing:
+            raise FileNotFoundError(f"TERCET_ISO_SCHEMAS names {SCHEMAS}, which lacks the .xsd files of {', '.join(missing)}")
     if path.exists():
         return True
-    if path.is_relative_to(SCHEMAS) and os.environ.get("TERCET_ISO_SCHEMAS"):
-        raise FileNotFoundError(f"TERCET_ISO_SCHEMAS is set, but {path} is missing")
     skip_part(f"{NO_DATA}: {path}")
     return False
 
@@ -71,6 +74,8 @@ def last_words(folder: Path) -> dict[str, str]:
 
 
 def clear_folder(folder: Path, has_failed: bool) -> None:
-    """After a failure the nodes' logs stay, but not their segments, because the next trial needs the room."""
+    """After a failure the nodes' logs stay, but not their segments and ballast, because the next trial needs the room."""
+    for ballast in list(folder.rglob("BALLAST")) if has_failed else ():
+        ballast.unlink()
     for path in [path for path in folder.rglob("log") if path.is_dir()] if has_failed else [folder]:
         shutil.rmtree(path, ignore_errors=True)

@@ -15,7 +15,7 @@ from surroundings import ROOT, TERCET
 RUNNER = ["conftest", "harness", "isolation", "processes", "subcommands", "surroundings"]
 # It starts a node, and an orphan in a session of its own. No `with` ends them.
 BEGINNING = """
-import os, signal, subprocess
+import os, signal, subprocess, threading
 from pathlib import Path
 
 import pytest
@@ -50,7 +50,7 @@ class Copy:
         return subprocess.Popen(command, cwd=self.root, env=environment, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, process_group=0)
 
     def run(self):
-        process = self.start()
+        process = self.start("-v")
         said = process.communicate(timeout=5 * PATIENCE)[0]
         print(said)
         return process.returncode, said
@@ -96,6 +96,17 @@ def test_boasts(dir):
 def test_covers(dir):
     subprocess.run([TERCET, "man", dir], check=True)
 
+def trial(dir):
+    thread = threading.Thread(target=check_in_a_thread)
+    thread.start()
+    thread.join()
+
+def check_in_a_thread():
+    assert 6 * 7 == 43
+
+def trial_that_returns_its_verdict(dir):
+    return 1 == 2
+
 def test_skips(dir):
     skip("for a reason")
 
@@ -104,8 +115,10 @@ def test_skips_a_part(dir):
 """
     copy = Copy(dir, trials)
     code, said = copy.run()
-    assert code == pytest.ExitCode.TESTS_FAILED and "2 failed, 2 passed, 1 skipped" in said
-    assert "before its last report" in said and "have not succeeded in this trial: ['man']" in said
+    assert code == pytest.ExitCode.TESTS_FAILED and "4 failed, 2 passed, 1 skipped" in said
+    assert "assert (6 * 7) == 43" in said and "and not False" in said
+    assert "before its last report" in said and "serving clients" in said
+    assert "have not succeeded in this trial: ['man']" in said
     assert "\nSKIPPED trial_own.py::test_skips: for a reason\n" in said
     assert "\nSKIPPED trial_own.py::test_skips_a_part: outside data is missing: " in said
     assert copy.running() == []
