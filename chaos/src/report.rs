@@ -202,10 +202,11 @@ impl Acknowledgements {
     /// Each fault with the longest gap around it, and the number of terms in `led` that began.
     pub fn around(&self, faults: &[FaultSpan], led: &BTreeMap<u64, u64>) -> Vec<FaultReport> {
         let until = |fault: &FaultSpan| {
+            // A fault that begins and ends within this one cannot take over its aftermath.
             faults
                 .iter()
+                .filter(|other| other.begin > fault.begin && end_of_effect(other) > end_of_effect(fault))
                 .map(|other| other.begin)
-                .filter(|begin| *begin > fault.begin)
                 .min()
                 .unwrap_or(self.end)
                 .max(end_of_effect(fault).min(self.end))

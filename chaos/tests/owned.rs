@@ -35,6 +35,15 @@ fn what_a_finished_run_has_written_is_replaced_and_cleared() {
 }
 
 #[test]
+fn a_changed_file_stays_the_users_after_a_run_that_did_not_need_its_name() {
+    let dir = tempfile::tempdir().unwrap();
+    finished_run(dir.path());
+    fs::write(dir.path().join("report"), "ours: a report, with notes").unwrap();
+    OutputDir::claim(dir.path(), "program", &["log"], is_ours).unwrap().clear().unwrap();
+    assert_eq!(claim(dir.path()).unwrap_err().kind(), ErrorKind::AlreadyExists);
+}
+
+#[test]
 fn what_the_user_has_changed_since_is_refused() {
     let changes: [fn(&Path); 6] = [
         |dir| fs::write(dir.join("report"), "ours: a report, with notes").unwrap(),

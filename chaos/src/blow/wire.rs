@@ -139,25 +139,27 @@ impl Wire {
 
     /// Why the wire cannot hit the links that it names, whichever node leads. `None` if it can.
     pub(crate) fn flaw(&self, members: &Members) -> Option<String> {
-        let flaw_with = |leader: &Member| {
-            let leader = Some(leader);
-            let (left, right) = self.sides(members, leader);
-            // An end that both sides name belongs to the one that is resolved first, so a smaller party on the other side vanishes.
-            let vanishes = |party: &Party| {
-                let mut ends = members.endpoints();
-                ends.retain(|end| party.holds(*end, members, leader));
-                ends.len() < left.len() && ends.iter().all(|end| left.contains(end))
-            };
-            if self.right.iter().any(|party| !party.is_relative() && vanishes(party)) {
-                Some(
-                    "selects no link for a name that the first side contains; write the smaller side first, as in \"b <-> east\"",
-                )
-            } else {
-                (left.is_empty() || right.is_empty()).then_some("selects no link")
-            }
-        };
-        let flaws: Option<Vec<&str>> = members.iter().map(flaw_with).collect();
+        let flaws: Option<Vec<&str>> =
+            members.iter().map(|leader| self.flaw_with(members, Some(leader))).collect();
         flaws?.first().map(|flaw| (*flaw).to_owned())
+    }
+
+    /// The same while this node leads.
+    pub(crate) fn flaw_with(&self, members: &Members, leader: Option<&Member>) -> Option<&'static str> {
+        let (left, right) = self.sides(members, leader);
+        // An end that both sides name belongs to the one that is resolved first, so a smaller party on the other side vanishes.
+        let vanishes = |party: &Party| {
+            let mut ends = members.endpoints();
+            ends.retain(|end| party.holds(*end, members, leader));
+            ends.len() < left.len() && ends.iter().all(|end| left.contains(end))
+        };
+        if self.right.iter().any(|party| !party.is_relative() && vanishes(party)) {
+            Some(
+                "selects no link for a name that the first side contains; write the smaller side first, as in \"b <-> east\"",
+            )
+        } else {
+            (left.is_empty() || right.is_empty()).then_some("selects no link")
+        }
     }
 
     /// The ordered pairs of ends whose links are hit.

@@ -18,6 +18,8 @@ pub struct Checked {
     pub entries: usize,
     /// The nodes whose final logs were compared.
     pub replicas: BTreeSet<String>,
+    /// The nodes that a final log declares wiped, and so excuses.
+    pub gone: BTreeSet<String>,
     /// The number of nodes that the history or a final log names.
     pub nodes: usize,
     /// Whether the header says where the nodes stand. Otherwise placement is not judged.
@@ -33,6 +35,7 @@ impl Checked {
             entries: finals.first().map_or(0, |log| log.entries.len()),
             nodes: known_nodes(history).union(&replicas).count(),
             replicas: replicas.into_iter().map(str::to_owned).collect(),
+            gone: finals.iter().flat_map(|log| &log.gone).cloned().collect(),
             placement: !history.header.places.is_empty(),
         }
     }
@@ -40,12 +43,15 @@ impl Checked {
 
 impl fmt::Display for Checked {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { operations, entries, replicas, nodes, placement } = self;
+        let Self { operations, entries, replicas, gone, nodes, placement } = self;
         write!(
             f,
             "{operations} operations against {entries} entries on {} of {nodes} replicas",
             replicas.len()
         )?;
+        if !gone.is_empty() {
+            write!(f, "; declared gone: {}", gone.iter().map(String::as_str).collect::<Vec<_>>().join(", "))?;
+        }
         if !placement {
             f.write_str("; not the placement, because the header has no `places`")?;
         }

@@ -48,7 +48,7 @@ pub(super) async fn aim(
     let Some((hit, pairs)) = select(&step.target, members, leader, &cluster.gone()) else {
         let leads = leader.map(|leader| format!(" while {} leads", leader.name)).unwrap_or_default();
         return Err(ClusterError::Harness(format!(
-            "fault {number} selects no remaining node or link{leads}"
+            "fault {number} selects no remaining node or link for one of its names{leads}"
         )));
     };
     let what = describe(step, grey, &hit, members, leader);
@@ -69,7 +69,7 @@ fn select(
             let before = pairs.len();
             let all = wire.pairs(members, leader).into_iter();
             pairs.extend(all.filter(|(from, to)| !is_gone(*from) && !is_gone(*to)));
-            if pairs.len() == before {
+            if pairs.len() == before || wire.flaw_with(members, leader).is_some() {
                 return None;
             }
         }
@@ -157,6 +157,7 @@ mod tests {
             (links(&["leader <-> others"]), Some((0, 4))),
             (links(&["leader <-> b1"]), None),
             (links(&["b <-> c", "b <-> leader"]), None),
+            (links(&["east <-> leader, c"]), None),
             (links(&["a <-> c"]), None),
         ];
         for (target, expected) in cases {

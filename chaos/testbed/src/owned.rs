@@ -87,13 +87,20 @@ impl OutputDir {
     /// The system returned an error.
     pub fn clear(&self) -> io::Result<()> {
         let mut record = self.record();
+        let mut changed = Vec::new();
         for entry in record.iter() {
             let path = self.dir.join(&entry.name);
-            if exists(&path)? && is_own(&record, &entry.name, &path, self.recognise)? {
+            if !exists(&path)? {
+                continue;
+            }
+            if is_own(&record, &entry.name, &path, self.recognise)? {
                 delete(&path)?;
+            } else {
+                // Without its entry, a later run could recognise it as its own again.
+                changed.push(entry.clone());
             }
         }
-        record.clear();
+        *record = changed;
         self.save(&record)
     }
 

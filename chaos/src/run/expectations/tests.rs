@@ -185,6 +185,15 @@ fn the_next_step_does_not_hide_the_effect_of_a_wipe() {
 }
 
 #[test]
+fn a_short_fault_within_a_long_one_does_not_hide_the_election_that_follows() {
+    let short = "[[steps]]\nat = '3s'\nfault = 'pause'\nnode = 'c1'\nfor = '100ms'";
+    let scenario = format!("{}\n{short}", kill("leader_changes_at_most = 0"));
+    let run = || steady().fault(2, 3_000, Some(3_100));
+    run().assert(&scenario, "");
+    run().leader(6_500, "b1").assert(&scenario, "the leader changed 1 times");
+}
+
+#[test]
 fn leadership_moves() {
     let scenario = kill("leader_moves_within = '1s'");
     steady().leader(2_500, "b1").assert(&scenario, "");
