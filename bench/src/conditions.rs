@@ -47,7 +47,7 @@ impl Conditions {
         let (answering, members) = (self.answering.len(), self.answering.len() + self.absent.len());
         let absent = listed(&self.absent);
         (!self.absent.is_empty())
-            .then(|| format!("only {answering} of {members} members answered throughout; {absent} did not"))
+            .then(|| format!("only {answering} of {members} members took part throughout; {absent} did not"))
     }
 
     /// Every way in which these conditions differ from those of a healthy cluster, in words.
@@ -82,7 +82,7 @@ mod tests {
         assert_eq!(Conditions::of_all([&healthy, &healthy]).deviations(), [""; 0]);
         assert_eq!(
             Conditions::of_all([&healthy, &case("b1 c1", "a1", "b1")]).deviations(),
-            ["only 2 of 3 members answered throughout; a1 did not", "the leader changed: a1, then b1"]
+            ["only 2 of 3 members took part throughout; a1 did not", "the leader changed: a1, then b1"]
         );
     }
 }

@@ -117,7 +117,12 @@ pub(crate) fn broken(figures: &CaseFigures, p99_limit_ms: f64, read_share: f64) 
     if figures.latency.p99_us > p99_limit_ms * 1e3 {
         return Some(format!("p99 is above {p99_limit_ms} ms"));
     }
-    (figures.appends_per_second < due * KEPT_UP)
+    if figures.reads.is_some_and(|reads| reads.p99_us > p99_limit_ms * 1e3) {
+        return Some(format!("the p99 of reads is above {p99_limit_ms} ms"));
+    }
+    // At a low rate, one request that is due just outside the measured time makes a large share.
+    let one_more = figures.appends_per_second / figures.latency.count.max(1) as f64;
+    (figures.appends_per_second < (due * KEPT_UP).min(due - one_more))
         .then(|| format!("{:.0} appends/s of {due:.0} were answered in time", figures.appends_per_second))
 }
 
@@ -177,7 +182,8 @@ pub(crate) fn figures(args: &SweepArgs) -> Result<Kept<Report>> {
             note(&format!("{rate:.0}/s: p50 {:.0} us, p99 {:.0} us", latency.p50_us, latency.p99_us));
             figures.too_high = args.too_high(&figures).filter(|_| figures.stopped.is_none());
             search.learn(rate, figures.too_high.is_none());
-            let (goes_on, is_answered) = (failures::ensure_not_stopped(&figures), figures.latency.count > 0);
+            let goes_on = failures::ensure_not_stopped(&figures);
+            let is_answered = figures.latency.count > 0 || figures.reads.is_some();
             Report::add(&mut report, bed, &args.work, figures);
             goes_on?;
             if !is_answered {
@@ -199,6 +205,27 @@ pub(crate) fn figures(args: &SweepArgs) -> Result<Kept<Report>> {
 mod tests {
     use super::*;
     use crate::figures::Latency;
+
+    #[test]
+    fn reads_count_against_the_limit_and_one_missing_request_is_no_shortfall() {
+        let latency = |count, p99_us| Latency { count, p50_us: 1.0, p99_us, p999_us: p99_us, max_us: p99_us };
+        // The rate that was due, the seconds, the appends that were answered, and the p99 of reads.
+        for (due, seconds, count, reads_us, is_broken) in [
+            (100.0, 2.0, 200_u32, 900.0, false),
+            (100.0, 2.0, 200, 1_100.0, true),
+            (100.0, 2.0, 180, 900.0, true),
+            (1.0, 1.5, 1, 900.0, false),
+            (1.0, 4.0, 2, 900.0, true),
+            (1.0, 4.0, 0, 900.0, true),
+        ] {
+            let figures = CaseFigures {
+                appends_per_second: f64::from(count) / seconds,
+                reads: Some(latency(1, reads_us)),
+                ..CaseFigures::of_open_loop(due, latency(u64::from(count), 1.0))
+            };
+            assert_eq!(broken(&figures, 1.0, 0.0).is_some(), is_broken, "{due}/s, {count} in {seconds} s");
+        }
+    }
 
     #[test]
     fn the_last_line_says_whether_the_limit_was_found() {

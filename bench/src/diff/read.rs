@@ -72,7 +72,10 @@ fn of_conditions(seen: &Conditions) -> Settings {
         return Settings::default();
     }
     Settings::default()
-        .with("answering", listed(&seen.answering))
+        .with(
+            "answering",
+            if seen.answering.is_empty() { "none".to_owned() } else { listed(&seen.answering) },
+        )
         .with("leader", seen.leaders.join(", then "))
         .with("nodes' version", listed(&seen.versions))
 }

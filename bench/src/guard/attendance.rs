@@ -15,7 +15,7 @@ use crate::load::Receipts;
 /// A leader that has not heard a member for longer has lost it.
 const LOST_AFTER_MS: u64 = 2_000;
 /// Contact within this time shows that a member which does not answer this program is alive.
-const FRESH_MS: u64 = 500;
+pub(super) const FRESH_MS: u64 = 500;
 
 /// What the statuses of one case have shown so far.
 pub(super) struct Attendance {
@@ -59,7 +59,6 @@ impl Attendance {
         if let Some(status) = &status {
             let process = (status.incarnation, status.start);
             if *self.processes.entry(member).or_insert(process) != process {
-                self.absent.extend(self.members.get(member).map(|(_, name)| name.clone()));
                 self.learn_ended(member);
             }
             let led = status.groups.iter().filter(|group| group.group == 0 && !group.leader.is_empty());
@@ -86,7 +85,10 @@ impl Attendance {
 
     /// Records that the member's process has ended: it has restarted, or refuses connections.
     pub(super) fn learn_ended(&mut self, member: usize) {
-        self.ended.extend(self.members.get(member).map(|(_, name)| name.clone()));
+        let name = self.members.get(member).map(|(_, name)| name.clone());
+        // One that has never answered may only be behind a firewall.
+        self.absent.extend(name.clone().filter(|_| self.processes.contains_key(&member)));
+        self.ended.extend(name);
     }
 
     /// Whether this member is absent and still does not answer.
@@ -173,6 +175,16 @@ mod tests {
             let is_lost = ["killed", "restarted"].contains(&what);
             assert_eq!(found, [is_absent, is_absent, is_lost], "{what}");
             assert!(seen.answering.contains("a1"), "{what}");
+        }
+    }
+
+    #[test]
+    fn a_member_that_ends_is_absent_before_the_leader_misses_it() {
+        for (at_start, is_absent) in [(follower(1), true), (None, false)] {
+            let mut attendance = attendance(leader(Some(5)), at_start);
+            attendance.learn_ended(1);
+            attendance.learn(1, None);
+            assert_eq!(attendance.conditions(Receipts::default()).absent.contains("b1"), is_absent);
         }
     }
 

@@ -40,10 +40,27 @@ pub(super) fn obstacle(statuses: &Statuses) -> Option<String> {
     if groups(statuses).next().is_none() {
         return unknown();
     }
-    by_leader(statuses).find_map(|(_, geo)| match geo {
+    let reported = by_leader(statuses).find_map(|(_, geo)| match geo {
         None => unknown(),
         Some(geo) if geo.degraded => Some(DEGRADED.to_owned()),
         Some(geo) => (!geo.unreachable.is_empty()).then(|| geo.unreachable.clone()),
+    });
+    reported.or_else(|| unheard_site(statuses))
+}
+
+/// A new leader reports class `geo` as reachable for a while, even if no other site has answered it.
+fn unheard_site(statuses: &Statuses) -> Option<String> {
+    statuses.iter().flatten().find_map(|node| {
+        let is_near =
+            |id| statuses.iter().flatten().any(|other| other.node_id == id && other.site == node.site);
+        let hears_none = |group: &v1::GroupStatus| {
+            let mut far = group.replicas.iter().filter(|replica| !is_near(replica.node_id)).peekable();
+            far.peek().is_some() && far.all(|replica| replica.last_contact_ms.is_none())
+        };
+        let is_alone = node.groups.iter().filter(|group| group.role == "leader").any(hears_none);
+        is_alone.then(|| {
+            format!("class geo cannot be reached: no other site has answered the leader {}", node.node)
+        })
     })
 }
 
@@ -133,6 +150,16 @@ mod tests {
             assert_eq!(obstacle(&statuses).is_none(), begins, "row {row}");
             assert_eq!(danger(&statuses, &case, Some(1_000)).is_none(), goes_on, "row {row}");
             assert_eq!(adaptive_groups(&statuses).is_empty(), regime == "required", "row {row}");
+        }
+    }
+
+    #[test]
+    fn no_load_of_class_geo_begins_before_a_new_leader_has_heard_the_other_site() {
+        for (last_contact_ms, begins) in [(None, false), (Some(30), true)] {
+            let mut statuses = leader("adaptive", |_| ());
+            let remote = v1::ReplicaStatus { node_id: 5, last_contact_ms, ..Default::default() };
+            statuses[1].as_mut().unwrap().groups[1].replicas = vec![remote];
+            assert_eq!(obstacle(&statuses).is_none(), begins);
         }
     }
 

@@ -11,6 +11,7 @@ use tercet_proto::client::{Client, ClientOptions};
 use tercet_proto::topology::Topology;
 use tercet_proto::v1;
 
+use super::attendance::FRESH_MS;
 use crate::WrongUsage;
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
@@ -96,11 +97,13 @@ impl Members {
 
     /// The current status of every member.
     pub(super) async fn statuses(&self) -> Vec<Option<v1::NodeStatus>> {
+        let conclusive = tokio::time::Instant::now() + Duration::from_millis(2 * FRESH_MS);
         let first = join_all(self.iter().map(|member| self.status(member))).await;
         if first.iter().all(Option::is_some) {
             return first;
         }
-        // While a silent member's call ran into its timeout, the other answers have become stale.
+        // The others are asked again once they can have missed a member that has only just died.
+        tokio::time::sleep_until(conclusive).await;
         let again = self.iter().zip(first).map(async |(member, first)| match first {
             Some(_) => self.status(member).await,
             None => None,
