@@ -262,7 +262,7 @@ def roles_and_a_takeover(dir):
         assert desk.rows("calendar", "run", file, *timer, node="c1")[-1]["date"] == day(0)
 
 
-@pytest.mark.long
+@pytest.mark.covers("calendar run", "day cut")
 def trial(dir):
     subprocess.run([TERCET, "calendar", "check", ROOT / "node/deploy/calendar.toml"], check=True, capture_output=True)
     with Cluster(dir, groups=2, start=False) as cluster:

@@ -272,7 +272,7 @@ def restore(dir):
         j.check()
 
 
-@pytest.mark.long
+@pytest.mark.covers("deliver", "reverse", "settle correct", "settle retract")
 def trial(dir):
     with Cluster(dir / "cluster", rtt_ms={"a-b": 1.0, "a-c": 10.0, "b-c": 10.0}) as cluster:
         a_day(cluster["a1"], dir)

@@ -186,6 +186,7 @@ def lost_city(home, cluster):
 
 
 @pytest.mark.patient
+@pytest.mark.covers("migrate", "epoch restore", "archive repair", "backup run", "restore plan", "restore run", "restore drill")
 def trial(dir):
     home = Home(dir)
     try:

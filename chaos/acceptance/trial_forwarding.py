@@ -101,6 +101,7 @@ def every_element(node, dir):
 
 
 @pytest.mark.long
+@pytest.mark.covers("deliver")
 def trial(dir):
     if not has_data(SCHEMAS):
         skip(f"{NO_DATA}: {SCHEMAS}")

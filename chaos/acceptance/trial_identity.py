@@ -7,6 +7,7 @@ stayed behind for ever while its leader believed it had everything; a copy that 
 import shutil
 import time
 
+import pytest
 from harness import NODES, Cluster, Refused, run, wait_for
 
 DIRECTORY, STOPPED = 78, 70
@@ -130,6 +131,7 @@ def appended(cluster, key):
         return None
 
 
+@pytest.mark.covers("member replace")
 def trial(dir):
     with Cluster(dir) as cluster:
         client = cluster.leader().client

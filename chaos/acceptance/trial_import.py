@@ -299,6 +299,7 @@ def killed_and_repeated(cluster: Any) -> None:
 
 
 @pytest.mark.patient
+@pytest.mark.covers("import")
 def trial(dir: Path) -> None:
     with Cluster(dir, start=False) as cluster:
         for node in cluster:

@@ -62,7 +62,7 @@ def killed_at_each_step(endpoint):
             return steps
 
 
-@pytest.mark.long
+@pytest.mark.covers("rejoin", "failback")
 def trial(dir):
     lines = [("c1", name) for name in CITY] + [(name, "c1") for name in CITY]
     with Cluster(dir / "back", lines=lines, groups=2, rtt_ms={"a-b": 1.0, "a-c": 10.0, "b-c": 10.0}) as cluster:

@@ -113,7 +113,7 @@ def refused_directories(dir, remote, position):
     assert not ended and str(later) in said and "epoch 2" in said, said
 
 
-@pytest.mark.long
+@pytest.mark.covers("salvage")
 def trial(dir):
     lines = [(name, "c1") for name in CITY] + [("c1", name) for name in CITY]
     with Cluster(dir / "city", groups=2, tail=ADAPTIVE, lines=lines, rtt_ms={"a-b": 1.0, "a-c": 10.0, "b-c": 10.0}) as cluster:

@@ -273,6 +273,7 @@ def takeover(cluster: Any, dir: Path) -> None:
 
 
 @pytest.mark.patient
+@pytest.mark.covers("settle prepare", "settle final", "hold post", "hold void")
 def trial(dir: Path) -> None:
     with Cluster(dir / "cluster", rtt_ms={"a-b": 1.0, "a-c": 10.0, "b-c": 10.0}) as cluster:
         for story in (second_day, what_needs_anyway, payouts_add_up, many_and_odd, amendments_and_fates):

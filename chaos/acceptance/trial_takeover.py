@@ -17,6 +17,7 @@ import threading
 import time
 
 import grpc
+import pytest
 from grpc_health.v1 import health_pb2, health_pb2_grpc
 
 from harness import ROOT, TERCET, Client, Cluster, Refused, run, wait_for
@@ -252,6 +253,7 @@ def cut_off(dir):
         return f"the city was fenced {took:.1f} s after the lines had healed"
 
 
+@pytest.mark.covers("takeover")
 def trial(dir, entries=0):
     said = lost(dir, entries)
     return said if entries else f"{said}; {cut_off(dir)}"
