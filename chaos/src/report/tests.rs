@@ -32,8 +32,12 @@ fn each_fault_is_charged_until_the_next_begins() {
 #[test]
 fn a_fault_is_charged_as_long_as_it_lasts_although_another_begins() {
     let fault = |fault, begin, end| FaultSpan { fault, what: String::new(), begin, end: Some(end) };
-    let reports = acknowledgements().around(&[fault(1, 11, 105), fault(2, 12, 14)], &[(2, 40)].into());
-    assert_eq!((reports[0].rto_ms * 1e6, reports[0].leader_changes), (80.0, 1));
+    // A fault that outlasts the first takes over at its end. One that ends earlier takes over nothing.
+    for (second_ends, gap) in [(200, 80.0), (14, 190.0)] {
+        let faults = [fault(1, 11, 105), fault(2, 12, second_ends)];
+        let reports = acknowledgements().around(&faults, &[(2, 40)].into());
+        assert_eq!((reports[0].rto_ms * 1e6, reports[0].leader_changes), (gap, 1));
+    }
 }
 
 #[test]
