@@ -406,7 +406,10 @@ class Node:
         self.process.send_signal(signal.SIGTERM)
 
     def pause(self):
+        """Returns when it has stopped. Its other threads go on until the one that takes the signal gets a core."""
         self.process.send_signal(signal.SIGSTOP)
+        has_stopped = lambda: not self.is_running() or os.waitid(os.P_PID, self.pid, os.WSTOPPED | os.WEXITED | os.WNOHANG | os.WNOWAIT)
+        wait_for(f"{self.name} has stopped", has_stopped, pause=0.001)
 
     def resume(self):
         self.process.send_signal(signal.SIGCONT)
