@@ -19,9 +19,7 @@ MAIN = {
     "geo-remote-lost",  # G6
     "whole-story",  # G7, with TLS
     "disk-full",  # G9
-    "far-behind",
     "replace-wiped",
-    "halves",
 }
 SCENARIOS = {path.stem: path for path in sorted((ROOT / "chaos/scenarios").glob("*.toml"))}
 assert MAIN <= SCENARIOS.keys()

@@ -65,7 +65,7 @@ def one_of_two_stores_is_set_back(cluster, north):
 
 
 @pytest.mark.patient
-@pytest.mark.covers("backup prune")
+@pytest.mark.covers("backup verify", "backup prune")
 def trial(dir):
     with Cluster(dir, rtt_ms=PATIENT, start=False) as cluster:
         cluster.start(env={"TERCET_TEST_CLOCK_SKEW_MS": str(-1_000 * YEAR)})

@@ -102,6 +102,7 @@ def heal(cluster: Cluster, node: Node, damage: Callable[[Path], None], first: Re
     assert not list(node.dir.glob("tables/*/*.bad")) and not table.exists()
 
 
+@pytest.mark.long
 @pytest.mark.patient
 @on_a_steady_disk
 def trial(dir: Path) -> str:

@@ -155,7 +155,6 @@ def salvage(cluster, backup, restores):
 
 
 @pytest.mark.patient
-@pytest.mark.covers("backup verify")
 def trial(dir):
     lines = [(name, "c1") for name in CITY] + [("c1", name) for name in CITY]
     with Cluster(dir / "city", groups=2, lines=lines) as cluster:

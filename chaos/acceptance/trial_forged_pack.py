@@ -284,6 +284,7 @@ def laid_out_otherwise(name, data):
     return json.dumps(json.loads(data), sort_keys=True).encode() if name.endswith(".json") else data
 
 
+@pytest.mark.long
 @pytest.mark.patient
 def trial(dir, seed=1, share=0.1):
     with Cluster(dir / "cluster") as cluster:
