@@ -71,15 +71,20 @@ released_cases() {
     [ "$1" = d48d819 ] || printf -- '--case=%s\n' foreign-answer slow-callbacks
 }
 
+# unpack_clients COMMIT: puts its folder proto into $scratch/clients-COMMIT. If the history lacks it, it skips and returns 1.
+unpack_clients() {
+    if ! git cat-file -e "$1^{commit}" 2> /dev/null; then
+        skip "the clients of $1: the git history lacks it"
+        return 1
+    fi
+    mkdir "$scratch/clients-$1"
+    git archive "$1" proto | tar -x -C "$scratch/clients-$1" || fail "$1 cannot be unpacked"
+}
+
 # released_python_client COMMIT: the client of this commit passes the conformance suite against today's nodes.
 released_python_client() {
-    local cases source=$scratch/client-$1
-    if ! git cat-file -e "$1:proto/clients/python" 2> /dev/null; then
-        skip "the Python client of $1: the git history lacks it"
-        return 0
-    fi
-    mkdir "$source"
-    git archive "$1" proto | tar -x -C "$source"
+    local cases source=$scratch/clients-$1
+    unpack_clients "$1" || return 0
     "$python" -m pip -q --disable-pip-version-check install --no-deps --target "$source/site" "$source/proto/clients/python"
     mapfile -t cases < <(released_cases "$1")
     PYTHONPATH=$source/site suite "python-$1" 0 "${cases[@]}" -- "$python" "$source/proto/clients/python/adapter.py"
@@ -87,13 +92,8 @@ released_python_client() {
 
 # released_java_client COMMIT: the same for Java.
 released_java_client() {
-    local cases source=$scratch/java-$1
-    if ! git cat-file -e "$1^{commit}" 2> /dev/null; then
-        skip "the Java client of $1: the git history lacks it"
-        return 0
-    fi
-    mkdir "$source"
-    git archive "$1" proto | tar -x -C "$source"
+    local cases source=$scratch/clients-$1
+    unpack_clients "$1" || return 0
     build_java_in "$source/proto/clients/java" -DskipTests package
     mapfile -t cases < <(released_cases "$1")
     suite "java-$1" 0 "${cases[@]}" -- "$source/proto/clients/java/run" -XX:TieredStopAtLevel=1 Adapter
