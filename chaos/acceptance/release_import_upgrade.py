@@ -16,6 +16,7 @@ from harness import TERCET, Cluster, run
 from payment_banks import Banks, days_after, has_ids
 from payment_forms import BANKS, CUSTOMER, MEMBER_IDS, RETURN, Sheet, xml_file
 from payment_oracle import ACCEPTED, Journal, demand
+from versions import speaks
 
 RELEASED = Path(os.environ.get("TERCET_RELEASED_BIN", ""))
 # The forms that the released import books rightly.
@@ -26,6 +27,9 @@ class ReturningBanks(Banks):
     """They return parts of one payment day after day. Without RtrId, MsgId and position tell those apart, so these MsgIds are not reused."""
 
     def message_id(self, line):
+        # A bank does not reuse a MsgId under its other name.
+        if line.payer == MEMBER_IDS[BANKS[0]] and line.kind != RETURN:
+            return self.next_id("MN", line.payer)
         return self.next_id("MR", line.payer) if line.kind == RETURN else super().message_id(line)
 
 
@@ -45,7 +49,9 @@ class Upgrade:
         self.banks.forms.has_member_ids = self.has_aliases and program != RELEASED
 
     def misread(self):
-        """Messages that today's import reads otherwise. Their lines say what the released one books: it pays the creditor's bank."""
+        """Messages that today's import reads otherwise. Their lines say what release 0.2.0 books: it pays the creditor's bank."""
+        if speaks(RELEASED) > 2:
+            return []
         announced = self.banks.message(self.banks.batch(kind=CUSTOMER), route="direct", method="COVE")
         routed = self.banks.message(self.banks.batch(kind=CUSTOMER, payer=BANKS[0], payee=BANKS[1]), route="direct")
         xml = routed.xml.replace("<Dbtr>", self.banks.forms.agent("IntrmyAgt1", BANKS[2]) + "<Dbtr>")
