@@ -100,8 +100,8 @@ mod tests {
     use super::*;
     use crate::diff::figure::Verdict;
 
-    /// Regression: the answers of an open loop are as many as were due and hardly vary, and their spread was taken for the p50, too. So
-    /// 3.02 against 3.10 ms was WORSE, and so was a throughput of 1.00 times the other.
+    /// An open loop's answers are as many as were due and hardly vary, so their spread says nothing about that of the p50. Neither
+    /// 3.02 against 3.10 ms nor an equal throughput is WORSE.
     #[test]
     fn the_p50_of_an_open_loop_has_its_own_spread() {
         let run = |entries_per_second, p50s_us: [f64; 4]| {

@@ -113,10 +113,10 @@ mod tests {
             (figure(100.0, true, 0.05, 80.0), figure(106.0, true, 0.05, 80.0), Verdict::Noise),
             (figure(100.0, true, 0.05, 100.0), figure(120.0, true, 0.05, 80.0), Verdict::Disk),
             (figure(100.0, false, 0.05, 80.0), figure(120.0, false, 0.05, 100.0), Verdict::Disk),
-            // Regression: what became better on a slower disk was marked as the disk's doing.
+            // A slower disk does not explain an improvement.
             (figure(100.0, true, 0.05, 80.0), figure(120.0, true, 0.05, 240.0), Verdict::Better),
             (figure(100.0, false, 0.05, 240.0), figure(120.0, false, 0.05, 80.0), Verdict::Worse),
-            // Regression: a fall is never larger than 100 %, so a disk of half the speed explained all of them.
+            // A disk of half the speed does not explain a fall to a thousandth.
             (figure(1e5, true, 0.05, 80.0), figure(100.0, true, 0.05, 184.0), Verdict::Worse),
             (figure(1e5, true, 0.05, 80.0), figure(0.0, true, 0.05, 184.0), Verdict::Worse),
             // A disk that was not measured, or has hardly changed, explains nothing.
