@@ -2,6 +2,10 @@
 //!
 //! Invariant: a group's leader is the node that claims to lead in the highest epoch and term.
 
+mod weaknesses;
+
+#[doc(hidden)]
+pub use self::weaknesses::{Weakness, WeaknessKind, reaches, weaknesses};
 use crate::v1;
 
 /// A node of the topology with its answer.
@@ -141,6 +145,9 @@ pub fn warnings(views: &[NodeView]) -> Vec<String> {
             }
         }
     }
+    // A node's own warnings name its lost records.
+    let unnamed = weaknesses(views).into_iter().filter(|found| found.kind != WeaknessKind::LostRecords);
+    warnings.extend(unnamed.map(|found| format!("{}: it {}", found.node, found.message)));
     if cluster_ids.len() > 1 {
         warnings.push(format!(
             "the nodes belong to {} clusters: {}",

@@ -376,6 +376,12 @@ impl SegmentLog {
         self.0.shared.stats()
     }
 
+    /// How long a flush takes at present: the median of the last three.
+    #[doc(hidden)]
+    pub fn flush_time(&self) -> std::time::Duration {
+        std::time::Duration::from_micros(self.0.shared.lock().counters.recent_us())
+    }
+
     /// The number of the newest durable batch. It never decreases while the log is open.
     pub fn durable_batch(&self) -> u64 {
         self.0.shared.lock().durable_batch

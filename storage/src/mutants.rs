@@ -93,6 +93,14 @@ mutants! {
     CopyOfOlderEpoch "copy-of-older-epoch": "a copy is installed although its offer is of an older epoch",
     FollowerLeftWaiting "follower-left-waiting": "a leader waits for a unit that its follower does not need",
     SafeTailAsCity "safe-tail-as-city": "a safe tail shows what any other reader is shown",
+    OldAnswersConfirm "old-answers-confirm": "answers that arrive during a read confirm it, however old their requests are",
+    HeartbeatVoteUnchecked "heartbeat-vote-unchecked": "the quick answer to a heartbeat does not compare the vote",
+    VoteDeadlineFixed "vote-deadline-fixed": "a vote counts only if it is stored and answered within the election time-out",
+    GeoKeepsTurn "geo-keeps-turn": "a large request keeps its turn while it waits for the remote site",
+    LinksIgnored "links-ignored": "a forecast assumes that the remaining voters reach each other",
+    WatermarkUnrecorded "watermark-unrecorded": "an idle leader does not record which entries have reached every site",
+    FiltersMismatched "filters-mismatched": "an append to a missing journal shifts the filters' answers for the keys behind it",
+    LevelSkippedInBundle "level-skipped-in-bundle": "a request with net limits skips the check of the level behind a plain one",
 }
 
 #[cfg(feature = "mutants")]

@@ -209,6 +209,9 @@ impl<'a> Health<'a> {
             Service::BudgetSpent => lang.t("The budget of class geo is spent.", "异地级降级额度已用尽。"),
             Service::LeaderUnseen => lang.t("Other nodes still follow it.", "其他节点仍在跟随该主节点。"),
             Service::NoLeader => lang.t("The nodes have not elected a leader yet.", "各节点尚未选出主节点。"),
+            Service::DeadLink => {
+                lang.t("The remaining nodes do not reach each other.", "剩余节点之间无法互通。")
+            }
             Service::Unreachable | Service::LeaderDisk | Service::Disputed => {
                 lang.t("The leader cannot store entries safely.", "主节点无法安全写入分录。")
             }

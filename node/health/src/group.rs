@@ -1,12 +1,13 @@
 //! What becomes of each class of payments in one group, now or without some nodes.
 //!
 //! Invariants: that a class is refused now is the leader's word, or the word of nodes that have no leader; no loss makes a class better off;
-//! while the members change, the old and the new voters must each hold a class.
+//! while the members change, the old and the new voters must each hold a class; if the leader is lost, the remaining voters count only as
+//! far as they reach each other.
 
 use std::collections::BTreeSet;
 use std::fmt;
 
-use tercet_ledger::placement::{Class, Voter, is_reachable};
+use tercet_ledger::placement::{Class, Voter, electable, is_reachable};
 use tercet_proto::v1;
 use tercet_proto::views::{self, NodeState, NodeView};
 
@@ -15,6 +16,9 @@ use crate::member::{Earlier, Member, State, contact_timeout_ms, has_no_room, is_
 
 /// A class whose oldest unplaced entry has waited this long is as good as refused: callers give up.
 const STALLED_MS: u64 = 10_000;
+
+/// A forecast does not count on a voter whose flushes take this long. An election takes ten of them, and callers give up before that.
+const UNFIT_FLUSH_US: u64 = 1_000_000;
 
 /// What becomes of payments of one class, from the best to the worst.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -39,6 +43,8 @@ pub enum Service {
     Stalled,
     /// Too few voters, zones or sites take entries.
     Unreachable,
+    /// After a loss, the remaining voters would be enough if they reached each other.
+    DeadLink,
     /// The leader's disk is full or stalled; after a loss, that of a voter that may be elected.
     LeaderDisk,
     /// No majority holds the leader's entries.
@@ -87,6 +93,7 @@ impl Service {
             }
             Self::Stalled => ("stalled", "not acknowledged: a voter that is needed stays far behind"),
             Self::Unreachable => ("unreachable", "refused: too few voters, zones or sites take entries"),
+            Self::DeadLink => ("dead_link", "refused: the remaining voters do not reach each other"),
             Self::LeaderDisk => ("leader_disk", "refused: the leader's disk is full or stalled"),
             Self::Disputed => ("replicas_differ", "refused: the replicas hold different entries"),
             Self::NoLeader => ("no_leader", "refused: a majority answers, but has no leader"),
@@ -117,6 +124,10 @@ pub struct Group {
     /// The voters, or the old and the new ones. None: they are not known.
     halves: Option<Vec<Vec<Voter>>>,
     is_alone: bool,
+    /// The pairs of members of which the first does not reach the second.
+    dead_links: BTreeSet<(u64, u64)>,
+    /// The members whose disks are too slow to count on after a loss.
+    unfit_disks: BTreeSet<u64>,
     /// Whether class geo goes on without the remote site, before callers give up.
     may_degrade: bool,
     /// By the leader's word, and without regard to members that are behind.
@@ -148,6 +159,8 @@ impl Group {
                 contact_timeout_ms,
                 halves: None,
                 is_alone: false,
+                dead_links: BTreeSet::new(),
+                unfit_disks: BTreeSet::new(),
                 may_degrade: false,
                 city: service,
                 geo: service,
@@ -169,8 +182,14 @@ impl Group {
         let is_joint = !(leader.joining_ids.is_empty() && leader.leaving_ids.is_empty());
         // Release 0.2.0 only says that there are two halves.
         let is_changing = is_joint || leader.message.starts_with("the members change");
+        let ids = || leader.replicas.iter().map(|replica| replica.node_id);
+        let links = ids().flat_map(|from| ids().map(move |to| (from, to)));
+        let is_unfit =
+            |view: &&NodeView| view.status.as_ref().is_ok_and(|status| status.flush_us >= UNFIT_FLUSH_US);
         Self {
             number,
+            dead_links: links.filter(|(from, to)| !views::reaches(views, *from, *to)).collect(),
+            unfit_disks: views.iter().filter(is_unfit).map(|view| view.info.id).collect(),
             leader: Some(name.to_owned()),
             members: leader
                 .replicas
@@ -213,10 +232,14 @@ impl Group {
         let Some(halves) = &self.halves else {
             return if is_hit && self.leader.is_some() { now.max(Service::VotersUnknown) } else { now };
         };
+        let unreliable = if is_hit { lost | &self.unfit_disks } else { lost.clone() };
         let needed = |class| match () {
-            () if self.holds(halves, class, lost, State::CaughtUp) => Service::Accepted,
+            () if self.works(halves, class, (lost, &unreliable), State::CaughtUp) => Service::Accepted,
             () if class == Class::Geo && self.may_degrade => Service::AsCity,
-            () if !is_hit || self.holds(halves, class, lost, State::Behind(u64::MAX)) => Service::Delayed,
+            () if !is_hit || self.works(halves, class, (lost, lost), State::Behind(u64::MAX)) => {
+                Service::Delayed
+            }
+            () if self.holds(halves, class, lost, State::Behind(u64::MAX)) => Service::DeadLink,
             () => Service::Unreachable,
         };
         match now.max(needed(Class::City)).max(needed(class)) {
@@ -227,12 +250,40 @@ impl Group {
         }
     }
 
+    fn lost_leader(&self, lost: &BTreeSet<u64>) -> Option<&Member> {
+        self.members.iter().find(|one| Some(&one.name) == self.leader.as_ref() && lost.contains(&one.id))
+    }
+
+    /// Whether the voters that are not `unreliable`, and no worse off than `worst`, would serve a class after the loss of `lost`. The
+    /// present leader reaches them all. A new one is certain only with enough links, and has to reach the voters that the class needs.
+    fn works(
+        &self,
+        halves: &[Vec<Voter>],
+        class: Class,
+        (lost, unreliable): (&BTreeSet<u64>, &BTreeSet<u64>),
+        worst: State,
+    ) -> bool {
+        let Some(leader) = self.lost_leader(lost) else {
+            return self.holds(halves, class, unreliable, worst);
+        };
+        let voters: BTreeSet<u64> = self.members.iter().filter(|one| one.votes).map(|one| one.id).collect();
+        let are_enough =
+            |class, reached: &BTreeSet<u64>| self.holds(halves, class, &(&voters - reached), worst);
+        let reaches = |from, to| !self.dead_links.contains(&(from, to));
+        let mut next =
+            electable(&(&voters - unreliable), reaches, |reached| are_enough(Class::City, reached));
+        // Leadership returns to the leader's zone if it can.
+        let is_near = |id: u64| self.member(id).is_some_and(|one| one.zone == leader.zone);
+        if next.iter().any(|(id, _)| is_near(*id)) {
+            next.retain(|(id, _)| is_near(*id));
+        }
+        !next.is_empty() && next.iter().all(|(_, reached)| are_enough(class, reached))
+    }
+
     /// Whether the leader is lost, and may be followed by a voter that takes no entries. Elections do not look at disks, and leadership does
     /// not leave a full one. The voters of the leader's zone stand first.
     fn may_elect_a_full_disk(&self, lost: &BTreeSet<u64>) -> bool {
-        let is_lost_leader =
-            |one: &&Member| Some(&one.name) == self.leader.as_ref() && lost.contains(&one.id);
-        let Some(leader) = self.members.iter().find(is_lost_leader) else { return false };
+        let Some(leader) = self.lost_leader(lost) else { return false };
         let left = || self.members.iter().filter(|one| one.votes && !lost.contains(&one.id));
         let stays_in_zone = left().any(|one| one.zone == leader.zone && one.state == State::CaughtUp);
         left().any(|one| one.state == State::TakesNoEntries && (one.zone == leader.zone || !stays_in_zone))
@@ -246,7 +297,7 @@ impl Group {
         if leave {
             halves.iter_mut().for_each(|half| half.retain(|voter| !nodes.contains(&voter.node_id)));
         }
-        Some(self.holds(&halves, Class::City, nodes, State::CaughtUp))
+        Some(self.works(&halves, Class::City, (nodes, nodes), State::CaughtUp))
     }
 
     /// Whether the voters that are not lost, and no worse off than `worst`, are enough for a class.

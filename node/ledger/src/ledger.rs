@@ -738,6 +738,13 @@ impl Ledger {
         Ok(newest.map_or(journal.created_index, |mark| mark.log_index))
     }
 
+    /// Whether any journal was created or has changed after this log index.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_changed_after(&self, log_index: u64) -> bool {
+        self.journals.iter().any(|journal| journal.changed_index > log_index)
+    }
+
     /// Returns a journal of this group.
     #[must_use]
     pub fn journal(&self, name: &str) -> Option<&Journal> {

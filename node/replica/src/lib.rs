@@ -4,6 +4,7 @@
 //! |---|---|
 //! | [`doors`] | admission of connections, and limits on what one caller can make a node hold in memory |
 //! | [`requests`], [`admission`] | client requests without the wire format; a bound on the requests in work |
+//! | `turns` | the queue of large appends |
 //! | [`replica`] | the Raft groups of a node, and the background tasks that maintain them |
 //! | [`raft`] | openraft on top of the segment log, the peer network, the proposer and the placement gate |
 //! | [`keys`] | the ledger's access to the index |
@@ -39,5 +40,7 @@ pub mod room;
 pub mod stderr;
 pub mod succession;
 pub mod topology_truth;
+#[doc(hidden)]
+pub mod turns;
 
 use tercet_ledger::{access, ledger, placement};

@@ -6,8 +6,8 @@
 pub(crate) mod burden;
 pub mod codec;
 pub(crate) mod copy_advice;
+mod deferred;
 pub mod electorate;
-mod following;
 pub mod gate;
 pub mod group;
 pub mod log_store;

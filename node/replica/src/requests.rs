@@ -9,6 +9,7 @@
 //! | `level` | requests that need a higher level than the first |
 //! | `append` | appends entries, creates journals |
 //! | `stream` | keeps the order of a stream's appends |
+//! | `turn` | how long a large append keeps its turn |
 //! | `many` | the independent appends of one message |
 //! | `read`, `balances`, `entries` | journals and single entries; balances; streams of entries |
 //! | `clearing` | accounts, holds, sessions, positions |
@@ -44,6 +45,8 @@ pub mod steps;
 pub mod stream;
 #[cfg(test)]
 mod tests;
+#[doc(hidden)]
+pub mod turn;
 
 use std::future::Future;
 use std::sync::Arc;

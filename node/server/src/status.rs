@@ -159,7 +159,7 @@ impl Node {
         });
         let running =
             |running: Operation| v1::RunningOperation { what: running.what, until_us: running.until_us };
-        self.with_archive(v1::NodeStatus {
+        let status = self.with_archive(v1::NodeStatus {
             leader_preference: preference
                 .map(|Preference { first, avoided }| v1::LeaderPreference { first, avoided }),
             operation: self.operation().map(running),
@@ -191,7 +191,8 @@ impl Node {
                 .map_or(0, |still| u64::try_from(still.as_millis()).unwrap_or(u64::MAX)),
             unflushed_bytes: self.log().unfinished_bytes(),
             ..Default::default()
-        })
+        });
+        self.with_links(status)
     }
 
     /// The space on the file system of its data directory.

@@ -75,6 +75,7 @@ const LAYERS: &[&str] = &[
     "loopback",
     "metrics",
     "admission",
+    "turns",
     "doors",
     "room",
     "backup_age",

@@ -55,6 +55,8 @@ pub(crate) struct Counters {
     pub(crate) segments_made: u64,
     pub(crate) segments_removed: u64,
     write_us: Option<Histogram<u64>>,
+    /// The durations of the last three batches.
+    recent_us: [u64; 3],
 }
 
 impl Counters {
@@ -69,14 +71,23 @@ impl Counters {
             segments_removed: 0,
             // Two significant digits, up to a minute: this takes a few kilobytes.
             write_us: Histogram::new_with_bounds(1, 60_000_000, 2).ok(),
+            recent_us: [0; 3],
         }
     }
 
     /// Records the time that one batch took.
     pub(crate) fn wrote(&mut self, us: u64) {
+        self.recent_us = [self.recent_us[1], self.recent_us[2], us];
         if let Some(histogram) = &mut self.write_us {
             histogram.saturating_record(us.max(1));
         }
+    }
+
+    /// The median duration of the last three batches. One slow flush does not change it, and the two flushes of a vote do.
+    pub(crate) fn recent_us(&self) -> u64 {
+        let mut sorted = self.recent_us;
+        sorted.sort_unstable();
+        sorted[1]
     }
 
     /// The time that this part of the batches took at the most.

@@ -13,7 +13,7 @@ use tercet_health::{Safety, Verdict};
 use tercet_proto::client::Client;
 use tercet_proto::text::quote;
 use tercet_proto::v1;
-use tercet_proto::views::steering;
+use tercet_proto::views::{WeaknessKind, steering, weaknesses};
 
 use self::report::Report;
 use crate::common::checks;
@@ -40,6 +40,8 @@ Exit codes:
   1   degraded: payments are accepted, but a voter is missing, or class geo goes without the remote site
   2   refused: some class of payments is not accepted
   3   unknown: no node answers, or the leader does not, or the command line is wrong
+
+Dead links, slow nodes and lost records are listed, too. They change the code only if they change one of these answers.
 
 With --without the code is 0 if every class that is accepted now would stay accepted by voters that have caught up. It is 2 if not, and if
 nothing is accepted now. An evacuated zone counts as named, too.")]
@@ -112,17 +114,11 @@ async fn ask(args: &HealthArgs) -> Result<Report, Failure> {
 
 /// New payments do not depend on old records, so damage there changes no verdict.
 fn warn_of_damage(views: &[NodeView]) {
-    for view in views {
-        let groups = view.status.iter().flat_map(|status| &status.groups);
-        if groups
-            .flat_map(|group| &group.archive)
-            .any(|archive| archive.holes > 0 || archive.damaged_units > 0)
-        {
-            warn(&format!(
-                "{} has damaged or lost records in its archive: see `tercet status`",
-                printable(&view.info.name)
-            ));
-        }
+    for damaged in weaknesses(views).iter().filter(|found| found.kind == WeaknessKind::LostRecords) {
+        warn(&format!(
+            "{} has damaged or lost records in its archive: see `tercet status`",
+            printable(&damaged.node)
+        ));
     }
 }
 

@@ -12,6 +12,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use tercet_proto::limits::MAX_KEY_BYTES;
 use tercet_storage::index::SortedChanges;
+use tercet_storage::mutants::Mutant;
 use tercet_storage::table::{KeyHash, MarkRow, Row, Seed, TableError};
 
 use super::facts::{Fact, FactRows};
@@ -322,7 +323,9 @@ impl Keys {
     /// Asks the tables about the keys of a proposal in one batch. The keys must not outlive it, because a new table may have them.
     pub(super) fn ask_tables(&self, keys: &mut [Option<JournalKey<'_>>]) {
         let hashes: Vec<KeyHash> = keys.iter().flatten().map(|key| key.hash).collect();
-        for (key, may_have) in keys.iter_mut().flatten().zip(self.tables.may_have(&hashes)) {
+        let shift = usize::from(Mutant::FiltersMismatched.is_planted() && keys.iter().any(Option::is_none));
+        let answers = self.tables.may_have(&hashes).into_iter().skip(shift);
+        for (key, may_have) in keys.iter_mut().flatten().zip(answers) {
             key.may_be_in_tables = may_have;
         }
     }

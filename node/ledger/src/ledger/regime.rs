@@ -94,6 +94,12 @@ impl RegimeState {
         sum
     }
 
+    /// The log indexes of the entries of class `geo` that the log does not know to be placed, newest first.
+    #[doc(hidden)]
+    pub fn waiting_indexes(&self) -> impl Iterator<Item = u64> + '_ {
+        self.waiting.iter().rev().map(|(index, _)| *index)
+    }
+
     /// A proposal of this leader is about to be applied. The spent budget must not depend on the leader.
     #[cfg(feature = "mutants")]
     pub(super) fn led_by(&mut self, leader: u64) {

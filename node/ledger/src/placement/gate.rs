@@ -136,6 +136,8 @@ pub struct Gate<T> {
     remembered: BTreeMap<u64, Remembered>,
     /// Nodes that have lost acknowledged entries or votes.
     gone_back: BTreeMap<u64, GoneBack>,
+    /// The newest term in which this node was granted a vote, and the longest time that a voter took to answer.
+    slowest_vote: (u64, Duration),
 }
 
 impl<T> Gate<T> {
@@ -158,6 +160,7 @@ impl<T> Gate<T> {
             placed: Placed::default(),
             remembered: BTreeMap::new(),
             gone_back: BTreeMap::new(),
+            slowest_vote: (0, Duration::ZERO),
         }
     }
 
@@ -208,6 +211,7 @@ impl<T> Gate<T> {
             leaving: None,
             processes: BTreeMap::new(),
         });
+        self.vote_took(start.term, Duration::ZERO);
         let mut released = self.drain();
         released.extend(self.advance());
         released

@@ -9,6 +9,10 @@
 //! takes to this node. When that request arrives, this node's own round of pre-votes ends. A node that does not answer gets no head
 //! start.
 //!
+//! Slow disks: each node stores a vote before it acts on it, and that takes two flushes. So the head start and the time that an
+//! election is given grow with this node's own flushes. A node need not know the others' disks, because a slow node refuses pre-votes
+//! for as long as it takes part in an election, and a faster one cannot interrupt an election that depends on it.
+//!
 //! Invariants: every voter stands in the end, even if others are preferred, because a better placed node may lack committed
 //! entries; a node that has just voted, or is standing already, gives that election time to finish. Time is passed as an argument.
 
@@ -18,6 +22,12 @@ use std::collections::BTreeSet;
 /// The head start of a better placed node, besides the travel time of its request: time for its pre-votes, and for flushing its own
 /// vote.
 const HEAD_START: Duration = Duration::from_millis(12);
+/// On a slow disk the head start is this many flushes instead.
+const HEAD_START_FLUSHES: u32 = 3;
+/// An election is given this many flushes: the voters store their votes, and then the winner stores that it has won.
+const ELECTION_FLUSHES: u32 = 5;
+/// Longer flushes count as this long. Such a disk is stalled, and its node must not hold elections up when it has recovered.
+const FLUSH_MAX: Duration = Duration::from_secs(2);
 /// Pause between two attempts while the loss is fresh.
 const RETRY: Duration = Duration::from_millis(8);
 /// Pause between two attempts later, when there is most likely no quorum.
@@ -42,6 +52,8 @@ pub struct StandingPolicy {
     lease: Duration,
     /// The voters that are preferred to this one.
     better: Vec<Rival>,
+    /// How long a flush of this node's disk takes.
+    flush: Duration,
 }
 
 /// What a node knows about the loss of its leader.
@@ -71,7 +83,25 @@ impl StandingPolicy {
     #[must_use]
     pub fn new(lease: Duration, node_id: u64, rank: u32, rivals: &[Rival]) -> Self {
         let before = |rival: &&Rival| (rival.rank, rival.node_id) < (rank, node_id);
-        Self { lease, better: rivals.iter().filter(before).copied().collect() }
+        Self { lease, better: rivals.iter().filter(before).copied().collect(), flush: Duration::ZERO }
+    }
+
+    /// Adapts the policy to a disk whose flushes take this long.
+    #[doc(hidden)]
+    pub fn set_flush(&mut self, flush: Duration) {
+        self.flush = flush.min(FLUSH_MAX);
+    }
+
+    /// Whether this node takes part in an election that may still succeed. It grants no pre-vote meanwhile.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_electing(&self, now: Situation) -> bool {
+        now.election.is_some_and(|since| since < self.election_time())
+    }
+
+    /// The time that an election is given at least.
+    fn election_time(&self) -> Duration {
+        (self.lease / 2).max(self.flush * ELECTION_FLUSHES)
     }
 
     /// The better placed voters except the lost leader. This node has to know whether they answer before it stands.
@@ -88,7 +118,7 @@ impl StandingPolicy {
             .filter(|rival| Some(rival.node_id) != lost && !silent.contains(&rival.node_id));
         let (mut each, mut way) = (Duration::ZERO, Duration::ZERO);
         for rival in first {
-            each += HEAD_START;
+            each += HEAD_START.max(self.flush * HEAD_START_FLUSHES);
             way = way.max(rival.one_way);
         }
         each + way
@@ -110,8 +140,9 @@ impl StandingPolicy {
         }
         // Votes have to travel and to be flushed, and the current election is more useful than another one. If several elections
         // have failed, everything is slow: then they need more time, and more distance from each other.
-        let unhindered =
-            (self.lease / 2 + self.head_start(lost, silent)) * (1 << now.elections.saturating_sub(1).min(3));
+        let backoff = 1 << now.elections.saturating_sub(1).min(3);
+        let head_start = self.head_start(lost, silent);
+        let unhindered = (self.election_time() + head_start).max((self.lease / 2 + head_start) * backoff);
         if let Some(since) = now.election.filter(|since| *since < unhindered) {
             return Step::Wait(unhindered - since);
         }

@@ -15,7 +15,6 @@ use std::time::Duration;
 use tercet_storage::SegmentLog;
 use tokio::time::Instant;
 
-use super::following::Following;
 use super::runtime::watch;
 use crate::clock::Clock;
 use crate::placement::{
@@ -33,7 +32,6 @@ struct Inner {
     gate: placement::Gate<Held>,
     /// Measurements of the other nodes' clocks; they survive a change of term.
     clocks: Readings,
-    following: Following,
 }
 
 /// The parameters of a new gate.
@@ -98,7 +96,7 @@ impl Gate {
             clock,
             origin: Instant::now(),
             policy: RwLock::new(Arc::new(policy)),
-            inner: Mutex::new(Inner { gate, clocks: Readings::default(), following: Following::default() }),
+            inner: Mutex::new(Inner { gate, clocks: Readings::default() }),
             placed: watch::Sender::new(Placed::default()),
             newest_term: AtomicU64::new(0),
             waits_for_geo: AtomicBool::new(false),
@@ -251,16 +249,6 @@ impl Gate {
     pub fn acknowledged(&self, term: u64, node: u64, incarnation: u64, index: Option<u64>, sent: Instant) {
         let (asked, now) = (self.since_start(sent), self.now());
         self.tell(|gate| gate.acknowledged(term, (node, incarnation), index, asked, now));
-    }
-
-    /// A node has accepted this one as the leader of `term`, in its answer to the request that was `sent`.
-    pub(super) fn followed(&self, term: u64, node: u64, sent: Instant) {
-        self.inner().following.note(node, (term, sent));
-    }
-
-    /// Whether a quorum of these voters has followed this node in `term`, at `since` or later.
-    pub(super) fn is_followed(&self, halves: &[BTreeSet<u64>], term: u64, since: Instant) -> bool {
-        self.inner().following.is_quorum(self.node_id, halves, (term, since))
     }
 
     /// This node's own log has been flushed through `index`.
@@ -420,6 +408,11 @@ impl Gate {
     /// A voter has granted this node its vote in `term`.
     pub(super) fn voted_for_this(&self, node: u64, incarnation: u64, term: u64) {
         self.inner().gate.voted_for_this(node, incarnation, term);
+    }
+
+    /// A voter's grant of its vote in `term` has arrived after this time.
+    pub(super) fn vote_took(&self, term: u64, took: Duration) {
+        self.inner().gate.vote_took(term, took);
     }
 
     /// The data directory from which `node` has acknowledged this leader's log in `term`, and up to which index.

@@ -17,6 +17,7 @@ mod proof;
 mod quorum;
 mod reach;
 mod read;
+mod record_placed;
 mod regime;
 mod seats;
 mod standing;
@@ -145,11 +146,9 @@ pub struct Group {
 /// For how long after an acknowledgement a follower needs no heartbeat. 0: it gets every one.
 ///
 /// The gap between two heartbeats grows by this time, and must stay shorter than any election time-out: openraft refuses to start
-/// otherwise. It looks for due heartbeats every 13/64 of their interval, and counts that, too.
+/// otherwise.
 fn heartbeat_spared_ms(timing: Timing) -> u64 {
-    let look_ms = (timing.heartbeat_ms * 13 / 64).max(1);
-    let spare_ms = timing.election_min_ms.saturating_sub(timing.heartbeat_ms);
-    timing.heartbeat_ms.min(spare_ms / 2).min(spare_ms.saturating_sub(look_ms + 1))
+    timing.heartbeat_ms.min(timing.election_min_ms.saturating_sub(timing.heartbeat_ms) / 2)
 }
 
 fn config(cluster_name: &str, timing: Timing) -> Config {
@@ -165,16 +164,16 @@ fn config(cluster_name: &str, timing: Timing) -> Config {
         // Units and segments together are the whole log: docs/design/storage.md.
         snapshot_policy: SnapshotPolicy::Never,
         replication_lag_threshold: u64::MAX,
-        // Switched on at the end of the start, if the log has reached its floor.
+        // `standing` starts every election. openraft's fixed timer would interrupt those that wait for a slow disk.
         enable_elect: false,
         enable_pre_vote: Some(true),
         // A restored leader could propose other content under log ids that followers already hold: openraft commits on the
         // followers' acknowledgements while the leader is still flushing.
         enable_leader_restore: Some(Mutant::LeaderRestored.is_planted()),
-        // `burden` decides that: openraft would silence a leader whose followers are busy for one lease, and counts no late answer.
+        // `burden` decides that: openraft would silence a leader whose followers are busy for one lease.
         quorum_loss_probe_interval: None,
         // Backoff must stay short: a follower that comes back should catch up at once.
-        backoff: "50ms 100ms 200ms ..500ms".into(),
+        backoff: Some("50ms 100ms 200ms ..500ms".into()),
         ..Config::default()
     }
 }
@@ -295,7 +294,7 @@ impl Group {
             flushes.send_replace(index);
             flush_gate.local_flushed(index);
         });
-        let store = LogStore::new(params.log.clone(), group, on_flush);
+        let store = LogStore::new(params.log.clone(), group, on_flush).for_applying(state.applied());
         let network = NetworkFactory::new(params.peers.clone(), group, gate.clone(), params.log.clone())
             .checking_quorum(Duration::from_millis(params.timing.election_max_ms), burden.clone());
         let metrics = network.metrics();
@@ -306,7 +305,8 @@ impl Group {
                 .map_err(|error| raft_error(error.to_string()))?,
         );
         let turn = CheckpointTurn::of_node(params.node_id);
-        let machine = StateMachine::for_start(state.clone(), turn, has_epoch_moved(&params));
+        let machine =
+            StateMachine::for_start(state.clone(), turn, has_epoch_moved(&params)).reading(store.clone());
         let raft = match Raft::new(params.node_id, config, network, store.clone(), machine).await {
             Ok(raft) => raft,
             Err(error) => {
@@ -347,7 +347,6 @@ impl Group {
             recovered: watch::Sender::new(is_new),
             stopped: watch::Sender::new(None),
         });
-        this.raft.runtime_config().elect(this.is_copied());
         this.spawn(proposing);
         this.clone().follow_leadership();
         this.clone().stand_when_needed();
@@ -398,6 +397,11 @@ impl Group {
             return Proposed::NotLeader(None);
         }
         self.proposer.propose(command).await
+    }
+
+    /// Waits until the commands that have been given to the proposer so far are applied, placed or not.
+    pub(crate) async fn until_queue_applied(&self) {
+        self.proposer.until_queue_applied().await;
     }
 
     /// Proposes a command of an operator, and returns when it is applied and placed.

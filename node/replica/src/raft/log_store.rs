@@ -7,8 +7,8 @@
 //! there is room or the group stops.
 //!
 //! openraft never learns of a purge: the archive's units and the segments together are its log. A unit that cannot be read is no
-//! error for a running group, which that would end. Replication reads nothing instead, and the pinned openraft then sends its
-//! request without entries. So a new leader's search goes on, and only a follower that needs the unit waits.
+//! error for a running group, which that would end. Replication gets archived entries without their payloads (`deferred`), and the
+//! network reads those that it really sends. So a new leader's search goes on, and only a follower that needs the unit waits.
 //!
 //! When a vote overtakes waiting appends, openraft takes those appends for flushed too, because it orders its flush marks by term.
 //! So call [`LogStore::is_durable`] before acknowledging entries to a leader.
@@ -27,6 +27,7 @@ use tercet_storage::{Done, GroupId, GroupState, LogError, LogPoint, LogRecord, S
 use tokio::sync::oneshot;
 
 use super::codec::{decode_vote, encode_vote, from_point, from_record, to_point, to_record};
+use super::deferred::{ReadAhead, deferred};
 use super::runtime::{run_blocking, watch};
 use super::types::{Entry, LogId, TypeConfig, Vote};
 
@@ -40,9 +41,6 @@ const DAMAGE_PATIENCE: Duration = Duration::from_secs(5);
 
 /// Delay before a unit that could not be read is tried again.
 const UNIT_RETRY: Duration = Duration::from_millis(200);
-
-/// How long replication waits for a unit when it asks for the same entry again.
-const UNIT_PATIENCE: Duration = Duration::from_secs(1);
 
 /// What a read does if its unit cannot be read.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -63,8 +61,8 @@ pub struct LogStore {
     group: GroupId,
     on_flush: FlushObserver,
     progress: Arc<Progress>,
-    /// The index after the last read for replication. Each follower has a clone of its own.
-    read_upto: Option<u64>,
+    /// None: no payload is deferred for the state machine.
+    read_ahead: Option<ReadAhead>,
 }
 
 /// State shared by the clones of a store.
@@ -79,7 +77,17 @@ impl LogStore {
     #[must_use]
     pub fn new(log: SegmentLog, group: GroupId, on_flush: FlushObserver) -> Self {
         let progress = Progress { answered: watch::Sender::new(0), stopping: watch::Sender::new(false) };
-        Self { log, group, on_flush, progress: Arc::new(progress), read_upto: None }
+        Self { log, group, on_flush, progress: Arc::new(progress), read_ahead: None }
+    }
+
+    /// Bounds the payloads that are read ahead of `applied`. The state machine has to read the deferred ones itself.
+    pub(super) fn for_applying(self, applied: watch::Receiver<u64>) -> Self {
+        Self { read_ahead: Some(ReadAhead::new(applied)), ..self }
+    }
+
+    /// Reads the first entries of a range. Waits for as long as their unit cannot be read.
+    pub(super) async fn read_piece(&self, range: Range<u64>) -> io::Result<Vec<Entry>> {
+        self.read_range(range, READ_BYTES_MAX, BadUnit::Waits).await
     }
 
     /// Stops waiting for a full disk: waiting operations fail. Call this before Raft is shut down.
@@ -244,24 +252,27 @@ fn half_open(range: &impl RangeBounds<u64>) -> Range<u64> {
 }
 
 impl RaftLogReader<TypeConfig> for LogStore {
-    /// Reads what is to be applied, in pieces: after a start this may be everything since the last checkpoint.
+    /// Reads what is to be applied. openraft collects the whole stream at once, so payloads beyond the read-ahead are deferred.
     async fn entries_stream<RB: RangeBounds<u64> + Clone + Debug + OptionalSend>(
         &mut self,
         range: RB,
     ) -> impl Stream<Item = Result<Entry, io::Error>> + OptionalSend {
-        let store = self.clone();
-        let pieces = stream::try_unfold(half_open(&range), move |mut rest| {
-            let store = store.clone();
-            async move {
+        let pieces =
+            stream::try_unfold((self, half_open(&range), true), |(store, mut rest, is_first)| async move {
                 if rest.is_empty() {
                     return Ok(None);
                 }
-                let entries = store.read_range(rest.clone(), READ_BYTES_MAX, BadUnit::Waits).await?;
+                if !is_first {
+                    tokio::task::yield_now().await;
+                }
+                let mut entries = store.read_piece(rest.clone()).await?;
                 let Some(last) = entries.last() else { return Ok(None) };
                 rest.start = last.log_id.index.saturating_add(1);
-                Ok::<_, io::Error>(Some((stream::iter(entries.into_iter().map(Ok)), rest)))
-            }
-        });
+                if let Some(read_ahead) = &mut store.read_ahead {
+                    entries = entries.into_iter().map(|entry| read_ahead.admit(entry)).collect();
+                }
+                Ok::<_, io::Error>(Some((stream::iter(entries.into_iter().map(Ok)), (store, rest, false))))
+            });
         pieces.try_flatten()
     }
 
@@ -281,18 +292,12 @@ impl RaftLogReader<TypeConfig> for LogStore {
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<Entry>, io::Error> {
-        // A read that does not continue the last one is a step of a search, for which one entry will do, or none.
-        let is_probe = self.read_upto != Some(start);
-        let entries = if self.log.is_archived(self.group, start) && !Mutant::FollowerLeftWaiting.is_planted()
-        {
-            let (bytes, patience) =
-                if is_probe { (0, Duration::ZERO) } else { (READ_BYTES_MAX, UNIT_PATIENCE) };
-            let read = self.read_range(start..end, bytes, BadUnit::Waits);
-            tokio::time::timeout(patience, read).await.unwrap_or(Ok(Vec::new()))?
-        } else {
-            self.read_range(start..end, READ_BYTES_MAX, BadUnit::Waits).await?
-        };
-        self.read_upto = Some(start + entries.len() as u64);
+        let archived = (start..end).take_while(|index| self.log.is_archived(self.group, *index));
+        let points = archived.map_while(|index| self.log.point(self.group, index));
+        let entries: Vec<Entry> = points.map(|point| deferred(from_point(point))).collect();
+        if entries.is_empty() || Mutant::FollowerLeftWaiting.is_planted() {
+            return self.read_piece(start..end).await;
+        }
         Ok(entries)
     }
 
@@ -426,6 +431,7 @@ mod tests {
     use tercet_storage::{LogDriver, LogOptions};
 
     use super::*;
+    use crate::raft::deferred::is_deferred;
     use crate::raft::types::{Proposal, log_id};
 
     fn entry(index: u64, bytes: usize) -> Entry {
@@ -604,46 +610,43 @@ mod tests {
         }
         log.purge(0, archive.end(0).unwrap(), Box::new(drop)).unwrap();
         folder.remove(&unit_path(0, 0, 9)).unwrap();
-        for (start, entries, waits) in
-            [(4, 0, false), (4, 0, true), (12, 1, false), (13, 17, false), (22, 8, false)]
-        {
+        // The first index, how many entries are returned, and whether they are deferred.
+        for (start, count, are_deferred) in [(4, 16, true), (12, 8, true), (22, 8, false)] {
             let began = tokio::time::Instant::now();
             let read = bed.store.limited_get_log_entries(start, 30).await.unwrap();
-            assert_eq!((read.len(), began.elapsed() >= UNIT_PATIENCE), (entries, waits), "from {start}");
+            let ids: Vec<LogId> = read.iter().map(|entry| entry.log_id).collect();
+            assert_eq!(ids, (start..start + count).map(|index| log_id(1, index)).collect::<Vec<_>>());
+            assert!(read.iter().all(|entry| is_deferred(entry) == are_deferred), "from {start}");
+            assert_eq!(began.elapsed(), Duration::ZERO, "from {start}");
         }
+        let needed = tokio::time::timeout(Duration::from_secs(60), bed.store.read_piece(4..30)).await;
+        assert!(needed.is_err(), "a read of the missing unit waits for its repair");
         assert!(
             bed.store.try_get_log_entries(4..6).await.is_err() && !log.is_damaged(0),
             "a start does not wait"
         );
     }
 
-    /// Regression: all entries that were to be applied were read into memory first.
+    /// However many entries openraft reads before it applies them, in one range or in many, their payloads take bounded memory.
     #[tokio::test(start_paused = true)]
-    async fn what_is_applied_is_read_in_pieces() {
-        const ENTRIES: u64 = 100;
+    async fn payloads_that_wait_for_the_state_machine_are_bounded() {
+        const ENTRIES: u64 = 1_000;
         let mut bed = Bed::new(LARGE, None);
         for index in 1..=ENTRIES {
             bed.append(index, 40_000).await;
         }
-        while !bed.has_flushed(ENTRIES) {
-            bed.step();
+        let applied = watch::Sender::new(0);
+        let mut store = bed.store.clone().for_applying(applied.subscribe());
+        let mut read = Vec::<Entry>::new();
+        for range in [1..300, 300..600, 600..ENTRIES] {
+            read.extend(store.entries_stream(range).await.try_collect::<Vec<_>>().await.unwrap());
         }
-        let options = LogOptions {
-            segment_bytes: LARGE,
-            batch_limit_bytes: 48 << 10,
-            cache_bytes: 0,
-            ..LogOptions::default()
-        };
-        let (log, _driver, _) = SegmentLog::open_stepped(Box::new(bed.disk.clone()), options).unwrap();
-        let mut store = LogStore::new(log, 0, Arc::new(|_| ()));
-        let before = bed.disk.read_bytes();
-        let mut entries = std::pin::pin!(store.entries_stream(1..=ENTRIES).await);
-        assert_eq!(entries.try_next().await.unwrap().map(|entry| entry.log_id.index), Some(1));
-        let read = bed.disk.read_bytes() - before;
-        assert!(read <= 2 * READ_BYTES_MAX as u64, "{read} bytes for the first entry");
-        let rest: Vec<Entry> = entries.try_collect().await.unwrap();
-        let indexes: Vec<u64> = rest.iter().map(|entry| entry.log_id.index).collect();
-        assert_eq!(indexes, (2..=ENTRIES).collect::<Vec<_>>());
+        assert!(read.iter().map(|entry| entry.log_id.index).eq(1..ENTRIES));
+        let bytes: usize = read.iter().map(crate::raft::network::payload_bytes).sum();
+        assert!((16 << 20..17 << 20).contains(&bytes), "{bytes} bytes wait");
+        applied.send_replace(ENTRIES - 1);
+        let last: Vec<Entry> = store.entries_stream(ENTRIES..).await.try_collect().await.unwrap();
+        assert!(!is_deferred(&last[0]), "what is applied makes room");
     }
 
     /// The disk has room for one segment. Appends that do not fit wait, everything else continues, and they are written once there

@@ -10,18 +10,17 @@
 //! | `exchange` | one session of append requests to a follower |
 //! | `seeding` | limits the leader's effort for a node without a vote |
 //! | `hold` | delays commit notices, so that they travel with the next entries |
-//! | `voted` | remembers where a voter's log ends, so that a new leader need not search |
-//! | `leap` | passes over entries that a follower holds already |
+//! | `backlog` | the entries of a session that are not sent yet: leaves out what the follower holds, and reads archived ones |
 //! | `link`, `pace`, `pieces` | a stream of requests, paced to the line and cut into pieces on a slow one |
 //! | `upload` | large appends of clients that are forwarded to the leader |
 //! | `line` | a line to a peer, on which a drill can impose a fault |
 //! | `lane`, `peers`, `way`, `carrier`, `transport` | connections, over gRPC or carried by a simulation |
 
+mod backlog;
 pub mod carrier;
 mod exchange;
 mod hold;
 pub mod lane;
-mod leap;
 pub mod line;
 pub mod link;
 mod pace;
@@ -30,7 +29,6 @@ pub mod pieces;
 mod seeding;
 pub mod transport;
 pub mod upload;
-mod voted;
 pub mod way;
 
 use std::future::Future;
@@ -42,33 +40,39 @@ use openraft::base::BoxFuture;
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::RPCOption;
 use openraft::raft::{
-    AppendEntriesRequest, SnapshotResponse, StreamAppendResult, TransferLeaderError, TransferLeaderRequest,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderError, TransferLeaderRequest,
     VoteRequest, VoteResponse,
 };
 use openraft::{OptionalSend, RaftMetrics, RaftNetworkFactory};
 use tercet_proto::v1;
 use tercet_storage::SegmentLog;
+use tercet_storage::mutants::Mutant;
+use tokio::time::Instant;
 
 use self::exchange::exchange;
 pub use self::exchange::payload_bytes;
 use self::lane::Traffic;
 use self::link::{AppendLink, LinkError};
 use self::transport::Transport;
-use self::voted::Votes;
 use super::burden::{Burden, withholds_heartbeats};
 use super::codec::{
     CodecError, entry_to_wire, log_id_from_wire, log_id_to_wire, vote_from_wire, vote_to_wire,
 };
 use super::copy_advice::copy_below;
+use super::deferred::is_deferred;
 use super::gate::Gate;
+use super::log_store::LogStore;
 use super::runtime::watch;
 use super::snapshot::{Snapshot, SnapshotData, snapshot_chunks};
 use super::types::{LogId, TypeConfig, Vote};
 
-/// Minimum time-out of a unary call to a peer, even if openraft allows less.
-const UNARY_TIMEOUT_MIN: Duration = Duration::from_millis(100);
+/// Time limit of a call that the peer answers only after it has flushed its log: a vote, or a transfer of leadership. It is longer than
+/// the flushes of a vote take on a disk that is not stalled. Nothing waits for this limit, because the next election starts regardless.
+const FLUSHING_CALL_TIMEOUT: Duration = Duration::from_secs(10);
+/// A pre-vote stores nothing. It may take this many election time-outs, which only a line that could not keep a lease exceeds.
+const PRE_VOTE_TIMEOUTS: u32 = 3;
 
-type AppendResults<'s> = BoxStream<'s, Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>>;
+type AppendResults<'s> = BoxStream<'s, Result<AppendResult<TypeConfig>, RPCError<TypeConfig>>>;
 
 /// Raft's own metrics, once it runs.
 pub(super) type Metrics = Arc<OnceLock<watch::Receiver<RaftMetrics<TypeConfig>>>>;
@@ -80,7 +84,8 @@ pub struct NetworkFactory {
     group: u32,
     gate: Arc<Gate>,
     log: SegmentLog,
-    votes: Votes,
+    /// Reads the payloads of deferred entries.
+    store: LogStore,
     metrics: Metrics,
     burden: Arc<Burden>,
     /// None: heartbeats are never withheld.
@@ -91,8 +96,9 @@ impl NetworkFactory {
     /// Makes the networks of `group` to the nodes in `peers`. `log` is the group's log.
     #[must_use]
     pub fn new(peers: Transport, group: u32, gate: Arc<Gate>, log: SegmentLog) -> Self {
-        let (votes, metrics, burden) = Default::default();
-        Self { peers, group, gate, log, votes, metrics, burden, lease: None }
+        let (metrics, burden) = Default::default();
+        let store = LogStore::new(log.clone(), group, Arc::new(|_| ()));
+        Self { peers, group, gate, log, store, metrics, burden, lease: None }
     }
 
     /// Lets a leader fall silent that has not heard a majority for `lease`, or for as much longer as `burden` allows.
@@ -129,12 +135,11 @@ impl NetworkFactory {
             group: self.group,
             gate: self.gate.clone(),
             log: self.log.clone(),
-            votes: self.votes.clone(),
+            store: self.store.clone(),
             metrics: self.metrics.clone(),
             burden: self.burden.clone(),
             lease: self.lease,
             term: 0,
-            probed: None,
         }
     }
 }
@@ -149,14 +154,12 @@ pub struct Network {
     group: u32,
     gate: Arc<Gate>,
     log: SegmentLog,
-    votes: Votes,
+    store: LogStore,
     metrics: Metrics,
     burden: Arc<Burden>,
     lease: Option<Duration>,
     /// The leader's term, the same in all its requests; 0 before the first one.
     term: u64,
-    /// The index that the last session could not read, if it was a probe.
-    probed: Option<u64>,
 }
 
 fn unreachable(why: impl std::fmt::Display) -> RPCError<TypeConfig> {
@@ -182,9 +185,14 @@ impl Network {
     fn append_message(
         &self,
         rpc: AppendEntriesRequest<TypeConfig>,
-    ) -> Result<v1::PeerAppendRequest, CodecError> {
+    ) -> Result<v1::PeerAppendRequest, RPCError<TypeConfig>> {
+        assert!(
+            !rpc.entries.iter().any(is_deferred),
+            "group {}: an entry is sent without its payload",
+            self.group
+        );
         self.burden.note(rpc.entries.iter().map(payload_bytes));
-        let committed = self.committed(&rpc);
+        let committed = self.committed(&rpc)?;
         let entries: Result<Vec<_>, _> = rpc.entries.into_iter().map(entry_to_wire).collect();
         let placed = self.gate.placed();
         let without_quorum = self.gate.without_quorum().unwrap_or_default();
@@ -194,7 +202,7 @@ impl Network {
             header: Some(self.peers.header(self.target, self.group)),
             vote: Some(vote_to_wire(&rpc.vote)),
             prev: log_id_to_wire(rpc.prev_log_id.as_ref()),
-            entries: entries?,
+            entries: entries.map_err(codec_error)?,
             committed: log_id_to_wire(committed.as_ref()),
             city_watermark: placed.known.city,
             geo_watermark: placed.known.geo,
@@ -214,14 +222,25 @@ impl Network {
     ///
     /// The commit that this node has heard or stored may lag. Every membership but the newest is committed all the same, because the next
     /// is proposed only then. That lifts the floor above each membership in which the receiver's id belonged to another directory.
-    fn committed(&self, rpc: &AppendEntriesRequest<TypeConfig>) -> Option<LogId> {
-        match self.metrics.get() {
-            Some(metrics) if rpc.prev_log_id.is_none() && self.traffic == Traffic::Entries => {
-                let known = metrics.borrow();
-                rpc.leader_commit.max(known.local_committed).max(*known.committed_membership_config.log_id())
-            }
-            _ => rpc.leader_commit,
+    ///
+    /// Fails if this node has gone on to a later term: what a later leader has committed need not be in the log that the request is from.
+    fn committed(
+        &self,
+        rpc: &AppendEntriesRequest<TypeConfig>,
+    ) -> Result<Option<LogId>, RPCError<TypeConfig>> {
+        let is_first = rpc.prev_log_id.is_none() && self.traffic == Traffic::Entries;
+        let Some(metrics) = self.metrics.get().filter(|_| is_first) else { return Ok(rpc.leader_commit) };
+        let known = metrics.borrow();
+        if known.current_term > rpc.vote.leader_id.term {
+            return Err(unreachable("the term of this request is over"));
         }
+        Ok(rpc.leader_commit.max(known.local_committed).max(*known.committed_membership_config.log_id()))
+    }
+
+    /// Whether this leader keeps silent, because no majority answers it.
+    fn withholds_heartbeats(&self) -> bool {
+        let lost = self.gate.without_quorum().zip(self.lease);
+        lost.is_some_and(|(lost, lease)| withholds_heartbeats(lost, lease, self.burden.extension()))
     }
 
     /// The advice to copy, for a request that begins among the archived entries. Others pay next to nothing for it.
@@ -246,10 +265,6 @@ impl Network {
         })
     }
 
-    fn unary_timeout(option: &RPCOption) -> Duration {
-        option.soft_ttl().max(UNARY_TIMEOUT_MIN)
-    }
-
     async fn ask_vote(
         &self,
         rpc: VoteRequest<TypeConfig>,
@@ -260,28 +275,26 @@ impl Network {
             header: Some(self.peers.header(self.target, self.group)),
             vote: Some(vote_to_wire(&rpc.vote)),
             last: log_id_to_wire(rpc.last_log_id.as_ref()),
-            leadership_transfer: rpc.leadership_transfer,
+            leadership_transfer: rpc.leadership_transfer_from.is_some(),
         };
-        let asked = self.peers.vote(self.target, request, pre_vote);
-        let answer = tokio::time::timeout(Self::unary_timeout(&option), asked)
+        let limit = match pre_vote {
+            _ if Mutant::VoteDeadlineFixed.is_planted() => option.soft_ttl(),
+            true => option.hard_ttl() * PRE_VOTE_TIMEOUTS,
+            false => option.hard_ttl().max(FLUSHING_CALL_TIMEOUT),
+        };
+        let (began, asked) = (Instant::now(), self.peers.vote(self.target, request, pre_vote));
+        let answer = tokio::time::timeout(limit, asked)
             .await
             .map_err(|_| unreachable("vote request timed out"))?
             .map_err(unreachable)?;
         let vote = vote_from_wire(answer.vote).map_err(codec_error)?;
         let last = log_id_from_wire(answer.last);
-        if let Some(header) = &answer.header
-            && answer.granted
-            && !pre_vote
-        {
-            self.gate.voted_for_this(self.target, header.incarnation, rpc.vote.leader_id.term);
-        }
-        if let Some(last) = last
-            && answer.granted
-            && answer.last_is_flushed
-            && !pre_vote
-            && vote.leader_id == rpc.vote.leader_id
-        {
-            self.votes.granted(self.target, vote.leader_id.term, last);
+        if answer.granted && !pre_vote {
+            let term = rpc.vote.leader_id.term;
+            self.gate.vote_took(term, began.elapsed());
+            if let Some(header) = &answer.header {
+                self.gate.voted_for_this(self.target, header.incarnation, term);
+            }
         }
         Ok(VoteResponse::new(vote, last, answer.granted))
     }
@@ -297,18 +310,12 @@ impl openraft::network::NetStreamAppend<TypeConfig> for Network {
     fn stream_append<'s, S>(
         &'s mut self,
         input: S,
-        _option: RPCOption,
+        option: RPCOption,
     ) -> BoxFuture<'s, Result<AppendResults<'s>, RPCError<TypeConfig>>>
     where
         S: futures::Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
-        if self.traffic == Traffic::Control
-            && let Some((lost, lease)) = self.gate.without_quorum().zip(self.lease)
-            && withholds_heartbeats(lost, lease, self.burden.extension())
-        {
-            return Box::pin(std::future::ready(Err(unreachable("no majority answers this leader"))));
-        }
-        let results = exchange(self, input);
+        let results = exchange(self, input, option.hard_ttl());
         Box::pin(async move { Ok(results) })
     }
 }
@@ -371,7 +378,7 @@ impl openraft::network::NetTransferLeader<TypeConfig> for Network {
             last: log_id_to_wire(req.last_log_id()),
         };
         let asked = self.peers.transfer_leader(self.target, request);
-        let answer = tokio::time::timeout(Self::unary_timeout(&option), asked)
+        let answer = tokio::time::timeout(option.hard_ttl().max(FLUSHING_CALL_TIMEOUT), asked)
             .await
             .map_err(|_| unreachable("leader transfer timed out"))?
             .map_err(unreachable)?;

@@ -6,7 +6,7 @@
 //! A request that has to wait for the check of names holds up those behind it, so none overtakes it.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use futures::stream::FuturesUnordered;
@@ -21,6 +21,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::gate::Gate;
 use super::params::GroupParams;
+use super::runtime::watch;
 use super::screen::Screen;
 use super::state_machine::GroupState;
 use super::times::Times;
@@ -105,6 +106,16 @@ struct Load {
     in_flight: AtomicUsize,
     /// How many callers have paused the proposer.
     pauses: AtomicUsize,
+    /// How many requests have been put into the queue.
+    queued: AtomicU64,
+    /// How many of those are applied, or will never be proposed.
+    passed: watch::Sender<u64>,
+}
+
+impl Load {
+    fn pass(&self, count: u64) {
+        self.passed.send_if_modified(|passed| std::mem::replace(passed, count.max(*passed)) < count);
+    }
 }
 
 /// Pauses the proposer until it is dropped. Requests are answered as by a node that does not lead.
@@ -161,6 +172,7 @@ impl Proposer {
             load: load.clone(),
             screen,
             proposals: 0,
+            taken: 0,
             waiting: None,
         };
         (Self { requests, load, times }, task.run(queue))
@@ -182,10 +194,23 @@ impl Proposer {
     /// Proposes a command and waits for its outcome. Admission bounds the number of callers that wait here.
     pub async fn propose(&self, command: Arc<PreparedCommand>) -> Proposed {
         let (request, answer) = Request::new(command);
-        if self.requests.send(request).is_err() {
+        if !self.enqueue(request) {
             return Proposed::NotLeader(None);
         }
         answer.await
+    }
+
+    /// False: the proposer has ended.
+    fn enqueue(&self, request: Request) -> bool {
+        self.load.queued.fetch_add(1, Ordering::AcqRel);
+        self.requests.send(request).is_ok()
+    }
+
+    /// Waits until the requests that are queued now are applied, placed or not.
+    pub(super) async fn until_queue_applied(&self) {
+        let queued = self.load.queued.load(Ordering::Acquire);
+        // This handle owns the sender.
+        drop(self.load.passed.subscribe().wait_for(|passed| *passed >= queued).await);
     }
 
     /// Proposes a cut, and returns its index when it is applied. It has no commands, so it need not wait in line.
@@ -216,7 +241,7 @@ impl Proposer {
         }
         let first = following.remove(0);
         let together = Some(Box::new(Together { term, following }));
-        self.requests.send(Request { together, ..first }).map_or_else(|_| Vec::new(), |()| answers)
+        if self.enqueue(Request { together, ..first }) { answers } else { Vec::new() }
     }
 }
 
@@ -232,6 +257,8 @@ struct Task {
     screen: Screen,
     /// How many proposals it has begun.
     proposals: u64,
+    /// How many requests it has taken from the queue.
+    taken: u64,
     /// The request that goes on when nothing is in flight.
     waiting: Option<Request>,
 }
@@ -240,6 +267,9 @@ impl Task {
     async fn run(mut self, mut queue: mpsc::UnboundedReceiver<Request>) {
         let mut in_flight = FuturesUnordered::new();
         loop {
+            if in_flight.is_empty() {
+                self.load.pass(self.taken);
+            }
             let first = match self.waiting.take() {
                 Some(waiting) => {
                     while let Some(done) = in_flight.next().await {
@@ -259,6 +289,7 @@ impl Task {
                     }
                     first = queue.recv(), if in_flight.len() < PROPOSALS_IN_FLIGHT_MAX => {
                         let Some(first) = first else { break };
+                        self.taken += 1;
                         first
                     }
                 },
@@ -322,6 +353,7 @@ impl Task {
             }
             next =
                 if builder.len_bytes() + bytes < PROPOSAL_BYTES_MAX { queue.try_recv().ok() } else { None };
+            self.taken += u64::from(next.is_some());
         }
         builder.reserve(bytes);
         requests.iter().for_each(|request| builder.push_prepared(&request.command));
@@ -333,8 +365,9 @@ impl Task {
         let times = self.times.clone();
         self.load.in_flight.fetch_add(1, Ordering::AcqRel);
         let in_flight = InFlight(self.load.clone());
+        let taken = self.taken;
         async move {
-            let _in_flight = in_flight;
+            let in_flight = in_flight;
             if requests.is_empty() {
                 return number;
             }
@@ -354,6 +387,7 @@ impl Task {
                 Err(NotDone::Unknown(why)) => answer_all(requests, &|| Proposed::Unknown(why.clone())),
             }
             drop(geo_under_way);
+            in_flight.0.pass(taken);
             number
         }
     }

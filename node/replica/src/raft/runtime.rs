@@ -2,7 +2,7 @@
 //!
 //! In production this is tokio and nothing else. A simulation runs each node's work inside a [`Scope`], which spawned tasks
 //! inherit. The scope seeds the random numbers, can hold all tasks of a node as SIGSTOP does, and can end them all at one instant
-//! as SIGKILL does. docs/testing.md lists the other conditions for repeating a run.
+//! as SIGKILL does. It can also vary the order of the tasks, and let time pass while they run. docs/testing.md lists the other conditions for repeating a run.
 //!
 //! Invariants: outside a scope nothing is seeded, held or ended; inside one, nothing depends on the process's entropy, and no task
 //! is polled after it has been ended.
@@ -34,10 +34,17 @@ tokio::task_local! {
 /// The handles of finished tasks are pruned when there are this many more handles than after the last time.
 const PRUNE_AFTER: usize = 64;
 
+/// The simulated time that one poll of a task takes in a scope with a schedule.
+const POLL_COST: Duration = Duration::from_micros(1);
+/// After a pause, the tasks of such a scope resume one by one within this time.
+const RESUME_WITHIN_MS: u64 = 8;
+
 /// All tasks of one simulated node from a start to a crash.
 #[derive(Debug)]
 pub struct Scope {
     random: AtomicU64,
+    /// How many of 100 polls are put off until the other ready tasks have run. None: tasks run in tokio's order, and take no time.
+    defer_percent: Option<u64>,
     is_held: AtomicBool,
     is_ended: AtomicBool,
     tasks: Mutex<Tasks>,
@@ -55,8 +62,16 @@ impl Scope {
     /// A scope whose random numbers come from `seed`.
     #[must_use]
     pub fn new(seed: u64) -> Arc<Self> {
+        Self::with_schedule(seed, None)
+    }
+
+    /// Like [`Scope::new`]. With `defer_percent`, the seed also decides the order of the tasks. That needs tokio's clock to be paused.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_schedule(seed: u64, defer_percent: Option<u64>) -> Arc<Self> {
         Arc::new(Self {
             random: AtomicU64::new(seed),
+            defer_percent,
             is_held: AtomicBool::new(false),
             is_ended: AtomicBool::new(false),
             tasks: Mutex::default(),
@@ -77,10 +92,28 @@ impl Scope {
         let inner = SCOPE.scope(self.clone(), future);
         let handle = tokio::spawn(async move {
             let mut inner = pin!(inner);
+            let (mut was_held, mut resuming) = (false, None);
             poll_fn(|context| {
                 if scope.is_held.load(Ordering::Relaxed) {
                     scope.tasks().waiting.push(context.waker().clone());
+                    was_held = true;
                     return Poll::Pending;
+                }
+                if let Some(percent) = scope.defer_percent {
+                    if std::mem::take(&mut was_held) {
+                        let delay = Duration::from_millis(scope.random() % RESUME_WITHIN_MS);
+                        resuming = Some(Box::pin(tokio::time::sleep(delay)));
+                    }
+                    if let Some(delay) = &mut resuming {
+                        std::task::ready!(delay.poll_unpin(context));
+                        resuming = None;
+                    }
+                    if scope.random() % 100 < percent {
+                        context.waker().wake_by_ref();
+                        return Poll::Pending;
+                    }
+                    // The first poll moves the clock. The rest would only yield.
+                    tokio::time::advance(POLL_COST).now_or_never();
                 }
                 inner.as_mut().poll(context)
             })
@@ -129,6 +162,12 @@ impl Scope {
 /// The scope of the running task. None outside a simulation.
 pub(super) fn current_scope() -> Option<Arc<Scope>> {
     SCOPE.try_with(Arc::clone).ok()
+}
+
+/// A random number from 0 to below 1. In a simulation it follows from the seed.
+pub(crate) fn random_fraction() -> f64 {
+    let bits = current_scope().map_or_else(rand::random, |scope| scope.random());
+    (bits >> 11) as f64 / (1_u64 << 53) as f64
 }
 
 /// Starts a task in the scope of the current task.

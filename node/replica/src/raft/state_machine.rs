@@ -10,6 +10,7 @@ mod background;
 mod rows;
 mod service;
 
+use std::collections::VecDeque;
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
@@ -26,11 +27,13 @@ use tokio::time::Instant;
 
 pub use self::rows::{ExportError, Exported, replace_rows, table_name};
 use self::service::{IsCalledOff, Replay, Service};
+use super::deferred::is_deferred;
+use super::log_store::LogStore;
 use super::runtime::watch;
 use super::snapshot::{
     Snapshot, SnapshotData, SnapshotMeta, decode_stored_membership, encode_stored_membership,
 };
-use super::types::{Applied, LogId, Proposal, StoredMembership, TypeConfig, log_id, term_of};
+use super::types::{Applied, Entry, LogId, Proposal, StoredMembership, TypeConfig, log_id, term_of};
 use crate::blocking::wait_for;
 use crate::keys::SledKeys;
 use crate::ledger::{Checkpoint, CheckpointTurn, Journal, Ledger, LedgerError, PreparedCommand};
@@ -43,6 +46,9 @@ const RETRY_LAST: Duration = Duration::from_secs(60);
 const TELL_REBUILD: Duration = Duration::from_secs(5);
 /// Other tasks run after so much has been applied. On one thread, heartbeats would otherwise wait for all batches that are committed.
 const APPLY_TURN_BYTES: u64 = 128 << 10;
+
+/// Maximum number of deferred entries that are read together.
+const DEFERRED_AT_ONCE: u64 = 256;
 
 /// The ledger of one group, with its index and log.
 pub struct GroupState {
@@ -379,7 +385,7 @@ impl GroupState {
     }
 
     /// Applies one entry.
-    fn apply_entry(&self, id: &LogId, payload: EntryPayload<Proposal, u64, ()>) -> io::Result<Applied> {
+    fn apply_entry(&self, id: &LogId, payload: super::types::EntryPayload) -> io::Result<Applied> {
         let (term, index) = (term_of(id), id.index);
         match payload {
             EntryPayload::Normal(Proposal(bytes)) => {
@@ -409,6 +415,10 @@ pub struct StateMachine {
     turn: CheckpointTurn,
     rebuild: Option<Rebuild>,
     replay: Option<Replay>,
+    /// Reads the payloads of deferred entries.
+    store: Option<LogStore>,
+    /// Entries that were read together with the last deferred one.
+    read: VecDeque<Entry>,
 }
 
 /// Tells how far a start has come that applies many entries: without an index, all of them. The node serves nothing until that is done.
@@ -440,7 +450,7 @@ impl StateMachine {
     #[must_use]
     pub fn new(state: Arc<GroupState>, turn: CheckpointTurn) -> Self {
         let rebuild = Some(Rebuild::new(&state));
-        Self { state, turn, rebuild, replay: None }
+        Self { state, turn, rebuild, replay: None, store: None, read: VecDeque::new() }
     }
 
     /// Like [`StateMachine::new`]. Until [`GroupState::set_started`] it looks after the tables, and fails if the start is called off.
@@ -450,6 +460,28 @@ impl StateMachine {
         is_called_off: IsCalledOff,
     ) -> Self {
         Self { replay: Replay::new(&state, is_called_off), ..Self::new(state, turn) }
+    }
+
+    /// Lets it read deferred entries from this store.
+    pub(super) fn reading(self, store: LogStore) -> Self {
+        Self { store: Some(store), ..self }
+    }
+
+    /// Reads a deferred entry from the log.
+    async fn load(&mut self, id: LogId) -> io::Result<Entry> {
+        // What was read ahead need not have been committed then. An entry with the same id is the same entry.
+        while let Some(entry) = self.read.pop_front() {
+            if entry.log_id == id {
+                return Ok(entry);
+            }
+        }
+        if let Some(store) = &self.store {
+            self.read = store.read_piece(id.index..id.index.saturating_add(DEFERRED_AT_ONCE)).await?.into();
+        }
+        let entry = self.read.pop_front().filter(|entry| entry.log_id == id);
+        entry.ok_or_else(|| {
+            io::Error::other(format!("group {}: the log lacks the committed entry {id}", self.state.group))
+        })
     }
 
     fn tell_rebuild(&mut self) {
@@ -494,7 +526,10 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                 yielded_at = bytes;
                 tokio::task::yield_now().await;
             }
-            let (entry, responder) = item?;
+            let (mut entry, responder) = item?;
+            if is_deferred(&entry) {
+                entry = self.load(entry.log_id).await?;
+            }
             if let EntryPayload::Normal(Proposal(proposal)) = &entry.payload {
                 bytes += proposal.len() as u64;
             }
@@ -504,6 +539,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                 responder.send(applied);
             }
         }
+        self.read.clear();
         if self.state.checkpoint_if_due(self.turn) || bytes - yielded_at >= APPLY_TURN_BYTES {
             // The next call may follow without any wait. Then neither the checkpoint's task nor a heartbeat would get its turn.
             tokio::task::yield_now().await;
@@ -545,7 +581,7 @@ mod tests {
     use super::*;
     use crate::ledger::{Command, ProposalBuilder, ProposalHeader};
 
-    fn journal(name: &str) -> EntryPayload<Proposal, u64, ()> {
+    fn journal(name: &str) -> crate::raft::types::EntryPayload {
         let mut builder = ProposalBuilder::new(ProposalHeader { leader: 1, ..ProposalHeader::default() });
         let settings = JournalSettings {
             name: name.into(),

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use tercet_proto::topology::{Loss, LossKind, Topology};
 use tercet_proto::v1;
 
-use crate::placement::{Class, Exposure, Ranked, Voter, exposure};
+use crate::placement::{Class, Exposure, Ranked, Voter, electable, exposure, is_reachable};
 use crate::raft::group::Group;
 use crate::replica::Replica;
 
@@ -50,9 +50,25 @@ impl Replica {
                     loss.names.iter().any(|name| Some(name.as_str()) == place)
                 });
                 let lost: BTreeSet<u64> = there.map(|node| node.id).collect();
-                self.loss_status(group, &loss, &exposure(&halves, &now, &lost))
+                let mut after = exposure(&halves, &now, &lost);
+                if after.city_writable
+                    && lost.contains(&self.id())
+                    && !self.can_elect(group, &(&now.in_contact - &lost))
+                {
+                    (after.leader, after.city_writable, after.geo_writable) = (None, false, false);
+                }
+                self.loss_status(group, &loss, &after)
             })
             .collect()
+    }
+
+    /// Whether the links between these other nodes let them elect a leader.
+    fn can_elect(&self, group: &Group, left: &BTreeSet<u64>) -> bool {
+        let halves = group.voting();
+        let is_enough = |nodes: &BTreeSet<u64>| {
+            halves.iter().all(|half| is_reachable(Class::City, half, |id| nodes.contains(&id)))
+        };
+        !electable(left, |from, to| self.probes.reaches(from, to), is_enough).is_empty()
     }
 
     fn loss_status(&self, group: &Group, loss: &Loss, exposure: &Exposure) -> v1::LossStatus {

@@ -1,7 +1,7 @@
 //! Probes the lines to the other voters, and collects what they say of theirs. [`super::promptness`] judges the results.
 //!
 //! Invariants: probes have connections of their own, so they neither wait behind entries nor hold up a heartbeat; one is under way for each peer;
-//! their results concern only who leads.
+//! their results concern only who leads, and what operators are told.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -13,10 +13,10 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::Replica;
 use super::promptness::{Probed, Report, Verdict, Window, judge};
-use crate::raft::network::peers::Peers;
 use crate::raft::network::transport::Transport;
+use crate::raft::runtime::random_fraction;
 
-/// The pause between two probes of a line, and that while some are late. Each is varied widely, so that it keeps no step with a fault.
+/// The pause between two probes of a line, and that while some are late or unanswered. Each is varied widely, so that it keeps no step with a fault.
 const CALM_PAUSE: Duration = Duration::from_millis(400);
 const ALERT_PAUSE: Duration = Duration::from_millis(100);
 /// So often, a probe is larger than a packet of Ethernet. These sizes take turns, and the last exceeds a jumbo frame.
@@ -30,6 +30,8 @@ const REPORT_LASTS: Duration = Duration::from_secs(3);
 struct Known {
     window: Window,
     report: Option<(Instant, Report)>,
+    /// When the first of the probes was sent that have had no answer since.
+    silent_since: Option<Instant>,
 }
 
 /// What is known of the line to each peer, and of that peer's lines.
@@ -51,6 +53,29 @@ impl Probes {
         let own_report = known.iter().map(|(node, known)| (*node, known.window.late())).collect();
         judge(voters, &current.chain([(own, own_report)]).collect())
     }
+
+    /// Whether one other node reaches another, by its last report. True unless it is known not to.
+    pub(super) fn reaches(&self, from: u64, to: u64) -> bool {
+        let known = self.lock();
+        let report = known.get(&from).and_then(|known| known.report.as_ref());
+        report.is_none_or(|(at, report)| at.elapsed() >= REPORT_LASTS || report.get(&to) != Some(&None))
+    }
+}
+
+impl Replica {
+    /// Completes a status with the state of this node's links and the speed of its disk.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_links(&self, status: v1::NodeStatus) -> v1::NodeStatus {
+        let whole = |count: u128| u64::try_from(count).unwrap_or(u64::MAX);
+        let link = |(node, known): (&u64, &Known)| v1::LinkStatus {
+            node_id: *node,
+            silent_ms: known.silent_since.map_or(0, |since| whole(since.elapsed().as_millis()).max(1)),
+            slow: known.window.is_poor(),
+        };
+        let links = self.probes.lock().iter().map(link).collect();
+        v1::NodeStatus { links, flush_us: whole(self.log().flush_time().as_micros()), ..status }
+    }
 }
 
 /// This node's answer to a probe, without its header.
@@ -64,18 +89,25 @@ pub fn answer(replica: &Replica) -> v1::PeerProbeResponse {
 
 /// Never completes.
 pub(super) async fn run(replica: Arc<Replica>) {
-    // A simulated network has no packets.
-    if let Transport::Grpc(peers) = &replica.params.peers {
-        join_all(peers.ids().map(|node| watch(&replica, peers, node))).await;
-    }
+    let others: Vec<u64> = match &replica.params.peers {
+        Transport::Grpc(peers) => peers.ids().collect(),
+        Transport::Carried(_) => replica
+            .params
+            .known
+            .iter()
+            .map(|node| node.node_id)
+            .filter(|node| *node != replica.id())
+            .collect(),
+    };
+    join_all(others.into_iter().map(|node| watch(&replica, &replica.params.peers, node))).await;
     std::future::pending().await
 }
 
-async fn watch(replica: &Replica, peers: &Peers, node: u64) {
+async fn watch(replica: &Replica, peers: &Transport, node: u64) {
     let lease = Duration::from_millis(replica.params.timing.election_max_ms);
     let (mut pause, mut large_at, mut sizes) = (CALM_PAUSE, None::<Instant>, LARGE_BYTES);
     loop {
-        sleep(pause.mul_f64(rand::random_range(0.2..1.8))).await;
+        sleep(pause.mul_f64(0.2 + 1.6 * random_fraction())).await;
         pause = CALM_PAUSE;
         if !is_wanted(replica, node) {
             replica.probes.lock().remove(&node);
@@ -107,11 +139,12 @@ async fn watch(replica: &Replica, peers: &Peers, node: u64) {
         let mut all = replica.probes.lock();
         let known = all.entry(node).or_default();
         known.window.note(probed, allowance);
+        known.silent_since = known.silent_since.or(Some(began)).filter(|_| answer.is_none());
         if let Some(answer) = answer {
             let report = answer.lines.iter().map(|line| (line.node, line.late)).collect();
             known.report = Some((Instant::now(), report));
         }
-        if known.window.late().is_some_and(|late| late > 0) {
+        if known.window.late().is_none_or(|late| late > 0) {
             pause = ALERT_PAUSE;
         }
     }

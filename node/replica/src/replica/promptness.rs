@@ -13,6 +13,10 @@ use std::time::Duration;
 const PROMPT_LATE_MAX: u32 = 2;
 const POOR_LATE_MIN: u32 = 6;
 
+/// The fastest round trip is remembered for at least this many answered probes, and at most for twice as many. So a line that has been
+/// routed a longer way for good counts as prompt again after some minutes.
+const BASELINE_PROBES: u32 = 1_000;
+
 /// How a probe has ended.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Probed {
@@ -28,8 +32,10 @@ pub(super) enum Probed {
 pub(super) struct Window {
     /// A bit for each probe that was answered.
     late: u32,
-    /// The fastest round trip so far: distance alone is no fault, declared or not.
-    least: Option<Duration>,
+    /// The fastest round trip of this period, and of the one before: distance alone is no fault, declared or not.
+    least: [Option<Duration>; 2],
+    /// The answered probes of this period.
+    answered: u32,
     is_absent: bool,
     /// A poor line stays so until it is prompt again.
     is_poor: bool,
@@ -41,7 +47,12 @@ impl Window {
         self.is_absent = matches!(probed, Probed::Unanswered);
         match probed {
             Probed::Answered(took) => {
-                let least = *self.least.insert(self.least.map_or(took, |least| least.min(took)));
+                if self.answered == BASELINE_PROBES {
+                    (self.least, self.answered) = ([None, self.least[0]], 0);
+                }
+                self.answered += 1;
+                self.least[0] = Some(self.least[0].map_or(took, |least| least.min(took)));
+                let least = self.least.into_iter().flatten().fold(took, Duration::min);
                 self.late = self.late << 1 | u32::from(took - least > allowance);
             }
             // Once may be the end of an outage. Twice makes the line poor.
@@ -50,6 +61,11 @@ impl Window {
         }
         let late = self.late.count_ones();
         self.is_poor = late >= POOR_LATE_MIN || self.is_poor && late > PROMPT_LATE_MAX;
+    }
+
+    /// Whether the line carries probes, but many of them late.
+    pub(super) const fn is_poor(&self) -> bool {
+        self.is_poor && !self.is_absent
     }
 
     /// How many probes count as late. None: the last one got no answer.
@@ -119,7 +135,10 @@ mod tests {
     fn only_repeated_delays_count_against_a_line() {
         // A digit is a round trip in tens of milliseconds, `s` is only a small probe, and `-` none. 50 ms more than the fastest are allowed.
         let [healing, healed] = [29, 30].map(|prompt| format!("0999999{}", "0".repeat(prompt)));
+        let [rerouted, settled] = [1_900, 2_100].map(|probes| format!("0{}", "9".repeat(probes)));
         let cases = [
+            (rerouted.as_str(), Some(32)),
+            (&settled, Some(0)),
             ("999999", Some(0)),
             ("05050", Some(0)),
             ("90606", Some(2)),

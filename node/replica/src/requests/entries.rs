@@ -249,7 +249,26 @@ async fn safe_read_head(
         let why = format!("entry {owed} waits for a site: every site is known to hold only {safe} entries");
         return Err(Refusal::new(Reason::PlacementUnreachable, "to_seq", why));
     }
+    if safe < awaited {
+        let (group, journal) = (group.clone(), journal.clone());
+        asker.work(move || ensure_end_is_known(&group, &journal, safe)).await?;
+    }
     Ok(safe)
+}
+
+/// Refuses to present entry `safe` as the last one in every site if a later one may have been acknowledged as class `geo`.
+fn ensure_end_is_known(group: &Group, journal: &str, safe: u64) -> Result<(), Refusal> {
+    let Some(doubtful) = group.doubtful_geo_index() else { return Ok(()) };
+    let last = group.state().ledger().head_at(journal, doubtful)?.map_or(0, |head| head.seq);
+    if last <= safe {
+        return Ok(());
+    }
+    let why = format!(
+        "a site does not answer, and it is not known whether the entries {} to {last} reached it under an earlier leader; \
+         every site is known to hold {safe} entries, which can be read by naming the last one",
+        safe + 1
+    );
+    Err(Refusal::new(Reason::PlacementUnreachable, "durability_class", why))
 }
 
 /// The head of a journal. It includes everything that was acknowledged before the call.

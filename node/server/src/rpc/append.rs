@@ -20,6 +20,21 @@ pub use crate::requests::append::{append, create_journal, group_of_journal};
 /// Up to this many entries, the receipts are counted when they are sent. For more, memory is reserved in advance.
 const RECEIPTS_LOOSE: usize = 64;
 
+/// Reserves memory for answers. Requests of class `geo` may hold it for long, so they leave half of it to the others.
+pub(super) fn reserve_answer_bytes(
+    connection: &Connection,
+    bytes: usize,
+    is_geo: bool,
+) -> Result<Held, Refusal> {
+    let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
+    let held = if is_geo { connection.spare_answer_bytes(bytes) } else { connection.try_answer_bytes(bytes) };
+    held.ok_or_else(|| {
+        let why =
+            "receipts that are not taken leave no room for more; nothing was proposed, try again shortly";
+        Refusal::new(Reason::Overloaded, "", why)
+    })
+}
+
 /// Reserves memory for the receipts of a large request, before anything is proposed.
 ///
 /// # Errors
@@ -27,16 +42,12 @@ const RECEIPTS_LOOSE: usize = 64;
 pub(super) fn room_for_receipts(
     connection: Option<&Arc<Connection>>,
     request: &v1::AppendRequest,
+    is_geo: bool,
 ) -> Result<Option<Held>, Refusal> {
     let (Some(connection), true) = (connection, request.entries.len() > RECEIPTS_LOOSE) else {
         return Ok(None);
     };
-    let bytes = u32::try_from(receipts_bytes(request)).unwrap_or(u32::MAX);
-    connection.try_answer_bytes(bytes).map(Some).ok_or_else(|| {
-        let why =
-            "receipts that are not taken leave no room for more; nothing was proposed, try again shortly";
-        Refusal::new(Reason::Overloaded, "", why)
-    })
+    reserve_answer_bytes(connection, receipts_bytes(request), is_geo).map(Some)
 }
 
 /// Appends a request's entries.

@@ -4,6 +4,7 @@
 //! Invariants: if the call as a whole is refused, nothing was proposed; every request beyond the first counts like a separate call, so no
 //! origin can fill the admission with few messages.
 
+use std::pin::pin;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -14,13 +15,16 @@ use tercet_proto::refusal::Refusal;
 use tercet_proto::v1;
 use tonic::{Code, Status};
 
+use super::append::reserve_answer_bytes;
 use super::append_stream::message;
+use super::bulk::Place;
 use super::named::broken_stream;
 use crate::doors::{Connection, Held};
 use crate::level;
 use crate::metrics::CountedAppend;
 use crate::node::Node;
 use crate::requests::many::Many;
+use crate::requests::turn::{geo_group, in_turn};
 use crate::requests::{Caller, StreamAnswer};
 
 /// Who has sent a message.
@@ -70,7 +74,7 @@ impl Appended {
 pub(super) async fn append(
     node: &Node,
     sender: &Sender,
-    requests: Vec<Bytes>,
+    (requests, turn): (Vec<Bytes>, Option<Place>),
     allow: impl Fn(&v1::AppendRequest) -> Result<(), Refusal>,
 ) -> Result<Appended, Refusal> {
     node.replica.ensure_level(level::SETTLEMENT, "")?;
@@ -79,6 +83,7 @@ pub(super) async fn append(
     let mut many = Many::new(&node.replica, &sender.caller, requests.len());
     let (mut places, mut counts) = (Vec::with_capacity(requests.len()), Vec::with_capacity(requests.len()));
     let mut journals: Vec<(String, usize)> = Vec::new();
+    let mut geo = None;
     for encoded in requests {
         let decoded = v1::AppendRequest::decode(encoded)
             .map_err(|error| broken_stream(&Status::internal(error.to_string())));
@@ -89,6 +94,9 @@ pub(super) async fn append(
         }
         let allowed = decoded.and_then(|request| {
             allow(&request)?;
+            if geo.is_none() && turn.is_some() {
+                geo = geo_group(node, &request);
+            }
             // The first one has the call's own place.
             let needs_place = connection.filter(|_| !places.is_empty());
             places.push(needs_place.map(|at| at.spare_call().ok_or_else(too_many)).transpose()?);
@@ -97,15 +105,11 @@ pub(super) async fn append(
         counts.push((is_first_node && allowed.is_ok()).then(|| CountedAppend::new(&node.metrics)));
         many.push(allowed);
     }
-    let bytes = u32::try_from(many.answer_bytes()).unwrap_or(u32::MAX);
-    let room = connection.map(|connection| connection.try_answer_bytes(bytes));
-    if matches!(room, Some(None)) {
-        counts.iter_mut().flatten().for_each(CountedAppend::refused);
-        let why =
-            "receipts that are not taken leave no room for more; nothing was proposed, try again shortly";
-        return Err(Refusal::new(Reason::Overloaded, "", why));
-    }
-    let answers = many.append(&*node.peers, sender.is_retry).await;
+    let room =
+        connection.map(|connection| reserve_answer_bytes(connection, many.answer_bytes(), geo.is_some()));
+    let room =
+        room.transpose().inspect_err(|_| counts.iter_mut().flatten().for_each(CountedAppend::refused))?;
+    let answers = in_turn(turn, geo.as_deref(), pin!(many.append(&*node.peers, sender.is_retry))).await;
     drop(places);
     for (answer, counted) in answers.iter().zip(counts) {
         match (answer, counted) {
@@ -120,7 +124,7 @@ pub(super) async fn append(
             node.metrics.refused(reason);
         }
     }
-    Ok(Appended { answers, journals, room: room.flatten() })
+    Ok(Appended { answers, journals, room })
 }
 
 fn ensure_count(count: usize) -> Result<(), Refusal> {

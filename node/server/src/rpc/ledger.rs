@@ -1,6 +1,6 @@
 //! The Ledger service: the entry point of each method.
 
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 
 use futures::Stream;
@@ -25,6 +25,7 @@ use crate::node::Node;
 use crate::raft::group::Group;
 use crate::requests::append::create_journal;
 use crate::requests::stream::StreamOrder;
+use crate::requests::turn::{geo_group, in_turn};
 use crate::requests::{self, balances, clearing, read};
 
 /// The Ledger service. One instance serves the client address, another one the peer address.
@@ -179,13 +180,15 @@ impl Ledger for LedgerService {
         &self,
         mut request: Request<v1::AppendRequest>,
     ) -> Result<Response<v1::AppendResponse>, Status> {
-        let _turn = bulk::in_turn(&mut request).await.map_err(refuse)?;
+        let turn = bulk::in_turn(&mut request).await.map_err(refuse)?;
         let caller = caller_of(&self.node, &request, self.from_peers)?;
         self.ensure(&request, act_of(request.get_ref()), &request.get_ref().journal)?;
-        let room = room_for_receipts(Visitor::of(&request), request.get_ref()).map_err(refuse)?;
+        let geo = turn.as_ref().and_then(|_| geo_group(&self.node, request.get_ref()));
+        let room =
+            room_for_receipts(Visitor::of(&request), request.get_ref(), geo.is_some()).map_err(refuse)?;
         let request = request.into_inner();
         let journal = request.journal.clone();
-        let appended = append_counted(&self.node, caller, request).await;
+        let appended = in_turn(turn, geo.as_deref(), pin!(append_counted(&self.node, caller, request))).await;
         match (room, appended) {
             (Some(held), Ok(appended)) => {
                 let held = held.shrunk(appended.encoded_len());
@@ -206,14 +209,20 @@ impl Ledger for LedgerService {
         let is_first_node = caller.hops == 0;
         let order = Arc::new(StreamOrder::new(caller, attempts::is_retry(request.metadata().as_ref())));
         let (service, at, of_stream) = (self.clone(), connection.clone(), order.clone());
+        // Each request of class `geo` holds a clone while it is in work. Those behind it may have to wait for the remote site, too.
+        let geo_in_work = Arc::new(());
         let work = move |request: Result<v1::AppendRequest, Refusal>,
-                         places: (Option<Held>, Option<Place>)| {
+                         (place, turn): (Option<Held>, Option<Place>)| {
             let (service, order) = (service.clone(), of_stream.clone());
             // That of a shed request is not known.
             let journal = request.as_ref().ok().map(|request| request.journal.clone());
+            let geo = request.as_ref().ok().and_then(|request| geo_group(&service.node, request));
+            let own_geo = geo.as_ref().map(|_| geo_in_work.clone());
+            let is_behind_geo = Arc::strong_count(&geo_in_work) > 1;
+            let geo = geo.or_else(|| service.group_of(journal.as_ref().filter(|_| is_behind_geo)?));
             let allowed = request.and_then(|request| {
                 service.judge(at.as_deref(), act_of(&request), &request.journal)?;
-                Ok((room_for_receipts(at.as_ref(), &request)?, request))
+                Ok((room_for_receipts(at.as_ref(), &request, geo.is_some())?, request))
             });
             let (request, room) = match allowed {
                 Ok((room, request)) => (Ok(request), room),
@@ -223,8 +232,13 @@ impl Ledger for LedgerService {
             // Here, and not in the future: this is called in the order of the requests.
             let ticket = order.submit(&service.node, request);
             async move {
-                let _places = places;
-                let answer = answer_counted(&service.node, &order, ticket, is_counted).await;
+                let _held = (place, own_geo);
+                let answer = in_turn(
+                    turn,
+                    geo.as_deref(),
+                    pin!(answer_counted(&service.node, &order, ticket, is_counted)),
+                )
+                .await;
                 let refused = answer.as_ref().err().filter(|_| is_first_node);
                 if let Some(reason) = refused.and_then(|refused| Reason::parse(&refused.reason)) {
                     service.node.metrics.refused(reason);
@@ -244,7 +258,7 @@ impl Ledger for LedgerService {
         &self,
         mut request: Request<v1::AppendManyRequest>,
     ) -> Result<Response<v1::AppendManyResponse>, Status> {
-        let _turn = bulk::in_turn(&mut request).await.map_err(refuse)?;
+        let turn = bulk::in_turn(&mut request).await.map_err(refuse)?;
         let sender = append_many::Sender {
             caller: caller_of(&self.node, &request, self.from_peers)?,
             connection: Visitor::of(&request).cloned(),
@@ -253,7 +267,8 @@ impl Ledger for LedgerService {
         let allow =
             |one: &v1::AppendRequest| self.judge(sender.connection.as_deref(), act_of(one), &one.journal);
         let requests = request.into_inner().requests;
-        let appended = append_many::append(&self.node, &sender, requests, allow).await.map_err(refuse)?;
+        let appended =
+            append_many::append(&self.node, &sender, (requests, turn), allow).await.map_err(refuse)?;
         let (journal, epoch) = (appended.first_journal().to_owned(), self.node.identity.epoch_number());
         self.answer_of(&journal, Ok(appended.into_response(|journal| self.leader_of(journal), epoch)))
     }

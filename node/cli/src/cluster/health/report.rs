@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 use tercet_health::{Class, Finding, Losses, Safety, Service, Trouble, Verdict};
+use tercet_proto::views::{Weakness, weaknesses};
 
 use super::exit_of;
 use crate::common::exit::Exit;
@@ -65,6 +66,7 @@ impl Report {
             if said.len() == 1 && !vital.is_empty() {
                 said.push(format!("the loss of zone {} would stop them", vital.join(" or ")));
             }
+            said.extend(weaknesses(&self.views).iter().map(describe_weakness));
             return said.join("; ");
         };
         let answer = match self.verdict() {
@@ -76,7 +78,8 @@ impl Report {
         format!("{} {answer}: without that, {after}", self.names(lost).join(", "))
     }
 
-    /// The verdict, then a line for each class, for each group that is worse off than another, and for each node in trouble.
+    /// The verdict, then a line for each class, for each group that is worse off than another, for each node in trouble, and for
+    /// each weakness.
     pub(super) fn describe(&self) -> String {
         let mut lines = vec![format!("{}: {}", word(self.verdict()).to_uppercase(), self.summary())];
         for class in Class::ALL.into_iter().filter(|_| self.error.is_none()) {
@@ -93,6 +96,9 @@ impl Report {
             lines.push(line);
         }
         lines.extend(self.safety.findings.iter().map(|finding| self.about(finding)));
+        lines.extend(
+            weaknesses(&self.views).iter().map(|weakness| format!("node {}", describe_weakness(weakness))),
+        );
         lines.iter().map(|line| printable(line)).collect::<Vec<_>>().join("\n")
     }
 
@@ -131,6 +137,9 @@ impl Report {
                 "message": self.about(finding),
             })
         });
+        let warnings = weaknesses(&self.views).into_iter().map(|weakness| {
+            json!({ "node": weakness.node, "kind": weakness.kind.as_str(), "message": describe_weakness(&weakness) })
+        });
         let without = self.without.as_ref().map(|lost| {
             let classes = by_class(|class| safety.service_without(class, lost));
             json!({ "nodes": self.names(lost), "spared": safety.spares(lost), "classes": classes })
@@ -138,9 +147,13 @@ impl Report {
         json!({
             "verdict": word(self.verdict()), "exit_code": exit_of(self.verdict()).map_or(0, Exit::code),
             "summary": self.summary(), "classes": classes, "groups": groups.collect::<Vec<_>>(),
-            "findings": findings.collect::<Vec<_>>(), "without": without,
+            "findings": findings.collect::<Vec<_>>(), "warnings": warnings.collect::<Vec<_>>(), "without": without,
         })
     }
+}
+
+fn describe_weakness(weakness: &Weakness) -> String {
+    format!("{} {}", weakness.node, weakness.message)
 }
 
 const fn word(verdict: Verdict) -> &'static str {

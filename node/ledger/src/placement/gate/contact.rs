@@ -31,6 +31,8 @@ struct Contact {
 /// The answers in one term.
 pub(super) struct Contacts {
     since: Duration,
+    /// For how long after the start of the term no answer is expected yet.
+    grace: Duration,
     by_node: BTreeMap<u64, Contact>,
     /// The nodes whose last answer reported that they take no entries, with the reason.
     refusing: BTreeMap<u64, String>,
@@ -38,7 +40,7 @@ pub(super) struct Contacts {
 
 impl Contacts {
     pub(super) const fn new(since: Duration) -> Self {
-        Self { since, by_node: BTreeMap::new(), refusing: BTreeMap::new() }
+        Self { since, grace: Duration::ZERO, by_node: BTreeMap::new(), refusing: BTreeMap::new() }
     }
 
     pub(super) fn answered(&mut self, node: u64, at: Duration, at_us: i64, index: Option<u64>) {
@@ -68,7 +70,7 @@ impl Contacts {
         !self.refusing.contains_key(&node)
             && match self.by_node.get(&node) {
                 Some(contact) => !contact.is_lost && is_recent(contact.at),
-                None => is_recent(self.since),
+                None => is_recent(self.since + self.grace),
             }
     }
 
@@ -77,9 +79,10 @@ impl Contacts {
     }
 
     /// The latest time since which a majority of the voters has answered. A node that has never answered counts as if it had at the
-    /// start of the term.
+    /// end of the grace period.
     fn quorum_at(&self, voters: &[Voter], own: u64, now: Duration) -> Duration {
-        let answered = |node| if node == own { now } else { self.last(node).unwrap_or(self.since) };
+        let answered =
+            |node| if node == own { now } else { self.last(node).unwrap_or(self.since + self.grace) };
         newest_of_majority(voters, answered).unwrap_or(now)
     }
 
@@ -144,6 +147,17 @@ impl<T> Gate<T> {
                 Err(format!("class geo cannot be reached: nobody votes in site {site}"))
             }
             _ => Ok(()),
+        }
+    }
+
+    /// A voter has granted its vote in `term` after this time. Before it answers the new leader it stores a vote again, so the leader
+    /// does not take it for lost during twice that time.
+    #[doc(hidden)]
+    pub fn vote_took(&mut self, term: u64, took: Duration) {
+        self.slowest_vote = self.slowest_vote.max((term, took));
+        let (newest, slowest) = self.slowest_vote;
+        if let Some(leading) = self.leading(newest) {
+            leading.contacts.grace = slowest * 2;
         }
     }
 

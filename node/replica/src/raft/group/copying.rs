@@ -37,9 +37,7 @@ impl Group {
 
     /// Keeps this node from standing for election until its log has reached `index`.
     pub(super) fn raise_floor(&self, index: u64) -> io::Result<()> {
-        self.params.epochs.raise_floor(self.params.group, index)?;
-        self.raft.runtime_config().elect(false);
-        Ok(())
+        self.params.epochs.raise_floor(self.params.group, index)
     }
 
     /// Whether the log holds everything that was committed when the copying began.

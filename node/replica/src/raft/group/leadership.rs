@@ -25,6 +25,8 @@ use crate::raft::types::Vote;
 
 /// Longest pause of new proposals while the leadership moves. A transfer that takes longer may fail.
 const QUIET: Duration = Duration::from_millis(200);
+/// Longest wait for the target of a transfer to store the last entries.
+const CATCH_UP_MAX: Duration = Duration::from_secs(2);
 /// Interval at which the leader checks whether all proposals are answered.
 const ANSWERED_LOOK: Duration = Duration::from_millis(1);
 /// Longest wait for the voters' next answers, and the interval at which they are looked for.
@@ -173,7 +175,6 @@ impl Group {
     /// transfer.
     pub fn leave(&self) {
         self.leaving.store(true, Ordering::Release);
-        self.raft.runtime_config().elect(false);
     }
 
     pub(super) fn is_leaving(&self) -> bool {
@@ -409,12 +410,13 @@ impl Group {
     /// Lets this node stand for election again if its transfer to `to` has led to no new leader.
     ///
     /// openraft marks a leader that transfers its leadership (`Leader::transfer_to`). Such a leader sends no heartbeats and takes
-    /// no proposals, and nothing removes the mark: it ends only with the leadership. Usually the other voters elect somebody when
+    /// no proposals, and without openraft's election timer the mark ends only with the leadership. Usually the other voters elect somebody when
     /// the lease is over. But if only this node has the whole log, they cannot, and a leader does not stand. So this node then
     /// votes as if `to` had asked for it, which ends its leadership.
     fn end_failed_transfer(&self, term: u64, to: u64) {
         let (raft, log, group) = (self.raft.clone(), self.params.log.clone(), self.params.group);
-        let mut leadership = self.leadership.subscribe();
+        let (own, mut leadership) =
+            (Vote::new_committed(term, self.params.node_id), self.leadership.subscribe());
         let patience = Duration::from_millis(self.params.timing.election_max_ms) * TRANSFER_ELECTIONS;
         runtime::spawn(async move {
             let ended = leadership.wait_for(|now| !now.leads || now.term != term);
@@ -428,7 +430,7 @@ impl Group {
             );
             let mut request =
                 VoteRequest::new(Vote::new(term + 1, to), log.state(group).last.map(from_point));
-            request.leadership_transfer = true;
+            request.leadership_transfer_from = Some(own);
             if let Err(error) = raft.vote(request).await {
                 tracing::warn!(group, %error, "Raft has stopped");
             }
@@ -459,26 +461,30 @@ impl Group {
             return Ok(self.raft.server_metrics().borrow_watched().vote.leader_id.term);
         }
         self.may_transfer(to)?;
-        self.pass_to(to, timeout).await
+        self.step_down_for(to, timeout).await
     }
 
-    /// Like [`Group::transfer_leader`], whether `to` can take over or not. If it cannot, the others elect when the lease is over. It first
-    /// gets some time to receive the whole log, without which it would win neither way.
-    pub(crate) async fn step_down_for(&self, to: u64, timeout: Duration) -> Result<u64, Refusal> {
-        let (_quiet, deadline) = (self.proposer.pause(), Instant::now() + self.contact_lost_after());
-        let lags = |(node, matched, _): &(u64, u64, _)| *node == to && *matched < self.last_index();
-        while self.gate.replicas().iter().any(lags) && Instant::now() < deadline {
+    /// Waits until `to` has stored the whole log, for as long as it answers but at most for `limit`. A target that lacks entries
+    /// waits only one election time-out for them, which a slow disk exceeds.
+    async fn until_caught_up(&self, to: u64, limit: Duration) {
+        let (began, lost_after) = (Instant::now(), self.contact_lost_after());
+        let lags = |(node, matched, contact): &(u64, u64, Option<Duration>)| {
+            let is_awaited = began.elapsed() < lost_after || contact.is_some_and(|age| age < lost_after);
+            *node == to && *matched < self.last_index() && is_awaited
+        };
+        while self.gate.replicas().iter().any(lags) && began.elapsed() < limit {
             tokio::time::sleep(ANSWERED_LOOK).await;
         }
-        self.pass_to(to, timeout).await
     }
 
-    async fn pass_to(&self, to: u64, timeout: Duration) -> Result<u64, Refusal> {
+    /// Like [`Group::transfer_leader`], whether `to` can take over or not. If it cannot, the others elect when the lease is over.
+    pub(crate) async fn step_down_for(&self, to: u64, timeout: Duration) -> Result<u64, Refusal> {
         let refuse = |why: String| Refusal::new(Reason::TransferRefused, "to", why);
         let deadline = Instant::now() + timeout;
         // The proposals so far are answered first. New ones wait for the next leader instead of ending as unknown.
         let quiet = self.proposer.pause();
         self.until_answered(QUIET / 2).await;
+        self.until_caught_up(to, CATCH_UP_MAX.min(timeout / 2)).await;
         let (own, last) = (self.leading_term(), self.last_index());
         let Some(own) = own else { return Err(refuse("leadership has just moved".into())) };
         self.raft.trigger().transfer_leader(to).await.map_err(|error| refuse(error.to_string()))?;

@@ -8,10 +8,9 @@ use std::time::Duration;
 use openraft::LogIdOptionExt;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::RaftError;
-use openraft::raft::{
-    AppendEntriesRequest, StreamAppendError, StreamAppendResult, TransferLeaderRequest, VoteRequest,
-};
+use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult, TransferLeaderRequest, VoteRequest};
 use tercet_proto::v1;
+use tercet_storage::mutants::Mutant;
 
 use super::Group;
 use crate::ledger::Ledger;
@@ -20,6 +19,7 @@ use crate::raft::codec::{
     CodecError, decode_vote, entry_from_wire, log_id_from_wire, log_id_to_wire, to_point, vote_from_wire,
     vote_to_wire,
 };
+use crate::raft::deferred::is_deferred;
 use crate::raft::network::payload_bytes;
 use crate::raft::snapshot::{Snapshot, decode_meta, ensure_within};
 use crate::raft::types::{LogId, TypeConfig, Vote, term_of};
@@ -34,20 +34,22 @@ impl Group {
         mut request: Box<v1::PeerAppendRequest>,
     ) -> Result<v1::PeerAppendResponse, CodecError> {
         let vote = vote_from_wire(request.vote)?;
-        let answer = self.answer_append(&vote, &mut request).await?;
+        let mut hint = None;
+        let answer = self.answer_append(&vote, &mut request, &mut hint).await?;
         let why = self.params.room.why_not(&self.params.log);
         let takes_no_entries = why.map(|why| format!("{} takes no entries: {why}", self.params.name));
         let takes_no_entries = takes_no_entries.or_else(|| self.contradicted(&vote));
         Ok(v1::PeerAppendResponse {
             flushed: self.flushed_beyond(&vote, &answer),
             result: Some(answer),
+            hint,
             takes_no_entries: takes_no_entries.unwrap_or_default(),
             clock_us: (self.params.clock)(),
             ..Default::default()
         })
     }
 
-    /// The durable end of the log, if it lies beyond a match, and no later leader can have written it (`network/leap.rs`).
+    /// The durable end of the log, if it lies beyond a match, and no later leader can have written it (`network/backlog.rs`).
     fn flushed_beyond(
         &self,
         vote: &Vote,
@@ -60,10 +62,12 @@ impl Group {
         is_led.then_some(v1::PeerLogId { term: end.term, index: end.index })
     }
 
+    /// Sets `hint` if the answer is a conflict.
     async fn answer_append(
         &self,
         vote: &Vote,
         request: &mut v1::PeerAppendRequest,
+        hint: &mut Option<v1::PeerConflictHint>,
     ) -> Result<v1::peer_append_response::Result, CodecError> {
         use v1::peer_append_response::Result as Answer;
         let prev = log_id_from_wire(request.prev);
@@ -72,7 +76,12 @@ impl Group {
         if let Some(why) = self.contradiction(vote, prev.as_ref(), &entries) {
             return Ok(Answer::Fatal(why));
         }
+        if entries.iter().any(is_deferred) {
+            return Ok(Answer::Fatal("an entry has an empty proposal".into()));
+        }
         let leader = vote.leader_id.voted_for;
+        // The first answer to a new leader has to wait until the vote for it is stored.
+        let _voting = self.contact.is_new_term(vote.leader_id.term).then(|| self.contact.voting());
         self.gate.led_by_another(vote.leader_id.term);
         self.led_elsewhere(vote.leader_id.term, leader);
         self.contact.burden.note(entries.iter().map(payload_bytes));
@@ -94,15 +103,13 @@ impl Group {
         let applied_first = request.answer_when_applied.then(|| last.index().min(committed.index()));
         let is_heartbeat = entries.is_empty();
         let rpc = AppendEntriesRequest { vote: *vote, prev_log_id: prev, entries, leader_commit: committed };
-        let answered = if is_heartbeat {
-            self.answer_heartbeat(rpc).await
-        } else {
-            self.raft.append_entries(rpc).await.map(|response| response.into_stream_result(prev, last))
-        };
+        let answered =
+            if is_heartbeat { self.answer_heartbeat(rpc).await } else { self.raft.append_entries(rpc).await };
         let answer = match answered {
             Ok(result) => match result {
                 Ok(matched) => {
-                    self.contact.heard(leader, Duration::from_millis(request.without_quorum_ms));
+                    let without_quorum = Duration::from_millis(request.without_quorum_ms);
+                    self.contact.heard((vote.leader_id.term, leader), without_quorum);
                     if let Some(id) = &matched
                         && !self.store.is_durable(id, self.flush_limit()).await
                     {
@@ -125,40 +132,42 @@ impl Group {
                         incarnation: self.params.incarnation,
                     })
                 }
-                Err(StreamAppendError::Conflict(at)) => {
-                    Answer::Conflict(v1::PeerLogId { term: term_of(&at), index: at.index })
+                Err(AppendError::Conflict { log_id, hint: given }) => {
+                    let to_wire = |id: &LogId| v1::PeerLogId { term: term_of(id), index: id.index };
+                    *hint = given.map(|given| v1::PeerConflictHint {
+                        log_ids: given.log_ids.iter().map(to_wire).collect(),
+                    });
+                    Answer::Conflict(to_wire(&log_id))
                 }
-                Err(StreamAppendError::HigherVote(vote)) => Answer::HigherVote(vote_to_wire(&vote)),
+                Err(AppendError::HigherVote(vote)) => Answer::HigherVote(vote_to_wire(&vote)),
             },
             Err(error) => Answer::Fatal(error.to_string()),
         };
         Ok(answer)
     }
 
-    /// Passes a heartbeat on to Raft. Raft answers it only once everything that came before it is on the disk. But a disk that does
+    /// Passes a heartbeat on to Raft. Raft answers nothing while it stores a vote or truncates its log. But a disk that does
     /// not answer for a moment says nothing about the leader: if storage that all nodes share stands still for half a second, a
     /// silent follower would cost an election. So the answer comes soon if this node has durably voted for the leader, and holds
     /// `prev` durably: then it says no more than what is true.
     async fn answer_heartbeat(
         &self,
         rpc: AppendEntriesRequest<TypeConfig>,
-    ) -> Result<StreamAppendResult<TypeConfig>, RaftError<TypeConfig>> {
+    ) -> Result<AppendResult<TypeConfig>, RaftError<TypeConfig>> {
         let (vote, prev) = (rpc.vote, rpc.prev_log_id);
         let mut answer = std::pin::pin!(self.raft.append_entries(rpc));
         let soon = Duration::from_millis(self.params.timing.heartbeat_ms) / 4;
-        let answered = match tokio::time::timeout(soon, answer.as_mut()).await {
+        match tokio::time::timeout(soon, answer.as_mut()).await {
             Ok(answered) => answered,
-            Err(_) if self.has_voted(&vote) && prev.is_none_or(|prev| self.is_flushed(&prev)) => {
-                return Ok(Ok(prev));
-            }
+            Err(_) if self.has_voted(&vote) && prev.is_none_or(|prev| self.is_flushed(&prev)) => Ok(Ok(prev)),
             Err(_) => answer.await,
-        };
-        answered.map(|response| response.into_stream_result(prev, prev))
+        }
     }
 
     /// Whether this is the newest vote of this node, and durable. Raft reports a vote only once it is stored.
     fn has_voted(&self, vote: &Vote) -> bool {
         self.raft.server_metrics().borrow_watched().vote == *vote
+            || Mutant::HeartbeatVoteUnchecked.is_planted()
     }
 
     /// Waits until the entries of a request are applied, but returns before the leader would take this node for lost.
@@ -172,7 +181,7 @@ impl Group {
 
     /// How long an acknowledgement may wait for its entries to become durable once openraft takes them for flushed.
     fn flush_limit(&self) -> Duration {
-        Duration::from_millis(self.params.timing.heartbeat_ms)
+        Duration::from_millis(self.params.timing.heartbeat_ms) + self.params.log.flush_time() * 2
     }
 
     /// Answers a vote or pre-vote.
@@ -186,13 +195,19 @@ impl Group {
     ) -> Result<v1::PeerVoteResponse, String> {
         let vote = vote_from_wire(request.vote).map_err(|error| error.to_string())?;
         let mut rpc = VoteRequest::new(vote, log_id_from_wire(request.last));
-        rpc.leadership_transfer = request.leadership_transfer;
+        if request.leadership_transfer {
+            // A transfer comes from the leader of the term before the candidate's. The lease of any other leader still holds.
+            let own = self.raft.server_metrics().borrow_watched().vote;
+            let is_of_own_leader = own.leader_id.term.checked_add(1) == Some(vote.leader_id.term);
+            rpc.leadership_transfer_from = is_of_own_leader.then_some(own);
+        }
+        // Asked first, because Raft answers only when the vote that it is storing is durable.
+        let was_electing = pre_vote && self.is_electing();
         let voting = (!pre_vote).then(|| self.contact.voting());
         let answered = if pre_vote { self.raft.pre_vote(rpc).await } else { self.raft.vote(rpc).await };
         let mut response = answered.map_err(|error| error.to_string())?;
-        if pre_vote
-            && self.contact.is_lease_extended(Duration::from_millis(self.params.timing.election_max_ms))
-        {
+        let lease = Duration::from_millis(self.params.timing.election_max_ms);
+        if was_electing || pre_vote && self.contact.is_lease_extended(lease) {
             response.vote_granted = false;
         }
         if response.vote_granted && !pre_vote {

@@ -6,9 +6,7 @@
 use std::time::Duration;
 
 use openraft::ReadPolicy;
-use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::RaftError;
-use openraft::raft::linearizable_read::Linearizer;
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
 use tercet_storage::mutants::Mutant;
@@ -17,7 +15,10 @@ use tokio::time::Instant;
 use super::{Group, recovering};
 use crate::placement::{Class, Watermarks};
 use crate::raft::proposer::forward_of;
-use crate::raft::types::{TypeConfig, term_of};
+use crate::raft::types::TypeConfig;
+
+/// Interval at which a read that waits for a placement checks whether its class can still be reached.
+const REACHABLE_LOOK: Duration = Duration::from_millis(250);
 
 /// Why this node cannot provide a read point.
 #[derive(Debug)]
@@ -52,11 +53,18 @@ impl Group {
         if Mutant::ReadWithoutQuorum.is_planted() && self.is_leader() {
             return Ok(self.visible());
         }
+        if Mutant::OldAnswersConfirm.is_planted()
+            && journal.is_some_and(|name| self.class_of_journal(name) == Class::City)
+        {
+            return self.confirm_by_any_answers(timeout).await;
+        }
         self.ensure_undisputed().map_err(NoReadPoint::Refused)?;
-        let confirmed = tokio::time::timeout(timeout, self.confirm_leadership());
+        // The caller gives up after the same time, and would then report that there is no leader.
+        let placed_by = Instant::now() + timeout - timeout / 10;
+        let confirmed = tokio::time::timeout(timeout, self.raft.get_read_linearizer(ReadPolicy::ReadIndex));
         let linearizer = match confirmed.await {
             Ok(Ok(linearizer)) => linearizer,
-            Ok(Err(error)) => return Err(error),
+            Ok(Err(error)) => return Err(self.no_read_point(&error)),
             Err(_) => return Err(NoReadPoint::NotLeader(None)),
         };
         let index = linearizer.read_log_id().index();
@@ -79,7 +87,9 @@ impl Group {
                     .map_err(|error| NoReadPoint::Refused(error.into()))?
             }
         };
-        self.wait_placed(class, owed, timeout).await.map_err(NoReadPoint::Refused)?;
+        self.wait_placed(class, owed, placed_by.saturating_duration_since(Instant::now()))
+            .await
+            .map_err(NoReadPoint::Refused)?;
         let visible = self.visible();
         let point = match class {
             Class::City => Watermarks { city: visible.city.max(index), ..visible },
@@ -89,18 +99,17 @@ impl Group {
         Ok(point)
     }
 
-    /// Asks for rounds of heartbeats until a quorum has answered requests that were sent after this call: see `following`.
-    async fn confirm_leadership(&self) -> Result<Linearizer<TypeConfig>, NoReadPoint> {
-        let (began, metrics) = (Instant::now(), self.raft.server_metrics());
-        loop {
-            let confirmed = self.raft.get_read_linearizer(ReadPolicy::ReadIndex).await;
-            let linearizer = confirmed.map_err(|error| self.no_read_point(&error))?;
-            let members = metrics.borrow_watched().membership_config.clone();
-            let term = term_of(linearizer.read_log_id().log_id());
-            if self.gate.is_followed(members.membership().get_joint_config(), term, began) {
-                return Ok(linearizer);
+    /// The read of [`Mutant::OldAnswersConfirm`].
+    async fn confirm_by_any_answers(&self, timeout: Duration) -> Result<Watermarks, NoReadPoint> {
+        let began = Instant::now();
+        while self.is_leader() && began.elapsed() < timeout {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+            if self.gate.without_quorum().is_some_and(|age| age <= began.elapsed()) && self.gate.is_placing()
+            {
+                return Ok(self.visible());
             }
         }
+        Err(NoReadPoint::NotLeader(None))
     }
 
     /// The class that governs when a journal's entries become visible. `city` if there is no such journal.
@@ -141,18 +150,38 @@ impl Group {
     /// Waits until this node may show `index` as an entry of `class`.
     ///
     /// # Errors
-    /// PLACEMENT_UNREACHABLE if that takes too long.
+    /// PLACEMENT_UNREACHABLE if that takes too long, or if this leader knows that the class cannot be reached.
     pub async fn wait_placed(&self, class: Class, index: u64, timeout: Duration) -> Result<(), Refusal> {
-        let mut placed = self.gate.watch();
-        let reached = placed.wait_for(|placed| placed.shown.of(class) >= index);
-        match tokio::time::timeout(timeout, reached).await {
-            Ok(Ok(_)) => Ok(()),
-            _ => Err(Refusal::new(
-                Reason::PlacementUnreachable,
-                "",
-                "what would be shown is not known to be placed as its class demands",
-            )),
+        let (mut placed, deadline) = (self.gate.watch(), Instant::now() + timeout);
+        loop {
+            let reached = placed.wait_for(|placed| placed.shown.of(class) >= index);
+            let until = deadline.min(Instant::now() + REACHABLE_LOOK);
+            if tokio::time::timeout_at(until, reached).await.is_ok_and(|reached| reached.is_ok()) {
+                return Ok(());
+            }
+            let missing = self.gate.reachable(class).err();
+            // Waiting requests may make an adaptive regime do without the remote site, which shows their entries.
+            let may_degrade = self.gate.policy().adaptive && self.gate.waits_for_geo();
+            if Instant::now() >= deadline || class == Class::Geo && missing.is_some() && !may_degrade {
+                let why = "what would be shown is not known to be placed as its class demands";
+                let why = missing.map_or(why.to_owned(), |missing| format!("{why}: {missing}"));
+                return Err(Refusal::new(Reason::PlacementUnreachable, "", why));
+            }
+            tokio::time::sleep_until(until).await;
         }
+    }
+
+    /// The newest log index that a former leader may have acknowledged as class `geo`, although this node does not know that every site
+    /// holds it. While the regime is degraded, the entries that wait were acknowledged as `city`.
+    pub(crate) fn doubtful_geo_index(&self) -> Option<u64> {
+        let (known, term) = (self.gate.placed().known.geo, self.term());
+        let is_inherited = |index: &u64| {
+            self.params.log.point(self.params.group, *index).is_none_or(|point| point.term < term)
+        };
+        let ledger = self.state.ledger();
+        let regime =
+            Some(ledger.regime()).filter(|regime| regime.degraded().is_none() && !ledger.is_alone())?;
+        regime.waiting_indexes().take_while(|index| *index > known).find(is_inherited)
     }
 
     /// Waits until an index above `index` is visible here for `class`.

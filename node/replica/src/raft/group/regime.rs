@@ -97,6 +97,7 @@ impl Group {
                     _ = stopped.wait_for(Option::is_some) => return,
                     _ = leadership.wait_for(|now| !(now.leads && now.term == term)) => {}
                     () = self.drive_regime() => {}
+                    () = self.record_placed() => {}
                 }
             }
         });

@@ -1,20 +1,19 @@
 //! Stands for election when the group has no leader. [`StandingPolicy`] decides when; this module supplies the time and the
 //! actions.
 //!
-//! openraft's own election timer stays active as a fallback. It knows neither preferences nor closed connections.
+//! openraft's own election timer is switched off. It knows neither preferences, nor closed connections, nor slow disks.
 //!
 //! Invariants: an election always starts with pre-votes, which change nothing while a majority still hears the leader; a leader's
-//! next message resets everything recorded about its silence; while this node is answering a request for a vote (the vote has to be
-//! flushed), it does not stand against the candidate.
+//! next message resets everything recorded about its silence; while this node is storing a vote, for a candidate or for a new
+//! leader, it neither stands for election nor grants a pre-vote.
 
 use std::collections::BTreeSet;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures::future::join_all;
 use openraft::ServerState;
-use openraft::async_runtime::watch::WatchReceiver;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -25,8 +24,10 @@ use crate::raft::burden::Burden;
 /// When a leader was last heard, and what has happened since.
 pub(super) struct Contact {
     state: Mutex<State>,
-    /// Number of vote requests that are being answered.
+    /// Number of requests whose answers wait for a vote to be stored.
     voting: AtomicUsize,
+    /// The newest term whose leader was heard.
+    term: AtomicU64,
     changed: Notify,
     pub(super) burden: Arc<Burden>,
 }
@@ -64,7 +65,7 @@ impl State {
 impl Contact {
     pub(super) fn new(burden: Arc<Burden>) -> Self {
         let state = Mutex::new(State::heard(None, Duration::ZERO));
-        Self { state, voting: AtomicUsize::new(0), changed: Notify::new(), burden }
+        Self { state, voting: AtomicUsize::new(0), term: AtomicU64::new(0), changed: Notify::new(), burden }
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
@@ -72,8 +73,14 @@ impl Contact {
     }
 
     /// Records an accepted message of a leader, and how long that leader has not heard a majority.
-    pub(super) fn heard(&self, leader: u64, without_quorum: Duration) {
+    pub(super) fn heard(&self, (term, leader): (u64, u64), without_quorum: Duration) {
+        self.term.fetch_max(term, Ordering::Relaxed);
         *self.lock() = State::heard(Some(leader), without_quorum);
+    }
+
+    /// Whether no leader of this term or a later one was heard yet.
+    pub(super) fn is_new_term(&self, term: u64) -> bool {
+        term > self.term.load(Ordering::Relaxed)
     }
 
     /// Starts waiting for a leader: this node has stopped leading.
@@ -175,14 +182,19 @@ impl Group {
         let mut own_term = 0;
         loop {
             self.until_suspicious(waiting, lease).await;
-            let policy = &self.standing_policy(lease);
+            let mut policy = self.standing_policy(lease);
             let (_, lost) = self.contact.situation();
             // Preferred rivals that do not answer are not waited for. The lease has to run out in any case.
             let asking = self.silent_among(policy.better(lost).collect(), lease / 2);
             let mut asking = std::pin::pin!(asking);
             let mut silent = None;
             let mut has_stood = false;
-            while self.is_suspicious(policy) {
+            loop {
+                self.notice_own_election(&mut own_term).await;
+                if !self.is_suspicious(&policy) {
+                    break;
+                }
+                policy.set_flush(self.params.log.flush_time());
                 let (now, _) = self.contact.situation();
                 let pause = match policy.step(now, lost, silent.as_ref().unwrap_or(&BTreeSet::new())) {
                     Step::Wait(pause) => pause,
@@ -208,20 +220,29 @@ impl Group {
                     () = tokio::time::sleep(pause) => {}
                     () = self.contact.changed.notified() => {}
                 }
-                self.notice_own_election(&mut own_term);
             }
         }
     }
 
     /// openraft starts an election by itself after granted pre-votes. That election must get its time, too.
-    fn notice_own_election(&self, last: &mut u64) {
-        let metrics = self.raft.server_metrics();
-        let seen = metrics.borrow_watched();
-        let term = seen.vote.leader_id.term;
-        if seen.state == ServerState::Candidate && *last != term {
-            *last = term;
+    ///
+    /// Waits while Raft stores a vote. Its metrics would show the election only afterwards, and the requests for pre-votes that had piled
+    /// up by then would start the next one.
+    async fn notice_own_election(&self, last: &mut u64) {
+        let seen = self.raft.with_raft_state(|state| (state.server_state, state.vote_ref().leader_id.term));
+        if let Ok((ServerState::Candidate, term)) = seen.await
+            && std::mem::replace(last, term) != term
+        {
             self.contact.voted();
         }
+    }
+
+    /// Whether this node takes part in an election that may still succeed.
+    pub(super) fn is_electing(&self) -> bool {
+        let lease = Duration::from_millis(self.params.timing.election_max_ms);
+        let mut policy = StandingPolicy::new(lease, self.params.node_id, self.params.rank, &[]);
+        policy.set_flush(self.params.log.flush_time());
+        policy.is_electing(self.contact.situation().0)
     }
 
     fn is_suspicious(&self, policy: &StandingPolicy) -> bool {
@@ -230,11 +251,7 @@ impl Group {
     }
 
     fn may_stand(&self) -> bool {
-        !self.is_leader() && self.may_lead()
-    }
-
-    fn may_lead(&self) -> bool {
-        !self.is_leaving() && self.is_copied()
+        !self.is_leader() && !self.is_leaving() && self.is_copied()
     }
 
     /// Waits until the leader's connection has closed or the leader has been silent for long enough.
@@ -242,8 +259,6 @@ impl Group {
         while !self.is_suspicious(policy) {
             let (now, _) = self.contact.situation();
             let may_stand = self.may_stand();
-            // openraft's own timer follows the same rule.
-            self.raft.runtime_config().elect(self.may_lead());
             let pause =
                 if may_stand { policy.ask_after(now.closed).saturating_sub(now.silence) } else { lease };
             tokio::select! {

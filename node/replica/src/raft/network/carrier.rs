@@ -78,6 +78,15 @@ pub trait Carrier: Send + Sync {
     ) -> BoxFuture<'static, Result<v1::FetchFileResponse, String>> {
         Box::pin(std::future::ready(Err("this network carries no copies".to_owned())))
     }
+    /// Probes the line to a node.
+    #[doc(hidden)]
+    fn probe(
+        &self,
+        _to_node: u64,
+        _request: v1::PeerProbeRequest,
+    ) -> BoxFuture<'static, Result<v1::PeerProbeResponse, String>> {
+        Box::pin(std::future::ready(Err("this network carries no probes".to_owned())))
+    }
     /// Sends a snapshot.
     fn install_snapshot(
         &self,

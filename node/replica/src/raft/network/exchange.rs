@@ -8,32 +8,32 @@
 //!
 //! Invariants: answers are returned in the order of the requests; a near follower has one request in flight, a far one at most
 //! [`REQUESTS_IN_FLIGHT_MAX`], and entries that arrive meanwhile travel together in the next one; the gate sees every
-//! acknowledgement together with the term in which it was given; the session ends after an error; a request is answered locally,
-//! without sending it, only from what the follower's vote has revealed (`voted`), and only while no message is unanswered; an answer
-//! is changed only as `leap` decides.
+//! acknowledgement together with the term in which it was given; the session ends after an error, and a heartbeat's session after its first
+//! answer; every answer is the follower's own.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use futures::future::{BoxFuture, OptionFuture};
 use futures::stream::BoxStream;
-use futures::{Stream, StreamExt};
+use futures::{FutureExt, Stream, StreamExt};
 use openraft::errors::RPCError;
-use openraft::raft::{AppendEntriesRequest, StreamAppendError, StreamAppendResult};
+use openraft::raft::{AppendError, AppendResult, ConflictHint};
 use openraft::{EntryPayload, LogIdOptionExt};
 use tercet_proto::v1;
 use tercet_storage::mutants::Mutant;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep_until, timeout};
 
+use super::backlog::{Request, deferred_range, fill, skip_held, split_off};
 use super::hold::hold_commits;
 use super::lane::Traffic;
-use super::leap::{Leap, Sent};
 use super::link::{Heard, LinkError};
 use super::seeding::Seeding;
-use super::voted::Step;
 use super::{Network, broken, codec_error, link_error};
 use crate::raft::codec::{log_id_from_wire, to_point, vote_from_wire};
+use crate::raft::deferred::is_deferred;
 use crate::raft::gate::Gate;
-use crate::raft::types::{Entry, LogId, TypeConfig, log_id};
+use crate::raft::types::{Entry, LogId, TypeConfig};
 
 /// Maximum append requests in flight to one follower. On a slow line this many pieces fill it.
 const REQUESTS_IN_FLIGHT_MAX: usize = 8;
@@ -53,12 +53,20 @@ const MESSAGE_BYTES: usize = 256;
 const ENTRY_BYTES: usize = 16;
 /// Minimum interval between two comparisons of clocks.
 const MEASURE_PAUSE: Duration = Duration::from_millis(200);
+/// How long a session waits for a unit that cannot be read, before it ends with an error.
+const UNIT_PATIENCE: Duration = Duration::from_secs(1);
+/// Requests whose entries the follower holds are merged until they amount to this many bytes.
+const SKIPPED_BYTES_MAX: usize = 1 << 20;
 
-type Request = AppendEntriesRequest<TypeConfig>;
-type Outcome = Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>;
+type Outcome = Result<AppendResult<TypeConfig>, RPCError<TypeConfig>>;
 
-/// Sends `input` over the network's link and yields the outcomes, until the input has ended and every request is answered.
-pub(super) fn exchange<'s, S>(network: &'s mut Network, input: S) -> BoxStream<'s, Outcome>
+/// Sends `input` over the network's link and yields the outcomes, until the input has ended and every request is answered. A heartbeat
+/// is repeated after `interval`.
+pub(super) fn exchange<'s, S>(
+    network: &'s mut Network,
+    input: S,
+    interval: Duration,
+) -> BoxStream<'s, Outcome>
 where
     S: Stream<Item = Request> + Send + Unpin + 'static,
 {
@@ -66,10 +74,14 @@ where
     let session = Exchange {
         network,
         input: Some(hold_commits(input).boxed()),
-        rest: None,
-        has_failed: false,
+        backlog: None,
+        reading: None,
+        has_ended: false,
         sent: VecDeque::new(),
-        so_far: Sent::default(),
+        progress: Progress::Unasked,
+        held: None,
+        heartbeat: None,
+        interval,
         rests_until: None,
         seeding: None,
         nonce: 0,
@@ -77,22 +89,46 @@ where
     };
     futures::stream::unfold(session, |mut session| async move {
         let outcome = session.next().await?;
-        session.has_failed = outcome.is_err();
+        session.has_ended |= outcome.is_err();
         Some((outcome, session))
     })
     .boxed()
+}
+
+/// What a session knows of the follower's log.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Progress {
+    /// The follower has not answered yet.
+    Unasked,
+    /// A request without entries is in flight, to find out whether archived entries have to be read.
+    Asked,
+    /// That request has matched at this entry. openraft is not told yet: it would take the answer for that of its whole probe, and
+    /// repeat the probe for ever.
+    Confirmed(Option<LogId>),
+    /// The follower has taken a request.
+    Matched,
+    /// The next entries cannot be read. The session fails when the requests before them are answered.
+    Unreadable,
 }
 
 struct Exchange<'s> {
     network: &'s mut Network,
     /// None when the input has ended.
     input: Option<BoxStream<'static, Request>>,
-    /// The entries of the last request that did not fit.
-    rest: Option<Request>,
-    has_failed: bool,
+    /// What is not sent yet of the last request of the input.
+    backlog: Option<Request>,
+    /// Reads the deferred entries at the front of the backlog. It yields none if they cannot be read.
+    reading: Option<BoxFuture<'static, Vec<Entry>>>,
+    has_ended: bool,
     /// When the unanswered requests were sent.
     sent: VecDeque<Instant>,
-    so_far: Sent,
+    progress: Progress,
+    /// The follower has stated that it holds this leader's log up to this index.
+    held: Option<u64>,
+    /// The session's heartbeat, and when it is repeated. openraft sends no other one until it is answered, and a follower behind a slow
+    /// line would stand for election meanwhile.
+    heartbeat: Option<(Request, Instant)>,
+    interval: Duration,
     /// No request is sent before this time if the follower is spare or has no vote.
     rests_until: Option<Instant>,
     /// Set while the follower has no vote.
@@ -105,66 +141,140 @@ struct Exchange<'s> {
 
 impl Exchange<'_> {
     async fn next(&mut self) -> Option<Outcome> {
-        while !self.has_failed {
+        while !self.has_ended {
             let unanswered = self.network.link.unanswered();
-            // Requests that lack their entries all end at the same index: openraft would take one answer for all of them.
-            let is_single = self.is_slowed() || self.so_far.is_unread();
-            let most = if is_single { SEEDING_IN_FLIGHT_MAX } else { REQUESTS_IN_FLIGHT_MAX };
-            let takes_more = unanswered < most && self.network.link.has_room();
-            if takes_more && let Some(rest) = self.rest.take() {
-                if let Err(error) = self.send(rest) {
+            let is_heartbeat = self.network.traffic == Traffic::Control;
+            let most = match self.progress {
+                _ if is_heartbeat => usize::MAX,
+                Progress::Asked | Progress::Unreadable => 0,
+                _ if self.is_slowed() => SEEDING_IN_FLIGHT_MAX,
+                _ => REQUESTS_IN_FLIGHT_MAX,
+            };
+            let takes_more = unanswered < most && self.network.link.has_room() && self.reading.is_none();
+            if takes_more && let Some(request) = self.backlog.take() {
+                if let Err(error) = self.advance(request) {
                     return Some(Err(error));
                 }
                 continue;
             }
-            let not_before = self.sent.front().map(|sent| *sent + NEAR).max(self.rest());
-            if self.input.is_none() && self.rest.is_none() && unanswered == 0 {
-                self.network.probed = self.so_far.unread_probe();
+            if unanswered == 0 && self.progress == Progress::Unreadable {
+                return Some(Err(super::unreachable("the entries that it needs cannot be read here")));
+            }
+            if self.input.is_none() && self.backlog.is_none() && unanswered == 0 {
                 return None;
             }
+            let not_before = self.sent.front().map(|sent| *sent + NEAR).max(self.rest());
+            let repeat_at = self.heartbeat.as_ref().map(|(_, at)| *at);
             tokio::select! {
                 biased;
                 heard = self.network.link.answer() => {
-                    let answer = match heard {
-                        Ok(Heard::Due(answer)) => Ok(answer),
+                    let outcome = match heard {
+                        Ok(Heard::Due(answer)) => self.on_answer(&answer),
                         Ok(Heard::Late(answer, asked)) => {
                             self.late(&answer, asked);
-                            continue;
+                            None
                         }
-                        Ok(Heard::Ended) => continue,
-                        Err(error) => Err(error),
+                        Ok(Heard::Ended) => None,
+                        Err(error) => Some(Err(self.failed(error))),
                     };
-                    let sent = self.sent.pop_front().unwrap_or_else(Instant::now);
-                    if let Ok(answer) = &answer {
-                        self.measure(sent, answer.clock_us);
+                    if outcome.is_some() {
+                        self.has_ended = is_heartbeat;
+                        return outcome;
                     }
-                    let answer = answer.map_err(|error| self.failed(error));
-                    let outcome = answer.and_then(|answer| {
-                        let outcome = self.outcome(&answer, sent)?;
-                        Ok(outcome.and_then(|matched| self.leap(matched, log_id_from_wire(answer.flushed))))
-                    });
-                    if let Ok(Ok(matched)) = &outcome {
-                        self.answered(matched.index());
+                }
+                Some(read) = OptionFuture::from(self.reading.as_mut()) => {
+                    self.reading = None;
+                    if !self.backlog.as_mut().is_some_and(|request| fill(request, read))
+                        && let Progress::Confirmed(matched) = std::mem::replace(&mut self.progress, Progress::Unreadable)
+                    {
+                        return Some(Ok(Ok(matched)));
                     }
-                    return Some(outcome);
+                }
+                Some(()) = OptionFuture::from(repeat_at.map(sleep_until)) => {
+                    self.backlog = self.heartbeat.take().map(|(request, _)| request);
                 }
                 request = next_of(&mut self.input, not_before), if takes_more && self.input.is_some() => match request {
-                    Some(request) => {
-                        let next = request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id).next_index();
-                        let is_archived = self.is_archived(next);
-                        if let Some(known) = self.known(&request, is_archived) {
-                            return Some(known);
-                        }
-                        self.so_far.add(next, is_archived, request.entries.is_empty());
-                        if let Err(error) = self.send(request) {
-                            return Some(Err(error));
-                        }
-                    }
+                    Some(request) => self.backlog = Some(request),
                     None => self.input = None,
                 }
             }
         }
         None
+    }
+
+    /// Takes the next step with a request: sends what can be sent of it, or begins to read its entries. The rest becomes the backlog.
+    fn advance(&mut self, mut request: Request) -> Result<(), RPCError<TypeConfig>> {
+        if self.network.traffic == Traffic::Control {
+            if self.network.withholds_heartbeats() {
+                return Err(super::unreachable("no majority answers this leader"));
+            }
+            self.heartbeat = Some((request.clone(), Instant::now() + self.interval));
+            return self.send(request);
+        }
+        self.skip_held(&mut request);
+        match (deferred_range(&request), self.progress) {
+            (None, _) => {}
+            (Some(_), Progress::Unasked) if self.sent.is_empty() => self.progress = Progress::Asked,
+            (Some(mut range), progress) => {
+                // A follower that is copying refuses entries, so the first read of a session is small.
+                if progress != Progress::Matched {
+                    range.end = range.start + 1;
+                }
+                let store = self.network.store.clone();
+                let read = async move { timeout(UNIT_PATIENCE, store.read_piece(range)).await.ok()?.ok() };
+                (self.reading, self.backlog) =
+                    (Some(read.map(Option::unwrap_or_default).boxed()), Some(request));
+                return Ok(());
+            }
+        }
+        let mut count = request.entries.iter().take_while(|entry| !is_deferred(entry)).count();
+        let link = &self.network.link;
+        // On a slow line only as many entries are sent as leave room for the messages that follow.
+        if request.entries[..count].iter().map(entry_bytes).sum::<usize>() > link.room() {
+            count = count.min(fitting(&request.entries, link.piece()));
+        }
+        self.backlog = split_off(&mut request, count);
+        self.send(request)
+    }
+
+    /// Leaves out the entries that the follower holds. If that empties the request, it is merged with those that are ready behind it.
+    fn skip_held(&mut self, request: &mut Request) {
+        let mut bytes = 0;
+        loop {
+            let skipped = skip_held(request, self.held);
+            bytes += skipped.iter().map(entry_bytes).sum::<usize>();
+            if skipped.is_empty() || !request.entries.is_empty() || bytes >= SKIPPED_BYTES_MAX {
+                return;
+            }
+            match self.input.as_mut().and_then(|input| input.next().now_or_never()) {
+                Some(Some(next)) => *request = next,
+                Some(None) => return self.input = None,
+                None => return,
+            }
+        }
+    }
+
+    /// Handles the answer to the oldest request in flight. None: openraft is not told of it.
+    fn on_answer(&mut self, answer: &v1::PeerAppendResponse) -> Option<Outcome> {
+        let sent = self.sent.pop_front().unwrap_or_else(Instant::now);
+        self.measure(sent, answer.clock_us);
+        let outcome = self.outcome(answer, sent);
+        let Ok(Ok(matched)) = outcome else { return Some(outcome) };
+        self.answered(matched.index());
+        let Network { log, group, .. } = &*self.network;
+        // By Raft's log matching, both logs are equal up to an entry that both hold.
+        let end = log_id_from_wire(answer.flushed)
+            .filter(|end| log.point(*group, end.index) == Some(to_point(end)));
+        self.held = self.held.max(end.index());
+        match self.progress {
+            Progress::Asked => {
+                self.progress = Progress::Confirmed(matched);
+                return None;
+            }
+            Progress::Unreadable => {}
+            _ => self.progress = Progress::Matched,
+        }
+        Some(outcome)
     }
 
     /// Compares the follower's clock with this node's, at most once per [`MEASURE_PAUSE`].
@@ -205,69 +315,14 @@ impl Exchange<'_> {
         self.seeding.as_ref().is_some_and(Seeding::is_slowed) && !self.network.link.is_thin()
     }
 
-    /// Whether replication has to read this entry from a unit. Heartbeats read nothing.
-    fn is_archived(&self, index: u64) -> bool {
-        self.network.traffic == Traffic::Entries && self.network.log.is_archived(self.network.group, index)
-    }
-
-    /// Whether openraft has no further request for this session.
-    fn has_input_ended(&mut self) -> bool {
-        let Some(mut input) = self.input.take() else { return true };
-        let next = futures::FutureExt::now_or_never(input.next());
-        if !matches!(next, Some(None)) {
-            self.input = Some(futures::stream::iter(next.flatten()).chain(input).boxed());
-        }
-        self.input.is_none()
-    }
-
-    /// What openraft is told of a match, if the follower's log ends durably at `flushed`.
-    fn leap(&mut self, matched: Option<LogId>, flushed: Option<LogId>) -> StreamAppendResult<TypeConfig> {
-        // A session that streams has no search to end: a conflict would only begin it again, for ever.
-        let probed = self.network.probed.take().filter(|_| self.has_input_ended());
-        let Network { log, group, link, .. } = &mut *self.network;
-        let Some(flushed) = flushed.filter(|_| !Mutant::FollowerLeftWaiting.is_planted()) else {
-            return Ok(matched);
-        };
-        let told = match self.so_far.leap(flushed.index, link.unanswered() == 0, probed) {
-            Leap::No => return Ok(matched),
-            _ if log.point(*group, flushed.index) != Some(to_point(&flushed)) => return Ok(matched),
-            Leap::EndSearch(index) => return Err(StreamAppendError::Conflict(log_id(0, index))),
-            Leap::Soon => matched,
-            Leap::Now => Some(flushed),
-        };
-        (self.input, self.rest) = (None, None);
-        Ok(told)
-    }
-
-    /// Answers a step of openraft's search for the matching log position, if the follower's vote has already revealed it. A step in
-    /// the archive may lack its entries.
-    fn known(&self, request: &Request, is_archived: bool) -> Option<Outcome> {
-        if request.entries.is_empty() && !is_archived {
-            return None;
-        }
-        let Network { votes, log, group, target, link, .. } = &*self.network;
-        let holds = |end: LogId| link.is_quiet() && log.point(*group, end.index) == Some(to_point(&end));
-        match votes.step(*target, request.vote.leader_id.term, request.prev_log_id, holds) {
-            Step::Send => None,
-            Step::Matches(upto) => Some(Ok(Ok(Some(upto)))),
-            Step::Conflicts(below) => Some(Ok(Err(StreamAppendError::Conflict(below)))),
-        }
-    }
-
-    /// Sends a request. On a slow line it sends only as many entries as leave room for the messages that follow.
-    fn send(&mut self, mut request: Request) -> Result<(), RPCError<TypeConfig>> {
+    fn send(&mut self, request: Request) -> Result<(), RPCError<TypeConfig>> {
         self.network.term = request.vote.leader_id.term;
         let now = Instant::now();
         self.sent.push_back(now);
-        let mut bytes = request.entries.iter().map(entry_bytes).sum::<usize>();
+        let bytes = request.entries.iter().map(entry_bytes).sum::<usize>();
         let is_large = request.entries.len() > SPARE_ENTRIES_MAX || bytes > SPARE_BYTES_MAX;
         self.rests_until = (!is_large).then(|| now + SPARE_HOLD);
-        let link = &self.network.link;
-        if bytes > link.room() {
-            self.rest = split(&mut request, link.piece());
-            bytes = request.entries.iter().map(entry_bytes).sum();
-        }
-        let mut message = self.network.append_message(request).map_err(codec_error)?;
+        let mut message = self.network.append_message(request)?;
         message.answer_when_applied = self.is_slowed();
         self.network.link.extension = self.network.burden.extension();
         self.network.link.send(message, MESSAGE_BYTES + bytes, now).map_err(link_error)
@@ -307,20 +362,14 @@ fn entry_bytes(entry: &Entry) -> usize {
     payload_bytes(entry) + ENTRY_BYTES
 }
 
-/// Keeps the first entries in `request`, up to `bytes_max` but at least one, and returns a request with the remaining ones.
-fn split(request: &mut Request, bytes_max: usize) -> Option<Request> {
+/// How many entries at the front fit into `bytes_max`, but at least one.
+fn fitting(entries: &[Entry], bytes_max: usize) -> usize {
     let mut bytes = 0;
-    let mut fits = |entry: &Entry| {
+    let fits = |entry: &&Entry| {
         bytes += entry_bytes(entry);
         bytes <= bytes_max
     };
-    let first = request.entries.iter().map_while(|entry| fits(entry).then_some(())).count().max(1);
-    if first >= request.entries.len() {
-        return None;
-    }
-    let entries = request.entries.split_off(first);
-    let prev_log_id = request.entries.last().map(|entry| entry.log_id);
-    Some(Request { vote: request.vote, prev_log_id, leader_commit: request.leader_commit, entries })
+    entries.iter().take_while(fits).count().max(1)
 }
 
 /// Payload size of an entry. A membership counts as zero.
@@ -336,7 +385,7 @@ async fn next_of(
     not_before: Option<Instant>,
 ) -> Option<Request> {
     if let Some(at) = not_before {
-        tokio::time::sleep_until(at).await;
+        sleep_until(at).await;
     }
     input.as_mut()?.next().await
 }
@@ -353,7 +402,6 @@ fn append_result(
     match &response.result {
         Some(Answer::Matched(matched)) => {
             let log_id = log_id_from_wire(matched.log_id);
-            gate.followed(term, target, sent);
             gate.acknowledged(term, target, matched.incarnation, log_id.map(|id| id.index), sent);
             Ok(Ok(log_id))
         }
@@ -363,15 +411,18 @@ fn append_result(
                 // openraft assumes that this cannot happen, and would keep counting entries that the follower has lost.
                 return Err(super::unreachable("its log has gone back behind what it had acknowledged"));
             }
-            gate.followed(term, target, sent);
+            let hint = response.hint.as_ref().filter(|_| !Mutant::FollowerLeftWaiting.is_planted());
+            let hint = hint.map(|hint| {
+                ConflictHint::new(hint.log_ids.iter().filter_map(|id| log_id_from_wire(Some(*id))).collect())
+            });
             match log_id_from_wire(Some(*at)) {
-                Some(log_id) => Ok(Err(StreamAppendError::Conflict(log_id))),
+                Some(log_id) => Ok(Err(AppendError::Conflict { log_id, hint })),
                 None => Err(broken("a conflict without a log id")),
             }
         }
         Some(Answer::HigherVote(vote)) => {
             let vote = vote_from_wire(Some(*vote)).map_err(codec_error)?;
-            Ok(Err(StreamAppendError::HigherVote(vote)))
+            Ok(Err(AppendError::HigherVote(vote)))
         }
         Some(Answer::Fatal(why)) => Err(super::unreachable(why)),
         Some(Answer::Received(_)) => Err(broken("a piece's answer to a request")),
@@ -382,7 +433,7 @@ fn append_result(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::raft::types::{Proposal, Vote};
+    use crate::raft::types::{Proposal, Vote, log_id};
 
     #[test]
     fn a_request_is_split_between_entries_and_nothing_is_lost() {
@@ -398,7 +449,8 @@ mod tests {
         };
         let (mut next, mut parts) = (Some(whole.clone()), Vec::new());
         while let Some(mut part) = next {
-            next = split(&mut part, 3_100);
+            let count = fitting(&part.entries, 3_100);
+            next = split_off(&mut part, count);
             parts.push(part);
         }
         assert_eq!(parts.iter().map(|part| part.entries.len()).collect::<Vec<_>>(), [3, 3, 3, 1]);
@@ -408,7 +460,6 @@ mod tests {
             prev = part.entries.last().map(|entry| entry.log_id);
         }
         assert_eq!(prev, Some(log_id(2, 19)));
-        let mut single = Request { entries: vec![entry(10)], ..whole };
-        assert!(split(&mut single, 10).is_none(), "one entry is not split here");
+        assert_eq!(fitting(&[entry(10)], 10), 1, "one entry is not split here");
     }
 }

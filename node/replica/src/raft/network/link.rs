@@ -22,7 +22,7 @@ use super::pace::Pace;
 use super::pieces::{Cut, append_piece};
 use super::way::{Answers, Way};
 
-/// Longest answer time that is attributed to a slow line.
+/// Longest answer time that is attributed to a slow line or a slow disk.
 const LINE_TAKES_MAX: Duration = Duration::from_secs(2);
 /// The next answer may take this many times as long as the newest one.
 const PATIENCE: u32 = 4;
@@ -116,6 +116,8 @@ pub struct AppendLink {
     pace: Pace,
     /// When something was heard, or the first unanswered message was sent.
     quiet_since: Instant,
+    /// The time that the peer has lately taken to answer: the longest one, halved with each later answer.
+    held: Duration,
     /// Streams that were given up since the last answer.
     setbacks: u32,
     /// How much longer the peer may be silent, because it works on large proposals.
@@ -138,6 +140,7 @@ impl AppendLink {
             unanswered: 0,
             pace: Pace::new(now),
             quiet_since: now,
+            held: Duration::ZERO,
             setbacks: 0,
             extension: Duration::ZERO,
         }
@@ -269,7 +272,7 @@ impl AppendLink {
     /// The time by which something must be heard.
     fn patience_ends(&self) -> Instant {
         // Capped, because a peer with a stalled disk may answer one request very late, and that says nothing about the line.
-        let by_line = self.pace.took().min(LINE_TAKES_MAX) * PATIENCE;
+        let by_line = self.pace.took().max(self.held).min(LINE_TAKES_MAX) * PATIENCE;
         let patience = (self.silence * (1 << self.setbacks)).max(by_line) + self.extension;
         (self.quiet_since + patience).max(Instant::now() + GRACE)
     }
@@ -321,6 +324,7 @@ impl AppendLink {
         self.in_flight -= sent.bytes;
         (self.quiet_since, self.setbacks) = (now, 0);
         let round_trip = now.saturating_duration_since(sent.at);
+        self.held = Duration::from_micros(answer.held_us).min(round_trip).max(self.held / 2);
         let line = round_trip.saturating_sub(Duration::from_micros(answer.held_us));
         self.pace.answered(sent.flight, line, now);
         let is_received = matches!(answer.result, Some(Said::Received(_)));

@@ -110,6 +110,25 @@ impl Transport {
         self.greet(to_node, request).await.is_ok()
     }
 
+    /// Probes the line to a node. None: it has not answered as that node. The caller sets the time limit.
+    pub(crate) async fn probe(&self, to_node: u64, padding: &'static [u8]) -> Option<v1::PeerProbeResponse> {
+        match self {
+            Self::Grpc(peers) => peers.probe(to_node, padding).await,
+            Self::Carried(carrier) => {
+                let request =
+                    v1::PeerProbeRequest { header: Some(self.header(to_node, 0)), padding: padding.into() };
+                carrier.probe(to_node, request).await.ok()
+            }
+        }
+    }
+
+    /// Gives up the connection of the probes to a node.
+    pub(crate) fn renew_probes(&self, to_node: u64) {
+        if let Self::Grpc(peers) = self {
+            peers.renew_probes(to_node);
+        }
+    }
+
     /// Asks a node to pledge itself to a takeover, which stops it. The caller sets the time limit.
     pub async fn pledge(
         &self,

@@ -15,6 +15,7 @@ use tercet_proto::reason::{Outcome, Reason};
 use tercet_proto::refusal::Refusal;
 use tercet_proto::v1;
 use tercet_proto::v1::append_stream_response::Result as Ended;
+use tercet_storage::mutants::Mutant;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::{
@@ -223,7 +224,7 @@ async fn propose(group: &Arc<Group>, term: u64, requests: &[Admitted]) -> v1::Pe
 
 /// Whether the leader's checks say nothing about this request in particular. They are made once for consecutive ones of this kind.
 fn is_plain(group: &Group, one: &Admitted) -> bool {
-    one.needed_level().is_none()
+    (one.needed_level().is_none() || one.request.net_limits && Mutant::LevelSkippedInBundle.is_planted())
         && one.request.entries.iter().all(|entry| entry.link.is_none())
         && group.class_of(&one.prepared) == Class::City
 }

@@ -133,7 +133,7 @@ impl Arriving {
                 None => self.bytes = Vec::new(),
             }
             if is_kept && room.is_none() {
-                place.turns.change(|state, _| state.queue.shed(place.id));
+                place.shed();
             }
             self.place = Some((place, room));
         }

@@ -19,6 +19,7 @@ use crate::doors::{Connection, Full, Held, overloaded};
 use crate::raft::network::pieces::{Cut, Gathering, Piece};
 use crate::requests::Caller;
 use crate::requests::append::append_bundle;
+use crate::requests::turn::{geo_group, in_turn};
 use crate::rpc::bodies::Visitor;
 use crate::rpc::bulk::{LARGE_MANY_BYTES, Turns};
 use crate::rpc::{append, caller_of, refuse};
@@ -138,7 +139,7 @@ impl Forwarded {
         let came = Instant::now();
         let whole = self.gathered(message);
         // A bundle of single payments cannot be told from a batch before it is decoded, so only its size decides.
-        let _turn = match (&whole, &self.turns) {
+        let turn = match (&whole, &self.turns) {
             (Ok(Some(bytes)), Some(turns)) if bytes.len() >= LARGE_MANY_BYTES => {
                 Some(Box::pin(turns.of_forwarded(bytes.len())).await)
             }
@@ -149,13 +150,17 @@ impl Forwarded {
             Ok(Some(Whole::Bundle(bundle))) => {
                 self.pieces = None;
                 let node = &self.service.node;
-                Said::Bundle(Box::pin(append_bundle(node, &*node.peers, &self.caller, bundle)).await)
+                let geo = bundle.requests.iter().find_map(|request| geo_group(node, request));
+                let mut appending = Box::pin(append_bundle(node, &*node.peers, &self.caller, bundle));
+                Said::Bundle(in_turn(turn, geo.as_deref(), appending.as_mut()).await)
             }
             Ok(Some(Whole::Append(request))) => {
                 self.pieces = None;
+                let geo = geo_group(&self.service.node, &request);
                 // Boxed, so that the handling of each piece does not carry its size.
-                match Box::pin(append::append_counted(&self.service.node, self.caller.clone(), request)).await
-                {
+                let mut appending =
+                    Box::pin(append::append_counted(&self.service.node, self.caller.clone(), request));
+                match in_turn(turn, geo.as_deref(), appending.as_mut()).await {
                     Ok(appended) => Said::Appended(appended),
                     Err(status) => return Some(Err(status)),
                 }

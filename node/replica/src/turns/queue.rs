@@ -20,7 +20,7 @@ const MIB: usize = 1 << 20;
 const TURN_TARGET: Duration = Duration::from_millis(200);
 /// So many bytes may always be in work: on a long line, a turn takes long although nobody is busy.
 const WINDOW_BYTES_MIN: usize = 2 * MIB;
-/// A turn stops counting after this time. It waits for a remote site or for a leader.
+/// A turn stops counting after this time. It waits for a leader, or for a slow disk.
 const TURN_MAX: Duration = Duration::from_secs(2);
 /// The same for one that is not begun, because its caller takes no answers.
 const BEGIN_MAX: Duration = Duration::from_millis(250);

@@ -1,0 +1,43 @@
+//! Decides how long a large append keeps its turn.
+//!
+//! A turn stands for this node's work on a request. A request of class `city` is answered right after that work. One of class `geo` may
+//! then wait long for the remote site, and other requests must not wait for its turn meanwhile.
+//!
+//! Invariant: a request that only waits for another site holds no turn. Its memory is bounded by the share of `geo` in the admission.
+
+use std::pin::Pin;
+use std::sync::Arc;
+
+use tercet_proto::v1;
+use tercet_storage::mutants::Mutant;
+
+use crate::placement::Class;
+use crate::raft::group::Group;
+use crate::replica::Replica;
+use crate::turns::Place;
+
+/// The group of a request of class `geo`. None: it has class `city`, as far as this node knows its journal.
+#[must_use]
+pub fn geo_group(replica: &Replica, request: &v1::AppendRequest) -> Option<Arc<Group>> {
+    let is_geo = |group: &Arc<Group>| {
+        Class::of_request(request.durability_class(), group.class_of_journal(&request.journal)) == Class::Geo
+    };
+    replica.group_or_zero(&request.journal).filter(is_geo)
+}
+
+/// Carries out an append in its `turn`. `geo` is its group if it may wait for another site. Then the turn ends when the append is applied
+/// here, or has been passed on to the leader, which has turns of its own.
+pub async fn in_turn<F: Future>(
+    turn: Option<Place>,
+    geo: Option<&Group>,
+    mut appending: Pin<&mut F>,
+) -> F::Output {
+    if let Some(group) = geo.filter(|_| turn.is_some() && !Mutant::GeoKeepsTurn.is_planted()) {
+        tokio::select! {
+            biased;
+            answer = &mut appending => return answer,
+            () = Box::pin(group.until_queue_applied()) => drop(turn),
+        }
+    }
+    appending.await
+}
