@@ -13,7 +13,7 @@ install_conda() {
 # unpack_crates DIR [OPTION...]: packages the crates, and unpacks them into DIR.
 unpack_crates() {
     local crate
-    cargo package --quiet --workspace --exclude base2histogram --no-verify --allow-dirty --target-dir "$scratch/crates" "${@:2}"
+    cargo package --quiet --workspace --no-verify --allow-dirty --target-dir "$scratch/crates" "${@:2}"
     mkdir -p "$1"
     # With the present time: Cargo goes by it, and a packaged file always has the same.
     for crate in "$scratch"/crates/package/*.crate; do tar -xmzf "$crate" -C "$1"; done

@@ -15,6 +15,7 @@ MAIN = {
     "zone-kill",  # G3, G5, G12
     "zone-loss",  # G5
     "packets-vanish",  # G5
+    "slow-flush",  # G5
     "city-lost",  # G6
     "geo-remote-lost",  # G6
     "whole-story",  # G7, with TLS
@@ -63,3 +64,23 @@ def test_scenario(dir, machine, scenario):
     verdicts = [" ".join(line.split()) for line in lines if line.startswith(("RTO", "verdict"))]
     assert verdicts
     return " | ".join(verdicts + ["repeated alone, after it was too slow beside others"] * is_repeated)
+
+
+@pytest.mark.long
+@pytest.mark.xdist_group("scenarios")
+@pytest.mark.parametrize("nodes", [["c1"], ["b1"], ["a1", "a2", "b1", "b2", "c1"]], ids=["c1", "b1", "all"])
+@pytest.mark.parametrize("flush_ms", [20, 100, 500])
+def test_payments_go_on_within_a_second_and_30_flushes(dir, machine, nodes, flush_ms):
+    bound_ms = 1000 + 30 * flush_ms
+    delays = ", ".join(f'{node} = "{flush_ms}ms"' for node in nodes)
+    text = SCENARIOS["slow-flush"].read_text(encoding="utf-8")
+    for old, new in [
+        ('c1 = "100ms"', delays),
+        ('for = "6s"', f'for = "{bound_ms + 2000}ms"'),
+        ('rto_at_most = "4s"', f'rto_at_most = "{bound_ms}ms"'),
+    ]:
+        assert old in text
+        text = text.replace(old, new)
+    scenario = dir / "slow-flush.toml"
+    scenario.write_text(text, encoding="utf-8")
+    return test_scenario(dir, machine, scenario)

@@ -3,6 +3,8 @@
 pub mod loop_disk;
 pub mod packets;
 pub mod process;
+#[doc(hidden)]
+pub mod slow_flush;
 
 // Their paths in commit 0160162.
 pub use crate::members::{Member, Members};

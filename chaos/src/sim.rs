@@ -5,8 +5,9 @@
 //! simulated: network, disk, folder, clocks, index
 //! ```
 //!
-//! A run forms one or two groups, lets clients work during the plan's faults (safety), heals a core of the nodes and demands that writes
-//! succeed there within a bound (liveness), heals the rest, and compares all replicas. The [`invariants`] are checked during the
+//! A run forms one or two groups, plays one of the `episodes`, lets clients work during the plan's faults (safety, and `progress`
+//! wherever it is possible), heals a core of the nodes and demands that writes succeed there within a bound (liveness),
+//! heals the rest, and compares all replicas. The [`invariants`] are checked during the
 //! whole run, and the [checker](crate::checker) judges the clients' history at the end. docs/testing.md lists what
 //! is not simulated.
 //!
@@ -23,6 +24,7 @@ pub mod command;
 pub mod common;
 pub mod counts;
 pub mod disk;
+mod episodes;
 pub mod epochs;
 pub mod fault;
 pub mod faults;
@@ -37,6 +39,8 @@ pub mod node;
 mod outputs;
 mod panics;
 pub mod plan;
+mod prober;
+mod progress;
 pub mod proofs;
 pub mod rejoin;
 pub mod rot;
@@ -46,6 +50,7 @@ pub mod standing;
 pub mod takeover;
 mod together;
 pub mod trace;
+mod variation;
 
 use std::path::Path;
 use std::sync::Arc;
@@ -54,6 +59,7 @@ use std::time::Duration;
 use anyhow::Context;
 
 use serde::Serialize;
+use tercet_ledger::placement::Class;
 use tercet_replica::level;
 use tercet_replica::succession::salvage::{Evidence, Found};
 use tokio::time::{Instant, sleep};
@@ -65,8 +71,10 @@ use self::cluster::Cluster;
 use self::counts::Counts;
 use self::fault::{NODES, node_id};
 use self::plan::Plan;
+use self::prober::Prober;
 use self::safe_reader::SafeReader;
 use self::trace::Trace;
+use self::variation::Variation;
 use crate::checker::{Judgement, Salvaged, check_invariants, check_salvaged};
 use crate::history::{FinalLog, Hash32, History, Line, Recorder};
 use crate::scenario::{Span, WorkloadPlan};
@@ -265,10 +273,18 @@ impl Clients {
 }
 
 async fn happen(cluster: &Arc<Cluster>, plan: &Plan, archive: &ArchivePlan) -> Result<Happened, String> {
-    cluster.form_at(if archive.raise_at_ms == 0 { level::SPOKEN } else { level::FIRST }).await?;
+    let level = if archive.raise_at_ms == 0 { level::SPOKEN } else { level::FIRST };
+    cluster.form_at(level).await?;
+    let prober = Prober::new(cluster).await?;
+    Box::pin(Variation::of(plan.seed).episode.run(&prober, level)).await?;
     let clients = Clients::start(cluster, plan);
     archive::faults::start(cluster, archive, plan.faulty_ms);
-    faults::drive(cluster, plan).await;
+    let in_force = Arc::<faults::InForce>::default();
+    tokio::select! {
+        biased;
+        () = faults::drive_with(cluster, plan, &in_force) => {}
+        why = progress::watch(&prober, || in_force.calm_since(), || receipts(&clients)) => return Err(why),
+    }
     // Data that a replica has lost may exist only on the others, so all of them help before some are cut off again.
     if !cluster.is_whole() {
         sleep(Duration::from_millis(50)).await;
@@ -367,8 +383,10 @@ async fn heal(cluster: &Arc<Cluster>, plan: &Plan, clients: &[Clients]) -> Resul
     sleep(Duration::from_millis(50)).await;
     cluster.heal(&core).await;
     cluster.clients_ask(&core);
-    if plan.geo.geo_journal && plan.changes_members() {
-        // Perhaps no node votes in the remote site now, and then nothing can be written.
+    let class = if plan.geo.geo_journal { Class::Geo } else { Class::City };
+    let running = core.iter().copied().filter(|id| cluster.is_lost(*id).is_none()).collect();
+    if plan.changes_members() && !progress::can_place(cluster, class, &running) {
+        // With the present voters the placement rule allows no write, so an operator has to restore them first.
         members::mend(cluster, &cluster.first_voters()).await?;
     }
     let liveness = acknowledgement(cluster, clients).await?;
@@ -382,13 +400,16 @@ async fn heal(cluster: &Arc<Cluster>, plan: &Plan, clients: &[Clients]) -> Resul
     Ok(liveness)
 }
 
+/// How many writes to each journal have been acknowledged.
+fn receipts(clients: &[Clients]) -> Vec<u64> {
+    clients.iter().map(|clients| clients.workload.progress().acknowledged()).collect()
+}
+
 /// Waits for the next acknowledgement of a write to each journal.
 async fn acknowledgement(cluster: &Cluster, clients: &[Clients]) -> Result<Duration, String> {
     let begin = Instant::now();
-    let acknowledged =
-        || clients.iter().map(|clients| clients.workload.progress().acknowledged()).collect::<Vec<u64>>();
-    let before = acknowledged();
-    while before.iter().zip(acknowledged()).any(|(before, now)| *before == now) {
+    let before = receipts(clients);
+    while before.iter().zip(receipts(clients)).any(|(before, now)| *before == now) {
         if begin.elapsed() > LIVENESS {
             let leaders: Vec<_> = cluster.common.groups().map(|group| cluster.leader(group)).collect();
             return Err(format!(
@@ -404,7 +425,7 @@ fn workload_plan(plan: &Plan) -> WorkloadPlan {
     WorkloadPlan {
         clients: plan.clients,
         think: Span::from_millis(plan.think_ms),
-        payload_bytes: 32,
+        payload_bytes: Variation::of(plan.seed).payload_bytes,
         batch_percent: 20,
         batch_entries: 4,
         retry_percent: 80,

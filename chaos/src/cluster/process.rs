@@ -33,6 +33,7 @@ use tercet_testbed::pki::Pki;
 
 use super::loop_disk::{Cache, LoopDisk};
 use super::packets::{self, PacketFilter};
+use super::slow_flush;
 use crate::members::{Member, Members};
 use crate::probe;
 use crate::scenario::{ClusterPlan, NetworkKind};
@@ -97,6 +98,8 @@ struct Node {
     client_proxy: String,
     /// The skew of its wall clock, in milliseconds.
     clock_skew_ms: i64,
+    /// What is added to each flush of its log.
+    flush_delay: Option<Duration>,
     process: Mutex<Process>,
 }
 
@@ -338,7 +341,7 @@ impl ProcessCluster {
     }
 
     fn launch(&self, node: &Node) -> Result<(), ClusterError> {
-        let arguments: Vec<OsString> = vec![
+        let mut arguments: Vec<OsString> = vec![
             "serve".into(),
             "--topology".into(),
             node.topology_file.clone().into(),
@@ -347,12 +350,17 @@ impl ProcessCluster {
             "--data-dir".into(),
             node.data_dir.clone().into(),
         ];
+        let mut program = self.tercet.as_path();
+        if let Some(delay) = node.flush_delay {
+            arguments = [slow_flush::arguments(delay, program), arguments].concat();
+            program = Path::new(slow_flush::PROGRAM);
+        }
         let skew = (node.clock_skew_ms != 0).then(|| (CLOCK_SKEW_VARIABLE, node.clock_skew_ms.to_string()));
         let certs = self.pki.as_ref().map(|pki| pki.of_node(&node.member.name));
         let environment: Vec<_> = skew.into_iter().chain(certs).collect();
         let child = self
             .nursery
-            .start(&node.member.name, &self.tercet, &arguments, &environment, &node.log)
+            .start(&node.member.name, program, &arguments, &environment, &node.log)
             .map_err(|error| node.error("starting it", &error))?;
         let mut process = node.process();
         process.child = Some(child);
@@ -457,6 +465,7 @@ async fn make_nodes(
             real_client: own.client.to_string(),
             client_proxy: client_proxies.get(&member.id).map(ToString::to_string).unwrap_or_default(),
             clock_skew_ms: plan.clock_skew_ms.get(&member.name).copied().unwrap_or(0),
+            flush_delay: plan.flush_delay.get(&member.name).map(|delay| (*delay).into()),
             process: Mutex::default(),
         });
     }

@@ -13,7 +13,7 @@ use tercet_proto::v1;
 use tercet_replica::epoch::Keeper;
 use tercet_replica::raft::network::carrier::{CarriedAnswers, Carrier};
 use tercet_replica::replica::repair::answer;
-use tercet_replica::replica::{Replica, compare, copy};
+use tercet_replica::replica::{Replica, compare, copy, probes};
 use tercet_replica::succession::{complete_answer, fence, takeover};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
@@ -277,6 +277,15 @@ impl Carrier for SimCarrier {
         self.ask((to_node, group_of(request.header.as_ref())), "compares", move |target| {
             std::future::ready(Ok(compare::answer(&target.group, &request)))
         })
+    }
+
+    fn probe(
+        &self,
+        to_node: u64,
+        _: v1::PeerProbeRequest,
+    ) -> BoxFuture<'static, Result<v1::PeerProbeResponse, String>> {
+        let answer = |replica: Arc<Replica>| std::future::ready(probes::answer(&replica));
+        self.net.ask_replica(self.node, to_node, "probes", answer).boxed()
     }
 
     fn install_snapshot(

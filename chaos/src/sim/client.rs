@@ -3,29 +3,35 @@
 //! Invariants: a request runs in the scope of the node that has it, so it dies with that node; an answer to a single append is given only
 //! after the witness has checked the disks. The receipts of streams are left to the checker.
 
+use std::pin::pin;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::{BoxFuture, join_all};
+use prost::Message;
 use tercet_ledger::placement::Class;
 use tercet_proto::canonical::sha256;
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
 use tercet_proto::v1;
+use tercet_replica::admission::LARGE_BYTES;
 use tercet_replica::raft::group::Group;
 use tercet_replica::replica::Replica;
 use tercet_replica::requests::answer::answer;
 use tercet_replica::requests::append::{append, append_bundle, create_journal};
 use tercet_replica::requests::asker::Asker;
+use tercet_replica::requests::many::Many;
 use tercet_replica::requests::question::{self, Asks, Question};
 use tercet_replica::requests::reader::Reader;
 use tercet_replica::requests::route::{Effect, REQUEST_TIMEOUT};
 use tercet_replica::requests::stream::StreamOrder;
+use tercet_replica::requests::turn::{geo_group, in_turn};
 use tercet_replica::requests::{
     Caller, Forward, ForwardBundle, Forwarded, StreamAnswer, Unanswered, balances, days, entries, read,
 };
+use tercet_replica::turns::Place;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -124,6 +130,31 @@ impl SimLedger {
     pub(super) async fn read<Q: Asks>(&self, request: &Q) -> Result<Q::Answer, Refusal> {
         let answer = Q::answer(self.call(&request.question(), answered).await?);
         answer.ok_or_else(|| Refusal::new(Reason::Internal, "", "the answer to another question"))
+    }
+
+    /// One attempt of an append.
+    pub(super) async fn append_once(
+        &self,
+        request: &v1::AppendRequest,
+    ) -> Result<v1::AppendResponse, Refusal> {
+        self.call(request, appended).await
+    }
+
+    /// Sends independent appends in one message. No answers: the message or its answer was lost.
+    pub(super) async fn many(&self, requests: Vec<v1::AppendRequest>) -> Vec<StreamAnswer> {
+        self.call(&requests, appended_many).await.unwrap_or_default()
+    }
+
+    /// The same on a stream.
+    pub(super) async fn stream(&self, requests: Vec<v1::AppendRequest>) -> Vec<StreamAnswer> {
+        self.call(&requests, |desk, requests| streamed(desk, requests).map(Ok).boxed())
+            .await
+            .unwrap_or_default()
+    }
+
+    /// One attempt of a read. Returns the number of its entries.
+    pub(super) async fn count_read(&self, request: &v1::ReadRequest) -> Result<u64, Refusal> {
+        self.call(request, counted).await
     }
 
     /// One attempt to read a frozen date.
@@ -250,6 +281,16 @@ impl Desk {
         Self { replica, caller: Caller { hops, author: None }, way }
     }
 
+    /// Waits for the turn of a client's large append, as the gRPC service does.
+    async fn turn_of(&self, request: &v1::AppendRequest) -> Result<Option<Place>, Refusal> {
+        let bytes = request.encoded_len();
+        let turns =
+            self.way.net.turns(self.way.node).filter(|_| bytes >= LARGE_BYTES && self.caller.hops == 0);
+        let Some((place, is_kept)) = turns.map(|turns| turns.enter(0, 0, bytes)) else { return Ok(None) };
+        place.called().await;
+        if is_kept { Ok(Some(place)) } else { Err(Refusal::new(Reason::Overloaded, "", "it was shed")) }
+    }
+
     fn asker(&self) -> Asker {
         Asker { caller: self.caller.clone(), connection: None }
     }
@@ -292,7 +333,9 @@ fn serve(desk: Desk, wanted: Wanted) -> Answer<Outcome> {
 fn appended(desk: Desk, request: v1::AppendRequest) -> Answer<v1::AppendResponse> {
     async move {
         let (begun, groups) = (Instant::now(), desk.replica.groups.running());
-        let response = append(&desk.replica, &desk.way, desk.caller, request.clone()).await?;
+        let (turn, geo) = (desk.turn_of(&request).await?, geo_group(&desk.replica, &request));
+        let appending = pin!(append(&desk.replica, &desk.way, desk.caller, request.clone()));
+        let response = in_turn(turn, geo.as_deref(), appending).await?;
         let holds = |group: &&Arc<Group>| group.state().ledger().journal(&request.journal).is_some();
         if let (Some(group), false) =
             (groups.iter().find(holds), desk.way.is_answered.load(Ordering::Relaxed))
@@ -326,6 +369,27 @@ fn streamed(desk: Desk, requests: Vec<v1::AppendRequest>) -> BoxFuture<'static, 
             });
         }
         join_all(answers).await
+    }
+    .boxed()
+}
+
+fn appended_many(desk: Desk, requests: Vec<v1::AppendRequest>) -> Answer<Vec<StreamAnswer>> {
+    async move {
+        let mut many = Many::new(&desk.replica, &desk.caller, requests.len());
+        requests.into_iter().for_each(|request| many.push(Ok(request)));
+        Ok(many.append(&desk.way, false).await)
+    }
+    .boxed()
+}
+
+fn counted(desk: Desk, request: v1::ReadRequest) -> Answer<u64> {
+    async move {
+        let (mut feed, mut count) =
+            (entries::read(&desk.replica, &desk.way, desk.asker(), &request).await?, 0);
+        while let Some(message) = feed.next().await {
+            count += message?.0.entries.len() as u64;
+        }
+        Ok(count)
     }
     .boxed()
 }

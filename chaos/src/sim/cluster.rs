@@ -19,6 +19,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::archive_plan::ArchivePlan;
 use super::client::{Contacts, SimLedger};
 use super::common::Common;
+use super::episodes::Episode;
 use super::epochs::CLUSTER;
 use super::fault::{FaultKind, NODES};
 use super::folder::Directory;
@@ -26,6 +27,7 @@ use super::net::{Net, Target};
 use super::node::{FIRST_INCARNATION, SimNode};
 use super::plan::{GROUPS_MAX, Plan};
 use super::trace::Trace;
+use super::variation::Variation;
 use crate::history::{
     BalanceRow, FORMAT, FinalEntry, FinalLog, Header, HexBytes, Place, PositionRow, Recorder,
 };
@@ -92,8 +94,14 @@ impl Cluster {
         let voting = vote.iter().copied().collect();
         let groups = topology.cluster.groups;
         let witness = Arc::new(Witness::new(groups, &known, &voting, clocks_agree, trace.clone()));
+        let variation = Variation::of(plan.seed);
         let log_options = LogOptions {
-            segment_bytes: SEGMENT_BYTES,
+            // A segment has to hold the largest proposal.
+            segment_bytes: if variation.episode == Episode::ThinLine {
+                16 * SEGMENT_BYTES
+            } else {
+                SEGMENT_BYTES
+            },
             batch_limit_bytes: 64 << 10,
             cache_bytes: 1 << 20,
             ..LogOptions::default()
@@ -108,6 +116,7 @@ impl Cluster {
             takes_over: plan.takeover.is_some(),
             seed: plan.seed,
         };
+        common.net.limit_remote(variation.remote_bytes_per_s);
         let directory = Directory::default();
         let node = |id, name| {
             Arc::new(SimNode::new(id, name, common.clone()).with_archive(archive, directory.beside()))
@@ -304,6 +313,12 @@ impl Cluster {
             current: AtomicUsize::new(client as usize),
             patience,
         }
+    }
+
+    /// A client's connection to one node.
+    pub(super) fn ledger_at(&self, node: u64, patience: Duration) -> SimLedger {
+        let only = self.node(node).map(|node| (node.id, node.name.clone()));
+        SimLedger { nodes: Arc::new(Mutex::new(only.into_iter().collect())), ..self.ledger(0, patience) }
     }
 
     /// Undoes all faults of `nodes`: they run and reach each other; links to others stay cut.

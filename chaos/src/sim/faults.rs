@@ -18,11 +18,33 @@ use super::plan::Plan;
 
 /// The faults that have begun and not ended, by number, each with the nodes that it has selected.
 #[derive(Default)]
-struct InForce(Mutex<BTreeMap<u64, (Fault, Vec<u64>)>>);
+pub(super) struct InForce {
+    faults: Mutex<BTreeMap<u64, (Fault, Vec<u64>)>>,
+    /// When a fault last began or ended.
+    changed: Mutex<Option<Instant>>,
+}
 
 impl InForce {
     fn faults(&self) -> MutexGuard<'_, BTreeMap<u64, (Fault, Vec<u64>)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.faults.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Notes that a fault begins, or (none) that it ends.
+    fn set(&self, number: u64, fault: Option<(Fault, Vec<u64>)>) {
+        match fault {
+            Some(fault) => self.faults().insert(number, fault),
+            None => self.faults().remove(&number),
+        };
+        *self.changed.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
+    }
+
+    /// Since when no fault has begun or ended. None while one is in force under which no progress is promised: leadership stays on a
+    /// full disk, links that come and go may cause one election after the other, and a change of members changes who is needed.
+    pub(super) fn calm_since(&self) -> Option<Instant> {
+        use FaultKind::{AddMember, DiskFull, Flap, Lossy, PromoteMember, RemoveMember, ReplaceMember};
+        let excuses = [DiskFull, Flap, Lossy, AddMember, PromoteMember, RemoveMember, ReplaceMember];
+        let is_excused = self.faults().values().any(|(fault, _)| excuses.contains(&fault.kind));
+        self.changed.lock().unwrap_or_else(PoisonError::into_inner).filter(|_| !is_excused)
     }
 
     /// The largest `amount` among the faults with the effect of `kind` that `covers` accepts. `None` if there is no such fault.
@@ -42,9 +64,13 @@ fn stops(kind: FaultKind) -> bool {
 
 /// Starts every fault at its time; completes when the plan's time is over.
 pub async fn drive(cluster: &Arc<Cluster>, plan: &Plan) {
+    drive_with(cluster, plan, &Arc::default()).await;
+}
+
+/// Like [`drive`], and keeps `in_force` up to date.
+pub(super) async fn drive_with(cluster: &Arc<Cluster>, plan: &Plan, in_force: &Arc<InForce>) {
     let begin = Instant::now();
     let end = begin + Duration::from_millis(plan.faulty_ms);
-    let in_force = Arc::new(InForce::default());
     let mut faults: Vec<(u64, &Fault)> = (1..).zip(&plan.faults).collect();
     faults.sort_by_key(|(_, fault)| fault.at_ms);
     for (number, fault) in faults {
@@ -63,7 +89,7 @@ async fn happen(cluster: &Arc<Cluster>, in_force: &InForce, number: u64, fault: 
     let what = format!("{:?} {} {:?} {:?} {}", fault.kind, fault.shape, nodes, fault.links, fault.amount);
     cluster.trace().event(format_args!("fault {number} begins: {what}"));
     cluster.recorders.iter().for_each(|recorder| recorder.fault_begins(number, &what));
-    in_force.faults().insert(number, (fault.clone(), nodes.clone()));
+    in_force.set(number, Some((fault.clone(), nodes.clone())));
     let over = Instant::now() + Duration::from_millis(fault.for_ms);
     let last_of = |id: &u64| cluster.node(*id).and_then(|node| node.durable_last(group));
     let last_common = nodes.iter().map(last_of).min().flatten();
@@ -130,7 +156,7 @@ async fn happen(cluster: &Arc<Cluster>, in_force: &InForce, number: u64, fault: 
             change_links(cluster, kind, &links, fault.amount, true);
         }
     }
-    in_force.faults().remove(&number);
+    in_force.set(number, None);
     undo(cluster, in_force, fault, &nodes).await;
     cluster.trace().event(format_args!("fault {number} is over"));
     cluster.recorders.iter().for_each(|recorder| recorder.fault_ended(number));

@@ -8,7 +8,7 @@
 //!
 //! A unary message that meets a cut is lost, and its caller waits for its own time-out. A stream behaves like TCP: its messages
 //! keep their order; at a cut they wait and arrive late when it heals, or the stream is reset then. Messages of an abandoned stream
-//! may still arrive after those of its successor.
+//! may still arrive after those of its successor. On a link with a limited bandwidth, all messages wait in one queue.
 //!
 //! Invariants: a message in flight belongs to the network, not to a node, and outlives its sender; everything is drawn from the
 //! seed in the order of events; messages are the wire messages of production.
@@ -26,7 +26,9 @@ use tercet_proto::v1;
 use tercet_replica::raft::group::Group;
 use tercet_replica::raft::runtime::{Scope, watch};
 use tercet_replica::replica::Replica;
+use tercet_replica::turns::Turns;
 use tokio::sync::oneshot;
+use tokio::time::Instant;
 
 use super::trace::Trace;
 
@@ -37,6 +39,8 @@ const DOUBLED: u32 = 5;
 /// Messages that are never duplicated. HTTP/2 over TCP delivers a request once, and a sender knows when it sends one again. If a
 /// copy could arrive after the answer, no refusal of an append would be definite.
 const ONCE: [&str; 2] = ["client's request", "forwarded request"];
+/// The size that a unary message is taken to have.
+const UNARY_BYTES: usize = 200;
 /// How many of 1,000 messages are late because of a retransmission.
 const LATE: u32 = 4;
 
@@ -69,6 +73,8 @@ struct Link {
     slow: Duration,
     /// How many of 1,000 unary messages are lost.
     lossy: u32,
+    /// When the bytes that were sent so far will have left.
+    busy_until: Option<Instant>,
 }
 
 struct State {
@@ -81,6 +87,10 @@ struct State {
     distrust: bool,
     /// The node that gets no records and no files from the others.
     withheld: Option<u64>,
+    /// The bandwidth of each link between the sites. None: unlimited.
+    remote_bytes_per_s: Option<u64>,
+    /// The queue of large appends at each node's port for clients.
+    turns: BTreeMap<u64, Arc<Turns>>,
 }
 
 /// The network. Clones of the handle share it.
@@ -105,6 +115,8 @@ impl Net {
             doors: BTreeMap::new(),
             distrust: false,
             withheld: None,
+            remote_bytes_per_s: None,
+            turns: BTreeMap::new(),
         };
         Self(Arc::new(Inner { state: Mutex::new(state), zone_of, healed: watch::Sender::new(0), trace }))
     }
@@ -148,7 +160,38 @@ impl Net {
 
     /// Registers a node that runs from now on.
     pub fn open(&self, node: u64, door: Door) {
-        self.state().doors.insert(node, door);
+        let mut state = self.state();
+        state.turns.insert(node, Turns::new(door.replica.topology.limits.inflight_bytes));
+        state.doors.insert(node, door);
+    }
+
+    /// The queue of large appends at a node's port for clients.
+    pub(super) fn turns(&self, node: u64) -> Option<Arc<Turns>> {
+        self.state().turns.get(&node).cloned()
+    }
+
+    /// Limits the bandwidth of each link between the sites, for the messages that are sent from now on.
+    pub(super) fn limit_remote(&self, bytes_per_s: Option<u64>) {
+        self.state().remote_bytes_per_s = bytes_per_s;
+    }
+
+    /// Whether a link is free of faults in both directions.
+    pub(super) fn is_clear(&self, one: u64, other: u64) -> bool {
+        let state = self.state();
+        let mut both = [(one, other), (other, one)].into_iter().filter_map(|ends| state.links.get(&ends));
+        both.all(|link| link.cuts == 0 && link.lossy == 0 && link.slow.is_zero())
+    }
+
+    /// Queues a message of this size at a link. Returns how long it takes until the message has left.
+    fn transmit(&self, from: u64, to: u64, bytes: usize) -> Duration {
+        let is_remote = |node| self.0.zone_of.get(&node).is_some_and(|zone| zone == "c");
+        let mut state = self.state();
+        let Some(bytes_per_s) = state.remote_bytes_per_s.filter(|_| is_remote(from) != is_remote(to)) else {
+            return Duration::ZERO;
+        };
+        let (now, link) = (Instant::now(), state.links.entry((from, to)).or_default());
+        let takes = Duration::from_micros(bytes as u64 * 1_000_000 / bytes_per_s);
+        *link.busy_until.insert(link.busy_until.map_or(now, |until| until.max(now)) + takes) - now
     }
 
     /// Removes a node and its groups.
@@ -231,7 +274,7 @@ impl Net {
     async fn carry(&self, from: u64, to: u64) -> bool {
         let lossy = self.state().links.get(&(from, to)).map_or(0, |link| link.lossy);
         let is_lost = self.draw(lossy);
-        let delay = self.delay(from, to);
+        let delay = self.transmit(from, to, UNARY_BYTES) + self.delay(from, to);
         tokio::time::sleep(delay).await;
         !is_lost && !self.is_cut(from, to)
     }

@@ -92,6 +92,7 @@ struct State {
     incarnation: u64,
     lives: u64,
     slow: Duration,
+    is_paused: bool,
 }
 
 impl SimNode {
@@ -121,6 +122,7 @@ impl SimNode {
                 rotten: None,
                 lives: 0,
                 slow: Duration::ZERO,
+                is_paused: false,
             }),
         }
     }
@@ -146,6 +148,7 @@ impl SimNode {
             state.disk = after(&state.disk, seed, loss);
             return;
         };
+        state.is_paused = false;
         life.folder.end();
         self.common.net.shut(self.id);
         life.scope.end();
@@ -213,6 +216,7 @@ impl SimNode {
     pub fn pause(&self, held: bool) {
         let scope = self.state().life.as_ref().map(|life| life.scope.clone());
         let Some(scope) = scope else { return };
+        self.state().is_paused = held;
         if held {
             scope.hold();
         } else {
@@ -232,6 +236,20 @@ impl SimNode {
         if let Some(life) = &state.life {
             life.disk.slow_down(by);
         }
+    }
+
+    /// How much longer its disk's flushes take on average.
+    pub(super) fn slowness(&self) -> Duration {
+        self.state().slow
+    }
+
+    /// Whether it runs, with all its data, on a disk that works.
+    pub(super) fn is_sound(&self) -> bool {
+        let is_paused = self.state().is_paused;
+        !is_paused
+            && self.common.groups().all(|group| self.group(group).is_some())
+            && !self.is_failing()
+            && self.ails().is_none()
     }
 
     /// Leaves no room for another segment, or takes the limit away.

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail, ensure};
-use tercet_chaos::cluster::{loop_disk, packets};
+use tercet_chaos::cluster::{loop_disk, packets, slow_flush};
 use tercet_chaos::namespace;
 use tercet_chaos::output::print;
 use tercet_chaos::report::Verdict;
@@ -52,6 +52,9 @@ pub(crate) fn run_scenario(args: &RunArgs) -> Result<Verdict> {
         }
     } else if scenario.cluster.network == NetworkKind::Namespace {
         why_skipped = packets::why_not();
+    }
+    if why_skipped.is_none() && !scenario.cluster.flush_delay.is_empty() {
+        why_skipped = slow_flush::why_not();
     }
     if let Some(why) = why_skipped.as_ref().filter(|_| !out.exists()) {
         return skipped(args, &scenario, why);

@@ -52,7 +52,8 @@ pub(super) fn render(
     let harness = |error: &dyn std::fmt::Display| ClusterError::Harness(format!("the topology: {error}"));
     let mut topology = Topology::default_on(ANY_BASE_PORT).map_err(|error| harness(&error))?;
     topology.cluster.name = "chaos".into();
-    topology.storage.disk = DiskSetting::Auto;
+    topology.storage.disk =
+        if plan.flush_delay.is_empty() { DiskSetting::Auto } else { DiskSetting::Portable };
     // A node writes two whole segments at its start. On a disk that is to be filled the log needs what a large segment leaves.
     if plan.loop_disk_mib.is_none() {
         topology.storage.segment_mib = 16;

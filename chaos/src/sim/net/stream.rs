@@ -10,6 +10,7 @@ use std::time::Duration;
 use futures::future::{BoxFuture, ready};
 use futures::stream::FuturesOrdered;
 use futures::{FutureExt, StreamExt};
+use prost::Message;
 use tercet_proto::v1;
 use tercet_replica::raft::group::Group;
 use tercet_replica::raft::network::carrier::CarriedAnswers;
@@ -66,12 +67,19 @@ impl Net {
     }
 }
 
-/// A message's name in the trace.
+/// A message of a stream.
 trait Named {
+    /// Its size on the line.
+    fn bytes(&self) -> usize;
+    /// Its name in the trace.
     fn name(&self) -> String;
 }
 
 impl Named for v1::PeerAppendRequest {
+    fn bytes(&self) -> usize {
+        self.encoded_len()
+    }
+
     fn name(&self) -> String {
         let last = self.entries.last().map_or(0, |entry| entry.index);
         if self.piece_of > 0 {
@@ -84,6 +92,10 @@ impl Named for v1::PeerAppendRequest {
 }
 
 impl Named for Answer {
+    fn bytes(&self) -> usize {
+        self.as_ref().map_or(0, Message::encoded_len)
+    }
+
     fn name(&self) -> String {
         use v1::peer_append_response::Result as Said;
         match self.as_ref().map(|answer| &answer.result) {
@@ -116,7 +128,7 @@ async fn pipe<T: Named>(
             biased;
             message = input.recv(), if is_open => match message {
                 Some(message) => {
-                    let at = Instant::now() + net.delay(from, to);
+                    let at = Instant::now() + net.transmit(from, to, message.bytes()) + net.delay(from, to);
                     let at = travelling.back().map_or(at, |(last, _)| at.max(*last));
                     travelling.push_back((at, message));
                 }

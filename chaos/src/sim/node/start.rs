@@ -30,6 +30,7 @@ use crate::sim::disk::{Durable, PacedDisk, drive};
 use crate::sim::folder::{Directory, WatchedFolder};
 use crate::sim::net::Door;
 use crate::sim::standing::Standings;
+use crate::sim::variation::Variation;
 
 /// How often nodes greet each other, whatever their state.
 const GREETING_PAUSE: Duration = Duration::from_secs(2);
@@ -126,7 +127,8 @@ impl SimNode {
         let fail = |why: String| format!("{}: {why}", self.name);
         let trace = self.common.net.trace_handle();
         let disk = PacedDisk::new(&self.name, state.disk.clone(), Durable::default(), seed, trace.clone());
-        let (scope, files, directory) = (Scope::new(seed), state.folder.clone(), self.directory.clone());
+        let scope = Scope::with_schedule(seed, Some(Variation::of(self.common.seed).defer_percent));
+        let (files, directory) = (state.folder.clone(), self.directory.clone());
         let folder =
             WatchedFolder::new((self.id, &self.name), self.common.clone(), scope.clone(), files, directory);
         let disk = disk.on_purge(folder.purge_check());
