@@ -101,6 +101,7 @@ mutants! {
     WatermarkUnrecorded "watermark-unrecorded": "an idle leader does not record which entries have reached every site",
     FiltersMismatched "filters-mismatched": "an append to a missing journal shifts the filters' answers for the keys behind it",
     LevelSkippedInBundle "level-skipped-in-bundle": "a request with net limits skips the check of the level behind a plain one",
+    RecordsTrusted "records-trusted": "a writer may append the records of a settlement, and they are not judged",
 }
 
 #[cfg(feature = "mutants")]

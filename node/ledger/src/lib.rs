@@ -15,3 +15,5 @@ pub mod epoch;
 pub mod ledger;
 pub mod level;
 pub mod placement;
+#[doc(hidden)]
+pub mod records;

@@ -34,6 +34,8 @@ pub mod forward;
 mod level;
 pub mod many;
 mod page;
+#[doc(hidden)]
+pub mod permission;
 pub mod question;
 pub mod read;
 pub mod reader;

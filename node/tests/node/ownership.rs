@@ -82,6 +82,7 @@ const LAYERS: &[&str] = &[
     "ballast",
     "copy_on_write",
     "placement",
+    "records",
     "ledger",
     "access",
     "approval",

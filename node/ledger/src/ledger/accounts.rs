@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::Bound;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use tercet_proto::canonical::{AccountLimit, AccountRuleView, CurrencySpec, Reader, Refused};
 use tercet_proto::limits::MAX_PARTICIPANTS;
@@ -17,6 +17,7 @@ use tercet_proto::v1::posting::Side;
 
 use super::balances::Terms;
 use super::store::{self, LedgerError};
+use crate::records::{self, Aliases, ReservedAccounts};
 
 /// A declared account.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -74,7 +75,13 @@ pub(super) struct Accounts {
     /// Those that the present checkpoint still has to take, and index values of those that have changed before it came to them.
     frozen: BTreeSet<Box<str>>,
     saved: Vec<Value>,
+    /// What the accounts with special names declare. Both are computed when they are needed, and never stored.
+    reserved: OnceLock<Arc<ReservedAccounts>>,
+    aliases: OnceLock<Arc<Aliases>>,
 }
+
+/// The beginnings of the names that [`Accounts::reserved`] depends on.
+const RESERVING: [&str; 5] = [records::CLAIM, records::SHARE, records::DRAWN, records::CASH, records::RESERVED];
 
 /// An account's name and its index value.
 type Value = (Box<str>, Vec<u8>);
@@ -88,6 +95,8 @@ impl Default for Accounts {
             changed: BTreeSet::new(),
             frozen: BTreeSet::new(),
             saved: Vec::new(),
+            reserved: OnceLock::new(),
+            aliases: OnceLock::new(),
         }
     }
 }
@@ -237,10 +246,55 @@ impl Accounts {
             self.saved.extend(self.value(name));
         }
         self.changed.insert(name.into());
+        self.forget_derived(name);
         match account {
             Some(account) => self.by_name.insert(name.into(), account),
             None => self.by_name.remove(name),
         }
+    }
+
+    fn forget_derived(&mut self, changed: &str) {
+        if changed.starts_with(records::ALIAS) {
+            self.aliases.take();
+        } else if RESERVING.iter().any(|prefix| changed.starts_with(prefix)) {
+            self.reserved.take();
+        }
+    }
+
+    fn beginning_with<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = (&'a str, &'a Account)> {
+        let later = self.by_name.range::<str, _>((Bound::Included(prefix), Bound::Unbounded));
+        later.map(|(name, account)| (&**name, account)).take_while(move |(name, _)| name.starts_with(prefix))
+    }
+
+    /// The accounts to which only clearing operators may post.
+    pub(super) fn reserved(&self) -> &Arc<ReservedAccounts> {
+        self.reserved.get_or_init(|| {
+            let mut reserved = ReservedAccounts::default();
+            for (name, account) in RESERVING.into_iter().flat_map(|prefix| self.beginning_with(prefix)) {
+                let is_reservation =
+                    name.starts_with(records::RESERVED) && account.role == Role::Internal && !account.is_closed();
+                if is_reservation || records::is_cover_account(name, account.role, self.participant_of(account)) {
+                    reserved.insert(name);
+                }
+            }
+            Arc::new(reserved)
+        })
+    }
+
+    /// The other names of the participants.
+    pub(super) fn aliases(&self) -> &Arc<Aliases> {
+        self.aliases.get_or_init(|| {
+            let is_in_force = |(_, account): &(&str, &Account)| {
+                account.role == Role::Internal && !account.is_closed() && account.participant > 0
+            };
+            let mut declared: Vec<_> = self.beginning_with(records::ALIAS).filter(is_in_force).collect();
+            declared.sort_by_key(|(_, account)| account.declared_seq);
+            let mut aliases = Aliases::default();
+            for (name, account) in declared {
+                aliases.declare(&name[records::ALIAS.len()..], self.participant_of(account));
+            }
+            Arc::new(aliases)
+        })
     }
 
     /// The accounts after the name `after`, sorted by name.
@@ -319,6 +373,7 @@ impl Accounts {
             declared_seq: seqs.0,
             changed_seq: seqs.1,
         };
+        self.forget_derived(rule.account);
         self.by_name.insert(rule.account.into(), account);
         Ok(())
     }

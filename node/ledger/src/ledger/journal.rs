@@ -27,6 +27,7 @@ use super::seals::Seal;
 use super::settlements::Stages;
 use super::store::{self, LedgerError, TAG_REVERSAL, TAG_SESSION, VALUE_VERSION};
 use crate::placement::Class;
+use crate::records::ReservedAccounts;
 
 /// How many journals a reader of all may look at in one go. Applying entries waits meanwhile.
 pub const JOURNALS_AT_ONCE: usize = 32;
@@ -231,6 +232,13 @@ impl Journal {
     #[must_use]
     pub fn account(&self, name: &str) -> Option<&Account> {
         self.accounts.get(name)
+    }
+
+    /// The accounts to which only clearing operators may post.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn reserved_accounts(&self) -> Arc<ReservedAccounts> {
+        self.accounts.reserved().clone()
     }
 
     /// Whether an account is declared, or has a balance.

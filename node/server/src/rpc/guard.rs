@@ -160,6 +160,18 @@ fn counts_at_once(path: &str) -> bool {
     !path.starts_with("/grpc.health.") && (!names_journal || path.ends_with("/ListJournals"))
 }
 
+/// Checks that the caller may append a request. Its entries are looked at only if the caller's roles make a difference.
+pub(super) fn ensure_append(
+    node: &Node,
+    connection: Option<&Connection>,
+    request: &tercet_proto::v1::AppendRequest,
+) -> Result<(), Refusal> {
+    let is_restricted = judged(node, connection)
+        .is_some_and(|((_, who), table)| !table.allows_in(who, Act::Clear, &request.journal));
+    let act = if is_restricted { crate::requests::permission::act_of(node, request) } else { Act::Append };
+    ensure(node, connection, act, &request.journal)
+}
+
 /// Checks that a caller may do something with a journal now. Notes who reads what.
 ///
 /// # Errors
@@ -178,7 +190,7 @@ pub(super) fn ensure(
                 return Err(journal_not_found(journal));
             }
             Act::Clear => {
-                return Err(denied(node, caller, "declare accounts and end sessions in this journal"));
+                return Err(denied(node, caller, "declare accounts and end sessions in this journal, or use its reserved keys and accounts"));
             }
             Act::Create => return Err(denied(node, caller, "make this journal")),
             _ => return Err(denied(node, caller, "append to this journal")),

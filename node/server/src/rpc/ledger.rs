@@ -9,7 +9,6 @@ use tercet_proto::limits::{DEFAULT_JOURNAL_PAGE, MAX_JOURNAL_PAGE};
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
 use tercet_proto::v1;
-use tercet_proto::v1::entry::Kind;
 use tercet_proto::v1::ledger_server::Ledger;
 use tonic::{Request, Response, Status, Streaming};
 
@@ -49,6 +48,10 @@ impl LedgerService {
 
     fn judge(&self, connection: Option<&Connection>, act: Act, journal: &str) -> Result<(), Refusal> {
         if self.from_peers { Ok(()) } else { guard::ensure(&self.node, connection, act, journal) }
+    }
+
+    fn judge_append(&self, connection: Option<&Connection>, request: &v1::AppendRequest) -> Result<(), Refusal> {
+        if self.from_peers { Ok(()) } else { guard::ensure_append(&self.node, connection, request) }
     }
 
     /// Makes an answer about `journal`, with the leader of its group in the metadata.
@@ -110,14 +113,6 @@ macro_rules! steps_of {
         let steps = $read(&$service.node, &*$service.node.peers, asker, &request).await;
         $service.answer_in(&request.journal, steps.map(entries::steps))
     }};
-}
-
-/// What an append needs to be allowed: as much as its strongest entry.
-fn act_of(request: &v1::AppendRequest) -> Act {
-    let is_control = |entry: &v1::Entry| {
-        matches!(entry.kind(), Kind::Account | Kind::Cutoff | Kind::Session) || entry.kind().needs_level_two()
-    };
-    if request.entries.iter().any(is_control) { Act::Clear } else { Act::Append }
 }
 
 #[tonic::async_trait]
@@ -182,7 +177,7 @@ impl Ledger for LedgerService {
     ) -> Result<Response<v1::AppendResponse>, Status> {
         let turn = bulk::in_turn(&mut request).await.map_err(refuse)?;
         let caller = caller_of(&self.node, &request, self.from_peers)?;
-        self.ensure(&request, act_of(request.get_ref()), &request.get_ref().journal)?;
+        self.judge_append(Visitor::of(&request).map(|one| &**one), request.get_ref()).map_err(refuse)?;
         let geo = turn.as_ref().and_then(|_| geo_group(&self.node, request.get_ref()));
         let room =
             room_for_receipts(Visitor::of(&request), request.get_ref(), geo.is_some()).map_err(refuse)?;
@@ -221,7 +216,7 @@ impl Ledger for LedgerService {
             let is_behind_geo = Arc::strong_count(&geo_in_work) > 1;
             let geo = geo.or_else(|| service.group_of(journal.as_ref().filter(|_| is_behind_geo)?));
             let allowed = request.and_then(|request| {
-                service.judge(at.as_deref(), act_of(&request), &request.journal)?;
+                service.judge_append(at.as_deref(), &request)?;
                 Ok((room_for_receipts(at.as_ref(), &request, geo.is_some())?, request))
             });
             let (request, room) = match allowed {
@@ -265,7 +260,7 @@ impl Ledger for LedgerService {
             is_retry: attempts::is_retry(request.metadata().as_ref()),
         };
         let allow =
-            |one: &v1::AppendRequest| self.judge(sender.connection.as_deref(), act_of(one), &one.journal);
+            |one: &v1::AppendRequest| self.judge_append(sender.connection.as_deref(), one);
         let requests = request.into_inner().requests;
         let appended =
             append_many::append(&self.node, &sender, (requests, turn), allow).await.map_err(refuse)?;

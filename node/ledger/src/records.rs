@@ -1,0 +1,195 @@
+//! The keys and account names to which clearing gives a meaning. `node/clearing/FORMAT.md` describes them and their payloads. Pure.
+//!
+//! They are defined here because the node enforces rules about them for every caller.
+//!
+//! Invariants: these names never change; only the exact forms are reserved, so a writer keeps keys such as `settle-4711`.
+
+mod aliases;
+mod reserved;
+
+use tercet_base::hex;
+use tercet_proto::canonical::sha256;
+use tercet_proto::limits::MAX_ACCOUNT_BYTES;
+use tercet_proto::v1::AccountRule;
+use tercet_proto::v1::account_rule::{Role, Status};
+
+pub use self::aliases::{Aliases, canonical_name};
+pub use self::reserved::ReservedAccounts;
+
+/// The beginning of an imported entry's key.
+pub const IMPORTED: &str = "iso:";
+/// The beginning of the key of a NOTE that announces the keys of an import's next request.
+pub const IMPORT_CLAIM: &str = "import-claim";
+/// The beginning of the key of a NOTE that has the hash of a message.
+pub const IMPORT_MESSAGE: &str = "import-message";
+/// The beginning of the key of an entry of `import --init`.
+pub const IMPORT_INIT: &str = "init";
+/// The beginning of the key of a session's end that a calendar has asked for.
+pub const CALENDAR: &str = "calendar";
+
+/// The beginning of the account that shows what a defaulter owes.
+pub const CLAIM: &str = "claim:";
+/// The beginning of the account that shows what a survivor is owed.
+pub const SHARE: &str = "share:";
+/// The beginning of the account that shows what was taken from a fund or from collateral.
+pub const DRAWN: &str = "drawn:";
+/// The account that shows what has left all funds and collateral, and is not repaid.
+pub const CASH: &str = "cover:cash";
+/// The beginning of the account that declares an alias.
+pub const ALIAS: &str = "alias:";
+const DELEGATE: &str = "delegate:";
+/// The beginning of the account that reserves another one for clearing operators.
+pub const RESERVED: &str = "reserved:";
+
+/// The key of an entry that belongs to the settlement of a session in a currency.
+#[must_use]
+pub fn settlement_key(session: u32, currency: &str, end: &str) -> String {
+    format!("settle-{session}-{currency}-{end}")
+}
+
+/// The beginning of the numbered keys of what an operator has said about a restore that kept the entries through `seq`.
+#[must_use]
+pub fn restored_prefix(seq: u64) -> String {
+    format!("settle-restored-{seq}")
+}
+
+/// The beginning of the numbered keys of an operator's decisions about the record at `seq`.
+#[must_use]
+pub fn decision_prefix(seq: u64) -> String {
+    format!("settle-decision-{seq}")
+}
+
+/// The key of the NOTE that marks the reference of a repayment as used. `id` is derived from the currency and the reference.
+#[must_use]
+pub fn late_key(id: &str) -> String {
+    format!("settle-late-{id}")
+}
+
+/// The key of the entry that ends a session on an operator's command.
+#[must_use]
+pub fn session_end_key(session: u32) -> String {
+    format!("session-{session}-ends")
+}
+
+/// The key of the entry that ends a business date.
+#[must_use]
+pub fn cutoff_key(closing: &str) -> String {
+    format!("cutoff-{closing}")
+}
+
+fn is_number(text: &str) -> bool {
+    !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit())
+}
+
+fn is_currency(text: &str) -> bool {
+    text.len() == 3 && text.bytes().all(|byte| byte.is_ascii_uppercase() || byte.is_ascii_digit())
+}
+
+/// Whether only a clearing operator may use a key, or link to the entry that has it.
+#[must_use]
+pub fn is_reserved_key(key: &str) -> bool {
+    let Some(rest) = key.strip_prefix("settle-") else { return false };
+    let numbers = |texts: &[&str]| texts.iter().all(|text| is_number(text));
+    match rest.split('-').collect::<Vec<_>>()[..] {
+        ["restored" | "decision", seq, number] => numbers(&[seq, number]),
+        ["late", id] => id.len() == 32 && id.bytes().all(|byte| byte.is_ascii_hexdigit()),
+        [session, currency, ref end @ ..] if is_number(session) && is_currency(currency) => match *end {
+            ["prepared"] => true,
+            ["step" | "final", number] => is_number(number),
+            ["step", first, "part" | "account", second] | ["final", "again", first, second] => {
+                numbers(&[first, second])
+            }
+            _ => false,
+        },
+        _ => false,
+    }
+}
+
+/// The session and the currency of the key of a step's last entry, which has the step's record.
+#[must_use]
+pub fn step_subject(key: &str) -> Option<(u32, &str)> {
+    match key.strip_prefix("settle-")?.split('-').collect::<Vec<_>>()[..] {
+        [session, currency, "step", number] if is_currency(currency) && is_number(number) => {
+            Some((session.parse().ok()?, currency))
+        }
+        _ => None,
+    }
+}
+
+/// Whether a declared account is one in which covers keep their books.
+#[must_use]
+pub fn is_cover_account(name: &str, role: Role, participant: &str) -> bool {
+    let is_of_participant = |prefix: &&str| name.strip_prefix(*prefix) == Some(participant);
+    role == Role::Internal && (name == CASH || name.starts_with(DRAWN) || [CLAIM, SHARE].iter().any(is_of_participant))
+}
+
+/// The account whose declaration reserves `account` for clearing operators. Closing it ends the reservation.
+#[must_use]
+pub fn reservation(account: &str) -> String {
+    if RESERVED.len() + account.len() <= MAX_ACCOUNT_BYTES {
+        format!("{RESERVED}{account}")
+    } else {
+        format!("{RESERVED}{}", hex::encode(&sha256(account.as_bytes())[..16]))
+    }
+}
+
+/// What a name is to a participant. It is declared by a frozen INTERNAL account of the participant, and withdrawn by closing that.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Tie {
+    /// Another name of it.
+    Alias,
+    /// A sender that acts for it.
+    Delegate,
+}
+
+impl Tie {
+    /// The account that declares it.
+    #[must_use]
+    pub fn account(self, name: &str, participant: &str) -> String {
+        match self {
+            Self::Alias => format!("{ALIAS}{name}"),
+            // Both names together may be too long for an account's.
+            Self::Delegate => format!("{DELEGATE}{name}:{}", hex::encode(&sha256(participant.as_bytes())[..4])),
+        }
+    }
+
+    /// What an account declares, and of which name.
+    #[must_use]
+    pub fn of(rule: &AccountRule) -> Option<(Self, &str)> {
+        if rule.role() != Role::Internal || rule.status() == Status::Closed || rule.participant.is_empty() {
+            return None;
+        }
+        let delegate = || Some((Self::Delegate, rule.account.strip_prefix(DELEGATE)?.rsplit_once(':')?.0));
+        rule.account.strip_prefix(ALIAS).map(|name| (Self::Alias, name)).or_else(delegate)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_exact_keys_of_settlement_are_reserved() {
+        let late = late_key(&"0a".repeat(16));
+        let ends = ["prepared", "step-2", "step-2-part-1", "step-12-account-3", "final-1", "final-again-1-2"];
+        let reserved = ends.map(|end| settlement_key(1, "CNY", end));
+        let others = [format!("{}-1", restored_prefix(7)), format!("{}-2", decision_prefix(9)), late];
+        for key in reserved.iter().chain(&others) {
+            assert!(is_reserved_key(key), "{key}");
+            assert!(!is_reserved_key(&format!("{key}-x")) && !is_reserved_key(&format!("x{key}")), "{key}");
+        }
+        for key in ["settle-4711", "settle-1-CNY", "settle-1-CNY-step-", "settle-a-CNY-step-1", "settle-late-fee"] {
+            assert!(!is_reserved_key(key), "{key}");
+        }
+        assert_eq!(step_subject("settle-7-USD-step-2"), Some((7, "USD")));
+        assert_eq!(step_subject("settle-7-USD-step-2-part-1"), None);
+    }
+
+    #[test]
+    fn an_account_of_a_writer_is_not_taken_for_that_of_a_cover() {
+        assert!(is_cover_account("claim:A", Role::Internal, "A"));
+        assert!(!is_cover_account("claim:4711", Role::Internal, ""));
+        assert!(!is_cover_account("share:A", Role::Position, "A"));
+        assert!(reservation(&"f".repeat(MAX_ACCOUNT_BYTES)).len() <= MAX_ACCOUNT_BYTES);
+    }
+}

@@ -1,0 +1,36 @@
+//! Decides which permission an append needs. The gRPC service and the simulation both ask here.
+//!
+//! Invariant: whatever settlement reads as an operator's record, or draws money from, needs the role `clearing-operator`.
+
+use tercet_ledger::access::Act;
+use tercet_ledger::records::is_reserved_key;
+use tercet_proto::v1;
+use tercet_proto::v1::entry::Kind;
+use tercet_storage::mutants::Mutant;
+
+use crate::replica::Replica;
+
+/// What an append needs to be allowed: as much as its strongest entry.
+#[must_use]
+pub fn act_of(replica: &Replica, request: &v1::AppendRequest) -> Act {
+    let is_control = |entry: &v1::Entry| {
+        matches!(entry.kind(), Kind::Account | Kind::Cutoff | Kind::Session) || entry.kind().needs_level_two()
+    };
+    let is_record = |entry: &v1::Entry| {
+        is_reserved_key(&entry.key) || entry.link.as_ref().is_some_and(|link| is_reserved_key(&link.key))
+    };
+    let is_reserved = || request.entries.iter().any(is_record) || posts_to_reserved_account(replica, request);
+    if request.entries.iter().any(is_control) || !Mutant::RecordsTrusted.is_planted() && is_reserved() {
+        Act::Clear
+    } else {
+        Act::Append
+    }
+}
+
+fn posts_to_reserved_account(replica: &Replica, request: &v1::AppendRequest) -> bool {
+    let Some(group) = replica.group_or_zero(&request.journal) else { return false };
+    // The set is shared, so the ledger is not locked while the postings are compared.
+    let reserved = group.state().ledger().journal(&request.journal).map(|journal| journal.reserved_accounts());
+    let mut postings = request.entries.iter().flat_map(|entry| &entry.postings);
+    reserved.is_some_and(|reserved| !reserved.is_empty() && postings.any(|posting| reserved.contains(&*posting.account)))
+}
