@@ -16,7 +16,6 @@ pub(crate) mod members;
 pub mod offload_args;
 pub(crate) mod once;
 pub mod output;
-pub(crate) mod participants;
 pub(crate) mod replicas;
 pub(crate) mod salvaged;
 pub mod sample;

@@ -120,7 +120,8 @@ pub fn step_subject(key: &str) -> Option<(u32, &str)> {
 #[must_use]
 pub fn is_cover_account(name: &str, role: Role, participant: &str) -> bool {
     let is_of_participant = |prefix: &&str| name.strip_prefix(*prefix) == Some(participant);
-    role == Role::Internal && (name == CASH || name.starts_with(DRAWN) || [CLAIM, SHARE].iter().any(is_of_participant))
+    role == Role::Internal
+        && (name == CASH || name.starts_with(DRAWN) || [CLAIM, SHARE].iter().any(is_of_participant))
 }
 
 /// The account whose declaration reserves `account` for clearing operators. Closing it ends the reservation.
@@ -149,7 +150,9 @@ impl Tie {
         match self {
             Self::Alias => format!("{ALIAS}{name}"),
             // Both names together may be too long for an account's.
-            Self::Delegate => format!("{DELEGATE}{name}:{}", hex::encode(&sha256(participant.as_bytes())[..4])),
+            Self::Delegate => {
+                format!("{DELEGATE}{name}:{}", hex::encode(&sha256(participant.as_bytes())[..4]))
+            }
         }
     }
 
@@ -178,7 +181,9 @@ mod tests {
             assert!(is_reserved_key(key), "{key}");
             assert!(!is_reserved_key(&format!("{key}-x")) && !is_reserved_key(&format!("x{key}")), "{key}");
         }
-        for key in ["settle-4711", "settle-1-CNY", "settle-1-CNY-step-", "settle-a-CNY-step-1", "settle-late-fee"] {
+        for key in
+            ["settle-4711", "settle-1-CNY", "settle-1-CNY-step-", "settle-a-CNY-step-1", "settle-late-fee"]
+        {
             assert!(!is_reserved_key(key), "{key}");
         }
         assert_eq!(step_subject("settle-7-USD-step-2"), Some((7, "USD")));

@@ -1,22 +1,17 @@
 //! `tercet calendar`: ends the sessions and business dates whose time has come.
 //!
-//! Invariants: each entry names the session or the date that has to be open, and the journal is read again after it, so any number of runs
-//! may overlap or be killed; nothing is done before its time by the cluster's clocks; a journal's failure does not hold up the others.
+//! Invariant: nothing is done before its time by the cluster's clocks.
 
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use serde_json::json;
 use tercet_calendar::{Calendar, ENDING_SECONDS};
-use tercet_proto::client::{Client, ClientError};
-use tercet_proto::reason::Reason;
-use tercet_proto::v1;
+use tercet_clearing::schedule::{self, Progress, Run, State, Step};
 
-use super::ends::{close_entry, cutoff_entry};
-use super::schedule::{self, Progress, Step, clock, closing, end_key};
+use super::clock;
 use crate::common::connect::EndpointArgs;
-use crate::common::exit::{Exit, Failure};
-use crate::common::once::{append, append_named, is_key_used, is_refused_as};
+use crate::common::exit::Failure;
 use crate::common::output::{even_unread, print, warn};
 
 /// Verbs of `tercet calendar`.
@@ -103,140 +98,49 @@ async fn run(args: RunArgs) -> Result<(), Failure> {
             calendar.local(calendar.runs_out())
         ));
     }
-    let mut run = Run { client: &client, calendar: &calendar, args: &args, now, until, has_appended: false };
-    let mut failures = Vec::new();
-    for journal in calendar.journals() {
-        let failure = run.follow(journal).await.err();
-        failures.extend(failure.map(|failure| failure.while_doing(format!("journal {journal}"))));
-    }
-    let message = failures.iter().map(|failure| &*failure.message).collect::<Vec<_>>().join("\n");
-    let Some(first) = failures.into_iter().min_by_key(|failure| failure.exit != Exit::Unknown) else {
-        return Ok(());
+    let tell = |journal: &str, from, state: State<'_>| {
+        tell(&calendar, args.json, journal, from, state)
+            .map_err(|failure| tercet_clearing::Failure::failed(failure.message))
     };
-    let exit = if run.has_appended && first.exit != Exit::Unknown { Exit::InPart } else { first.exit };
-    Err(Failure { exit, message, ..first })
+    Ok(Run { client: &client, calendar: &calendar, now, until, dry_run: args.dry_run, tell: &tell }
+        .all()
+        .await?)
 }
 
-struct Run<'a> {
-    client: &'a Client,
-    calendar: &'a Calendar,
-    args: &'a RunArgs,
-    now: i64,
-    until: i64,
-    has_appended: bool,
-}
-
-impl Run<'_> {
-    /// Takes the steps of a journal that are due.
-    async fn follow(&mut self, journal: &str) -> Result<(), Failure> {
-        let (mut progress, mut session) = Progress::read(self.client, journal, self.calendar).await?;
-        loop {
-            self.ensure_known(progress)?;
-            let (step, due) = progress.next(self.calendar);
-            if due > self.until {
-                return self.tell(journal, progress, "next", None);
-            } else if step == Step::Cut(None) {
-                return Err(Failure::input(format!(
-                    "the calendar has run out: it is for {}, and names no business day after {}. That date stays open until you add one",
-                    self.calendar.validity(),
-                    progress.date
-                )));
-            } else if self.args.dry_run {
-                self.tell(journal, progress, "due", None)?;
-                progress = progress.after(step);
-                continue;
-            }
-            let taken = self.take(journal, progress, step, session).await;
-            if let Ok(receipt) = &taken {
-                self.has_appended |= !receipt.replayed;
-                self.tell(journal, progress, "done", Some(receipt))?;
-            }
-            let (read, open) = Progress::read(self.client, journal, self.calendar).await?;
-            let is_overtaken = |error: &ClientError| {
-                let reasons = [Reason::SessionClosed, Reason::CutoffConflict, Reason::KeyConflict];
-                (read > progress || open != session) && reasons.iter().any(|it| is_refused_as(error, *it))
-            };
-            progress = match taken {
-                Ok(_) => read.max(progress.after(step)),
-                Err(error) if is_overtaken(&error) => read.max(progress),
-                Err(error) => return Err(error.into()),
-            };
-            session = open;
-        }
-    }
-
-    fn ensure_known(&self, Progress { date, .. }: Progress) -> Result<(), Failure> {
-        if let Some(open) = self.calendar.date_overtaken_by(date, self.now.max(self.until)) {
-            let why = format!(
-                "its business date is {date}, and by the calendar it is {open}: was a cut-off mistyped?"
-            );
-            Err(Failure::new(Exit::Refused, why))
-        } else if self.calendar.covers(date) {
-            Ok(())
-        } else {
-            let validity = self.calendar.validity();
-            Err(Failure::input(format!(
-                "its business date is {date}, and the calendar is only for {validity}"
-            )))
-        }
-    }
-
-    async fn take(
-        &self,
-        journal: &str,
-        from: Progress,
-        step: Step,
-        session: u32,
-    ) -> Result<v1::Receipt, ClientError> {
-        let (date, send) = (from.date.to_string(), |entry| append(self.client, journal, entry));
-        let time = match step {
-            Step::Cut(next) => {
-                return append_named(cutoff_entry(&date, &next.unwrap_or(from.date).to_string()), send).await;
-            }
-            Step::Close(time) => time,
+/// Prints the step after `from`.
+fn tell(
+    calendar: &Calendar,
+    is_json: bool,
+    journal: &str,
+    from: Progress,
+    state: State<'_>,
+) -> Result<(), Failure> {
+    let (state, receipt) = match state {
+        State::Done(receipt) => ("done", Some(receipt)),
+        State::Due => ("due", None),
+        State::Next => ("next", None),
+    };
+    let ((step, due), date) = (from.next(calendar), from.date);
+    let due = calendar.local(due);
+    let session = receipt.map(|receipt| receipt.session).filter(|_| from.ended.is_some());
+    if is_json {
+        let (name, next) = match step {
+            Step::Close(_) => ("session_end", None),
+            Step::Cut(next) => ("cut_off", next.map(|next| next.to_string())),
         };
-        let (entry, key) = (close_entry(session, &date), end_key(from.date, time));
-        match send(v1::Entry { key: key.clone(), ..entry.clone() }).await {
-            // Any writer can have used the key for something else.
-            Err(error)
-                if is_key_used(&error) && matches!(closing(self.client, journal, &key).await, Ok(None)) =>
-            {
-                append_named(entry, send).await
-            }
-            answer => answer,
-        }
+        let told = json!({
+            "journal": journal, "state": state, "step": name, "due": due, "date": date.to_string(), "next_date": next,
+            "session": session, "seq": receipt.map(|it| it.seq), "replayed": receipt.map(|it| it.replayed),
+        });
+        return even_unread(print(&told.to_string()));
     }
-
-    /// Prints the step after `from`, which is `done`, `due` or `next`.
-    fn tell(
-        &self,
-        journal: &str,
-        from: Progress,
-        state: &str,
-        receipt: Option<&v1::Receipt>,
-    ) -> Result<(), Failure> {
-        let ((step, due), date) = (from.next(self.calendar), from.date);
-        let due = self.calendar.local(due);
-        let session = receipt.map(|receipt| receipt.session).filter(|_| from.ended.is_some());
-        if self.args.json {
-            let (name, next) = match step {
-                Step::Close(_) => ("session_end", None),
-                Step::Cut(next) => ("cut_off", next.map(|next| next.to_string())),
-            };
-            let told = json!({
-                "journal": journal, "state": state, "step": name, "due": due, "date": date.to_string(), "next_date": next,
-                "session": session, "seq": receipt.map(|it| it.seq), "replayed": receipt.map(|it| it.replayed),
-            });
-            return even_unread(print(&told.to_string()));
-        }
-        let what = match (step, session) {
-            (Step::Close(_), Some(number)) => format!("end of session {number} of {date}"),
-            (Step::Close(_), None) => format!("end of a session of {date}"),
-            (Step::Cut(Some(next)), _) => format!("cut-off from {date} to {next}"),
-            (Step::Cut(None), _) => format!("cut-off of {date}, to a date that the calendar lacks"),
-        };
-        let before = if receipt.is_some_and(|it| it.replayed) { " (it was done before)" } else { "" };
-        let by = receipt.map(|it| format!(", by seq {}{before}", it.seq)).unwrap_or_default();
-        even_unread(print(&format!("{journal}: {state:<4} {due}  {what}{by}")))
-    }
+    let what = match (step, session) {
+        (Step::Close(_), Some(number)) => format!("end of session {number} of {date}"),
+        (Step::Close(_), None) => format!("end of a session of {date}"),
+        (Step::Cut(Some(next)), _) => format!("cut-off from {date} to {next}"),
+        (Step::Cut(None), _) => format!("cut-off of {date}, to a date that the calendar lacks"),
+    };
+    let before = if receipt.is_some_and(|it| it.replayed) { " (it was done before)" } else { "" };
+    let by = receipt.map(|it| format!(", by seq {}{before}", it.seq)).unwrap_or_default();
+    even_unread(print(&format!("{journal}: {state:<4} {due}  {what}{by}")))
 }

@@ -18,13 +18,13 @@ use tercet_proto::v1::entry::{Body, Kind};
 use tercet_proto::v1::{Consistency, Cutoff};
 
 use self::doubts::{CalendarArg, CareArgs, Outlook, Timed};
-use super::ends::{close_entry, cutoff_entry, cutoff_key};
-use super::schedule::date_of;
 use crate::common::books::open_late_session;
 use crate::common::connect::EndpointArgs;
 use crate::common::exit::{Exit, Failure};
 use crate::common::once::{self, append, append_named, parse_date, show};
 use crate::common::output::{Column, counted, even_unread, print, printable, table, warn};
+use tercet_clearing::ends::{close_entry, cutoff_entry, cutoff_key};
+use tercet_clearing::schedule::date_of;
 
 /// Full name of [`v1::Session`].
 const SESSION: &str = "tercet.v1.Session";
@@ -256,7 +256,7 @@ async fn cut_outlook<'a>(
 /// Cuts one journal off.
 async fn cut(client: &Client, journal: &str, args: &CutArgs) -> Result<Cut, Failure> {
     let entry = cutoff_entry(&args.closing, &args.next);
-    match append_named(entry, |entry| append(client, journal, entry)).await {
+    match append_named(client, entry, |entry| append(client, journal, entry)).await {
         Ok(receipt) => Ok(Cut { receipt, open: args.next.clone() }),
         // Somebody else may have just done the same.
         Err(ClientError::Refused(refusal)) if refusal.reason == Reason::CutoffConflict => {
@@ -310,7 +310,7 @@ async fn close(args: CloseArgs) -> Result<(), Failure> {
         return Ok(());
     }
     let entry = close_entry(number, date);
-    let receipt = match append_named(entry, |entry| append(&client, &journal, entry)).await {
+    let receipt = match append_named(&client, entry, |entry| append(&client, &journal, entry)).await {
         // By a cut-off, or by an entry with another key.
         Err(ClientError::Refused(refusal)) if refusal.reason == Reason::SessionClosed => {
             once::receipt_of(&client, &journal, earlier_close(&client, &journal, number).await?).await?
@@ -433,7 +433,8 @@ mod tests {
 
     async fn cut(journal: &RefCell<Journal>) -> Result<v1::Receipt, ClientError> {
         let entry = cutoff_entry("2026-01-05", "2026-01-06");
-        append_named(entry, |entry| std::future::ready(journal.borrow_mut().append(entry))).await
+        let unused = Client::connect(vec!["unused.invalid:1".into()], Default::default()).unwrap();
+        append_named(&unused, entry, |entry| std::future::ready(journal.borrow_mut().append(entry))).await
     }
 
     /// Regression: a cut-off was sent a day early, and its refusal recorded. That is final for its key, so the command could not end the date

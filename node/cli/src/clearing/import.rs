@@ -1,73 +1,31 @@
 //! `tercet import`: books the payments and returns of ISO 20022 messages, CSV and xlsx files, and answers each of them.
-//!
-//! Invariants:
-//! - The same payments again book nothing and get their first answers, however the files are named or saved.
-//! - Payments are booked in the order of the files, and returns after all payments.
-//! - A message is answered only when the outcome of all its transactions is known.
-//! - Memory does not grow with the number of files: one large file is held at a time, or a few MiB of small ones.
-//!
-//! | module | purpose |
-//! |---|---|
-//! | `files`, `input` | which files are read, and what they hold |
-//! | `check` | shows that, without a cluster |
-//! | `route` | who pays whom, and what is never booked |
-//! | `books`, `banks`, `calendar` | the journal, its participants and its dates |
-//! | `init`, `names`, `relays` | how `--init` makes them |
-//! | `keys`, `entries`, `payload` | the entry of a transaction |
-//! | `sources` | the transaction of an entry, for `tercet deliver` |
-//! | `returns`, `groups`, `originals` | the payments of a return |
-//! | `twins`, `versions` | what repeats a payment, or a message |
-//! | `guard`, `history`, `claims` | finds those in the journal, also while another import runs |
-//! | `send`, `slots` | books entries in order, and decides about keys that are taken |
-//! | `run` | takes the files through these steps |
-//! | `verdict`, `answers`, `report` | what has become of a transaction, for its bank and for the user |
 
-mod answers;
-mod banks;
-mod books;
-mod calendar;
-mod check;
-mod claims;
-mod entries;
-mod files;
-mod groups;
-mod guard;
-mod history;
-mod init;
-mod input;
-mod keys;
-mod names;
-mod originals;
-mod payload;
-mod relays;
-mod report;
-mod returns;
-mod route;
-mod run;
-mod send;
-mod slots;
-pub(super) mod sources;
-mod twins;
-mod verdict;
-mod versions;
+mod output;
 
 use std::path::PathBuf;
-use std::sync::Arc;
 
-use clap::Args;
+use clap::{Args, ValueEnum};
+use tercet_clearing::import::{Import, Order, Payload};
 use tercet_proto::limits::MAX_PARTICIPANT_BYTES;
 use tercet_proto::text::spelling::is_plain;
 
-use self::answers::Answers;
-use self::banks::Banks;
-use self::books::Books;
-use self::input::{Reader, Rules};
-use self::report::Report;
-use crate::clearing::house::DEFAULT_HOUSE;
-use crate::clearing::table_args::TableArgs;
+use self::output::Output;
+use super::table_args::TableArgs;
+use super::terminal::{Terminal, context};
 use crate::common::connect::EndpointArgs;
 use crate::common::exit::Failure;
-use crate::common::output::progress_bytes;
+use crate::common::output::{print, printable};
+
+/// The value of `--payload`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum PayloadArg {
+    /// Its XML, or the other columns of a row
+    Full,
+    /// Only the SHA-256 of that: `tercet deliver` then needs the original files
+    Hash,
+    /// Not even the hash: `tercet deliver` needs the original files, and cannot tell if they were changed
+    None,
+}
 
 /// Arguments of `tercet import`.
 #[derive(Debug, Args)]
@@ -111,7 +69,7 @@ pub(crate) struct ImportArgs {
     allow_test: bool,
     /// What the journal keeps of each transaction, for good [default: all of a message's, and of a row only the columns that are read]
     #[arg(long, value_enum, value_name = "WHAT")]
-    payload: Option<payload::Payload>,
+    payload: Option<PayloadArg>,
     /// Only reads the files and shows what they hold; needs no cluster, and writes no answers
     #[arg(long, visible_alias = "dry-run")]
     check: bool,
@@ -133,35 +91,30 @@ pub(crate) struct ImportArgs {
 /// # Errors
 /// Exit code 6 if something is not booked, 2 if nothing is and only the files are at fault, and 4 for an unknown outcome.
 pub(crate) async fn import(args: ImportArgs) -> Result<(), Failure> {
-    let files = files::list(&args.paths, args.answers.as_deref())?;
-    let rules = Rules {
-        banks: Arc::new(Banks::new(&[], args.system.as_deref().unwrap_or(DEFAULT_HOUSE))),
-        sender: args.sender.map(Arc::from),
-        is_check: args.check,
-        takes_tests: args.allow_test,
-        payload: args.payload,
-    };
-    let mut reader = Reader::new(args.table.options(), rules);
+    let payload = args.payload.map(|asked| match asked {
+        PayloadArg::Full => Payload::Full,
+        PayloadArg::Hash => Payload::Hash,
+        PayloadArg::None => Payload::None,
+    });
+    let ImportArgs { paths, init, system, sender, roll_late, allow_test, answers, envelope, .. } = args;
+    let table = args.table.options();
+    let order =
+        Order { paths, init, system, sender, roll_late, allow_test, payload, answers, envelope, table };
+    let import = Import::list(&Terminal, &order)?;
     let Some(journal) = args.journal.filter(|_| !args.check) else {
-        return check::check(&files, &mut reader, args.json);
+        let (parts, refusals) = import.check(&Terminal, &mut Output::new("", args.json))?;
+        if !args.json {
+            print(&output::table_of(parts))?;
+        }
+        return Ok(refusals.result()?);
     };
-    let answers = args.answers.map(|folder| Answers::new(folder, args.envelope)).transpose()?;
-    let client = args.endpoint.connect()?;
-    let mut books = if args.init {
-        init::init(client, journal, (args.system, args.roll_late), &files, &mut reader).await?
-    } else {
-        Books::open(client, journal, args.system).await?
-    };
-    if args.roll_late {
-        books.calendar.roll_closed_days()?;
+    let tally = import
+        .run(context(&args.endpoint.connect()?), &journal, &mut Output::new(&journal, args.json))
+        .await?;
+    if !args.json {
+        print(&format!("{}: {}", printable(&journal), tally.describe()))?;
     }
-    reader.follow(&books);
-    let bar = progress_bytes(files.iter().map(|file| file.bytes).sum());
-    bar.set_message(books.journal.clone());
-    let mut report = Report::new(args.json, bar);
-    let ended = Box::pin(run::run(&books, &files, &mut reader, answers.as_ref(), &mut report)).await;
-    let synced = answers.as_ref().map_or(Ok(()), Answers::sync);
-    report.end(&books.journal, ended.and(synced))
+    Ok(tally.result()?)
 }
 
 fn parse_system(text: &str) -> Result<String, String> {

@@ -35,7 +35,6 @@ use self::item::Kind;
 use self::item::{Claim, Item, References, Source, shifted};
 use self::names::Names;
 use self::source::Parsed;
-use crate::clearing::house::house_name;
 use crate::clearing::table_args::TableArgs;
 use crate::common::books::minor_units;
 use crate::common::connect::EndpointArgs;
@@ -43,6 +42,7 @@ use crate::common::exit::{Exit, Failure};
 use crate::common::frozen::{check_period, progress};
 use crate::common::once::parse_date;
 use crate::common::output::{counted, even_unread, print, printable, warn, warn_if_odd};
+use tercet_clearing::house::house_name;
 
 /// An entry that the period lacks is looked for so many days before and after it, to tell a wrong date from a missing entry.
 const NEARBY_DAYS: i64 = 7;

@@ -1,53 +1,24 @@
-//! `tercet settle`: net settlement of a closed session, the cover of a default, and corrections.
-//!
-//! | files | purpose |
-//! |---|---|
-//! | `plan`, `waterfall` | entries and transfers from positions; who covers and who is repaid (pure) |
-//! | `books`, `record`, `sources` | read positions and accounts; terms and steps; collateral, funds and shares |
-//! | `risks`, `doubts`, `restored` | what needs `--anyway`, what is implausible, and what a restore has left open |
-//! | `instructions`, `sent`, `notices` | write pacs.009, read it back, and write camt.054 |
-//! | `prepare`, `finalise`, `stages` | the two stages |
-//! | `cover`, `repay`, `step`, `claims` | a default, and its entries |
-//! | `correct` | a wrong reference, and a premature FINAL |
-//! | `args`, `report` | the command line and the output |
+//! `tercet settle`: the flags and the output of net settlement. The steps themselves are in `tercet_clearing::settle`.
 
 mod args;
-mod books;
-mod claims;
-mod correct;
-mod cover;
-mod doubts;
-mod finalise;
-mod instructions;
-mod notices;
-mod plan;
-mod prepare;
-mod record;
-mod repay;
+mod default;
 mod report;
-mod restored;
-mod risks;
-mod sent;
-mod sources;
-mod stages;
-mod step;
-#[cfg(test)]
-mod tests;
-mod waterfall;
 
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use serde_json::json;
+pub use tercet_clearing::settle::Reached;
+use tercet_clearing::settle::{self as steps, AfterRestore, Corrected, Order};
 use tercet_proto::client::Client;
+use tercet_proto::text::quote;
 use tercet_proto::v1;
 use tercet_proto::v1::Consistency;
 use tercet_proto::v1::settlement::Stage;
 
-use self::args::{SessionArgs, parse_reference};
-use self::prepare::Wishes;
-use self::restored::Word;
-use self::stages::Order;
-pub use self::stages::Reached;
+use self::args::{RestoreArgs, SessionArgs, parse_reference};
+use self::report::{Report, nets_in_json, nets_in_words};
+use super::terminal::context;
 use crate::common::exit::Failure;
 use crate::common::once::parse_date;
 
@@ -59,16 +30,16 @@ pub(crate) enum SettleCommand {
     /// Books that the money has moved, which frees the caps, and writes a camt.054 for each bank
     Final(FinalArgs),
     /// Takes what a bank has not paid in from its collateral, a fund and the survivors
-    Cover(cover::CoverArgs),
+    Cover(default::CoverArgs),
     /// Gives a defaulter's late money to those who covered for it
-    Repay(repay::RepayArgs),
+    Repay(default::RepayArgs),
     /// Replaces the reference of a settled session, without postings
     #[command(after_help = "\
 Examples:
   tercet settle correct 2 --journal interbank --reference RTGS-4712 --out notices/
 
 Each bank with a position gets a camt.054 without entries, which names the right reference. A repetition appends nothing.")]
-    Correct(correct::CorrectArgs),
+    Correct(CorrectArgs),
     /// Undoes a FINAL that came before the money had moved
     #[command(after_help = "\
 Examples:
@@ -76,7 +47,7 @@ Examples:
 
 The session is prepared again, with the same instructions. Its debts are back and use the caps; the postings count in no position. Each bank
 gets a camt.054 that reverses its notice. A repetition appends nothing.")]
-    Retract(correct::CorrectArgs),
+    Retract(CorrectArgs),
 }
 
 /// What both stages take.
@@ -115,7 +86,7 @@ pub(crate) struct PrepareArgs {
     #[arg(long)]
     anyway: bool,
     #[command(flatten)]
-    word: Word,
+    restore: RestoreArgs,
 }
 
 /// Arguments of `tercet settle final`.
@@ -141,6 +112,25 @@ pub(crate) struct FinalArgs {
     expect: Vec<PathBuf>,
 }
 
+/// Arguments of `tercet settle correct` and `tercet settle retract`.
+#[derive(Debug, Args)]
+pub(crate) struct CorrectArgs {
+    #[command(flatten)]
+    which: SessionArgs,
+    /// The currency, if the session has several
+    #[arg(long, value_name = "CODE")]
+    currency: Option<String>,
+    /// To correct: the right reference. To retract: the one under which the session is settled
+    #[arg(long, value_name = "TEXT", value_parser = parse_reference)]
+    reference: String,
+    /// The folder for the notices
+    #[arg(long, value_name = "DIR")]
+    out: Option<PathBuf>,
+    /// Goes on without the remote site, or with a reference that was retracted before
+    #[arg(long)]
+    anyway: bool,
+}
+
 /// Prepares a closed session in all its currencies, without writing instructions. After a restore, `anyway` says that none were sent.
 ///
 /// # Errors
@@ -151,9 +141,9 @@ pub async fn prepare_session(
     session: u32,
     anyway: bool,
 ) -> Result<Vec<Reached>, Failure> {
-    let order = Order { journal, session, currencies: &[], out: None, dry_run: false };
-    let word = &Word { none_sent: anyway, ..Word::default() };
-    Box::pin(prepare::prepare(client, order, Wishes { anyway, value_date: None, word })).await
+    let after_restore = AfterRestore { none_sent: anyway, ..AfterRestore::default() };
+    let order = Order { journal: journal.to_owned(), session, anyway, after_restore, ..Order::default() };
+    Ok(Box::pin(steps::prepare(context(client), &order)).await?)
 }
 
 /// Settles a prepared session in all its currencies, without writing notices.
@@ -166,8 +156,8 @@ pub async fn finalise_session(
     session: u32,
     reference: &str,
 ) -> Result<Vec<Reached>, Failure> {
-    let order = Order { journal, session, currencies: &[], out: None, dry_run: false };
-    Box::pin(finalise::finalise(client, order, reference, &[])).await
+    let order = Order { journal: journal.to_owned(), session, ..Order::default() };
+    Ok(Box::pin(steps::finalise(context(client), &order, reference, &[])).await?)
 }
 
 /// Runs a verb of `tercet settle`.
@@ -175,42 +165,49 @@ pub async fn finalise_session(
 /// # Errors
 /// What the cluster refused, what needs `--anyway`, or why a file cannot be written.
 pub(crate) async fn settle(command: SettleCommand) -> Result<(), Failure> {
-    match &command {
-        SettleCommand::Prepare(args) => {
-            let wishes =
-                Wishes { anyway: args.anyway, value_date: args.value_date.as_deref(), word: &args.word };
-            let (client, journal, order) = args.stage.order(args.out.as_ref()).await?;
-            let reached = Box::pin(prepare::prepare(&client, order, wishes)).await?;
-            args.stage.print(&journal, None, &reached)
+    match command {
+        SettleCommand::Prepare(PrepareArgs { stage, out, value_date, anyway, restore }) => {
+            let (client, journal, order) = stage.order().await?;
+            let order =
+                Order { instructions: out, value_date, anyway, after_restore: restore.given(), ..order };
+            stage.print(&journal, None, &Box::pin(steps::prepare(context(&client), &order)).await?)
         }
-        SettleCommand::Final(args) => {
-            let (client, journal, order) = args.stage.order(args.out.as_ref()).await?;
-            let reached = Box::pin(finalise::finalise(&client, order, &args.reference, &args.expect)).await?;
-            args.stage.print(&journal, Some(&args.reference), &reached)
+        SettleCommand::Final(FinalArgs { stage, reference, out, expect }) => {
+            let (client, journal, order) = stage.order().await?;
+            let order = Order { notices: out, ..order };
+            let reached = Box::pin(steps::finalise(context(&client), &order, &reference, &expect)).await?;
+            stage.print(&journal, Some(&reference), &reached)
         }
-        SettleCommand::Cover(args) => Box::pin(cover::cover(args)).await,
-        SettleCommand::Repay(args) => Box::pin(repay::repay(args)).await,
-        SettleCommand::Correct(args) => Box::pin(correct::correct(args, Stage::Corrected)).await,
-        SettleCommand::Retract(args) => Box::pin(correct::correct(args, Stage::Retracted)).await,
+        SettleCommand::Cover(args) => Box::pin(default::cover(args)).await,
+        SettleCommand::Repay(args) => Box::pin(default::repay(args)).await,
+        SettleCommand::Correct(args) => Box::pin(correct(args, Stage::Corrected)).await,
+        SettleCommand::Retract(args) => Box::pin(correct(args, Stage::Retracted)).await,
     }
 }
 
+async fn correct(
+    CorrectArgs { which, currency, reference, out, anyway }: CorrectArgs,
+    stage: Stage,
+) -> Result<(), Failure> {
+    let order = Order { currencies: Vec::from_iter(currency), notices: out, anyway, ..which.order() };
+    let Corrected { done, positions } =
+        Box::pin(steps::correct(context(&which.connect()?), &order, stage, &reference)).await?;
+    let (state, lines) = match stage {
+        Stage::Retracted => (
+            "unsettled again".to_owned(),
+            vec![nets_in_words(&done.journal, &done.currency, "position", &positions)],
+        ),
+        _ => (format!("settled as {}", quote(&reference)), Vec::new()),
+    };
+    let fields = json!({ "stage": stage.as_str_name(), "reference": reference, "positions": nets_in_json(&positions) });
+    Report::of(&which, &done, state, lines, fields).print()
+}
+
 impl StageArgs {
-    async fn order<'a>(
-        &'a self,
-        out: Option<&'a PathBuf>,
-    ) -> Result<(Client, v1::Journal, Order<'a>), Failure> {
-        let Self { which, currencies } = self;
-        let client = which.connect()?;
-        let journal = client.get_journal(&which.journal, Consistency::Linearizable).await?;
-        let order = Order {
-            journal: &which.journal,
-            session: which.session,
-            currencies,
-            out: which.out(out),
-            dry_run: which.dry_run,
-        };
-        Ok((client, journal, order))
+    async fn order(&self) -> Result<(Client, v1::Journal, Order), Failure> {
+        let client = self.which.connect()?;
+        let journal = client.get_journal(&self.which.journal, Consistency::Linearizable).await?;
+        Ok((client, journal, Order { currencies: self.currencies.clone(), ..self.which.order() }))
     }
 
     fn print(

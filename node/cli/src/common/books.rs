@@ -1,10 +1,10 @@
 //! What the verbs that work on a journal ask of it.
 
 use clap::Args;
-use tercet_ledger::level;
+pub(crate) use tercet_clearing::amounts::digits_of;
+pub(crate) use tercet_clearing::once::{ensure_all_speak, ensure_no_old_node};
 use tercet_proto::client::{Client, ClientError};
 use tercet_proto::reason::Reason;
-use tercet_proto::refusal::Refusal;
 use tercet_proto::v1;
 use tercet_proto::v1::Consistency;
 use tercet_proto::v1::get_entry_request::By;
@@ -35,49 +35,17 @@ impl EntryName {
     }
 }
 
-/// The minor-unit digits of a currency in a journal.
-pub(crate) fn digits_of(journal: &v1::Journal, code: &str) -> u32 {
-    journal.currencies.iter().find(|currency| currency.code == code).map_or(0, |currency| currency.digits())
-}
-
 /// Parses a 128-bit number from a message.
 ///
 /// # Errors
 /// The cluster sent something else.
 pub fn minor_units(text: &str) -> Result<i128, Failure> {
-    text.parse().map_err(|_| Failure::failed(format!("the cluster sent {text:?} where an amount must be")))
+    Ok(tercet_clearing::amounts::minor_units(text)?)
 }
 
 /// The consistency for a request of these verbs.
 pub(crate) const fn consistency(local: bool) -> Consistency {
     if local { Consistency::Local } else { Consistency::Linearizable }
-}
-
-/// Refuses what needs level 2 while a node speaks only level 1. That node would ignore a new option, and call a new kind invalid.
-///
-/// # Errors
-/// LEVEL_REFUSED for `field`, or why the cluster cannot be reached.
-pub(crate) async fn ensure_no_old_node(client: &Client, field: &str) -> Result<(), Failure> {
-    ensure_all_speak(client, level::PLAIN_NAMES, field).await
-}
-
-/// The same for any level.
-///
-/// # Errors
-/// As [`ensure_no_old_node`].
-pub(crate) async fn ensure_all_speak(client: &Client, level: u16, field: &str) -> Result<(), Failure> {
-    let topology = client.topology().await?;
-    let needed = u32::from(level);
-    match topology.nodes.iter().find(|node| topology.level < needed && (1..needed).contains(&node.speaks)) {
-        Some(old) => {
-            let why = format!(
-                "this needs level {needed}, and {} speaks level {}: upgrade every node, then run `tercet level raise`",
-                old.name, old.speaks
-            );
-            Err(Failure::refused(Refusal::new(Reason::LevelRefused, field, why)))
-        }
-        None => Ok(()),
-    }
 }
 
 /// The session in which the date before can still get adjustments and reversals, if it is open.

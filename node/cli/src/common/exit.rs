@@ -6,8 +6,9 @@ use std::fmt;
 use std::process::ExitCode;
 
 use serde_json::json;
+use tercet_clearing::FailureKind;
+pub use tercet_clearing::describe_refusal;
 use tercet_proto::client::ClientError;
-use tercet_proto::reason::Outcome;
 use tercet_proto::refusal::Refusal;
 use tercet_proto::tls::issue::IssueError;
 use tercet_proto::topology::TopologyError;
@@ -93,11 +94,7 @@ impl Failure {
 
     /// A refusal, of the cluster or on its behalf.
     pub(crate) fn refused(refusal: Refusal) -> Self {
-        Self {
-            exit: exit_of(&refusal),
-            message: describe_refusal(&refusal),
-            refusal: Some(Box::new(refusal)),
-        }
+        tercet_clearing::Failure::refused(refusal).into()
     }
 
     /// One line of JSON, for a command with `--json`.
@@ -173,42 +170,22 @@ impl From<IdentityError> for Failure {
 
 impl From<ClientError> for Failure {
     fn from(error: ClientError) -> Self {
-        match &error {
-            ClientError::Refused(refusal) => Self::refused(refusal.clone()),
-            ClientError::Unknown { .. } => Self::new(Exit::Unknown, error.to_string()),
-            ClientError::InvalidEndpoint { .. } => Self::input(error.to_string()),
-            ClientError::Unreachable { message, .. } => {
-                // What a client without TLS hears from a node that speaks it.
-                let advice = if message.contains("h2 protocol error") {
-                    "if the nodes speak TLS, --certs or TERCET_CERTS name this client's certificates"
-                } else {
-                    "--endpoint, TERCET_ENDPOINT or a context name the nodes to ask"
-                };
-                Self::failed(format!("{error}; {advice}"))
-            }
-            ClientError::Unexpected { .. } => Self::failed(error.to_string()),
-        }
+        tercet_clearing::Failure::from(error).into()
     }
 }
 
-/// 4 for reasons with an unknown outcome, otherwise 3.
-fn exit_of(refusal: &Refusal) -> Exit {
-    match refusal.reason.outcome() {
-        Outcome::Definite => Exit::Refused,
-        Outcome::Unknown => Exit::Unknown,
+impl From<tercet_clearing::Failure> for Failure {
+    fn from(tercet_clearing::Failure { kind, message, refusal }: tercet_clearing::Failure) -> Self {
+        let exit = match kind {
+            FailureKind::Failed => Exit::Failed,
+            FailureKind::Input => Exit::Input,
+            FailureKind::Refused => Exit::Refused,
+            FailureKind::Unknown => Exit::Unknown,
+            FailureKind::Verification => Exit::Verification,
+            FailureKind::InPart => Exit::InPart,
+        };
+        Self { exit, message, refusal }
     }
-}
-
-/// `REASON: field: message (seq 7, key x)`
-pub fn describe_refusal(refusal: &Refusal) -> String {
-    let mut text = format!("{}: {refusal}", refusal.reason.as_str());
-    if !refusal.metadata.is_empty() {
-        let facts: Vec<String> =
-            refusal.metadata.iter().map(|(key, value)| format!("{key} {value}")).collect();
-        text.push_str(&format!(" ({})", facts.join(", ")));
-    }
-    // The names in it were chosen by other people, so hidden characters are escaped.
-    tercet_proto::text::shown(&text).into_owned()
 }
 
 #[cfg(test)]

@@ -1,160 +1,23 @@
-//! Appends the one entry of a verb so that the verb can be repeated, and finds the entry of an earlier run.
-//!
-//! Invariant: "done before" rests on the receipt of an entry that did exactly this, never on a state that other entries could have left.
+//! Appends the one entry of a verb so that the verb can be repeated, and shows its receipt.
 
-use futures::TryStreamExt;
-use rand::Rng;
+pub(crate) use tercet_clearing::once::{
+    append, append_named, booked, get, is_key_used, is_refused_as, newest, receipt_of,
+};
 use tercet_proto::canonical::BusinessDate;
-use tercet_proto::client::{Client, ClientError};
 use tercet_proto::json::to_json;
-use tercet_proto::reason::Reason;
 use tercet_proto::v1;
-use tercet_proto::v1::Consistency;
-use tercet_proto::v1::get_entry_request::By;
 
 use crate::common::exit::Failure;
 use crate::common::output::print;
 
 /// Full name of [`v1::Receipt`].
 const RECEIPT: &str = "tercet.v1.Receipt";
-/// A search from the head reads so many entries at a time.
-const SEARCH_STEP: u64 = 10_000;
 
 /// Checks a date on the command line.
 pub(crate) fn parse_date(text: &str) -> Result<String, String> {
     BusinessDate::parse(text)
         .map(|_| text.to_owned())
         .ok_or_else(|| "it is not a calendar date written YYYY-MM-DD".into())
-}
-
-/// Appends one entry.
-///
-/// # Errors
-/// What the cluster refused, or why it cannot be reached.
-pub(crate) async fn append(
-    client: &Client,
-    journal: &str,
-    entry: v1::Entry,
-) -> Result<v1::Receipt, ClientError> {
-    append_as(client, journal, entry, v1::DurabilityClass::Unspecified).await
-}
-
-/// Appends one entry as a class, or as the journal's if that is stronger.
-///
-/// # Errors
-/// As [`append`].
-pub(crate) async fn append_as(
-    client: &Client,
-    journal: &str,
-    entry: v1::Entry,
-    class: v1::DurabilityClass,
-) -> Result<v1::Receipt, ClientError> {
-    let (journal, durability_class) = (journal.to_owned(), class.into());
-    let request = v1::AppendRequest { journal, entries: vec![entry], durability_class, ..Default::default() };
-    let receipt = client.append(request).await?.receipts.into_iter().next();
-    receipt.ok_or_else(|| ClientError::Unknown {
-        message: "the cluster sent no receipt".to_owned(),
-        attempts: 1,
-    })
-}
-
-/// Whether an append was refused because its key is used up.
-pub(crate) fn is_key_used(error: &ClientError) -> bool {
-    error
-        .refusal()
-        .is_some_and(|refusal| matches!(refusal.reason, Reason::KeyConflict | Reason::EntryRefused))
-}
-
-/// Appends an entry that the journal's state allows only once. Its key says what it does, so that a repetition gets the same receipt. But that
-/// key may be used up: by an entry that came too early, and whose refusal was recorded, or by anything else that a writer has called so. Then
-/// the entry gets a key that nobody can have used.
-///
-/// # Errors
-/// Those of `append`.
-pub(crate) async fn append_named<F>(
-    entry: v1::Entry,
-    append: impl Fn(v1::Entry) -> F,
-) -> Result<v1::Receipt, ClientError>
-where
-    F: Future<Output = Result<v1::Receipt, ClientError>>,
-{
-    match append(entry.clone()).await {
-        Err(error)
-            if is_key_used(&error)
-                || error.refusal().is_some_and(|told| told.reason == Reason::KeyInvalid) =>
-        {
-            let key = format!("{:.47}-{:016x}", entry.key, rand::rng().random::<u64>());
-            append(v1::Entry { key, ..entry }).await
-        }
-        answer => answer,
-    }
-}
-
-/// One entry of a journal.
-///
-/// # Errors
-/// What the cluster refused, or why it cannot be reached.
-pub(crate) async fn get(client: &Client, journal: &str, by: By) -> Result<v1::StoredEntry, ClientError> {
-    client
-        .get_entry(v1::GetEntryRequest { journal: journal.to_owned(), by: Some(by), ..Default::default() })
-        .await
-}
-
-/// The receipt of a booked entry: the same entry again gets the receipt that it got first.
-///
-/// # Errors
-/// What the cluster refused, or why it cannot be reached.
-pub(crate) async fn receipt_of(
-    client: &Client,
-    journal: &str,
-    stored: v1::StoredEntry,
-) -> Result<v1::Receipt, ClientError> {
-    append(client, journal, stored.entry.unwrap_or_default()).await
-}
-
-/// The booked entry with this key, if there is one.
-///
-/// # Errors
-/// What the cluster refused, or why it cannot be reached.
-pub(crate) async fn booked(
-    client: &Client,
-    journal: &str,
-    key: &str,
-) -> Result<Option<v1::StoredEntry>, ClientError> {
-    match get(client, journal, By::Key(key.to_owned())).await {
-        Ok(stored) => Ok(Some(stored).filter(|stored| stored.refused.is_none())),
-        Err(ClientError::Refused(refusal)) if refusal.reason == Reason::EntryNotFound => Ok(None),
-        Err(error) => Err(error),
-    }
-}
-
-/// The newest booked entry that is wanted. Reads the journal backwards, so it is for entries whose key is not known.
-///
-/// # Errors
-/// What the cluster refused, or why it cannot be reached.
-pub(crate) async fn newest(
-    client: &Client,
-    journal: &str,
-    is_wanted: impl Fn(&v1::StoredEntry) -> bool,
-) -> Result<Option<v1::StoredEntry>, ClientError> {
-    let head = client.get_journal(journal, Consistency::Linearizable).await?.head;
-    let (mut to_seq, mut found) = (head.map_or(0, |head| head.seq), None);
-    while to_seq > 0 && found.is_none() {
-        let from_seq = to_seq.saturating_sub(SEARCH_STEP) + 1;
-        let mut entries = client.read(v1::ReadRequest {
-            journal: journal.to_owned(),
-            from_seq,
-            to_seq,
-            ..Default::default()
-        });
-        while let Some(stored) = entries.try_next().await? {
-            if stored.refused.is_none() && is_wanted(&stored) {
-                found = Some(stored);
-            }
-        }
-        to_seq = from_seq - 1;
-    }
-    Ok(found)
 }
 
 /// Prints the receipt, or `what` it says for people.
@@ -166,8 +29,4 @@ pub(crate) fn show(receipt: &v1::Receipt, json: bool, what: &str) -> Result<(), 
         return print(&to_json(receipt, RECEIPT).map_err(|error| Failure::failed(error.to_string()))?);
     }
     print(&format!("{what}{}", if receipt.replayed { " (it was done before)" } else { "" }))
-}
-
-pub(crate) fn is_refused_as(error: &ClientError, reason: Reason) -> bool {
-    error.refusal().is_some_and(|refusal| refusal.reason == reason)
 }

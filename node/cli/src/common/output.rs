@@ -15,7 +15,7 @@ use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
 use crate::common::exit::{Exit, Failure};
-use crate::money::format_count;
+pub use tercet_clearing::text::{counted, printable};
 pub use tercet_replica::data_dir::hex;
 
 /// Writes data and a newline to standard output. Nobody has to read it: the verb does the rest of its work in any case, as in
@@ -145,16 +145,6 @@ pub fn table(columns: &[Column], rows: &[Vec<String>]) -> String {
     }
     let lines: Vec<String> = table.lines().map(|line| line.trim_end().to_owned()).collect();
     lines.join("\n")
-}
-
-/// Escapes hidden characters (control characters, direction marks, zero-width ones).
-pub fn printable(text: &str) -> String {
-    tercet_proto::text::shown(text).into_owned()
-}
-
-/// A number with the matching noun, for example `1 entry`, `6,471 entries`.
-pub fn counted(count: u64, one: &str, many: &str) -> String {
-    format!("{} {}", format_count(count), if count == 1 { one } else { many })
 }
 
 /// Formats microseconds since 1970 as RFC 3339, UTC. Outside the years 0 to 9999 it returns the number.

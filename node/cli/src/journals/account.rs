@@ -22,9 +22,9 @@ use crate::common::exit::Failure;
 use crate::common::listing::{print_json, print_table};
 use crate::common::once::{self, append, is_key_used};
 use crate::common::output::{Column, print, printable, table, warn, warn_if_odd};
-use crate::common::participants::Tie;
 use crate::journals::balance::balances_table;
 use crate::money::{format_amount, parse_amount};
+use tercet_clearing::records::Tie;
 use tercet_replica::data_dir::hex;
 
 /// Full name of [`v1::Account`].

@@ -126,7 +126,7 @@ async fn resolve(args: OneArgs, relation: Relation) -> Result<(), Failure> {
             link: Some(Box::new(link)),
             ..v1::Entry::default()
         };
-        append_named(entry, |entry| append(&client, journal, entry)).await?
+        append_named(&client, entry, |entry| append(&client, journal, entry)).await?
     } else {
         let Some(end) = end_of(&client, journal, (&stored, &held), &own_key).await? else {
             return refuse(Reason::HoldExpired, "it has expired");

@@ -228,7 +228,7 @@ async fn amend(args: AmendArgs) -> Result<(), Failure> {
             .map_err(|refusal| Failure { exit: Exit::Input, ..Failure::refused(refusal) })?;
         entry.key = format!("amendment-{:.32}", hex(&sha256(&bytes)));
         ensure_no_old_node(&client, "").await?;
-        let receipt = append_named(entry, |entry| append(&client, &name, entry)).await?;
+        let receipt = append_named(&client, entry, |entry| append(&client, &name, entry)).await?;
         done = format!("amended by seq {}", receipt.seq);
         journal = client.get_journal(&name, Consistency::Linearizable).await?;
     }

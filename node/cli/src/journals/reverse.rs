@@ -69,7 +69,7 @@ pub(crate) async fn reverse(args: ReverseArgs) -> Result<(), Failure> {
             let journal = client.get_journal(&args.journal, Consistency::Linearizable).await?;
             let entry =
                 reversal_of(&stored, args.business_date.as_ref().unwrap_or(&journal.business_date), relation);
-            append_named(entry, |entry| append(&client, &args.journal, entry)).await?
+            append_named(&client, entry, |entry| append(&client, &args.journal, entry)).await?
         }
     };
     let (key, how, journal) = (printable(&args.key), participle(relation), printable(&args.journal));

@@ -81,7 +81,8 @@ pub(super) struct Accounts {
 }
 
 /// The beginnings of the names that [`Accounts::reserved`] depends on.
-const RESERVING: [&str; 5] = [records::CLAIM, records::SHARE, records::DRAWN, records::CASH, records::RESERVED];
+const RESERVING: [&str; 5] =
+    [records::CLAIM, records::SHARE, records::DRAWN, records::CASH, records::RESERVED];
 
 /// An account's name and its index value.
 type Value = (Box<str>, Vec<u8>);
@@ -271,9 +272,12 @@ impl Accounts {
         self.reserved.get_or_init(|| {
             let mut reserved = ReservedAccounts::default();
             for (name, account) in RESERVING.into_iter().flat_map(|prefix| self.beginning_with(prefix)) {
-                let is_reservation =
-                    name.starts_with(records::RESERVED) && account.role == Role::Internal && !account.is_closed();
-                if is_reservation || records::is_cover_account(name, account.role, self.participant_of(account)) {
+                let is_reservation = name.starts_with(records::RESERVED)
+                    && account.role == Role::Internal
+                    && !account.is_closed();
+                if is_reservation
+                    || records::is_cover_account(name, account.role, self.participant_of(account))
+                {
                     reserved.insert(name);
                 }
             }

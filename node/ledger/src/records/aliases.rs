@@ -7,8 +7,11 @@ use std::collections::HashMap;
 /// A name without the branch code `XXX`, with which a BIC names its head office.
 #[must_use]
 pub fn canonical_name(name: &str) -> &str {
-    let fits = |(at, byte): (usize, u8)| byte.is_ascii_uppercase() || byte.is_ascii_digit() && at != 4 && at != 5;
-    name.strip_suffix("XXX").filter(|head| head.len() == 8 && head.bytes().enumerate().all(fits)).unwrap_or(name)
+    let fits =
+        |(at, byte): (usize, u8)| byte.is_ascii_uppercase() || byte.is_ascii_digit() && at != 4 && at != 5;
+    name.strip_suffix("XXX")
+        .filter(|head| head.len() == 8 && head.bytes().enumerate().all(fits))
+        .unwrap_or(name)
 }
 
 /// The aliases of a journal.

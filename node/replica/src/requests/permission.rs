@@ -30,7 +30,10 @@ pub fn act_of(replica: &Replica, request: &v1::AppendRequest) -> Act {
 fn posts_to_reserved_account(replica: &Replica, request: &v1::AppendRequest) -> bool {
     let Some(group) = replica.group_or_zero(&request.journal) else { return false };
     // The set is shared, so the ledger is not locked while the postings are compared.
-    let reserved = group.state().ledger().journal(&request.journal).map(|journal| journal.reserved_accounts());
+    let reserved =
+        group.state().ledger().journal(&request.journal).map(|journal| journal.reserved_accounts());
     let mut postings = request.entries.iter().flat_map(|entry| &entry.postings);
-    reserved.is_some_and(|reserved| !reserved.is_empty() && postings.any(|posting| reserved.contains(&*posting.account)))
+    reserved.is_some_and(|reserved| {
+        !reserved.is_empty() && postings.any(|posting| reserved.contains(&*posting.account))
+    })
 }

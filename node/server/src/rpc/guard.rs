@@ -190,7 +190,11 @@ pub(super) fn ensure(
                 return Err(journal_not_found(journal));
             }
             Act::Clear => {
-                return Err(denied(node, caller, "declare accounts and end sessions in this journal, or use its reserved keys and accounts"));
+                return Err(denied(
+                    node,
+                    caller,
+                    "declare accounts and end sessions in this journal, or use its reserved keys and accounts",
+                ));
             }
             Act::Create => return Err(denied(node, caller, "make this journal")),
             _ => return Err(denied(node, caller, "append to this journal")),

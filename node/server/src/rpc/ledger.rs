@@ -50,7 +50,11 @@ impl LedgerService {
         if self.from_peers { Ok(()) } else { guard::ensure(&self.node, connection, act, journal) }
     }
 
-    fn judge_append(&self, connection: Option<&Connection>, request: &v1::AppendRequest) -> Result<(), Refusal> {
+    fn judge_append(
+        &self,
+        connection: Option<&Connection>,
+        request: &v1::AppendRequest,
+    ) -> Result<(), Refusal> {
         if self.from_peers { Ok(()) } else { guard::ensure_append(&self.node, connection, request) }
     }
 
@@ -259,8 +263,7 @@ impl Ledger for LedgerService {
             connection: Visitor::of(&request).cloned(),
             is_retry: attempts::is_retry(request.metadata().as_ref()),
         };
-        let allow =
-            |one: &v1::AppendRequest| self.judge_append(sender.connection.as_deref(), one);
+        let allow = |one: &v1::AppendRequest| self.judge_append(sender.connection.as_deref(), one);
         let requests = request.into_inner().requests;
         let appended =
             append_many::append(&self.node, &sender, (requests, turn), allow).await.map_err(refuse)?;

@@ -14,7 +14,9 @@ use tercet_proto::client::Client;
 use tercet_proto::v1;
 use tercet_proto::v1::settlement::Stage;
 
-use crate::clearing::schedule::{self, Progress, Step, clock};
+use tercet_clearing::schedule::{self, Progress, Step};
+
+use crate::clearing::clock;
 use crate::common::exit::{Exit, Failure};
 use crate::common::output::{counted, print, printable, warn};
 

@@ -21,13 +21,13 @@ use tercet_proto::v1::get_entry_request::By;
 use self::votes::{Agreement, Members};
 use super::doubts::{self, CareArgs, Outlook};
 use super::{ending, open_late_session};
-use crate::clearing::ends::close_entry;
-use crate::clearing::geo::{Reach, append_geo};
 use crate::common::connect::EndpointArgs;
 use crate::common::exit::{Exit, Failure};
 use crate::common::frozen::{day_of, of_read, progress};
 use crate::common::once::{self, append, append_named, is_refused_as, parse_date};
 use crate::common::output::{counted, hex, print, warn};
+use tercet_clearing::ends::close_entry;
+use tercet_clearing::geo::{Reach, append_geo};
 
 /// How long the remaining nodes may take once a majority agrees, in seconds.
 const DEFAULT_WAIT: u64 = 10;
@@ -244,7 +244,7 @@ impl Sealing<'_> {
     /// Appends the entry that `tercet session close` does.
     async fn close(&self, late: v1::Session) -> Result<(), ClientError> {
         let entry = close_entry(late.number, &late.business_date);
-        match append_named(entry, |entry| append(self.client, self.journal, entry)).await {
+        match append_named(self.client, entry, |entry| append(self.client, self.journal, entry)).await {
             Err(ClientError::Refused(refusal)) if refusal.reason == Reason::SessionClosed => Ok(()),
             answer => answer.map(drop),
         }
@@ -315,7 +315,7 @@ impl Sealing<'_> {
                 ..Failure::refused(Refusal::new(Reason::DayMismatch, "", why))
             });
         }
-        append_geo(self.client, self.journal, &entry, self.anyway).await
+        Ok(append_geo(self.client, self.journal, &entry, self.anyway).await?)
     }
 }
 

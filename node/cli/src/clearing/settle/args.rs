@@ -1,15 +1,16 @@
 //! The arguments that the verbs of `tercet settle` share.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use clap::Args;
+use tercet_clearing::settle::{AfterRestore, Order};
 use tercet_proto::client::Client;
 use tercet_proto::limits::MAX_REFERENCE_CHARS;
 
-use super::instructions::Out;
 use crate::clearing::signing::SignArgs;
 use crate::common::connect::EndpointArgs;
 use crate::common::exit::Failure;
+use crate::common::once::parse_date;
 
 /// What all verbs take.
 #[derive(Debug, Args)]
@@ -41,8 +42,67 @@ impl SessionArgs {
         self.sign.load().and_then(|_| self.endpoint.connect())
     }
 
-    pub(super) fn out<'a>(&self, folder: Option<&'a PathBuf>) -> Option<Out<'a>> {
-        folder.map(|folder| Out { folder: Path::new(folder), envelope: self.envelope })
+    pub(super) fn order(&self) -> Order {
+        let Self { session, envelope, dry_run, .. } = *self;
+        Order { journal: self.journal.clone(), session, envelope, dry_run, ..Order::default() }
+    }
+}
+
+/// What the operator says of the time before a restore.
+#[derive(Debug, Args)]
+pub(super) struct RestoreArgs {
+    /// After a restore: a folder with the session's instructions that the central bank has taken; may be given several times
+    #[arg(long, value_name = "DIR")]
+    sent: Vec<PathBuf>,
+    /// After a restore: the former cluster has sent nothing for this session that the journal lacks
+    #[arg(long, conflicts_with = "sent")]
+    none_sent: bool,
+    /// After a restore: the former cluster has sent nothing for any session after this one (0: for none). It is recorded
+    #[arg(long, value_name = "SESSION")]
+    last_sent: Option<u32>,
+}
+
+impl RestoreArgs {
+    pub(super) fn given(&self) -> AfterRestore {
+        AfterRestore { sent: self.sent.clone(), none_sent: self.none_sent, last_sent: self.last_sent }
+    }
+}
+
+/// What `cover` and `repay` both take.
+#[derive(Debug, Args)]
+pub(super) struct StepArgs {
+    #[command(flatten)]
+    pub(super) which: SessionArgs,
+    /// The currency, if the session has several
+    #[arg(long, value_name = "CODE")]
+    currency: Option<String>,
+    /// The folder for the instructions
+    #[arg(long, value_name = "DIR")]
+    out: Option<PathBuf>,
+    /// The folder for the notices
+    #[arg(long, value_name = "DIR")]
+    notices: Option<PathBuf>,
+    /// The day on which the money moves. Without it: the journal's business date
+    #[arg(long, value_name = "DATE", value_parser = parse_date)]
+    value_date: Option<String>,
+    /// Goes on without the remote site, with a payout to a bank that owes something, or with an unusual value date
+    #[arg(long)]
+    anyway: bool,
+    #[command(flatten)]
+    restore: RestoreArgs,
+}
+
+impl StepArgs {
+    pub(super) fn order(&self) -> Order {
+        Order {
+            currencies: self.currency.iter().cloned().collect(),
+            instructions: self.out.clone(),
+            notices: self.notices.clone(),
+            value_date: self.value_date.clone(),
+            anyway: self.anyway,
+            after_restore: self.restore.given(),
+            ..self.which.order()
+        }
     }
 }
 

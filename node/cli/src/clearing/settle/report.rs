@@ -5,12 +5,11 @@
 use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
+use tercet_clearing::settle::{Done, Nets, Reached};
 use tercet_proto::text::quote;
 use tercet_proto::v1;
 
 use super::args::SessionArgs;
-use super::plan::Nets;
-use super::stages::Reached;
 use crate::common::books::digits_of;
 use crate::common::exit::Failure;
 use crate::common::output::{Column, counted, print, printable, table};
@@ -37,7 +36,29 @@ fn shown(path: &Path) -> String {
     printable(&path.to_string_lossy())
 }
 
-impl Report<'_> {
+impl<'a> Report<'a> {
+    pub(super) fn of(
+        which: &'a SessionArgs,
+        done: &'a Done,
+        state: String,
+        lines: Vec<String>,
+        fields: Value,
+    ) -> Self {
+        let Done { currency, seq, replayed, doubts, instructions, notices, .. } = done;
+        Self {
+            which,
+            currency,
+            state,
+            seq: *seq,
+            replayed: *replayed,
+            doubts,
+            instructions,
+            notices,
+            lines,
+            fields,
+        }
+    }
+
     /// Signs the files first, if that is asked for.
     pub(super) fn print(self) -> Result<(), Failure> {
         if let Some(signer) = self.which.sign.load()?.filter(|_| !self.which.dry_run) {
@@ -118,7 +139,7 @@ pub(super) fn print_stage(
     reference: Option<&str>,
     reached: &Reached,
 ) -> Result<(), Failure> {
-    let Reached { currency, seq, replayed, positions, files, value_date, difference, doubts } = reached;
+    let Reached { currency, seq, replayed, positions, files, value_date, difference, doubts, .. } = reached;
     let mut lines = Vec::new();
     if positions.is_empty() && difference.is_none() {
         lines.push("nothing to settle: every position is zero".to_owned());

@@ -10,7 +10,7 @@ use tercet_iso20022::write::xml::{Heading, date_time};
 use tercet_proto::client::{Client, ClientError};
 use tercet_proto::v1;
 
-use crate::clearing::house::house_name;
+use tercet_clearing::house::house_name;
 
 const COLUMNS: [&str; 16] = [
     "type",

@@ -1,0 +1,104 @@
+//! Appends an entry that no takeover may lose.
+//!
+//! Invariant: only a receipt says that the remote site has an entry. So a repetition sends the entry again.
+
+use std::time::Duration;
+
+use tercet_proto::client::ClientError;
+use tercet_proto::reason::Reason;
+use tercet_proto::v1;
+use tercet_proto::v1::DurabilityClass;
+
+use crate::context::Journals;
+use crate::failure::Failure;
+use crate::once::{append_as, append_named};
+
+/// How long `--anyway` waits for the remote site.
+const REMOTE_WAIT: Duration = Duration::from_secs(3);
+
+/// Where an entry is known to be.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Reach {
+    /// In every site. There may be only one.
+    EverySite,
+    /// In the site that a takeover has left.
+    Alone,
+    /// Not at the remote site.
+    CityOnly,
+}
+
+/// Appends an entry as class geo, if there is a remote site. With `anyway`, class city will do if that site does not answer.
+///
+/// # Errors
+/// What the cluster refused, or why it cannot be reached.
+pub async fn append_geo(
+    client: &dyn Journals,
+    journal: &str,
+    entry: &v1::Entry,
+    anyway: bool,
+) -> Result<(v1::Receipt, Reach), Failure> {
+    let append =
+        |class| append_named(client, entry.clone(), move |entry| append_as(client, journal, entry, class));
+    place(client, append, anyway).await
+}
+
+/// Like [`append_geo`], for one request of several entries, whose keys must be free. The receipt is that of the last.
+///
+/// # Errors
+/// As [`append_geo`].
+pub async fn append_all_geo(
+    client: &dyn Journals,
+    journal: &str,
+    entries: &[v1::Entry],
+    anyway: bool,
+) -> Result<(v1::Receipt, Reach), Failure> {
+    let append = |class: DurabilityClass| async move {
+        let (journal, entries, durability_class) = (journal.to_owned(), entries.to_vec(), class.into());
+        let request = v1::AppendRequest { journal, entries, durability_class, ..Default::default() };
+        let receipt = client.append(request).await?.receipts.pop();
+        receipt.ok_or_else(|| ClientError::Unknown {
+            message: "the cluster sent no receipt".to_owned(),
+            attempts: 1,
+        })
+    };
+    place(client, append, anyway).await
+}
+
+async fn place<F>(
+    client: &dyn Journals,
+    append: impl Fn(DurabilityClass) -> F,
+    anyway: bool,
+) -> Result<(v1::Receipt, Reach), Failure>
+where
+    F: Future<Output = Result<v1::Receipt, ClientError>>,
+{
+    let nodes = client.topology().await?.nodes;
+    let mut sites = nodes.iter().filter(|node| node.role == "voter").map(|node| &node.site);
+    if sites.next().is_none_or(|first| sites.all(|site| site == first)) {
+        return Ok((append(DurabilityClass::City).await?, Reach::EverySite));
+    }
+    let receipt = if anyway {
+        match tokio::time::timeout(REMOTE_WAIT, append(DurabilityClass::Geo)).await {
+            Ok(Ok(receipt)) => receipt,
+            _ => append(DurabilityClass::City).await?,
+        }
+    } else {
+        append(DurabilityClass::Geo).await.map_err(|error| {
+            let is_unplaced = error.refusal().is_some_and(|told| told.reason == Reason::PlacementUnreachable);
+            let may_be_remote = is_unplaced || matches!(error, ClientError::Unknown { .. });
+            let mut failure = Failure::from(error);
+            if may_be_remote {
+                failure.message.push_str("; --anyway goes on without the remote site");
+            }
+            failure
+        })?
+    };
+    let reach = match &receipt.attestation {
+        Some(placed) if placed.alone => Reach::Alone,
+        Some(placed) if !placed.degraded && placed.durability_class() == DurabilityClass::Geo => {
+            Reach::EverySite
+        }
+        _ => Reach::CityOnly,
+    };
+    Ok((receipt, reach))
+}

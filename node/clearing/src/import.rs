@@ -1,0 +1,157 @@
+//! Books the payments and returns of ISO 20022 messages, CSV and xlsx files, and answers each of them.
+//!
+//! Invariants:
+//! - The same payments again book nothing and get their first answers, however the files are named or saved.
+//! - Payments are booked in the order of the files, and returns after all payments.
+//! - A message is answered only when the outcome of all its transactions is known.
+//! - Memory does not grow with the number of files: one large file is held at a time, or a few MiB of small ones.
+//!
+//! | module | purpose |
+//! |---|---|
+//! | `files`, `input` | which files are read, and what they hold |
+//! | `check` | shows that, without a cluster |
+//! | `route` | who pays whom, and what is never booked |
+//! | `books`, `calendar` | the journal and its dates |
+//! | `init`, `names`, `relays` | how `--init` makes them |
+//! | `keys`, `entries`, `payload` | the entry of a transaction |
+//! | `sources` | the transaction of an entry, for `tercet deliver` |
+//! | `returns`, `groups`, `originals` | the payments of a return |
+//! | `twins`, `versions` | what repeats a payment, or a message |
+//! | `guard`, `history`, `claims` | finds those in the journal, also while another import runs |
+//! | `send`, `slots` | books entries in order, and decides about keys that are taken |
+//! | `run` | takes the files through these steps |
+//! | `verdict`, `answers`, `report` | what has become of a transaction, for its bank and for the user |
+
+mod answers;
+mod books;
+mod calendar;
+mod check;
+mod claims;
+mod entries;
+mod files;
+mod groups;
+mod guard;
+mod history;
+mod init;
+mod input;
+mod keys;
+mod names;
+mod originals;
+mod payload;
+mod relays;
+mod report;
+mod returns;
+mod route;
+mod run;
+mod send;
+mod slots;
+pub(crate) mod sources;
+mod twins;
+mod verdict;
+mod versions;
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use tercet_iso20022::table::Options;
+
+use self::answers::Answers;
+use self::books::Books;
+pub use self::check::{CheckedPart, Refusals};
+use self::files::InputFile;
+use self::input::{Reader, Rules};
+pub use self::payload::Payload;
+use self::report::Report;
+pub use self::report::{Described, Finding, Listener, Recorded, Tally};
+use crate::context::{Context, Host};
+use crate::failure::Failure;
+use crate::house::DEFAULT_HOUSE;
+use crate::participants::Banks;
+
+/// What to import, and how.
+#[derive(Debug, Clone, Default)]
+pub struct Order {
+    /// Files and folders.
+    pub paths: Vec<PathBuf>,
+    /// Whether the journal, currencies and banks that the files need are made.
+    pub init: bool,
+    /// The clearing house's name. None: the journal's.
+    pub system: Option<String>,
+    /// The participant whose inbox this is.
+    pub sender: Option<String>,
+    pub roll_late: bool,
+    pub allow_test: bool,
+    pub payload: Option<Payload>,
+    /// The folder for the answers.
+    pub answers: Option<PathBuf>,
+    pub envelope: bool,
+    pub table: Options,
+}
+
+/// The files of an order, as they were listed.
+pub struct Import<'a> {
+    order: &'a Order,
+    files: Vec<InputFile>,
+}
+
+impl<'a> Import<'a> {
+    pub fn list(host: &dyn Host, order: &'a Order) -> Result<Self, Failure> {
+        Ok(Self { order, files: files::list(host, &order.paths, order.answers.as_deref())? })
+    }
+
+    fn reader<'f>(&self, host: &'f dyn Host, is_check: bool) -> Reader<'f> {
+        let order = self.order;
+        let rules = Rules {
+            banks: Arc::new(Banks::new(&[], order.system.as_deref().unwrap_or(DEFAULT_HOUSE))),
+            sender: order.sender.as_deref().map(Arc::from),
+            is_check,
+            takes_tests: order.allow_test,
+            payload: order.payload,
+        };
+        Reader::new(host, order.table.clone(), rules)
+    }
+
+    fn bytes(&self) -> u64 {
+        self.files.iter().map(|file| file.bytes).sum()
+    }
+
+    /// Reads the files without a journal. Returns a summary of each part, unless the listener takes the single findings.
+    pub fn check(
+        &self,
+        host: &dyn Host,
+        listener: &mut dyn Listener,
+    ) -> Result<(Vec<CheckedPart>, Refusals), Failure> {
+        listener.begin(self.bytes());
+        check::check(&self.files, &mut self.reader(host, true), listener)
+    }
+
+    /// Books and answers the files. What is decided before a failure is answered, too.
+    pub async fn run(
+        &self,
+        context: Context<'_>,
+        journal: &str,
+        listener: &mut dyn Listener,
+    ) -> Result<Tally, Failure> {
+        let (order, files, mut reader) = (self.order, &self.files, self.reader(context.host, false));
+        let answers = order
+            .answers
+            .clone()
+            .map(|folder| Answers::new(context.host, folder, order.envelope))
+            .transpose()?;
+        let (journal, system) = (journal.to_owned(), order.system.clone());
+        let mut books = if order.init {
+            init::init(context, journal, (system, order.roll_late), files, &mut reader).await?
+        } else {
+            Books::open(context, journal, system).await?
+        };
+        if order.roll_late {
+            books.calendar.roll_closed_days()?;
+        }
+        reader.follow(&books);
+        listener.begin(self.bytes());
+        let mut report = Report::new(listener);
+        let ended = Box::pin(run::run(&books, files, &mut reader, answers.as_ref(), &mut report)).await;
+        let synced = answers.as_ref().map_or(Ok(()), Answers::sync);
+        report.end(&books.journal, ended.and(synced))
+    }
+}

@@ -1,0 +1,145 @@
+//! Keeps two imports from booking twins at the same time. Their keys differ, so the journal would take both.
+//!
+//! Before a request, an import appends a NOTE that *claims* each key with its marks, and reads the journal up to that note. A claim is open until
+//! some entry has its key. Of two open claims on a mark, the later one waits for the earlier. If that does not end, as after a kill, it puts a
+//! NOTE under the earlier one's key. The key decides: either the payment has it, and is seen, or it can never have it.
+//!
+//! Invariants: an entry with marks is sent only under a claim, and only when no earlier claim of another key on one of its marks is open; the
+//! bytes of these notes never change.
+
+use std::collections::{BTreeMap, HashMap, HashSet};
+
+use tercet_proto::canonical::{BusinessDate, sha256};
+use tercet_proto::v1;
+use tercet_proto::v1::entry::Kind;
+
+use super::entries::Draft;
+use super::keys::{Key, Mark};
+use crate::text::hex;
+
+const PREFIX: &str = crate::records::IMPORT_CLAIM;
+/// The key, the attempt, and two marks. A single mark stands twice.
+pub(super) const CLAIM_BYTES: usize = 16 + 1 + 2 * Mark::BYTES;
+
+/// A key with its attempt.
+pub(super) type Claimed = (Key, u8);
+
+/// The reference by which the notes of a business date are found.
+pub(super) fn reference(date: BusinessDate) -> String {
+    format!("{PREFIX}-{date}")
+}
+
+fn note(key: String, date: BusinessDate, payload: Vec<u8>) -> v1::Entry {
+    v1::Entry {
+        key,
+        kind: Kind::Note.into(),
+        business_date: date.to_string(),
+        references: Some(v1::References { transaction_id: reference(date), ..Default::default() }),
+        payload: payload.into(),
+        ..v1::Entry::default()
+    }
+}
+
+/// The note that claims the keys of drafts.
+pub(super) fn claim<'d, 'a: 'd>(
+    drafts: impl Iterator<Item = &'d Draft<'a>>,
+    date: BusinessDate,
+) -> v1::Entry {
+    let mut payload = Vec::new();
+    for draft in drafts {
+        payload.extend(draft.key.bytes());
+        payload.push(draft.attempt);
+        payload.extend(draft.marks().cycle().take(2).flat_map(Mark::bytes));
+    }
+    note(format!("{}-{}", reference(date), hex(&sha256(&payload)[..16])), date, payload)
+}
+
+/// The note that voids a claim.
+pub(super) fn void((key, attempt): Claimed, date: BusinessDate) -> v1::Entry {
+    note(key.text(attempt), date, b"claimed by an import that did not go on".into())
+}
+
+/// The open claims, each with its seq and marks.
+#[derive(Debug, Default)]
+pub(super) struct Claims(BTreeMap<Claimed, Vec<(u64, [Mark; 2])>>);
+
+impl Claims {
+    /// Opens the claims that an entry makes. With `wanted`, only those on one of these marks.
+    pub(super) fn open(&mut self, seq: u64, entry: &v1::Entry, wanted: Option<&HashSet<Mark>>) {
+        let parse = |claim: &[u8]| {
+            let (key, rest) = claim.split_first_chunk()?;
+            let (attempt, marks) = rest.split_first()?;
+            let marks = [marks.first_chunk()?, marks.last_chunk()?].map(|bytes| Mark::of_bytes(*bytes));
+            Some(((Key::of_bytes(*key), *attempt), marks))
+        };
+        let claims = entry.payload.chunks_exact(CLAIM_BYTES).take_while(|_| entry.key.starts_with(PREFIX));
+        for (claimed, marks) in claims.filter_map(parse) {
+            if wanted.is_none_or(|wanted| marks.iter().any(|mark| wanted.contains(mark))) {
+                self.0.entry(claimed).or_default().push((seq, marks));
+            }
+        }
+    }
+
+    /// An entry has this key.
+    pub(super) fn close(&mut self, claimed: Claimed) {
+        self.0.remove(&claimed);
+    }
+
+    /// The seq of a claim that serves a draft, whoever has made it.
+    pub(super) fn of(&self, draft: &Draft<'_>) -> Option<u64> {
+        let claims = self.0.get(&(draft.key, draft.attempt))?.iter();
+        claims.filter(|(_, marks)| draft.marks().all(|mark| marks.contains(&mark))).map(|(seq, _)| *seq).min()
+    }
+
+    /// The open claims that come before those of the drafts.
+    pub(super) fn rivals<'d, 'a: 'd>(&self, drafts: impl Iterator<Item = &'d Draft<'a>>) -> Vec<Claimed> {
+        let ours = drafts.flat_map(|draft| draft.marks().map(move |mark| (mark, draft)));
+        let ours: HashMap<Mark, &Draft<'_>> = ours.collect();
+        let is_before = |key: Key, (seq, marks): &(u64, [Mark; 2])| {
+            marks
+                .iter()
+                .filter_map(|mark| ours.get(mark))
+                .any(|draft| draft.key != key && Some(*seq) < draft.claim)
+        };
+        let rivals =
+            self.0.iter().filter(|((key, _), claims)| claims.iter().any(|claim| is_before(*key, claim)));
+        rivals.map(|(claimed, _)| *claimed).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tercet_iso20022::message::{MessageType, Transaction};
+
+    use super::super::entries::example_draft;
+    use super::super::input::example;
+    use super::*;
+
+    fn draft(tx_id: &'static str, uetr: &'static str) -> Draft<'static> {
+        example_draft(MessageType::Pacs008, "M", Transaction { tx_id, uetr, ..example() })
+    }
+
+    /// The values are those of another implementation of SHA-256.
+    #[test]
+    fn claims_never_change() {
+        let note = claim([draft("T1", "")].iter(), example().date.unwrap());
+        assert_eq!(hex(&note.payload), "42c8629134b3aca0ca4af519ec29a48a01cb1ac7dbc6cb1ac7dbc6");
+        assert_eq!(note.key, "import-claim-2026-01-05-21e1a1f36538394e522d7500f691fcd7");
+        assert_eq!((note.kind(), &*note.business_date), (Kind::Note, "2026-01-05"));
+        assert_eq!(note.references.unwrap().transaction_id, "import-claim-2026-01-05");
+    }
+
+    #[test]
+    fn the_later_of_two_twins_waits_until_the_earlier_key_is_taken() {
+        let [other, mut first, mut second] = [draft("T2", ""), draft("T1", ""), draft("T1", "u")];
+        let mut claims = Claims::default();
+        claims.open(5, &claim([&other, &first].into_iter(), first.date), None);
+        claims.open(6, &claim([&second].into_iter(), first.date), Some(&first.marks().collect()));
+        (first.claim, second.claim) = (claims.of(&first), claims.of(&second));
+        assert_eq!([first.claim, second.claim, claims.of(&draft("T3", "u"))], [Some(5), Some(6), None]);
+        assert_eq!(claims.rivals([&first].into_iter()), []);
+        assert_eq!(claims.rivals([&second].into_iter()), [(first.key, 1)]);
+        claims.close((first.key, 1));
+        assert_eq!(claims.rivals([&second].into_iter()), []);
+    }
+}

@@ -1,0 +1,159 @@
+//! Finds the payments of a group return, which names only their message. No search has MsgIds, so they come from a bank's statements.
+//!
+//! Invariant: a group return gives back all that its bank has received by one message, or nothing.
+
+use std::collections::BTreeSet;
+
+use futures::{StreamExt, TryStreamExt, stream};
+use tercet_iso20022::message::{Amount, GroupReturn, minor_units};
+use tercet_proto::canonical::{BusinessDate, CurrencySpec};
+use tercet_proto::client::ClientError;
+use tercet_proto::v1;
+use tercet_proto::v1::entry::Kind;
+use tercet_proto::v1::posting::Side;
+
+use super::books::{Books, LOOKUPS_IN_FLIGHT};
+use super::input::Group;
+use super::input::Instruction;
+use super::originals::Paid;
+use super::returns::is_between;
+use super::verdict::Cause;
+use super::verdict::Detail;
+
+/// Looks in the 30 business dates up to the return's own.
+pub(super) async fn find(
+    books: &Books<'_>,
+    back: &Instruction<'_>,
+    group: &GroupReturn<'_>,
+) -> Result<Group, ClientError> {
+    let (bank, side) = match (back.debited_agent, back.credited_agent) {
+        ("", "") => return Ok(Err(Cause::NoBanks)),
+        ("", receiver) => (receiver, Side::Debit),
+        (sender, _) => (sender, Side::Credit),
+    };
+    if back.date > books.calendar.today {
+        return Ok(Err(Cause::FutureDate));
+    }
+    // Payments of the return's date may have been rolled to the next one.
+    let to = back.date.filter(|date| books.calendar.is_closed(*date));
+    let Some(searched) =
+        books.find([back.original.message_id].into_iter().filter(|id| id.len() <= 140), (None, to)).await?
+    else {
+        return Ok(Err(Cause::NoSearch));
+    };
+    let mut keys = Vec::new();
+    for date in &searched.period.dates {
+        for account in books.banks.accounts_of(bank) {
+            let (journal, account, to_date) = (books.journal.clone(), account.to_owned(), date.clone());
+            let request = v1::GetStatementRequest { journal, account, to_date, ..Default::default() };
+            let lines = books.client.statement(&request, &|| {}).await?.lines.into_iter();
+            let is_of_message = |line: &v1::StatementLine| {
+                (line.kind(), line.side()) == (Kind::Payment, side)
+                    && line.references.iter().any(|ids| ids.message_id == back.original.message_id)
+            };
+            keys.extend(lines.filter(is_of_message).map(|line| line.key));
+        }
+    }
+    let entries = stream::iter(keys).map(|key| books.entry(key)).buffered(LOOKUPS_IN_FLIGHT);
+    let mut payments: Vec<Paid> =
+        entries.try_filter_map(async |stored| Ok(stored.and_then(Paid::of))).try_collect().await?;
+    payments.retain(|paid| {
+        paid.dates[0] <= back.date
+            && is_between(back, paid, &books.banks)
+            && paid.disagreement((back, &back.particulars), &books.banks, &books.currencies).is_none()
+    });
+    payments.sort_by_key(|paid| paid.seq);
+    Ok(of_one_message(payments, group, &books.currencies))
+}
+
+/// Banks use MsgIds again on other days, and those of each other. `OrgnlCreDtTm` tells days apart, and the count and sums must fit.
+fn of_one_message(mut payments: Vec<Paid>, group: &GroupReturn<'_>, currencies: &[CurrencySpec]) -> Group {
+    let messages = |payments: &[Paid]| {
+        payments.iter().map(|it| (&it.debited, it.dates[0])).collect::<BTreeSet<_>>().len()
+    };
+    let created = group.original_created.get(..10).and_then(BusinessDate::parse);
+    // A message settles on the day on which it is made, or later.
+    payments.retain(|paid| paid.dates.iter().any(|date| *date >= created));
+    // Payments of later days may be the rest of the same message. Only a count or a sum shows that they are not.
+    let has_totals =
+        group.count.is_some_and(|count| count.parse() != Ok(0)) || group.sums.iter().any(Option::is_some);
+    if has_totals && messages(&payments) > 1 && payments.iter().any(|paid| paid.dates[0] == created) {
+        payments.retain(|paid| paid.dates[0] == created);
+    }
+    match messages(&payments) {
+        0 => return Err(Cause::NoPayment),
+        1 => {}
+        _ => return Err(Cause::SeveralPayments),
+    }
+    let with_amount = |paid: Paid| {
+        let currency = *currencies.iter().find(|it| it.code == paid.currency.as_bytes())?;
+        let amount = Amount { minor_units: paid.minor_units, currency };
+        Some((paid, amount))
+    };
+    let payments: Vec<_> =
+        payments.into_iter().map(with_amount).collect::<Option<_>>().ok_or(Cause::NoPayment)?;
+    let digits = payments.iter().map(|(_, amount)| amount.currency.digits).max().unwrap_or(0);
+    let scaled = |it: &Amount| i128::from(it.minor_units) * 10_i128.pow((digits - it.currency.digits).into());
+    let sum: i128 = payments.iter().map(|(_, amount)| scaled(amount)).sum();
+    // Some banks count the transactions of the return, which has none.
+    if group.count.is_some_and(|count| count.parse() != Ok(0) && count.parse() != Ok(payments.len())) {
+        Err(Cause::Disagrees(Detail::Count))
+    } else if group.sums.iter().flatten().any(|text| minor_units(text, digits).map(i128::from) != Ok(sum))
+        || group.currency.is_some_and(|code| payments.iter().any(|(paid, _)| paid.currency != code))
+    {
+        Err(Cause::Disagrees(Detail::Sum))
+    } else {
+        Ok(payments)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_group_is_one_message_with_the_count_and_sum_that_are_named() {
+        let paid = |day, minor_units| Paid {
+            dates: [BusinessDate::parse(&format!("2026-01-0{day}")); 2],
+            minor_units,
+            currency: "CNY".into(),
+            ..Paid::default()
+        };
+        for (original_created, count, total, currency, expected) in [
+            ("2026-01-05T09:00:00", "2", "1.07", "CNY", Ok(2)),
+            ("2026-01-06T09:00:00", "0", "0.5", "CNY", Ok(1)),
+            ("2026-01-05T09:00:00", "2", "", "CNY", Ok(2)),
+            ("2026-01-05T09:00:00", "0", "1.07", "CNY", Ok(2)),
+            ("2026-01-05T09:00:00", "0", "", "CNY", Err(Cause::SeveralPayments)),
+            ("", "2", "1.07", "CNY", Err(Cause::SeveralPayments)),
+            ("2026-01-04T09:00:00", "2", "1.07", "CNY", Err(Cause::SeveralPayments)),
+            ("2026-01-07T09:00:00", "1", "0.5", "CNY", Err(Cause::NoPayment)),
+            ("2026-01-05T09:00:00", "3", "1.07", "CNY", Err(Cause::Disagrees(Detail::Count))),
+            ("2026-01-05T09:00:00", "2", "1", "CNY", Err(Cause::Disagrees(Detail::Sum))),
+            ("2026-01-05T09:00:00", "2", "1.07", "USD", Err(Cause::Disagrees(Detail::Sum))),
+        ] {
+            let group = GroupReturn {
+                count: Some(count),
+                sums: [Some(total).filter(|it| !it.is_empty()), None],
+                currency: Some(currency),
+                original_created,
+            };
+            let payments = vec![paid(5, 100), paid(5, 7), paid(6, 50)];
+            let found = of_one_message(payments, &group, &[CurrencySpec::of_iso("CNY").unwrap()]);
+            assert_eq!(found.map(|payments| payments.len()), expected, "{group:?}");
+        }
+    }
+
+    #[test]
+    fn a_control_sum_adds_currencies_with_different_decimals() {
+        let codes = ["JPY", "CNY"];
+        let payments = codes.map(|code| Paid { minor_units: 5, currency: code.into(), ..Paid::default() });
+        let group =
+            GroupReturn { count: None, sums: [None, Some("5.05")], currency: None, original_created: "" };
+        let currencies = codes.map(|code| CurrencySpec::of_iso(code).unwrap());
+        let found = of_one_message(payments.into(), &group, &currencies).unwrap();
+        assert!(
+            found.iter().map(|it| it.1).eq(currencies.map(|currency| Amount { minor_units: 5, currency }))
+        );
+    }
+}

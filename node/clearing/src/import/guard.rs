@@ -1,0 +1,217 @@
+//! Decides the drafts that the journal has already, and clears the way for the others.
+//!
+//! Invariant: a draft that is cleared has no booked twin, and no other import can book one before it.
+
+use std::collections::{BTreeSet, HashMap};
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use futures::{StreamExt, TryStreamExt, stream};
+use tercet_proto::canonical::BusinessDate;
+use tercet_proto::client::ClientError;
+use tercet_proto::reason::Reason;
+use tercet_proto::v1;
+use tercet_proto::v1::append_request::OnRefusal;
+
+use super::books::{Books, LOOKUPS_IN_FLIGHT, detached};
+use super::claims;
+use super::entries::Draft;
+use super::history::History;
+use super::keys::{Key, LAST_ATTEMPT};
+use super::slots::{MAX_DRAFTS, Outcome, Remark, Slot};
+use super::twins::{Finding, Holder, holder, judge};
+use crate::failure::Failure;
+use crate::once::{append, append_named, is_refused_as};
+
+/// How long an earlier claim is waited for, and how often the journal is read meanwhile.
+const CLAIM_TIMEOUT: Duration = Duration::from_secs(3);
+const CLAIM_POLL: Duration = Duration::from_millis(50);
+/// Of so many known payments the journal is asked whether they are reversed. After that, only of those whose reversal was seen.
+const ALWAYS_ASKED: usize = 4_000;
+
+/// Stands between the drafts of an import and its journal.
+pub(super) struct Guard<'b> {
+    books: &'b Books<'b>,
+    pub(super) history: History<'b>,
+    /// The date of new notes. It follows a cut-off.
+    date: Option<BusinessDate>,
+    known: usize,
+}
+
+fn drafts<'s, 'a>(slots: &'s [Slot<'a>]) -> impl Iterator<Item = &'s Draft<'a>> {
+    slots.iter().filter_map(Slot::draft)
+}
+
+impl<'b> Guard<'b> {
+    pub(super) fn new(books: &'b Books<'b>) -> Self {
+        Self { books, history: History::new(books), date: books.calendar.today, known: 0 }
+    }
+
+    /// Looks up what the journal has of new slots.
+    pub(super) async fn begin(&mut self, slots: &mut [Slot<'_>]) -> Result<(), Failure> {
+        self.recall(slots).await?;
+        self.history.gather(&drafts(slots).collect::<Vec<_>>(), false).await
+    }
+
+    /// Before refusals are recorded: a payment of a closed date may be a duplicate instead.
+    pub(super) async fn reconsider(&mut self, slots: &mut [Slot<'_>]) -> Result<(), Failure> {
+        let closed: Vec<_> =
+            drafts(slots).filter(|draft| self.books.calendar.is_closed(draft.date)).collect();
+        if !closed.is_empty() {
+            self.history.gather(&closed, true).await?;
+            self.judge(slots).await?;
+        }
+        Ok(())
+    }
+
+    /// Decides the drafts that are known or duplicates, as far as the history goes.
+    pub(super) async fn judge(&mut self, slots: &mut [Slot<'_>]) -> Result<(), ClientError> {
+        let seqs_of =
+            |draft: &Draft<'_>| draft.marks().flat_map(|mark| self.history.seqs(mark)).collect::<Vec<_>>();
+        let seqs: Vec<_> = slots.iter().map(|slot| slot.draft().map(seqs_of).unwrap_or_default()).collect();
+        let mut entries = HashMap::new();
+        let wanted: BTreeSet<u64> = seqs.iter().flatten().copied().collect();
+        self.history.each(&wanted, |stored| _ = entries.insert(stored.seq, detached(stored))).await?;
+        for claimed in entries.values().filter_map(|stored| Key::parse(&stored.entry.as_ref()?.key)) {
+            self.history.claims.close(claimed);
+        }
+        for (slot, seqs) in slots.iter_mut().zip(seqs).filter(|(_, seqs)| !seqs.is_empty()) {
+            let Slot::Waiting(draft) = slot else { continue };
+            let entries: Vec<_> = seqs.iter().filter_map(|seq| entries.get(seq)).collect();
+            match judge(draft, &entries, &self.books.banks) {
+                Finding::Known(stored) => {
+                    *slot = Slot::Decided(Outcome::known(draft, stored, &self.books.banks))
+                }
+                // Its own entry may lie in a date that was not searched.
+                Finding::Duplicate(cause) if Some(draft.date) < self.books.calendar.today => {
+                    draft.bar = Some(cause)
+                }
+                Finding::Duplicate(cause) => *slot = Slot::Decided(cause.into()),
+                Finding::Free(attempt) => draft.set_attempt(attempt),
+            }
+        }
+        self.recall(slots).await
+    }
+
+    /// Decides the drafts that must not be sent, and those that have another key, too: what the journal has of them keeps its answer.
+    async fn recall(&self, slots: &mut [Slot<'_>]) -> Result<(), ClientError> {
+        let books = self.books;
+        let recall = async |slot: &mut Slot<'_>| {
+            let Slot::Waiting(draft) = slot else { return Ok::<_, ClientError>(()) };
+            let mut outcome = draft.bar.map(Outcome::from);
+            for key in draft.former_key.take().into_iter().chain(draft.bar.map(|_| draft.key)) {
+                for attempt in 1..=LAST_ATTEMPT {
+                    let Some(stored) = books.entry(key.text(attempt)).await? else { break };
+                    if holder(draft, &stored, &books.banks) == Holder::Same {
+                        outcome = Some(Outcome::known(draft, &stored, &books.banks));
+                        break;
+                    }
+                }
+            }
+            outcome.into_iter().for_each(|outcome| *slot = Slot::Decided(outcome));
+            Ok(())
+        };
+        let is_due =
+            |slot: &&mut Slot<'_>| slot.draft().is_some_and(|it| it.bar.is_some() || it.former_key.is_some());
+        let due: Vec<_> = slots.iter_mut().filter(is_due).map(&recall).collect();
+        stream::iter(due).buffer_unordered(LOOKUPS_IN_FLIGHT).try_collect().await
+    }
+
+    /// Claims the keys of one request, and sees earlier claims to their end. The slots are judged, and share no mark.
+    pub(super) async fn clear(&mut self, slots: &mut [Slot<'_>]) -> Result<(), Failure> {
+        let deadline = Instant::now() + CLAIM_TIMEOUT;
+        loop {
+            let to_seq = match self.claim(slots).await? {
+                Some(seq) => Some(seq),
+                None => {
+                    let rivals = self.history.claims.rivals(drafts(slots));
+                    if rivals.is_empty() {
+                        return Ok(());
+                    } else if Instant::now() < deadline {
+                        tokio::time::sleep(CLAIM_POLL).await;
+                    } else {
+                        self.void(&rivals).await?;
+                    }
+                    None
+                }
+            };
+            if self.history.catch_up(to_seq).await? {
+                self.judge(slots).await?;
+            }
+        }
+    }
+
+    /// Gives each draft a claim that needs one. Returns the seq of a new note.
+    async fn claim(&mut self, slots: &mut [Slot<'_>]) -> Result<Option<u64>, ClientError> {
+        let (books, mut unclaimed) = (self.books, Vec::new());
+        for slot in slots {
+            let Slot::Waiting(draft) = slot else { continue };
+            if draft.claim.is_none()
+                && draft.marks().next().is_some()
+                && !books.calendar.is_closed(draft.date)
+            {
+                draft.claim = self.history.claims.of(draft);
+                unclaimed.extend(draft.claim.is_none().then_some(draft));
+            }
+        }
+        while let Some(date) = self.date.filter(|_| !unclaimed.is_empty()) {
+            let note = claims::claim(unclaimed.iter().map(|draft| &***draft), date);
+            match append_named(books.client, note.clone(), |note| append(books.client, &books.journal, note))
+                .await
+            {
+                Ok(v1::Receipt { seq, .. }) => {
+                    self.history.claims.open(seq, &note, None);
+                    self.history.appended(seq, &note, [None; 2]);
+                    unclaimed.iter_mut().for_each(|draft| draft.claim = Some(seq));
+                    return Ok(Some(seq));
+                }
+                Err(error) if is_refused_as(&error, Reason::BusinessDateClosed) => {
+                    let journal = books.client.get_journal(&books.journal).await?;
+                    self.date = Some(
+                        BusinessDate::parse(&journal.business_date).filter(|new| *new > date).ok_or(error)?,
+                    );
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(None)
+    }
+
+    /// Afterwards each of these keys is taken: by the note, or by the entry that it was claimed for.
+    async fn void(&mut self, rivals: &[claims::Claimed]) -> Result<(), ClientError> {
+        for rivals in rivals.chunks(MAX_DRAFTS) {
+            let notes = rivals.iter().filter_map(|claimed| Some(claims::void(*claimed, self.date?)));
+            self.books.append(notes.collect(), OnRefusal::Record).await?;
+            rivals.iter().for_each(|claimed| self.history.claims.close(*claimed));
+        }
+        Ok(())
+    }
+
+    /// Remarks on the known payments that something else than an imported return has undone.
+    pub(super) async fn remark_reversals(&mut self, slots: &mut [Slot<'_>]) -> Result<(), ClientError> {
+        let (books, mut asked) = (self.books, Vec::new());
+        let ask = async |outcome: &mut Outcome| {
+            let Some(undone) = books.entry(outcome.key.clone()).await?.and_then(|it| it.undone) else {
+                return Ok::<_, ClientError>(());
+            };
+            let last = books.read(undone.by_seq, undone.by_seq).try_next().await?.and_then(|it| it.entry);
+            if last.is_some_and(|entry| Key::parse(&entry.key).is_none()) {
+                outcome.remark = Some(Remark::Reversed(undone.by_seq));
+            }
+            Ok(())
+        };
+        for slot in slots {
+            let Slot::Decided(outcome) = slot else { continue };
+            if outcome.is_known && outcome.verdict.cause().is_none() {
+                self.known += 1;
+                let is_seen =
+                    Key::parse(&outcome.key).is_some_and(|(key, _)| self.history.reversed.contains(&key));
+                if self.known <= ALWAYS_ASKED || is_seen {
+                    asked.push(ask(outcome));
+                }
+            }
+        }
+        stream::iter(asked).buffer_unordered(LOOKUPS_IN_FLIGHT).try_collect().await
+    }
+}

@@ -1,0 +1,398 @@
+//! Reads a file of any form into parts: its messages, or its table. Each part gets one answer.
+//!
+//! Invariant: a file is read and checked as a whole before any of it is used.
+
+use std::ops::Deref;
+use std::sync::Arc;
+
+use tercet_iso20022::message::{
+    Amount, Fault, FaultCode, Message, MessageType, Original, OtherMessage, Particulars, Transaction,
+};
+use tercet_iso20022::read::{self, Cause, FileError, Form};
+use tercet_iso20022::table::{self, Options, Payment, Payments};
+use tercet_iso20022::write::pacs002::StatusReason;
+use tercet_proto::canonical::CurrencySpec;
+use tercet_proto::text::quote;
+
+use super::books::Books;
+use super::files::InputFile;
+use super::originals::Paid;
+use super::payload::Payload;
+use super::route::{self, Objection};
+use super::verdict;
+use crate::context::Host;
+use crate::participants::Banks;
+
+/// One message, or the table of a file.
+#[derive(Debug)]
+pub(super) struct Part<'f> {
+    pub(super) file: &'f InputFile,
+    pub(super) rules: Rules,
+    content: Content,
+    /// The payments of a group return, once they have been looked for.
+    pub(super) group: Option<Group>,
+}
+
+#[derive(Debug)]
+enum Content {
+    Message(Box<Message>),
+    Table(Box<Payments>, Form),
+    Other(OtherMessage),
+    /// The instructions of a hidden or temporary file.
+    PassedOver,
+}
+
+/// What the journal and the flags mean for the transactions of a file.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Rules {
+    pub(super) banks: Arc<Banks>,
+    /// Whose inbox is read.
+    pub(super) sender: Option<Arc<str>>,
+    /// Whether there is no journal, so that aliases and delegates are unknown.
+    pub(super) is_check: bool,
+    pub(super) takes_tests: bool,
+    /// With any, rows are read with their other columns.
+    pub(super) payload: Option<Payload>,
+}
+
+impl Rules {
+    /// Whether `--sender` rules out that a bank is debited.
+    pub(super) fn forbids(&self, bank: &str) -> bool {
+        !self.is_check && self.sender.as_ref().is_some_and(|sender| !self.banks.may_send(sender, bank))
+    }
+}
+
+/// A transaction whose agents are the banks that pay and are paid here. A return may name none.
+#[derive(Debug, Clone)]
+pub(super) struct Instruction<'a> {
+    pub(super) transaction: Transaction<'a>,
+    pub(super) particulars: Particulars<'a>,
+    /// The first agent that it names on each side, be that the clearing house or not.
+    pub(super) addressed: [&'a str; 2],
+    /// Why it is not booked, although it has no fault.
+    pub(super) objection: Option<verdict::Cause>,
+    /// Its payment, if it is one of a group return.
+    pub(super) returned: Option<&'a Paid>,
+}
+
+impl<'a> Instruction<'a> {
+    /// One that says no more than its transaction.
+    pub(super) fn plain(transaction: Transaction<'a>) -> Self {
+        let addressed = [transaction.debited_agent, transaction.credited_agent];
+        Self { transaction, particulars: Particulars::default(), addressed, objection: None, returned: None }
+    }
+}
+
+impl<'a> Deref for Instruction<'a> {
+    type Target = Transaction<'a>;
+
+    fn deref(&self) -> &Self::Target {
+        &self.transaction
+    }
+}
+
+/// A file of which nothing is used.
+#[derive(Debug)]
+pub(super) struct Unreadable {
+    /// FF01, with the line and the cause.
+    pub(super) reason: StatusReason,
+    /// Whether it is XML, so that its sender expects a pacs.002.
+    pub(super) is_xml: bool,
+}
+
+impl Unreadable {
+    fn new(cause: &impl ToString, is_xml: bool) -> Self {
+        Self {
+            reason: StatusReason { code: FaultCode::Unreadable.code(), sentence: cause.to_string() },
+            is_xml,
+        }
+    }
+}
+
+impl From<FileError> for Unreadable {
+    fn from(error: FileError) -> Self {
+        Self::new(&error, !matches!(error.cause, Cause::Io(_) | Cause::TooLarge))
+    }
+}
+
+/// Reads files with the user's flags and the journal's currencies.
+pub(super) struct Reader<'f> {
+    host: &'f dyn Host,
+    options: Options,
+    rules: Rules,
+    pub(super) currencies: Vec<CurrencySpec>,
+    /// The parts of the file that is likely to be asked for next.
+    kept: Vec<Part<'f>>,
+    /// The tables whose warnings are printed.
+    warned: std::collections::HashSet<&'f std::path::Path>,
+}
+
+impl<'f> Reader<'f> {
+    pub(super) fn new(host: &'f dyn Host, options: Options, rules: Rules) -> Self {
+        Self { host, options, rules, currencies: Vec::new(), kept: Vec::new(), warned: Default::default() }
+    }
+
+    /// Follows a journal: its banks, and its currencies if ISO 4217 gives them no minor unit.
+    pub(super) fn follow(&mut self, books: &Books<'_>) {
+        self.currencies.clone_from(&books.currencies);
+        self.rules.banks = Arc::clone(&books.banks);
+        self.kept.iter_mut().for_each(|part| part.rules = self.rules.clone());
+    }
+
+    /// Takes a file's parts back, so that it is not read again if it is the next one.
+    pub(super) fn keep(&mut self, parts: Vec<Part<'f>>) {
+        self.kept = parts;
+    }
+
+    /// The parts of a file. One that is passed over has a part only if it is complete, and asks for something.
+    pub(super) fn read(&mut self, file: &'f InputFile) -> Result<Vec<Part<'f>>, Unreadable> {
+        if self.kept.first().is_some_and(|part| part.file.path == file.path) {
+            return Ok(std::mem::take(&mut self.kept));
+        }
+        self.kept.clear();
+        let contents = self.contents(file);
+        let part = |content| Part { file, rules: self.rules.clone(), content, group: None };
+        let parts = contents.map(|contents| contents.into_iter().map(part).collect::<Vec<_>>());
+        if !file.is_passed_over {
+            return parts;
+        }
+        let asks =
+            |part: &Part<'_>| part.unhandled().is_some() || part.kind().moves_money() && part.len() > 0;
+        Ok(parts
+            .is_ok_and(|parts| parts.iter().any(asks))
+            .then(|| part(Content::PassedOver))
+            .into_iter()
+            .collect())
+    }
+
+    fn contents(&mut self, file: &'f InputFile) -> Result<Vec<Content>, Unreadable> {
+        let bytes = read::load(&file.path)?;
+        let form = Form::of(&bytes);
+        if form != Form::Xml {
+            let read =
+                if self.rules.payload.is_some() { table::read_whole_payments } else { table::read_payments };
+            let payments = read(&bytes, &self.options, &self.currencies);
+            let payments = payments.map_err(|error| Unreadable::new(&error, false))?;
+            if self.warned.insert(&file.path) {
+                payments
+                    .warnings()
+                    .iter()
+                    .for_each(|warning| self.host.warn(&format!("{}: {warning}", file.shown())));
+            }
+            return Ok(vec![Content::Table(Box::new(payments), form)]);
+        }
+        let content = |mut message: Message| {
+            message.allow_currencies(&self.currencies);
+            Content::Message(Box::new(message))
+        };
+        let (messages, others) = read::read_contents(bytes)?;
+        Ok(messages.into_iter().map(content).chain(others.into_iter().map(Content::Other)).collect())
+    }
+}
+
+impl Part<'_> {
+    /// None: it is a table, or is not read.
+    pub(super) fn message(&self) -> Option<&Message> {
+        match &self.content {
+            Content::Message(message) => Some(message),
+            _ => None,
+        }
+    }
+
+    /// The rows of a table count as those of a pacs.008. What is not read moves no money, like a pacs.002.
+    pub(super) fn kind(&self) -> MessageType {
+        match &self.content {
+            Content::Message(message) => message.kind,
+            Content::Table(..) => MessageType::Pacs008,
+            Content::Other(_) | Content::PassedOver => MessageType::Pacs002,
+        }
+    }
+
+    /// Such as `pacs.008.001.08`, `csv` or `xlsx`.
+    pub(super) fn type_name(&self) -> String {
+        match &self.content {
+            Content::Message(message) => message.type_name(),
+            Content::Table(_, Form::Xlsx) => "xlsx".to_owned(),
+            Content::Table(..) => "csv".to_owned(),
+            Content::Other(other) => other.name.clone(),
+            Content::PassedOver => String::new(),
+        }
+    }
+
+    /// `MsgId`. A table has none.
+    pub(super) fn id(&self) -> &str {
+        self.message().map_or("", Message::id)
+    }
+
+    /// The number of its transactions.
+    pub(super) fn len(&self) -> usize {
+        match (&self.content, &self.group) {
+            (_, Some(Ok(payments))) => payments.len(),
+            (Content::Message(message), _) => message.len() + usize::from(message.group_return().is_some()),
+            (Content::Table(payments, _), _) => payments.len(),
+            (Content::Other(_) | Content::PassedOver, _) => 0,
+        }
+    }
+
+    /// The fault that refuses the whole message.
+    pub(super) fn fault(&self) -> Option<StatusReason> {
+        let fault = self.message()?.fault.as_ref()?;
+        Some(StatusReason { code: fault.code.code(), sentence: fault.sentence.clone() })
+    }
+
+    /// Why an import does nothing with it, although it may ask for something.
+    pub(super) fn unhandled(&self) -> Option<StatusReason> {
+        let sentence = match &self.content {
+            Content::Other(other) if !other.is_report => {
+                format!(
+                    "line {}: {} is not handled: only pacs.008, pacs.009 and pacs.004 are",
+                    other.line,
+                    quote(&other.name)
+                )
+            }
+            Content::PassedOver => {
+                "it has instructions, but a hidden or temporary name: rename it, or take it away".to_owned()
+            }
+            _ => return None,
+        };
+        Some(StatusReason { code: "AG03", sentence })
+    }
+
+    /// What the user must know of it, whatever becomes of its transactions. An import and `--check` print these, and put them into `--json`.
+    pub(super) fn warnings(&self) -> Vec<String> {
+        let mut warnings = Vec::new();
+        warnings.extend(self.other_sender());
+        warnings
+    }
+
+    /// Names the first bank for which the sender may not pay, where that is not enforced.
+    fn other_sender(&self) -> Option<String> {
+        let Rules { banks, sender, is_check, .. } = &self.rules;
+        let (source, sender, advice) = match sender {
+            Some(sender) if *is_check => {
+                ("--sender is", &**sender, "an import rejects that, unless it is an alias or a delegate")
+            }
+            Some(_) => return None,
+            None => ("its header is from", self.message()?.header().sender.as_str(), "--sender rejects that"),
+        };
+        if sender.is_empty() || banks.is_house(sender) || !self.kind().moves_money() {
+            return None;
+        }
+        let mut debited = self.transactions().map(|it| it.debited_agent);
+        let bank = debited.find(|bank| !bank.is_empty() && !banks.may_send(sender, bank))?;
+        Some(format!("{source} {}, but it debits {}; {advice}", quote(sender), quote(bank)))
+    }
+
+    /// Its transactions. Those of a table have their other columns in place of XML, and their date and amount only as values.
+    pub(super) fn transactions(&self) -> Box<dyn Iterator<Item = Instruction<'_>> + '_> {
+        match &self.content {
+            Content::Table(payments, _) => Box::new(payments.iter().zip(1..).map(|(row, position)| {
+                let objection = self.rules.forbids(row.from).then_some(verdict::Cause::OtherSender);
+                let transaction =
+                    Transaction { xml: payments.others(row.line), ..transaction_of(row, position) };
+                Instruction { objection, ..Instruction::plain(transaction) }
+            })),
+            _ => Box::new((0..self.len()).filter_map(|index| self.transaction(index))),
+        }
+    }
+
+    /// A transaction of a message. A group return is one, until its payments are found.
+    pub(super) fn transaction(&self, index: usize) -> Option<Instruction<'_>> {
+        let (message, rules) = (self.message()?, &self.rules);
+        let (transaction, particulars) = message.instruction(if self.group.is_some() { 0 } else { index })?;
+        let mut it = Instruction { particulars, ..Instruction::plain(transaction) };
+        if !message.kind.moves_money() {
+            return Some(it);
+        }
+        let is_house = |bank: &str| rules.banks.is_house(bank);
+        let transaction = &mut it.transaction;
+        [transaction.debited_agent, transaction.credited_agent] = match message.kind {
+            MessageType::Pacs004 => it.addressed.map(|bank| if is_house(bank) { "" } else { bank }),
+            MessageType::Pacs008 | MessageType::Pacs009 => route::banks(&particulars.chain, is_house),
+            _ => it.addressed,
+        };
+        if message.kind != MessageType::Pacs004 {
+            renew_fault_of_banks(transaction);
+        }
+        it.objection = if !it.debited_agent.is_empty() && rules.forbids(it.debited_agent) {
+            Some(verdict::Cause::OtherSender)
+        } else {
+            Objection::of(message.header(), &particulars, rules.takes_tests).map(verdict::Cause::Objection)
+        };
+        match &self.group {
+            Some(Ok(payments)) => {
+                let (paid, amount) = payments.get(index)?;
+                let (ids, one) = (&paid.references, &mut it.transaction);
+                (one.instruction_id, one.end_to_end_id) = (&ids.instruction_id, &ids.end_to_end_id);
+                (one.tx_id, one.uetr) = (&ids.transaction_id, &ids.uetr);
+                (one.position, one.amount, it.returned) = (index + 1, Some(*amount), Some(paid));
+            }
+            Some(Err(cause)) => it.objection = it.objection.or(Some(*cause)),
+            None => {}
+        }
+        Some(it)
+    }
+}
+
+/// The reader has judged the agents that a payment names first. Those faults are its last ones.
+fn renew_fault_of_banks(payment: &mut Transaction<'_>) {
+    if payment.fault.as_ref().is_none_or(|fault| fault.code >= FaultCode::NoDebitedAgent) {
+        let banks = [
+            (payment.debited_agent, FaultCode::NoDebitedAgent, "paying"),
+            (payment.credited_agent, FaultCode::NoCreditedAgent, "receiving"),
+        ];
+        payment.fault = banks.into_iter().find(|(bank, ..)| bank.is_empty()).map(|(_, code, side)| Fault {
+            code,
+            sentence: format!("the {side} bank has no BIC, MmbId or Othr/Id"),
+        });
+    }
+}
+
+/// A row as the transaction of a pacs.008.
+pub(super) fn transaction_of(row: Payment<'_>, position: usize) -> Transaction<'_> {
+    Transaction {
+        position,
+        line: row.line,
+        instruction_id: "",
+        end_to_end_id: row.end_to_end_id.unwrap_or_default(),
+        tx_id: row.id,
+        uetr: row.uetr.unwrap_or_default(),
+        clearing_system_reference: "",
+        return_id: "",
+        date_text: "",
+        date: Some(row.date),
+        is_date_of_creation: false,
+        currency: "",
+        amount_text: "",
+        amount: Some(Amount { minor_units: row.amount, currency: row.currency }),
+        debited_agent: row.from,
+        credited_agent: row.to,
+        original: Original::default(),
+        status: "",
+        reason: "",
+        direction: None,
+        servicer_reference: "",
+        xml: "",
+        fault: None,
+    }
+}
+
+/// The payments of a group return, or why it has none.
+pub(super) type Group = Result<Vec<(Paid, tercet_iso20022::message::Amount)>, verdict::Cause>;
+
+/// The payment `T1` of 1.00 CNY from `AAAACNBJ` to `BBBBCNSH` on 2026-01-05.
+#[cfg(test)]
+pub(super) fn example() -> Transaction<'static> {
+    let row = Payment {
+        line: 1,
+        id: "T1",
+        date: tercet_proto::canonical::BusinessDate::parse("2026-01-05").unwrap(),
+        from: "AAAACNBJ",
+        to: "BBBBCNSH",
+        amount: 100,
+        currency: CurrencySpec::of_iso("CNY").unwrap(),
+        end_to_end_id: None,
+        uetr: None,
+    };
+    transaction_of(row, 1)
+}

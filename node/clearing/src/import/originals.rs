@@ -1,0 +1,336 @@
+//! A payment as the journal has it, and whether what a return says of it is true. Pure.
+//!
+//! Invariant: a detail disagrees only if both sides state it, and differently.
+
+use bytes::Bytes;
+use tercet_iso20022::message::{Message, MessageType, Particulars, Transaction, minor_units};
+use tercet_iso20022::read::read_xml;
+use tercet_iso20022::write::forward::may_have_carried;
+use tercet_proto::canonical::{BusinessDate, CurrencySpec};
+use tercet_proto::v1;
+use tercet_proto::v1::entry::Kind;
+use tercet_proto::v1::posting::Side;
+
+use super::keys::{Key, is_given};
+use super::payload::Kept;
+use super::verdict::Detail;
+use crate::participants::{Banks, bank_name};
+use tercet_proto::limits::BUSINESS_DATE_BYTES;
+
+/// A payment from one account to another.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) struct Paid {
+    pub(super) seq: u64,
+    pub(super) key: String,
+    pub(super) content_hash: Bytes,
+    pub(super) debited: String,
+    pub(super) credited: String,
+    pub(super) minor_units: i64,
+    pub(super) currency: String,
+    pub(super) references: v1::References,
+    /// The date that it has asked for, and the one in which it lies.
+    pub(super) dates: [Option<BusinessDate>; 2],
+    /// Its message type, if its key has shown it.
+    pub(super) kind: Option<MessageType>,
+    /// What the journal has kept of its element. Empty, too, if no import has made it.
+    pub(super) xml: Bytes,
+}
+
+impl Paid {
+    /// None: it is no booked payment.
+    pub(super) fn of(stored: v1::StoredEntry) -> Option<Self> {
+        stored.refused.is_none().then(|| Self::recorded(stored))?
+    }
+
+    /// Also one that is refused.
+    pub(super) fn recorded(stored: v1::StoredEntry) -> Option<Self> {
+        let entry = stored.entry.filter(|entry| matches!(entry.kind(), Kind::Payment | Kind::Post))?;
+        let posting = |side| entry.postings.iter().find(|it| it.side() == side && entry.postings.len() == 2);
+        let (debit, credit) = (posting(Side::Debit)?, posting(Side::Credit)?);
+        Some(Self {
+            seq: stored.seq,
+            debited: debit.account.clone(),
+            credited: credit.account.clone(),
+            minor_units: debit.amount,
+            currency: debit.currency.clone(),
+            dates: [asked_date(&entry), BusinessDate::parse(&stored.accounting_date)],
+            content_hash: Bytes::copy_from_slice(&stored.content_hash),
+            xml: Key::parse(&entry.key)
+                .map(|_| Bytes::copy_from_slice(transaction_xml(&entry)))
+                .unwrap_or_default(),
+            references: entry.references.unwrap_or_default(),
+            key: entry.key,
+            kind: None,
+        })
+    }
+
+    /// A UETR is unique. Other references are used again, so the dates and all of them have to agree.
+    pub(super) fn is_named_by(&self, back: &Transaction<'_>) -> bool {
+        let references = &self.references;
+        agrees(&references.uetr, back.uetr).unwrap_or_else(|| {
+            let ids = [
+                agrees(&references.transaction_id, back.tx_id),
+                agrees(&references.end_to_end_id, back.end_to_end_id),
+            ];
+            let is_of_date = back.original.date.is_none() || self.dates.contains(&back.original.date);
+            ids.contains(&Some(true))
+                && !ids.contains(&Some(false))
+                && is_of_date
+                && self.dates[0] <= back.date
+        })
+    }
+
+    /// Its message type, if a file that named its paying bank so has made its key.
+    pub(super) fn kind_by_key(&self, bank: &str) -> Option<MessageType> {
+        let ((key, _), ids, date) = (Key::parse(&self.key)?, &self.references, self.dates[0]?);
+        [MessageType::Pacs008, MessageType::Pacs009].into_iter().find(|kind| match ids.uetr.as_str() {
+            "" => key == Key::by_tx_id(*kind, bank, date, &ids.transaction_id),
+            uetr => key == Key::by_uetr(*kind, bank, uetr),
+        })
+    }
+
+    /// Its message type, which no field has: by its key, or else by its `Dbtr` and `Cdtr`, which are banks only in a pacs.009.
+    pub(super) fn message_type(&self, banks: &Banks) -> Option<MessageType> {
+        let by_key = || banks.names(&self.debited).find_map(|bank| self.kind_by_key(bank));
+        self.kind.or_else(by_key).or_else(|| {
+            match Kept::of(&self.xml) {
+                Kept::Nothing | Kept::Columns(_) => {
+                    return Key::parse(&self.key).map(|_| MessageType::Pacs008);
+                }
+                Kept::Withheld { kind, .. } => return kind,
+                Kept::Element(_) => {}
+            }
+            let message = self.message()?;
+            let (payment, particulars) = message.instruction(0)?;
+            let parties = [particulars.chain.debtor, particulars.chain.creditor];
+            let has_bank = parties.into_iter().flatten().any(|id| !id.is_empty());
+            let by_form = if has_bank { MessageType::Pacs009 } else { MessageType::Pacs008 };
+            Some(self.kind_by_key(payment.debited_agent).unwrap_or(by_form))
+        })
+    }
+
+    /// Its element, read as that of a pacs.009.
+    fn message(&self) -> Option<Message> {
+        read_xml([b"<FICdtTrf>", &*self.xml, b"</FICdtTrf>"].concat()).ok()?.pop()
+    }
+
+    /// The first detail of a return that is not true of this payment.
+    pub(super) fn disagreement(
+        &self,
+        (back, particulars): (&Transaction<'_>, &Particulars<'_>),
+        banks: &Banks,
+        currencies: &[CurrencySpec],
+    ) -> Option<Detail> {
+        let (ids, named) = (&self.references, back.original);
+        let differs = |ours: &str, theirs: &str| agrees(ours, theirs) == Some(false);
+        // A row has no type, and the name of an MT or of a national format cannot be compared.
+        let named_type = named
+            .message_type
+            .get(..8)
+            .filter(|name| name.starts_with("pacs.") && !ids.message_id.is_empty());
+        let is_other_type = |name| self.message_type(banks).is_some_and(|kind| kind.name() != name);
+        // The answer to a payment gives its seq as ClrSysRef.
+        let has_other_reference = differs(&ids.instruction_id, back.instruction_id)
+            || differs(&ids.end_to_end_id, back.end_to_end_id)
+            || differs(&ids.transaction_id, back.tx_id)
+            || differs(&ids.clearing_system_reference, back.clearing_system_reference)
+                && back.clearing_system_reference != self.seq.to_string();
+        let is_amount = |(amount, code): &(&str, &str)| {
+            let currency = currencies.iter().find(|it| it.code == self.currency.as_bytes());
+            !differs(&self.currency, code)
+                && currency.is_some_and(|it| minor_units(amount, it.digits) == Ok(self.minor_units))
+        };
+        let is_date = |text: &&str| {
+            text.get(..10).and_then(BusinessDate::parse).is_some_and(|it| self.dates.contains(&Some(it)))
+        };
+        [
+            (
+                differs(&ids.message_id, named.message_id) && !may_have_carried(named.message_id, self.seq),
+                Detail::MessageId,
+            ),
+            (named_type.is_some_and(is_other_type), Detail::MessageType),
+            (has_other_reference, Detail::Reference),
+            (!particulars.original_amounts.iter().flatten().all(is_amount), Detail::Amount),
+            (!particulars.original_dates.iter().flatten().all(is_date), Detail::Date),
+            (self.has_other_agents([named.debtor_agent, named.creditor_agent], banks), Detail::Agent),
+        ]
+        .into_iter()
+        .find_map(|(disagrees, detail)| disagrees.then_some(detail))
+    }
+
+    /// An agent is the bank of the account, or the one behind it that the payment has named. A withheld payment may have named any.
+    fn has_other_agents(&self, named: [&str; 2], banks: &Banks) -> bool {
+        if matches!(Kept::of(&self.xml), Kept::Withheld { kind: Some(_), .. }) {
+            return false;
+        }
+        [&self.debited, &self.credited].into_iter().zip(named).enumerate().any(|(side, (account, bank))| {
+            if !is_given(bank) || banks.owns(bank, account) {
+                return false;
+            }
+            let message = self.message();
+            let chain = message.as_ref().and_then(|message| message.instruction(0)).map(|(_, it)| it.chain);
+            let stated =
+                chain.and_then(|it| [it.debtor_agent.or(it.debtor), it.creditor_agent.or(it.creditor)][side]);
+            match stated.filter(|stated| is_given(stated)) {
+                Some(stated) => banks.participant(stated) != banks.participant(&bank_name(bank)),
+                None => banks.account(bank).is_some(),
+            }
+        })
+    }
+}
+
+fn agrees(ours: &str, theirs: &str) -> Option<bool> {
+    (is_given(ours) && is_given(theirs)).then_some(ours == theirs)
+}
+
+/// An entry that cannot have its transaction's date names it before its payload, between these.
+pub(super) const ASKED_DATE: [&str; 2] = ["<!-- IntrBkSttlmDt ", " -->"];
+
+/// The date that an entry's transaction has asked for.
+pub(super) fn asked_date(entry: &v1::Entry) -> Option<BusinessDate> {
+    let noted =
+        entry.payload.strip_prefix(ASKED_DATE[0].as_bytes()).and_then(|rest| rest.get(..BUSINESS_DATE_BYTES));
+    BusinessDate::parse(noted.and_then(|date| str::from_utf8(date).ok()).unwrap_or(&entry.business_date))
+}
+
+/// An entry's payload without that date.
+pub(super) fn transaction_xml(entry: &v1::Entry) -> &[u8] {
+    let noted = entry.payload.strip_prefix(ASKED_DATE[0].as_bytes());
+    noted.and_then(|rest| rest.get(BUSINESS_DATE_BYTES + ASKED_DATE[1].len()..)).unwrap_or(&entry.payload)
+}
+
+#[cfg(test)]
+mod tests {
+    use tercet_iso20022::message::Original;
+
+    use super::super::entries::example_draft;
+    use super::super::input::Instruction;
+    use super::super::input::example;
+    use super::*;
+    use crate::participants::example_banks;
+
+    fn paid() -> Paid {
+        let [uetr, transaction_id, end_to_end_id, instruction_id, message_id] =
+            ["u", "T1", "E1", "I1", "M1"].map(String::from);
+        Paid {
+            key: Key::by_uetr(MessageType::Pacs008, "1001", "u").text(1),
+            debited: "a-1".into(),
+            credited: "BBBBCNSH".into(),
+            minor_units: 10_000,
+            currency: "CNY".into(),
+            references: v1::References {
+                uetr,
+                transaction_id,
+                end_to_end_id,
+                instruction_id,
+                message_id,
+                clearing_system_reference: "C1".into(),
+            },
+            dates: ["2026-01-04", "2026-01-05"].map(BusinessDate::parse),
+            xml: "<CdtTrfTxInf><CdtrAgt><FinInstnId><BIC>YYYYUS33</BIC></FinInstnId></CdtrAgt></CdtTrfTxInf>"
+                .into(),
+            ..Paid::default()
+        }
+    }
+
+    #[test]
+    fn a_uetr_names_a_payment_alone_and_other_references_only_together() {
+        for (uetr, tx_id, end_to_end_id, original, date, is_named) in [
+            ("u", "T2", "E2", "2025-01-01", "2026-01-05", true),
+            ("v", "T1", "E1", "", "2026-01-05", false),
+            ("", "T1", "NOTPROVIDED", "", "2026-01-05", true),
+            ("", "", "E1", "2026-01-04", "2026-01-05", true),
+            ("", "T1", "E1", "2026-01-05", "2026-01-05", true),
+            ("", "T1", "E2", "", "2026-01-05", false),
+            ("", "T1", "E1", "2026-01-03", "2026-01-05", false),
+            ("", "T1", "E1", "", "2026-01-03", false),
+            ("", "", "NOTPROVIDED", "", "2026-01-05", false),
+        ] {
+            let original = Original { date: BusinessDate::parse(original), ..Original::default() };
+            let back = Transaction {
+                uetr,
+                tx_id,
+                end_to_end_id,
+                original,
+                date: BusinessDate::parse(date),
+                ..example()
+            };
+            assert_eq!(paid().is_named_by(&back), is_named, "{back:?}");
+        }
+    }
+
+    #[test]
+    fn every_detail_that_a_return_gives_must_agree() {
+        for (path, text, expected) in [
+            ("OrgnlGrpInf/OrgnlMsgId", "M1", None),
+            ("OrgnlGrpInf/OrgnlMsgId", "NOTPROVIDED", None),
+            ("OrgnlGrpInf/OrgnlMsgId", "D0-5-abcdef", None),
+            ("OrgnlGrpInf/OrgnlMsgId", "D1-5-abcdef", Some(Detail::MessageId)),
+            ("OrgnlGrpInf/OrgnlMsgId", "M9", Some(Detail::MessageId)),
+            ("OrgnlGrpInf/OrgnlMsgNmId", "pacs.008.001.02", None),
+            ("OrgnlGrpInf/OrgnlMsgNmId", "hvps.111.001.01", None),
+            ("OrgnlGrpInf/OrgnlMsgNmId", "MT103", None),
+            ("OrgnlGrpInf/OrgnlMsgNmId", "pacs.009.001.08", Some(Detail::MessageType)),
+            ("OrgnlInstrId", "I2", Some(Detail::Reference)),
+            ("OrgnlEndToEndId", "E2", Some(Detail::Reference)),
+            ("OrgnlTxId", "T2", Some(Detail::Reference)),
+            ("OrgnlClrSysRef", "C1", None),
+            ("OrgnlClrSysRef", "0", None),
+            ("OrgnlClrSysRef", "C2", Some(Detail::Reference)),
+            ("OrgnlIntrBkSttlmAmt Ccy='CNY'", "100.000", None),
+            ("OrgnlIntrBkSttlmAmt Ccy='USD'", "100", Some(Detail::Amount)),
+            ("OrgnlTxRef/IntrBkSttlmAmt Ccy='CNY'", "30", Some(Detail::Amount)),
+            ("OrgnlIntrBkSttlmDt", "2026-01-04", None),
+            ("OrgnlIntrBkSttlmDt", "yesterday", Some(Detail::Date)),
+            ("OrgnlTxRef/IntrBkSttlmDt", "2026-01-03", Some(Detail::Date)),
+            ("OrgnlTxRef/DbtrAgt/FinInstnId/BIC", "AAAACNBJ002", None),
+            ("OrgnlTxRef/DbtrAgt/FinInstnId/BIC", "CCCCCNGZ", Some(Detail::Agent)),
+            ("OrgnlTxRef/CdtrAgt/FinInstnId/BIC", "YYYYUS33", None),
+            ("OrgnlTxRef/CdtrAgt/FinInstnId/BIC", "ZZZZUS33", Some(Detail::Agent)),
+        ] {
+            let wrap = |inner, tag: &str| format!("<{tag}>{inner}</{}>", tag.split(' ').next().unwrap());
+            let xml = format!("PmtRtr/TxInf/{path}").rsplit('/').fold(text.to_owned(), wrap);
+            let message = read_xml(xml.into()).unwrap().remove(0);
+            let (back, particulars) = message.instruction(0).unwrap();
+            let back = Instruction { particulars, ..Instruction::plain(back) };
+            let found = paid().disagreement(
+                (&back, &back.particulars),
+                &example_banks(),
+                &[CurrencySpec::of_iso("CNY").unwrap()],
+            );
+            assert_eq!(found, expected, "{path} {text}");
+        }
+    }
+
+    #[test]
+    fn a_payment_is_told_from_its_cover_by_its_key_or_else_its_parties() {
+        use MessageType::{Pacs008, Pacs009};
+        let of_bank = "<CdtTrfTxInf><Dbtr><FinInstnId><BIC>YYYYUS33</BIC></FinInstnId></Dbtr></CdtTrfTxInf>";
+        for (kind, payer, xml) in [
+            (Pacs009, "1001", ""),
+            (Pacs009, "AAAACNBJ002", of_bank),
+            (Pacs009, "AAAACNBJ002", "<!-- pacs.009 withheld -->"),
+            (Pacs008, "AAAACNBJ002", "<CdtTrfTxInf><Dbtr><Nm>Li</Nm></Dbtr></CdtTrfTxInf>"),
+            (Pacs008, "AAAACNBJ002", ""),
+        ] {
+            let by_tx_id = Key::by_tx_id(kind, payer, paid().dates[0].unwrap(), "T1");
+            for (uetr, key) in [("u", Key::by_uetr(kind, payer, "u")), ("", by_tx_id)] {
+                let mut paid = Paid { key: key.text(2), xml: xml.into(), ..paid() };
+                paid.references.uetr = uetr.into();
+                assert_eq!(paid.message_type(&example_banks()), Some(kind), "{paid:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_payment_has_one_debit_and_one_credit() {
+        let mut entry = example_draft(MessageType::Pacs008, "M", example()).entry;
+        let accounts = |entry| {
+            let paid = Paid::of(v1::StoredEntry { entry: Some(entry), ..Default::default() })?;
+            Some(format!("{}>{}", paid.debited, paid.credited))
+        };
+        assert_eq!(accounts(entry.clone()).as_deref(), Some("a-1>BBBBCNSH"));
+        entry.postings.extend_from_within(..);
+        assert_eq!(accounts(entry), None);
+    }
+}

@@ -1,0 +1,258 @@
+//! Finds the booked payment of a return: by its key, or else by a search for its references.
+//!
+//! Invariants: a return is booked only against a payment between its banks; of several such payments none is guessed, and the one for which the
+//! return has an entry already comes first.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+
+use futures::{StreamExt, TryStreamExt, stream};
+use tercet_iso20022::message::{MessageType, Transaction};
+use tercet_proto::canonical::BusinessDate;
+use tercet_proto::client::{ClientError, Found};
+use tercet_proto::limits::{DEFAULT_FIND_DATES, MAX_FIND_REFERENCES};
+use tercet_proto::v1;
+
+use super::books::{Books, LOOKUPS_IN_FLIGHT};
+use super::input::Instruction;
+use super::keys::{Key, LAST_ATTEMPT, is_given};
+use super::originals::Paid;
+use super::verdict::Cause;
+use crate::participants::Banks;
+
+/// The most returns of one call of [`find`]. Each is searched by two references at most.
+pub(super) const MAX_RETURNS: usize = MAX_FIND_REFERENCES / 2;
+
+/// The payment of each return, which comes with its message's id. It disagrees with the return only if that has an entry for it already.
+pub(super) async fn find(
+    books: &Books<'_>,
+    returns: &[(&str, &Instruction<'_>)],
+) -> Result<Vec<Result<Paid, Cause>>, ClientError> {
+    let keyed = stream::iter(returns).map(|(_, back)| by_key(books, back)).buffered(LOOKUPS_IN_FLIGHT);
+    let keyed: Vec<Vec<Paid>> = keyed.try_collect().await?;
+    let is_found = |back: &Instruction<'_>, keyed: &[Paid]| {
+        let agrees = |paid: &&Paid| {
+            paid.disagreement((back, &back.particulars), &books.banks, &books.currencies).is_none()
+        };
+        fitting(back, keyed.iter().filter(agrees), &books.banks).is_ok()
+    };
+    let lost = returns.iter().zip(&keyed).filter(|((_, back), keyed)| !is_found(back, keyed));
+    let searched = search(books, &lost.map(|((_, back), _)| &back.transaction).collect::<Vec<_>>()).await?;
+    let mut payments = Vec::with_capacity(returns.len());
+    for ((message_id, back), keyed) in returns.iter().zip(&keyed) {
+        let mut candidates: BTreeMap<&str, &Paid> =
+            keyed.iter().map(|paid| (paid.key.as_str(), paid)).collect();
+        if let Some(searched) = searched.as_ref().filter(|_| !is_found(back, keyed)) {
+            for paid in searched_references(back).filter_map(|reference| searched.get(reference)).flatten() {
+                candidates.entry(&paid.key).or_insert(paid);
+            }
+        }
+        payments.push(match fitting(back, candidates.into_values(), &books.banks) {
+            Ok(fitting) => one_of(books, message_id, back, fitting).await?,
+            Err(Cause::NoPayment) if searched.is_none() => Err(Cause::NoSearch),
+            Err(cause) => Err(cause),
+        });
+    }
+    Ok(payments)
+}
+
+/// The booked payments under the keys that an import would have given the payment.
+async fn by_key(books: &Books<'_>, back: &Transaction<'_>) -> Result<Vec<Paid>, ClientError> {
+    let mut found = Vec::new();
+    for (kind, key) in possible_keys(back, &books.banks) {
+        for attempt in 1..=LAST_ATTEMPT {
+            let Some(stored) = books.entry(key.text(attempt)).await? else { break };
+            if let Some(paid) = Paid::of(stored) {
+                found.push(Paid { kind: Some(kind), ..paid });
+                break;
+            }
+        }
+    }
+    Ok(found)
+}
+
+/// Both types are tried whichever the return names: a pacs.009 that covers a pacs.008 has the same UETR, and may be booked after the return.
+fn possible_keys(back: &Transaction<'_>, banks: &Banks) -> Vec<(MessageType, Key)> {
+    let mut payers = BTreeSet::from([back.credited_agent, back.original.debtor_agent]);
+    payers.extend(banks.account(back.credited_agent).into_iter().flat_map(|account| banks.names(account)));
+    let date = back.original.date.filter(|_| is_given(back.tx_id));
+    let mut keys = Vec::new();
+    for kind in [MessageType::Pacs008, MessageType::Pacs009] {
+        for payer in payers.iter().filter(|payer| !payer.is_empty()) {
+            keys.extend(is_given(back.uetr).then(|| (kind, Key::by_uetr(kind, payer, back.uetr))));
+            keys.extend(date.map(|date| (kind, Key::by_tx_id(kind, payer, date, back.tx_id))));
+        }
+    }
+    keys
+}
+
+fn searched_references<'a>(back: &Transaction<'a>) -> impl Iterator<Item = &'a str> {
+    [back.uetr, back.tx_id, back.end_to_end_id].into_iter().filter(|reference| is_given(reference)).take(2)
+}
+
+/// The booked payments that have a reference of the returns, by each of their references. None: the cluster's level has no search.
+async fn search(
+    books: &Books<'_>,
+    returns: &[&Transaction<'_>],
+) -> Result<Option<HashMap<String, Vec<Paid>>>, ClientError> {
+    let Some(recent) = search_dates(books, (None, None), returns).await? else { return Ok(None) };
+    let mut entries = recent.entries;
+    if recent.period.dates.len() >= DEFAULT_FIND_DATES {
+        // There may be older dates. A return reaches the date that it names, and as far back as on its own date.
+        let first = BusinessDate::parse(&recent.period.from_date);
+        let mut older: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for back in returns {
+            let dates = match back.original.date {
+                date @ Some(_) if date < first => (date, date),
+                None if back.date < books.calendar.today => (None, back.date),
+                _ => continue,
+            };
+            older.entry(dates).or_default().push(*back);
+        }
+        for (dates, returns) in older {
+            entries.extend(search_dates(books, dates, &returns).await?.unwrap_or_default().entries);
+        }
+    }
+    let mut payments: HashMap<String, Vec<Paid>> = HashMap::new();
+    for paid in entries.into_iter().filter_map(Paid::of) {
+        let v1::References { uetr, transaction_id, end_to_end_id, .. } = &paid.references;
+        for reference in [uetr, transaction_id, end_to_end_id].into_iter().filter(|it| is_given(it)) {
+            payments.entry(reference.clone()).or_default().push(paid.clone());
+        }
+    }
+    Ok(Some(payments))
+}
+
+async fn search_dates(
+    books: &Books<'_>,
+    dates: (Option<BusinessDate>, Option<BusinessDate>),
+    returns: &[&Transaction<'_>],
+) -> Result<Option<Found>, ClientError> {
+    let references: BTreeSet<&str> = returns.iter().flat_map(|back| searched_references(back)).collect();
+    books.find(references.into_iter(), dates).await
+}
+
+/// Whether a payment was made to a return's sender by its receiver. A bank that is not named stands for any, and so does a receiver without an
+/// account.
+pub(super) fn is_between(back: &Transaction<'_>, paid: &Paid, banks: &Banks) -> bool {
+    (back.debited_agent.is_empty() || banks.owns(back.debited_agent, &paid.credited))
+        && has_paid(back, paid, banks)
+}
+
+fn has_paid(back: &Transaction<'_>, paid: &Paid, banks: &Banks) -> bool {
+    banks.account(back.credited_agent).is_none() || banks.owns(back.credited_agent, &paid.debited)
+}
+
+/// The candidates that the return names, and that are between its banks: at least one.
+fn fitting<'p>(
+    back: &Transaction<'_>,
+    candidates: impl Iterator<Item = &'p Paid>,
+    banks: &Banks,
+) -> Result<Vec<&'p Paid>, Cause> {
+    let named = candidates.filter(|paid| paid.is_named_by(back));
+    let (fitting, others): (Vec<_>, Vec<_>) = named.partition(|paid| is_between(back, paid, banks));
+    if !fitting.is_empty() {
+        Ok(fitting)
+    } else if others
+        .iter()
+        .any(|paid| has_paid(back, paid, banks) || banks.owns(back.debited_agent, &paid.debited))
+    {
+        Err(Cause::NotPaid)
+    } else {
+        // Each step of a chain of banks has the same references, and this return's step may be yet to come.
+        Err(Cause::NoPayment)
+    }
+}
+
+/// The payment that this return has been recorded for, or else the only one of which all that it says is true.
+async fn one_of(
+    books: &Books<'_>,
+    message_id: &str,
+    back: &Instruction<'_>,
+    mut payments: Vec<&Paid>,
+) -> Result<Result<Paid, Cause>, ClientError> {
+    let disagreement =
+        |paid: &Paid| paid.disagreement((back, &back.particulars), &books.banks, &books.currencies);
+    let first_disagreement = payments.iter().find_map(|paid| disagreement(paid));
+    if payments.len() > 1 || first_disagreement.is_some() {
+        let keys = payments.iter().map(|paid| Key::of_return(&paid.key, message_id, back).text(1));
+        let earlier = stream::iter(keys).map(|key| books.entry(key)).buffered(LOOKUPS_IN_FLIGHT);
+        let earlier: Vec<Option<v1::StoredEntry>> = earlier.try_collect().await?;
+        // Another return of another payment may have the same RtrId.
+        let is_ours = |stored: &v1::StoredEntry| {
+            stored.entry.iter().flat_map(|entry| &entry.references).any(|it| it.message_id == message_id)
+        };
+        if let Some(at) = earlier.iter().position(|stored| stored.as_ref().is_some_and(is_ours)) {
+            return Ok(Ok(payments[at].clone()));
+        }
+    }
+    payments.retain(|paid| disagreement(paid).is_none());
+    if let Some(detail) = first_disagreement.filter(|_| payments.is_empty()) {
+        return Ok(Err(Cause::Disagrees(detail)));
+    }
+    let named = back.original;
+    let is_of_type = |paid: &&Paid| paid.kind.is_some_and(|kind| named.message_type.starts_with(kind.name()));
+    if payments.iter().any(is_of_type) {
+        payments.retain(is_of_type);
+    }
+    if payments.len() > 1 {
+        payments.retain(|paid| is_given(named.message_id) && paid.references.message_id == named.message_id);
+    }
+    Ok(match payments[..] {
+        [only] => Ok(only.clone()),
+        _ => Err(Cause::SeveralPayments),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::input::example;
+    use super::*;
+    use crate::participants::example_banks;
+
+    fn paid() -> Paid {
+        let (uetr, transaction_id, end_to_end_id) = ("u".into(), "T1".into(), "E1".into());
+        Paid {
+            debited: "A".into(),
+            credited: "B".into(),
+            references: v1::References { uetr, transaction_id, end_to_end_id, ..Default::default() },
+            dates: ["2026-01-04", "2026-01-05"].map(BusinessDate::parse),
+            ..Paid::default()
+        }
+    }
+
+    #[test]
+    fn only_the_bank_that_was_paid_returns_a_payment() {
+        let accounts = ["A", "B", "C"].map(|name| {
+            let (account, participant) = (name.to_owned(), name.to_owned());
+            let role = v1::account_rule::Role::Position.into();
+            let rule = v1::AccountRule { account, participant, role, ..Default::default() };
+            v1::Account { rule: Some(rule), ..Default::default() }
+        });
+        for (debited_agent, credited_agent, cause) in [
+            ("B", "A", None),
+            ("B", "TERCET", None),
+            ("", "", None),
+            ("C", "A", Some(Cause::NotPaid)),
+            ("C", "", Some(Cause::NotPaid)),
+            ("A", "B", Some(Cause::NotPaid)),
+            ("B", "C", Some(Cause::NoPayment)),
+            ("C", "B", Some(Cause::NoPayment)),
+        ] {
+            let back = Transaction { debited_agent, credited_agent, ..example() };
+            let found = fitting(&back, [paid()].iter(), &Banks::new(&accounts, "TERCET")).err();
+            assert_eq!(found, cause, "{debited_agent} to {credited_agent}");
+        }
+    }
+
+    #[test]
+    fn a_payment_is_looked_for_under_each_alias_and_by_the_strongest_references() {
+        let mut back = Transaction { credited_agent: "AAAACNBJ", uetr: "u", end_to_end_id: "E", ..example() };
+        back.original.date = back.date;
+        let keys = possible_keys(&back, &example_banks());
+        for kind in [MessageType::Pacs008, MessageType::Pacs009] {
+            assert!(keys.contains(&(kind, Key::by_uetr(kind, "1001", "u"))));
+            assert!(keys.contains(&(kind, Key::by_tx_id(kind, "1002", back.date.unwrap(), "T1"))));
+        }
+        assert!(searched_references(&back).eq(["u", "T1"]));
+    }
+}

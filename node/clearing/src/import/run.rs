@@ -1,0 +1,273 @@
+//! Takes the files of an import through its steps: first all payments, then all returns.
+//!
+//! Invariants: small files share requests, but are answered before a large one is followed by another; files with returns are read a second
+//! time instead of being kept; a key counts once in a message.
+
+use std::collections::HashSet;
+
+use tercet_iso20022::message::MessageType;
+use tercet_proto::limits::MAX_PAYLOAD_BYTES;
+
+use super::answers::Answers;
+use super::books::Books;
+use super::entries::{Draft, Terms, withhold};
+use super::files::InputFile;
+use super::input::{Instruction, Part, Reader};
+use super::keys::Key;
+use super::report::Report;
+use super::returns::{self, MAX_RETURNS};
+use super::send::Sender;
+use super::slots::{MAX_DRAFTS, PAYLOAD_BYTES, Slot};
+use super::verdict::{Cause, Verdict};
+use super::{groups, versions};
+use crate::failure::Failure;
+
+/// Files are read until they have so many bytes, or [`MAX_DRAFTS`] transactions. Then they are booked and answered.
+const GROUP_BYTES: u64 = 2 << 20;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Pass {
+    Payments,
+    Returns,
+}
+
+/// A transaction, and the index of its part.
+type Order<'a> = (usize, Instruction<'a>);
+
+struct Run<'r, 'l> {
+    books: &'r Books<'r>,
+    sender: Sender<'r>,
+    answers: Option<&'r Answers<'r>>,
+    report: &'r mut Report<'l>,
+}
+
+/// Books and answers the files.
+pub(super) async fn run<'f>(
+    books: &Books<'_>,
+    files: &'f [InputFile],
+    reader: &mut Reader<'f>,
+    answers: Option<&Answers<'_>>,
+    report: &mut Report<'_>,
+) -> Result<(), Failure> {
+    let mut run = Run { books, sender: Sender::new(books), answers, report };
+    let with_returns = run.pass(Pass::Payments, files.iter().collect(), reader).await?;
+    run.pass(Pass::Returns, with_returns, reader).await.map(drop)
+}
+
+impl Run<'_, '_> {
+    /// Returns the files that have something for the next pass.
+    async fn pass<'f>(
+        &mut self,
+        pass: Pass,
+        files: Vec<&'f InputFile>,
+        reader: &mut Reader<'f>,
+    ) -> Result<Vec<&'f InputFile>, Failure> {
+        let (mut later, mut group) = (Vec::new(), Vec::new());
+        // The bytes of the group's files, those of them that count as progress, and its transactions.
+        let (mut bytes, mut progress, mut count) = (0, 0, 0);
+        for file in files {
+            let parts = match reader.read(file) {
+                Ok(parts) => parts,
+                Err(unreadable) => {
+                    self.report.refuse(file, None, &unreadable.reason)?;
+                    if let Some(answers) = self.answers.filter(|_| unreadable.is_xml) {
+                        answers.refuse(file, unreadable.reason, &self.books.system)?;
+                    }
+                    Vec::new()
+                }
+            };
+            let is_return = |part: &Part<'_>| part.kind() == MessageType::Pacs004;
+            if pass == Pass::Payments && parts.iter().any(is_return) {
+                later.push(file);
+            } else {
+                progress += file.bytes;
+            }
+            for mut part in parts.into_iter().filter(|part| is_return(part) == (pass == Pass::Returns)) {
+                self.report.warnings(&part);
+                if let Some(reason) = part.unhandled() {
+                    self.report.unhandled(&part, &reason)?;
+                    if let Some(answers) = self.answers.filter(|_| !file.is_passed_over) {
+                        answers.refuse(file, reason, &self.books.system)?;
+                    }
+                } else if part.kind().moves_money() {
+                    let whole = part.message().and_then(|message| message.group_return());
+                    if let Some((whole, back)) =
+                        whole.zip(part.transaction(0).filter(|it| it.fault.is_none()))
+                    {
+                        part.group = Some(groups::find(self.books, &back, &whole).await?);
+                    }
+                    count += part.len();
+                    group.push(part);
+                } else {
+                    self.report.skip(&part);
+                }
+            }
+            bytes += file.bytes;
+            if bytes >= GROUP_BYTES || count >= MAX_DRAFTS {
+                self.group(pass, &std::mem::take(&mut group), progress).await?;
+                (bytes, progress, count) = (0, 0, 0);
+            }
+        }
+        self.group(pass, &group, progress).await?;
+        Ok(later)
+    }
+
+    /// Books the parts, and answers those that are decided, also after a failure.
+    async fn group(&mut self, pass: Pass, parts: &[Part<'_>], bytes: u64) -> Result<(), Failure> {
+        let room = |part: &Part<'_>| Vec::with_capacity(if self.answers.is_some() { part.len() } else { 0 });
+        let mut verdicts: Vec<Vec<Verdict>> = parts.iter().map(room).collect();
+        let booked = self.book(pass, parts, &mut verdicts, bytes).await;
+        let answered = parts.iter().zip(&verdicts).try_for_each(|(part, verdicts)| {
+            if let Some(fault) = part.fault().filter(|_| part.len() == 0) {
+                self.report.refuse(part.file, Some(part), &fault)?;
+            }
+            match self.answers.filter(|_| verdicts.len() == part.len()) {
+                Some(answers) => answers.answer(part, verdicts, &self.books.system),
+                None => Ok(()),
+            }
+        });
+        booked.and(answered)
+    }
+
+    async fn book(
+        &mut self,
+        pass: Pass,
+        parts: &[Part<'_>],
+        verdicts: &mut [Vec<Verdict>],
+        mut bytes: u64,
+    ) -> Result<(), Failure> {
+        let mut left = parts.iter().map(|part| part.len() as u64).sum::<u64>();
+        let mut orders =
+            parts.iter().enumerate().flat_map(|(at, part)| part.transactions().map(move |it| (at, it)));
+        let mut seen = SeenKeys::default();
+        self.sender.guard.history.expect(parts.iter().map(Part::len).sum());
+        let changed = match pass {
+            Pass::Payments => versions::changed(self.books, &mut self.sender.guard.history, parts).await?,
+            Pass::Returns => HashSet::new(),
+        };
+        while left > 0 {
+            let mut chunk =
+                next_chunk(&mut orders, if pass == Pass::Returns { MAX_RETURNS } else { MAX_DRAFTS });
+            for (_, it) in chunk.iter_mut().filter(|(at, _)| changed.contains(at)) {
+                it.objection.get_or_insert(Cause::ChangedMessage);
+            }
+            let drafts = self.drafts(pass, parts, &chunk).await?;
+            let slots = drafts.into_iter().zip(&chunk).map(|(draft, (at, it))| {
+                let part = &parts[*at];
+                // A pending payment keeps its key, or a later import would reject the one that was booked in its place.
+                let date = it
+                    .date
+                    .filter(|_| pass == Pass::Payments && it.fault.is_none() && it.objection.is_none());
+                let pending = || date.map(|date| Key::of_payment(part.kind(), part.id(), it, date));
+                let key = draft.as_ref().map_or_else(|_| pending(), |draft| Some(draft.key));
+                match draft {
+                    _ if key.is_some_and(|key| !seen.is_new(*at, key)) => {
+                        Slot::Decided(Cause::Repeated.into())
+                    }
+                    Ok(mut draft) => {
+                        withhold(&mut draft, part.rules.payload, it.xml);
+                        Slot::Waiting(Box::new(draft))
+                    }
+                    Err(cause) => Slot::Decided(cause.into()),
+                }
+            });
+            let mut slots: Vec<Slot<'_>> = slots.collect();
+            let sent = self.sender.send(&mut slots).await;
+            for (slot, (at, transaction)) in slots.iter().zip(&chunk) {
+                let Slot::Decided(outcome) = slot else { continue };
+                self.report.transaction(&parts[*at], transaction, outcome)?;
+                verdicts[*at].extend(self.answers.map(|_| outcome.verdict));
+            }
+            sent?;
+            let count = if chunk.is_empty() { left } else { (chunk.len() as u64).min(left) };
+            let share = bytes.saturating_mul(count) / left;
+            (bytes, left) = (bytes - share, left - count);
+            self.report.advance(share)?;
+        }
+        self.report.advance(bytes)
+    }
+
+    async fn drafts<'a>(
+        &self,
+        pass: Pass,
+        parts: &[Part<'_>],
+        chunk: &[Order<'a>],
+    ) -> Result<Vec<Result<Draft<'a>, Cause>>, Failure> {
+        let books = self.books;
+        let terms =
+            |it: &Instruction<'_>| match (Terms::of(it, &books.calendar, &books.currencies), it.objection) {
+                _ if it.fault.is_some() => Err(Cause::Fault),
+                (Err(_), Some(cause)) | (_, Some(cause @ Cause::OtherSender)) => Err(cause),
+                (terms, _) => terms,
+            };
+        let checked = chunk.iter().map(|(at, it)| (&parts[*at], it, terms(it)));
+        if pass == Pass::Payments {
+            let drafts = checked
+                .map(|(part, it, terms)| Draft::of_payment(part.kind(), part.id(), it, terms?, &books.banks));
+            return Ok(drafts.collect());
+        }
+        let sought = checked.clone().filter(|(_, back, terms)| terms.is_ok() && back.returned.is_none());
+        let sought: Vec<_> = sought.map(|(part, back, _)| (part.id(), back)).collect();
+        let mut payments = returns::find(books, &sought).await?.into_iter();
+        let drafts = checked.map(|(part, back, terms)| {
+            let terms = terms?;
+            let paid = back.returned.cloned().map(Ok).or_else(|| payments.next()).ok_or(Cause::NoPayment)?;
+            let paid = paid.map_err(|cause| back.objection.unwrap_or(cause))?;
+            if part.rules.forbids(&books.banks.owner(&paid.credited)) {
+                return Err(Cause::OtherSender);
+            }
+            let mut draft = Draft::of_return(part.id(), back, terms, &paid, &books.banks);
+            draft.bar = draft.bar.or(paid
+                .disagreement((back, &back.particulars), &books.banks, &books.currencies)
+                .map(Cause::Disagrees));
+            Ok(draft)
+        });
+        Ok(drafts.collect())
+    }
+}
+
+fn next_chunk<'a>(orders: &mut impl Iterator<Item = Order<'a>>, most: usize) -> Vec<Order<'a>> {
+    let (mut chunk, mut payloads) = (Vec::new(), 0);
+    for order in orders.take(most) {
+        payloads += order.1.xml.len().min(MAX_PAYLOAD_BYTES);
+        chunk.push(order);
+        if payloads >= PAYLOAD_BYTES {
+            break;
+        }
+    }
+    chunk
+}
+
+/// The keys of the present part. A second transaction with equal content would get the first one's receipt, and look booked.
+#[derive(Default)]
+struct SeenKeys {
+    part: usize,
+    keys: HashSet<Key>,
+}
+
+impl SeenKeys {
+    fn is_new(&mut self, part: usize, key: Key) -> bool {
+        if part != self.part {
+            *self = Self { part, keys: HashSet::new() };
+        }
+        self.keys.insert(key)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tercet_iso20022::message::Transaction;
+
+    use super::super::input::example;
+    use super::*;
+
+    #[test]
+    fn a_chunk_ends_at_its_count_or_its_bytes_and_loses_nothing() {
+        let lengths = |xml: &str, most| {
+            let mut orders = (0..40).map(|at| (at, Instruction::plain(Transaction { xml, ..example() })));
+            [(); 4].map(|()| next_chunk(&mut orders, most).len())
+        };
+        assert_eq!(lengths("", 30), [30, 10, 0, 0]);
+        assert_eq!(lengths(&"x".repeat(MAX_PAYLOAD_BYTES), 30), [16, 16, 8, 0]);
+    }
+}

@@ -1,0 +1,273 @@
+//! Books entries in their order, and decides about keys that other entries have.
+//!
+//! A request is first sent all or nothing, which books the usual one at once. If a key is taken, nothing is booked yet, so an entry that
+//! needs a suffix keeps its place before those that may rely on its money. If the journal's state refuses an entry, the same request goes
+//! again with RECORD.
+//!
+//! Invariants: a suffix is tried only if refused entries have all the keys before it, so at most one entry of a transaction is ever booked;
+//! no request has a key or a mark twice, or a draft that the guard has not cleared; the refusal of one entry costs no other its turn.
+
+use std::collections::{BTreeSet, HashMap, HashSet};
+use std::time::Duration;
+
+use futures::{StreamExt, TryStreamExt, stream};
+use tercet_proto::canonical::{EntryResult, Refused};
+use tercet_proto::client::ClientError;
+use tercet_proto::reason::Reason;
+use tercet_proto::refusal::Refusal;
+use tercet_proto::v1;
+use tercet_proto::v1::append_request::OnRefusal;
+
+use super::books::{Books, LOOKUPS_IN_FLIGHT, detached};
+use super::entries::Draft;
+use super::guard::Guard;
+use super::keys::LAST_ATTEMPT;
+use super::slots::{Outcome, Slot};
+use super::twins::{Holder, holder};
+use super::verdict::{Cause, Verdict};
+use crate::failure::{Failure, FailureKind};
+
+/// So many requests may decide nothing before their entries are given up.
+const MAX_RETRIES: u32 = 8;
+/// So many entries are read in a row for each key that is taken, before the others are looked up one by one.
+const READ_AHEAD: u64 = 16;
+/// After an unknown outcome, the import goes on only if the journal answers a read in this time.
+const READ_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The position in its request of the entry that a refusal is about.
+pub(super) fn refused_entry(refusal: &Refusal) -> Option<usize> {
+    refusal.field.strip_prefix("entries[")?.split_once(']')?.0.parse().ok()
+}
+
+/// Whether the request is booked if it asks for RECORD. The journal reports a taken key before any of these reasons.
+fn is_recordable(reason: Reason) -> bool {
+    reason == Reason::EntryRefused || EntryResult::recorded(Refused::new(reason)).is_some()
+}
+
+/// How many of the slots can share a request.
+fn distinct(slots: &[Slot<'_>]) -> usize {
+    let (mut keys, mut marks) = (HashSet::with_capacity(slots.len()), HashSet::with_capacity(slots.len()));
+    let mut is_new =
+        |draft: &Draft<'_>| keys.insert(draft.key) && draft.marks().all(|mark| marks.insert(mark));
+    // The first draft goes in any case.
+    let first = slots.iter().position(|slot| slot.draft().is_some()).map_or(0, |at| at + 1);
+    slots.iter().take_while(|slot| slot.draft().is_none_or(&mut is_new)).count().max(first)
+}
+
+/// Sends the entries of an import.
+pub(super) struct Sender<'b> {
+    books: &'b Books<'b>,
+    pub(super) guard: Guard<'b>,
+    /// The newest entry that is known to be older than the present request. A replay above it answers the request's own lost attempt.
+    newest_seq: u64,
+    /// Whether an attempt with the present request's entries has an unknown outcome.
+    is_in_doubt: bool,
+}
+
+impl<'b> Sender<'b> {
+    pub(super) fn new(books: &'b Books<'b>) -> Self {
+        Self { books, guard: Guard::new(books), newest_seq: books.head_seq, is_in_doubt: false }
+    }
+
+    /// Decides all slots. After a failure, those that are decided stay so.
+    pub(super) async fn send(&mut self, all: &mut [Slot<'_>]) -> Result<(), Failure> {
+        self.guard.begin(all).await?;
+        let mut slots = &mut *all;
+        while !slots.is_empty() {
+            self.guard.judge(slots).await?;
+            let (request, rest) = slots.split_at_mut(distinct(slots));
+            self.is_in_doubt = false;
+            self.decide(request).await.map_err(|failure| {
+                if self.is_in_doubt { Failure::new(FailureKind::Unknown, failure.message) } else { failure }
+            })?;
+            let entries = request.iter().filter_map(|slot| match slot {
+                Slot::Decided(outcome) => outcome.verdict.entry(),
+                Slot::Waiting(_) => None,
+            });
+            self.newest_seq = entries.fold(self.newest_seq, |newest, entry| newest.max(entry.seq));
+            self.guard.history.catch_up(Some(self.newest_seq)).await?;
+            slots = rest;
+        }
+        Ok(self.guard.remark_reversals(all).await?)
+    }
+
+    async fn decide(&mut self, slots: &mut [Slot<'_>]) -> Result<(), Failure> {
+        let (mut on_refusal, mut retries) = (OnRefusal::RefuseAll, 0);
+        loop {
+            self.guard.clear(slots).await?;
+            let entries: Vec<v1::Entry> =
+                slots.iter().filter_map(Slot::draft).map(|it| it.entry.clone()).collect();
+            if entries.is_empty() {
+                return Ok(());
+            }
+            if retries > MAX_RETRIES {
+                return Err(Failure::new(
+                    FailureKind::Unknown,
+                    "the journal gives no receipts for a request",
+                ));
+            }
+            let asked = std::mem::replace(&mut on_refusal, OnRefusal::RefuseAll);
+            let has_advanced = match self.books.append(entries, asked).await {
+                Ok(receipts) => self.take_receipts(slots, receipts),
+                Err(ClientError::Refused(refusal)) if refusal.reason == Reason::KeyConflict => {
+                    self.resolve_conflicts(slots, &refusal).await?
+                }
+                Err(ClientError::Refused(refusal))
+                    if asked == OnRefusal::RefuseAll && is_recordable(refusal.reason) =>
+                {
+                    self.guard.reconsider(slots).await?;
+                    on_refusal = OnRefusal::Record;
+                    true
+                }
+                Err(ClientError::Refused(refusal)) => {
+                    let mut waiting = slots.iter_mut().filter(|slot| slot.draft().is_some());
+                    let is_malformed = refusal.reason.is_malformed();
+                    // Only a malformed entry cannot have been booked by an earlier attempt.
+                    let at = refused_entry(&refusal).filter(|_| is_malformed || !self.is_in_doubt);
+                    let Some(slot) = at.and_then(|at| waiting.nth(at)) else {
+                        return Err(Failure::refused(refusal));
+                    };
+                    let cause = if is_malformed { Cause::Refused } else { Cause::NotTaken };
+                    *slot = Slot::Decided(cause(refusal.reason).into());
+                    true
+                }
+                // A refusal after a lost answer ends so, too, although the cluster is well.
+                Err(error @ ClientError::Unknown { .. }) => {
+                    self.is_in_doubt = true;
+                    let read = self.books.client.get_journal(&self.books.journal);
+                    if asked == OnRefusal::Record
+                        || !matches!(tokio::time::timeout(READ_TIMEOUT, read).await, Ok(Ok(_)))
+                    {
+                        return Err(error.into());
+                    }
+                    false
+                }
+                Err(error) => return Err(error.into()),
+            };
+            retries += u32::from(!has_advanced);
+        }
+    }
+
+    /// A receipt without a seq says that somebody else has just taken the key. Its slot goes on waiting.
+    fn take_receipts(&mut self, slots: &mut [Slot<'_>], receipts: Vec<v1::Receipt>) -> bool {
+        let mut has_advanced = false;
+        for (slot, receipt) in slots.iter_mut().filter(|slot| slot.draft().is_some()).zip(receipts) {
+            let Some(draft) = slot.draft().filter(|_| receipt.seq > 0) else { continue };
+            let is_known = receipt.replayed && receipt.seq <= self.newest_seq;
+            self.guard.history.appended(receipt.seq, &draft.entry, draft.marks);
+            let verdict = Verdict::of_receipt(&receipt, draft.date);
+            *slot = Slot::Decided(Outcome { verdict, key: receipt.key, is_known, remark: None });
+            has_advanced = true;
+        }
+        has_advanced
+    }
+
+    /// Decides the slots whose keys are taken, or gives them the next suffix. Returns whether there was one.
+    async fn resolve_conflicts(
+        &self,
+        slots: &mut [Slot<'_>],
+        refusal: &Refusal,
+    ) -> Result<bool, ClientError> {
+        let holders = self.holders(slots, refusal).await?;
+        for slot in slots {
+            let Slot::Waiting(draft) = slot else { continue };
+            let Some(stored) = holders.get(&draft.entry.key) else { continue };
+            let outcome = match holder(draft, stored, &self.books.banks) {
+                Holder::Same => Outcome::known(draft, stored, &self.books.banks),
+                Holder::Rejected if draft.attempt < LAST_ATTEMPT => {
+                    draft.set_attempt(draft.attempt + 1);
+                    continue;
+                }
+                Holder::Rejected => Cause::KeysUsedUp.into(),
+                Holder::Other => Cause::KeyTaken.into(),
+            };
+            *slot = Slot::Decided(outcome);
+        }
+        Ok(!holders.is_empty())
+    }
+
+    /// Entries that have keys of the slots. Those of one earlier file lie close together, and one read gets them all.
+    async fn holders(
+        &self,
+        slots: &[Slot<'_>],
+        refusal: &Refusal,
+    ) -> Result<HashMap<String, v1::StoredEntry>, ClientError> {
+        let number =
+            |name| refusal.metadata.get(name).and_then(|text: &String| text.parse().ok()).unwrap_or(1);
+        let (from_seq, count): (u64, u64) = (number("seq"), number("conflict_count"));
+        let mut keys: BTreeSet<&str> =
+            slots.iter().filter_map(Slot::draft).map(|it| it.entry.key.as_str()).collect();
+        let to_seq = from_seq.saturating_add(count.saturating_sub(1).saturating_mul(READ_AHEAD));
+        let mut row = self.books.read(from_seq, to_seq);
+        let mut holders = HashMap::new();
+        while (holders.len() as u64) < count
+            && let Some(stored) = row.try_next().await?
+        {
+            if let Some(key) = stored.entry.as_ref().and_then(|entry| keys.take(entry.key.as_str())) {
+                holders.insert(key.to_owned(), detached(stored));
+            }
+        }
+        if (holders.len() as u64) < count {
+            let look_up = async |key: &str| {
+                Ok::<_, ClientError>((key.to_owned(), self.books.entry(key.to_owned()).await?))
+            };
+            let mut found = stream::iter(keys).map(look_up).buffer_unordered(LOOKUPS_IN_FLIGHT);
+            while let Some((key, stored)) = found.try_next().await? {
+                holders.extend(stored.map(|stored| (key, stored)));
+            }
+        }
+        Ok(holders)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use prost::Message;
+    use tercet_iso20022::message::Transaction;
+    use tercet_proto::limits::{MAX_PAYLOAD_BYTES, MAX_REQUEST_BYTES};
+
+    use super::super::claims::CLAIM_BYTES;
+    use super::super::entries::Terms;
+    use super::super::input::{Instruction, example};
+    use super::super::keys::Mark;
+    use super::super::originals::Paid;
+    use super::super::slots::{MAX_DRAFTS, PAYLOAD_BYTES};
+    use super::*;
+    use crate::participants::Banks;
+
+    fn draft(message_id: &str, return_id: &'static str) -> Draft<'static> {
+        let back = Instruction::plain(Transaction { return_id, ..example() });
+        let terms =
+            Terms { date: back.date.unwrap(), entry_date: back.date.unwrap(), amount: back.amount.unwrap() };
+        Draft::of_return(message_id, &back, terms, &Paid::default(), &Banks::default())
+    }
+
+    #[test]
+    fn a_request_ends_before_a_key_or_mark_that_it_has() {
+        let slot = |return_id, mark| {
+            let marks = [Some(Mark::of(&[mark])), None];
+            Slot::Waiting(Box::new(Draft { marks, ..draft("M", return_id) }))
+        };
+        let decided = || Slot::Decided(Cause::Fault.into());
+        assert_eq!(distinct(&[slot("1", "a"), decided(), decided(), slot("2", "b"), slot("1", "c")]), 4);
+        assert_eq!(distinct(&[slot("1", "a"), slot("2", "b"), slot("3", "a")]), 2);
+    }
+
+    #[test]
+    fn the_largest_drafts_fit_a_request() {
+        let (name, reference) = ("n".repeat(64), "𠀀".repeat(35));
+        let mut entry = draft(&reference, "").entry;
+        entry.key.clone_from(&name);
+        for posting in &mut entry.postings {
+            (posting.account, posting.amount) = (name.clone(), i64::MAX);
+        }
+        entry
+            .link
+            .iter_mut()
+            .for_each(|link| (link.key, link.content_hash) = (name.clone(), vec![0; 32].into()));
+        // The other five references, with the tags and lengths of all fields.
+        let each = entry.encoded_len() + 5 * (reference.len() + 3) + 16;
+        assert!(MAX_DRAFTS * each + PAYLOAD_BYTES + MAX_PAYLOAD_BYTES + 100 < MAX_REQUEST_BYTES, "{each}");
+        const { assert!(MAX_DRAFTS * CLAIM_BYTES <= MAX_PAYLOAD_BYTES) };
+    }
+}

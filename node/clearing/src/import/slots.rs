@@ -1,0 +1,91 @@
+//! A draft on its way to the journal, and what has become of it.
+
+use tercet_proto::v1;
+
+use super::entries::Draft;
+use super::route::Objection;
+use super::verdict::{Cause, Verdict};
+use crate::participants::Banks;
+
+/// The most entries of one request. Its payloads end with the one that reaches [`PAYLOAD_BYTES`]. Then the entries, their
+/// receipts and the entries that they link to fit a request.
+pub(super) const MAX_DRAFTS: usize = 2_000;
+
+/// See [`MAX_DRAFTS`].
+pub(super) const PAYLOAD_BYTES: usize = 1 << 20;
+
+/// What has become of a draft.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Outcome {
+    pub(super) verdict: Verdict,
+    /// The key of its entry. Empty: it has none.
+    pub(super) key: String,
+    /// Whether that entry was in the journal before.
+    pub(super) is_known: bool,
+    pub(super) remark: Option<Remark>,
+}
+
+/// What the user must know of a payment that is booked already.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Remark {
+    /// By the entry with this seq.
+    Reversed(u64),
+    /// It only announces a payment.
+    Announcement,
+    /// Its elements name other banks than those of its entry.
+    OtherBanks,
+}
+
+impl Outcome {
+    /// That of a draft whose entry the journal has.
+    pub(super) fn known(draft: &Draft<'_>, stored: &v1::StoredEntry, banks: &Banks) -> Self {
+        let (key, postings) =
+            stored.entry.as_ref().map(|it| (it.key.as_str(), &it.postings[..])).unwrap_or_default();
+        let mut owners = [draft.payer, draft.payee].into_iter().zip(postings);
+        let remark = if stored.refused.is_some() || draft.entry.link.is_some() {
+            None
+        } else if draft.bar == Some(Cause::Objection(Objection::Announcement)) {
+            Some(Remark::Announcement)
+        } else {
+            owners.any(|(bank, posting)| !banks.owns(bank, &posting.account)).then_some(Remark::OtherBanks)
+        };
+        let verdict = Verdict::of_receipt(&receipt_of(stored, key), draft.date);
+        Self { verdict, key: key.to_owned(), is_known: true, remark }
+    }
+}
+
+impl From<Cause> for Outcome {
+    fn from(cause: Cause) -> Self {
+        Self { verdict: Verdict::Unrecorded(cause), key: String::new(), is_known: false, remark: None }
+    }
+}
+
+/// A draft on its way, and then its outcome.
+#[derive(Debug)]
+pub(super) enum Slot<'a> {
+    Waiting(Box<Draft<'a>>),
+    Decided(Outcome),
+}
+
+impl<'a> Slot<'a> {
+    pub(super) fn draft(&self) -> Option<&Draft<'a>> {
+        match self {
+            Self::Waiting(draft) => Some(draft),
+            Self::Decided(_) => None,
+        }
+    }
+}
+
+/// What the receipt of a stored entry says of its outcome.
+fn receipt_of(stored: &v1::StoredEntry, key: &str) -> v1::Receipt {
+    v1::Receipt {
+        seq: stored.seq,
+        key: key.to_owned(),
+        recorded_at_us: stored.recorded_at_us,
+        replayed: true,
+        accounting_date: stored.accounting_date.clone(),
+        session: stored.session,
+        refused: stored.refused.clone(),
+        ..Default::default()
+    }
+}

@@ -1,0 +1,257 @@
+//! Finds what the transaction of an entry has said: in its payload, or else in the files from which it was imported.
+//!
+//! Invariants: a text from a file has the entry's hash, or without one is the only text with its references, amount and bank; the files are
+//! read once, and only if they are needed; their index lies in a file without a name, and takes 4 MiB of memory.
+
+use std::borrow::Cow;
+use std::fs::File;
+use std::io::{self, BufWriter, Write};
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use tercet_base::durable::{self, Access, OFlags};
+use tercet_iso20022::message::{MessageType, Transaction};
+use tercet_iso20022::table::Options;
+use tercet_proto::canonical::{CurrencySpec, Hash, sha256};
+use tercet_proto::v1;
+
+use super::files::{self, InputFile};
+use super::input::{Instruction, Part, Reader, Rules};
+use super::keys::{Key, is_given};
+use super::originals::{Paid, transaction_xml};
+use super::payload::{Kept, Payload};
+use crate::context::Host;
+use crate::failure::Failure;
+use crate::house::house_name;
+use crate::participants::Banks;
+
+const BUCKETS: usize = 1 << 19;
+
+/// What the sender of an entry has said beside its references and postings.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Details<'a> {
+    /// No import has made the entry, so its payload may be anything.
+    Foreign,
+    /// The element of a message, with its type if the payload names that. It is empty for a group return.
+    Element(Cow<'a, str>, Option<MessageType>),
+    /// The other columns of a row, as JSON. It may be empty.
+    Columns(Cow<'a, str>),
+    /// They are neither in the journal nor in the files.
+    Missing,
+}
+
+/// Chains of records in a file. A record is the place of the next one, its label, the lengths of a bank and of a text, and these two.
+struct Index {
+    file: BufWriter<File>,
+    /// The place of each chain's newest record, plus 1.
+    heads: Vec<u64>,
+    bytes: u64,
+}
+
+impl Index {
+    const HEAD_BYTES: usize = 40;
+
+    fn new(path: &Path) -> io::Result<Self> {
+        let file = durable::open(path, Access::Private, OFlags::RDWR | OFlags::TRUNC)?;
+        std::fs::remove_file(path)?;
+        Ok(Self { file: BufWriter::with_capacity(1 << 18, file), heads: vec![0; BUCKETS], bytes: 0 })
+    }
+
+    fn bucket(label: Key) -> usize {
+        let [a, b, c, ..] = label.bytes();
+        (usize::from(a) << 16 | usize::from(b) << 8 | usize::from(c)) % BUCKETS
+    }
+
+    fn insert(&mut self, label: Key, bank: &str, text: &str) -> io::Result<()> {
+        let next = std::mem::replace(&mut self.heads[Self::bucket(label)], self.bytes + 1);
+        let [next, bank_bytes, text_bytes] =
+            [next, bank.len() as u64, text.len() as u64].map(u64::to_le_bytes);
+        self.bytes += (Self::HEAD_BYTES + bank.len() + text.len()) as u64;
+        let parts: [&[u8]; 6] =
+            [&next, &bank_bytes, &text_bytes, &label.bytes(), bank.as_bytes(), text.as_bytes()];
+        parts.into_iter().try_for_each(|part| self.file.write_all(part))
+    }
+
+    /// Passes on the bank and the text of each record with a label.
+    fn each(&self, label: Key, mut take: impl FnMut(&str, &str)) -> io::Result<()> {
+        let (file, mut next) = (self.file.get_ref(), self.heads[Self::bucket(label)]);
+        while let Some(at) = next.checked_sub(1) {
+            let mut head = [0; Self::HEAD_BYTES];
+            file.read_exact_at(&mut head, at)?;
+            let number = |at: usize| u64::from_le_bytes(std::array::from_fn(|byte| head[at + byte]));
+            next = number(0);
+            if head[24..] == label.bytes() {
+                let length = |at| usize::try_from(number(at)).map_err(io::Error::other);
+                let mut bytes = vec![0; length(8)? + length(16)?];
+                file.read_exact_at(&mut bytes, at + Self::HEAD_BYTES as u64)?;
+                let (bank, text) = bytes.split_at(length(8)?);
+                take(&String::from_utf8_lossy(bank), &String::from_utf8_lossy(text));
+            }
+        }
+        Ok(())
+    }
+}
+
+fn label_of_payment(key: Key, message_id: &str, end_to_end_id: &str, amount: i64) -> Key {
+    Key::of(&[&key.text(1), message_id, end_to_end_id, &amount.to_string()])
+}
+
+/// A return's key depends on its payment's. So it is found by each of the payment's references that it names.
+fn labels_of_return(ids: [&str; 2], amount: i64, references: [&str; 3]) -> Vec<Key> {
+    let label = |reference| Key::of(&[ids[0], ids[1], &amount.to_string(), reference]);
+    references.into_iter().filter(|it| is_given(it)).map(label).collect()
+}
+
+/// The labels of a transaction, and the bank that its labels leave open.
+fn labels_of<'a>(part: &Part<'_>, it: &Instruction<'a>) -> Option<(Vec<Key>, &'a str)> {
+    let (amount, date) = (it.amount?.minor_units, it.date?);
+    if part.kind() == MessageType::Pacs004 {
+        let references = [it.uetr, it.tx_id, it.end_to_end_id];
+        return Some((labels_of_return([part.id(), it.return_id], amount, references), it.debited_agent));
+    }
+    let mut payers = vec![it.debited_agent, it.addressed[0]];
+    payers.dedup();
+    let label = |debited_agent| {
+        let key = Key::of_payment(
+            part.kind(),
+            part.id(),
+            &Transaction { debited_agent, ..it.transaction.clone() },
+            date,
+        );
+        label_of_payment(key, part.id(), it.end_to_end_id, amount)
+    };
+    Some((payers.into_iter().map(label).collect(), it.credited_agent))
+}
+
+/// The journal's payloads, and the files beside them.
+pub(crate) struct Sources<'h> {
+    host: &'h dyn Host,
+    /// None: the user has named none.
+    files: Option<Vec<InputFile>>,
+    options: Options,
+    banks: Arc<Banks>,
+    currencies: Vec<CurrencySpec>,
+    scratch: PathBuf,
+    index: Option<Index>,
+}
+
+impl<'h> Sources<'h> {
+    /// Lists `paths` as an import does, without the folder `out`. `scratch` is a free name for a file.
+    pub(crate) fn new(
+        host: &'h dyn Host,
+        (paths, options): (&[PathBuf], Options),
+        (journal, accounts): (&v1::Journal, &[v1::Account]),
+        (out, scratch): (&Path, PathBuf),
+    ) -> Result<Self, Failure> {
+        let currency = |it: &v1::Currency| {
+            Some(CurrencySpec {
+                code: it.code.as_bytes().try_into().ok()?,
+                digits: it.digits().try_into().ok()?,
+            })
+        };
+        Ok(Self {
+            host,
+            files: (!paths.is_empty()).then(|| files::list(host, paths, Some(out))).transpose()?,
+            options,
+            banks: Arc::new(Banks::new(accounts, house_name(accounts))),
+            currencies: journal.currencies.iter().filter_map(currency).collect(),
+            scratch,
+            index: None,
+        })
+    }
+
+    /// Whether an import has made an entry.
+    pub(crate) fn is_imported(entry: &v1::Entry) -> bool {
+        Key::parse(&entry.key).is_some()
+    }
+
+    /// The element of an imported entry, if the journal has it.
+    pub(crate) fn element(entry: &v1::Entry) -> Option<&str> {
+        match Kept::of(transaction_xml(entry)) {
+            Kept::Element(text) if Self::is_imported(entry) && entry.references.is_some() => Some(text),
+            _ => None,
+        }
+    }
+
+    /// The type of the message that has brought a payment.
+    pub(crate) fn message_type(&self, payment: &v1::StoredEntry) -> MessageType {
+        let paid = Paid::of(payment.clone());
+        paid.and_then(|paid| paid.message_type(&self.banks)).unwrap_or(MessageType::Pacs008)
+    }
+
+    /// The details of an entry. Those of a row are missing only if they are withheld, or if there are files and none has the row.
+    pub(crate) fn details<'a>(&mut self, entry: &'a v1::Entry) -> Result<Details<'a>, Failure> {
+        let (Some((key, _)), Some(ids)) = (Key::parse(&entry.key), &entry.references) else {
+            return Ok(Details::Foreign);
+        };
+        let is_row = ids.message_id.is_empty();
+        let (kind, hash) = match Kept::of(transaction_xml(entry)) {
+            Kept::Element(text) => return Ok(Details::Element(text.into(), None)),
+            Kept::Columns(text) => return Ok(Details::Columns(text.into())),
+            Kept::Nothing if !is_row => return Ok(Details::Element("".into(), None)),
+            Kept::Nothing if self.files.is_none() => return Ok(Details::Columns("".into())),
+            Kept::Nothing => (None, None),
+            Kept::Withheld { kind, hash } => (kind, hash),
+        };
+        let found = self.find(entry, (key, ids), hash);
+        Ok(match found.map_err(|error| Failure::failed(format!("{}: {error}", self.scratch.display())))? {
+            Some(text) if is_row => Details::Columns(text.into()),
+            Some(text) => Details::Element(text.into(), kind),
+            None => Details::Missing,
+        })
+    }
+
+    fn find(
+        &mut self,
+        entry: &v1::Entry,
+        (key, ids): (Key, &v1::References),
+        hash: Option<Hash>,
+    ) -> io::Result<Option<String>> {
+        if let (Some(files), None) = (&self.files, &self.index) {
+            self.index = Some(self.read(files)?);
+        }
+        let (Some(index), [debit, credit]) = (&self.index, &entry.postings[..]) else { return Ok(None) };
+        let (labels, account) = if entry.link.is_some() {
+            let references = [&ids.uetr, &ids.transaction_id, &ids.end_to_end_id].map(String::as_str);
+            (
+                labels_of_return([&ids.message_id, &ids.instruction_id], debit.amount, references),
+                &debit.account,
+            )
+        } else {
+            (vec![label_of_payment(key, &ids.message_id, &ids.end_to_end_id, debit.amount)], &credit.account)
+        };
+        let (mut found, mut is_open) = (None::<String>, false);
+        for label in labels {
+            index.each(label, |bank, text| {
+                let is_ours = || bank.is_empty() || self.banks.owns(bank, account);
+                if hash.map_or_else(is_ours, |hash| hash == sha256(text.as_bytes())) {
+                    is_open |= found.get_or_insert_with(|| text.to_owned()) != text;
+                }
+            })?;
+        }
+        Ok(found.filter(|_| !is_open))
+    }
+
+    fn read(&self, files: &[InputFile]) -> io::Result<Index> {
+        let rules =
+            Rules { banks: Arc::clone(&self.banks), payload: Some(Payload::Full), ..Rules::default() };
+        let (mut reader, mut index) =
+            (Reader::new(self.host, self.options.clone(), rules), Index::new(&self.scratch)?);
+        reader.currencies.clone_from(&self.currencies);
+        for file in files {
+            let parts = reader.read(file).unwrap_or_else(|unreadable| {
+                self.host.warn(&format!("{} is passed over: {}", file.shown(), unreadable.reason.sentence));
+                Vec::new()
+            });
+            for part in parts.iter().filter(|part| part.kind().moves_money()) {
+                for it in part.transactions().filter(|it| it.fault.is_none()) {
+                    let Some((labels, bank)) = labels_of(part, &it) else { continue };
+                    labels.into_iter().try_for_each(|label| index.insert(label, bank, it.xml))?;
+                }
+            }
+        }
+        index.file.flush()?;
+        Ok(index)
+    }
+}

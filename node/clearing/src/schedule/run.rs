@@ -1,0 +1,143 @@
+//! Ends the sessions and business dates whose time has come.
+//!
+//! Invariants: each entry names the session or the date that has to be open, and the journal is read again after it, so any number of runs
+//! may overlap or be killed.
+
+use tercet_calendar::Calendar;
+use tercet_proto::client::ClientError;
+use tercet_proto::reason::Reason;
+use tercet_proto::v1;
+
+use super::{Progress, Step, closing, end_key};
+use crate::context::Journals;
+use crate::ends::{close_entry, cutoff_entry};
+use crate::failure::{Failure, FailureKind};
+use crate::once::{append, append_named, is_key_used, is_refused_as};
+
+/// What has become of a step.
+#[derive(Debug, Clone, Copy)]
+pub enum State<'a> {
+    Done(&'a v1::Receipt),
+    /// A dry run would take it.
+    Due,
+    /// Its time has not come.
+    Next,
+}
+
+/// Is told of the step that follows a journal's progress.
+pub type Tell<'a> = dyn Fn(&str, Progress, State<'_>) -> Result<(), Failure> + Sync + 'a;
+
+/// One run of a calendar. Times are seconds since 1970.
+pub struct Run<'a> {
+    pub client: &'a dyn Journals,
+    pub calendar: &'a Calendar,
+    pub now: i64,
+    /// Steps are taken if they are due by this time.
+    pub until: i64,
+    pub dry_run: bool,
+    pub tell: &'a Tell<'a>,
+}
+
+impl Run<'_> {
+    /// Takes the steps that are due in all journals of the calendar. A journal's failure does not hold up the others.
+    pub async fn all(self) -> Result<(), Failure> {
+        let (mut failures, mut has_appended) = (Vec::new(), false);
+        for journal in self.calendar.journals() {
+            let failure = self.follow(journal, &mut has_appended).await.err();
+            failures.extend(failure.map(|failure| failure.while_doing(format!("journal {journal}"))));
+        }
+        let message = failures.iter().map(|failure| &*failure.message).collect::<Vec<_>>().join("\n");
+        let Some(first) = failures.into_iter().min_by_key(|failure| failure.kind != FailureKind::Unknown)
+        else {
+            return Ok(());
+        };
+        let kind =
+            if has_appended && first.kind != FailureKind::Unknown { FailureKind::InPart } else { first.kind };
+        Err(Failure { kind, message, ..first })
+    }
+
+    /// Takes the steps of a journal that are due.
+    async fn follow(&self, journal: &str, has_appended: &mut bool) -> Result<(), Failure> {
+        let (mut progress, mut session) = Progress::read(self.client, journal, self.calendar).await?;
+        loop {
+            self.ensure_known(progress)?;
+            let (step, due) = progress.next(self.calendar);
+            if due > self.until {
+                return (self.tell)(journal, progress, State::Next);
+            } else if step == Step::Cut(None) {
+                return Err(Failure::input(format!(
+                    "the calendar has run out: it is for {}, and names no business day after {}. That date stays open until you add one",
+                    self.calendar.validity(),
+                    progress.date
+                )));
+            } else if self.dry_run {
+                (self.tell)(journal, progress, State::Due)?;
+                progress = progress.after(step);
+                continue;
+            }
+            let taken = self.take(journal, progress, step, session).await;
+            if let Ok(receipt) = &taken {
+                *has_appended |= !receipt.replayed;
+                (self.tell)(journal, progress, State::Done(receipt))?;
+            }
+            let (read, open) = Progress::read(self.client, journal, self.calendar).await?;
+            let is_overtaken = |error: &ClientError| {
+                let reasons = [Reason::SessionClosed, Reason::CutoffConflict, Reason::KeyConflict];
+                (read > progress || open != session) && reasons.iter().any(|it| is_refused_as(error, *it))
+            };
+            progress = match taken {
+                Ok(_) => read.max(progress.after(step)),
+                Err(error) if is_overtaken(&error) => read.max(progress),
+                Err(error) => return Err(error.into()),
+            };
+            session = open;
+        }
+    }
+
+    fn ensure_known(&self, Progress { date, .. }: Progress) -> Result<(), Failure> {
+        if let Some(open) = self.calendar.date_overtaken_by(date, self.now.max(self.until)) {
+            let why = format!(
+                "its business date is {date}, and by the calendar it is {open}: was a cut-off mistyped?"
+            );
+            Err(Failure::new(FailureKind::Refused, why))
+        } else if self.calendar.covers(date) {
+            Ok(())
+        } else {
+            let validity = self.calendar.validity();
+            Err(Failure::input(format!(
+                "its business date is {date}, and the calendar is only for {validity}"
+            )))
+        }
+    }
+
+    async fn take(
+        &self,
+        journal: &str,
+        from: Progress,
+        step: Step,
+        session: u32,
+    ) -> Result<v1::Receipt, ClientError> {
+        let (date, send) = (from.date.to_string(), |entry| append(self.client, journal, entry));
+        let time = match step {
+            Step::Cut(next) => {
+                return append_named(
+                    self.client,
+                    cutoff_entry(&date, &next.unwrap_or(from.date).to_string()),
+                    send,
+                )
+                .await;
+            }
+            Step::Close(time) => time,
+        };
+        let (entry, key) = (close_entry(session, &date), end_key(from.date, time));
+        match send(v1::Entry { key: key.clone(), ..entry.clone() }).await {
+            // Any writer can have used the key for something else.
+            Err(error)
+                if is_key_used(&error) && matches!(closing(self.client, journal, &key).await, Ok(None)) =>
+            {
+                append_named(self.client, entry, send).await
+            }
+            answer => answer,
+        }
+    }
+}

@@ -1,0 +1,47 @@
+//! Net settlement of a closed session, the cover of a default, and corrections.
+//!
+//! | files | purpose |
+//! |---|---|
+//! | `plan`, `waterfall` | entries and transfers from positions; who covers and who is repaid (pure) |
+//! | `books`, `record`, `sources` | read positions and accounts; terms and steps; collateral, funds and shares |
+//! | `risks`, `doubts`, `restored` | what needs `--anyway`, what is implausible, and what a restore has left open |
+//! | `instructions`, `sent`, `notices` | write pacs.009, read it back, and write camt.054 |
+//! | `prepare`, `finalise`, `stages` | the two stages |
+//! | `cover`, `repay`, `step`, `claims` | a default, and its entries |
+//! | `correct` | a wrong reference, and a premature FINAL |
+//! | `order` | what a step is told, and what it returns |
+
+mod books;
+mod claims;
+mod correct;
+mod cover;
+mod doubts;
+mod finalise;
+mod instructions;
+mod notices;
+mod order;
+mod plan;
+mod prepare;
+mod record;
+mod repay;
+mod restored;
+mod risks;
+mod sent;
+mod sources;
+mod stages;
+mod step;
+#[cfg(test)]
+mod tests;
+mod waterfall;
+
+pub use self::correct::{Corrected, correct};
+pub use self::cover::{Cancelled, CoverOrder, Covered, cover, largest_debtors};
+pub use self::finalise::finalise;
+pub use self::order::{Done, Order};
+pub use self::plan::Nets;
+pub use self::prepare::prepare;
+pub use self::repay::{Repaid, RepayOrder, repay};
+pub use self::restored::AfterRestore;
+pub use self::sources::{Debtor, LargestDebtors};
+pub use self::stages::Reached;
+pub use self::waterfall::{Part, Shortfall, Tier};

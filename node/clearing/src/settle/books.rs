@@ -1,0 +1,392 @@
+//! Reads what a settlement needs to know of a journal.
+//!
+//! Invariant: the nets of a participant's accounts add up to its position, as the cluster states it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures::{StreamExt, TryStreamExt};
+use tercet_ledger::level;
+use tercet_proto::canonical::{Hash, sha256};
+use tercet_proto::client::ClientError;
+use tercet_proto::reason::Reason;
+use tercet_proto::refusal::Refusal;
+use tercet_proto::text::quote;
+use tercet_proto::v1;
+use tercet_proto::v1::account_rule::{Role, Status};
+use tercet_proto::v1::entry::{Body, Kind};
+use tercet_proto::v1::get_entry_request::By;
+use tercet_proto::v1::settlement::Stage;
+
+use super::order::Order;
+use super::plan::{MAX_ENTRIES, MAX_PARTS, Nets, Subject, count_parts, credit_of};
+use crate::amounts::{digits_of, minor_units};
+use crate::context::{Context, Host, Journals};
+use crate::failure::{Failure, FailureKind};
+use crate::house::{DEFAULT_HOUSE, house_name};
+use crate::once::{self, ensure_no_old_node};
+use tercet_proto::money::format_amount;
+
+/// A session is read backwards, so many entries at a time.
+const READ_STEP: u64 = 10_000;
+/// So many sessions are asked for at a time.
+const SESSIONS_AT_ONCE: usize = 32;
+
+/// A journal and one of its closed sessions.
+pub(super) struct Books<'a> {
+    pub(super) client: &'a dyn Journals,
+    pub(super) host: &'a dyn Host,
+    pub(super) journal: v1::Journal,
+    pub(super) session: v1::Session,
+    creation_hash: Hash,
+    positions: Vec<v1::Position>,
+    /// The POSITION accounts by name, each with its participant.
+    pub(super) banks: BTreeMap<String, v1::Account>,
+    /// The SETTLEMENT accounts, in the order in which they were declared.
+    pub(super) houses: Vec<v1::Account>,
+    /// The INTERNAL accounts by name.
+    pub(super) internal: BTreeMap<String, v1::Account>,
+    /// The last entry that a restore has kept. None: the journal was never restored.
+    pub(super) restored_seq: Option<u64>,
+}
+
+pub(super) fn refused(reason: Reason, why: String) -> Failure {
+    Failure::refused(Refusal::new(reason, "", why))
+}
+
+pub(super) fn name_of(account: &v1::Account) -> &str {
+    account.rule.as_ref().map_or("", |rule| &rule.account)
+}
+
+pub(super) fn participant_of(account: &v1::Account) -> &str {
+    account.rule.as_ref().map_or("", |rule| &rule.participant)
+}
+
+pub(super) fn balance_of<'a>(account: &'a v1::Account, currency: &str) -> Option<&'a v1::Balance> {
+    account.balances.iter().find(|balance| balance.currency == currency)
+}
+
+/// Whether an account's status refuses debits, although it is not closed.
+pub(super) fn is_stopped(account: &v1::Account) -> bool {
+    account.rule.as_ref().is_some_and(|rule| matches!(rule.status(), Status::Frozen | Status::NoDebit))
+}
+
+/// How far a session is in a currency, if it has reached a stage.
+pub(super) fn settlement_in<'a>(
+    session: &'a v1::Session,
+    currency: &str,
+) -> Option<&'a v1::SessionSettlement> {
+    session.settlements.iter().find(|settlement| settlement.currency == currency)
+}
+
+pub(super) fn stage_in(session: &v1::Session, currency: &str) -> Stage {
+    settlement_in(session, currency).map_or(Stage::Unspecified, v1::SessionSettlement::stage)
+}
+
+pub(super) fn by_participant(positions: &[v1::Position], currency: &str) -> Result<Nets, Failure> {
+    let mut nets = Nets::new();
+    for row in positions.iter().filter(|row| row.currency == currency && !row.participant.is_empty()) {
+        nets.insert(row.participant.clone(), minor_units(&row.position)?);
+    }
+    nets.retain(|_, net| *net != 0);
+    Ok(nets)
+}
+
+impl<'a> Books<'a> {
+    /// Refuses a session that is open.
+    pub(super) async fn load(context: Context<'a>, order: &Order) -> Result<Self, Failure> {
+        let (Context { journals: client, host }, journal, number) = (context, &order.journal, order.session);
+        ensure_no_old_node(client, "").await?;
+        // The positions are asked for once the session is known to be closed, so all their pages agree.
+        let session = client.session(journal, number).await?;
+        if !session.closed {
+            let why = format!(
+                "session {number} is open: run `tercet session close {number} --journal {journal}` first"
+            );
+            return Err(refused(Reason::SessionOpen, why));
+        }
+        let v1::GetPositionsResponse { session, positions, restored_seq, .. } =
+            client.positions(journal, number).await?;
+        let session = session.unwrap_or_default();
+        let (mut banks, mut houses, mut internal) = (BTreeMap::new(), Vec::new(), BTreeMap::new());
+        for account in client.accounts(journal).await? {
+            match account.rule.as_ref().map(v1::AccountRule::role) {
+                Some(Role::Position) => drop(banks.insert(name_of(&account).to_owned(), account)),
+                Some(Role::Settlement) => houses.push(account),
+                Some(Role::Internal) => drop(internal.insert(name_of(&account).to_owned(), account)),
+                _ => {}
+            }
+        }
+        houses.sort_by_key(|account| account.declared_seq);
+        let journal = client.get_journal(journal).await?;
+        let creation_hash = sha256(&journal.creation_record);
+        Ok(Self {
+            client,
+            host,
+            journal,
+            session,
+            creation_hash,
+            positions,
+            banks,
+            houses,
+            internal,
+            restored_seq,
+        })
+    }
+
+    pub(super) fn context(&self) -> Context<'a> {
+        Context { journals: self.client, host: self.host }
+    }
+
+    /// All sessions of the journal, by number.
+    pub(super) async fn sessions(&self) -> Result<Vec<v1::Session>, Failure> {
+        let (client, journal) = (self.client, self.journal.name.as_str());
+        // A late session has the number after the open one.
+        let last = client.session(journal, 0).await?.number.saturating_add(1);
+        let ask = |number| async move {
+            match client.session(journal, number).await {
+                Err(ClientError::Refused(refusal)) if refusal.reason == Reason::SessionNotFound => Ok(None),
+                answer => answer.map(Some),
+            }
+        };
+        let found: Vec<_> =
+            futures::stream::iter((1..=last).map(ask)).buffered(SESSIONS_AT_ONCE).try_collect().await?;
+        Ok(found.into_iter().flatten().collect())
+    }
+
+    /// Whether the cluster can no longer go back to a version that would not understand terms and steps.
+    pub(super) async fn has_level(&self) -> Result<bool, Failure> {
+        Ok(self.client.topology().await?.level >= u32::from(level::CORRECTIONS))
+    }
+
+    /// Refuses `what` without [`Books::has_level`].
+    pub(super) async fn ensure_level(&self, what: &str) -> Result<(), Failure> {
+        let why = format!(
+            "{what} needs level {}: upgrade every node, then run `tercet level raise`",
+            level::CORRECTIONS
+        );
+        if self.has_level().await? { Ok(()) } else { Err(refused(Reason::LevelRefused, why)) }
+    }
+
+    /// An amount with its currency, for people.
+    pub(super) fn money(&self, minor: impl Into<i128>, currency: &str) -> String {
+        format!("{} {currency}", format_amount(minor.into(), digits_of(&self.journal, currency)))
+    }
+
+    /// The POSITION accounts of a participant.
+    pub(super) fn accounts_of<'b>(&'b self, participant: &'b str) -> impl Iterator<Item = &'b v1::Account> {
+        self.banks.values().filter(move |account| participant_of(account) == participant)
+    }
+
+    /// The participants with an account that is frozen, or takes no debits.
+    pub(super) fn stopped(&self) -> BTreeSet<&str> {
+        self.banks.values().filter(|account| is_stopped(account)).map(participant_of).collect()
+    }
+
+    /// The one currency that a command is about.
+    pub(super) fn currency(&self, asked: Option<&String>) -> Result<String, Failure> {
+        match self.currencies(asked.map_or(&[], std::slice::from_ref))?.as_slice() {
+            [only] => Ok(only.clone()),
+            all => Err(Failure::input(format!(
+                "session {} has {}: choose with --currency",
+                self.session.number,
+                all.join(", ")
+            ))),
+        }
+    }
+
+    pub(super) fn subject<'b>(&'b self, currency: &'b str) -> Subject<'b> {
+        let (session, date) = (self.session.number, &self.session.business_date);
+        Subject { creation_hash: &self.creation_hash, session, date, currency }
+    }
+
+    /// Those that are `asked` for; else those in which participants have paid or a stage is reached; else all of the journal.
+    pub(super) fn currencies(&self, asked: &[String]) -> Result<Vec<String>, Failure> {
+        let known: BTreeSet<&String> =
+            self.journal.currencies.iter().map(|currency| &currency.code).collect();
+        if let Some(unknown) = asked.iter().find(|code| !known.contains(code)) {
+            let why = format!("{} is not a currency of journal {}", quote(unknown), self.journal.name);
+            return Err(refused(Reason::CurrencyUnknown, why));
+        }
+        let has_moved =
+            |row: &&v1::Position| !row.participant.is_empty() && (row.debits != "0" || row.credits != "0");
+        let moved = self.positions.iter().filter(has_moved).map(|row| &row.currency);
+        let own =
+            moved.chain(self.session.settlements.iter().map(|settlement| &settlement.currency)).collect();
+        let chosen =
+            [asked.iter().collect(), own, known].into_iter().find(|codes: &BTreeSet<_>| !codes.is_empty());
+        Ok(chosen.into_iter().flatten().cloned().collect())
+    }
+
+    pub(super) fn by_participant(&self, currency: &str) -> Result<Nets, Failure> {
+        by_participant(&self.positions, currency)
+    }
+
+    /// The name of the clearing house in messages.
+    pub(super) fn house(&self) -> &str {
+        house_name(&self.houses)
+    }
+
+    /// What FINAL has to cancel, by account. Refuses what it could not book, so that no instruction goes out for that.
+    pub(super) async fn to_cancel(&self, currency: &str) -> Result<Nets, Failure> {
+        let nets = self.by_account(&self.session, &self.positions, currency).await?;
+        if self.houses.is_empty() && !nets.is_empty() {
+            let name = &self.journal.name;
+            let why = format!(
+                "journal {name} has no SETTLEMENT account: declare one, for example with \
+                 `tercet account declare SETTLEMENT --journal {name} --role settlement --participant {DEFAULT_HOUSE}`"
+            );
+            return Err(refused(Reason::AccountUnknown, why));
+        }
+        if count_parts(&nets) > MAX_PARTS
+            || self.subject(currency).final_entries(&nets, "", ("", 0)).len() > MAX_ENTRIES
+        {
+            let why = format!(
+                "the positions in {currency} need more than the {MAX_PARTS} postings or {MAX_ENTRIES} entries of one settlement"
+            );
+            return Err(Failure::new(FailureKind::Refused, why));
+        }
+        Ok(nets)
+    }
+
+    /// The nets of a closed session by account. Its entries are read only if a participant in it has several accounts.
+    pub(super) async fn by_account(
+        &self,
+        session: &v1::Session,
+        positions: &[v1::Position],
+        currency: &str,
+    ) -> Result<Nets, Failure> {
+        let has_postings = |balance: &v1::Balance| balance.currency == currency;
+        let mut used: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+        for (name, account) in
+            self.banks.iter().filter(|(_, account)| account.balances.iter().any(has_postings))
+        {
+            used.entry(participant_of(account)).or_default().push(name);
+        }
+        let accounts_of = |participant: &str| used.get(participant).map_or(&[][..], Vec::as_slice);
+        let stated = by_participant(positions, currency)?;
+        let mut rows = positions.iter().filter(|row| row.currency == currency);
+        let nets: Nets = if rows.any(|row| accounts_of(&row.participant).len() > 1) {
+            self.sum_entries(session, currency).await?
+        } else {
+            let of_account = |(participant, net): (&String, &i128)| {
+                Some(((*accounts_of(participant).first()?).to_owned(), *net))
+            };
+            stated.iter().filter_map(of_account).collect()
+        };
+        let mut summed = Nets::new();
+        for (account, net) in &nets {
+            *summed.entry(self.banks.get(account).map_or("", participant_of).to_owned()).or_default() += net;
+        }
+        summed.retain(|_, net| *net != 0);
+        if summed != stated {
+            let why = format!(
+                "the entries of session {} do not add up to its positions in {currency}",
+                session.number
+            );
+            return Err(Failure::new(FailureKind::Verification, why));
+        }
+        Ok(nets)
+    }
+
+    async fn sum_entries(&self, session: &v1::Session, currency: &str) -> Result<Nets, Failure> {
+        let (mut to_seq, mut seen, mut nets) = (self.seq_behind(session).await?, 0, Nets::new());
+        while to_seq > 0 && seen < session.entries {
+            let from_seq = to_seq.saturating_sub(READ_STEP) + 1;
+            let request = v1::ReadRequest {
+                journal: self.journal.name.clone(),
+                from_seq,
+                to_seq,
+                ..Default::default()
+            };
+            let mut entries = self.client.read(request);
+            while let Some(stored) = entries.try_next().await? {
+                let Some(entry) = stored.entry.filter(|_| stored.session == session.number) else { continue };
+                seen += 1;
+                let counts = stored.refused.is_none()
+                    && entry.kind().moves_balances()
+                    && entry.kind() != Kind::Settlement;
+                for posting in entry.postings {
+                    if counts && posting.currency == currency && self.banks.contains_key(&posting.account) {
+                        let credit = credit_of(&posting);
+                        *nets.entry(posting.account).or_default() += credit;
+                    }
+                }
+            }
+            to_seq = from_seq - 1;
+        }
+        nets.retain(|_, net| *net != 0);
+        Ok(nets)
+    }
+
+    /// A seq at or behind a closed session's last entry, by at most two business dates.
+    async fn seq_behind(&self, session: &v1::Session) -> Result<u64, Failure> {
+        let name = &self.journal.name;
+        // A late session runs beside the next date, whose first session has the number before it.
+        let date = match session.round {
+            0 => self.client.session(name, session.number - 1).await?.business_date,
+            _ => session.business_date.clone(),
+        };
+        // An entry of a later date lies behind this date's cut-off.
+        let head = self.client.get_journal(name).await?.head;
+        let (mut low, mut high) = (0, head.map_or(0, |head| head.seq));
+        while high - low > 1 {
+            let middle = low + (high - low) / 2;
+            if once::get(self.client, name, By::Seq(middle)).await?.accounting_date > date {
+                high = middle;
+            } else {
+                low = middle;
+            }
+        }
+        Ok(high)
+    }
+
+    /// The entries of a stage with postings, from its first on. They are of one request, which has only other settlements between them.
+    pub(super) async fn entries_of(
+        &self,
+        currency: &str,
+        stage: Stage,
+        from_seq: u64,
+    ) -> Result<Vec<v1::StoredEntry>, Failure> {
+        let journal = self.journal.name.clone();
+        let mut entries = self.client.read(v1::ReadRequest { journal, from_seq, ..Default::default() });
+        let mut found = Vec::new();
+        while let Some(stored) = entries.try_next().await? {
+            let Some(Body::Settlement(body)) = stored.entry.as_ref().and_then(|entry| entry.body.as_ref())
+            else {
+                break;
+            };
+            let is_own = (body.session, body.currency.as_str()) == (self.session.number, currency);
+            match body.stage() {
+                own if is_own && own == stage => found.push(stored),
+                Stage::Final | Stage::Retracted if is_own => break,
+                _ => {}
+            }
+        }
+        Ok(found)
+    }
+}
+
+#[cfg(test)]
+impl Books<'static> {
+    /// Session 2 of journal `j`, a day later, without accounts. Its client is never called.
+    pub(super) fn example(positions: Vec<v1::Position>) -> Self {
+        let client =
+            tercet_proto::client::Client::connect(vec!["unused.invalid:1".into()], Default::default())
+                .unwrap();
+        let currencies =
+            ["CNY", "USD"].map(|code| v1::Currency { code: code.into(), digits: Some(2) }).into();
+        let (name, business_date) = ("j".into(), "2026-01-06".into());
+        Self {
+            client: Box::leak(Box::new(client)),
+            host: &crate::context::Quiet,
+            journal: v1::Journal { name, business_date, currencies, ..Default::default() },
+            session: super::tests::session(2, &[]),
+            creation_hash: [7; 32],
+            positions,
+            banks: BTreeMap::new(),
+            houses: Vec::new(),
+            internal: BTreeMap::new(),
+            restored_seq: None,
+        }
+    }
+}

@@ -1,0 +1,303 @@
+//! The pacs.009 messages of a session in a currency, from its positions and its record, and how they reach a folder.
+//!
+//! Invariants: their times are those of the entries, so a repetition writes the same bytes; no file with other instructions is replaced.
+
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+
+use tercet_base::durable::{self, Access};
+use tercet_iso20022::read::{load, read_xml};
+use tercet_iso20022::write::csv::{Cell, CsvWriter};
+use tercet_iso20022::write::pacs009::{self, Instructions, Transfer};
+use tercet_iso20022::write::xml::Heading;
+use tercet_proto::reason::Reason;
+
+use super::books::{Books, refused};
+use super::plan::{Leg, Nets, Which, difference};
+use super::record::{Record, Step};
+use super::waterfall::{Part, Shortfall};
+use crate::amounts::digits_of;
+use crate::failure::Failure;
+
+/// The receiver in the envelope of instructions.
+const CENTRAL_BANK: &str = "RTGS";
+
+/// Where files go, and in which form.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Out<'a> {
+    pub(super) folder: &'a Path,
+    pub(super) envelope: bool,
+}
+
+/// A pacs.009 with at least one transfer.
+#[derive(Debug, Clone)]
+pub(super) struct Instruction {
+    pub(super) which: Which,
+    pub(super) transfers: Vec<Transfer>,
+    /// Not known of a round that was sent before a restore.
+    date: String,
+    created_us: i64,
+    purpose: String,
+}
+
+/// What a folder is to hold under a name.
+#[derive(Debug)]
+pub(super) struct File {
+    pub(super) path: PathBuf,
+    bytes: Vec<u8>,
+}
+
+/// What a file's place holds.
+#[derive(Debug, PartialEq, Eq)]
+enum Found {
+    Nothing,
+    /// The same instructions, perhaps of another time. They stay.
+    Same,
+    /// The same message with or without an envelope.
+    OtherForm,
+}
+
+pub(super) fn prefix(books: &Books<'_>) -> String {
+    format!("{}-{}-", books.journal.name, books.session.number)
+}
+
+fn failed(path: &Path, error: &dyn std::fmt::Display) -> Failure {
+    Failure::failed(format!("{}: {error}", path.display()))
+}
+
+impl Out<'_> {
+    /// Fails before anything is appended if the folder cannot be made.
+    pub(super) fn make(&self) -> Result<(), Failure> {
+        durable::make_dirs(self.folder, Access::Ordinary).map_err(|error| failed(self.folder, &error))
+    }
+}
+
+/// What the parts move at the central bank, by participant.
+fn moved<'a>(parts: impl Iterator<Item = &'a Part>, sign: i128) -> Nets {
+    let mut nets = Nets::new();
+    for (agent, amount) in parts.filter_map(|part| Some((part.agent()?, part.amount))) {
+        *nets.entry(agent.to_owned()).or_default() += sign * i128::from(amount);
+    }
+    nets
+}
+
+/// All of a session in a currency, those that were sent before a restore included.
+pub(super) fn instructions(
+    books: &Books<'_>,
+    currency: &str,
+    record: &Record,
+) -> Result<Vec<Instruction>, Failure> {
+    let (subject, terms, mut all) = (books.subject(currency), &record.terms, Vec::new());
+    let session = format!("session {} of {}", subject.session, books.journal.name);
+    let mut add = |which, nets: &Nets, (date, created_us): (&str, i64), purpose: String| {
+        let transfers = subject.transfers(which, nets, books.house());
+        all.push(Instruction { which, transfers, date: date.to_owned(), created_us, purpose });
+    };
+    let prepared_us = terms.created_us.or(record.prepared.as_ref().map(|stored| stored.recorded_at_us));
+    let left = difference(&books.by_participant(currency)?, &terms.sent);
+    for (round, nets) in terms.sent.iter().chain([&left]).enumerate() {
+        let what = if round == 0 { "Net settlement" } else { "Difference to the earlier settlement" };
+        for leg in Leg::BOTH {
+            let when = (terms.value_date(&books.session), prepared_us.unwrap_or(0));
+            add(Which::Leg(round, leg), nets, when, format!("{what} of {session}"));
+        }
+    }
+    let time = |step: &Step| step.stored.recorded_at_us;
+    for (number, step, cover) in record.covers() {
+        let nets = moved(cover.shortfalls.iter().flat_map(|shortfall| &shortfall.parts), -1);
+        add(
+            Which::Cover(number),
+            &nets,
+            (&cover.value_date, time(step)),
+            format!("Cover of a default in {session}"),
+        );
+    }
+    for (number, step, repay) in record.repayments() {
+        let nets = moved(repay.parts.iter(), 1);
+        add(
+            Which::Repay(number),
+            &nets,
+            (&repay.value_date, time(step)),
+            format!("Repayment of a cover in {session}"),
+        );
+    }
+    all.retain(|one| !one.transfers.is_empty());
+    Ok(all)
+}
+
+/// The transfers in which a bank pays the clearing house.
+pub(super) fn pay_ins<'a>(
+    all: &'a [Instruction],
+    bank: &'a str,
+) -> impl Iterator<Item = (Which, &'a Transfer)> {
+    let paying = all.iter().filter(|one| matches!(one.which, Which::Leg(_, Leg::PayIn) | Which::Cover(_)));
+    paying
+        .flat_map(|one| one.transfers.iter().map(|transfer| (one.which, transfer)))
+        .filter(move |(_, one)| one.debtor == bank)
+}
+
+/// The transfers of defaulters that the central bank must no longer execute, each with what is paid of it.
+pub(super) fn to_cancel<'a>(
+    all: &'a [Instruction],
+    shortfalls: &'a [Shortfall],
+) -> Vec<(Which, &'a Transfer, u64)> {
+    let mut found = Vec::new();
+    for shortfall in shortfalls {
+        let mut left = shortfall.paid.unsigned_abs();
+        for (which, transfer) in pay_ins(all, &shortfall.bank) {
+            let paid = left.min(transfer.amount);
+            left -= paid;
+            found.extend((paid < transfer.amount).then_some((which, transfer, paid)));
+        }
+    }
+    found
+}
+
+impl File {
+    pub(super) fn of(
+        books: &Books<'_>,
+        currency: &str,
+        one: &Instruction,
+        out: Out<'_>,
+    ) -> Result<Self, Failure> {
+        let Instruction { which, transfers, date, created_us, purpose } = one;
+        let (id, digits) = (books.subject(currency).message_id(*which), digits_of(&books.journal, currency));
+        let heading = Heading {
+            id: &id,
+            created_us: *created_us,
+            from: books.house(),
+            to: CENTRAL_BANK,
+            envelope: out.envelope,
+        };
+        let path = out.folder.join(format!("{}{currency}-{}.pacs009.xml", prefix(books), which.label()));
+        let mut bytes = Vec::new();
+        pacs009::write(&mut bytes, &heading, &Instructions { date, currency, digits, purpose, transfers })
+            .map_err(|error| failed(&path, &error))?;
+        Ok(Self { path, bytes })
+    }
+
+    /// The table of what [`to_cancel`] has found for a cover.
+    pub(super) fn of_cancelled(
+        books: &Books<'_>,
+        (currency, cover): (&str, Which),
+        cancelled: &[(Which, &Transfer, u64)],
+        out: Out<'_>,
+    ) -> Result<Self, Failure> {
+        let path = out.folder.join(format!("{}{currency}-{}-cancel.csv", prefix(books), cover.label()));
+        let amount = |minor: u64| Cell::Amount(minor.into(), digits_of(&books.journal, currency));
+        let write = || {
+            let header = ["message_id", "instruction_id", "uetr", "debtor", "currency", "amount", "paid"];
+            let mut csv = CsvWriter::new(Vec::new(), &header)?;
+            for (which, one, paid) in cancelled {
+                let message = books.subject(currency).message_id(*which);
+                let texts = [message.as_str(), &one.id, &one.uetr, &one.debtor, currency].map(Cell::Text);
+                csv.row(&[&texts[..], &[amount(one.amount), amount(*paid)]].concat())?;
+            }
+            csv.finish()
+        };
+        let bytes = write().map_err(|error| failed(&path, &error))?;
+        Ok(Self { path, bytes })
+    }
+
+    fn found(&self) -> Result<Found, Failure> {
+        if self
+            .path
+            .symlink_metadata()
+            .is_err_and(|error| matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory))
+        {
+            return Ok(Found::Nothing);
+        }
+        let there = if self.path.is_file() {
+            load(&self.path).map_err(|error| failed(&self.path, &error))?
+        } else {
+            Vec::new()
+        };
+        compare(there, &self.bytes).ok_or_else(|| {
+            let why = "has other instructions, and is never replaced: if they were not sent, remove it";
+            refused(Reason::SettlementMismatch, format!("{} {why}", self.path.display()))
+        })
+    }
+
+    /// Refuses what [`File::write`] would refuse.
+    pub(super) fn check(&self) -> Result<(), Failure> {
+        self.found().map(drop)
+    }
+
+    pub(super) fn write(self) -> Result<PathBuf, Failure> {
+        let new = durable::NewFile::new(self.path.clone(), Access::Ordinary);
+        let written = match self.found()? {
+            Found::Nothing => match new.never_replacing().put(&self.bytes) {
+                // Another command was faster.
+                Err(error) if error.kind() == ErrorKind::AlreadyExists => Ok(self.check()?),
+                written => written,
+            },
+            Found::OtherForm => new.put(&self.bytes),
+            // The command that wrote it may have been killed before this.
+            Found::Same => self.path.parent().map_or(Ok(()), durable::sync_dir),
+        };
+        written.map_err(|error| failed(&self.path, &error))?;
+        Ok(self.path)
+    }
+}
+
+/// None: they instruct something else, or cannot be read.
+fn compare(there: Vec<u8>, new: &[u8]) -> Option<Found> {
+    if there == new {
+        return Some(Found::Same);
+    }
+    let read = |bytes| {
+        let [message] = <[_; 1]>::try_from(read_xml(bytes).ok()?).ok()?;
+        let mut facts = vec![message.id().to_owned(), message.fault.is_some().to_string()];
+        for one in message.transactions() {
+            let texts = [
+                one.instruction_id,
+                one.uetr,
+                one.date_text,
+                one.currency,
+                one.amount_text,
+                one.debited_agent,
+                one.credited_agent,
+            ];
+            facts.extend(texts.map(str::to_owned));
+        }
+        Some((facts, message.created().to_owned()))
+    };
+    let (there, new) = (read(there)?, read(new.to_vec())?);
+    (there.0 == new.0).then_some(if there.1 == new.1 { Found::OtherForm } else { Found::Same })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn message(amount: u64, date: &str, created_us: i64, envelope: bool) -> Vec<u8> {
+        let uetr = "6d353b2c-0df8-4806-8ea5-94506cdb2617".into();
+        let transfers =
+            &[Transfer { id: "T".into(), uetr, debtor: "A".into(), creditor: "H".into(), amount }];
+        let (heading, mut bytes) =
+            (Heading { id: "M", created_us, from: "H", to: CENTRAL_BANK, envelope }, Vec::new());
+        pacs009::write(
+            &mut bytes,
+            &heading,
+            &Instructions { date, currency: "CNY", digits: 2, purpose: "p", transfers },
+        )
+        .unwrap();
+        bytes
+    }
+
+    #[test]
+    fn only_the_same_message_in_another_form_replaces_a_file() {
+        let new = message(100, "2026-01-05", 0, false);
+        for (there, found) in [
+            (new.clone(), Some(Found::Same)),
+            (message(100, "2026-01-05", 1_000, true), Some(Found::Same)),
+            (message(100, "2026-01-05", 0, true), Some(Found::OtherForm)),
+            (message(101, "2026-01-05", 0, false), None),
+            (message(100, "2026-01-06", 0, false), None),
+            (new[..new.len() / 2].to_vec(), None),
+            (Vec::new(), None),
+        ] {
+            assert_eq!(compare(there, &new), found);
+        }
+    }
+}

@@ -1,0 +1,56 @@
+//! What every step of a settlement is told, and what it returns.
+
+use std::path::PathBuf;
+
+use tercet_proto::v1;
+
+use super::instructions::Out;
+use super::restored::AfterRestore;
+
+/// A step of one closed session.
+#[derive(Debug, Clone, Default)]
+pub struct Order {
+    pub journal: String,
+    pub session: u32,
+    /// Empty: those of the session. Only the two stages take several.
+    pub currencies: Vec<String>,
+    /// The folder for the instructions to the central bank.
+    pub instructions: Option<PathBuf>,
+    /// The folder for the notices to the banks.
+    pub notices: Option<PathBuf>,
+    /// Whether messages get a head.001.
+    pub envelope: bool,
+    /// The day on which the money moves.
+    pub value_date: Option<String>,
+    /// Whether the step goes on in spite of risks, and without the remote site.
+    pub anyway: bool,
+    /// Nothing is appended or written.
+    pub dry_run: bool,
+    pub after_restore: AfterRestore,
+}
+
+impl Order {
+    pub(super) fn instructions(&self) -> Option<Out<'_>> {
+        self.instructions.as_deref().map(|folder| Out { folder, envelope: self.envelope })
+    }
+
+    pub(super) fn notices(&self) -> Option<Out<'_>> {
+        self.notices.as_deref().map(|folder| Out { folder, envelope: self.envelope })
+    }
+}
+
+/// What a cover, a repayment or a correction has done.
+#[derive(Debug, Clone)]
+pub struct Done {
+    pub journal: v1::Journal,
+    pub currency: String,
+    /// The entry that records the step. 0: nothing is booked.
+    pub seq: u64,
+    /// Whether it was done before.
+    pub replayed: bool,
+    /// What is implausible about it.
+    pub doubts: Vec<String>,
+    /// The files that were written, or in a dry run would be.
+    pub instructions: Vec<PathBuf>,
+    pub notices: Vec<PathBuf>,
+}

@@ -1,0 +1,256 @@
+//! Appends PREPARED, and writes the instructions.
+//!
+//! Invariants: an instruction is written only after its PREPARED is placed, and by the terms of the session's first PREPARED; what was sent
+//! before is not instructed again.
+
+use std::collections::BTreeSet;
+
+use tercet_proto::reason::Reason;
+use tercet_proto::refusal::Refusal;
+use tercet_proto::v1;
+use tercet_proto::v1::settlement::Stage;
+
+use super::books::{Books, refused, stage_in};
+use super::claims::covered_debts;
+use super::doubts::{Findings, of_payouts, of_value_date, unsettled};
+use super::instructions::{File, Out, instructions};
+use super::order::Order;
+use super::plan::{Nets, Which, difference};
+use super::record::{Record, Terms};
+use super::risks::{accept, risks};
+use super::sent::Sent;
+use super::stages::{Reached, add_files, after, settled_already};
+use crate::context::Context;
+use crate::failure::{Failure, FailureKind};
+use crate::geo::{Reach, append_geo};
+
+/// The instructions that exist already.
+struct Earlier {
+    /// Those of `--sent`.
+    sent: Sent,
+    /// Those in the folder of `--out`.
+    there: Sent,
+}
+
+/// Brings a session to PREPARED, and writes its instructions.
+pub async fn prepare(context: Context<'_>, order: &Order) -> Result<Vec<Reached>, Failure> {
+    let books = Books::load(context, order).await?;
+    let sent = order.after_restore.files(&books)?;
+    let currencies = unsettled_currencies(&books, &order.currencies, &sent)?;
+    let earlier =
+        Earlier { sent, there: Sent::read_own(&books, order.instructions().map(|out| out.folder))? };
+    let sessions = books.sessions().await?;
+    let others = unsettled(&books, &sessions).await?;
+
+    let (mut planned, mut all_risks) = (Vec::new(), Vec::new());
+    for currency in currencies {
+        let (nets, mut found) = (books.to_cancel(&currency).await?, Findings::default());
+        let mut record = Record::load(&books, &currency).await?;
+        let is_new = record.prepared.is_none();
+        if is_new {
+            record = Record::planned(terms_of(&books, &currency, order, &earlier).await?);
+            found.risks = risks(&books, &sessions, &currency, &nets).await?;
+        }
+        ensure_agreed(&books, (&currency, &record), order, &earlier)?;
+        files(&books, &currency, &record, order.instructions())?.iter().try_for_each(File::check)?;
+        let (left, date) = (left_of(&books, &currency, &record)?, record.terms.value_date(&books.session));
+        if !left.is_empty() {
+            of_value_date(&books, date, is_new && order.value_date.is_some(), &mut found);
+        }
+        let mut payees = left.iter().filter(|(_, net)| **net > 0).map(|(bank, _)| bank.as_str());
+        of_payouts(&books, &others, (payees.clone(), date), &mut found)?;
+        // The session may have been prepared without files, before the bank defaulted.
+        let may_be_unsent = order.instructions().is_some() && earlier.there.legs(&currency).next().is_none();
+        let pays_defaulter = payees
+            .try_fold(false, |any, bank| covered_debts(&books, bank).map(|debts| any || !debts.is_empty()))?;
+        if !(is_new || may_be_unsent && pays_defaulter) {
+            // These instructions are out, whatever speaks against them now.
+            found.doubts.append(&mut found.risks);
+        }
+        found.doubts.iter().for_each(|doubt| books.host.warn(doubt));
+        all_risks.extend(found.risks.clone());
+        planned.push((currency, record, [found.doubts, found.risks].concat()));
+    }
+    accept(books.host, &all_risks, order.anyway)?;
+    if !order.dry_run {
+        order.instructions().as_ref().map_or(Ok(()), Out::make)?;
+        order.after_restore.record(&books).await?;
+    }
+
+    let mut done = Vec::new();
+    for (currency, mut record, doubts) in planned {
+        let replayed = record.prepared.is_some();
+        if !order.dry_run {
+            record = place(&books, &currency, record, order.anyway)
+                .await
+                .map_err(|failure| after(&done, failure))?;
+        }
+        if replayed {
+            books.host.warn(&format!(
+                "session {} was prepared in {currency} before, so the money may have moved: ask the central bank before you \
+                 send the instructions again",
+                order.session
+            ));
+        }
+        let write = |file: File| if order.dry_run { Ok(file.path) } else { file.write() };
+        let written = files(&books, &currency, &record, order.instructions())
+            .and_then(|all| all.into_iter().map(write).collect());
+        done.push(Reached {
+            seq: record.prepared.as_ref().map_or(0, |stored| stored.seq),
+            replayed,
+            positions: books.by_participant(&currency)?,
+            files: Vec::new(),
+            value_date: record.terms.value_date(&books.session).to_owned(),
+            difference: Some(left_of(&books, &currency, &record)?).filter(|_| !record.terms.sent.is_empty()),
+            doubts,
+            currency,
+        });
+        add_files(&mut done, written)?;
+    }
+    Ok(done)
+}
+
+/// Refuses a session that is settled in all of them.
+fn unsettled_currencies(
+    books: &Books<'_>,
+    asked: &[String],
+    sent: &Sent,
+) -> Result<BTreeSet<String>, Failure> {
+    let mut currencies = BTreeSet::from_iter(books.currencies(asked)?);
+    // The restore may have lost every payment in a currency.
+    let instructed: Vec<String> = sent.currencies().cloned().collect();
+    if asked.is_empty() && !instructed.is_empty() {
+        currencies.extend(books.currencies(&instructed)?);
+    }
+    let is_settled =
+        |one: &&v1::SessionSettlement| one.stage() == Stage::Final && currencies.contains(&one.currency);
+    let settled = books.session.settlements.iter().filter(is_settled);
+    let settled: Vec<Refusal> = settled.map(|one| settled_already(books.session.number, one)).collect();
+    currencies.retain(|currency| stage_in(&books.session, currency) != Stage::Final);
+    if let (Some(first), true) = (settled.first(), currencies.is_empty()) {
+        return Err(Failure::refused(first.clone()));
+    }
+    settled.iter().for_each(|refusal| books.host.warn(&refusal.message));
+    Ok(currencies)
+}
+
+fn left_of(books: &Books<'_>, currency: &str, record: &Record) -> Result<Nets, Failure> {
+    Ok(difference(&books.by_participant(currency)?, &record.terms.sent))
+}
+
+/// The files of the last round.
+fn files(
+    books: &Books<'_>,
+    currency: &str,
+    record: &Record,
+    out: Option<Out<'_>>,
+) -> Result<Vec<File>, Failure> {
+    let Some(out) = out else { return Ok(Vec::new()) };
+    let all = instructions(books, currency, record)?;
+    let own = all
+        .iter()
+        .filter(|one| matches!(one.which, Which::Leg(round, _) if round == record.terms.sent.len()));
+    own.map(|one| File::of(books, currency, one, out)).collect()
+}
+
+/// The terms of a session that is not prepared. Instructions that exist for it are from before a takeover or a restore.
+async fn terms_of(
+    books: &Books<'_>,
+    currency: &str,
+    order: &Order,
+    earlier: &Earlier,
+) -> Result<Terms, Failure> {
+    let mut terms = Terms { sent: earlier.sent.rounds(books, currency)?, ..Terms::default() };
+    let is_done = difference(&books.by_participant(currency)?, &terms.sent).is_empty();
+    let of_last_round = |which: &Which| matches!(which, Which::Leg(round, _) if *round == terms.sent.len());
+    // `ensure_agreed` sees to it that they are the same as those to be written.
+    let there = earlier.there.legs(currency).find(|(which, _)| of_last_round(which)).map(|(_, read)| read);
+    if there.is_none() {
+        order.after_restore.ensure_given(books).await?;
+    }
+    let model =
+        there.or_else(|| earlier.sent.legs(currency).last().map(|(_, read)| read).filter(|_| is_done));
+    let date = order.value_date.clone().or_else(|| model?.date.clone());
+    terms.value_date = date.filter(|date| *date != books.session.business_date);
+    terms.created_us = there.and_then(|read| read.created_us);
+    if terms.value_date.is_some() {
+        books.ensure_level("a value date other than the session's").await?;
+    }
+    if !terms.sent.is_empty() {
+        books.ensure_level("--sent").await?;
+    }
+    // Without their time, the same transfers still come out under the same ids.
+    if terms.created_us.is_some() && !books.has_level().await? {
+        terms.created_us = None;
+    }
+    Ok(terms)
+}
+
+/// Refuses a value date or earlier instructions that contradict the record. Those files are the only proof of what the central bank was told.
+fn ensure_agreed(
+    books: &Books<'_>,
+    (currency, record): (&str, &Record),
+    order: &Order,
+    earlier: &Earlier,
+) -> Result<(), Failure> {
+    let (session, date) = (books.session.number, record.terms.value_date(&books.session));
+    if order.value_date.as_deref().is_some_and(|asked| asked != date) {
+        let why = format!(
+            "session {session} was prepared in {currency} with the value date {date}, which never changes"
+        );
+        return Err(refused(Reason::SettlementMismatch, why));
+    }
+    let due = instructions(books, currency, record)?;
+    let is_new = |which| {
+        record.prepared.is_none() && matches!(which, Which::Leg(round, _) if round == record.terms.sent.len())
+    };
+    for files in [&earlier.there, &earlier.sent] {
+        // Of a round that is older than its PREPARED, one message does not vouch for the other.
+        let has_round = files.legs(currency).any(|(which, _)| is_new(which));
+        let is_there = |which| {
+            (has_round && is_new(which))
+                || (matches!(which, Which::Leg(..)) && files.get(currency, which).is_some())
+        };
+        if let Some(difference) = files.difference(books, currency, &due, is_there) {
+            let advice = match record.prepared {
+                None => {
+                    "a takeover or a restore may have lost entries of this session. Book those again, or name the folder with --sent \
+                         to instruct only the difference. If those instructions were never sent, remove them"
+                }
+                Some(_) => "they are not those of its PREPARED. If they were never sent, remove them",
+            };
+            let why =
+                format!("{} has other instructions for this session: {difference}; {advice}", files.place);
+            return Err(refused(Reason::SettlementMismatch, why));
+        }
+    }
+    Ok(())
+}
+
+/// Appends PREPARED as class geo, and returns the record. One that exists is sent again, because only its receipt shows where it is placed.
+async fn place(books: &Books<'_>, currency: &str, planned: Record, anyway: bool) -> Result<Record, Failure> {
+    let entry = match planned.prepared {
+        Some(stored) => stored.entry.unwrap_or_default(),
+        None => planned.terms.entry(books.subject(currency))?,
+    };
+    let (receipt, reach) = append_geo(books.client, &books.journal.name, &entry, anyway).await?;
+    let (seq, session) = (receipt.seq, books.session.number);
+    match reach {
+        Reach::EverySite => {}
+        Reach::Alone => {
+            books.host.warn(&format!("after the takeover, PREPARED (seq {seq}) is in one site only"))
+        }
+        Reach::CityOnly => {
+            let risk = format!("so a takeover could reopen session {session} and change its positions");
+            accept(books.host, &[format!("PREPARED (seq {seq}) is not at the remote site, {risk}")], anyway)?;
+        }
+    }
+    let record = Record::load(books, currency).await?;
+    if record.prepared.is_none() || record.terms != planned.terms {
+        let why = format!(
+            "somebody else has just prepared session {session} in {currency} on other terms: repeat the command to see them"
+        );
+        return Err(Failure::new(FailureKind::Refused, why));
+    }
+    Ok(record)
+}

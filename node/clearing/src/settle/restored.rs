@@ -1,0 +1,99 @@
+//! After a restore, the former cluster may have sent instructions that this one knows nothing of.
+//!
+//! It may have gone on to any session, so only the operator knows the last. The NOTE `settle-restored-SEQ-N` records that word; `SEQ` is
+//! the last entry that the restore has kept, so it does not count after another restore.
+//!
+//! Invariant: no new instruction is made for a session that may have been paid without the files that were sent, or the word that there are
+//! none.
+
+use std::path::PathBuf;
+
+use serde::{Deserialize, Serialize};
+use tercet_proto::reason::Reason;
+use tercet_proto::v1;
+use tercet_proto::v1::entry::Kind;
+
+use super::books::{Books, refused};
+use super::record::{numbered, payload};
+use super::sent::Sent;
+use crate::failure::Failure;
+use crate::once;
+
+/// What the operator says of the time before a restore.
+#[derive(Debug, Clone, Default)]
+pub struct AfterRestore {
+    /// Folders with the session's instructions that the central bank has taken.
+    pub sent: Vec<PathBuf>,
+    /// The former cluster has sent nothing for this session that the journal lacks.
+    pub none_sent: bool,
+    /// The former cluster has sent nothing for any session after this one.
+    pub last_sent: Option<u32>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Recorded {
+    last_sent: u32,
+}
+
+/// The last word, and the key for another. None: the journal was never restored.
+async fn recorded(books: &Books<'_>) -> Result<Option<(Option<u32>, String)>, Failure> {
+    let Some(prefix) = books.restored_seq.map(crate::records::restored_prefix) else {
+        return Ok(None);
+    };
+    let notes = numbered(books.client, &books.journal.name, &prefix).await?;
+    let mut booked =
+        notes.iter().filter(|stored| stored.refused.is_none()).filter_map(|stored| stored.entry.as_ref());
+    let word =
+        booked.by_ref().rev().find_map(|entry| serde_json::from_slice::<Recorded>(&entry.payload).ok());
+    Ok(Some((word.map(|word| word.last_sent), format!("{prefix}-{}", notes.len() + 1))))
+}
+
+impl AfterRestore {
+    /// The files that were sent. A folder without any of the session is a mistake, not the word that there are none.
+    pub(super) fn files(&self, books: &Books<'_>) -> Result<Sent, Failure> {
+        let (sent, session) = (Sent::read(books, &self.sent)?, books.session.number);
+        let has_any = sent.currencies().next().is_some();
+        if !self.sent.is_empty() && !has_any {
+            let why = format!(
+                "--sent: no instruction for session {session} is in {}; if there is none, say --none-sent",
+                sent.place
+            );
+            return Err(Failure::input(why));
+        }
+        if has_any && self.last_sent.is_some_and(|last| last < session) {
+            return Err(Failure::input(format!(
+                "--last-sent: {} has instructions for session {session}",
+                sent.place
+            )));
+        }
+        Ok(sent)
+    }
+
+    /// Refuses a session that may have been paid, unless the operator has said what was sent.
+    pub(super) async fn ensure_given(&self, books: &Books<'_>) -> Result<(), Failure> {
+        let Some((recorded, _)) = recorded(books).await? else { return Ok(()) };
+        let (session, last) = (books.session.number, self.last_sent.or(recorded));
+        if self.none_sent || !self.sent.is_empty() || last.is_some_and(|last| last < session) {
+            return Ok(());
+        }
+        let why = format!(
+            "journal {} was restored from a backup, so the former cluster may have sent instructions for session {session}. Ask the central \
+             bank. Then give those files with --sent DIR, or say --none-sent; --last-sent SESSION says it once for all later sessions",
+            books.journal.name
+        );
+        Err(refused(Reason::SettlementMismatch, why))
+    }
+
+    /// Records `--last-sent`, if that is news.
+    pub(super) async fn record(&self, books: &Books<'_>) -> Result<(), Failure> {
+        let Some(last_sent) = self.last_sent else { return Ok(()) };
+        if let Some((_, key)) = recorded(books).await?.filter(|(known, _)| *known != Some(last_sent)) {
+            let (business_date, payload) =
+                (books.journal.business_date.clone(), payload(&Recorded { last_sent })?);
+            let note =
+                v1::Entry { key, kind: Kind::Note.into(), business_date, payload, ..Default::default() };
+            once::append(books.client, &books.journal.name, note).await?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,121 @@
+//! What can cover a default: the accounts of `--from` and the shares of `--share`, and how far they reach.
+//!
+//! Invariant: a name that is not understood refuses the command; it never just leaves somebody out.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use tercet_iso20022::table::{self, Column as Wanted, Kind, Options};
+use tercet_proto::reason::Reason;
+use tercet_proto::text::quote;
+
+use super::books::{Books, balance_of, participant_of, refused};
+use super::claims::is_own;
+use super::waterfall::{Source, Weights, two_largest};
+use crate::amounts::minor_units;
+use crate::failure::Failure;
+
+/// The decimals that a share may have.
+const SHARE_DIGITS: u8 = 4;
+
+/// An account of a bank is its collateral. Any other is a fund; its participant, unless that is the clearing house, keeps the money.
+pub(super) fn sources(books: &Books<'_>, currency: &str, names: &[String]) -> Result<Vec<Source>, Failure> {
+    let mut sources: Vec<Source> = Vec::new();
+    for name in names {
+        let Some(account) = books.internal.get(name).filter(|_| !is_own(name)) else {
+            let why =
+                format!("--from: {} is no INTERNAL account that holds collateral or a fund", quote(name));
+            return Err(refused(Reason::AccountUnknown, why));
+        };
+        if sources.iter().any(|source| source.account == *name) {
+            return Err(Failure::input(format!("--from names {} twice", quote(name))));
+        }
+        let floor =
+            account.rule.iter().flat_map(|rule| &rule.limits).find(|limit| limit.currency == currency);
+        let mut holds = -i128::from(floor.and_then(|limit| limit.floor).unwrap_or(0));
+        if let Some(row) = balance_of(account, currency) {
+            holds += minor_units(&row.balance)? - minor_units(&row.held_debits)?;
+        }
+        let owner = Some(participant_of(account)).filter(|owner| !owner.is_empty());
+        let is_bank = owner.is_some_and(|owner| books.accounts_of(owner).next().is_some());
+        sources.push(Source {
+            account: name.clone(),
+            pledged_by: owner.filter(|_| is_bank).map(str::to_owned),
+            keeper: owner.filter(|owner| !is_bank && *owner != books.house()).map(str::to_owned),
+            holds: i64::try_from(holds.max(0)).unwrap_or(i64::MAX),
+        });
+    }
+    Ok(sources)
+}
+
+/// Reads a table with the columns `participant` and `share`.
+pub(super) fn shares(books: &Books<'_>, path: &Path) -> Result<Weights, Failure> {
+    let fault = |why: &dyn std::fmt::Display| Failure::input(format!("{}: {why}", path.display()));
+    let bytes =
+        std::fs::read(path).map_err(|error| Failure::failed(format!("{}: {error}", path.display())))?;
+    let columns = [
+        Wanted::required("participant", Kind::Name).or(&["bank"]),
+        Wanted::required("share", Kind::Amount).or(&["weight"]),
+    ];
+    let read = table::read(&bytes, &columns, &Options::default()).map_err(|error| fault(&error))?;
+    read.warnings().iter().for_each(|warning| books.host.warn(&fault(warning).message));
+    let (banks, mut shares) =
+        (books.banks.values().map(participant_of).collect::<BTreeSet<_>>(), Weights::new());
+    for row in read.rows() {
+        let (bank, weight) = (row.text(0), row.amount(1, SHARE_DIGITS).map_err(|error| fault(&error))?);
+        let why = match weight.and_then(|weight| i64::try_from(weight).ok()).filter(|weight| *weight >= 0) {
+            _ if !banks.contains(bank) => "is no participant with a POSITION account",
+            None => "needs a share of 0 or more",
+            Some(weight) if shares.insert(bank.to_owned(), weight).is_some() => "is there twice",
+            Some(_) => continue,
+        };
+        return Err(fault(&format!("line {}: {} {why}", row.line(), quote(bank))));
+    }
+    Ok(shares)
+}
+
+/// A bank that has to pay in. Amounts are in minor units.
+#[derive(Debug)]
+pub struct Debtor {
+    pub participant: String,
+    pub owes: i128,
+    pub collateral: i128,
+}
+
+/// Whether the sources would cover the session's two largest debtors without any share.
+#[derive(Debug)]
+pub struct LargestDebtors {
+    pub debtors: Vec<Debtor>,
+    /// What they owe beyond their collateral.
+    pub needed: i128,
+    /// What the funds hold.
+    pub fund: i128,
+}
+
+impl LargestDebtors {
+    /// What the funds lack.
+    #[must_use]
+    pub fn short_by(&self) -> i128 {
+        (self.needed - self.fund).max(0)
+    }
+}
+
+pub(super) fn cover_two(
+    books: &Books<'_>,
+    currency: &str,
+    sources: &[Source],
+) -> Result<LargestDebtors, Failure> {
+    let debts = books
+        .by_participant(currency)?
+        .into_iter()
+        .filter(|(_, net)| *net < 0)
+        .map(|(bank, net)| (bank, -net));
+    let debtor = |(participant, owes, collateral)| Debtor { participant, owes, collateral };
+    let debtors: Vec<Debtor> = two_largest(debts, sources).into_iter().map(debtor).collect();
+    let funds = sources.iter().filter(|source| source.pledged_by.is_none());
+    Ok(LargestDebtors {
+        needed: debtors.iter().map(|one| (one.owes - one.collateral).max(0)).sum(),
+        fund: funds.map(|source| i128::from(source.holds)).sum(),
+        debtors,
+    })
+}

@@ -1,0 +1,202 @@
+//! Carries out a cover or a repayment: checks it against the files that exist, books it, and writes its instructions and notices.
+//!
+//! Invariants: its files are written only after it is placed, and from the journal's record; a repetition appends nothing.
+
+use std::path::PathBuf;
+
+use tercet_proto::reason::Reason;
+use tercet_proto::v1;
+
+use super::books::{Books, refused};
+use super::claims::entries;
+use super::doubts::{Findings, of_value_date, usual_date};
+use super::instructions::{File, Out, instructions, to_cancel};
+use super::notices::Notices;
+use super::order::{Done, Order};
+use super::plan::Which;
+use super::record::{Deed, Record, place_step};
+use super::risks::accept;
+use super::sent::Sent;
+use crate::amounts::digits_of;
+use crate::failure::{Failure, FailureKind};
+use tercet_proto::money::parse_amount;
+
+/// A step of a session in a currency.
+pub(super) struct Task<'a> {
+    pub(super) order: &'a Order,
+    pub(super) books: &'a Books<'a>,
+    pub(super) currency: &'a str,
+    pub(super) record: Record,
+    pub(super) found: Findings,
+    sent: Sent,
+}
+
+impl<'a> Task<'a> {
+    pub(super) async fn load(
+        order: &'a Order,
+        books: &'a Books<'a>,
+        currency: &'a str,
+    ) -> Result<Self, Failure> {
+        let (record, sent) = (Record::load(books, currency).await?, order.after_restore.files(books)?);
+        Ok(Self { order, books, currency, record, found: Findings::default(), sent })
+    }
+
+    /// An amount that the operator has typed.
+    pub(super) fn amount(&self, flag: &str, text: &str) -> Result<i64, Failure> {
+        parse_amount(text, digits_of(&self.books.journal, self.currency))
+            .map_err(|error| Failure::input(format!("{flag}: {} {error}", tercet_proto::text::quote(text))))
+    }
+
+    /// The value date of a new step.
+    pub(super) fn value_date(&mut self, which: Which) -> String {
+        let sent = || self.sent.get(self.currency, which)?.date.clone();
+        let date = self
+            .order
+            .value_date
+            .clone()
+            .or_else(sent)
+            .unwrap_or_else(|| usual_date(self.books, &self.record));
+        of_value_date(self.books, &date, self.order.value_date.is_some(), &mut self.found);
+        date
+    }
+
+    /// Whether the command asks for no other value date.
+    pub(super) fn agrees_with(&self, value_date: &str) -> bool {
+        self.order.value_date.as_deref().is_none_or(|asked| asked == value_date)
+    }
+
+    fn files(&self, record: &Record, which: Which) -> Result<Vec<File>, Failure> {
+        let Self { books, currency, order, .. } = *self;
+        let Some(out) = order.instructions() else { return Ok(Vec::new()) };
+        let (all, mut files) = (instructions(books, currency, record)?, Vec::new());
+        if let Some((_, _, cover)) = record.covers().find(|(number, ..)| Which::Cover(*number) == which) {
+            files.push(File::of_cancelled(
+                books,
+                (currency, which),
+                &to_cancel(&all, &cover.shortfalls),
+                out,
+            )?);
+        }
+        files.extend(
+            all.iter()
+                .find(|one| one.which == which)
+                .map(|one| File::of(books, currency, one, out))
+                .transpose()?,
+        );
+        Ok(files)
+    }
+
+    /// After a restore, the former cluster may have taken this step, with the same ids.
+    async fn ensure_not_sent_otherwise(&self, planned: &Record, which: Which) -> Result<(), Failure> {
+        let Self { books, currency, sent, .. } = self;
+        self.order.after_restore.ensure_given(books).await?;
+        let is_sent = |other| other == which && sent.get(currency, which).is_some();
+        if let Some(difference) =
+            sent.difference(books, currency, &instructions(books, currency, planned)?, is_sent)
+        {
+            let why = format!("{}: {difference}; first repeat that step as it was taken", sent.place);
+            return Err(refused(Reason::SettlementMismatch, why));
+        }
+        if is_sent(which) {
+            books.host.warn(&format!("{} was sent before the restore: do not send it again", which.label()));
+        }
+        Ok(())
+    }
+
+    /// `new` is what is to be booked, with other entries for its request. None: the step with this message was done before.
+    pub(super) async fn carry_out(
+        self,
+        which: Which,
+        new: Option<(Deed, Vec<v1::Entry>)>,
+    ) -> Result<Done, Failure> {
+        let Self { order, books, currency, .. } = self;
+        let (mut record, mut request) = (self.record.clone(), Vec::new());
+        if let Some((deed, more)) = new {
+            if matches!(which, Which::Cover(number) | Which::Repay(number) if number > Which::MAX_NUMBER) {
+                return Err(Failure::new(
+                    FailureKind::Refused,
+                    format!("a session has at most {} such steps", Which::MAX_NUMBER),
+                ));
+            }
+            books.ensure_level("the cover of a default").await?;
+            request =
+                [more, entries(books, currency, &books.subject(currency).key(&record.next_step()), &deed)?]
+                    .concat();
+            record = record.with(deed);
+            self.ensure_not_sent_otherwise(&record, which).await?;
+        }
+        let files = self.files(&record, which)?;
+        files.iter().try_for_each(File::check)?;
+        self.found.doubts.iter().for_each(|doubt| books.host.warn(doubt));
+        accept(books.host, &self.found.risks, order.anyway)?;
+
+        let (replayed, mut written) =
+            (request.is_empty(), (files.into_iter().map(|file| file.path).collect(), Vec::new()));
+        if !order.dry_run {
+            let folders = [order.instructions(), order.notices()];
+            folders.iter().flatten().try_for_each(Out::make)?;
+            order.after_restore.record(books).await?;
+            if let Some(step) = step_of(&record, which).filter(|_| replayed) {
+                step.confirm(books, order.anyway).await?;
+                books.host.warn(
+                    "this was done before, so the money may have moved: ask the central bank before you send the instructions again",
+                );
+            } else {
+                place_step(books, &request, order.anyway).await?;
+            }
+            let unwritten = |failure| {
+                Failure::new(
+                    FailureKind::InPart,
+                    format!("{failure}\nit is booked; repeat the command for its files"),
+                )
+            };
+            record = Record::load(books, currency).await.map_err(unwritten)?;
+            written = Box::pin(self.write(&record, which)).await.map_err(unwritten)?;
+        }
+        let seq = step_of(&record, which).map_or(0, |step| step.stored.seq);
+        let (doubts, (instructions, notices)) = ([self.found.doubts, self.found.risks].concat(), written);
+        Ok(Done {
+            journal: books.journal.clone(),
+            currency: currency.to_owned(),
+            seq,
+            replayed,
+            doubts,
+            instructions,
+            notices,
+        })
+    }
+
+    /// Returns the instructions and the notices.
+    async fn write(&self, record: &Record, which: Which) -> Result<(Vec<PathBuf>, Vec<PathBuf>), Failure> {
+        let instructions =
+            self.files(record, which)?.into_iter().map(File::write).collect::<Result<_, _>>()?;
+        let Some(out) = self.order.notices() else {
+            return Ok((instructions, Vec::new()));
+        };
+        // The step may have declared accounts.
+        let books = &Books::load(self.books.context(), self.order).await?;
+        let (writer, mut notices) = (Notices::new(books, self.currency, record, out)?, Vec::new());
+        if let Some(cover) = record.covers().find(|(number, ..)| Which::Cover(*number) == which) {
+            notices = writer.of_cover(cover).await?;
+        } else if let Some(repayment) =
+            record.repayments().find(|(number, ..)| Which::Repay(*number) == which)
+        {
+            notices = writer.of_repayment(repayment).await?;
+        }
+        Ok((instructions, notices))
+    }
+}
+
+fn step_of(record: &Record, which: Which) -> Option<&super::record::Step> {
+    let covers = record.covers().map(|(number, step, _)| (Which::Cover(number), step));
+    let repayments = record.repayments().map(|(number, step, _)| (Which::Repay(number), step));
+    covers.chain(repayments).find(|(other, _)| *other == which).map(|(_, step)| step)
+}
+
+#[cfg(test)]
+impl<'a> Task<'a> {
+    pub(super) fn example(order: &'a Order, books: &'a Books<'a>) -> Self {
+        let (record, found, sent) = Default::default();
+        Self { order, books, currency: "CNY", record, found, sent }
+    }
+}

@@ -1,0 +1,36 @@
+//! The command line as the host of `tercet_clearing`: warnings and progress go to standard error.
+
+use tercet_clearing::{Context, Host, Progress, Work};
+use tercet_proto::client::Client;
+
+use crate::common::output::{progress_bar, progress_bytes, progress_counter, warn};
+
+pub(super) struct Terminal;
+
+impl Host for Terminal {
+    fn warn(&self, message: &str) {
+        warn(message);
+    }
+
+    fn now_s(&self) -> i64 {
+        tercet_base::clock::now_s()
+    }
+
+    fn begin(&self, work: Work) -> Progress {
+        // A bar is cleared when it is dropped.
+        let bar = match work {
+            Work::Reading(bytes) => progress_bytes(bytes).with_message("reading"),
+            Work::WaitingForDayFiles => progress_counter("waits for day files"),
+            Work::Delivering(head) => progress_bar(head, "entries"),
+        };
+        Box::new(move |steps| bar.inc(steps))
+    }
+
+    fn spawn(&self, job: Box<dyn FnOnce() + Send>) {
+        tokio::task::spawn_blocking(job);
+    }
+}
+
+pub(super) fn context(client: &Client) -> Context<'_> {
+    Context { journals: client, host: &Terminal }
+}
