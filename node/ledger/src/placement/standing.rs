@@ -28,6 +28,8 @@ const HEAD_START_FLUSHES: u32 = 3;
 const ELECTION_FLUSHES: u32 = 5;
 /// Longer flushes count as this long. Such a disk is stalled, and its node must not hold elections up when it has recovered.
 const FLUSH_MAX: Duration = Duration::from_secs(2);
+/// From this time for a flush on, a disk counts as slow.
+const SLOW_FLUSH: Duration = Duration::from_millis(15);
 /// Pause between two attempts while the loss is fresh.
 const RETRY: Duration = Duration::from_millis(8);
 /// Pause between two attempts later, when there is most likely no quorum.
@@ -92,11 +94,24 @@ impl StandingPolicy {
         self.flush = flush.min(FLUSH_MAX);
     }
 
-    /// Whether this node takes part in an election that may still succeed. It grants no pre-vote meanwhile.
+    /// Whether this node refuses a pre-vote that Raft would grant. `ahead` is the number of candidates that go before the asking one.
+    ///
+    /// It refuses all while it takes part in an election that may still succeed. The candidates that wait meanwhile would then all get their
+    /// pre-votes at once, and split the votes again. So they get them one after the other. On a slow disk, where a split vote costs much,
+    /// that holds for the first election, too.
     #[doc(hidden)]
     #[must_use]
-    pub fn is_electing(&self, now: Situation) -> bool {
-        now.election.is_some_and(|since| since < self.election_time())
+    pub fn withholds_pre_vote(&self, now: Situation, ahead: u32) -> bool {
+        let turns = self.lease / 2 * ahead;
+        match now.election {
+            Some(since) => since < self.election_time() + turns,
+            None => ahead > 0 && self.flush >= SLOW_FLUSH && now.silence < self.patience(now.closed) + turns,
+        }
+    }
+
+    /// The silence after which the best placed voter stands.
+    fn patience(&self, closed: bool) -> Duration {
+        if closed { self.lease } else { self.lease * 3 / 2 }
     }
 
     /// The time that an election is given at least.
@@ -133,8 +148,7 @@ impl StandingPolicy {
     /// The next step. `lost` is the last known leader, `silent` are the better placed nodes that do not answer.
     #[must_use]
     pub fn step(&self, now: Situation, lost: Option<u64>, silent: &BTreeSet<u64>) -> Step {
-        let patience = if now.closed { self.lease } else { self.lease * 3 / 2 };
-        let due = patience + self.head_start(lost, silent);
+        let due = self.patience(now.closed) + self.head_start(lost, silent);
         if now.silence < due {
             return Step::Wait(due - now.silence);
         }

@@ -92,3 +92,21 @@ proptest! {
         }
     }
 }
+
+/// Candidates that have waited for a slow voter must not get its pre-vote at the same moment, or they split the votes again.
+#[test]
+fn a_slow_voter_lets_an_election_finish_and_then_admits_one_candidate_at_a_time() {
+    let mut slow = policy(5);
+    slow.set_flush(ms(100));
+    let voted =
+        |since| Situation { silence: ms(5_000), closed: true, election: Some(ms(since)), elections: 1 };
+    let withheld = |since| [0, 1, 2].map(|ahead| slow.withholds_pre_vote(voted(since), ahead));
+    assert_eq!(
+        [499, 500, 600, 700].map(withheld),
+        [[true; 3], [false, true, true], [false, false, true], [false; 3]]
+    );
+    assert!(matches!(slow.step(voted(499), None, &BTreeSet::new()), Step::Wait(_)));
+    let first = Situation { silence: LEASE, closed: true, election: None, elections: 0 };
+    assert!(slow.withholds_pre_vote(first, 1) && !slow.withholds_pre_vote(first, 0));
+    assert!(!policy(5).withholds_pre_vote(first, 1), "a sound disk delays no first election");
+}

@@ -202,12 +202,14 @@ impl Group {
             rpc.leadership_transfer_from = is_of_own_leader.then_some(own);
         }
         // Asked first, because Raft answers only when the vote that it is storing is durable.
-        let was_electing = pre_vote && self.is_electing();
+        let (situation, last) = (self.situation(), rpc.last_log_id);
         let voting = (!pre_vote).then(|| self.contact.voting());
         let answered = if pre_vote { self.raft.pre_vote(rpc).await } else { self.raft.vote(rpc).await };
         let mut response = answered.map_err(|error| error.to_string())?;
         let lease = Duration::from_millis(self.params.timing.election_max_ms);
-        if was_electing || pre_vote && self.contact.is_lease_extended(lease) {
+        let is_withheld =
+            || self.withholds_pre_vote(situation, vote.leader_id.voted_for, response.last_log_id >= last);
+        if pre_vote && response.vote_granted && (is_withheld() || self.contact.is_lease_extended(lease)) {
             response.vote_granted = false;
         }
         if response.vote_granted && !pre_vote {

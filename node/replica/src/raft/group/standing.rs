@@ -54,11 +54,21 @@ struct State {
     /// When this node last voted or stood for election.
     voted: Option<Instant>,
     votes: u32,
+    /// The two lowest ids of the candidates that could have had this node's pre-vote. `u64::MAX`: none.
+    candidates: [u64; 2],
 }
 
 impl State {
     fn heard(leader: Option<u64>, without_quorum: Duration) -> Self {
-        Self { heard: Instant::now(), leader, closed: false, without_quorum, voted: None, votes: 0 }
+        Self {
+            heard: Instant::now(),
+            leader,
+            closed: false,
+            without_quorum,
+            voted: None,
+            votes: 0,
+            candidates: [u64::MAX; 2],
+        }
     }
 }
 
@@ -99,6 +109,15 @@ impl Contact {
         let mut state = self.lock();
         state.voted = Some(Instant::now());
         state.votes = state.votes.saturating_add(1);
+    }
+
+    /// Records a candidate, and returns how many with lower ids are known.
+    fn asked_by(&self, candidate: u64) -> u32 {
+        let known = &mut self.lock().candidates;
+        if !known.contains(&candidate) {
+            *known = [known[0].min(candidate), known[1].min(known[0].max(candidate))];
+        }
+        known.iter().map(|other| u32::from(*other < candidate)).sum()
     }
 
     fn closed(&self, leader: u64) {
@@ -237,12 +256,19 @@ impl Group {
         }
     }
 
-    /// Whether this node takes part in an election that may still succeed.
-    pub(super) fn is_electing(&self) -> bool {
-        let lease = Duration::from_millis(self.params.timing.election_max_ms);
-        let mut policy = StandingPolicy::new(lease, self.params.node_id, self.params.rank, &[]);
+    /// The situation by which a pre-vote is judged.
+    pub(super) fn situation(&self) -> Situation {
+        self.contact.situation().0
+    }
+
+    /// Whether a pre-vote that Raft has granted to `candidate` is refused. Candidates go in the order of their ids, and this node is one
+    /// of them if its log `is_as_new`.
+    pub(super) fn withholds_pre_vote(&self, now: Situation, candidate: u64, is_as_new: bool) -> bool {
+        let (lease, own) = (Duration::from_millis(self.params.timing.election_max_ms), self.params.node_id);
+        let mut policy = StandingPolicy::new(lease, own, self.params.rank, &[]);
         policy.set_flush(self.params.log.flush_time());
-        policy.is_electing(self.contact.situation().0)
+        let goes_first = is_as_new && own < candidate && self.may_stand();
+        policy.withholds_pre_vote(now, self.contact.asked_by(candidate) + u32::from(goes_first))
     }
 
     fn is_suspicious(&self, policy: &StandingPolicy) -> bool {
