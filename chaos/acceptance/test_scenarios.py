@@ -72,7 +72,7 @@ def test_scenario(dir, machine, scenario):
 @pytest.mark.parametrize("flush_ms", [20, 100, 500])
 def test_payments_go_on_within_a_second_and_30_flushes(dir, machine, nodes, flush_ms):
     bound_ms = 1000 + 30 * flush_ms
-    delays = ", ".join(f'{node} = "{flush_ms}ms"' for node in nodes)
+    delays = "\n".join(f'{node} = "{flush_ms}ms"' for node in nodes)
     text = SCENARIOS["slow-flush"].read_text(encoding="utf-8")
     for old, new in [
         ('c1 = "100ms"', delays),

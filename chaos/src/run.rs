@@ -85,8 +85,9 @@ pub async fn run_into(scenario: &Scenario, options: &RunOptions, results: &Resul
         cache: if cuts_power { Cache::Volatile } else { Cache::None },
         seed: options.seed,
     };
-    let cluster =
-        ProcessCluster::start(&scenario.cluster, cluster_options).await.context("starting the cluster")?;
+    let cluster = ProcessCluster::start_with(&scenario.cluster, &scenario.flush_delay, cluster_options)
+        .await
+        .context("starting the cluster")?;
     let cluster = Arc::new(cluster);
     let leader = cluster.leader().await?.clone();
     let status = cluster.status(&leader).await.context("asking the leader for its status")?;

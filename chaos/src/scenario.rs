@@ -38,6 +38,10 @@ pub struct Scenario {
     /// `[cluster]`
     #[serde(default)]
     pub cluster: ClusterPlan,
+    /// `[flush_delay]`, by node: how much longer each flush of its log takes, during the whole run; needs strace.
+    #[serde(default)]
+    #[doc(hidden)]
+    pub flush_delay: BTreeMap<String, Span>,
     /// `[workload]`
     #[serde(default)]
     pub workload: WorkloadPlan,
@@ -70,9 +74,6 @@ pub struct ClusterPlan {
     /// By node: how many milliseconds its wall clock is ahead.
     #[serde(default)]
     pub clock_skew_ms: BTreeMap<String, i64>,
-    /// By node: how much longer each flush of its log takes, during the whole run; needs strace.
-    #[serde(default)]
-    pub flush_delay: BTreeMap<String, Span>,
     /// What class `geo` does without the remote site.
     #[serde(default)]
     pub geo_regime: GeoRegime,
@@ -258,8 +259,8 @@ impl Scenario {
         if self.cluster.loop_disk_mib.is_some_and(|mib| mib < LOOP_DISK_MIB_MIN) {
             return invalid("cluster.loop_disk_mib", format!("must be at least {LOOP_DISK_MIB_MIN}"));
         }
-        if let Some(node) = self.cluster.flush_delay.keys().find(|node| members.node(node).is_none()) {
-            return invalid("cluster.flush_delay", format!("there is no node {node:?}"));
+        if let Some(node) = self.flush_delay.keys().find(|node| members.node(node).is_none()) {
+            return invalid("flush_delay", format!("there is no node {node:?}"));
         }
         if let Some(node) = self.cluster.clock_skew_ms.keys().find(|node| members.node(node).is_none()) {
             return invalid("cluster.clock_skew_ms", format!("there is no node {node:?}"));
@@ -446,7 +447,7 @@ mod tests {
             (step("at = '1s'\nfault = 'reset'\nzone = 'a'\nloss_percent = 5\nfor = '1s'"), "means nothing"),
             (step("at = '1s'\nfault = 'kill'\nzone = 'a'\nrate_at_least = 90\nfor = '1s'"), "from 0 to 1"),
             ("[cluster]\nclock_skew_ms = { z9 = 1 }".into(), "cluster.clock_skew_ms"),
-            ("[cluster]\nflush_delay = { z9 = '1s' }".into(), "cluster.flush_delay"),
+            ("[flush_delay]\nz9 = '1s'".into(), "flush_delay"),
             ("[cluster]\nnetwork = 'magic'".into(), "magic"),
             ("[cluster]\nloop_disk_mib = 10".into(), "cluster.loop_disk_mib"),
             ("[workload]\nread_percent = 101".into(), "workload.read_percent"),

@@ -36,7 +36,7 @@ use super::packets::{self, PacketFilter};
 use super::slow_flush;
 use crate::members::{Member, Members};
 use crate::probe;
-use crate::scenario::{ClusterPlan, NetworkKind};
+use crate::scenario::{ClusterPlan, NetworkKind, Span};
 use tercet_testbed::proxy::{Endpoint, Network};
 
 // Their paths in commit 0160162.
@@ -172,6 +172,15 @@ impl ProcessCluster {
     /// # Errors
     /// Anything that keeps the cluster from running.
     pub async fn start(plan: &ClusterPlan, options: ClusterOptions) -> Result<Self, ClusterError> {
+        Self::start_with(plan, &BTreeMap::new(), options).await
+    }
+
+    /// The same, with slower flushes on some nodes.
+    pub(crate) async fn start_with(
+        plan: &ClusterPlan,
+        flush_delay: &BTreeMap<String, Span>,
+        options: ClusterOptions,
+    ) -> Result<Self, ClusterError> {
         let members = Members::default_five();
         for dir in [&options.data_dir, &options.log_dir] {
             std::fs::create_dir_all(dir).map_err(|error| ClusterError::io(dir.display(), &error))?;
@@ -186,7 +195,7 @@ impl ProcessCluster {
             }
         };
         let real = real_addresses(&members)?;
-        let nodes = make_nodes(&members, plan, &options, &mut network, &real).await?;
+        let nodes = make_nodes(&members, (plan, flush_delay), &options, &mut network, &real).await?;
         let make =
             |node: &Node| Pki::make(&options.tercet, &node.topology_file, &options.data_dir.join("certs"));
         let pki = nodes.first().filter(|_| plan.tls).map(make).transpose();
@@ -421,7 +430,7 @@ fn observer(real: &BTreeMap<u64, Addresses>, pki: Option<&Pki>) -> Result<Client
 
 async fn make_nodes(
     members: &Members,
-    plan: &ClusterPlan,
+    (plan, flush_delay): (&ClusterPlan, &BTreeMap<String, Span>),
     options: &ClusterOptions,
     network: &mut Network,
     real: &BTreeMap<u64, Addresses>,
@@ -449,7 +458,7 @@ async fn make_nodes(
             seen.insert(other.id, Addresses { peer, client: *client, metrics: theirs.metrics });
         }
         let topology_file = options.log_dir.join(format!("{}.toml", member.name));
-        write_topology(&topology_file, &topology::render(members, plan, &seen)?)?;
+        write_topology(&topology_file, &topology::render(members, plan, &seen, !flush_delay.is_empty())?)?;
         let log = options.log_dir.join(format!("{}.log", member.name));
         // Every start appends to it; an earlier run's output is removed.
         std::fs::File::create(&log).map_err(|error| ClusterError::io(log.display(), &error))?;
@@ -465,7 +474,7 @@ async fn make_nodes(
             real_client: own.client.to_string(),
             client_proxy: client_proxies.get(&member.id).map(ToString::to_string).unwrap_or_default(),
             clock_skew_ms: plan.clock_skew_ms.get(&member.name).copied().unwrap_or(0),
-            flush_delay: plan.flush_delay.get(&member.name).map(|delay| (*delay).into()),
+            flush_delay: flush_delay.get(&member.name).map(|delay| (*delay).into()),
             process: Mutex::default(),
         });
     }

@@ -53,7 +53,7 @@ pub(crate) fn run_scenario(args: &RunArgs) -> Result<Verdict> {
     } else if scenario.cluster.network == NetworkKind::Namespace {
         why_skipped = packets::why_not();
     }
-    if why_skipped.is_none() && !scenario.cluster.flush_delay.is_empty() {
+    if why_skipped.is_none() && !scenario.flush_delay.is_empty() {
         why_skipped = slow_flush::why_not();
     }
     if let Some(why) = why_skipped.as_ref().filter(|_| !out.exists()) {

@@ -48,12 +48,12 @@ pub(super) fn render(
     members: &Members,
     plan: &ClusterPlan,
     seen: &BTreeMap<u64, Addresses>,
+    delays_flushes: bool,
 ) -> Result<String, ClusterError> {
     let harness = |error: &dyn std::fmt::Display| ClusterError::Harness(format!("the topology: {error}"));
     let mut topology = Topology::default_on(ANY_BASE_PORT).map_err(|error| harness(&error))?;
     topology.cluster.name = "chaos".into();
-    topology.storage.disk =
-        if plan.flush_delay.is_empty() { DiskSetting::Auto } else { DiskSetting::Portable };
+    topology.storage.disk = if delays_flushes { DiskSetting::Portable } else { DiskSetting::Auto };
     // A node writes two whole segments at its start. On a disk that is to be filled the log needs what a large segment leaves.
     if plan.loop_disk_mib.is_none() {
         topology.storage.segment_mib = 16;
@@ -104,7 +104,7 @@ mod tests {
                 )
             })
             .collect();
-        let text = render(&members, &scenario.cluster, &seen).unwrap();
+        let text = render(&members, &scenario.cluster, &seen, false).unwrap();
         let topology = Topology::parse(&text).unwrap();
         assert_eq!(topology.node("b1").unwrap().peer, "127.0.0.1:3000");
         assert_eq!(topology.rtt_ms("a", "c"), Some(30.0));
