@@ -24,6 +24,8 @@ pub const MAX_ACCOUNT_BYTES: usize = 64;
 pub const MAX_PARTICIPANT_BYTES: usize = 35;
 /// Most participants of a journal.
 pub const MAX_PARTICIPANTS: usize = 10_000;
+/// Maximum number of conditions of one append, and of entries whose references it repeats.
+pub const MAX_CONDITIONS: usize = 10_000;
 /// Most holds of a journal of which something is left, and most postings of them all.
 pub const MAX_OPEN_HOLDS: usize = 1 << 18;
 /// See [`MAX_OPEN_HOLDS`].

@@ -292,6 +292,8 @@ reasons! {
         "The seal has another hash than the leader computes for the date.";
     SealConflict "SEAL_CONFLICT" FailedPrecondition Definite AfterFixing
         "The seal does not follow the journal's last one: the date is sealed already, or an earlier one is not.";
+    ConditionFailed "CONDITION_FAILED" FailedPrecondition Definite AfterFixing
+        "A condition of the request does not hold: read again, and decide again.";
 }
 
 impl Reason {

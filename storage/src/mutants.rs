@@ -102,6 +102,12 @@ mutants! {
     FiltersMismatched "filters-mismatched": "an append to a missing journal shifts the filters' answers for the keys behind it",
     LevelSkippedInBundle "level-skipped-in-bundle": "a request with net limits skips the check of the level behind a plain one",
     RecordsTrusted "records-trusted": "a writer may append the records of a settlement, and they are not judged",
+    ProgramsUnseen "programs-unseen": "import does not recognise a payment that a program has booked",
+    ReferencesUnclaimed "references-unclaimed": "a journal with unique references books a program's payment after the same one from a file",
+    AliasPosted "alias-posted": "a journal with unique references books postings to an alias, which has no cap",
+    ConditionsIgnored "conditions-ignored": "applying does not judge the conditions of an append",
+    SetOffForgotten "set-off-forgotten": "late money goes to a survivor that has not paid its own share",
+    RepaidTwice "repaid-twice": "a repeated repayment is not recognised by its reference",
 }
 
 #[cfg(feature = "mutants")]

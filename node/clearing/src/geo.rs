@@ -8,6 +8,7 @@ use tercet_proto::client::ClientError;
 use tercet_proto::reason::Reason;
 use tercet_proto::v1;
 use tercet_proto::v1::DurabilityClass;
+use tercet_proto::v1::append_request::OnRefusal;
 
 use crate::context::Journals;
 use crate::failure::Failure;
@@ -42,19 +43,18 @@ pub async fn append_geo(
     place(client, append, anyway).await
 }
 
-/// Like [`append_geo`], for one request of several entries, whose keys must be free. The receipt is that of the last.
+/// Like [`append_geo`], for one request of several entries, whose keys must be free and whose conditions must hold. The receipt is that of the last.
 ///
 /// # Errors
 /// As [`append_geo`].
-pub async fn append_all_geo(
+pub(crate) async fn append_all_geo(
     client: &dyn Journals,
     journal: &str,
-    entries: &[v1::Entry],
+    (entries, conditions): (&[v1::Entry], &[v1::Condition]),
     anyway: bool,
 ) -> Result<(v1::Receipt, Reach), Failure> {
     let append = |class: DurabilityClass| async move {
-        let (journal, entries, durability_class) = (journal.to_owned(), entries.to_vec(), class.into());
-        let request = v1::AppendRequest { journal, entries, durability_class, ..Default::default() };
+        let request = request(journal, entries.to_vec(), conditions.to_vec(), class);
         let receipt = client.append(request).await?.receipts.pop();
         receipt.ok_or_else(|| ClientError::Unknown {
             message: "the cluster sent no receipt".to_owned(),
@@ -62,6 +62,33 @@ pub async fn append_all_geo(
         })
     };
     place(client, append, anyway).await
+}
+
+/// A request that is booked as a whole, if its conditions hold.
+pub(crate) fn request(
+    journal: &str,
+    entries: Vec<v1::Entry>,
+    conditions: Vec<v1::Condition>,
+    class: DurabilityClass,
+) -> v1::AppendRequest {
+    let on_refusal =
+        if conditions.is_empty() { OnRefusal::RefuseAll } else { OnRefusal::RefuseAllConditional };
+    v1::AppendRequest {
+        journal: journal.to_owned(),
+        entries,
+        conditions,
+        on_refusal: on_refusal.into(),
+        durability_class: class.into(),
+        ..Default::default()
+    }
+}
+
+/// Class geo, unless all voters are in one site.
+pub(crate) async fn strongest_class(client: &dyn Journals) -> Result<DurabilityClass, ClientError> {
+    let nodes = client.topology().await?.nodes;
+    let mut sites = nodes.iter().filter(|node| node.role == "voter").map(|node| &node.site);
+    let has_one_site = sites.next().is_none_or(|first| sites.all(|site| site == first));
+    Ok(if has_one_site { DurabilityClass::City } else { DurabilityClass::Geo })
 }
 
 async fn place<F>(
@@ -72,9 +99,7 @@ async fn place<F>(
 where
     F: Future<Output = Result<v1::Receipt, ClientError>>,
 {
-    let nodes = client.topology().await?.nodes;
-    let mut sites = nodes.iter().filter(|node| node.role == "voter").map(|node| &node.site);
-    if sites.next().is_none_or(|first| sites.all(|site| site == first)) {
+    if strongest_class(client).await? == DurabilityClass::City {
         return Ok((append(DurabilityClass::City).await?, Reach::EverySite));
     }
     let receipt = if anyway {

@@ -16,7 +16,7 @@
 //! | `keys`, `entries`, `payload` | the entry of a transaction |
 //! | `sources` | the transaction of an entry, for `tercet deliver` |
 //! | `returns`, `groups`, `originals` | the payments of a return |
-//! | `twins`, `versions` | what repeats a payment, or a message |
+//! | `twins`, `programs`, `versions` | what repeats an imported payment, a program's, or a message |
 //! | `guard`, `history`, `claims` | finds those in the journal, also while another import runs |
 //! | `send`, `slots` | books entries in order, and decides about keys that are taken |
 //! | `run` | takes the files through these steps |
@@ -38,6 +38,7 @@ mod keys;
 mod names;
 mod originals;
 mod payload;
+mod programs;
 mod relays;
 mod report;
 mod returns;

@@ -177,3 +177,29 @@ pub async fn ensure_all_speak(client: &dyn Journals, level: u16, field: &str) ->
         None => Ok(()),
     }
 }
+
+/// The entries with the keys `PREFIX-1`, `PREFIX-2` and so on, refused ones included.
+pub(crate) async fn numbered(
+    client: &dyn Journals,
+    journal: &str,
+    prefix: &str,
+) -> Result<Vec<v1::StoredEntry>, Failure> {
+    let mut found = Vec::new();
+    loop {
+        match get(client, journal, By::Key(format!("{prefix}-{}", found.len() + 1))).await {
+            Ok(stored) => found.push(stored),
+            Err(ClientError::Refused(refusal)) if refusal.reason == Reason::EntryNotFound => {
+                return Ok(found);
+            }
+            Err(error) => return Err(error.into()),
+        }
+    }
+}
+
+/// Whether an entry has this key, booked or refused.
+pub(crate) async fn is_taken(client: &dyn Journals, journal: &str, key: &str) -> Result<bool, ClientError> {
+    match get(client, journal, By::Key(key.to_owned())).await {
+        Err(error) if is_refused_as(&error, Reason::EntryNotFound) => Ok(false),
+        found => found.map(|_| true),
+    }
+}

@@ -11,15 +11,13 @@ use tercet_proto::v1;
 use tercet_proto::v1::account_rule::{Role, Status};
 
 use crate::house::settlement_participants;
-use crate::records::Tie;
+use crate::records::{Aliases, Tie, canonical_name};
 
 /// The one spelling of a bank's name. Keys have it.
 pub(crate) fn bank_name(text: &str) -> Cow<'_, str> {
     let plain = plain_form(text);
-    match first_eight(&plain).filter(|_| plain.ends_with("XXX")) {
-        Some(head) => Cow::Owned(head.to_owned()),
-        None => plain,
-    }
+    let name = canonical_name(&plain);
+    if name.len() < plain.len() { Cow::Owned(name.to_owned()) } else { plain }
 }
 
 /// Those of a name that has the form of a BIC with a branch code.
@@ -37,8 +35,7 @@ pub(crate) fn head_office(name: &str) -> Option<&str> {
 pub(crate) struct Banks {
     /// By each name that is declared: its participant.
     participants: BTreeMap<String, String>,
-    /// By participant: its aliases.
-    aliases: HashMap<String, Vec<String>>,
+    aliases: Aliases,
     /// By participant: those that may send for it.
     delegates: HashMap<String, Vec<String>>,
     /// By bank: the account that its payments use.
@@ -73,16 +70,10 @@ impl Banks {
                 .filter_map(move |(rule, _)| Some((Tie::of(rule).filter(|it| it.0 == wanted)?.1, rule)));
             ties.map(|(name, rule)| (spelt(name), spelt(&rule.participant)))
         };
-        // In the order of their declarations: a participant that becomes an alias takes its own aliases along.
-        for (name, participant) in ties(Tie::Alias) {
-            let participant = banks.participant(&participant).into_owned();
-            if name != participant {
-                let mut names = banks.aliases.remove(&name).unwrap_or_default();
-                names.push(name);
-                banks.participants.extend(names.iter().map(|name| (name.clone(), participant.clone())));
-                banks.aliases.entry(participant).or_default().extend(names);
-            }
-        }
+        ties(Tie::Alias).for_each(|(name, participant)| banks.aliases.declare(&name, &participant));
+        banks
+            .participants
+            .extend(banks.aliases.iter().map(|(name, participant)| (name.clone(), participant.clone())));
         for (name, participant) in ties(Tie::Delegate) {
             let [name, participant] = [name, participant].map(|name| banks.participant(&name).into_owned());
             banks.delegates.entry(participant).or_default().push(name);
@@ -118,7 +109,7 @@ impl Banks {
     }
 
     pub(crate) fn has_aliases(&self, bank: &str) -> bool {
-        self.aliases.contains_key(&*self.participant(bank))
+        !self.aliases.of(&self.participant(bank)).is_empty()
     }
 
     pub(crate) fn is_house(&self, bank: &str) -> bool {
@@ -146,6 +137,20 @@ impl Banks {
             || [&*name].into_iter().chain(first_eight(&name)).any(|name| self.accounts.contains_key(name))
     }
 
+    /// A branch of this head office that has accounts of its own.
+    pub(crate) fn branch_of(&self, head: &str) -> Option<&str> {
+        let mut later =
+            self.participants.range(head.to_owned()..).take_while(|(name, _)| name.starts_with(head));
+        later
+            .find(|(name, participant)| name == participant && head_office(name) == Some(head))
+            .map(|(name, _)| name.as_str())
+    }
+
+    /// Whether an account is a POSITION account.
+    pub(crate) fn is_position(&self, account: &str) -> bool {
+        self.owners.contains_key(account)
+    }
+
     /// All accounts that a bank [owns](Banks::owns).
     pub(crate) fn accounts_of<'a>(&'a self, bank: &'a str) -> impl Iterator<Item = &'a str> {
         self.owners.keys().map(String::as_str).filter(move |account| self.owns(bank, account))
@@ -164,9 +169,7 @@ impl Banks {
     pub(crate) fn names<'a>(&'a self, account: &'a str) -> impl Iterator<Item = &'a str> {
         let owner = self.declared_owner(account);
         let participant = self.participants.get(owner).map_or(owner, String::as_str);
-        [participant]
-            .into_iter()
-            .chain(self.aliases.get(participant).into_iter().flatten().map(String::as_str))
+        [participant].into_iter().chain(self.aliases.of(participant).iter().map(String::as_str))
     }
 
     /// What an account's participant has in common with its branches, whichever of them have accounts.

@@ -3,8 +3,13 @@
 //! | files | purpose |
 //! |---|---|
 //! | `plan`, `waterfall` | entries and transfers from positions; who covers and who is repaid (pure) |
-//! | `books`, `record`, `sources` | read positions and accounts; terms and steps; collateral, funds and shares |
-//! | `risks`, `doubts`, `restored` | what needs `--anyway`, what is implausible, and what a restore has left open |
+//! | `deed`, `record` | what a step records, and what all steps of a settlement add up to (pure) |
+//! | `books`, `load`, `sources` | read positions and accounts; terms and steps; collateral, funds and shares |
+//! | `trust`, `check` | which records may be forged |
+//! | `exposure` | what each participant owes |
+//! | `place` | books a step on condition of what it has read |
+//! | `outline` | the plan for programs |
+//! | `findings`, `risks`, `doubts`, `restored` | what needs `--anyway`, what is implausible, and what a restore has left open |
 //! | `instructions`, `sent`, `notices` | write pacs.009, read it back, and write camt.054 |
 //! | `prepare`, `finalise`, `stages` | the two stages |
 //! | `cover`, `repay`, `step`, `claims` | a default, and its entries |
@@ -12,14 +17,21 @@
 //! | `order` | what a step is told, and what it returns |
 
 mod books;
+mod check;
 mod claims;
 mod correct;
 mod cover;
+mod deed;
 mod doubts;
+mod exposure;
 mod finalise;
+mod findings;
 mod instructions;
+mod load;
 mod notices;
 mod order;
+mod outline;
+mod place;
 mod plan;
 mod prepare;
 mod record;
@@ -32,12 +44,16 @@ mod stages;
 mod step;
 #[cfg(test)]
 mod tests;
+mod trust;
 mod waterfall;
 
+pub use self::check::{Checked, check};
 pub use self::correct::{Corrected, correct};
 pub use self::cover::{Cancelled, CoverOrder, Covered, cover, largest_debtors};
+pub use self::exposure::{Item, Standing};
 pub use self::finalise::finalise;
-pub use self::order::{Done, Order};
+pub use self::order::{Decisions, Done, Order};
+pub use self::outline::outline;
 pub use self::plan::Nets;
 pub use self::prepare::prepare;
 pub use self::repay::{Repaid, RepayOrder, repay};

@@ -16,6 +16,7 @@
 //! | `journal`, `catalog` | the state: journals, and what only group 0 keeps |
 //! | `accounts`, `balances`, `holds`, `reversals`, `days` | the parts of a journal |
 //! | `clearing` | applies entries of level 2: `settlements`, `seals`, and amendments of the `options` |
+//! | `conditions`, `references`, `by_account` | the rules of level 4: conditions on an append, unique references, FINAL by account |
 //! | `fates` | how holds have ended |
 //! | `day_builder`, `day_file` | a frozen business date, computed from its entries and never by applying |
 //! | `keys`, `table`, `filter` | the known idempotency keys |
@@ -38,10 +39,12 @@ mod accounts;
 mod append;
 mod balances;
 mod booking;
+mod by_account;
 mod catalog;
 mod checkpoint;
 mod clearing;
 mod command;
+mod conditions;
 mod conversion;
 mod day_builder;
 mod day_file;
@@ -66,6 +69,7 @@ mod options;
 mod outlook;
 mod policies;
 mod rebirth;
+mod references;
 mod regime;
 mod reversals;
 mod runs;

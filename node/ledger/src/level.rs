@@ -28,3 +28,7 @@ pub const NET_LIMITS: u16 = 3;
 /// The level from which tables hold what has become of holds, reversals, sessions and seals.
 #[doc(hidden)]
 pub const FACTS_IN_TABLES: u16 = 3;
+
+/// The level that conditions, unique references, settlement by account and the reads that come with them need.
+#[doc(hidden)]
+pub const CLEARING_RULES: u16 = 4;

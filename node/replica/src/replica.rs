@@ -65,6 +65,7 @@ use self::days::Days;
 use self::epochs::Epochs;
 use self::groups::{Groups, Held, Quarantine, Standing};
 use self::scrub::Scrubbed;
+use crate::access::Table;
 use crate::admission::Admission;
 use crate::clock::Clock;
 use crate::epoch::{self, Standing as InEpoch};
@@ -151,6 +152,7 @@ pub struct Replica {
     copies: copy::Copies,
     probes: probes::Probes,
     keep_local_days: OnceLock<u32>,
+    access: OnceLock<watch::Receiver<Option<Arc<Table>>>>,
     expects_raise: AtomicBool,
     /// See [`Replica::leader_changes`].
     leader_changes: AtomicU64,
@@ -226,6 +228,7 @@ impl Replica {
             copies: copy::Copies::default(),
             probes: probes::Probes::default(),
             keep_local_days: OnceLock::new(),
+            access: OnceLock::new(),
             expects_raise,
             leader_changes: AtomicU64::new(0),
             free_bytes,
@@ -278,6 +281,16 @@ impl Replica {
     /// Keeps day files in the folder `days` of this data directory. Otherwise they stay in memory.
     pub fn keep_days_in(&self, data_dir: &Path) {
         self.days.files.keep_in(data_dir.join("days"), self.log().key().cloned());
+    }
+
+    /// Says where the access table in force is announced.
+    #[doc(hidden)]
+    pub fn follow_access(&self, table: watch::Receiver<Option<Arc<Table>>>) {
+        self.access.get_or_init(|| table);
+    }
+
+    pub(crate) fn access_table(&self) -> Option<Arc<Table>> {
+        self.access.get()?.borrow().clone()
     }
 
     /// The node's id.

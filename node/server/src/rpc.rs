@@ -29,6 +29,7 @@ mod record;
 mod reflection;
 mod refusals;
 pub mod serve;
+mod settlement;
 mod stopping;
 
 use std::cmp::Ordering;

@@ -482,6 +482,7 @@ async fn build_node(
     // Boxed, so that the caller's future does not carry its size.
     let replica = Box::pin(replica).await?;
     replica.keep_days_in(&data_dir);
+    replica.follow_access(access.subscribe());
     let is_beyond = |group: &Arc<Group>| replica.is_beyond_epoch(&group.state().ledger(), number);
     if replica.groups.running().iter().any(is_beyond) {
         let why = fence::later_log(&replica.name, number);

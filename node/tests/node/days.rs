@@ -272,7 +272,7 @@ async fn days_from_before_the_raise_are_read_after_it_and_leave_no_file_before()
     let all = fill(&client, false).await;
     let amendment = v1::Amendment {
         add_currencies: vec![v1::Currency { code: "USD".into(), digits: None }],
-        session_caps: false,
+        ..Default::default()
     };
     let amend =
         request(vec![control("usd", DATES[0], Kind::Amendment, Body::Amendment(Box::new(amendment)))]);

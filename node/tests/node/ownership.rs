@@ -180,6 +180,32 @@ fn every_name_stays_in_its_room() {
     assert!(strays.is_empty(), "names outside their room:\n{}", strays.join("\n"));
 }
 
+/// The simulation runs clearing's code, so that code reaches its surroundings only through `Host` and `Journals`.
+#[test]
+fn clearing_neither_prints_nor_reads_the_clock() {
+    let barred = [
+        "println!",
+        "print!",
+        "stdout",
+        "stderr",
+        "SystemTime",
+        "std::time::Instant",
+        "now_utc",
+        "clock::",
+        "rand::",
+        "spawn_blocking",
+    ];
+    let mut strays = Vec::new();
+    for (path, text) in all_sources().iter().filter(|(path, _)| path.starts_with("node/clearing/")) {
+        for (number, line) in code_lines(text) {
+            let is_nonce = path.ends_with("/context.rs") && line.contains("rand::");
+            let found = barred.iter().filter(|needle| line.contains(**needle) && !is_nonce);
+            strays.extend(found.map(|needle| format!("{path}:{number}: {needle}")));
+        }
+    }
+    assert!(strays.is_empty(), "{}", strays.join("\n"));
+}
+
 #[test]
 fn the_product_writes_files_through_the_durable_writer() {
     let rooms: Vec<_> = OWN_WRITERS.iter().map(|(room, _)| *room).collect();
@@ -232,6 +258,10 @@ fn modules_of_the_node_know_only_those_below_them() {
 fn crates_depend_only_on_those_below_them() {
     for (package, barred) in [
         ("node/ledger", &["openraft", "tercet-replica", "tercet-server", "tercet-cli", "tercet-node"][..]),
+        (
+            "node/clearing",
+            &["clap", "indicatif", "tercet-replica", "tercet-server", "tercet-cli", "tercet-node"],
+        ),
         ("node/cli", &["tercet-server", "tercet-node"]),
         ("node/server", &["tercet-cli", "tercet-node"]),
         ("chaos", &["tercet-server", "tercet-cli", "tercet-node"]),

@@ -187,6 +187,12 @@ impl SealView {
 pub struct AmendmentView<'a> {
     /// Whether it turns session caps on.
     pub session_caps: bool,
+    /// Whether it turns unique references on.
+    #[doc(hidden)]
+    pub unique_references: bool,
+    /// Whether it has FINAL checked account by account.
+    #[doc(hidden)]
+    pub settle_by_account: bool,
     currencies: &'a [[u8; 4]],
 }
 
@@ -197,32 +203,39 @@ impl<'a> AmendmentView<'a> {
     }
 
     pub(super) fn read(reader: &mut Reader<'a>) -> Result<Self, CanonicalError> {
-        let (caps, count) = (reader.u8("amendment")?, usize::from(reader.u8("amendment")?));
+        let (rules, count) = (reader.u8("amendment")?, usize::from(reader.u8("amendment")?));
         let (currencies, _) = reader.bytes(4 * count, "amendment")?.as_chunks::<4>();
         let is_valid = |(at, one): (usize, &[u8; 4])| {
             currency_code(&one[..3]).is_some()
                 && u32::from(one[3]) <= MAX_CURRENCY_DIGITS
                 && currencies[..at].iter().all(|before| before[..3] != one[..3])
         };
-        let has_content = caps == 1 || count > 0;
-        if caps > 1 || !has_content || count > MAX_CURRENCIES || !currencies.iter().enumerate().all(is_valid)
+        let has_content = rules > 0 || count > 0;
+        if rules > 0b111
+            || !has_content
+            || count > MAX_CURRENCIES
+            || !currencies.iter().enumerate().all(is_valid)
         {
             return Err(CanonicalError::Invalid { what: "amendment" });
         }
-        Ok(Self { session_caps: caps == 1, currencies })
+        let [session_caps, unique_references, settle_by_account] = [1, 2, 4].map(|bit| rules & bit != 0);
+        Ok(Self { session_caps, unique_references, settle_by_account, currencies })
     }
 
     /// Digits that are named are not compared with ISO 4217 here: a stored entry must encode alike when that list has changed.
     pub(super) fn write(body: &v1::Amendment, out: &mut Vec<u8>) -> Result<(), Refusal> {
         let added = &body.add_currencies;
-        if added.is_empty() && !body.session_caps {
+        let rules = u8::from(body.session_caps)
+            | u8::from(body.unique_references) << 1
+            | u8::from(body.settle_by_account) << 2;
+        if added.is_empty() && rules == 0 {
             return Err(Refusal::new(Reason::KindInvalid, "amendment", "it changes nothing"));
         }
         let invalid = |field: &str, why: String| Refusal::new(Reason::CurrenciesInvalid, field, why);
         let count = u8::try_from(added.len()).ok().filter(|_| added.len() <= MAX_CURRENCIES);
         let too_many =
             || invalid("amendment.add_currencies", format!("there are more than {MAX_CURRENCIES}"));
-        out.extend([u8::from(body.session_caps), count.ok_or_else(too_many)?]);
+        out.extend([rules, count.ok_or_else(too_many)?]);
         for (at, currency) in added.iter().enumerate() {
             let field = format!("amendment.add_currencies[{at}]");
             let code = check_currency(&currency.code, format!("{field}.code"))?;
@@ -244,7 +257,8 @@ impl<'a> AmendmentView<'a> {
     #[must_use]
     pub fn to_proto(&self) -> v1::Amendment {
         let add_currencies = self.currencies().map(|currency| currency.to_proto()).collect();
-        v1::Amendment { add_currencies, session_caps: self.session_caps }
+        let Self { session_caps, unique_references, settle_by_account, .. } = *self;
+        v1::Amendment { add_currencies, session_caps, unique_references, settle_by_account }
     }
 }
 
@@ -290,7 +304,7 @@ mod tests {
     fn amendment(session_caps: bool, currencies: &[(&str, Option<u32>)]) -> Body {
         let currency = |&(code, digits): &(&str, _)| v1::Currency { code: code.into(), digits };
         let add_currencies = currencies.iter().map(currency).collect();
-        Body::Amendment(Box::new(v1::Amendment { add_currencies, session_caps }))
+        Body::Amendment(Box::new(v1::Amendment { add_currencies, session_caps, ..Default::default() }))
     }
 
     const CNY: [(Side, &str); 2] = [(Side::Debit, "CNY"), (Side::Credit, "CNY")];

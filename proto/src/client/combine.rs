@@ -144,7 +144,8 @@ impl LanesState {
 fn is_quick(request: &v1::AppendRequest, bytes: usize) -> bool {
     let is_plain = |entry: &v1::Entry| entry.link.is_none() && !entry.kind().needs_level_two();
     let is_small = bytes <= SMALL_BYTES && request.entries.len() <= SMALL_ENTRIES;
-    is_small && !request.net_limits && request.entries.iter().all(is_plain)
+    let has_clauses = !request.conditions.is_empty() || !request.repeats_references_of.is_empty();
+    is_small && !request.net_limits && !has_clauses && request.entries.iter().all(is_plain)
 }
 
 impl Client {

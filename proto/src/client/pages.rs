@@ -38,6 +38,30 @@ impl Client {
         self.run(call, request.clone(), send).await
     }
 
+    /// The closed sessions that are not settled, oldest first. Needs level 4.
+    pub async fn unsettled_sessions(&self, journal: &str) -> Result<Vec<v1::UnsettledSession>, ClientError> {
+        let (mut request, mut sessions) =
+            (v1::ListSessionsRequest { journal: journal.to_owned(), ..Default::default() }, Vec::new());
+        loop {
+            let send = |channel, request| async move { ledger(channel).list_sessions(request).await };
+            let page = self.run(read_of(journal, request.consistency()), request.clone(), send).await?;
+            sessions.extend(page.sessions);
+            if page.next_page_token.is_empty() {
+                return Ok(sessions);
+            }
+            request.page_token = page.next_page_token;
+        }
+    }
+
+    /// The nets, the entries and the risks of a session's settlement in one currency. Needs level 4.
+    pub async fn plan_settlement(
+        &self,
+        request: &v1::PlanSettlementRequest,
+    ) -> Result<v1::SettlementPlan, ClientError> {
+        let send = |channel, request| async move { ledger(channel).plan_settlement(request).await };
+        self.run(read_of(&request.journal, v1::Consistency::Linearizable), request.clone(), send).await
+    }
+
     /// One page of declared accounts.
     pub async fn accounts_page(
         &self,

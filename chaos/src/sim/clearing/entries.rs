@@ -53,7 +53,7 @@ pub(super) fn turn_caps_on() -> Entry {
 
 pub(super) fn add_currency() -> Entry {
     let add_currencies = vec![Currency { code: ADDED_CURRENCY.into(), digits: Some(2) }];
-    let amendment = Amendment { add_currencies, session_caps: false };
+    let amendment = Amendment { add_currencies, ..Amendment::default() };
     entry("amend-currency".into(), Kind::Amendment, Body::Amendment(Box::new(amendment)))
 }
 

@@ -147,10 +147,26 @@ impl<'a> Books<'a> {
         entries: Vec<v1::Entry>,
         on_refusal: OnRefusal,
     ) -> Result<Vec<v1::Receipt>, ClientError> {
+        self.append_repeating(entries, on_refusal, Vec::new()).await
+    }
+
+    /// The same for entries that may use the references of some earlier ones again.
+    pub(super) async fn append_repeating(
+        &self,
+        entries: Vec<v1::Entry>,
+        on_refusal: OnRefusal,
+        repeats_references_of: Vec<u64>,
+    ) -> Result<Vec<v1::Receipt>, ClientError> {
         let (journal, on_refusal) = (self.journal.clone(), on_refusal.into());
         Ok(self
             .client
-            .append(v1::AppendRequest { journal, entries, on_refusal, ..Default::default() })
+            .append(v1::AppendRequest {
+                journal,
+                entries,
+                on_refusal,
+                repeats_references_of,
+                ..Default::default()
+            })
             .await?
             .receipts)
     }

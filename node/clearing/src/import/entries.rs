@@ -14,7 +14,7 @@ use tercet_proto::v1::posting::Side;
 
 use super::calendar::Calendar;
 use super::input::Instruction;
-use super::keys::{Key, Mark, is_given};
+use super::keys::{Key, Mark};
 use super::originals::{ASKED_DATE, Paid, asked_date, transaction_xml};
 use super::payload::{Payload, stand_in};
 use super::verdict::Cause;
@@ -67,6 +67,10 @@ pub(super) struct Draft<'a> {
     pub(super) claim: Option<u64>,
     /// Why it must not be sent. If the journal has it all the same, it is known.
     pub(super) bar: Option<Cause>,
+    /// The seq of a program's entry that may be the same transaction.
+    pub(super) similar: Option<u64>,
+    /// In a journal with unique references: the payments of the other message type that have its UETR.
+    pub(super) repeats: Vec<u64>,
     /// The date that it asks for.
     pub(super) date: BusinessDate,
     /// The paying and the receiving bank as the file names them, and the bank to which the file is addressed.
@@ -179,6 +183,8 @@ impl<'a> Draft<'a> {
             marks: [None; 2],
             claim: None,
             bar: None,
+            similar: None,
+            repeats: Vec::new(),
             date,
             payer,
             payee,
@@ -189,6 +195,17 @@ impl<'a> Draft<'a> {
 
     pub(super) fn marks(&self) -> impl Iterator<Item = Mark> + Clone + use<> {
         self.marks.into_iter().flatten()
+    }
+
+    /// Why it is rejected if another entry has booked its transaction.
+    pub(super) fn as_duplicate(&self) -> Cause {
+        let has_id =
+            self.entry.references.as_ref().is_some_and(|ids| super::keys::is_given(&ids.instruction_id));
+        match self.entry.link {
+            None => Cause::Twin,
+            Some(_) if has_id => Cause::ReturnedById,
+            Some(_) => Cause::ReturnedAlike,
+        }
     }
 
     /// Gives it the key of an attempt. Another key needs another claim.
@@ -205,12 +222,7 @@ pub(super) fn marks(entry: &v1::Entry, banks: &Banks) -> [Option<Mark>; 2] {
     if let Some(link) = &entry.link {
         return [Some(Mark::of(&["return", &link.key, &debit.amount.to_string()])), None];
     }
-    let (bank, date) =
-        (banks.family(&debit.account), asked_date(entry).filter(|_| is_given(&ids.transaction_id)));
-    [
-        date.map(|date| Mark::of(&["tx", &bank, &date.to_string(), &ids.transaction_id])),
-        is_given(&ids.uetr).then(|| Mark::of(&["uetr", &bank, &ids.uetr])),
-    ]
+    Mark::of_payment(&banks.family(&debit.account), asked_date(entry), ids)
 }
 
 /// Takes a transaction's text out of its draft, if that is asked for.

@@ -13,12 +13,14 @@ use tercet_proto::client::ClientError;
 use tercet_proto::reason::Reason;
 use tercet_proto::v1;
 use tercet_proto::v1::append_request::OnRefusal;
+use tercet_proto::v1::entry::Kind;
 
 use super::books::{Books, LOOKUPS_IN_FLIGHT, detached};
 use super::claims;
 use super::entries::Draft;
 use super::history::History;
 use super::keys::{Key, LAST_ATTEMPT};
+use super::programs::{Likeness, compare, mark_of_return};
 use super::slots::{MAX_DRAFTS, Outcome, Remark, Slot};
 use super::twins::{Finding, Holder, holder, judge};
 use crate::failure::Failure;
@@ -67,19 +69,46 @@ impl<'b> Guard<'b> {
 
     /// Decides the drafts that are known or duplicates, as far as the history goes.
     pub(super) async fn judge(&mut self, slots: &mut [Slot<'_>]) -> Result<(), ClientError> {
-        let seqs_of =
-            |draft: &Draft<'_>| draft.marks().flat_map(|mark| self.history.seqs(mark)).collect::<Vec<_>>();
+        let seqs_of = |draft: &Draft<'_>| {
+            draft
+                .marks()
+                .chain(mark_of_return(&draft.entry))
+                .flat_map(|mark| self.history.seqs(mark))
+                .collect::<Vec<_>>()
+        };
         let seqs: Vec<_> = slots.iter().map(|slot| slot.draft().map(seqs_of).unwrap_or_default()).collect();
         let mut entries = HashMap::new();
         let wanted: BTreeSet<u64> = seqs.iter().flatten().copied().collect();
         self.history.each(&wanted, |stored| _ = entries.insert(stored.seq, detached(stored))).await?;
+        // Only a look-up by key tells what has become of a hold.
+        for seq in &wanted {
+            let hold = entries
+                .get(seq)
+                .and_then(|stored: &v1::StoredEntry| stored.entry.as_ref())
+                .filter(|entry| entry.kind() == Kind::Hold);
+            if let Some(key) = hold.map(|entry| entry.key.clone()) {
+                entries.extend(self.books.entry(key).await?.map(|stored| (*seq, stored)));
+            }
+        }
         for claimed in entries.values().filter_map(|stored| Key::parse(&stored.entry.as_ref()?.key)) {
             self.history.claims.close(claimed);
         }
         for (slot, seqs) in slots.iter_mut().zip(seqs).filter(|(_, seqs)| !seqs.is_empty()) {
             let Slot::Waiting(draft) = slot else { continue };
-            let entries: Vec<_> = seqs.iter().filter_map(|seq| entries.get(seq)).collect();
-            match judge(draft, &entries, &self.books.banks) {
+            let is_imported =
+                |stored: &&v1::StoredEntry| stored.entry.iter().any(|entry| Key::parse(&entry.key).is_some());
+            let (imported, others): (Vec<_>, Vec<_>) =
+                seqs.iter().filter_map(|seq| entries.get(seq)).partition(is_imported);
+            let likest =
+                others.iter().map(|stored| (compare(draft, stored, &self.books.banks), stored.seq)).max();
+            draft.similar = likest.filter(|(likeness, _)| *likeness == Likeness::Similar).map(|(_, seq)| seq);
+            let finding = match judge(draft, &imported, &self.books.banks) {
+                Finding::Free(_) if matches!(likest, Some((Likeness::Same, _))) => {
+                    Finding::Duplicate(draft.as_duplicate())
+                }
+                finding => finding,
+            };
+            match finding {
                 Finding::Known(stored) => {
                     *slot = Slot::Decided(Outcome::known(draft, stored, &self.books.banks))
                 }

@@ -3,7 +3,7 @@
 //! A search by references passes over the whole open date, so a small import searches a few times, and a large one reads that date once. Both
 //! fill one index, which then follows the journal. Frozen dates are only searched.
 //!
-//! Invariants: after [`History::gather`], the index has every imported entry up to `head` that shares a mark with those drafts and lies in their
+//! Invariants: after [`History::gather`], the index has every entry up to `head` that shares a mark with those drafts and lies in their
 //! dates; it takes 8 bytes for a mark, and nothing for a frozen date but what was found.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
@@ -14,6 +14,7 @@ use tercet_proto::client::ClientError;
 use tercet_proto::limits::MAX_FIND_REFERENCES;
 use tercet_proto::v1;
 use tercet_proto::v1::entry::Kind;
+use tercet_storage::mutants::Mutant;
 
 use super::books::Books;
 use super::calendar::plus_days;
@@ -21,6 +22,7 @@ use super::claims::{self, Claims};
 use super::entries::{self, Draft};
 use super::keys::{Key, Mark, is_given};
 use super::originals::asked_date;
+use super::programs;
 use crate::failure::Failure;
 use crate::once;
 use crate::participants::Banks;
@@ -135,9 +137,10 @@ impl<'b> History<'b> {
                 Some(link) => ("", link.key.as_str()),
                 None => (ids.transaction_id.as_str(), ids.uetr.as_str()),
             };
-            // Under one name, a UETR is found by its key.
+            // A program may have booked the UETR under any key. A large import reads the previous date for that, and does not scan it often.
             let looks_back = is_given(of_all_dates)
                 && (draft.entry.link.is_some()
+                    || !is_early
                     || banks.has_aliases(draft.payer)
                     || self.renamed.contains(&*banks.participant(draft.payer)));
             with_previous |= looks_back || Some(draft.date) < calendar.today;
@@ -302,6 +305,11 @@ impl<'b> History<'b> {
         if Key::parse(&entry.key).is_some() {
             self.insert(stored.seq, entry, entries::marks(entry, &self.books.banks));
         } else if stored.refused.is_none() {
+            if !Mutant::ProgramsUnseen.is_planted() {
+                programs::marks(entry, &self.books.banks)
+                    .into_iter()
+                    .for_each(|mark| self.index.insert(mark, stored.seq));
+            }
             self.claims.open(stored.seq, entry, wanted);
             self.reversed.extend(entry.link.iter().filter_map(|link| Some(Key::parse(&link.key)?.0)));
         }

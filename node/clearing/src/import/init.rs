@@ -33,7 +33,7 @@ use super::send::refused_entry;
 use crate::context::{Context, Host, Work};
 use crate::failure::Failure;
 use crate::house::DEFAULT_HOUSE;
-use crate::once::{append, append_named, is_refused_as};
+use crate::once::{append, append_named, is_key_used, is_refused_as};
 use crate::participants::{Banks, bank_name, head_office};
 use tercet_proto::money::format_count;
 
@@ -101,13 +101,18 @@ impl Survey {
         (new, others)
     }
 
-    /// The banks that need an account. A branch uses that of its head office if there is or will be one, and the clearing house is no bank.
+    /// The banks that need an account. A branch gets that of its head office, even before a file names that, so the order of the files does not
+    /// matter. Only a journal that keeps another branch of it apart keeps this one apart, too. The clearing house is no bank.
     fn new_banks(&self, known: &Banks) -> Vec<&str> {
-        let has_head_office = |bank: &str| head_office(bank).is_some_and(|head| self.banks.contains(head));
-        let banks = self.banks.iter().map(String::as_str);
-        banks
-            .filter(|bank| known.account(bank).is_none() && !has_head_office(bank) && !known.is_house(bank))
-            .collect()
+        let banks = self
+            .banks
+            .iter()
+            .map(String::as_str)
+            .filter(|bank| known.account(bank).is_none() && !known.is_house(bank));
+        let named: BTreeSet<&str> = banks
+            .map(|bank| head_office(bank).filter(|head| known.branch_of(head).is_none()).unwrap_or(bank))
+            .collect();
+        named.into_iter().collect()
     }
 }
 
@@ -136,6 +141,9 @@ pub(super) async fn init<'a, 'f>(
     }
     let (currencies, others) = survey.new_currencies(&books.currencies);
     let mut doubts = doubts(&banks, books.banks.declared());
+    doubts.extend(
+        banks.iter().filter_map(|bank| Some((*bank, Doubt::LooksLike(books.banks.branch_of(bank)?)))),
+    );
     let is_house_unnamed = system.is_none() && books.system == DEFAULT_HOUSE;
     for bank in banks.iter().filter(|bank| is_house_unnamed && survey.relays.looks_like_house(bank)) {
         if !books.has_settlement_account {
@@ -315,6 +323,7 @@ async fn amend(books: &Books<'_>, journal: &v1::Journal, currencies: &[CurrencyS
         let amendment = v1::Amendment {
             add_currencies: missing.iter().map(CurrencySpec::to_proto).collect(),
             session_caps,
+            ..Default::default()
         };
         let id = derived_id(&[codes(&missing).as_bytes(), &[session_caps.into()]]);
         let entry = entry(journal, &id, Kind::Amendment, Body::Amendment(amendment.into()));
@@ -335,10 +344,20 @@ async fn declare(
         let id = derived_id(&[name.as_bytes(), role.as_str_name().as_bytes()]);
         entry(journal, &id, Kind::Account, Body::Account(Box::new(rule)))
     };
+    let mut salt = None;
     while !accounts.is_empty() {
-        let entries = accounts.iter().map(declaration).collect();
+        let salted = |entry: v1::Entry| match salt {
+            Some(salt) => v1::Entry { key: format!("{:.47}-{salt:016x}", entry.key), ..entry },
+            None => entry,
+        };
+        let entries = accounts.iter().map(declaration).map(salted).collect();
         let request = v1::AppendRequest { journal: journal.name.clone(), entries, ..Default::default() };
         let Err(error) = books.client.append(request).await else { return Ok(()) };
+        // A writer may have used one of these keys for something else.
+        if is_key_used(&error) && salt.is_none() {
+            salt = Some(books.client.nonce());
+            continue;
+        }
         let refused = error.refusal().filter(|refusal| refusal.reason != Reason::PermissionDenied);
         let at = refused.and_then(refused_entry).filter(|at| *at < accounts.len());
         match (at.map(|at| accounts.remove(at)), refused) {

@@ -6,6 +6,7 @@
 use tercet_iso20022::message::{MessageType, Transaction};
 use tercet_iso20022::write::pacs002::NOT_PROVIDED;
 use tercet_proto::canonical::{BusinessDate, Sha256};
+use tercet_proto::v1;
 
 use crate::participants::bank_name;
 use crate::records::IMPORTED;
@@ -130,6 +131,19 @@ impl Mark {
     pub(super) fn of(fields: &[&str]) -> Self {
         let [a, b, c, d, e, ..] = Key::of(fields).0;
         Self([a, b, c, d, e])
+    }
+
+    /// The marks of a payment by its TxId and by its UETR. `bank` is the family of its debited account.
+    pub(super) fn of_payment(
+        bank: &str,
+        date: Option<BusinessDate>,
+        ids: &v1::References,
+    ) -> [Option<Self>; 2] {
+        [
+            date.filter(|_| is_given(&ids.transaction_id))
+                .map(|date| Self::of(&["tx", bank, &date.to_string(), &ids.transaction_id])),
+            is_given(&ids.uetr).then(|| Self::of(&["uetr", bank, &ids.uetr])),
+        ]
     }
 
     pub(super) const fn bytes(self) -> [u8; Self::BYTES] {

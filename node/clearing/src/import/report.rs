@@ -266,6 +266,7 @@ impl<'a> Report<'a> {
         let mut remarks = Vec::from_iter(outcome.remark.map(|remark| match remark {
             Remark::Reversed(seq) => format!("{key} was booked, but is reversed by seq {seq}; paying it again takes new references"),
             Remark::Announcement => format!("{key} is booked, although it only announces a cover payment; `tercet reverse --key {key}` undoes it"),
+            Remark::Similar(seq) => format!("{key} is booked, although seq {seq} of a program may be the same transaction: compare them, and undo one with `tercet reverse`"),
             Remark::OtherBanks => format!("{key} is booked between other banks than {} and {}", printable(it.debited_agent), printable(it.credited_agent)),
         }));
         for bank in [it.debited_agent, it.credited_agent] {
@@ -390,7 +391,13 @@ mod tests {
             (Tally { skipped: 1, unhandled: 1, ..none() }, 2),
             (Tally { known: 1, rejected: 1, malformed: 1, ..none() }, 6),
         ] {
-            assert_eq!(tally.result().map_or_else(|failure| failure.kind.code(), |()| 0), code, "{tally:?}");
+            let kind =
+                [(2, FailureKind::Input), (6, FailureKind::InPart)].into_iter().find(|(of, _)| *of == code);
+            assert_eq!(
+                tally.result().err().map(|failure| failure.kind),
+                kind.map(|(_, kind)| kind),
+                "{tally:?}"
+            );
         }
     }
 }

@@ -21,9 +21,10 @@ use tercet_proto::v1::append_request::OnRefusal;
 use super::books::{Books, LOOKUPS_IN_FLIGHT, detached};
 use super::entries::Draft;
 use super::guard::Guard;
-use super::keys::LAST_ATTEMPT;
-use super::slots::{Outcome, Slot};
-use super::twins::{Holder, holder};
+use super::keys::{Key, LAST_ATTEMPT};
+use super::originals::Paid;
+use super::slots::{Outcome, Remark, Slot};
+use super::twins::{Holder, holder, is_twin};
 use super::verdict::{Cause, Verdict};
 use crate::failure::{Failure, FailureKind};
 
@@ -106,9 +107,17 @@ impl<'b> Sender<'b> {
                     "the journal gives no receipts for a request",
                 ));
             }
+            let repeats = slots
+                .iter()
+                .filter_map(Slot::draft)
+                .flat_map(|draft| draft.repeats.iter().copied())
+                .collect();
             let asked = std::mem::replace(&mut on_refusal, OnRefusal::RefuseAll);
-            let has_advanced = match self.books.append(entries, asked).await {
+            let has_advanced = match self.books.append_repeating(entries, asked, repeats).await {
                 Ok(receipts) => self.take_receipts(slots, receipts),
+                Err(ClientError::Refused(refusal)) if refusal.metadata.contains_key("duplicate_of") => {
+                    self.resolve_duplicate(slots, refusal).await?
+                }
                 Err(ClientError::Refused(refusal)) if refusal.reason == Reason::KeyConflict => {
                     self.resolve_conflicts(slots, &refusal).await?
                 }
@@ -156,10 +165,36 @@ impl<'b> Sender<'b> {
             let is_known = receipt.replayed && receipt.seq <= self.newest_seq;
             self.guard.history.appended(receipt.seq, &draft.entry, draft.marks);
             let verdict = Verdict::of_receipt(&receipt, draft.date);
-            *slot = Slot::Decided(Outcome { verdict, key: receipt.key, is_known, remark: None });
+            let remark = draft.similar.filter(|_| verdict.cause().is_none()).map(Remark::Similar);
+            *slot = Slot::Decided(Outcome { verdict, key: receipt.key, is_known, remark });
             has_advanced = true;
         }
         has_advanced
+    }
+
+    /// The journal has unique references, and has refused one entry for its UETR or RtrId. An imported payment of the other message type is
+    /// its cover, or is covered by it, so it may have the same UETR. Anything else makes the draft a duplicate.
+    async fn resolve_duplicate(&self, slots: &mut [Slot<'_>], refusal: Refusal) -> Result<bool, Failure> {
+        let seq = refusal.metadata.get("seq").and_then(|text| text.parse().ok());
+        let slot = refused_entry(&refusal)
+            .and_then(|at| slots.iter_mut().filter(|slot| slot.draft().is_some()).nth(at));
+        let Some((slot, seq)) = slot.zip(seq) else { return Err(Failure::refused(refusal)) };
+        let Slot::Waiting(draft) = slot else { return Ok(false) };
+        let Some(first) = self.books.read(seq, seq).try_next().await? else { return Ok(false) };
+        let is_imported = first.entry.iter().any(|entry| Key::parse(&entry.key).is_some());
+        let is_other_type = Paid::of(first.clone())
+            .and_then(|paid| paid.message_type(&self.books.banks))
+            .is_some_and(|kind| kind != draft.kind);
+        if is_imported
+            && is_other_type
+            && !is_twin(draft, &first, &self.books.banks)
+            && !draft.repeats.contains(&seq)
+        {
+            draft.repeats.push(seq);
+        } else {
+            *slot = Slot::Decided(draft.as_duplicate().into());
+        }
+        Ok(true)
     }
 
     /// Decides the slots whose keys are taken, or gives them the next suffix. Returns whether there was one.

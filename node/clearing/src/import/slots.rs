@@ -34,6 +34,8 @@ pub(super) enum Remark {
     Announcement,
     /// Its elements name other banks than those of its entry.
     OtherBanks,
+    /// A program's entry with this seq may be the same transaction.
+    Similar(u64),
 }
 
 impl Outcome {

@@ -53,7 +53,7 @@ pub(super) fn holder(draft: &Draft<'_>, stored: &v1::StoredEntry, banks: &Banks)
     }
 }
 
-fn is_twin(draft: &Draft<'_>, stored: &v1::StoredEntry, banks: &Banks) -> bool {
+pub(super) fn is_twin(draft: &Draft<'_>, stored: &v1::StoredEntry, banks: &Banks) -> bool {
     let ours = &draft.entry;
     let (Some(theirs), None, Some(ids)) = (&stored.entry, &stored.refused, &ours.references) else {
         return false;
@@ -97,11 +97,7 @@ pub(super) fn judge<'s>(draft: &Draft<'_>, entries: &[&'s v1::StoredEntry], bank
         return Finding::Duplicate(Cause::KeyTaken);
     }
     if entries.iter().any(|stored| is_twin(draft, stored, banks)) {
-        return Finding::Duplicate(if draft.entry.link.is_some() {
-            Cause::ReturnedAlike
-        } else {
-            Cause::Twin
-        });
+        return Finding::Duplicate(draft.as_duplicate());
     }
     let free = (draft.attempt..=LAST_ATTEMPT).find(|attempt| own.iter().all(|(taken, ..)| taken != attempt));
     free.map_or(Finding::Duplicate(Cause::KeysUsedUp), Finding::Free)

@@ -36,6 +36,8 @@ pub(super) enum Cause {
     ChangedMessage,
     /// It has no RtrId, and such a return of the same amount is booked.
     ReturnedAlike,
+    /// A program has booked a return of its payment with its RtrId.
+    ReturnedById,
     NoPayment,
     /// A group return names no bank.
     NoBanks,
@@ -93,6 +95,7 @@ impl Cause {
             Self::ReturnedAlike => {
                 ("AM05", "this amount of the payment was returned before; a further return needs an RtrId")
             }
+            Self::ReturnedById => ("AM05", "a return of the payment with this RtrId is booked already"),
             Self::NoBanks => ("RC03", "a group return needs InstgAgt or InstdAgt"),
             Self::Disagrees(detail) => ("NARR", detail.sentence()),
             Self::NoPayment => ("NARR", "no booked payment has the references and banks of this return"),

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures::{StreamExt, TryStreamExt};
-use tercet_ledger::level;
+use tercet_ledger::access::Table;
 use tercet_proto::canonical::{Hash, sha256};
 use tercet_proto::client::ClientError;
 use tercet_proto::reason::Reason;
@@ -16,14 +16,16 @@ use tercet_proto::v1::account_rule::{Role, Status};
 use tercet_proto::v1::entry::{Body, Kind};
 use tercet_proto::v1::get_entry_request::By;
 use tercet_proto::v1::settlement::Stage;
+use tokio::sync::OnceCell;
 
-use super::order::Order;
+use super::order::{Decisions, Order};
 use super::plan::{MAX_ENTRIES, MAX_PARTS, Nets, Subject, count_parts, credit_of};
 use crate::amounts::{digits_of, minor_units};
 use crate::context::{Context, Host, Journals};
 use crate::failure::{Failure, FailureKind};
 use crate::house::{DEFAULT_HOUSE, house_name};
 use crate::once::{self, ensure_no_old_node};
+use crate::participants::{Banks, bank_name};
 use tercet_proto::money::format_amount;
 
 /// A session is read backwards, so many entries at a time.
@@ -47,6 +49,14 @@ pub(super) struct Books<'a> {
     pub(super) internal: BTreeMap<String, v1::Account>,
     /// The last entry that a restore has kept. None: the journal was never restored.
     pub(super) restored_seq: Option<u64>,
+    /// To which participant each name belongs.
+    pub(super) names: Banks,
+    /// The cluster's level.
+    level: u32,
+    pub(super) decisions: Decisions,
+    pub(super) dry_run: bool,
+    /// The access table, once it was needed. None: there is none.
+    pub(super) access: OnceCell<Option<Table>>,
 }
 
 pub(super) fn refused(reason: Reason, why: String) -> Failure {
@@ -94,7 +104,7 @@ pub(super) fn by_participant(positions: &[v1::Position], currency: &str) -> Resu
 impl<'a> Books<'a> {
     /// Refuses a session that is open.
     pub(super) async fn load(context: Context<'a>, order: &Order) -> Result<Self, Failure> {
-        let (Context { journals: client, host }, journal, number) = (context, &order.journal, order.session);
+        let (client, journal, number) = (context.journals, &order.journal, order.session);
         ensure_no_old_node(client, "").await?;
         // The positions are asked for once the session is known to be closed, so all their pages agree.
         let session = client.session(journal, number).await?;
@@ -104,11 +114,19 @@ impl<'a> Books<'a> {
             );
             return Err(refused(Reason::SessionOpen, why));
         }
+        Self::load_any(context, order).await
+    }
+
+    /// The same for any session. 0: the open one.
+    pub(super) async fn load_any(context: Context<'a>, order: &Order) -> Result<Self, Failure> {
+        let (Context { journals: client, host }, journal, number) = (context, &order.journal, order.session);
         let v1::GetPositionsResponse { session, positions, restored_seq, .. } =
             client.positions(journal, number).await?;
         let session = session.unwrap_or_default();
         let (mut banks, mut houses, mut internal) = (BTreeMap::new(), Vec::new(), BTreeMap::new());
-        for account in client.accounts(journal).await? {
+        let accounts = client.accounts(journal).await?;
+        let names = Banks::new(&accounts, house_name(&accounts));
+        for account in accounts {
             match account.rule.as_ref().map(v1::AccountRule::role) {
                 Some(Role::Position) => drop(banks.insert(name_of(&account).to_owned(), account)),
                 Some(Role::Settlement) => houses.push(account),
@@ -130,6 +148,11 @@ impl<'a> Books<'a> {
             houses,
             internal,
             restored_seq,
+            names,
+            level: client.topology().await?.level,
+            decisions: order.decisions.clone(),
+            dry_run: order.dry_run,
+            access: OnceCell::new(),
         })
     }
 
@@ -153,18 +176,15 @@ impl<'a> Books<'a> {
         Ok(found.into_iter().flatten().collect())
     }
 
-    /// Whether the cluster can no longer go back to a version that would not understand terms and steps.
-    pub(super) async fn has_level(&self) -> Result<bool, Failure> {
-        Ok(self.client.topology().await?.level >= u32::from(level::CORRECTIONS))
+    /// Whether the cluster can no longer go back to a version that would not understand what a level has brought.
+    pub(super) fn has_level(&self, level: u16) -> bool {
+        self.level >= u32::from(level)
     }
 
-    /// Refuses `what` without [`Books::has_level`].
-    pub(super) async fn ensure_level(&self, what: &str) -> Result<(), Failure> {
-        let why = format!(
-            "{what} needs level {}: upgrade every node, then run `tercet level raise`",
-            level::CORRECTIONS
-        );
-        if self.has_level().await? { Ok(()) } else { Err(refused(Reason::LevelRefused, why)) }
+    /// Refuses `what` below a level.
+    pub(super) fn ensure_level(&self, level: u16, what: &str) -> Result<(), Failure> {
+        let why = || format!("{what} needs level {level}: upgrade every node, then run `tercet level raise`");
+        if self.has_level(level) { Ok(()) } else { Err(refused(Reason::LevelRefused, why())) }
     }
 
     /// An amount with its currency, for people.
@@ -175,6 +195,22 @@ impl<'a> Books<'a> {
     /// The POSITION accounts of a participant.
     pub(super) fn accounts_of<'b>(&'b self, participant: &'b str) -> impl Iterator<Item = &'b v1::Account> {
         self.banks.values().filter(move |account| participant_of(account) == participant)
+    }
+
+    /// The name under which a bank has its accounts. A name that has accounts of its own stays as it is.
+    pub(super) fn participant_named(&self, name: &str) -> String {
+        let mut all = self.banks.values().map(participant_of);
+        let resolved = self.names.participant(name);
+        let found =
+            all.clone().find(|one| *one == name).or_else(|| all.find(|one| bank_name(one) == resolved));
+        found.unwrap_or(name).to_owned()
+    }
+
+    /// Whether a participant has left: all its POSITION accounts are closed.
+    pub(super) fn has_left(&self, participant: &str) -> bool {
+        self.accounts_of(participant)
+            .filter_map(|account| account.rule.as_ref())
+            .all(|rule| rule.status() == Status::Closed)
     }
 
     /// The participants with an account that is frozen, or takes no debits.
@@ -266,7 +302,7 @@ impl<'a> Books<'a> {
         let stated = by_participant(positions, currency)?;
         let mut rows = positions.iter().filter(|row| row.currency == currency);
         let nets: Nets = if rows.any(|row| accounts_of(&row.participant).len() > 1) {
-            self.sum_entries(session, currency).await?
+            self.sum_entries(session, currency, |account| self.banks.contains_key(account)).await?
         } else {
             let of_account = |(participant, net): (&String, &i128)| {
                 Some(((*accounts_of(participant).first()?).to_owned(), *net))
@@ -288,7 +324,13 @@ impl<'a> Books<'a> {
         Ok(nets)
     }
 
-    async fn sum_entries(&self, session: &v1::Session, currency: &str) -> Result<Nets, Failure> {
+    /// The nets of the wanted accounts, from the entries of a closed session.
+    pub(super) async fn sum_entries(
+        &self,
+        session: &v1::Session,
+        currency: &str,
+        is_wanted: impl Fn(&str) -> bool,
+    ) -> Result<Nets, Failure> {
         let (mut to_seq, mut seen, mut nets) = (self.seq_behind(session).await?, 0, Nets::new());
         while to_seq > 0 && seen < session.entries {
             let from_seq = to_seq.saturating_sub(READ_STEP) + 1;
@@ -306,7 +348,7 @@ impl<'a> Books<'a> {
                     && entry.kind().moves_balances()
                     && entry.kind() != Kind::Settlement;
                 for posting in entry.postings {
-                    if counts && posting.currency == currency && self.banks.contains_key(&posting.account) {
+                    if counts && posting.currency == currency && is_wanted(&posting.account) {
                         let credit = credit_of(&posting);
                         *nets.entry(posting.account).or_default() += credit;
                     }
@@ -387,6 +429,11 @@ impl Books<'static> {
             houses: Vec::new(),
             internal: BTreeMap::new(),
             restored_seq: None,
+            names: Banks::default(),
+            level: tercet_ledger::level::CLEARING_RULES.into(),
+            decisions: Decisions::default(),
+            dry_run: false,
+            access: OnceCell::new(),
         }
     }
 }

@@ -18,10 +18,10 @@ use tercet_proto::v1::account_rule::{Role, Status};
 use tercet_proto::v1::entry::{Body, Kind};
 use tercet_proto::v1::posting::Side;
 
-use super::books::{Books, balance_of, participant_of};
-use super::record::{Deed, Step, numbered, payload};
-use super::waterfall::{Part, Tier};
-use crate::amounts::minor_units;
+use super::books::{Books, participant_of};
+use super::deed::{Deed, Movement};
+use super::record::payload;
+use super::waterfall::Tier;
 use crate::failure::Failure;
 use crate::records::{CASH, CLAIM, DRAWN, SHARE};
 
@@ -45,22 +45,6 @@ pub(super) fn owner_of<'a>(books: &'a Books<'_>, account: &str) -> Option<&'a st
     books.banks.get(account).map(participant_of).or_else(internal).filter(|owner| !owner.is_empty())
 }
 
-/// What was covered for a bank and is not repaid, in all sessions: an amount and its currency for each.
-pub(super) fn covered_debts<'a>(books: &'a Books<'_>, bank: &str) -> Result<Vec<(i128, &'a str)>, Failure> {
-    let Some(claim) = books.internal.get(&claim_account(bank)) else { return Ok(Vec::new()) };
-    let mut debts = Vec::new();
-    for currency in books.journal.currencies.iter().map(|currency| currency.code.as_str()) {
-        let balance = balance_of(claim, currency).map_or(Ok(0), |row| minor_units(&row.balance))?;
-        debts.extend((balance < 0).then_some((-balance, currency)));
-    }
-    Ok(debts)
-}
-
-/// The ADJUSTMENT entries of a step.
-pub(super) async fn postings_of(books: &Books<'_>, step: &Step) -> Result<Vec<v1::StoredEntry>, Failure> {
-    numbered(books.client, &books.journal.name, &format!("{}-part", step.key())).await
-}
-
 /// A NOTE of today.
 pub(super) fn note(books: &Books<'_>, key: String) -> v1::Entry {
     v1::Entry {
@@ -71,6 +55,23 @@ pub(super) fn note(books: &Books<'_>, key: String) -> v1::Entry {
     }
 }
 
+/// The postings of a movement.
+pub(super) fn postings_of(Movement { bank, part, raises }: Movement<'_>, currency: &str) -> Vec<v1::Posting> {
+    let accounts = if part.tier == Tier::Share {
+        vec![claim_account(bank), format!("{SHARE}{}", part.name)]
+    } else {
+        vec![claim_account(bank), CASH.to_owned(), part.name.clone(), drawn_account(&part.name)]
+    };
+    let sides = if raises { [Side::Debit, Side::Credit] } else { [Side::Credit, Side::Debit] };
+    let posting = |(account, side): (String, Side)| v1::Posting {
+        account,
+        side: side.into(),
+        amount: part.amount,
+        currency: currency.to_owned(),
+    };
+    accounts.into_iter().zip(sides.into_iter().cycle()).map(posting).collect()
+}
+
 /// The request of a cover or a repayment. It declares what is missing, freezes defaulters, and ends with the NOTE that has `key`.
 pub(super) fn entries(
     books: &Books<'_>,
@@ -78,62 +79,42 @@ pub(super) fn entries(
     key: &str,
     deed: &Deed,
 ) -> Result<Vec<v1::Entry>, Failure> {
-    let (owed, sides, reference): (Vec<(&str, &[Part])>, _, _) = match deed {
-        Deed::Cover(cover) => (
-            cover.shortfalls.iter().map(|one| (one.bank.as_str(), one.parts.as_slice())).collect(),
-            [Side::Debit, Side::Credit],
-            None,
-        ),
-        Deed::Repay(repay) => {
-            (vec![(&repay.bank, &repay.parts)], [Side::Credit, Side::Debit], Some(&repay.reference))
-        }
+    let (defaulters, reference) = match deed {
+        Deed::Cover(cover) => (&cover.shortfalls[..], None),
+        Deed::Repay(repay) => (&[][..], Some(&repay.reference)),
         Deed::Retracted(_) | Deed::Corrected(_) => return Ok(Vec::new()),
     };
-    let (mut needed, mut rules, mut adjustments) = (BTreeMap::new(), Vec::new(), Vec::new());
-    for (bank, parts) in owed {
-        let claim = claim_account(bank);
-        needed.insert(claim.clone(), bank);
-        for part in parts {
-            let pairs = if part.tier == Tier::Share {
-                needed.insert(format!("{SHARE}{}", part.name), &part.name);
-                vec![[claim.clone(), format!("{SHARE}{}", part.name)]]
-            } else {
-                needed.insert(CASH.to_owned(), "");
-                needed.insert(
-                    drawn_account(&part.name),
-                    books.internal.get(&part.name).map_or("", participant_of),
-                );
-                vec![[claim.clone(), CASH.to_owned()], [part.name.clone(), drawn_account(&part.name)]]
-            };
-            let posting = |(account, side): (String, Side)| v1::Posting {
-                account,
-                side: side.into(),
-                amount: part.amount,
-                currency: currency.to_owned(),
-            };
-            adjustments.push(v1::Entry {
-                kind: Kind::Adjustment.into(),
-                postings: pairs
-                    .into_iter()
-                    .flat_map(|pair| pair.into_iter().zip(sides))
-                    .map(posting)
-                    .collect(),
-                references: reference
-                    .map(|text| v1::References { end_to_end_id: text.clone(), ..Default::default() }),
-                ..note(books, format!("{key}-part-{}", adjustments.len() + 1))
-            });
+    let (mut needed, mut adjustments) = (BTreeMap::new(), Vec::new());
+    for movement @ Movement { bank, part, .. } in deed.movements() {
+        needed.insert(claim_account(bank), bank);
+        if part.tier == Tier::Share {
+            needed.insert(format!("{SHARE}{}", part.name), &part.name);
+        } else {
+            needed.insert(CASH.to_owned(), "");
+            needed
+                .insert(drawn_account(&part.name), books.internal.get(&part.name).map_or("", participant_of));
         }
-        let open = books.accounts_of(bank).filter_map(|account| account.rule.as_ref());
-        for rule in open
-            .filter(|rule| reference.is_none() && !matches!(rule.status(), Status::Frozen | Status::Closed))
-        {
-            rules.push(v1::AccountRule {
-                account: rule.account.clone(),
-                status: Status::Frozen.into(),
-                ..Default::default()
-            });
-        }
+        adjustments.push(v1::Entry {
+            kind: Kind::Adjustment.into(),
+            postings: postings_of(movement, currency),
+            references: reference
+                .map(|text| v1::References { end_to_end_id: text.clone(), ..Default::default() }),
+            ..note(books, format!("{key}-part-{}", adjustments.len() + 1))
+        });
     }
+    let accounts = defaulters
+        .iter()
+        .flat_map(|one| books.accounts_of(&one.bank))
+        .filter_map(|account| account.rule.as_ref());
+    let freeze = |rule: &v1::AccountRule| v1::AccountRule {
+        account: rule.account.clone(),
+        status: Status::Frozen.into(),
+        ..Default::default()
+    };
+    let mut rules: Vec<_> = accounts
+        .filter(|rule| !matches!(rule.status(), Status::Frozen | Status::Closed))
+        .map(freeze)
+        .collect();
     for (account, owner) in needed.into_iter().filter(|(account, _)| !books.internal.contains_key(account)) {
         rules.push(v1::AccountRule {
             account,

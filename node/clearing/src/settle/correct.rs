@@ -2,6 +2,7 @@
 //!
 //! Invariants: a retraction mirrors the postings of its FINAL, account by account; a repeated one never retracts a later FINAL unasked.
 
+use tercet_ledger::level;
 use tercet_proto::reason::Reason;
 use tercet_proto::text::quote;
 use tercet_proto::v1;
@@ -9,13 +10,15 @@ use tercet_proto::v1::posting::Side;
 use tercet_proto::v1::settlement::Stage;
 
 use super::books::{Books, balance_of, refused};
-use super::doubts::{Findings, of_reference};
+use super::doubts::of_reference;
+use super::findings::Findings;
 use super::instructions::Out;
+use super::load::load;
 use super::notices::Notices;
 use super::order::{Done, Order};
+use super::place::{Attempts, Conditions, confirm, place_step};
 use super::plan::{Nets, credit_of};
-use super::record::{Record, Step, place_step};
-use super::risks::accept;
+use super::record::{Record, Step};
 use crate::amounts::minor_units;
 use crate::context::Context;
 use crate::failure::{Failure, FailureKind};
@@ -40,29 +43,39 @@ pub async fn correct(
     stage: Stage,
     reference: &str,
 ) -> Result<Corrected, Failure> {
+    let attempts = Attempts::new(context);
+    attempts.run(|| attempt(attempts.context(), order, stage, reference)).await
+}
+
+async fn attempt(
+    context: Context<'_>,
+    order: &Order,
+    stage: Stage,
+    reference: &str,
+) -> Result<Corrected, Failure> {
     let books = Books::load(context, order).await?;
     let currency = &books.currency(order.currencies.first())?;
-    let (mut record, mut found) = (Record::load(&books, currency).await?, Findings::default());
+    let (mut record, mut found) = (load(&books, currency).await?, Findings::default());
     let entries = match stage {
         Stage::Retracted => retraction(&books, (currency, &record), reference, &mut found).await?,
         _ => correction(&books, (currency, &record), reference, &mut found).await?,
     };
-    found.doubts.iter().for_each(|doubt| books.host.warn(doubt));
-    accept(books.host, &found.risks, order.anyway)?;
+    found.judge(books.host, order.anyway)?;
     let (replayed, out) = (entries.is_empty(), order.notices().filter(|_| !order.dry_run));
     out.as_ref().map_or(Ok(()), Out::make)?;
     if !replayed {
-        books.ensure_level("the correction of a settlement").await?;
+        books.ensure_level(level::CORRECTIONS, "the correction of a settlement")?;
     }
     if !replayed && !order.dry_run {
-        place_step(&books, &entries, order.anyway).await?;
-        record = Record::load(&books, currency).await?;
+        // The ledger checks the stage itself, and the key of the step that no other has come between.
+        place_step(&books, (currency, &record), (&entries, Conditions::default()), order.anyway).await?;
+        record = load(&books, currency).await?;
     }
     let step = newest(&record, stage).filter(|_| replayed || !order.dry_run);
     let mut notices = Vec::new();
     if let Some(step) = step.filter(|_| !order.dry_run) {
         if replayed {
-            step.1.confirm(&books, order.anyway).await?;
+            confirm(&books, step.1, order.anyway).await?;
         }
         if let Some(out) = out {
             let writer = Notices::new(&books, currency, &record, out)?;
@@ -79,8 +92,7 @@ pub async fn correct(
             })?;
         }
     }
-    let (seq, doubts) =
-        (step.map_or(0, |(_, step, _)| step.stored.seq), [found.doubts, found.risks].concat());
+    let (seq, doubts) = (step.map_or(0, |(_, step, _)| step.stored.seq), found.messages());
     let (journal, instructions) = (books.journal.clone(), Vec::new());
     let done = Done { journal, currency: currency.clone(), seq, replayed, doubts, instructions, notices };
     Ok(Corrected { done, positions: books.by_participant(currency)? })
@@ -102,7 +114,9 @@ async fn correction(
 ) -> Result<Vec<v1::Entry>, Failure> {
     let settled = record.settled().ok_or_else(|| not_settled(books, currency))?;
     if settled.reference != reference {
-        found.doubts.extend(of_reference(books, &books.sessions().await?, reference));
+        of_reference(books, &books.sessions().await?, reference)
+            .into_iter()
+            .for_each(|why| found.doubts.push(why));
         return Ok(vec![books.subject(currency).entry(&record.next_step(), Stage::Corrected, reference)]);
     }
     if record

@@ -13,17 +13,19 @@ use tercet_iso20022::write::xml::MAX_AMOUNT;
 use tercet_proto::reason::Reason;
 use tercet_proto::text::quote;
 use tercet_proto::v1;
+use tercet_proto::v1::settlement::Stage;
 
 use super::books::{Books, participant_of, refused};
-use super::claims::{covered_debts, is_own};
-use super::doubts::unsettled;
+use super::claims::is_own;
+use super::deed::{Cover, Deed};
+use super::exposure::{Exposure, Item, Standing};
 use super::instructions::{instructions, pay_ins, to_cancel};
 use super::order::{Done, Order};
+use super::place::Attempts;
 use super::plan::Which;
-use super::record::{Cover, Deed};
-use super::sources::{LargestDebtors, cover_two, shares, sources};
+use super::sources::{LargestDebtors, cover_two, floor_of, shares, sources};
 use super::step::Task;
-use super::waterfall::{Shortfall, Source, Weights, draw};
+use super::waterfall::{Shortfall, Source, Tier, Weights, draw};
 use crate::context::Context;
 use crate::failure::{Failure, FailureKind};
 
@@ -100,7 +102,19 @@ pub async fn largest_debtors(
 
 /// Books a cover, or finds the one that was booked, and writes its files.
 pub async fn cover(context: Context<'_>, order: &Order, args: &CoverOrder) -> Result<Covered, Failure> {
+    let attempts = Attempts::new(context);
+    attempts.run(|| attempt(attempts.context(), order, args)).await
+}
+
+async fn attempt(context: Context<'_>, order: &Order, args: &CoverOrder) -> Result<Covered, Failure> {
     let books = Books::load(context, order).await?;
+    let named = |text: &String| {
+        text.rsplit_once('=')
+            .map_or(text.clone(), |(bank, paid)| format!("{}={paid}", books.participant_named(bank)))
+    };
+    let (defaulters_named, paid) =
+        (args.defaulters.iter().map(|bank| books.participant_named(bank)), args.paid.iter().map(named));
+    let args = &CoverOrder { defaulters: defaulters_named.collect(), paid: paid.collect(), ..args.clone() };
     let currency = &books.currency(order.currencies.first())?;
     let (sources, weights) = (sources(&books, currency, &args.from)?, weights(&books, args)?);
     let largest_debtors = cover_two(&books, currency, &sources)?;
@@ -121,7 +135,7 @@ pub async fn cover(context: Context<'_>, order: &Order, args: &CoverOrder) -> Re
         .filter(|_| !is_correction)
         .map(|(number, _, cover)| (number, cover.clone()));
     let (is_new, number) =
-        (known.is_none(), known.as_ref().map_or(task.record.covers().count() + 1, |(number, _)| *number));
+        (known.is_none(), known.as_ref().map_or(task.record.all_covers().count() + 1, |(number, _)| *number));
     let cover = match known {
         Some((_, cover)) => {
             let then: BTreeMap<&str, i64> =
@@ -180,14 +194,16 @@ async fn shortfalls(
         return Err(refused(Reason::SettledAlready, why));
     }
     let (mut survivors, stopped) = (Weights::new(), books.stopped());
-    let has_defaulted = |bank: &str| -> Result<bool, Failure> {
-        Ok(paid.contains_key(bank)
-            || record.shortfall_of(bank).is_some()
-            || !covered_debts(books, bank)?.is_empty())
+    let exposure = Exposure::load(books, &books.sessions().await?).await?;
+    found.risks.0.extend(exposure.found.risks.0.iter().cloned());
+    found.doubts.0.extend(exposure.found.doubts.0.iter().cloned());
+    let has_defaulted = |bank: &str| {
+        let is_same = |other: &str| books.names.participant(other) == books.names.participant(bank);
+        paid.keys().copied().chain(record.defaulters()).any(is_same) || exposure.is_in_default(books, bank)
     };
     for source in &mut sources {
         if let Some(keeper) = &source.keeper
-            && has_defaulted(keeper)?
+            && has_defaulted(keeper)
         {
             source.holds = 0;
             found.doubts.push(format!(
@@ -198,15 +214,15 @@ async fn shortfalls(
         }
     }
     for (bank, weight) in weights.into_iter().filter(|(bank, _)| !paid.contains_key(bank.as_str())) {
-        if has_defaulted(&bank)? {
+        if has_defaulted(&bank) {
             found.doubts.push(format!("{} takes no share, because it has defaulted itself", quote(&bank)));
+        } else if books.has_left(&bank) {
+            found.doubts.push(format!("{} takes no share, because its accounts are closed", quote(&bank)));
         } else {
             survivors.insert(bank, weight);
         }
     }
-    let (all, positions, mut shortfalls) =
-        (instructions(books, currency, record)?, books.by_participant(currency)?, Vec::new());
-    let others = unsettled(books, &books.sessions().await?).await?;
+    let (all, mut shortfalls) = (instructions(books, currency, record)?, Vec::new());
     for (&bank, &paid) in paid {
         let (name, owed) =
             (quote(bank), pay_ins(&all, bank).map(|(_, one)| i128::from(one.amount)).sum::<i128>());
@@ -220,7 +236,7 @@ async fn shortfalls(
             Some(owed) => Ok(owed),
         };
         let owed = owed.map_err(refuse)?;
-        let covered = record.shortfall_of(bank).map_or(0, Shortfall::amount);
+        let covered = record.covered_for(bank);
         let is_pledged = |(name, account): &(&String, &v1::Account)| {
             participant_of(account) == bank
                 && !is_own(name)
@@ -243,20 +259,30 @@ async fn shortfalls(
         for agent in parts.iter().filter_map(|part| part.agent()).filter(|agent| stopped.contains(agent)) {
             found.doubts.push(format!("{} takes a share, although it is frozen", quote(agent)));
         }
-        let waiting = others
-            .iter()
-            .filter(|other| other.value_date.is_some())
-            .map(|other| (other.number, other.currency.as_str(), &other.positions));
-        for (number, currency, positions) in waiting.chain([(session, currency, &positions)]) {
-            if let Some(net) = positions.get(bank).filter(|net| **net > 0) {
+        for Item { session, currency, net, standing, .. } in exposure.of_bank(books, bank) {
+            if *net > 0 && matches!(standing, Standing::Prepared(_)) {
+                let payout = books.money(*net, currency);
                 found.doubts.push(format!(
-                    "session {number} is prepared, and pays {} to the defaulter {name}",
-                    books.money(*net, currency)
+                    "session {session} is prepared, and pays {payout} to the defaulter {name}"
                 ));
             }
         }
         shortfalls.push(Shortfall { bank: bank.to_owned(), owed, paid, parts });
     }
+    let parts = || shortfalls.iter().flat_map(|shortfall| &shortfall.parts);
+    task.conditions.stage(books, currency, Stage::Prepared);
+    for Source { account, .. } in &sources {
+        let drawn =
+            parts().filter(|part| part.tier != Tier::Share && part.name == *account).map(|part| part.amount);
+        if let Some(drawn) = drawn.reduce(i64::saturating_add) {
+            task.conditions.at_least(
+                account,
+                currency,
+                drawn.saturating_add(floor_of(books, account, currency)),
+            );
+        }
+    }
+    task.conditions.same_debts(books, paid.keys().copied().chain(parts().filter_map(|part| part.agent())));
     Ok(shortfalls)
 }
 

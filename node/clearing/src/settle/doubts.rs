@@ -1,41 +1,21 @@
 //! Finds debts that speak against a payout, and what is implausible about a value date or a reference.
 //!
-//! A *risk* needs `--anyway`. A *doubt* is a warning, because the step may be right.
-//!
 //! Invariant: the clock raises doubts only; what is booked or refused depends on the journal alone.
 
 use tercet_proto::text::quote;
 use tercet_proto::v1;
-use tercet_proto::v1::get_entry_request::By;
 use tercet_proto::v1::settlement::Stage;
 use time::macros::format_description;
 use time::{Date, OffsetDateTime};
 
-use super::books::{Books, by_participant, settlement_in, stage_in};
-use super::claims::covered_debts;
-use super::plan::Nets;
-use super::record::{Record, Terms};
+use super::books::{Books, stage_in};
+use super::exposure::{Exposure, Item, Standing};
+use super::findings::{Cause, Findings};
+use super::record::Record;
 use crate::failure::Failure;
-use crate::once;
 
 /// The longest holidays, with their weekends.
 const MAX_DAYS_AHEAD: i64 = 14;
-
-/// What speaks against a step, in sentences.
-#[derive(Debug, Default)]
-pub(super) struct Findings {
-    pub(super) risks: Vec<String>,
-    pub(super) doubts: Vec<String>,
-}
-
-/// Another closed session that is not settled in a currency.
-pub(super) struct Unsettled {
-    pub(super) number: u32,
-    pub(super) currency: String,
-    pub(super) positions: Nets,
-    /// None: it is not prepared.
-    pub(super) value_date: Option<String>,
-}
 
 fn date_of(text: &str) -> Option<Date> {
     Date::parse(text, format_description!("[year]-[month]-[day]")).ok()
@@ -68,90 +48,67 @@ pub(super) fn usual_date(books: &Books<'_>, record: &Record) -> String {
 pub(super) fn of_value_date(books: &Books<'_>, date: &str, is_given: bool, found: &mut Findings) {
     let (own, now) = (books.session.business_date.as_str(), books.journal.business_date.as_str());
     if is_given && date < own {
-        found.risks.push(format!("the value date {date} is before the session's business date {own}"));
+        found.risks.add(
+            Cause::ValueDate,
+            format!("the value date {date} is before the session's business date {own}"),
+        );
     } else if is_given && days_between(now, date) > MAX_DAYS_AHEAD {
-        found.risks.push(format!(
-            "the value date {date} is more than {MAX_DAYS_AHEAD} days after the journal's business date {now}"
+        found.risks.add(Cause::ValueDate, format!("the value date {date} is more than {MAX_DAYS_AHEAD} days after the journal's business date {now}"
         ));
     } else if is_over(date, now, (&date_in(books, 0), &date_in(books, -12))) {
-        found.doubts.push(format!("the value date {date} is past, so the central bank may refuse it; --value-date gives another the first time"));
+        found.doubts.add(Cause::ValueDate, format!("the value date {date} is past, so the central bank may refuse it; --value-date gives another the first time"));
     }
 }
 
-/// The other closed sessions in which a bank can owe something that matters: those that are prepared, and all if a bank is stopped.
-pub(super) async fn unsettled(
-    books: &Books<'_>,
-    sessions: &[v1::Session],
-) -> Result<Vec<Unsettled>, Failure> {
-    let (client, journal, has_stopped) = (books.client, &books.journal.name, !books.stopped().is_empty());
-    let mut found = Vec::new();
-    for session in sessions.iter().filter(|session| session.closed && session.number != books.session.number)
-    {
-        let is_prepared = session.settlements.iter().any(|one| one.stage() == Stage::Prepared);
-        if !(is_prepared || (has_stopped && session.settlements.is_empty() && session.entries > 0)) {
-            continue;
-        }
-        let rows = client.positions(journal, session.number).await?.positions;
-        let currencies = books.journal.currencies.iter().map(|currency| &currency.code);
-        for currency in currencies.filter(|currency| stage_in(session, currency) != Stage::Final) {
-            let mut value_date = None;
-            if let Some(known) = settlement_in(session, currency) {
-                let terms = Terms::of(&once::get(client, journal, By::Seq(known.prepared_seq)).await?);
-                value_date = Some(terms.value_date(session).to_owned());
-            }
-            let (number, positions) = (session.number, by_participant(&rows, currency)?);
-            found.push(Unsettled { number, currency: currency.clone(), positions, value_date });
-        }
-    }
-    Ok(found)
-}
-
-/// Judges payouts with a value date to banks that owe something, in any currency.
+/// Judges payouts in a currency, with a value date, to banks that owe something in any session or currency.
 ///
 /// A debt is overdue if its value date is earlier and it is not booked as settled, or if the bank was stopped meanwhile.
 pub(super) fn of_payouts<'a>(
     books: &Books<'_>,
-    others: &[Unsettled],
-    (payees, date): (impl Iterator<Item = &'a str>, &str),
+    exposure: &Exposure,
+    (payees, own_currency, date): (impl Iterator<Item = &'a str>, &str, &str),
     found: &mut Findings,
-) -> Result<(), Failure> {
-    let stopped = books.stopped();
+) {
+    let (stopped, own) = (books.stopped(), books.session.number);
     for bank in payees {
-        let (name, is_stopped, before) = (quote(bank), stopped.contains(bank), found.risks.len());
-        for (debt, currency) in covered_debts(books, bank)? {
-            found.risks.push(format!(
-                "{name} is paid, and still owes {} that others have covered",
-                books.money(debt, currency)
-            ));
-        }
-        for Unsettled { number, currency, positions, value_date } in others {
-            let Some(net) = positions.get(bank).filter(|net| **net < 0) else { continue };
+        let is_stopped =
+            stopped.iter().any(|other| books.names.participant(other) == books.names.participant(bank));
+        let (name, before) = (quote(bank), found.risks.0.len());
+        for Item { session, currency, net, standing, .. } in
+            exposure.of_bank(books, bank).into_iter().filter(|item| item.net < 0)
+        {
             let debt = books.money(-net, currency);
-            match value_date.as_deref() {
-                Some(due) if due < date => {
-                    found.risks.push(format!("{name} is paid, and its {debt} of session {number} is overdue: it was due on {due}, and is not settled"));
+            let finding = match standing {
+                Standing::Covered => {
+                    found.risks.add(Cause::PayeeInDefault, format!("{name} is paid, and still owes {debt} that others have covered in session {session}"))
                 }
-                _ if is_stopped => found.risks.push(format!(
-                    "{name} is paid, although it is frozen and its {debt} of session {number} is overdue"
-                )),
-                Some(_) if *number < books.session.number => {
-                    found.doubts.push(format!(
-                        "{name} is paid, and owes {debt} in session {number}, which is not settled yet"
-                    ));
+                _ if (*session, currency.as_str()) == (own, own_currency) => continue,
+                // The currencies of one session may have different value dates.
+                Standing::Prepared(due) if due.as_str() < date && *session != own => found.risks.add(
+                    Cause::PayeeOwes,
+                    format!("{name} is paid, and its {debt} of session {session} is overdue: it was due on {due}, and is not settled"),
+                ),
+                _ if is_stopped => {
+                    found.risks.add(Cause::PayeeOwes, format!("{name} is paid, although it is frozen and its {debt} of session {session} is overdue"))
                 }
-                _ => {}
-            }
+                Standing::Prepared(due) if *session < own || due.as_str() < date => {
+                    found.doubts.add(Cause::PayeeOwes, format!("{name} is paid, and owes {debt} in session {session}, which is not settled yet"))
+                }
+                _ => continue,
+            };
+            finding.of(bank).amount(*session, currency, -net);
         }
-        if is_stopped && found.risks.len() == before {
-            found.doubts.push(format!("{name} is paid, although it is frozen"));
+        if is_stopped && found.risks.0.len() == before {
+            found.doubts.add(Cause::PayeeFrozen, format!("{name} is paid, although it is frozen")).of(bank);
         }
     }
-    Ok(())
 }
 
 /// The other sessions that are settled under a reference.
 pub(super) fn of_reference(books: &Books<'_>, sessions: &[v1::Session], reference: &str) -> Option<String> {
-    let is_same = |one: &v1::SessionSettlement| one.reference.trim().eq_ignore_ascii_case(reference.trim());
+    let is_same = |one: &v1::SessionSettlement| {
+        !one.reference.is_empty() && one.reference.trim().eq_ignore_ascii_case(reference.trim())
+    };
     let mut others = sessions.iter().rev().filter(|session| session.number != books.session.number);
     let other = others.find(|session| session.settlements.iter().any(is_same))?;
     Some(format!("{} is the reference of session {} already", quote(reference), other.number))
@@ -163,35 +120,46 @@ pub(super) fn of_final(
     sessions: &[v1::Session],
     (currency, record): (&str, &Record),
     reference: &str,
-) -> Result<Vec<String>, Failure> {
-    let mut doubts = Vec::from_iter(of_reference(books, sessions, reference));
+) -> Result<Findings, Failure> {
+    let mut found = Findings::default();
+    let doubts = &mut found.doubts;
+    if let Some(why) = of_reference(books, sessions, reference) {
+        doubts.add(Cause::ReferenceUsed, why);
+    }
     if record.retractions().any(|(_, _, retracted)| retracted == reference) {
-        doubts.push(format!("a settlement of this session as {} was retracted", quote(reference)));
+        doubts.add(
+            Cause::ReferenceUsed,
+            format!("a settlement of this session as {} was retracted", quote(reference)),
+        );
     }
     let date = record.terms.value_date(&books.session);
     if date > books.journal.business_date.as_str()
         && !(0..=31).contains(&days_between(date, &date_in(books, 14)))
     {
-        doubts.push(format!("its value date {date} has not come"));
+        doubts.add(Cause::ValueDate, format!("its value date {date} has not come"));
     }
     let stopped = books.stopped();
     for (bank, net) in books.by_participant(currency)? {
         if net < 0 && stopped.contains(bank.as_str()) && record.shortfall_of(&bank).is_none() {
-            doubts.push(format!(
+            let why = format!(
                 "{} is frozen, and nobody has covered its {}: has it paid?",
                 quote(&bank),
                 books.money(-net, currency)
-            ));
+            );
+            doubts.add(Cause::DebtorFrozen, why).of(&bank).amount(books.session.number, currency, -net);
         }
     }
     let mut earlier = sessions.iter().filter(|session| session.number < books.session.number);
     if let Some(waiting) = earlier.find(|session| stage_in(session, currency) == Stage::Prepared) {
-        doubts.push(format!(
-            "the earlier session {} is prepared in {currency}, too, and not settled: is that one meant?",
-            waiting.number
-        ));
+        doubts.add(
+            Cause::EarlierUnsettled,
+            format!(
+                "the earlier session {} is prepared in {currency}, too, and not settled: is that one meant?",
+                waiting.number
+            ),
+        );
     }
-    Ok(doubts)
+    Ok(found)
 }
 
 #[cfg(test)]

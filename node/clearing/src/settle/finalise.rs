@@ -3,6 +3,7 @@
 //! Invariants: a session that is FINAL gets no second one; "settled" rests on the session's stage, never on a receipt alone, because the
 //! entries of a FINAL that was retracted are still replayed.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use tercet_proto::client::ClientError;
@@ -13,14 +14,16 @@ use tercet_proto::v1::settlement::Stage;
 use super::books::{Books, name_of, refused, settlement_in, stage_in};
 use super::doubts::of_final;
 use super::instructions::{Out, instructions};
+use super::load::load;
 use super::notices::Notices;
 use super::order::Order;
+use super::place::{Attempts, Conditions};
 use super::plan::Which;
-use super::record::Record;
 use super::sent::Sent;
 use super::stages::{Reached, add_files, after, settled_already};
 use crate::context::Context;
 use crate::failure::{Failure, FailureKind};
+use crate::geo::request;
 use crate::once;
 
 /// Brings a session to FINAL, and writes its notices. `expect`: folders with the instructions that were sent.
@@ -30,15 +33,29 @@ pub async fn finalise(
     reference: &str,
     expect: &[PathBuf],
 ) -> Result<Vec<Reached>, Failure> {
+    let attempts = Attempts::new(context);
+    attempts.run(|| attempt(attempts.context(), order, reference, expect)).await
+}
+
+async fn attempt(
+    context: Context<'_>,
+    order: &Order,
+    reference: &str,
+    expect: &[PathBuf],
+) -> Result<Vec<Reached>, Failure> {
     let books = Books::load(context, order).await?;
     let currencies = books.currencies(&order.currencies)?;
+    // The comparison holds only until another cover is booked.
+    let mut conditions = BTreeMap::<String, Conditions>::new();
     if !expect.is_empty() {
         let sent = Sent::read(&books, expect)?;
         let more = sent
             .currencies()
             .filter(|currency| order.currencies.is_empty() && !currencies.contains(currency));
         for currency in currencies.iter().chain(more) {
-            let due = instructions(&books, currency, &Record::load(&books, currency).await?)?;
+            let record = load(&books, currency).await?;
+            conditions.entry(currency.clone()).or_default().no_new_step(&books, currency, &record);
+            let due = instructions(&books, currency, &record)?;
             if let Some(difference) =
                 sent.difference(&books, currency, &due, |which| !matches!(which, Which::Repay(_)))
             {
@@ -49,7 +66,7 @@ pub async fn finalise(
     let advice = if currencies.len() > 1 { "; --currency settles one currency alone" } else { "" };
     let (mut planned, sessions) = (Vec::new(), books.sessions().await?);
     for currency in currencies {
-        let record = Record::load(&books, &currency).await?;
+        let record = load(&books, &currency).await?;
         let (entries, doubts) = match &record.settlement {
             None => {
                 let (session, journal) = (order.session, &order.journal);
@@ -74,7 +91,7 @@ pub async fn finalise(
                     house,
                     (reference, record.retractions().count()),
                 );
-                let mut doubts = of_final(&books, &sessions, (&currency, &record), reference)?;
+                let mut doubts = of_final(&books, &sessions, (&currency, &record), reference)?.messages();
                 if expect.is_empty() && books.restored_seq >= Some(known.prepared_seq) {
                     doubts.push("the session is older than a restore, which may have lost a cover: --expect checks that".to_owned());
                 }
@@ -92,7 +109,10 @@ pub async fn finalise(
         let (seq, replayed) = match order.dry_run {
             true => (record.settled().map_or(0, |known| known.final_seq), entries.is_empty()),
             false => {
-                book(&books, &currency, entries, reference).await.map_err(|failure| after(&done, failure))?
+                let conditions = conditions.remove(&currency).unwrap_or_default().into_proto(&books);
+                book(&books, &currency, (entries, conditions), reference)
+                    .await
+                    .map_err(|failure| after(&done, failure))?
             }
         };
         done.push(Reached {
@@ -108,7 +128,7 @@ pub async fn finalise(
         if let Some(out) = out {
             let written = async {
                 // A cover may have come just before FINAL.
-                let record = Record::load(&books, &currency).await?;
+                let record = load(&books, &currency).await?;
                 Notices::new(&books, &currency, &record, out)?.of_final(seq).await
             };
             add_files(&mut done, Box::pin(written).await)?;
@@ -121,12 +141,12 @@ pub async fn finalise(
 async fn book(
     books: &Books<'_>,
     currency: &str,
-    entries: Vec<v1::Entry>,
+    (entries, conditions): (Vec<v1::Entry>, Vec<v1::Condition>),
     reference: &str,
 ) -> Result<(u64, bool), Failure> {
     let (client, journal, number) = (books.client, &books.journal.name, books.session.number);
     let append = |entries| {
-        client.append(v1::AppendRequest { journal: journal.clone(), entries, ..Default::default() })
+        client.append(request(journal, entries, conditions.clone(), v1::DurabilityClass::Unspecified))
     };
     let mut replayed = entries.is_empty();
     if !replayed {

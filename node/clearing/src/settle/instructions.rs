@@ -15,7 +15,7 @@ use tercet_proto::reason::Reason;
 use super::books::{Books, refused};
 use super::plan::{Leg, Nets, Which, difference};
 use super::record::{Record, Step};
-use super::waterfall::{Part, Shortfall};
+use super::waterfall::Shortfall;
 use crate::amounts::digits_of;
 use crate::failure::Failure;
 
@@ -72,15 +72,6 @@ impl Out<'_> {
     }
 }
 
-/// What the parts move at the central bank, by participant.
-fn moved<'a>(parts: impl Iterator<Item = &'a Part>, sign: i128) -> Nets {
-    let mut nets = Nets::new();
-    for (agent, amount) in parts.filter_map(|part| Some((part.agent()?, part.amount))) {
-        *nets.entry(agent.to_owned()).or_default() += sign * i128::from(amount);
-    }
-    nets
-}
-
 /// All of a session in a currency, those that were sent before a restore included.
 pub(super) fn instructions(
     books: &Books<'_>,
@@ -104,7 +95,7 @@ pub(super) fn instructions(
     }
     let time = |step: &Step| step.stored.recorded_at_us;
     for (number, step, cover) in record.covers() {
-        let nets = moved(cover.shortfalls.iter().flat_map(|shortfall| &shortfall.parts), -1);
+        let nets = cover.nets();
         add(
             Which::Cover(number),
             &nets,
@@ -113,12 +104,15 @@ pub(super) fn instructions(
         );
     }
     for (number, step, repay) in record.repayments() {
-        let nets = moved(repay.parts.iter(), 1);
+        let nets = repay.nets();
         add(
             Which::Repay(number),
             &nets,
             (&repay.value_date, time(step)),
-            format!("Repayment of a cover in {session}"),
+            format!(
+                "{} in {session}",
+                if repay.replaces.is_some() { "Correction of a repayment" } else { "Repayment of a cover" }
+            ),
         );
     }
     all.retain(|one| !one.transfers.is_empty());

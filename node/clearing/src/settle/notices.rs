@@ -17,10 +17,11 @@ use tercet_proto::v1::entry::Body;
 use tercet_proto::v1::settlement::Stage;
 
 use super::books::{Books, name_of, participant_of};
-use super::claims::{claim_account, owner_of, postings_of};
+use super::claims::{claim_account, owner_of};
+use super::deed::{Cover, Repay};
 use super::instructions::{Instruction, Out, instructions, prefix};
 use super::plan::{Which, difference};
-use super::record::{Cover, Record, Repay, Step};
+use super::record::{Record, Step};
 use super::waterfall::Shortfall;
 use crate::amounts::digits_of;
 use crate::failure::Failure;
@@ -172,7 +173,7 @@ impl<'a> Notices<'a> {
         let mut paths =
             self.write((&edition, entries.first().map_or(0, |stored| stored.recorded_at_us)), lines, remark)?;
         for cover in record.covers() {
-            paths.extend(self.of_cover(cover).await?);
+            paths.extend(self.of_cover(cover)?);
         }
         for correction in record.corrections().filter(|(_, step, _)| step.stored.seq > final_seq) {
             paths.extend(self.of_correction(correction)?);
@@ -193,11 +194,11 @@ impl<'a> Notices<'a> {
         })
     }
 
-    pub(super) async fn of_cover(
+    pub(super) fn of_cover(
         &self,
         (number, step, cover): (usize, &Step, &Cover),
     ) -> Result<Vec<PathBuf>, Failure> {
-        let mut lines = lines_of(self.books, &postings_of(self.books, step).await?);
+        let mut lines = lines_of(self.books, &step.adjustments);
         let (which, session) = (Which::Cover(number), self.books.session.number);
         self.name_transfers(&mut lines, |other, _| other == which);
         let remark = |owner: &str| match cover.shortfalls.iter().find(|short| short.bank == owner) {
@@ -210,14 +211,24 @@ impl<'a> Notices<'a> {
         self.write((&format!(".{}", which.label()), step.stored.recorded_at_us), lines, remark)
     }
 
-    pub(super) async fn of_repayment(
+    pub(super) fn of_repayment(
         &self,
         (number, step, repay): (usize, &Step, &Repay),
     ) -> Result<Vec<PathBuf>, Failure> {
-        let mut lines = lines_of(self.books, &postings_of(self.books, step).await?);
+        let mut lines = lines_of(self.books, &step.adjustments);
         let (which, session) = (Which::Repay(number), self.books.session.number);
         self.name_transfers(&mut lines, |other, _| other == which);
+        let replaced = repay.replaces.as_ref().map(|old| old.number);
         let remark = |owner: &str| match owner == repay.bank {
+            _ if replaced.is_some() => format!(
+                "This corrects repayment {} of session {session}. The late payment {} is {}.",
+                replaced.unwrap_or(0),
+                repay.reference,
+                self.money(repay.amount)
+            ),
+            false if repay.set_off.iter().any(|one| one.bank == owner) => format!(
+                "Late money repays your cover in session {session}. What you owe in that session is set off against it."
+            ),
             true => format!(
                 "Your late payment of {} for session {session} has arrived.",
                 self.money(repay.amount)

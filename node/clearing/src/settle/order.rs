@@ -27,6 +27,14 @@ pub struct Order {
     /// Nothing is appended or written.
     pub dry_run: bool,
     pub after_restore: AfterRestore,
+    pub decisions: Decisions,
+}
+
+/// What an operator says of records that may be forged, by their seqs.
+#[derive(Debug, Clone, Default)]
+pub struct Decisions {
+    pub accept: Vec<u64>,
+    pub reject: Vec<u64>,
 }
 
 impl Order {

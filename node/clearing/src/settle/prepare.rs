@@ -5,24 +5,30 @@
 
 use std::collections::BTreeSet;
 
+use tercet_ledger::level;
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
 use tercet_proto::v1;
+use tercet_proto::v1::get_entry_request::By;
 use tercet_proto::v1::settlement::Stage;
 
 use super::books::{Books, refused, stage_in};
-use super::claims::covered_debts;
-use super::doubts::{Findings, of_payouts, of_value_date, unsettled};
+use super::doubts::{of_payouts, of_value_date};
+use super::exposure::Exposure;
+use super::findings::{Findings, accept};
 use super::instructions::{File, Out, instructions};
+use super::load::load;
 use super::order::Order;
+use super::place::{Attempts, Conditions};
 use super::plan::{Nets, Which, difference};
 use super::record::{Record, Terms};
-use super::risks::{accept, risks};
+use super::risks::{of_funding, risks};
 use super::sent::Sent;
 use super::stages::{Reached, add_files, after, settled_already};
 use crate::context::Context;
 use crate::failure::{Failure, FailureKind};
-use crate::geo::{Reach, append_geo};
+use crate::geo::{Reach, append_all_geo, append_geo};
+use crate::once;
 
 /// The instructions that exist already.
 struct Earlier {
@@ -34,42 +40,43 @@ struct Earlier {
 
 /// Brings a session to PREPARED, and writes its instructions.
 pub async fn prepare(context: Context<'_>, order: &Order) -> Result<Vec<Reached>, Failure> {
+    let attempts = Attempts::new(context);
+    attempts.run(|| attempt(attempts.context(), order)).await
+}
+
+async fn attempt(context: Context<'_>, order: &Order) -> Result<Vec<Reached>, Failure> {
     let books = Books::load(context, order).await?;
     let sent = order.after_restore.files(&books)?;
     let currencies = unsettled_currencies(&books, &order.currencies, &sent)?;
     let earlier =
         Earlier { sent, there: Sent::read_own(&books, order.instructions().map(|out| out.folder))? };
     let sessions = books.sessions().await?;
-    let others = unsettled(&books, &sessions).await?;
+    let exposure = Exposure::load(&books, &sessions).await?;
 
     let (mut planned, mut all_risks) = (Vec::new(), Vec::new());
     for currency in currencies {
-        let (nets, mut found) = (books.to_cancel(&currency).await?, Findings::default());
-        let mut record = Record::load(&books, &currency).await?;
+        let nets = books.to_cancel(&currency).await?;
+        let mut record = load(&books, &currency).await?;
         let is_new = record.prepared.is_none();
         if is_new {
             record = Record::planned(terms_of(&books, &currency, order, &earlier).await?);
-            found.risks = risks(&books, &sessions, &currency, &nets).await?;
         }
         ensure_agreed(&books, (&currency, &record), order, &earlier)?;
         files(&books, &currency, &record, order.instructions())?.iter().try_for_each(File::check)?;
-        let (left, date) = (left_of(&books, &currency, &record)?, record.terms.value_date(&books.session));
-        if !left.is_empty() {
-            of_value_date(&books, date, is_new && order.value_date.is_some(), &mut found);
-        }
-        let mut payees = left.iter().filter(|(_, net)| **net > 0).map(|(bank, _)| bank.as_str());
-        of_payouts(&books, &others, (payees.clone(), date), &mut found)?;
+        let mut found =
+            assess(&books, (&sessions, &exposure), (&currency, &record, &nets), order.value_date.is_some())
+                .await?;
         // The session may have been prepared without files, before the bank defaulted.
         let may_be_unsent = order.instructions().is_some() && earlier.there.legs(&currency).next().is_none();
-        let pays_defaulter = payees
-            .try_fold(false, |any, bank| covered_debts(&books, bank).map(|debts| any || !debts.is_empty()))?;
+        let pays_defaulter =
+            payees(&left_of(&books, &currency, &record)?).any(|bank| exposure.is_in_default(&books, bank));
         if !(is_new || may_be_unsent && pays_defaulter) {
             // These instructions are out, whatever speaks against them now.
-            found.doubts.append(&mut found.risks);
+            found.doubts.0.append(&mut found.risks.0);
         }
-        found.doubts.iter().for_each(|doubt| books.host.warn(doubt));
-        all_risks.extend(found.risks.clone());
-        planned.push((currency, record, [found.doubts, found.risks].concat()));
+        found.warn_of_doubts(books.host);
+        all_risks.extend(found.risks.messages());
+        planned.push((currency, record, found.messages()));
     }
     accept(books.host, &all_risks, order.anyway)?;
     if !order.dry_run {
@@ -134,6 +141,57 @@ fn unsettled_currencies(
     Ok(currencies)
 }
 
+/// What speaks against the instructions of a record. `nets` are by account.
+pub(super) async fn assess(
+    books: &Books<'_>,
+    (sessions, exposure): (&[v1::Session], &Exposure),
+    (currency, record, nets): (&str, &Record, &Nets),
+    is_date_given: bool,
+) -> Result<Findings, Failure> {
+    let (mut found, is_new) = (exposure.found.clone(), record.prepared.is_none());
+    if is_new {
+        risks(books, sessions, currency, nets, &mut found.risks).await?;
+    }
+    of_funding(books, currency, &mut found.doubts).await?;
+    let (left, date) = (left_of(books, currency, record)?, record.terms.value_date(&books.session));
+    if !left.is_empty() {
+        of_value_date(books, date, is_new && is_date_given, &mut found);
+    }
+    of_payouts(books, exposure, (payees(&left), currency, date), &mut found);
+    Ok(found)
+}
+
+fn payees(nets: &Nets) -> impl Iterator<Item = &str> {
+    nets.iter().filter(|(_, net)| **net > 0).map(|(bank, _)| bank.as_str())
+}
+
+/// The conditions of a new PREPARED: nobody whom it pays has defaulted since `books` were read.
+pub(super) fn conditions(
+    books: &Books<'_>,
+    currency: &str,
+    record: &Record,
+) -> Result<Vec<v1::Condition>, Failure> {
+    let mut conditions = Conditions::default();
+    conditions.same_debts(books, payees(&left_of(books, currency, record)?));
+    Ok(conditions.into_proto(books))
+}
+
+/// The entry of a new PREPARED. If another entry has its key, it gets one that nobody can have used.
+pub(super) async fn new_entry(
+    books: &Books<'_>,
+    currency: &str,
+    terms: &Terms,
+) -> Result<v1::Entry, Failure> {
+    let entry = terms.entry(books.subject(currency))?;
+    match once::get(books.client, &books.journal.name, By::Key(entry.key.clone())).await {
+        Err(error) if once::is_refused_as(&error, Reason::EntryNotFound) => Ok(entry),
+        // Another operator has just appended the same.
+        Ok(stored) if stored.entry.as_ref() == Some(&entry) => Ok(entry),
+        Ok(_) => Ok(v1::Entry { key: format!("{}-{:016x}", entry.key, books.client.nonce()), ..entry }),
+        Err(error) => Err(error.into()),
+    }
+}
+
 fn left_of(books: &Books<'_>, currency: &str, record: &Record) -> Result<Nets, Failure> {
     Ok(difference(&books.by_participant(currency)?, &record.terms.sent))
 }
@@ -174,13 +232,13 @@ async fn terms_of(
     terms.value_date = date.filter(|date| *date != books.session.business_date);
     terms.created_us = there.and_then(|read| read.created_us);
     if terms.value_date.is_some() {
-        books.ensure_level("a value date other than the session's").await?;
+        books.ensure_level(level::CORRECTIONS, "a value date other than the session's")?;
     }
     if !terms.sent.is_empty() {
-        books.ensure_level("--sent").await?;
+        books.ensure_level(level::CORRECTIONS, "--sent")?;
     }
     // Without their time, the same transfers still come out under the same ids.
-    if terms.created_us.is_some() && !books.has_level().await? {
+    if terms.created_us.is_some() && !books.has_level(level::CORRECTIONS) {
         terms.created_us = None;
     }
     Ok(terms)
@@ -229,11 +287,21 @@ fn ensure_agreed(
 
 /// Appends PREPARED as class geo, and returns the record. One that exists is sent again, because only its receipt shows where it is placed.
 async fn place(books: &Books<'_>, currency: &str, planned: Record, anyway: bool) -> Result<Record, Failure> {
-    let entry = match planned.prepared {
-        Some(stored) => stored.entry.unwrap_or_default(),
-        None => planned.terms.entry(books.subject(currency))?,
+    let (client, journal) = (books.client, &books.journal.name);
+    let (receipt, reach) = match planned.prepared.as_ref().and_then(|stored| stored.entry.as_ref()) {
+        Some(entry) => append_geo(client, journal, entry, anyway).await?,
+        None => {
+            // With `anyway`, no default would stop it.
+            let conditions = if anyway { Vec::new() } else { conditions(books, currency, &planned)? };
+            append_all_geo(
+                client,
+                journal,
+                (&[new_entry(books, currency, &planned.terms).await?], &conditions),
+                anyway,
+            )
+            .await?
+        }
     };
-    let (receipt, reach) = append_geo(books.client, &books.journal.name, &entry, anyway).await?;
     let (seq, session) = (receipt.seq, books.session.number);
     match reach {
         Reach::EverySite => {}
@@ -245,7 +313,7 @@ async fn place(books: &Books<'_>, currency: &str, planned: Record, anyway: bool)
             accept(books.host, &[format!("PREPARED (seq {seq}) is not at the remote site, {risk}")], anyway)?;
         }
     }
-    let record = Record::load(books, currency).await?;
+    let record = load(books, currency).await?;
     if record.prepared.is_none() || record.terms != planned.terms {
         let why = format!(
             "somebody else has just prepared session {session} in {currency} on other terms: repeat the command to see them"

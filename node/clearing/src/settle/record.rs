@@ -1,4 +1,4 @@
-//! What the journal records of a settlement beside its stage: the terms that PREPARED has fixed, and the numbered steps after it.
+//! What the journal records of a settlement beside its stage: the terms that PREPARED has fixed, and the numbered steps after it. Pure.
 //!
 //! ```text
 //! settle-S-CUR-prepared   payload {"settle":TERMS}, or none for the usual terms
@@ -8,22 +8,16 @@
 //! Invariants: the record alone decides the bytes of every instruction; a step takes the first free number, so of two commands that have
 //! read the same record, one is refused.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
-use tercet_proto::client::ClientError;
-use tercet_proto::reason::Reason;
 use tercet_proto::v1;
-use tercet_proto::v1::entry::{Body, Kind};
-use tercet_proto::v1::get_entry_request::By;
 use tercet_proto::v1::settlement::Stage;
 
-use super::books::{Books, settlement_in};
+use super::deed::{Cover, Deed, Movement, Repay};
 use super::plan::{Nets, Subject};
-use super::risks::accept;
 use super::waterfall::{Part, Shortfall};
-use crate::context::Journals;
 use crate::failure::{Failure, FailureKind};
-use crate::geo::{Reach, append_all_geo};
-use crate::once;
 
 /// What the first prepare has fixed.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -45,43 +39,17 @@ struct TermsPayload {
     settle: Terms,
 }
 
-/// Others pay for defaulters.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Cover {
-    pub(super) value_date: String,
-    /// A hash of the sources and shares that were asked for. By it a repetition is known.
-    pub(super) asked: String,
-    pub(super) shortfalls: Vec<Shortfall>,
-}
-
-/// A defaulter's late money goes to those who covered.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Repay {
-    pub(super) value_date: String,
-    pub(super) bank: String,
-    pub(super) amount: i64,
-    pub(super) reference: String,
-    pub(super) parts: Vec<Part>,
-}
-
-/// What a step has done.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub(super) enum Deed {
-    Cover(Cover),
-    Repay(Repay),
-    /// With the reference of the FINAL.
-    #[serde(skip)]
-    Retracted(String),
-    /// With the new reference.
-    #[serde(skip)]
-    Corrected(String),
-}
-
+/// A step as the journal has it.
 #[derive(Debug, Clone)]
 pub(super) struct Step {
     pub(super) stored: v1::StoredEntry,
     pub(super) deed: Deed,
+    /// Its ADJUSTMENT entries.
+    pub(super) adjustments: Vec<v1::StoredEntry>,
+    /// For each of its movements, the amount that counts: less than its own if its ADJUSTMENT was reversed.
+    pub(super) amounts: Vec<i64>,
+    /// Whether it counts for nothing, because it may be forged. It keeps its number, since files may have gone out under that.
+    pub(super) is_rejected: bool,
 }
 
 /// One session in one currency.
@@ -93,36 +61,28 @@ pub(super) struct Record {
     pub(super) terms: Terms,
     pub(super) steps: Vec<Step>,
     /// How many keys of steps are used, also by entries that are none.
-    used: usize,
+    pub(super) used: usize,
+    /// Why some of its entries wait for an operator's decision. They count as rejected meanwhile.
+    pub(super) suspects: Vec<String>,
 }
 
 pub(super) fn payload(value: &impl Serialize) -> Result<bytes::Bytes, Failure> {
     serde_json::to_vec(value).map(Into::into).map_err(|error| Failure::failed(error.to_string()))
 }
 
-/// The entries with the keys `PREFIX-1`, `PREFIX-2` and so on, refused ones included.
-pub(super) async fn numbered(
-    client: &dyn Journals,
-    journal: &str,
-    prefix: &str,
-) -> Result<Vec<v1::StoredEntry>, Failure> {
-    let mut found = Vec::new();
-    loop {
-        match once::get(client, journal, By::Key(format!("{prefix}-{}", found.len() + 1))).await {
-            Ok(stored) => found.push(stored),
-            Err(ClientError::Refused(refusal)) if refusal.reason == Reason::EntryNotFound => {
-                return Ok(found);
-            }
-            Err(error) => return Err(error.into()),
-        }
-    }
-}
-
 impl Terms {
-    /// Of a PREPARED entry. A program may have given that any payload.
-    pub(super) fn of(prepared: &v1::StoredEntry) -> Self {
-        let read = prepared.entry.as_ref().and_then(|entry| serde_json::from_slice(&entry.payload).ok());
-        read.map_or_else(Self::default, |TermsPayload { settle }| settle)
+    /// Of a PREPARED entry. A program may have given that any payload, which stands for the usual terms unless it claims to have others.
+    pub(super) fn of(prepared: &v1::StoredEntry) -> Result<Self, Failure> {
+        let payload = prepared.entry.as_ref().map_or(&[][..], |entry| &entry.payload);
+        match serde_json::from_slice(payload) {
+            Ok(TermsPayload { settle }) => Ok(settle),
+            Err(error) if payload.starts_with(br#"{"settle":{"#) => {
+                let why =
+                    format!("the terms of the PREPARED at seq {} cannot be read: {error}", prepared.seq);
+                Err(Failure::new(FailureKind::Verification, why))
+            }
+            Err(_) => Ok(Self::default()),
+        }
     }
 
     /// The entry of the stage PREPARED.
@@ -140,71 +100,29 @@ impl Terms {
 }
 
 impl Step {
-    fn of(stored: v1::StoredEntry, subject: Subject<'_>) -> Option<Self> {
-        let entry = stored.entry.as_ref().filter(|_| stored.refused.is_none())?;
-        let deed = match &entry.body {
-            Some(Body::Settlement(body))
-                if (body.session, body.currency.as_str()) == (subject.session, subject.currency) =>
-            {
-                match body.stage() {
-                    Stage::Retracted => Deed::Retracted(body.reference.clone()),
-                    Stage::Corrected => Deed::Corrected(body.reference.clone()),
-                    _ => return None,
-                }
-            }
-            None if entry.kind() == Kind::Note => serde_json::from_slice(&entry.payload).ok()?,
-            _ => return None,
-        };
-        Some(Self { stored, deed })
+    /// A step that counts as it is recorded.
+    pub(super) fn new(stored: v1::StoredEntry, deed: Deed) -> Self {
+        let amounts = deed.movements().iter().map(|movement| movement.part.amount).collect();
+        Self { stored, deed, adjustments: Vec::new(), amounts, is_rejected: false }
     }
 
-    pub(super) fn key(&self) -> &str {
-        self.stored.entry.as_ref().map_or("", |entry| &entry.key)
+    /// Its movements, each with the amount that counts.
+    fn movements(&self) -> impl Iterator<Item = (Movement<'_>, i64)> {
+        self.deed.movements().into_iter().zip(self.amounts.iter().copied()).filter(|_| !self.is_rejected)
     }
 
-    /// Sends its entry again, because only a receipt shows where it is placed.
-    pub(super) async fn confirm(&self, books: &Books<'_>, anyway: bool) -> Result<(), Failure> {
-        place_step(books, self.stored.entry.as_slice(), anyway).await
+    /// Whether nothing of it was reversed.
+    pub(super) fn is_whole(&self) -> bool {
+        self.movements().all(|(movement, amount)| movement.part.amount == amount)
     }
-}
 
-/// Appends the request of a step as class geo: files go out for it, so no takeover may lose it.
-pub(super) async fn place_step(
-    books: &Books<'_>,
-    entries: &[v1::Entry],
-    anyway: bool,
-) -> Result<(), Failure> {
-    let (receipt, reach) = append_all_geo(books.client, &books.journal.name, entries, anyway).await?;
-    match reach {
-        Reach::EverySite => {}
-        Reach::Alone => {
-            books.host.warn(&format!("after the takeover, seq {} is in one site only", receipt.seq))
-        }
-        Reach::CityOnly => {
-            let risk = format!(
-                "seq {} is booked, but not at the remote site, so a takeover could lose it",
-                receipt.seq
-            );
-            accept(books.host, &[risk], anyway)
-                .map_err(|failure| Failure::new(FailureKind::InPart, failure.message))?;
-        }
+    /// Whether it is rejected, or all of it was reversed.
+    pub(super) fn is_void(&self) -> bool {
+        self.is_rejected || !self.amounts.is_empty() && self.amounts.iter().all(|amount| *amount == 0)
     }
-    Ok(())
 }
 
 impl Record {
-    /// As it is now, not as `books` have the session.
-    pub(super) async fn load(books: &Books<'_>, currency: &str) -> Result<Self, Failure> {
-        let (client, journal, subject) = (books.client, &books.journal.name, books.subject(currency));
-        let session = client.session(journal, subject.session).await?;
-        let Some(settlement) = settlement_in(&session, currency).cloned() else { return Ok(Self::default()) };
-        let prepared = once::get(client, journal, By::Seq(settlement.prepared_seq)).await?;
-        let found = numbered(client, journal, &subject.key("step")).await?;
-        let (used, terms) = (found.len(), Terms::of(&prepared));
-        let steps = found.into_iter().filter_map(|stored| Step::of(stored, subject)).collect();
-        Ok(Self { settlement: Some(settlement), prepared: Some(prepared), terms, steps, used })
-    }
-
     /// What it would be after a PREPARED with these terms.
     pub(super) fn planned(terms: Terms) -> Self {
         Self { terms, ..Self::default() }
@@ -213,7 +131,7 @@ impl Record {
     /// What it would be after one more step.
     pub(super) fn with(&self, deed: Deed) -> Self {
         let mut record = self.clone();
-        record.steps.push(Step { stored: v1::StoredEntry::default(), deed });
+        record.steps.push(Step::new(v1::StoredEntry::default(), deed));
         record
     }
 
@@ -227,7 +145,7 @@ impl Record {
         self.settlement.as_ref().filter(|known| known.stage() == Stage::Final)
     }
 
-    /// Each with its number, from 1.
+    /// Each with its number, from 1. Void ones are included.
     fn counted<'a, T: 'a>(
         &'a self,
         pick: fn(&'a Deed) -> Option<T>,
@@ -237,10 +155,18 @@ impl Record {
     }
 
     pub(super) fn covers(&self) -> impl Iterator<Item = (usize, &Step, &Cover)> {
+        self.all_covers().filter(|(_, step, _)| !step.is_void())
+    }
+
+    pub(super) fn all_covers(&self) -> impl Iterator<Item = (usize, &Step, &Cover)> {
         self.counted(|deed| if let Deed::Cover(cover) = deed { Some(cover) } else { None })
     }
 
     pub(super) fn repayments(&self) -> impl Iterator<Item = (usize, &Step, &Repay)> {
+        self.all_repayments().filter(|(_, step, _)| !step.is_void())
+    }
+
+    pub(super) fn all_repayments(&self) -> impl Iterator<Item = (usize, &Step, &Repay)> {
         self.counted(|deed| if let Deed::Repay(repay) = deed { Some(repay) } else { None })
     }
 
@@ -262,12 +188,47 @@ impl Record {
     pub(super) fn shortfall_of(&self, bank: &str) -> Option<&Shortfall> {
         self.shortfalls_of(bank).pop()
     }
+
+    /// The banks that were covered.
+    pub(super) fn defaulters(&self) -> BTreeSet<&str> {
+        self.covers().flat_map(|(_, _, cover)| &cover.shortfalls).map(|one| one.bank.as_str()).collect()
+    }
+
+    /// What covers have given for a bank, whatever was repaid since.
+    pub(super) fn covered_for(&self, bank: &str) -> i64 {
+        let all = self.covers().flat_map(|(_, step, _)| step.movements());
+        all.filter(|(movement, _)| movement.bank == bank)
+            .map(|(_, amount)| amount)
+            .fold(0, i64::saturating_add)
+    }
+
+    /// What those who covered for a bank are still owed, in the order in which they were drawn on. This is the one figure of that debt.
+    pub(super) fn owed_by(&self, bank: &str) -> Vec<Part> {
+        let mut owed: Vec<Part> = Vec::new();
+        for (Movement { part, raises, .. }, amount) in
+            self.steps.iter().flat_map(Step::movements).filter(|(it, _)| it.bank == bank)
+        {
+            let amount = if raises { amount } else { amount.saturating_neg() };
+            match owed.iter_mut().find(|known| (known.tier, &known.name) == (part.tier, &part.name)) {
+                Some(known) => known.amount = known.amount.saturating_add(amount),
+                None => owed.push(Part { amount, ..part.clone() }),
+            }
+        }
+        owed.retain(|part| part.amount > 0);
+        owed.sort_by_key(|part| part.tier as u8);
+        owed
+    }
+
+    /// The sum of [`Record::owed_by`].
+    pub(super) fn debt_of(&self, bank: &str) -> i128 {
+        self.owed_by(bank).iter().map(|part| i128::from(part.amount)).sum()
+    }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::claims::note;
-    use super::super::tests::{cover, session};
+    use super::super::books::Books;
+    use super::super::tests::session;
     use super::*;
 
     fn stored(entry: v1::Entry) -> v1::StoredEntry {
@@ -279,30 +240,13 @@ mod tests {
         let books = Books::example(Vec::new());
         let sent = vec![[("A".into(), i128::MIN)].into()];
         let terms = Terms { value_date: Some("2026-01-07".into()), created_us: Some(1), sent };
-        assert_eq!(Terms::of(&stored(terms.entry(books.subject("CNY")).unwrap())), terms);
+        assert_eq!(Terms::of(&stored(terms.entry(books.subject("CNY")).unwrap())).unwrap(), terms);
+        let with = |payload: &'static str| {
+            Terms::of(&stored(v1::Entry { payload: payload.into(), ..Default::default() })).ok()
+        };
+        assert_eq!(with("a program's own"), Some(Terms::default()));
+        assert_eq!(with(r#"{"settle":{"sent":7}}"#), None);
         assert!(Terms::default().entry(books.subject("CNY")).unwrap().payload.is_empty());
-    }
-
-    #[test]
-    fn only_booked_notes_and_corrections_of_the_session_are_its_steps() {
-        let (books, deed) = (Books::example(Vec::new()), cover("A", 0, Vec::new()));
-        let note = v1::Entry { payload: payload(&deed).unwrap(), ..note(&books, "note".into()) };
-        let stage = |currency, stage, reference| stored(books.subject(currency).entry("", stage, reference));
-        let found = [
-            stored(note.clone()),
-            stage("CNY", Stage::Retracted, "R1"),
-            stage("CNY", Stage::Corrected, "R2"),
-            stage("USD", Stage::Retracted, "R3"),
-            stage("CNY", Stage::Final, "R4"),
-            v1::StoredEntry { refused: Some(Default::default()), ..stored(note.clone()) },
-            stored(v1::Entry { key: "payment".into(), kind: Kind::Payment.into(), ..note }),
-        ];
-        let steps = found.into_iter().filter_map(|one| Step::of(one, books.subject("CNY"))).collect();
-        let record = Record { steps, used: 7, ..Record::default() };
-        assert_eq!(record.covers().map(|(_, step, _)| step.key()).collect::<Vec<_>>(), ["note"]);
-        let references = record.retractions().chain(record.corrections()).map(|(_, _, reference)| reference);
-        assert_eq!(references.collect::<Vec<_>>(), ["R1", "R2"]);
-        assert_eq!(record.next_step(), "step-8");
     }
 
     #[test]

@@ -1,24 +1,33 @@
 //! A defaulter's late money goes to those who covered for it.
 //!
-//! Invariants: a reference repays once in a session, and in a second one only with `--anyway`; no more is repaid than was covered.
+//! Invariants: a reference repays once in a session, and in a second one only with `--anyway`; no more is repaid than was covered; nobody
+//! gets back money that they did not give, because what they owe in the session is set off first.
 
+use serde::Deserialize;
 use serde_json::json;
 use tercet_iso20022::write::derived_id;
+use tercet_ledger::level;
 use tercet_proto::reason::Reason;
 use tercet_proto::text::quote;
 use tercet_proto::v1;
+use tercet_proto::v1::get_entry_request::By;
+use tercet_storage::mutants::Mutant;
 
 use super::books::{Books, refused};
 use super::claims::note;
-use super::doubts::{of_payouts, unsettled};
+use super::deed::{Deed, Distribution, Repay, Replaced};
+use super::doubts::of_payouts;
+use super::exposure::{Exposure, Standing};
 use super::order::{Done, Order};
+use super::place::Attempts;
 use super::plan::Which;
-use super::record::{Deed, Record, Repay, payload};
+use super::record::{Record, payload};
 use super::step::Task;
-use super::waterfall::{Part, give_back, outstanding};
+use super::trust::{against_author, describe};
+use super::waterfall::{Part, give_back};
 use crate::context::Context;
 use crate::failure::{Failure, FailureKind};
-use crate::once;
+use crate::{once, records};
 
 /// Late money that has arrived.
 #[derive(Debug, Clone, Default)]
@@ -28,6 +37,8 @@ pub struct RepayOrder {
     pub amount: String,
     /// The name of that payment at the central bank.
     pub reference: String,
+    /// Whether it replaces the repayment with this reference, whose amount or bank was mistyped.
+    pub correct: bool,
 }
 
 /// A repayment.
@@ -40,6 +51,8 @@ pub struct Repaid {
     pub value_date: String,
     /// Who gets what, each with the bank whose debt that lowers.
     pub parts: Vec<(String, Part)>,
+    /// What moves at the central bank, by participant: below 0 it pays back.
+    pub transfers: super::plan::Nets,
     /// What the defaulter owes of this session afterwards.
     pub still_owed: i128,
 }
@@ -49,112 +62,222 @@ fn plain(reference: &str) -> String {
     reference.trim().to_uppercase()
 }
 
-/// What those who covered for a bank are still owed.
-fn owed_for(record: &Record, bank: &str) -> Vec<Part> {
-    let repaid =
-        record.repayments().filter(|(_, _, repay)| repay.bank == bank).flat_map(|(_, _, repay)| &repay.parts);
-    let mut given: Vec<Part> = Vec::new();
-    for part in record.shortfalls_of(bank).into_iter().flat_map(|shortfall| &shortfall.parts) {
-        match given.iter_mut().find(|known| (known.tier, &known.name) == (part.tier, &part.name)) {
-            Some(known) => known.amount = known.amount.saturating_add(part.amount),
-            None => given.push(part.clone()),
-        }
+/// Shares out `repay.amount`, and then sets off what its receivers owe themselves. None: the bank does not owe that much.
+fn distribute(record: &Record, mut repay: Repay) -> Option<Repay> {
+    let after = |repay: &Repay| record.with(Deed::Repay(repay.clone()));
+    repay.parts = give_back(repay.amount, &after(&repay).owed_by(&repay.bank))?;
+    // Each round lowers a debt, so this ends.
+    while !Mutant::SetOffForgotten.is_planted() {
+        let (record, paid) = (after(&repay), Repay { replaces: None, ..repay.clone() }.nets());
+        let owed = |(bank, net): (String, i128)| {
+            Some((i64::try_from(net.min(record.debt_of(&bank))).ok().filter(|owed| *owed > 0)?, bank))
+        };
+        let Some((amount, bank)) = paid.into_iter().find_map(owed) else { break };
+        repay.set_off.push(Distribution { parts: give_back(amount, &record.owed_by(&bank))?, bank });
     }
-    given.sort_by_key(|part| part.tier as u8);
-    outstanding(&given, repaid)
-}
-
-fn sum(parts: &[Part]) -> i128 {
-    parts.iter().map(|part| i128::from(part.amount)).sum()
+    Some(repay)
 }
 
 /// Books a repayment, or finds the one that was booked, and writes its files.
 pub async fn repay(context: Context<'_>, order: &Order, args: &RepayOrder) -> Result<Repaid, Failure> {
-    let (books, bank) = (Books::load(context, order).await?, &args.defaulter);
-    let currency = &books.currency(order.currencies.first())?;
+    let attempts = Attempts::new(context);
+    attempts.run(|| attempt(attempts.context(), order, args)).await
+}
+
+async fn attempt(context: Context<'_>, order: &Order, args: &RepayOrder) -> Result<Repaid, Failure> {
+    let books = Books::load(context, order).await?;
+    let (currency, bank) =
+        (&books.currency(order.currencies.first())?, &books.participant_named(&args.defaulter));
     let mut task = Task::load(order, &books, currency).await?;
     let amount = task.amount("--amount", &args.amount)?;
-    if amount == 0 {
+    if amount == 0 && !args.correct {
         return Err(Failure::input("--amount: it is zero"));
     }
-    let mut left = sum(&owed_for(&task.record, bank));
-    let known =
-        task.record.repayments().find(|(_, _, repay)| plain(&repay.reference) == plain(&args.reference));
-    let (number, repay, more) = match known.map(|(number, _, repay)| (number, repay.clone())) {
-        Some((number, repay))
+    let same =
+        task.record.repayments().filter(|(_, _, repay)| plain(&repay.reference) == plain(&args.reference));
+    let known = same.last().filter(|_| args.correct || !Mutant::RepaidTwice.is_planted());
+    let known = known.map(|(number, step, repay)| (number, step.is_whole(), repay.clone()));
+    let replaces = match known {
+        Some((number, _, repay))
             if (&repay.bank, repay.amount) == (bank, amount) && task.agrees_with(&repay.value_date) =>
         {
-            (number, repay, None)
+            return finish(task, number, repay, None).await;
         }
-        Some((_, Repay { reference, bank, amount, value_date, .. })) => {
+        Some((number, true, old)) if args.correct && (&old.bank, old.amount) != (bank, amount) => {
+            books.ensure_level(level::CLEARING_RULES, "the correction of a repayment")?;
+            Some(Replaced { number, distributions: old.distributions() })
+        }
+        Some((_, is_whole, Repay { reference, bank, amount, value_date, .. })) => {
             let (reference, bank, amount) = (quote(&reference), quote(&bank), books.money(amount, currency));
-            return Err(refused(
-                Reason::SettlementMismatch,
-                format!("{reference} has repaid {amount} of {bank} already, with value date {value_date}"),
-            ));
+            let advice = if is_whole {
+                "--correct changes its amount or bank"
+            } else {
+                "a part of it is reversed: reverse the rest, too"
+            };
+            let why = format!(
+                "{reference} has repaid {amount} of {bank} already, with value date {value_date}; {advice}"
+            );
+            return Err(refused(Reason::SettlementMismatch, why));
         }
-        None => {
-            let number = task.record.repayments().count() + 1;
-            let (repay, more) = Box::pin(plan(&mut task, args, (number, amount))).await?;
-            left -= i128::from(amount);
-            (number, repay, Some(more))
+        None if args.correct => {
+            let why = format!(
+                "--correct: no repayment of session {} has the reference {}",
+                order.session,
+                quote(&args.reference)
+            );
+            return Err(refused(Reason::SettlementMismatch, why));
         }
+        None => None,
     };
-    let parts = repay.parts.iter().map(|part| (bank.clone(), part.clone())).collect();
-    let new = more.map(|more| (Deed::Repay(repay.clone()), more));
-    let done = Box::pin(task.carry_out(Which::Repay(number), new)).await?;
+    let number = task.record.all_repayments().count() + 1;
+    let (value_date, reference) = (task.value_date(Which::Repay(number)), args.reference.clone());
+    let asked = Repay {
+        value_date,
+        bank: bank.clone(),
+        amount,
+        reference,
+        parts: Vec::new(),
+        set_off: Vec::new(),
+        replaces,
+    };
+    let repay = Box::pin(plan(&mut task, asked)).await?;
+    let more = Box::pin(mark_reference(&mut task, &repay)).await?;
+    finish(task, number, repay, Some(more)).await
+}
+
+/// `more`: the other entries of a new repayment's request.
+async fn finish(
+    task: Task<'_>,
+    number: usize,
+    repay: Repay,
+    more: Option<Vec<v1::Entry>>,
+) -> Result<Repaid, Failure> {
+    let deed = Deed::Repay(repay.clone());
+    let still_owed = if more.is_some() {
+        task.record.with(deed.clone()).debt_of(&repay.bank)
+    } else {
+        task.record.debt_of(&repay.bank)
+    };
+    let parts = deed
+        .movements()
+        .into_iter()
+        .filter(|it| !it.raises)
+        .map(|it| (it.bank.to_owned(), it.part.clone()))
+        .collect();
+    let done = Box::pin(task.carry_out(Which::Repay(number), more.map(|more| (deed, more)))).await?;
     Ok(Repaid {
         done,
         number,
+        transfers: repay.nets(),
         reference: repay.reference,
         value_date: repay.value_date,
         parts,
-        still_owed: left,
+        still_owed,
     })
 }
 
-/// A new repayment, and the NOTE by which other sessions know its reference.
-async fn plan(
-    task: &mut Task<'_>,
-    args: &RepayOrder,
-    (number, amount): (usize, i64),
-) -> Result<(Repay, Vec<v1::Entry>), Failure> {
-    let (books, currency, bank) = (task.books, task.currency, &args.defaulter);
-    let (owed, name, session) = (owed_for(&task.record, bank), quote(bank), books.session.number);
-    let parts = give_back(amount, &owed).ok_or_else(|| {
-        let why = match task.record.shortfall_of(bank) {
-            None => format!("nobody has covered {name} in session {session}; money that comes before a cover is its --paid"),
-            Some(_) => format!("{name} owes only {} of session {session}", books.money(sum(&owed), currency)),
+/// Shares a new repayment out, and notes what is implausible about it.
+async fn plan(task: &mut Task<'_>, asked: Repay) -> Result<Repay, Failure> {
+    let (books, currency, record, found) = (task.books, task.currency, &task.record, &mut task.found);
+    let (name, session) = (quote(&asked.bank), books.session.number);
+    let Some(repay) = distribute(record, asked.clone()) else {
+        let why = match record.shortfall_of(&asked.bank) {
+            None => format!(
+                "nobody has covered {name} in session {session}; money that comes before a cover is its --paid"
+            ),
+            Some(_) => {
+                let owed = record.with(Deed::Repay(asked.clone())).debt_of(&asked.bank);
+                format!("{name} owes only {} of session {session}", books.money(owed, currency))
+            }
         };
-        Failure::new(FailureKind::Refused, why)
-    })?;
-    let value_date = task.value_date(Which::Repay(number));
+        return Err(Failure::new(FailureKind::Refused, why));
+    };
+    for Distribution { bank, parts } in &repay.set_off {
+        let amount = books.money(parts.iter().map(|part| i128::from(part.amount)).sum::<i128>(), currency);
+        let what = format!(
+            "{} has not paid what it owes in this session, so {amount} of its part goes to those who covered for it",
+            quote(bank)
+        );
+        books.ensure_level(level::CLEARING_RULES, &format!("{what}. That"))?;
+        found.doubts.push(what);
+    }
+    for (number, step, old) in
+        record.all_repayments().filter(|(_, step, _)| !step.is_rejected && step.is_void())
+    {
+        if plain(&old.reference) == plain(&repay.reference)
+            && old.amount == repay.amount
+            && repay.replaces.is_none()
+        {
+            found.risks.push(format!(
+                "this is repayment {number} again, at seq {}, which was reversed",
+                step.stored.seq
+            ));
+        } else {
+            found.doubts.push(format!(
+                "repayment {number} was reversed, so the central bank must not have executed its instruction"
+            ));
+        }
+    }
     let sessions = books.sessions().await?;
-    let settles = |one: &v1::SessionSettlement| plain(&one.reference) == plain(&args.reference);
+    let settles = |one: &v1::SessionSettlement| plain(&one.reference) == plain(&repay.reference);
     if let Some(settled) = sessions.iter().find(|session| session.settlements.iter().any(settles)) {
-        task.found.doubts.push(format!(
+        found.doubts.push(format!(
             "{} is the reference of the settlement of session {}",
-            quote(&args.reference),
+            quote(&repay.reference),
             settled.number
         ));
     }
-    let others = unsettled(books, &sessions).await?;
-    of_payouts(books, &others, (parts.iter().filter_map(Part::agent), &value_date), &mut task.found)?;
+    let mut exposure = Exposure::load(books, &sessions).await?;
+    // Whoever is still paid after the set-offs owes nothing more of this session.
+    exposure.items.retain(|item| {
+        (item.session, item.currency.as_str(), &item.standing) != (session, currency, &Standing::Covered)
+    });
+    found.risks.0.append(&mut exposure.found.risks.0);
+    found.doubts.0.append(&mut exposure.found.doubts.0);
+    let nets = repay.nets();
+    let payees = || nets.iter().filter(|(_, net)| **net > 0).map(|(bank, _)| bank.as_str());
+    of_payouts(books, &exposure, (payees(), currency, &repay.value_date), found);
+    task.conditions.same_debts(books, payees().chain([repay.bank.as_str()]));
+    Ok(repay)
+}
 
-    let key =
-        crate::records::late_key(&derived_id(&[currency.as_bytes(), plain(&args.reference).as_bytes()]));
-    let mut more = Vec::new();
-    match once::booked(books.client, &books.journal.name, &key).await? {
-        Some(used) => task.found.risks.push(format!(
-            "{} has repaid a cover of another session already, at seq {}",
-            quote(&args.reference),
-            used.seq
-        )),
-        None => {
-            more.push(v1::Entry { payload: payload(&json!({ "session": session }))?, ..note(books, key) })
-        }
+/// The NOTE by which other sessions know the reference of a repayment, unless the journal has it.
+async fn mark_reference(task: &mut Task<'_>, repay: &Repay) -> Result<Vec<v1::Entry>, Failure> {
+    #[derive(Deserialize)]
+    struct Marked {
+        session: u32,
     }
-    Ok((Repay { value_date, bank: bank.clone(), amount, reference: args.reference.clone(), parts }, more))
+    let (books, session) = (task.books, task.books.session.number);
+    let key = records::late_key(&derived_id(&[task.currency.as_bytes(), plain(&repay.reference).as_bytes()]));
+    let used = match once::get(books.client, &books.journal.name, By::Key(key.clone())).await {
+        Err(error) if once::is_refused_as(&error, Reason::EntryNotFound) => {
+            return Ok(vec![v1::Entry {
+                payload: payload(&json!({ "session": session }))?,
+                ..note(books, key)
+            }]);
+        }
+        used => used?,
+    };
+    let marked = used
+        .entry
+        .as_ref()
+        .filter(|_| used.refused.is_none())
+        .and_then(|entry| serde_json::from_slice(&entry.payload).ok());
+    match (marked, against_author(books, &used).await?) {
+        (Some(Marked { session: own }), None) if own == session || repay.replaces.is_some() => {}
+        (Some(_), None) => {
+            task.found.risks.push(format!(
+                "{} has repaid a cover of another session already, at seq {}",
+                quote(&repay.reference),
+                used.seq
+            ));
+        }
+        _ => task.found.doubts.push(format!(
+            "{} is no operator's record, so it is not known whether another session has this reference",
+            describe(&used)
+        )),
+    }
+    Ok(Vec::new())
 }
 
 #[cfg(test)]
@@ -174,9 +297,51 @@ mod tests {
             .with(repay("A", vec![fund(40)]))
             .with(repay("D", vec![fund(7)]));
         assert_eq!(record.shortfall_of("A").unwrap().amount(), 150);
-        assert_eq!(owed_for(&record, "A"), [own(20), fund(90)]);
-        assert_eq!(sum(&owed_for(&record, "A")), 110);
-        assert_eq!(owed_for(&record, "D"), []);
+        assert_eq!(record.owed_by("A"), [own(20), fund(90)]);
+        assert_eq!(record.debt_of("A"), 110);
+        assert_eq!(record.owed_by("D"), []);
+    }
+
+    fn share(name: &str, amount: i64) -> Part {
+        Part { tier: Tier::Share, name: name.into(), keeper: None, amount }
+    }
+
+    fn asked(bank: &str, amount: i64) -> Repay {
+        let Deed::Repay(empty) = repay(bank, Vec::new()) else { unreachable!() };
+        Repay { amount, ..empty }
+    }
+
+    fn transfers(repay: &Repay) -> Vec<(String, i128)> {
+        repay.nets().into_iter().collect()
+    }
+
+    /// B has failed to pay its share of A's default, so C has paid all of it.
+    #[test]
+    fn a_survivor_that_has_not_paid_its_share_gets_nothing_back() {
+        let record = Record::default()
+            .with(cover("A", 900, vec![share("B", 50), share("C", 50)]))
+            .with(cover("B", 950, vec![share("C", 50)]));
+        let late = distribute(&record, asked("A", 100)).unwrap();
+        assert_eq!(transfers(&late), [("C".into(), 100)]);
+        let after = record.with(Deed::Repay(late));
+        assert_eq!([after.debt_of("A"), after.debt_of("B")], [0, 0]);
+        let paid_by_b = record.with(Deed::Repay(distribute(&record, asked("B", 20)).unwrap()));
+        assert_eq!(
+            transfers(&distribute(&paid_by_b, asked("A", 100)).unwrap()),
+            [("B".into(), 20), ("C".into(), 80)]
+        );
+    }
+
+    #[test]
+    fn a_correction_moves_only_the_difference() {
+        let record = Record::default().with(cover("A", 900, vec![share("B", 50), share("C", 50)]));
+        let typed = distribute(&record, asked("A", 90)).unwrap();
+        let replaces = Some(Replaced { number: 1, distributions: typed.distributions() });
+        let record = record.with(Deed::Repay(typed));
+        assert!(distribute(&record, asked("A", 11)).is_none());
+        let meant = distribute(&record, Repay { replaces, ..asked("A", 10) }).unwrap();
+        assert_eq!(transfers(&meant), [("B".into(), -40), ("C".into(), -40)]);
+        assert_eq!(record.with(Deed::Repay(meant)).debt_of("A"), 90);
     }
 
     #[test]

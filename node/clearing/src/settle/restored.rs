@@ -14,8 +14,9 @@ use tercet_proto::v1;
 use tercet_proto::v1::entry::Kind;
 
 use super::books::{Books, refused};
-use super::record::{numbered, payload};
+use super::record::payload;
 use super::sent::Sent;
+use super::trust::newest_note;
 use crate::failure::Failure;
 use crate::once;
 
@@ -36,16 +37,12 @@ struct Recorded {
 }
 
 /// The last word, and the key for another. None: the journal was never restored.
-async fn recorded(books: &Books<'_>) -> Result<Option<(Option<u32>, String)>, Failure> {
+pub(super) async fn recorded(books: &Books<'_>) -> Result<Option<(Option<u32>, String)>, Failure> {
     let Some(prefix) = books.restored_seq.map(crate::records::restored_prefix) else {
         return Ok(None);
     };
-    let notes = numbered(books.client, &books.journal.name, &prefix).await?;
-    let mut booked =
-        notes.iter().filter(|stored| stored.refused.is_none()).filter_map(|stored| stored.entry.as_ref());
-    let word =
-        booked.by_ref().rev().find_map(|entry| serde_json::from_slice::<Recorded>(&entry.payload).ok());
-    Ok(Some((word.map(|word| word.last_sent), format!("{prefix}-{}", notes.len() + 1))))
+    let (word, key) = newest_note::<Recorded>(books, &prefix).await?;
+    Ok(Some((word.map(|word| word.last_sent), key)))
 }
 
 impl AfterRestore {

@@ -7,36 +7,24 @@ use tercet_proto::v1;
 use tercet_proto::v1::entry::Kind;
 use tercet_proto::v1::settlement::Stage;
 
-use super::books::{Books, balance_of, name_of, stage_in};
+use super::books::{Books, balance_of, name_of, participant_of, stage_in};
+use super::findings::{Cause, List};
 use super::plan::Nets;
-use crate::amounts::digits_of;
 use crate::amounts::minor_units;
-use crate::context::{Host, Work};
-use crate::failure::{Failure, FailureKind};
-use tercet_proto::money::format_amount;
+use crate::context::Work;
+use crate::failure::Failure;
 
 /// So many accounts are named.
 const ACCOUNTS_SHOWN: usize = 10;
 
-/// Goes on with a warning under `--anyway`, and refuses otherwise.
-pub(super) fn accept(host: &dyn Host, risks: &[String], anyway: bool) -> Result<(), Failure> {
-    if anyway || risks.is_empty() {
-        risks.iter().for_each(|risk| host.warn(risk));
-        return Ok(());
-    }
-    Err(Failure::new(
-        FailureKind::Refused,
-        format!("{}; no instruction is written without --anyway", risks.join("; ")),
-    ))
-}
-
-/// Each risk of preparing the session in a currency, as a sentence. `nets` are its own, by account.
+/// Adds each risk of preparing the session in a currency. `nets` are its own, by account.
 pub(super) async fn risks(
     books: &Books<'_>,
     sessions: &[v1::Session],
     currency: &str,
     nets: &Nets,
-) -> Result<Vec<String>, Failure> {
+    risks: &mut List,
+) -> Result<(), Failure> {
     let is_capped = |(name, net): (&String, &i128)| {
         *net > 0 && books.banks.get(name).is_some_and(|account| floor_of(account, currency).is_some())
     };
@@ -46,17 +34,18 @@ pub(super) async fn risks(
     let (has_caps, used) = (nets.iter().any(is_capped), books.houses.iter().filter(has_postings));
     let used: Vec<&str> = used.map(name_of).collect();
     if !has_caps && used.is_empty() {
-        return Ok(Vec::new());
+        return Ok(());
     }
     let recent = recent_sessions(sessions, books.session.number);
-    let mut risks = Vec::new();
     for account in used {
-        risks.extend(settled_by_hand(books, recent, account, currency).await?);
+        if let Some(why) = settled_by_hand(books, recent, account, currency).await? {
+            risks.add(Cause::SettledByHand, why);
+        }
     }
     if has_caps {
-        risks.extend(beyond_caps(books, sessions, currency, nets).await?);
+        beyond_caps(books, sessions, currency, nets, risks).await?;
     }
-    Ok(risks)
+    Ok(())
 }
 
 /// All sessions behind the newest one before `own` that is settled.
@@ -105,7 +94,8 @@ async fn beyond_caps(
     sessions: &[v1::Session],
     currency: &str,
     nets: &Nets,
-) -> Result<Vec<String>, Failure> {
+    risks: &mut List,
+) -> Result<(), Failure> {
     let mut payouts: Nets =
         nets.iter().filter(|(_, net)| **net > 0).map(|(name, net)| (name.clone(), *net)).collect();
     let others = sessions.iter().filter(|session| session.number != books.session.number);
@@ -115,19 +105,59 @@ async fn beyond_caps(
             payouts.entry(name).and_modify(|payout| *payout += net.max(0));
         }
     }
-    let (digits, mut risks) = (digits_of(&books.journal, currency), Vec::new());
+    let mut count = 0;
     for (name, payout) in &payouts {
         let Some(account) = books.banks.get(name) else { continue };
-        if let Some(short) = short_by(account, currency, *payout)? {
-            let (name, short) = (quote(name), format_amount(short, digits));
-            risks.push(format!("its payout would take {name} {short} {currency} beyond its cap"));
+        let Some(short) = short_by(account, currency, *payout)? else { continue };
+        count += 1;
+        if count <= ACCOUNTS_SHOWN {
+            let why = format!(
+                "its payout would take {} {} beyond its cap",
+                quote(name),
+                books.money(short, currency)
+            );
+            risks.add(Cause::BeyondCap, why).of(participant_of(account)).amount(
+                books.session.number,
+                currency,
+                short,
+            );
         }
     }
-    if risks.len() > ACCOUNTS_SHOWN {
-        let more = risks.split_off(ACCOUNTS_SHOWN).len();
-        risks.push(format!("and {more} more accounts beyond their caps"));
+    if count > ACCOUNTS_SHOWN {
+        risks
+            .add(Cause::BeyondCap, format!("and {} more accounts beyond their caps", count - ACCOUNTS_SHOWN));
     }
-    Ok(risks)
+    Ok(())
+}
+
+/// Warns if the participants are paid more than they pay in. The clearing house would have to bring that money.
+pub(super) async fn of_funding(books: &Books<'_>, currency: &str, doubts: &mut List) -> Result<(), Failure> {
+    /// Maximum size of a session that is read to name the accounts.
+    const ENTRIES_READ_MAX: u64 = 100_000;
+    let excess: i128 = books.by_participant(currency)?.values().sum();
+    if excess <= 0 {
+        return Ok(());
+    }
+    let mut debited = Vec::new();
+    if books.session.entries <= ENTRIES_READ_MAX {
+        let others =
+            books.sum_entries(&books.session, currency, |account| !books.banks.contains_key(account)).await?;
+        debited.extend(others.into_iter().filter(|(_, net)| *net < 0));
+        debited.sort_by_key(|(_, net)| *net);
+    }
+    let shown = |(account, net): &(String, i128)| {
+        let participant =
+            Some(books.names.participant(account)).filter(|name| books.accounts_of(name).next().is_some());
+        let alias = participant.map(|name| format!(", another name of {}", quote(&name))).unwrap_or_default();
+        format!(": {} from {}{alias}", books.money(-net, currency), quote(account))
+    };
+    let why = format!(
+        "the pay-outs exceed the pay-ins by {}, so no bank funds that. It was paid from accounts that belong to no position{}",
+        books.money(excess, currency),
+        debited.iter().take(ACCOUNTS_SHOWN).map(shown).collect::<String>()
+    );
+    doubts.add(Cause::Unfunded, why).amount(books.session.number, currency, excess);
+    Ok(())
 }
 
 fn floor_of(account: &v1::Account, currency: &str) -> Option<i64> {
@@ -145,6 +175,7 @@ fn short_by(account: &v1::Account, currency: &str, payout: i128) -> Result<Optio
 
 #[cfg(test)]
 mod tests {
+    use super::super::findings::accept;
     use super::super::tests::session;
     use super::*;
 

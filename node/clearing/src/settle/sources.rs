@@ -30,9 +30,7 @@ pub(super) fn sources(books: &Books<'_>, currency: &str, names: &[String]) -> Re
         if sources.iter().any(|source| source.account == *name) {
             return Err(Failure::input(format!("--from names {} twice", quote(name))));
         }
-        let floor =
-            account.rule.iter().flat_map(|rule| &rule.limits).find(|limit| limit.currency == currency);
-        let mut holds = -i128::from(floor.and_then(|limit| limit.floor).unwrap_or(0));
+        let mut holds = -i128::from(floor_of(books, name, currency));
         if let Some(row) = balance_of(account, currency) {
             holds += minor_units(&row.balance)? - minor_units(&row.held_debits)?;
         }
@@ -46,6 +44,17 @@ pub(super) fn sources(books: &Books<'_>, currency: &str, names: &[String]) -> Re
         });
     }
     Ok(sources)
+}
+
+/// The balance that a source has to keep.
+pub(super) fn floor_of(books: &Books<'_>, source: &str, currency: &str) -> i64 {
+    let mut limits = books
+        .internal
+        .get(source)
+        .into_iter()
+        .flat_map(|account| &account.rule)
+        .flat_map(|rule| &rule.limits);
+    limits.find(|limit| limit.currency == currency).and_then(|limit| limit.floor).unwrap_or(0)
 }
 
 /// Reads a table with the columns `participant` and `share`.
@@ -62,7 +71,8 @@ pub(super) fn shares(books: &Books<'_>, path: &Path) -> Result<Weights, Failure>
     let (banks, mut shares) =
         (books.banks.values().map(participant_of).collect::<BTreeSet<_>>(), Weights::new());
     for row in read.rows() {
-        let (bank, weight) = (row.text(0), row.amount(1, SHARE_DIGITS).map_err(|error| fault(&error))?);
+        let bank = &*books.participant_named(row.text(0));
+        let weight = row.amount(1, SHARE_DIGITS).map_err(|error| fault(&error))?;
         let why = match weight.and_then(|weight| i64::try_from(weight).ok()).filter(|weight| *weight >= 0) {
             _ if !banks.contains(bank) => "is no participant with a POSITION account",
             None => "needs a share of 0 or more",

@@ -4,18 +4,22 @@
 
 use std::path::PathBuf;
 
+use tercet_ledger::level;
 use tercet_proto::reason::Reason;
 use tercet_proto::v1;
 
 use super::books::{Books, refused};
 use super::claims::entries;
-use super::doubts::{Findings, of_value_date, usual_date};
+use super::deed::Deed;
+use super::doubts::{of_value_date, usual_date};
+use super::findings::Findings;
 use super::instructions::{File, Out, instructions, to_cancel};
+use super::load::load;
 use super::notices::Notices;
 use super::order::{Done, Order};
+use super::place::{Conditions, confirm, place_step};
 use super::plan::Which;
-use super::record::{Deed, Record, place_step};
-use super::risks::accept;
+use super::record::Record;
 use super::sent::Sent;
 use crate::amounts::digits_of;
 use crate::failure::{Failure, FailureKind};
@@ -28,6 +32,8 @@ pub(super) struct Task<'a> {
     pub(super) currency: &'a str,
     pub(super) record: Record,
     pub(super) found: Findings,
+    /// What a new step has read, beside its record.
+    pub(super) conditions: Conditions,
     sent: Sent,
 }
 
@@ -37,8 +43,16 @@ impl<'a> Task<'a> {
         books: &'a Books<'a>,
         currency: &'a str,
     ) -> Result<Self, Failure> {
-        let (record, sent) = (Record::load(books, currency).await?, order.after_restore.files(books)?);
-        Ok(Self { order, books, currency, record, found: Findings::default(), sent })
+        let (record, sent) = (load(books, currency).await?, order.after_restore.files(books)?);
+        Ok(Self {
+            order,
+            books,
+            currency,
+            record,
+            found: Findings::default(),
+            conditions: Conditions::default(),
+            sent,
+        })
     }
 
     /// An amount that the operator has typed.
@@ -105,7 +119,7 @@ impl<'a> Task<'a> {
 
     /// `new` is what is to be booked, with other entries for its request. None: the step with this message was done before.
     pub(super) async fn carry_out(
-        self,
+        mut self,
         which: Which,
         new: Option<(Deed, Vec<v1::Entry>)>,
     ) -> Result<Done, Failure> {
@@ -118,7 +132,7 @@ impl<'a> Task<'a> {
                     format!("a session has at most {} such steps", Which::MAX_NUMBER),
                 ));
             }
-            books.ensure_level("the cover of a default").await?;
+            books.ensure_level(level::CORRECTIONS, "the cover of a default")?;
             request =
                 [more, entries(books, currency, &books.subject(currency).key(&record.next_step()), &deed)?]
                     .concat();
@@ -127,8 +141,7 @@ impl<'a> Task<'a> {
         }
         let files = self.files(&record, which)?;
         files.iter().try_for_each(File::check)?;
-        self.found.doubts.iter().for_each(|doubt| books.host.warn(doubt));
-        accept(books.host, &self.found.risks, order.anyway)?;
+        self.found.judge(books.host, order.anyway)?;
 
         let (replayed, mut written) =
             (request.is_empty(), (files.into_iter().map(|file| file.path).collect(), Vec::new()));
@@ -137,12 +150,13 @@ impl<'a> Task<'a> {
             folders.iter().flatten().try_for_each(Out::make)?;
             order.after_restore.record(books).await?;
             if let Some(step) = step_of(&record, which).filter(|_| replayed) {
-                step.confirm(books, order.anyway).await?;
+                confirm(books, step, order.anyway).await?;
                 books.host.warn(
                     "this was done before, so the money may have moved: ask the central bank before you send the instructions again",
                 );
             } else {
-                place_step(books, &request, order.anyway).await?;
+                let conditions = std::mem::take(&mut self.conditions);
+                place_step(books, (currency, &self.record), (&request, conditions), order.anyway).await?;
             }
             let unwritten = |failure| {
                 Failure::new(
@@ -150,11 +164,13 @@ impl<'a> Task<'a> {
                     format!("{failure}\nit is booked; repeat the command for its files"),
                 )
             };
-            record = Record::load(books, currency).await.map_err(unwritten)?;
+            record = load(books, currency).await.map_err(unwritten)?;
+            ensure_before_final(&record, which)
+                .or_else(|failure| if replayed { Ok(()) } else { Err(failure) })?;
             written = Box::pin(self.write(&record, which)).await.map_err(unwritten)?;
         }
         let seq = step_of(&record, which).map_or(0, |step| step.stored.seq);
-        let (doubts, (instructions, notices)) = ([self.found.doubts, self.found.risks].concat(), written);
+        let (doubts, (instructions, notices)) = (self.found.messages(), written);
         Ok(Done {
             journal: books.journal.clone(),
             currency: currency.to_owned(),
@@ -177,14 +193,30 @@ impl<'a> Task<'a> {
         let books = &Books::load(self.books.context(), self.order).await?;
         let (writer, mut notices) = (Notices::new(books, self.currency, record, out)?, Vec::new());
         if let Some(cover) = record.covers().find(|(number, ..)| Which::Cover(*number) == which) {
-            notices = writer.of_cover(cover).await?;
+            notices = writer.of_cover(cover)?;
         } else if let Some(repayment) =
             record.repayments().find(|(number, ..)| Which::Repay(*number) == which)
         {
-            notices = writer.of_repayment(repayment).await?;
+            notices = writer.of_repayment(repayment)?;
         }
         Ok((instructions, notices))
     }
+}
+
+/// Below level 4, the node books a cover even if FINAL has come between. No instruction may go out for it.
+fn ensure_before_final(record: &Record, which: Which) -> Result<(), Failure> {
+    let cover = step_of(record, which).filter(|_| matches!(which, Which::Cover(_)));
+    let Some((cover, settled)) =
+        cover.zip(record.settled()).filter(|(cover, settled)| settled.final_seq < cover.stored.seq)
+    else {
+        return Ok(());
+    };
+    let why = format!(
+        "the session was settled by seq {} just before the cover was booked as seq {}, so no file is written. If FINAL came too early, run \
+         `tercet settle retract` and repeat this command. Otherwise undo the cover's ADJUSTMENT entries with `tercet reverse`",
+        settled.final_seq, cover.stored.seq
+    );
+    Err(Failure::new(FailureKind::InPart, why))
 }
 
 fn step_of(record: &Record, which: Which) -> Option<&super::record::Step> {
@@ -196,7 +228,7 @@ fn step_of(record: &Record, which: Which) -> Option<&super::record::Step> {
 #[cfg(test)]
 impl<'a> Task<'a> {
     pub(super) fn example(order: &'a Order, books: &'a Books<'a>) -> Self {
-        let (record, found, sent) = Default::default();
-        Self { order, books, currency: "CNY", record, found, sent }
+        let (record, found, conditions, sent) = Default::default();
+        Self { order, books, currency: "CNY", record, found, conditions, sent }
     }
 }

@@ -10,10 +10,13 @@ use tercet_proto::v1::settlement::Stage;
 
 use super::books::{Books, name_of, stage_in};
 use super::claims::{entries, owner_of};
-use super::doubts::{Findings, Unsettled, of_payouts, of_value_date, usual_date};
+use super::deed::{Cover, Deed, Repay};
+use super::doubts::{of_payouts, of_value_date, usual_date};
+use super::exposure::{Exposure, Settlement};
+use super::findings::Findings;
 use super::instructions::{File, Out, instructions, to_cancel};
 use super::plan::{Nets, credit_of};
-use super::record::{Cover, Deed, Record, Repay, Terms};
+use super::record::{Record, Terms};
 use super::sent::Sent;
 use super::sources::{cover_two, shares, sources};
 use super::waterfall::{Part, Shortfall, Source, draw, give_back};
@@ -72,7 +75,15 @@ pub(super) fn cover(bank: &str, paid: i64, parts: Vec<Part>) -> Deed {
 
 pub(super) fn repay(bank: &str, parts: Vec<Part>) -> Deed {
     let (value_date, amount) = ("2026-01-07".into(), parts.iter().map(|part| part.amount).sum());
-    Deed::Repay(Repay { value_date, bank: bank.into(), amount, reference: "LATE".into(), parts })
+    Deed::Repay(Repay {
+        value_date,
+        bank: bank.into(),
+        amount,
+        reference: "LATE".into(),
+        parts,
+        set_off: Vec::new(),
+        replaces: None,
+    })
 }
 
 /// A pays 300 in time, and `late` after the cover.
@@ -243,12 +254,19 @@ fn a_payout_to_a_bank_with_covered_or_overdue_debt_needs_anyway() {
         (0, Status::Frozen, 1, None, (0, 1)),
     ] {
         let (mut books, mut found) = (books(&POSITIONS), Findings::default());
-        books.internal.extend([named(account("claim:B", "B", claim))]);
         books.banks.get_mut("B").unwrap().rule.as_mut().unwrap().set_status(status);
-        let (positions, value_date) = (nets(&[("B", net)]), due.map(Into::into));
-        let others = [Unsettled { number: 1, currency: "USD".into(), positions, value_date }];
-        of_payouts(&books, &others, (["B", "C"].into_iter(), "2026-01-05"), &mut found).unwrap();
-        assert_eq!((found.risks.len(), found.doubts.len()), (risks, doubts), "{found:?}");
+        let earlier = session(1, &[Stage::Prepared][..usize::from(due.is_some())]);
+        let terms = Terms { value_date: due.map(str::to_owned), ..Terms::default() };
+        let record = Record { settlement: earlier.settlements.first().cloned(), ..Record::planned(terms) };
+        let unsettled =
+            Settlement { session: earlier, currency: "CNY".into(), positions: nets(&[("B", net)]), record };
+        let parts = draw("B", -claim, &mut [], &[("C".into(), 1)].into()).unwrap();
+        let record = Record::default().with(cover("B", 0, parts));
+        let covered =
+            Settlement { session: session(3, &[]), currency: "USD".into(), positions: Nets::new(), record };
+        let exposure = Exposure::of(&books.names, &[unsettled, covered]);
+        of_payouts(&books, &exposure, (["B"].into_iter(), "CNY", "2026-01-05"), &mut found);
+        assert_eq!((found.risks.0.len(), found.doubts.0.len()), (risks, doubts), "{found:?}");
     }
 }
 
@@ -259,9 +277,9 @@ fn a_value_date_before_the_session_or_over_14_days_ahead_needs_anyway() {
     for (date, risks) in [("2026-01-04", 1), ("2026-01-05", 0), ("2026-01-20", 0), ("2026-01-21", 1)] {
         let mut found = Findings::default();
         of_value_date(&books, date, false, &mut found);
-        assert!(found.risks.is_empty(), "{date}");
+        assert!(found.risks.0.is_empty(), "{date}");
         of_value_date(&books, date, true, &mut found);
-        assert_eq!(found.risks.len(), risks, "{date}");
+        assert_eq!(found.risks.0.len(), risks, "{date}");
     }
 }
 

@@ -111,18 +111,6 @@ pub(super) fn draw(
     if left == 0 { Ok(parts) } else { Err(left) }
 }
 
-/// What of the parts is not repaid yet.
-pub(super) fn outstanding<'a>(given: &[Part], repaid: impl Iterator<Item = &'a Part>) -> Vec<Part> {
-    let mut left = given.to_vec();
-    for back in repaid {
-        for part in left.iter_mut().filter(|part| (part.tier, &part.name) == (back.tier, &back.name)) {
-            part.amount = part.amount.saturating_sub(back.amount);
-        }
-    }
-    left.retain(|part| part.amount > 0);
-    left
-}
-
 /// Gives late money to the survivors by what they are owed, then to the sources from the last to the first. None: it is too much.
 pub(super) fn give_back(mut left: i64, outstanding: &[Part]) -> Option<Vec<Part>> {
     let (shares, sources): (Vec<&Part>, Vec<&Part>) =
@@ -211,16 +199,15 @@ mod tests {
         assert_eq!(told(&give_back(110, &given).unwrap()), "C 34, D 34, F 33, reserve 5, fund 4");
         assert_eq!(give_back(177, &given), None);
         for instalment in [1, 2, 7, 100, 176] {
-            let (mut repaid, mut left) = (Vec::new(), 176);
+            let (mut owed, mut left) = (given.clone(), 176);
             while left > 0 {
                 let amount = left.min(instalment);
-                repaid.extend(give_back(amount, &outstanding(&given, repaid.iter())).unwrap());
+                for back in give_back(amount, &owed).unwrap() {
+                    owed.iter_mut().find(|part| part.name == back.name).unwrap().amount -= back.amount;
+                }
                 left -= amount;
             }
-            for part in &given {
-                let back = repaid.iter().filter(|back| back.name == part.name).map(|back| back.amount);
-                assert_eq!(back.sum::<i64>(), part.amount, "{instalment}");
-            }
+            assert!(owed.iter().all(|part| part.amount == 0), "{instalment}: {owed:?}");
         }
     }
 

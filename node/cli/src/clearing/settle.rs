@@ -1,6 +1,7 @@
 //! `tercet settle`: the flags and the output of net settlement. The steps themselves are in `tercet_clearing::settle`.
 
 mod args;
+mod check;
 mod default;
 mod report;
 
@@ -48,6 +49,8 @@ Examples:
 The session is prepared again, with the same instructions. Its debts are back and use the caps; the postings count in no position. Each bank
 gets a camt.054 that reverses its notice. A repetition appends nothing.")]
     Retract(CorrectArgs),
+    /// Finds forged covers and repayments, and shows what each participant owes
+    Check(check::CheckArgs),
 }
 
 /// What both stages take.
@@ -178,6 +181,7 @@ pub(crate) async fn settle(command: SettleCommand) -> Result<(), Failure> {
             let reached = Box::pin(steps::finalise(context(&client), &order, &reference, &expect)).await?;
             stage.print(&journal, Some(&reference), &reached)
         }
+        SettleCommand::Check(args) => Box::pin(check::check(args)).await,
         SettleCommand::Cover(args) => Box::pin(default::cover(args)).await,
         SettleCommand::Repay(args) => Box::pin(default::repay(args)).await,
         SettleCommand::Correct(args) => Box::pin(correct(args, Stage::Corrected)).await,

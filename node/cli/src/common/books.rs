@@ -74,6 +74,33 @@ const fn late_number(open: &v1::Session) -> u32 {
     }
 }
 
+/// Refuses a rule of level 4 below that level, at which a node may be running that would ignore the rule.
+///
+/// # Errors
+/// LEVEL_REFUSED, or why the cluster cannot be reached.
+pub(crate) async fn ensure_level_four(client: &Client) -> Result<(), Failure> {
+    /// How long a new cluster is given to raise its level.
+    const RAISE_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(3);
+    let (needed, deadline) =
+        (tercet_ledger::level::CLEARING_RULES, tokio::time::Instant::now() + RAISE_TIMEOUT);
+    loop {
+        match client.topology().await?.level {
+            level if level >= needed.into() => return Ok(()),
+            0 | 1 if tokio::time::Instant::now() < deadline => tokio::time::sleep(RAISE_TIMEOUT / 30).await,
+            level => {
+                let why = format!(
+                    "this needs level {needed}, and the cluster is at level {level}: upgrade every node, then run `tercet level raise`"
+                );
+                return Err(Failure::refused(tercet_proto::refusal::Refusal::new(
+                    Reason::LevelRefused,
+                    "",
+                    why,
+                )));
+            }
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -42,6 +42,9 @@ pub(crate) struct Salvaged {
     /// The request with net limits that it came with. Its lines follow each other, and are appended together or not at all.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) net_request: Option<NetRequest>,
+    /// That request had conditions instead, which cannot be judged in another history. It is never appended from these lines.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) had_conditions: bool,
 }
 
 /// A request with net limits.
@@ -112,6 +115,7 @@ impl Salvaged {
     pub(crate) const fn why_left_out(&self) -> Option<&'static str> {
         match (self.evidence, self.now) {
             (Evidence::Refused, _) => Some("refused"),
+            _ if self.had_conditions => Some("had_conditions"),
             (_, Now::New | Now::Present) => None,
             (_, Now::Conflict) => Some("conflict"),
             (_, Now::DateClosed) => Some("date_closed"),
@@ -140,6 +144,7 @@ mod tests {
             outcomes: None,
             rebook: None,
             net_request: None,
+            had_conditions: false,
         };
         let new = salvaged(Evidence::Possible, Now::New);
         let line = new.to_line(r#"{"key":"k"}"#).expect("JSON");

@@ -49,6 +49,13 @@ Examples:
 
 This declares an empty account, whose name begins with delegate:NAME. Closing that withdraws the permission.")]
     Delegate(TieArgs),
+    /// Lets only clearing operators post to an account, such as a fund, collateral or the SETTLEMENT account. Needs level 4
+    #[command(after_help = "\
+Examples:
+  tercet account reserve fund --journal interbank
+
+This declares an empty account named reserved:ACCOUNT. Closing that ends the reservation. It has no effect without an access table.")]
+    Reserve(Which),
     /// Changes an account's limits in one currency
     Limit(LimitArgs),
     /// Refuses postings to an account until it is opened again
@@ -65,7 +72,7 @@ This declares an empty account, whose name begins with delegate:NAME. Closing th
 
 /// The account that a verb is about.
 #[derive(Debug, Args)]
-struct Which {
+pub(crate) struct Which {
     #[command(flatten)]
     endpoint: EndpointArgs,
     /// The journal
@@ -256,6 +263,7 @@ pub(crate) async fn account(command: AccountCommand) -> Result<(), Failure> {
         }
         AccountCommand::Alias(args) => tie(Tie::Alias, args).await?,
         AccountCommand::Delegate(args) => tie(Tie::Delegate, args).await?,
+        AccountCommand::Reserve(which) => reserve(which).await?,
         AccountCommand::Limit(args) => return limit(args).await,
         AccountCommand::Freeze(args) if args.debits => (args.which, status(Status::NoDebit), None),
         AccountCommand::Freeze(args) if args.credits => (args.which, status(Status::NoCredit), None),
@@ -325,6 +333,22 @@ async fn tie(tie: Tie, args: TieArgs) -> Result<(Which, AccountRule, Option<Limi
     which.account = tie.account(&name, &participant);
     let (role, status) = (Role::Internal.into(), Status::Frozen.into());
     Ok((which, AccountRule { participant, role, status, ..AccountRule::default() }, None))
+}
+
+/// The declaration that reserves an account. One that was closed is opened again.
+async fn reserve(mut which: Which) -> Result<(Which, AccountRule, Option<Limits>), Failure> {
+    let client = which.endpoint.connect()?;
+    crate::common::books::ensure_level_four(&client).await?;
+    client.account(&which.journal, &which.account).await?;
+    which.account = tercet_clearing::records::reservation(&which.account);
+    let was_ended =
+        client.account(&which.journal, &which.account).await.is_ok_and(|it| it.changed_seq > it.declared_seq);
+    let role = if was_ended { Role::Unspecified } else { Role::Internal };
+    Ok((
+        which,
+        AccountRule { role: role.into(), status: Status::Frozen.into(), ..AccountRule::default() },
+        None,
+    ))
 }
 
 /// The receipt of the entry that says the same as this one: the account's declaration, or its last change.

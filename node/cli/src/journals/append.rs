@@ -317,6 +317,7 @@ async fn append_all(
             // Whatever the summary counts apart has a whole receipt in any case: replays, refusals, and entries booked on another date.
             brief_receipts: !args.json && replaced.is_none(),
             net_limits: batch.net_limits,
+            ..Default::default()
         };
         let response = client.append(request).await.map_err(|error| to_failure(error, &file, &batch))?;
         let sent = batch.salvaged.iter().zip(&batch.lines).zip(&dates);

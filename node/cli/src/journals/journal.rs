@@ -4,12 +4,13 @@ mod dry_run;
 
 use clap::{Args, Subcommand, ValueEnum};
 use tercet_proto::canonical::{encode_entry, sha256};
+use tercet_proto::client::Client;
 use tercet_proto::json::to_json;
 use tercet_proto::v1;
 use tercet_proto::v1::entry::{Body, Kind};
 use tercet_proto::v1::{AccountsRule, Consistency, DaysRule, DurabilityClass, HashAlgorithm, LateRule};
 
-use crate::common::books::ensure_no_old_node;
+use crate::common::books::{ensure_level_four, ensure_no_old_node};
 use crate::common::connect::EndpointArgs;
 use crate::common::exit::{Exit, Failure};
 use crate::common::once::{append, append_named};
@@ -23,7 +24,7 @@ const JOURNAL: &str = "tercet.v1.Journal";
 pub(crate) enum JournalCommand {
     /// Makes a journal; the same name with the same settings is the journal that exists
     Create(CreateArgs),
-    /// Adds a currency to a journal, or turns session caps on, for good
+    /// Adds a currency to a journal, or turns a rule on, for good
     Amend(AmendArgs),
     /// Lists all journals
     List(ListArgs),
@@ -99,6 +100,9 @@ pub(crate) struct CreateArgs {
     /// Refuses keys, accounts and participants with outer or special blanks or hidden characters, or not in NFC. Needs level 2
     #[arg(long)]
     plain_names: bool,
+    /// Refuses a second payment of a bank with the same UETR, a second return with the same id, and postings to aliases. Needs level 4
+    #[arg(long)]
+    unique_references: bool,
     /// Prints the journal as one line of JSON
     #[arg(long)]
     json: bool,
@@ -110,8 +114,10 @@ pub(crate) struct CreateArgs {
 Examples:
   tercet journal amend --journal interbank --add-currency USD
   tercet journal amend --journal interbank --session-caps
+  tercet journal amend --journal interbank --unique-references --settle-by-account
 
-Neither can be undone, and both need level 2. A journal has at most 16 currencies. If all is so already, nothing is appended.")]
+Nothing of this can be undone. Currencies and session caps need level 2, and the other rules level 4.
+A journal has at most 16 currencies. If all is so already, nothing is appended.")]
 pub(crate) struct AmendArgs {
     #[command(flatten)]
     endpoint: EndpointArgs,
@@ -119,11 +125,17 @@ pub(crate) struct AmendArgs {
     name: JournalName,
     /// ISO 4217 code; may be given several times. Other currencies need their minor-unit digits, too: ABC:2
     #[arg(long = "add-currency", value_name = "CODE[:DIGITS]", value_delimiter = ',', value_parser = parse_currency)]
-    #[arg(required_unless_present = "session_caps")]
+    #[arg(required_unless_present_any = ["session_caps", "unique_references", "settle_by_account"])]
     currencies: Vec<v1::Currency>,
     /// Lets a bank's credits count against its cap only within their own session, from the first session without postings
     #[arg(long)]
     session_caps: bool,
+    /// From now on, refuses a second payment of a bank with the same UETR, a second return with the same id, and postings to aliases
+    #[arg(long)]
+    unique_references: bool,
+    /// Checks FINAL account by account, for the sessions with caps that are prepared from now on
+    #[arg(long)]
+    settle_by_account: bool,
     /// Shows what would be amended and what is implausible; appends nothing
     #[arg(long)]
     dry_run: bool,
@@ -183,10 +195,31 @@ pub(crate) async fn journal(command: JournalCommand) -> Result<(), Failure> {
             if args.plain_names {
                 ensure_no_old_node(&client, "plain_names").await?;
             }
-            let journal = client.create_journal(request).await?;
+            if args.unique_references {
+                ensure_level_four(&client).await?;
+            }
+            let mut journal = client.create_journal(request).await?;
             if args.plain_names && !journal.plain_names {
                 let why = "the journal exists, but without --plain-names: a node of an older version has ignored that";
                 return Err(Failure::new(Exit::InPart, why));
+            }
+            if args.unique_references && journal.unique_references_from == 0 {
+                let amended = append_amendment(
+                    &client,
+                    &journal,
+                    v1::Amendment { unique_references: true, ..Default::default() },
+                )
+                .await;
+                let unfinished = |failure| {
+                    Failure::new(
+                        Exit::InPart,
+                        format!(
+                            "the journal exists, but without --unique-references; repeat the command: {failure}"
+                        ),
+                    )
+                };
+                amended.map_err(unfinished)?;
+                journal = client.get_journal(&journal.name, Consistency::Linearizable).await?;
             }
             show_one(&journal, args.json)
         }
@@ -211,24 +244,20 @@ async fn amend(args: AmendArgs) -> Result<(), Failure> {
     let name = args.name.given();
     let mut journal = client.get_journal(&name, Consistency::Linearizable).await?;
     let mut done = "it was done before".to_owned();
-    let amendment = still_to_amend(&journal, args.currencies, args.session_caps);
+    let amendment = v1::Amendment {
+        unique_references: args.unique_references && journal.unique_references_from == 0,
+        settle_by_account: args.settle_by_account && journal.settle_by_account_from == 0,
+        ..still_to_amend(&journal, args.currencies, args.session_caps).unwrap_or_default()
+    };
+    if amendment.unique_references || amendment.settle_by_account {
+        ensure_level_four(&client).await?;
+    }
+    let amendment = Some(amendment).filter(|amendment| *amendment != v1::Amendment::default());
     if args.dry_run {
         return dry_run::show(&client, &journal, amendment.unwrap_or_default(), args.json).await;
     }
     if let Some(amendment) = amendment {
-        let mut entry = v1::Entry {
-            key: "amendment".to_owned(),
-            kind: Kind::Amendment.into(),
-            business_date: journal.business_date,
-            body: Some(Body::Amendment(Box::new(amendment))),
-            ..v1::Entry::default()
-        };
-        let mut bytes = Vec::new();
-        encode_entry(&entry, &mut bytes)
-            .map_err(|refusal| Failure { exit: Exit::Input, ..Failure::refused(refusal) })?;
-        entry.key = format!("amendment-{:.32}", hex(&sha256(&bytes)));
-        ensure_no_old_node(&client, "").await?;
-        let receipt = append_named(&client, entry, |entry| append(&client, &name, entry)).await?;
+        let receipt = append_amendment(&client, &journal, amendment).await?;
         done = format!("amended by seq {}", receipt.seq);
         journal = client.get_journal(&name, Consistency::Linearizable).await?;
     }
@@ -240,6 +269,26 @@ async fn amend(args: AmendArgs) -> Result<(), Failure> {
         currencies_text(&journal),
         rules_text(&journal)
     ))
+}
+
+async fn append_amendment(
+    client: &Client,
+    journal: &v1::Journal,
+    amendment: v1::Amendment,
+) -> Result<v1::Receipt, Failure> {
+    let mut entry = v1::Entry {
+        key: "amendment".to_owned(),
+        kind: Kind::Amendment.into(),
+        business_date: journal.business_date.clone(),
+        body: Some(Body::Amendment(Box::new(amendment))),
+        ..v1::Entry::default()
+    };
+    let mut bytes = Vec::new();
+    encode_entry(&entry, &mut bytes)
+        .map_err(|refusal| Failure { exit: Exit::Input, ..Failure::refused(refusal) })?;
+    entry.key = format!("amendment-{:.32}", hex(&sha256(&bytes)));
+    ensure_no_old_node(client, "").await?;
+    Ok(append_named(client, entry, |entry| append(client, &journal.name, entry)).await?)
 }
 
 /// What a journal lacks of what is asked for. A known code with other digits is left in, for the cluster to refuse.
@@ -258,7 +307,11 @@ fn still_to_amend(
         }
     }
     let session_caps = session_caps && journal.session_caps_from == 0;
-    (session_caps || !add_currencies.is_empty()).then_some(v1::Amendment { add_currencies, session_caps })
+    (session_caps || !add_currencies.is_empty()).then_some(v1::Amendment {
+        add_currencies,
+        session_caps,
+        ..Default::default()
+    })
 }
 
 fn show_one(journal: &v1::Journal, json: bool) -> Result<(), Failure> {
@@ -329,6 +382,8 @@ fn rules_text(journal: &v1::Journal) -> String {
         (journal.late() == LateRule::Roll, "late payments roll"),
         (journal.plain_names, "plain names"),
         (journal.session_caps_from > 0, caps.as_str()),
+        (journal.unique_references_from > 0, "unique references"),
+        (journal.settle_by_account_from > 0, "settlement by account"),
     ];
     let rules: Vec<&str> = rules.into_iter().filter(|(is_set, _)| *is_set).map(|(_, name)| name).collect();
     if rules.is_empty() { "-".to_owned() } else { rules.join(", ") }
@@ -404,8 +459,11 @@ mod tests {
             let list = |text: &str| {
                 text.split_whitespace().map(|one| parse_currency(one).expect("a currency")).collect()
             };
-            let expected = expected
-                .map(|(added, session_caps)| v1::Amendment { add_currencies: list(added), session_caps });
+            let expected = expected.map(|(added, session_caps)| v1::Amendment {
+                add_currencies: list(added),
+                session_caps,
+                ..Default::default()
+            });
             assert_eq!(still_to_amend(journal, list(asked), caps), expected, "{asked}");
         }
     }

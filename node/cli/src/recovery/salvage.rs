@@ -284,6 +284,7 @@ impl From<Found> for Old {
             outcomes: None,
             rebook: None,
             net_request: found.net_request().map(|id| NetRequest { id: hex(&id[..16]), entries: 0 }),
+            had_conditions: found.has_conditions(),
             journal: found.journal,
         };
         Self { entry: found.entry, salvaged, then }

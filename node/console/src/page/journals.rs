@@ -181,7 +181,12 @@ pub(super) fn summary(lang: Lang, entry: &v1::Entry) -> Markup {
         }
         Some(Body::DaySeal(seal)) => seal.date.clone(),
         Some(Body::Amendment(change)) => {
-            let caps = change.session_caps.then(|| lang.t("session caps", "按场次限额").to_owned());
+            let rules = [
+                (change.session_caps, lang.t("session caps", "按场次限额")),
+                (change.unique_references, lang.t("unique references", "参考号唯一")),
+                (change.settle_by_account, lang.t("settlement by account", "按账户结算")),
+            ];
+            let caps = rules.into_iter().filter(|(is_set, _)| *is_set).map(|(_, name)| name.to_owned());
             lang.list(
                 &change
                     .add_currencies

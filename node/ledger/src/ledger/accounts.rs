@@ -75,9 +75,11 @@ pub(super) struct Accounts {
     /// Those that the present checkpoint still has to take, and index values of those that have changed before it came to them.
     frozen: BTreeSet<Box<str>>,
     saved: Vec<Value>,
-    /// What the accounts with special names declare. Both are computed when they are needed, and never stored.
+    /// What the accounts with special names declare. They are computed when they are needed, and never stored.
     reserved: OnceLock<Arc<ReservedAccounts>>,
-    aliases: OnceLock<Arc<Aliases>>,
+    aliases: OnceLock<Aliases>,
+    /// By participant: those of its aliases that were participants themselves.
+    former_names: OnceLock<HashMap<String, Vec<String>>>,
 }
 
 /// The beginnings of the names that [`Accounts::reserved`] depends on.
@@ -98,6 +100,7 @@ impl Default for Accounts {
             saved: Vec::new(),
             reserved: OnceLock::new(),
             aliases: OnceLock::new(),
+            former_names: OnceLock::new(),
         }
     }
 }
@@ -257,6 +260,7 @@ impl Accounts {
     fn forget_derived(&mut self, changed: &str) {
         if changed.starts_with(records::ALIAS) {
             self.aliases.take();
+            self.former_names.take();
         } else if RESERVING.iter().any(|prefix| changed.starts_with(prefix)) {
             self.reserved.take();
         }
@@ -286,7 +290,7 @@ impl Accounts {
     }
 
     /// The other names of the participants.
-    pub(super) fn aliases(&self) -> &Arc<Aliases> {
+    pub(super) fn aliases(&self) -> &Aliases {
         self.aliases.get_or_init(|| {
             let is_in_force = |(_, account): &(&str, &Account)| {
                 account.role == Role::Internal && !account.is_closed() && account.participant > 0
@@ -297,8 +301,23 @@ impl Accounts {
             for (name, account) in declared {
                 aliases.declare(&name[records::ALIAS.len()..], self.participant_of(account));
             }
-            Arc::new(aliases)
+            aliases
         })
+    }
+
+    /// The aliases of a participant that have had accounts of their own.
+    pub(super) fn former_names(&self, participant: &str) -> &[String] {
+        let all = self.former_names.get_or_init(|| {
+            let mut all = HashMap::<String, Vec<String>>::new();
+            let had_accounts =
+                |name: &str| self.has_participant(name) || self.has_participant(&format!("{name}XXX"));
+            for (alias, participant) in self.aliases().iter().filter(|(alias, _)| had_accounts(alias)) {
+                all.entry(participant.clone()).or_default().push(alias.clone());
+            }
+            all.values_mut().for_each(|names| names.sort());
+            all
+        });
+        all.get(participant).map_or(&[], Vec::as_slice)
     }
 
     /// The accounts after the name `after`, sorted by name.

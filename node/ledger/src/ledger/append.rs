@@ -8,14 +8,17 @@ use tercet_proto::canonical::{EntryResult, EntryView, Hash, HashedEntry, Refused
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
 use tercet_proto::v1::entry::Kind;
+use tercet_proto::v1::link::Relation;
 use tercet_storage::mutants::Mutant;
 
 use super::booking::{Effects, Target};
 use super::clearing::Pending;
 use super::command::AppendView;
+use super::conditions;
 use super::days::Booking;
 use super::journal::Journal;
 use super::keys::{JournalKey, Keys, READ_AHEAD};
+use super::references::{self, Claims};
 use super::runs::{CONTENT_BYTES, KeyRecord};
 use super::store::LedgerError;
 
@@ -47,7 +50,7 @@ pub enum EntryOutcome {
         /// The original's sequence number.
         seq: u64,
     },
-    /// Its key belongs to an entry with other content. It adds nothing; the others of its request do.
+    /// Its key belongs to an entry with other content, or its unique reference to another entry. It adds nothing; the others of its request do.
     Conflict {
         /// The sequence number of that entry.
         seq: u64,
@@ -107,15 +110,27 @@ pub(super) fn append(
     if view.netted().is_some() && !journal.options.has_net_requests {
         (journal.options.has_net_requests, journal.dirty) = (true, true);
     }
+    let mut unmet = None;
+    if view.clauses().next().is_some() {
+        journal.dirty |= !std::mem::replace(&mut journal.options.has_clauses, true);
+        unmet = conditions::judge(journal, keys, view)?;
+    }
     let mark = keys.mark();
     let mut attempt = Attempt::new(journal, keys, view, recorded_at_us);
     attempt.take_all(entries, prepared)?;
     attempt.book_net(entries);
     let Attempt { effects, pending, conflicts, declined, refused, outcomes, skipped, seq, .. } = attempt;
     let (new, known) = ((outcomes.len() - skipped.len()) as u64, skipped.len() as u64);
+    // A repetition gets its receipts, although the first attempt has changed what the conditions name.
+    let is_replay = outcomes.len() == entries.len()
+        && outcomes.iter().all(|outcome| matches!(outcome, EntryOutcome::Replayed { .. }));
+    let declined = unmet.filter(|_| !is_replay).map(Declined::Refused).or(declined);
     let declined =
         if conflicts.is_empty() { declined } else { Some(Declined::Refused(conflict_refusal(&conflicts))) };
-    let declined = declined.or_else(|| pending.check().err().map(Declined::Refused));
+    let declined = match declined {
+        None => pending.check(journal, keys)?.err().map(Declined::Refused),
+        declined => declined,
+    };
     let declined = declined.or_else(|| admit(journal, &effects, new).err().map(Declined::Refused));
     if let Some(declined) = declined {
         keys.forget(mark);
@@ -150,6 +165,8 @@ struct Attempt<'a, 'p> {
     seq: u64,
     effects: Effects,
     pending: Pending,
+    /// Only in a journal with unique references.
+    claims: Option<Box<Claims>>,
     refused: Vec<(u64, EntryResult)>,
     outcomes: Vec<EntryOutcome>,
     skipped: Vec<u32>,
@@ -174,6 +191,7 @@ impl<'a, 'p> Attempt<'a, 'p> {
             witnesses: view.witnesses().collect(),
             effects: Effects::new(journal, expected, view.netted().is_some()),
             pending: Pending::default(),
+            claims: Claims::of(journal, view).map(Box::new),
             journal,
             keys,
             outcomes: Vec::with_capacity(expected),
@@ -246,8 +264,16 @@ impl<'a, 'p> Attempt<'a, 'p> {
                 self.conflicts.push(Conflict { entry: number, key: entry.key(), seq: known.seq() });
             }
             None => {
+                if self.claims.is_some() && self.is_duplicate(number, entry)? {
+                    return Ok(());
+                }
                 self.seq += 1;
                 let (booking, result) = self.book(number, (entry, hashes))?;
+                if let Some(claims) =
+                    self.claims.as_mut().filter(|_| result.is_booked() && self.declined.is_none())
+                {
+                    claims.keep(self.journal, self.keys, self.seq, entry)?;
+                }
                 if result.is_booked() || !Mutant::RefusalForgotten.is_planted() {
                     self.keys.insert(key, KeyRecord::new(self.seq, !result.is_booked(), content));
                 }
@@ -266,6 +292,29 @@ impl<'a, 'p> Attempt<'a, 'p> {
             }
         }
         Ok(())
+    }
+
+    /// Whether a new entry adds nothing because an earlier one has its reference. Unless refusals are recorded, that refuses the request.
+    #[inline(never)]
+    fn is_duplicate(&mut self, number: usize, entry: &EntryView<'p>) -> Result<bool, LedgerError> {
+        let returned = match entry.kind() {
+            _ if self.declined.is_some() || Mutant::ReferencesUnclaimed.is_planted() => return Ok(false),
+            Kind::Reversal => match self.target(number, entry)? {
+                Found::Target(Ok(Some(target))) if target.relation == Relation::Returns => Some(target.entry),
+                _ => None,
+            },
+            _ => None,
+        };
+        let Some(claims) = &mut self.claims else { return Ok(false) };
+        let Some(seq) = claims.first_user(self.journal, self.keys, entry, returned.as_ref())? else {
+            return Ok(false);
+        };
+        if self.view.records_refusals() {
+            self.skip(number, EntryOutcome::Conflict { seq });
+        } else {
+            self.refuse(|| references::refusal(entry, seq).within(&format!("entries[{number}]")));
+        }
+        Ok(true)
     }
 
     /// The entry adds nothing to the journal.

@@ -10,6 +10,8 @@ use std::collections::BTreeMap;
 use tercet_proto::canonical::{BodyView, BusinessDate, EntryView, Refused};
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
+use tercet_proto::text::quote;
+use tercet_proto::v1::account_rule::Role;
 use tercet_proto::v1::entry::Kind;
 use tercet_proto::v1::link::Relation;
 use tercet_storage::mutants::Mutant;
@@ -186,6 +188,9 @@ impl Journal {
         if let Ok(Some(target)) = &target {
             booking = self.days.not_before(target.date, booking)?;
         }
+        if self.options.unique_references.is_some() {
+            self.ensure_no_alias(entry)?;
+        }
         self.find_lines((entry, hashes), &mut effects.lines)?;
         if self.account_count() > self.accounts_max {
             return Err(Refused::new(Reason::AccountsFull));
@@ -223,6 +228,26 @@ impl Journal {
         match self.balances.beyond_limit(lines, is_hold, (date, booking.session)) {
             Some((at, short_by)) => Err(Refused::at(Reason::LimitExceeded, at).with(short_by)),
             None => Ok((booking, effect)),
+        }
+    }
+
+    /// An alias has no cap. What was booked under it before can still be posted, reversed and settled.
+    fn ensure_no_alias(&self, entry: &EntryView<'_>) -> Result<(), Refused> {
+        let is_new_money = matches!(entry.kind(), Kind::Payment | Kind::Hold | Kind::Adjustment)
+            && !Mutant::AliasPosted.is_planted();
+        let at =
+            entry.postings().position(|posting| is_new_money && self.alias_target(posting.account).is_some());
+        at.map_or(Ok(()), |at| Err(Refused::at(Reason::AccountUnknown, at)))
+    }
+
+    /// The participant of which an account's name, or the participant that it is declared for, is an alias.
+    fn alias_target(&self, name: &str) -> Option<&str> {
+        let aliases = Some(self.accounts.aliases()).filter(|aliases| !aliases.is_empty())?;
+        match self.accounts.get(name) {
+            Some(account) if account.role() == Role::Position => {
+                aliases.target(self.accounts.participant_of(account))
+            }
+            _ => aliases.target(name),
         }
     }
 
@@ -497,6 +522,16 @@ impl Journal {
                     }
                     None => refusal,
                 }
+            }
+            (Reason::AccountUnknown, Some(posting)) if self.options.unique_references.is_some() => {
+                let refusal = refusal.with("account", posting.account);
+                let Some(participant) = self.alias_target(posting.account) else { return refusal };
+                let message = format!(
+                    "{} is an alias of {}: post to an account of that participant",
+                    quote(posting.account),
+                    quote(participant)
+                );
+                Refusal { message, ..refusal }.with("participant", participant)
             }
             // No balances or limits: who may append need not be allowed to read.
             (_, Some(posting)) => refusal.with("account", posting.account),

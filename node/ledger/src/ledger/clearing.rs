@@ -11,9 +11,11 @@ use tercet_proto::v1;
 use tercet_proto::v1::fate::State;
 
 use super::Ledger;
+use super::by_account::ByAccount;
 use super::fates::Fate;
 use super::journal::Journal;
 use super::keys::Keys;
+use super::options::Since;
 use super::seals::Seal;
 use super::settlements::{Changed, Settling};
 use super::store::{LedgerError, TAG_FATE, TAG_SEAL, TAG_SETTLEMENT};
@@ -25,6 +27,9 @@ pub(super) struct Pending(Option<Box<Changes>>);
 #[derive(Default)]
 struct Changes {
     settling: Settling,
+    by_account: ByAccount,
+    /// The seq of an amendment that asks for unique references, and for settlement by account.
+    rules: [Option<u64>; 2],
     seal: Option<(SealView, Seal)>,
     /// The new currencies, and the first session with session caps if that is new.
     amendment: Option<(Vec<CurrencySpec>, Option<u32>)>,
@@ -50,13 +55,19 @@ impl Pending {
                 }
                 let has_currency = journal.currencies().iter().any(|known| known.code == body.currency);
                 let facts = (journal.days.has_sessions(), has_currency);
-                settling.judge(facts, &journal.accounts, (seq, &body), entry.postings())
+                let judged = settling.judge(facts, &journal.accounts, (seq, &body), entry.postings());
+                if let Some(prepared_seq) = settling.prepared_seq(body.session, body.currency) {
+                    changes.by_account.take(journal, (seq, prepared_seq), &body, entry.postings());
+                }
+                judged
             }
             Some(BodyView::DaySeal(body)) => {
                 changes.seal = Some((body, Seal { seq, recorded_at_us, day_hash: body.day_hash }));
                 Seal::judge(&body, journal.first_open_date(), journal.options.last_seal)
             }
             Some(BodyView::Amendment(body)) => {
+                changes.rules =
+                    [body.unique_references, body.settle_by_account].map(|is_asked| is_asked.then_some(seq));
                 let judged = journal.options.judge(&body, journal.days.first_without_postings());
                 judged.map(|amendment| changes.amendment = Some(amendment))
             }
@@ -65,8 +76,16 @@ impl Pending {
     }
 
     /// Checks what only the whole request can show.
-    pub(super) fn check(&self) -> Result<(), Refusal> {
-        self.0.as_ref().map_or(Ok(()), |changes| changes.settling.check())
+    pub(super) fn check(
+        &self,
+        journal: &Journal,
+        keys: &mut Keys,
+    ) -> Result<Result<(), Refusal>, LedgerError> {
+        let Some(changes) = &self.0 else { return Ok(Ok(())) };
+        changes
+            .settling
+            .check()
+            .map_or_else(|refusal| Ok(Err(refusal)), |()| changes.by_account.check(journal, keys))
     }
 
     /// The request is accepted.
@@ -80,6 +99,10 @@ impl Pending {
             for (account, currency, credit) in restored {
                 journal.balances.restore_net(session, (&account, currency), credit);
             }
+        }
+        let rules = [&mut journal.options.unique_references, &mut journal.options.settle_by_account];
+        for (rule, asked) in rules.into_iter().zip(changes.rules) {
+            *rule = rule.or(asked.map(|seq| Since { seq, log_index }));
         }
         if let Some((body, seal)) = changes.seal {
             journal.seals.set(body.date.number().into(), seal);

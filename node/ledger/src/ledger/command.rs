@@ -36,6 +36,7 @@
 //! ```
 
 mod append;
+mod clauses;
 mod view;
 
 use std::sync::OnceLock;
@@ -56,6 +57,7 @@ use super::regime::{put_budget, put_text};
 use crate::epoch::Record;
 use crate::placement::{Budget, Class, Policy};
 
+pub(super) use clauses::Clause;
 pub use view::{AppendView, CommandView, Commands, Entries, ProposalView};
 
 /// Version of the proposal encoding.
@@ -72,6 +74,8 @@ const FRAME_BYTES: usize = 5;
 
 /// In the place of an append's `on_refusal`: REFUSE_ALL, and limits are judged on the net. Level 3.
 const NET_LIMITS: u8 = 2;
+/// Added to the byte of `on_refusal` if clauses follow the author.
+const HAS_CLAUSES: u8 = 128;
 
 const KIND_APPEND: u8 = 1;
 const KIND_CREATE_JOURNAL: u8 = 2;

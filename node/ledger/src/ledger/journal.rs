@@ -21,7 +21,7 @@ use super::holds::Holds;
 use super::kept::{Kept, Stored};
 use super::keys::Keys;
 use super::marks::{MarkReader, Marks};
-use super::options::Options;
+use super::options::{Options, Since};
 use super::reversals::Undone;
 use super::seals::Seal;
 use super::settlements::Stages;
@@ -234,6 +234,13 @@ impl Journal {
         self.accounts.get(name)
     }
 
+    /// Whether it has the rule of unique references.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn has_unique_references(&self) -> bool {
+        self.options.unique_references.is_some()
+    }
+
     /// The accounts to which only clearing operators may post.
     #[doc(hidden)]
     #[must_use]
@@ -378,6 +385,8 @@ impl Journal {
             created_at_us: self.creation.created_at_us,
             creation_record: self.record.clone(),
             plain_names: self.options.plain_names,
+            unique_references_from: Since::seq_at(self.options.unique_references, shown),
+            settle_by_account_from: Since::seq_at(self.options.settle_by_account, shown),
             ..v1::Journal::default()
         };
         settings.rules.to_proto(&mut journal);

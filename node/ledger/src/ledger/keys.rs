@@ -32,10 +32,54 @@ const EXPECTED_KEYS_MAX: usize = 1 << 22;
 #[derive(Clone, Copy)]
 pub(super) struct JournalKey<'k> {
     journal: u32,
-    key: &'k str,
+    key: &'k [u8],
     hash: KeyHash,
     /// False: the filters of all tables have denied it, within the proposal that is being applied.
     may_be_in_tables: bool,
+}
+
+/// What a [`Marker`] stands for. The numbers are stored.
+#[derive(Clone, Copy)]
+pub(super) enum MarkerKind {
+    /// The claims of `references.rs`.
+    Payment = 1,
+    PaymentOfLongName = 2,
+    Return = 3,
+    /// Something of a hold was posted.
+    Posted = 4,
+    /// A FINAL had these postings (`by_account.rs`).
+    Settled = 5,
+}
+
+/// A fact that is kept like a key of a journal. Its bytes are 0xFF, its kind, its generation u16, and its parts. No key has 0xFF,
+/// because keys are UTF-8.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) struct Marker {
+    bytes: [u8; MAX_KEY_BYTES],
+    length: usize,
+}
+
+impl Marker {
+    /// The parts have 60 bytes at most.
+    pub(super) fn new(kind: MarkerKind, parts: &[&[u8]]) -> Self {
+        let (mut bytes, mut length) = ([0; MAX_KEY_BYTES], 4);
+        bytes[..2].copy_from_slice(&[u8::MAX, kind as u8]);
+        for part in parts {
+            bytes[length..length + part.len()].copy_from_slice(part);
+            length += part.len();
+        }
+        Self { bytes, length }
+    }
+
+    pub(super) fn of_generation(mut self, generation: u16) -> Self {
+        self.bytes[2..4].copy_from_slice(&generation.to_le_bytes());
+        self
+    }
+
+    fn key(&self, journal: u32, seed: &Seed) -> JournalKey<'_> {
+        let key = &self.bytes[..self.length];
+        JournalKey { journal, key, hash: seed.hash(journal, key), may_be_in_tables: true }
+    }
 }
 
 /// Room for the longest text of a [`JournalKey`].
@@ -46,7 +90,7 @@ impl JournalKey<'_> {
     fn text<'t>(&self, room: &'t mut Text) -> &'t [u8] {
         let text = &mut room[..4 + self.key.len()];
         text[..4].copy_from_slice(&self.journal.to_be_bytes());
-        text[4..].copy_from_slice(self.key.as_bytes());
+        text[4..].copy_from_slice(self.key);
         text
     }
 
@@ -314,7 +358,7 @@ impl Keys {
     pub(super) fn journal_key<'k>(&self, journal: u32, key: &'k str) -> Option<JournalKey<'k>> {
         (key.len() <= MAX_KEY_BYTES).then(|| JournalKey {
             journal,
-            key,
+            key: key.as_bytes(),
             hash: self.seed.hash(journal, key.as_bytes()),
             may_be_in_tables: true,
         })
@@ -369,6 +413,19 @@ impl Keys {
             Stage::Runs => self.hot.insert(hash, key.text(&mut [0; size_of::<Text>()]), hot),
             _ => self.hot.insert(hash, &[], hot),
         };
+    }
+
+    pub(super) fn find_marker(
+        &self,
+        journal: u32,
+        marker: &Marker,
+    ) -> Result<Option<KeyRecord>, LedgerError> {
+        self.find(&marker.key(journal, &self.seed))
+    }
+
+    /// Like [`Keys::insert`].
+    pub(super) fn insert_marker(&mut self, journal: u32, marker: &Marker, record: KeyRecord) {
+        self.insert(&marker.key(journal, &self.seed), record);
     }
 
     /// The current position in the hot table, for [`Keys::keep`] and [`Keys::forget`].

@@ -319,6 +319,7 @@ pub fn entries_of<'p>(mark: &Mark, payload: &'p [u8], journal: &str) -> Result<M
         asked: v1::DurabilityClass::Unspecified,
         author: "",
         netted: None,
+        conditional: None,
         entry: 0,
         done: 0,
         chain: mark.chain_before,
@@ -339,6 +340,7 @@ pub struct MarkEntries<'p> {
     /// Who has sent it.
     author: &'p str,
     netted: Option<&'p [u8]>,
+    conditional: Option<&'p [u8]>,
     /// The number of the next entry in `entries`.
     entry: u32,
     done: u32,
@@ -364,6 +366,13 @@ impl<'p> MarkEntries<'p> {
     #[must_use]
     pub const fn netted(&self) -> Option<&'p [u8]> {
         self.netted
+    }
+
+    /// The same for [`AppendView::conditional`](super::AppendView::conditional).
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn conditional(&self) -> Option<&'p [u8]> {
+        self.conditional
     }
 
     /// Skips to a former position, without decoding or hashing the entries before it again.
@@ -412,6 +421,7 @@ impl<'p> MarkEntries<'p> {
                 {
                     (self.asked, self.author, self.netted) =
                         (append.class(), append.author(), append.netted());
+                    self.conditional = append.conditional();
                     Some(append.entries())
                 }
                 _ => None,

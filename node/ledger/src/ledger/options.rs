@@ -16,6 +16,22 @@ const PLAIN_NAMES: u8 = 1;
 const LEVEL_TWO_ENTRIES: u8 = 2;
 const CORRECTIONS: u8 = 4;
 const NET_REQUESTS: u8 = 8;
+const CLAUSES: u8 = 16;
+const RULES: u8 = 32;
+
+/// The amendment that has turned a rule on.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Since {
+    pub(super) seq: u64,
+    pub(super) log_index: u64,
+}
+
+impl Since {
+    /// The amendment's seq as of a log index. 0: there was none.
+    pub(super) fn seq_at(since: Option<Self>, log_index: u64) -> u64 {
+        since.filter(|since| since.log_index <= log_index).map_or(0, |since| since.seq)
+    }
+}
 
 /// See the module's description.
 pub(super) struct Options {
@@ -27,6 +43,10 @@ pub(super) struct Options {
     pub(super) has_corrections: bool,
     /// Whether the log has a request to it with net limits, booked or not.
     pub(super) has_net_requests: bool,
+    /// The same for a request with clauses.
+    pub(super) has_clauses: bool,
+    pub(super) unique_references: Option<Since>,
+    pub(super) settle_by_account: Option<Since>,
     /// All its currencies. Those that were added are at the end.
     pub(super) currencies: Vec<CurrencySpec>,
     /// The log index at which each of those was added.
@@ -43,6 +63,9 @@ impl Options {
             has_level_two_entries: false,
             has_corrections: false,
             has_net_requests: false,
+            has_clauses: false,
+            unique_references: None,
+            settle_by_account: None,
             currencies: settings.currencies.clone(),
             added_at: Vec::new(),
             caps: None,
@@ -50,8 +73,13 @@ impl Options {
         }
     }
 
+    const fn has_rules(&self) -> bool {
+        self.unique_references.is_some() || self.settle_by_account.is_some()
+    }
+
     pub(super) const fn needed_level(&self) -> u16 {
         match (self.has_level_two_entries, self.plain_names) {
+            _ if self.has_clauses || self.has_rules() => level::CLEARING_RULES,
             _ if self.has_corrections => level::CORRECTIONS,
             _ if self.has_net_requests => level::NET_LIMITS,
             (true, _) => level::SETTLEMENT,
@@ -80,6 +108,10 @@ impl Options {
         if amendment.session_caps && first_free.is_none() {
             let reason = Reason::SessionsUnused;
             return Err(Refusal::new(reason, "amendment.session_caps", reason.describe()));
+        }
+        if amendment.settle_by_account && !amendment.session_caps && self.caps.is_none() {
+            let why = "the ledger knows the nets of accounts only under session caps: turn those on, too";
+            return Err(Refusal::new(Reason::SessionsUnused, "amendment.settle_by_account", why));
         }
         let mut new = Vec::new();
         for (at, currency) in amendment.currencies().enumerate() {
@@ -110,15 +142,25 @@ impl Options {
         self.caps = self.caps.or(caps_from.map(|from| (from, log_index)));
     }
 
-    /// Flags u8 (1 plain names, 2 entries of level 2, 4 corrections, 8 net limits). With 2: first session with caps u32 (0: none), log index u64; last
+    /// Flags u8 (1 plain names, 2 entries of level 2, 4 corrections, 8 net limits, 16 clauses, 32 rules). With 32: seq u64 and log index
+    /// u64 of the amendments for unique references and for settlement by account (0: none). With 2: first session with caps u32 (0: none), log index u64; last
     /// sealed date u32 (0: none), hash 32; for each added currency: code 3, digits u8, log index u64. None: there is nothing to store.
     pub(super) fn encode(&self) -> Option<Vec<u8>> {
         let flag = |is_set, flag| if is_set { flag } else { 0 };
         let flags = flag(self.plain_names, PLAIN_NAMES)
             | flag(self.has_level_two_entries, LEVEL_TWO_ENTRIES)
             | flag(self.has_corrections, CORRECTIONS)
-            | flag(self.has_net_requests, NET_REQUESTS);
+            | flag(self.has_net_requests, NET_REQUESTS)
+            | flag(self.has_clauses, CLAUSES)
+            | flag(self.has_rules(), RULES);
         let mut value = (flags != 0).then(|| vec![flags])?;
+        if self.has_rules() {
+            for Since { seq, log_index } in
+                [self.unique_references, self.settle_by_account].map(Option::unwrap_or_default)
+            {
+                value.extend([seq, log_index].map(u64::to_le_bytes).as_flattened());
+            }
+        }
         if self.has_level_two_entries {
             let (from, amended) = self.caps.unwrap_or_default();
             value.extend(from.to_le_bytes());
@@ -144,6 +186,13 @@ impl Options {
             self.has_level_two_entries = flags & LEVEL_TWO_ENTRIES != 0;
             self.has_corrections = flags & CORRECTIONS != 0;
             self.has_net_requests = flags & NET_REQUESTS != 0;
+            self.has_clauses = flags & CLAUSES != 0;
+            if flags & RULES != 0 {
+                for rule in [&mut self.unique_references, &mut self.settle_by_account] {
+                    *rule = Some(Since { seq: reader.u64("")?, log_index: reader.u64("")? })
+                        .filter(|since| since.seq > 0);
+                }
+            }
             if self.has_level_two_entries {
                 self.caps = Some((reader.u32("")?, reader.u64("")?)).filter(|(from, _)| *from > 0);
                 self.last_seal = match (reader.u32("")?, reader.array("")?) {
@@ -156,7 +205,8 @@ impl Options {
                 }
             }
             let is_known =
-                (1..=PLAIN_NAMES | LEVEL_TWO_ENTRIES | CORRECTIONS | NET_REQUESTS).contains(&flags);
+                (1..=PLAIN_NAMES | LEVEL_TWO_ENTRIES | CORRECTIONS | NET_REQUESTS | CLAUSES | RULES)
+                    .contains(&flags);
             if is_known { Ok(()) } else { Err(CanonicalError::Invalid { what: "options" }) }
         })
     }

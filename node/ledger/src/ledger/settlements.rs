@@ -68,6 +68,11 @@ impl Settling {
         self.0.contains_key(&session)
     }
 
+    /// The entry that has prepared a session before the request.
+    pub(super) fn prepared_seq(&self, session: u32, currency: Currency) -> Option<u64> {
+        Some(self.0.get(&session)?.before.0.get(&currency)?.prepared_seq)
+    }
+
     /// Notes a session as it is before the request. None: there is none with the number.
     pub(super) fn learn(&mut self, record: Option<SessionRecord>, before: Stages) {
         if let Some(record) = record {
@@ -253,10 +258,17 @@ impl Session {
 }
 
 impl Stages {
+    /// Unspecified: it is not prepared.
+    pub(super) fn stage(&self, currency: Currency) -> Stage {
+        self.0.get(&currency).map_or(Stage::Unspecified, |reached| {
+            if reached.final_seq == 0 { Stage::Prepared } else { Stage::Final }
+        })
+    }
+
     pub(super) fn to_proto(&self) -> Vec<v1::SessionSettlement> {
         let message = |(currency, reached): (&Currency, &Reached)| v1::SessionSettlement {
             currency: code(currency).into_owned(),
-            stage: if reached.final_seq == 0 { Stage::Prepared } else { Stage::Final }.into(),
+            stage: self.stage(*currency).into(),
             reference: reached.reference.clone(),
             prepared_seq: reached.prepared_seq,
             final_seq: reached.final_seq,

@@ -47,6 +47,12 @@ impl Aliases {
         self.participants.get(canonical_name(name)).map(String::as_str)
     }
 
+    /// Whether there is none.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.participants.is_empty()
+    }
+
     /// The aliases of a participant.
     #[must_use]
     pub fn of(&self, participant: &str) -> &[String] {

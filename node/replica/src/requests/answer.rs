@@ -38,6 +38,9 @@ pub async fn answer<W: Forward>(
         Question::Session(request) => {
             Answer::Session(clearing::get_session(replica, way, asker, request).await?.0)
         }
+        Question::Sessions(request) => {
+            Answer::Sessions(clearing::list_sessions(replica, way, asker, request).await?.0)
+        }
         Question::Positions(request) => {
             Answer::Positions(clearing::get_positions(replica, way, asker, request).await?.0)
         }

@@ -3,6 +3,7 @@
 //! Invariants: a request is validated and encoded once, before it is admitted; a request is applied completely or not at all.
 
 pub(super) mod bundle;
+mod clearing;
 mod create;
 mod receipts;
 mod seal;
@@ -82,8 +83,12 @@ impl Admitted {
         caller: &Caller,
         request: v1::AppendRequest,
     ) -> Result<Self, Refusal> {
-        let prepared = PreparedCommand::append_by(&request, caller.author())
-            .or_else(|refusal| prepare_for_known_accounts(replica, &request, caller.author(), refusal));
+        if caller.hops > 0 {
+            super::permission::ensure_within_role(replica, caller.author(), &request)?;
+        }
+        let prepared =
+            PreparedCommand::append_covering(&request, caller.author(), &clearing::covers(replica, &request))
+                .or_else(|refusal| prepare_for_known_accounts(replica, &request, caller.author(), refusal));
         let prepared = Arc::new(prepared?);
         let zones = replica.topology.zones.iter().map(|zone| zone.name.as_str());
         ensure_receipts_fit(&request, zones)?;
@@ -146,6 +151,9 @@ impl Admitted {
 
     /// None: the first. A request with a kind of level 2 has no entries of other kinds.
     fn needed_level(&self) -> Option<(u16, &'static str)> {
+        if let Some(field) = clearing::field_of_level_four(&self.request) {
+            return Some((crate::level::CLEARING_RULES, field));
+        }
         if self.request.net_limits {
             return Some(NET_LIMITS);
         }
@@ -267,6 +275,9 @@ async fn ensure_allowed(group: &Arc<Group>, prepared: &Arc<PreparedCommand>) -> 
 
 /// A leader's refusal as the caller gets it.
 async fn explain_refusal(group: &Arc<Group>, request: &v1::AppendRequest, refusal: Refusal) -> Refusal {
+    if refusal.reason == Reason::KeyConflict {
+        return clearing::name_first_entry(group, &request.journal, refusal).await;
+    }
     // Both may last for hours. Other refusals are over soon, or come when this node's state or disk cannot be relied on.
     if !matches!(refusal.reason, Reason::PlacementUnreachable | Reason::DiskFull) {
         return refusal;
@@ -349,7 +360,14 @@ async fn into_answer(
     match proposed {
         Proposed::Done { outcome: Outcome::Appended { entries, class, .. }, attestation } => {
             match receipts(group, request, (&entries, class), &attestation).await {
-                Ok(receipts) => Local::Done(v1::AppendResponse { receipts, net_limits: request.net_limits }),
+                Ok(mut receipts) => {
+                    if request.on_refusal() == v1::append_request::OnRefusal::Record
+                        && receipts.iter().any(|receipt| receipt.seq == 0)
+                    {
+                        Box::pin(clearing::name_first_entries(group, &request.journal, &mut receipts)).await;
+                    }
+                    Local::Done(v1::AppendResponse { receipts, net_limits: request.net_limits })
+                }
                 Err(refusal) => Local::Refused(refusal),
             }
         }

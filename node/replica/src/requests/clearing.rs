@@ -194,6 +194,65 @@ pub async fn get_session<W: Forward>(
     read_state((replica, way, asker), request, asked, show).await
 }
 
+/// The currencies in which a closed session has something to settle.
+fn unsettled_currencies(record: &SessionRecord, settlements: &[v1::SessionSettlement]) -> Vec<String> {
+    let moved =
+        record.positions.iter().filter(|row| !row.participant.is_empty() && row.totals != Default::default());
+    let moved = moved.map(|row| String::from_utf8_lossy(&row.currency).into_owned());
+    let mut codes: std::collections::BTreeSet<String> =
+        moved.chain(settlements.iter().map(|one| one.currency.clone())).collect();
+    codes.retain(|code| {
+        !settlements.iter().any(|one| one.currency == *code && one.stage() == v1::settlement::Stage::Final)
+    });
+    codes.into_iter().collect()
+}
+
+/// ListSessions. A page token is the number of the last session that was looked at.
+///
+/// # Errors
+/// The reason for refusing the request.
+#[doc(hidden)]
+pub async fn list_sessions<W: Forward>(
+    replica: &Replica,
+    way: &W,
+    asker: &Asker,
+    request: &v1::ListSessionsRequest,
+) -> Answered<v1::ListSessionsResponse, W::Refused> {
+    /// Maximum number of sessions that are read while the ledger is locked.
+    const LOOKED_AT: u32 = 64;
+    replica.ensure_level(crate::level::CLEARING_RULES, "").map_err(refuse)?;
+    let after: u32 = match request.page_token.as_str() {
+        "" => 0,
+        token => token.parse().map_err(|_| {
+            refuse(Refusal::new(Reason::PageTokenInvalid, "page_token", "it is not of this method"))
+        })?,
+    };
+    let show = move |ledger: &Ledger, journal: &Journal| {
+        // A late session has the number after the open one.
+        let newest = session_of(ledger, journal, ("journal", 0))?.session.number.saturating_add(1);
+        let (last, mut sessions) = (newest.min(after.saturating_add(LOOKED_AT)), Vec::new());
+        for number in after.saturating_add(1)..=last {
+            let Some(record) =
+                ledger.session(journal.name(), number)?.filter(|record| record.session.is_closed)
+            else {
+                continue;
+            };
+            let session = session_message(ledger, journal, &record)?;
+            let currencies = unsettled_currencies(&record, &session.settlements);
+            sessions.extend(
+                (!currencies.is_empty())
+                    .then_some(v1::UnsettledSession { session: Some(session), currencies }),
+            );
+        }
+        Ok(v1::ListSessionsResponse {
+            sessions,
+            next_page_token: if last < newest { last.to_string() } else { String::new() },
+        })
+    };
+    let asked = (request.journal.as_str(), request.consistency, LOOKED_AT as usize * RECORD_BYTES);
+    read_state((replica, way, asker), request, asked, show).await
+}
+
 fn position(row: &PositionRow) -> v1::Position {
     v1::Position {
         participant: row.participant.as_ref().to_owned(),

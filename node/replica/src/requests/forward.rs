@@ -123,6 +123,7 @@ impl Forward for Peers {
             Question::Holds(request) => ask!(request, Holds, list_holds),
             Question::Session(request) => ask!(request, Session, get_session),
             Question::Positions(request) => ask!(request, Positions, get_positions),
+            Question::Sessions(request) => ask!(request, Sessions, list_sessions),
         }
     }
 }

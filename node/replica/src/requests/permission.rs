@@ -4,6 +4,9 @@
 
 use tercet_ledger::access::Act;
 use tercet_ledger::records::is_reserved_key;
+use tercet_proto::reason::Reason;
+use tercet_proto::refusal::Refusal;
+use tercet_proto::tls::Who;
 use tercet_proto::v1;
 use tercet_proto::v1::entry::Kind;
 use tercet_storage::mutants::Mutant;
@@ -24,6 +27,32 @@ pub fn act_of(replica: &Replica, request: &v1::AppendRequest) -> Act {
         Act::Clear
     } else {
         Act::Append
+    }
+}
+
+/// Refuses a writer's request that needs a clearing operator. The leader asks this of forwarded requests, because the node that took the
+/// request may not know yet that an account is reserved.
+///
+/// # Errors
+/// PERMISSION_DENIED.
+pub fn ensure_within_role(
+    replica: &Replica,
+    author: &str,
+    request: &v1::AppendRequest,
+) -> Result<(), Refusal> {
+    let Some(table) = replica.access_table().filter(|_| act_of(replica, request) == Act::Clear) else {
+        return Ok(());
+    };
+    let allows = |who: &Who, act| table.allows_in(who, act, &request.journal);
+    // An author without any role here has been granted one by a table that this node has not heard of yet.
+    match author.parse::<Who>() {
+        Ok(who) if allows(&who, Act::Append) && !allows(&who, Act::Clear) => {
+            let why = format!(
+                "the access table does not let {who} use the reserved keys and accounts of this journal"
+            );
+            Err(Refusal::new(Reason::PermissionDenied, "", why))
+        }
+        _ => Ok(()),
     }
 }
 

@@ -58,4 +58,5 @@ questions! {
     Holds: ListHoldsRequest => ListHoldsResponse;
     Session: GetSessionRequest => Session;
     Positions: GetPositionsRequest => GetPositionsResponse;
+    Sessions: ListSessionsRequest => ListSessionsResponse;
 }

@@ -112,6 +112,7 @@ pub struct Found {
     pub evidence: Evidence,
     outcome: Option<(EntryResult, Booking)>,
     net_request: Option<Hash>,
+    has_conditions: bool,
 }
 
 fn fault(what: &dyn std::fmt::Display, error: &dyn std::fmt::Display) -> SalvageError {
@@ -366,11 +367,12 @@ impl<'a> History<'a> {
         let default = self.ledger.journal(append.journal()).map_or(Class::City, Journal::class);
         let class = Class::of_request(append.class(), default);
         let evidence = if self.gap.is_some() { Evidence::Possible } else { evidence };
-        let net_request = append.netted().map(sha256);
+        let (net_request, has_conditions) =
+            (append.netted().or(append.conditional()).map(sha256), append.conditional().is_some());
         for view in append.entries() {
             let view = view.map_err(|error| SalvageError::new(error.to_string()))?;
             let at = (append.journal(), recorded_at_us, class, evidence);
-            self.outside.push(Found { net_request, ..Found::new(&view, at, None) });
+            self.outside.push(Found { net_request, has_conditions, ..Found::new(&view, at, None) });
         }
         Ok(())
     }
@@ -477,8 +479,9 @@ impl<'a> History<'a> {
         let (mut found, mut request, mut net_request) = (Vec::new(), None, None);
         while let Some(stored) = entries.next() {
             let stored = stored.map_err(|error| failed(&error))?;
-            if request != entries.netted().map(<[u8]>::as_ptr) {
-                (request, net_request) = (entries.netted().map(<[u8]>::as_ptr), entries.netted().map(sha256));
+            let whole = entries.netted().or(entries.conditional());
+            if request != whole.map(<[u8]>::as_ptr) {
+                (request, net_request) = (whole.map(<[u8]>::as_ptr), whole.map(sha256));
             }
             if stored.seq >= seq {
                 let class = Class::of_request(stored.asked, default);
@@ -493,7 +496,12 @@ impl<'a> History<'a> {
                 let one =
                     Found::new(&stored.entry, (journal, stored.recorded_at_us, class, evidence), receipt);
                 let outcome = is_exact.then_some((stored.result, stored.booking));
-                found.push(Found { outcome, net_request, ..one });
+                found.push(Found {
+                    outcome,
+                    net_request,
+                    has_conditions: entries.conditional().is_some(),
+                    ..one
+                });
             }
         }
         Ok(found)
@@ -516,7 +524,14 @@ impl Found {
         self.outcome
     }
 
-    /// Names its request, if that had net limits.
+    /// Whether its request had conditions. They were about the lost history, so a person has to decide whether it is booked again.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn has_conditions(&self) -> bool {
+        self.has_conditions
+    }
+
+    /// Names its request, if that had net limits or conditions.
     #[doc(hidden)]
     #[must_use]
     pub const fn net_request(&self) -> Option<Hash> {
@@ -538,6 +553,7 @@ impl Found {
             evidence,
             outcome: None,
             net_request: None,
+            has_conditions: false,
         }
     }
 }

@@ -334,6 +334,26 @@ impl Ledger for LedgerService {
         read_of!(self, request, clearing::get_session)
     }
 
+    async fn list_sessions(
+        &self,
+        request: Request<v1::ListSessionsRequest>,
+    ) -> Result<Response<v1::ListSessionsResponse>, Status> {
+        read_of!(self, request, clearing::list_sessions)
+    }
+
+    async fn plan_settlement(
+        &self,
+        request: Request<v1::PlanSettlementRequest>,
+    ) -> Result<Response<v1::SettlementPlan>, Status> {
+        let asker = asker_of(&self.node, &request, self.from_peers)?;
+        self.ensure(&request, Act::Read, &request.get_ref().journal)?;
+        let request = request.into_inner();
+        self.answer_of(
+            &request.journal,
+            super::settlement::plan(&self.node, asker, &request).await.map_err(refuse),
+        )
+    }
+
     async fn get_positions(
         &self,
         request: Request<v1::GetPositionsRequest>,

@@ -346,6 +346,20 @@ impl v1::ledger_server::Ledger for Node {
         Err(not_served())
     }
 
+    async fn list_sessions(
+        &self,
+        _: Request<v1::ListSessionsRequest>,
+    ) -> Result<Response<v1::ListSessionsResponse>, Status> {
+        Err(not_served())
+    }
+
+    async fn plan_settlement(
+        &self,
+        _: Request<v1::PlanSettlementRequest>,
+    ) -> Result<Response<v1::SettlementPlan>, Status> {
+        Err(not_served())
+    }
+
     type StreamBalancesStream = Answers<v1::GetBalancesResponse>;
 
     async fn stream_balances(

@@ -71,7 +71,7 @@ impl Journal {
         let creation =
             CreationRecord { settings, algorithm: v1::HashAlgorithm::Sha256, group: 0, created_at_us: 0 };
         let add_currencies = vec![v1::Currency { code: "XAU".into(), digits: Some(4) }];
-        let amendment = Body::Amendment(Box::new(v1::Amendment { add_currencies, session_caps: false }));
+        let amendment = Body::Amendment(Box::new(v1::Amendment { add_currencies, ..Default::default() }));
         let (currency, stage) = ("CNY".into(), v1::settlement::Stage::Final.into());
         let settlement = v1::Settlement { session: 1, currency, stage, reference: "R".into() };
         let pay = |kind, from, to, amount| entry(kind, Some((from, to, amount, "CNY")), None);

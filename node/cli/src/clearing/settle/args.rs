@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use tercet_clearing::settle::{AfterRestore, Order};
+use tercet_clearing::settle::{AfterRestore, Decisions, Order};
 use tercet_proto::client::Client;
 use tercet_proto::limits::MAX_REFERENCE_CHARS;
 
@@ -31,6 +31,8 @@ pub(super) struct SessionArgs {
     /// Shows what would be done and what is implausible; appends and writes nothing
     #[arg(long, alias = "plan")]
     pub(super) dry_run: bool,
+    #[command(flatten)]
+    decisions: DecisionArgs,
     /// Prints one JSON object a currency
     #[arg(long)]
     pub(super) json: bool,
@@ -44,7 +46,31 @@ impl SessionArgs {
 
     pub(super) fn order(&self) -> Order {
         let Self { session, envelope, dry_run, .. } = *self;
-        Order { journal: self.journal.clone(), session, envelope, dry_run, ..Order::default() }
+        Order {
+            journal: self.journal.clone(),
+            session,
+            envelope,
+            dry_run,
+            decisions: self.decisions.given(),
+            ..Order::default()
+        }
+    }
+}
+
+/// What the operator says of records that may be forged.
+#[derive(Debug, Args)]
+pub(super) struct DecisionArgs {
+    /// Trusts the cover, repayment or reversal with this seq, whoever has appended it. From level 4 on, this is recorded
+    #[arg(long, value_name = "SEQ", value_delimiter = ',')]
+    accept_record: Vec<u64>,
+    /// Ignores it. From level 4 on, this is recorded
+    #[arg(long, value_name = "SEQ", value_delimiter = ',')]
+    reject_record: Vec<u64>,
+}
+
+impl DecisionArgs {
+    pub(super) fn given(&self) -> Decisions {
+        Decisions { accept: self.accept_record.clone(), reject: self.reject_record.clone() }
     }
 }
 

@@ -11,7 +11,7 @@ use tercet_proto::text::quote;
 use tercet_proto::v1;
 
 use super::args::{StepArgs, parse_reference};
-use super::report::Report;
+use super::report::{Report, nets_in_json, nets_in_words};
 use crate::clearing::terminal::context;
 use crate::common::books::digits_of;
 use crate::common::exit::Failure;
@@ -53,6 +53,7 @@ pub(crate) struct CoverArgs {
 #[command(after_help = "\
 Examples:
   tercet settle repay 1 --journal interbank --defaulter A --amount 40.00 --reference RTGS-4790 --out rtgs/ --notices notices/
+  tercet settle repay 1 --journal interbank --defaulter A --amount 4.00 --reference RTGS-4790 --out rtgs/ --correct
 
 Run it once the late money has arrived. It repays the survivors by what they are owed, then the funds, and last the defaulter's collateral. A
 repetition with the same reference appends nothing and writes the same files. The defaulter stays frozen.")]
@@ -68,6 +69,9 @@ pub(crate) struct RepayArgs {
     /// The name of that payment at the central bank: at most 35 characters
     #[arg(long, value_name = "TEXT", value_parser = parse_reference)]
     reference: String,
+    /// The repayment with this reference had a wrong amount or bank: instructs the difference. Needs level 4
+    #[arg(long)]
+    correct: bool,
 }
 
 /// Writes the amounts of one currency.
@@ -165,16 +169,25 @@ pub(super) async fn cover(
 }
 
 pub(super) async fn repay(
-    RepayArgs { step, defaulter, amount, reference }: RepayArgs,
+    RepayArgs { step, defaulter, amount, reference, correct }: RepayArgs,
 ) -> Result<(), Failure> {
-    let (client, asked) = (step.which.connect()?, RepayOrder { defaulter, amount, reference });
-    let Repaid { done, number, reference, value_date, parts, still_owed } =
+    let (client, asked) = (step.which.connect()?, RepayOrder { defaulter, amount, reference, correct });
+    let Repaid { done, number, reference, value_date, parts, transfers, still_owed } =
         Box::pin(settle::repay(context(&client), &step.order(), &asked)).await?;
     let money = Money::of(&done.journal, &done.currency);
+    let differs =
+        correct || parts.iter().any(|(bank, _)| Some(bank) != parts.first().map(|(first, _)| first));
+    let moved = differs.then(|| nets_in_words(&done.journal, &done.currency, "is paid", &transfers));
     let (table, parts) = show_parts(&money, parts.iter().map(|(bank, part)| (bank.as_str(), part)));
     let (bank, left) = (quote(&asked.defaulter), money.text(still_owed));
     let rest = format!("value date {value_date}\nafter this, {bank} owes {left} of this session");
-    let fields = json!({ "repayment": number, "reference": reference, "value_date": value_date, "parts": parts, "still_owed": still_owed.to_string() });
-    Report::of(&step.which, &done, format!("repaid as {}", quote(&reference)), vec![table, rest], fields)
-        .print()
+    let fields = json!({ "repayment": number, "reference": reference, "value_date": value_date, "parts": parts, "transfers": nets_in_json(&transfers), "still_owed": still_owed.to_string() });
+    Report::of(
+        &step.which,
+        &done,
+        format!("repaid as {}", quote(&reference)),
+        [table].into_iter().chain(moved).chain([rest]).collect(),
+        fields,
+    )
+    .print()
 }

@@ -140,11 +140,15 @@ pub(super) fn print_stage(
     reached: &Reached,
 ) -> Result<(), Failure> {
     let Reached { currency, seq, replayed, positions, files, value_date, difference, doubts, .. } = reached;
-    let mut lines = Vec::new();
+    let sum = |sign: i128| positions.values().map(|net| (sign * net).max(0)).sum::<i128>();
+    let (pay_in, pay_out, mut lines) = (sum(-1), sum(1), Vec::new());
     if positions.is_empty() && difference.is_none() {
         lines.push("nothing to settle: every position is zero".to_owned());
     } else if reference.is_none() || which.dry_run {
         lines.push(nets_in_words(journal, currency, "position", positions));
+        let [paid_in, paid_out] =
+            [pay_in, pay_out].map(|sum| format_amount(sum, digits_of(journal, currency)));
+        lines.push(format!("pay-ins {paid_in} {currency}, pay-outs {paid_out} {currency}"));
         lines.push(format!("value date {value_date}"));
     }
     lines.extend(difference.as_ref().map(|left| match left.is_empty() {
@@ -159,6 +163,8 @@ pub(super) fn print_stage(
         "reference": reference,
         "positions": nets_in_json(positions),
         "value_date": value_date,
+        "pay_in": pay_in.to_string(),
+        "pay_out": pay_out.to_string(),
         "difference": difference.as_ref().map(nets_in_json),
     });
     let state = reference

@@ -579,7 +579,7 @@ mod tests {
             postings: Vec::new(),
             body: Some(Body::Amendment(Box::new(v1::Amendment {
                 add_currencies: vec![usd(digits)],
-                session_caps: false,
+                ..Default::default()
             }))),
             ..entry(key, "AB", 1)
         };

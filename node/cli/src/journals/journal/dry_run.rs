@@ -25,6 +25,9 @@ pub(super) async fn show(
     if amendment.session_caps && journal.days() != v1::DaysRule::Sessions {
         return refuse(Reason::SessionsUnused, "session caps need a journal with sessions");
     }
+    if amendment.settle_by_account && !amendment.session_caps && journal.session_caps_from == 0 {
+        return refuse(Reason::SessionsUnused, "settlement by account needs session caps");
+    }
     if journal.currencies.len() + amendment.add_currencies.len() > MAX_CURRENCIES {
         return refuse(
             Reason::CurrencyConflict,
@@ -58,6 +61,9 @@ pub(super) async fn show(
         effects.push("session caps would be turned on".to_owned());
         doubts.extend((capped == 0).then(|| "no POSITION account has a cap yet".to_owned()));
     }
+    effects.extend(amendment.unique_references.then(|| "references would be unique from here on".to_owned()));
+    effects
+        .extend(amendment.settle_by_account.then(|| "FINAL would be checked account by account".to_owned()));
     doubts.iter().for_each(|doubt| warn(doubt));
     if as_json {
         return print(

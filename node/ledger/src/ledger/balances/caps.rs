@@ -114,6 +114,20 @@ impl Balances {
         }
     }
 
+    /// The nets of a session that is not settled in a currency, by account. None: the session has no caps, so they are not known.
+    pub(in crate::ledger) fn nets_in(
+        &self,
+        session: u32,
+        currency: [u8; 3],
+    ) -> Option<impl Iterator<Item = (&str, i128)>> {
+        let nets = self.caps.nets.range((session, 0)..=(session, u32::MAX));
+        let named = nets.map(|((_, balance), net)| (self.name(*balance), *net));
+        let own = named
+            .filter(move |((_, code), _)| code.as_bytes() == currency)
+            .map(|((account, _), net)| (account, net));
+        self.caps.covers(session).then_some(own)
+    }
+
     /// A session is settled in a currency: its nets count no more.
     pub(in crate::ledger) fn release_nets(&mut self, session: u32, currency: [u8; 3]) {
         let places = self.caps.nets.range((session, 0)..=(session, u32::MAX)).map(|(place, _)| *place);

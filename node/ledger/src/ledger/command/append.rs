@@ -18,7 +18,7 @@ use tercet_proto::v1::entry::{Body, Kind};
 use tercet_proto::v1::{AppendRequest, DurabilityClass, Entry};
 
 use super::super::names::has_odd_names;
-use super::{FRAME_BYTES, KIND_APPEND, NET_LIMITS, PreparedCommand, frame, put_name};
+use super::{FRAME_BYTES, HAS_CLAUSES, KIND_APPEND, NET_LIMITS, PreparedCommand, clauses, frame, put_name};
 
 /// The end of an append without witnesses.
 const NO_WITNESSES: [u8; 2] = [0; 2];
@@ -37,8 +37,21 @@ impl PreparedCommand {
     /// # Errors
     /// A [`Refusal`] naming the field at fault.
     pub fn append_by(request: &AppendRequest, author: &str) -> Result<Self, Refusal> {
+        Self::append_covering(request, author, &[])
+    }
+
+    /// Like [`PreparedCommand::append_by`]. The request is refused if one of these sessions is FINAL in its currency. That needs level 4.
+    ///
+    /// # Errors
+    /// A [`Refusal`] naming the field at fault.
+    #[doc(hidden)]
+    pub fn append_covering(
+        request: &AppendRequest,
+        author: &str,
+        covers: &[(u32, &str)],
+    ) -> Result<Self, Refusal> {
         check_not_reserved(&request.journal)?;
-        Self::encode(request, author, encode_entry)
+        Self::encode(request, (author, covers), encode_entry)
     }
 
     /// Like [`PreparedCommand::append_by`], but accounts may have hidden characters. The caller checks that the journal has those accounts
@@ -48,7 +61,7 @@ impl PreparedCommand {
     /// A [`Refusal`] naming the field at fault.
     pub fn append_to_known_accounts(request: &AppendRequest, author: &str) -> Result<Self, Refusal> {
         check_not_reserved(&request.journal)?;
-        Self::encode(request, author, encode_stored_entry)
+        Self::encode(request, (author, &[]), encode_stored_entry)
     }
 
     /// An append of `entry_count` entries that are encoded already, one after the other, without an author. They are not validated.
@@ -91,12 +104,12 @@ impl PreparedCommand {
     /// # Errors
     /// A [`Refusal`] naming the field at fault.
     pub fn system_append(request: &AppendRequest, author: &str) -> Result<Self, Refusal> {
-        Self::encode(request, author, encode_entry)
+        Self::encode(request, (author, &[]), encode_entry)
     }
 
     fn encode(
         request: &AppendRequest,
-        author: &str,
+        (author, covers): (&str, &[(u32, &str)]),
         encode_entry: impl Fn(&Entry, &mut Vec<u8>) -> Result<(), Refusal>,
     ) -> Result<Self, Refusal> {
         debug_assert!(author.len() <= AUTHOR_BYTES_MAX, "{author}");
@@ -105,6 +118,7 @@ impl PreparedCommand {
         let on_refusal = check_on_refusal(request.on_refusal)?;
         let encoded_bytes = check_size(request)?;
         let on_refusal = if request.net_limits { check_netted(request)? } else { on_refusal };
+        let clauses = clauses::encode(request, covers)?;
         check_alone(request)?;
         check_level_two(request)?;
         let count = u32::try_from(request.entries.len()).unwrap_or(u32::MAX);
@@ -113,8 +127,12 @@ impl PreparedCommand {
         frame(&mut bytes, KIND_APPEND, |out| {
             put_name(out, &request.journal);
             out.push(class);
-            out.push(on_refusal);
+            out.push(if clauses.is_empty() { on_refusal } else { on_refusal | HAS_CLAUSES });
             put_name(out, author);
+            if !clauses.is_empty() {
+                out.extend_from_slice(&u32::try_from(clauses.len()).unwrap_or(u32::MAX).to_le_bytes());
+                out.extend_from_slice(&clauses);
+            }
             out.extend_from_slice(&count.to_le_bytes());
             let begin = out.len();
             out.extend_from_slice(&[0; 4]);
@@ -189,7 +207,7 @@ fn check_class(class: i32) -> Result<u8, Refusal> {
 
 fn check_on_refusal(asked: i32) -> Result<u8, Refusal> {
     match OnRefusal::try_from(asked) {
-        Ok(OnRefusal::RefuseAll) => Ok(0),
+        Ok(OnRefusal::RefuseAll | OnRefusal::RefuseAllConditional) => Ok(0),
         Ok(OnRefusal::Record) => Ok(1),
         Err(_) => {
             let message = format!("{asked} is not known");

@@ -17,7 +17,7 @@ use super::super::policies::read_policy;
 use super::super::rebirth::Rebirth;
 use super::super::regime::{read_budget, read_text};
 use super::{
-    Command, KIND_ADOPT_JOURNAL, KIND_APPEND, KIND_CLOSE_ALONE, KIND_CREATE_JOURNAL,
+    Clause, Command, HAS_CLAUSES, KIND_ADOPT_JOURNAL, KIND_APPEND, KIND_CLOSE_ALONE, KIND_CREATE_JOURNAL,
     KIND_CREATE_WITH_PLAIN_NAMES, KIND_DEGRADED_FOR, KIND_FORM_CLUSTER, KIND_MAP_JOURNAL, KIND_OPEN_EPOCH,
     KIND_RAISE_LEVEL, KIND_REBIRTH, KIND_REGISTER_NODE, KIND_REVISE_TOPOLOGY, KIND_SET_ACCESS,
     KIND_SET_OPERATION, KIND_SET_POLICY, KIND_SET_PREFERENCE, KIND_SET_REGIME, KIND_SET_TOPOLOGY, NET_LIMITS,
@@ -242,6 +242,7 @@ pub struct AppendView<'a> {
     class: DurabilityClass,
     on_refusal: OnRefusal,
     net_limits: bool,
+    clauses: &'a [u8],
     author: &'a str,
     count: u32,
     entries: &'a [u8],
@@ -255,12 +256,19 @@ impl<'a> AppendView<'a> {
         let class = DurabilityClass::try_from(i32::from(reader.u8("class")?))
             .map_err(|_| CanonicalError::Invalid { what: "class" })?;
         let on_refusal = reader.u8("on refusal")?;
+        let (has_clauses, on_refusal) = (on_refusal & HAS_CLAUSES != 0, on_refusal & !HAS_CLAUSES);
         let net_limits = on_refusal == NET_LIMITS;
         let on_refusal = OnRefusal::try_from(if net_limits { 0 } else { i32::from(on_refusal) })
             .map_err(|_| CanonicalError::Invalid { what: "on refusal" })?;
         let author = reader.short_text("author")?;
         if author.len() > AUTHOR_BYTES_MAX {
             return Err(CanonicalError::Invalid { what: "author" });
+        }
+        let length = if has_clauses { reader.u32("clauses")? as usize } else { 0 };
+        let clauses = reader.bytes(length, "clauses")?;
+        let mut each = Reader::new(clauses);
+        while !each.is_empty() {
+            Clause::read(&mut each)?;
         }
         let (count, length) = (reader.u32("entries")?, reader.u32("entries")?);
         let length = usize::try_from(length).map_err(|_| CanonicalError::Invalid { what: "entries" })?;
@@ -278,13 +286,36 @@ impl<'a> AppendView<'a> {
         if !reader.is_empty() {
             return Err(CanonicalError::Invalid { what: "witnesses" });
         }
-        Ok(Self { journal, class, on_refusal, net_limits, author, count, entries, witnesses, witness_count })
+        Ok(Self {
+            journal,
+            class,
+            on_refusal,
+            net_limits,
+            clauses,
+            author,
+            count,
+            entries,
+            witnesses,
+            witness_count,
+        })
     }
 
     /// The contents of the entries that the request's entries are about, by the numbers of the latter.
     pub(in crate::ledger) fn witnesses(&self) -> impl Iterator<Item = (u32, &'a [u8])> + use<'a> {
         let mut reader = Reader::new(self.witnesses);
         (0..self.witness_count).map_while(move |_| read_witness(&mut reader).ok())
+    }
+
+    pub(in crate::ledger) fn clauses(&self) -> impl Iterator<Item = Clause<'a>> + use<'a> {
+        let mut reader = Reader::new(self.clauses);
+        std::iter::from_fn(move || if reader.is_empty() { None } else { Clause::read(&mut reader).ok() })
+    }
+
+    /// The bytes of its entries, if it has conditions.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn conditional(&self) -> Option<&'a [u8]> {
+        self.clauses().any(|clause| !matches!(clause, Clause::Repeats(_))).then_some(self.entries)
     }
 
     /// The journal's name.

@@ -45,6 +45,7 @@ fn old(stored: &v1::StoredEntry) -> Old {
     let salvaged = Salvaged {
         journal: "j".into(),
         seq: None,
+        had_conditions: false,
         entry_hash: None,
         content_hash: hex(&stored.content_hash),
         recorded_at: String::new(),

@@ -108,7 +108,10 @@ fn amendment(session_caps: bool, added: Added) -> Entry {
         Added::Thirteen => ('A'..='M').map(|letter| currency(&format!("QZ{letter}"), 1)).collect(),
     };
     let session_caps = session_caps || add_currencies.is_empty();
-    control(Kind::Amendment, Body::Amendment(Box::new(Amendment { add_currencies, session_caps })))
+    control(
+        Kind::Amendment,
+        Body::Amendment(Box::new(Amendment { add_currencies, session_caps, ..Amendment::default() })),
+    )
 }
 
 /// Mostly the seal of the date after the last one. Its hash is the date's number, from 1.

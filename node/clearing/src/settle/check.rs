@@ -1,0 +1,33 @@
+//! Judges all records of a journal's settlements, and lists what each participant owes.
+
+use tercet_proto::v1;
+
+use super::books::Books;
+use super::exposure::{Exposure, Item};
+use super::order::Order;
+use super::place::Attempts;
+use super::restored;
+use crate::context::Context;
+use crate::failure::Failure;
+
+/// The state of a journal's settlements.
+#[derive(Debug)]
+pub struct Checked {
+    pub journal: v1::Journal,
+    /// What is not settled or not repaid, by participant.
+    pub exposure: Vec<Item>,
+    /// Why some records wait for an operator's decision.
+    pub suspects: Vec<String>,
+}
+
+/// Only the order's journal and decisions count. Nothing is appended but those decisions.
+pub async fn check(context: Context<'_>, order: &Order) -> Result<Checked, Failure> {
+    let attempts = Attempts::new(context);
+    let books = Books::load_any(attempts.context(), &Order { session: 0, ..order.clone() }).await?;
+    restored::recorded(&books).await?;
+    let Exposure { items: mut exposure, found } =
+        Exposure::read(&books, &books.sessions().await?, |_| true).await?;
+    found.warn_of_doubts(books.host);
+    exposure.sort_by(|one, other| one.participant.cmp(&other.participant));
+    Ok(Checked { journal: books.journal, exposure, suspects: found.risks.messages().collect() })
+}

@@ -1,0 +1,163 @@
+//! The plan of a settlement for programs: what `prepare` and `final` would append, and what they would warn of.
+//!
+//! Invariant: it appends nothing, and uses the same functions as those two.
+
+use std::collections::BTreeSet;
+
+use tercet_proto::limits::MAX_REFERENCE_CHARS;
+use tercet_proto::text::quote;
+use tercet_proto::v1;
+use tercet_proto::v1::settlement::Stage;
+
+use super::books::{Books, name_of, participant_of, stage_in};
+use super::doubts::of_final;
+use super::exposure::Exposure;
+use super::findings::{Cause, Findings};
+use super::order::Order;
+use super::plan::{Nets, credit_of};
+use super::record::Record;
+use super::{load, prepare};
+use crate::context::Context;
+use crate::failure::Failure;
+use crate::{geo, once};
+
+/// Answers PlanSettlement.
+pub async fn outline(
+    context: Context<'_>,
+    request: &v1::PlanSettlementRequest,
+) -> Result<v1::SettlementPlan, Failure> {
+    let v1::PlanSettlementRequest { journal, session, currency, reference } = request;
+    if reference.chars().count() > MAX_REFERENCE_CHARS || reference.contains(char::is_control) {
+        return Err(Failure::input(format!(
+            "a reference has at most {MAX_REFERENCE_CHARS} characters, and no control character"
+        )));
+    }
+    let order = Order { journal: journal.clone(), session: *session, dry_run: true, ..Order::default() };
+    let books = &Books::load(context, &order).await?;
+    let currency = &books.currency(Some(currency).filter(|code| !code.is_empty()))?;
+    let (nets, sessions) = (books.to_cancel(currency).await?, books.sessions().await?);
+    let (record, stage) =
+        (load::read(books, &books.session, currency).await?, stage_in(&books.session, currency));
+    let (mut risks, mut prepare, mut finalise) = (Vec::new(), None, None);
+    if stage != Stage::Final {
+        let exposure = Exposure::load(books, &sessions).await?;
+        risks.extend(
+            prepare::assess(books, (&sessions, &exposure), (currency, &record, &nets), false)
+                .await?
+                .into_proto(),
+        );
+    }
+    if stage == Stage::Unspecified {
+        let entries = vec![prepare::new_entry(books, currency, &record.terms).await?];
+        let class = geo::strongest_class(books.client).await?;
+        prepare = Some(geo::request(journal, entries, prepare::conditions(books, currency, &record)?, class));
+    } else if stage == Stage::Prepared {
+        risks.extend(of_final(books, &sessions, (currency, &record), reference)?.into_proto());
+    }
+    if stage != Stage::Final && !reference.is_empty() {
+        let entries = final_entries(books, (currency, &record), &nets, reference).await?;
+        finalise = Some(geo::request(journal, entries, Vec::new(), v1::DurabilityClass::Unspecified));
+    }
+    risks.extend(of_programs(books, &order, (currency, &record), &nets).await?.into_proto());
+    let positions = books.by_participant(currency)?;
+    let sum = |sign: i128| positions.values().map(|net| (sign * net).max(0)).sum::<i128>().to_string();
+    let net = |(account, net): (String, i128)| {
+        let participant = books.banks.get(&account).map_or("", participant_of).to_owned();
+        v1::settlement_plan::Net { account, participant, net: net.to_string() }
+    };
+    Ok(v1::SettlementPlan {
+        session: Some(books.session.clone()),
+        currency: currency.clone(),
+        stage: stage.into(),
+        nets: nets.into_iter().map(net).collect(),
+        pay_in: sum(-1),
+        pay_out: sum(1),
+        prepare,
+        finalise,
+        risks,
+    })
+}
+
+/// The entries of FINAL, under keys that are free. A key that is taken would be refused, or replay a FINAL that was retracted.
+async fn final_entries(
+    books: &Books<'_>,
+    (currency, record): (&str, &Record),
+    nets: &Nets,
+    reference: &str,
+) -> Result<Vec<v1::Entry>, Failure> {
+    let house = books.houses.first().map_or("", name_of);
+    let mut entries =
+        books.subject(currency).final_entries(nets, house, (reference, record.retractions().count()));
+    for entry in &mut entries {
+        if once::is_taken(books.client, &books.journal.name, &entry.key).await? {
+            entry.key = format!("{}-{:016x}", entry.key, books.client.nonce());
+        }
+    }
+    Ok(entries)
+}
+
+/// What the commands refuse or get right by themselves, and a program has to be told.
+async fn of_programs(
+    books: &Books<'_>,
+    order: &Order,
+    (currency, record): (&str, &Record),
+    nets: &Nets,
+) -> Result<Findings, Failure> {
+    let (mut found, session) = (Findings::default(), books.session.number);
+    let prepared_seq = record.settlement.as_ref().map(|known| known.prepared_seq);
+    if let Some(settled) = record.settled() {
+        let mut left = nets.clone();
+        let entries = books
+            .entries_of(currency, Stage::Final, settled.final_seq)
+            .await?
+            .into_iter()
+            .filter_map(|stored| stored.entry);
+        for posting in entries
+            .flat_map(|entry| entry.postings)
+            .filter(|posting| books.banks.contains_key(&posting.account))
+        {
+            *left.entry(posting.account.clone()).or_default() += credit_of(&posting);
+        }
+        for (account, left) in left.into_iter().filter(|(_, left)| *left != 0) {
+            let why = format!(
+                "the FINAL has left {} on the account {}",
+                books.money(left, currency),
+                quote(&account)
+            );
+            let participant = books.banks.get(&account).map_or("", participant_of);
+            found.doubts.add(Cause::FinalDiffers, why).of(participant).amount(session, currency, left);
+        }
+        return Ok(found);
+    }
+    if prepared_seq.is_none() {
+        match order.after_restore.ensure_given(books).await {
+            Err(failure)
+                if failure
+                    .refusal
+                    .as_ref()
+                    .is_some_and(|it| it.reason == tercet_proto::reason::Reason::SettlementMismatch) =>
+            {
+                found.risks.add(Cause::Restored, failure.message);
+            }
+            other => other?,
+        }
+    } else if books.restored_seq >= prepared_seq {
+        found.doubts.add(
+            Cause::Restored,
+            "the session is older than a restore, which may have lost a cover".to_owned(),
+        );
+    }
+    let (caps_from, rule_seq) = (books.journal.session_caps_from, books.journal.settle_by_account_from);
+    let is_checked =
+        rule_seq > 0 && (1..=session).contains(&caps_from) && prepared_seq.is_none_or(|seq| seq > rule_seq);
+    let banks: BTreeSet<&str> =
+        nets.keys().filter_map(|account| books.banks.get(account)).map(participant_of).collect();
+    for bank in banks.into_iter().filter(|bank| !is_checked && books.accounts_of(bank).nth(1).is_some()) {
+        let why = format!(
+            "{} has several POSITION accounts, and the node checks this session's FINAL only by participant",
+            quote(bank)
+        );
+        found.doubts.add(Cause::AccountsUnchecked, why).of(bank);
+    }
+    Ok(found)
+}

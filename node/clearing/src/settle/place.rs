@@ -1,0 +1,191 @@
+//! Books a step on condition of what it has read, and plans it again if that has changed.
+//!
+//! Invariant: from level 4 on, steps that run at the same time have the effect that they would have one after the other.
+
+use std::collections::BTreeSet;
+use std::sync::{Mutex, PoisonError};
+
+use tercet_ledger::level;
+use tercet_proto::limits::MAX_CONDITIONS;
+use tercet_proto::reason::Reason;
+use tercet_proto::v1;
+use tercet_proto::v1::condition::{AccountUnchanged, BalanceAtLeast, Kind, SettlementAt};
+use tercet_proto::v1::settlement::Stage;
+
+use super::books::{Books, balance_of};
+use super::claims::{claim_account, note};
+use super::findings::accept;
+use super::load::SKIPPED;
+use super::record::{Record, Step};
+use crate::context::{Context, Host, Progress, Work};
+use crate::failure::{Failure, FailureKind};
+use crate::geo::{Reach, append_all_geo};
+use crate::once;
+
+/// Maximum number of times that a step is planned.
+const ATTEMPTS: usize = 20;
+
+/// What a step has read. Below level 4 the node cannot check it.
+#[derive(Debug, Default)]
+pub(super) struct Conditions(Vec<Kind>);
+
+impl Conditions {
+    pub(super) fn stage(&mut self, books: &Books<'_>, currency: &str, stage: Stage) {
+        self.0.push(Kind::SettlementAt(SettlementAt {
+            session: books.session.number,
+            currency: currency.to_owned(),
+            stage: stage.into(),
+        }));
+    }
+
+    /// No step has been added to the record.
+    pub(super) fn no_new_step(&mut self, books: &Books<'_>, currency: &str, record: &Record) {
+        self.0.push(Kind::KeyUnused(books.subject(currency).key(&record.next_step())));
+    }
+
+    pub(super) fn at_least(&mut self, account: &str, currency: &str, amount: i64) {
+        self.0.push(Kind::BalanceAtLeast(BalanceAtLeast {
+            account: account.to_owned(),
+            currency: currency.to_owned(),
+            amount,
+        }));
+    }
+
+    /// These banks have neither defaulted nor repaid, in any session or currency.
+    pub(super) fn same_debts<'a>(&mut self, books: &Books<'_>, banks: impl Iterator<Item = &'a str>) {
+        for account in banks.collect::<BTreeSet<_>>().into_iter().map(claim_account) {
+            for v1::Currency { code, .. } in &books.journal.currencies {
+                let row = books.internal.get(&account).and_then(|claim| balance_of(claim, code));
+                let (debits, credits) =
+                    row.map(|row| (row.debits.clone(), row.credits.clone())).unwrap_or_default();
+                self.0.push(Kind::AccountUnchanged(AccountUnchanged {
+                    account: account.clone(),
+                    currency: code.clone(),
+                    debits,
+                    credits,
+                }));
+            }
+        }
+    }
+
+    /// With thousands of banks, those that were added last are left out. They only guard warnings.
+    pub(super) fn into_proto(self, books: &Books<'_>) -> Vec<v1::Condition> {
+        let most = if books.has_level(level::CLEARING_RULES) { MAX_CONDITIONS } else { 0 };
+        self.0.into_iter().take(most).map(|kind| v1::Condition { kind: Some(kind) }).collect()
+    }
+}
+
+/// Appends the request of a step as class geo: files go out for it, so no takeover may lose it.
+async fn place(
+    books: &Books<'_>,
+    entries: &[v1::Entry],
+    conditions: &[v1::Condition],
+    anyway: bool,
+) -> Result<(), Failure> {
+    let (receipt, reach) =
+        append_all_geo(books.client, &books.journal.name, (entries, conditions), anyway).await?;
+    match reach {
+        Reach::EverySite => {}
+        Reach::Alone => {
+            books.host.warn(&format!("after the takeover, seq {} is in one site only", receipt.seq))
+        }
+        Reach::CityOnly => {
+            let risk = format!(
+                "seq {} is booked, but not at the remote site, so a takeover could lose it",
+                receipt.seq
+            );
+            accept(books.host, &[risk], anyway)
+                .map_err(|failure| Failure::new(FailureKind::InPart, failure.message))?;
+        }
+    }
+    Ok(())
+}
+
+/// Sends the last entry of a step again, because only a receipt shows where it is placed.
+pub(super) async fn confirm(books: &Books<'_>, step: &Step, anyway: bool) -> Result<(), Failure> {
+    place(books, step.stored.entry.as_slice(), &[], anyway).await
+}
+
+/// Appends the next step of a record. If another entry has one of its keys, the step's number is given up for the next attempt.
+pub(super) async fn place_step(
+    books: &Books<'_>,
+    (currency, record): (&str, &Record),
+    (entries, conditions): (&[v1::Entry], Conditions),
+    anyway: bool,
+) -> Result<(), Failure> {
+    let placed = place(books, entries, &conditions.into_proto(books), anyway).await;
+    let refusal = placed.as_ref().err().and_then(|failure| failure.refusal.as_deref());
+    let key = books.subject(currency).key(&record.next_step());
+    let taken = refusal
+        .filter(|it| matches!(it.reason, Reason::KeyConflict | Reason::EntryRefused))
+        .and_then(|it| it.metadata.get("key"));
+    if let Some(taken) = taken.filter(|taken| taken.starts_with(&format!("{key}-"))) {
+        match once::append(
+            books.client,
+            &books.journal.name,
+            v1::Entry { payload: SKIPPED.into(), ..note(books, key) },
+        )
+        .await
+        {
+            Ok(_) => books
+                .host
+                .warn(&format!("another entry has the key {taken}, so the step takes the next number")),
+            // Another operator has just taken this step.
+            Err(error) if once::is_key_used(&error) => {}
+            Err(error) => return Err(error.into()),
+        }
+    }
+    placed
+}
+
+/// Passes each warning on once, however often a record is read or a step is planned.
+pub(super) struct Attempts<'a> {
+    outer: Context<'a>,
+    warned: Mutex<BTreeSet<String>>,
+}
+
+impl<'a> Attempts<'a> {
+    pub(super) fn new(outer: Context<'a>) -> Self {
+        Self { outer, warned: Mutex::default() }
+    }
+
+    pub(super) fn context(&self) -> Context<'_> {
+        Context { journals: self.outer.journals, host: self }
+    }
+
+    /// Runs a step, and again while it is refused only because another one came between its reads and its append.
+    pub(super) async fn run<T, F: Future<Output = Result<T, Failure>>>(
+        &self,
+        step: impl Fn() -> F,
+    ) -> Result<T, Failure> {
+        let is_overtaken = |failure: &Failure| {
+            let reasons =
+                [Reason::ConditionFailed, Reason::KeyConflict, Reason::EntryRefused, Reason::AccountConflict];
+            failure.kind == FailureKind::Refused
+                && failure.refusal.as_ref().is_some_and(|it| reasons.contains(&it.reason))
+        };
+        for _ in 1..ATTEMPTS {
+            match Box::pin(step()).await {
+                Err(failure) if is_overtaken(&failure) => {}
+                ended => return ended,
+            }
+        }
+        Box::pin(step()).await
+    }
+}
+
+impl Host for Attempts<'_> {
+    fn warn(&self, message: &str) {
+        if self.warned.lock().unwrap_or_else(PoisonError::into_inner).insert(message.to_owned()) {
+            self.outer.host.warn(message);
+        }
+    }
+
+    fn now_s(&self) -> i64 {
+        self.outer.host.now_s()
+    }
+
+    fn begin(&self, work: Work) -> Progress {
+        self.outer.host.begin(work)
+    }
+}

@@ -1,0 +1,166 @@
+//! The clauses of an append: its conditions, and the entries whose references it may repeat. `proto/WIRE.md` has their bytes.
+//!
+//! Invariant: reading never panics, whatever the bytes.
+
+use tercet_proto::canonical::{CanonicalError, Reader};
+use tercet_proto::limits::{MAX_ACCOUNT_BYTES, MAX_CONDITIONS, MAX_KEY_BYTES};
+use tercet_proto::reason::Reason;
+use tercet_proto::refusal::Refusal;
+use tercet_proto::v1::append_request::OnRefusal;
+use tercet_proto::v1::condition::Kind;
+use tercet_proto::v1::settlement::Stage;
+use tercet_proto::v1::{AppendRequest, Condition};
+
+use super::super::store::put_short;
+
+type Currency = [u8; 3];
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::ledger) enum Clause<'a> {
+    KeyUnused(&'a str),
+    Unchanged {
+        account: &'a str,
+        currency: Currency,
+        debits: u128,
+        credits: u128,
+    },
+    AtLeast {
+        account: &'a str,
+        currency: Currency,
+        amount: i64,
+    },
+    AtStage {
+        session: u32,
+        currency: Currency,
+        stage: Stage,
+    },
+    /// The leader adds it to every cover.
+    NotFinal {
+        session: u32,
+        currency: Currency,
+    },
+    /// The seq of an entry whose references may be used again.
+    Repeats(u64),
+}
+
+impl<'a> Clause<'a> {
+    fn of(condition: &'a Condition) -> Result<Self, &'static str> {
+        let name = |text: &'a str, most: usize| {
+            Some(text)
+                .filter(|text| (1..=most).contains(&text.len()))
+                .ok_or("a key or an account has 1 to 64 bytes")
+        };
+        let code = |text: &str| {
+            let code = Currency::try_from(text.as_bytes())
+                .ok()
+                .filter(|code| code.iter().all(u8::is_ascii_uppercase));
+            code.ok_or("a currency has three capital letters")
+        };
+        let sum = |text: &str| {
+            if text.is_empty() { Ok(0) } else { text.parse().or(Err("a sum is a whole number of 0 or more")) }
+        };
+        Ok(match condition.kind.as_ref().ok_or("it has no kind that this version knows")? {
+            Kind::KeyUnused(key) => Self::KeyUnused(name(key, MAX_KEY_BYTES)?),
+            Kind::AccountUnchanged(it) => Self::Unchanged {
+                account: name(&it.account, MAX_ACCOUNT_BYTES)?,
+                currency: code(&it.currency)?,
+                debits: sum(&it.debits)?,
+                credits: sum(&it.credits)?,
+            },
+            Kind::BalanceAtLeast(it) => Self::AtLeast {
+                account: name(&it.account, MAX_ACCOUNT_BYTES)?,
+                currency: code(&it.currency)?,
+                amount: it.amount,
+            },
+            Kind::SettlementAt(it) => {
+                let stage = Stage::try_from(it.stage).ok().filter(|stage| !stage.is_correction());
+                let stage = stage.ok_or("the stage is PREPARED, FINAL or unspecified")?;
+                let session =
+                    Some(it.session).filter(|session| *session > 0).ok_or("sessions are numbered from 1")?;
+                Self::AtStage { session, currency: code(&it.currency)?, stage }
+            }
+        })
+    }
+
+    fn write(self, out: &mut Vec<u8>) {
+        let named = |out: &mut Vec<u8>, kind: u8, name: &str| {
+            out.push(kind);
+            put_short(out, name);
+        };
+        match self {
+            Self::KeyUnused(key) => named(out, 1, key),
+            Self::Unchanged { account, currency, debits, credits } => {
+                named(out, 2, account);
+                out.extend([&currency[..], &debits.to_le_bytes(), &credits.to_le_bytes()].concat());
+            }
+            Self::AtLeast { account, currency, amount } => {
+                named(out, 3, account);
+                out.extend([&currency[..], &amount.to_le_bytes()].concat());
+            }
+            Self::AtStage { session, currency, stage } => {
+                out.extend([&[4][..], &session.to_le_bytes(), &currency, &[stage as u8]].concat())
+            }
+            Self::NotFinal { session, currency } => {
+                out.extend([&[5][..], &session.to_le_bytes(), &currency].concat())
+            }
+            Self::Repeats(seq) => out.extend([&[6][..], &seq.to_le_bytes()].concat()),
+        }
+    }
+
+    pub(super) fn read(reader: &mut Reader<'a>) -> Result<Self, CanonicalError> {
+        const WHAT: &str = "clause";
+        const INVALID: CanonicalError = CanonicalError::Invalid { what: WHAT };
+        Ok(match reader.u8(WHAT)? {
+            1 => Self::KeyUnused(reader.short_text(WHAT)?),
+            2 => Self::Unchanged {
+                account: reader.short_text(WHAT)?,
+                currency: reader.array(WHAT)?,
+                debits: u128::from_le_bytes(reader.array(WHAT)?),
+                credits: u128::from_le_bytes(reader.array(WHAT)?),
+            },
+            3 => Self::AtLeast {
+                account: reader.short_text(WHAT)?,
+                currency: reader.array(WHAT)?,
+                amount: reader.i64(WHAT)?,
+            },
+            4 => Self::AtStage {
+                session: reader.u32(WHAT)?,
+                currency: reader.array(WHAT)?,
+                stage: Stage::try_from(i32::from(reader.u8(WHAT)?)).or(Err(INVALID))?,
+            },
+            5 => Self::NotFinal { session: reader.u32(WHAT)?, currency: reader.array(WHAT)? },
+            6 => Self::Repeats(reader.u64(WHAT)?),
+            _ => return Err(INVALID),
+        })
+    }
+}
+
+/// Validates and encodes the clauses of a request. The caller's conditions come first, so they keep their numbers. `covers` are the
+/// sessions and currencies that must not be FINAL.
+pub(super) fn encode(request: &AppendRequest, covers: &[(u32, &str)]) -> Result<Vec<u8>, Refusal> {
+    let AppendRequest { conditions, repeats_references_of: repeats, .. } = request;
+    if !conditions.is_empty() && request.on_refusal() != OnRefusal::RefuseAllConditional {
+        let why = "a request with conditions needs REFUSE_ALL_CONDITIONAL, which a node that would ignore them refuses";
+        return Err(Refusal::new(Reason::RequestMalformed, "on_refusal", why));
+    }
+    for (field, count) in [("conditions", conditions.len()), ("repeats_references_of", repeats.len())] {
+        if count > MAX_CONDITIONS {
+            return Err(Refusal::new(
+                Reason::RequestTooLarge,
+                field,
+                format!("{count} are more than {MAX_CONDITIONS}"),
+            ));
+        }
+    }
+    let mut out = Vec::new();
+    for (at, condition) in conditions.iter().enumerate() {
+        let malformed = |why| Refusal::new(Reason::RequestMalformed, format!("conditions[{at}]"), why);
+        Clause::of(condition).map_err(malformed)?.write(&mut out);
+    }
+    for &(session, currency) in covers {
+        let currency = Currency::try_from(currency.as_bytes()).unwrap_or_default();
+        Clause::NotFinal { session, currency }.write(&mut out);
+    }
+    repeats.iter().for_each(|seq| Clause::Repeats(*seq).write(&mut out));
+    Ok(out)
+}

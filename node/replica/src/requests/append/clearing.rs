@@ -1,0 +1,98 @@
+//! The leader's part in the clearing rules of level 4, which applying cannot do itself.
+//!
+//! Invariant: from level 4 on, no cover is proposed without the condition that its session is not FINAL.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use serde::Deserialize;
+use serde::de::IgnoredAny;
+use tercet_ledger::level::CLEARING_RULES;
+use tercet_ledger::records::step_subject;
+use tercet_proto::refusal::Refusal;
+use tercet_proto::text::quote;
+use tercet_proto::v1;
+use tercet_proto::v1::append_request::OnRefusal;
+use tercet_proto::v1::entry::{Body, Kind};
+
+use crate::raft::group::Group;
+use crate::replica::Replica;
+use crate::requests::reader::look_up_in_turn;
+
+/// The metadata that names the key of the entry that has a reference already.
+const DUPLICATE_OF: &str = "duplicate_of";
+
+/// The field for which a request needs level 4.
+pub(super) fn field_of_level_four(request: &v1::AppendRequest) -> Option<&'static str> {
+    let has_rule = |entry: &v1::Entry| matches!(&entry.body, Some(Body::Amendment(it)) if it.unique_references || it.settle_by_account);
+    match request {
+        _ if request.on_refusal() == OnRefusal::RefuseAllConditional => Some("conditions"),
+        _ if !request.repeats_references_of.is_empty() => Some("repeats_references_of"),
+        // An amendment is alone in its request.
+        _ => request.entries.first().is_some_and(has_rule).then_some("entries[0].amendment"),
+    }
+}
+
+/// The sessions and currencies of the covers in a request. None below level 4, where no condition can be stored.
+pub(super) fn covers<'a>(replica: &Replica, request: &'a v1::AppendRequest) -> Vec<(u32, &'a str)> {
+    #[derive(Deserialize)]
+    struct Cover {
+        #[serde(rename = "cover")]
+        _cover: IgnoredAny,
+    }
+    let subject = |entry: &'a v1::Entry| {
+        let subject = step_subject(&entry.key).filter(|_| entry.kind() == Kind::Note)?;
+        serde_json::from_slice::<Cover>(&entry.payload).ok().map(|_| subject)
+    };
+    let mut covers: Vec<_> = request.entries.iter().filter_map(subject).collect();
+    covers.retain(|_| replica.ensure_level(CLEARING_RULES, "").is_ok());
+    covers
+}
+
+/// The keys of some entries. One that cannot be read now is left out, because the refusal that names it is true without its key.
+async fn keys_of(group: &Arc<Group>, journal: &str, mut seqs: Vec<u64>) -> BTreeMap<u64, String> {
+    seqs.sort_unstable();
+    seqs.dedup();
+    let keys = look_up_in_turn(group, journal, move |reader| {
+        let mut keys = BTreeMap::new();
+        reader.look_up(&seqs, |seq, stored| {
+            keys.insert(seq, stored.entry.key().to_owned());
+            Ok(())
+        })?;
+        Ok(keys)
+    });
+    keys.await.unwrap_or_default()
+}
+
+/// Adds the first entry's key to the refusal of a duplicate. Other refusals stay as they are.
+pub(super) async fn name_first_entry(group: &Arc<Group>, journal: &str, mut refusal: Refusal) -> Refusal {
+    let seq = refusal.metadata.get("seq").filter(|_| refusal.metadata.contains_key(DUPLICATE_OF));
+    let Some(seq) = seq.and_then(|seq| seq.parse().ok()) else { return refusal };
+    let Some(key) = keys_of(group, journal, vec![seq]).await.remove(&seq) else { return refusal };
+    refusal.message = format!("{}, under the key {}", refusal.message, quote(&key));
+    refusal.with(DUPLICATE_OF, key)
+}
+
+/// The same for the receipts of a request that records refusals. Applying reports a duplicate there like a key that is taken.
+pub(super) async fn name_first_entries(group: &Arc<Group>, journal: &str, receipts: &mut [v1::Receipt]) {
+    if !group.state().ledger().journal(journal).is_some_and(|journal| journal.has_unique_references()) {
+        return;
+    }
+    let first_seq = |receipt: &v1::Receipt| -> Option<u64> {
+        receipt.refused.as_ref().filter(|_| receipt.seq == 0)?.metadata.get("seq")?.parse().ok()
+    };
+    let keys = keys_of(group, journal, receipts.iter().filter_map(first_seq).collect()).await;
+    for receipt in receipts {
+        let first = first_seq(receipt)
+            .and_then(|seq| keys.get_key_value(&seq))
+            .filter(|(_, key)| **key != receipt.key);
+        if let Some(((seq, key), refused)) = first.zip(receipt.refused.as_mut()) {
+            refused.message =
+                format!("references: seq {seq} has this reference already, under the key {}", quote(key));
+            refused.metadata.extend([
+                ("field".to_owned(), "references".to_owned()),
+                (DUPLICATE_OF.to_owned(), key.clone()),
+            ]);
+        }
+    }
+}
