@@ -158,3 +158,10 @@ simulate() {
     head -n "$2" "$scratch/hashes" | diff - "$scratch/again" || fail "the same seeds give other hashes in another process"
     echo "seeds 0..$2 give the same hashes in another process"
 }
+
+# simulate_clearing SEEDS AGAIN: the same for the clearing house.
+simulate_clearing() {
+    "$chaos" clearing --seeds "0..$1" --jobs 2 > "$scratch/houses"
+    "$chaos" clearing --seeds "0..$2" --jobs 3 2> /dev/null | diff <(head -n "$2" "$scratch/houses") - \
+        || fail "the same seeds give another clearing house in another process"
+}

@@ -10,7 +10,7 @@ use std::process::ExitCode;
 use clap::{Parser, Subcommand};
 use tercet_chaos::output;
 use tercet_chaos::report::Verdict;
-use tercet_chaos::sim::command::{self as sim, MutantsArgs, PlanArgs, ReplayArgs, SimArgs};
+use tercet_chaos::sim::command::{self as sim, ClearingArgs, MutantsArgs, PlanArgs, ReplayArgs, SimArgs};
 use tercet_testbed::child::ChildArgs;
 use tracing_subscriber::EnvFilter;
 
@@ -48,6 +48,8 @@ enum Verb {
     Adapter(verbs::clients::AdapterArgs),
     /// Simulates six nodes in one thread, once for each seed; prints the seed and the hash of all events
     Sim(SimArgs),
+    /// Simulates a clearing house for each seed: import, delivery and settlement, judged by banks and a central bank
+    Clearing(ClearingArgs),
     /// Runs a simulation's fault plan
     Replay(ReplayArgs),
     /// Plants known faults in the code and reports how many seeds each took to be found
@@ -62,8 +64,11 @@ enum Verb {
 fn main() -> ExitCode {
     let verb = Cli::parse().verb;
     // Simulated nodes log thousands of lines a second, so their output is off by default.
-    let usual =
-        if matches!(verb, Verb::Sim(_) | Verb::Replay(_) | Verb::Mutants(_)) { "off" } else { "info" };
+    let usual = if matches!(verb, Verb::Sim(_) | Verb::Clearing(_) | Verb::Replay(_) | Verb::Mutants(_)) {
+        "off"
+    } else {
+        "info"
+    };
     let filter = tercet_replica::log_filter::from_env(EnvFilter::DEFAULT_ENV, usual);
     tracing_subscriber::fmt()
         .with_writer(tercet_replica::stderr::LogWriter)
@@ -77,6 +82,7 @@ fn main() -> ExitCode {
         Verb::Clients(args) => verbs::clients::judge_client(&args),
         Verb::Adapter(args) => verbs::clients::serve_adapter(&args),
         Verb::Sim(args) => sim::sim(&args),
+        Verb::Clearing(args) => sim::clearing(&args),
         Verb::Replay(args) => sim::replay(&args),
         Verb::Mutants(args) => sim::mutants(&args),
         Verb::Plan(args) => sim::plan(&args),

@@ -30,6 +30,7 @@ pub mod fault;
 pub mod faults;
 mod folder;
 pub mod geo;
+mod house;
 pub mod invariants;
 mod known_facts;
 mod known_keys;
@@ -134,19 +135,28 @@ struct Tallied {
     outcome: Outcome,
     tally: Tally,
     counts: Counts,
+    seen: house::Seen,
 }
 
 impl From<Outcome> for Tallied {
     fn from(outcome: Outcome) -> Self {
-        Self { outcome, tally: Tally::default(), counts: Counts::default() }
+        Self { outcome, tally: Tally::default(), counts: Counts::default(), seen: house::Seen::new() }
     }
 }
 
 fn run_tallied(plan: &Plan, archive: &ArchivePlan, trace_file: Option<&Path>) -> anyhow::Result<Tallied> {
+    simulate(trace_file, async |trace| run_here(plan, archive, trace_file, trace).await)
+}
+
+/// Runs a simulation in a runtime of its own, whose clock jumps.
+fn simulate(
+    trace_file: Option<&Path>,
+    run: impl AsyncFnOnce(&Arc<Trace>) -> anyhow::Result<Tallied>,
+) -> anyhow::Result<Tallied> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build()?;
     let (outcome, trace) = runtime.block_on(async {
         let trace = Arc::new(Trace::new(trace_file)?);
-        let outcome = run_here(plan, archive, trace_file, &trace).await?;
+        let outcome = Box::pin(run(&trace)).await?;
         anyhow::Ok((outcome, Arc::downgrade(&trace)))
     })?;
     // Ends all remaining tasks. Disks, networks and nodes hold the trace; one that is still alive afterwards is in a reference
@@ -224,7 +234,7 @@ async fn run_here(
         judgements,
         violations,
     };
-    Ok(Tallied { outcome, tally, counts })
+    Ok(Tallied { outcome, tally, counts, seen: house::Seen::new() })
 }
 
 struct Happened {

@@ -23,6 +23,7 @@ use tercet_replica::requests::answer::answer;
 use tercet_replica::requests::append::{append, append_bundle, create_journal};
 use tercet_replica::requests::asker::Asker;
 use tercet_replica::requests::many::Many;
+use tercet_replica::requests::permission::ensure_within_role;
 use tercet_replica::requests::question::{self, Asks, Question};
 use tercet_replica::requests::reader::Reader;
 use tercet_replica::requests::route::{Effect, REQUEST_TIMEOUT};
@@ -167,7 +168,8 @@ impl SimLedger {
         self.call(request, tailed).await
     }
 
-    async fn call<M: Clone + Send + 'static, T: Send + 'static>(
+    /// One attempt of some work at the node that is asked now.
+    pub(super) async fn call<M: Clone + Send + 'static, T: Send + 'static>(
         &self,
         request: &M,
         work: fn(Desk, M) -> Answer<T>,
@@ -259,14 +261,14 @@ fn unknown(message: impl Into<String>) -> Outcome {
 }
 
 /// One request at one node.
-struct Desk {
-    replica: Arc<Replica>,
+pub(super) struct Desk {
+    pub(super) replica: Arc<Replica>,
     caller: Caller,
-    way: Way,
+    pub(super) way: Way,
 }
 
 /// Forwards one request from this node to others.
-struct Way {
+pub(super) struct Way {
     node: u64,
     net: Net,
     witness: Arc<Witness>,
@@ -291,12 +293,12 @@ impl Desk {
         if is_kept { Ok(Some(place)) } else { Err(Refusal::new(Reason::Overloaded, "", "it was shed")) }
     }
 
-    fn asker(&self) -> Asker {
+    pub(super) fn asker(&self) -> Asker {
         Asker { caller: self.caller.clone(), connection: None }
     }
 }
 
-type Answer<T> = BoxFuture<'static, Result<T, Refusal>>;
+pub(super) type Answer<T> = BoxFuture<'static, Result<T, Refusal>>;
 
 /// Handles a client's request as the gRPC service does.
 fn serve(desk: Desk, wanted: Wanted) -> Answer<Outcome> {
@@ -343,6 +345,21 @@ fn appended(desk: Desk, request: v1::AppendRequest) -> Answer<v1::AppendResponse
             show(&desk.way.witness, group, (&request, &response), begun);
         }
         Ok(response)
+    }
+    .boxed()
+}
+
+/// The same for a caller who is known by a certificate. The node that takes the request checks the caller's role.
+pub(super) fn appended_by(
+    mut desk: Desk,
+    (author, request): (Option<Arc<str>>, v1::AppendRequest),
+) -> Answer<v1::AppendResponse> {
+    desk.caller.author = author;
+    async move {
+        if desk.caller.hops == 0 {
+            ensure_within_role(&desk.replica, desk.caller.author(), &request)?;
+        }
+        appended(desk, request).await
     }
     .boxed()
 }
@@ -449,7 +466,7 @@ fn show(
 }
 
 /// The other methods of the gRPC service. They are functions, because a forwarded request calls them again.
-fn made(desk: Desk, request: v1::CreateJournalRequest) -> Answer<v1::Journal> {
+pub(super) fn made(desk: Desk, request: v1::CreateJournalRequest) -> Answer<v1::Journal> {
     async move { create_journal(&desk.replica, &desk.way, desk.caller, request).await }.boxed()
 }
 
@@ -519,7 +536,7 @@ impl Forward for Way {
         request: &v1::AppendRequest,
         _effect: Effect,
     ) -> Forwarded<v1::AppendResponse, Refusal> {
-        self.ask(to, caller.hops, request, appended).await
+        self.ask(to, caller.hops, &(caller.author.clone(), request.clone()), appended_by).await
     }
 
     async fn create_journal(

@@ -1,4 +1,4 @@
-//! `tercet-chaos sim`, `replay` and `mutants`: runs plans, prints one line per seed, and a summary.
+//! `tercet-chaos sim`, `clearing`, `replay` and `mutants`: runs plans, prints one line per seed, and a summary.
 //!
 //! Invariants: data goes to stdout (seed and trace hash, or JSON), the rest to stderr; lines come in the order of the seeds,
 //! whatever `--jobs` is, but one that does not end comes last; a failing seed leaves its plan, and the output names the one command that
@@ -19,7 +19,7 @@ use super::archive_plan::ArchivePlan;
 use super::clearing::Tally;
 use super::counts::Counts;
 use super::plan::Plan;
-use super::{Outcome, Tallied, outputs, run_tallied};
+use super::{Outcome, Tallied, house, outputs, run_tallied};
 use crate::output::{notice, print};
 use crate::report::Verdict;
 
@@ -42,6 +42,24 @@ pub struct SimArgs {
     /// Where plans of failed seeds go
     #[arg(long, default_value = "target/chaos/sim", value_name = "DIR")]
     pub out: PathBuf,
+}
+
+/// `tercet-chaos clearing`
+#[doc(hidden)]
+#[derive(Debug, clap::Args)]
+pub struct ClearingArgs {
+    /// The seeds to run: `A..B`, without B; or one seed
+    #[arg(long, value_parser = parse_seeds)]
+    seeds: Range<u64>,
+    /// Runs at once, each on a thread of its own
+    #[arg(long, default_value_t = 1)]
+    jobs: usize,
+    /// Print one JSON object a seed
+    #[arg(long)]
+    json: bool,
+    /// Write every event of one seed to this file, one a line
+    #[arg(long, value_name = "FILE")]
+    trace: Option<PathBuf>,
 }
 
 /// `tercet-chaos replay`
@@ -196,8 +214,8 @@ impl Sum {
 pub fn sim(args: &SimArgs) -> Result<Verdict> {
     let (begun, cpu) = (Instant::now(), cpu_time());
     let mut sum = Sum::default();
-    each_seed(args.seeds.clone(), args.jobs, None, |ran| {
-        let Tallied { outcome, tally, counts } = ran?;
+    each_seed(args.seeds.clone(), args.jobs, (run_plan, None), |ran| {
+        let Tallied { outcome, tally, counts, .. } = ran?;
         sum.counts.add(&counts);
         print_one(&outcome, args.json)?;
         if !outcome.violations.is_empty() {
@@ -209,6 +227,48 @@ pub fn sim(args: &SimArgs) -> Result<Verdict> {
     let cpu = cpu_time().zip(cpu).map(|(now, before)| now.saturating_sub(before));
     sum.say(cpu, begun.elapsed());
     Ok(verdict(sum.failed.is_empty()))
+}
+
+/// Runs the clearing houses of a range of seeds.
+///
+/// # Errors
+/// The harness could not do its work.
+#[doc(hidden)]
+pub fn clearing(args: &ClearingArgs) -> Result<Verdict> {
+    let (begun, mut seen, mut failed) = (Instant::now(), house::Seen::new(), Vec::new());
+    let mut take = |ran: Result<Tallied>| {
+        let Tallied { outcome, seen: more, .. } = ran?;
+        more.into_iter().for_each(|(what, count)| *seen.entry(what).or_default() += count);
+        print_one(&outcome, args.json)?;
+        outcome.violations.iter().for_each(|violation| notice(format!("seed {}: {violation}", outcome.seed)));
+        failed.extend((!outcome.violations.is_empty()).then_some(outcome.seed));
+        Ok(true)
+    };
+    let count = args.seeds.end - args.seeds.start;
+    match &args.trace {
+        None => each_seed(args.seeds.clone(), args.jobs, (run_house, None), take)?,
+        Some(file) => {
+            anyhow::ensure!(count == 1, "--trace takes one seed");
+            let _claimed = outputs::claim_trace(file, 0)?;
+            take(house::run(args.seeds.start, Some(file)))?;
+        }
+    }
+    notice(format!("{count} seeds, {} with violations {failed:?}", failed.len()));
+    notice(seen.iter().map(|(what, count)| format!("{count} {what}")).collect::<Vec<_>>().join(", "));
+    notice(format!("{:.1} s", begun.elapsed().as_secs_f64()));
+    Ok(verdict(failed.is_empty()))
+}
+
+/// One of the two simulations.
+type Simulation = fn(u64) -> Result<Tallied>;
+
+fn run_plan(seed: u64) -> Result<Tallied> {
+    let plan = Plan::of_seed(seed);
+    run_tallied(&plan, &plan.archive(), None)
+}
+
+fn run_house(seed: u64) -> Result<Tallied> {
+    house::run(seed, None)
 }
 
 fn say_failed(outcome: &Outcome, out: &Path) -> Result<()> {
@@ -232,9 +292,8 @@ fn say_failed(outcome: &Outcome, out: &Path) -> Result<()> {
 }
 
 /// A panic of the simulation is a violation, too. (tokio catches a panic of a node's task; [`super::panics`] counts it.)
-fn run_guarded(seed: u64) -> Result<Tallied> {
-    let plan = Plan::of_seed(seed);
-    let ran = std::panic::catch_unwind(|| run_tallied(&plan, &plan.archive(), None));
+fn run_guarded(simulation: Simulation, seed: u64) -> Result<Tallied> {
+    let ran = std::panic::catch_unwind(|| simulation(seed));
     let outcome = ran.unwrap_or_else(|_| {
         Ok(Outcome { seed, violations: vec!["the simulation panicked".into()], ..Outcome::default() }.into())
     });
@@ -245,12 +304,12 @@ fn run_guarded(seed: u64) -> Result<Tallied> {
 fn each_seed(
     seeds: Range<u64>,
     jobs: usize,
-    mutant: Option<Mutant>,
+    (simulation, mutant): (Simulation, Option<Mutant>),
     take: impl FnMut(Result<Tallied>) -> Result<bool>,
 ) -> Result<()> {
     let run = move |seed| {
         mutants::plant(mutant);
-        run_guarded(seed)
+        run_guarded(simulation, seed)
     };
     spread(seeds, jobs, STUCK, run, take)
 }
@@ -361,7 +420,8 @@ pub fn mutants(args: &MutantsArgs) -> Result<Verdict> {
     for mutant in chosen {
         let (name, what) = (mutant.name(), mutant.what());
         let mut killed = None;
-        each_seed(0..args.limit, args.jobs, Some(mutant), |outcome| {
+        let simulation = if house::MUTANTS.contains(&mutant) { run_house } else { run_plan };
+        each_seed(0..args.limit, args.jobs, (simulation, Some(mutant)), |outcome| {
             let outcome = outcome?.outcome;
             let mut counted = outcome.violations.iter().filter(|violation| counts(violation));
             killed = counted.next().map(|first| (outcome.seed, first.clone()));

@@ -22,6 +22,7 @@ use std::time::Duration;
 
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
+use tercet_ledger::access::Table;
 use tercet_proto::v1;
 use tercet_replica::raft::group::Group;
 use tercet_replica::raft::runtime::{Scope, watch};
@@ -102,6 +103,7 @@ struct Inner {
     zone_of: BTreeMap<u64, String>,
     /// Changes when a cut heals.
     healed: watch::Sender<u64>,
+    access: tokio::sync::watch::Sender<Option<Arc<Table>>>,
     trace: Arc<Trace>,
 }
 
@@ -118,7 +120,18 @@ impl Net {
             remote_bytes_per_s: None,
             turns: BTreeMap::new(),
         };
-        Self(Arc::new(Inner { state: Mutex::new(state), zone_of, healed: watch::Sender::new(0), trace }))
+        Self(Arc::new(Inner {
+            state: Mutex::new(state),
+            zone_of,
+            healed: watch::Sender::new(0),
+            access: tokio::sync::watch::Sender::new(None),
+            trace,
+        }))
+    }
+
+    /// The access table, of which every node hears at once.
+    pub(super) fn access(&self) -> &tokio::sync::watch::Sender<Option<Arc<Table>>> {
+        &self.0.access
     }
 
     fn state(&self) -> MutexGuard<'_, State> {

@@ -29,6 +29,12 @@ const NEEDING_A_LEVEL: &[(u16, &str, Upgrade)] = &[
         (entry.kind, entry.postings, entry.body) =
             (v1::entry::Kind::Amendment.into(), Vec::new(), Some(body));
     }),
+    (level::CLEARING_RULES, "a condition", |request| {
+        request.conditions =
+            vec![v1::Condition { kind: Some(v1::condition::Kind::KeyUnused("unused".into())) }];
+        request.set_on_refusal(v1::append_request::OnRefusal::RefuseAllConditional);
+    }),
+    (level::CLEARING_RULES, "repeated references", |request| request.repeats_references_of = vec![1]),
 ];
 
 /// A request that needs a level is refused below it: at every place in a message and in a stream, at the leader and at a follower.

@@ -96,6 +96,7 @@ impl SimNode {
 
     /// Makes the node reachable, starts its maintenance tasks, and follows the state of its group.
     fn serve(&self, scope: &Arc<Scope>, replica: &Arc<Replica>) {
+        replica.follow_access(self.common.net.access().subscribe());
         let door = Door { scope: scope.clone(), replica: replica.clone() };
         self.common.net.open(self.id, door);
         for group in self.common.groups() {

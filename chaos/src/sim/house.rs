@@ -1,0 +1,214 @@
+//! A clearing house on the simulated cluster. Importers, programs, two operators and a deliverer run the code of `tercet-clearing`. They
+//! are killed at any call while leaders come and go, and a writer appends under the commands' own keys.
+//!
+//! | module | purpose |
+//! |---|---|
+//! | `script` | what a seed decides: banks, payments, channels and defaults |
+//! | `connection` | a program's calls to the cluster, and its death |
+//! | `opening`, `paying`, `settling` | what the house and its programs do |
+//! | `intruder` | what the writer tries |
+//! | `banks`, `central_bank` | the oracle |
+//!
+//! Invariant: the oracle sees only files, receipts and balances, and knows none of clearing's rules.
+
+mod banks;
+mod central_bank;
+mod connection;
+mod intruder;
+mod opening;
+mod paying;
+mod script;
+mod settling;
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use rand::rngs::SmallRng;
+use rand::{Rng, SeedableRng};
+use tercet_storage::disk::PowerLoss;
+use tercet_storage::mutants::Mutant;
+use tokio::time::{sleep, timeout};
+
+use self::banks::Banks;
+use self::central_bank::CentralBank;
+use self::script::Script;
+use super::archive_plan::ArchivePlan;
+use super::cluster::{Cluster, Unmet};
+use super::geo::GeoPlan;
+use super::plan::Plan;
+use super::{Outcome, Tallied, panics, simulate};
+
+/// The mutants that only this simulation can find.
+#[cfg_attr(not(feature = "mutants"), expect(dead_code))]
+pub(super) const MUTANTS: [Mutant; 7] = [
+    Mutant::RecordsTrusted,
+    Mutant::ProgramsUnseen,
+    Mutant::ReferencesUnclaimed,
+    Mutant::AliasPosted,
+    Mutant::ConditionsIgnored,
+    Mutant::SetOffForgotten,
+    Mutant::RepaidTwice,
+];
+
+const JOURNAL: &str = "house";
+const DATE: &str = "2026-01-05";
+/// The account of the default fund, whose money lies in the house's own account at the central bank.
+const FUND: &str = "fund";
+/// Far longer than the day's work takes.
+const DAY: Duration = Duration::from_secs(1_200);
+
+/// How often each thing has happened.
+pub(super) type Seen = BTreeMap<&'static str, u64>;
+
+/// One run. Its actors are futures of one task, and none keeps a cell borrowed while it waits.
+struct House<'a> {
+    cluster: &'a Cluster,
+    script: Script,
+    root: &'a Path,
+    rng: RefCell<SmallRng>,
+    banks: RefCell<Banks>,
+    central_bank: RefCell<CentralBank>,
+    seen: RefCell<Seen>,
+}
+
+impl House<'_> {
+    fn draw(&self, below: u64) -> u64 {
+        self.rng.borrow_mut().random_range(0..below)
+    }
+
+    async fn pause(&self, up_to_ms: u64) {
+        sleep(Duration::from_millis(self.draw(up_to_ms))).await;
+    }
+
+    fn count(&self, what: &'static str) {
+        *self.seen.borrow_mut().entry(what).or_default() += 1;
+        self.cluster.trace().event(format_args!("clearing: one more of the {what}"));
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.root.join(name)
+    }
+
+    async fn day(&self) -> Result<(), Unmet> {
+        self.open().await?;
+        let work = async {
+            for session in &self.script.sessions {
+                Box::pin(self.pay_and_close(session)).await?;
+            }
+            Box::pin(self.settle()).await
+        };
+        tokio::select! {
+            biased;
+            done = Box::pin(work) => done?,
+            why = Box::pin(self.keep_delivering()) => return Err(why),
+            never = Box::pin(self.intrude()) => match never {},
+        }
+        Box::pin(self.deliver_the_rest()).await?;
+        self.banks.borrow().check_credits()
+    }
+
+    /// Takes the leadership from one node after another.
+    async fn hold_elections(&self) -> Infallible {
+        let cluster = self.cluster;
+        loop {
+            self.pause(2_500).await;
+            let Some(leader) = cluster.leader(0).and_then(|id| cluster.node(id)) else { continue };
+            let others: Vec<u64> = cluster.ids().filter(|id| *id != leader.id).collect();
+            self.count("leaders taken away");
+            match self.draw(3) {
+                0 => cluster.transfer_leader(0, leader.id % 4 + 1).await,
+                1 => {
+                    leader.kill(PowerLoss::Tears);
+                    self.pause(1_500).await;
+                    cluster.start_node(leader.id).await;
+                }
+                _ => {
+                    cluster.part(&[leader.id], &others, 1);
+                    self.pause(1_500).await;
+                    cluster.part(&[leader.id], &others, -1);
+                }
+            }
+        }
+    }
+}
+
+/// Runs the clearing house of a seed. Its files lie in a temporary folder, whose name never enters the trace.
+pub(super) fn run(seed: u64, trace_file: Option<&Path>) -> anyhow::Result<Tallied> {
+    let root = tempfile::tempdir()?;
+    let plan = Plan {
+        groups: 1,
+        geo: GeoPlan::default(),
+        takeover: None,
+        faults: Vec::new(),
+        ..Plan::of_seed(seed)
+    };
+    simulate(trace_file, async |trace| {
+        panics::watch();
+        let cluster = Cluster::with_archive(&plan, &ArchivePlan::default(), trace.clone())?;
+        let mut rng = SmallRng::seed_from_u64(seed ^ 0x0068_6f75_7365);
+        let script = Script::draw(&mut rng);
+        let house = House {
+            cluster: &cluster,
+            root: root.path(),
+            rng: RefCell::new(rng),
+            banks: RefCell::default(),
+            central_bank: RefCell::new(CentralBank::new(&script)),
+            seen: RefCell::default(),
+            script,
+        };
+        let formed = cluster.form().await;
+        let ended = tokio::select! {
+            biased;
+            () = cluster.common.witness.broken() => Ok(Ok(())),
+            ended = timeout(DAY, async { formed?; Box::pin(house.day()).await }) => ended,
+            never = Box::pin(house.hold_elections()) => match never {},
+        };
+        let mut violations = cluster.common.witness.violations();
+        violations.extend(
+            ended.unwrap_or_else(|_| Err(format!("liveness: the day takes more than {DAY:?}"))).err(),
+        );
+        violations.extend(cluster.stopped().map(|why| format!("stopped: {why}")));
+        violations.extend((panics::seen() > 0).then(|| "the nodes' code has panicked".to_owned()));
+        trace.event(format_args!("the end: {} violations", violations.len()));
+        let outcome = Outcome {
+            seed,
+            trace: trace.hash(),
+            events: trace.events(),
+            simulated_seconds: trace.elapsed().as_secs_f64(),
+            violations,
+            ..Outcome::default()
+        };
+        Ok(Tallied { seen: house.seen.take(), ..outcome.into() })
+    })
+}
+
+/// An amount in minor units as people type it. Every currency here has two digits.
+fn typed(amount: i64) -> String {
+    format!("{}.{:02}", amount / 100, amount % 100)
+}
+
+/// The files in a folder by name, without hidden ones. A folder that does not exist has none.
+fn files_in(folder: &Path) -> Vec<(String, PathBuf)> {
+    let entries = std::fs::read_dir(folder).into_iter().flatten().flatten();
+    let mut files: Vec<_> =
+        entries.map(|entry| (entry.file_name().to_string_lossy().into_owned(), entry.path())).collect();
+    files.retain(|(name, _)| !name.starts_with('.'));
+    files.sort();
+    files
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_clearing_house_moves_all_money_once_and_repeats_exactly() {
+        let [first, again, other] = [0, 0, 1].map(|seed| super::run(seed, None).unwrap());
+        for ran in [&first, &other] {
+            assert_eq!(ran.outcome.violations, [""; 0]);
+            assert!(ran.seen["kills"] > 0 && ran.seen["payments"] > 0, "{:?}", ran.seen);
+        }
+        assert_eq!(first.outcome.trace, again.outcome.trace);
+    }
+}

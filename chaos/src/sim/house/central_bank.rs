@@ -1,0 +1,190 @@
+//! The central bank: it executes each instruction once, and keeps everybody's cash.
+//!
+//! Invariants: one UETR is one transfer; the house never overdraws its account; nobody is repaid more than they gave; the cash agrees with
+//! the ledger.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use tercet_clearing::records::{CLAIM, SHARE};
+use tercet_iso20022::read::read_xml;
+use tercet_proto::v1;
+
+use super::banks::Banks;
+use super::opening::HOUSE;
+use super::script::{BANKS, Script};
+use super::{FUND, files_in};
+use crate::sim::cluster::Unmet;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Purpose {
+    Settlement,
+    Cover,
+    Repayment,
+}
+
+/// A transfer between a bank and the house.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Transfer {
+    pub(super) purpose: Purpose,
+    pub(super) session: u32,
+    pub(super) currency: String,
+    pub(super) bank: String,
+    /// Below 0 the bank pays.
+    pub(super) amount: i64,
+}
+
+#[derive(Default)]
+pub(super) struct CentralBank {
+    /// By UETR.
+    instructed: BTreeMap<String, Transfer>,
+    waiting: Vec<Transfer>,
+    executed: Vec<Transfer>,
+    /// By holder and currency. The banks begin with nothing, and have credit.
+    cash: BTreeMap<(String, String), i64>,
+}
+
+fn transfers_in(name: &str, path: &Path) -> Option<Vec<(String, Transfer)>> {
+    let session = name.split('-').nth(1)?.parse().ok()?;
+    let named = [("cover", Purpose::Cover), ("repay", Purpose::Repayment)]
+        .into_iter()
+        .find(|(word, _)| name.contains(word));
+    let purpose = named.map_or(Purpose::Settlement, |(_, purpose)| purpose);
+    let (messages, mut transfers) = (read_xml(std::fs::read(path).ok()?).ok()?, Vec::new());
+    for one in messages.iter().flat_map(|message| message.transactions()) {
+        let (bank, amount) = match [one.debited_agent, one.credited_agent] {
+            [HOUSE, bank] => (bank, one.amount?.minor_units),
+            [bank, HOUSE] => (bank, -one.amount?.minor_units),
+            _ => return None,
+        };
+        let (currency, bank) = (one.currency.to_owned(), bank.to_owned());
+        transfers.push((one.uetr.to_owned(), Transfer { purpose, session, currency, bank, amount }));
+    }
+    Some(transfers)
+}
+
+impl CentralBank {
+    pub(super) fn new(script: &Script) -> Self {
+        let fund = |currency: &&str| ((HOUSE.to_owned(), (*currency).to_owned()), script.fund);
+        Self { cash: script.currencies.iter().map(fund).collect(), ..Self::default() }
+    }
+
+    /// Takes the instructions in an operator's folder.
+    pub(super) fn receive(&mut self, folder: &Path) -> Result<(), Unmet> {
+        for (name, path) in files_in(folder).into_iter().filter(|(name, _)| name.ends_with(".xml")) {
+            for (uetr, transfer) in
+                transfers_in(&name, &path).ok_or_else(|| format!("cash: {name} cannot be read"))?
+            {
+                self.instruct(uetr, transfer)?;
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn instruct(&mut self, uetr: String, transfer: Transfer) -> Result<(), Unmet> {
+        if !BANKS.contains(&transfer.bank.as_str()) {
+            return Err(format!("cash: {transfer:?} names no participant"));
+        }
+        match self.instructed.insert(uetr, transfer.clone()) {
+            None => self.waiting.push(transfer),
+            Some(earlier) if earlier == transfer => {}
+            Some(earlier) => return Err(format!("cash: one UETR instructs {earlier:?} and {transfer:?}")),
+        }
+        Ok(())
+    }
+
+    /// The largest of some waiting pay-ins fails for good. Returns it.
+    pub(super) fn fail_largest(&mut self, is_meant: impl Fn(&Transfer) -> bool) -> Option<Transfer> {
+        let pay_ins = self.waiting.iter().enumerate().filter(|(_, one)| one.amount < 0 && is_meant(one));
+        let (at, _) = pay_ins.min_by_key(|(_, one)| one.amount)?;
+        Some(self.waiting.remove(at))
+    }
+
+    /// What a bank has paid in for a session, with the pay-ins that it is about to make.
+    pub(super) fn paid_by(&self, failed: &Transfer) -> i64 {
+        let all = self.executed.iter().chain(&self.waiting);
+        all.filter(|one| one.amount < 0 && one.is_beside(failed)).map(|one| -one.amount).sum()
+    }
+
+    /// Moves money from the house to a bank, or the other way if `amount` is below 0.
+    pub(super) fn pay(&mut self, bank: &str, currency: &str, amount: i64) {
+        for (holder, change) in [(bank, amount), (HOUSE, -amount)] {
+            *self.cash.entry((holder.to_owned(), currency.to_owned())).or_default() += change;
+        }
+    }
+
+    /// Executes everything that waits.
+    pub(super) fn execute(&mut self) -> Result<(), Unmet> {
+        for transfer in std::mem::take(&mut self.waiting) {
+            self.pay(&transfer.bank, &transfer.currency, transfer.amount);
+            self.executed.push(transfer);
+        }
+        for repaid in self.executed.iter().filter(|one| one.purpose == Purpose::Repayment) {
+            let of_defaults = self
+                .executed
+                .iter()
+                .filter(|one| one.purpose != Purpose::Settlement && one.is_beside(repaid));
+            let gain: i64 = of_defaults.map(|one| one.amount).sum();
+            if gain > 0 {
+                return Err(format!("repaid: with {repaid:?} the bank gets {gain} more than it gave"));
+            }
+        }
+        Ok(())
+    }
+
+    /// Compares the cash with the accepted payments and with the ledger's accounts, once every session is settled.
+    pub(super) fn check(
+        &self,
+        script: &Script,
+        banks: &Banks,
+        accounts: &[v1::Account],
+    ) -> Result<(), Unmet> {
+        for currency in script.currencies {
+            let cash = |holder: &str| {
+                self.cash.get(&(holder.to_owned(), (*currency).to_owned())).copied().unwrap_or(0)
+            };
+            let balance = |name: &str| -> i64 {
+                let named = accounts
+                    .iter()
+                    .filter(|account| account.rule.as_ref().is_some_and(|rule| rule.account == name));
+                let rows =
+                    named.flat_map(|account| &account.balances).filter(|row| row.currency == *currency);
+                rows.map(|row| row.balance.parse().unwrap_or(i64::MAX)).sum()
+            };
+            if cash(HOUSE) != balance(FUND) || cash(HOUSE) < 0 {
+                return Err(format!(
+                    "cash: the house has {} {currency}, and its fund shows {}",
+                    cash(HOUSE),
+                    balance(FUND)
+                ));
+            }
+            for bank in BANKS {
+                // A bank still has what it owes, and lacks what it is owed.
+                let open = balance(&format!("{CLAIM}{bank}")) + balance(&format!("{SHARE}{bank}"));
+                let net = banks.net_of(bank, currency);
+                if cash(bank) != net - open {
+                    return Err(format!(
+                        "cash: {bank} has {} {currency}; its payments come to {net}, and the ledger says that it is owed {open}",
+                        cash(bank)
+                    ));
+                }
+                if let Some(account) =
+                    script.accounts_of(bank).into_iter().find(|account| balance(account) != 0)
+                {
+                    return Err(format!(
+                        "cash: all is settled, and {account} shows {} {currency}",
+                        balance(&account)
+                    ));
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Transfer {
+    /// Whether both are of one bank, session and currency.
+    fn is_beside(&self, other: &Self) -> bool {
+        (&self.bank, self.session, &self.currency) == (&other.bank, other.session, &other.currency)
+    }
+}

@@ -1,0 +1,283 @@
+//! Runs a command against the simulated cluster, kills it at some call, and repeats it as its user would.
+//!
+//! Invariant: a command is killed before a call, during it, or after its answer. A request that is on its way still arrives.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+use std::time::Duration;
+
+use futures::stream::{self, BoxStream};
+use futures::{FutureExt, StreamExt, TryFutureExt, future};
+use tercet_clearing::{Context, Failure, FailureKind, Host, Journals, Reply};
+use tercet_proto::client::{ClientError, Found, Statement};
+use tercet_proto::reason::{Outcome, Reason, Retry};
+use tercet_proto::refusal::Refusal;
+use tercet_proto::v1;
+use tercet_replica::requests::question::Asks;
+use tercet_replica::requests::{entries, find, statement};
+use tokio::sync::Notify;
+use tokio::time::{sleep, timeout};
+
+use super::House;
+use crate::sim::client::{Answer, Desk, SimLedger, appended_by, made};
+use crate::workload::Ledger;
+
+pub(super) const OPERATORS: [&str; 2] = ["human/op1", "human/op2"];
+pub(super) const WRITER: &str = "svc/gateway";
+pub(super) const ACCESS: &str = "\
+[[grants]]
+who = 'human/*'
+roles = ['reader', 'writer', 'clearing-operator']
+[[grants]]
+who = 'svc/*'
+roles = ['reader', 'writer']
+";
+
+const PATIENCE: Duration = Duration::from_secs(1);
+/// How often a call is tried.
+const ATTEMPTS: u32 = 12;
+/// How often a user runs a command.
+const RUNS: u32 = 30;
+/// How many of those runs may be killed.
+const MORTAL_RUNS: u32 = 3;
+/// Noon of the business date.
+const NOW_S: i64 = 1_767_614_400;
+
+/// One run of a command.
+struct Connection {
+    ledger: SimLedger,
+    author: Arc<str>,
+    topology: v1::TopologyInfo,
+    /// Three for each call that the command survives, and the moment of its death in the next. Below 0 it is not killed.
+    life: AtomicI64,
+    killed: Notify,
+    nonce: AtomicU64,
+}
+
+impl House<'_> {
+    /// Runs a command until it has succeeded, or has failed in a way that no repetition changes.
+    pub(super) async fn command<T>(
+        &self,
+        author: &str,
+        work: impl AsyncFn(Context<'_>) -> Result<T, Failure>,
+    ) -> Result<T, Failure> {
+        let mut last = Failure::failed("it was killed");
+        for run in 0..RUNS {
+            let connection = self.connect(author, run < MORTAL_RUNS && self.draw(2) == 0);
+            let context = Context { journals: &connection, host: &connection };
+            tokio::select! {
+                biased;
+                () = connection.killed.notified() => self.count("kills"),
+                ended = Box::pin(work(context)) => match ended {
+                    Err(failure) if may_pass(&failure) => last = failure,
+                    ended => return ended,
+                },
+            }
+            self.pause(30).await;
+        }
+        Err(last)
+    }
+
+    fn connect(&self, author: &str, is_mortal: bool) -> Connection {
+        let common = &self.cluster.common;
+        let voter = |id: &u64| {
+            let zone = &common.topology.node_by_id(*id)?.zone;
+            let site = common.topology.zones.iter().find(|other| other.name == *zone)?.site.clone();
+            Some(v1::NodeInfo { role: "voter".into(), site, ..Default::default() })
+        };
+        let topology = v1::TopologyInfo {
+            nodes: common.voters.iter().filter_map(voter).collect(),
+            level: tercet_replica::level::SPOKEN.into(),
+            ..Default::default()
+        };
+        // Short commands make few calls, and long ones many.
+        let life = self.draw(3 << self.draw(7)).cast_signed();
+        Connection {
+            ledger: self.cluster.ledger(u32::try_from(self.draw(5)).unwrap_or_default(), PATIENCE),
+            author: author.into(),
+            topology,
+            life: AtomicI64::new(if is_mortal { life } else { -1 }),
+            killed: Notify::new(),
+            nonce: AtomicU64::new(self.draw(u64::MAX / 2)),
+        }
+    }
+}
+
+fn may_pass(failure: &Failure) -> bool {
+    matches!(failure.kind, FailureKind::Failed | FailureKind::Unknown | FailureKind::InPart)
+        || failure.refusal.as_ref().is_some_and(|refusal| refusal.reason.retry() == Retry::SameRequest)
+}
+
+impl Connection {
+    /// Repeats a call as the client does, unless the command dies in it.
+    async fn call<T, F>(&self, writes: bool, attempt: impl Fn() -> F) -> Result<T, ClientError>
+    where
+        F: Future<Output = Result<T, Refusal>>,
+    {
+        match self.life.fetch_sub(3, Ordering::Relaxed) {
+            0 => {}
+            1 => drop(timeout(Duration::from_millis(1), attempt()).await),
+            2 => drop(attempt().await),
+            _ => return self.repeat(writes, attempt).await,
+        }
+        self.killed.notify_one();
+        future::pending().await
+    }
+
+    async fn repeat<T, F>(&self, writes: bool, attempt: impl Fn() -> F) -> Result<T, ClientError>
+    where
+        F: Future<Output = Result<T, Refusal>>,
+    {
+        let mut attempts = 0;
+        loop {
+            attempts += 1;
+            let refusal = match attempt().await {
+                Ok(answer) => return Ok(answer),
+                Err(refusal) => refusal,
+            };
+            let may_pass = refusal.reason.retry() == Retry::SameRequest;
+            if may_pass && attempts < ATTEMPTS {
+                self.ledger.move_on();
+                sleep(Duration::from_millis(100)).await;
+                continue;
+            }
+            // Here a lost answer looks like NO_LEADER.
+            let refusal = if writes && attempts > 1 { refusal.after_unknown_attempt() } else { refusal };
+            return Err(match refusal.reason.outcome() {
+                Outcome::Definite => ClientError::Refused(refusal),
+                Outcome::Unknown => ClientError::Unknown { message: refusal.message, attempts },
+            });
+        }
+    }
+
+    fn ask<'a, Q: Asks + Send + 'a>(&'a self, request: Q) -> Reply<'a, Q::Answer> {
+        async move { self.call(false, || self.ledger.read(&request)).await }.boxed()
+    }
+
+    fn run<M, T>(&self, writes: bool, request: M, work: fn(Desk, M) -> Answer<T>) -> Reply<'_, T>
+    where
+        M: Clone + Send + Sync + 'static,
+        T: Send + 'static,
+    {
+        async move { self.call(writes, || self.ledger.call(&request, work)).await }.boxed()
+    }
+}
+
+fn read_all(desk: Desk, request: v1::ReadRequest) -> Answer<Vec<v1::StoredEntry>> {
+    async move {
+        let (mut feed, mut all) =
+            (entries::read(&desk.replica, &desk.way, desk.asker(), &request).await?, Vec::new());
+        while let Some(message) = feed.next().await {
+            all.extend(message?.0.entries);
+        }
+        Ok(all)
+    }
+    .boxed()
+}
+
+fn whole_statement(desk: Desk, request: v1::GetStatementRequest) -> Answer<Statement> {
+    async move {
+        let mut steps = statement::get_statement(&desk.replica, &desk.way, desk.asker(), &request).await?;
+        let mut whole = Statement::default();
+        while let Some(step) = steps.next().await {
+            let (part, _room) = step?;
+            whole.lines.extend(part.lines);
+        }
+        Ok(whole)
+    }
+    .boxed()
+}
+
+fn find_all(desk: Desk, request: v1::FindEntriesRequest) -> Answer<Found> {
+    async move {
+        let mut steps = find::find_entries(&desk.replica, &desk.way, desk.asker(), &request).await?;
+        let mut whole = Found::default();
+        while let Some(step) = steps.next().await {
+            let (part, _room) = step?;
+            whole.period = part.period.unwrap_or(whole.period);
+            whole.entries.extend(part.entries);
+        }
+        Ok(whole)
+    }
+    .boxed()
+}
+
+impl Journals for Connection {
+    fn topology(&self) -> Reply<'_, v1::TopologyInfo> {
+        future::ok(self.topology.clone()).boxed()
+    }
+
+    fn access(&self) -> Reply<'_, v1::AccessTable> {
+        let table = v1::AccessTable { version: 1, toml: ACCESS.into(), ..Default::default() };
+        let denied = || {
+            ClientError::Refused(Refusal::new(Reason::PermissionDenied, "", "only operators see the table"))
+        };
+        future::ready(OPERATORS.contains(&&*self.author).then_some(table).ok_or_else(denied)).boxed()
+    }
+
+    fn create_journal(&self, request: v1::CreateJournalRequest) -> Reply<'_, v1::Journal> {
+        self.run(true, request, made)
+    }
+
+    fn get_journal<'a>(&'a self, name: &'a str) -> Reply<'a, v1::Journal> {
+        self.ask(v1::GetJournalRequest { name: name.to_owned(), ..Default::default() })
+    }
+
+    fn append(&self, request: v1::AppendRequest) -> Reply<'_, v1::AppendResponse> {
+        self.run(true, (Some(self.author.clone()), request), appended_by)
+    }
+
+    fn get_entry(&self, request: v1::GetEntryRequest) -> Reply<'_, v1::StoredEntry> {
+        self.ask(request)
+    }
+
+    fn read(&self, request: v1::ReadRequest) -> BoxStream<'_, Result<v1::StoredEntry, ClientError>> {
+        self.run(false, request, read_all)
+            .map_ok(|all| stream::iter(all).map(Ok))
+            .try_flatten_stream()
+            .boxed()
+    }
+
+    fn session<'a>(&'a self, journal: &'a str, number: u32) -> Reply<'a, v1::Session> {
+        self.ask(v1::GetSessionRequest { journal: journal.to_owned(), number, ..Default::default() })
+    }
+
+    fn accounts_page<'a>(
+        &'a self,
+        request: &'a v1::ListAccountsRequest,
+    ) -> Reply<'a, v1::ListAccountsResponse> {
+        self.ask(request.clone())
+    }
+
+    fn positions_page<'a>(
+        &'a self,
+        request: &'a v1::GetPositionsRequest,
+    ) -> Reply<'a, v1::GetPositionsResponse> {
+        self.ask(request.clone())
+    }
+
+    fn statement<'a>(
+        &'a self,
+        request: &'a v1::GetStatementRequest,
+        _: &'a (dyn Fn() + Sync),
+    ) -> Reply<'a, Statement> {
+        self.run(false, request.clone(), whole_statement)
+    }
+
+    fn find_entries<'a>(&'a self, request: &'a v1::FindEntriesRequest) -> Reply<'a, Found> {
+        self.run(false, request.clone(), find_all)
+    }
+
+    fn nonce(&self) -> u64 {
+        self.nonce.fetch_add(1, Ordering::Relaxed)
+    }
+}
+
+impl Host for Connection {
+    /// The oracle judges what happens to the money, whatever was said about it.
+    fn warn(&self, _: &str) {}
+
+    fn now_s(&self) -> i64 {
+        NOW_S
+    }
+}

@@ -1,0 +1,191 @@
+//! What a seed decides about a clearing house. Pure.
+
+use rand::Rng;
+use rand::rngs::SmallRng;
+use rand::seq::IndexedRandom;
+
+/// With two defaulters and two survivors that fail, one bank is still left to pay.
+pub(super) const BANKS: [&str; 5] = ["AAAACNBJ", "BBBBCNSH", "CCCCCNGZ", "DDDDCNBJ", "EEEECNSZ"];
+
+/// How a payment reaches the house.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Channel {
+    Program,
+    File,
+    ProgramThenFile,
+    /// The last two are safe only with unique references.
+    FileThenProgram,
+    BothAtOnce,
+}
+
+impl Channel {
+    /// In which of a session's two waves the program sends it, and in which the file comes.
+    pub(super) const fn waves(self) -> [Option<u8>; 2] {
+        match self {
+            Self::Program => [Some(0), None],
+            Self::File => [None, Some(0)],
+            Self::ProgramThenFile => [Some(0), Some(1)],
+            Self::FileThenProgram => [Some(1), Some(0)],
+            Self::BothAtOnce => [Some(0), Some(0)],
+        }
+    }
+}
+
+/// A true payment, or a true return.
+#[derive(Debug, Clone)]
+pub(super) struct Payment {
+    /// No other has it.
+    pub(super) id: String,
+    pub(super) tx_id: String,
+    pub(super) uetr: String,
+    pub(super) from: &'static str,
+    pub(super) to: &'static str,
+    pub(super) currency: &'static str,
+    pub(super) amount: i64,
+    pub(super) channel: Channel,
+    /// Whether the payer goes by its other name.
+    pub(super) uses_alias: bool,
+    /// The id of the payment that it returns.
+    pub(super) returns: Option<String>,
+}
+
+/// The largest debtor of a session in a currency pays nothing in.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct NonPayment {
+    pub(super) currency: &'static str,
+    /// Whether a survivor then fails to pay its share.
+    pub(super) spreads: bool,
+    /// Whether the other operator says FINAL while the cover is booked.
+    pub(super) has_hasty_final: bool,
+    /// How many thirds of its debt come late, each as a payment of its own.
+    pub(super) thirds_repaid: i64,
+    /// Whether an operator mistypes the first of those.
+    pub(super) is_mistyped: bool,
+}
+
+#[derive(Debug)]
+pub(super) struct Session {
+    pub(super) number: u32,
+    pub(super) payments: Vec<Payment>,
+    pub(super) default: Option<NonPayment>,
+    /// Whether a program settles it, and not the operators.
+    pub(super) is_settled_by_program: bool,
+}
+
+#[derive(Debug)]
+pub(super) struct Script {
+    pub(super) has_unique_references: bool,
+    pub(super) settles_by_account: bool,
+    pub(super) currencies: &'static [&'static str],
+    /// The number of POSITION accounts of each bank.
+    accounts: [usize; BANKS.len()],
+    /// What the fund holds in each currency.
+    pub(super) fund: i64,
+    pub(super) sessions: Vec<Session>,
+}
+
+fn pick<T: Copy, const N: usize>(rng: &mut SmallRng, choices: [T; N]) -> T {
+    choices[rng.random_range(0..N)]
+}
+
+/// A bank's member id, which is declared as its alias.
+pub(super) fn alias_of(bank: &str) -> String {
+    format!("1021000999{}", bank.bytes().next().unwrap_or_default())
+}
+
+impl Script {
+    pub(super) fn draw(rng: &mut SmallRng) -> Self {
+        let mut script = Self {
+            has_unique_references: rng.random_ratio(2, 3),
+            settles_by_account: rng.random(),
+            currencies: pick(rng, [&["CNY"][..], &["CNY", "USD"]]),
+            accounts: BANKS.map(|_| pick(rng, [1, 1, 2, 3])),
+            fund: pick(rng, [0, 3_000, 3_000, 1_000_000]),
+            sessions: Vec::new(),
+        };
+        for number in 1..=2 {
+            let session = script.draw_session(rng, number);
+            script.sessions.push(session);
+        }
+        script
+    }
+
+    /// A bank's POSITION accounts.
+    pub(super) fn accounts_of(&self, bank: &str) -> Vec<String> {
+        let count =
+            BANKS.iter().zip(self.accounts).find(|(name, _)| **name == bank).map_or(1, |(_, count)| count);
+        (1..=count).map(|at| if at == 1 { bank.to_owned() } else { format!("{bank}-{at}") }).collect()
+    }
+
+    fn draw_session(&self, rng: &mut SmallRng, number: u32) -> Session {
+        let mut payments: Vec<Payment> = Vec::new();
+        for at in 0..rng.random_range(5..12) {
+            let mut payment = self.draw_payment(rng, format!("P{number}-{at}"));
+            match payments.last().filter(|_| rng.random_ratio(1, 3)) {
+                // The payee passes a payment on under its UETR and its TxId.
+                Some(last) if last.id == last.tx_id && ![last.from, last.to].contains(&payment.to) => {
+                    payment = Payment {
+                        id: payment.id,
+                        from: last.to,
+                        to: payment.to,
+                        channel: payment.channel,
+                        ..last.clone()
+                    };
+                }
+                // A second payment differs from the first only in its references.
+                Some(last) => {
+                    let Payment { from, to, currency, amount, .. } = *last;
+                    payment = Payment { from, to, currency, amount, ..payment };
+                }
+                None => {}
+            }
+            payments.push(payment);
+        }
+        let earlier = self.sessions.last().map_or(&[][..], |session| &session.payments);
+        for original in earlier.choose_multiple(rng, 2) {
+            // Two returns of one payment differ only in their ids.
+            for at in 0..rng.random_range(0..3) {
+                payments.push(Payment {
+                    id: format!("R-{}-{at}", original.id),
+                    from: original.to,
+                    to: original.from,
+                    amount: original.amount / 3,
+                    channel: self.draw_channel(rng),
+                    uses_alias: false,
+                    returns: Some(original.id.clone()),
+                    ..original.clone()
+                });
+            }
+        }
+        let default = rng.random_ratio(2, 3).then(|| NonPayment {
+            currency: self.currencies[pick(rng, [0, 0, 1]) % self.currencies.len()],
+            spreads: rng.random_ratio(1, 3),
+            has_hasty_final: rng.random_ratio(1, 3),
+            thirds_repaid: pick(rng, [0, 1, 2, 3, 3]),
+            is_mistyped: rng.random_ratio(1, 3),
+        });
+        Session { number, payments, is_settled_by_program: default.is_none() && rng.random(), default }
+    }
+
+    fn draw_channel(&self, rng: &mut SmallRng) -> Channel {
+        use Channel::{BothAtOnce, File, FileThenProgram, Program, ProgramThenFile};
+        let safe = if self.has_unique_references { 5 } else { 3 };
+        [Program, File, ProgramThenFile, FileThenProgram, BothAtOnce][rng.random_range(0..safe)]
+    }
+
+    fn draw_payment(&self, rng: &mut SmallRng, id: String) -> Payment {
+        let from = rng.random_range(0..BANKS.len());
+        Payment {
+            tx_id: id.clone(),
+            id,
+            uetr: format!("{:08x}-0000-4000-8000-{:012x}", rng.random::<u32>(), rng.random::<u32>()),
+            from: BANKS[from],
+            to: BANKS[(from + rng.random_range(1..BANKS.len())) % BANKS.len()],
+            currency: self.currencies[rng.random_range(0..self.currencies.len())],
+            amount: rng.random_range(100..20_000),
+            channel: self.draw_channel(rng),
+            uses_alias: rng.random_ratio(1, 4),
+            returns: None,
+        }
+    }
+}

@@ -1,0 +1,251 @@
+//! Two operators, or a program, settle both sessions at the same time, cover their defaults, and pass on late money.
+
+use futures::future::{try_join, try_join_all};
+use futures::join;
+use tercet_clearing::settle::{self, CoverOrder, Order, RepayOrder};
+use tercet_clearing::{Failure, FailureKind};
+use tercet_proto::reason::Reason;
+use tercet_proto::v1;
+use tercet_proto::v1::settlement::Stage;
+
+use super::central_bank::{Purpose, Transfer};
+use super::connection::OPERATORS;
+use super::opening::blocked;
+use super::script::{BANKS, NonPayment, Session};
+use super::{FUND, House, JOURNAL, typed};
+use crate::sim::cluster::Unmet;
+
+fn is_settled_already(failure: &Failure) -> bool {
+    failure.refusal.as_ref().is_some_and(|refusal| refusal.reason == Reason::SettledAlready)
+}
+
+/// The currencies in which a session has payments.
+fn currencies_of(session: &Session) -> Vec<&'static str> {
+    let mut currencies: Vec<_> = session.payments.iter().map(|payment| payment.currency).collect();
+    currencies.sort_unstable();
+    currencies.dedup();
+    currencies
+}
+
+impl House<'_> {
+    /// Each operator has a folder of instructions.
+    fn order(&self, operator: usize, session: u32, currency: Option<&str>) -> Order {
+        Order {
+            journal: JOURNAL.into(),
+            session,
+            currencies: currency.map(str::to_owned).into_iter().collect(),
+            instructions: Some(self.path(&format!("instructions-{operator}"))),
+            ..Default::default()
+        }
+    }
+
+    /// Sends both operators' folders to the central bank.
+    fn instruct(&self) -> Result<(), Unmet> {
+        (0..2).try_for_each(|operator| {
+            self.central_bank.borrow_mut().receive(&self.path(&format!("instructions-{operator}")))
+        })
+    }
+
+    pub(super) async fn settle(&self) -> Result<(), Unmet> {
+        let sessions = &self.script.sessions;
+        let shares: String = BANKS.iter().zip(1..).map(|(bank, share)| format!("{bank},{share}\n")).collect();
+        std::fs::write(self.path("shares.csv"), format!("participant,share\n{shares}"))
+            .map_err(|error| error.to_string())?;
+        try_join_all(sessions.iter().map(|session| self.prepare(session))).await?;
+        self.instruct()?;
+        let fail = |session: &Session| {
+            let default = session.default?;
+            let is_meant =
+                |one: &Transfer| (one.session, &*one.currency) == (session.number, default.currency);
+            Some((default, self.central_bank.borrow_mut().fail_largest(is_meant)?))
+        };
+        let defaults: Vec<_> = sessions.iter().filter_map(fail).collect();
+        try_join_all(
+            defaults
+                .iter()
+                .enumerate()
+                .map(|(operator, (default, failed))| self.cover_all(operator, *default, failed)),
+        )
+        .await?;
+        self.central_bank.borrow_mut().execute()?;
+        try_join_all(sessions.iter().map(|session| self.finalise(session))).await?;
+        self.check_cash().await?;
+        try_join_all(defaults.iter().map(|(default, failed)| self.repay_late(*default, failed))).await?;
+        self.check_cash().await
+    }
+
+    async fn check_cash(&self) -> Result<(), Unmet> {
+        let request =
+            v1::ListAccountsRequest { journal: JOURNAL.into(), page_size: 100, ..Default::default() };
+        let page =
+            self.command(OPERATORS[0], async |context| Ok(context.journals.accounts_page(&request).await?));
+        let accounts = page.await.map_err(blocked("reading the accounts"))?.accounts;
+        self.central_bank.borrow().check(&self.script, &self.banks.borrow(), &accounts)
+    }
+
+    async fn prepare(&self, session: &Session) -> Result<(), Unmet> {
+        if session.is_settled_by_program {
+            return self.take_stage_by_program(session, Stage::Prepared).await;
+        }
+        let by = async |operator: usize| {
+            let order = self.order(operator, session.number, None);
+            self.pause(20).await;
+            self.command(OPERATORS[operator], async |context| settle::prepare(context, &order).await).await
+        };
+        try_join(by(0), by(1)).await.map(drop).map_err(blocked("settle prepare"))
+    }
+
+    async fn finalise(&self, session: &Session) -> Result<(), Unmet> {
+        if session.is_settled_by_program {
+            self.count("sessions settled by a program");
+            return self.take_stage_by_program(session, Stage::Final).await;
+        }
+        try_join(self.say_final(0, session.number, None), self.say_final(1, session.number, None))
+            .await
+            .map(drop)
+    }
+
+    /// Returns the seq of FINAL in the first currency.
+    async fn say_final(&self, operator: usize, session: u32, currency: Option<&str>) -> Result<u64, Unmet> {
+        let (order, reference) = (self.order(operator, session, currency), format!("RTGS-{session}"));
+        self.pause(40).await;
+        let reached = self.command(OPERATORS[operator], async |context| {
+            settle::finalise(context, &order, &reference, &[]).await
+        });
+        Ok(reached.await.map_err(blocked("settle final"))?.first().map_or(0, |reached| reached.seq))
+    }
+
+    /// Appends what PlanSettlement returns, and instructs the plan's nets.
+    async fn take_stage_by_program(&self, session: &Session, stage: Stage) -> Result<(), Unmet> {
+        for currency in currencies_of(session) {
+            let (session, currency) = (session.number, currency.to_owned());
+            let request = v1::PlanSettlementRequest {
+                journal: JOURNAL.into(),
+                session,
+                currency: currency.clone(),
+                reference: format!("RTGS-{session}"),
+            };
+            let planned = self.command(OPERATORS[0], async |context| {
+                let plan = settle::outline(context, &request).await?;
+                if let Some(append) = if stage == Stage::Prepared { &plan.prepare } else { &plan.finalise } {
+                    context.journals.append(append.clone()).await?;
+                }
+                Ok(plan)
+            });
+            for net in planned.await.map_err(blocked("a program's settlement"))?.nets {
+                let amount = net.net.parse().map_err(|_| format!("cash: the plan has {net:?}"))?;
+                let transfer = Transfer {
+                    purpose: Purpose::Settlement,
+                    session,
+                    currency: currency.clone(),
+                    bank: net.participant,
+                    amount,
+                };
+                self.central_bank
+                    .borrow_mut()
+                    .instruct(format!("{session} {currency} {}", net.account), transfer)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Covers a failed pay-in, and a share of that cover which fails, too.
+    async fn cover_all(&self, operator: usize, default: NonPayment, failed: &Transfer) -> Result<(), Unmet> {
+        if default.has_hasty_final {
+            let hasty = self.say_final(1 - operator, failed.session, Some(&failed.currency));
+            match join!(self.try_to_cover(operator, failed), hasty) {
+                (Ok(cover), Ok(settled)) if cover > settled => {
+                    return Err(format!(
+                        "order: a cover is booked as seq {cover}, after the FINAL of seq {settled}"
+                    ));
+                }
+                (_, settled) => self.count(settled.map(|_| "hasty FINALs")?),
+            }
+        }
+        self.cover(operator, failed).await?;
+        let is_share = |one: &Transfer| one.purpose == Purpose::Cover && one.session == failed.session;
+        let spread = default.spreads.then(|| self.central_bank.borrow_mut().fail_largest(is_share)).flatten();
+        match spread {
+            Some(share) => self.cover(operator, &share).await.map(|()| self.count("covers of a share")),
+            None => Ok(()),
+        }
+    }
+
+    /// Covers a failed pay-in. A FINAL that came too early is retracted first.
+    async fn cover(&self, operator: usize, failed: &Transfer) -> Result<(), Unmet> {
+        let mut covered = self.try_to_cover(operator, failed).await;
+        if covered.as_ref().is_err_and(is_settled_already) {
+            let order =
+                Order { anyway: true, ..self.order(operator, failed.session, Some(&failed.currency)) };
+            let reference = format!("RTGS-{}", failed.session);
+            let retracted = self.command(OPERATORS[operator], async |context| {
+                settle::correct(context, &order, Stage::Retracted, &reference).await
+            });
+            retracted.await.map_err(blocked("settle retract"))?;
+            self.count("retractions");
+            covered = self.try_to_cover(operator, failed).await;
+        }
+        covered.map_err(blocked("settle cover"))?;
+        self.count("covers");
+        self.instruct()
+    }
+
+    /// Returns the cover's seq.
+    async fn try_to_cover(&self, operator: usize, failed: &Transfer) -> Result<u64, Failure> {
+        let order = self.order(operator, failed.session, Some(&failed.currency));
+        let args = CoverOrder {
+            defaulters: vec![failed.bank.clone()],
+            paid: vec![typed(self.central_bank.borrow().paid_by(failed))],
+            from: vec![FUND.into()],
+            shares: Some(self.path("shares.csv")),
+            correct: false,
+        };
+        self.pause(10).await;
+        let covered =
+            self.command(OPERATORS[operator], async |context| settle::cover(context, &order, &args).await);
+        Ok(covered.await?.done.seq)
+    }
+
+    /// The defaulter pays in thirds, and both operators pass each of them on.
+    async fn repay_late(&self, default: NonPayment, failed: &Transfer) -> Result<(), Unmet> {
+        let debt = -failed.amount;
+        for third in 0..default.thirds_repaid {
+            let amount = debt * (third + 1) / 3 - debt * third / 3;
+            if amount == 0 {
+                continue;
+            }
+            self.central_bank.borrow_mut().pay(&failed.bank, &failed.currency, -amount);
+            let mut args = RepayOrder {
+                defaulter: failed.bank.clone(),
+                amount: typed(amount),
+                reference: format!("LATE-{}-{third}", failed.session),
+                correct: false,
+            };
+            if default.is_mistyped && third == 0 {
+                self.repay(0, failed, &RepayOrder { amount: typed(amount * 2), ..args.clone() }).await?;
+                self.count("corrected repayments");
+                args.correct = true;
+            }
+            try_join(self.repay(0, failed, &args), self.repay(1, failed, &args)).await?;
+            self.count("repayments");
+        }
+        Ok(())
+    }
+
+    async fn repay(&self, operator: usize, failed: &Transfer, args: &RepayOrder) -> Result<(), Unmet> {
+        let mut order = self.order(operator, failed.session, Some(&failed.currency));
+        self.pause(40).await;
+        loop {
+            match self
+                .command(OPERATORS[operator], async |context| settle::repay(context, &order, args).await)
+                .await
+            {
+                // A survivor may be a defaulter of the other session. The house pays it all the same.
+                Err(failure) if failure.kind == FailureKind::Refused && !order.anyway => order.anyway = true,
+                repaid => break repaid.map(drop).map_err(blocked("settle repay"))?,
+            }
+        }
+        self.instruct()?;
+        self.central_bank.borrow_mut().execute()
+    }
+}
