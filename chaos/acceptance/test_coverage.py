@@ -13,11 +13,11 @@ from surroundings import ROOT, TERCET
 NEED_NO_TRIAL = {
     # They only read, or write reports.
     *("journal list", "journal show", "read", "tail", "entry", "find", "balance", "account list", "account show", "hold list"),
-    *("export", "calendar check", "session list", "day show", "positions", "statement", "reconcile", "prove", "pack"),
+    *("export", "calendar check", "settle check", "session list", "day show", "positions", "statement", "reconcile", "prove", "pack"),
     *("health", "status", "console", "verify", "certificate", "epoch show", "backup list", "archive show", "archive verify", "inspect", "audit"),
     # They set rules, or seal what is booked.
     *("journal create", "journal amend", "account declare", "account alias", "account delegate", "account limit"),
-    *("account freeze", "account open", "account close", "day seal"),
+    *("account reserve", "account freeze", "account open", "account close", "day seal"),
     # They operate a cluster that has all its data.
     *("serve", "dev", "topology", "member list", "member add", "member promote", "member remove", "level", "policy", "transfer"),
     *("switchover", "evacuate", "drill", "backup forget", "archive cut", "access", "approval", "certs", "keys"),

@@ -2,6 +2,7 @@
 
 mod accounts;
 mod apply;
+mod clearing_rules;
 mod day_files;
 mod facts;
 mod links;
