@@ -186,6 +186,7 @@ client_pages() {
 
     prints "1 false" "$clients/java/run" "${quick[@]}" "$scratch/first.java"
     {
+        echo 'import tercet.v1.LedgerOuterClass.*;'
         head -n -3 "$scratch/first.java"
         echo 'tercet.v1.Types.Entry payment = Entries.payment("order-1", "2026-01-05", "ICBK", "BKCH", 1, "CNY");'
         blocks_of java others
@@ -207,6 +208,9 @@ client_examples() {
         "$python" "$clients/python/examples/clearing.py" "$nodes" | diff "$clients/clearing.expected" -
         "${java[@]}" "$clients/java/examples/Clearing.java" "$nodes" | diff "$clients/clearing.expected" -
         "$clients/go/target/bin/clearing" "$nodes" | diff "$clients/go/clearing.expected" -
+        "$python" "$clients/python/examples/settle.py" "$nodes" | diff "$clients/settle.expected" -
+        "${java[@]}" "$clients/java/examples/Settle.java" "$nodes" | diff "$clients/settle.expected" -
+        "$clients/go/target/bin/settle" "$nodes" | diff "$clients/settle.expected" -
         CLASSPATH=/usr/share/java/h2.jar prints "copied $copied entries, up to 12" \
             "${java[@]}" "$clients/java/examples/Consumer.java" "jdbc:h2:$scratch/consumer" clearing-java "$nodes"
     done

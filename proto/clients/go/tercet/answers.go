@@ -46,6 +46,11 @@ func belongs(request, response interface{}) bool {
 		return asked.Number == 0 || response.(*v1.Session).Number == asked.Number
 	case *v1.GetPositionsRequest:
 		return asked.Session == 0 || response.(*v1.GetPositionsResponse).GetSession().GetNumber() == asked.Session
+	case *v1.PlanSettlementRequest:
+		plan := response.(*v1.SettlementPlan)
+		isOwn := func(one *v1.AppendRequest) bool { return one == nil || one.Journal == asked.Journal }
+		return (asked.Session == 0 || plan.GetSession().GetNumber() == asked.Session) &&
+			(asked.Currency == "" || plan.Currency == asked.Currency) && isOwn(plan.Prepare) && isOwn(plan.Finalise)
 	case *v1.GetDayRequest:
 		day := response.(*v1.GetDayResponse)
 		return (asked.Date == "" || day.GetDay().GetDate() == asked.Date) && (asked.ProveSeq == 0 || day.GetProof().GetSeq() == asked.ProveSeq)

@@ -97,7 +97,7 @@ func (conn *Conn) Invoke(ctx context.Context, method string, request, response i
 	// A large request gets the time that it needs at 32 kB a second, as it does at the node.
 	patience := conn.AttemptTimeout + time.Duration(proto.Size(request.(proto.Message)))*time.Second/32_000
 	name := method[strings.LastIndex(method, "/")+1:]
-	writes := !strings.HasPrefix(name, "Get") && !strings.HasPrefix(name, "List")
+	writes := !strings.HasPrefix(name, "Get") && !strings.HasPrefix(name, "List") && name != "PlanSettlement"
 	return conn.repeat(ctx, writes, func(ctx context.Context, node *grpc.ClientConn) error {
 		ctx, cancel := context.WithTimeout(ctx, patience)
 		defer cancel()

@@ -316,6 +316,56 @@ class Calls(unittest.TestCase):
         # An echo that was not asked for belongs to another request.
         self.assertEqual(asked, [True, True, False, False])
 
+    def test_conditions_go_with_the_value_that_an_older_node_refuses(self) -> None:
+        asked = []
+
+        def append(request: Any, _: Any) -> Iterator[Any]:
+            asked.append(request)
+            yield v1.AppendResponse(receipts=[v1.Receipt(journal="j", key="k")])
+
+        client = self.client(self.serve("Append", append))
+        conditions = [
+            tercet.key_unused("other"),
+            tercet.account_unchanged(v1.Balance(account="A", currency="CNY", debits="3", credits="5", balance="2")),
+            tercet.balance_at_least("A", -7, "CNY"),
+            tercet.settlement_at(2, "CNY", v1.Settlement.PREPARED),
+        ]
+        self.assertRaisesRegex(ValueError, "cannot record", client.append, "j", PAYMENT, conditions=conditions, record_refusals=True)
+        client.append("j", PAYMENT, conditions=iter(conditions))
+        client.append("j", PAYMENT, conditions=iter([]))
+        client.append("j", PAYMENT, repeats_references_of=[4], record_refusals=True)
+        written = [
+            {"key_unused": "other"},
+            {"account_unchanged": {"account": "A", "currency": "CNY", "debits": "3", "credits": "5"}},
+            {"balance_at_least": {"account": "A", "currency": "CNY", "amount": -7}},
+            {"settlement_at": {"session": 2, "currency": "CNY", "stage": "PREPARED"}},
+        ]
+        fields = [{"conditions": written, "on_refusal": "REFUSE_ALL_CONDITIONAL"}, {}, {"repeats_references_of": [4], "on_refusal": "RECORD"}]
+        self.assertEqual(asked, [v1.AppendRequest(journal="j", entries=[PAYMENT], **more) for more in fields])
+
+    def test_a_failed_condition_settles_no_lost_attempt(self) -> None:
+        reasons = ["CONDITION_FAILED", "OUTCOME_UNKNOWN", "CONDITION_FAILED"]
+        client = self.client(self.serve("Append", lambda _, context: refuse(context, reasons.pop(0))))
+        self.assertRaisesRegex(tercet.Refused, "CONDITION_FAILED", client.append, "j", PAYMENT, conditions=[tercet.key_unused("other")])
+        with self.assertRaises(tercet.OutcomeUnknown) as raised:
+            client.append("j", PAYMENT, conditions=[tercet.key_unused("other")])
+        self.assertEqual((raised.exception.last_refusal.reason, reasons), (tercet.Reason.CONDITION_FAILED, []))
+
+    def test_unsettled_sessions_go_on_behind_an_empty_page(self) -> None:
+        def page(request: Any, _: Any) -> Iterator[Any]:
+            numbers, token = {"": ([1, 2], "a"), "a": ([], "b"), "b": ([9], "")}[request.page_token]
+            yield v1.ListSessionsResponse(sessions=[{"session": {"number": number}} for number in numbers], next_page_token=token)
+
+        self.assertEqual([one.session.number for one in self.client(self.serve("ListSessions", page)).unsettled_sessions("j")], [1, 2, 9])
+
+    def test_only_the_plan_that_was_asked_for_is_taken(self) -> None:
+        own = {"session": {"number": 2}, "currency": "CNY", "prepare": {"journal": "j"}}
+        others = [{"session": {"number": 3}}, {"currency": "EUR"}, {"prepare": {"journal": "other"}}, {"finalise": {"journal": "other"}}]
+        answers = [v1.SettlementPlan(**{**own, **changed}) for changed in (*others, {}, {})]
+        client = self.client(self.serve("PlanSettlement", lambda *_: iter([answers.pop(0)])))
+        for currency in ("CNY", ""):
+            self.assertEqual(client.plan_settlement(v1.PlanSettlementRequest(journal="j", session=2, currency=currency)), v1.SettlementPlan(**own))
+
     def test_a_fork_has_its_own_error(self) -> None:
         def tail(_: Any, context: Any) -> Iterator[Any]:
             refuse(context, "HISTORY_FORKED")
@@ -340,6 +390,7 @@ class Input(unittest.TestCase):
             self.assertRaises(TypeError, tercet.minor_units, wrong, 2)
         for wrong_units in (1.0, True, Decimal(1), "1"):
             self.assertRaises(TypeError, tercet.payment, "k", "2026-01-05", "A", "B", wrong_units, "CNY")
+            self.assertRaises(TypeError, tercet.balance_at_least, "A", wrong_units, "CNY")
         for beyond in (0, -1, 2**63):
             self.assertRaises(ValueError, tercet.payment, "k", "2026-01-05", "A", "B", beyond, "CNY")
 

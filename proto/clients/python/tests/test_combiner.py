@@ -152,6 +152,13 @@ class Combining(unittest.TestCase):
         self.assertRaises(tercet.Refused, self.client.append, "j", payment("c", bytes(20_000)))
         self.assertFalse(self.joined.acquire(blocking=False))
 
+    def test_conditions_and_repeated_references_go_alone(self) -> None:
+        self.start()
+        with mock.patch.object(_combiner.Combiner, "_join", side_effect=AssertionError("it was queued")):
+            self.assertRaises(tercet.Refused, self.client.append, "j", payment("a"), conditions=[tercet.key_unused("other")])
+            self.assertRaises(tercet.Refused, self.client.append, "j", payment("b"), repeats_references_of=[1])
+        self.assertEqual((self.alone, self.messages), (["a", "b"], []))
+
     def test_an_interrupted_caller_harms_no_other(self) -> None:
         self.start()
         first = self.waiting("a")

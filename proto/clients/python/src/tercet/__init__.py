@@ -2,6 +2,7 @@
 
 from tercet._amounts import decimal_amount, digits_of, minor_units
 from tercet._client import Client, Receipts, pages
+from tercet._conditions import account_unchanged, balance_at_least, key_unused, settlement_at
 from tercet._entries import close_session, cutoff, declare_position, hold, payment, post_hold, reversal, void_hold
 from tercet._errors import CertificateError, ClientClosed, HistoryForked, OutcomeUnknown, Refused, TercetError, Unreachable
 from tercet._reader import Cursor, Reader
@@ -20,16 +21,20 @@ __all__ = [
     "Refused",
     "TercetError",
     "Unreachable",
+    "account_unchanged",
+    "balance_at_least",
     "close_session",
     "cutoff",
     "decimal_amount",
     "declare_position",
     "digits_of",
     "hold",
+    "key_unused",
     "minor_units",
     "pages",
     "payment",
     "post_hold",
     "reversal",
+    "settlement_at",
     "void_hold",
 ]

@@ -86,6 +86,12 @@ def _is_statement_of(request: v1.GetStatementRequest, answer: v1.GetStatementRes
     return all(one.account == request.account and request.currency in ("", one.currency) for one in (*answer.opening, *answer.closing))
 
 
+def _is_plan_for(request: v1.PlanSettlementRequest, plan: v1.SettlementPlan) -> bool:
+    appends = [getattr(plan, name) for name in ("prepare", "finalise") if plan.HasField(name)]
+    is_asked = request.session in (0, plan.session.number) and request.currency in ("", plan.currency)
+    return is_asked and all(append.journal == request.journal for append in appends)
+
+
 #: By method. The other answers repeat nothing of their requests.
 RULES: dict[str, Callable[[Any, Any], bool]] = {
     "Append": _are_receipts_for,
@@ -99,6 +105,7 @@ RULES: dict[str, Callable[[Any, Any], bool]] = {
     "ListJournals": lambda asked, answer: not asked.HasField("group") or all(one.group == asked.group for one in answer.journals),
     "GetSession": lambda asked, answer: asked.number in (0, answer.number),
     "GetPositions": lambda asked, answer: asked.session in (0, answer.session.number),
+    "PlanSettlement": _is_plan_for,
     "GetDay": lambda asked, answer: asked.date in ("", answer.day.date) and asked.prove_seq in (0, answer.proof.seq),
     "GetStatement": _is_statement_of,
     "FindEntries": _are_found_by,

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 import os
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import Any, TypeVar
 
@@ -98,15 +98,35 @@ class Client:
             response = self._caller.collect(encoded) if streams else self._caller.unary(encoded, writes)
         return response
 
-    def append(self, journal: str, *entries: v1.Entry, record_refusals: bool = False, geo: bool = False, net_limits: bool = False) -> Receipts:
+    def append(
+        self,
+        journal: str,
+        *entries: v1.Entry,
+        record_refusals: bool = False,
+        geo: bool = False,
+        net_limits: bool = False,
+        conditions: Iterable[v1.Condition] = (),
+        repeats_references_of: Iterable[int] = (),
+    ) -> Receipts:
         """Appends all entries or none, and returns a receipt for each. Sending them again is safe.
 
         With `record_refusals`, an entry that the journal's rules refuse is recorded, and its receipt has `refused`. `geo` waits for the
         remote site, too. `net_limits` asks that limits be judged on the net of these payments for each account and currency; an older
         node judges them one by one, and the result's `net_limits` is False then.
+
+        The entries are booked only if all `conditions` hold. Otherwise the call is refused as CONDITION_FAILED, and uses up no key, so
+        conditions do not go with `record_refusals`. In a journal with unique references, `repeats_references_of` has the seqs of earlier
+        entries whose references these may use again. Both need level 4.
         """
-        request = v1.AppendRequest(journal=journal, entries=entries, net_limits=net_limits)
-        if record_refusals:
+        request = v1.AppendRequest(
+            journal=journal, entries=entries, net_limits=net_limits, conditions=conditions, repeats_references_of=repeats_references_of
+        )
+        if request.conditions:
+            if record_refusals:
+                raise ValueError("an append with conditions is booked as a whole or not at all, so it cannot record refusals")
+            # A node that would ignore the conditions refuses this value.
+            request.on_refusal = v1.AppendRequest.REFUSE_ALL_CONDITIONAL
+        elif record_refusals:
             request.on_refusal = v1.AppendRequest.RECORD
         if geo:
             request.durability_class = v1.GEO
@@ -153,7 +173,7 @@ class Client:
         return self._call("ListJournals", request, v1.ListJournalsResponse)
 
     def append_request(self, request: v1.AppendRequest) -> v1.AppendResponse:
-        """As `append`, for a request that is made already."""
+        """As `append`, for a request that is made already. One with conditions needs `on_refusal=REFUSE_ALL_CONDITIONAL`."""
         return self._call("Append", request, v1.AppendResponse)
 
     def get_entry(self, request: v1.GetEntryRequest) -> v1.StoredEntry:
@@ -183,6 +203,21 @@ class Client:
     def get_positions(self, request: v1.GetPositionsRequest) -> v1.GetPositionsResponse:
         """One page of a session's net positions."""
         return self._call("GetPositions", request, v1.GetPositionsResponse)
+
+    def list_sessions(self, request: v1.ListSessionsRequest) -> v1.ListSessionsResponse:
+        """One page of the closed sessions that are not settled. It may be empty although more follow. Needs level 4."""
+        return self._call("ListSessions", request, v1.ListSessionsResponse)
+
+    def unsettled_sessions(self, journal: str) -> list[v1.UnsettledSession]:
+        """All closed sessions that are not settled, oldest first. Each page is a call with its own deadline. Needs level 4."""
+        return [session for page in pages(self.list_sessions, v1.ListSessionsRequest(journal=journal)) for session in page.sessions]
+
+    def plan_settlement(self, request: v1.PlanSettlementRequest) -> v1.SettlementPlan:
+        """The nets, the entries and the risks of a session's settlement in one currency. It changes nothing. Needs level 4.
+
+        Give the plan's `prepare` and `finalise` to `append_request` as they are.
+        """
+        return self._call("PlanSettlement", request, v1.SettlementPlan)
 
     def get_day(self, request: v1.GetDayRequest) -> v1.GetDayResponse:
         """A frozen business date, with its hash."""

@@ -14,6 +14,8 @@ import tercet.v1.LedgerOuterClass.GetStatementRequest;
 import tercet.v1.LedgerOuterClass.GetStatementResponse;
 import tercet.v1.LedgerOuterClass.ListHoldsRequest;
 import tercet.v1.LedgerOuterClass.ListHoldsResponse;
+import tercet.v1.LedgerOuterClass.PlanSettlementRequest;
+import tercet.v1.LedgerOuterClass.SettlementPlan;
 import tercet.v1.Types.DayBalance;
 import tercet.v1.Types.Entry;
 import tercet.v1.Types.Posting;
@@ -73,6 +75,13 @@ final class Answers {
   static boolean fits(ListHoldsRequest request, ListHoldsResponse answer) {
     Predicate<Posting> isAsked = posting -> posting.getAccount().equals(request.getAccount());
     return request.getAccount().isEmpty() || answer.getHoldsList().stream().allMatch(hold -> hold.getPostingsList().stream().anyMatch(isAsked));
+  }
+
+  static boolean fits(PlanSettlementRequest request, SettlementPlan plan) {
+    return (request.getSession() == 0 || plan.getSession().getNumber() == request.getSession())
+        && names(request.getCurrency(), plan.getCurrency())
+        && (!plan.hasPrepare() || plan.getPrepare().getJournal().equals(request.getJournal()))
+        && (!plan.hasFinalise() || plan.getFinalise().getJournal().equals(request.getJournal()));
   }
 
   /** A UETR is found in either case. */

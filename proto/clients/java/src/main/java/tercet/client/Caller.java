@@ -111,6 +111,11 @@ final class Caller {
     return unary(request, false).beginInTurn();
   }
 
+  /** A read whose attempts take several exchanges. */
+  <T> CompletableFuture<T> readBy(String journal, Attempt<T> attempt) {
+    return new Call<T>(journal, 0, false, attempt).beginInTurn();
+  }
+
   private <R> Call<R> unary(Request<R> request, boolean writes) {
     return new Call<R>(request.journal, request.encoded.length, writes, (node, left, done) -> attempt(node, request, left, done));
   }

@@ -107,6 +107,7 @@ public enum Reason {
   DAY_NOT_READY(Rule.REPEAT),
   DAY_MISMATCH(Rule.FINAL),
   SEAL_CONFLICT(Rule.FINAL),
+  CONDITION_FAILED(Rule.FINAL),
   // END GENERATED
   ;
 

@@ -13,6 +13,7 @@ import java.util.concurrent.Executor;
 import java.util.function.Supplier;
 import tercet.v1.LedgerOuterClass.AppendRequest;
 import tercet.v1.LedgerOuterClass.AppendResponse;
+import tercet.v1.LedgerOuterClass.Condition;
 import tercet.v1.LedgerOuterClass.CreateJournalRequest;
 import tercet.v1.LedgerOuterClass.FindEntriesRequest;
 import tercet.v1.LedgerOuterClass.FindEntriesResponse;
@@ -34,8 +35,13 @@ import tercet.v1.LedgerOuterClass.ListHoldsRequest;
 import tercet.v1.LedgerOuterClass.ListHoldsResponse;
 import tercet.v1.LedgerOuterClass.ListJournalsRequest;
 import tercet.v1.LedgerOuterClass.ListJournalsResponse;
+import tercet.v1.LedgerOuterClass.ListSessionsRequest;
+import tercet.v1.LedgerOuterClass.ListSessionsResponse;
+import tercet.v1.LedgerOuterClass.PlanSettlementRequest;
 import tercet.v1.LedgerOuterClass.ReadRequest;
+import tercet.v1.LedgerOuterClass.SettlementPlan;
 import tercet.v1.LedgerOuterClass.StreamBalancesRequest;
+import tercet.v1.LedgerOuterClass.UnsettledSession;
 import tercet.v1.Types.Account;
 import tercet.v1.Types.Currency;
 import tercet.v1.Types.DurabilityClass;
@@ -193,6 +199,24 @@ public final class TercetClient implements AutoCloseable {
     return append(AppendRequest.newBuilder().setJournal(journal).addAllEntries(Arrays.asList(payments)).setNetLimits(true).build());
   }
 
+  /**
+   * As {@link #append(String, Entry...)}, if all these {@link Conditions} hold. Otherwise the call is refused as CONDITION_FAILED, and uses up
+   * no key. Needs level 4.
+   */
+  public List<Receipt> appendIf(String journal, List<Condition> conditions, Entry... entries) throws TercetException {
+    return Caller.await(appendIfAsync(journal, conditions, entries), true).getReceiptsList();
+  }
+
+  /** As {@link #appendIf}, without blocking. */
+  public CompletableFuture<AppendResponse> appendIfAsync(String journal, List<Condition> conditions, Entry... entries) {
+    AppendRequest.Builder request = AppendRequest.newBuilder().setJournal(journal).addAllEntries(Arrays.asList(entries)).addAllConditions(conditions);
+    if (request.getConditionsCount() > 0) {
+      // A node that would ignore the conditions refuses this value.
+      request.setOnRefusal(AppendRequest.OnRefusal.REFUSE_ALL_CONDITIONAL);
+    }
+    return appendAsync(request.build());
+  }
+
   /** The entries behind a cursor, up to the present head. */
   public EntryReader read(String journal, Cursor after) {
     return new EntryReader(caller, journal, Objects.requireNonNull(after), ReadRequest.newBuilder().setJournal(journal).build(), false);
@@ -276,7 +300,7 @@ public final class TercetClient implements AutoCloseable {
         .expecting(answer -> !request.hasGroup() || answer.getJournalsList().stream().allMatch(one -> one.getGroup() == request.getGroup())));
   }
 
-  /** Appends all entries or none, and returns a receipt for each. Sending them again is safe. */
+  /** Appends all entries or none, and returns a receipt for each. Sending them again is safe. Conditions need REFUSE_ALL_CONDITIONAL. */
   public AppendResponse append(AppendRequest request) throws TercetException {
     return Caller.await(appendAsync(request), true);
   }
@@ -359,6 +383,42 @@ public final class TercetClient implements AutoCloseable {
   public CompletableFuture<GetPositionsResponse> getPositionsAsync(GetPositionsRequest request) {
     return caller.read(new Request<>("GetPositions", request.getJournal(), request, GetPositionsResponse.parser())
         .expecting(answer -> request.getSession() == 0 || answer.getSession().getNumber() == request.getSession()));
+  }
+
+  /** One page of the closed sessions that are not settled. It may be empty although more follow. Needs level 4. */
+  public ListSessionsResponse listSessions(ListSessionsRequest request) throws TercetException {
+    return Caller.await(listSessionsAsync(request), false);
+  }
+
+  /** As {@link #listSessions(ListSessionsRequest)}, without blocking. */
+  public CompletableFuture<ListSessionsResponse> listSessionsAsync(ListSessionsRequest request) {
+    return caller.read(new Request<>("ListSessions", request.getJournal(), request, ListSessionsResponse.parser()));
+  }
+
+  /** All closed sessions that are not settled, oldest first. Needs level 4. */
+  public List<UnsettledSession> unsettledSessions(String journal) throws TercetException {
+    return Caller.await(unsettledSessionsAsync(journal), false);
+  }
+
+  /** As {@link #unsettledSessions(String)}, without blocking. */
+  public CompletableFuture<List<UnsettledSession>> unsettledSessionsAsync(String journal) {
+    ListSessionsRequest first = ListSessionsRequest.newBuilder().setJournal(journal).build();
+    return caller.readBy(journal, new Pages<>(caller,
+        token -> new Request<>("ListSessions", journal, first.toBuilder().setPageToken(token).build(), ListSessionsResponse.parser()),
+        ListSessionsResponse::getSessionsList, ListSessionsResponse::getNextPageToken));
+  }
+
+  /**
+   * The nets, the entries and the risks of a session's settlement in one currency. It changes nothing. Give the plan's {@code prepare} and
+   * {@code finalise} to {@link #append(AppendRequest)} as they are. Needs level 4.
+   */
+  public SettlementPlan planSettlement(PlanSettlementRequest request) throws TercetException {
+    return Caller.await(planSettlementAsync(request), false);
+  }
+
+  /** As {@link #planSettlement(PlanSettlementRequest)}, without blocking. */
+  public CompletableFuture<SettlementPlan> planSettlementAsync(PlanSettlementRequest request) {
+    return caller.read(new Request<>("PlanSettlement", request.getJournal(), request, SettlementPlan.parser()).expecting(plan -> Answers.fits(request, plan)));
   }
 
   /** A frozen business date, with its hash. */

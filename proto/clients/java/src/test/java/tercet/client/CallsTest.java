@@ -9,6 +9,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import com.google.protobuf.ByteString;
 import com.google.protobuf.Message;
+import com.google.protobuf.TextFormat;
 import io.grpc.*;
 import io.grpc.inprocess.InProcessChannelBuilder;
 import io.grpc.inprocess.InProcessServerBuilder;
@@ -200,6 +201,76 @@ class CallsTest {
     }));
     assertEquals("A", client.getBalances(GetBalancesRequest.newBuilder().setAccount("A").build()).getBalances(0).getAccount());
     assertEquals(chainHash(2), client.read("j", new Cursor(1, chainHash(1))).next().getChainHash());
+  }
+
+  @Test
+  void conditionsGoWithTheValueThatAnOlderNodeRefuses() throws Exception {
+    List<AppendRequest> sent = new CopyOnWriteArrayList<>();
+    TercetClient client = client(60_000, serve("Append", (request, call) -> {
+      sent.add(AppendRequest.parseFrom(request));
+      naming(1, "none").answer(request, call);
+    }));
+    Balance read = Balance.newBuilder().setAccount("A").setCurrency("CNY").setDebits("3").setCredits("5").setBalance("2").build();
+    client.appendIf("j", Arrays.asList(Conditions.keyUnused("other"), Conditions.accountUnchanged(read), Conditions.balanceAtLeast("A", -7, "CNY"),
+        Conditions.settlementAt(2, "CNY", Settlement.Stage.PREPARED)), PAYMENT);
+    client.appendIfAsync("j", new ArrayList<>(), PAYMENT).get();
+    AppendRequest.Builder conditional = APPEND.toBuilder();
+    TextFormat.merge("on_refusal: REFUSE_ALL_CONDITIONAL conditions { key_unused: 'other' }"
+        + " conditions { account_unchanged { account: 'A' currency: 'CNY' debits: '3' credits: '5' } }"
+        + " conditions { balance_at_least { account: 'A' currency: 'CNY' amount: -7 } }"
+        + " conditions { settlement_at { session: 2 currency: 'CNY' stage: PREPARED } }", conditional);
+    assertEquals(Arrays.asList(conditional.build(), APPEND), sent);
+  }
+
+  @Test
+  void aFailedConditionSettlesNoLostAttempt() throws Exception {
+    TercetClient client = client(60_000, serve("Append", (request, call) -> {
+      asked.add("");
+      refuse(call, asked.size() == 2 ? Reason.OUTCOME_UNKNOWN : Reason.CONDITION_FAILED);
+    }));
+    List<Condition> conditions = Arrays.asList(Conditions.keyUnused("other"));
+    assertEquals(Reason.CONDITION_FAILED, assertThrows(Refused.class, () -> client.appendIf("j", conditions, PAYMENT)).reason());
+    assertThrows(OutcomeUnknown.class, () -> client.appendIf("j", conditions, PAYMENT));
+    assertEquals(3, asked.size());
+  }
+
+  private static UnsettledSession unsettled(int number) {
+    return UnsettledSession.newBuilder().setSession(Session.newBuilder().setNumber(number)).build();
+  }
+
+  @Test
+  void unsettledSessionsGoOnBehindAnEmptyPageAndComeOnceAfterABreak() throws Exception {
+    TercetClient client = client(60_000, serve("ListSessions", (request, call) -> {
+      String token = ListSessionsRequest.parseFrom(request).getPageToken();
+      asked.add(token);
+      ListSessionsResponse.Builder page = ListSessionsResponse.newBuilder();
+      if (asked.size() == 2) {
+        call.close(Status.UNAVAILABLE, new Metadata());
+      } else if (token.isEmpty()) {
+        send(call, Status.OK, page.addSessions(unsettled(1)).setNextPageToken("a").build());
+      } else {
+        send(call, Status.OK, (token.equals("a") ? page.setNextPageToken("b") : page.addSessions(unsettled(9))).build());
+      }
+    }));
+    assertEquals(Arrays.asList(unsettled(1), unsettled(9)), client.unsettledSessions("j"));
+    assertEquals(Arrays.asList("", "a", "", "a", "b"), asked);
+    assertEquals(2, client.unsettledSessionsAsync("j").thenApply(List::size).get());
+    assertEquals("a", client.listSessions(ListSessionsRequest.getDefaultInstance()).getNextPageToken());
+  }
+
+  @Test
+  void onlyThePlanThatWasAskedForIsTaken() throws Exception {
+    SettlementPlan own = SettlementPlan.newBuilder().setSession(Session.newBuilder().setNumber(2)).setCurrency("CNY").setPrepare(APPEND).build();
+    AppendRequest other = APPEND.toBuilder().setJournal("other").build();
+    SettlementPlan[] answers = {own.toBuilder().setSession(Session.newBuilder().setNumber(3)).build(), own.toBuilder().setCurrency("EUR").build(),
+      own.toBuilder().setPrepare(other).build(), own.toBuilder().setFinalise(other).build(), own, own};
+    TercetClient client = client(60_000, serve("PlanSettlement", (request, call) -> {
+      asked.add("");
+      send(call, Status.OK, answers[asked.size() - 1]);
+    }));
+    for (String currency : new String[] {"CNY", ""}) {
+      assertEquals(own, client.planSettlement(PlanSettlementRequest.newBuilder().setJournal("j").setSession(2).setCurrency(currency).build()));
+    }
   }
 
   /** It answers once the gate is open, so that callbacks are attached in time. */

@@ -220,6 +220,14 @@ class CombinerTest {
   }
 
   @Test
+  void conditionsAndRepeatedReferencesGoAlone() throws Exception {
+    start(NEVER);
+    combiner.append(request("a").addConditions(Conditions.keyUnused("other")).setOnRefusal(AppendRequest.OnRefusal.REFUSE_ALL_CONDITIONAL).build());
+    combiner.append(request("b").addRepeatsReferencesOf(1).build());
+    refuseAlone(2);
+  }
+
+  @Test
   void aCancelledCallOrABlockedCallbackHarmsNoOther() throws Exception {
     start(NEVER);
     append("unsent").cancel(false);
