@@ -28,9 +28,11 @@ pub(super) const ACCESS: &str = "\
 [[grants]]
 who = 'human/*'
 roles = ['reader', 'writer', 'clearing-operator']
+journals = ['*']
 [[grants]]
 who = 'svc/*'
 roles = ['reader', 'writer']
+journals = ['*']
 ";
 
 const PATIENCE: Duration = Duration::from_secs(1);

@@ -39,7 +39,7 @@ impl House<'_> {
                 (self.any(&[1, 2]), self.any(self.script.currencies), self.any(&BANKS));
             let key = |end: &str| records::settlement_key(session, currency, end);
             let step = key(self.any(&["step-1", "step-2", "step-3"]));
-            let entries = match self.draw(6) {
+            let entries = match self.draw(7) {
                 0 => forged_cover(&step, bank, currency),
                 1 => vec![entry(step, Kind::Note)],
                 2 => vec![entry(key(self.any(&["prepared", "final-1", "step-1-part-1"])), Kind::Note)],
@@ -47,6 +47,11 @@ impl House<'_> {
                 4 => {
                     let postings = postings(["fund-paid-in", FUND], 500, currency);
                     vec![v1::Entry { postings, ..entry(format!("gift-{attempt}"), Kind::Adjustment) }]
+                }
+                5 => {
+                    let claim = format!("{CLAIM}{bank}");
+                    let there_and_back = [[&claim, "own"], ["own", &claim]].map(|accounts| postings(accounts, 1, currency));
+                    vec![v1::Entry { postings: there_and_back.concat(), ..entry(format!("touch-{attempt}"), Kind::Adjustment) }]
                 }
                 _ => Vec::new(),
             };

@@ -53,7 +53,10 @@ impl Conditions {
 
     /// These banks have neither defaulted nor repaid, in any session or currency.
     pub(super) fn same_debts<'a>(&mut self, books: &Books<'_>, banks: impl Iterator<Item = &'a str>) {
-        for account in banks.collect::<BTreeSet<_>>().into_iter().map(claim_account) {
+        let accounts = banks.collect::<BTreeSet<_>>().into_iter().map(claim_account);
+        // Where accounts need no declaration, a writer can post to a claim that no cover has declared, and must not block a step by that.
+        let is_declared_first = books.journal.accounts() == v1::AccountsRule::Declared;
+        for account in accounts.filter(|account| is_declared_first || books.internal.contains_key(account)) {
             for v1::Currency { code, .. } in &books.journal.currencies {
                 let row = books.internal.get(&account).and_then(|claim| balance_of(claim, code));
                 let (debits, credits) =
