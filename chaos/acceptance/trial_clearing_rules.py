@@ -157,6 +157,7 @@ def an_old_forgery_stops_the_operator(house):
 
     def afterwards():
         assert f"seq {seq}" in house.run("settle check", code=5)
+        house.run("settle check", who=WRITER, code=REFUSED)
         done = house.start(repay("50.00", "R1") + " --anyway")
         assert done.returncode != 0 and WRITER in done.stderr and not house.instructed("repay"), done
         house.run(repay("50.00", "R1") + f" --reject-record {seq}")
@@ -190,7 +191,7 @@ def prepare_names_an_unfunded_payout(house):
     house.open(unique=False, accounts="").run(f"account alias 102100099996 --participant {A}")
     house.pay("aliased", "102100099996", B, 900_000_00)
     said = house.prepare()
-    assert "exceed the pay-ins by 900000.00" in said and "102100099996" in said, said
+    assert "exceed the pay-ins by 900,000.00" in said and "102100099996" in said, said
 
 
 def a_branch_may_come_before_its_head_office(house):

@@ -50,8 +50,12 @@ impl House<'_> {
                 }
                 5 => {
                     let claim = format!("{CLAIM}{bank}");
-                    let there_and_back = [[&claim, "own"], ["own", &claim]].map(|accounts| postings(accounts, 1, currency));
-                    vec![v1::Entry { postings: there_and_back.concat(), ..entry(format!("touch-{attempt}"), Kind::Adjustment) }]
+                    let there_and_back =
+                        [[&claim, "own"], ["own", &claim]].map(|accounts| postings(accounts, 1, currency));
+                    vec![v1::Entry {
+                        postings: there_and_back.concat(),
+                        ..entry(format!("touch-{attempt}"), Kind::Adjustment)
+                    }]
                 }
                 _ => Vec::new(),
             };

@@ -109,6 +109,7 @@ impl<'a> Books<'a> {
         // The positions are asked for once the session is known to be closed, so all their pages agree.
         let session = client.session(journal, number).await?;
         if !session.closed {
+            let number = session.number;
             let why = format!(
                 "session {number} is open: run `tercet session close {number} --journal {journal}` first"
             );

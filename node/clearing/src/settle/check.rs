@@ -22,6 +22,11 @@ pub struct Checked {
 
 /// Only the order's journal and decisions count. Nothing is appended but those decisions.
 pub async fn check(context: Context<'_>, order: &Order) -> Result<Checked, Failure> {
+    // A caller who may not see the access table cannot tell a writer from an operator, and would find nothing.
+    context.journals.access().await.map_err(|error| {
+        Failure::from(error)
+            .while_doing("the check needs the access table, which a clearing operator may read")
+    })?;
     let attempts = Attempts::new(context);
     let books = Books::load_any(attempts.context(), &Order { session: 0, ..order.clone() }).await?;
     restored::recorded(&books).await?;

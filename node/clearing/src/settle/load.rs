@@ -95,7 +95,8 @@ async fn counts(
     match (decision, &fault) {
         (Some(Decision::Reject), _) => books.host.warn(&format!("{name} is ignored: an operator has rejected it")),
         (None, Some(why)) => suspects.push(format!(
-            "{name} may be forged: {why}. Look at it with `tercet entry --seq {seq}`, then give --accept-record {seq} or --reject-record {seq}"
+            "{name} may be forged: {why}. Look at it with `tercet entry --journal {} --seq {seq}`, then give --accept-record {seq} or --reject-record {seq}",
+ books.journal.name
         )),
         _ => {}
     }

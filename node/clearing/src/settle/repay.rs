@@ -78,6 +78,24 @@ fn distribute(record: &Record, mut repay: Repay) -> Option<Repay> {
     Some(repay)
 }
 
+/// The reference of a later repayment that a correction leaves out of turn: it has refilled a fund or collateral that should now be waiting.
+fn out_of_turn<'a>(record: &'a Record, correction: &Repay) -> Option<&'a str> {
+    let Replaced { number: corrected, distributions } = correction.replaces.as_ref()?;
+    let (bank, after) = (&distributions.first()?.bank, record.with(Deed::Repay(correction.clone())));
+    let next_tier = after.owed_by(bank).last()?.tier as u8;
+    let is_early =
+        |repay: &Repay| repay.bank == *bank && repay.parts.iter().any(|part| (part.tier as u8) < next_tier);
+    let is_replaced = |number| {
+        record
+            .repayments()
+            .any(|(_, _, other)| other.replaces.as_ref().is_some_and(|old| old.number == number))
+    };
+    let later = record
+        .repayments()
+        .filter(|(number, _, repay)| number > corrected && !is_replaced(*number) && is_early(repay));
+    later.last().map(|(_, _, repay)| repay.reference.as_str())
+}
+
 /// Books a repayment, or finds the one that was booked, and writes its files.
 pub async fn repay(context: Context<'_>, order: &Order, args: &RepayOrder) -> Result<Repaid, Failure> {
     let attempts = Attempts::new(context);
@@ -192,6 +210,12 @@ async fn plan(task: &mut Task<'_>, asked: Repay) -> Result<Repay, Failure> {
         };
         return Err(Failure::new(FailureKind::Refused, why));
     };
+    if let Some(later) = out_of_turn(record, &repay) {
+        found.risks.push(format!(
+            "the later repayment {} has gone to a fund or to collateral, which should wait until those before it are repaid: correct it to 0.00 first, and back afterwards",
+            quote(later)
+        ));
+    }
     for Distribution { bank, parts } in &repay.set_off {
         let amount = books.money(parts.iter().map(|part| i128::from(part.amount)).sum::<i128>(), currency);
         let what = format!(
@@ -342,6 +366,21 @@ mod tests {
         let meant = distribute(&record, Repay { replaces, ..asked("A", 10) }).unwrap();
         assert_eq!(transfers(&meant), [("B".into(), -40), ("C".into(), -40)]);
         assert_eq!(record.with(Deed::Repay(meant)).debt_of("A"), 90);
+    }
+
+    #[test]
+    fn a_correction_names_a_later_repayment_that_has_passed_the_survivors() {
+        let fund = Part { tier: Tier::Fund, ..share("fund", 50) };
+        let covered = Record::default().with(cover("A", 900, vec![fund, share("B", 50)]));
+        for (second, corrected, expected) in [(30, 10, Some("second")), (30, 50, None), (5, 10, None)] {
+            let first = distribute(&covered, asked("A", 40)).unwrap();
+            let replaces = Some(Replaced { number: 1, distributions: first.distributions() });
+            let record = covered.with(Deed::Repay(first));
+            let second = Repay { reference: "second".into(), ..asked("A", second) };
+            let record = record.with(Deed::Repay(distribute(&record, second).unwrap()));
+            let correction = distribute(&record, Repay { replaces, ..asked("A", corrected) }).unwrap();
+            assert_eq!(out_of_turn(&record, &correction), expected, "{corrected}");
+        }
     }
 
     #[test]

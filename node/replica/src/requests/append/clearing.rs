@@ -55,8 +55,8 @@ async fn keys_of(group: &Arc<Group>, journal: &str, mut seqs: Vec<u64>) -> BTree
     seqs.dedup();
     let keys = look_up_in_turn(group, journal, move |reader| {
         let mut keys = BTreeMap::new();
-        reader.look_up(&seqs, |seq, stored| {
-            keys.insert(seq, stored.entry.key().to_owned());
+        reader.look_up(&seqs, |_, stored| {
+            keys.insert(stored.seq, stored.entry.key().to_owned());
             Ok(())
         })?;
         Ok(keys)
