@@ -62,6 +62,8 @@ struct Sent {
     /// Bytes in flight right after it was sent, including its own.
     flight: usize,
     ends: Ends,
+    /// Whether its answer may have to wait for a flush.
+    has_entries: bool,
 }
 
 /// What a message's answer completes.
@@ -120,6 +122,9 @@ pub struct AppendLink {
     held: Duration,
     /// Streams that were given up since the last answer.
     setbacks: u32,
+    /// Whether the link has carried entries. Then only their answers lower `held` and `setbacks`: a peer with a slow disk answers an empty
+    /// request at once, and that says nothing about the next flush.
+    carries_entries: bool,
     /// How much longer the peer may be silent, because it works on large proposals.
     pub(super) extension: Duration,
 }
@@ -142,6 +147,7 @@ impl AppendLink {
             quiet_since: now,
             held: Duration::ZERO,
             setbacks: 0,
+            carries_entries: false,
             extension: Duration::ZERO,
         }
     }
@@ -242,6 +248,8 @@ impl AppendLink {
     ) -> Result<(), LinkError> {
         // A stream that ended while it was idle is replaced, but not in the middle of a request.
         let may_reopen = self.sent.is_empty() && message.piece_from == 0;
+        let has_entries = !message.entries.is_empty() || message.piece_of > 0 && ends == Ends::Request;
+        self.carries_entries |= has_entries;
         let unsent = match &self.open {
             Some(open) => open.requests.send(message).err().map(|unsent| unsent.0),
             None => Some(message),
@@ -258,7 +266,7 @@ impl AppendLink {
             self.quiet_since = now;
         }
         self.in_flight += bytes;
-        self.sent.push_back(Sent { at: now, bytes, flight: self.in_flight, ends });
+        self.sent.push_back(Sent { at: now, bytes, flight: self.in_flight, ends, has_entries });
         Ok(())
     }
 
@@ -322,9 +330,12 @@ impl AppendLink {
         let now = Instant::now();
         let sent = self.sent.pop_front().ok_or_else(|| broken("an answer to nothing"))?;
         self.in_flight -= sent.bytes;
-        (self.quiet_since, self.setbacks) = (now, 0);
+        self.quiet_since = now;
+        if sent.has_entries || !self.carries_entries {
+            (self.held, self.setbacks) = (self.held / 2, 0);
+        }
         let round_trip = now.saturating_duration_since(sent.at);
-        self.held = Duration::from_micros(answer.held_us).min(round_trip).max(self.held / 2);
+        self.held = Duration::from_micros(answer.held_us).min(round_trip).max(self.held);
         let line = round_trip.saturating_sub(Duration::from_micros(answer.held_us));
         self.pace.answered(sent.flight, line, now);
         let is_received = matches!(answer.result, Some(Said::Received(_)));
