@@ -271,6 +271,14 @@ fn ensure_end_is_known(group: &Group, journal: &str, safe: u64) -> Result<(), Re
     Err(Refusal::new(Reason::PlacementUnreachable, "durability_class", why))
 }
 
+/// For a journal of class `geo` whose end is not known: the last entry that every site holds, if the read ends there or before. Such
+/// entries never change, so the answer is the one that a leader would give.
+async fn head_in_every_site(group: &Arc<Group>, asker: &Asker, request: &v1::ReadRequest) -> Option<u64> {
+    let is_geo = group.class_of_journal(&request.journal) == crate::placement::Class::Geo;
+    local_point(group).ok().filter(|_| is_geo && request.to_seq != 0)?;
+    Bound::Safe.head_for(group, asker, &request.journal).await.ok().filter(|safe| *safe >= request.to_seq)
+}
+
 /// The head of a journal. It includes everything that was acknowledged before the call.
 async fn linearizable_head<W: Forward>(
     replica: &Replica,
@@ -382,7 +390,10 @@ pub async fn read<W: Forward>(
     }
     let group = group_of_journal(replica, way, asker.caller.hops, &request.journal).await?;
     let head = if wanted == v1::Consistency::Linearizable {
-        let head = linearizable_head(replica, way, &asker, &request.journal).await?;
+        let head = match linearizable_head(replica, way, &asker, &request.journal).await {
+            Ok(head) => head,
+            Err(refused) => Box::pin(head_in_every_site(&group, &asker, request)).await.ok_or(refused)?,
+        };
         wait_for_seq(&group, &asker, &request.journal, head).await.map_err(refuse)?;
         head
     } else {
