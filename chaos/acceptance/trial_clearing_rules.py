@@ -260,6 +260,39 @@ def a_program_settles_account_by_account(house):
     assert unsettled() == [] and house.balances() == {}
 
 
+def collateral_stays_its_banks_under_any_name(house):
+    house.open().run(f"account alias 102100099996 --participant {B}")
+    for account, owner in (("of-A", f"{A}XXX"), ("of-B", "102100099996")):
+        house.append(OPERATOR, declaration(account, "INTERNAL", owner), {"key": account, "kind": "ADJUSTMENT", "postings": postings("deposits", account, 30_00)})
+    house.pay("owes", A, B, 100_00)
+    house.prepare()
+    house.run(cover() + " --from of-A --from of-B")
+    assert house.instructed("cover") == {B: -35_00, C: -35_00} and house.balances()["of-B"] == 30_00
+
+
+def a_debt_keeps_one_figure_after_reversals_and_write_offs(house):
+    house.open().pay("owes", A, B, 100_00)
+    house.prepare()
+    house.run(cover())
+    house.run(repay("90.00", "R1"))
+    house.run(repay("9.00", "R1") + " --correct")
+    house.append(OPERATOR, {"key": "write-off", "kind": "ADJUSTMENT", "postings": postings(f"share:{B}", f"claim:{A}", 40_00)})
+    assert "written off" in house.run(repay("91.00", "R2"), code=REFUSED)
+    house.run("reverse --key settle-1-CNY-step-2-part-1")
+    assert "reversed as well" in house.run(repay("1.00", "R2") + " --anyway", code=REFUSED)
+
+
+def a_cover_is_booked_and_a_repeated_line_is_not(house):
+    house.open()
+    payment = {"kind": "PAYMENT", "business_date": DATE, "postings": postings(A, C, 100_00), "references": {"uetr": UETR}}
+    lines = "".join(json.dumps({"key": key, **payment}) + "\n" for key in ("gw-1", "gw-2"))
+    assert "line 1 has the same UETR" in house.run(f"append --file {house.save('two.ndjson', lines)}", who=WRITER, code=REFUSED)
+    house.append(WRITER, {"key": "gw-1", **payment})
+    covering = pacs008().replace("pacs.008", "pacs.009").replace("FIToFICstmrCdtTrf", "FICdtTrf").replace("trAgt>", "tr>")
+    house.run(f"import {house.save('cover.xml', covering)}", who=WRITER)
+    assert house.balances() == {A: -200_00, B: 100_00, C: 100_00}
+
+
 STORIES = [
     a_writer_changes_no_instruction,
     import_knows_what_programs_have_booked,
@@ -270,6 +303,9 @@ STORIES = [
     nobody_gets_back_what_they_did_not_give,
     a_mistyped_repayment_is_corrected,
     a_program_settles_account_by_account,
+    collateral_stays_its_banks_under_any_name,
+    a_debt_keeps_one_figure_after_reversals_and_write_offs,
+    a_cover_is_booked_and_a_repeated_line_is_not,
 ]
 
 

@@ -13,6 +13,7 @@ use tercet_proto::limits::MAX_ACCOUNT_BYTES;
 use tercet_proto::v1::AccountRule;
 use tercet_proto::v1::account_rule::{Role, Status};
 
+pub(crate) use self::aliases::without_branch;
 pub use self::aliases::{Aliases, canonical_name};
 pub use self::reserved::ReservedAccounts;
 

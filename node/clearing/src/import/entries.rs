@@ -71,6 +71,8 @@ pub(super) struct Draft<'a> {
     pub(super) similar: Option<u64>,
     /// In a journal with unique references: the payments of the other message type that have its UETR.
     pub(super) repeats: Vec<u64>,
+    /// The `instruction_id` of the payment that it returns.
+    pub(super) returned_instruction_id: String,
     /// The date that it asks for.
     pub(super) date: BusinessDate,
     /// The paying and the receiving bank as the file names them, and the bank to which the file is addressed.
@@ -135,6 +137,7 @@ impl<'a> Draft<'a> {
             Key::of_return(&paid.key, message_id, &Transaction { position, ..back.transaction.clone() });
         let mut draft =
             Self::new(MessageType::Pacs004, key, back, terms, [&paid.credited, &paid.debited], references);
+        draft.returned_instruction_id.clone_from(&paid.references.instruction_id);
         draft.entry.set_kind(Kind::Reversal);
         draft.entry.link = Some(Box::new(v1::Link {
             relation: Relation::Returns.into(),
@@ -185,6 +188,7 @@ impl<'a> Draft<'a> {
             bar: None,
             similar: None,
             repeats: Vec::new(),
+            returned_instruction_id: String::new(),
             date,
             payer,
             payee,

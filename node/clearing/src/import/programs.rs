@@ -4,6 +4,7 @@
 //!
 //! Invariant: a TxId alone never makes a duplicate, because it is unique only within a sender and a message type.
 
+use tercet_iso20022::message::MessageType;
 use tercet_proto::v1;
 use tercet_proto::v1::entry::Kind;
 use tercet_proto::v1::fate::State;
@@ -62,12 +63,17 @@ pub(super) fn compare(draft: &Draft<'_>, stored: &v1::StoredEntry, banks: &Banks
     };
     let their_ids = theirs.references.clone().unwrap_or_default();
     let agrees = |ours: &str, theirs: &str| (is_given(ours) && is_given(theirs)).then(|| ours == theirs);
-    let credits_the_same = theirs.postings.iter().any(|it| {
-        (it.side, it.amount, &it.currency) == (credit.side, credit.amount, &credit.currency)
-            && banks.owner(&it.account) == banks.owner(&credit.account)
-    });
+    let pays_payee =
+        |it: &v1::Posting| it.side == credit.side && banks.owner(&it.account) == banks.owner(&credit.account);
+    let credits_the_same = theirs
+        .postings
+        .iter()
+        .any(|it| pays_payee(it) && (it.amount, &it.currency) == (credit.amount, &credit.currency));
     if let Some(payment) = returned_key(&draft.entry) {
-        return match agrees(&ids.instruction_id, &their_ids.instruction_id) {
+        // A return that has copied its payment's references has no id of its own.
+        let their_id =
+            Some(their_ids.instruction_id.as_str()).filter(|id| *id != draft.returned_instruction_id);
+        return match agrees(&ids.instruction_id, their_id.unwrap_or_default()) {
             _ if returned_key(theirs) != Some(payment) => Likeness::Other,
             Some(true) => Likeness::Same,
             None if credits_the_same && !is_given(&ids.instruction_id) => Likeness::Same,
@@ -86,6 +92,10 @@ pub(super) fn compare(draft: &Draft<'_>, stored: &v1::StoredEntry, banks: &Banks
     let has_tx_id = agrees(&ids.transaction_id, &their_ids.transaction_id) == Some(true)
         && asked_date(theirs) == Some(draft.date);
     match agrees(&ids.uetr.to_ascii_lowercase(), &their_ids.uetr.to_ascii_lowercase()) {
+        // A cover has the UETR of the payment that it covers, and goes to another bank.
+        Some(true) if draft.kind == MessageType::Pacs009 && !theirs.postings.iter().any(pays_payee) => {
+            Likeness::Similar
+        }
         Some(true) => Likeness::Same,
         None if has_tx_id && credits_the_same => Likeness::Same,
         _ if has_tx_id => Likeness::Similar,
@@ -95,7 +105,7 @@ pub(super) fn compare(draft: &Draft<'_>, stored: &v1::StoredEntry, banks: &Banks
 
 #[cfg(test)]
 mod tests {
-    use tercet_iso20022::message::{MessageType, Transaction};
+    use tercet_iso20022::message::Transaction;
 
     use super::super::entries::example_draft;
     use super::super::input::example;

@@ -23,6 +23,7 @@ use super::entries::Draft;
 use super::guard::Guard;
 use super::keys::{Key, LAST_ATTEMPT};
 use super::originals::Paid;
+use super::programs::{Likeness, compare};
 use super::slots::{Outcome, Remark, Slot};
 use super::twins::{Holder, holder, is_twin};
 use super::verdict::{Cause, Verdict};
@@ -172,8 +173,8 @@ impl<'b> Sender<'b> {
         has_advanced
     }
 
-    /// The journal has unique references, and has refused one entry for its UETR or RtrId. An imported payment of the other message type is
-    /// its cover, or is covered by it, so it may have the same UETR. Anything else makes the draft a duplicate.
+    /// The journal has unique references, and has refused one entry for its UETR or RtrId. A cover and the payment that it covers may have
+    /// the same UETR. Anything else makes the draft a duplicate.
     async fn resolve_duplicate(&self, slots: &mut [Slot<'_>], refusal: Refusal) -> Result<bool, Failure> {
         let seq = refusal.metadata.get("seq").and_then(|text| text.parse().ok());
         let slot = refused_entry(&refusal)
@@ -185,11 +186,12 @@ impl<'b> Sender<'b> {
         let is_other_type = Paid::of(first.clone())
             .and_then(|paid| paid.message_type(&self.books.banks))
             .is_some_and(|kind| kind != draft.kind);
-        if is_imported
-            && is_other_type
-            && !is_twin(draft, &first, &self.books.banks)
-            && !draft.repeats.contains(&seq)
-        {
+        let may_repeat = if is_imported {
+            is_other_type && !is_twin(draft, &first, &self.books.banks)
+        } else {
+            draft.entry.link.is_none() && compare(draft, &first, &self.books.banks) == Likeness::Similar
+        };
+        if may_repeat && !draft.repeats.contains(&seq) {
             draft.repeats.push(seq);
         } else {
             *slot = Slot::Decided(draft.as_duplicate().into());

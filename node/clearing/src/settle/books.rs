@@ -207,6 +207,11 @@ impl<'a> Books<'a> {
         found.unwrap_or(name).to_owned()
     }
 
+    /// Whether two names belong to one participant.
+    pub(super) fn is_same_bank(&self, one: &str, other: &str) -> bool {
+        self.names.participant(one) == self.names.participant(other)
+    }
+
     /// Whether a participant has left: all its POSITION accounts are closed.
     pub(super) fn has_left(&self, participant: &str) -> bool {
         self.accounts_of(participant)

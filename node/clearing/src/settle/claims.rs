@@ -102,16 +102,23 @@ pub(super) fn entries(
             ..note(books, format!("{key}-part-{}", adjustments.len() + 1))
         });
     }
-    let accounts = defaulters
-        .iter()
-        .flat_map(|one| books.accounts_of(&one.bank))
-        .filter_map(|account| account.rule.as_ref());
+    let mut accounts: Vec<&v1::AccountRule> = Vec::new();
+    for defaulter in defaulters {
+        let own = books
+            .banks
+            .values()
+            .filter(|account| books.is_same_bank(participant_of(account), &defaulter.bank));
+        let new: Vec<_> =
+            own.filter_map(|account| account.rule.as_ref()).filter(|rule| !accounts.contains(rule)).collect();
+        accounts.extend(new);
+    }
     let freeze = |rule: &v1::AccountRule| v1::AccountRule {
         account: rule.account.clone(),
         status: Status::Frozen.into(),
         ..Default::default()
     };
     let mut rules: Vec<_> = accounts
+        .into_iter()
         .filter(|rule| !matches!(rule.status(), Status::Frozen | Status::Closed))
         .map(freeze)
         .collect();

@@ -126,6 +126,14 @@ async fn attempt(context: Context<'_>, order: &Order, args: &CoverOrder) -> Resu
     let was_overstated = |(bank, paid): (&&str, &i64)| {
         task.record.shortfall_of(bank).is_some_and(|earlier| earlier.paid > *paid)
     };
+    if let Some((number, ..)) =
+        task.record.covers().find(|(_, step, cover)| is_about_them(cover) && !step.is_whole())
+    {
+        let why = format!(
+            "a part of cover {number} is reversed, so its instructions no longer hold: reverse the rest, too, and cover again"
+        );
+        return Err(refused(Reason::SettlementMismatch, why));
+    }
     let is_correction = args.correct && paid.iter().all(was_overstated);
     let known = task
         .record
@@ -198,7 +206,7 @@ async fn shortfalls(
     found.risks.0.extend(exposure.found.risks.0.iter().cloned());
     found.doubts.0.extend(exposure.found.doubts.0.iter().cloned());
     let has_defaulted = |bank: &str| {
-        let is_same = |other: &str| books.names.participant(other) == books.names.participant(bank);
+        let is_same = |other: &str| books.is_same_bank(other, bank);
         paid.keys().copied().chain(record.defaulters()).any(is_same) || exposure.is_in_default(books, bank)
     };
     for source in &mut sources {
@@ -238,7 +246,7 @@ async fn shortfalls(
         let owed = owed.map_err(refuse)?;
         let covered = record.covered_for(bank);
         let is_pledged = |(name, account): &(&String, &v1::Account)| {
-            participant_of(account) == bank
+            books.participant_named(participant_of(account)) == bank
                 && !is_own(name)
                 && sources.iter().all(|one| one.account != **name)
         };

@@ -64,6 +64,16 @@ pub(super) async fn read(
                 .warn(&format!("{} is ignored: it has the key of a step, but is none", describe(&stored))),
         }
     }
+    if let Some(why) = record.contradiction().filter(|_| record.suspects.is_empty()) {
+        let parts = record.steps.iter().flat_map(|step| &step.adjustments);
+        let reversals: Vec<String> =
+            parts.filter_map(|part| Some(part.undone.as_ref()?.by_seq.to_string())).collect();
+        record.suspects.push(format!(
+            "in session {}, {why}: give --reject-record for each wrong reversal, among seq {}",
+            session.number,
+            reversals.join(", ")
+        ));
+    }
     Ok(record)
 }
 

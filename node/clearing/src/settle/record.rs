@@ -204,6 +204,31 @@ impl Record {
 
     /// What those who covered for a bank are still owed, in the order in which they were drawn on. This is the one figure of that debt.
     pub(super) fn owed_by(&self, bank: &str) -> Vec<Part> {
+        let mut owed = self.sums_of(bank);
+        owed.retain(|part| part.amount > 0);
+        owed.sort_by_key(|part| part.tier as u8);
+        owed
+    }
+
+    /// What reversals have made impossible: a repayment is undone twice, or somebody has got back more than the covers have taken.
+    pub(super) fn contradiction(&self) -> Option<String> {
+        let replaced = self.repayments().filter_map(|(_, _, repay)| Some(repay.replaces.as_ref()?.number));
+        for number in replaced {
+            if self.all_repayments().any(|(other, step, _)| other == number && !step.is_whole()) {
+                return Some(format!("repayment {number} was corrected, and is reversed as well"));
+            }
+        }
+        let repaid =
+            self.repayments().flat_map(|(_, step, _)| step.movements()).map(|(movement, _)| movement.bank);
+        let mut sums = repaid.collect::<BTreeSet<_>>().into_iter().flat_map(|bank| self.sums_of(bank));
+        // A repayment of a forged cover stays as it is when that cover is rejected.
+        let is_reversed = self.all_covers().any(|(_, step, _)| !step.is_whole());
+        let overpaid = sums.find(|part| is_reversed && part.amount < 0)?;
+        Some(format!("{} was repaid for a cover that is reversed", tercet_proto::text::quote(&overpaid.name)))
+    }
+
+    /// What each source and survivor has given for a bank, less what it has got back.
+    fn sums_of(&self, bank: &str) -> Vec<Part> {
         let mut owed: Vec<Part> = Vec::new();
         for (Movement { part, raises, .. }, amount) in
             self.steps.iter().flat_map(Step::movements).filter(|(it, _)| it.bank == bank)
@@ -214,8 +239,6 @@ impl Record {
                 None => owed.push(Part { amount, ..part.clone() }),
             }
         }
-        owed.retain(|part| part.amount > 0);
-        owed.sort_by_key(|part| part.tier as u8);
         owed
     }
 

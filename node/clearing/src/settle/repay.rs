@@ -17,7 +17,7 @@ use super::books::{Books, refused};
 use super::claims::note;
 use super::deed::{Deed, Distribution, Repay, Replaced};
 use super::doubts::of_payouts;
-use super::exposure::{Exposure, Standing};
+use super::exposure::{Exposure, Item, Standing};
 use super::order::{Done, Order};
 use super::place::Attempts;
 use super::plan::Which;
@@ -104,9 +104,15 @@ pub async fn repay(context: Context<'_>, order: &Order, args: &RepayOrder) -> Re
 
 async fn attempt(context: Context<'_>, order: &Order, args: &RepayOrder) -> Result<Repaid, Failure> {
     let books = Books::load(context, order).await?;
-    let (currency, bank) =
-        (&books.currency(order.currencies.first())?, &books.participant_named(&args.defaulter));
+    let (currency, named) =
+        (&books.currency(order.currencies.first())?, books.participant_named(&args.defaulter));
     let mut task = Task::load(order, &books, currency).await?;
+    // The bank may have been covered under another of its names.
+    let defaulters = task.record.defaulters();
+    let covered = defaulters
+        .get(named.as_str())
+        .or_else(|| defaulters.iter().find(|other| books.is_same_bank(other, &named)));
+    let bank = &covered.map_or(named.clone(), |name| (*name).to_owned());
     let amount = task.amount("--amount", &args.amount)?;
     if amount == 0 && !args.correct {
         return Err(Failure::input("--amount: it is zero"));
@@ -252,6 +258,16 @@ async fn plan(task: &mut Task<'_>, asked: Repay) -> Result<Repay, Failure> {
         ));
     }
     let mut exposure = Exposure::load(books, &sessions).await?;
+    let is_this_debt = |item: &&Item| {
+        (&item.name, item.session, item.currency.as_str(), &item.standing)
+            == (&repay.bank, session, currency, &Standing::Covered)
+    };
+    let written_off = record.debt_of(&repay.bank)
+        + exposure.items.iter().filter(is_this_debt).map(|item| item.net).sum::<i128>();
+    if written_off > record.with(Deed::Repay(repay.clone())).debt_of(&repay.bank) {
+        let amount = books.money(written_off, currency);
+        found.risks.push(format!("{amount} of this debt of {name} is written off, and would be repaid all the same: reverse the write-off first"));
+    }
     // Whoever is still paid after the set-offs owes nothing more of this session.
     exposure.items.retain(|item| {
         (item.session, item.currency.as_str(), &item.standing) != (session, currency, &Standing::Covered)

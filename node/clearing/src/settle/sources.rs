@@ -34,12 +34,13 @@ pub(super) fn sources(books: &Books<'_>, currency: &str, names: &[String]) -> Re
         if let Some(row) = balance_of(account, currency) {
             holds += minor_units(&row.balance)? - minor_units(&row.held_debits)?;
         }
-        let owner = Some(participant_of(account)).filter(|owner| !owner.is_empty());
+        let owner = books.participant_named(participant_of(account));
+        let owner = Some(owner.as_str()).filter(|owner| !owner.is_empty());
         let is_bank = owner.is_some_and(|owner| books.accounts_of(owner).next().is_some());
         sources.push(Source {
             account: name.clone(),
             pledged_by: owner.filter(|_| is_bank).map(str::to_owned),
-            keeper: owner.filter(|owner| !is_bank && *owner != books.house()).map(str::to_owned),
+            keeper: owner.filter(|owner| !is_bank && !books.names.is_house(owner)).map(str::to_owned),
             holds: i64::try_from(holds.max(0)).unwrap_or(i64::MAX),
         });
     }

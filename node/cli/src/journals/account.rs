@@ -476,6 +476,13 @@ async fn report(
     let state = if let Some((tie, name)) = Tie::of(&rule) {
         let relation = if tie == Tie::Alias { "is another name of" } else { "may send for" };
         format!("{} {relation} {}; {by}", printable(name), printable(&rule.participant))
+    } else if rule.account.starts_with(tercet_clearing::records::RESERVED) {
+        let what = if rule.status() == Status::Closed {
+            "the reservation has ended"
+        } else {
+            "only clearing operators may post to the account"
+        };
+        format!("{what}; {by}")
     } else if account.changed_seq > receipt.seq {
         format!("{role} account; {by}; since seq {} it is {status}, {limits}", account.changed_seq)
     } else {

@@ -42,6 +42,7 @@ mod ahead;
 mod input;
 mod records;
 mod stale;
+mod twins;
 
 /// The most bytes of input that are read at once.
 const READ_BYTES: usize = 256 * 1024;
@@ -298,6 +299,7 @@ async fn append_all(
         let on_refusal =
             if args.record_refusals && !batch.net_limits { OnRefusal::Record } else { OnRefusal::RefuseAll };
         if on_refusal == OnRefusal::RefuseAll {
+            twins::ensure_none(client, &batch, &file).await?;
             for line in stale.take_out(client, &mut batch).await {
                 acknowledged.refused += 1;
                 if acknowledged.refused <= REFUSED_SHOWN {

@@ -297,16 +297,18 @@ impl<'a, 'p> Attempt<'a, 'p> {
     /// Whether a new entry adds nothing because an earlier one has its reference. Unless refusals are recorded, that refuses the request.
     #[inline(never)]
     fn is_duplicate(&mut self, number: usize, entry: &EntryView<'p>) -> Result<bool, LedgerError> {
-        let returned = match entry.kind() {
+        let target = match entry.kind() {
             _ if self.declined.is_some() || Mutant::ReferencesUnclaimed.is_planted() => return Ok(false),
-            Kind::Reversal => match self.target(number, entry)? {
-                Found::Target(Ok(Some(target))) if target.relation == Relation::Returns => Some(target.entry),
+            Kind::Reversal | Kind::Post => match self.target(number, entry)? {
+                Found::Target(Ok(Some(target))) if target.relation != Relation::Reverses => {
+                    Some(target.entry)
+                }
                 _ => None,
             },
             _ => None,
         };
         let Some(claims) = &mut self.claims else { return Ok(false) };
-        let Some(seq) = claims.first_user(self.journal, self.keys, entry, returned.as_ref())? else {
+        let Some(seq) = claims.first_user(self.journal, self.keys, entry, target.as_ref())? else {
             return Ok(false);
         };
         if self.view.records_refusals() {

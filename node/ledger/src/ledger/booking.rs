@@ -240,15 +240,18 @@ impl Journal {
         at.map_or(Ok(()), |at| Err(Refused::at(Reason::AccountUnknown, at)))
     }
 
-    /// The participant of which an account's name, or the participant that it is declared for, is an alias.
-    fn alias_target(&self, name: &str) -> Option<&str> {
-        let aliases = Some(self.accounts.aliases()).filter(|aliases| !aliases.is_empty())?;
-        match self.accounts.get(name) {
-            Some(account) if account.role() == Role::Position => {
-                aliases.target(self.accounts.participant_of(account))
-            }
-            _ => aliases.target(name),
-        }
+    /// The participant of which an account's name, or the participant that it is declared for, is an alias. A branch of a participant that
+    /// is not declared counts as an alias, as it does for import.
+    fn alias_target<'a>(&'a self, name: &'a str) -> Option<&'a str> {
+        let accounts = &self.accounts;
+        let target = |name| accounts.aliases().target(name);
+        let head_office = || {
+            let head = crate::records::without_branch(name).filter(|_| accounts.get(name).is_none())?;
+            target(head).or_else(|| accounts.has_participant(head).then_some(head))
+        };
+        let position = || accounts.get(name).filter(|account| account.role() == Role::Position);
+        let declared = || target(position().map_or(name, |account| accounts.participant_of(account)));
+        (!accounts.aliases().is_empty()).then(declared).flatten().or_else(head_office)
     }
 
     /// Books the payments of a request with net limits, which all lie in the open session. Otherwise returns the first of their postings

@@ -6,6 +6,7 @@
 //! | entry | claims |
 //! |---|---|
 //! | PAYMENT, HOLD | its UETR, for the participant of each debited POSITION account; without any, for its first debited account's participant, or else that account |
+//! | POST | the same for its hold's debits, unless the hold has that UETR |
 //! | REVERSAL that returns | its `instruction_id` for its payment, unless that is the payment's own |
 //!
 //! Invariants: the generations of a claim have no gap; a refused entry claims nothing; a hold that has ended with nothing posted no longer
@@ -80,16 +81,16 @@ impl Claims {
         Some(Self { repeats: repeats.collect(), may_share: !view.records_refusals(), wanted: Vec::new() })
     }
 
-    /// Returns the seq of an earlier entry that has a reference of this one. `returned` is the payment that the entry returns.
-    pub(super) fn first_user(
+    /// Returns the seq of an earlier entry that has a reference of this one. `target` is the payment that it returns, or the hold that it posts.
+    pub(super) fn first_user<'e>(
         &mut self,
         journal: &Journal,
         keys: &Keys,
-        entry: &EntryView<'_>,
-        returned: Option<&EntryView<'_>>,
+        entry: &EntryView<'e>,
+        target: Option<&EntryView<'e>>,
     ) -> Result<Option<u64>, LedgerError> {
         self.wanted.clear();
-        if let Some(payment) = returned {
+        if let Some(payment) = target.filter(|_| entry.kind() == Kind::Reversal) {
             let id =
                 reference(entry, INSTRUCTION_ID).filter(|id| Some(*id) != reference(payment, INSTRUCTION_ID));
             let Some(id) = id else { return Ok(None) };
@@ -97,11 +98,20 @@ impl Claims {
             [payment.key().as_bytes(), &[0], id.as_bytes()].into_iter().for_each(|part| hash.update(part));
             return self.want(journal, keys, Marker::new(MarkerKind::Return, &[&hash.finalize()]));
         }
-        let uetr = reference(entry, UETR).filter(|_| matches!(entry.kind(), Kind::Payment | Kind::Hold));
-        let Some(uetr) = uetr.map(uetr_bytes) else { return Ok(None) };
+        let uetr_of = |entry| reference(entry, UETR).map(uetr_bytes);
+        let is_claimed = |uetr: &[u8; 16]| {
+            matches!(entry.kind(), Kind::Payment | Kind::Hold)
+                || target.is_some_and(|hold| uetr_of(hold) != Some(*uetr))
+        };
+        let Some(uetr) = uetr_of(entry).filter(is_claimed) else { return Ok(None) };
         let (accounts, aliases) = (&journal.accounts, journal.accounts.aliases());
-        let debited =
-            || entry.postings().filter(|posting| posting.side == Side::Debit).map(|posting| posting.account);
+        let debited = || {
+            target
+                .unwrap_or(entry)
+                .postings()
+                .filter(|posting| posting.side == Side::Debit)
+                .map(|posting| posting.account)
+        };
         let positions = debited()
             .filter_map(|name| accounts.get(name).filter(|account| account.role() == Role::Position));
         let mut claimants = positions.map(|account| accounts.participant_of(account)).peekable();

@@ -7,11 +7,14 @@ use std::collections::HashMap;
 /// A name without the branch code `XXX`, with which a BIC names its head office.
 #[must_use]
 pub fn canonical_name(name: &str) -> &str {
+    without_branch(name).filter(|_| name.ends_with("XXX")).unwrap_or(name)
+}
+
+/// The first eight characters of a name that has the form of a BIC with a branch code.
+pub(crate) fn without_branch(name: &str) -> Option<&str> {
     let fits =
         |(at, byte): (usize, u8)| byte.is_ascii_uppercase() || byte.is_ascii_digit() && at != 4 && at != 5;
-    name.strip_suffix("XXX")
-        .filter(|head| head.len() == 8 && head.bytes().enumerate().all(fits))
-        .unwrap_or(name)
+    name.get(..8).filter(|_| name.len() == 11 && name.bytes().enumerate().all(fits))
 }
 
 /// The aliases of a journal.

@@ -170,6 +170,32 @@ fn a_hold_keeps_its_uetr_unless_it_ends_with_nothing_posted() {
 }
 
 #[test]
+fn a_post_claims_a_uetr_that_its_hold_lacks() {
+    let mut replica = house();
+    assert_eq!(append(&mut replica, &paid("first", "A1", 1)), BOOKED);
+    let hold = Entry { kind: Kind::Hold.into(), references: None, ..paid("hold", "A1", 0) };
+    assert_eq!(append(&mut replica, &hold), BOOKED);
+    let content_hash = EntryHasher::of(&hold).unwrap().content_hash().to_vec().into();
+    let link = Some(Box::new(Link { relation: Relation::Posts.into(), key: hold.key.clone(), content_hash }));
+    for (uetr, expected) in [(1, DUPLICATE), (2, BOOKED)] {
+        let post = Entry { kind: Kind::Post.into(), link: link.clone(), ..paid("post", "A1", uetr) };
+        assert_eq!(send(&mut replica, &request("j", vec![post]), Some(&hold)), expected);
+    }
+    assert_eq!(append(&mut replica, &paid("second", "A2", 2)), DUPLICATE);
+}
+
+#[test]
+fn a_branch_without_an_account_takes_no_posting() {
+    let mut replica = house();
+    let (participant, role) = ("EEEECNBJ".into(), Role::Position.into());
+    declare(&mut replica, AccountRule { account: "E".into(), participant, role, ..Default::default() });
+    let unknown = Some(Reason::AccountUnknown);
+    for (name, expected) in [("EEEECNBJXXX", unknown), ("EEEECNBJ001", unknown), ("FFFFCNBJ001", BOOKED)] {
+        assert_eq!(append(&mut replica, &paid(name, name, 1)), expected, "{name}");
+    }
+}
+
+#[test]
 fn the_id_of_a_return_is_used_once_for_its_payment() {
     let mut replica = house();
     let payments = [paid("one", "A1", 1), paid("other", "A1", 2)];
