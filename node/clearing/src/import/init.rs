@@ -396,12 +396,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_branch_gets_an_account_only_without_its_head_office() {
+    fn a_branch_is_declared_as_its_head_office() {
         let mut survey = Survey::default();
         for bank in ["AAAACNBJ001", "AAAACNBJXXX", "BBBBCNSH001", "TERCET", "", "BANK\u{a0}A", "BANK A"] {
             survey.add_bank(bank);
         }
-        assert_eq!(survey.new_banks(&Banks::new(&[], "TERCET")), ["AAAACNBJ", "BANK A", "BBBBCNSH001"]);
+        assert_eq!(survey.new_banks(&Banks::new(&[], "TERCET")), ["AAAACNBJ", "BANK A", "BBBBCNSH"]);
     }
 
     #[test]

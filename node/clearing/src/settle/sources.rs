@@ -40,7 +40,9 @@ pub(super) fn sources(books: &Books<'_>, currency: &str, names: &[String]) -> Re
         sources.push(Source {
             account: name.clone(),
             pledged_by: owner.filter(|_| is_bank).map(str::to_owned),
-            keeper: owner.filter(|owner| !is_bank && !books.names.is_house(owner)).map(str::to_owned),
+            keeper: owner
+                .filter(|owner| !is_bank && !books.is_same_bank(owner, books.house()))
+                .map(str::to_owned),
             holds: i64::try_from(holds.max(0)).unwrap_or(i64::MAX),
         });
     }
