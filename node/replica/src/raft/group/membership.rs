@@ -12,10 +12,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use openraft::ChangeMembers;
 use openraft::Instant as _;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
+use openraft::{ChangeMembers, Precondition};
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
 use tercet_proto::v1;
@@ -27,7 +27,7 @@ use crate::placement::{Electorate, Lacking, Voter, Weaker, bears_any_zone, keeps
 use crate::raft::electorate::of_membership;
 use crate::raft::proposer::{LEASE_RETRY, lease_expired};
 use crate::raft::runtime;
-use crate::raft::types::{Raft, TypeConfig};
+use crate::raft::types::{EntryPayload, Membership, Raft, TypeConfig};
 
 /// How long a change may take before its outcome is unknown.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -358,7 +358,11 @@ async fn write_members(
 ) -> Result<(), RaftError<TypeConfig, ClientWriteError<TypeConfig>>> {
     let deadline = Instant::now() + CHANGE_TIMEOUT;
     loop {
-        match raft.change_membership(changes.clone(), false).await {
+        let written = async {
+            enter_joint(&raft, &changes).await?;
+            raft.change_membership(changes.clone(), false).await
+        };
+        match written.await {
             Err(RaftError::APIError(error)) if is_passing(&error) && Instant::now() < deadline => {
                 sleep(LEASE_RETRY).await;
             }
@@ -367,13 +371,41 @@ async fn write_members(
     }
 }
 
+/// Commits the joint configuration of a change of the voters, unless one is in force. openraft would skip it for a single voter, because
+/// the majorities overlap. But placement also counts zones and sites, so the old and the new voters must both hold the change.
+async fn enter_joint(
+    raft: &Raft,
+    changes: &ChangeMembers<u64, ()>,
+) -> Result<(), RaftError<TypeConfig, ClientWriteError<TypeConfig>>> {
+    let stored = raft.server_metrics().borrow_watched().membership_config.clone();
+    let [old] = &stored.membership().get_joint_config()[..] else { return Ok(()) };
+    let new = match changes {
+        ChangeMembers::AddVoterIds(joining) => old | joining,
+        ChangeMembers::RemoveVoters(leaving) => old - leaving,
+        _ => return Ok(()),
+    };
+    let nodes: BTreeMap<u64, ()> = stored.membership().nodes().map(|(id, ())| (*id, ())).collect();
+    // A change that is not valid is refused by the next step.
+    let Some(joint) = (new != *old).then(|| Membership::new(vec![old.clone(), new], nodes).ok()).flatten()
+    else {
+        return Ok(());
+    };
+    let unchanged = Precondition::LastMembershipLogId { last_membership_log_id: *stored.log_id() };
+    raft.append_membership(joint, EntryPayload::Blank, [unchanged]).await.map(drop)
+}
+
 /// Whether nothing was written, and the same change may be accepted in a moment.
 fn is_passing(error: &ClientWriteError<TypeConfig>) -> bool {
     match error {
         ClientWriteError::ForwardToLeader(forward) => lease_expired(forward),
         ClientWriteError::ChangeMembershipError(error) => {
-            matches!(error, ChangeMembershipError::InProgress(_))
+            matches!(
+                error,
+                ChangeMembershipError::InProgress(_) | ChangeMembershipError::UncommittedLeaderLog(_)
+            )
         }
+        // The metrics have not shown the newest membership yet.
+        ClientWriteError::PreconditionFailed(_) => true,
         _ => false,
     }
 }

@@ -49,6 +49,16 @@ struct Sent {
 }
 
 impl Sent {
+    /// Answers as a node without a log does, but takes no entries.
+    fn answer_as_empty(&self) {
+        if let Some(prev) = self.request.prev {
+            let result = Some(v1::peer_append_response::Result::Conflict(prev));
+            drop(self.stream.send(Ok(v1::PeerAppendResponse { result, ..Default::default() })));
+        } else if self.request.entries.is_empty() {
+            self.accept();
+        }
+    }
+
     fn accept(&self) {
         let last = self.request.entries.last().map(|it| v1::PeerLogId { term: it.term, index: it.index });
         let log_id = last.or(self.request.prev);
@@ -231,10 +241,13 @@ async fn an_empty_node_gets_its_floor_from_a_leader_that_has_not_committed_anyth
         follow(&leader, &log, heard).await;
         leader.raft.trigger().elect(false).await.expect("Raft runs");
         let mut request = v1::PeerAppendRequest::default();
-        while request.entries.is_empty() {
-            request = timeout(TIMEOUT, sent.recv()).await.expect("it is elected").expect("a request").request;
+        while request.entries.is_empty() || request.prev.is_some() {
+            let next = timeout(TIMEOUT, sent.recv()).await.expect("it is elected").expect("a request");
+            if next.to == 5 {
+                next.answer_as_empty();
+                request = next.request;
+            }
         }
-        assert_eq!(request.prev, None);
         // A slow line delivers the first entry alone.
         request.entries.truncate(1);
 
