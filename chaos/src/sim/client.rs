@@ -3,6 +3,8 @@
 //! Invariants: a request runs in the scope of the node that has it, so it dies with that node; an answer to a single append is given only
 //! after the witness has checked the disks. The receipts of streams are left to the checker.
 
+mod receipts;
+
 use std::pin::pin;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -11,7 +13,6 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::{BoxFuture, join_all};
 use prost::Message;
-use tercet_ledger::placement::Class;
 use tercet_proto::canonical::sha256;
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
@@ -25,7 +26,6 @@ use tercet_replica::requests::asker::Asker;
 use tercet_replica::requests::many::Many;
 use tercet_replica::requests::permission::ensure_within_role;
 use tercet_replica::requests::question::{self, Asks, Question};
-use tercet_replica::requests::reader::Reader;
 use tercet_replica::requests::route::{Effect, REQUEST_TIMEOUT};
 use tercet_replica::requests::stream::StreamOrder;
 use tercet_replica::requests::turn::{geo_group, in_turn};
@@ -36,6 +36,7 @@ use tercet_replica::turns::Place;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
+use self::receipts::show;
 use super::net::{CLIENTS, Net};
 use crate::history::{EntrySeen, Hash32, Outcome};
 use crate::sim::invariants::Witness;
@@ -413,56 +414,6 @@ fn counted(desk: Desk, request: v1::ReadRequest) -> Answer<u64> {
 
 fn bundled(desk: Desk, bundle: v1::PeerBundle) -> Answer<v1::PeerBundleAnswer> {
     async move { Ok(append_bundle(&desk.replica, &desk.way, &desk.caller, bundle).await) }.boxed()
-}
-
-/// Shows the witness the receipts of a request that began at `begun`.
-fn show(
-    witness: &Witness,
-    group: &Arc<Group>,
-    (request, response): (&v1::AppendRequest, &v1::AppendResponse),
-    begun: Instant,
-) {
-    let journal = &request.journal;
-    let default = group.class_of_journal(journal);
-    let of_request = Class::of_request(request.durability_class(), default);
-    // What the survivors of a takeover hold may be acknowledged without a regime record, even if it has become `city` meanwhile.
-    let alone = group.gate().placed().alone();
-    let is_alone = |receipt: &v1::Receipt| {
-        group.point_of(journal, receipt.seq).is_some_and(|point| point.index <= alone)
-    };
-    let is_degraded = |receipt: &&v1::Receipt| {
-        let told = receipt.attestation.as_ref();
-        !receipt.replayed && told.is_some_and(|told| told.degraded && !told.alone) && !is_alone(receipt)
-    };
-    let degraded = response.receipts.iter().filter(is_degraded).count() as u64;
-    if degraded > 0 {
-        witness.degraded(group, degraded);
-    }
-    for receipt in &response.receipts {
-        let Some(attestation) = &receipt.attestation else {
-            witness.violated(format!("attested: the receipt of seq {} attests nothing", receipt.seq));
-            continue;
-        };
-        let class = if attestation.degraded {
-            // This applies to a retry, too: the remote copy may be lost with a node that was replaced since, and the receipt claims
-            // no more.
-            Class::City
-        } else if receipt.replayed
-            && let Ok([original]) = Reader::new(group, journal).originals(&[receipt.seq]).as_deref()
-            // An entry that was acknowledged degraded stays visible for ever, but that does not make it `geo`.
-            && group.gate().placed().known.geo >= original.log_index
-        {
-            of_request.max(Class::of_request(original.asked, default))
-        } else {
-            of_request
-        };
-        match group.point_of(journal, receipt.seq) {
-            Some(point) => witness.acknowledged(group, point, class, attestation, begun),
-            // The table that locates the entry was found damaged after the receipt was made. The checker still judges the receipt.
-            None if group.state().ledger().tables().lost().is_some() => {}
-            None => witness.violated(format!("acknowledged: seq {} is not in its leader's log", receipt.seq)),
-        }
-    }
 }
 
 /// The other methods of the gRPC service. They are functions, because a forwarded request calls them again.

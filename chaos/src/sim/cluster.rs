@@ -19,7 +19,6 @@ use tokio::time::{Instant, sleep, timeout};
 use super::archive_plan::ArchivePlan;
 use super::client::{Contacts, SimLedger};
 use super::common::Common;
-use super::episodes::Episode;
 use super::epochs::CLUSTER;
 use super::fault::{FaultKind, NODES};
 use super::folder::Directory;
@@ -27,7 +26,7 @@ use super::net::{Net, Target};
 use super::node::{FIRST_INCARNATION, SimNode};
 use super::plan::{GROUPS_MAX, Plan};
 use super::trace::Trace;
-use super::variation::Variation;
+use super::variation::{Episode, Variation};
 use crate::history::{
     BalanceRow, FORMAT, FinalEntry, FinalLog, Header, HexBytes, Place, PositionRow, Recorder,
 };

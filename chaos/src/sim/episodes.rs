@@ -17,36 +17,12 @@ use tercet_storage::disk::PowerLoss;
 
 use super::cluster::{Cluster, Unmet};
 use super::prober::Prober;
+use super::variation::Episode;
 
 /// Far longer than a sound cluster needs for anything.
 const AMPLE: Duration = Duration::from_secs(60);
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Episode {
-    /// A zone or the leader is lost while disks are slow.
-    SlowFailover,
-    /// What `health` says can be spared is taken away.
-    Forecast,
-    /// Batches of class `geo` cross a thin line.
-    ThinLine,
-    /// A leader that was deposed without noticing is asked to read.
-    DeposedReader,
-    /// The remote site is lost, and the city restarts.
-    RestartWithoutRemote,
-    /// Refused requests share a proposal with others.
-    Neighbours,
-}
-
 impl Episode {
-    pub(super) const ALL: [Self; 6] = [
-        Self::SlowFailover,
-        Self::Forecast,
-        Self::ThinLine,
-        Self::DeposedReader,
-        Self::RestartWithoutRemote,
-        Self::Neighbours,
-    ];
-
     /// Runs it on a cluster at `level`.
     pub(super) async fn run(self, prober: &Prober, level: u16) -> Result<(), Unmet> {
         let cluster = &*prober.cluster;

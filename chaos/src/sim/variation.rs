@@ -6,7 +6,33 @@ use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
 
-use super::episodes::Episode;
+/// A short story on a sound cluster. `episodes` runs it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Episode {
+    /// A zone or the leader is lost while disks are slow.
+    SlowFailover,
+    /// What `health` says can be spared is taken away.
+    Forecast,
+    /// Batches of class `geo` cross a thin line.
+    ThinLine,
+    /// A leader that was deposed without noticing is asked to read.
+    DeposedReader,
+    /// The remote site is lost, and the city restarts.
+    RestartWithoutRemote,
+    /// Refused requests share a proposal with others.
+    Neighbours,
+}
+
+impl Episode {
+    const ALL: [Self; 6] = [
+        Self::SlowFailover,
+        Self::Forecast,
+        Self::ThinLine,
+        Self::DeposedReader,
+        Self::RestartWithoutRemote,
+        Self::Neighbours,
+    ];
+}
 
 /// See the module.
 #[derive(Debug, Clone, Copy)]

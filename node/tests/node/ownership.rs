@@ -110,8 +110,8 @@ const LAYERS: &[&str] = &[
 
 /// Modules beside each other that need each other, and why they may.
 const CIRCLES: &[(&str, &str)] = &[(
-    "node/replica/src/raft: codec, snapshot, state_machine, types",
-    "openraft's type configuration names all of them",
+    "node/replica/src/raft: codec, deferred, log_store, snapshot, state_machine, types",
+    "openraft's type configuration names the state machine, which needs the others",
 )];
 
 /// Needles that must not stand in the pure modules.

@@ -210,7 +210,7 @@ impl Journals for Connection {
     }
 
     fn access(&self) -> Reply<'_, v1::AccessTable> {
-        let table = v1::AccessTable { version: 1, toml: ACCESS.into(), ..Default::default() };
+        let table = v1::AccessTable { version: 1, toml: ACCESS.into() };
         let denied = || {
             ClientError::Refused(Refusal::new(Reason::PermissionDenied, "", "only operators see the table"))
         };

@@ -13,6 +13,7 @@ use tercet_iso20022::write::xml::Heading;
 use tercet_proto::reason::Reason;
 
 use super::books::{Books, refused};
+use super::order::Order;
 use super::plan::{Leg, Nets, Which, difference};
 use super::record::{Record, Step};
 use super::waterfall::Shortfall;
@@ -63,6 +64,16 @@ pub(super) fn prefix(books: &Books<'_>) -> String {
 
 fn failed(path: &Path, error: &dyn std::fmt::Display) -> Failure {
     Failure::failed(format!("{}: {error}", path.display()))
+}
+
+impl Order {
+    pub(super) fn instructions(&self) -> Option<Out<'_>> {
+        self.instructions.as_deref().map(|folder| Out { folder, envelope: self.envelope })
+    }
+
+    pub(super) fn notices(&self) -> Option<Out<'_>> {
+        self.notices.as_deref().map(|folder| Out { folder, envelope: self.envelope })
+    }
 }
 
 impl Out<'_> {

@@ -4,9 +4,6 @@ use std::path::PathBuf;
 
 use tercet_proto::v1;
 
-use super::instructions::Out;
-use super::restored::AfterRestore;
-
 /// A step of one closed session.
 #[derive(Debug, Clone, Default)]
 pub struct Order {
@@ -37,14 +34,15 @@ pub struct Decisions {
     pub reject: Vec<u64>,
 }
 
-impl Order {
-    pub(super) fn instructions(&self) -> Option<Out<'_>> {
-        self.instructions.as_deref().map(|folder| Out { folder, envelope: self.envelope })
-    }
-
-    pub(super) fn notices(&self) -> Option<Out<'_>> {
-        self.notices.as_deref().map(|folder| Out { folder, envelope: self.envelope })
-    }
+/// What the operator says of the time before a restore.
+#[derive(Debug, Clone, Default)]
+pub struct AfterRestore {
+    /// Folders with the session's instructions that the central bank has taken.
+    pub sent: Vec<PathBuf>,
+    /// The former cluster has sent nothing for this session that the journal lacks.
+    pub none_sent: bool,
+    /// The former cluster has sent nothing for any session after this one.
+    pub last_sent: Option<u32>,
 }
 
 /// What a cover, a repayment or a correction has done.

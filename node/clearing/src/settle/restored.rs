@@ -6,30 +6,18 @@
 //! Invariant: no new instruction is made for a session that may have been paid without the files that were sent, or the word that there are
 //! none.
 
-use std::path::PathBuf;
-
 use serde::{Deserialize, Serialize};
 use tercet_proto::reason::Reason;
 use tercet_proto::v1;
 use tercet_proto::v1::entry::Kind;
 
 use super::books::{Books, refused};
+use super::order::AfterRestore;
 use super::record::payload;
 use super::sent::Sent;
 use super::trust::newest_note;
 use crate::failure::Failure;
 use crate::once;
-
-/// What the operator says of the time before a restore.
-#[derive(Debug, Clone, Default)]
-pub struct AfterRestore {
-    /// Folders with the session's instructions that the central bank has taken.
-    pub sent: Vec<PathBuf>,
-    /// The former cluster has sent nothing for this session that the journal lacks.
-    pub none_sent: bool,
-    /// The former cluster has sent nothing for any session after this one.
-    pub last_sent: Option<u32>,
-}
 
 #[derive(Serialize, Deserialize)]
 struct Recorded {

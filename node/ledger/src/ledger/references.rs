@@ -39,7 +39,7 @@ const SHARED_GENERATIONS_MAX: u16 = 16;
 const OF_A_HOLD: [u8; CONTENT_BYTES] = [1; CONTENT_BYTES];
 
 fn reference<'a>(entry: &EntryView<'a>, tag: u8) -> Option<&'a str> {
-    let found = entry.references().find(|reference| reference.tag as u8 == tag);
+    let found = entry.references().find(|reference| reference.tag == tag);
     found.map(|reference| reference.text).filter(|text| !text.is_empty() && *text != NOT_PROVIDED)
 }
 

@@ -7,6 +7,7 @@
 //! `background` writes checkpoints when they are due, `service` has the start and the end of a state, and `rows` exports and replaces it.
 
 mod background;
+mod rebuild;
 mod rows;
 mod service;
 
@@ -19,12 +20,13 @@ use futures::{Stream, StreamExt};
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend};
 use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
+use tercet_storage::SegmentLog;
 use tercet_storage::index::Index;
 use tercet_storage::mutants::Mutant;
-use tercet_storage::{LogPoint, SegmentLog};
 use tokio::sync::watch as flush_watch;
 use tokio::time::Instant;
 
+use self::rebuild::Rebuild;
 pub use self::rows::{ExportError, Exported, replace_rows, table_name};
 use self::service::{IsCalledOff, Replay, Service};
 use super::deferred::is_deferred;
@@ -42,8 +44,6 @@ use crate::placement::Class;
 /// Delay before a failed checkpoint is retried. It doubles with each failure, up to `RETRY_LAST`.
 const RETRY_FIRST: Duration = Duration::from_secs(1);
 const RETRY_LAST: Duration = Duration::from_secs(60);
-/// How often a start tells how far it has applied the log.
-const TELL_REBUILD: Duration = Duration::from_secs(5);
 /// Other tasks run after so much has been applied. On one thread, heartbeats would otherwise wait for all batches that are committed.
 const APPLY_TURN_BYTES: u64 = 128 << 10;
 
@@ -421,30 +421,6 @@ pub struct StateMachine {
     read: VecDeque<Entry>,
 }
 
-/// Tells how far a start has come that applies many entries: without an index, all of them. The node serves nothing until that is done.
-struct Rebuild {
-    /// The last entry that is known to be committed.
-    goal: u64,
-    told: Instant,
-}
-
-impl Rebuild {
-    fn new(state: &GroupState) -> Self {
-        let held = state.log.state(state.group);
-        let index = |point: Option<LogPoint>| point.map_or(0, |point| point.index);
-        Self { goal: index(held.committed).min(index(held.last)), told: Instant::now() }
-    }
-
-    /// Whether to tell now that the state is rebuilt through `applied`.
-    fn is_due(&mut self, applied: u64, now: Instant) -> bool {
-        let is_due = applied < self.goal && now >= self.told + TELL_REBUILD;
-        if is_due {
-            self.told = now;
-        }
-        is_due
-    }
-}
-
 impl StateMachine {
     /// The state machine over a restored state. It writes checkpoints when it is this replica's `turn`.
     #[must_use]
@@ -578,6 +554,7 @@ mod tests {
     use tercet_storage::disk::{DiskChoice, SimDisk, open_directory};
     use tercet_storage::{LogOptions, LogRecord};
 
+    use super::rebuild::TELL_REBUILD;
     use super::*;
     use crate::ledger::{Command, ProposalBuilder, ProposalHeader};
 

@@ -63,6 +63,6 @@ fn posts_to_reserved_account(replica: &Replica, request: &v1::AppendRequest) -> 
         group.state().ledger().journal(&request.journal).map(|journal| journal.reserved_accounts());
     let mut postings = request.entries.iter().flat_map(|entry| &entry.postings);
     reserved.is_some_and(|reserved| {
-        !reserved.is_empty() && postings.any(|posting| reserved.contains(&*posting.account))
+        !reserved.is_empty() && postings.any(|posting| reserved.contains(&posting.account))
     })
 }

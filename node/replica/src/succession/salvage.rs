@@ -30,10 +30,12 @@ use crate::placement::{Class, Placed, Voter, Watermarks};
 use crate::raft::codec::{TAG_MEMBERSHIP, TAG_PROPOSAL, decode_membership};
 
 mod evidence;
+mod note;
 mod old_log;
 
 pub use self::evidence::Evidence;
 use self::evidence::{Holders, evidence};
+pub use self::note::Note;
 pub use self::old_log::OldLog;
 
 /// A disk failed, or holds what this version cannot read.
@@ -45,52 +47,6 @@ impl SalvageError {
     fn new(why: impl std::fmt::Display) -> Self {
         Self(why.to_string())
     }
-}
-
-/// What is listed for people, and never done for them.
-#[derive(Debug)]
-pub enum Note {
-    /// Entries of the log that none of the disks can read.
-    Lost {
-        /// The group.
-        group: u32,
-        /// Their indexes.
-        entries: RangeInclusive<u64>,
-    },
-    /// A disk has lost the end of its log. Nobody knows whether it held more than the others.
-    LostEnd {
-        /// The group.
-        group: u32,
-        /// The disk's owner.
-        node: String,
-        /// The last entry that is known of the group.
-        after: u64,
-    },
-    /// Entries of a journal of the system.
-    System {
-        /// The journal.
-        journal: Arc<str>,
-        /// Their number.
-        entries: u64,
-    },
-    /// A change of the voters.
-    Voters {
-        /// The group.
-        group: u32,
-        /// The index of the log's entry.
-        index: u64,
-        /// The sets whose majorities count.
-        halves: Vec<BTreeSet<u64>>,
-    },
-    /// Another command.
-    Command {
-        /// The group.
-        group: u32,
-        /// The index of the log's entry.
-        index: u64,
-        /// What it did.
-        command: Command,
-    },
 }
 
 /// An entry that the old disks hold behind the position.
