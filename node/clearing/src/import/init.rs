@@ -27,7 +27,7 @@ use super::books::Books;
 use super::calendar::outlying;
 use super::files::InputFile;
 use super::input::Reader;
-use super::names::{Doubt, doubts};
+use super::names::{Doubt, doubts, is_placeholder};
 use super::relays::Relays;
 use super::send::refused_entry;
 use crate::context::{Context, Host, Work};
@@ -110,7 +110,11 @@ impl Survey {
             .map(String::as_str)
             .filter(|bank| known.account(bank).is_none() && !known.is_house(bank));
         let named: BTreeSet<&str> = banks
-            .map(|bank| head_office(bank).filter(|head| known.branch_of(head).is_none()).unwrap_or(bank))
+            .map(|bank| {
+                head_office(bank)
+                    .filter(|head| known.branch_of(head).is_none() && !is_placeholder(bank))
+                    .unwrap_or(bank)
+            })
             .collect();
         named.into_iter().collect()
     }
