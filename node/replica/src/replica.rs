@@ -147,7 +147,7 @@ pub struct Replica {
     /// The scrubber's results.
     pub scrubbed: watch::Sender<Scrubbed>,
     /// Changes whenever rot is found while the node runs.
-    damaged: watch::Sender<u64>,
+    damaged: crate::raft::runtime::watch::Sender<u64>,
     pub(crate) days: Arc<Days>,
     copies: copy::Copies,
     probes: probes::Probes,
@@ -223,7 +223,7 @@ impl Replica {
             started: Instant::now(),
             leaving: watch::Sender::new(false),
             scrubbed: watch::Sender::default(),
-            damaged: watch::Sender::new(0),
+            damaged: crate::raft::runtime::watch::Sender::new(0),
             days: Arc::default(),
             copies: copy::Copies::default(),
             probes: probes::Probes::default(),
