@@ -168,8 +168,14 @@ def trial(dir):
         book(node, "tail")
         first("run", "--once")
         book(node, "last")
-        first("run", "--once")
-        second("run", "--once")
+        # An idle leader adds a record, so the log may grow between the two. Only the newer store would have that.
+        while True:
+            end = [group.last_index for group in node.status().groups]
+            first("run", "--once")
+            second("run", "--once")
+            if [group.last_index for group in node.status().groups] == end:
+                break
+            shutil.rmtree(second.url)
         salvage(cluster, first, damage(cluster, first, second))
 
 

@@ -13,7 +13,7 @@ def trial(dir):
         command = cluster["a1"].command
         wait_for("zone a can be spared", lambda: command("health", "--without", "a")[0])
         for line in cluster.line.values():
-            line.close()
+            line.cut = {"to": True, "from": True}
         wait_for("health warns of the link", lambda: "dead_link" in command("health", "--output", "json")[1])
         wait_for("zone a is needed", lambda: "do not reach each other" in command("health", "--without", "a")[1])
         assert not command("health", "--without", "a")[0]
