@@ -49,6 +49,7 @@ use tercet_storage::SegmentLog;
 use tercet_storage::mutants::Mutant;
 use tokio::time::Instant;
 
+use self::backlog::VotersEnds;
 use self::exchange::exchange;
 pub use self::exchange::payload_bytes;
 use self::lane::Traffic;
@@ -90,15 +91,16 @@ pub struct NetworkFactory {
     burden: Arc<Burden>,
     /// None: heartbeats are never withheld.
     lease: Option<Duration>,
+    voters_ends: Arc<VotersEnds>,
 }
 
 impl NetworkFactory {
     /// Makes the networks of `group` to the nodes in `peers`. `log` is the group's log.
     #[must_use]
     pub fn new(peers: Transport, group: u32, gate: Arc<Gate>, log: SegmentLog) -> Self {
-        let (metrics, burden) = Default::default();
+        let (metrics, burden, voters_ends) = Default::default();
         let store = LogStore::new(log.clone(), group, Arc::new(|_| ()));
-        Self { peers, group, gate, log, store, metrics, burden, lease: None }
+        Self { peers, group, gate, log, store, metrics, burden, lease: None, voters_ends }
     }
 
     /// Lets a leader fall silent that has not heard a majority for `lease`, or for as much longer as `burden` allows.
@@ -139,6 +141,7 @@ impl NetworkFactory {
             metrics: self.metrics.clone(),
             burden: self.burden.clone(),
             lease: self.lease,
+            voters_ends: self.voters_ends.clone(),
             term: 0,
         }
     }
@@ -158,6 +161,7 @@ pub struct Network {
     metrics: Metrics,
     burden: Arc<Burden>,
     lease: Option<Duration>,
+    voters_ends: Arc<VotersEnds>,
     /// The leader's term, the same in all its requests; 0 before the first one.
     term: u64,
 }
@@ -292,6 +296,7 @@ impl Network {
         if answer.granted && !pre_vote {
             let term = rpc.vote.leader_id.term;
             self.gate.vote_took(term, began.elapsed());
+            self.voters_ends.note(self.target, term, last);
             if let Some(header) = &answer.header {
                 self.gate.voted_for_this(self.target, header.incarnation, term);
             }

@@ -8,16 +8,48 @@
 //! Archived entries come without their payloads (`deferred`). They are read only after the follower has answered once in the session,
 //! because it may not need them, and their unit may be damaged or in a remote store.
 //!
+//! A new leader's first request has only its own first entry. A voter that lacks the former leader's last entries would refuse it, which
+//! costs a round trip. Its vote has said where its log ends, so the request is made to begin there.
+//!
 //! Invariant: every answer that openraft gets is the follower's own, to a request that ends within what openraft has offered.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
+use std::sync::{Mutex, PoisonError};
 
 use openraft::raft::AppendEntriesRequest;
 
 use crate::raft::deferred::is_deferred;
-use crate::raft::types::{Entry, TypeConfig};
+use crate::raft::types::{Entry, LogId, TypeConfig};
 
 pub(super) type Request = AppendEntriesRequest<TypeConfig>;
+
+/// By voter: the term of its last vote for this node, and the end of its log at that time.
+#[derive(Default)]
+pub(super) struct VotersEnds(Mutex<BTreeMap<u64, (u64, Option<LogId>)>>);
+
+impl VotersEnds {
+    pub(super) fn note(&self, voter: u64, term: u64, end: Option<LogId>) {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).insert(voter, (term, end));
+    }
+
+    /// The end that a voter has stated in this term. It serves one request.
+    pub(super) fn take(&self, voter: u64, term: u64) -> Option<LogId> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).remove(&voter).filter(|(of, _)| *of == term)?.1
+    }
+}
+
+/// Makes a request begin after `end`, if `entries` lead from there to its former beginning.
+pub(super) fn prepend(request: &mut Request, end: LogId, entries: Vec<Entry>) {
+    let begins = entries.first().is_some_and(|first| first.log_id.index == end.index + 1);
+    if begins
+        && entries.last().map(|last| last.log_id) == request.prev_log_id
+        && !entries.iter().any(is_deferred)
+    {
+        request.entries.splice(..0, entries);
+        request.prev_log_id = Some(end);
+    }
+}
 
 /// Removes the entries up to the index `held` from the front of a request, and returns them.
 pub(super) fn skip_held(request: &mut Request, held: Option<u64>) -> Vec<Entry> {

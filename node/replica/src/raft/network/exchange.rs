@@ -24,7 +24,7 @@ use tercet_proto::v1;
 use tercet_storage::mutants::Mutant;
 use tokio::time::{Instant, sleep_until, timeout};
 
-use super::backlog::{Request, deferred_range, fill, skip_held, split_off};
+use super::backlog::{Request, deferred_range, fill, prepend, skip_held, split_off};
 use super::hold::hold_commits;
 use super::lane::Traffic;
 use super::link::{Heard, LinkError};
@@ -151,7 +151,10 @@ impl Exchange<'_> {
                 _ => REQUESTS_IN_FLIGHT_MAX,
             };
             let takes_more = unanswered < most && self.network.link.has_room() && self.reading.is_none();
-            if takes_more && let Some(request) = self.backlog.take() {
+            if takes_more && let Some(mut request) = self.backlog.take() {
+                if !is_heartbeat && self.progress == Progress::Unasked && self.sent.is_empty() {
+                    self.begin_at_voters_end(&mut request).await;
+                }
                 if let Err(error) = self.advance(request) {
                     return Some(Err(error));
                 }
@@ -200,6 +203,30 @@ impl Exchange<'_> {
             }
         }
         None
+    }
+
+    /// Adds to a term's first request what a voter lacks before it, if all of that is at hand and fits one message.
+    async fn begin_at_voters_end(&mut self, request: &mut Request) {
+        let Network { voters_ends, log, store, link, group, target, .. } = &*self.network;
+        let Some((end, prev)) =
+            voters_ends.take(*target, request.vote.leader_id.term).zip(request.prev_log_id)
+        else {
+            return;
+        };
+        let is_archived = log.archive().is_some_and(|archive| end.index + 1 < archive.next_index(*group));
+        if end.index >= prev.index || is_archived || log.point(*group, end.index) != Some(to_point(&end)) {
+            return;
+        }
+        let (store, room) = (store.clone(), link.room());
+        let Ok(Ok(entries)) = timeout(UNIT_PATIENCE, store.read_piece(end.index + 1..prev.index + 1)).await
+        else {
+            return;
+        };
+        if entries.iter().chain(&request.entries).map(entry_bytes).sum::<usize>() <= room
+            && !request.entries.iter().any(is_deferred)
+        {
+            prepend(request, end, entries);
+        }
     }
 
     /// Takes the next step with a request: sends what can be sent of it, or begins to read its entries. The rest becomes the backlog.
