@@ -154,7 +154,7 @@ impl ParquetFile {
     pub(crate) fn flush(&mut self) -> Result<(), ExportError> {
         if std::mem::take(&mut self.buffered_bytes) > 0 {
             self.encode().map_err(at(&self.path))?;
-            self.drain()?;
+            durable::close(self.drain()?).map_err(at(&self.path))?;
         }
         Ok(())
     }
@@ -184,7 +184,7 @@ impl ParquetFile {
     pub(crate) fn finish(mut self) -> Result<Written, ExportError> {
         self.flush()?;
         self.writer.finish().map_err(at(&self.path))?;
-        self.drain()?.sync_all().map_err(at(&self.path))?;
+        durable::finish(self.drain()?).map_err(at(&self.path))?;
         Ok(Written { rows: self.rows, bytes: self.bytes, sha256: self.sha256.finalize() })
     }
 }

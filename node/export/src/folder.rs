@@ -19,6 +19,7 @@ const MANIFEST: &str = "_manifest.json";
 /// Holds unfinished files. Query engines skip names that begin with a dot or an underscore.
 const UNFINISHED: &str = ".unfinished";
 const VOID: &str = "_void";
+const LOCK: &str = ".lock";
 
 /// The path of a file, below the journal's folder.
 pub(crate) fn path_of(table: Table, date: BusinessDate, first_seq: u64, last_seq: u64) -> String {
@@ -104,7 +105,8 @@ fn check_out(out: &Path, cluster_id: &str) -> Result<(), ExportError> {
 /// A journal's folder, locked.
 pub(crate) struct Folder {
     dir: PathBuf,
-    _lock: File,
+    /// Earlier releases lock the directory. On NFS, only the lock of a file keeps other machines out.
+    _locks: [File; 2],
 }
 
 impl Folder {
@@ -117,12 +119,13 @@ impl Folder {
             check_out(out, &empty.cluster_id)?;
             make_dirs(&dir)?;
         }
-        let lock = File::open(&dir).map_err(at(&dir))?;
-        lock.try_lock().map_err(|error| match error {
+        let file = durable::open(&dir.join(LOCK), Access::Ordinary, durable::OFlags::RDWR);
+        let locks = [File::open(&dir).map_err(at(&dir))?, file.map_err(at(&dir))?];
+        locks.iter().try_for_each(File::try_lock).map_err(|error| match error {
             TryLockError::WouldBlock => ExportError::Busy(dir.clone()),
             TryLockError::Error(error) => at(&dir)(error),
         })?;
-        let folder = Self { dir: dir.clone(), _lock: lock };
+        let folder = Self { dir: dir.clone(), _locks: locks };
         match read_manifest(&dir, &empty.cluster_id)? {
             Some(manifest) if manifest.journal == empty.journal => Ok((folder, manifest)),
             Some(manifest) => {

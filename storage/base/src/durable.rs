@@ -4,23 +4,28 @@
 //! |---|---|
 //! | an output whose path the user has named, which may be a link, a pipe or a device | [`write()`], or [`Stream`] if a part is of use, too |
 //! | any other file, whole or not at all | [`NewFile`] |
-//! | a folder | [`make_dirs`]; to replace one, [`create`] its files aside, then [`sync_tree`] and [`replace_dir`] |
+//! | a folder | [`make_dirs`]; to replace one, [`create`] and [`finish`] its files aside, then [`sync_tree`] and [`replace_dir`] |
 //!
 //! Invariants: a file's content is synced before it gets its name, and its directory after that; a failure leaves the former file, and no
-//! temporary one; a private file is private from its first byte on. Errors are the system's own, without a path.
+//! temporary one; a private file is private from its first byte on; a file that was written is closed by [`close`]. Errors are the system's
+//! own, without a path.
 
+mod acl;
 mod file;
 mod folder;
 mod owner;
 mod stream;
 
 use rustix::io::Errno;
+use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 
 pub use file::{NewFile, write};
-pub use folder::{exchange, make_dirs, recover_dir, rename, replace_dir, sync_dir, sync_tree};
+pub use folder::{
+    exchange, inherits_otherwise, make_dirs, recover_dir, rename, replace_dir, sync_dir, sync_tree,
+};
 pub use owner::{Owner, create, open};
 pub use rustix::fs::OFlags;
 pub use stream::Stream;
@@ -56,6 +61,25 @@ impl Access {
             Self::Private | Self::Key | Self::Own => 0o700,
         }
     }
+}
+
+/// Closes a file that was written. On NFS and under quotas, the error of a write may come only now, and a drop would lose it.
+///
+/// # Errors
+/// The system returned an error.
+#[doc(hidden)]
+pub fn close(file: File) -> io::Result<()> {
+    Ok(nix::unistd::close(file)?)
+}
+
+/// Syncs a file through the descriptor that has written it, and closes it. SMB flushes nothing for a descriptor that only reads.
+///
+/// # Errors
+/// The system returned an error.
+#[doc(hidden)]
+pub fn finish(file: File) -> io::Result<()> {
+    file.sync_all()?;
+    close(file)
 }
 
 /// The directory that holds a path.

@@ -9,7 +9,7 @@ use rustix::fs::{CWD, OFlags, RenameFlags, renameat_with};
 use rustix::io::Errno;
 
 use super::owner::{Seen, open_as};
-use super::{Access, Stream, parent, part_beside, sync_dir};
+use super::{Access, Stream, acl, close, finish, parent, part_beside, sync_dir};
 
 const BUFFER_BYTES: usize = 32 * 1024;
 
@@ -83,7 +83,12 @@ impl NewFile {
             let was_given = uid == 0 && made.uid() != 0;
             // Another group gets no more than everybody.
             let has_group = made.gid() == gid || !was_given && fchown(&file, None, Some(gid)).is_ok();
-            let mode = if has_group { mode } else { mode & 0o707 | (mode & 0o007) << 3 };
+            let mut mode = if has_group { mode } else { mode & 0o707 | (mode & 0o007) << 3 };
+            // Without the list, its mask would become the rights of the owning group.
+            if !(has_group && acl::copy(&self.path, &file).is_ok()) && acl::exists(&self.path).unwrap_or(true)
+            {
+                mode &= 0o707;
+            }
             // Some file systems have no modes. On any other, the file stays private if this fails.
             let _ = file.set_permissions(Permissions::from_mode(mode & 0o777 | 0o200));
         }
@@ -129,7 +134,7 @@ impl NewFile {
     }
 
     fn place(&mut self, rest: &[u8]) -> io::Result<()> {
-        self.spill(rest)?.sync_all()?;
+        finish(self.spill(rest)?)?;
         if let Some(part) = &self.part {
             if self.may_replace { fs::rename(part, &self.path) } else { rename_if_free(part, &self.path) }?;
         }
@@ -157,7 +162,7 @@ pub(super) fn link_if_free(from: &Path, to: &Path) -> io::Result<()> {
 impl Write for NewFile {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         if self.buffer.len() + bytes.len() > BUFFER_BYTES {
-            self.spill(bytes)?;
+            close(self.spill(bytes)?)?;
         } else {
             self.buffer.extend_from_slice(bytes);
         }

@@ -6,12 +6,13 @@
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::os::fd::AsFd;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{AtFlags, CWD, Dir, FileType, Mode, OFlags, RenameFlags, openat, renameat_with, statat};
 
 use super::owner::{self, Owner};
-use super::{Access, parent, unless_unsupported};
+use super::{Access, acl, parent, unless_unsupported};
 
 /// Makes the names in a directory durable.
 ///
@@ -49,6 +50,20 @@ pub fn make_dirs(dir: &Path, access: Access) -> io::Result<()> {
         }
     }
     Ok(())
+}
+
+/// Whether a file that is created in `dir` would get another owner, group or access control list than `file` has got in its own directory.
+/// A rename changes none of them.
+///
+/// # Errors
+/// The system returned an error.
+#[doc(hidden)]
+pub fn inherits_otherwise(dir: &Path, file: &Path) -> io::Result<bool> {
+    const SET_GROUP_ID: u32 = 0o2000;
+    let (target, made) = (fs::metadata(dir)?, fs::metadata(file)?);
+    Ok(Owner::of_tree(dir).is_some_and(|owner| owner.uid() != made.uid())
+        || target.mode() & SET_GROUP_ID != 0 && target.gid() != made.gid()
+        || !acl::inherit_alike(dir, parent(file))?)
 }
 
 fn sync_parents(from: &Path, to: &Path) -> io::Result<()> {

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use rustix::fs::OFlags;
 
 use super::unless_unsupported;
-use super::{Access, open, parent, sync_dir};
+use super::{Access, close, open, parent, sync_dir};
 
 /// A buffered file, pipe or device at a path that the user has named. Links are followed. A drop syncs it, too, but cannot tell of a failure.
 #[derive(Debug)]
@@ -61,6 +61,8 @@ impl Stream {
         self.is_synced = true;
         self.file.flush()?;
         self.file.get_ref().sync_all().or_else(unless_unsupported)?;
+        // Closing any descriptor of a file reports the errors that wait for a close.
+        close(self.file.get_ref().try_clone()?)?;
         self.dir.as_deref().map_or(Ok(()), sync_dir)?;
         self.dir = None;
         Ok(())
