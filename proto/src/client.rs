@@ -153,8 +153,22 @@ impl Client {
         name: &str,
         consistency: v1::Consistency,
     ) -> Result<v1::Journal, ClientError> {
-        let request = v1::GetJournalRequest { name: name.to_owned(), consistency: consistency.into() };
-        let call = Call::read(Some(name), Prefer::for_consistency(consistency));
+        self.describe_journal(v1::GetJournalRequest {
+            name: name.to_owned(),
+            consistency: consistency.into(),
+            with_delivery: false,
+        })
+        .await
+    }
+
+    /// Like [`Client::get_journal`], for any request.
+    ///
+    /// # Errors
+    /// As [`Client::get_journal`].
+    #[doc(hidden)]
+    pub async fn describe_journal(&self, request: v1::GetJournalRequest) -> Result<v1::Journal, ClientError> {
+        let name = request.name.clone();
+        let call = Call::read(Some(&name), Prefer::for_consistency(request.consistency()));
         self.run(call, request, |channel, request| async move { ledger(channel).get_journal(request).await })
             .await
     }

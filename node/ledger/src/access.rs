@@ -54,6 +54,8 @@ pub enum Role {
     Monitor,
     /// Reads the whole log, and reports the points of a backup.
     Backup,
+    /// Reads its journals, and records how far their deliveries are.
+    Deliverer,
 }
 
 /// What a request does.
@@ -75,16 +77,21 @@ pub enum Act {
     Operate,
     /// Changes the access table.
     Secure,
+    /// Records how far a journal's deliveries are.
+    Deliver,
 }
 
 impl Role {
     const fn may(self, act: Act) -> bool {
         match act {
             Act::Enter => true,
-            Act::Read => matches!(self, Self::Reader | Self::ClearingOperator | Self::Auditor),
+            Act::Read => {
+                matches!(self, Self::Reader | Self::ClearingOperator | Self::Auditor | Self::Deliverer)
+            }
+            Act::Deliver => matches!(self, Self::Deliverer | Self::ClearingOperator),
             Act::Append => matches!(self, Self::Writer | Self::ClearingOperator),
             Act::Clear | Act::Create => matches!(self, Self::ClearingOperator),
-            Act::Observe => !matches!(self, Self::Reader | Self::Writer),
+            Act::Observe => !matches!(self, Self::Reader | Self::Writer | Self::Deliverer),
             Act::Operate => matches!(self, Self::Operator),
             Act::Secure => matches!(self, Self::SecurityAdmin),
         }
@@ -92,7 +99,7 @@ impl Role {
 
     /// Whether it is about the journals that a grant names.
     const fn has_journals(self) -> bool {
-        matches!(self, Self::Reader | Self::Writer | Self::ClearingOperator)
+        matches!(self, Self::Reader | Self::Writer | Self::ClearingOperator | Self::Deliverer)
     }
 }
 
@@ -247,7 +254,7 @@ impl Table {
         }
         for (who, roles) in by_holder {
             let alone = [Role::SecurityAdmin, Role::Auditor, Role::Backup];
-            let separate = alone.into_iter().chain([Role::Writer, Role::ClearingOperator]);
+            let separate = alone.into_iter().chain([Role::Writer, Role::ClearingOperator, Role::Deliverer]);
             let held: Vec<Role> = separate.filter(|role| roles.contains(role)).collect();
             if held.len() > 1 && alone.iter().any(|role| roles.contains(role)) {
                 return Err(format!("{} is {held:?}: these belong to different people", who.text));
@@ -568,11 +575,12 @@ mod tests {
 
     #[test]
     fn each_role_may_do_exactly_this() {
-        use Act::{Append, Clear, Create, Enter, Observe, Operate, Read, Secure};
-        let rows: [(&str, &[Act]); 8] = [
+        use Act::{Append, Clear, Create, Deliver, Enter, Observe, Operate, Read, Secure};
+        let rows: [(&str, &[Act]); 9] = [
             ("reader", &[Enter, Read]),
             ("writer", &[Enter, Append]),
-            ("clearing-operator", &[Enter, Read, Append, Clear, Create, Observe]),
+            ("clearing-operator", &[Enter, Read, Append, Clear, Create, Observe, Deliver]),
+            ("deliverer", &[Enter, Read, Deliver]),
             ("operator", &[Enter, Observe, Operate]),
             ("security-admin", &[Enter, Observe, Secure]),
             ("auditor", &[Enter, Read, Observe]),
@@ -581,7 +589,7 @@ mod tests {
         ];
         for (role, expected) in rows {
             let table = table(&format!(r#"{{ who = "svc/a", roles = ["{role}"], journals = ["j"] }}"#));
-            let mut acts = vec![Enter, Read, Append, Clear, Create, Observe, Operate, Secure];
+            let mut acts = vec![Enter, Read, Append, Clear, Create, Observe, Operate, Secure, Deliver];
             acts.retain(|act| table.allows(&who("svc/a"), *act));
             assert_eq!(acts, expected, "{role}");
             let backs_up = (table.grants(&who("svc/a"), Role::Backup), table.names(Role::Backup));

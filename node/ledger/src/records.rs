@@ -28,6 +28,10 @@ pub const IMPORT_INIT: &str = "init";
 /// The beginning of the key of a session's end that a calendar has asked for.
 pub const CALENDAR: &str = "calendar";
 
+const DELIVERY: &str = "deliver-plan-";
+/// The end of the key of the NOTE which says that the files of all plans up to one have reached the banks' folders.
+pub const OFFERED: &str = "-offered";
+
 /// The beginning of the account that shows what a defaulter owes.
 pub const CLAIM: &str = "claim:";
 /// The beginning of the account that shows what a survivor is owed.
@@ -76,6 +80,22 @@ pub fn session_end_key(session: u32) -> String {
 #[must_use]
 pub fn cutoff_key(closing: &str) -> String {
     format!("cutoff-{closing}")
+}
+
+/// The key of a delivery's plan. `end` is empty, [`OFFERED`], or `-part-M`.
+#[must_use]
+pub fn delivery_key(plan: u64, end: &str) -> String {
+    format!("{DELIVERY}{plan}{end}")
+}
+
+/// Whether a key is one of those in which deliverers keep their progress.
+#[must_use]
+pub fn is_delivery_key(key: &str) -> bool {
+    let Some(rest) = key.strip_prefix(DELIVERY) else { return false };
+    match rest.split_once("-part-") {
+        Some((plan, part)) => is_number(plan) && is_number(part),
+        None => is_number(rest.strip_suffix(OFFERED).unwrap_or(rest)),
+    }
 }
 
 fn is_number(text: &str) -> bool {
@@ -189,6 +209,14 @@ mod tests {
         }
         assert_eq!(step_subject("settle-7-USD-step-2"), Some((7, "USD")));
         assert_eq!(step_subject("settle-7-USD-step-2-part-1"), None);
+    }
+
+    #[test]
+    fn only_the_exact_keys_of_delivery_are_reserved() {
+        for key in ["", OFFERED, "-part-2"].map(|end| delivery_key(7, end)) {
+            assert!(is_delivery_key(&key) && !is_delivery_key(&format!("{key}-x")), "{key}");
+        }
+        assert!(!is_delivery_key("deliver-7") && !is_delivery_key("deliver-plan-"));
     }
 
     #[test]

@@ -213,6 +213,12 @@ async fn write_lines(
     let mut looked_up = stream::iter(entries()).map(|old| look_up(client, journals, old)).buffered(LOOKUPS);
     let (mut lines, mut request) = (Lines::new(), Vec::new());
     while let Some((old, holders)) = looked_up.try_next().await? {
+        // The progress of deliveries is about the lost history. `tercet deliver --last-file` takes its place.
+        if old.entry.kind() == v1::entry::Kind::Note
+            && tercet_clearing::records::is_delivery_key(&old.entry.key)
+        {
+            continue;
+        }
         let Some(verdict) = judge.decide(&old, journals.get(&old.salvaged.journal), &holders) else {
             continue;
         };

@@ -71,7 +71,7 @@ Examples:
   access = 1
   drills = 1
 
-Roles: reader, writer and clearing-operator (they need journals), operator, security-admin, auditor, monitor. Whatever the table does not grant
+Roles: reader, writer, deliverer and clearing-operator (they need journals), operator, security-admin, auditor, monitor. Whatever the table does not grant
 is refused, within a second also to connections that are open. Until there is a table, every certificate may do everything, and nothing needs
 an approval. docs/security.md says what else can stand in it.")]
 pub(crate) struct ApplyArgs {

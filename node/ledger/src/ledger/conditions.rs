@@ -28,13 +28,17 @@ pub(super) fn judge(
         let stages = journal.kept(&journal.settlements, (TAG_SETTLEMENT, session.into()), keys)?;
         Ok(stages.unwrap_or_default().stage(currency))
     };
+    let record_of = |key: &str| {
+        keys.journal_key(journal.id, key).map(|key| keys.find(&key)).transpose().map(Option::flatten)
+    };
     for (at, clause) in view.clauses().enumerate().filter(|_| !Mutant::ConditionsIgnored.is_planted()) {
         let why = match clause {
             Clause::KeyUnused(key) => {
-                let known =
-                    keys.journal_key(journal.id, key).map(|key| keys.find(&key)).transpose()?.flatten();
-                known.map(|known| format!("seq {} has the key {}", known.seq(), quote(key)))
+                record_of(key)?.map(|known| format!("seq {} has the key {}", known.seq(), quote(key)))
             }
+            Clause::Kept { key, seq, content } => record_of(key)?
+                .is_none_or(|known| (known.seq(), known.content) != (seq, content))
+                .then(|| format!("seq {seq} is not this entry with the key {}", quote(key))),
             Clause::Unchanged { account, currency, debits, credits } => {
                 let totals = row(account, currency).map(|row| row.totals).unwrap_or_default();
                 ((totals.debits, totals.credits) != (debits, credits))

@@ -477,8 +477,7 @@ async fn ask_for_group<W: Forward>(
     hops: u32,
     journal: &str,
 ) -> Result<u32, W::Refused> {
-    let request =
-        v1::GetJournalRequest { name: journal.to_owned(), consistency: v1::Consistency::Linearizable.into() };
+    let request = v1::GetJournalRequest { name: journal.to_owned(), ..Default::default() };
     let local = || async {
         match zero.linearizable_point(None, REQUEST_TIMEOUT).await {
             Ok(_) => {

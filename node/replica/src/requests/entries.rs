@@ -286,8 +286,7 @@ async fn linearizable_head<W: Forward>(
     asker: &Asker,
     journal: &str,
 ) -> Result<u64, W::Refused> {
-    let request =
-        v1::GetJournalRequest { name: journal.to_owned(), consistency: v1::Consistency::Linearizable.into() };
+    let request = v1::GetJournalRequest { name: journal.to_owned(), ..Default::default() };
     Ok(get_journal(replica, way, asker, &request).await?.head.map_or(0, |head| head.seq))
 }
 

@@ -1,9 +1,10 @@
 //! Decides which permission an append needs. The gRPC service and the simulation both ask here.
 //!
-//! Invariant: whatever settlement reads as an operator's record, or draws money from, needs the role `clearing-operator`.
+//! Invariant: whatever settlement reads as an operator's record, or draws money from, needs the role `clearing-operator`; a `deliverer`
+//! appends the notes of delivery's progress, and nothing else.
 
 use tercet_ledger::access::Act;
-use tercet_ledger::records::is_reserved_key;
+use tercet_ledger::records::{is_delivery_key, is_reserved_key};
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
 use tercet_proto::tls::Who;
@@ -20,17 +21,28 @@ pub fn act_of(replica: &Replica, request: &v1::AppendRequest) -> Act {
         matches!(entry.kind(), Kind::Account | Kind::Cutoff | Kind::Session) || entry.kind().needs_level_two()
     };
     let is_record = |entry: &v1::Entry| {
-        is_reserved_key(&entry.key) || entry.link.as_ref().is_some_and(|link| is_reserved_key(&link.key))
+        is_reserved_key(&entry.key)
+            || is_delivery_key(&entry.key)
+            || entry.link.as_ref().is_some_and(|link| is_reserved_key(&link.key))
     };
     let is_reserved = || request.entries.iter().any(is_record) || posts_to_reserved_account(replica, request);
-    if request.entries.iter().any(is_control) || !Mutant::RecordsTrusted.is_planted() && is_reserved() {
+    let is_progress = |entry: &v1::Entry| {
+        is_delivery_key(&entry.key)
+            && entry.kind() == Kind::Note
+            && entry.postings.is_empty()
+            && entry.link.is_none()
+    };
+    if !request.entries.is_empty() && request.entries.iter().all(is_progress) {
+        Act::Deliver
+    } else if request.entries.iter().any(is_control) || !Mutant::RecordsTrusted.is_planted() && is_reserved()
+    {
         Act::Clear
     } else {
         Act::Append
     }
 }
 
-/// Refuses a writer's request that needs a clearing operator. The leader asks this of forwarded requests, because the node that took the
+/// Refuses a writer's request that needs another role. The leader asks this of forwarded requests, because the node that took the
 /// request may not know yet that an account is reserved.
 ///
 /// # Errors
@@ -40,13 +52,12 @@ pub fn ensure_within_role(
     author: &str,
     request: &v1::AppendRequest,
 ) -> Result<(), Refusal> {
-    let Some(table) = replica.access_table().filter(|_| act_of(replica, request) == Act::Clear) else {
-        return Ok(());
-    };
+    let Some(table) = replica.access_table() else { return Ok(()) };
+    let needed = act_of(replica, request);
     let allows = |who: &Who, act| table.allows_in(who, act, &request.journal);
     // An author without any role here has been granted one by a table that this node has not heard of yet.
     match author.parse::<Who>() {
-        Ok(who) if allows(&who, Act::Append) && !allows(&who, Act::Clear) => {
+        Ok(who) if needed != Act::Append && allows(&who, Act::Append) && !allows(&who, needed) => {
             let why = format!(
                 "the access table does not let {who} use the reserved keys and accounts of this journal"
             );

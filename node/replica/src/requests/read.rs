@@ -149,9 +149,24 @@ pub async fn get_journal<W: Forward>(
     let wanted = consistency(request.consistency).map_err(refuse)?;
     let group = group_of_journal(replica, way, asker.caller.hops, &request.name).await?;
     let (shown, name) = (group.clone(), request.name.clone());
-    let show = move |point| show_journal(&shown, &name, point);
+    let with_delivery = request.with_delivery;
+    let show = move |point| {
+        let delivery = with_delivery.then(|| show_delivery(&shown, &name)).transpose()?;
+        Ok(v1::Journal { delivery, ..show_journal(&shown, &name, point)? })
+    };
     let asked = Asked { asker, group: &group, journal: Some(&request.name), wanted };
     read_at(replica, asked, show, |to| way.read(to, asker.caller.hops, request)).await
+}
+
+/// The node that the caller is connected to takes `may_record` back, if the access table demands that.
+fn show_delivery(group: &Group, name: &str) -> Result<v1::journal::Delivery, Refusal> {
+    let ledger = group.state().ledger();
+    let restored = ledger.reborn_at().map(|index| ledger.head_at(name, index)).transpose()?.flatten();
+    Ok(v1::journal::Delivery {
+        may_record: true,
+        epoch: ledger.epoch(),
+        restored_seq: restored.map(|head| head.seq),
+    })
 }
 
 /// An entry that may be shown at `point`, and the index that has to be placed before that.

@@ -189,12 +189,16 @@ pub async fn set(node: &Node, request: v1::SetAccessRequest) -> Result<v1::Acces
     let refused = |why| Refusal::new(Reason::AccessRefused, "toml", why);
     let table = Table::parse(&toml).map_err(refused)?;
     ensure_replaceable(&table, &zero.members().voters).map_err(refused)?;
-    // A node of level 1 could not read the table, and would let nobody in.
-    if table.names(Role::Backup) {
-        node.ensure_level(level::SETTLEMENT, "toml").map_err(|refusal| Refusal {
-            message: format!("it names the role backup: {}", refusal.message),
-            ..refusal
-        })?;
+    // A node of a lower level could not read the table, and would let nobody in.
+    for (role, name, level) in
+        [(Role::Backup, "backup", level::SETTLEMENT), (Role::Deliverer, "deliverer", level::CLEARING_RULES)]
+    {
+        if table.names(role) {
+            node.ensure_level(level, "toml").map_err(|refusal| Refusal {
+                message: format!("it names the role {name}: {}", refusal.message),
+                ..refusal
+            })?;
+        }
     }
     if !toml.ends_with(&crate::access::forcing_line(follows)) {
         safety::ensure_deniable(node, &table).await?;

@@ -75,6 +75,8 @@ fn may_call(table: &Table, who: &Who, path: &str, act: Option<Act>) -> bool {
         {
             table.grants(who, Role::Backup)
         }
+        // `ensure_append` looks at the entries.
+        Some(Act::Append) if table.allows(who, Act::Deliver) => true,
         act => act.is_some_and(|act| table.allows(who, act)),
     }
 }
@@ -128,6 +130,11 @@ fn ensure_member(node: &Node) -> Result<(), Refusal> {
 /// Whether a caller finds a journal in a list.
 pub(super) fn sees(node: &Node, connection: Option<&Connection>, journal: &str) -> bool {
     judged(node, connection).is_none_or(|((_, who), table)| table.allows_in(who, Act::Read, journal))
+}
+
+/// Whether a caller may record the progress of a journal's deliveries.
+pub(super) fn delivers(node: &Node, connection: Option<&Connection>, journal: &str) -> bool {
+    judged(node, connection).is_none_or(|((_, who), table)| table.allows_in(who, Act::Deliver, journal))
 }
 
 /// Whether a caller is told of a journal's alarms: its readers are, and those who watch over the whole cluster.
@@ -196,6 +203,7 @@ pub(super) fn ensure(
                     "declare accounts and end sessions in this journal, or use its reserved keys and accounts",
                 ));
             }
+            Act::Deliver => return Err(denied(node, caller, "record the deliveries of this journal")),
             Act::Create => return Err(denied(node, caller, "make this journal")),
             _ => return Err(denied(node, caller, "append to this journal")),
         }

@@ -138,8 +138,12 @@ impl Ledger for LedgerService {
     ) -> Result<Response<v1::Journal>, Status> {
         let asker = asker_of(&self.node, &request, self.from_peers)?;
         self.ensure(&request, Act::Read, &request.get_ref().name)?;
-        let request = request.into_inner();
-        self.answer(&request.name, read::get_journal(&self.node, &*self.node.peers, &asker, &request).await)
+        let (caller, request) = (Visitor::of(&request).map(|one| &**one), request.get_ref());
+        let mut journal = read::get_journal(&self.node, &*self.node.peers, &asker, request).await;
+        if let Ok(v1::Journal { delivery: Some(delivery), .. }) = &mut journal {
+            delivery.may_record = self.from_peers || guard::delivers(&self.node, caller, &request.name);
+        }
+        self.answer(&request.name, journal)
     }
 
     async fn list_journals(

@@ -11,6 +11,7 @@ use tercet_proto::v1::condition::Kind;
 use tercet_proto::v1::settlement::Stage;
 use tercet_proto::v1::{AppendRequest, Condition};
 
+use super::super::runs::CONTENT_BYTES;
 use super::super::store::put_short;
 
 type Currency = [u8; 3];
@@ -33,6 +34,12 @@ pub(in crate::ledger) enum Clause<'a> {
         session: u32,
         currency: Currency,
         stage: Stage,
+    },
+    /// The entry with this key has this seq, and a content hash that begins so.
+    Kept {
+        key: &'a str,
+        seq: u64,
+        content: [u8; CONTENT_BYTES],
     },
     /// The leader adds it to every cover.
     NotFinal {
@@ -72,6 +79,15 @@ impl<'a> Clause<'a> {
                 currency: code(&it.currency)?,
                 amount: it.amount,
             },
+            Kind::EntryKept(it) => Self::Kept {
+                key: name(&it.key, MAX_KEY_BYTES)?,
+                seq: it.seq,
+                content: *it
+                    .content_hash
+                    .first_chunk()
+                    .filter(|_| it.content_hash.len() == 32)
+                    .ok_or("a content hash has 32 bytes")?,
+            },
             Kind::SettlementAt(it) => {
                 let stage = Stage::try_from(it.stage).ok().filter(|stage| !stage.is_correction());
                 let stage = stage.ok_or("the stage is PREPARED, FINAL or unspecified")?;
@@ -104,6 +120,10 @@ impl<'a> Clause<'a> {
                 out.extend([&[5][..], &session.to_le_bytes(), &currency].concat())
             }
             Self::Repeats(seq) => out.extend([&[6][..], &seq.to_le_bytes()].concat()),
+            Self::Kept { key, seq, content } => {
+                named(out, 7, key);
+                out.extend([&seq.to_le_bytes()[..], &content].concat());
+            }
         }
     }
 
@@ -130,6 +150,11 @@ impl<'a> Clause<'a> {
             },
             5 => Self::NotFinal { session: reader.u32(WHAT)?, currency: reader.array(WHAT)? },
             6 => Self::Repeats(reader.u64(WHAT)?),
+            7 => Self::Kept {
+                key: reader.short_text(WHAT)?,
+                seq: reader.u64(WHAT)?,
+                content: reader.array(WHAT)?,
+            },
             _ => return Err(INVALID),
         })
     }

@@ -236,7 +236,15 @@ fn a_request_is_booked_only_if_its_conditions_hold_just_before_it() {
             credits: credits.into(),
         })
     };
+    let hash = EntryHasher::of(&payment("old", "B", 100)).unwrap().content_hash().to_vec();
+    let kept = |key: &str, seq, content_hash| {
+        condition::Kind::EntryKept(condition::EntryKept { key: key.into(), seq, content_hash })
+    };
     for (kind, holds) in [
+        (kept("old", 1, hash.clone().into()), true),
+        (kept("old", 2, hash.clone().into()), false),
+        (kept("old", 1, vec![0; 32].into()), false),
+        (kept("other", 1, hash.clone().into()), false),
         (KeyUnused("new".into()), true),
         (KeyUnused("old".into()), false),
         (at_least(100), true),
