@@ -108,6 +108,8 @@ mutants! {
     ConditionsIgnored "conditions-ignored": "applying does not judge the conditions of an append",
     SetOffForgotten "set-off-forgotten": "late money goes to a survivor that has not paid its own share",
     RepaidTwice "repaid-twice": "a repeated repayment is not recognised by its reference",
+    PlansUnread "plans-unread": "an outbox delivers by its own progress, and not by the journal's",
+    LostFilesIgnored "lost-files-ignored": "file numbers that a bank has from a lost history are used again",
 }
 
 #[cfg(feature = "mutants")]

@@ -24,6 +24,10 @@ pub trait Journals: Send + Sync {
     fn create_journal(&self, request: v1::CreateJournalRequest) -> Reply<'_, v1::Journal>;
     /// A journal's settings and head.
     fn get_journal<'a>(&'a self, name: &'a str) -> Reply<'a, v1::Journal>;
+    /// The same with [`v1::Journal::delivery`], unless a node is too old for that.
+    fn journal_to_deliver<'a>(&'a self, name: &'a str) -> Reply<'a, v1::Journal> {
+        self.get_journal(name)
+    }
     /// Appends entries.
     fn append(&self, request: v1::AppendRequest) -> Reply<'_, v1::AppendResponse>;
     /// One entry.
@@ -107,6 +111,15 @@ impl Journals for Client {
 
     fn get_journal<'a>(&'a self, name: &'a str) -> Reply<'a, v1::Journal> {
         self.get_journal(name, v1::Consistency::Linearizable).boxed()
+    }
+
+    fn journal_to_deliver<'a>(&'a self, name: &'a str) -> Reply<'a, v1::Journal> {
+        self.describe_journal(v1::GetJournalRequest {
+            name: name.to_owned(),
+            with_delivery: true,
+            ..Default::default()
+        })
+        .boxed()
     }
 
     fn append(&self, request: v1::AppendRequest) -> Reply<'_, v1::AppendResponse> {

@@ -1,72 +1,57 @@
 //! Writes each bank's incoming payments and returns, and what is settled, as numbered files.
 //!
-//! Invariants: a bank gets each booked entry once, whenever a run is killed and whether or not it takes its files away; nothing is delivered
-//! after a fork until the banks are told what is void; at most two batches are in memory.
+//! Invariants: a bank gets each booked entry once, whenever a run is killed and whether or not it takes its files away; while the journal
+//! keeps the progress, a file has the same bytes in every outbox; nothing is delivered after a fork until the banks are told what is void.
 //!
 //! | module | purpose |
 //! |---|---|
-//! | `sort` | who is told what of an entry |
-//! | `batch` | the files of a run of entries |
-//! | `outbox`, `folder` | numbers them, and remembers how far delivery is |
-//! | `fork` | where the journal has left what was delivered |
+//! | `order` | what a run is told |
+//! | `gather`, `sort` | read entries, and decide who is told what |
+//! | `batch`, `progress` | the files of a run of entries, and their numbers |
+//! | `plan`, `plans` | what the journal records of each batch |
+//! | `outbox`, `folder`, `publish` | keep files until they are in the banks' folders |
+//! | `join`, `follow`, `fork` | bring an outbox into step with the journal |
+//! | `run` | delivers what is new |
 
 mod batch;
 mod folder;
+mod follow;
 mod fork;
+mod gather;
+mod join;
+mod order;
 mod outbox;
+mod plan;
+mod plans;
+mod progress;
+mod publish;
+mod run;
 mod sort;
 
-use std::collections::HashMap;
-use std::path::PathBuf;
-use std::sync::Arc;
-use std::time::Duration;
-
-use futures::future::BoxFuture;
-use futures::{FutureExt, StreamExt, TryStreamExt, stream};
-use tercet_iso20022::table::Options;
-use tercet_proto::client::ClientError;
-use tercet_proto::reason::Reason;
+use tercet_ledger::level::CLEARING_RULES;
+use tercet_proto::text::quote;
 use tercet_proto::v1;
-use tercet_proto::v1::DurabilityClass;
-use tercet_proto::v1::account_rule::Role;
-use tercet_proto::v1::entry::Kind;
-use tercet_proto::v1::get_entry_request::By;
+use tercet_storage::mutants::Mutant;
 
-use self::batch::{Batch, Sender};
+pub use self::batch::Counts;
+use self::batch::Sender;
 use self::folder::Folder;
-use self::outbox::Outbox;
-pub use self::sort::Counts;
-use self::sort::Sorter;
-use crate::context::{Context, Host, Journals, Work};
+pub use self::order::Order;
+use self::outbox::Outbox as _;
+use self::plan::{MAX_NUMBER, Terms};
+use self::plans::Plans;
+use self::run::Run;
+use self::sort::{Sorter, banks};
+use crate::context::Context;
 use crate::failure::{Failure, FailureKind};
 use crate::house::house_name;
 use crate::import::sources::Sources;
-use crate::once::{self, is_refused_as};
+use crate::once;
+use crate::records::delivery_key;
 use crate::text::counted;
 
-/// So many entries share a thread for their messages, and the look-ups for their reversals.
-const CHUNK_ENTRIES: usize = 256;
-const CHUNKS_IN_FLIGHT: usize = 4;
-const LOOKUPS_IN_FLIGHT: usize = 32;
-
-/// What to deliver.
-#[derive(Debug, Clone, Default)]
-pub struct Order {
-    pub journal: String,
-    /// The folder of the journal's deliveries.
-    pub out: PathBuf,
-    /// Whether entries are delivered that not every site has yet.
-    pub includes_city: bool,
-    /// The imported files, for details that the journal does not keep, and how their tables are read.
-    pub originals: Vec<PathBuf>,
-    pub table: Options,
-    pub without_originals: bool,
-    /// The seq of a fork that the operator has confirmed.
-    pub void_from: Option<u64>,
-    pub envelope: bool,
-    /// How long another run on the same folder is waited for.
-    pub lock_timeout: Duration,
-}
+/// How often a run begins again because another one has recorded a batch first.
+const MAX_ROUNDS: usize = 20;
 
 /// What a run has delivered.
 #[derive(Debug)]
@@ -76,125 +61,149 @@ pub struct Delivered {
     pub last_seq: u64,
     /// The number of entries behind `last_seq`.
     pub waiting: u64,
+    /// Whether the journal keeps the progress.
+    pub is_recorded: bool,
     /// Why the run has stopped early.
     pub ended: Result<(), Failure>,
 }
 
-/// Starts to write one batch, while the next is gathered.
-fn write<O: Outbox>(host: &dyn Host, mut outbox: O, batch: Batch) -> BoxFuture<'static, Result<O, Failure>> {
-    host.start(move || outbox.commit(batch).map(|()| outbox)).map(|done| done?).boxed()
+/// The journal's plans. None: only the outbox keeps the progress, of which the user is warned.
+async fn plans<'a>(
+    context: Context<'a>,
+    order: &Order,
+    journal: &'a v1::Journal,
+) -> Result<Option<Plans<'a>>, Failure> {
+    let client = context.journals;
+    if order.is_local || Mutant::PlansUnread.is_planted() {
+        return Ok(None);
+    }
+    // A node that has just started may not know the level yet.
+    let has_plans = once::is_taken(client, &journal.name, &delivery_key(1, "")).await?;
+    let has_level = has_plans || client.topology().await?.level >= CLEARING_RULES.into();
+    let needs = match journal.delivery.filter(|_| has_level) {
+        Some(facts) if facts.may_record => {
+            return Ok(Some(Plans { client, journal, facts, is_city: order.includes_city }));
+        }
+        Some(_) => "the role deliverer",
+        None => "level 4",
+    };
+    if order.adopts || !order.last_files.is_empty() {
+        return Err(Failure::input(format!(
+            "--last-file and --adopt use the progress in the journal, which needs {needs}"
+        )));
+    }
+    let others = if has_plans {
+        ". The journal records another delivery, whose files have the same numbers and other contents"
+    } else {
+        ""
+    };
+    context.host.warn(&format!(
+        "only {} remembers how far this delivery is, so no standby can continue it: keeping that in the journal needs {needs}{others}",
+        order.out.display()
+    ));
+    Ok(None)
 }
 
-/// The entries that reversals undo, by the reversals' seqs.
-async fn targets(
-    client: &dyn Journals,
-    journal: &str,
-    chunk: &[Result<v1::StoredEntry, ClientError>],
-) -> Result<HashMap<u64, v1::StoredEntry>, ClientError> {
-    let links = chunk.iter().flatten().filter(|stored| stored.refused.is_none()).filter_map(|stored| {
-        let reversal = stored.entry.as_ref().filter(|it| it.kind() == Kind::Reversal)?;
-        Some((stored.seq, reversal.link.as_ref()?.key.clone()))
-    });
-    let get = async |(seq, key): (u64, String)| {
-        once::get(client, journal, By::Key(key)).await.map(|target| (seq, target))
-    };
-    stream::iter(links).map(get).buffer_unordered(LOOKUPS_IN_FLIGHT).try_collect().await
-}
-
-/// Delivers the entries after the folder's. Returns the folder, and why it has stopped early: what lies before that is delivered.
-async fn run<O: Outbox>(
-    Context { journals: client, host }: Context<'_>,
-    args: &Order,
-    (folder, head): (O, u64),
-    sorter: &mut Sorter<'_>,
-) -> Result<(O, Result<(), Failure>), Failure> {
-    let (seq, hash) = folder.end();
-    let class = if args.includes_city { DurabilityClass::City } else { DurabilityClass::Geo };
-    let request = v1::ReadRequest {
-        journal: args.journal.clone(),
-        from_seq: seq + 1,
-        after_chain_hash: hash.to_vec().into(),
-        durability_class: class.into(),
-        ..Default::default()
-    };
-    let (declared, progress) = (Arc::new(sorter.declared()), host.begin(Work::Delivering(head)));
-    progress(seq);
-    let chunks = client.read(request).ready_chunks(CHUNK_ENTRIES).map(|chunk| {
-        let declared = Arc::clone(&declared);
-        host.start(move || {
-            let made: Vec<_> = chunk.iter().map(|stored| declared.message(stored.as_ref().ok()?)).collect();
-            (chunk, made)
-        })
-    });
-    let mut chunks = chunks.buffered(CHUNKS_IN_FLIGHT);
-    let (mut writing, mut batch, mut ended) =
-        (write(host, folder, Batch::default()), Batch::default(), Ok(()));
-    while ended.is_ok()
-        && let Some(chunk) = chunks.next().await
+fn check_banks(order: &Order, accounts: &[v1::Account]) -> Result<(), Failure> {
+    let banks = banks(accounts);
+    if banks.is_empty() {
+        return Err(Failure::input(format!(
+            "{} has no POSITION account, and so no bank to deliver to",
+            order.journal
+        )));
+    }
+    match order.last_files.iter().find(|(bank, last)| !banks.contains(bank.as_str()) || **last >= MAX_NUMBER)
     {
-        let (chunk, made) = chunk?;
-        progress(chunk.len() as u64);
-        let targets = match targets(client, &args.journal, &chunk).await {
-            Ok(targets) => targets,
-            Err(error) => {
-                ended = Err(error.into());
-                break;
-            }
-        };
-        for (stored, made) in chunk.into_iter().zip(made) {
-            ended = stored
-                .map_err(with_advice)
-                .and_then(|stored| sorter.sort(&stored, targets.get(&stored.seq), made, &mut batch));
-            if ended.is_err() {
-                break;
-            } else if batch.is_full() {
-                writing = write(host, writing.await?, std::mem::take(&mut batch));
+        Some((bank, last)) if *last >= MAX_NUMBER => {
+            Err(Failure::input(format!("--last-file: {} can have no file {last}", quote(bank))))
+        }
+        Some((bank, _)) => Err(Failure::input(format!(
+            "--last-file: {} is no participant with a POSITION account",
+            quote(bank)
+        ))),
+        None => Ok(()),
+    }
+}
+
+impl Run<'_> {
+    /// The outer failure is one before which nothing new can have been delivered.
+    async fn rounds(&mut self) -> Result<Result<(), Failure>, Failure> {
+        for _ in 0..MAX_ROUNDS {
+            let is_done = match Box::pin(self.join()).await {
+                Ok(true) => Box::pin(self.deliver_new()).await,
+                Err(failure) if failure.kind != FailureKind::InPart => return Err(failure),
+                not_joined => not_joined,
+            };
+            if !matches!(is_done, Ok(false)) {
+                return Ok(is_done.map(drop));
             }
         }
+        Ok(Err(Failure::new(
+            FailureKind::InPart,
+            "another deliverer has come first with every batch; the next run goes on",
+        )))
     }
-    Ok((write(host, writing.await?, batch).await?, ended))
-}
 
-fn with_advice(error: ClientError) -> Failure {
-    let is_too_old = is_refused_as(&error, Reason::LevelRefused);
-    let mut failure = Failure::from(error);
-    if is_too_old {
-        failure
-            .message
-            .push_str("; --class city needs no level, and also delivers what a takeover may give up");
+    /// Tells the journal that a new outbox need not write these files again.
+    async fn record_offered(&self) -> Result<(), Failure> {
+        let (Some(plans), Some(latest)) = (self.plans, &self.latest) else { return Ok(()) };
+        if *self.outbox()?.progress() == latest.plan.after
+            && let Err(error) = plans.record_offered(latest).await
+        {
+            self.context.host.warn(&format!(
+                "a new outbox would write the last files again, because this is not recorded: {error}"
+            ));
+        }
+        Ok(())
     }
-    failure
 }
 
 /// Delivers what is new. A failure in the middle is part of the result, because what lies before it is delivered.
-pub async fn deliver(context: Context<'_>, args: &Order) -> Result<Delivered, Failure> {
+pub async fn deliver(context: Context<'_>, order: &Order) -> Result<Delivered, Failure> {
     let Context { journals: client, host } = context;
-    let journal = client.get_journal(&args.journal).await?;
-    let accounts = client.accounts(&args.journal).await?;
-    let sender = Sender { house: house_name(&accounts).to_owned(), envelope: args.envelope };
-    let mut folder = Folder::open(&args.out, &journal, sender, args.lock_timeout).await?;
-    if !accounts.iter().flat_map(|account| &account.rule).any(|rule| rule.role() == Role::Position) {
-        return Err(Failure::input(format!(
-            "{} has no POSITION account, and so no bank to deliver to",
-            args.journal
-        )));
+    let journal = client.journal_to_deliver(&order.journal).await?;
+    let accounts = client.accounts(&order.journal).await?;
+    let folder = Folder::open(&order.out, &journal, order.lock_timeout).await?;
+    check_banks(order, &accounts)?;
+    let originals = (&order.originals[..], order.table.clone());
+    let sources = Sources::new(host, originals, (&journal, &accounts), (&order.out, folder.scratch()))?;
+    let plans = plans(context, order, &journal).await?;
+    let mut run = Run {
+        context,
+        order,
+        journal: &journal,
+        accounts: &accounts,
+        terms: Terms {
+            sender: Sender { house: house_name(&accounts).to_owned(), envelope: order.envelope },
+            declared_through: accounts.iter().map(|account| account.declared_seq).max().unwrap_or(0),
+            has_originals: !order.originals.is_empty(),
+            without_originals: order.without_originals,
+        },
+        sorter: Sorter::new(sources),
+        last_seq: folder.progress().seq,
+        outbox: Some(Box::new(folder)),
+        plans: plans.as_ref(),
+        latest: None,
+        counts: Counts::default(),
+    };
+    let mut ended = Box::pin(run.rounds()).await?;
+    let (files, offered) = run.outbox()?.outcome();
+    if offered.is_ok() {
+        run.record_offered().await?;
     }
-    let originals = (&args.originals[..], args.table.clone());
-    let sources = Sources::new(host, originals, (&journal, &accounts), (&args.out, folder.scratch()))?;
-    fork::check(context, &args.journal, &mut folder, args.void_from).await?;
-    let head = journal.head.as_ref().map_or(0, |head| head.seq);
-    let mut sorter = Sorter::new(&journal, &accounts, sources, args.without_originals);
-    let (folder, mut ended) = Box::pin(run(context, args, (folder, head), &mut sorter)).await?;
-    let (last_seq, counts) = (folder.end().0, sorter.counts);
-    let waiting = head.saturating_sub(last_seq);
+    let (counts, last_seq) = (run.counts, run.last_seq);
     for (count, what) in [
-        (counts.without_details, "had no original or fitted no message, and went out as rows"),
+        (
+            counts.without_details,
+            "had no original, fitted no message or credited several banks, and went out as rows without customers",
+        ),
         (counts.without_bank, "credited no POSITION account, and went to no bank"),
     ] {
         if count > 0 {
             host.warn(&format!("{} {what}", counted(count, "payment or return", "payments or returns")));
         }
     }
+    let waiting = if ended.is_ok() { run.waiting().await? } else { run.head().saturating_sub(last_seq) };
     if waiting > 0 && ended.is_ok() {
         let why = format!(
             "{} not in every site yet; if a site is lost, --class city delivers what another takeover may give up",
@@ -202,5 +211,15 @@ pub async fn deliver(context: Context<'_>, args: &Order) -> Result<Delivered, Fa
         );
         ended = Err(Failure::new(FailureKind::InPart, why));
     }
-    Ok(Delivered { counts, files: folder.written, last_seq, waiting, ended })
+    if let (Err(_), Err(failure)) = (&offered, &ended) {
+        host.warn(&failure.message);
+    }
+    Ok(Delivered {
+        counts,
+        files,
+        last_seq,
+        waiting,
+        is_recorded: plans.is_some(),
+        ended: offered.and(ended),
+    })
 }

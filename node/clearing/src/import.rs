@@ -8,7 +8,7 @@
 //!
 //! | module | purpose |
 //! |---|---|
-//! | `files`, `input` | which files are read, and what they hold |
+//! | `files`, `complete`, `input` | which files are read, whether they are whole, and what they hold |
 //! | `check` | shows that, without a cluster |
 //! | `route` | who pays whom, and what is never booked |
 //! | `books`, `calendar` | the journal and its dates |
@@ -17,6 +17,7 @@
 //! | `sources` | the transaction of an entry, for `tercet deliver` |
 //! | `returns`, `groups`, `originals` | the payments of a return |
 //! | `twins`, `programs`, `versions` | what repeats an imported payment, a program's, or a message |
+//! | `details`, `repetitions`, `confirmed` | what only looks like a repetition, and what may be one |
 //! | `guard`, `history`, `claims` | finds those in the journal, also while another import runs |
 //! | `send`, `slots` | books entries in order, and decides about keys that are taken |
 //! | `run` | takes the files through these steps |
@@ -27,6 +28,9 @@ mod books;
 mod calendar;
 mod check;
 mod claims;
+mod complete;
+mod confirmed;
+mod details;
 mod entries;
 mod files;
 mod groups;
@@ -40,6 +44,7 @@ mod originals;
 mod payload;
 mod programs;
 mod relays;
+mod repetitions;
 mod report;
 mod returns;
 mod route;
@@ -59,6 +64,7 @@ use tercet_iso20022::table::Options;
 use self::answers::Answers;
 use self::books::Books;
 pub use self::check::{CheckedPart, Refusals};
+use self::confirmed::Confirmed;
 use self::files::InputFile;
 use self::input::{Reader, Rules};
 pub use self::payload::Payload;
@@ -83,6 +89,10 @@ pub struct Order {
     pub roll_late: bool,
     pub allow_test: bool,
     pub payload: Option<Payload>,
+    /// Whether a file is held back until it is known to be complete.
+    pub only_complete: bool,
+    /// The transactions that the operator knows to be no repetitions, as `FILE` or `FILE#POSITION`.
+    pub not_repeated: Vec<String>,
     /// The folder for the answers.
     pub answers: Option<PathBuf>,
     pub envelope: bool,
@@ -93,11 +103,13 @@ pub struct Order {
 pub struct Import<'a> {
     order: &'a Order,
     files: Vec<InputFile>,
+    confirmed: Arc<Confirmed>,
 }
 
 impl<'a> Import<'a> {
     pub fn list(host: &dyn Host, order: &'a Order) -> Result<Self, Failure> {
-        Ok(Self { order, files: files::list(host, &order.paths, order.answers.as_deref())? })
+        let files = files::list(host, &order.paths, order.answers.as_deref(), order.only_complete)?;
+        Ok(Self { order, confirmed: Arc::new(Confirmed::of(&order.not_repeated, &files)?), files })
     }
 
     fn reader<'f>(&self, host: &'f dyn Host, is_check: bool) -> Reader<'f> {
@@ -108,6 +120,8 @@ impl<'a> Import<'a> {
             is_check,
             takes_tests: order.allow_test,
             payload: order.payload,
+            demands_proof: order.only_complete,
+            confirmed: Arc::clone(&self.confirmed),
         };
         Reader::new(host, order.table.clone(), rules)
     }

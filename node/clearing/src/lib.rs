@@ -16,6 +16,7 @@ pub mod ends;
 mod failure;
 #[doc(hidden)]
 pub mod geo;
+mod holds;
 #[doc(hidden)]
 pub mod house;
 #[doc(hidden)]

@@ -4,7 +4,7 @@
 //! |---|---|
 //! | `plan`, `waterfall` | entries and transfers from positions; who covers and who is repaid (pure) |
 //! | `deed`, `record` | what a step records, and what all steps of a settlement add up to (pure) |
-//! | `books`, `load`, `sources` | read positions and accounts; terms and steps; collateral, funds and shares |
+//! | `books`, `load`, `sources`, `shares` | read positions and accounts; terms and steps; collateral, funds and shares |
 //! | `trust`, `check` | which records may be forged |
 //! | `exposure` | what each participant owes |
 //! | `place` | books a step on condition of what it has read |
@@ -39,6 +39,7 @@ mod repay;
 mod restored;
 mod risks;
 mod sent;
+mod shares;
 mod sources;
 mod stages;
 mod step;

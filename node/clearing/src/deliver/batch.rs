@@ -68,7 +68,7 @@ impl Form {
 }
 
 /// What messages say of their sender.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Sender {
     pub(super) house: String,
     pub(super) envelope: bool,
@@ -121,7 +121,7 @@ pub(super) fn write_statuses(out: &mut impl Write, statuses: &[(Status, u64)]) -
 }
 
 /// Which file it is.
-#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Address {
     pub(super) bank: String,
     form: Form,
@@ -148,6 +148,25 @@ pub(super) struct Content {
     lines: Vec<Line>,
 }
 
+/// What a batch or a run has met.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Counts {
+    pub payments: u64,
+    pub reversals: u64,
+    /// Those of them that came in a message or with details, and went out without.
+    pub without_details: u64,
+    pub without_bank: u64,
+}
+
+impl std::ops::AddAssign for Counts {
+    fn add_assign(&mut self, other: Self) {
+        self.payments += other.payments;
+        self.reversals += other.reversals;
+        self.without_details += other.without_details;
+        self.without_bank += other.without_bank;
+    }
+}
+
 /// Consecutive entries.
 #[derive(Debug, Default)]
 pub(super) struct Batch {
@@ -158,6 +177,9 @@ pub(super) struct Batch {
     pub(super) marks: Vec<u8>,
     /// The last entry's seq and chain hash.
     pub(super) end: Option<(u64, Hash)>,
+    pub(super) counts: Counts,
+    /// Whether it has any other entry than delivery's own records.
+    pub(super) has_news: bool,
     at_us: i64,
     bytes: usize,
 }
@@ -165,6 +187,11 @@ pub(super) struct Batch {
 impl Batch {
     pub(super) fn is_full(&self) -> bool {
         self.bytes >= MAX_BYTES || self.marks.len() >= MAX_ENTRIES * MARK_BYTES
+    }
+
+    /// The seq of its first entry.
+    pub(super) fn first_seq(&self) -> u64 {
+        self.end.map_or(0, |(seq, _)| seq + 1 - (self.marks.len() / MARK_BYTES) as u64)
     }
 
     /// Ends an entry.

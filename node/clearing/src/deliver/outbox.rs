@@ -1,24 +1,34 @@
 //! What delivery needs of the place where the banks' files go.
 
-use tercet_proto::canonical::Hash;
-
-use super::batch::Batch;
+use super::batch::MARK_BYTES;
+use super::plan::LastFiles;
+use super::progress::{Files, Progress};
 use crate::failure::Failure;
 
-/// Takes batches of files, and remembers how far they reach. After a failure it has to be opened again.
-pub(super) trait Outbox: Send + 'static {
-    /// The seq and the chain hash of the last entry that is delivered.
-    fn end(&self) -> (u64, Hash);
+/// The beginning of a chain hash.
+pub(super) type Mark = [u8; MARK_BYTES];
+
+/// Takes files in two steps, and remembers how far they reach. After a failure it has to be opened again.
+pub(super) trait Outbox: Send + Sync {
+    fn progress(&self) -> &Progress;
 
     /// Whether the entry that was delivered at a seq, from 1, had this chain hash.
-    fn has_delivered(&self, seq: u64, hash: &Hash) -> Result<bool, Failure>;
+    fn has_delivered(&self, seq: u64, hash: &[u8]) -> Result<bool, Failure>;
 
-    /// The banks that know of an entry from this seq on.
-    fn banks_from(&self, seq: u64) -> Vec<String>;
+    /// The highest number of a plan that it has followed.
+    fn last_plan(&self) -> Result<u64, Failure>;
 
-    /// Delivers the batch that follows the end, as a whole or not at all.
-    fn commit(&mut self, batch: Batch) -> Result<(), Failure>;
+    /// Whether it has followed this very plan.
+    fn has_followed(&self, number: u64, mark: Mark) -> Result<bool, Failure>;
 
-    /// Goes back to the last entry that the journal still has, with its chain hash, and tells the banks that know of later ones.
-    fn void_after(&mut self, seq: u64, hash: Option<Hash>) -> Result<(), Failure>;
+    /// Writes files aside, in place of any that are not committed. Of a bank in `skipped`, it writes only those with higher numbers. Returns
+    /// the checksum of all of them.
+    fn stage(&mut self, files: &Files, skipped: &LastFiles) -> Result<u32, Failure>;
+
+    /// Counts what was staged last as delivered, as a whole or not at all, and offers it to the banks. `plan` is the number and the mark of
+    /// the plan that leads to `progress`. A fault of a bank's folder is no failure.
+    fn commit(&mut self, progress: Progress, plan: Option<(u64, Mark)>) -> Result<(), Failure>;
+
+    /// How many files it has put into the banks' folders, and why some banks' files still wait.
+    fn outcome(&self) -> (u64, Result<(), Failure>);
 }

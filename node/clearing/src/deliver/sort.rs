@@ -3,7 +3,7 @@
 //! Invariants: every booked credit of a payment or its reversal to a POSITION account goes into exactly one file of that account's
 //! participant, as a message or else as a row; an entry is in a batch whole or not at all.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 
 use tercet_iso20022::message::MessageType;
 use tercet_iso20022::write::forward::{self, Booked};
@@ -15,18 +15,16 @@ use tercet_proto::v1::posting::Side;
 use tercet_proto::v1::settlement::Stage;
 
 use super::batch::{Batch, Form, Row, Status};
+use super::plan::Terms;
 use crate::failure::{Failure, FailureKind};
 use crate::import::sources::{Details, Sources};
+use crate::records::is_delivery_key;
 use crate::text::{hex, printable};
 
-/// What a run has met.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Counts {
-    pub payments: u64,
-    pub reversals: u64,
-    /// Those of them that came in a message or with details, and went out without.
-    pub without_details: u64,
-    pub without_bank: u64,
+/// The participants that have a POSITION account.
+pub(super) fn banks(accounts: &[v1::Account]) -> BTreeSet<&str> {
+    let rules = accounts.iter().flat_map(|account| &account.rule);
+    rules.filter(|rule| rule.role() == Role::Position).map(|rule| rule.participant.as_str()).collect()
 }
 
 /// What the journal has declared. It only grows, so it is right for every entry that has been met.
@@ -49,7 +47,7 @@ impl Declared {
         self.digits.extend(currencies.iter().map(|it| (it.code.clone(), it.digits())));
     }
 
-    /// One posting of an entry. The other side is named if it is one account.
+    /// One posting of an entry. The other side is named if it is one bank, or else one account.
     fn booked<'a>(
         &'a self,
         stored: &'a v1::StoredEntry,
@@ -58,8 +56,9 @@ impl Declared {
     ) -> Booked<'a> {
         let name =
             |posting: &'a v1::Posting| self.banks.get(&posting.account).unwrap_or(&posting.account).as_str();
-        let mut others = entry.postings.iter().filter(|it| it.side != posting.side).map(name);
-        let other = others.next().filter(|first| others.all(|it| it == *first)).unwrap_or_default();
+        let side = if posting.side() == Side::Credit { Side::Debit } else { Side::Credit };
+        let accounts = || entry.postings.iter().filter(|it| it.side() == side).map(name);
+        let other = self.only_bank(entry, side).or_else(|| only(accounts())).unwrap_or_default();
         let (from, to) =
             if posting.side() == Side::Credit { (other, name(posting)) } else { (name(posting), other) };
         Booked {
@@ -95,8 +94,25 @@ impl Declared {
         made.filter(|_| shows_type)
     }
 
+    /// The bank on one side of an entry, if there is just one.
+    fn only_bank<'a>(&'a self, entry: &'a v1::Entry, side: Side) -> Option<&'a str> {
+        only(self.of_banks(entry, side).map(|posting| self.banks[&posting.account].as_str()))
+    }
+
     fn of_banks<'a>(&'a self, entry: &'a v1::Entry, side: Side) -> impl Iterator<Item = &'a v1::Posting> {
         entry.postings.iter().filter(move |it| it.side() == side && self.banks.contains_key(&it.account))
+    }
+}
+
+fn only<'a>(mut names: impl Iterator<Item = &'a str>) -> Option<&'a str> {
+    names.next().filter(|first| names.all(|name| name == *first))
+}
+
+/// A program's payload as text.
+fn text_of(payload: &[u8]) -> String {
+    match str::from_utf8(payload) {
+        Ok(text) if !text.contains(|it: char| it.is_control() && !it.is_whitespace()) => text.to_owned(),
+        _ => format!("hex:{}", hex(payload)),
     }
 }
 
@@ -118,20 +134,28 @@ pub(super) struct Sorter<'h> {
     declared: Declared,
     sources: Sources<'h>,
     may_lack_originals: bool,
-    pub(super) counts: Counts,
 }
 
 impl<'h> Sorter<'h> {
-    pub(super) fn new(
-        journal: &v1::Journal,
-        accounts: &[v1::Account],
-        sources: Sources<'h>,
-        may_lack_originals: bool,
-    ) -> Self {
-        let mut declared = Declared::default();
-        declared.add_currencies(&journal.currencies);
-        accounts.iter().flat_map(|account| &account.rule).for_each(|rule| declared.add_account(rule));
-        Self { declared, sources, may_lack_originals, counts: Counts::default() }
+    pub(super) fn new(sources: Sources<'h>) -> Self {
+        Self { declared: Declared::default(), sources, may_lack_originals: false }
+    }
+
+    /// Prepares for the entries from `first_seq` on. An account that was declared after a run had begun counts only from its own entry on.
+    pub(super) fn begin(
+        &mut self,
+        (journal, accounts): (&v1::Journal, &[v1::Account]),
+        terms: &Terms,
+        first_seq: u64,
+    ) {
+        self.declared = Declared::default();
+        self.declared.add_currencies(&journal.currencies);
+        let known = accounts.iter().filter(|account| {
+            account.declared_seq <= terms.declared_through || account.declared_seq < first_seq
+        });
+        known.flat_map(|account| &account.rule).for_each(|rule| self.declared.add_account(rule));
+        self.sources.uses_files = terms.has_originals;
+        self.may_lack_originals = terms.without_originals;
     }
 
     pub(super) fn declared(&self) -> Declared {
@@ -162,7 +186,8 @@ impl<'h> Sorter<'h> {
                 &text,
             );
             batch.pass(stored.seq, hash, stored.recorded_at_us);
-            self.counts.payments += 1;
+            batch.counts.payments += 1;
+            batch.has_news = true;
             return Ok(());
         }
         match &entry.body {
@@ -176,6 +201,7 @@ impl<'h> Sorter<'h> {
             _ if is_payment(entry) || target.is_some() => self.transfer(stored, entry, target, batch)?,
             _ => {}
         }
+        batch.has_news |= !is_delivery_key(&entry.key);
         batch.pass(stored.seq, hash, stored.recorded_at_us);
         Ok(())
     }
@@ -188,7 +214,7 @@ impl<'h> Sorter<'h> {
         target: Option<(&v1::StoredEntry, &v1::Entry)>,
         batch: &mut Batch,
     ) -> Result<(), Failure> {
-        let Self { declared, sources, counts, .. } = self;
+        let Self { declared, sources, .. } = self;
         let is_credit = declared.of_banks(entry, Side::Credit).next().is_some();
         let details = if is_credit { sources.details(entry)? } else { Details::Foreign };
         if details == Details::Missing && !self.may_lack_originals {
@@ -215,7 +241,13 @@ impl<'h> Sorter<'h> {
                     (_, Some(ids)) if Sources::is_imported(paid) && !ids.message_id.is_empty() => "",
                     _ => return None,
                 };
-                let mut paid = declared.booked(payment, paid, paid.postings.first()?);
+                // Of a payment with further legs, the one that comes back.
+                let is_returned = |it: &&v1::Posting| {
+                    entry.postings.iter().any(|back| back.side() == Side::Debit && back.account == it.account)
+                };
+                let posting =
+                    declared.of_banks(paid, Side::Credit).find(is_returned).or(paid.postings.first())?;
+                let mut paid = declared.booked(payment, paid, posting);
                 if let Some(Details::Element(original, _)) = &paid_details {
                     paid.original = original;
                 }
@@ -229,17 +261,19 @@ impl<'h> Sorter<'h> {
                 Some((MessageType::Pacs004, text?))
             }
         };
-        // A payload may be about every posting, so only the bank of the one credit gets it.
-        let text = || match (&details, &paid_details) {
+        // A program's reversal that says nothing itself is about its payment's customers.
+        let programs = [Some(entry), target.map(|(_, paid)| paid)]
+            .into_iter()
+            .flatten()
+            .filter(|it| !Sources::is_imported(it));
+        let payload =
+            programs.map(|it| &it.payload[..]).find(|payload| !payload.is_empty()).unwrap_or_default();
+        let text = |side| match (&details, &paid_details) {
             (Details::Element(text, _) | Details::Columns(text), _) | (_, Some(Details::Columns(text))) => {
                 text.to_string()
             }
-            (Details::Foreign, _) if is_pair => match str::from_utf8(&entry.payload) {
-                Ok(text) if !text.contains(|it: char| it.is_control() && !it.is_whitespace()) => {
-                    text.to_owned()
-                }
-                _ => format!("hex:{}", hex(&entry.payload)),
-            },
+            // A payload may be about every posting, so a bank gets it only if no other bank is on its side.
+            (Details::Foreign, _) if declared.only_bank(entry, side).is_some() => text_of(payload),
             _ => String::new(),
         };
         let row = |posting: &v1::Posting| Row {
@@ -247,7 +281,7 @@ impl<'h> Sorter<'h> {
             account: posting.account.clone(),
             key: entry.key.clone(),
             original_seq: target.map(|(payment, _)| payment.seq),
-            details: text(),
+            details: text(posting.side()),
         };
         // Banks know a reversal by its payment's references.
         let booked = |posting| {
@@ -259,7 +293,8 @@ impl<'h> Sorter<'h> {
                 ..booked
             }
         };
-        let mut is_bare = details == Details::Missing;
+        let is_withheld = is_credit && !payload.is_empty() && text(Side::Credit).is_empty();
+        let mut is_bare = details == Details::Missing || is_withheld;
         for posting in declared.of_banks(entry, Side::Credit) {
             let booked = booked(posting);
             if let Some((kind, text)) = Some(booked).filter(|_| is_pair).and_then(message) {
@@ -275,6 +310,7 @@ impl<'h> Sorter<'h> {
                 batch.add_row(Form::Debits, &booked(posting), stored.session, row(posting));
             }
         }
+        let counts = &mut batch.counts;
         counts.without_details += u64::from(is_bare);
         *match (is_credit, target) {
             (false, _) => &mut counts.without_bank,

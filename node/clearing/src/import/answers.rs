@@ -61,24 +61,29 @@ struct Summary<'a> {
     group: GroupStatus<'a>,
 }
 
+/// A hash of what a part asks for.
+fn id_of(part: &Part<'_>) -> String {
+    let (mut asked, mut bytes) = (Sha256::default(), Vec::new());
+    for it in part.transactions() {
+        bytes.clear();
+        for text in
+            [it.instruction_id, it.end_to_end_id, it.tx_id, it.uetr, it.return_id].iter().chain(&it.addressed)
+        {
+            bytes.extend_from_slice(text.as_bytes());
+            bytes.push(0);
+        }
+        bytes.extend(it.date.map_or(0, |date| date.number()).to_le_bytes());
+        bytes.extend(it.amount.map_or(0, |amount| amount.minor_units).to_le_bytes());
+        bytes.extend(it.amount.map_or([0; 3], |amount| amount.currency.code));
+        asked.update(&bytes);
+    }
+    derived_id(&[part.kind().name().as_bytes(), part.id().as_bytes(), &asked.finalize()])
+}
+
 impl<'a> Summary<'a> {
     fn of(part: &'a Part<'_>, message_type: &'a str, verdicts: &[Verdict]) -> Self {
-        let (mut asked, mut said) = (Sha256::default(), Sha256::default());
-        let (mut counts, mut sender) = (Counts::default(), None);
-        let mut bytes = Vec::new();
+        let (mut said, mut counts, mut sender) = (Sha256::default(), Counts::default(), None);
         for (it, verdict) in part.transactions().zip(verdicts) {
-            bytes.clear();
-            let banks = it.addressed;
-            for text in
-                [it.instruction_id, it.end_to_end_id, it.tx_id, it.uetr, it.return_id].iter().chain(&banks)
-            {
-                bytes.extend_from_slice(text.as_bytes());
-                bytes.push(0);
-            }
-            bytes.extend(it.date.map_or(0, |date| date.number()).to_le_bytes());
-            bytes.extend(it.amount.map_or(0, |amount| amount.minor_units).to_le_bytes());
-            bytes.extend(it.amount.map_or([0; 3], |amount| amount.currency.code));
-            asked.update(&bytes);
             said.update(verdict.status().code());
             said.update(verdict.reason(&it).map_or("", |reason| reason.code));
             said.update(verdict.entry().map_or(0, |entry| entry.seq).to_le_bytes());
@@ -90,7 +95,7 @@ impl<'a> Summary<'a> {
         }
         let sender = part.rules.sender.as_deref().or(sender).filter(|sender| !sender.is_empty());
         Self {
-            id: derived_id(&[part.kind().name().as_bytes(), part.id().as_bytes(), &asked.finalize()]),
+            id: id_of(part),
             verdicts: hex(&said.finalize()),
             sender,
             is_member: part
@@ -137,6 +142,15 @@ impl<'h> Answers<'h> {
             booking: verdict.booking(),
         });
         self.write_xml(part.file, &summary, transactions, system).map_err(unwritten)
+    }
+
+    /// Whether the folder has an answer to a message, in which a reason has this word.
+    pub(super) fn has_said(&self, part: &Part<'_>, word: &str) -> bool {
+        let text =
+            std::fs::read_to_string(self.path(part.file, &id_of(part), XML_ANSWER)).unwrap_or_default();
+        text.split("<AddtlInf>")
+            .skip(1)
+            .any(|rest| rest.split('<').next().is_some_and(|reason| reason.contains(word)))
     }
 
     /// Answers an XML file that cannot be read, or a document that is not handled.

@@ -1,15 +1,18 @@
 //! Finds out what the files hold.
 //!
-//! Invariant: each file is judged alone, without a journal; nothing is sent or written.
+//! Invariant: each file is judged alone, without a journal, but for the warning that a payment looks like an earlier one; nothing is sent
+//! or written.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::path::PathBuf;
 
+use tercet_iso20022::message::MessageType;
 use tercet_iso20022::write::pacs002::StatusReason;
 use tercet_proto::canonical::CurrencySpec;
 
 use super::files::InputFile;
-use super::input::{Part, Reader};
+use super::input::{Instruction, Part, Reader};
+use super::repetitions::{self, Fingerprint};
 use super::report::{Described, FAULTS_SHOWN, Finding, Listener};
 use crate::failure::Failure;
 use crate::text::counted;
@@ -52,6 +55,10 @@ struct Check<'a> {
     listener: &'a mut dyn Listener,
     parts: Vec<CheckedPart>,
     refused: Refusals,
+    /// By what later payments may share with it: the first payment's fingerprint, the index of its file, and its line.
+    seen: HashMap<u64, (Fingerprint, usize, u32)>,
+    /// The files that were read, the present one last.
+    names: Vec<String>,
 }
 
 pub(super) fn check<'f>(
@@ -59,8 +66,15 @@ pub(super) fn check<'f>(
     reader: &mut Reader<'f>,
     listener: &mut dyn Listener,
 ) -> Result<(Vec<CheckedPart>, Refusals), Failure> {
-    let mut check = Check { listener, parts: Vec::new(), refused: Refusals::default() };
+    let mut check = Check {
+        listener,
+        parts: Vec::new(),
+        refused: Refusals::default(),
+        seen: HashMap::new(),
+        names: Vec::new(),
+    };
     for file in files {
+        check.names.push(file.shown());
         match reader.read(file) {
             Ok(parts) => parts.iter().try_for_each(|part| check.part(part))?,
             Err(unreadable) => check.refuse(file, None, &unreadable.reason)?,
@@ -92,12 +106,14 @@ impl Check<'_> {
             } else if let Some(amount) = it.amount {
                 *sums.entry(amount.currency).or_default() += i128::from(amount.minor_units);
             }
+            let repeated = if refusal.is_empty() { self.repeated(part, &it) } else { None };
+            repeated.iter().for_each(|warning| {
+                self.listener.warn(&format!("{}:{}: {warning}", part.file.shown(), it.line))
+            });
             if self.listener.wants_findings() {
-                self.listener.finding(&Finding::Checked {
-                    described: Described::of(part, &it),
-                    refusal,
-                    why,
-                })?;
+                let mut described = Described::of(part, &it);
+                described.warnings.extend(repeated);
+                self.listener.finding(&Finding::Checked { described, refusal, why })?;
             }
         }
         let sum = |(currency, sum): (CurrencySpec, i128)| {
@@ -113,6 +129,24 @@ impl Check<'_> {
         let counts = Some([part.len() as u64, self.refused.transactions - before]);
         self.row(part.file, Some(part), counts, sums);
         Ok(())
+    }
+
+    /// The warning that a payment looks like an earlier one of these files.
+    fn repeated(&mut self, part: &Part<'_>, it: &Instruction<'_>) -> Option<String> {
+        if !matches!(part.kind(), MessageType::Pacs008 | MessageType::Pacs009) {
+            return None;
+        }
+        let mut warning = None;
+        for print in repetitions::of_payment(part.id(), it, &part.rules.banks).into_iter().flatten() {
+            let (first, file, line) =
+                *self.seen.entry(print.same).or_insert((print, self.names.len() - 1, it.line));
+            if print.repeats(first) {
+                warning.get_or_insert_with(|| {
+                    format!("it may repeat {}:{line}, which has {}", self.names[file], print.shared.words())
+                });
+            }
+        }
+        warning
     }
 
     fn refuse(

@@ -5,7 +5,7 @@
 //! NOTE under the earlier one's key. The key decides: either the payment has it, and is seen, or it can never have it.
 //!
 //! Invariants: an entry with marks is sent only under a claim, and only when no earlier claim of another key on one of its marks is open; the
-//! bytes of these notes never change.
+//! keys and payloads of these notes never change.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
@@ -18,6 +18,8 @@ use super::keys::{Key, Mark};
 use crate::text::hex;
 
 const PREFIX: &str = crate::records::IMPORT_CLAIM;
+/// The `instruction_id` of a claim. Those of version 0.3.0 have none.
+const RULES: &str = "rules-2";
 /// The key, the attempt, and two marks. A single mark stands twice.
 pub(super) const CLAIM_BYTES: usize = 16 + 1 + 2 * Mark::BYTES;
 
@@ -51,7 +53,15 @@ pub(super) fn claim<'d, 'a: 'd>(
         payload.push(draft.attempt);
         payload.extend(draft.marks().cycle().take(2).flat_map(Mark::bytes));
     }
-    note(format!("{}-{}", reference(date), hex(&sha256(&payload)[..16])), date, payload)
+    let mut note = note(format!("{}-{}", reference(date), hex(&sha256(&payload)[..16])), date, payload);
+    note.references.get_or_insert_default().instruction_id = RULES.to_owned();
+    note
+}
+
+/// Whether an entry is a claim of version 0.3.0, which refused some true payments.
+pub(super) fn is_of_strict_release(entry: &v1::Entry) -> bool {
+    entry.key.starts_with(PREFIX)
+        && entry.references.as_ref().is_some_and(|ids| ids.instruction_id.is_empty())
 }
 
 /// The note that voids a claim.
@@ -126,6 +136,7 @@ mod tests {
         assert_eq!(hex(&note.payload), "42c8629134b3aca0ca4af519ec29a48a01cb1ac7dbc6cb1ac7dbc6");
         assert_eq!(note.key, "import-claim-2026-01-05-21e1a1f36538394e522d7500f691fcd7");
         assert_eq!((note.kind(), &*note.business_date), (Kind::Note, "2026-01-05"));
+        assert!(!is_of_strict_release(&note));
         assert_eq!(note.references.unwrap().transaction_id, "import-claim-2026-01-05");
     }
 

@@ -67,6 +67,14 @@ pub(super) struct Draft<'a> {
     pub(super) claim: Option<u64>,
     /// Why it must not be sent. If the journal has it all the same, it is known.
     pub(super) bar: Option<Cause>,
+    /// Its element, or the other columns of its row, whatever the journal keeps of them.
+    pub(super) text: &'a str,
+    /// Whether its date is only that on which its message was made.
+    pub(super) is_date_of_creation: bool,
+    /// Whether the operator has said that it repeats nothing.
+    pub(super) is_confirmed: bool,
+    /// The first date on which 0.3.0 may have imported it.
+    pub(super) sent_on: BusinessDate,
     /// The seq of a program's entry that may be the same transaction.
     pub(super) similar: Option<u64>,
     /// In a journal with unique references: the payments of the other message type that have its UETR.
@@ -186,6 +194,10 @@ impl<'a> Draft<'a> {
             marks: [None; 2],
             claim: None,
             bar: None,
+            text: transaction.xml,
+            is_date_of_creation: transaction.is_date_of_creation,
+            is_confirmed: false,
+            sent_on: date,
             similar: None,
             repeats: Vec::new(),
             returned_instruction_id: String::new(),
@@ -229,9 +241,11 @@ pub(super) fn marks(entry: &v1::Entry, banks: &Banks) -> [Option<Mark>; 2] {
     Mark::of_payment(&banks.family(&debit.account), asked_date(entry), ids)
 }
 
-/// Takes a transaction's text out of its draft, if that is asked for.
-pub(super) fn withhold(draft: &mut Draft<'_>, asked: Option<Payload>, text: &str) {
-    let Some(note) = stand_in(draft.kind, asked, text) else { return };
+/// Takes a transaction's text out of its draft, if that is asked for. Of a row, nothing is kept unless that is asked for.
+pub(super) fn withhold(draft: &mut Draft<'_>, asked: Option<Payload>) {
+    let is_row = draft.entry.references.as_ref().is_some_and(|ids| ids.message_id.is_empty());
+    let nothing = || (is_row && asked.is_none() && !draft.text.is_empty()).then(String::new);
+    let Some(note) = stand_in(draft.kind, asked, draft.text).or_else(nothing) else { return };
     let date = &draft.entry.payload[..draft.entry.payload.len() - transaction_xml(&draft.entry).len()];
     draft.entry.payload = [date, note.as_bytes()].concat().into();
 }

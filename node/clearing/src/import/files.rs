@@ -7,6 +7,7 @@ use std::collections::HashSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use super::complete::is_marker;
 use crate::context::Host;
 use crate::failure::Failure;
 use crate::text::printable;
@@ -44,7 +45,7 @@ fn shown(path: &Path) -> String {
     printable(&path.to_string_lossy())
 }
 
-/// The files that `paths` name or hold, without those in the folder `answers`.
+/// The files that `paths` name or hold, without markers and those in the folder `answers`.
 ///
 /// # Errors
 /// A path does not exist, or a folder cannot be listed.
@@ -52,6 +53,7 @@ pub(super) fn list(
     host: &dyn Host,
     paths: &[PathBuf],
     answers: Option<&Path>,
+    demands_markers: bool,
 ) -> Result<Vec<InputFile>, Failure> {
     let answers = answers.and_then(|folder| folder.canonicalize().ok());
     let (mut files, mut seen, mut passed_over) = (Vec::new(), HashSet::new(), Vec::new());
@@ -77,7 +79,9 @@ pub(super) fn list(
             continue;
         }
         if metadata.is_file() {
-            files.push(InputFile { path, bytes: metadata.len(), is_passed_over: false });
+            if !is_marker(&path, metadata.len(), demands_markers) {
+                files.push(InputFile { path, bytes: metadata.len(), is_passed_over: false });
+            }
             continue;
         }
         let names = fs::read_dir(&path).map_err(fail)?.map(|entry| entry.map(|entry| entry.file_name()));
@@ -145,16 +149,20 @@ mod tests {
     fn files_come_once_in_the_order_of_the_command_line_and_then_by_name() {
         let folder = tempfile::tempdir().unwrap();
         let at = |name: &str| folder.path().join(name);
-        for name in ["in/b/1", "in/c", "in/a", "in/.hidden", "in/out/x"] {
+        for name in ["in/b/1", "in/c", "in/a", "in/a.done", "in/.hidden", "in/out/x"] {
             fs::create_dir_all(at(name).parent().unwrap()).unwrap();
             fs::write(at(name), "").unwrap();
         }
         std::os::unix::fs::symlink(at("in"), at("in/loop")).unwrap();
-        let listed =
-            list(&crate::context::Quiet, &[at("in/c"), at("in"), at("in/.hidden")], Some(&at("in/out")))
-                .unwrap();
+        let listed = list(
+            &crate::context::Quiet,
+            &[at("in/c"), at("in"), at("in/.hidden")],
+            Some(&at("in/out")),
+            false,
+        )
+        .unwrap();
         let paths: Vec<PathBuf> = listed.into_iter().map(|file| file.path).collect();
         assert_eq!(paths, ["in/c", "in/a", "in/b/1", "in/.hidden"].map(at));
-        assert!(list(&crate::context::Quiet, &[at("missing")], None).is_err());
+        assert!(list(&crate::context::Quiet, &[at("missing")], None, false).is_err());
     }
 }

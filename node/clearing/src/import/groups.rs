@@ -54,15 +54,23 @@ pub(super) async fn find(
             keys.extend(lines.filter(is_of_message).map(|line| line.key));
         }
     }
+    // An entry with several postings to the bank has a line for each.
+    keys.sort_unstable();
+    keys.dedup();
     let entries = stream::iter(keys).map(|key| books.entry(key)).buffered(LOOKUPS_IN_FLIGHT);
-    let mut payments: Vec<Paid> =
-        entries.try_filter_map(async |stored| Ok(stored.and_then(Paid::of))).try_collect().await?;
+    let mut payments: Vec<Paid> = entries
+        .map_ok(|stored| stored.map(|it| Paid::legs(it, &books.banks)).unwrap_or_default())
+        .try_concat()
+        .await?;
     payments.retain(|paid| {
         paid.dates[0] <= back.date
             && is_between(back, paid, &books.banks)
             && paid.disagreement((back, &back.particulars), &books.banks, &books.currencies).is_none()
     });
     payments.sort_by_key(|paid| paid.seq);
+    if payments.windows(2).any(|pair| pair[0].seq == pair[1].seq) {
+        return Ok(Err(Cause::SeveralPayments));
+    }
     Ok(of_one_message(payments, group, &books.currencies))
 }
 

@@ -2,7 +2,7 @@
 //!
 //! Invariant: a draft that is cleared has no booked twin, and no other import can book one before it.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -16,13 +16,16 @@ use tercet_proto::v1::append_request::OnRefusal;
 use tercet_proto::v1::entry::Kind;
 
 use super::books::{Books, LOOKUPS_IN_FLIGHT, detached};
+use super::calendar::plus_days;
 use super::claims;
 use super::entries::Draft;
 use super::history::History;
 use super::keys::{Key, LAST_ATTEMPT};
 use super::programs::{Likeness, compare, mark_of_return};
+use super::repetitions::{self, Fingerprints, Shared};
 use super::slots::{MAX_DRAFTS, Outcome, Remark, Slot};
 use super::twins::{Finding, Holder, holder, judge};
+use super::verdict::Cause;
 use crate::failure::Failure;
 use crate::once::{append, append_named, is_refused_as};
 
@@ -32,6 +35,11 @@ const CLAIM_POLL: Duration = Duration::from_millis(50);
 /// Of so many known payments the journal is asked whether they are reversed. After that, only of those whose reversal was seen.
 const ALWAYS_ASKED: usize = 4_000;
 
+/// An inbox that version 0.3.0 has answered more days ago than these has only payments of closed dates.
+const STRICT_DAYS: i32 = 40;
+/// So many earlier entries are compared with a payment that looks repeated.
+const LOOKALIKES: usize = 4;
+
 /// Stands between the drafts of an import and its journal.
 pub(super) struct Guard<'b> {
     books: &'b Books<'b>,
@@ -39,6 +47,8 @@ pub(super) struct Guard<'b> {
     /// The date of new notes. It follows a cut-off.
     date: Option<BusinessDate>,
     known: usize,
+    /// By date: whether version 0.3.0 has imported anything on it.
+    strict_dates: BTreeMap<BusinessDate, bool>,
 }
 
 fn drafts<'s, 'a>(slots: &'s [Slot<'a>]) -> impl Iterator<Item = &'s Draft<'a>> {
@@ -47,7 +57,13 @@ fn drafts<'s, 'a>(slots: &'s [Slot<'a>]) -> impl Iterator<Item = &'s Draft<'a>> 
 
 impl<'b> Guard<'b> {
     pub(super) fn new(books: &'b Books<'b>) -> Self {
-        Self { books, history: History::new(books), date: books.calendar.today, known: 0 }
+        Self {
+            books,
+            history: History::new(books),
+            date: books.calendar.today,
+            known: 0,
+            strict_dates: BTreeMap::new(),
+        }
     }
 
     /// Looks up what the journal has of new slots.
@@ -65,6 +81,39 @@ impl<'b> Guard<'b> {
             self.judge(slots).await?;
         }
         Ok(())
+    }
+
+    /// Whether version 0.3.0 has imported into the journal since this date. What it refused is not in the journal, and may have been sent again.
+    pub(super) async fn may_be_refused_before(&mut self, since: BusinessDate) -> Result<bool, ClientError> {
+        let Some(today) = self.books.calendar.today else { return Ok(false) };
+        let dates: Vec<_> = (0..STRICT_DAYS)
+            .filter_map(|back| plus_days(today, -back))
+            .take_while(|date| *date >= since.min(today))
+            .collect();
+        let unknown: Vec<_> =
+            dates.iter().copied().filter(|date| !self.strict_dates.contains_key(date)).collect();
+        if !unknown.is_empty() {
+            let references: Vec<String> = unknown.iter().copied().map(claims::reference).collect();
+            let found = self.books.find(references.iter().map(String::as_str), (None, None)).await?;
+            for (date, reference) in unknown.into_iter().zip(references) {
+                let is_strict = |stored: &v1::StoredEntry| {
+                    stored
+                        .entry
+                        .iter()
+                        .any(|entry| entry.key.starts_with(&reference) && claims::is_of_strict_release(entry))
+                };
+                // A cluster without a search cannot tell.
+                self.strict_dates
+                    .insert(date, found.as_ref().is_none_or(|found| found.entries.iter().any(is_strict)));
+            }
+        }
+        Ok(dates.iter().any(|date| self.strict_dates[date]))
+    }
+
+    /// Whether version 0.3.0 can have refused none of the drafts.
+    pub(super) async fn are_all_new(&mut self, slots: &[Slot<'_>]) -> Result<bool, ClientError> {
+        let Some(since) = drafts(slots).map(|draft| draft.sent_on).min() else { return Ok(true) };
+        Ok(!self.may_be_refused_before(since).await?)
     }
 
     /// Decides the drafts that are known or duplicates, as far as the history goes.
@@ -102,9 +151,14 @@ impl<'b> Guard<'b> {
             let likest =
                 others.iter().map(|stored| (compare(draft, stored, &self.books.banks), stored.seq)).max();
             draft.similar = likest.filter(|(likeness, _)| *likeness == Likeness::Similar).map(|(_, seq)| seq);
+            let is_repeated = matches!(likest, Some((Likeness::Same, _)))
+                && !(draft.is_confirmed && draft.as_duplicate().doubt().is_some());
             let finding = match judge(draft, &imported, &self.books.banks) {
-                Finding::Free(_) if matches!(likest, Some((Likeness::Same, _))) => {
+                Finding::Free(_) | Finding::FreeSinceRelease(_) if is_repeated => {
                     Finding::Duplicate(draft.as_duplicate())
+                }
+                Finding::FreeSinceRelease(_) if self.may_be_refused_before(draft.sent_on).await? => {
+                    Finding::Duplicate(Cause::RefusedAsTwin)
                 }
                 finding => finding,
             };
@@ -117,7 +171,7 @@ impl<'b> Guard<'b> {
                     draft.bar = Some(cause)
                 }
                 Finding::Duplicate(cause) => *slot = Slot::Decided(cause.into()),
-                Finding::Free(attempt) => draft.set_attempt(attempt),
+                Finding::Free(attempt) | Finding::FreeSinceRelease(attempt) => draft.set_attempt(attempt),
             }
         }
         self.recall(slots).await
@@ -213,6 +267,48 @@ impl<'b> Guard<'b> {
             let notes = rivals.iter().filter_map(|claimed| Some(claims::void(*claimed, self.date?)));
             self.books.append(notes.collect(), OnRefusal::Record).await?;
             rivals.iter().for_each(|claimed| self.history.claims.close(*claimed));
+        }
+        Ok(())
+    }
+
+    /// Remarks on the booked payments that look like an earlier one. `prints` has those of each slot.
+    pub(super) async fn remark_repetitions(
+        &self,
+        slots: &mut [Slot<'_>],
+        prints: &[Option<Fingerprints>],
+    ) -> Result<(), ClientError> {
+        let mut suspects = Vec::new();
+        for (slot, prints) in slots.iter_mut().zip(prints) {
+            let Slot::Decided(Outcome {
+                verdict, remark: remark @ (None | Some(Remark::Uncompared)), ..
+            }) = slot
+            else {
+                continue;
+            };
+            let (Some(own), Some(prints)) = (verdict.entry().filter(|_| verdict.cause().is_none()), prints)
+            else {
+                continue;
+            };
+            let earlier = |print: &repetitions::Fingerprint| {
+                self.history.seqs(print.mark()).filter(|seq| *seq < own.seq).take(LOOKALIKES)
+            };
+            let seqs: Vec<u64> = prints.iter().flatten().flat_map(earlier).collect();
+            suspects.extend((!seqs.is_empty()).then_some((remark, prints, seqs)));
+        }
+        let (wanted, mut booked) =
+            (suspects.iter().flat_map(|(.., seqs)| seqs.iter().copied()).collect(), HashMap::new());
+        let take = |stored: v1::StoredEntry| {
+            let entry = stored.entry.as_ref().filter(|_| stored.refused.is_none());
+            booked.extend(entry.map(|entry| (stored.seq, repetitions::of_entry(entry, &self.books.banks))));
+        };
+        self.history.each(&wanted, take).await?;
+        for (remark, prints, seqs) in suspects {
+            let shared = |seq: &u64| -> Option<Shared> {
+                let mut pairs =
+                    prints.iter().zip(booked.get(seq)?).filter_map(|(ours, theirs)| ours.zip(*theirs));
+                pairs.find(|(ours, theirs)| ours.repeats(*theirs)).map(|(ours, _)| ours.shared)
+            };
+            *remark = seqs.iter().find_map(|seq| Some(Remark::Repeats(*seq, shared(seq)?))).or(*remark);
         }
         Ok(())
     }

@@ -22,7 +22,7 @@ use super::claims::{self, Claims};
 use super::entries::{self, Draft};
 use super::keys::{Key, Mark, is_given};
 use super::originals::asked_date;
-use super::programs;
+use super::{programs, repetitions};
 use crate::failure::Failure;
 use crate::once;
 use crate::participants::Banks;
@@ -151,7 +151,27 @@ impl<'b> History<'b> {
                 dated.entry(draft.date).or_default().push(of_date);
             }
         }
-        if marks.is_empty() {
+        // What only makes a payment look repeated is searched for while an import is small, and else found in what it reads anyway.
+        for draft in drafts.iter().filter(|draft| draft.entry.link.is_none()) {
+            let Some(ids) =
+                draft.entry.references.as_ref().filter(|ids| !is_refused && !ids.message_id.is_empty())
+            else {
+                continue;
+            };
+            let in_message = repetitions::reference_in_message(&ids.transaction_id, &ids.end_to_end_id);
+            let references = [
+                (is_given(&ids.instruction_id), ids.end_to_end_id.as_str()),
+                (draft.is_date_of_creation, in_message),
+            ];
+            for (_, reference) in
+                references.into_iter().filter(|(applies, reference)| *applies && is_given(reference))
+            {
+                recent.push(reference);
+                older.extend(is_early.then_some(reference));
+            }
+            with_previous |= draft.is_date_of_creation && !is_early;
+        }
+        if marks.is_empty() && recent.is_empty() {
             return Ok(());
         }
         let notes = [calendar.previous, calendar.today].into_iter().flatten().map(claims::reference);
@@ -318,7 +338,14 @@ impl<'b> History<'b> {
     fn insert(&mut self, seq: u64, entry: &v1::Entry, marks: [Option<Mark>; 2]) {
         Key::parse(&entry.key).into_iter().for_each(|claimed| self.claims.close(claimed));
         let message = mark_by_message(entry, &self.books.banks, &mut self.last_message);
-        marks.into_iter().chain([message]).flatten().for_each(|mark| self.index.insert(mark, seq));
+        let prints = repetitions::of_entry(entry, &self.books.banks)
+            .map(|print| print.map(repetitions::Fingerprint::mark));
+        marks
+            .into_iter()
+            .chain([message])
+            .chain(prints)
+            .flatten()
+            .for_each(|mark| self.index.insert(mark, seq));
     }
 }
 

@@ -9,12 +9,14 @@ use tercet_iso20022::message::{
     Amount, Fault, FaultCode, Message, MessageType, Original, OtherMessage, Particulars, Transaction,
 };
 use tercet_iso20022::read::{self, Cause, FileError, Form};
-use tercet_iso20022::table::{self, Options, Payment, Payments};
+use tercet_iso20022::table::{self, Options, Payment, Payments, Warning};
 use tercet_iso20022::write::pacs002::StatusReason;
 use tercet_proto::canonical::CurrencySpec;
 use tercet_proto::text::quote;
 
 use super::books::Books;
+use super::complete;
+use super::confirmed::Confirmed;
 use super::files::InputFile;
 use super::originals::Paid;
 use super::payload::Payload;
@@ -51,8 +53,10 @@ pub(super) struct Rules {
     /// Whether there is no journal, so that aliases and delegates are unknown.
     pub(super) is_check: bool,
     pub(super) takes_tests: bool,
-    /// With any, rows are read with their other columns.
     pub(super) payload: Option<Payload>,
+    /// Whether a file is held back until it is known to be complete.
+    pub(super) demands_proof: bool,
+    pub(super) confirmed: Arc<Confirmed>,
 }
 
 impl Rules {
@@ -98,6 +102,8 @@ pub(super) struct Unreadable {
     pub(super) reason: StatusReason,
     /// Whether it is XML, so that its sender expects a pacs.002.
     pub(super) is_xml: bool,
+    /// Whether it may be whole later. Then it gets no answer.
+    pub(super) is_held_back: bool,
 }
 
 impl Unreadable {
@@ -105,6 +111,7 @@ impl Unreadable {
         Self {
             reason: StatusReason { code: FaultCode::Unreadable.code(), sentence: cause.to_string() },
             is_xml,
+            is_held_back: false,
         }
     }
 }
@@ -166,17 +173,36 @@ impl<'f> Reader<'f> {
     }
 
     fn contents(&mut self, file: &'f InputFile) -> Result<Vec<Content>, Unreadable> {
+        let before = self.rules.demands_proof.then(|| complete::stamp(&file.path));
         let bytes = read::load(&file.path)?;
         let form = Form::of(&bytes);
+        let held_back =
+            before.and_then(|before| complete::check_marker(&file.path, before).err()).map(|sentence| {
+                Unreadable {
+                    reason: StatusReason { code: "NARR", sentence },
+                    is_xml: false,
+                    is_held_back: true,
+                }
+            });
+        match held_back {
+            Some(held_back) if !matches!(form, Form::Xml | Form::Xlsx) => Err(held_back),
+            held_back => self.parse(file, bytes, form).map_err(|unreadable| held_back.unwrap_or(unreadable)),
+        }
+    }
+
+    fn parse(&mut self, file: &'f InputFile, bytes: Vec<u8>, form: Form) -> Result<Vec<Content>, Unreadable> {
         if form != Form::Xml {
-            let read =
-                if self.rules.payload.is_some() { table::read_whole_payments } else { table::read_payments };
-            let payments = read(&bytes, &self.options, &self.currencies);
+            // Also where the journal does not keep them, the other columns tell one payment from another.
+            let payments = table::read_whole_payments(&bytes, &self.options, &self.currencies);
             let payments = payments.map_err(|error| Unreadable::new(&error, false))?;
             if self.warned.insert(&file.path) {
+                let is_news = |warning: &&Warning| {
+                    !(self.rules.demands_proof && matches!(warning, Warning::NoLineEnd(_)))
+                };
                 payments
                     .warnings()
                     .iter()
+                    .filter(is_news)
                     .for_each(|warning| self.host.warn(&format!("{}: {warning}", file.shown())));
             }
             return Ok(vec![Content::Table(Box::new(payments), form)]);
@@ -262,6 +288,10 @@ impl Part<'_> {
     pub(super) fn warnings(&self) -> Vec<String> {
         let mut warnings = Vec::new();
         warnings.extend(self.other_sender());
+        if self.message().is_some_and(Message::has_till_time) {
+            warnings
+                .push("its TillTm is not watched: its payments are settled with their session".to_owned());
+        }
         warnings
     }
 

@@ -44,24 +44,62 @@ impl Paid {
 
     /// Also one that is refused.
     pub(super) fn recorded(stored: v1::StoredEntry) -> Option<Self> {
-        let entry = stored.entry.filter(|entry| matches!(entry.kind(), Kind::Payment | Kind::Post))?;
+        let entry =
+            stored.entry.as_ref().filter(|entry| matches!(entry.kind(), Kind::Payment | Kind::Post))?;
         let posting = |side| entry.postings.iter().find(|it| it.side() == side && entry.postings.len() == 2);
-        let (debit, credit) = (posting(Side::Debit)?, posting(Side::Credit)?);
-        Some(Self {
+        Some(Self::between(&stored, entry, posting(Side::Debit)?, posting(Side::Credit)?))
+    }
+
+    /// What a booked payment pays from one bank to another. One with further legs, such as a fee, gives each bank that it credits.
+    pub(super) fn legs(stored: v1::StoredEntry, banks: &Banks) -> Vec<Self> {
+        let Some(entry) = stored.entry.as_ref().filter(|entry| entry.postings.len() > 2) else {
+            return Vec::from_iter(Self::of(stored));
+        };
+        if stored.refused.is_some() || !matches!(entry.kind(), Kind::Payment | Kind::Post) {
+            return Vec::new();
+        }
+        let of_banks = |side| {
+            let mut sums: Vec<v1::Posting> = Vec::new();
+            for posting in
+                entry.postings.iter().filter(|it| it.side() == side && banks.is_position(&it.account))
+            {
+                match sums
+                    .iter_mut()
+                    .find(|sum| (&sum.account, &sum.currency) == (&posting.account, &posting.currency))
+                {
+                    Some(sum) => sum.amount = sum.amount.saturating_add(posting.amount),
+                    None => sums.push(posting.clone()),
+                }
+            }
+            sums
+        };
+        let (debits, credits) = (of_banks(Side::Debit), of_banks(Side::Credit));
+        let pairs = debits.iter().flat_map(|debit| credits.iter().map(move |credit| (debit, credit)));
+        let pairs = pairs.filter(|(debit, credit)| debit.currency == credit.currency);
+        pairs.map(|(debit, credit)| Self::between(&stored, entry, debit, credit)).collect()
+    }
+
+    fn between(
+        stored: &v1::StoredEntry,
+        entry: &v1::Entry,
+        debit: &v1::Posting,
+        credit: &v1::Posting,
+    ) -> Self {
+        Self {
             seq: stored.seq,
             debited: debit.account.clone(),
             credited: credit.account.clone(),
-            minor_units: debit.amount,
+            minor_units: credit.amount,
             currency: debit.currency.clone(),
-            dates: [asked_date(&entry), BusinessDate::parse(&stored.accounting_date)],
+            dates: [asked_date(entry), BusinessDate::parse(&stored.accounting_date)],
             content_hash: Bytes::copy_from_slice(&stored.content_hash),
             xml: Key::parse(&entry.key)
-                .map(|_| Bytes::copy_from_slice(transaction_xml(&entry)))
+                .map(|_| Bytes::copy_from_slice(transaction_xml(entry)))
                 .unwrap_or_default(),
-            references: entry.references.unwrap_or_default(),
-            key: entry.key,
+            references: entry.references.clone().unwrap_or_default(),
+            key: entry.key.clone(),
             kind: None,
-        })
+        }
     }
 
     /// A UETR is unique. Other references are used again, so the dates and all of them have to agree.
@@ -320,6 +358,19 @@ mod tests {
                 assert_eq!(paid.message_type(&example_banks()), Some(kind), "{paid:?}");
             }
         }
+    }
+
+    #[test]
+    fn a_payment_with_a_fee_pays_its_bank_what_that_is_credited() {
+        let mut entry = example_draft(MessageType::Pacs008, "M", example()).entry;
+        entry.postings[0].amount += 5;
+        entry.postings.push(v1::Posting { account: "fees".into(), amount: 5, ..entry.postings[1].clone() });
+        let legs = Paid::legs(v1::StoredEntry { entry: Some(entry), ..Default::default() }, &example_banks());
+        assert!(
+            legs.iter()
+                .map(|it| (&*it.debited, &*it.credited, it.minor_units))
+                .eq([("a-1", "BBBBCNSH", 100)])
+        );
     }
 
     #[test]

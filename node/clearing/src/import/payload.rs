@@ -100,7 +100,7 @@ mod tests {
             let terms = Terms { date: it.date.unwrap(), entry_date, amount: it.amount.unwrap() };
             let mut draft =
                 Draft::of_payment(MessageType::Pacs009, "M", &it, terms, &example_banks()).unwrap();
-            withhold(&mut draft, asked, text);
+            withhold(&mut draft, asked);
             assert_eq!((Kept::of(transaction_xml(&draft.entry)), asked_date(&draft.entry)), (kept, it.date));
         }
     }

@@ -44,7 +44,7 @@ pub struct Described<'a> {
     detail: String,
     /// Those of a part stand with its first transaction.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    warnings: Vec<String>,
+    pub(super) warnings: Vec<String>,
 }
 
 impl<'a> Described<'a> {
@@ -148,6 +148,8 @@ pub struct Tally {
     pending: u64,
     /// Files and empty messages that are refused as a whole.
     unreadable: u64,
+    /// Files that may not be complete yet.
+    held_back: u64,
     /// Documents and files that may ask for something, and are not read.
     unhandled: u64,
     /// Messages that move no money.
@@ -161,6 +163,7 @@ impl Tally {
             (self.rejected, format!("{} rejected", format_count(self.rejected))),
             (self.pending, format!("{} pending", format_count(self.pending))),
             (self.unreadable, format!("{} refused", counted(self.unreadable, "file", "files"))),
+            (self.held_back, format!("{} held back", counted(self.held_back, "file", "files"))),
             (self.unhandled, format!("{} not handled", format_count(self.unhandled))),
         ];
         counts.into_iter().filter(|(count, _)| *count > 0).map(|(_, text)| text).collect()
@@ -188,7 +191,7 @@ impl Tally {
         match (accepted, left_over.is_empty()) {
             (0, true) if self.skipped > 0 => Err(Failure::input("the files have no payments or returns")),
             (_, true) => Ok(()),
-            (0, _) if self.pending == 0 && self.rejected == self.malformed => {
+            (0, _) if self.pending + self.held_back == 0 && self.rejected == self.malformed => {
                 Err(Failure::input(format!("nothing is booked: {left_over}")))
             }
             _ => Err(Failure::new(FailureKind::InPart, format!("not booked: {left_over}"))),
@@ -202,11 +205,13 @@ pub(super) struct Report<'a> {
     tally: Tally,
     /// The names that were taken for branches.
     branches: HashSet<String>,
+    /// The file of which it was last said that its payments cannot be compared.
+    uncompared: Option<std::path::PathBuf>,
 }
 
 impl<'a> Report<'a> {
     pub(super) fn new(listener: &'a mut dyn Listener) -> Self {
-        Self { listener, tally: Tally::default(), branches: HashSet::new() }
+        Self { listener, tally: Tally::default(), branches: HashSet::new(), uncompared: None }
     }
 
     /// Tells what has become of a transaction.
@@ -234,6 +239,7 @@ impl<'a> Report<'a> {
                 Some(Cause::UnknownPayer) => advice_on_unknown(part, it.debited_agent),
                 Some(Cause::UnknownPayee) => advice_on_unknown(part, it.credited_agent),
                 Some(Cause::Objection(Objection::Test)) => "; --allow-test books it".to_owned(),
+                Some(cause) if cause.doubt().is_some() => advice_on_doubt(part, it, cause),
                 _ if outcome.is_known => {
                     "; that was its first answer, and is final: send it under a new MsgId or id".to_owned()
                 }
@@ -243,7 +249,13 @@ impl<'a> Report<'a> {
             self.warn(&format!("{}:{}: {status} {code}: {sentence}{bank}{more}", part.file.shown(), it.line));
         }
         let remarks = self.remarks(part, it, outcome);
-        remarks.iter().for_each(|remark| self.warn(&format!("{}:{}: {remark}", part.file.shown(), it.line)));
+        // Importing an inbox again would say this of every row.
+        let is_said = outcome.remark == Some(Remark::Uncompared)
+            && self.uncompared.replace(part.file.path.clone()).is_some_and(|last| last == part.file.path);
+        remarks
+            .iter()
+            .skip(is_said.into())
+            .for_each(|remark| self.warn(&format!("{}:{}: {remark}", part.file.shown(), it.line)));
         if !self.listener.wants_findings() {
             return Ok(());
         }
@@ -257,6 +269,12 @@ impl<'a> Report<'a> {
         let (reason, why) = reason.as_ref().map_or(("", ""), |reason| (reason.code, &reason.sentence));
         let mut described = Described::of(part, it);
         described.warnings.extend(remarks);
+        described.warnings.extend(
+            verdict
+                .cause()
+                .filter(|it| it.doubt().is_some())
+                .map(|cause| advice_on_doubt(part, it, cause)[2..].to_owned()),
+        );
         self.listener.finding(&Finding::Imported { described, status, reason, why, entry })
     }
 
@@ -267,6 +285,8 @@ impl<'a> Report<'a> {
             Remark::Reversed(seq) => format!("{key} was booked, but is reversed by seq {seq}; paying it again takes new references"),
             Remark::Announcement => format!("{key} is booked, although it only announces a cover payment; `tercet reverse --key {key}` undoes it"),
             Remark::Similar(seq) => format!("{key} is booked, although seq {seq} of a program may be the same transaction: compare them, and undo one with `tercet reverse`"),
+            Remark::Repeats(seq, shared) => format!("{key} is booked, although it may repeat seq {seq}, which has {}: compare them, and undo one with `tercet reverse`", shared.words()),
+            Remark::Uncompared => "it is taken for the booked payment with its references, banks and amount, and is not booked again; the journal has kept too little of that one to compare their customers, which --payload full would allow".to_owned(),
             Remark::OtherBanks => format!("{key} is booked between other banks than {} and {}", printable(it.debited_agent), printable(it.credited_agent)),
         }));
         for bank in [it.debited_agent, it.credited_agent] {
@@ -293,6 +313,20 @@ impl<'a> Report<'a> {
     pub(super) fn unhandled(&mut self, part: &Part<'_>, reason: &StatusReason) -> Result<(), Failure> {
         self.tally.unhandled += 1;
         self.reject(part.file, Some(part), reason)
+    }
+
+    /// Tells of a file that may not be complete yet.
+    pub(super) fn hold_back(&mut self, file: &InputFile, reason: &StatusReason) -> Result<(), Failure> {
+        self.tally.held_back += 1;
+        self.warn(&format!("{}: held back: {}", file.shown(), reason.sentence));
+        let (status, described) = (Status::Pending.code(), Described::whole(file, None));
+        self.listener.finding(&Finding::Imported {
+            described,
+            status,
+            reason: reason.code,
+            why: &reason.sentence,
+            entry: None,
+        })
     }
 
     /// Tells of a file that cannot be read, or of a message without transactions.
@@ -358,6 +392,14 @@ impl<'a> Report<'a> {
     }
 }
 
+fn advice_on_doubt(part: &Part<'_>, it: &Transaction<'_>, cause: Cause) -> String {
+    let named = format!("{}#{}", part.file.shown(), it.position).replace('\'', r"'\''");
+    format!(
+        "; {}. If it is not paid yet, --not-repeated '{named}' books it",
+        cause.doubt().unwrap_or_default()
+    )
+}
+
 fn advice_on_unknown(part: &Part<'_>, bank: &str) -> String {
     let shown = printable(bank);
     if part.rules.banks.is_house(bank) {
@@ -386,6 +428,7 @@ mod tests {
             (Tally { rejected: 2, malformed: 2, ..none() }, 2),
             (Tally { rejected: 2, malformed: 1, ..none() }, 6),
             (Tally { pending: 1, ..none() }, 6),
+            (Tally { held_back: 1, ..none() }, 6),
             (Tally { booked: 1, unreadable: 1, ..none() }, 6),
             (Tally { booked: 1, unhandled: 1, ..none() }, 6),
             (Tally { skipped: 1, unhandled: 1, ..none() }, 2),

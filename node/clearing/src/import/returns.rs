@@ -11,16 +11,30 @@ use tercet_proto::canonical::BusinessDate;
 use tercet_proto::client::{ClientError, Found};
 use tercet_proto::limits::{DEFAULT_FIND_DATES, MAX_FIND_REFERENCES};
 use tercet_proto::v1;
+use tercet_proto::v1::entry::Kind;
 
 use super::books::{Books, LOOKUPS_IN_FLIGHT};
 use super::input::Instruction;
 use super::keys::{Key, LAST_ATTEMPT, is_given};
 use super::originals::Paid;
 use super::verdict::Cause;
+use crate::holds::paying_entry;
 use crate::participants::Banks;
 
 /// The most returns of one call of [`find`]. Each is searched by two references at most.
 pub(super) const MAX_RETURNS: usize = MAX_FIND_REFERENCES / 2;
+
+/// What a search has found, by reference.
+#[derive(Default)]
+struct Searched {
+    legs: HashMap<String, Vec<Paid>>,
+    /// The references of payments that no file can return.
+    without_legs: BTreeSet<String>,
+}
+
+fn leg_of(paid: &Paid) -> [&str; 4] {
+    [&paid.key, &paid.debited, &paid.credited, &paid.currency]
+}
 
 /// The payment of each return, which comes with its message's id. It disagrees with the return only if that has an entry for it already.
 pub(super) async fn find(
@@ -39,16 +53,24 @@ pub(super) async fn find(
     let searched = search(books, &lost.map(|((_, back), _)| &back.transaction).collect::<Vec<_>>()).await?;
     let mut payments = Vec::with_capacity(returns.len());
     for ((message_id, back), keyed) in returns.iter().zip(&keyed) {
-        let mut candidates: BTreeMap<&str, &Paid> =
-            keyed.iter().map(|paid| (paid.key.as_str(), paid)).collect();
+        let mut candidates: BTreeMap<_, &Paid> = keyed.iter().map(|paid| (leg_of(paid), paid)).collect();
         if let Some(searched) = searched.as_ref().filter(|_| !is_found(back, keyed)) {
-            for paid in searched_references(back).filter_map(|reference| searched.get(reference)).flatten() {
-                candidates.entry(&paid.key).or_insert(paid);
+            for paid in
+                searched_references(back).filter_map(|reference| searched.legs.get(reference)).flatten()
+            {
+                candidates.entry(leg_of(paid)).or_insert(paid);
             }
         }
         payments.push(match fitting(back, candidates.into_values(), &books.banks) {
             Ok(fitting) => one_of(books, message_id, back, fitting).await?,
             Err(Cause::NoPayment) if searched.is_none() => Err(Cause::NoSearch),
+            Err(Cause::NoPayment)
+                if searched
+                    .iter()
+                    .any(|it| searched_references(back).any(|id| it.without_legs.contains(id))) =>
+            {
+                Err(Cause::NotReturnable)
+            }
             Err(cause) => Err(cause),
         });
     }
@@ -90,10 +112,7 @@ fn searched_references<'a>(back: &Transaction<'a>) -> impl Iterator<Item = &'a s
 }
 
 /// The booked payments that have a reference of the returns, by each of their references. None: the cluster's level has no search.
-async fn search(
-    books: &Books<'_>,
-    returns: &[&Transaction<'_>],
-) -> Result<Option<HashMap<String, Vec<Paid>>>, ClientError> {
+async fn search(books: &Books<'_>, returns: &[&Transaction<'_>]) -> Result<Option<Searched>, ClientError> {
     let Some(recent) = search_dates(books, (None, None), returns).await? else { return Ok(None) };
     let mut entries = recent.entries;
     if recent.period.dates.len() >= DEFAULT_FIND_DATES {
@@ -112,14 +131,26 @@ async fn search(
             entries.extend(search_dates(books, dates, &returns).await?.unwrap_or_default().entries);
         }
     }
-    let mut payments: HashMap<String, Vec<Paid>> = HashMap::new();
-    for paid in entries.into_iter().filter_map(Paid::of) {
-        let v1::References { uetr, transaction_id, end_to_end_id, .. } = &paid.references;
+    let booked = entries.into_iter().filter(|stored| stored.refused.is_none());
+    let mut paying = stream::iter(booked)
+        .map(|stored| paying_entry(books.client, &books.journal, stored))
+        .buffered(LOOKUPS_IN_FLIGHT);
+    let mut searched = Searched::default();
+    while let Some(stored) = paying.try_next().await? {
+        let payment =
+            stored.entry.as_ref().filter(|entry| matches!(entry.kind(), Kind::Payment | Kind::Post));
+        let Some(v1::References { uetr, transaction_id, end_to_end_id, .. }) =
+            payment.and_then(|entry| entry.references.clone())
+        else {
+            continue;
+        };
+        let legs = Paid::legs(stored, &books.banks);
         for reference in [uetr, transaction_id, end_to_end_id].into_iter().filter(|it| is_given(it)) {
-            payments.entry(reference.clone()).or_default().push(paid.clone());
+            searched.without_legs.extend(legs.is_empty().then(|| reference.clone()));
+            searched.legs.entry(reference).or_default().extend(legs.iter().cloned());
         }
     }
-    Ok(Some(payments))
+    Ok(Some(searched))
 }
 
 async fn search_dates(

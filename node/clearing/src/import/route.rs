@@ -26,7 +26,7 @@ impl Objection {
             Self::OtherMethod => ("AG03", "SttlmMtd is none of CLRG, INDA and INGA"),
             Self::Timed => (
                 "AG03",
-                "settlement is by session, so SttlmTmReq (FrTm, RjctTm, TillTm, CLSTm) and XpryDtTm cannot be kept",
+                "settlement is by session, so SttlmTmReq (FrTm, RjctTm, CLSTm) and XpryDtTm cannot be kept",
             ),
             Self::Copy => ("AG03", "CpyDplct says that the message is only for information"),
             Self::Test => ("AG03", "BizSvc or TstCode says that the message is a test"),
@@ -127,6 +127,7 @@ mod tests {
             ("<BizSvc>swift.cbprplus.adv.02</BizSvc>", "", "", "Announcement"),
             ("", "", "<PmtTpInf><LclInstrm><Prtry>ADV</Prtry></LclInstrm></PmtTpInf>", "Announcement"),
             ("", &method("TDSO"), "", "OtherMethod"),
+            ("", "", &time("TillTm"), "A>B"),
             ("", "", &time("FrTm"), "Timed"),
             ("", "", &time("RjctTm"), "Timed"),
             ("", "<XpryDtTm>2026-01-05T12:00:00Z</XpryDtTm>", "", "Timed"),

@@ -3,9 +3,10 @@
 //! Invariants: small files share requests, but are answered before a large one is followed by another; files with returns are read a second
 //! time instead of being kept; a key counts once in a message.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 
 use tercet_iso20022::message::MessageType;
+use tercet_proto::canonical::BusinessDate;
 use tercet_proto::limits::MAX_PAYLOAD_BYTES;
 
 use super::answers::Answers;
@@ -18,7 +19,7 @@ use super::report::Report;
 use super::returns::{self, MAX_RETURNS};
 use super::send::Sender;
 use super::slots::{MAX_DRAFTS, PAYLOAD_BYTES, Slot};
-use super::verdict::{Cause, Verdict};
+use super::verdict::{Cause, TILL_TIME, Verdict};
 use super::{groups, versions};
 use crate::failure::Failure;
 
@@ -68,6 +69,10 @@ impl Run<'_, '_> {
         for file in files {
             let parts = match reader.read(file) {
                 Ok(parts) => parts,
+                Err(unreadable) if unreadable.is_held_back => {
+                    self.report.hold_back(file, &unreadable.reason)?;
+                    Vec::new()
+                }
                 Err(unreadable) => {
                     self.report.refuse(file, None, &unreadable.reason)?;
                     if let Some(answers) = self.answers.filter(|_| unreadable.is_xml) {
@@ -139,7 +144,7 @@ impl Run<'_, '_> {
         let mut left = parts.iter().map(|part| part.len() as u64).sum::<u64>();
         let mut orders =
             parts.iter().enumerate().flat_map(|(at, part)| part.transactions().map(move |it| (at, it)));
-        let mut seen = SeenKeys::default();
+        let (mut seen, mut answered) = (SeenKeys::default(), HashMap::new());
         self.sender.guard.history.expect(parts.iter().map(Part::len).sum());
         let changed = match pass {
             Pass::Payments => versions::changed(self.books, &mut self.sender.guard.history, parts).await?,
@@ -151,7 +156,12 @@ impl Run<'_, '_> {
             for (_, it) in chunk.iter_mut().filter(|(at, _)| changed.contains(at)) {
                 it.objection.get_or_insert(Cause::ChangedMessage);
             }
-            let drafts = self.drafts(pass, parts, &chunk).await?;
+            let mut drafts = self.drafts(pass, parts, &chunk).await?;
+            for (draft, (at, it)) in drafts.iter_mut().zip(&chunk) {
+                let Ok(draft) = draft else { continue };
+                self.allow_for_old_answers(draft, (&parts[*at], it), answered.entry(*at).or_default())
+                    .await?;
+            }
             let slots = drafts.into_iter().zip(&chunk).map(|(draft, (at, it))| {
                 let part = &parts[*at];
                 // A pending payment keeps its key, or a later import would reject the one that was booked in its place.
@@ -165,7 +175,7 @@ impl Run<'_, '_> {
                         Slot::Decided(Cause::Repeated.into())
                     }
                     Ok(mut draft) => {
-                        withhold(&mut draft, part.rules.payload, it.xml);
+                        withhold(&mut draft, part.rules.payload);
                         Slot::Waiting(Box::new(draft))
                     }
                     Err(cause) => Slot::Decided(cause.into()),
@@ -185,6 +195,25 @@ impl Run<'_, '_> {
             self.report.advance(share)?;
         }
         self.report.advance(bytes)
+    }
+
+    /// Keeps a payment refused that version 0.3.0 may have refused for its `TillTm`. `is_answered` remembers whether its part's answer says so.
+    async fn allow_for_old_answers(
+        &mut self,
+        draft: &mut Draft<'_>,
+        (part, it): (&Part<'_>, &Instruction<'_>),
+        is_answered: &mut Option<bool>,
+    ) -> Result<(), Failure> {
+        let created = part.message().and_then(|message| BusinessDate::parse(message.created().get(..10)?));
+        draft.sent_on = created.map_or(draft.date, |created| created.min(draft.date));
+        draft.is_confirmed = part.rules.confirmed.has(part.file, it.position);
+        if it.particulars.has_till_time && !draft.is_confirmed && draft.bar.is_none() {
+            let is_refused = *is_answered
+                .get_or_insert_with(|| self.answers.is_some_and(|answers| answers.has_said(part, TILL_TIME)))
+                || self.sender.guard.may_be_refused_before(draft.sent_on).await?;
+            draft.bar = is_refused.then_some(Cause::RefusedAsTimed);
+        }
+        Ok(())
     }
 
     async fn drafts<'a>(

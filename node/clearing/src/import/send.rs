@@ -5,7 +5,7 @@
 //! again with RECORD.
 //!
 //! Invariants: a suffix is tried only if refused entries have all the keys before it, so at most one entry of a transaction is ever booked;
-//! no request has a key or a mark twice, or a draft that the guard has not cleared; the refusal of one entry costs no other its turn.
+//! no request has two drafts that may be twins, or a draft that the guard has not cleared; the refusal of one entry costs no other its turn.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::time::Duration;
@@ -24,8 +24,9 @@ use super::guard::Guard;
 use super::keys::{Key, LAST_ATTEMPT};
 use super::originals::Paid;
 use super::programs::{Likeness, compare};
+use super::repetitions;
 use super::slots::{Outcome, Remark, Slot};
-use super::twins::{Holder, holder, is_twin};
+use super::twins::{Holder, Kinship, holder, kinship};
 use super::verdict::{Cause, Verdict};
 use crate::failure::{Failure, FailureKind};
 
@@ -47,10 +48,17 @@ fn is_recordable(reason: Reason) -> bool {
 }
 
 /// How many of the slots can share a request.
-fn distinct(slots: &[Slot<'_>]) -> usize {
-    let (mut keys, mut marks) = (HashSet::with_capacity(slots.len()), HashSet::with_capacity(slots.len()));
-    let mut is_new =
-        |draft: &Draft<'_>| keys.insert(draft.key) && draft.marks().all(|mark| marks.insert(mark));
+fn distinct(slots: &[Slot<'_>], may_share_ids: bool) -> usize {
+    let (mut keys, mut marks) = (HashSet::with_capacity(slots.len()), HashMap::with_capacity(slots.len()));
+    let mut is_new = |draft: &Draft<'_>| {
+        // Payments that each have a UETR may share their TxId.
+        let [by_id, by_uetr] = draft.marks;
+        let may_share = by_uetr.is_some() && may_share_ids;
+        keys.insert(draft.key)
+            && by_id
+                .is_none_or(|mark| marks.insert(mark, may_share).is_none_or(|may_too| may_too && may_share))
+            && by_uetr.is_none_or(|mark| marks.insert(mark, false).is_none())
+    };
     // The first draft goes in any case.
     let first = slots.iter().position(|slot| slot.draft().is_some()).map_or(0, |at| at + 1);
     slots.iter().take_while(|slot| slot.draft().is_none_or(&mut is_new)).count().max(first)
@@ -74,10 +82,18 @@ impl<'b> Sender<'b> {
     /// Decides all slots. After a failure, those that are decided stay so.
     pub(super) async fn send(&mut self, all: &mut [Slot<'_>]) -> Result<(), Failure> {
         self.guard.begin(all).await?;
+        let prints: Vec<_> = all
+            .iter()
+            .map(|slot| slot.draft().map(|it| repetitions::of_entry(&it.entry, &self.books.banks)))
+            .collect();
         let mut slots = &mut *all;
         while !slots.is_empty() {
             self.guard.judge(slots).await?;
-            let (request, rest) = slots.split_at_mut(distinct(slots));
+            let mut count = distinct(slots, false);
+            if distinct(slots, true) > count && self.guard.are_all_new(slots).await? {
+                count = distinct(slots, true);
+            }
+            let (request, rest) = slots.split_at_mut(count);
             self.is_in_doubt = false;
             self.decide(request).await.map_err(|failure| {
                 if self.is_in_doubt { Failure::new(FailureKind::Unknown, failure.message) } else { failure }
@@ -90,6 +106,7 @@ impl<'b> Sender<'b> {
             self.guard.history.catch_up(Some(self.newest_seq)).await?;
             slots = rest;
         }
+        self.guard.remark_repetitions(all, &prints).await?;
         Ok(self.guard.remark_reversals(all).await?)
     }
 
@@ -166,7 +183,9 @@ impl<'b> Sender<'b> {
             let is_known = receipt.replayed && receipt.seq <= self.newest_seq;
             self.guard.history.appended(receipt.seq, &draft.entry, draft.marks);
             let verdict = Verdict::of_receipt(&receipt, draft.date);
-            let remark = draft.similar.filter(|_| verdict.cause().is_none()).map(Remark::Similar);
+            let uncompared = || receipt.replayed.then(|| Remark::of_details(draft, &draft.entry))?;
+            let remark =
+                draft.similar.map(Remark::Similar).or_else(uncompared).filter(|_| verdict.cause().is_none());
             *slot = Slot::Decided(Outcome { verdict, key: receipt.key, is_known, remark });
             has_advanced = true;
         }
@@ -187,7 +206,7 @@ impl<'b> Sender<'b> {
             .and_then(|paid| paid.message_type(&self.books.banks))
             .is_some_and(|kind| kind != draft.kind);
         let may_repeat = if is_imported {
-            is_other_type && !is_twin(draft, &first, &self.books.banks)
+            is_other_type && kinship(draft, &first, &self.books.banks) == Kinship::None
         } else {
             draft.entry.link.is_none() && compare(draft, &first, &self.books.banks) == Likeness::Similar
         };
@@ -286,8 +305,11 @@ mod tests {
             Slot::Waiting(Box::new(Draft { marks, ..draft("M", return_id) }))
         };
         let decided = || Slot::Decided(Cause::Fault.into());
-        assert_eq!(distinct(&[slot("1", "a"), decided(), decided(), slot("2", "b"), slot("1", "c")]), 4);
-        assert_eq!(distinct(&[slot("1", "a"), slot("2", "b"), slot("3", "a")]), 2);
+        assert_eq!(
+            distinct(&[slot("1", "a"), decided(), decided(), slot("2", "b"), slot("1", "c")], true),
+            4
+        );
+        assert_eq!(distinct(&[slot("1", "a"), slot("2", "b"), slot("3", "a")], true), 2);
     }
 
     #[test]

@@ -2,7 +2,9 @@
 
 use tercet_proto::v1;
 
+use super::details::{self, Details};
 use super::entries::Draft;
+use super::repetitions::Shared;
 use super::route::Objection;
 use super::verdict::{Cause, Verdict};
 use crate::participants::Banks;
@@ -36,6 +38,18 @@ pub(super) enum Remark {
     OtherBanks,
     /// A program's entry with this seq may be the same transaction.
     Similar(u64),
+    /// It looks like the imported payment with this seq.
+    Repeats(u64, Shared),
+    /// The journal has kept too little to tell whether it has the same customers.
+    Uncompared,
+}
+
+impl Remark {
+    /// What has to be said of a payment that is taken for the one of a booked entry.
+    pub(super) fn of_details(draft: &Draft<'_>, entry: &v1::Entry) -> Option<Self> {
+        (entry.link.is_none() && details::compare(draft.text, entry) == Details::Unknown)
+            .then_some(Self::Uncompared)
+    }
 }
 
 impl Outcome {
@@ -49,7 +63,10 @@ impl Outcome {
         } else if draft.bar == Some(Cause::Objection(Objection::Announcement)) {
             Some(Remark::Announcement)
         } else {
-            owners.any(|(bank, posting)| !banks.owns(bank, &posting.account)).then_some(Remark::OtherBanks)
+            owners
+                .any(|(bank, posting)| !banks.owns(bank, &posting.account))
+                .then_some(Remark::OtherBanks)
+                .or_else(|| Remark::of_details(draft, stored.entry.as_ref()?))
         };
         let verdict = Verdict::of_receipt(&receipt_of(stored, key), draft.date);
         Self { verdict, key: key.to_owned(), is_known: true, remark }

@@ -127,8 +127,9 @@ fn labels_of<'a>(part: &Part<'_>, it: &Instruction<'a>) -> Option<(Vec<Key>, &'a
 /// The journal's payloads, and the files beside them.
 pub(crate) struct Sources<'h> {
     host: &'h dyn Host,
-    /// None: the user has named none.
-    files: Option<Vec<InputFile>>,
+    files: Vec<InputFile>,
+    /// Whether details are looked for in the files.
+    pub(crate) uses_files: bool,
     options: Options,
     banks: Arc<Banks>,
     currencies: Vec<CurrencySpec>,
@@ -152,7 +153,8 @@ impl<'h> Sources<'h> {
         };
         Ok(Self {
             host,
-            files: (!paths.is_empty()).then(|| files::list(host, paths, Some(out))).transpose()?,
+            files: files::list(host, paths, Some(out), false)?,
+            uses_files: !paths.is_empty(),
             options,
             banks: Arc::new(Banks::new(accounts, house_name(accounts))),
             currencies: journal.currencies.iter().filter_map(currency).collect(),
@@ -190,7 +192,7 @@ impl<'h> Sources<'h> {
             Kept::Element(text) => return Ok(Details::Element(text.into(), None)),
             Kept::Columns(text) => return Ok(Details::Columns(text.into())),
             Kept::Nothing if !is_row => return Ok(Details::Element("".into(), None)),
-            Kept::Nothing if self.files.is_none() => return Ok(Details::Columns("".into())),
+            Kept::Nothing if !self.uses_files => return Ok(Details::Columns("".into())),
             Kept::Nothing => (None, None),
             Kept::Withheld { kind, hash } => (kind, hash),
         };
@@ -208,8 +210,10 @@ impl<'h> Sources<'h> {
         (key, ids): (Key, &v1::References),
         hash: Option<Hash>,
     ) -> io::Result<Option<String>> {
-        if let (Some(files), None) = (&self.files, &self.index) {
-            self.index = Some(self.read(files)?);
+        if !self.uses_files {
+            return Ok(None);
+        } else if self.index.is_none() {
+            self.index = Some(self.read(&self.files)?);
         }
         let (Some(index), [debit, credit]) = (&self.index, &entry.postings[..]) else { return Ok(None) };
         let (labels, account) = if entry.link.is_some() {

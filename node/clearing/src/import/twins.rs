@@ -1,14 +1,15 @@
 //! Decides whether the journal has a transaction already: under its own key, or as a twin under another one. Pure.
 //!
 //! A key has only a transaction's strongest reference, and its bank as the file spells it. A twin is a booked entry of the same participant and
-//! message type with the same UETR, or the same date and TxId. A return without RtrId has a twin in any other return of the same payment
-//! and amount.
+//! message type with the same UETR, or the same date and TxId. But payments with two UETRs are two payments, and each branch may have TxIds
+//! of its own. A return without RtrId may repeat any other return of the same payment and amount.
 //!
 //! Invariant: twins share a mark. A mark only leads to candidates, and never decides.
 
 use tercet_proto::v1;
 use tercet_proto::v1::entry::Kind;
 
+use super::details::{self, Details};
 use super::entries::Draft;
 use super::keys::{Key, LAST_ATTEMPT, is_given};
 use super::originals::{Paid, asked_date};
@@ -44,6 +45,9 @@ pub(super) fn holder(draft: &Draft<'_>, stored: &v1::StoredEntry, banks: &Banks)
     if has_same_postings
         && is_same_date
         && (ours.kind, &ours.references, &ours.link) == (theirs.kind, &theirs.references, &theirs.link)
+        && (stored.refused.is_some()
+            || ours.link.is_some()
+            || details::compare(draft.text, theirs) != Details::Different)
     {
         Holder::Same
     } else if stored.refused.is_some() && !is_same_message || theirs.kind() == Kind::Note {
@@ -53,25 +57,57 @@ pub(super) fn holder(draft: &Draft<'_>, stored: &v1::StoredEntry, banks: &Banks)
     }
 }
 
-pub(super) fn is_twin(draft: &Draft<'_>, stored: &v1::StoredEntry, banks: &Banks) -> bool {
+/// What a booked entry under another key is to a draft.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Kinship {
+    None,
+    /// Another payment, with the same participant, date and TxId.
+    SharesTxId,
+    /// It cannot be told whether it is the same.
+    Doubtful,
+    Twin,
+}
+
+pub(super) fn kinship(draft: &Draft<'_>, stored: &v1::StoredEntry, banks: &Banks) -> Kinship {
     let ours = &draft.entry;
     let (Some(theirs), None, Some(ids)) = (&stored.entry, &stored.refused, &ours.references) else {
-        return false;
+        return Kinship::None;
     };
     if ours.link.is_some() {
-        let has_no_id = !is_given(&ids.instruction_id);
         let target = |entry: &v1::Entry| entry.link.as_ref().map(|link| link.key.clone());
-        return has_no_id && target(ours) == target(theirs) && ours.postings == theirs.postings;
+        let is_alike = !is_given(&ids.instruction_id)
+            && target(ours) == target(theirs)
+            && ours.postings == theirs.postings;
+        return if is_alike { Kinship::Doubtful } else { Kinship::None };
     }
-    let Some(paid) = Paid::of(stored.clone()) else { return false };
-    let agrees = |ours: &str, theirs: &str| is_given(ours) && ours == theirs;
-    let is_repeated = agrees(&ids.uetr, &paid.references.uetr)
-        || agrees(&ids.transaction_id, &paid.references.transaction_id) && paid.dates[0] == Some(draft.date);
+    let Some(their_ids) = &theirs.references else { return Kinship::None };
+    let agrees = |ours: &str, theirs: &str| (is_given(ours) && is_given(theirs)).then(|| ours == theirs);
+    let uetr = agrees(&ids.uetr, &their_ids.uetr);
+    let has_tx_id = agrees(&ids.transaction_id, &their_ids.transaction_id) == Some(true)
+        && asked_date(theirs) == Some(draft.date);
+    if uetr == Some(false)
+        && has_tx_id
+        && ours.postings.first().map(|it| &it.account) == theirs.postings.first().map(|it| &it.account)
+    {
+        return Kinship::SharesTxId;
+    }
+    let Some(paid) = (uetr == Some(true) || has_tx_id).then(|| Paid::of(stored.clone())).flatten() else {
+        return Kinship::None;
+    };
     // A branch that has its own account now may have used that of its head office.
     let keyed = paid.kind_by_key(draft.payer);
-    is_repeated
-        && (keyed.is_some() || banks.participant(draft.payer) == banks.owner(&paid.debited))
-        && keyed.or_else(|| paid.message_type(banks)).is_none_or(|kind| kind == draft.kind)
+    let is_of_sender = (keyed.is_some() || banks.participant(draft.payer) == banks.owner(&paid.debited))
+        && keyed.or_else(|| paid.message_type(banks)).is_none_or(|kind| kind == draft.kind);
+    let pays_alike =
+        ours.postings.iter().all(|it| (it.amount, &it.currency) == (paid.minor_units, &paid.currency))
+            && [draft.payee, draft.addressee].iter().any(|bank| banks.owns(bank, &paid.credited));
+    match uetr {
+        _ if !is_of_sender => Kinship::None,
+        Some(true) => Kinship::Twin,
+        None if keyed.is_some() => Kinship::Twin,
+        None if pays_alike => Kinship::Doubtful,
+        _ => Kinship::SharesTxId,
+    }
 }
 
 /// What some entries mean for a draft.
@@ -81,6 +117,8 @@ pub(super) enum Finding<'s> {
     Duplicate(Cause),
     /// It may be sent with the suffix of this attempt.
     Free(u8),
+    /// The same, but 0.3.0 took it for a duplicate.
+    FreeSinceRelease(u8),
 }
 
 /// Judges a draft by entries that share a mark or a key with it. Its own entry comes first, so a first answer stays.
@@ -96,11 +134,20 @@ pub(super) fn judge<'s>(draft: &Draft<'_>, entries: &[&'s v1::StoredEntry], bank
     if own.iter().any(|(_, holder, _)| *holder == Holder::Other) {
         return Finding::Duplicate(Cause::KeyTaken);
     }
-    if entries.iter().any(|stored| is_twin(draft, stored, banks)) {
-        return Finding::Duplicate(draft.as_duplicate());
-    }
+    let as_free = match entries.iter().map(|stored| kinship(draft, stored, banks)).max() {
+        Some(Kinship::Twin) => return Finding::Duplicate(draft.as_duplicate()),
+        Some(Kinship::Doubtful) if !draft.is_confirmed => {
+            return Finding::Duplicate(if draft.entry.link.is_some() {
+                Cause::ReturnedAlike
+            } else {
+                Cause::TwinOrBranch
+            });
+        }
+        Some(Kinship::SharesTxId) if !draft.is_confirmed => Finding::FreeSinceRelease,
+        _ => Finding::Free,
+    };
     let free = (draft.attempt..=LAST_ATTEMPT).find(|attempt| own.iter().all(|(taken, ..)| taken != attempt));
-    free.map_or(Finding::Duplicate(Cause::KeysUsedUp), Finding::Free)
+    free.map_or(Finding::Duplicate(Cause::KeysUsedUp), as_free)
 }
 
 #[cfg(test)]
@@ -159,7 +206,6 @@ mod tests {
         );
         for (kind, debited_agent, uetr, tx_id, day, repeats) in [
             (Pacs008, "AAAACNBJ", "", "T1", 5, true),
-            (Pacs008, "AAAACNBJ", "v", "T1", 5, true),
             (Pacs008, "AAAACNBJ002", "u", "T2", 6, true),
             (Pacs008, "1001", "", "T1", 5, true),
             (Pacs008, "AAAACNBJ", "v", "T2", 5, false),
@@ -184,6 +230,30 @@ mod tests {
                 !repeats || ours.marks().any(|mark| booked.marks().any(|other| other == mark)),
                 "{ours:?}"
             );
+        }
+    }
+
+    #[test]
+    fn a_tx_id_makes_no_duplicate_of_another_uetr_or_of_another_branch() {
+        let booked = stored(draft(Pacs008, "M", Transaction { uetr: "u", ..example() }).entry, false);
+        // Its bank, UETR and payee, and the findings without and with the operator's word.
+        for (debited_agent, uetr, credited_agent, expected) in [
+            ("AAAACNBJ", "v", "BBBBCNSH", [Finding::FreeSinceRelease(1), Finding::Free(1)]),
+            ("AAAACNBJ002", "", "CCCCCNGZ", [Finding::FreeSinceRelease(1), Finding::Free(1)]),
+            ("AAAACNBJ002", "", "BBBBCNSH", [Finding::Duplicate(Cause::TwinOrBranch), Finding::Free(1)]),
+            (
+                "AAAACNBJ002",
+                "u",
+                "CCCCCNGZ",
+                [Finding::Duplicate(Cause::Twin), Finding::Duplicate(Cause::Twin)],
+            ),
+            ("AAAACNBJ", "", "CCCCCNGZ", [Finding::Duplicate(Cause::Twin), Finding::Duplicate(Cause::Twin)]),
+        ] {
+            let ours = draft(Pacs008, "N", Transaction { debited_agent, uetr, credited_agent, ..example() });
+            let found = [false, true].map(|is_confirmed| {
+                judge(&Draft { is_confirmed, ..ours.clone() }, &[&booked], &example_banks())
+            });
+            assert_eq!(found, expected, "{ours:?}");
         }
     }
 

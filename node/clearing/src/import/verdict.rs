@@ -11,6 +11,10 @@ use tercet_proto::v1;
 
 use super::route::Objection;
 
+/// Both 0.3.0's sentence and this one have the word [`TILL_TIME`].
+const REFUSED_AS_TIMED: &str = "a payment with TillTm was refused before, and stays refused";
+pub(super) const TILL_TIME: &str = "TillTm";
+
 /// Why a transaction is not booked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Cause {
@@ -32,6 +36,12 @@ pub(super) enum Cause {
     KeysUsedUp,
     /// A payment with its UETR, or its date and TxId, is booked under another key.
     Twin,
+    /// Another name of its bank has used its TxId for the same payee and amount.
+    TwinOrBranch,
+    /// It is a payment that 0.3.0 refused for its TxId, so its bank may have sent it again under another one.
+    RefusedAsTwin,
+    /// The same for its `TillTm`.
+    RefusedAsTimed,
     /// Positions identify the payments of its message, of which the journal has another version.
     ChangedMessage,
     /// It has no RtrId, and such a return of the same amount is booked.
@@ -39,6 +49,8 @@ pub(super) enum Cause {
     /// A program has booked a return of its payment with its RtrId.
     ReturnedById,
     NoPayment,
+    /// Its payment has no debit and credit of banks in one currency.
+    NotReturnable,
     /// A group return names no bank.
     NoBanks,
     /// A return says something of its payment that is not so.
@@ -62,11 +74,26 @@ impl Cause {
             | Self::UnknownPayer
             | Self::UnknownPayee
             | Self::NoPayment
+            | Self::NotReturnable
             | Self::Disagrees(_)
             | Self::NoSearch
             | Self::SeveralPayments
             | Self::NotTaken(_) => Status::Pending,
             _ => Status::Rejected,
+        }
+    }
+
+    /// Why it may be a true payment all the same, which the operator can confirm.
+    pub(super) const fn doubt(self) -> Option<&'static str> {
+        match self {
+            Self::TwinOrBranch => {
+                Some("it cannot be told from a payment of another branch with the same id, payee and amount")
+            }
+            Self::ReturnedAlike => Some("it cannot be told from a true second return"),
+            Self::RefusedAsTwin | Self::RefusedAsTimed => Some(
+                "version 0.3.0 may have answered it so, and its bank may have sent it again since under other references",
+            ),
+            _ => None,
         }
     }
 
@@ -87,7 +114,10 @@ impl Cause {
             Self::Repeated => ("AM05", "an earlier transaction of this message has the same reference"),
             Self::KeyTaken => ("AM05", "a transaction with this reference was received before"),
             Self::KeysUsedUp => ("AM05", "this reference was rejected nine times; a new one is needed"),
-            Self::Twin => ("AM05", "a payment with this UETR, or this date and TxId, is booked already"),
+            Self::RefusedAsTimed => ("AG03", REFUSED_AS_TIMED),
+            Self::Twin | Self::TwinOrBranch | Self::RefusedAsTwin => {
+                ("AM05", "a payment with this UETR, or this date and TxId, is booked already")
+            }
             Self::ChangedMessage => (
                 "AM05",
                 "another message with this MsgId was received, and payments lack TxId and UETR: send only what is not booked, under a new MsgId",
@@ -99,6 +129,9 @@ impl Cause {
             Self::NoBanks => ("RC03", "a group return needs InstgAgt or InstdAgt"),
             Self::Disagrees(detail) => ("NARR", detail.sentence()),
             Self::NoPayment => ("NARR", "no booked payment has the references and banks of this return"),
+            Self::NotReturnable => {
+                ("NARR", "the payment is not from bank to bank in one currency: its program has to return it")
+            }
             Self::NoSearch => {
                 ("NARR", "the payment has another key, and a search for it needs `tercet level raise`")
             }

@@ -23,7 +23,8 @@ use super::instructions::{instructions, pay_ins, to_cancel};
 use super::order::{Done, Order};
 use super::place::Attempts;
 use super::plan::Which;
-use super::sources::{LargestDebtors, cover_two, floor_of, shares, sources};
+use super::shares::shares;
+use super::sources::{LargestDebtors, cover_two, floor_of, sources};
 use super::step::Task;
 use super::waterfall::{Shortfall, Source, Tier, Weights, draw};
 use crate::context::Context;
@@ -41,6 +42,8 @@ pub struct CoverOrder {
     pub from: Vec<String>,
     /// The table of the survivors' shares.
     pub shares: Option<PathBuf>,
+    /// How that table is read.
+    pub table: tercet_iso20022::table::Options,
 }
 
 /// A pay-in that the central bank must no longer execute.
@@ -84,7 +87,7 @@ fn defaulters<'a>(args: &'a CoverOrder, task: &Task<'_>) -> Result<BTreeMap<&'a 
 }
 
 fn weights(books: &Books<'_>, args: &CoverOrder) -> Result<Weights, Failure> {
-    args.shares.as_deref().map_or(Ok(Weights::new()), |path| shares(books, path))
+    args.shares.as_deref().map_or(Ok(Weights::new()), |path| shares(books, path, &args.table))
 }
 
 /// Finds out how far the sources reach, and returns that with the journal and the currency.

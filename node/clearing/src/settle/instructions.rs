@@ -6,6 +6,7 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use tercet_base::durable::{self, Access};
+use tercet_iso20022::message::{Message, Transaction};
 use tercet_iso20022::read::{load, read_xml};
 use tercet_iso20022::write::csv::{Cell, CsvWriter};
 use tercet_iso20022::write::pacs009::{self, Instructions, Transfer};
@@ -28,6 +29,7 @@ const CENTRAL_BANK: &str = "RTGS";
 pub(super) struct Out<'a> {
     pub(super) folder: &'a Path,
     pub(super) envelope: bool,
+    pub(super) names_instructing_agent: bool,
 }
 
 /// A pacs.009 with at least one transfer.
@@ -54,7 +56,7 @@ enum Found {
     Nothing,
     /// The same instructions, perhaps of another time. They stay.
     Same,
-    /// The same message with or without an envelope.
+    /// The same message with or without an envelope or an `InstgAgt`.
     OtherForm,
 }
 
@@ -67,12 +69,16 @@ fn failed(path: &Path, error: &dyn std::fmt::Display) -> Failure {
 }
 
 impl Order {
+    const fn out<'a>(&self, folder: &'a Path) -> Out<'a> {
+        Out { folder, envelope: self.envelope, names_instructing_agent: self.names_instructing_agent }
+    }
+
     pub(super) fn instructions(&self) -> Option<Out<'_>> {
-        self.instructions.as_deref().map(|folder| Out { folder, envelope: self.envelope })
+        self.instructions.as_deref().map(|folder| self.out(folder))
     }
 
     pub(super) fn notices(&self) -> Option<Out<'_>> {
-        self.notices.as_deref().map(|folder| Out { folder, envelope: self.envelope })
+        self.notices.as_deref().map(|folder| self.out(folder))
     }
 }
 
@@ -176,8 +182,14 @@ impl File {
         };
         let path = out.folder.join(format!("{}{currency}-{}.pacs009.xml", prefix(books), which.label()));
         let mut bytes = Vec::new();
-        pacs009::write(&mut bytes, &heading, &Instructions { date, currency, digits, purpose, transfers })
-            .map_err(|error| failed(&path, &error))?;
+        let agent = out.names_instructing_agent.then(|| books.house());
+        pacs009::write_with_agent(
+            &mut bytes,
+            &heading,
+            &Instructions { date, currency, digits, purpose, transfers },
+            agent,
+        )
+        .map_err(|error| failed(&path, &error))?;
         Ok(Self { path, bytes })
     }
 
@@ -245,6 +257,15 @@ impl File {
     }
 }
 
+/// The transactions of an instruction, between their `Dbtr` and `Cdtr`. The house may be the `InstgAgt` of a transfer that a bank pays.
+pub(super) fn transfers_of(message: &Message) -> impl Iterator<Item = Transaction<'_>> {
+    (0..message.len()).filter_map(|at| message.instruction(at)).map(|(one, particulars)| Transaction {
+        debited_agent: particulars.chain.debtor.unwrap_or(one.debited_agent),
+        credited_agent: particulars.chain.creditor.unwrap_or(one.credited_agent),
+        ..one
+    })
+}
+
 /// None: they instruct something else, or cannot be read.
 fn compare(there: Vec<u8>, new: &[u8]) -> Option<Found> {
     if there == new {
@@ -253,7 +274,7 @@ fn compare(there: Vec<u8>, new: &[u8]) -> Option<Found> {
     let read = |bytes| {
         let [message] = <[_; 1]>::try_from(read_xml(bytes).ok()?).ok()?;
         let mut facts = vec![message.id().to_owned(), message.fault.is_some().to_string()];
-        for one in message.transactions() {
+        for one in transfers_of(&message) {
             let texts = [
                 one.instruction_id,
                 one.uetr,
@@ -293,8 +314,11 @@ mod tests {
     #[test]
     fn only_the_same_message_in_another_form_replaces_a_file() {
         let new = message(100, "2026-01-05", 0, false);
+        let agent = "<InstgAgt><FinInstnId><BICFI>HOUSCNBJ</BICFI></FinInstnId></InstgAgt><Dbtr>";
+        let with_agent = String::from_utf8_lossy(&new).replace("<Dbtr>", agent);
         for (there, found) in [
             (new.clone(), Some(Found::Same)),
+            (with_agent.into_bytes(), Some(Found::OtherForm)),
             (message(100, "2026-01-05", 1_000, true), Some(Found::Same)),
             (message(100, "2026-01-05", 0, true), Some(Found::OtherForm)),
             (message(101, "2026-01-05", 0, false), None),

@@ -17,6 +17,8 @@ pub struct Order {
     pub notices: Option<PathBuf>,
     /// Whether messages get a head.001.
     pub envelope: bool,
+    /// Whether instructions name the house as their `InstgAgt`.
+    pub names_instructing_agent: bool,
     /// The day on which the money moves.
     pub value_date: Option<String>,
     /// Whether the step goes on in spite of risks, and without the remote site.

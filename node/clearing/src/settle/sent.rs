@@ -111,7 +111,8 @@ impl Sent {
 
     fn add(&mut self, books: &Books<'_>, message: &Message) {
         let mut copies = BTreeMap::<_, Read>::new();
-        for one in message.transactions().filter(|_| message.kind == MessageType::Pacs009) {
+        for one in super::instructions::transfers_of(message).filter(|_| message.kind == MessageType::Pacs009)
+        {
             let subject = books.subject(one.currency);
             let ids = || Which::all().map(|which| (subject.message_id(which), which)).collect();
             let known = self.known.entry(one.currency.to_owned()).or_insert_with(ids);

@@ -1,22 +1,15 @@
-//! What can cover a default: the accounts of `--from` and the shares of `--share`, and how far they reach.
+//! What can cover a default: the accounts of `--from`, and how far they reach.
 //!
 //! Invariant: a name that is not understood refuses the command; it never just leaves somebody out.
 
-use std::collections::BTreeSet;
-use std::path::Path;
-
-use tercet_iso20022::table::{self, Column as Wanted, Kind, Options};
 use tercet_proto::reason::Reason;
 use tercet_proto::text::quote;
 
 use super::books::{Books, balance_of, participant_of, refused};
 use super::claims::is_own;
-use super::waterfall::{Source, Weights, two_largest};
+use super::waterfall::{Source, two_largest};
 use crate::amounts::minor_units;
 use crate::failure::Failure;
-
-/// The decimals that a share may have.
-const SHARE_DIGITS: u8 = 4;
 
 /// An account of a bank is its collateral. Any other is a fund; its participant, unless that is the clearing house, keeps the money.
 pub(super) fn sources(books: &Books<'_>, currency: &str, names: &[String]) -> Result<Vec<Source>, Failure> {
@@ -58,33 +51,6 @@ pub(super) fn floor_of(books: &Books<'_>, source: &str, currency: &str) -> i64 {
         .flat_map(|account| &account.rule)
         .flat_map(|rule| &rule.limits);
     limits.find(|limit| limit.currency == currency).and_then(|limit| limit.floor).unwrap_or(0)
-}
-
-/// Reads a table with the columns `participant` and `share`.
-pub(super) fn shares(books: &Books<'_>, path: &Path) -> Result<Weights, Failure> {
-    let fault = |why: &dyn std::fmt::Display| Failure::input(format!("{}: {why}", path.display()));
-    let bytes =
-        std::fs::read(path).map_err(|error| Failure::failed(format!("{}: {error}", path.display())))?;
-    let columns = [
-        Wanted::required("participant", Kind::Name).or(&["bank"]),
-        Wanted::required("share", Kind::Amount).or(&["weight"]),
-    ];
-    let read = table::read(&bytes, &columns, &Options::default()).map_err(|error| fault(&error))?;
-    read.warnings().iter().for_each(|warning| books.host.warn(&fault(warning).message));
-    let (banks, mut shares) =
-        (books.banks.values().map(participant_of).collect::<BTreeSet<_>>(), Weights::new());
-    for row in read.rows() {
-        let bank = &*books.participant_named(row.text(0));
-        let weight = row.amount(1, SHARE_DIGITS).map_err(|error| fault(&error))?;
-        let why = match weight.and_then(|weight| i64::try_from(weight).ok()).filter(|weight| *weight >= 0) {
-            _ if !banks.contains(bank) => "is no participant with a POSITION account",
-            None => "needs a share of 0 or more",
-            Some(weight) if shares.insert(bank.to_owned(), weight).is_some() => "is there twice",
-            Some(_) => continue,
-        };
-        return Err(fault(&format!("line {}: {} {why}", row.line(), quote(bank))));
-    }
-    Ok(shares)
 }
 
 /// A bank that has to pay in. Amounts are in minor units.

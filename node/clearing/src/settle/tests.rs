@@ -18,7 +18,8 @@ use super::instructions::{File, Out, instructions, to_cancel};
 use super::plan::{Nets, credit_of};
 use super::record::{Record, Terms};
 use super::sent::Sent;
-use super::sources::{cover_two, shares, sources};
+use super::shares::shares;
+use super::sources::{cover_two, sources};
 use super::waterfall::{Part, Shortfall, Source, draw, give_back};
 
 const POSITIONS: [(&str, i128); 4] = [("A", -1_000), ("B", 900), ("C", 400), ("D", -300)];
@@ -105,7 +106,10 @@ fn instructed(books: &Books<'_>, record: &Record) -> Vec<String> {
 
 fn write(books: &Books<'_>, record: &Record, folder: &Path) {
     for one in instructions(books, "CNY", record).unwrap() {
-        File::of(books, "CNY", &one, Out { folder, envelope: false }).unwrap().write().unwrap();
+        File::of(books, "CNY", &one, Out { folder, envelope: false, names_instructing_agent: false })
+            .unwrap()
+            .write()
+            .unwrap();
     }
 }
 
@@ -197,7 +201,11 @@ fn a_table_of_shares_is_taken_whole_or_refused() {
     let (books, file) = (books(&POSITIONS), tempfile::NamedTempFile::new().unwrap());
     for (row, weights) in [("C,0", Some(vec![20_000, 0])), ("C,-1", None), ("B,1", None), ("X,1", None)] {
         std::fs::write(&file, format!("participant,share\nB,2\n{row}\n")).unwrap();
-        assert_eq!(shares(&books, file.path()).ok().map(|all| all.into_values().collect()), weights, "{row}");
+        assert_eq!(
+            shares(&books, file.path(), &Default::default()).ok().map(|all| all.into_values().collect()),
+            weights,
+            "{row}"
+        );
     }
 }
 

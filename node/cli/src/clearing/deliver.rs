@@ -1,10 +1,12 @@
 //! `tercet deliver`: writes each bank's incoming payments and returns, and what is settled, as numbered files.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
 use serde_json::json;
 use tercet_clearing::deliver::{self, Delivered, Order};
+use tercet_proto::text::quote;
 
 use super::table_args::TableArgs;
 use super::terminal::context;
@@ -27,13 +29,14 @@ Examples:
   tercet deliver --journal interbank --out outbox/
   tercet deliver --journal interbank --out outbox/ --originals inbox/
   tercet deliver --journal interbank --out outbox/ --class city
+  tercet deliver --journal interbank --out standby/ --last-file AAAACNBJ=12,BBBBCNSH=9
 
 Each run adds what is new to DIR/BANK, in files that are numbered without gaps: pacs.008, pacs.009 and pacs.004, CSV for rows and for what
 is taken back, and a status file when a session is settled. Banks may take their files away. It can be killed and repeated, and a second
-run waits for the first.
+run waits for the first. With the role deliverer the journal records each batch, so another machine continues with the same files.
 
-Exit code 3: a takeover or a restore has given up delivered entries. 6: delivery has stopped at a payment whose original it needs, or
-entries wait for a site.")]
+Exit code 3: a takeover or a restore has given up delivered entries, or their record. 6: delivery has stopped at a payment whose original
+it needs, or entries wait for a site. 1: a bank's folder has not taken its files; the other banks have theirs.")]
 pub(crate) struct DeliverArgs {
     #[command(flatten)]
     endpoint: EndpointArgs,
@@ -55,6 +58,15 @@ pub(crate) struct DeliverArgs {
     /// After a fork at this seq: tells the banks that what they have got from it on is void, and goes on
     #[arg(long, value_name = "SEQ")]
     void_from: Option<u64>,
+    /// The number of the last file that a bank has collected; later ones are written again. May be given several times
+    #[arg(long, value_name = "BANK=N", value_delimiter = ',', value_parser = parse_last_file)]
+    last_file: Vec<(String, u64)>,
+    /// Makes this outbox the one that counts, although the journal records other files under the same numbers
+    #[arg(long)]
+    adopt: bool,
+    /// Keeps the progress only in DIR, for a copy of the deliveries that no bank collects
+    #[arg(long, conflicts_with_all = ["last_file", "adopt"])]
+    local: bool,
     /// Puts a head.001 before each message
     #[arg(long)]
     envelope: bool,
@@ -65,11 +77,22 @@ pub(crate) struct DeliverArgs {
     table: TableArgs,
 }
 
+fn parse_last_file(text: &str) -> Result<(String, u64), &'static str> {
+    let parsed = text
+        .rsplit_once('=')
+        .and_then(|(bank, number)| Some((bank.trim().to_owned(), number.trim().parse().ok()?)));
+    parsed.ok_or("a bank, `=` and the number of a file are needed; 0 says that it has none")
+}
+
 /// Delivers what is new.
 ///
 /// # Errors
 /// Exit code 3 for a fork, 6 if entries are left, 2 for a folder of other deliveries or a journal without banks, and 1 if a file cannot be written.
 pub(crate) async fn deliver(args: DeliverArgs) -> Result<(), Failure> {
+    let last_files: BTreeMap<String, u64> = args.last_file.iter().cloned().collect();
+    if let Some((bank, _)) = args.last_file.iter().find(|(bank, last)| last_files[bank] != *last) {
+        return Err(Failure::input(format!("--last-file gives {} two numbers", quote(bank))));
+    }
     let order = Order {
         journal: args.journal.clone(),
         out: args.out.clone(),
@@ -78,16 +101,19 @@ pub(crate) async fn deliver(args: DeliverArgs) -> Result<(), Failure> {
         table: args.table.options(),
         without_originals: args.without_originals,
         void_from: args.void_from,
+        last_files,
+        adopts: args.adopt,
+        is_local: args.local,
         envelope: args.envelope,
         lock_timeout: args.endpoint.endpoints_and_options()?.1.deadline,
     };
-    let Delivered { counts, files, last_seq: seq, waiting, ended } =
+    let Delivered { counts, files, last_seq: seq, waiting, is_recorded, ended } =
         deliver::deliver(context(&args.endpoint.connect()?), &order).await?;
     if args.json {
         let told = json!({
             "journal": args.journal, "out": args.out.to_string_lossy(), "payments": counts.payments, "reversals": counts.reversals,
             "without_details": counts.without_details, "without_bank": counts.without_bank, "files": files, "last_seq": seq,
-            "waiting": waiting,
+            "waiting": waiting, "recorded": is_recorded,
         });
         print(&told.to_string())?;
     } else {

@@ -32,6 +32,7 @@ enum PayloadArg {
 #[command(after_help = "\
 Examples:
   tercet import inbox/ --journal interbank --init --answers answers/
+  tercet import inbox/ --journal interbank --only-complete --answers answers/
   tercet import inbox/ --check
   tercet import orders.csv --journal interbank --column to=bank_to --set currency=CZK
 
@@ -70,6 +71,12 @@ pub(crate) struct ImportArgs {
     /// What the journal keeps of each transaction, for good [default: all of a message's, and of a row only the columns that are read]
     #[arg(long, value_enum, value_name = "WHAT")]
     payload: Option<PayloadArg>,
+    /// Holds a CSV file back until NAME.done lies beside it, and any other file until it is readable or has that marker
+    #[arg(long)]
+    only_complete: bool,
+    /// Books a transaction that cannot be told from a repetition: all of a file, or the one at a position. May be given several times
+    #[arg(long, value_name = "FILE[#POSITION]")]
+    not_repeated: Vec<String>,
     /// Only reads the files and shows what they hold; needs no cluster, and writes no answers
     #[arg(long, visible_alias = "dry-run")]
     check: bool,
@@ -96,10 +103,34 @@ pub(crate) async fn import(args: ImportArgs) -> Result<(), Failure> {
         PayloadArg::Hash => Payload::Hash,
         PayloadArg::None => Payload::None,
     });
-    let ImportArgs { paths, init, system, sender, roll_late, allow_test, answers, envelope, .. } = args;
+    let ImportArgs {
+        paths,
+        init,
+        system,
+        sender,
+        roll_late,
+        allow_test,
+        answers,
+        envelope,
+        only_complete,
+        not_repeated,
+        ..
+    } = args;
     let table = args.table.options();
-    let order =
-        Order { paths, init, system, sender, roll_late, allow_test, payload, answers, envelope, table };
+    let order = Order {
+        paths,
+        init,
+        system,
+        sender,
+        roll_late,
+        allow_test,
+        payload,
+        only_complete,
+        not_repeated,
+        answers,
+        envelope,
+        table,
+    };
     let import = Import::list(&Terminal, &order)?;
     let Some(journal) = args.journal.filter(|_| !args.check) else {
         let (parts, refusals) = import.check(&Terminal, &mut Output::new("", args.json))?;

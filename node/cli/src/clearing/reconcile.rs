@@ -1,6 +1,6 @@
 //! `tercet reconcile`: compares what a file says of an account with the journal's statement.
 //!
-//! Invariant: the exit code is 0 only if nothing differs. Whatever the file states is compared, or the verdict says that it was not.
+//! Invariant: the exit code is 0 only if something was compared, and nothing differs. Whatever the file states is compared, or the verdict says that it was not.
 
 mod camt;
 mod columns;
@@ -58,7 +58,7 @@ Entries are matched by direction and UETR, then TxId, then end-to-end id other t
 side, what is there twice, and differences in amount, date, counterparty, totals or balance. What it cannot compare, it names. A CSV or
 xlsx file has the columns of `tercet import`, those of `tercet statement --csv`, or a date with a debit and a credit.
 
-The exit code is 0 if all agrees, 5 if something differs, and 2 if the file cannot be read.")]
+The exit code is 0 if all agrees, 5 if something differs or nothing could be compared, and 2 if the file cannot be read.")]
 pub(crate) struct ReconcileArgs {
     #[command(flatten)]
     endpoint: EndpointArgs,
@@ -139,6 +139,10 @@ pub(crate) async fn reconcile(args: ReconcileArgs) -> Result<(), Failure> {
     let write = if args.json { report::json } else { report::text };
     even_unread(print(&write(&result, &args.account, &period)))?;
     match result.count() {
+        0 if result.is_vacuous() => {
+            let why = "nothing was compared, because it has no entry or balance for this; to check that some dates have no entries, name them with --from and --to, without --partial";
+            Err(in_file(Failure::new(Exit::Verification, why)))
+        }
         0 => Ok(()),
         count => Err(in_file(Failure::new(Exit::Verification, counted(count, "difference", "differences")))),
     }

@@ -31,7 +31,7 @@ pub(crate) enum SettleCommand {
     /// Books that the money has moved, which frees the caps, and writes a camt.054 for each bank
     Final(FinalArgs),
     /// Takes what a bank has not paid in from its collateral, a fund and the survivors
-    Cover(default::CoverArgs),
+    Cover(Box<default::CoverArgs>),
     /// Gives a defaulter's late money to those who covered for it
     Repay(default::RepayArgs),
     /// Replaces the reference of a settled session, without postings
@@ -182,7 +182,7 @@ pub(crate) async fn settle(command: SettleCommand) -> Result<(), Failure> {
             stage.print(&journal, Some(&reference), &reached)
         }
         SettleCommand::Check(args) => Box::pin(check::check(args)).await,
-        SettleCommand::Cover(args) => Box::pin(default::cover(args)).await,
+        SettleCommand::Cover(args) => Box::pin(default::cover(*args)).await,
         SettleCommand::Repay(args) => Box::pin(default::repay(args)).await,
         SettleCommand::Correct(args) => Box::pin(correct(args, Stage::Corrected)).await,
         SettleCommand::Retract(args) => Box::pin(correct(args, Stage::Retracted)).await,

@@ -95,6 +95,13 @@ impl Certificate {
     }
 }
 
+/// Whether a command has printed two numbers of 256 bits in some encoding, and not a message.
+fn may_be_sm2(signature: &[u8]) -> bool {
+    let is_message = str::from_utf8(signature)
+        .is_ok_and(|text| !text.starts_with("-----BEGIN ") && text.trim().contains(' '));
+    signature.len() >= 64 && !is_message
+}
+
 /// How a command signs what it writes to `--out`.
 #[derive(Debug, Args)]
 pub(crate) struct SignArgs {
@@ -151,8 +158,10 @@ impl Signer {
                 })?
             }
         };
-        match self.certificate.as_ref().filter(|it| !it.is_sm2() && !is_signed_by(&it.der, text, &signature))
-        {
+        let fits = |it: &Certificate| {
+            if it.is_sm2() { may_be_sm2(&signature) } else { is_signed_by(&it.der, text, &signature) }
+        };
+        match self.certificate.as_ref().filter(|it| !fits(it)) {
             Some(_) => Err(Failure::input(
                 "the signature does not fit the signer's certificate: it is another key's, or not in binary DER",
             )),
@@ -160,7 +169,8 @@ impl Signer {
         }
     }
 
-    /// Writes the list `name` of some files in `dir` into `lists`. The same list of the same signer keeps its signature.
+    /// Writes the list `name` of some files in `dir` into `lists`. The same list of the same signer keeps a signature that is valid.
+    /// One by SM2 cannot be checked here, so it is made again.
     fn sign<'a>(
         &self,
         (lists, name): (&Path, &str),
@@ -177,7 +187,7 @@ impl Signer {
             |ending, content: &str| fs::read(path(ending)).is_ok_and(|found| found == content.as_bytes());
         let is_kept = |it: &Certificate| {
             let is_valid =
-                |signature: Vec<u8>| it.is_sm2() || is_signed_by(&it.der, text.as_bytes(), &signature);
+                |signature: Vec<u8>| !it.is_sm2() && is_signed_by(&it.der, text.as_bytes(), &signature);
             has(CERTIFICATES, &it.pem) && fs::read(path(SIGNATURE)).is_ok_and(is_valid)
         };
         if has(LIST, &text) && self.certificate.as_ref().is_some_and(is_kept) {

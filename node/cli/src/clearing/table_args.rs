@@ -1,4 +1,4 @@
-//! The flags that say how to read a CSV or xlsx file, which `import` and `reconcile` share.
+//! The flags that say how to read a CSV or xlsx file, which every command that reads one has.
 
 use clap::Args;
 use tercet_iso20022::table::{DateOrder, DecimalMark, Encoding, Options};

@@ -4,8 +4,7 @@ use super::values::{Field, Row};
 use super::{Message, Transaction, judge};
 
 /// The elements that ask for settlement at a certain time.
-const TIMES: [Field; 5] =
-    [Field::FromTime, Field::RejectTime, Field::TillTime, Field::ClsTime, Field::Expiry];
+const TIMES: [Field; 4] = [Field::FromTime, Field::RejectTime, Field::ClsTime, Field::Expiry];
 
 /// What the envelope says of a message.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -65,8 +64,10 @@ pub struct Particulars<'a> {
     pub is_reimbursed: bool,
     /// `LclInstrm`.
     pub local_instrument: &'a str,
-    /// Whether it has `SttlmTmReq` or `XpryDtTm`.
+    /// Whether it has `FrTm`, `RjctTm`, `CLSTm` or `XpryDtTm`.
     pub is_timed: bool,
+    /// Whether it has `TillTm`.
+    pub has_till_time: bool,
     /// Of a return: `OrgnlIntrBkSttlmAmt` and `OrgnlTxRef/IntrBkSttlmAmt`, with their currencies.
     pub original_amounts: [Option<(&'a str, &'a str)>; 2],
     /// Of a return: `OrgnlIntrBkSttlmDt` and `OrgnlTxRef/IntrBkSttlmDt`.
@@ -98,6 +99,15 @@ impl Message {
     #[must_use]
     pub fn names_as_member(&self, bank: &str) -> bool {
         self.members.contains(bank)
+    }
+
+    /// Whether any transaction has `TillTm`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_till_time(&self) -> bool {
+        (0..self.len())
+            .filter_map(|index| self.rows.get(index))
+            .any(|row| self.particulars(&row).has_till_time)
     }
 
     /// The transaction at `index` with its particulars. A group return stands at 0, without an amount and references.
@@ -140,6 +150,7 @@ impl Message {
             is_reimbursed: reimbursing.into_iter().any(|field| find(field).is_some()),
             local_instrument: find(Field::LocalInstrument).unwrap_or_default(),
             is_timed: TIMES.into_iter().any(|field| find(field).is_some()),
+            has_till_time: find(Field::TillTime).is_some(),
             original_amounts: [
                 amount(Field::OriginalAmount, Field::OriginalCurrency),
                 amount(Field::SecondAmount, Field::SecondCurrency),

@@ -103,6 +103,10 @@ impl<'a> Amount<'a> {
         }
     }
 
+    pub(super) fn is_percentage(self) -> bool {
+        matches!(self.unit, "%" | "％")
+    }
+
     /// Refuses a sign or a word other than one for this currency. Where there is none to compare with, any currency's will do.
     pub(super) fn check_unit(self, currency: &str) -> Result<(), Cause> {
         let is_sign = |(sign, codes): &(&str, &[&str])| {

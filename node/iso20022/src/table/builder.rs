@@ -73,6 +73,7 @@ impl Builder {
             orders: Orders::new(options.date_order),
             mark: options.decimal_mark,
             hidden: Vec::new(),
+            unended: None,
             warnings: Vec::new(),
             titles: Vec::new(),
             unread_columns: Vec::new(),
@@ -124,6 +125,11 @@ impl Builder {
         } else if cells.iter().any(has_figure) && !self.table.title_figures.contains(&line) {
             self.table.title_figures.push(line);
         }
+    }
+
+    /// The file ends within this line.
+    pub(super) fn end_within(&mut self, line: u32) {
+        self.table.unended = Some(line);
     }
 
     pub(super) fn warn(&mut self, warning: Warning) {

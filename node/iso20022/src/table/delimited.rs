@@ -47,6 +47,9 @@ pub(super) fn read(file: &[u8], wanted: &[Wanted], options: &Options) -> Result<
             builder.push(rows.line, &rows.cells);
         }
         had_short_row |= rows.width < named;
+        if !rows.has_line_end {
+            builder.end_within(rows.line);
+        }
     }
     if builder.header_line() > 1 {
         let mut probe = builder.probe();

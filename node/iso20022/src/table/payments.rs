@@ -121,9 +121,13 @@ impl Payments {
         let table = &self.table;
         let hidden =
             self.iter().take_while(|_| !table.hidden.is_empty()).filter(|one| table.is_hidden(one.line));
-        table.warnings_with(Warning::of_hidden(
+        let mut warnings = table.warnings_with(Warning::of_hidden(
             hidden.map(|one| (one.line, Some((one.currency, one.amount.into())))),
-        ))
+        ));
+        // A total that is cut short does not fit the rows above it.
+        let is_payment = |line: &u32| table.lines.last() == Some(line) && table.totals.last() != Some(line);
+        warnings.extend(table.unended.filter(is_payment).map(Warning::NoLineEnd));
+        warnings
     }
 
     /// The cells of a line that no payment needs, as a JSON object by their headers. Empty: there are none, or they were not kept.

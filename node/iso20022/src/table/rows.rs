@@ -31,6 +31,8 @@ pub struct Table {
     pub(super) mark: Option<DecimalMark>,
     /// The lines that the sheet does not show, ascending.
     pub(super) hidden: Vec<u32>,
+    /// The line of a CSV file's last row, if the file ends within that line.
+    pub(super) unended: Option<u32>,
     /// All but the one of hidden rows.
     pub(super) warnings: Vec<Warning>,
     /// For each column that was asked for, what the file calls it.
@@ -178,6 +180,21 @@ impl<'a> Row<'a> {
             let amount = Amount::parse(text).ok_or(Cause::NotAmount)?;
             amount.check_unit(currency.map_or("", |currency| currency_code(self.text(currency))))?;
             amount.minor_units(self.table.mark, digits)
+        })
+    }
+
+    /// Like [`Row::amount`] for a weight, and whether it is followed by a percent sign.
+    ///
+    /// # Errors
+    /// It is no number, or the file leaves open which.
+    #[doc(hidden)]
+    pub fn weight(&self, column: usize, digits: u8) -> Result<Option<(i128, bool)>, Fault> {
+        self.parsed(column, |text| {
+            let amount = Amount::parse(text).ok_or(Cause::NotAmount)?;
+            if !amount.is_percentage() {
+                amount.check_unit("").or(Err(Cause::NotAmount))?;
+            }
+            Ok((amount.minor_units(self.table.mark, digits)?, amount.is_percentage()))
         })
     }
 

@@ -30,6 +30,8 @@ pub enum Warning {
     HiddenColumns(Vec<&'static str>),
     /// The workbook was saved without calculating its formulas again.
     StaleFormulas,
+    /// The last row, on this line, has no line end.
+    NoLineEnd(u32),
     /// The first cell that is text, and that a spreadsheet would calculate.
     FormulaText {
         /// Its line.
@@ -83,6 +85,10 @@ impl fmt::Display for Warning {
                 })
             }
             Self::HiddenColumns(names) => write!(f, "hidden columns are read: {}", names.join(", ")),
+            Self::NoLineEnd(line) => write!(
+                f,
+                "line {line}: the last row has no line end, so the file may be cut short, also within that row"
+            ),
             Self::StaleFormulas => {
                 f.write_str("the workbook is calculated manually, so its formulas may have old results")
             }

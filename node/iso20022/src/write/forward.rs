@@ -1,22 +1,24 @@
 //! Writes the pacs.008, pacs.009 and pacs.004 by which a bank gets what others have sent, in whatever version they have sent it.
 //!
 //! Invariants:
-//! - A transaction is valid in the written version, even if the original was not valid in its own.
+//! - A transaction is valid in the written version, by its schema and by the rules between its elements, even if the original was not.
 //! - Amount, date, receiving bank and `ClrSysRef` are those of the booking.
-//! - No other text of the original is lost: if one has no place, the whole original follows as text in `SplmtryData`.
+//! - No other text of the original is lost: one that has no place follows as free text for the receiving bank.
 
+mod rules;
 mod schema;
 #[cfg(test)]
 mod tests;
 mod tree;
 
+use std::collections::HashMap;
 use std::io::Write;
 use std::sync::LazyLock;
 
 use tercet_proto::v1;
 
-use self::schema::{Type, Writer, escape};
-use self::tree::Element;
+use self::schema::{Type, Writer};
+use self::tree::{Element, Texts};
 use super::pacs002::NOT_PROVIDED;
 use super::xml::{Definition, Heading, MAX_AMOUNT, Xml, member_id, passes_for_bic};
 use super::{WriteError, decimal, derived_id};
@@ -25,11 +27,15 @@ use crate::message::MessageType;
 /// What the payment's element tells the bank that gets it back.
 const PARTIES: [&str; 6] = ["Dbtr", "DbtrAcct", "DbtrAgt", "CdtrAgt", "Cdtr", "CdtrAcct"];
 
+/// Whose money it is.
+const CUSTOMERS: [&str; 6] = ["UltmtDbtr", "Dbtr", "DbtrAcct", "Cdtr", "CdtrAcct", "UltmtCdtr"];
+
 struct Layout {
     definition: Definition,
     transaction: &'static str,
     of: Type,
-    total: &'static str,
+    /// The path of its free text, and how many characters one such element takes.
+    free_text: (&'static str, usize),
 }
 
 fn layout(kind: MessageType) -> &'static Layout {
@@ -40,22 +46,22 @@ fn layout(kind: MessageType) -> &'static Layout {
                 "FIToFICstmrCdtTrf",
                 "CdtTrfTxInf",
                 "CreditTransferTransaction39",
-                "TtlIntrBkSttlmAmt",
+                ("InstrForCdtrAgt/InstrInf", 140),
             ),
             (
                 "pacs.009.001.08",
                 "FICdtTrf",
                 "CdtTrfTxInf",
                 "CreditTransferTransaction36",
-                "TtlIntrBkSttlmAmt",
+                ("InstrForCdtrAgt/InstrInf", 140),
             ),
-            ("pacs.004.001.09", "PmtRtr", "TxInf", "PaymentTransaction112", "TtlRtrdIntrBkSttlmAmt"),
+            ("pacs.004.001.09", "PmtRtr", "TxInf", "PaymentTransaction112", ("RtrRsnInf/AddtlInf", 105)),
         ]
-        .map(|(name, root, transaction, of, total)| Layout {
+        .map(|(name, root, transaction, of, free_text)| Layout {
             definition: Definition { name, root },
             transaction,
             of: Type::named(of),
-            total,
+            free_text,
         })
     });
     match kind {
@@ -94,20 +100,31 @@ impl<'a> Booked<'a> {
         Element { currency: self.currency.into(), ..amount }
     }
 
-    /// Names both banks and the date. Returns whether the original said something else.
-    fn address(&self, element: &mut Element<'a>) -> bool {
-        if element.child("InstgAgt").is_none_or(|agent| agent.texts() == 0) {
+    /// Names both banks and the date.
+    fn address(&self, element: &mut Element<'a>, removed: &mut Texts) {
+        if !element.has("InstgAgt") {
             element.set(agent("InstgAgt", self.from));
         }
+        element.set(Element::leaf("IntrBkSttlmDt", self.date));
         let is_receiver =
             |text: &str| text.strip_prefix(self.to).is_some_and(|rest| matches!(rest, "" | "XXX"));
-        let is_addressed = element.child("InstdAgt").is_some_and(|agent| agent.has_text(&is_receiver));
-        (!is_addressed && element.set(agent("InstdAgt", self.to)))
-            | element.set(Element::leaf("IntrBkSttlmDt", self.date))
+        let names_receiver =
+            |name: &str| element.child(name).is_some_and(|agent| agent.has_text(&is_receiver));
+        if names_receiver("InstdAgt") {
+            return;
+        }
+        // The payment has passed the intermediaries up to the bank that gets it now.
+        let passed =
+            rules::INTERMEDIARIES.iter().position(|[name, _]| names_receiver(name)).map_or(0, |at| at + 1);
+        for [name, account] in &rules::INTERMEDIARIES[..passed] {
+            element.children.retain(|child| child.name != *name);
+            element.take(account, removed);
+        }
+        element.set(agent("InstdAgt", self.to));
     }
 
-    /// None: a required element cannot be written.
-    fn written(&self, kind: MessageType, element: &Element<'_>, is_changed: bool) -> Option<String> {
+    /// As much of an element as the schema allows, and whether that is all of it. None: a required element cannot be written.
+    fn valid_text(&self, kind: MessageType, element: &Element<'_>) -> Option<(String, bool)> {
         let Layout { transaction, of, .. } = layout(kind);
         let stand_in = |name: &str| match name {
             "EndToEndId" => Some(Element::leaf("EndToEndId", NOT_PROVIDED)),
@@ -119,15 +136,81 @@ impl<'a> Booked<'a> {
         let mut out = String::with_capacity(self.original.len() + 512);
         out.extend(["\n    <", transaction, ">"]);
         let mut writer = Writer::new(&mut out, &stand_in);
-        let is_valid = writer.content(transaction, of, element);
-        if (is_changed || writer.exact < element.texts()) && !self.original.is_empty() {
-            out.push_str("<SplmtryData><Envlp><Original xmlns=\"urn:tercet:original\">");
-            escape(&mut out, self.original);
-            out.push_str("</Original></Envlp></SplmtryData>");
-        }
+        let is_whole = writer.content(transaction, of, element).then(|| writer.exact >= element.texts())?;
         out.extend(["</", transaction, ">"]);
-        is_valid.then_some(out)
+        Some((out, is_whole))
     }
+
+    /// Addresses a transaction, and writes it. None: a required element cannot be written.
+    fn written(&self, kind: MessageType, mut element: Element<'a>) -> Option<String> {
+        let mut removed = Texts::new();
+        self.address(&mut element, &mut removed);
+        self.complete(kind, &mut element, &mut removed);
+        let (text, is_whole) = self.valid_text(kind, &element)?;
+        if is_whole && removed.is_empty() {
+            return Some(text);
+        }
+        // What the schema has left out may be what a rule needs.
+        let mut valid = Element::parse(text.trim_start())?;
+        removed.extend(missing_texts(&element, &valid));
+        if !valid.has("InstgAgt") {
+            valid.set(agent("InstgAgt", self.from));
+        }
+        self.complete(kind, &mut valid, &mut removed);
+        let (path, most) = layout(kind).free_text;
+        for (place, text) in removed {
+            let characters: Vec<char> = format!("{place}: {text}").chars().collect();
+            valid
+                .children
+                .extend(characters.chunks(most).map(|piece| Element::leaf(path, String::from_iter(piece))));
+        }
+        Some(self.valid_text(kind, &valid)?.0)
+    }
+
+    fn complete(&self, kind: MessageType, element: &mut Element<'_>, removed: &mut Texts) {
+        rules::apply(kind, element, removed);
+        // TransactionIdentificationPresenceRule
+        if kind != MessageType::Pacs004 {
+            let ids = element.child_mut("PmtId");
+            if !ids.has("TxId") && !ids.has("UETR") {
+                ids.set(Element::leaf("TxId", format!("TERCET-{}", self.seq)));
+            }
+        }
+    }
+}
+
+/// The texts of `sent` that `written` lacks.
+fn missing_texts(sent: &Element<'_>, written: &Element<'_>) -> Texts {
+    let [mut missing, kept] = [sent, written].map(|element| {
+        let mut texts = Texts::new();
+        element.list("", &mut texts);
+        texts
+    });
+    // A choice that the sender's version lacks adds a step to the path. So the same path goes first, and then any.
+    let mut paths: HashMap<&str, Vec<&str>> = HashMap::new();
+    kept.iter().for_each(|(path, text)| paths.entry(text).or_default().push(path));
+    for is_exact in [true, false] {
+        missing.retain(|(path, text)| {
+            let Some(free) = paths.get_mut(text.as_str()) else { return true };
+            free.iter().position(|other| !is_exact || other == path).map(|at| free.swap_remove(at)).is_none()
+        });
+    }
+    missing
+}
+
+/// The texts that name the customers of a payment's element, also of the payment that it covers. None: it is no well-formed element.
+#[doc(hidden)]
+#[must_use]
+pub fn customers(element: &str) -> Option<Vec<(&'static str, String)>> {
+    let (payment, mut found) = (Element::parse(element)?, Vec::new());
+    for parent in [&payment].into_iter().chain(payment.child("UndrlygCstmrCdtTrf")) {
+        for name in CUSTOMERS {
+            let mut texts = Texts::new();
+            parent.child(name).iter().for_each(|party| party.list("", &mut texts));
+            found.extend(texts.into_iter().map(|(_, text)| (name, text)));
+        }
+    }
+    Some(found)
 }
 
 fn agent<'a>(name: &'a str, bank: &'a str) -> Element<'a> {
@@ -153,9 +236,8 @@ pub fn payment(booked: &Booked<'_>, kind: impl FnOnce() -> MessageType) -> Optio
     if !booked.references.uetr.is_empty() {
         ids.set(Element::leaf("UETR", booked.references.uetr.as_str()));
     }
-    let is_changed =
-        ids.set(Element::leaf("ClrSysRef", booked.seq.to_string())) | booked.address(&mut element);
-    Some((kind, booked.written(kind, &element, is_changed)?))
+    ids.set(Element::leaf("ClrSysRef", booked.seq.to_string()));
+    Some((kind, booked.written(kind, element)?))
 }
 
 /// The transaction that gives back a payment, which it names as the paying bank has sent it. `why` is the reason if there is no original.
@@ -174,11 +256,18 @@ pub fn payment_return<'a>(
         Element::parse(back.original).filter(|it| it.name == "TxInf")?
     };
     let ids = paid.references;
+    // The journal does not keep a payment's version. The return may name it.
+    let is_named =
+        |name: &&str| name.starts_with(kind.name()) && name.len() == layout(kind).definition.name.len();
+    let named = element.child("OrgnlGrpInf").map(|group| group.text_of("OrgnlMsgNmId")).filter(is_named);
+    let definition = named.unwrap_or(layout(kind).definition.name).to_owned();
     element.children.retain(|child| child.name != "OrgnlGrpInf");
     if !ids.message_id.is_empty() {
-        let names = [("OrgnlMsgId", ids.message_id.as_str()), ("OrgnlMsgNmId", kind.name())];
-        element
-            .set(Element::parent("OrgnlGrpInf", names.map(|(name, text)| Element::leaf(name, text)).into()));
+        let names = vec![
+            Element::leaf("OrgnlMsgId", ids.message_id.as_str()),
+            Element::leaf("OrgnlMsgNmId", definition),
+        ];
+        element.set(Element::parent("OrgnlGrpInf", names));
     }
     for (name, text) in [
         ("OrgnlInstrId", ids.instruction_id.as_str()),
@@ -194,14 +283,13 @@ pub fn payment_return<'a>(
     element.set(Element::leaf("OrgnlClrSysRef", paid.seq.to_string()));
     element.set(paid.amount("OrgnlIntrBkSttlmAmt"));
     element.set(back.amount("RtrdIntrBkSttlmAmt"));
-    let mut is_changed =
-        element.set(Element::leaf("ClrSysRef", back.seq.to_string())) | back.address(&mut element);
+    element.set(Element::leaf("ClrSysRef", back.seq.to_string()));
     // The payment says whose money it was, whatever the return says.
     let parties = Element::parse(paid.original).map(|it| it.children).unwrap_or_default();
     for party in parties.into_iter().filter(|it| PARTIES.contains(&it.name) && it.texts() > 0) {
-        is_changed |= element.child_mut("OrgnlTxRef").set(party);
+        element.child_mut("OrgnlTxRef").set(party);
     }
-    back.written(MessageType::Pacs004, &element, is_changed)
+    back.written(MessageType::Pacs004, element)
 }
 
 /// Transactions of one type, session and currency.
@@ -231,8 +319,9 @@ pub fn write(out: &mut impl Write, heading: &Heading<'_>, all: &Transactions<'_>
     let layout = layout(all.kind);
     let mut xml = Xml::begin(layout.definition, heading)?;
     xml.text("NbOfTxs", &all.count.to_string(), 15);
-    if all.total <= MAX_AMOUNT.unsigned_abs().into() {
-        xml.amount(layout.total, all.total, all.currency, all.digits)?;
+    // A total would need one settlement date in the header, and forbid the dates of the transactions.
+    if let Some(total) = i128::try_from(all.total).ok().filter(|total| *total <= MAX_AMOUNT.into()) {
+        xml.text("CtrlSum", &decimal(total, all.digits), 35);
     }
     xml.open("SttlmInf").text("SttlmMtd", "CLRG", 4).text(
         "ClrSys/Prtry",

@@ -48,6 +48,20 @@ pub fn write(
     heading: &Heading<'_>,
     instructions: &Instructions<'_>,
 ) -> Result<(), WriteError> {
+    write_with_agent(out, heading, instructions, None)
+}
+
+/// Like [`write()`]. Each transaction names `instructing_agent` as its `InstgAgt`.
+///
+/// # Errors
+/// See [`WriteError`].
+#[doc(hidden)]
+pub fn write_with_agent(
+    out: &mut impl Write,
+    heading: &Heading<'_>,
+    instructions: &Instructions<'_>,
+    instructing_agent: Option<&str>,
+) -> Result<(), WriteError> {
     let &Instructions { date, currency, digits, purpose, transfers } = instructions;
     if transfers.is_empty() {
         return Err(WriteError::Empty);
@@ -64,6 +78,9 @@ pub fn write(
         xml.open("CdtTrfTxInf").open("PmtId").text("InstrId", id, 35).text("EndToEndId", id, 35);
         xml.text("TxId", id, 35).uetr("UETR", uetr).close("PmtId");
         xml.amount("IntrBkSttlmAmt", (*amount).into(), currency, digits)?;
+        if let Some(agent) = instructing_agent {
+            xml.agent("InstgAgt", agent);
+        }
         xml.agent("Dbtr", debtor).agent("Cdtr", creditor).text("RmtInf/Ustrd", purpose, 140);
         xml.close("CdtTrfTxInf").write_to(out)?;
     }

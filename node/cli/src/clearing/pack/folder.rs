@@ -62,13 +62,15 @@ fn is_signed_file(name: &str) -> bool {
 /// Whether a folder may be replaced although it has this file.
 type IsOwn = fn(&str) -> bool;
 
+const LOCK: &str = "lock";
+
 /// The place in which a pack is built: `.NAME.part` beside its folder. A drop removes it, and so does the next run.
 pub(super) struct Staging {
     target: PathBuf,
     root: PathBuf,
     is_own: IsOwn,
-    /// Keeps a second run out.
-    _lock: File,
+    /// Keep a second run out. Earlier releases lock the directory; on NFS, only the lock of a file holds between machines.
+    locks: Vec<File>,
 }
 
 impl Staging {
@@ -96,12 +98,18 @@ impl Staging {
         };
         check_replaceable(&target, is_own)?;
         let root = target.with_file_name(format!(".{}.part", name.to_string_lossy()));
-        let lock =
-            durable::make_dirs(&root, Access::Ordinary).and_then(|()| File::open(&root)).map_err(failed)?;
-        if matches!(lock.try_lock(), Err(fs::TryLockError::WouldBlock)) {
+        let open = || {
+            durable::make_dirs(&root, Access::Ordinary)?;
+            Ok(vec![
+                File::open(&root)?,
+                durable::open(&root.join(LOCK), Access::Ordinary, durable::OFlags::RDWR)?,
+            ])
+        };
+        let locks = open().map_err(failed)?;
+        if locks.iter().any(|lock| matches!(lock.try_lock(), Err(fs::TryLockError::WouldBlock))) {
             return Err(Failure::failed(format!("{}: another run is making a pack there", out.display())));
         }
-        let staging = Self { target, root, is_own, _lock: lock };
+        let staging = Self { target, root, is_own, locks };
         staging
             .clear()
             .and_then(|()| durable::make_dirs(&staging.dir(), Access::Ordinary))
@@ -142,7 +150,10 @@ impl Staging {
 
 impl Drop for Staging {
     fn drop(&mut self) {
-        let _ = self.clear().and_then(|()| fs::remove_dir(&self.root));
+        let cleared = self.clear().and_then(|()| fs::remove_file(self.root.join(LOCK)));
+        // NFS keeps a removed file in its directory while it is open.
+        self.locks.truncate(1);
+        let _ = cleared.and_then(|()| fs::remove_dir(&self.root));
     }
 }
 

@@ -41,7 +41,7 @@ impl Output {
     /// Ends the file here.
     pub(super) fn finish(self) -> io::Result<()> {
         match self {
-            Self::Written(mut file) => file.flush(),
+            Self::Written(file) => durable::finish(file.into_inner()?),
             Self::Compared { mut file, equal_bytes } => {
                 if file.fill_buf()?.is_empty() {
                     Ok(())

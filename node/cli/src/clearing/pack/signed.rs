@@ -36,11 +36,9 @@ pub(super) fn stage(pack: &Path, out: &Path, signer: &Signer, subject: &str) -> 
     for (bank, names) in banks {
         let [from, to] = [pack, &staging.dir()].map(|root| root.join(BANKS).join(bank));
         let copy = |name: &&str| {
-            io::copy(
-                &mut File::open(from.join(name))?,
-                &mut durable::create(&to.join(name), Access::Ordinary)?,
-            )
-            .map(drop)
+            let mut copy = durable::create(&to.join(name), Access::Ordinary)?;
+            io::copy(&mut File::open(from.join(name))?, &mut copy)?;
+            durable::finish(copy)
         };
         let copied = durable::make_dirs(&to, Access::Ordinary).and_then(|()| names.iter().try_for_each(copy));
         copied.map_err(|error| PackError::of_io(&to.to_string_lossy(), error))?;

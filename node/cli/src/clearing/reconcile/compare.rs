@@ -60,9 +60,17 @@ pub(super) struct Comparison<'a> {
     pub(super) left_out_of_file: u64,
     /// The postings of the period that the file does not claim to have.
     pub(super) left_out_of_journal: u64,
+    /// Whether the file or the flags name the dates.
+    pub(super) has_period: bool,
 }
 
 impl Comparison<'_> {
+    /// Whether there is no difference only because nothing was compared. Named dates on which neither side has an entry do agree.
+    pub(super) fn is_vacuous(&self) -> bool {
+        let is_quiet = self.has_period && self.left_out_of_journal == 0;
+        self.count() == 0 && self.matched == 0 && self.balances.is_empty() && !is_quiet
+    }
+
     pub(super) fn count(&self) -> u64 {
         (self.differences.len()
             + self.mismatches.len()
@@ -99,7 +107,8 @@ pub(super) fn compare<'a>(source: &'a Source, books: &'a Books) -> Comparison<'a
     let each =
         || source.items.iter().zip(&pairs.of_file).map(|(item, at)| (item, at.map(|at| &books.items[at])));
     let paired = || each().filter_map(|(item, other)| Some((item, other?)));
-    let mut result = Comparison { unchecked: source.unchecked.clone(), ..Comparison::default() };
+    let has_period = source.from.is_some() || source.to.is_some();
+    let mut result = Comparison { unchecked: source.unchecked.clone(), has_period, ..Comparison::default() };
     let difference = |kind, file, journal| Difference { kind, file, journal, values: None };
     // For each item of the file, whether it is compared and agrees.
     let mut agrees = vec![false; source.items.len()];
@@ -142,7 +151,8 @@ pub(super) fn compare<'a>(source: &'a Source, books: &'a Books) -> Comparison<'a
         |(item, other): &(&Item, Option<&Item>)| other.is_none_or(|other| other.date == item.date);
     let period =
         source.period(each().filter(is_dated_alike).filter_map(|(item, _)| item.date)).or(books.period);
-    let is_notice = each().all(|(_, other)| other.is_some_and(|other| other.is_settlement));
+    let is_notice =
+        each().next().is_some() && each().all(|(_, other)| other.is_some_and(|other| other.is_settlement));
     let is_claimed = |item: &Item| match source.claim {
         Claim::Statement => true,
         Claim::Payments => !item.is_settlement,

@@ -117,7 +117,13 @@ pub(super) fn text(result: &Comparison<'_>, account: &str, period: &v1::Period) 
         counted(equal, "balance", "balances"),
         counted(result.count(), "difference", "differences"),
     );
-    if rows.is_empty() {
+    if result.is_vacuous() {
+        return format!(
+            "{unchecked}{}, {}: nothing was compared",
+            printable(account),
+            describe_period(period)
+        );
+    } else if rows.is_empty() {
         return summary;
     }
     let columns = ["difference", "side", "file", "journal", "references"].map(Column::Text);
@@ -197,6 +203,7 @@ pub(super) fn json(result: &Comparison<'_>, account: &str, period: &v1::Period) 
         "frozen": period.frozen,
         "as_of_seq": period.as_of_seq,
         "matched": result.matched,
+        "nothing_compared": result.is_vacuous(),
         "not_compared": result.unchecked.subjects().collect::<Vec<_>>(),
         "left_out_of_file": result.left_out_of_file,
         "left_out_of_journal": result.left_out_of_journal,

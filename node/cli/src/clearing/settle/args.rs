@@ -26,6 +26,9 @@ pub(super) struct SessionArgs {
     /// Puts a head.001 header before each Document
     #[arg(long, requires = "out")]
     envelope: bool,
+    /// Names the clearing house as the InstgAgt of each transfer, as some central banks demand
+    #[arg(long, requires = "out")]
+    instructing_agent: bool,
     #[command(flatten)]
     pub(super) sign: SignArgs,
     /// Shows what would be done and what is implausible; appends and writes nothing
@@ -50,6 +53,7 @@ impl SessionArgs {
             journal: self.journal.clone(),
             session,
             envelope,
+            names_instructing_agent: self.instructing_agent,
             dry_run,
             decisions: self.decisions.given(),
             ..Order::default()

@@ -12,6 +12,7 @@ use tercet_proto::v1;
 
 use super::args::{StepArgs, parse_reference};
 use super::report::{Report, nets_in_json, nets_in_words};
+use crate::clearing::table_args::TableArgs;
 use crate::clearing::terminal::context;
 use crate::common::books::digits_of;
 use crate::common::exit::Failure;
@@ -46,6 +47,8 @@ pub(crate) struct CoverArgs {
     /// A CSV or xlsx file with the columns participant and share, by which survivors split the rest
     #[arg(long, value_name = "FILE")]
     share: Option<PathBuf>,
+    #[command(flatten)]
+    table: TableArgs,
 }
 
 /// Arguments of `tercet settle repay`.
@@ -139,11 +142,13 @@ fn show_largest(money: &Money<'_>, largest: &LargestDebtors) -> (String, Value) 
 }
 
 pub(super) async fn cover(
-    CoverArgs { step, defaulter, paid, correct, from, share }: CoverArgs,
+    CoverArgs { step, defaulter, paid, correct, from, share, table: reading }: CoverArgs,
 ) -> Result<(), Failure> {
     let (which, order) = (&step.which, step.order());
-    let (client, asked) =
-        (which.connect()?, CoverOrder { defaulters: defaulter, paid, correct, from, shares: share });
+    let (client, asked) = (
+        which.connect()?,
+        CoverOrder { defaulters: defaulter, paid, correct, from, shares: share, table: reading.options() },
+    );
     if asked.defaulters.is_empty() {
         let (journal, currency, largest) = settle::largest_debtors(context(&client), &order, &asked).await?;
         let (words, two_largest) = show_largest(&Money::of(&journal, &currency), &largest);

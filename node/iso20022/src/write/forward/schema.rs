@@ -138,7 +138,7 @@ fn has_form(form: &str, element: &Element<'_>) -> bool {
 }
 
 /// Appends a text. A character that XML forbids becomes U+FFFD.
-pub(super) fn escape(out: &mut String, text: &str) {
+fn escape(out: &mut String, text: &str) {
     // U+FFFE and U+FFFF begin with 0xef.
     if text.bytes().all(|byte| byte >= b' ' && !matches!(byte, b'&' | b'<' | b'>' | 0xef)) {
         return out.push_str(text);

@@ -10,6 +10,9 @@ use quick_xml::{Reader, XmlVersion};
 /// No element that was read is nested deeper. It bounds the recursion.
 const MAX_DEPTH: usize = 64;
 
+/// Texts, each after the path of its element. An amount is followed by its currency.
+pub(super) type Texts = Vec<(String, String)>;
+
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Element<'a> {
     pub(super) name: &'a str,
@@ -99,6 +102,31 @@ impl<'a> Element<'a> {
         self.children.iter().find(|child| child.name == name)
     }
 
+    /// Whether a child of this name has a text, at any depth.
+    pub(super) fn has(&self, name: &str) -> bool {
+        self.children.iter().any(|child| child.name == name && child.texts() > 0)
+    }
+
+    /// The text of the first child of this name.
+    pub(super) fn text_of(&self, name: &str) -> &str {
+        self.child(name).map_or("", |child| &child.text)
+    }
+
+    /// Removes the children of this name, and adds their texts to `removed`.
+    pub(super) fn take(&mut self, name: &str, removed: &mut Texts) {
+        self.children.extract_if(.., |child| child.name == name).for_each(|child| child.list(name, removed));
+    }
+
+    /// Adds all its texts to `texts`. `path` is its own, and is empty for a transaction.
+    pub(super) fn list(&self, path: &str, texts: &mut Texts) {
+        if !self.text.is_empty() {
+            texts.push((path.to_owned(), format!("{} {}", self.text, self.currency).trim_end().to_owned()));
+        }
+        for child in &self.children {
+            child.list(format!("{path}/{}", child.name).trim_start_matches('/'), texts);
+        }
+    }
+
     /// The first child of this name, which is made if there is none.
     pub(super) fn child_mut(&mut self, name: &'a str) -> &mut Self {
         let at = self.children.iter().position(|child| child.name == name).unwrap_or(self.children.len());
@@ -108,12 +136,10 @@ impl<'a> Element<'a> {
         &mut self.children[at]
     }
 
-    /// Makes `new` the only child of its name. Returns whether one that said something else has gone.
-    pub(super) fn set(&mut self, new: Self) -> bool {
-        let differs = self.children.iter().any(|old| old.name == new.name && *old != new && old.texts() > 0);
+    /// Makes `new` the only child of its name.
+    pub(super) fn set(&mut self, new: Self) {
         self.children.retain(|old| old.name != new.name);
         self.children.push(new);
-        differs
     }
 
     /// How many texts it has, at any depth.

@@ -1,0 +1,235 @@
+//! Brings an outbox and the journal's plans into step, before anything new is delivered.
+//!
+//! | the outbox | what happens |
+//! |---|---|
+//! | is new | it begins after the last plan whose files some outbox has offered |
+//! | is behind | it writes the files of the plans that it lacks |
+//! | is ahead | its progress is recorded: it is older than the plans, or a takeover or a restore has lost some |
+//! | has left the plans | nothing, until an operator decides |
+//!
+//! Invariants: nothing is declared void unless the operator has named that very seq; a decision is recorded before any file shows it.
+
+use tercet_storage::mutants::Mutant;
+
+use super::fork;
+use super::plan::{LastFiles, Plan};
+use super::plans::{Plans, Recorded};
+use super::progress::Progress;
+use super::run::Run;
+use super::sort::banks;
+use crate::failure::Failure;
+use crate::text::{counted, printable};
+
+/// So many banks are named in a message.
+const BANKS_SHOWN: usize = 20;
+
+/// Where an outbox stands among the plans.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Position {
+    New,
+    /// It has all plans up to this number.
+    At(u64),
+    /// It has all plans, which end at this seq, and more.
+    Ahead(u64),
+    Diverged,
+}
+
+/// `A=3,B=0`, as `--last-file` takes it.
+pub(super) fn listed<'b>(banks: impl Iterator<Item = (&'b str, u64)>) -> String {
+    let mut shown: Vec<_> =
+        banks.take(BANKS_SHOWN + 1).map(|(bank, last)| format!("{}={last}", printable(bank))).collect();
+    shown.iter_mut().skip(BANKS_SHOWN).for_each(|rest| *rest = "...".to_owned());
+    shown.join(",")
+}
+
+impl Run<'_> {
+    async fn position(&self, plans: &Plans<'_>) -> Result<Position, Failure> {
+        let (outbox, Some(latest)) = (self.outbox()?, &self.latest) else {
+            return Ok(if self.outbox()?.progress().is_untouched() {
+                Position::At(0)
+            } else {
+                Position::Ahead(0)
+            });
+        };
+        let (own, id) = (outbox.progress(), outbox.progress().id());
+        if own.is_untouched() {
+            return Ok(Position::New);
+        }
+        for number in (1..=latest.number).rev() {
+            let recorded = if number == latest.number { latest.clone() } else { plans.get(number).await? };
+            if recorded.plan.after == *own {
+                return Ok(Position::At(number));
+            } else if recorded.plan.follows == id {
+                return Ok(Position::At(number - 1));
+            } else if outbox.has_followed(number, recorded.mark())? {
+                return Ok(if number == latest.number {
+                    Position::Ahead(latest.plan.after.seq)
+                } else {
+                    Position::Diverged
+                });
+            }
+        }
+        Ok(Position::Diverged)
+    }
+
+    /// Refuses to go on unless the operator has named the last file of every bank.
+    pub(super) fn demand_last_files(&self, recorded: &Progress, why: &str) -> Result<(), Failure> {
+        if self.names_every_bank() {
+            return Ok(());
+        }
+        let numbers = listed(banks(self.accounts).into_iter().map(|bank| (bank, recorded.files_of(bank))));
+        let why = format!(
+            "{why}. Ask every bank for the number of the last file that it has collected, and name them all with --last-file BANK=N; \
+             the numbers that are known here are {numbers}"
+        );
+        Err(fork::refusal(why, None))
+    }
+
+    pub(super) fn names_every_bank(&self) -> bool {
+        banks(self.accounts).into_iter().all(|bank| self.order.last_files.contains_key(bank))
+    }
+
+    /// The plan by which the banks take back all from `seq` on.
+    pub(super) async fn void_from(
+        &self,
+        before: &Progress,
+        seq: u64,
+        behind: &LastFiles,
+    ) -> Result<Plan, Failure> {
+        let hash = fork::chain_hash(self.context.journals, self.journal, seq - 1).await?;
+        let hash = hash.ok_or_else(|| {
+            fork::refusal(format!("the journal has just lost seq {}: run this again", seq - 1), None)
+        })?;
+        let plan = Plan::of_void(before, (seq - 1, hash), &self.banks_ahead(before), behind);
+        let banks = counted(plan.receivers().count() as u64, "bank", "banks");
+        self.context.host.warn(&format!(
+            "all from seq {seq} on is void for {banks}; what is booked from there on is delivered again"
+        ));
+        Ok(plan)
+    }
+
+    /// The banks that have collected more files than `known` has.
+    fn banks_ahead(&self, known: &Progress) -> LastFiles {
+        let mut ahead = self.order.last_files.clone();
+        ahead.retain(|bank, last| *last > known.files_of(bank) && !Mutant::LostFilesIgnored.is_planted());
+        ahead
+    }
+
+    /// The plan that takes back what the banks have got, and the journal has lost. `lost` is the first such seq that `known` has itself.
+    /// None: nothing is lost.
+    async fn void_of_losses(&self, known: &Progress, lost: Option<u64>) -> Result<Option<Plan>, Failure> {
+        let ahead = self.banks_ahead(known);
+        let what = match lost {
+            Some(seq) => {
+                let banks = counted(known.banks_from(seq).count() as u64, "bank", "banks");
+                format!(
+                    "the journal no longer has seq {seq} to {} as they were delivered to {banks}: a takeover or a restore has given them up",
+                    known.seq
+                )
+            }
+            None if ahead.is_empty() => return Ok(None),
+            None => format!(
+                "some banks have collected files of which nothing is known here, where the last ones are {}",
+                listed(ahead.keys().map(|bank| (bank.as_str(), known.files_of(bank))))
+            ),
+        };
+        if !ahead.is_empty() {
+            self.demand_last_files(known, &what)?;
+        }
+        let seq = lost.unwrap_or(known.seq + 1);
+        if self.order.void_from != Some(seq) {
+            let why = format!(
+                "{what}. If this is the cluster that goes on, `--void-from {seq}` tells those banks to take them back, and delivers what is booked now"
+            );
+            return Err(fork::refusal(why, Some(seq)));
+        }
+        self.void_from(known, seq, &LastFiles::new()).await.map(Some)
+    }
+
+    /// The same for what this outbox has delivered. The journal is known to have the entries up to `kept`.
+    async fn void_of_own_losses(&self, kept: u64) -> Result<Option<Plan>, Failure> {
+        let lost = fork::first_lost(self.context.journals, self.journal, self.outbox()?, kept).await?;
+        self.void_of_losses(self.outbox()?.progress(), lost).await
+    }
+
+    /// The plan that has to be recorded before the outbox can follow the plans, if there is one.
+    async fn decide(&self, plans: &Plans<'_>, position: Position) -> Result<Option<Plan>, Failure> {
+        let own = self.outbox()?.progress();
+        let kept = match position {
+            Position::Diverged if !self.order.adopts => {
+                let why = format!(
+                    "{} has other files under the same numbers than the journal records. If the banks have collected theirs from this outbox, \
+                     --adopt makes it the one that counts. Otherwise put it aside, and deliver to a new folder with --last-file",
+                    self.order.out.display()
+                );
+                return Err(fork::refusal(why, None));
+            }
+            Position::Diverged => 0,
+            Position::Ahead(kept) => kept,
+            Position::New | Position::At(_) => return self.answer(plans, position).await,
+        };
+        Ok(Some(self.void_of_own_losses(kept).await?.unwrap_or_else(|| Plan::of_position(own))))
+    }
+
+    /// The same for an outbox that knows no more than the journal. Only the banks can tell whether plans were lost.
+    async fn answer(&self, plans: &Plans<'_>, position: Position) -> Result<Option<Plan>, Failure> {
+        let known = self.latest.as_ref().map_or(self.outbox()?.progress(), |latest| &latest.plan.after);
+        let is_unsure = self.latest.as_ref().is_some_and(|latest| plans.may_lack_plans_after(latest));
+        if is_unsure && self.latest.as_ref().is_some_and(|latest| position != Position::At(latest.number)) {
+            self.demand_last_files(known, "a restore, or a takeover after --class city, may have lost the record of the last deliveries")?;
+        }
+        let void = match self.void_of_unwritten(plans, known).await? {
+            Some(void) => Some(void),
+            None => self.void_of_losses(known, None).await?,
+        };
+        Ok(void.or_else(|| (is_unsure && self.names_every_bank()).then(|| Plan::of_position(known))))
+    }
+
+    /// Says what a new outbox does not have.
+    fn warn_of_new_outbox(&self, latest: &Recorded, plans: &Plans<'_>) {
+        let mut why = format!(
+            "{} is new, and goes on from the journal's record of deliveries, which ends at seq {}. If a bank has not collected all earlier \
+             files, --last-file BANK=N writes those after N again",
+            self.order.out.display(),
+            latest.plan.after.seq
+        );
+        if latest.plan.epoch != plans.facts.epoch {
+            why.push_str("; if anything was delivered with --class city before the takeover, stop, and give it for every bank");
+        }
+        self.context.host.warn(&why);
+    }
+
+    /// Afterwards the outbox ends where delivery goes on. False: as for [`Run::record`].
+    pub(super) async fn join(&mut self) -> Result<bool, Failure> {
+        let Some(plans) = self.plans else {
+            if let Some(void) = self.void_of_own_losses(0).await? {
+                self.stage(void.status_files(), LastFiles::new()).await?;
+                self.commit(void.after, None).await?;
+            }
+            return Ok(true);
+        };
+        self.latest = plans.latest(self.outbox()?.last_plan()?).await?;
+        let (position, before) =
+            (self.position(plans).await?, self.latest.as_ref().map_or(0, |latest| latest.number));
+        let decided = self.decide(plans, position).await?;
+        match &self.latest {
+            _ if self.names_every_bank() => {}
+            Some(latest) if position == Position::New => self.warn_of_new_outbox(latest, plans),
+            None if position == Position::At(0) && plans.facts.restored_seq.is_some() => self.context.host.warn(
+                "the journal was restored, and records no delivery, so all is delivered from file 1; if the banks have files already, give --last-file",
+            ),
+            _ => {}
+        }
+        if let Some(plan) = decided
+            && !self.record(plan).await?
+        {
+            return Ok(false);
+        }
+        let followed = match position {
+            Position::New => plans.last_offered(before).await?,
+            Position::At(number) => number,
+            Position::Ahead(_) | Position::Diverged => before,
+        };
+        self.follow(plans, followed, position == Position::New).await.map(|()| true)
+    }
+}

@@ -1,0 +1,61 @@
+//! Decides whether a file's upload has ended. XML and xlsx show that by being readable. A CSV file may be cut anywhere, so it needs a marker:
+//! a file with its name and `.done`, which the sender makes afterwards.
+//!
+//! Invariant: a marker proves nothing about bytes that were written after it, or that were read before it was there.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::time::SystemTime;
+
+const MARKER: &str = ".done";
+
+/// A file's length and the time of its last change.
+pub(super) type Stamp = (u64, SystemTime);
+
+pub(super) fn stamp(path: &Path) -> Option<Stamp> {
+    let found = fs::metadata(path).ok()?;
+    Some((found.len(), found.modified().ok()?))
+}
+
+/// Whether a file is a marker. One with content is a marker only while markers are demanded, and its file is there.
+pub(super) fn is_marker(path: &Path, bytes: u64, are_demanded: bool) -> bool {
+    path.to_string_lossy().ends_with(MARKER)
+        && (bytes == 0 || are_demanded && path.with_extension("").is_file())
+}
+
+/// Checks the marker of a file that has been read since it had the stamp `before`. The error says what is missing.
+pub(super) fn check_marker(path: &Path, before: Option<Stamp>) -> Result<(), String> {
+    let mut marker = path.as_os_str().to_owned();
+    marker.push(MARKER);
+    let marker = PathBuf::from(marker);
+    let name = crate::text::printable(&marker.file_name().unwrap_or_default().to_string_lossy());
+    match (stamp(&marker), stamp(path)) {
+        (None, _) => Err(format!("it may still be being written, because there is no {name}")),
+        (Some((_, marked)), now @ Some((_, changed))) if now == before && changed <= marked => Ok(()),
+        _ => Err(format!("it has changed since {name} was made; once it is complete, make that file again")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    #[test]
+    fn only_a_marker_that_came_after_the_last_byte_counts() {
+        let folder = tempfile::tempdir().unwrap();
+        let write = |name: &str, second: u64| {
+            let file = fs::File::create(folder.path().join(name)).unwrap();
+            file.set_modified(SystemTime::UNIX_EPOCH + Duration::from_secs(second)).unwrap();
+            stamp(&folder.path().join(name))
+        };
+        let (path, first) = (folder.path().join("a.csv"), write("a.csv", 1));
+        assert!(check_marker(&path, first).is_err());
+        write("a.csv.done", 2);
+        assert!(check_marker(&path, first).is_ok());
+        let second = write("a.csv", 2);
+        assert!(check_marker(&path, first).is_err() && check_marker(&path, second).is_ok());
+        assert!(check_marker(&path, write("a.csv", 3)).is_err());
+    }
+}

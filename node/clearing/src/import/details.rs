@@ -1,0 +1,114 @@
+//! Compares what a transaction says of its customers with what the journal has kept of the entry that has its references. Pure.
+//!
+//! Invariant: how a file was saved never makes a difference. Where that cannot be told from one, the answer is `Unknown`.
+
+use std::collections::BTreeMap;
+
+use tercet_iso20022::write::forward::customers;
+use tercet_proto::canonical::sha256;
+use tercet_proto::v1;
+
+use super::originals::transaction_xml;
+use super::payload::Kept;
+use crate::participants::bank_name;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Details {
+    Same,
+    /// The journal has kept too little.
+    Unknown,
+    Different,
+}
+
+/// `text` is the element of a message's transaction, or the other columns of a row.
+pub(super) fn compare(text: &str, entry: &v1::Entry) -> Details {
+    let is_row = entry.references.as_ref().is_none_or(|ids| ids.message_id.is_empty());
+    match Kept::of(transaction_xml(entry)) {
+        Kept::Element(kept) | Kept::Columns(kept) if kept == text => Details::Same,
+        Kept::Nothing if text.is_empty() => Details::Same,
+        Kept::Withheld { hash: Some(hash), .. } if hash == sha256(text.as_bytes()) => Details::Same,
+        Kept::Element(kept) => of_elements(text, kept),
+        Kept::Columns(kept) => of_rows(text, kept),
+        // A row's cells are cleaned before they are hashed, and an element's blanks and prefixes are not.
+        Kept::Withheld { hash: Some(_), .. } if is_row && !text.is_empty() => Details::Different,
+        Kept::Withheld { .. } | Kept::Nothing => Details::Unknown,
+    }
+}
+
+fn of_elements(ours: &str, theirs: &str) -> Details {
+    let plain = |element| {
+        let mut texts = Vec::from_iter(
+            customers(element)?.into_iter().map(|(party, text)| (party, bank_name(&text).into_owned())),
+        );
+        texts.sort_unstable();
+        Some(texts)
+    };
+    match plain(ours).zip(plain(theirs)) {
+        Some((ours, theirs)) if ours == theirs => Details::Same,
+        Some(_) => Details::Different,
+        None => Details::Unknown,
+    }
+}
+
+/// A number without the zeros that a spreadsheet drops.
+fn as_number(text: &str) -> Option<&str> {
+    let is_number = text.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.');
+    let text = if text.contains('.') { text.trim_end_matches('0').trim_end_matches('.') } else { text };
+    is_number.then(|| text.trim_start_matches('0'))
+}
+
+fn of_rows(ours: &str, theirs: &str) -> Details {
+    let [ours, theirs] = [ours, theirs].map(|text| {
+        let cells: BTreeMap<String, String> = serde_json::from_str(text).unwrap_or_default();
+        BTreeMap::from_iter(cells.into_iter().map(|(header, cell)| (header.to_lowercase(), cell)))
+    });
+    let differs = |ours: &str, theirs: &str| {
+        ours != theirs && as_number(ours).is_none_or(|number| Some(number) != as_number(theirs))
+    };
+    let [our_cells, their_cells] = [&ours, &theirs].map(|row| {
+        let mut cells = Vec::from_iter(row.values());
+        cells.sort_unstable();
+        cells
+    });
+    if ours.iter().any(|(header, cell)| theirs.get(header).is_some_and(|kept| differs(cell, kept))) {
+        Details::Different
+    } else if our_cells == their_cells {
+        Details::Same
+    } else {
+        Details::Unknown
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::payload::{Payload, stand_in};
+    use super::Details::{Different, Same, Unknown};
+    use super::*;
+
+    #[test]
+    fn another_customer_is_never_the_same_payment_whatever_the_journal_keeps() {
+        let (row, element) =
+            (r#"{"payee":"Freight","account":"007"}"#, "<T><Cdtr><Nm>Freight</Nm></Cdtr></T>");
+        // What was booked, what comes now, and the verdicts with the payloads full, hash and none.
+        for (booked, text, expected) in [
+            (row, row, [Same, Same, Unknown]),
+            (row, r#"{"payee":"Bakery","account":"007"}"#, [Different, Different, Unknown]),
+            (row, r#"{"Account":"007","PAYEE":"Freight"}"#, [Same, Different, Unknown]),
+            (row, r#"{"payee":"007","account":"Freight"}"#, [Different, Different, Unknown]),
+            (row, r#"{"payee":"Freight","account":"7"}"#, [Unknown, Different, Unknown]),
+            (row, "", [Unknown; 3]),
+            ("", row, [Unknown; 3]),
+            ("", "", [Same; 3]),
+            (element, "<p:T>\n<p:Cdtr> <p:Nm>Freight</p:Nm></p:Cdtr></p:T>", [Same, Unknown, Unknown]),
+            (element, "<T><Cdtr><Nm>Bakery</Nm></Cdtr></T>", [Different, Unknown, Unknown]),
+        ] {
+            let found = [Payload::Full, Payload::Hash, Payload::None].map(|kept| {
+                let payload = stand_in("pacs.008", Some(kept), booked).unwrap_or_else(|| booked.to_owned());
+                let message_id = if booked == element { "M" } else { "" }.to_owned();
+                let references = Some(v1::References { message_id, ..Default::default() });
+                compare(text, &v1::Entry { payload: payload.into(), references, ..Default::default() })
+            });
+            assert_eq!(found, expected, "{booked} {text}");
+        }
+    }
+}
