@@ -25,14 +25,16 @@ def measure(dir: Path, options: argparse.Namespace) -> str:
     with Cluster(dir / "cluster", rtt_ms=PATIENT) as cluster:
         bench, out, first_peak = Bench(cluster, dir, 0, 0), dir / "outbox", 0.0
         for payments in options.payments:
-            (inbox,), journal = write_inboxes(dir, [(0, payments)]), bench.journal()
-            bench.measure("import", inbox.folder, "--journal", journal)
-            shutil.rmtree(inbox.folder)
-            deliver = ("deliver", "--journal", journal, "--out", out)
+            (inbox,) = write_inboxes(dir, [(0, payments)])
             rounds: list[tuple[Cost, Cost]] = []
             for _ in range(options.rounds):
+                # A journal records its delivery, so each round needs one of its own.
+                journal = bench.journal()
+                bench.measure("import", inbox.folder, "--journal", journal)
+                deliver = ("deliver", "--journal", journal, "--out", out)
                 shutil.rmtree(out, ignore_errors=True)
                 rounds.append((bench.measure("read", "--journal", journal), bench.measure(*deliver)))
+            shutil.rmtree(inbox.folder)
             assert json.loads(bench.text(*deliver, "--json"))["payments"] == 0
             delivered = sum(file.read_bytes().count(b"<CdtTrfTxInf>") for file in out.glob("*/*.xml"))
             assert delivered == payments, f"{delivered} of {payments} payments are delivered"

@@ -57,7 +57,7 @@ class Bank:
             seq = int(text(one, "ClrSysRef" if is_return else "PmtId/ClrSysRef"))
             customer = text(one, "OrgnlTxRef/DbtrAcct/Id/Othr/Id" if is_return else "CdtrAcct/Id/Othr/Id") or UNKNOWN
             self.bookings.append(Booking(seq, session, amount.get("Ccy"), customer, Decimal(amount.text), form, text(header, "MsgId"), one))
-        total = Decimal(text(header, "TtlRtrdIntrBkSttlmAmt" if is_return else "TtlIntrBkSttlmAmt"))
+        total = Decimal(text(header, "CtrlSum"))
         assert (int(text(header, "NbOfTxs")), total) == (len(transactions), sum(one.amount for one in self.bookings[before:]))
 
     def row(self, row, form):

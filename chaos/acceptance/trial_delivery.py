@@ -220,7 +220,7 @@ def takeover(cluster, dir):
     j.tercet("import", *j.traffic(), "--payload", "full")
     assert "--class city" in j.deliver(code=6) and j.banks.accounts() == kept
     hasty = Banks(j.dir / "hasty")
-    j.tercet("deliver", "--out", "hasty", "--class", "city")
+    j.tercet("deliver", "--out", "hasty", "--local", "--class", "city")
     j.check(hasty)
     for name in CITY:
         cluster[name].kill()
@@ -230,13 +230,13 @@ def takeover(cluster, dir):
 
     fork = j.head() + 1
     for more in (None, j.table((B, C))):
-        assert f"--void-from {fork}`" in j.tercet("deliver", "--out", "hasty", "--class", "city", "--void-from", 1, code=3)[1]
+        assert f"--void-from {fork}`" in j.tercet("deliver", "--out", "hasty", "--local", "--class", "city", "--void-from", 1, code=3)[1]
         j.tercet("import", more or j.message("FIToFICstmrCdtTrf", [j.payment(C, A)]), "--payload", "full")
     j.tercet("import", "inbox", "--payload", "full")
-    assert "HISTORY_FORKED" in j.tercet("deliver", "--out", "hasty", "--class", "city", code=3)[1]
+    assert "HISTORY_FORKED" in j.tercet("deliver", "--out", "hasty", "--local", "--class", "city", code=3)[1]
     assert not list(hasty.out.glob("[!.]*/*"))
     for _ in range(2):
-        j.tercet("deliver", "--out", "hasty", "--class", "city", "--void-from", fork)
+        j.tercet("deliver", "--out", "hasty", "--local", "--class", "city", "--void-from", fork)
         j.check(hasty)
     assert "--class city" in j.deliver(code=6) and j.banks.accounts() == kept
     j.deliver("--class", "city")

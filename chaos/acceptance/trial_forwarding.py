@@ -23,6 +23,12 @@ VALUES = {
 ODD = ["", " ", "x" * 5, "王" * 36, "y" * 141, "-1", "1e3", "0.1234567", "9" * 19, "2026-02-30", "2026-01-05T24:30:00", "09:00:00+15:00", "cn", "TRUE"]
 
 
+def is_replaced(element):
+    """Whether it says what the booking says itself."""
+    names = {it.tag.rpartition("}")[2].rpartition(":")[2] for it in (element, *element.iterancestors())}
+    return bool(names & {"IntrBkSttlmAmt", "IntrBkSttlmDt", "InstdAgt", "ClrSysRef"})
+
+
 def other_peoples_messages(node, dir):
     """Every version and dialect that is booked goes out valid, with every text that it had."""
     delivered = 0
@@ -39,8 +45,8 @@ def other_peoples_messages(node, dir):
             if one := got.get(int(stored["seq"])):
                 assert one.form in path.name, path
                 sent = etree.fromstring(base64.b64decode(stored["entry"]["payload"]), etree.XMLParser(recover=True, remove_comments=True))
-                texts = [] if sent is None else [it.text.strip() for it in sent.iter() if it.text and not it.tag.endswith("IntrBkSttlmAmt")]
-                all_got = "\n".join(one.element.itertext()).lower()
+                texts = [] if sent is None else [it.text.strip() for it in sent.iter() if it.text and not is_replaced(it)]
+                all_got = "".join(it for it in one.element.itertext() if it.strip()).lower()
                 assert not [it for it in texts if it.lower() not in all_got], path
                 delivered += 1
     return delivered
@@ -74,7 +80,7 @@ def spoil(element, rng):
 
 
 def every_element(node, dir):
-    """A valid transaction needs no SplmtryData, and a spoilt one goes out valid."""
+    """A transaction that fits the schema loses only elements that break a rule, and a spoilt one goes out valid."""
     j, rng, entries = Journal(node, dir, "every", named("A", "B")), random.Random(1), []
 
     def entry(definition, name, of, payer, payee):
@@ -97,7 +103,9 @@ def every_element(node, dir):
     got = sorted((one for bank in Banks(j.dir / "out").collect().values() for one in bank.bookings if one.form != "credits"), key=lambda one: one.seq)
     for one, (is_spoilt, sent) in zip(got, entries, strict=True):
         tags = {etree.QName(it).localname for it in one.element.iter()}
-        assert is_spoilt or "SplmtryData" not in tags and {it.tag for it in sent.iter() if "OrgnlGrpInf" not in sent.getroottree().getpath(it)} <= tags, one
+        told = "".join(one.element.itertext())
+        lost = {it.tag for it in sent.iter() if "OrgnlGrpInf" not in sent.getroottree().getpath(it)} - tags
+        assert is_spoilt or all(tag in told for tag in lost), (lost, one)
 
 
 @pytest.mark.long

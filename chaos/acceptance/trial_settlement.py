@@ -13,6 +13,7 @@ from urllib.parse import unquote
 
 import pytest
 from harness import TERCET, Cluster, run, wait_for
+from iso_rules import broken_rules
 from lxml import etree
 from pyiso20022.camt.camt_054_001_08 import Document as Notice
 from pyiso20022.pacs.pacs_009_001_08 import Document as Instructions
@@ -101,7 +102,7 @@ _schemas: dict[str, Any] = {}
 
 
 def document(content: bytes, definition: str) -> Any:
-    """The Document of a file, after it and its header have been validated."""
+    """The Document of a file, after it and its header have been validated, and it has been held to the rules between its elements."""
     root = etree.fromstring(content)
     header, found = (None, root) if root.tag.endswith("}Document") else root
     for element, name in ((header, "head.001.001.02"), (found, definition)):
@@ -109,6 +110,7 @@ def document(content: bytes, definition: str) -> Any:
             if name not in _schemas:
                 _schemas[name] = etree.XMLSchema(etree.parse(SCHEMAS / f"{name}.xsd"))
             _schemas[name].assertValid(element)
+    assert not broken_rules(found), (broken_rules(found), content[:2000])
     return found
 
 

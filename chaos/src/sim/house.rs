@@ -1,11 +1,11 @@
-//! A clearing house on the simulated cluster. Importers, programs, two operators and a deliverer run the code of `tercet-clearing`. They
+//! A clearing house on the simulated cluster. Importers, programs, two operators and two deliverers run the code of `tercet-clearing`. They
 //! are killed at any call while leaders come and go, and a writer appends under the commands' own keys.
 //!
 //! | module | purpose |
 //! |---|---|
 //! | `script` | what a seed decides: banks, payments, channels and defaults |
 //! | `connection` | a program's calls to the cluster, and its death |
-//! | `opening`, `paying`, `settling` | what the house and its programs do |
+//! | `opening`, `paying`, `settling`, `delivering` | what the house and its programs do |
 //! | `intruder` | what the writer tries |
 //! | `banks`, `central_bank` | the oracle |
 //!
@@ -14,16 +14,17 @@
 mod banks;
 mod central_bank;
 mod connection;
+mod delivering;
 mod intruder;
 mod opening;
 mod paying;
 mod script;
 mod settling;
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use rand::rngs::SmallRng;
@@ -34,16 +35,17 @@ use tokio::time::{sleep, timeout};
 
 use self::banks::Banks;
 use self::central_bank::CentralBank;
+use self::delivering::Machine;
 use self::script::Script;
 use super::archive_plan::ArchivePlan;
 use super::cluster::{Cluster, Unmet};
-use super::geo::GeoPlan;
+use super::geo::{City, GeoPlan, TakeoverPlan};
 use super::plan::Plan;
 use super::{Outcome, Tallied, panics, simulate};
 
 /// The mutants that only this simulation can find.
 #[cfg_attr(not(feature = "mutants"), expect(dead_code))]
-pub(super) const MUTANTS: [Mutant; 7] = [
+pub(super) const MUTANTS: [Mutant; 9] = [
     Mutant::RecordsTrusted,
     Mutant::ProgramsUnseen,
     Mutant::ReferencesUnclaimed,
@@ -51,6 +53,8 @@ pub(super) const MUTANTS: [Mutant; 7] = [
     Mutant::ConditionsIgnored,
     Mutant::SetOffForgotten,
     Mutant::RepaidTwice,
+    Mutant::PlansUnread,
+    Mutant::LostFilesIgnored,
 ];
 
 const JOURNAL: &str = "house";
@@ -65,7 +69,7 @@ pub(super) type Seen = BTreeMap<&'static str, u64>;
 
 /// One run. Its actors are futures of one task, and none keeps a cell borrowed while it waits.
 struct House<'a> {
-    cluster: &'a Cluster,
+    cluster: &'a Arc<Cluster>,
     script: Script,
     root: &'a Path,
     rng: RefCell<SmallRng>,
@@ -92,7 +96,19 @@ impl House<'_> {
         self.root.join(name)
     }
 
-    async fn day(&self) -> Result<(), Unmet> {
+    async fn day(&self, takeover: Option<&TakeoverPlan>) -> Result<(), Unmet> {
+        let (mut machines, is_over) = (Machine::pair(), Cell::new(false));
+        let clear = async { Box::pin(self.clear(&mut machines)).await.map(|()| is_over.set(true)) };
+        futures::try_join!(clear, Box::pin(self.hold_elections(&is_over)))?;
+        let mut left = match takeover {
+            Some(plan) => vec![Box::pin(self.lose_city(plan, machines)).await?],
+            None => Vec::from(machines),
+        };
+        futures::future::try_join_all(left.iter_mut().map(|machine| self.deliver_the_rest(machine))).await?;
+        self.banks.borrow().check_credits()
+    }
+
+    async fn clear(&self, machines: &mut [Machine]) -> Result<(), Unmet> {
         self.open().await?;
         let work = async {
             for session in &self.script.sessions {
@@ -102,18 +118,16 @@ impl House<'_> {
         };
         tokio::select! {
             biased;
-            done = Box::pin(work) => done?,
-            why = Box::pin(self.keep_delivering()) => return Err(why),
+            done = Box::pin(work) => done,
+            failed = futures::future::try_join_all(machines.iter_mut().map(|machine| self.keep_delivering(machine))) => failed.map(drop),
             never = Box::pin(self.intrude()) => match never {},
         }
-        Box::pin(self.deliver_the_rest()).await?;
-        self.banks.borrow().check_credits()
     }
 
-    /// Takes the leadership from one node after another.
-    async fn hold_elections(&self) -> Infallible {
+    /// Takes the leadership from one node after another, until the day's clearing is over.
+    async fn hold_elections(&self, is_over: &Cell<bool>) -> Result<(), Unmet> {
         let cluster = self.cluster;
-        loop {
+        while !is_over.get() {
             self.pause(2_500).await;
             let Some(leader) = cluster.leader(0).and_then(|id| cluster.node(id)) else { continue };
             let others: Vec<u64> = cluster.ids().filter(|id| *id != leader.id).collect();
@@ -132,24 +146,29 @@ impl House<'_> {
                 }
             }
         }
+        Ok(())
     }
 }
 
 /// Runs the clearing house of a seed. Its files lie in a temporary folder, whose name never enters the trace.
 pub(super) fn run(seed: u64, trace_file: Option<&Path>) -> anyhow::Result<Tallied> {
     let root = tempfile::tempdir()?;
-    let plan = Plan {
-        groups: 1,
-        geo: GeoPlan::default(),
-        takeover: None,
-        faults: Vec::new(),
-        ..Plan::of_seed(seed)
-    };
+    let mut rng = SmallRng::seed_from_u64(seed ^ 0x0068_6f75_7365);
+    let script = Script::draw(&mut rng);
+    let takeover = (!script.last_payments.is_empty()).then(|| TakeoverPlan {
+        city: City::Dead,
+        after_ms: rng.random_range(0..600),
+        lag_ms: rng.random_range(0..3) * 300,
+        unmapped: false,
+        race: false,
+        kills: Vec::new(),
+        rejoin: None,
+    });
+    let plan =
+        Plan { groups: 1, geo: GeoPlan::default(), takeover, faults: Vec::new(), ..Plan::of_seed(seed) };
     simulate(trace_file, async |trace| {
         panics::watch();
-        let cluster = Cluster::with_archive(&plan, &ArchivePlan::default(), trace.clone())?;
-        let mut rng = SmallRng::seed_from_u64(seed ^ 0x0068_6f75_7365);
-        let script = Script::draw(&mut rng);
+        let cluster = Arc::new(Cluster::with_archive(&plan, &ArchivePlan::default(), trace.clone())?);
         let house = House {
             cluster: &cluster,
             root: root.path(),
@@ -163,8 +182,7 @@ pub(super) fn run(seed: u64, trace_file: Option<&Path>) -> anyhow::Result<Tallie
         let ended = tokio::select! {
             biased;
             () = cluster.common.witness.broken() => Ok(Ok(())),
-            ended = timeout(DAY, async { formed?; Box::pin(house.day()).await }) => ended,
-            never = Box::pin(house.hold_elections()) => match never {},
+            ended = timeout(DAY, async { formed?; Box::pin(house.day(plan.takeover.as_ref())).await }) => ended,
         };
         let mut violations = cluster.common.witness.violations();
         violations.extend(

@@ -2,7 +2,7 @@
 //!
 //! Invariants: every true payment is accepted; each is credited once, by its payee.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use tercet_iso20022::read::read_xml;
@@ -20,7 +20,7 @@ pub(super) struct Banks {
     accepted: BTreeMap<String, (Payment, String)>,
     /// By id: why a channel has refused it.
     refused: BTreeMap<String, String>,
-    credited: BTreeMap<Credit, u32>,
+    gateways: BTreeMap<&'static str, Gateway>,
 }
 
 fn agent(role: &str, bank: &str, uses_alias: bool) -> String {
@@ -65,22 +65,66 @@ pub(super) fn message(payment: &Payment) -> String {
     )
 }
 
-/// The UETR, the currency and the amount of each credit in a delivered file.
-fn credits_in(name: &str, text: String) -> Option<Vec<(String, String, i64)>> {
-    if name.ends_with("credits.csv") {
-        let mut rows = text.lines().map(|line| line.split(',').collect::<Vec<_>>());
+/// A bank's gateway. It takes files in the order of their numbers, and drops a number or a MsgId that it has had.
+#[derive(Default)]
+struct Gateway {
+    last_file: u64,
+    /// The names and texts of the files that have come before their turn.
+    early: BTreeMap<u64, (String, String)>,
+    message_ids: BTreeSet<String>,
+    /// Each with the seq that its file names.
+    credits: Vec<(u64, Credit)>,
+}
+
+impl Gateway {
+    /// None: the file cannot be read.
+    fn read(&mut self, bank: &str, name: &str, text: String) -> Option<()> {
+        if name.contains("pacs") {
+            let messages = read_xml(text.clone().into_bytes()).ok()?;
+            let seqs = text.split("<ClrSysRef>").skip(1).map(|rest| rest.split('<').next()?.parse().ok());
+            let new = messages.iter().filter(|message| self.message_ids.insert(message.id().to_owned()));
+            for (one, seq) in new.flat_map(|message| message.transactions()).zip(seqs) {
+                self.credits.push((
+                    seq?,
+                    (bank.to_owned(), one.uetr.to_owned(), one.currency.to_owned(), one.amount?.minor_units),
+                ));
+            }
+            return Some(());
+        }
+        let mut rows =
+            text.trim_start_matches('\u{feff}').lines().map(|line| line.split(',').collect::<Vec<_>>());
         let header = rows.next()?;
-        let credit = |row: Vec<&str>| {
+        for row in rows {
             let cell = |name| Some((*row.get(header.iter().position(|column| *column == name)?)?).to_owned());
-            Some((cell("uetr")?, cell("currency")?, cell("amount")?.replace('.', "").parse().ok()?))
-        };
-        return rows.map(credit).collect();
+            let seq = cell("seq")?.parse().ok()?;
+            if name.ends_with("credits.csv") {
+                self.credits.push((
+                    seq,
+                    (
+                        bank.to_owned(),
+                        cell("uetr")?,
+                        cell("currency")?,
+                        cell("amount")?.replace('.', "").parse().ok()?,
+                    ),
+                ));
+            } else if cell("status").is_some_and(|status| status == "VOID") {
+                self.credits.retain(|(credited, _)| *credited < seq);
+            }
+        }
+        Some(())
     }
-    let messages = if name.contains("pacs") { read_xml(text.into_bytes()).ok()? } else { Vec::new() };
-    let transactions = messages.iter().flat_map(|message| message.transactions());
-    transactions
-        .map(|one| Some((one.uetr.to_owned(), one.currency.to_owned(), one.amount?.minor_units)))
-        .collect()
+
+    fn take(&mut self, bank: &str, name: String, path: &Path) -> Option<()> {
+        let number = name.get(..8)?.parse().ok()?;
+        if number > self.last_file {
+            self.early.entry(number).or_insert((name, std::fs::read_to_string(path).ok()?));
+        }
+        while let Some((name, text)) = self.early.remove(&(self.last_file + 1)) {
+            self.read(bank, &name, text)?;
+            self.last_file += 1;
+        }
+        std::fs::remove_file(path).ok()
+    }
 }
 
 impl Banks {
@@ -111,41 +155,47 @@ impl Banks {
     pub(super) fn net_of(&self, bank: &str, currency: &str) -> i64 {
         let payments =
             self.accepted.values().map(|(payment, _)| payment).filter(|payment| payment.currency == currency);
-        payments
-            .map(|payment| payment.amount * (i64::from(payment.to == bank) - i64::from(payment.from == bank)))
-            .sum()
+        let credits =
+            payments.flat_map(|payment| payment.credits().map(|(to, amount)| (payment.from, to, amount)));
+        credits.map(|(from, to, amount)| amount * (i64::from(to == bank) - i64::from(from == bank))).sum()
     }
 
     /// Each bank takes its files out of the outbox.
     pub(super) fn collect(&mut self, outbox: &Path) -> Result<(), Unmet> {
         for bank in BANKS {
             for (name, path) in files_in(&outbox.join(bank)) {
-                let credits = std::fs::read_to_string(&path).ok().and_then(|text| credits_in(&name, text));
-                for (uetr, currency, amount) in
-                    credits.ok_or_else(|| format!("credited once: {bank} cannot read {name}"))?
-                {
-                    *self.credited.entry((bank.to_owned(), uetr, currency, amount)).or_default() += 1;
-                }
-                std::fs::remove_file(path).map_err(|error| error.to_string())?;
+                let taken = self.gateways.entry(bank).or_default().take(bank, name.clone(), &path);
+                taken.ok_or_else(|| format!("credited once: {bank} cannot read {name}"))?;
             }
         }
         Ok(())
     }
 
+    /// What each bank answers when it is asked for its last file. It forgets those that have come before their turn.
+    pub(super) fn last_files(&mut self) -> BTreeMap<String, u64> {
+        self.gateways.values_mut().for_each(|gateway| gateway.early.clear());
+        BANKS
+            .into_iter()
+            .map(|bank| (bank.to_owned(), self.gateways.get(bank).map_or(0, |gateway| gateway.last_file)))
+            .collect()
+    }
+
     pub(super) fn check_credits(&self) -> Result<(), Unmet> {
-        let mut due = BTreeMap::<Credit, u32>::new();
-        for (Payment { to, uetr, currency, amount, .. }, _) in self.accepted.values() {
-            *due.entry(((*to).to_owned(), uetr.clone(), (*currency).to_owned(), *amount)).or_default() += 1;
+        let [mut due, mut credited] = [(); 2].map(|()| BTreeMap::<Credit, u32>::new());
+        for (payment, _) in self.accepted.values() {
+            for (to, amount) in payment.credits() {
+                *due.entry((to.to_owned(), payment.uetr.clone(), payment.currency.to_owned(), amount))
+                    .or_default() += 1;
+            }
         }
-        match due
-            .keys()
-            .chain(self.credited.keys())
-            .find(|credit| due.get(credit) != self.credited.get(credit))
-        {
+        for (_, credit) in self.gateways.values().flat_map(|gateway| &gateway.credits) {
+            *credited.entry(credit.clone()).or_default() += 1;
+        }
+        match due.keys().chain(credited.keys()).find(|credit| due.get(credit) != credited.get(credit)) {
             None => Ok(()),
             Some(credit) => {
                 let [due, credited] =
-                    [&due, &self.credited].map(|counts| counts.get(credit).copied().unwrap_or(0));
+                    [&due, &credited].map(|counts| counts.get(credit).copied().unwrap_or(0));
                 Err(format!(
                     "credited once: {credit:?} was accepted {due} times, and is credited {credited} times"
                 ))

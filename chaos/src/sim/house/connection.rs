@@ -24,14 +24,19 @@ use crate::workload::Ledger;
 
 pub(super) const OPERATORS: [&str; 2] = ["human/op1", "human/op2"];
 pub(super) const WRITER: &str = "svc/gateway";
+pub(super) const DELIVERER: &str = "svc/deliverer";
 pub(super) const ACCESS: &str = "\
 [[grants]]
 who = 'human/*'
 roles = ['reader', 'writer', 'clearing-operator']
 journals = ['*']
 [[grants]]
-who = 'svc/*'
+who = 'svc/gateway'
 roles = ['reader', 'writer']
+journals = ['*']
+[[grants]]
+who = 'svc/deliverer'
+roles = ['deliverer']
 journals = ['*']
 ";
 
@@ -223,6 +228,10 @@ impl Journals for Connection {
 
     fn get_journal<'a>(&'a self, name: &'a str) -> Reply<'a, v1::Journal> {
         self.ask(v1::GetJournalRequest { name: name.to_owned(), ..Default::default() })
+    }
+
+    fn journal_to_deliver<'a>(&'a self, name: &'a str) -> Reply<'a, v1::Journal> {
+        self.ask(v1::GetJournalRequest { name: name.to_owned(), with_delivery: true, ..Default::default() })
     }
 
     fn append(&self, request: v1::AppendRequest) -> Reply<'_, v1::AppendResponse> {

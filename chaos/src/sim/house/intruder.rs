@@ -39,7 +39,7 @@ impl House<'_> {
                 (self.any(&[1, 2]), self.any(self.script.currencies), self.any(&BANKS));
             let key = |end: &str| records::settlement_key(session, currency, end);
             let step = key(self.any(&["step-1", "step-2", "step-3"]));
-            let entries = match self.draw(7) {
+            let entries = match self.draw(8) {
                 0 => forged_cover(&step, bank, currency),
                 1 => vec![entry(step, Kind::Note)],
                 2 => vec![entry(key(self.any(&["prepared", "final-1", "step-1-part-1"])), Kind::Note)],
@@ -57,6 +57,10 @@ impl House<'_> {
                         ..entry(format!("touch-{attempt}"), Kind::Adjustment)
                     }]
                 }
+                6 => vec![entry(
+                    records::delivery_key(1 + self.draw(12), self.any(&["", records::OFFERED])),
+                    Kind::Note,
+                )],
                 _ => Vec::new(),
             };
             let order = Order {

@@ -1,11 +1,9 @@
-//! Programs and two importers book a session's payments, and a deliverer passes them on.
-
-use std::time::Duration;
+//! Programs and two importers book a session's payments.
 
 use futures::future::try_join_all;
 use futures::try_join;
 use tercet_clearing::import::{self, Finding, Import, Listener};
-use tercet_clearing::{Failure, deliver, ends, once};
+use tercet_clearing::{Failure, ends, once};
 use tercet_proto::reason::Reason;
 use tercet_proto::v1;
 use tercet_proto::v1::entry::Kind;
@@ -88,7 +86,7 @@ impl House<'_> {
     }
 
     /// A program books a payment. If the payer's other name is refused, it uses one of the payer's accounts.
-    async fn send(&self, payment: &Payment) -> Result<(), Unmet> {
+    pub(super) async fn send(&self, payment: &Payment) -> Result<(), Unmet> {
         self.pause(100).await;
         let own = self.entry_of(payment).await?;
         let mut aliased = own.clone();
@@ -133,13 +131,19 @@ impl House<'_> {
             references: Some(references.clone()),
             ..entry(format!("gateway-{}", payment.id), Kind::Payment)
         };
+        if let Some((bank, fee)) = payment.fee {
+            let [_, credit] =
+                <[_; 2]>::try_from(postings(["", &account(bank)], fee, payment.currency)).unwrap_or_default();
+            entry.postings[0].amount += fee;
+            entry.postings.push(credit);
+        }
         let Some(key) = payment.returns.as_ref().and_then(|id| self.banks.borrow().key_of(id)) else {
             return Ok(entry);
         };
         let original =
             self.command(WRITER, async |context| Ok(once::booked(context.journals, JOURNAL, &key).await?));
         let original = original.await.map_err(blocked("reading a payment"))?.unwrap_or_default();
-        let Some([debit, credit]) = original.entry.as_ref().map(|original| &original.postings[..]) else {
+        let Some([debit, credit, ..]) = original.entry.as_ref().map(|original| &original.postings[..]) else {
             return Err(format!("credited once: {key} was accepted, and is not in the journal"));
         };
         entry.set_kind(Kind::Reversal);
@@ -151,37 +155,5 @@ impl House<'_> {
         }));
         entry.references = Some(v1::References { instruction_id: payment.id.clone(), ..references });
         Ok(entry)
-    }
-
-    /// Runs the deliverer, and lets the banks collect their files. Returns whether everything is delivered.
-    async fn deliver(&self) -> Result<bool, Unmet> {
-        let order = deliver::Order {
-            journal: JOURNAL.into(),
-            out: self.path("outbox"),
-            without_originals: true,
-            lock_timeout: Duration::from_secs(1),
-            ..Default::default()
-        };
-        let delivered = self.command(WRITER, async |context| deliver::deliver(context, &order).await);
-        let delivered = delivered.await.map_err(blocked("a delivery"))?;
-        self.banks.borrow_mut().collect(&order.out)?;
-        Ok(delivered.ended.is_ok())
-    }
-
-    /// Returns only with a violation.
-    pub(super) async fn keep_delivering(&self) -> Unmet {
-        loop {
-            self.pause(2_000).await;
-            if let Err(why) = self.deliver().await {
-                return why;
-            }
-        }
-    }
-
-    pub(super) async fn deliver_the_rest(&self) -> Result<(), Unmet> {
-        while !self.deliver().await? {
-            self.pause(500).await;
-        }
-        Ok(())
     }
 }

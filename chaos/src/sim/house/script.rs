@@ -45,8 +45,17 @@ pub(super) struct Payment {
     pub(super) channel: Channel,
     /// Whether the payer goes by its other name.
     pub(super) uses_alias: bool,
+    /// A third bank that gets a fee on top of the amount, and that fee. Only programs book one.
+    pub(super) fee: Option<(&'static str, i64)>,
     /// The id of the payment that it returns.
     pub(super) returns: Option<String>,
+}
+
+impl Payment {
+    /// The banks that it credits, each with its amount.
+    pub(super) fn credits(&self) -> impl Iterator<Item = (&'static str, i64)> {
+        [(self.to, self.amount)].into_iter().chain(self.fee)
+    }
 }
 
 /// The largest debtor of a session in a currency pays nothing in.
@@ -82,6 +91,8 @@ pub(super) struct Script {
     /// What the fund holds in each currency.
     pub(super) fund: i64,
     pub(super) sessions: Vec<Session>,
+    /// The payments that come after the settlement, just before the city is lost. Empty: it is not lost.
+    pub(super) last_payments: Vec<Payment>,
 }
 
 fn pick<T: Copy, const N: usize>(rng: &mut SmallRng, choices: [T; N]) -> T {
@@ -102,10 +113,15 @@ impl Script {
             accounts: BANKS.map(|_| pick(rng, [1, 1, 2, 3])),
             fund: pick(rng, [0, 3_000, 3_000, 1_000_000]),
             sessions: Vec::new(),
+            last_payments: Vec::new(),
         };
         for number in 1..=2 {
             let session = script.draw_session(rng, number);
             script.sessions.push(session);
+        }
+        for at in 0..pick(rng, [0, 0, 4]) {
+            let payment = script.draw_payment(rng, format!("P3-{at}"));
+            script.last_payments.push(Payment { channel: Channel::Program, ..payment });
         }
         script
     }
@@ -129,6 +145,7 @@ impl Script {
                         from: last.to,
                         to: payment.to,
                         channel: payment.channel,
+                        fee: None,
                         ..last.clone()
                     };
                 }
@@ -138,6 +155,10 @@ impl Script {
                     payment = Payment { from, to, currency, amount, ..payment };
                 }
                 None => {}
+            }
+            if payment.channel == Channel::Program && rng.random() {
+                let third = BANKS.into_iter().find(|bank| ![payment.from, payment.to].contains(bank));
+                payment.fee = third.map(|bank| (bank, rng.random_range(1..50)));
             }
             payments.push(payment);
         }
@@ -152,6 +173,7 @@ impl Script {
                     amount: original.amount / 3,
                     channel: self.draw_channel(rng),
                     uses_alias: false,
+                    fee: None,
                     returns: Some(original.id.clone()),
                     ..original.clone()
                 });
@@ -185,6 +207,7 @@ impl Script {
             amount: rng.random_range(100..20_000),
             channel: self.draw_channel(rng),
             uses_alias: rng.random_ratio(1, 4),
+            fee: None,
             returns: None,
         }
     }

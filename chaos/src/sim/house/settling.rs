@@ -199,6 +199,7 @@ impl House<'_> {
             from: vec![FUND.into()],
             shares: Some(self.path("shares.csv")),
             correct: false,
+            table: Default::default(),
         };
         self.pause(10).await;
         let covered =
