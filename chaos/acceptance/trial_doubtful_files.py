@@ -2,6 +2,7 @@
 
 import base64
 import json
+import re
 
 import pytest
 from harness import Cluster, run
@@ -93,11 +94,14 @@ def true_payments(node, dir):
         for _ in range(2):
             said = j.tercet("import", "inbox", "--answers", "answers", code=6)[1]
             assert said.count("--not-repeated") == len(refused) and j.paid() == 90 + 207 * (not was_strict), said
-        j.tercet("import", "inbox", *(f"--not-repeated={path}#1" for path in refused))
+        advised = [f"--not-repeated={name}" for name in re.findall("--not-repeated '(.*?)'", said)]
+        j.tercet("import", "inbox", *advised)
         j.tercet("import", "inbox", "--answers", "answers")
         assert j.paid() == 90 + 207 + 90
         for answer in j.files("answers").values():
             document(answer, "pacs.002.001.10")
+        (j.dir / j.give_back("return-3", UETRS[0], 10)).replace(j.dir / doubtful[1])
+        assert "AM05" in j.tercet("import", "inbox", *advised, code=6)[1], "the operator's word is about one transaction"
 
 
 def programs_payments(node, dir):

@@ -12,7 +12,7 @@ import pytest
 from harness import ROOT, TERCET, Cluster, run, wait_for
 from receiving_banks import Banks
 from surroundings import skip_part
-from trial_delivery import BANKS, A, B, C, House
+from trial_delivery import BANKS, A, B, Backups, C, House, Named
 from trial_settlement import DAY, pay
 
 DELIVERER, WRITER, OPERATOR, OFFICER = "svc/deliver", "svc/gateway-1", "human/clearing.li", "human/sec.wu"
@@ -82,6 +82,9 @@ def older_outbox(node, dir):
     assert "--adopt" in j.deliver(code=3)
     j.deliver("--adopt")
     j.check()
+    assert "put it aside" in j.tercet("deliver", "--out", "typo", code=3)[1]
+    nothing = ",".join(f"{bank}=0" for bank in BANKS)
+    assert "--void-from 1`" in j.tercet("deliver", "--out", "late", "--last-file", nothing, code=6)[1] and not files(j.dir / "late")
     j.tercet("import", *j.traffic(), "--payload", "full")
     j.tercet("deliver", "--out", "spare")
     hand_over(j.banks, j.dir / "spare")
@@ -120,6 +123,34 @@ def failed_close(node, dir):
     assert done.returncode == 1 and "quota" in done.stderr and not files(j.dir / "out"), done
     j.deliver()
     j.check()
+
+
+def restored(dir):
+    """An outbox that was behind another at a restore uses no number that the other has given out."""
+    voters, backups = [("a1", 1, "a"), ("b1", 3, "b"), ("c1", 5, "c")], Backups(dir / "backups")
+    with Named(dir, "original", voters) as original:
+        original.run_voters()
+        original.raised()
+        j = House(original["a1"], dir, "restored")
+        j.tercet("import", j.table((A, B)), "--payload", "full")
+        j.deliver()
+        j.tercet("deliver", "--out", "spare")
+        backups.take(original, original["a1"])
+        lost = j.table((A, B))
+        j.tercet("import", lost, "--payload", "full")
+        j.deliver()
+        j.check()
+    with Named(dir, "again", voters) as again:
+        backups.restore(backups.plan(original, again, "plan"), *again.voters)
+        again.run_voters()
+        again.raised()
+        j.node = again["a1"]
+        j.tercet("import", j.table((A, B)), lost, "--payload", "full")
+        assert "--last-file" in j.tercet("deliver", "--out", "spare", code=3)[1]
+        asked = ["deliver", "--out", "spare", "--last-file", last_files(j.banks)]
+        j.tercet(*asked, "--void-from", j.tercet(*asked, code=3)[1].partition("--void-from ")[2].partition("`")[0])
+        hand_over(j.banks, j.dir / "spare")
+        j.check()
 
 
 def roles(dir):
@@ -164,6 +195,7 @@ def trial(dir):
         for story in (standby, older_outbox, folders, *[failed_close] * bool(shutil.which("strace"))):
             story(cluster["a1"], dir)
     roles(dir)
+    restored(dir)
     if not shutil.which("strace"):
         skip_part("the error at close: strace is missing")
 

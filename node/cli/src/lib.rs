@@ -128,7 +128,7 @@ pub enum Verb {
     /// Shows and changes which nodes belong to the cluster
     #[command(subcommand)]
     Member(member::MemberCommand),
-    /// Shows what the nodes' versions speak, and ends an upgrade
+    /// Shows or raises the cluster's level, which ends an upgrade
     #[command(subcommand)]
     Level(level::LevelCommand),
     /// Shows and changes what class geo does without the remote site
@@ -138,7 +138,7 @@ pub enum Verb {
     Takeover(takeover::TakeoverArgs),
     /// Gives a node that a takeover has left out an empty directory, so that it can join again
     Rejoin(rejoin::RejoinArgs),
-    /// Lets the nodes vote again that have joined again
+    /// Restores voting after a takeover, for the nodes that have rejoined
     Failback(failback::FailbackArgs),
     /// Shows and checks what a takeover has carried on
     #[command(subcommand)]

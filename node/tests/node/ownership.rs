@@ -59,6 +59,7 @@ const OWN_WRITERS: &[(&str, &str)] = &[
     ("node/replica/src/replica/copy/reuse.rs", "a second name for a file that a copy then checks"),
     ("node/replica/src/keys/check.rs", "a scratch copy of the index"),
     ("node/clearing/src/deliver/folder.rs", "it syncs each folder once, after all renames of a batch"),
+    ("node/clearing/src/deliver/publish.rs", "the same for the banks' folders"),
 ];
 
 /// The modules of the node, from the bottom up: each knows only those before it.

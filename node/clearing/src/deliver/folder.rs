@@ -33,6 +33,8 @@ const STATE: &str = "state.json";
 const MARKS: &str = "chain";
 /// The same for the journal's plans that were followed, by number.
 const PLANS: &str = "plans";
+/// Exists once another outbox is known to deliver the journal.
+const SHARED: &str = "shared";
 const WAITING: &str = "waiting";
 const VERSION: u32 = 1;
 const LOCK_POLL: Duration = Duration::from_millis(50);
@@ -236,6 +238,15 @@ impl Outbox for Folder {
     fn has_followed(&self, number: u64, mark: Mark) -> Result<bool, Failure> {
         self.plans()?
             .map_or(Ok(false), |file| has_mark(&file, number, &mark).map_err(at(&self.own.join(PLANS))))
+    }
+
+    fn knows_of_others(&self) -> bool {
+        self.own.join(SHARED).exists()
+    }
+
+    fn note_others(&self) -> Result<(), Failure> {
+        let path = self.own.join(SHARED);
+        if path.exists() { Ok(()) } else { NewFile::new(&path, Access::Ordinary).put(&[]).map_err(at(&path)) }
     }
 
     fn stage(&mut self, files: &Files, skipped: &LastFiles) -> Result<u32, Failure> {

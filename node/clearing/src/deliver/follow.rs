@@ -4,7 +4,7 @@
 
 use tercet_proto::v1;
 
-use super::batch::Batch;
+use super::batch::{Batch, Counts};
 use super::gather::Gatherer;
 use super::join::listed;
 use super::plan::{LastFiles, Plan, Step};
@@ -43,7 +43,9 @@ impl Run<'_> {
                 *highest = recorded.plan.files_before(bank);
             }
             lacking.first_seq = lacking.first_seq.min(recorded.plan.first_seq());
-            lacking.first = Some(recorded);
+            if lacking.first.insert(recorded).plan.is_adopted {
+                break;
+            }
         }
         if open.iter().any(|(bank, highest)| *highest > last_files[bank]) {
             (lacking.has_unplanned, lacking.first_seq) = (true, 1);
@@ -51,19 +53,28 @@ impl Run<'_> {
         Ok(lacking)
     }
 
+    /// Whether the plans with lacking files give the same bytes again. So a repeated `--void-from` takes nothing more back.
+    async fn can_write(&mut self, plans: &Plans<'_>, lacking: &Lacking) -> Result<bool, Failure> {
+        let Some((first, latest)) = lacking.first.as_ref().zip(self.latest.as_ref()) else { return Ok(true) };
+        for number in first.number..=latest.number {
+            let plan = plans.get(number).await?.plan;
+            if self.try_stage(&plan, self.order.last_files.clone()).await?.is_none() {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
     /// The plan that replaces the files that the banks lack, if `--void-from` asks for that.
     pub(super) async fn void_of_unwritten(
-        &self,
+        &mut self,
         plans: &Plans<'_>,
         known: &Progress,
     ) -> Result<Option<Plan>, Failure> {
         let Some(named) = self.order.void_from else { return Ok(None) };
         let lacking = self.lacking(plans).await?;
-        // The same command again finds its own plan.
-        let is_done = !lacking.has_unplanned
-            && lacking.first.as_ref().is_none_or(|first| first.plan.step == Step::Void);
         let seq = lacking.first_seq;
-        if is_done || named != seq {
+        if named != seq || !lacking.has_unplanned && self.can_write(plans, &lacking).await? {
             return Ok(None);
         }
         self.demand_last_files(known, "--void-from needs to know which files each bank has")?;
@@ -106,24 +117,27 @@ impl Run<'_> {
         Failure::new(FailureKind::InPart, format!("{why}. If that is lost, {remedy}"))
     }
 
-    /// Stages the files of a plan, but for those up to `skipped`.
+    /// Stages the files of a plan, but for those up to `skipped`. None: they have other bytes than before.
+    async fn try_stage(&mut self, plan: &Plan, skipped: LastFiles) -> Result<Option<Counts>, Failure> {
+        let is_wanted = |(bank, last): (&str, u64)| skipped.get(bank).is_none_or(|skipped| last > *skipped);
+        if !plan.receivers().any(is_wanted) {
+            return self.stage(Files::default(), skipped).await.map(|_| Some(Counts::default()));
+        }
+        let Some(files) = self.files_of(plan).await? else { return Ok(None) };
+        let counts = files.batch.counts;
+        let found = self.stage(files, skipped).await?;
+        Ok((!matches!(plan.step, Step::Entries { checksum, .. } if checksum != found)).then_some(counts))
+    }
+
     async fn stage_again(
         &mut self,
         plan: &Plan,
         skipped: LastFiles,
         lacking: &Lacking,
     ) -> Result<(), Failure> {
-        let is_wanted = |(bank, last): (&str, u64)| skipped.get(bank).is_none_or(|skipped| last > *skipped);
-        if !plan.receivers().any(is_wanted) {
-            return self.stage(Files::default(), skipped).await.map(drop);
-        }
-        if let Some(files) = self.files_of(plan).await? {
-            let counts = files.batch.counts;
-            let found = self.stage(files, skipped).await?;
-            if !matches!(plan.step, Step::Entries { checksum, .. } if checksum != found) {
-                self.counts += counts;
-                return Ok(());
-            }
+        if let Some(counts) = self.try_stage(plan, skipped).await? {
+            self.counts += counts;
+            return Ok(());
         }
         let why = format!(
             "the files of seq {} to {} cannot be written again as they were: that takes the same --originals, read with the same flags",

@@ -9,6 +9,7 @@
 //!
 //! Invariants: nothing is declared void unless the operator has named that very seq; a decision is recorded before any file shows it.
 
+use tercet_proto::v1::get_entry_request::By;
 use tercet_storage::mutants::Mutant;
 
 use super::fork;
@@ -18,10 +19,15 @@ use super::progress::Progress;
 use super::run::Run;
 use super::sort::banks;
 use crate::failure::Failure;
+use crate::once;
 use crate::text::{counted, printable};
 
 /// So many banks are named in a message.
 const BANKS_SHOWN: usize = 20;
+const DOUBT: &str =
+    "a restore, or a takeover after --class city, may have lost the record of the last deliveries";
+/// A journal whose entries all came within this time is not suspected of earlier deliveries.
+const NEW_JOURNAL_US: i64 = 3_600_000_000;
 
 /// Where an outbox stands among the plans.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -67,6 +73,8 @@ impl Run<'_> {
                 } else {
                     Position::Diverged
                 });
+            } else if recorded.plan.is_adopted {
+                break;
             }
         }
         Ok(Position::Diverged)
@@ -152,9 +160,17 @@ impl Run<'_> {
         self.void_of_losses(self.outbox()?.progress(), lost).await
     }
 
+    /// Whether the journal may have lost its last plans. An outbox that knows of others then needs the banks' numbers.
+    fn may_lack_plans(&self, plans: &Plans<'_>, known: &Progress) -> Result<bool, Failure> {
+        let is_unsure = self.latest.as_ref().is_some_and(|latest| plans.may_lack_plans_after(latest));
+        if is_unsure && self.outbox()?.knows_of_others() {
+            self.demand_last_files(known, DOUBT)?;
+        }
+        Ok(is_unsure)
+    }
+
     /// The plan that has to be recorded before the outbox can follow the plans, if there is one.
-    async fn decide(&self, plans: &Plans<'_>, position: Position) -> Result<Option<Plan>, Failure> {
-        let own = self.outbox()?.progress();
+    async fn decide(&mut self, plans: &Plans<'_>, position: Position) -> Result<Option<Plan>, Failure> {
         let kept = match position {
             Position::Diverged if !self.order.adopts => {
                 let why = format!(
@@ -166,37 +182,66 @@ impl Run<'_> {
             }
             Position::Diverged => 0,
             Position::Ahead(kept) => kept,
-            Position::New | Position::At(_) => return self.answer(plans, position).await,
+            Position::New | Position::At(_) => return self.answer(plans).await,
         };
-        Ok(Some(self.void_of_own_losses(kept).await?.unwrap_or_else(|| Plan::of_position(own))))
+        let own = self.outbox()?.progress();
+        self.may_lack_plans(plans, own)?;
+        let mut plan = self.void_of_own_losses(kept).await?.unwrap_or_else(|| Plan::of_position(own));
+        plan.is_adopted = position == Position::Diverged;
+        Ok(Some(plan))
     }
 
     /// The same for an outbox that knows no more than the journal. Only the banks can tell whether plans were lost.
-    async fn answer(&self, plans: &Plans<'_>, position: Position) -> Result<Option<Plan>, Failure> {
-        let known = self.latest.as_ref().map_or(self.outbox()?.progress(), |latest| &latest.plan.after);
-        let is_unsure = self.latest.as_ref().is_some_and(|latest| plans.may_lack_plans_after(latest));
-        if is_unsure && self.latest.as_ref().is_some_and(|latest| position != Position::At(latest.number)) {
-            self.demand_last_files(known, "a restore, or a takeover after --class city, may have lost the record of the last deliveries")?;
-        }
-        let void = match self.void_of_unwritten(plans, known).await? {
+    async fn answer(&mut self, plans: &Plans<'_>) -> Result<Option<Plan>, Failure> {
+        let known =
+            self.latest.as_ref().map_or(self.outbox()?.progress(), |latest| &latest.plan.after).clone();
+        let is_unsure = self.may_lack_plans(plans, &known)?;
+
+        let void = match self.void_of_unwritten(plans, &known).await? {
             Some(void) => Some(void),
-            None => self.void_of_losses(known, None).await?,
+            None => self.void_of_losses(&known, None).await?,
         };
-        Ok(void.or_else(|| (is_unsure && self.names_every_bank()).then(|| Plan::of_position(known))))
+        if is_unsure && void.is_none() {
+            let trusted = if self.names_every_bank() { "--last-file says" } else { "this outbox knows" };
+            self.context.host.warn(&format!(
+                "{DOUBT}. Delivery goes on from what {trusted}; if another outbox has given a bank more files, stop, and name every bank's \
+                 true last file with --last-file"
+            ));
+            return Ok(Some(Plan::of_position(&known)));
+        }
+        Ok(void)
     }
 
     /// Says what a new outbox does not have.
     fn warn_of_new_outbox(&self, latest: &Recorded, plans: &Plans<'_>) {
+        let after = &latest.plan.after;
+        let others = after.banks.iter().filter(|(name, _)| !self.order.last_files.contains_key(*name));
         let mut why = format!(
-            "{} is new, and goes on from the journal's record of deliveries, which ends at seq {}. If a bank has not collected all earlier \
-             files, --last-file BANK=N writes those after N again",
+            "{} is new, and begins after the files that another outbox has offered, which end at {}. If one of these banks has not \
+             collected them all, --last-file BANK=N writes those after N again",
             self.order.out.display(),
-            latest.plan.after.seq
+            listed(others.map(|(name, bank)| (name.as_str(), bank.files)))
         );
         if latest.plan.epoch != plans.facts.epoch {
             why.push_str("; if anything was delivered with --class city before the takeover, stop, and give it for every bank");
         }
         self.context.host.warn(&why);
+    }
+
+    /// Warns before a journal's first plan, if an outbox may have delivered without plans, or if a restore may have lost them all.
+    async fn warn_of_first_plan(&self, plans: &Plans<'_>) -> Result<(), Failure> {
+        let why = if plans.facts.restored_seq.is_some() {
+            "the journal was restored, and records no delivery, so all is delivered from file 1; if the banks have files already, give --last-file"
+        } else if self.head() > 0
+            && once::get(plans.client, &self.journal.name, By::Seq(self.head())).await?.recorded_at_us
+                > self.journal.created_at_us.saturating_add(NEW_JOURNAL_US)
+        {
+            "the journal records no delivery, so all is delivered from file 1; if the banks have files from another outbox, run that one with --adopt"
+        } else {
+            return Ok(());
+        };
+        self.context.host.warn(why);
+        Ok(())
     }
 
     /// Afterwards the outbox ends where delivery goes on. False: as for [`Run::record`].
@@ -211,13 +256,14 @@ impl Run<'_> {
         self.latest = plans.latest(self.outbox()?.last_plan()?).await?;
         let (position, before) =
             (self.position(plans).await?, self.latest.as_ref().map_or(0, |latest| latest.number));
+        if !matches!(position, Position::Ahead(_)) && position != Position::At(before) {
+            self.outbox()?.note_others()?;
+        }
         let decided = self.decide(plans, position).await?;
         match &self.latest {
             _ if self.names_every_bank() => {}
             Some(latest) if position == Position::New => self.warn_of_new_outbox(latest, plans),
-            None if position == Position::At(0) && plans.facts.restored_seq.is_some() => self.context.host.warn(
-                "the journal was restored, and records no delivery, so all is delivered from file 1; if the banks have files already, give --last-file",
-            ),
+            None if position == Position::At(0) => self.warn_of_first_plan(plans).await?,
             _ => {}
         }
         if let Some(plan) = decided

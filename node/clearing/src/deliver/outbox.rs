@@ -21,6 +21,11 @@ pub(super) trait Outbox: Send + Sync {
     /// Whether it has followed this very plan.
     fn has_followed(&self, number: u64, mark: Mark) -> Result<bool, Failure>;
 
+    /// Whether it has ever met a plan that it had not made itself.
+    fn knows_of_others(&self) -> bool;
+
+    fn note_others(&self) -> Result<(), Failure>;
+
     /// Writes files aside, in place of any that are not committed. Of a bank in `skipped`, it writes only those with higher numbers. Returns
     /// the checksum of all of them.
     fn stage(&mut self, files: &Files, skipped: &LastFiles) -> Result<u32, Failure>;

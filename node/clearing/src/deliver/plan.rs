@@ -52,6 +52,8 @@ pub(super) struct Plan {
     /// Whether its files may appear before every site has it, and in which epoch.
     pub(super) is_city: bool,
     pub(super) epoch: u64,
+    /// Whether it goes on from an adopted outbox. Earlier plans then say nothing of what the banks have.
+    pub(super) is_adopted: bool,
 }
 
 /// A bank's name, folder, last number, last seq and new files.
@@ -65,6 +67,8 @@ struct Stored {
     step: Step,
     city: bool,
     epoch: u64,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    adopted: bool,
     seq: u64,
     chain_hash: String,
     last_status: Status,
@@ -75,7 +79,7 @@ struct Stored {
 
 impl Plan {
     fn new(before: &Progress, step: Step, after: Progress, added: BTreeMap<String, u64>) -> Self {
-        Self { follows: before.id(), step, after, added, is_city: false, epoch: 0 }
+        Self { follows: before.id(), step, after, added, is_city: false, epoch: 0, is_adopted: false }
     }
 
     /// The plan of the files that lead from `before` to `after`.
@@ -178,6 +182,7 @@ impl Plan {
             step: self.step.clone(),
             city: self.is_city,
             epoch: self.epoch,
+            adopted: self.is_adopted,
             seq: self.after.seq,
             chain_hash: self.after.chain_hash.clone(),
             last_status: self.after.last_status.clone(),
@@ -216,7 +221,7 @@ impl Plan {
             after.banks.insert(name, Bank { folder, files, last_seq });
         }
         after.hash_of_end().filter(|_| seq < u64::MAX).ok_or("it has no valid end")?;
-        Ok(Self { follows, step, after, added, is_city, epoch })
+        Ok(Self { follows, step, after, added, is_city, epoch, is_adopted: stored.adopted })
     }
 }
 

@@ -204,10 +204,10 @@ impl Plans<'_> {
         self.ensure_placed(self.client.append(request).await.map(|mut answer| answer.receipts.pop()))
     }
 
-    /// The newest plan up to which all files have reached the banks' folders of some outbox. 0: none.
-    pub(super) async fn last_offered(&self, latest: u64) -> Result<u64, ClientError> {
+    /// The newest plan up to which all files have reached the banks' folders of some outbox, or which disowns the earlier ones. 0: none.
+    pub(super) async fn last_offered(&self, latest: u64) -> Result<u64, Failure> {
         for number in (1..=latest).rev() {
-            if self.has(number, OFFERED).await? {
+            if self.has(number, OFFERED).await? || self.get(number).await?.plan.is_adopted {
                 return Ok(number);
             }
         }

@@ -4,17 +4,17 @@
 //! Invariant: a marker proves nothing about bytes that were written after it, or that were read before it was there.
 
 use std::fs;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::time::SystemTime;
 
 const MARKER: &str = ".done";
 
-/// A file's length and the time of its last change.
-pub(super) type Stamp = (u64, SystemTime);
+/// A file's length, and the seconds and nanoseconds of its inode's last change. Uploads may set the time of modification to any value.
+pub(super) type Stamp = (u64, (i64, i64));
 
 pub(super) fn stamp(path: &Path) -> Option<Stamp> {
     let found = fs::metadata(path).ok()?;
-    Some((found.len(), found.modified().ok()?))
+    Some((found.len(), (found.ctime(), found.ctime_nsec())))
 }
 
 /// Whether a file is a marker. One with content is a marker only while markers are demanded, and its file is there.
@@ -38,24 +38,26 @@ pub(super) fn check_marker(path: &Path, before: Option<Stamp>) -> Result<(), Str
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
 
     #[test]
     fn only_a_marker_that_came_after_the_last_byte_counts() {
         let folder = tempfile::tempdir().unwrap();
-        let write = |name: &str, second: u64| {
-            let file = fs::File::create(folder.path().join(name)).unwrap();
-            file.set_modified(SystemTime::UNIX_EPOCH + Duration::from_secs(second)).unwrap();
-            stamp(&folder.path().join(name))
+        let (path, marker) = (folder.path().join("a.csv"), folder.path().join("a.csv.done"));
+        // The clock of files moves in steps.
+        let write_after = |file: &Path, other: &Path| {
+            while stamp(file).map(|it| it.1) <= stamp(other).map(|it| it.1) {
+                fs::File::create(file).unwrap().set_modified(std::time::UNIX_EPOCH).unwrap();
+            }
+            stamp(file)
         };
-        let (path, first) = (folder.path().join("a.csv"), write("a.csv", 1));
+        let first = write_after(&path, &marker);
         assert!(check_marker(&path, first).is_err());
-        write("a.csv.done", 2);
+        write_after(&marker, &path);
         assert!(check_marker(&path, first).is_ok());
-        let second = write("a.csv", 2);
+        let second = write_after(&path, &marker);
+        assert!(check_marker(&path, second).is_err());
+        write_after(&marker, &path);
         assert!(check_marker(&path, first).is_err() && check_marker(&path, second).is_ok());
-        assert!(check_marker(&path, write("a.csv", 3)).is_err());
     }
 }

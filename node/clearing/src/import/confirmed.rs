@@ -2,15 +2,25 @@
 
 use std::path::{Path, PathBuf};
 
+use tercet_iso20022::message::Transaction;
+use tercet_proto::canonical::sha256;
+
 use super::files::InputFile;
 use crate::failure::Failure;
+use crate::text::hex;
 
-/// Files, each with a position in it, or with none for all.
+/// Tells a transaction from one that comes later under the same file name.
+pub(super) fn digest(message_id: &str, it: &Transaction<'_>) -> String {
+    let amount = it.amount.map(|amount| amount.minor_units).unwrap_or_default().to_string();
+    hex(&sha256([message_id, it.tx_id, it.uetr, &amount, it.xml].join("\0").as_bytes())[..4])
+}
+
+/// Files, each with a position in it, or with none for all. A position may have a [`digest`], which is else empty.
 #[derive(Debug, Default)]
-pub(super) struct Confirmed(Vec<(PathBuf, Option<usize>)>);
+pub(super) struct Confirmed(Vec<(PathBuf, Option<(usize, String)>)>);
 
 impl Confirmed {
-    /// Reads `FILE` and `FILE#POSITION`. Each has to be one of the import's files.
+    /// Reads `FILE`, `FILE#POSITION` and `FILE#POSITION@DIGEST`. Each has to be one of the import's files.
     pub(super) fn of(named: &[String], files: &[InputFile]) -> Result<Self, Failure> {
         let listed = |name: &str| {
             let real = Path::new(name).canonicalize().ok()?;
@@ -21,8 +31,9 @@ impl Confirmed {
         };
         let parse = |name: &String| {
             let with_position = || {
-                name.rsplit_once('#')
-                    .and_then(|(file, position)| Some((listed(file)?, Some(position.parse().ok()?))))
+                let (file, rest) = name.rsplit_once('#')?;
+                let (position, digest) = rest.split_once('@').unwrap_or((rest, ""));
+                Some((listed(file)?, Some((position.parse().ok()?, digest.to_owned()))))
             };
             let found = listed(name).map(|file| (file, None)).or_else(with_position);
             found.ok_or_else(|| {
@@ -35,7 +46,10 @@ impl Confirmed {
         named.iter().map(parse).collect::<Result<_, _>>().map(Self)
     }
 
-    pub(super) fn has(&self, file: &InputFile, position: usize) -> bool {
-        self.0.iter().any(|(path, only)| *path == file.path && only.is_none_or(|only| only == position))
+    pub(super) fn has(&self, file: &InputFile, message_id: &str, it: &Transaction<'_>) -> bool {
+        let is_meant = |(position, named): &(usize, String)| {
+            *position == it.position && (named.is_empty() || *named == digest(message_id, it))
+        };
+        self.0.iter().any(|(path, only)| *path == file.path && only.as_ref().is_none_or(is_meant))
     }
 }

@@ -1,15 +1,19 @@
 //! Compares what a transaction says of its customers with what the journal has kept of the entry that has its references. Pure.
 //!
-//! Invariant: how a file was saved never makes a difference. Where that cannot be told from one, the answer is `Unknown`.
+//! Invariant: saving a file again is not taken for a difference. Against a hash, that holds for one of the usual changes at a time.
 
 use std::collections::BTreeMap;
 
 use tercet_iso20022::write::forward::customers;
-use tercet_proto::canonical::sha256;
+use tercet_proto::canonical::{Hash, sha256};
 use tercet_proto::v1;
 
 use super::originals::transaction_xml;
 use super::payload::Kept;
+
+/// A wider row is not compared with a hash that it does not have.
+const MOST_TRIED_COLUMNS: usize = 16;
+const MOST_LOST_ZEROS: usize = 12;
 use crate::participants::bank_name;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -30,9 +34,47 @@ pub(super) fn compare(text: &str, entry: &v1::Entry) -> Details {
         Kept::Element(kept) => of_elements(text, kept),
         Kept::Columns(kept) => of_rows(text, kept),
         // A row's cells are cleaned before they are hashed, and an element's blanks and prefixes are not.
-        Kept::Withheld { hash: Some(_), .. } if is_row && !text.is_empty() => Details::Different,
+        Kept::Withheld { hash: Some(hash), .. } if is_row && !text.is_empty() => {
+            if was_saved_otherwise(text, &hash) { Details::Unknown } else { Details::Different }
+        }
         Kept::Withheld { .. } | Kept::Nothing => Details::Unknown,
     }
+}
+
+/// Each with its header.
+type Cells = Vec<(String, String)>;
+
+/// Whether a hash is of this row before one column was moved, its headers changed case, or its numbers lost their first zeros.
+fn was_saved_otherwise(row: &str, hash: &Hash) -> bool {
+    let inner = row.trim_start_matches("{\"").trim_end_matches("\"}");
+    let cells = inner.split("\",\"").filter_map(|cell| cell.split_once("\":\""));
+    let cells: Cells = cells.map(|(header, cell)| (header.into(), cell.into())).collect();
+    if cells.len() > MOST_TRIED_COLUMNS {
+        return true;
+    }
+    let fits = |change: &dyn Fn(&mut Cells)| {
+        let mut changed = cells.clone();
+        change(&mut changed);
+        let pairs = Vec::from_iter(changed.iter().map(|(header, cell)| format!("\"{header}\":\"{cell}\"")));
+        sha256(format!("{{{}}}", pairs.join(",")).as_bytes()) == *hash
+    };
+    let capitalized = |header: &str| {
+        let (first, rest) = header.split_at_checked(1).unwrap_or(("", header));
+        first.to_uppercase() + &rest.to_lowercase()
+    };
+    let cases: [fn(&str) -> String; 3] = [str::to_lowercase, str::to_uppercase, capitalized];
+    let places = || 0..cells.len();
+    let moved = |from, to| {
+        fits(&|row| {
+            let cell = row.remove(from);
+            row.insert(to, cell);
+        })
+    };
+    let padded = |at: usize, zeros| fits(&|row| row[at].1.insert_str(0, &"0".repeat(zeros)));
+    cases.iter().any(|case| fits(&|row| row.iter_mut().for_each(|(header, _)| *header = case(header))))
+        || places().any(|from| places().any(|to| moved(from, to)))
+        || places()
+            .any(|at| as_number(&cells[at].1).is_some() && (1..=MOST_LOST_ZEROS).any(|n| padded(at, n)))
 }
 
 fn of_elements(ours: &str, theirs: &str) -> Details {
@@ -93,9 +135,10 @@ mod tests {
         for (booked, text, expected) in [
             (row, row, [Same, Same, Unknown]),
             (row, r#"{"payee":"Bakery","account":"007"}"#, [Different, Different, Unknown]),
-            (row, r#"{"Account":"007","PAYEE":"Freight"}"#, [Same, Different, Unknown]),
+            (row, r#"{"account":"007","payee":"Freight"}"#, [Same, Unknown, Unknown]),
+            (row, r#"{"PAYEE":"Freight","Account":"007"}"#, [Same, Unknown, Unknown]),
             (row, r#"{"payee":"007","account":"Freight"}"#, [Different, Different, Unknown]),
-            (row, r#"{"payee":"Freight","account":"7"}"#, [Unknown, Different, Unknown]),
+            (row, r#"{"payee":"Freight","account":"7"}"#, [Unknown; 3]),
             (row, "", [Unknown; 3]),
             ("", row, [Unknown; 3]),
             ("", "", [Same; 3]),

@@ -10,6 +10,7 @@ use tercet_iso20022::write::decimal;
 use tercet_iso20022::write::pacs002::{Status, StatusReason};
 use tercet_proto::canonical::BusinessDate;
 
+use super::confirmed;
 use super::files::InputFile;
 use super::input::Part;
 use super::names::is_placeholder;
@@ -286,7 +287,7 @@ impl<'a> Report<'a> {
             Remark::Announcement => format!("{key} is booked, although it only announces a cover payment; `tercet reverse --key {key}` undoes it"),
             Remark::Similar(seq) => format!("{key} is booked, although seq {seq} of a program may be the same transaction: compare them, and undo one with `tercet reverse`"),
             Remark::Repeats(seq, shared) => format!("{key} is booked, although it may repeat seq {seq}, which has {}: compare them, and undo one with `tercet reverse`", shared.words()),
-            Remark::Uncompared => "it is taken for the booked payment with its references, banks and amount, and is not booked again; the journal has kept too little of that one to compare their customers, which --payload full would allow".to_owned(),
+            Remark::Uncompared => "it is taken for the booked payment with its references, banks and amount, and is not booked again; the journal has kept too little of that one to compare their customers, which --payload full would allow; later payments of this file may be in the same case".to_owned(),
             Remark::OtherBanks => format!("{key} is booked between other banks than {} and {}", printable(it.debited_agent), printable(it.credited_agent)),
         }));
         for bank in [it.debited_agent, it.credited_agent] {
@@ -393,7 +394,8 @@ impl<'a> Report<'a> {
 }
 
 fn advice_on_doubt(part: &Part<'_>, it: &Transaction<'_>, cause: Cause) -> String {
-    let named = format!("{}#{}", part.file.shown(), it.position).replace('\'', r"'\''");
+    let named = format!("{}#{}@{}", part.file.shown(), it.position, confirmed::digest(part.id(), it))
+        .replace('\'', r"'\''");
     format!(
         "; {}. If it is not paid yet, --not-repeated '{named}' books it",
         cause.doubt().unwrap_or_default()

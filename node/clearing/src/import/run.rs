@@ -206,7 +206,7 @@ impl Run<'_, '_> {
     ) -> Result<(), Failure> {
         let created = part.message().and_then(|message| BusinessDate::parse(message.created().get(..10)?));
         draft.sent_on = created.map_or(draft.date, |created| created.min(draft.date));
-        draft.is_confirmed = part.rules.confirmed.has(part.file, it.position);
+        draft.is_confirmed = part.rules.confirmed.has(part.file, part.id(), it);
         if it.particulars.has_till_time && !draft.is_confirmed && draft.bar.is_none() {
             let is_refused = *is_answered
                 .get_or_insert_with(|| self.answers.is_some_and(|answers| answers.has_said(part, TILL_TIME)))

@@ -100,7 +100,8 @@ pub(super) fn kinship(draft: &Draft<'_>, stored: &v1::StoredEntry, banks: &Banks
         && keyed.or_else(|| paid.message_type(banks)).is_none_or(|kind| kind == draft.kind);
     let pays_alike =
         ours.postings.iter().all(|it| (it.amount, &it.currency) == (paid.minor_units, &paid.currency))
-            && [draft.payee, draft.addressee].iter().any(|bank| banks.owns(bank, &paid.credited));
+            && [draft.payee, draft.addressee].iter().any(|bank| banks.owns(bank, &paid.credited))
+            && details::compare(draft.text, theirs) != Details::Different;
     match uetr {
         _ if !is_of_sender => Kinship::None,
         Some(true) => Kinship::Twin,

@@ -12,7 +12,7 @@ use tercet_proto::v1;
 use super::route::Objection;
 
 /// Both 0.3.0's sentence and this one have the word [`TILL_TIME`].
-const REFUSED_AS_TIMED: &str = "a payment with TillTm was refused before, and stays refused";
+const REFUSED_AS_TIMED: &str = "a payment with TillTm may have been refused before, and stays refused";
 pub(super) const TILL_TIME: &str = "TillTm";
 
 /// Why a transaction is not booked.
@@ -36,7 +36,7 @@ pub(super) enum Cause {
     KeysUsedUp,
     /// A payment with its UETR, or its date and TxId, is booked under another key.
     Twin,
-    /// Another name of its bank has used its TxId for the same payee and amount.
+    /// Another name of its bank has used its TxId for the same receiving bank and amount.
     TwinOrBranch,
     /// It is a payment that 0.3.0 refused for its TxId, so its bank may have sent it again under another one.
     RefusedAsTwin,
@@ -86,9 +86,9 @@ impl Cause {
     /// Why it may be a true payment all the same, which the operator can confirm.
     pub(super) const fn doubt(self) -> Option<&'static str> {
         match self {
-            Self::TwinOrBranch => {
-                Some("it cannot be told from a payment of another branch with the same id, payee and amount")
-            }
+            Self::TwinOrBranch => Some(
+                "it cannot be told from a payment of another branch with the same id, receiving bank and amount",
+            ),
             Self::ReturnedAlike => Some("it cannot be told from a true second return"),
             Self::RefusedAsTwin | Self::RefusedAsTimed => Some(
                 "version 0.3.0 may have answered it so, and its bank may have sent it again since under other references",

@@ -39,7 +39,7 @@ Examples:
 Reads pacs.008, pacs.009 and pacs.004, and CSV or xlsx with the columns id, date, from, to, amount and currency. Payments are booked in the
 order of the files, and returns after all payments. A refused file does not stop the others.
 
-Importing the same payments again is safe: nothing is booked twice, and they get their first answers. A payment with a future date or an
+Importing the same files again is safe: nothing in them is booked twice, and they get their first answers. A payment with a future date or an
 unknown bank, or a return without its payment, is pending (PDNG): a later import may book it.
 
 Exit code 0: everything is booked. 6: something is rejected, pending, unreadable or not handled. 2: nothing is booked, and all faults lie
@@ -74,8 +74,8 @@ pub(crate) struct ImportArgs {
     /// Holds a CSV file back until NAME.done lies beside it, and any other file until it is readable or has that marker
     #[arg(long)]
     only_complete: bool,
-    /// Books a transaction that cannot be told from a repetition: all of a file, or the one at a position. May be given several times
-    #[arg(long, value_name = "FILE[#POSITION]")]
+    /// Books a transaction that cannot be told from a repetition: the one that the report names so, or all of a file. May be given several times
+    #[arg(long, value_name = "FILE[#POSITION[@DIGEST]]")]
     not_repeated: Vec<String>,
     /// Only reads the files and shows what they hold; needs no cluster, and writes no answers
     #[arg(long, visible_alias = "dry-run")]

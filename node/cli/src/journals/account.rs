@@ -104,7 +104,7 @@ enum RoleArg {
     Position,
     /// Settles positions
     Settlement,
-    /// Zero at the end of the day
+    /// For money on its way, such as a deposit; it may keep a balance
     Transit,
     /// Any other
     Internal,
