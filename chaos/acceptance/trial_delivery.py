@@ -115,21 +115,22 @@ def kills(node, dir):
     j.close(1)
     j.settle(1)
     killed = 0
-    for call in ("fsync", "/^rename"):
+    # Once a run has recorded the batch, the others follow its plan. With --local, each makes the batch itself.
+    for flags, call in itertools.product((["--local"], []), ("fsync", "/^rename")):
         for nth in itertools.count(1):
-            out = shutil.copytree(j.dir / "out", j.dir / f"out-{killed}-{call[-4:]}")
+            out = shutil.copytree(j.dir / "out", j.dir / f"out-{killed}-{len(flags)}-{call[-4:]}")
             tracer = ["strace", "-f", "-qq", "-o", "/dev/null", "-e", f"trace={call}", "-e", f"inject={call}:signal=KILL:when={nth}"]
-            first = subprocess.run([*tracer, *j.command(out)], capture_output=True, timeout=120, check=False)
+            first = subprocess.run([*tracer, *j.command(out), *flags], capture_output=True, timeout=120, check=False)
             assert first.returncode in (0, -9, 137), first
             banks = Banks(out).collect()
-            twins = [subprocess.Popen(j.command(out), stdout=subprocess.DEVNULL) for _ in range(2)]
+            twins = [subprocess.Popen([*j.command(out), *flags], stdout=subprocess.DEVNULL) for _ in range(2)]
             assert [twin.wait(120) for twin in twins] == [0, 0]
             j.check(banks)
             assert [bank.settled() for bank in banks.values()] == [{(1, "CNY"): "R1"}] * 3
             if first.returncode == 0:
                 break
             killed += 1
-    assert killed > 20, killed
+    assert killed > 30, killed
     return killed
 
 

@@ -194,8 +194,8 @@ def trial(dir):
     with Cluster(dir / "cluster") as cluster:
         for story in (standby, older_outbox, folders, *[failed_close] * bool(shutil.which("strace"))):
             story(cluster["a1"], dir)
-    roles(dir)
     restored(dir)
+    roles(dir)
     if not shutil.which("strace"):
         skip_part("the error at close: strace is missing")
 
