@@ -111,7 +111,9 @@ class Banks:
         rng = self.rng
         if line.kind == RETURN or line.anchor == "position":
             return line
-        line = replace(line, end_to_end=rng.choice([line.end_to_end, line.end_to_end, "", "AGAIN"]))
+        # With both another UETR and another end-to-end id than an earlier copy, it would be another payment under the same TxId.
+        other = "" if line.anchor == "tx_id" else "AGAIN"
+        line = replace(line, end_to_end=rng.choice([line.end_to_end, line.end_to_end, "", other]))
         if line.anchor == "tx_id":
             return replace(line, uetr=rng.choice([line.uetr, "", self.new_uetr()]))
         if may_move and rng.random() < 0.5:

@@ -85,19 +85,20 @@ def true_payments(node, dir):
             j.append({"kind": "NOTE", "key": f"import-claim-{DAY}-0", "references": {"transactionId": f"import-claim-{DAY}"}})
         j.tercet("import", j.payment("first", same_id + wrap("UETR", UETRS[0])), j.give_back("return-1", UETRS[0], 10))
         doubtful = [j.payment("same-sum", same_id, payer=f"{A}002"), j.give_back("return-2", UETRS[0], 10)]
+        doubtful.append(j.payment("new-uetr", same_id + wrap("UETR", UETRS[2])))
         true = [
             j.payment("branch", same_id, payer=f"{A}001", amount=7),
-            j.payment("own-uetr", same_id + wrap("UETR", UETRS[1])),
+            j.payment("own-uetr", same_id + wrap("UETR", UETRS[1]), amount=101),
             j.payment("till", wrap("TxId", "2"), wrap("SttlmTmReq/TillTm", "15:00:00Z")),
         ]
         refused = doubtful + true * was_strict
         for _ in range(2):
             said = j.tercet("import", "inbox", "--answers", "answers", code=6)[1]
-            assert said.count("--not-repeated") == len(refused) and j.paid() == 90 + 207 * (not was_strict), said
+            assert said.count("--not-repeated") == len(refused) and j.paid() == 90 + 208 * (not was_strict), said
         advised = [f"--not-repeated={name}" for name in re.findall("--not-repeated '(.*?)'", said)]
         j.tercet("import", "inbox", *advised)
         j.tercet("import", "inbox", "--answers", "answers")
-        assert j.paid() == 90 + 207 + 90
+        assert j.paid() == 90 + 208 + 190
         for answer in j.files("answers").values():
             document(answer, "pacs.002.001.10")
         (j.dir / j.give_back("return-3", UETRS[0], 10)).replace(j.dir / doubtful[1])

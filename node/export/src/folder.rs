@@ -119,7 +119,8 @@ impl Folder {
             check_out(out, &empty.cluster_id)?;
             make_dirs(&dir)?;
         }
-        let file = durable::open(&dir.join(LOCK), Access::Ordinary, durable::OFlags::RDWR);
+        let file = durable::open(&dir.join(LOCK), Access::Ordinary, durable::OFlags::RDWR)
+            .and_then(|file| file.sync_all().and_then(|()| durable::sync_dir(&dir)).map(|()| file));
         let locks = [File::open(&dir).map_err(at(&dir))?, file.map_err(at(&dir))?];
         locks.iter().try_for_each(File::try_lock).map_err(|error| match error {
             TryLockError::WouldBlock => ExportError::Busy(dir.clone()),

@@ -21,7 +21,7 @@ use tercet_proto::v1::append_request::OnRefusal;
 use super::books::{Books, LOOKUPS_IN_FLIGHT, detached};
 use super::entries::Draft;
 use super::guard::Guard;
-use super::keys::{Key, LAST_ATTEMPT};
+use super::keys::{Key, LAST_ATTEMPT, is_given};
 use super::originals::Paid;
 use super::programs::{Likeness, compare};
 use super::repetitions;
@@ -50,10 +50,19 @@ fn is_recordable(reason: Reason) -> bool {
 /// How many of the slots can share a request.
 fn distinct(slots: &[Slot<'_>], may_share_ids: bool) -> usize {
     let (mut keys, mut marks) = (HashSet::with_capacity(slots.len()), HashMap::with_capacity(slots.len()));
+    // By TxId and amount: the end-to-end ids. An empty one stands for none.
+    let mut alike: HashMap<_, HashSet<String>> = HashMap::new();
+    let mut differs = |draft: &Draft<'_>| {
+        let amount = draft.entry.postings.first().map(|posting| posting.amount);
+        let own = draft.entry.references.iter().map(|ids| &*ids.end_to_end_id).find(|id| is_given(id));
+        let seen = alike.entry((draft.marks[0], amount)).or_default();
+        (seen.is_empty() || own.is_some() && !seen.contains(""))
+            && seen.insert(own.unwrap_or_default().to_owned())
+    };
     let mut is_new = |draft: &Draft<'_>| {
-        // Payments that each have a UETR may share their TxId.
+        // Payments that each have a UETR may share their TxId, if their amounts or their end-to-end ids differ.
         let [by_id, by_uetr] = draft.marks;
-        let may_share = by_uetr.is_some() && may_share_ids;
+        let may_share = may_share_ids && by_uetr.is_some() && differs(draft);
         keys.insert(draft.key)
             && by_id
                 .is_none_or(|mark| marks.insert(mark, may_share).is_none_or(|may_too| may_too && may_share))
@@ -90,7 +99,7 @@ impl<'b> Sender<'b> {
         while !slots.is_empty() {
             self.guard.judge(slots).await?;
             let mut count = distinct(slots, false);
-            if distinct(slots, true) > count && self.guard.are_all_new(slots).await? {
+            if count < slots.len() && distinct(slots, true) > count && self.guard.are_all_new(slots).await? {
                 count = distinct(slots, true);
             }
             let (request, rest) = slots.split_at_mut(count);

@@ -1,11 +1,12 @@
 //! Decides whether the journal has a transaction already: under its own key, or as a twin under another one. Pure.
 //!
 //! A key has only a transaction's strongest reference, and its bank as the file spells it. A twin is a booked entry of the same participant and
-//! message type with the same UETR, or the same date and TxId. But payments with two UETRs are two payments, and each branch may have TxIds
-//! of its own. A return without RtrId may repeat any other return of the same payment and amount.
+//! message type with the same UETR, or the same date and TxId. But payments with two UETRs, or of two branches, may share a TxId if something
+//! else tells them apart. A return without RtrId may repeat any other return of the same payment and amount.
 //!
 //! Invariant: twins share a mark. A mark only leads to candidates, and never decides.
 
+use tercet_iso20022::message::MessageType;
 use tercet_proto::v1;
 use tercet_proto::v1::entry::Kind;
 
@@ -85,9 +86,15 @@ pub(super) fn kinship(draft: &Draft<'_>, stored: &v1::StoredEntry, banks: &Banks
     let uetr = agrees(&ids.uetr, &their_ids.uetr);
     let has_tx_id = agrees(&ids.transaction_id, &their_ids.transaction_id) == Some(true)
         && asked_date(theirs) == Some(draft.date);
+    // A bank may give a repetition a new UETR, but it passes the customer's own reference on unchanged.
+    let has_own_ids =
+        uetr == Some(false) && agrees(&ids.end_to_end_id, &their_ids.end_to_end_id) == Some(false);
+    let debits = ours.postings.first().zip(theirs.postings.first());
     if uetr == Some(false)
         && has_tx_id
-        && ours.postings.first().map(|it| &it.account) == theirs.postings.first().map(|it| &it.account)
+        && debits.is_some_and(|(ours, theirs)| {
+            ours.account == theirs.account && (has_own_ids || ours.amount != theirs.amount)
+        })
     {
         return Kinship::SharesTxId;
     }
@@ -98,15 +105,15 @@ pub(super) fn kinship(draft: &Draft<'_>, stored: &v1::StoredEntry, banks: &Banks
     let keyed = paid.kind_by_key(draft.payer);
     let is_of_sender = (keyed.is_some() || banks.participant(draft.payer) == banks.owner(&paid.debited))
         && keyed.or_else(|| paid.message_type(banks)).is_none_or(|kind| kind == draft.kind);
-    let pays_alike =
-        ours.postings.iter().all(|it| (it.amount, &it.currency) == (paid.minor_units, &paid.currency))
+    let pays_alike = ours.postings.iter().all(|it| (it.amount, &it.currency) == (paid.minor_units, &paid.currency))
             && [draft.payee, draft.addressee].iter().any(|bank| banks.owns(bank, &paid.credited))
-            && details::compare(draft.text, theirs) != Details::Different;
+            // The parties of a pacs.009 are banks, which have several names.
+            && (draft.kind == MessageType::Pacs009 || details::compare(draft.text, theirs) != Details::Different);
     match uetr {
         _ if !is_of_sender => Kinship::None,
         Some(true) => Kinship::Twin,
         None if keyed.is_some() => Kinship::Twin,
-        None if pays_alike => Kinship::Doubtful,
+        _ if pays_alike && !has_own_ids => Kinship::Doubtful,
         _ => Kinship::SharesTxId,
     }
 }
@@ -235,11 +242,12 @@ mod tests {
     }
 
     #[test]
-    fn a_tx_id_makes_no_duplicate_of_another_uetr_or_of_another_branch() {
+    fn another_uetr_or_branch_may_use_a_tx_id_for_another_payment() {
         let booked = stored(draft(Pacs008, "M", Transaction { uetr: "u", ..example() }).entry, false);
         // Its bank, UETR and payee, and the findings without and with the operator's word.
         for (debited_agent, uetr, credited_agent, expected) in [
-            ("AAAACNBJ", "v", "BBBBCNSH", [Finding::FreeSinceRelease(1), Finding::Free(1)]),
+            ("AAAACNBJ", "v", "CCCCCNGZ", [Finding::FreeSinceRelease(1), Finding::Free(1)]),
+            ("AAAACNBJ", "v", "BBBBCNSH", [Finding::Duplicate(Cause::TwinOrBranch), Finding::Free(1)]),
             ("AAAACNBJ002", "", "CCCCCNGZ", [Finding::FreeSinceRelease(1), Finding::Free(1)]),
             ("AAAACNBJ002", "", "BBBBCNSH", [Finding::Duplicate(Cause::TwinOrBranch), Finding::Free(1)]),
             (

@@ -36,7 +36,7 @@ pub(super) enum Cause {
     KeysUsedUp,
     /// A payment with its UETR, or its date and TxId, is booked under another key.
     Twin,
-    /// Another name of its bank has used its TxId for the same receiving bank and amount.
+    /// Its TxId is used, under another UETR or another name of its bank, for the same receiving bank and amount.
     TwinOrBranch,
     /// It is a payment that 0.3.0 refused for its TxId, so its bank may have sent it again under another one.
     RefusedAsTwin,
@@ -87,7 +87,7 @@ impl Cause {
     pub(super) const fn doubt(self) -> Option<&'static str> {
         match self {
             Self::TwinOrBranch => Some(
-                "it cannot be told from a payment of another branch with the same id, receiving bank and amount",
+                "it has another UETR or branch than the booked payment, but the same id, receiving bank and amount",
             ),
             Self::ReturnedAlike => Some("it cannot be told from a true second return"),
             Self::RefusedAsTwin | Self::RefusedAsTimed => Some(
