@@ -89,12 +89,13 @@ pub(super) fn kinship(draft: &Draft<'_>, stored: &v1::StoredEntry, banks: &Banks
     // A bank may give a repetition a new UETR, but it passes the customer's own reference on unchanged.
     let has_own_ids =
         uetr == Some(false) && agrees(&ids.end_to_end_id, &their_ids.end_to_end_id) == Some(false);
-    let debits = ours.postings.first().zip(theirs.postings.first());
+    // A file may give one TxId to all its payments, so this case is decided without reading the entry any further.
+    let amount = |entry: &v1::Entry| entry.postings.first().map(|posting| posting.amount);
     if uetr == Some(false)
         && has_tx_id
-        && debits.is_some_and(|(ours, theirs)| {
-            ours.account == theirs.account && (has_own_ids || ours.amount != theirs.amount)
-        })
+        && (has_own_ids || amount(ours) != amount(theirs))
+        && Key::parse(&theirs.key)
+            .is_some_and(|(key, _)| key == Key::by_uetr(draft.kind, draft.payer, &their_ids.uetr))
     {
         return Kinship::SharesTxId;
     }
@@ -222,6 +223,7 @@ mod tests {
             (Pacs008, "CCCCCNGZ", "u", "T1", 5, false),
             (Pacs009, "AAAACNBJ", "u", "T1", 5, false),
             (Pacs009, "1001", "u", "T1", 5, false),
+            (Pacs009, "AAAACNBJ", "v", "T1", 5, false),
         ] {
             let date = BusinessDate::parse(&format!("2026-01-0{day}"));
             let ours = draft(
@@ -264,6 +266,10 @@ mod tests {
             });
             assert_eq!(found, expected, "{ours:?}");
         }
+        // Each message type has its own TxIds, as 0.3.0 knew, too.
+        let mut cover = draft(Pacs009, "N", Transaction { uetr: "v", ..example() });
+        cover.entry.postings.iter_mut().for_each(|posting| posting.amount += 1);
+        assert_eq!(judge(&cover, &[&booked], &example_banks()), Finding::Free(1));
     }
 
     #[test]
