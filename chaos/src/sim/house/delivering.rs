@@ -105,7 +105,9 @@ impl House<'_> {
         plan: &TakeoverPlan,
         [mut city, mut standby]: [Machine; 2],
     ) -> Result<Machine, Unmet> {
-        try_join_all(self.script.last_payments.iter().map(|payment| self.send(payment))).await?;
+        // With later payments, a file number that is used again has other content.
+        let (before, after) = self.script.last_payments.split_at(self.script.last_payments.len().div_ceil(2));
+        try_join_all(before.iter().map(|payment| self.send(payment))).await?;
         let barrier = self.command(WRITER, async |context| {
             Ok(once::append_as(
                 context.journals,
@@ -133,6 +135,7 @@ impl House<'_> {
             () = Box::pin(last_run) => {}
         }
         self.count("takeovers");
+        try_join_all(after.iter().map(|payment| self.send(payment))).await?;
         if self.draw(3) > 0 {
             self.collect(&city)?;
         }
