@@ -341,10 +341,18 @@ def summary_zh(measured: Measurements) -> str:
     return f"{where}\n\n{headlines(measured, ['测试项', '结果'], rows)}"
 
 
+def peers(header: list[str], measured: Measurements) -> str:
+    """The medians of the table `stores`, for README."""
+    ratios = measured["stores"]["ratios"]
+    return table(header, ([STORES[name], f"{ratio['throughput']:.2f}", f"{ratio['p99']:.2f}"] for name, ratio in ratios.items()))
+
+
 # What writes each block, and the measurement whose command stands below it.
 BLOCKS: dict[str, tuple[Callable[[Measurements], str], str | None]] = {
     "summary": (summary, None),
     "summary-zh": (summary_zh, None),
+    "peers": (partial(peers, ["Tercet divided by", "throughput (higher is better)", "p99 latency (lower is better)"]), None),
+    "peers-zh": (partial(peers, ["对比对象", "吞吐量之比（越高越好）", "p99 时延之比（越低越好）"]), None),
     "machine": (machine, None),
     "throughput": (throughput, "cluster"),
     "distance": (distance, "distance"),
