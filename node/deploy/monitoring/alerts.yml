@@ -23,8 +23,11 @@ groups:
           summary: "Appends keep being refused with {{ $labels.reason }}."
           runbook_url: docs/monitoring.md#payments-are-refused
       # Unlike TercetZoneDown it needs no earlier answer, so it also fires in a Prometheus that has never reached the cluster.
+      # Targets that service discovery has dropped have no `up` at all.
       - alert: TercetClusterDown
-        expr: count by (job) (up{job=~"tercet.*"} == 0) > 1 unless on (job) up == 1
+        expr: >-
+          (count by (job) (up{job=~"tercet.*"} == 0) > 1 unless on (job) up == 1)
+          or (count by (job) (last_over_time(up{job=~"tercet.*"}[7d]) or last_over_time(tercet_node_info[7d])) unless on (job) up)
         for: 30s
         labels:
           severity: critical
@@ -47,6 +50,18 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }} does not answer Prometheus."
+          runbook_url: docs/monitoring.md#a-node-or-a-zone-is-down
+      # Leaders report the lag of every member, which tells a dropped target from a node that was removed from the cluster.
+      - alert: TercetTargetDropped
+        expr: >-
+          count by (job, node) (last_over_time(tercet_node_info[7d]))
+          and on (job, node) label_replace(max by (job, peer) (tercet_replica_lag_records), "node", "$1", "peer", "(.*)")
+          unless on (job, node) (last_over_time(tercet_node_info[7d]) and on (job, instance) up)
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.node }} is a member of the cluster, and no longer a target of Prometheus."
           runbook_url: docs/monitoring.md#a-node-or-a-zone-is-down
       # A node that is down cannot say its zone, so its last answer does.
       - alert: TercetZoneDown
@@ -136,10 +151,10 @@ groups:
         annotations:
           summary: "The backup has stopped writing points."
           runbook_url: docs/monitoring.md#the-backup-is-stale
-      # The middle node counts, so that one wrong clock neither raises nor hides it.
+      # A majority of the nodes that answer must agree, so that one wrong clock does not raise it.
       - alert: TercetBackupStoreStale
         expr: >-
-          quantile by (job, store, key) (0.5, tercet_backup_store_age_seconds - tercet_backup_store_stale_after_seconds) >= 0
+          avg by (job, store, key) (tercet_backup_store_age_seconds >= bool tercet_backup_store_stale_after_seconds) > 0.5
           unless on (job) min by (job) (tercet_backup_age_seconds - tercet_backup_stale_after_seconds) >= 0
         for: 30s
         labels:
@@ -147,6 +162,22 @@ groups:
         annotations:
           summary: "The backup in {{ $labels.store }} gets no points."
           runbook_url: docs/monitoring.md#the-backup-is-stale
+      - alert: TercetBackupReplaced
+        expr: max by (job) (tercet_backup_replaced) > 0
+        for: 30s
+        labels:
+          severity: critical
+        annotations:
+          summary: "A new backup has taken the place of another one. The key in the safe may not open it."
+          runbook_url: docs/monitoring.md#a-backup-was-replaced
+      - alert: TercetHistoryUnsalvaged
+        expr: max by (job) (tercet_unsalvaged_histories) > 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Acknowledged payments may be missing since a takeover or a restore."
+          runbook_url: docs/monitoring.md#a-history-is-not-salvaged
       - alert: TercetGeoDegraded
         expr: max by (job, group) (tercet_group{what="geo_degraded"}) > 0
         for: 1m
@@ -286,11 +317,11 @@ groups:
         annotations:
           summary: "Old records of group {{ $labels.group }} are lost on every node."
           runbook_url: docs/archive.md#repair-from-another-directory
-  # The middle node counts, so that one wrong clock or one replica that lags neither raises nor hides an alert.
+  # A majority of the nodes that answer must agree, so that one wrong clock or one replica that lags raises no alert.
   - name: tercet-clearing
     rules:
       - alert: TercetCapNearlyUsed
-        expr: quantile by (job, journal) (0.5, tercet_journal{what="cap_used_permille"}) >= 800
+        expr: avg by (job, journal) (tercet_journal{what="cap_used_permille"} >= bool 800) > 0.5
         for: 30s
         labels:
           severity: warning
@@ -298,7 +329,7 @@ groups:
           summary: "An account of journal {{ $labels.journal }} has used 80 % of its debit cap."
           runbook_url: docs/monitoring.md#a-cap-is-nearly-used-or-a-session-is-unsettled
       - alert: TercetSessionUnsettled
-        expr: quantile by (job, journal) (0.5, tercet_journal{what="settlement_overdue_seconds"}) > 0
+        expr: avg by (job, journal) (tercet_journal{what="settlement_overdue_seconds"} > bool 0) > 0.5
         for: 1m
         labels:
           severity: critical
@@ -306,7 +337,7 @@ groups:
           summary: "A closed session of journal {{ $labels.journal }} is not settled in time."
           runbook_url: docs/monitoring.md#a-cap-is-nearly-used-or-a-session-is-unsettled
       - alert: TercetSessionEndMissed
-        expr: quantile by (job, journal) (0.5, tercet_journal{what="session_end_overdue_seconds"}) > 300
+        expr: avg by (job, journal) (tercet_journal{what="session_end_overdue_seconds"} > bool 300) > 0.5
         for: 30s
         labels:
           severity: warning
@@ -314,7 +345,7 @@ groups:
           summary: "A session of journal {{ $labels.journal }} is open beyond its time."
           runbook_url: docs/calendar.md#when-something-is-overdue
       - alert: TercetCutOffMissed
-        expr: quantile by (job, journal) (0.5, tercet_journal{what="cut_off_overdue_seconds"}) > 300
+        expr: avg by (job, journal) (tercet_journal{what="cut_off_overdue_seconds"} > bool 300) > 0.5
         for: 30s
         labels:
           severity: critical
@@ -322,7 +353,7 @@ groups:
           summary: "The business date of journal {{ $labels.journal }} is open beyond its cut-off."
           runbook_url: docs/calendar.md#when-something-is-overdue
       - alert: TercetBusinessDateOld
-        expr: quantile by (job, journal) (0.5, tercet_journal{what="business_date_seconds"}) > 5 * 86400 unless on (job, journal) tercet_journal{what="off_calendar"}
+        expr: avg by (job, journal) (tercet_journal{what="business_date_seconds"} > bool 5 * 86400) > 0.5 unless on (job, journal) tercet_journal{what="off_calendar"}
         for: 1m
         labels:
           severity: warning
@@ -330,7 +361,7 @@ groups:
           summary: "Journal {{ $labels.journal }}, which has no calendar, has had no cut-off for five days."
           runbook_url: docs/calendar.md#when-something-is-overdue
       - alert: TercetJournalOffCalendar
-        expr: quantile by (job, journal) (0.5, tercet_journal{what="off_calendar"}) > 0
+        expr: avg by (job, journal) (tercet_journal{what="off_calendar"} > bool 0) > 0.5
         for: 1m
         labels:
           severity: critical
@@ -338,7 +369,9 @@ groups:
           summary: "Journal {{ $labels.journal }} is missing, or its business date does not fit the calendar."
           runbook_url: docs/calendar.md#when-something-is-overdue
       - alert: TercetCalendarEnding
-        expr: quantile by (job) (0.5, tercet_calendar{what="left_seconds"}) > 0 < 14 * 86400
+        expr: >-
+          avg by (job) (tercet_calendar{what="left_seconds"} < bool 14 * 86400) > 0.5
+          unless avg by (job) (tercet_calendar{what="left_seconds"} <= bool 0) > 0.5
         for: 1m
         labels:
           severity: warning
@@ -346,7 +379,7 @@ groups:
           summary: "The calendar runs out within 14 days."
           runbook_url: docs/calendar.md#when-something-is-overdue
       - alert: TercetCalendarRunOut
-        expr: quantile by (job) (0.5, tercet_calendar{what="left_seconds"}) <= 0
+        expr: avg by (job) (tercet_calendar{what="left_seconds"} <= bool 0) > 0.5
         for: 30s
         labels:
           severity: critical

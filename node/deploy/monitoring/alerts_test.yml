@@ -360,3 +360,63 @@ tests:
       - expr: count by (alertname, journal) (ALERTS{alertstate="firing"})
         eval_time: 12m
         exp_samples: []
+
+  - name: a replaced backup and an unsalvaged history fire while any node reports them
+    interval: 1m
+    input_series:
+      - { series: 'tercet_backup_replaced{job="tercet", node="a1"}', values: "0x15" }
+      - { series: 'tercet_backup_replaced{job="tercet", node="c1"}', values: "0x3 1x5 0x5" }
+      - { series: 'tercet_unsalvaged_histories{job="tercet", node="a1"}', values: "0x15" }
+      - { series: 'tercet_unsalvaged_histories{job="tercet", node="c1"}', values: "0x3 1x5 0x5" }
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 3m
+        exp_samples: []
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 8m
+        exp_samples:
+          - { labels: '{alertname="TercetBackupReplaced"}', value: 1 }
+          - { labels: '{alertname="TercetHistoryUnsalvaged"}', value: 1 }
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 12m
+        exp_samples: []
+
+  - name: of two nodes, one with a wrong clock raises nothing
+    interval: 1m
+    input_series:
+      - { series: 'tercet_journal{job="tercet", node="b1", journal="j", what="cut_off_overdue_seconds"}', values: "0x5 400x5" }
+      - { series: 'tercet_journal{job="tercet", node="c1", journal="j", what="cut_off_overdue_seconds"}', values: "86400x11" }
+      - { series: 'tercet_calendar{job="tercet", node="b1", what="left_seconds"}', values: "2000000x11" }
+      - { series: 'tercet_calendar{job="tercet", node="c1", what="left_seconds"}', values: "-9000000x11" }
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 5m
+        exp_samples: []
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 10m
+        exp_samples:
+          - { labels: '{alertname="TercetCutOffMissed"}', value: 1 }
+
+  - name: discovery drops the member b1 and the removed node c1, and later all targets
+    interval: 1m
+    input_series:
+      - { series: 'up{job="tercet", instance="a1:7301"}', values: "1x10 stale" }
+      - { series: 'tercet_node_info{job="tercet", instance="a1:7301", node="a1", zone="a"}', values: "1x10 stale" }
+      - { series: 'up{job="tercet", instance="b1:7301"}', values: "1x3 stale" }
+      - { series: 'tercet_node_info{job="tercet", instance="b1:7301", node="b1", zone="b"}', values: "1x3 stale" }
+      - { series: 'up{job="tercet", instance="c1:7301"}', values: "1x3 stale" }
+      - { series: 'tercet_node_info{job="tercet", instance="c1:7301", node="c1", zone="c"}', values: "1x3 stale" }
+      - { series: 'tercet_replica_lag_records{job="tercet", instance="a1:7301", node="a1", peer="b1"}', values: "0x10 stale" }
+      - { series: 'tercet_replica_lag_records{job="tercet", instance="a1:7301", node="a1", peer="c1"}', values: "0x3 stale" }
+    promql_expr_test:
+      - expr: count by (alertname, node) (ALERTS{alertstate="firing"})
+        eval_time: 3m
+        exp_samples: []
+      - expr: count by (alertname, node) (ALERTS{alertstate="firing"})
+        eval_time: 8m
+        exp_samples:
+          - { labels: '{alertname="TercetTargetDropped", node="b1"}', value: 1 }
+      - expr: count by (alertname, node) (ALERTS{alertstate="firing"})
+        eval_time: 1h
+        exp_samples:
+          - { labels: '{alertname="TercetClusterDown"}', value: 1 }
