@@ -114,6 +114,8 @@ def trial(dir):
 
     pods = [Pod(dir, name, number, stored) for name, number, _ in NODES]
     for pod in pods:
+        resources = pod.container["resources"]
+        assert resources["limits"]["memory"] == resources["requests"]["memory"], "a node sizes its filters by the limit"
         pod.machine.disk.chmod(0o777)
         pod.start()
     for pod in pods:

@@ -77,6 +77,8 @@ spec:
             timeoutSeconds: 2
           resources:
             requests: { cpu: "2", memory: 4Gi }
+            # The node sizes its key filters by this limit. Keep it equal to the request.
+            limits: { memory: 4Gi }
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
@@ -176,6 +178,8 @@ spec:
             timeoutSeconds: 2
           resources:
             requests: { cpu: "2", memory: 4Gi }
+            # The node sizes its key filters by this limit. Keep it equal to the request.
+            limits: { memory: 4Gi }
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
