@@ -35,7 +35,11 @@ const NONCE_CHARS: usize = 32;
 /// The largest file. With the signatures it fits into an entry of the audit.
 pub const ASKED_BYTES_MAX: usize = 44 << 10;
 /// The most calls in it: a member of so many groups.
-const CALLS_MAX: usize = 256;
+#[doc(hidden)]
+pub const CALLS_MAX: usize = 256;
+/// The level from which nodes accept [`Call::in_every_group`].
+#[doc(hidden)]
+pub const EVERY_GROUP_LEVEL: u16 = 4;
 /// In the metadata of a refusal: the operation by which this approved call was made before.
 pub const DONE: &str = "done";
 /// Operations whose description begins so may impose faults.
@@ -70,6 +74,15 @@ impl Call {
         Ok(Self { call: method.to_owned(), request: described })
     }
 
+    /// The form in which one line of an approval covers this change of a member once in each group. None: it is another call.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn in_every_group(&self) -> Option<Self> {
+        let mut request = self.request.as_object().filter(|_| self.call == "ChangeMember")?.clone();
+        request.insert("group".into(), "all".into());
+        Some(Self { call: self.call.clone(), request: request.into() })
+    }
+
     /// What a role has to allow to whoever makes or approves the call.
     #[must_use]
     pub fn act(&self) -> Act {
@@ -81,7 +94,7 @@ impl Call {
     pub fn needs(&self, counts: &Counts) -> usize {
         let text = |field: &str| self.request[field].as_str().unwrap_or_default();
         match self.call.as_str() {
-            "Takeover" => counts.takeover,
+            "Takeover" | "WriteOffHistory" => counts.takeover,
             "SetAccess" => counts.access,
             "SetPolicy" => counts.policy,
             // One that lasts no time is an end.

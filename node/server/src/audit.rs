@@ -14,7 +14,7 @@
 //! | readers, every ten minutes | the same | `reads` (`who`, `journal`, `count`), `others` |
 //! | readers of the log: soon after their first call, then every ten minutes | the same | `event`, `log_reads` (`who`, `group`, `count`, `first_index`, `last_index`), `others` |
 //! | an approval | `approval/NONCE` | `asked`, `signatures` |
-//! | its use | `approval/NONCE/CALL/ATTEMPT` | `operation`: the intent's key |
+//! | its use | `approval/NONCE/CALL/ATTEMPT`, with `CALL.GROUP` for a call in every group | `operation`: the intent's key |
 //!
 //! Invariants: an entry holds no payloads of other journals, and no keys; a node numbers its entries from 1 on, so a lost one leaves a gap;
 //! whatever strangers do makes at most one entry of bounded size in ten seconds; reading the audit's own records from the log

@@ -3,6 +3,8 @@
 //! Invariants: the old directory is kept whole beside the new one, unless its deletion is asked for; the two change places in one step, so a
 //! supervisor that starts the node at any moment finds either the one or the other.
 
+mod site;
+
 use std::path::{Path, PathBuf};
 
 use clap::Args;
@@ -22,13 +24,19 @@ use tercet_replica::identity::{self, Resting};
 #[command(after_help = "\
 Examples:
   tercet rejoin --data-dir /var/lib/tercet/a1 --endpoint c1:7201
+  tercet rejoin --site east --ask rejoin-east --reason 'the city is back' --endpoint c1:7201
 
 Stop the node first, run this on its machine, and start the node again with --join: it copies everything from the others. The old directory stays beside the
-new one (a1.epoch-1). Keep it until `tercet salvage` has listed what only the city had acknowledged.")]
+new one (a1.epoch-1). Keep it until `tercet salvage` has listed what only the city had acknowledged.
+
+With --site it only writes one request for approval, on any machine. Pass that file and its signature to the rejoin of each node of the site.")]
 pub(crate) struct RejoinArgs {
     /// The node's data directory
-    #[arg(long, value_name = "DIR")]
-    data_dir: PathBuf,
+    #[arg(long, value_name = "DIR", required_unless_present = "site")]
+    data_dir: Option<PathBuf>,
+    /// With --ask: requests one approval for all nodes of this site that still have to rejoin
+    #[arg(long, value_name = "SITE", requires = "ask", conflicts_with_all = ["data_dir", "discard", "wait", "approved"])]
+    site: Option<String>,
     #[command(flatten)]
     endpoint: EndpointArgs,
     #[command(flatten)]
@@ -46,9 +54,17 @@ pub(crate) struct RejoinArgs {
 /// # Errors
 /// The directory is in use, is none, or belongs to the cluster's present epoch; or what the cluster refused.
 pub(crate) async fn rejoin(args: RejoinArgs) -> Result<(), Failure> {
-    identity::format::check(&args.data_dir)?;
-    let is_empty = std::fs::read_dir(&args.data_dir).is_ok_and(|mut entries| entries.next().is_none());
-    if let Some(kept) = identity::finish_set_aside(&args.data_dir)? {
+    match (&args.site, &args.data_dir) {
+        (Some(site), _) => site::ask(site, &args.endpoint, &args.approval).await,
+        (None, Some(data_dir)) => rejoin_node(data_dir, &args).await,
+        (None, None) => Err(Failure::input("give --data-dir or --site")),
+    }
+}
+
+async fn rejoin_node(data_dir: &Path, args: &RejoinArgs) -> Result<(), Failure> {
+    identity::format::check(data_dir)?;
+    let is_empty = std::fs::read_dir(data_dir).is_ok_and(|mut entries| entries.next().is_none());
+    if let Some(kept) = identity::finish_set_aside(data_dir)? {
         // If the node has run since, `--discard` means its present directory, and nobody has said that this one is not needed.
         dispose(&kept, args.discard && is_empty)?;
     }
@@ -58,9 +74,9 @@ pub(crate) async fn rejoin(args: RejoinArgs) -> Result<(), Failure> {
                 "tercet: --wait: the directory names no node any more; `tercet failback` waits for all of them",
             );
         }
-        return print(&format!("{} is empty already: start the node now", args.data_dir.display()));
+        return print(&format!("{} is empty already: start the node now", data_dir.display()));
     }
-    let old = Resting::find(&args.data_dir)?;
+    let old = Resting::find(data_dir)?;
     let client = args.endpoint.connect()?;
     let (cluster_id, epoch) = present_epoch(&client).await?;
     let refused = |why: String| Err(Failure::new(Exit::Refused, why));
@@ -87,12 +103,12 @@ pub(crate) async fn rejoin(args: RejoinArgs) -> Result<(), Failure> {
     };
     // If all was done before, only the directory is left.
     drop(change_all(&client, changes, |_, _| Ok(())).await?);
-    if !identity::key::is_plain(&args.data_dir) {
+    if !identity::key::is_plain(data_dir) {
         notice(
             "tercet: the old directory is encrypted; the new one is only if the node is started with a key",
         );
     }
-    let kept = identity::set_aside(&args.data_dir, own.epoch.number)?;
+    let kept = identity::set_aside(data_dir, own.epoch.number)?;
     dispose(&kept, args.discard)?;
     if !args.discard && kept.join("archive").is_dir() {
         notice(&format!(
