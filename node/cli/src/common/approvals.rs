@@ -71,6 +71,10 @@ pub(crate) async fn in_each_group<T>(
 }
 
 impl ApprovalArgs {
+    pub(crate) fn reason(&self) -> Option<&str> {
+        self.reason.as_deref()
+    }
+
     /// Returns the client that may make these calls. None: they were written down, and nothing more is to be done.
     ///
     /// # Errors

@@ -2,20 +2,25 @@
 
 pub(crate) mod external;
 pub(crate) mod page;
+pub(crate) mod people;
 pub(crate) mod plan;
 pub(crate) mod report;
 pub(crate) mod restore;
+pub(crate) mod salvage;
 mod span;
+mod untested;
 
 use std::path::Path;
 
 use tercet_base::durable::{self, Access};
+use tercet_proto::canonical::sha256;
 use tercet_proto::client::Client;
 use time::OffsetDateTime;
 
 use self::report::{Report, Summary};
 use self::restore::RestoreReport;
 use crate::common::exit::Failure;
+use crate::common::output::hex;
 
 /// The journal with the digests of all reports.
 pub(crate) const JOURNAL: &str = "_drills";
@@ -55,11 +60,20 @@ pub(crate) fn render(json: &[u8]) -> Option<String> {
 ///
 /// # Errors
 /// A file cannot be written.
-pub(crate) fn write_restore(out: &Path, report: &RestoreReport) -> Result<Vec<u8>, Failure> {
+pub(crate) fn write_restore(out: &Path, report: &mut RestoreReport) -> Result<Vec<u8>, Failure> {
+    report.page_sha256 = Some(write_page(out, &report.page())?);
     let json = serde_json::to_vec_pretty(report).map_err(|error| Failure::failed(error.to_string()))?;
     write(out, "report.json", &json)?;
-    write(out, "report.html", report.page().as_bytes())?;
     Ok(json)
+}
+
+/// Writes report.html, and returns its digest for report.json.
+///
+/// # Errors
+/// The file cannot be written.
+pub(crate) fn write_page(out: &Path, page: &str) -> Result<String, Failure> {
+    write(out, "report.html", page.as_bytes())?;
+    Ok(hex(&sha256(page.as_bytes())))
 }
 
 /// Appends the digest of a report to the cluster's journal of drills. Returns where it is, in words.

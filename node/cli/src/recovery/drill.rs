@@ -8,6 +8,7 @@
 //! | `live` | imposes the faults and watches over the drill |
 //! | `external`, `witness`, `presence` | watches a fault that people cause: asks the nodes, follows the stages, tells who is gone |
 //! | `report`, `page` | the report as JSON and as a page with a picture |
+//! | `verify` | checks a report and its page against the cluster |
 //! | `restore` | the report of `tercet restore drill` |
 //!
 //! Invariants: a drill ends what it has begun: its faults and its operation, also when it is aborted; if this process dies, the nodes end
@@ -19,23 +20,26 @@ pub(crate) mod live;
 mod outlook;
 mod presence;
 mod probe;
+mod verify;
 mod witness;
 
 use std::path::PathBuf;
 
+use clap::builder::Resettable;
 use clap::{Args, Subcommand};
+use tercet_ledger::access::Table;
 use tercet_proto::client::Client;
-use tercet_proto::v1;
 use time::OffsetDateTime;
 
 use crate::common::approvals::{ApprovalArgs, call, who_in};
 use crate::common::checks::{self, Check};
 use crate::common::connect::EndpointArgs;
+use crate::common::drills::people::People;
 use crate::common::drills::plan::{Drill, Mode};
-use crate::common::drills::report::{Report, Summary};
-use crate::common::drills::{JOURNAL, make_place, page, read, record, write};
+use crate::common::drills::report::Report;
+use crate::common::drills::{make_place, page, record, write, write_page};
 use crate::common::exit::{Exit, Failure};
-use crate::common::output::{hex, notice, print, utc};
+use crate::common::output::{notice, print};
 use crate::common::views;
 
 /// `tercet drill`
@@ -47,7 +51,7 @@ pub(crate) enum DrillCommand {
     Run(RunArgs),
     /// Ends every fault that a drill has left
     Heal(HealArgs),
-    /// Checks a report against the digest in the cluster
+    /// Checks a report and its page against the digest in the cluster
     Verify(VerifyArgs),
 }
 
@@ -68,13 +72,16 @@ pub(crate) struct CheckArgs {
 
 /// Arguments of `tercet drill run`.
 #[derive(Debug, Args)]
+#[command(mut_arg("reason", |reason| {
+    reason.requires(Resettable::Reset).conflicts_with("approved").help("Why the drill is run: for the report, and with --ask for the approvers")
+}))]
 #[command(after_help = "\
 Examples:
   tercet drill run node/drills/zone-loss.toml --out reports/2026-12
   tercet drill run node/drills/zone-loss.toml --observe
   tercet drill run node/drills/zone-off.toml --out reports/plug
 
-Writes report.json and report.html, and the digest of report.json into the journal _drills. Ctrl-C ends the drill and its faults.
+Writes report.json and report.html, and a digest that covers both into the journal _drills. Ctrl-C ends the drill and its faults.
 In an external step, the drill says what to switch off, and watches: only people can end that fault.
 Exit code 3: a check has failed, and nothing was done. Exit code 5: the drill was aborted or has failed.")]
 pub(crate) struct RunArgs {
@@ -111,7 +118,8 @@ pub(crate) struct HealArgs {
 Examples:
   tercet drill verify reports/2026-12/report.json
 
-Exit code 5: the report is not the one that the drill has written.")]
+Also checks the report.html beside it. After a takeover, it says whether salvage is done now; that does not change the exit code.
+Exit code 5: the report or its page is not the one that the drill has written.")]
 pub(crate) struct VerifyArgs {
     #[command(flatten)]
     endpoint: EndpointArgs,
@@ -128,7 +136,7 @@ pub(crate) async fn drill(command: DrillCommand) -> Result<(), Failure> {
         DrillCommand::Check(args) => check(args).await,
         DrillCommand::Run(args) => run(args).await,
         DrillCommand::Heal(args) => heal(args).await,
-        DrillCommand::Verify(args) => verify(args).await,
+        DrillCommand::Verify(args) => verify::verify(&args.endpoint, &args.report).await,
     }
 }
 
@@ -164,19 +172,28 @@ async fn run(args: RunArgs) -> Result<(), Failure> {
     print(&checks::describe(&checks))?;
     let is_fit = checks.iter().all(Check::is_fine);
     let begins = call("SetOperation", &live::beginning(&drill, 0))?;
-    let Some(approved) = args.approval.client(&args.endpoint, client.clone(), vec![begins]).await? else {
+    let Some(approved) = args.approval.client(&args.endpoint, client.clone(), vec![begins.clone()]).await?
+    else {
         return Ok(());
     };
     let mut report = Report::begin(&client, &drill, &checks, begun).await?;
+    let (given, is_run) = (args.approval.given()?, drill.mode == Mode::Live && is_fit);
+    let table =
+        if who.is_some() && (is_run || given.is_some()) { access_table(&client).await? } else { None };
+    let people = given.and_then(|(approval, _)| People::of(&approval, &begins, table.as_ref()));
+    let people = people
+        .unwrap_or_else(|| People { reason: args.approval.reason().map(str::to_owned), ..People::default() });
+    report.people = Some(People { operator: who.map(|who| who.to_string()), ..people });
     let out = args.out.unwrap_or_else(|| PathBuf::from(&report.id));
     make_place(&out)?;
-    if drill.mode == Mode::Live && is_fit {
-        live::run(&approved, &drill, &mut report).await?;
+    if is_run {
+        live::run(&approved, &drill, table.as_ref(), &mut report).await?;
+        report.salvage = report.current_salvage(&client).await;
     }
     report.conclude(&drill, is_fit);
+    report.page_sha256 = Some(write_page(&out, &page::of(&report))?);
     let json = report.to_json()?;
     write(&out, "report.json", &json)?;
-    write(&out, "report.html", page::of(&report).as_bytes())?;
     // Whatever becomes of the output, the cluster gets the digest.
     let shown = print(&report.describe());
     let recorded = match report.externals().next() {
@@ -190,6 +207,12 @@ async fn run(args: RunArgs) -> Result<(), Failure> {
         return Ok(());
     }
     Err(Failure::new(Exit::Verification, format!("drill {}: {}", drill.name, report.verdict)))
+}
+
+/// None: the cluster has no access table.
+async fn access_table(client: &Client) -> Result<Option<Table>, Failure> {
+    let table = client.access().await?;
+    (table.version > 0).then(|| Table::read(&table.toml)).transpose().map_err(Failure::failed)
 }
 
 /// An external fault may have left the cluster without a majority. The verdict then matters more than the digest.
@@ -235,35 +258,4 @@ async fn heal(args: HealArgs) -> Result<(), Failure> {
     } else {
         Err(Failure::failed("a node does not answer; its faults end by themselves"))
     }
-}
-
-async fn verify(args: VerifyArgs) -> Result<(), Failure> {
-    let bytes = std::fs::read(&args.report)
-        .map_err(|error| Failure::failed(format!("{}: {error}", args.report.display())))?;
-    let shown = args.report.display().to_string();
-    let (found, ..) = read(&bytes).map_err(|why| Failure::input(format!("{shown}: {why}")))?;
-    let client = args.endpoint.connect()?;
-    let request = v1::GetEntryRequest {
-        journal: JOURNAL.into(),
-        by: Some(v1::get_entry_request::By::Key(found.drill.clone())),
-        consistency: v1::Consistency::Linearizable.into(),
-    };
-    let stored = client.get_entry(request).await?;
-    let entry = stored.entry.unwrap_or_default();
-    let recorded: Summary = serde_json::from_slice(&entry.payload)
-        .map_err(|error| Failure::failed(format!("entry {} of {JOURNAL}: {error}", stored.seq)))?;
-    if recorded != found {
-        let why = format!(
-            "{shown} is not the report that the drill has written: its SHA-256 is {}, and the cluster has {}",
-            found.report_sha256, recorded.report_sha256
-        );
-        return Err(Failure::new(Exit::Verification, why));
-    }
-    print(&format!(
-        "{shown} is the report of drill {}, as recorded on {} in entry {} of {JOURNAL}, chain hash {}",
-        found.drill,
-        utc(stored.recorded_at_us),
-        stored.seq,
-        hex(&stored.chain_hash)
-    ))
 }

@@ -37,6 +37,15 @@ pub(crate) fn last_recorded_us(repository: &Repository, point: &Point) -> Result
     Ok(newest_us)
 }
 
+/// The time of the history's first proposal. None: the backup does not show it.
+pub(crate) fn first_recorded_us(repository: &Repository, point: &Point) -> Option<i64> {
+    let (group, of) = point.numbered().next()?;
+    let records = repository.records(point, group, 0..=of.last.index.min(WINDOW)).map_while(Result::ok);
+    records
+        .filter(|record| record.tag == TAG_PROPOSAL)
+        .find_map(|record| Some(ProposalView::parse(&record.payload).ok()?.header().leader_clock_us))
+}
+
 /// The time up to which a point is known to hold the history. Of a misdated one, only its records tell.
 pub(crate) fn reach_us(repository: &Repository, point: &Point) -> Result<i64, BackupError> {
     if point.is_time_agreed() || !point.is_dated_after(now_us()) {

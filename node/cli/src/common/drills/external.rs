@@ -1,6 +1,6 @@
 //! A step whose fault people cause: what the drill's file says of it, and what the report says.
 //!
-//! Invariant: only a drill with such a step has these parts in its report, so earlier versions read all other reports.
+//! Invariant: only a drill with such a step has these parts in its report.
 
 use std::fmt;
 use std::time::Duration;
@@ -8,6 +8,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use tercet_proto::v1;
 
+use super::people::People;
 use super::span::{Span, duration};
 use crate::common::output::{Column, counted, table};
 
@@ -192,6 +193,9 @@ pub(crate) struct TakenOver {
     pub(crate) loss: Option<Loss>,
     /// What the position certificate says of all clients' entries, line by line.
     pub(crate) certificate: Vec<String>,
+    /// By the takeover record. None: it could not be read.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) people: Option<People>,
 }
 
 /// What the drill's own client was told before the fault, and what is missing.

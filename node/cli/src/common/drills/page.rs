@@ -1,9 +1,11 @@
 //! The report as one page of HTML that needs nothing else: the verdict, a picture of each step, and the checks.
 //!
-//! Invariants: every text from a file or a node is escaped; any report gives a page, because the console renders files that it has found.
+//! Invariants: every text from a file or a node is escaped; any report gives a page, because the console renders files that it has found;
+//! a report of 0.2.0 or 0.3.0 gives the page that its release wrote, because `drill verify` has no digest of that page.
 
 use std::fmt::Write as _;
 
+use maud::{Markup, PreEscaped, html};
 use serde_json::Value;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
@@ -12,8 +14,9 @@ use time::macros::format_description;
 use super::external::{IS_EXTERNAL, TakenOver, Witnessed};
 use super::report::{Mark, Report, StepReport};
 pub(crate) use super::span::duration;
+use super::untested::NotTested;
 use crate::money::format_count;
-use tercet_replica::html::{self, escaped};
+use tercet_replica::html::page;
 
 /// A picture's heights in pixels: where its bars begin below the marks' numbers, and its time axis. Widths are in percent.
 const TOP: f64 = 56.0;
@@ -32,32 +35,44 @@ figure{margin:16px 0;break-inside:avoid}figcaption{color:var(--muted);font-size:
 
 /// The page of a report.
 pub(crate) fn of(report: &Report) -> String {
-    let colour = if report.passed() { "good" } else { "bad" };
-    let mut page = format!(
-        "<h1>Drill {}</h1>\n<p class=\"verdict {colour}\">{}</p>\n",
-        escaped(&report.drill),
-        escaped(&report.verdict)
-    );
-    page.push_str(&figures(report));
-    page.push_str(&facts(report));
-    page.extend(report.takeover.as_ref().map(loss));
-    for (number, step) in (1..).zip(&report.steps) {
-        let waited = step.rto_ms.map_or("Clients were not served.".into(), |ms| {
-            format!("The longest time without an acknowledgement was {}.", duration(ms))
-        });
-        let _ = write!(
-            page,
-            "<h2>Step {number}: {}</h2>\n<p>It began {} into the drill. {waited}</p>\n{}{}",
-            escaped(&step.what),
-            duration(step.from_ms),
-            picture(step),
-            marks(step)
-        );
-        page.extend(step.external.as_ref().map(external));
+    let body = html! {
+        h1 { "Drill " (report.drill) }
+        (verdict(&report.verdict, report.passed(), report.reservation().is_some(), &report.not_tested))
+        @if report.salvage.iter().any(|one| one.history.is_some()) {
+            p { "This page shows salvage as it stood when the drill ended. " code { "tercet drill verify" } " shows it as it stands now." }
+        }
+        (figures(report))
+        (facts(report))
+        @if let Some(takeover) = &report.takeover { (loss(takeover)) }
+        @for (number, step) in (1_u32..).zip(&report.steps) {
+            h2 { "Step " (number) ": " (step.what) }
+            p {
+                "It began " (duration(step.from_ms)) " into the drill. "
+                @match step.rto_ms {
+                    Some(ms) => { "The longest time without an acknowledgement was " (duration(ms)) "." }
+                    None => { "Clients were not served." }
+                }
+            }
+            (PreEscaped(picture(step)))
+            (marks(step))
+            @if let Some(seen) = &step.external { (external(seen)) }
+        }
+        h2 { "Checks before the drill" }
+        (check_table(&report.checks))
+    };
+    page(&format!("Drill {}", report.id), STYLE, &body.into_string())
+}
+
+/// The banner with the verdict and the targets that were not tested.
+pub(crate) fn verdict(text: &str, has_passed: bool, has_reservation: bool, not_tested: &NotTested) -> Markup {
+    let is_qualified = has_passed && (has_reservation || !not_tested.is_empty());
+    let amber = is_qualified.then_some("color:var(--amber);background:var(--amber-soft)");
+    html! {
+        p class={ "verdict " (if has_passed { "good" } else { "bad" }) } style=[amber] {
+            (text)
+            @for sentence in not_tested.sentences() { " " small { (sentence) } }
+        }
     }
-    page.push_str("<h2>Checks before the drill</h2>\n");
-    page.push_str(&check_table(&report.checks));
-    html::page(&format!("Drill {}", report.id), STYLE, &page)
 }
 
 /// When the drill began, and how long it took.
@@ -72,99 +87,102 @@ pub(crate) fn when(begun: &str, ended: &str) -> String {
     readable().unwrap_or_else(|| format!("{begun} to {ended}"))
 }
 
-/// One figure. None of its texts is escaped.
-pub(crate) fn figure(name: &str, value: Option<String>, note: &str) -> String {
-    format!("<div><dt>{name}</dt><dd>{}<small>{note}</small></dd></div>\n", value.as_deref().unwrap_or("-"))
+pub(crate) fn figure(name: &str, value: Option<String>, note: &str) -> Markup {
+    html! { div { dt { (name) } dd { (value.as_deref().unwrap_or("-")) small { (note) } } } }
+}
+
+/// The note below a figure that has a target.
+pub(crate) fn target(limit: &str, is_tested: bool) -> String {
+    format!("target: at most {limit}{}", if is_tested { "" } else { " (not tested)" })
 }
 
 /// What was reached, beside the targets.
-fn figures(report: &Report) -> String {
+fn figures(report: &Report) -> Markup {
     let (probed, targets) = (report.probed.as_ref(), report.targets);
     let (rto, rpo) = (duration(targets.rto.0.as_secs_f64() * 1e3), format_count(targets.rpo));
     let sent =
         probed.map_or("no client ran".into(), |probed| format!("of {} sent", format_count(probed.sent)));
     let figures = [
-        figure("Recovery time (RTO)", report.rto_ms.map(duration), &format!("target: at most {rto}")),
+        figure(
+            "Recovery time (RTO)",
+            report.rto_ms.map(duration),
+            &target(&rto, report.not_tested.rto.is_none()),
+        ),
         figure(
             "Missing entries (RPO)",
             probed.map(|one| format_count(one.missing)),
-            &format!("target: at most {rpo}"),
+            &target(&rpo, report.not_tested.rpo.is_none()),
         ),
         figure("Acknowledged appends", probed.map(|one| format_count(one.acknowledged)), &sent),
     ];
-    format!("<dl>\n{}</dl>\n", figures.concat())
+    html! { dl { @for figure in figures { (figure) } } }
 }
 
-fn facts(report: &Report) -> String {
+fn facts(report: &Report) -> Markup {
     let probed = report.probed.as_ref().map_or("none ran".into(), |probed| {
         let [refused, unknown] = [probed.refused, probed.unknown].map(format_count);
         format!("appended to journal {}: {refused} refused, {unknown} unknown", probed.journal)
     });
-    fact_table(&[
-        ("Time", when(&report.begun, &report.ended)),
-        ("Client", probed),
-        ("Cluster", report.cluster_id.clone()),
-        ("Version", report.version.clone()),
-        ("Record", report.id.clone()),
-    ])
+    let mut rows = vec![("Time", when(&report.begun, &report.ended)), ("Client", probed)];
+    rows.extend(report.audit_facts());
+    rows.extend([("Version", report.version.clone()), ("Record", report.id.clone())]);
+    fact_table(&rows)
 }
 
 /// What a takeover has given up.
-fn loss(takeover: &TakenOver) -> String {
-    let lines: String =
-        takeover.certificate.iter().map(|line| format!("<li>{}</li>\n", escaped(line))).collect();
-    format!(
-        "<h2>What was lost</h2>\n<p>{}</p>\n<p>The position certificate says of all clients' entries:</p>\n<ul>\n{lines}</ul>\n",
-        escaped(&takeover.statement())
-    )
+fn loss(takeover: &TakenOver) -> Markup {
+    html! {
+        h2 { "What was lost" }
+        p { (takeover.statement()) }
+        p { "The position certificate says of all clients' entries:" }
+        ul { @for line in &takeover.certificate { li { (line) } } }
+    }
 }
 
 /// The stages of an external fault, and the latency around it.
-fn external(seen: &Witnessed) -> String {
-    format!(
-        "<p>{IS_EXTERNAL} The step names {}.</p>\n{}{}<p><small>Appends of class city, by a client on the drill's machine that follows \
-         the leader. The fault counts from its beginning until its last stage has ended.</small></p>\n",
-        escaped(&seen.nodes.join(", ")),
-        number_table(&Witnessed::STAGES, &seen.stage_rows()),
-        number_table(&Witnessed::LATENCY, &seen.latency_rows())
-    )
+fn external(seen: &Witnessed) -> Markup {
+    html! {
+        p { (IS_EXTERNAL) " The step names " (seen.nodes.join(", ")) "." }
+        (number_table(&Witnessed::STAGES, &seen.stage_rows()))
+        (number_table(&Witnessed::LATENCY, &seen.latency_rows()))
+        p { small {
+            "Appends of class city, by a client on the drill's machine that follows the leader. "
+            "The fault counts from its beginning until its last stage has ended."
+        } }
+    }
 }
 
 /// A column of names, and columns of numbers. Nothing without a row.
-fn number_table(header: &[&str], rows: &[Vec<String>]) -> String {
-    fn row(tag: &str, cells: &[impl AsRef<str>]) -> String {
-        let cell = |(at, text): (usize, &str)| {
-            format!("<{tag}{}>{}</{tag}>", if at == 0 { "" } else { " class=\"num\"" }, escaped(text))
-        };
-        format!("<tr>{}</tr>\n", cells.iter().map(AsRef::as_ref).enumerate().map(cell).collect::<String>())
+fn number_table(header: &[&str], rows: &[Vec<String>]) -> Markup {
+    let class = |column: usize| (column > 0).then_some("num");
+    html! {
+        @if !rows.is_empty() {
+            table {
+                tr { @for (column, name) in header.iter().enumerate() { th class=[class(column)] { (name) } } }
+                @for row in rows {
+                    tr { @for (column, cell) in row.iter().enumerate() { td class=[class(column)] { (cell) } } }
+                }
+            }
+        }
     }
-    let body: String = rows.iter().map(|cells| row("td", cells)).collect();
-    if body.is_empty() { body } else { format!("<table>\n{}{body}</table>\n", row("th", header)) }
 }
 
-pub(crate) fn fact_table(rows: &[(&str, String)]) -> String {
-    let rows: String = rows
-        .iter()
-        .map(|(name, value)| format!("<tr><th>{name}</th><td>{}</td></tr>\n", escaped(value)))
-        .collect();
-    format!("<table>\n{rows}</table>\n")
+pub(crate) fn fact_table(rows: &[(&str, String)]) -> Markup {
+    html! { table { @for (name, value) in rows { tr { th { (name) } td { (value) } } } } }
 }
 
-pub(crate) fn check_table(checks: &[Value]) -> String {
-    let text = |check: &Value, field: &str| escaped(check[field].as_str().unwrap_or_default());
-    let row = |check: &Value| {
-        let (class, word) = if check["ok"] == true { ("good", "ok") } else { ("bad", "NO") };
-        format!(
-            "<tr><td class=\"{class}\">{word}</td><td>{}</td><td>{}</td><td>{}</td></tr>\n",
-            text(check, "check"),
-            text(check, "found"),
-            text(check, "why")
-        )
-    };
-    let rows: String = checks.iter().map(row).collect();
-    format!(
-        "<table class=\"checks\">\n<tr><th>result</th><th>check</th><th>found</th><th>why it matters</th></tr>\n{rows}</table>\n"
-    )
+pub(crate) fn check_table(checks: &[Value]) -> Markup {
+    html! {
+        table .checks {
+            tr { th { "result" } th { "check" } th { "found" } th { "why it matters" } }
+            @for check in checks {
+                tr {
+                    @if check["ok"] == true { td .good { "ok" } } @else { td .bad { "NO" } }
+                    @for field in ["check", "found", "why"] { td { (check[field].as_str().unwrap_or_default()) } }
+                }
+            }
+        }
+    }
 }
 
 /// Round times between two others, at most seven.
@@ -179,7 +197,7 @@ fn ticks(from_ms: f64, to_ms: f64) -> Vec<f64> {
         .collect()
 }
 
-/// Acknowledgements as bars over the time, with a numbered line for everything that happened.
+/// Acknowledgements as bars over the time, with a numbered line for everything that happened. It contains none of the report's texts.
 #[expect(clippy::cast_precision_loss, reason = "a few hundred parts")]
 fn picture(step: &StepReport) -> String {
     let shown = &step.acknowledged;
@@ -245,18 +263,17 @@ fn picture(step: &StepReport) -> String {
 }
 
 /// What the numbers in a step's picture stand for.
-fn marks(step: &StepReport) -> String {
-    let row = |(number, Mark { at_ms, what, who }): (u32, &Mark)| {
-        let (at, what, who) = (duration(*at_ms), escaped(what), escaped(who));
-        format!("<tr><td>{number}</td><td class=\"num\">{at}</td><td>{what}<small>{who}</small></td></tr>\n")
-    };
-    let rows: String = (1..).zip(&step.marks).map(row).collect();
-    if rows.is_empty() {
-        return rows;
+fn marks(step: &StepReport) -> Markup {
+    html! {
+        @if !step.marks.is_empty() {
+            table {
+                tr { th { "no." } th .num { "after" } th { "what happened" } }
+                @for (number, Mark { at_ms, what, who }) in (1_u32..).zip(&step.marks) {
+                    tr { td { (number) } td .num { (duration(*at_ms)) } td { (what) small { (who) } } }
+                }
+            }
+        }
     }
-    format!(
-        "<table>\n<tr><th>no.</th><th class=\"num\">after</th><th>what happened</th></tr>\n{rows}</table>\n"
-    )
 }
 
 #[cfg(test)]

@@ -3,6 +3,8 @@
 //! Invariants: times are on the clock of the process that has run the drill, in milliseconds, because the nodes' clocks may differ; the
 //! summary is a function of the report's bytes.
 
+mod targets;
+
 use std::time::Instant;
 
 use serde::{Deserialize, Serialize};
@@ -15,7 +17,10 @@ use time::macros::format_description;
 use time::{Date, OffsetDateTime};
 
 use super::external::{IS_EXTERNAL, TakenOver, Witnessed};
+use super::people::People;
 use super::plan::{Drill, Mode, Targets};
+use super::salvage::{self, Salvage, State};
+use super::untested::NotTested;
 use crate::common::checks::Check;
 use crate::common::exit::Failure;
 use crate::common::output::{Column, hex, printable, table};
@@ -38,6 +43,10 @@ pub(crate) struct Report {
     pub(crate) drill: String,
     pub(crate) mode: Mode,
     pub(crate) cluster_id: String,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) cluster_name: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) people: Option<People>,
     pub(crate) version: String,
     /// RFC 3339, UTC.
     pub(crate) begun: String,
@@ -53,6 +62,14 @@ pub(crate) struct Report {
     /// Why it was aborted; empty: it was not.
     pub(crate) aborted: String,
     pub(crate) verdict: String,
+    /// Of the drill's takeover, and of every history that was open when the drill ended.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) salvage: Vec<Salvage>,
+    #[serde(default, skip_serializing_if = "NotTested::is_empty")]
+    pub(crate) not_tested: NotTested,
+    /// The digest of report.html, which the digest of this file thereby covers. None: the report is older than 0.4.0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) page_sha256: Option<String>,
 }
 
 /// What a step has done.
@@ -160,7 +177,8 @@ impl Report {
         checks: &[Check],
         begun: OffsetDateTime,
     ) -> Result<Self, Failure> {
-        let views = views::gather(client).await?;
+        let topology = client.topology().await?;
+        let views = views::ask_all(client, topology.nodes).await;
         let known = views.iter().filter_map(|view| view.status.as_ref().ok());
         let cluster_id = known.map(|status| status.cluster_id.clone()).find(|id| !id.is_empty());
         Ok(Self {
@@ -169,6 +187,11 @@ impl Report {
             drill: drill.name.clone(),
             mode: drill.mode,
             cluster_id: cluster_id.unwrap_or_default(),
+            cluster_name: Some(topology.cluster_name),
+            people: None,
+            salvage: Vec::new(),
+            not_tested: NotTested::default(),
+            page_sha256: None,
             version: env!("CARGO_PKG_VERSION").into(),
             begun: rfc3339(begun),
             ended: String::new(),
@@ -192,7 +215,37 @@ impl Report {
     pub(crate) fn conclude(&mut self, drill: &Drill, is_fit: bool) {
         self.ended = rfc3339(OffsetDateTime::now_utc());
         self.rto_ms = self.steps.iter().filter_map(|step| step.rto_ms).reduce(f64::max);
+        self.not_tested = targets::not_tested(drill, self);
         self.verdict = self.judge(drill, is_fit);
+    }
+
+    /// Asks the cluster how far salvage is now.
+    pub(crate) async fn current_salvage(&self, client: &Client) -> Vec<Salvage> {
+        let takeover = self.takeover.as_ref().map(|takeover| (self.cluster_id.as_str(), takeover.epoch));
+        salvage::look_up(client, takeover, &self.salvage).await
+    }
+
+    /// The worst state of salvage. None: nothing was left to salvage.
+    pub(crate) fn reservation(&self) -> Option<State> {
+        self.salvage.iter().map(|one| one.state).max().filter(|state| *state != State::Salvaged)
+    }
+
+    /// The cluster, the people and the state of salvage, each with its label.
+    pub(crate) fn audit_facts(&self) -> Vec<(&'static str, String)> {
+        let id = &self.cluster_id;
+        let mut facts = vec![(
+            "Cluster",
+            self.cluster_name.as_ref().map_or_else(|| id.clone(), |name| format!("{name} ({id})")),
+        )];
+        let of_takeover = self.takeover.as_ref().and_then(|takeover| takeover.people.as_ref());
+        for (labels, people) in [
+            (["Operator", "Approvers", "Reason"], self.people.as_ref()),
+            (["Takeover operator", "Takeover approvers", "Takeover reason"], of_takeover),
+        ] {
+            facts.extend(labels.into_iter().zip(people.into_iter().flat_map(People::describe)));
+        }
+        facts.extend(self.salvage.iter().map(|one| ("When the drill ended", one.to_string())));
+        facts
     }
 
     fn judge(&self, drill: &Drill, is_fit: bool) -> String {
@@ -226,7 +279,7 @@ impl Report {
             Some(took_ms) if took_ms > rto.0.as_secs_f64() * 1e3 => {
                 format!("failed: clients waited for {took_ms:.0} ms, the target is {rto}")
             }
-            _ => PASSED.into(),
+            _ => self.reservation().map_or(PASSED.into(), |state| format!("{PASSED}: but {}", state.words())),
         }
     }
 
@@ -235,9 +288,9 @@ impl Report {
         self.steps.iter().filter_map(|step| Some((step, step.external.as_ref()?)))
     }
 
-    /// Whether the drill has done what it was to do.
+    /// Whether the drill has done what it was to do. Salvage may still be due.
     pub(crate) fn passed(&self) -> bool {
-        self.verdict == PASSED || self.verdict == OBSERVED
+        self.verdict.split(':').next() == Some(PASSED) || self.verdict == OBSERVED
     }
 
     /// The bytes of the file.
@@ -279,6 +332,10 @@ impl Report {
             text += &format!(
                 "{sent} appends: {acknowledged} acknowledged, {refused} refused, {unknown} unknown; {missing} acknowledged ones are missing\n"
             );
+        }
+        let facts = self.audit_facts().into_iter().map(|(label, fact)| format!("{label}: {fact}"));
+        for line in facts.chain(self.not_tested.sentences()) {
+            text += &format!("{}\n", printable(&line));
         }
         text + &format!("drill {}: {}", self.id, self.verdict)
     }
@@ -323,7 +380,7 @@ impl Summary {
 mod tests {
     use std::time::Duration;
 
-    use super::super::external::{Latency, Loss};
+    use super::super::external::{Latency, Loss, Timed};
     use super::*;
 
     fn report(rto_ms: Option<f64>, missing: u64) -> (Drill, Report) {
@@ -347,6 +404,11 @@ mod tests {
             drill: "n".into(),
             mode: Mode::Live,
             cluster_id: "c".into(),
+            cluster_name: None,
+            people: None,
+            salvage: Vec::new(),
+            not_tested: NotTested::default(),
+            page_sha256: None,
             version: "0".into(),
             begun: "2026-12-22T00:00:00Z".into(),
             ended: String::new(),
@@ -391,7 +453,8 @@ mod tests {
             let mut seen = Witnessed { failure: failure.into(), ..Witnessed::default() };
             seen.latency.before = Latency::of(samples.to_vec());
             (drill.targets.rpo, report.steps[0].external) = (5, Some(seen));
-            report.takeover = Some(TakenOver { epoch: 2, loss: Some(loss), certificate: vec!["<b>".into()] });
+            report.takeover =
+                Some(TakenOver { epoch: 2, loss: Some(loss), certificate: vec!["<b>".into()], people: None });
             report.conclude(&drill, true);
             assert_eq!(Report::from_json(&report.to_json().unwrap()).unwrap(), report);
             let page = super::super::page::of(&report);
@@ -409,6 +472,58 @@ mod tests {
         ] {
             let said = verdict(failure, samples, loss);
             assert!(said.starts_with(expected), "{said}");
+        }
+    }
+
+    #[test]
+    fn the_verdict_is_a_bare_pass_only_when_salvage_is_done() {
+        for state in [State::Salvaged, State::WrittenOff, State::NotTracked, State::Unknown, State::Open] {
+            let (drill, mut report) = report(Some(900.0), 0);
+            report.salvage = [state, State::Salvaged]
+                .map(|state| Salvage { history: None, state, detail: String::new() })
+                .into();
+            report.conclude(&drill, true);
+            assert!(report.passed());
+            assert_eq!(report.verdict == PASSED, state == State::Salvaged, "{}", report.verdict);
+        }
+    }
+
+    #[test]
+    fn a_target_that_could_not_be_missed_is_not_tested() {
+        let cut = r#"do = "fault", kind = "cut", zone = "a", for = "10s""#;
+        let unplug = r#"do = "external", zone = "a", within = "1h""#;
+        let takeover = r#"do = "external", site = "east", within = "1h", takeover = true"#;
+        let (switchover, wait) = (r#"do = "switchover", to = "b""#, r#"do = "wait", for = "10s""#);
+        // The step, its two targets, and whether each is tested.
+        for (step, rto, rpo, expected) in [
+            (cut, "5s", 999, (true, true)),
+            (cut, "10s", 1_000, (false, false)),
+            (unplug, "3s", 0, (true, true)),
+            (unplug, "5s", 0, (false, true)),
+            (takeover, "10m", 198, (true, true)),
+            (takeover, "60m", 199, (false, false)),
+            (switchover, "14s", 0, (true, true)),
+            (switchover, "15s", 0, (false, true)),
+            (wait, "5s", 0, (false, false)),
+            (wait, "500ms", 0, (true, false)),
+        ] {
+            let drill: Drill =
+                format!("name = 'n'\ntargets = {{ rto = '{rto}', rpo = {rpo} }}\nsteps = [{{ {step} }}]")
+                    .parse()
+                    .unwrap();
+            let (_, mut report) = report(Some(900.0), 0);
+            let stages = vec![Timed { what: String::new(), from_ms: 0.0, lasts_ms: 4_000.0 }; 2];
+            report.steps[0].lasts_ms = 12_000.0;
+            report.steps[0].external = Some(Witnessed { stages, ..Witnessed::default() });
+            report.probed = Some(Probed { acknowledged: 1_000, ..Probed::default() });
+            let loss = Some(Loss { city_acknowledged: 199, ..Loss::default() });
+            report.takeover = (step == takeover).then(|| TakenOver { loss, ..TakenOver::default() });
+            report.conclude(&drill, true);
+            assert_eq!(
+                (report.not_tested.rto.is_none(), report.not_tested.rpo.is_none()),
+                expected,
+                "{step}, {rto}, {rpo}"
+            );
         }
     }
 

@@ -2,15 +2,15 @@
 //!
 //! Invariants: it passes only if every check and every given target is met; every text is escaped in the page.
 
-use std::fmt::Write as _;
-
+use maud::{Markup, html};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tercet_proto::canonical::sha256;
-use tercet_replica::html::{self, escaped};
+use tercet_replica::html::page;
 
-use super::page::{STYLE, check_table, duration, fact_table, figure};
+use super::page::{STYLE, check_table, duration, fact_table, figure, target, verdict};
 use super::report::{FORMAT, PASSED, Summary};
+use super::untested::NotTested;
 use crate::common::checks::Check;
 use crate::common::output::{Column, counted, hex, printable, table};
 use crate::money::format_count;
@@ -41,7 +41,15 @@ pub(crate) struct RestoreReport {
     pub(crate) rpo_ms: Option<f64>,
     /// The clients' entries that the cluster had at the beginning, and the point lacks. None: they could not be counted.
     pub(crate) missing: Option<u64>,
+    /// The entries that count in the balances, but lie in a hole. None: there are none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) unreadable: Option<u64>,
     pub(crate) verdict: String,
+    #[serde(default, skip_serializing_if = "NotTested::is_empty")]
+    pub(crate) not_tested: NotTested,
+    /// The digest of report.html, which the digest of this file thereby covers. None: the report is older than 0.4.0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) page_sha256: Option<String>,
 }
 
 /// What a drill is to show. None: it is only measured.
@@ -94,6 +102,18 @@ impl RestoreReport {
         self.verdict = fault.map_or(PASSED.into(), |why| format!("failed: {why}"));
     }
 
+    /// Marks the targets that could not have been missed. No point can be older than the history, whose age may be unknown.
+    pub(crate) fn mark_untested(&mut self, history_age_ms: Option<f64>) {
+        let is_unmeasured = self.targets.rto_ms.is_some() && self.rto_ms.is_none();
+        self.not_tested.rto = is_unmeasured.then(|| "the restore did not finish".into());
+        self.not_tested.rpo = self.targets.rpo_ms.and_then(|target| match self.rpo_ms {
+            None => Some("the point's age was not measured".into()),
+            Some(found) => history_age_ms.filter(|age| age.max(found) <= target).map(|age| {
+                format!("it allows {}, and the whole history is only {} old", duration(target), duration(age))
+            }),
+        });
+    }
+
     pub(crate) fn passed(&self) -> bool {
         self.verdict == PASSED
     }
@@ -118,8 +138,12 @@ impl RestoreReport {
             || "; the loss was not measured against the cluster".to_owned(),
             |count| format!("; the cluster had {}", counted(count, "more entry", "more entries")),
         );
+        let unreadable = self.unreadable.map_or_else(String::new, |count| {
+            format!("\nPARTIAL: {} lost in a hole of the log", counted(count, "entry is", "entries are"))
+        });
+        let not_tested: String = self.not_tested.sentences().map(|line| line + "\n").collect();
         format!(
-            "the backup of cluster {} in {}\n{}\nRTO: {rto}, until one node's directory was ready\nRPO: {rpo}, the age of the newest point{}\ndrill {}: {}",
+            "the backup of cluster {} in {}\n{}\nRTO: {rto}, until one node's directory was ready\nRPO: {rpo}, the age of the newest point{}{unreadable}\n{not_tested}drill {}: {}",
             self.cluster_id,
             printable(&self.backup),
             table(&[Column::Text("step"), Column::Number("time")], &rows),
@@ -131,17 +155,28 @@ impl RestoreReport {
 
     /// One page of HTML that needs nothing else.
     pub(crate) fn page(&self) -> String {
-        let target =
-            |ms: Option<f64>| ms.map_or("no target".into(), |ms| format!("target: at most {}", duration(ms)));
+        let note =
+            |ms: Option<f64>, is_tested| ms.map_or("no target".into(), |ms| target(&duration(ms), is_tested));
         let counted = if self.missing.is_some() {
             "in the cluster, and not in the point"
         } else {
             "the cluster was not read"
         };
         let figures = [
-            figure("Recovery time (RTO)", self.rto_ms.map(duration), &target(self.targets.rto_ms)),
-            figure("Age of the point (RPO)", self.rpo_ms.map(duration), &target(self.targets.rpo_ms)),
+            figure(
+                "Recovery time (RTO)",
+                self.rto_ms.map(duration),
+                &note(self.targets.rto_ms, self.not_tested.rto.is_none()),
+            ),
+            figure(
+                "Age of the point (RPO)",
+                self.rpo_ms.map(duration),
+                &note(self.targets.rpo_ms, self.not_tested.rpo.is_none()),
+            ),
             figure("Missing entries", self.missing.map(format_count), counted),
+            self.unreadable.map_or_else(Markup::default, |count| {
+                figure("Unreadable entries", Some(format_count(count)), "lost in a hole of the log")
+            }),
         ];
         let facts = fact_table(&[
             ("Time", super::page::when(&self.begun, &self.ended)),
@@ -151,34 +186,27 @@ impl RestoreReport {
             ("Version", self.version.clone()),
             ("Record", self.id.clone()),
         ]);
-        let mut page = format!(
-            "<h1>Restore drill</h1>\n<p class=\"verdict {}\">{}</p>\n<dl>\n{}</dl>\n{facts}<h2>Steps</h2>\n\
-             <p>The recovery time ends when one node's directory is ready. Starting the nodes and moving the clients are not measured.</p>\n<table>\n",
-            if self.passed() { "good" } else { "bad" },
-            escaped(&self.verdict),
-            figures.concat()
-        );
-        for Step { what, lasts_ms } in &self.steps {
-            let _ = writeln!(
-                page,
-                "<tr><td class=\"num\">{}</td><td>{}</td></tr>",
-                duration(*lasts_ms),
-                escaped(what)
-            );
-        }
-        let _ = write!(page, "</table>\n<h2>Checks</h2>\n{}", check_table(&self.checks));
-        if !self.journals.is_empty() {
-            page += "<h2>Restored journals</h2>\n<table>\n<tr><th>journal</th><th class=\"num\">last seq</th><th>chain hash</th></tr>\n";
-            for Journal { name, last_seq, chain_hash } in &self.journals {
-                let (name, seq, hash) = (escaped(name), format_count(*last_seq), escaped(chain_hash));
-                let _ = writeln!(
-                    page,
-                    "<tr><td>{name}</td><td class=\"num\">{seq}</td><td><code>{hash}</code></td></tr>"
-                );
+        let body = html! {
+            h1 { "Restore drill" }
+            (verdict(&self.verdict, self.passed(), self.unreadable.is_some(), &self.not_tested))
+            dl { @for figure in figures { (figure) } }
+            (facts)
+            h2 { "Steps" }
+            p { "The recovery time ends when one node's directory is ready. Starting the nodes and moving the clients are not measured." }
+            table { @for step in &self.steps { tr { td .num { (duration(step.lasts_ms)) } td { (step.what) } } } }
+            h2 { "Checks" }
+            (check_table(&self.checks))
+            @if !self.journals.is_empty() {
+                h2 { "Restored journals" }
+                table {
+                    tr { th { "journal" } th .num { "last seq" } th { "chain hash" } }
+                    @for Journal { name, last_seq, chain_hash } in &self.journals {
+                        tr { td { (name) } td .num { (format_count(*last_seq)) } td { code { (chain_hash) } } }
+                    }
+                }
             }
-            page += "</table>\n";
-        }
-        html::page(&format!("Drill {}", self.id), STYLE, &page)
+        };
+        page(&format!("Drill {}", self.id), STYLE, &body.into_string())
     }
 }
 

@@ -7,6 +7,10 @@ use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
+use prost::Message as _;
+use tercet_ledger::access::Table;
+use tercet_ledger::approval::Call;
+use tercet_ledger::epoch::Record;
 use tercet_proto::client::Client;
 use tercet_proto::v1;
 
@@ -14,7 +18,9 @@ use super::presence::Presence;
 use super::probe::{Probe, locked};
 use super::witness::{STEADY, Stage, Stop, Witness};
 use crate::common::drills::external::{External, Latencies, TakenOver, Timed, Witnessed};
+use crate::common::drills::people::People;
 use crate::common::drills::report::{Mark, ms_between};
+use crate::common::exit::Failure;
 use crate::common::output::notice;
 use crate::common::views::{NodeView, ask_all};
 use crate::recovery::certificate;
@@ -230,7 +236,11 @@ impl<'w> Watch<'w> {
     }
 
     /// The takeover that has happened, without its loss, and when the nodes were seen gone.
-    pub(super) async fn takeover(&self, client: &Client) -> Option<(TakenOver, Instant)> {
+    pub(super) async fn takeover(
+        &self,
+        client: &Client,
+        table: Option<&Table>,
+    ) -> Option<(TakenOver, Instant)> {
         let (epoch, gone) = {
             let witness = locked(&self.witness);
             (witness.epoch?, witness.reached.first().map_or_else(Instant::now, |(_, at)| self.begun + *at))
@@ -238,11 +248,24 @@ impl<'w> Watch<'w> {
         // The others may still be fenced.
         let survivor = client.endpoint_of(self.nodes(false).next()?);
         let read = async {
-            certificate::statements_of(client.only(&survivor, CERTIFICATE_TIMEOUT)?.certificate(epoch).await?)
+            let certified = client.only(&survivor, CERTIFICATE_TIMEOUT)?.certificate(epoch).await?;
+            Ok::<_, Failure>((confirmed_by(&certified.record, table), certificate::statements_of(certified)?))
         };
-        let text = read.await.unwrap_or_else(|failure| format!("it could not be read: {failure}"));
-        Some((TakenOver { epoch, loss: None, certificate: text.lines().map(str::to_owned).collect() }, gone))
+        let (people, text) =
+            read.await.unwrap_or_else(|failure| (None, format!("it could not be read: {failure}")));
+        Some((
+            TakenOver { epoch, loss: None, certificate: text.lines().map(str::to_owned).collect(), people },
+            gone,
+        ))
     }
+}
+
+/// The people in a takeover record. It names nobody if the takeover had no approval.
+fn confirmed_by(record: &[u8], table: Option<&Table>) -> Option<People> {
+    let request = Record::decode(record).ok()?.confirmed_by;
+    let call = Call::of("Takeover", &request).ok()?;
+    let approval = v1::TakeoverRequest::decode(request.as_slice()).ok()?.approval;
+    Some(approval.and_then(|approval| People::of(&approval, &call, table)).unwrap_or_default())
 }
 
 /// Whether something else has happened, which aborts the drill. Otherwise the step itself has failed.

@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 
 use futures::StreamExt;
 use futures::future::join_all;
+use tercet_ledger::access::Table;
 use tercet_proto::client::{Client, ClientError};
 use tercet_proto::v1;
 use time::OffsetDateTime;
@@ -88,7 +89,12 @@ pub(crate) fn beginning(drill: &Drill, operation: u64) -> v1::SetOperationReques
 ///
 /// # Errors
 /// Another operation is under way, or the cluster does not answer: nothing has been imposed then.
-pub(super) async fn run(client: &Client, drill: &Drill, report: &mut Report) -> Result<(), Failure> {
+pub(super) async fn run(
+    client: &Client,
+    drill: &Drill,
+    table: Option<&Table>,
+    report: &mut Report,
+) -> Result<(), Failure> {
     let before = views::gather_members(client).await?;
     let nodes = before.iter().map(|view| view.info.clone()).collect();
     let run = Run {
@@ -105,7 +111,7 @@ pub(super) async fn run(client: &Client, drill: &Drill, report: &mut Report) -> 
         heard: Mutex::default(),
     };
     client.set_operation(beginning(drill, run.operation)).await?;
-    let done = Box::pin(run.with_probe(report)).await;
+    let done = Box::pin(run.with_probe(table, report)).await;
     run.clean_up().await;
     done
 }
@@ -124,7 +130,7 @@ impl<'r> Run<'r> {
         locked(&self.watch).clone()
     }
 
-    async fn with_probe(&self, report: &mut Report) -> Result<(), Failure> {
+    async fn with_probe(&self, table: Option<&Table>, report: &mut Report) -> Result<(), Failure> {
         let probe =
             Probe::start(self.client, &self.topology.nodes, self.drill, &report.id, &report.business_date())
                 .await?;
@@ -147,7 +153,7 @@ impl<'r> Run<'r> {
         let mut gone = None;
         if let Some(watch) = self.watch() {
             watch.leave();
-            (report.takeover, gone) = watch.takeover(self.client).await.unzip();
+            (report.takeover, gone) = watch.takeover(self.client, table).await.unzip();
         }
         let finished = tokio::select! {
             finished = probe.finish(gone) => finished,
