@@ -131,6 +131,14 @@ fn choose_log_format(is_held: bool, line: &Line) -> Result<(), Failure> {
     Ok(())
 }
 
+/// Tells a monitor, which reads only standard output, why `tercet health` could not start. A caller that expects JSON gets no text.
+fn print_unknown_health(why: &str) {
+    if !std::env::args_os().any(|word| word == "--json" || word == "json" || word == "--output=json") {
+        // The failure is reported on standard error in any case.
+        drop(output::print(&format!("UNKNOWN: {}", why.lines().next().unwrap_or_default())));
+    }
+}
+
 /// Runs the `tercet` command with the process' arguments, and returns its exit code.
 pub fn main() -> ExitCode {
     // Known before parsing, because that may fail, too.
@@ -163,6 +171,9 @@ pub fn main() -> ExitCode {
         Ok(cli) => cli.verb,
         Err(Refused::Context(failure)) => {
             let failure = if is_health { Failure::new(HEALTH_UNKNOWN, failure.message) } else { failure };
+            if is_health {
+                print_unknown_health(&failure.message);
+            }
             output::report_failure(&failure);
             return failure.exit.into();
         }
@@ -170,7 +181,11 @@ pub fn main() -> ExitCode {
             if (is_json || is_health || crate::stderr::is_json()) && error.use_stderr() =>
         {
             let (exit, text) = (if is_health { HEALTH_UNKNOWN } else { Exit::Input }, error.to_string());
-            output::report_failure(&Failure::new(exit, text.trim_start_matches("error: ").trim_end()));
+            let why = text.trim_start_matches("error: ").trim_end();
+            if is_health {
+                print_unknown_health(why);
+            }
+            output::report_failure(&Failure::new(exit, why));
             return exit.into();
         }
         Err(Refused::Usage(error)) => error.exit(),
@@ -313,6 +328,7 @@ mod tests {
             include_str!("../../docs/export.md"),
             include_str!("../../docs/monitoring.md"),
             include_str!("../../docs/disaster-recovery.md"),
+            include_str!("../../docs/drills.md"),
             include_str!("../../docs/security.md"),
             include_str!("../../docs/encryption.md"),
         ];

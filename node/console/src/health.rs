@@ -97,6 +97,10 @@ impl<'a> Health<'a> {
         !self.troubled(|trouble| trouble == Trouble::NotFenced).is_empty()
     }
 
+    fn awaits_salvage(&self) -> bool {
+        !tercet_health::unsalvaged(self.views).is_empty()
+    }
+
     fn members(&self) -> impl Iterator<Item = &'a NodeView> {
         self.views.iter().filter(|view| !views::has_left(self.views, &view.info))
     }
@@ -124,6 +128,7 @@ impl<'a> Health<'a> {
             Verdict::Refused => (Tone::Bad, lang.t("Partly stopped", "部分中断")),
             Verdict::Unknown => (Tone::Warn, lang.t("Unknown", "状态不明")),
             Verdict::Degraded if geo != Service::Accepted => (Tone::Warn, lang.t("Degraded", "降级运行")),
+            Verdict::Safe if self.awaits_salvage() => (Tone::Warn, lang.t("Not salvaged", "尚未追补")),
             Verdict::Safe if self.lossy_zones().is_empty() => match views::warnings(self.views).is_empty() {
                 true => (Tone::Good, lang.t("Healthy", "运行正常")),
                 false => (Tone::Warn, lang.t("Warnings", "有告警")),
@@ -154,6 +159,11 @@ impl<'a> Health<'a> {
             let why = lang
                 .t("Nodes of the former epoch still run: stop them.", "旧纪元的节点仍在运行，请立即停止。");
             said.push(why.to_owned());
+        }
+        if self.awaits_salvage() {
+            said.push(
+                lang.t("Acknowledged payments may be missing.", "已确认的支付可能仍有缺失。").to_owned(),
+            );
         }
         let missing = self.members().filter(|view| city != Service::Blind && !self.serves(view));
         let (alone, with_zone): (Vec<&NodeView>, Vec<&NodeView>) =

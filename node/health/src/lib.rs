@@ -22,6 +22,7 @@ use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 pub use tercet_ledger::placement::Class;
+use tercet_proto::v1;
 use tercet_proto::views::{self, NodeState, NodeView};
 
 pub use confirm::confirm;
@@ -137,6 +138,23 @@ impl Safety {
         }
         answer
     }
+}
+
+/// The histories that are neither salvaged nor written off, each once. The leader's answer counts; without one, those of all nodes in the
+/// newest epoch do. They are no part of [`Safety`], because new payments do not depend on them.
+#[must_use]
+pub fn unsalvaged(views: &[NodeView]) -> Vec<v1::UnsalvagedHistory> {
+    let views = &*without_strangers(views);
+    if let Some(leader) = views::steering(views) {
+        return leader.unsalvaged.clone();
+    }
+    let (epoch, mut seen) = (views::newest_epoch(views), BTreeSet::new());
+    let current = views.iter().flat_map(|view| &view.status).filter(|status| status.epoch == epoch);
+    current
+        .flat_map(|status| &status.unsalvaged)
+        .filter(|history| seen.insert(&history.id))
+        .cloned()
+        .collect()
 }
 
 /// Disregards the answers of nodes that have another one's address, or belong to another cluster than most.

@@ -42,6 +42,9 @@ Exit codes:
   3   unknown: no node answers, or the leader does not, or the command line is wrong
 
 Dead links, slow nodes and lost records are listed, too. They change the code only if they change one of these answers.
+While acknowledged payments may be missing after a takeover or restore, it says NOT SALVAGED instead of SAFE, and the code stays 0.
+
+Give monitors --strict. Then an unsalvaged history is 1, and a cluster or leader that does not answer is 2.
 
 With --without the code is 0 if every class that is accepted now would stay accepted by voters that have caught up. It is 2 if not, and if
 nothing is accepted now. An evacuated zone counts as named, too.")]
@@ -51,6 +54,9 @@ pub(crate) struct HealthArgs {
     /// Says whether these nodes, zones or sites can be spared now; separated by commas
     #[arg(long, value_name = "NAME", value_delimiter = ',')]
     without: Vec<String>,
+    /// Exits with 2 if the cluster does not answer, and with 1 while a history is not salvaged
+    #[arg(long)]
+    strict: bool,
     /// The form of the answer
     #[arg(long, value_enum, value_name = "FORMAT", default_value_t = Output::Text)]
     output: Output,
@@ -81,10 +87,11 @@ const fn exit_of(verdict: Verdict) -> Option<Exit> {
 /// Payments are not safe. The failure has a message only if the answer could not be printed.
 pub(crate) async fn health(args: HealthArgs) -> Result<(), Failure> {
     let report = ask(&args).await.unwrap_or_else(|failure| Report::unknown(failure.message));
+    let report = report.strict(args.strict);
     let is_json = args.json || args.output == Output::Json;
     print(&if is_json { report.to_value().to_string() } else { report.describe() })
         .map_err(|failure| Failure::new(UNKNOWN, failure.message))?;
-    exit_of(report.verdict()).map_or(Ok(()), |exit| Err(Failure::new(exit, "")))
+    exit_of(report.severity()).map_or(Ok(()), |exit| Err(Failure::new(exit, "")))
 }
 
 async fn ask(args: &HealthArgs) -> Result<Report, Failure> {
@@ -93,12 +100,18 @@ async fn ask(args: &HealthArgs) -> Result<Report, Failure> {
     // All at once, so that an endpoint in a dead zone costs no time.
     let only: Vec<Client> =
         endpoints.iter().map(|one| client.only(one, deadline)).collect::<Result<_, _>>()?;
-    let (topology, _) = select_ok(only.iter().map(|one| Box::pin(one.topology()))).await?;
+    let topology = match select_ok(only.iter().map(|one| Box::pin(one.topology()))).await {
+        Ok((topology, _)) => topology,
+        Err(error) => return Ok(Report::unanswered(error)),
+    };
     let mut nodes = topology.nodes;
     let (mut safety, mut views) = views::confirmed(&client, &nodes).await;
     // A node that is cut off may not have heard of the newest members.
     if let Some(leader) = leader_knowing_more(&safety, &views) {
-        let newer = client.only(&client.endpoint_of(leader), deadline)?.topology().await?.nodes;
+        let newer = match client.only(&client.endpoint_of(leader), deadline)?.topology().await {
+            Ok(topology) => topology.nodes,
+            Err(error) => return Ok(Report::unanswered(error)),
+        };
         let added: Vec<_> =
             newer.into_iter().filter(|new| nodes.iter().all(|old| old.id != new.id)).collect();
         nodes.extend(added);

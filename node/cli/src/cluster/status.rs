@@ -16,7 +16,7 @@ use crate::common::connect::EndpointArgs;
 use crate::common::exit::Failure;
 use crate::common::output::{Column, counted, print, printable, table, utc};
 pub use crate::common::views::{NodeView, gather};
-use crate::common::views::{ask_all, groups, leader_of, preference};
+use crate::common::views::{ask_all, groups, leader_of, preference, unsalvaged_json, unsalvaged_lines};
 
 /// Full name of [`v1::NodeStatus`].
 const NODE_STATUS: &str = "tercet.v1.NodeStatus";
@@ -85,6 +85,9 @@ pub fn describe(views: &[NodeView]) -> String {
     for v1::ClearingAlarm { journal, message, .. } in tercet_proto::views::clearing_alarms(views) {
         let of = if journal.is_empty() { String::new() } else { format!("journal {journal}: ") };
         text.push_str(&format!("\nalarm: {}", printable(&(of + message))));
+    }
+    for line in unsalvaged_lines(views) {
+        text.push_str(&format!("\nalarm: {}", printable(&line)));
     }
     for warning in warnings(views) {
         text.push_str(&format!("\nwarning: {}", printable(&warning)));
@@ -181,7 +184,10 @@ fn to_value(views: &[NodeView]) -> Result<Value, Failure> {
     let backup = backup(views).map(|backup| {
         json!({ "age_seconds": backup.age_seconds, "point_at": utc(backup.point_at_us), "stale": backup.stale, "url": backup.url })
     });
-    Ok(json!({ "backup": backup, "groups": leaders, "nodes": nodes, "warnings": warnings(views) }))
+    Ok(json!({
+        "backup": backup, "groups": leaders, "nodes": nodes, "warnings": warnings(views),
+        "unsalvaged": unsalvaged_json(views),
+    }))
 }
 
 #[cfg(test)]

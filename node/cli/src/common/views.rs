@@ -5,7 +5,8 @@
 use std::time::Duration;
 
 use futures::future::join_all;
-use tercet_health::{Safety, Verdict};
+use serde_json::{Value, json};
+use tercet_health::{Safety, Verdict, unsalvaged};
 use tercet_proto::client::Client;
 use tercet_proto::v1;
 pub use tercet_proto::views::NodeView;
@@ -44,6 +45,22 @@ pub(crate) async fn ask_all(client: &Client, nodes: Vec<v1::NodeInfo>) -> Vec<No
 pub(crate) async fn confirmed(client: &Client, nodes: &[v1::NodeInfo]) -> (Safety, Vec<NodeView>) {
     let is_safe = |safety: &Safety| safety.verdict() == Verdict::Safe;
     tercet_health::confirm(|| ask_all(client, nodes.to_vec()), is_safe, CONFIRM_LIMIT).await
+}
+
+/// The unsalvaged histories, for the JSON of `health` and `status`.
+pub(crate) fn unsalvaged_json(views: &[NodeView]) -> Value {
+    unsalvaged(views)
+        .iter()
+        .map(|history| json!({ "id": history.id, "description": history.description }))
+        .collect()
+}
+
+/// A line of text for each unsalvaged history.
+pub(crate) fn unsalvaged_lines(views: &[NodeView]) -> Vec<String> {
+    let line = |v1::UnsalvagedHistory { id, description, .. }| {
+        format!("NOT SALVAGED: history {id}: {description}; see `tercet recovery status`")
+    };
+    unsalvaged(views).into_iter().map(line).collect()
 }
 
 /// Where operators want leadership to be.

@@ -1,4 +1,4 @@
-//! The alarms of clearing, as the nodes raise them.
+//! Unsalvaged histories and the alarms of clearing, as the nodes raise them.
 //!
 //! Invariant: an alarm of a kind that has no words here is shown all the same.
 
@@ -29,6 +29,13 @@ fn headline(lang: Lang, kind: &str) -> (Tone, &'static str) {
 
 pub(super) fn notices(&Context { lang, cluster, .. }: &Context<'_>) -> Markup {
     html! {
+        @for history in tercet_health::unsalvaged(&cluster.views) {
+            (notice(Tone::Warn, html! {
+                strong { (lang.t("A history is not salvaged.", "有一段历史尚未追补。")) } " "
+                span lang="en" { (text(&history.id)) ": " (text(&history.description)) ". " }
+                (lang.t("For the next step, run ", "查看下一步操作：")) code { "tercet recovery status" }
+            }))
+        }
         @for alarm in views::clearing_alarms(&cluster.views) {
             @let (tone, words) = headline(lang, &alarm.kind);
             (notice(tone, html! {

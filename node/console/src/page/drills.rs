@@ -54,6 +54,7 @@ fn name(drill: &Drill) -> &str {
 fn verdict(lang: Lang, drill: &Drill) -> (Tone, &'static str, String) {
     let (word, cause) = drill.verdict.split_once(": ").unwrap_or((drill.verdict.as_str(), ""));
     let (tone, word) = match word {
+        "passed" if !cause.is_empty() => (Tone::Warn, lang.t("Passed with reservations", "有保留通过")),
         "passed" => (Tone::Good, lang.t("Passed", "通过")),
         "observed" => (Tone::Plain, lang.t("Observed only", "仅推演")),
         "refused" => (Tone::Warn, lang.t("Refused", "未获准执行")),

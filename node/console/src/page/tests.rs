@@ -182,6 +182,16 @@ fn the_overview_says_each_state_in_a_sentence() {
             &["Stale", "The backup is 15 min old"],
             &["备份滞后", "15 分钟前"],
         ),
+        (
+            |all| {
+                node(all, 0)
+                    .unsalvaged
+                    .push(v1::UnsalvagedHistory { id: "7f".into(), description: ODD.into() })
+            },
+            "warn",
+            &["Not salvaged", "Acknowledged payments may be missing.", "tercet recovery status", ESCAPED],
+            &["尚未追补"],
+        ),
         (|all| node(all, 1).warnings.push(ODD.into()), "warn", &["1 warning", ESCAPED], &["1 条告警"]),
         (
             |all| lose(all, 1..2, 0),

@@ -5,13 +5,15 @@
 use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
-use tercet_health::{Class, Finding, Losses, Safety, Service, Trouble, Verdict};
+use tercet_health::{Class, Finding, Losses, Safety, Service, Trouble, Verdict, unsalvaged};
+use tercet_proto::client::ClientError;
+use tercet_proto::reason::Reason;
 use tercet_proto::views::{Weakness, weaknesses};
 
 use super::exit_of;
-use crate::common::exit::Exit;
+use crate::common::exit::{Exit, Failure};
 use crate::common::output::{counted, printable};
-use crate::common::views::NodeView;
+use crate::common::views::{NodeView, unsalvaged_json, unsalvaged_lines};
 
 /// What was found.
 pub(super) struct Report {
@@ -21,19 +23,55 @@ pub(super) struct Report {
     without: Option<BTreeSet<u64>>,
     /// Why the nodes could not be asked.
     error: Option<String>,
+    /// Whether that error lies with the caller's arguments or rights, and says nothing about the cluster.
+    is_caller_error: bool,
+    is_strict: bool,
 }
 
 impl Report {
     pub(super) const fn new(safety: Safety, views: Vec<NodeView>, without: Option<BTreeSet<u64>>) -> Self {
-        Self { safety, views, without, error: None }
+        Self { safety, views, without, error: None, is_caller_error: false, is_strict: false }
     }
 
     pub(super) fn unknown(why: String) -> Self {
-        Self { error: Some(why), ..Self::new(Safety::of(&[], None), Vec::new(), None) }
+        Self { error: Some(why), is_caller_error: true, ..Self::new(Safety::of(&[], None), Vec::new(), None) }
+    }
+
+    /// The report when no node has told the topology.
+    pub(super) fn unanswered(error: ClientError) -> Self {
+        let is_caller_error =
+            matches!(&error, ClientError::Refused(refusal) if refusal.reason == Reason::PermissionDenied);
+        Self { is_caller_error, ..Self::unknown(Failure::from(error).message) }
+    }
+
+    pub(super) fn strict(self, is_strict: bool) -> Self {
+        Self { is_strict, ..self }
+    }
+
+    /// Whether the answer must mention that payments may be missing. `--without` asks only about new payments.
+    fn awaits_salvage(&self) -> bool {
+        self.without.is_none() && !unsalvaged(&self.views).is_empty()
+    }
+
+    /// The verdict whose exit code applies.
+    pub(super) fn severity(&self) -> Verdict {
+        match self.verdict() {
+            Verdict::Safe if self.is_strict && self.awaits_salvage() => Verdict::Degraded,
+            Verdict::Unknown if self.is_strict && !self.is_caller_error => Verdict::Refused,
+            verdict => verdict,
+        }
+    }
+
+    fn headline(&self) -> String {
+        match self.verdict() {
+            Verdict::Safe if self.awaits_salvage() => "NOT SALVAGED".into(),
+            Verdict::Unknown if self.severity() == Verdict::Refused => "NO ANSWER".into(),
+            verdict => word(verdict).to_uppercase(),
+        }
     }
 
     /// The answer to the question that was asked.
-    pub(super) fn verdict(&self) -> Verdict {
+    fn verdict(&self) -> Verdict {
         match self.without.as_ref().map(|lost| self.safety.spares(lost)) {
             None => self.safety.verdict(),
             Some(Some(true)) => Verdict::Safe,
@@ -66,6 +104,9 @@ impl Report {
             if said.len() == 1 && !vital.is_empty() {
                 said.push(format!("the loss of zone {} would stop them", vital.join(" or ")));
             }
+            if self.awaits_salvage() {
+                said.push("acknowledged payments may be missing until salvage is done".into());
+            }
             said.extend(weaknesses(&self.views).iter().map(describe_weakness));
             return said.join("; ");
         };
@@ -81,7 +122,7 @@ impl Report {
     /// The verdict, then a line for each class, for each group that is worse off than another, for each node in trouble, and for
     /// each weakness.
     pub(super) fn describe(&self) -> String {
-        let mut lines = vec![format!("{}: {}", word(self.verdict()).to_uppercase(), self.summary())];
+        let mut lines = vec![format!("{}: {}", self.headline(), self.summary())];
         for class in Class::ALL.into_iter().filter(|_| self.error.is_none()) {
             let worst = self.safety.service(class);
             let mut line = format!("class {class} is {worst}");
@@ -99,6 +140,7 @@ impl Report {
         lines.extend(
             weaknesses(&self.views).iter().map(|weakness| format!("node {}", describe_weakness(weakness))),
         );
+        lines.extend(unsalvaged_lines(&self.views));
         lines.iter().map(|line| printable(line)).collect::<Vec<_>>().join("\n")
     }
 
@@ -145,9 +187,10 @@ impl Report {
             json!({ "nodes": self.names(lost), "spared": safety.spares(lost), "classes": classes })
         });
         json!({
-            "verdict": word(self.verdict()), "exit_code": exit_of(self.verdict()).map_or(0, Exit::code),
+            "verdict": word(self.verdict()), "exit_code": exit_of(self.severity()).map_or(0, Exit::code),
             "summary": self.summary(), "classes": classes, "groups": groups.collect::<Vec<_>>(),
             "findings": findings.collect::<Vec<_>>(), "warnings": warnings.collect::<Vec<_>>(), "without": without,
+            "unsalvaged": unsalvaged_json(&self.views),
         })
     }
 }
