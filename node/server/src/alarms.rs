@@ -42,9 +42,10 @@ impl Alarms {
         alarms.filter(|alarm| alarm.journal.is_empty() || sees(&alarm.journal)).take(ALARMS_MAX).collect()
     }
 
-    pub(crate) fn set_gauges(&self, replica: &Replica, metrics: &Metrics) {
+    pub(crate) fn set_gauges(&self, replica: &Replica, metrics: &Metrics, sees: impl Fn(&str) -> bool) {
         for (journal, what, value) in self.readings(replica).gauges {
             match journal {
+                Some(journal) if !sees(&journal) => {}
                 Some(journal) => metrics.journal.with_label_values(&[&*journal, what]).set(value),
                 None => metrics.calendar.with_label_values(&[what]).set(value),
             }

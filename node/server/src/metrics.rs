@@ -46,10 +46,12 @@ pub struct Metrics {
     pub(crate) loss_rpo: IntGaugeVec,
     pub(crate) service_expires_in: IntGaugeVec,
     pub(crate) service_lifetime: IntGaugeVec,
-    /// These three have no labels. They are vectors so that they can be absent.
+    pub(crate) unsalvaged_histories: IntGaugeVec,
+    /// These four have no labels. They are vectors so that they can be absent.
     pub(crate) disk_free: IntGaugeVec,
     pub(crate) backup_age: IntGaugeVec,
     pub(crate) backup_stale_after: IntGaugeVec,
+    pub(crate) backup_replaced: IntGaugeVec,
     pub(crate) backup_store_age: IntGaugeVec,
     pub(crate) backup_store_stale_after: IntGaugeVec,
 }
@@ -145,6 +147,11 @@ impl Metrics {
                 "The whole lifetime of that certificate",
                 &["port", "who"],
             )?,
+            unsalvaged_histories: gauge(
+                "unsalvaged_histories",
+                "Histories that a takeover or restore has ended, and that are neither salvaged nor written off",
+                &[],
+            )?,
             disk_free: gauge("disk_free_bytes", "Free space on the data directory's file system", &[])?,
             backup_age: gauge(
                 "backup_age_seconds",
@@ -154,6 +161,11 @@ impl Metrics {
             backup_stale_after: gauge(
                 "backup_stale_after_seconds",
                 "Age from which the backup is stale",
+                &[],
+            )?,
+            backup_replaced: gauge(
+                "backup_replaced",
+                "Backup stores that were replaced, until an operator acknowledges it",
                 &[],
             )?,
             backup_store_age: gauge(
@@ -210,6 +222,7 @@ impl Metrics {
         self.payments_accepted.reset();
         self.journal.reset();
         self.calendar.reset();
+        self.backup_replaced.reset();
         self.backup_store_age.reset();
         self.backup_store_stale_after.reset();
         self.service_expires_in.reset();

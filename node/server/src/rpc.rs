@@ -32,6 +32,8 @@ pub mod serve;
 mod settlement;
 mod stopping;
 
+pub(crate) use self::guard::may_scrape;
+
 use std::cmp::Ordering;
 
 use tercet_proto::canonical::AUTHOR_BYTES_MAX;

@@ -301,6 +301,7 @@ impl Server {
             offload,
             keep_local_days,
             calendar,
+            restrict_metrics,
         } = options;
         let tables = TableOptions { filter_bytes: key_filter_bytes, ..TableOptions::default() };
         let ServerConfig { topology, node: name, data_dir, disk, joins, certs, distances } = config;
@@ -373,7 +374,7 @@ impl Server {
         controller::start_forming_at(&node, form_level);
         let mut tasks = JoinSet::new();
         let client_address = listeners.client_address;
-        serve_all(&mut tasks, &node, listeners)?;
+        serve_all(&mut tasks, &node, listeners, restrict_metrics)?;
         certs::keep(&mut tasks, &node);
         tasks.spawn(node.alarms.clone().keep(node.replica.clone(), calendar, node.stopping.clone()));
         Ok(Self { node, client_address, stopping, tasks })
@@ -512,7 +513,12 @@ async fn build_node(
     })
 }
 
-fn serve_all(tasks: &mut JoinSet<()>, node: &Arc<Node>, listeners: Listeners) -> Result<(), ServerError> {
+fn serve_all(
+    tasks: &mut JoinSet<()>,
+    node: &Arc<Node>,
+    listeners: Listeners,
+    restrict_metrics: bool,
+) -> Result<(), ServerError> {
     let stopped = |mut stop: watch::Receiver<bool>| async move {
         let _ = stop.wait_for(|stop| *stop).await;
     };
@@ -525,7 +531,8 @@ fn serve_all(tasks: &mut JoinSet<()>, node: &Arc<Node>, listeners: Listeners) ->
     if let Some(listener) = listeners.metrics {
         let doorway = Doorway::http1(listener, node.doors.metrics.clone())
             .secured(node.identity.certs(), Port::Metrics);
-        tasks.spawn(telemetry::serve(doorway, node.clone(), stopped(node.stopping.clone())));
+        let filter = restrict_metrics.then_some::<telemetry::JournalFilter>(crate::rpc::may_scrape);
+        tasks.spawn(telemetry::serve_filtered(doorway, node.clone(), filter, stopped(node.stopping.clone())));
     }
     Ok(())
 }

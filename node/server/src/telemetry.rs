@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use axum::Router;
 use axum::routing::get;
+use axum::{Extension, Router};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use hyper_util::service::TowerToHyperService;
@@ -16,7 +16,7 @@ use tercet_proto::tls::now_s;
 use tercet_proto::v1::{self, DurabilityClass};
 use tokio::task::JoinSet;
 
-use crate::doors::Doorway;
+use crate::doors::{Connection, Doorway, Visitor};
 use crate::epoch;
 use crate::node::Node;
 use crate::placement::Class;
@@ -37,8 +37,10 @@ fn read_named(node: &Node, told: &v1::NodeStatus, metrics: &Metrics) {
     metrics.node_info.with_label_values(&[cluster, &told.site, &told.zone, &told.version]).set(1);
     metrics.leader_changes.inc_by(node.leader_changes().saturating_sub(metrics.leader_changes.get()));
     for (gauge, value) in [
+        (&metrics.unsalvaged_histories, Some(told.unsalvaged.len() as u64)),
         (&metrics.disk_free, free_bytes(node.identity.dir())),
         (&metrics.backup_age, told.backup.as_ref().map(|backup| backup.age_seconds)),
+        (&metrics.backup_replaced, told.backup.as_ref().map(|_| node.backup_age.replaced().len() as u64)),
         (&metrics.backup_stale_after, told.backup.as_ref().map(|backup| backup.stale_after_seconds)),
     ] {
         if let Some(value) = value {
@@ -84,7 +86,6 @@ fn read_named(node: &Node, told: &v1::NodeStatus, metrics: &Metrics) {
 fn read_gauges(node: &Node, metrics: &Metrics) {
     let told = node.status();
     read_named(node, &told, metrics);
-    node.alarms.set_gauges(node, metrics);
     for (number, standing) in node.groups.standings() {
         let id = number.to_string();
         let quarantined = i64::from(matches!(standing, Standing::Quarantined(_)));
@@ -213,16 +214,34 @@ const REQUEST_BYTES_MAX: usize = 16 << 10;
 
 /// Serves `/metrics` until `stop` completes, with one request per connection.
 pub async fn serve(doorway: Doorway, node: Arc<Node>, stop: impl Future<Output = ()> + Send + 'static) {
-    let page = move || {
+    serve_filtered(doorway, node, None, stop).await;
+}
+
+/// Decides whether the caller on a connection gets the metrics of a journal.
+pub(crate) type JournalFilter = fn(&Node, &Connection, &str) -> bool;
+
+/// Like [`serve`], without the journals that `filter` hides from the caller.
+pub(crate) async fn serve_filtered(
+    doorway: Doorway,
+    node: Arc<Node>,
+    filter: Option<JournalFilter>,
+    stop: impl Future<Output = ()> + Send + 'static,
+) {
+    let page = move |Extension(Visitor(caller)): Extension<Visitor>| {
         let node = node.clone();
-        async move { node.metrics.page(|metrics| read_gauges(&node, metrics)) }
+        async move {
+            let sees = |journal: &str| filter.is_none_or(|filter| filter(&node, &caller, journal));
+            node.metrics.page(|metrics| {
+                read_gauges(&node, metrics);
+                node.alarms.set_gauges(&node, metrics, sees);
+            })
+        }
     };
     serve_pages(doorway, Router::new().route("/metrics", get(page)), stop).await;
 }
 
 /// Serves small pages in the same way.
 pub(crate) async fn serve_pages(mut doorway: Doorway, pages: Router, stop: impl Future<Output = ()> + Send) {
-    let app = TowerToHyperService::new(pages);
     let mut http = auto::Builder::new(TokioExecutor::new()).http1_only();
     http.http1()
         .timer(TokioTimer::new())
@@ -236,7 +255,9 @@ pub(crate) async fn serve_pages(mut doorway: Doorway, pages: Router, stop: impl 
             () = &mut stop => return,
             Some(_) = scrapes.join_next() => {}
             guest = doorway.next() => {
-                let serving = http.serve_connection(TokioIo::new(guest), app.clone()).into_owned();
+                let caller = Extension(Visitor(guest.connection().clone()));
+                let app = TowerToHyperService::new(pages.clone().layer(caller));
+                let serving = http.serve_connection(TokioIo::new(guest), app).into_owned();
                 scrapes.spawn(async move {
                     match tokio::time::timeout(PAGE_PATIENCE, serving).await {
                         Ok(Ok(())) => {}

@@ -71,6 +71,9 @@ pub(crate) struct ServeArgs {
     /// The calendar by which it raises alarms, such as for a missed cut-off; it is read again every few seconds
     #[arg(long, value_name = "FILE")]
     calendar: Option<PathBuf>,
+    /// Shows a journal's metrics only to the roles monitor and operator, and to those who may read the journal
+    #[arg(long)]
+    restrict_metrics: bool,
     /// Instead of exiting with 70 or 78, idles without ports and files until it is told to stop. For supervisors that restart after any exit
     #[arg(long)]
     hold_after_fatal: bool,
@@ -186,6 +189,7 @@ async fn run(args: ServeArgs, mut stop: StopSignals) -> Result<(), Failure> {
     options.key_filter_bytes = args.filters.bytes(memory::limit_bytes());
     options.reuse = reuse;
     options.calendar = args.calendar;
+    options.restrict_metrics = args.restrict_metrics;
     options.keys = keys;
     (options.offload, options.keep_local_days) = (offload, args.keep_local_days);
     let server = Server::start_with_options(config, options)

@@ -48,14 +48,16 @@ pub(super) fn act_of(path: &str) -> Option<Act> {
         (
             "tercet.v1.Admin",
             "WatchEvents" | "ListEvents" | "GetPolicy" | "PlanTakeover" | "GetCertificate" | "GetAccess"
-            | "ListUnits",
+            | "ListUnits" | "GetRecovery",
         ) => Act::Observe,
         (
             "tercet.v1.Admin",
             "TransferLeader" | "SetOperation" | "ChangeMember" | "ApplyTopology" | "RaiseLevel" | "SetPolicy"
             | "Takeover" | "AbortTakeover" | "InjectFault" | "HealFaults" | "RecordDrill"
-            | "ReloadCertificates" | "CutArchive",
+            | "ReloadCertificates" | "CutArchive" | "WriteOffHistory",
         ) => Act::Operate,
+        // See `ensure_clears_all`.
+        ("tercet.v1.Admin", "RecordSalvage") => Act::Clear,
         // The approval says itself what it is for, and who may use it.
         ("tercet.v1.Admin", "UseApproval") => Act::Observe,
         // See `may_call`.
@@ -146,6 +148,11 @@ pub(super) fn observes(node: &Node, connection: Option<&Connection>, journal: &s
     sees(node, connection, journal) || judged(node, connection).is_some_and(watches)
 }
 
+/// Whether a scraper gets a journal's metrics from a node that restricts them.
+pub(crate) fn may_scrape(node: &Node, connection: &Connection, journal: &str) -> bool {
+    !is_denied(node, connection) && ensure_member(node).is_ok() && observes(node, Some(connection), journal)
+}
+
 /// Counts a request against its caller's limit.
 ///
 /// # Errors
@@ -177,6 +184,25 @@ pub(super) fn ensure_append(
         .is_some_and(|((_, who), table)| !table.allows_in(who, Act::Clear, &request.journal));
     let act = if is_restricted { crate::requests::permission::act_of(node, request) } else { Act::Append };
     ensure(node, connection, act, &request.journal)
+}
+
+/// Checks that the caller is a clearing-operator of every journal. Nobody else can tell that no entry is missing.
+pub(super) fn ensure_clears_all(node: &Node, connection: Option<&Connection>) -> Result<(), Refusal> {
+    let Some((caller, table)) = judged(node, connection) else { return Ok(()) };
+    for group in 0..node.groups.count() {
+        let is_allowed = |name: &str| {
+            name.starts_with(tercet_proto::limits::RESERVED_JOURNAL_PREFIX)
+                || table.allows_in(caller.1, Act::Clear, name)
+        };
+        if !node.group(group)?.state().ledger().journals(None).all(|journal| is_allowed(journal.name())) {
+            return Err(denied(
+                node,
+                caller,
+                "record a salvage: that takes the role clearing-operator for every journal",
+            ));
+        }
+    }
+    Ok(())
 }
 
 /// Checks that a caller may do something with a journal now. Notes who reads what.
@@ -321,7 +347,8 @@ where
                 return Either::Right(Box::pin(ready(Ok(refuse(refusal).into_http()))));
             }
         }
-        let (author, is_operators) = (connection.author(), matches!(act, Some(Act::Operate | Act::Secure)));
+        let (author, is_operators) =
+            (connection.author(), matches!(act, Some(Act::Operate | Act::Secure | Act::Clear)));
         if author.is_none() || !is_operators {
             return Either::Left(self.inner.call(request));
         }

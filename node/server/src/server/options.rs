@@ -27,6 +27,9 @@ pub struct StartOptions {
     pub keep_local_days: u32,
     /// The file of the calendar that alarms follow.
     pub calendar: Option<PathBuf>,
+    /// Whether the access table decides who sees a journal's metrics.
+    #[doc(hidden)]
+    pub restrict_metrics: bool,
 }
 
 impl StartOptions {
@@ -46,6 +49,7 @@ impl Default for StartOptions {
             offload: Backups::default(),
             keep_local_days: Self::KEEP_LOCAL_DAYS,
             calendar: None,
+            restrict_metrics: false,
         }
     }
 }
