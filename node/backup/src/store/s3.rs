@@ -161,6 +161,10 @@ fn configure(settings: &Settings, environment: &BTreeMap<String, String>) -> Res
         }
         builder = builder.with_config(key, text);
     }
+    let region = builder.get_config_value(&AmazonS3ConfigKey::Region).unwrap_or_default();
+    if let (None, Some(endpoint)) = (value("AWS_ENDPOINT_URL_STS"), vendors::sts_endpoint(&region)) {
+        builder = builder.with_config(AmazonS3ConfigKey::StsEndpoint, endpoint);
+    }
     Ok(builder)
 }
 
@@ -442,6 +446,22 @@ impl Drop for S3 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// No client is built, so no request is made.
+    #[test]
+    fn web_identity_in_china_uses_the_chinese_token_service() {
+        for (region, given, expected) in [
+            ("cn-north-1", "", Some("https://sts.cn-north-1.amazonaws.com.cn")),
+            ("cn-north-1", "https://sts.example", Some("https://sts.example")),
+            ("eu-west-1", "", None),
+        ] {
+            let variables = [("AWS_REGION", region), ("AWS_ENDPOINT_URL_STS", given)];
+            let environment = variables.map(|(name, value)| (name.into(), value.into())).into();
+            let settings = Settings { instance_credentials: true, ..Settings::default() };
+            let builder = configure(&settings, &environment).expect("valid settings");
+            assert_eq!(builder.get_config_value(&AmazonS3ConfigKey::StsEndpoint).as_deref(), expected);
+        }
+    }
 
     /// Only the settings are judged here: no client is built, so nothing can be asked of any address.
     #[test]

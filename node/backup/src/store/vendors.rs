@@ -46,6 +46,10 @@ pub(super) fn address(
     if !is_hosted.unwrap_or_else(|| HOSTED_ONLY.iter().any(|domain| host.ends_with(domain))) {
         return Address::Path(endpoint.to_owned());
     }
+    // The S3-compatible endpoint of Alibaba OSS. A bucket's name has at least three characters, so `s3` is none.
+    if host.starts_with("s3.oss-") && !rest.ends_with(&format!("/{bucket}")) {
+        return Address::Hosted(format!("{scheme}://{bucket}.{rest}"));
+    }
     let has_bucket = host.starts_with(&format!("{bucket}.")) || rest.ends_with(&format!("/{bucket}"));
     match host.split_once('.') {
         _ if has_bucket => Address::Hosted(endpoint.to_owned()),
@@ -54,6 +58,11 @@ pub(super) fn address(
         // A bucket may have a domain of its own.
         _ => Address::Hosted(endpoint.to_owned()),
     }
+}
+
+/// The endpoint that exchanges web identity tokens in a region where the library's default is wrong.
+pub(super) fn sts_endpoint(region: &str) -> Option<String> {
+    region.starts_with("cn-").then(|| format!("https://sts.{region}.amazonaws.com.cn"))
 }
 
 /// What a store that refuses a put with this text wants instead.
@@ -99,6 +108,13 @@ mod tests {
             (Some("https://north.s3.example"), "", Some(true), Address::Foreign("north".into())),
             (Some("https://vault.bank.example"), "", Some(true), hosted("https://vault.bank.example")),
             (Some("https://oss-cn.aliyuncs.com"), "", None, hosted("https://south.oss-cn.aliyuncs.com")),
+            (
+                Some("https://s3.oss-cn.aliyuncs.com"),
+                "",
+                None,
+                hosted("https://south.s3.oss-cn.aliyuncs.com"),
+            ),
+            (Some("https://north.s3.oss-cn.aliyuncs.com"), "", None, Address::Foreign("north".into())),
         ] {
             assert_eq!(address(endpoint, region, style, "south"), expected);
         }
