@@ -49,22 +49,31 @@ pub(crate) struct Copier<'a> {
     /// The lost and damaged objects that were written again.
     pub(crate) repaired: Vec<String>,
     pub(crate) has_stored_holes: bool,
+    /// Whether to check before each object that the backup is still there, so that none lands below a mount point.
+    pub(crate) needs_existing: bool,
 }
 
 impl Copier<'_> {
     /// Brings a group from what an earlier point holds up to what the cluster has applied.
-    pub(crate) fn advance(&mut self, group: GroupId, base: Option<&GroupPoint>) -> Result<GroupPoint> {
+    pub(crate) fn advance(&mut self, group: GroupId, earlier: Option<&Point>) -> Result<GroupPoint> {
+        let base = earlier.and_then(|point| point.groups.get(group as usize));
         let (last, tally) = self.log.goal(group, base.map_or(0, |base| base.last.index))?;
-        match base {
-            Some(base) if (base.last, base.tally) == (last, tally) => return Ok(base.clone()),
-            Some(base) if !base.is_part_of(self.log, group)? => {
+        if let Some((point, base)) = earlier.zip(base) {
+            if (base.last, base.tally) == (last, tally) {
+                return Ok(base.clone());
+            }
+            // A proposal holds its leader's clock, so it identifies a history. An empty record, as after an election, does not.
+            let difference = if base.last_crc == crc32fast::hash(&[]) || base.last == last {
+                self.repository.difference(point, group, self.log)?
+            } else {
+                (!base.is_part_of(self.log, group)?).then_some(base.last.index)
+            };
+            if let Some(index) = difference {
                 return Err(BackupError::Refused(format!(
-                    "group {group}: the cluster's record {} is not the backup's, as after a start from copies of its directories; \
-                     keep this backup, and back up to another URL",
-                    base.last.index
+                    "group {group}: the cluster's record {index} is not the backup's, as after a start from copies of its directories; \
+                     keep this backup, and back up to another URL"
                 )));
             }
-            _ => {}
         }
         let (mut unit, mut tails) = base.map(|base| (base.unit, base.tails.clone())).unwrap_or_default();
         let mut units_sum = base.map_or(0, |base| base.units_sum);
@@ -162,6 +171,9 @@ impl Copier<'_> {
         let (path, backend) = (self.repository.path(piece.name()), &self.repository.store.backend);
         let stored = self.encrypt(&path, &plain)?;
         drop(plain);
+        if self.needs_existing {
+            self.repository.ensure_key_is_stored(self.key)?;
+        }
         let mut bytes = stored.len() as u64;
         if !backend.put(&path, stored.clone(), Put::Create)? {
             match sift(self.repository.fetch_at(&piece.name(), piece.place()))? {

@@ -20,6 +20,7 @@ mod clock;
 mod combined;
 mod copier;
 mod error;
+mod history;
 mod holes;
 mod keyring;
 mod keys;
@@ -33,6 +34,7 @@ mod rebuild;
 mod records;
 mod reports;
 mod repository;
+mod scrub;
 mod store;
 #[cfg(test)]
 mod tests;
@@ -48,6 +50,8 @@ pub use clock::correction_us;
 pub use copier::Written;
 pub use error::{BackupError, Damage, Fault};
 pub use keys::{Rewrapped, rewrap};
+#[doc(hidden)]
+pub use live::Offloaded;
 pub use live::{Log, View};
 #[doc(hidden)]
 pub use name::name_records;
@@ -59,7 +63,7 @@ pub use point::{GroupPoint, Point, Tail};
 pub use prune::Pruned;
 pub use records::Records;
 #[doc(hidden)]
-pub use reports::{Report, Reports, Standing};
+pub use reports::{Report, Reports, Standing, StoreRequest};
 pub use repository::{Fetched, Plain, Remote, Repository, now_us};
 pub use store::{Settings, Store};
 pub use usage::{Amount, Usage};

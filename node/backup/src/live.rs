@@ -25,6 +25,15 @@ pub struct View {
     pub is_confirmed: bool,
 }
 
+/// What the nodes say of a group's offloaded units.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Offloaded {
+    /// The most units that any node has offloaded. Nodes offload their oldest units.
+    pub units: u64,
+    /// The first index of each unit that a node has found missing or damaged in some store.
+    pub suspects: Vec<u64>,
+}
+
 /// The applied records of one epoch of one cluster. All calls block.
 pub trait Log {
     /// An applied record that is not before `at_least`, and the tally after it.
@@ -37,6 +46,11 @@ pub trait Log {
     #[doc(hidden)]
     fn unit_with_holes(&mut self, _group: GroupId, _unit: &Unit) -> Result<Option<Vec<u8>>> {
         Ok(None)
+    }
+    /// The units of which the backups may hold the only copies.
+    #[doc(hidden)]
+    fn offloaded(&self, _group: GroupId) -> Offloaded {
+        Offloaded::default()
     }
 }
 

@@ -4,6 +4,8 @@
 //!
 //! Invariants: a report changes the point of no other store; a late report does not make a store older; the list is bounded.
 
+use std::collections::BTreeSet;
+
 use crate::error::Result;
 use crate::name::{EpochName, PointName};
 use crate::point::Point;
@@ -24,6 +26,37 @@ pub enum Standing {
     Returned,
 }
 
+/// What a report without a point asks of a node. Its interval encodes the request. Older nodes take one that they do not know for `Ask`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum StoreRequest {
+    /// Returns the store's newest report.
+    Ask,
+    /// Stops watching the store.
+    Forget,
+    /// Ends the warning that the store was replaced.
+    Acknowledge,
+    /// Raises that warning: a writer has found the store empty, and fills it again with the same key.
+    Emptied,
+}
+
+impl StoreRequest {
+    /// The report's interval.
+    pub const fn interval_ms(self) -> u64 {
+        match self {
+            Self::Ask => 0,
+            Self::Forget => u64::MAX,
+            Self::Acknowledge => u64::MAX - 1,
+            Self::Emptied => u64::MAX - 2,
+        }
+    }
+
+    /// Decodes that interval.
+    pub fn from_interval_ms(interval_ms: u64) -> Self {
+        let changes = [Self::Forget, Self::Acknowledge, Self::Emptied];
+        changes.into_iter().find(|request| request.interval_ms() == interval_ms).unwrap_or(Self::Ask)
+    }
+}
+
 /// The newest point of one store.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Report {
@@ -39,6 +72,8 @@ pub struct Report {
     pub stale_after_seconds: u64,
     /// Whether that matters.
     pub standing: Standing,
+    /// Whether this backup has replaced another at its URL, and no operator has acknowledged that yet.
+    pub is_unacknowledged: bool,
 }
 
 /// One report for each store, youngest first.
@@ -51,10 +86,14 @@ impl Reports {
         let at = self.0.iter().position(|known| known.url == report.url && known.key_id == report.key_id);
         let known = at.map(|at| self.0.remove(at));
         let has_returned = known.as_ref().is_some_and(|known| known.standing != Standing::Current);
+        let was_watched = known.as_ref().is_some_and(|known| known.standing != Standing::Replaced);
+        let replaces =
+            !was_watched && !report.url.is_empty() && self.0.iter().any(|other| other.url == report.url);
+        let is_unacknowledged = replaces || known.as_ref().is_some_and(|known| known.is_unacknowledged);
         // A point in the future is from before the clock was set back, and would hide every report until then.
         let younger = known.filter(|known| known.at_us > report.at_us && known.at_us <= now_us);
         let standing = if has_returned { Standing::Returned } else { Standing::Current };
-        let report = Report { standing, ..younger.unwrap_or(report) };
+        let report = Report { standing, is_unacknowledged, ..younger.unwrap_or(report) };
         for other in &mut self.0 {
             other.at_us = other.at_us.min(now_us);
             if (other.url == report.url || other.url.is_empty()) && other.standing == Standing::Current {
@@ -71,6 +110,28 @@ impl Reports {
     pub fn of(&self, url: &str, key_id: u64) -> Option<&Report> {
         let with_key = || self.0.iter().filter(|known| known.key_id == key_id);
         with_key().find(|known| known.url == url).or_else(|| with_key().next())
+    }
+
+    /// Carries out a request. Returns a report that it has found or changed.
+    pub fn serve(&mut self, request: StoreRequest, url: &str, key_id: u64) -> Option<Report> {
+        let is_unacknowledged = match request {
+            StoreRequest::Ask => return self.of(url, key_id).cloned(),
+            StoreRequest::Forget => return self.0.extract_if(.., |known| known.url == url).last(),
+            StoreRequest::Acknowledge => false,
+            StoreRequest::Emptied => true,
+        };
+        let mut changed = None;
+        for known in self.0.iter_mut().filter(|known| known.url == url) {
+            if std::mem::replace(&mut known.is_unacknowledged, is_unacknowledged) != is_unacknowledged {
+                changed = Some(known.clone());
+            }
+        }
+        changed
+    }
+
+    /// The URLs of the stores whose replacement is not acknowledged.
+    pub fn replaced(&self) -> BTreeSet<String> {
+        self.0.iter().filter(|known| known.is_unacknowledged).map(|known| known.url.clone()).collect()
     }
 
     /// The stores of which more points are expected.
@@ -112,6 +173,30 @@ mod tests {
                 reports.note(Report { url: url.into(), key_id, at_us, ..Report::default() }, at_us);
             }
             assert_eq!(reports.watched().map(|known| known.key_id).collect::<Vec<_>>(), watched, "{case}");
+        }
+    }
+
+    #[test]
+    fn a_replacement_is_shown_until_it_is_acknowledged() {
+        const ACKNOWLEDGE: u64 = 0;
+        for (case, keys, is_shown) in [
+            ("one backup", &[1, 1][..], false),
+            ("a new backup", &[1, 2, 2], true),
+            ("the disk is back", &[1, 2, 1], true),
+            ("acknowledged", &[1, 2, ACKNOWLEDGE, 2], false),
+            ("the mount is lost again", &[1, 2, 1, ACKNOWLEDGE, 2], true),
+            ("one path on two machines", &[1, 2, 1, 2, ACKNOWLEDGE, 1, 2], false),
+        ] {
+            let mut reports = Reports::default();
+            reports.note(Report { url: "other".into(), key_id: 9, ..Report::default() }, 0);
+            for &key_id in keys {
+                if key_id == ACKNOWLEDGE {
+                    assert!(reports.serve(StoreRequest::Acknowledge, "a", 0).is_some(), "{case}");
+                } else {
+                    reports.note(Report { url: "a".into(), key_id, ..Report::default() }, 0);
+                }
+            }
+            assert_eq!(reports.replaced().len(), usize::from(is_shown), "{case}");
         }
     }
 

@@ -408,6 +408,39 @@ fn the_loss_of_a_spare_key_or_of_an_epochs_only_point_is_named() {
 }
 
 #[test]
+fn an_equal_last_record_does_not_hide_another_history() {
+    let ((_, store), mut history) = (Memory::store(), History::new());
+    history.append(0, 3);
+    history.cut(0);
+    history.append(1, 3);
+    let point = round(&mut writer(&store), &mut history).unwrap().point;
+    // Group 0 differs within a unit, and group 1 within a tail.
+    for (group, found_at) in [(0u32, 4), (1, 1)] {
+        history.append(group as usize, 1);
+        assert_eq!(open(&store).difference(&point, group, &mut history), Ok(None));
+        history.logs[group as usize][1].payload = "another payment".into();
+        assert_eq!(open(&store).difference(&point, group, &mut history), Ok(Some(found_at)));
+    }
+    assert!(matches!(round(&mut writer(&store), &mut history), Err(BackupError::Refused(_))));
+}
+
+#[test]
+fn a_writer_that_needs_an_existing_backup_writes_nothing_into_an_empty_store() {
+    let (memory, store) = Memory::store();
+    let (mut history, mut running) = (fill(&store), writer(&store).needing_existing(true));
+    round(&mut running, &mut history).unwrap();
+    let disk = std::mem::take(&mut *memory.objects());
+    history.append(0, 2);
+    assert!(matches!(round(&mut running, &mut history), Err(BackupError::Store(_))));
+    let restarted = round(&mut writer(&store).needing_existing(true), &mut history);
+    assert!(matches!(restarted, Err(BackupError::Refused(_))));
+    assert!(memory.objects().is_empty());
+    *memory.objects() = disk;
+    let point = round(&mut running, &mut history).unwrap().point;
+    assert_restores(&open(&store), &point, &history);
+}
+
+#[test]
 fn a_cluster_that_does_not_continue_the_backup_adds_nothing() {
     let (memory, store) = Memory::store();
     let mut history = fill(&store);

@@ -21,6 +21,7 @@ use crate::name::{ClusterId, PointName};
 use crate::point::{Holes, Piece, Point};
 use crate::records::Follow;
 use crate::repository::Repository;
+use crate::scrub::Scrubber;
 use crate::store::{Put, Store};
 use crate::verify::Kind;
 
@@ -60,6 +61,10 @@ pub struct Writer {
     checked_us: Option<i64>,
     written: Written,
     unbridged: Vec<Damage>,
+    scrubber: Scrubber,
+    /// Whether it only continues a backup, and never begins one.
+    needs_existing: bool,
+    refills: u64,
 }
 
 impl Writer {
@@ -77,6 +82,9 @@ impl Writer {
             checked_us: None,
             written: Written::default(),
             unbridged: Vec::new(),
+            scrubber: Scrubber::default(),
+            needs_existing: false,
+            refills: 0,
         }
     }
 
@@ -105,6 +113,19 @@ impl Writer {
         Self { is_time_agreed: true, ..self }
     }
 
+    /// With `true`, it writes only into a store that already holds the cluster's backup.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn needing_existing(self, needs_existing: bool) -> Self {
+        Self { needs_existing, ..self }
+    }
+
+    /// How often it has found its store empty, and has begun to fill it again.
+    #[doc(hidden)]
+    pub fn refills(&self) -> u64 {
+        self.refills
+    }
+
     /// Names the backup of the cluster that this one was restored from. Its keys then open a new backup, too.
     #[doc(hidden)]
     pub fn succeed(&mut self, predecessor: &Repository) -> Result<()> {
@@ -128,6 +149,12 @@ impl Writer {
             return Ok(None);
         }
         let stored = repository.keyring()?;
+        // A store that has lost only its keys still gets them back.
+        if self.needs_existing && stored.0.is_empty() && repository.epochs()?.is_empty() {
+            return Err(BackupError::Store(format!(
+                "{url} no longer holds the backup of cluster {cluster}, and --existing begins no new one. Is its disk mounted?"
+            )));
+        }
         if stored.0.is_empty() || self.is_carrying {
             self.is_carrying = stored.0.iter().all(|form| self.keyring.has(form.key));
         }
@@ -135,6 +162,7 @@ impl Writer {
             (self.base, self.checked_us) = (None, None);
             self.keyring.carry(&repository.wrapped(), self.wrappers.available())?;
             self.is_carrying = false;
+            self.refills += 1;
             warnings.push(format!("{url} was exchanged or emptied: it had lost the backup's keys, and is filled again. Is its disk mounted?"));
         } else if stored.has(key.id()) {
             for lost in self.keyring.wrappers_of(key.id()).difference(&stored.wrappers_of(key.id())) {
@@ -173,6 +201,21 @@ impl Writer {
         Ok(())
     }
 
+    fn no_existing(&self, cluster: ClusterId) -> BackupError {
+        // A writer's credentials need not allow this listing.
+        let hint = match self.store.clusters().unwrap_or_default().iter().find(|other| **other != cluster) {
+            Some(other) => {
+                format!("It holds that of cluster {other}; a restored cluster needs a backup of its own.")
+            }
+            None => "Is its disk mounted, and is the URL right?".to_owned(),
+        };
+        BackupError::Refused(format!(
+            "{} holds no backup of cluster {cluster}, and --existing begins no new one. {hint} To begin a backup, run \
+             `tercet backup run --once` without --existing, and with every key that shall open it",
+            self.store.url()
+        ))
+    }
+
     /// Opens a cluster's backup, or begins it.
     fn open(&mut self, cluster: ClusterId, warnings: &mut Vec<String>) -> Result<(Repository, Key)> {
         if let Some(opened) = self.still_open(cluster, warnings)? {
@@ -180,6 +223,7 @@ impl Writer {
         }
         let repository = match Repository::find(&self.store, cluster, &self.wrappers)? {
             Some(repository) => repository,
+            None if self.needs_existing => return Err(self.no_existing(cluster)),
             None => {
                 self.begin(cluster, warnings)?;
                 Repository::open(&self.store, cluster, &self.wrappers)?
@@ -200,6 +244,7 @@ impl Writer {
         warnings.extend(repository.unused_keys()?);
         self.store.backend.sweep(&cluster.to_string())?;
         self.keyring = repository.keyring()?;
+        self.scrubber = Scrubber::default();
         (self.base, self.checked_us, self.is_carrying) = (None, None, false);
         Ok(self.opened.insert((repository, key)).clone())
     }
@@ -241,6 +286,7 @@ impl Writer {
             written,
             repaired: Vec::new(),
             has_stored_holes: false,
+            needs_existing: self.needs_existing,
         };
         let mut given_up_us = Vec::new();
         let mut damage = if is_repair { repair_all(&mut copier, &mut given_up_us)? } else { Vec::new() };
@@ -260,10 +306,8 @@ impl Writer {
                 (base, left.is_empty())
             }
         };
-        let of_base = |group: u32| base.as_ref().and_then(|base| base.groups.get(group as usize));
-        let groups = (0..view.groups)
-            .map(|group| copier.advance(group, of_base(group)))
-            .collect::<Result<Vec<_>>>()?;
+        let groups =
+            (0..view.groups).map(|group| copier.advance(group, base.as_ref())).collect::<Result<Vec<_>>>()?;
         let previous_us = base.as_ref().map(|base| base.name.time_us);
         let point = match &base {
             Some(base) if base.groups == groups && !view.is_confirmed && !is_repair => base.clone(),
@@ -295,6 +339,7 @@ impl Writer {
                 copier.check(&mut point.clone(), Tails::Whole)?
             });
         }
+        damage.extend(self.scrubber.run(&mut copier, &point)?);
         self.unbridged =
             if is_due || copier.has_stored_holes { repository.unbridged(&point)? } else { Vec::new() };
         damage.extend(self.unbridged.iter().cloned());

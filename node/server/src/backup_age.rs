@@ -1,16 +1,18 @@
 //! The newest point that was reported to this node of each store of its backup, and from when it is stale.
 //!
 //! The file `BACKUP` keeps them across restarts, youngest first, in two lines each. The first has the point's time in microseconds since
-//! 1970, the seconds after which it is stale, the two numbers that name it, and `replaced` or `returned` for such a store. The second has
-//! the store's URL. A release that knows only one store reads the first two lines.
+//! 1970, the seconds after which it is stale, the two numbers that name it, `replaced` or `returned` for such a store, and
+//! `unacknowledged` for a backup that has replaced another. The second has the store's URL. Older releases ignore words that they do not
+//! know, and one that knows only one store reads the first two lines.
 //!
 //! Invariants: a late report does not make the backup older; the file only raises an alarm, so one that cannot be read counts as absent.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use tercet_backup::{Report, Reports, Standing};
+use tercet_backup::{Report, Reports, Standing, StoreRequest};
 use tercet_proto::v1;
 use tercet_storage::files;
 
@@ -25,7 +27,13 @@ const STALE_SECONDS_MIN: u64 = 60;
 const STALE_SECONDS_DAILY: u64 = 26 * 3_600;
 const URL_CHARACTERS: usize = 512;
 
-fn url_of(report: &v1::ReportBackupRequest) -> String {
+/// What a report without a point asks for. None: it reports a point.
+pub(crate) fn request_of(report: &v1::ReportBackupRequest) -> Option<StoreRequest> {
+    (report.name_us == 0 && report.age_ms == u64::MAX)
+        .then(|| StoreRequest::from_interval_ms(report.interval_ms))
+}
+
+pub(crate) fn url_of(report: &v1::ReportBackupRequest) -> String {
     report.url.chars().filter(|one| !one.is_control()).take(URL_CHARACTERS).collect()
 }
 
@@ -35,8 +43,8 @@ fn reported(report: &v1::ReportBackupRequest, now_us: i64) -> Report {
         interval_ms => (2 * interval_ms.div_ceil(1_000) + GRACE_SECONDS).max(STALE_SECONDS_MIN),
     };
     let at_us = now_us.saturating_sub_unsigned(report.age_ms.saturating_mul(1_000)).max(0);
-    let (url, standing) = (url_of(report), Standing::Current);
-    Report { at_us, stale_after_seconds, key_id: report.key_id, name_us: report.name_us, url, standing }
+    let (key_id, name_us, url) = (report.key_id, report.name_us, url_of(report));
+    Report { at_us, stale_after_seconds, key_id, name_us, url, ..Report::default() }
 }
 
 fn parse(lines: &[&str]) -> Option<Report> {
@@ -46,6 +54,7 @@ fn parse(lines: &[&str]) -> Option<Report> {
         stale_after_seconds: words.next()?.parse().ok()?,
         key_id: words.next()?.parse().ok()?,
         name_us: words.next()?.parse().ok()?,
+        is_unacknowledged: words.clone().any(|word| word == "unacknowledged"),
         standing: match words.next() {
             Some("replaced") => Standing::Replaced,
             Some("returned") => Standing::Returned,
@@ -55,13 +64,15 @@ fn parse(lines: &[&str]) -> Option<Report> {
     })
 }
 
-fn lines(Report { at_us, stale_after_seconds, key_id, name_us, url, standing }: &Report) -> String {
+fn lines(report: &Report) -> String {
+    let Report { at_us, stale_after_seconds, key_id, name_us, url, standing, is_unacknowledged } = report;
+    let alarm = if *is_unacknowledged { " unacknowledged" } else { "" };
     let standing = match standing {
         Standing::Current => "",
         Standing::Replaced => " replaced",
         Standing::Returned => " returned",
     };
-    format!("{at_us} {stale_after_seconds} {key_id} {name_us}{standing}\n{url}\n")
+    format!("{at_us} {stale_after_seconds} {key_id} {name_us}{standing}{alarm}\n{url}\n")
 }
 
 fn status(report: &Report, now_us: i64) -> v1::BackupStatus {
@@ -102,14 +113,21 @@ impl BackupAge {
         self.reports().watched().map(|report| status(report, now_us)).collect()
     }
 
-    /// Takes a report, and returns its store's status after it. One without a point, whose age is the largest, only asks for that
-    /// status. If its interval is the largest, too, the store is forgotten. The answer for an unknown store is empty.
+    /// The URLs of the stores whose replacement is not acknowledged.
+    pub(crate) fn replaced(&self) -> BTreeSet<String> {
+        self.reports().replaced()
+    }
+
+    /// Whether a request would find anything to change.
+    pub(crate) fn is_affected(&self, request: StoreRequest, url: &str) -> bool {
+        self.reports().clone().serve(request, url, 0).is_some()
+    }
+
+    /// Takes a report or a [`StoreRequest`], and returns its store's status. The answer is empty if a request finds nothing.
     pub(crate) fn note(&self, report: &v1::ReportBackupRequest, now_us: i64) -> v1::BackupStatus {
-        let (mut reports, url) = (self.reports(), url_of(report));
-        let known = match (report.name_us, report.age_ms, report.interval_ms) {
-            (0, u64::MAX, u64::MAX) => reports.0.extract_if(.., |known| known.url == url).last(),
-            (0, u64::MAX, _) => reports.of(&url, report.key_id).cloned(),
-            _ => Some(reports.note(reported(report, now_us), now_us)),
+        let known = match request_of(report) {
+            Some(request) => self.reports().serve(request, &url_of(report), report.key_id),
+            None => Some(self.reports().note(reported(report, now_us), now_us)),
         };
         known.map(|known| status(&known, now_us)).unwrap_or_default()
     }
@@ -130,10 +148,17 @@ impl BackupAge {
 pub(crate) fn warning(backup: &v1::BackupStatus) -> Option<String> {
     backup.stale.then(|| {
         format!(
-            "the backup is stale: the last point that it has reported here of {} is {} s old; see whether `tercet backup run` runs and reaches that store, or give the store up with `tercet backup forget`",
+            "the backup is stale: the last point that it has reported here of {} is {} s old; see whether `tercet backup run` runs and reaches that store, or give the store up with `tercet backup forget`, which needs the role backup",
             backup.url, backup.age_seconds
         )
     })
+}
+
+/// The warning about a store that was replaced.
+pub(crate) fn replaced_warning(url: &str) -> String {
+    format!(
+        "the backup store {url} was replaced: it holds another backup than before; check that its disk is mounted and that every key opens it, then run `tercet backup forget --replaced --store URL` with the role backup"
+    )
 }
 
 #[cfg(test)]

@@ -6,6 +6,7 @@ mod deep;
 mod forget;
 mod list;
 mod nodes;
+mod offloaded;
 mod prune;
 mod run;
 mod sources;
@@ -29,7 +30,7 @@ pub(crate) enum BackupCommand {
     Verify(verify::VerifyArgs),
     /// Deletes old points, and the tails that only they need
     Prune(prune::PruneArgs),
-    /// Tells the nodes that a store is given up, which ends their warnings about it
+    /// Tells the nodes that a store is given up or was replaced, which ends their warnings about it
     Forget(forget::ForgetArgs),
 }
 

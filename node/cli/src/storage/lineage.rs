@@ -2,9 +2,10 @@
 //!
 //! A restored log begins with the original's records, and so names the id that the first cluster of the history was formed with.
 //!
-//! Invariant: it only advises, so what cannot be read is left out.
+//! Invariants: it only advises, so what cannot be read is left out; a backup that holds a record which another lacks is never superseded
+//! by that one.
 
-use tercet_backup::{BackupError, ClusterId, Log, PointName, Repository, Store};
+use tercet_backup::{BackupError, ClusterId, Log, Point, Repository, Store, now_us};
 use tercet_ledger::ledger::{Command, CommandView, ProposalView};
 use tercet_replica::raft::codec::TAG_PROPOSAL;
 use tercet_storage::LogRecord;
@@ -12,23 +13,40 @@ use tercet_storage::cipher::WrappingKeys;
 
 /// A cluster is formed within so many records of group 0.
 const FORMED_WITHIN: u64 = 1_000;
+/// A restore ends with one of so many of the original's newest objects: its last rounds may have written no point.
+const NEWEST_OBJECTS: usize = 4;
+/// Number of records after such an end in which the rebirth and the new cluster's first proposal are looked for.
+const BORN_WITHIN: u64 = 32;
 
 /// A cluster that has points.
-#[derive(Debug, Clone, Copy)]
 struct Member {
+    repository: Repository,
     cluster: ClusterId,
     /// The first cluster of its history. Without a key it is taken for that.
     origin: ClusterId,
-    oldest_us: i64,
+    /// The point that a restore would take. None: it cannot be read.
+    newest: Option<Point>,
     newest_us: i64,
+}
+
+/// The other clusters of a store that share a cluster's history.
+#[derive(Default)]
+pub(crate) struct Relatives {
+    /// The restored cluster that has taken its place.
+    pub(crate) successor: Option<ClusterId>,
+    /// Those that neither supersede it nor are superseded by it.
+    pub(crate) forks: Vec<ClusterId>,
 }
 
 /// The clusters of a store.
 pub(crate) struct Lineage(Vec<Member>);
 
+fn proposal(record: &LogRecord) -> Option<ProposalView<'_>> {
+    ProposalView::parse(&record.payload).ok().filter(|_| record.tag == TAG_PROPOSAL)
+}
+
 fn formed(record: &LogRecord) -> Option<ClusterId> {
-    let proposal = ProposalView::parse(&record.payload).ok().filter(|_| record.tag == TAG_PROPOSAL)?;
-    proposal.commands().find_map(|command| match command {
+    proposal(record)?.commands().find_map(|command| match command {
         Ok(CommandView::Other(Command::FormCluster { cluster_id, .. })) => Some(ClusterId(cluster_id)),
         _ => None,
     })
@@ -37,16 +55,69 @@ fn formed(record: &LogRecord) -> Option<ClusterId> {
 fn member(store: &Store, cluster: ClusterId, keys: &WrappingKeys) -> Option<Member> {
     let repository =
         Repository::open(store, cluster, keys).unwrap_or_else(|_| Repository::without_key(store, cluster));
-    let (epochs, mut times) = (repository.epochs().ok()?, Vec::new());
-    let time_of = |name: &PointName| repository.point(*name).map_or(name.time_us, |point| point.time_us());
-    for epoch in &epochs {
-        let points = repository.points(*epoch).ok()?;
-        times.extend(points.first().into_iter().chain(points.last()).map(time_of));
+    let epoch = repository.epochs().ok()?.pop()?;
+    let name = repository.newest_name(epoch).ok()??;
+    let (newest, mut origin) = (repository.point(name).ok(), None);
+    if let Some(point) = &newest {
+        let mut note = |record| origin = origin.or_else(|| formed(&record));
+        repository.pick(point, 0, &(0..FORMED_WITHIN).collect(), &mut note).ok()?;
     }
-    let first =
-        repository.newest_point(*epochs.last()?).and_then(|point| repository.first_records(&point, 0));
-    let origin = first.iter().flatten().find_map(formed).unwrap_or(cluster);
-    Some(Member { cluster, origin, oldest_us: *times.iter().min()?, newest_us: *times.iter().max()? })
+    let newest_us = newest.as_ref().map_or(name.time_us, Point::time_us);
+    Some(Member { repository, cluster, origin: origin.unwrap_or(cluster), newest, newest_us })
+}
+
+/// A restore, as the restored log shows it.
+struct Birth {
+    /// The clock of the new cluster's first leader. None: it has proposed nothing yet.
+    started_us: Option<i64>,
+}
+
+impl Member {
+    /// The restore that follows the end of `original`'s backup in this cluster's log. It needs no key of `original`.
+    fn birth_after(&self, original: &Self) -> Option<Birth> {
+        let epoch = original.repository.epochs().ok()?.pop()?;
+        let ends = match &original.newest {
+            Some(point) => {
+                original.repository.object_ends(epoch, 0).ok()?.split_off(&point.groups.first()?.last.index)
+            }
+            None => original
+                .repository
+                .object_ends(epoch, 0)
+                .ok()?
+                .into_iter()
+                .rev()
+                .take(NEWEST_OBJECTS)
+                .collect(),
+        };
+        let (indexes, mut records) =
+            (ends.into_iter().flat_map(|end| end + 1..=end + BORN_WITHIN).collect(), Vec::new());
+        self.repository.pick(self.newest.as_ref()?, 0, &indexes, &mut |record| records.push(record)).ok()?;
+        let is_rebirth = |command| matches!(command, Ok(CommandView::Other(Command::Rebirth(_))));
+        let mut proposals = records.iter().filter_map(proposal);
+        proposals.find(|proposal| proposal.commands().any(is_rebirth))?;
+        Some(Birth { started_us: proposals.next().map(|proposal| proposal.header().leader_clock_us) })
+    }
+
+    fn supersedes(&self, original: &Self) -> bool {
+        let Some(own) = &self.newest else { return false };
+        let holds_all = match &original.newest {
+            Some(point) => original.repository.is_continued_by(point, (&self.repository, own)) == Ok(true),
+            // Without a key, only the names of the original's objects show where its log ends.
+            None => self.origin == original.origin,
+        };
+        if !holds_all {
+            return false;
+        }
+        // Contents do not show whether an idle original still runs beside its copy. Only a later point of it does.
+        let is_misdated = original.newest.as_ref().is_some_and(|point| point.is_dated_after(now_us()));
+        match self.birth_after(original) {
+            None if original.newest.is_none() => false,
+            birth => {
+                is_misdated
+                    || original.newest_us < birth.and_then(|birth| birth.started_us).unwrap_or(self.newest_us)
+            }
+        }
+    }
 }
 
 /// For a restored cluster that has no backup in this store yet: the newest backup of the same history, if the keys open it.
@@ -83,46 +154,39 @@ impl Lineage {
         self.find(cluster).map(|one| one.origin).filter(|origin| *origin != cluster)
     }
 
-    /// The restored cluster of the same history whose points all follow this one's. Of several, the one with the newest point.
-    pub(crate) fn successor(&self, cluster: ClusterId) -> Option<ClusterId> {
-        let own = self.find(cluster)?;
-        let follows = |other: &&Member| {
-            other.origin == own.origin && other.cluster != other.origin && other.oldest_us > own.newest_us
+    /// Compares a cluster's backup with the others. It blocks.
+    pub(crate) fn relatives(&self, cluster: ClusterId) -> Relatives {
+        let Some(own) = self.find(cluster) else { return Relatives::default() };
+        let others = self.0.iter().filter(|other| other.cluster != cluster);
+        let (successors, mut forks): (Vec<_>, Vec<_>) = others.partition(|other| other.supersedes(own));
+        forks.retain(|other| other.origin == own.origin && !own.supersedes(other));
+        let rank = |one: &&&Member| {
+            let is_last =
+                !successors.iter().any(|other| other.cluster != one.cluster && other.supersedes(one));
+            (is_last, one.newest_us)
         };
-        self.0.iter().filter(follows).max_by_key(|other| other.newest_us).map(|other| other.cluster)
-    }
-
-    /// What to tell whoever restores a superseded cluster.
-    pub(crate) fn warning(&self, cluster: ClusterId) -> Option<String> {
-        let successor = self.successor(cluster)?;
-        Some(format!(
-            "cluster {cluster} is SUPERSEDED: after its last point, the restored cluster {successor} has backed up the same history here. What \
-             only that has booked is restored with --cluster {successor}."
-        ))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_a_later_restore_of_the_same_history_supersedes() {
-        let id = |byte| ClusterId([byte; 16]);
-        // The cluster, its origin, the times of its oldest and newest point, and its successor.
-        for rows in [
-            &[(1, 1, 0, 9, Some(3)), (2, 1, 10, 19, Some(3)), (3, 1, 20, 29, None), (4, 4, 0, 5, None)][..],
-            // A copy beside the running original, and a copy that was given up.
-            &[(1, 1, 0, 29, None), (2, 1, 10, 30, None)],
-            &[(1, 1, 20, 29, None), (2, 1, 10, 11, None)],
-        ] {
-            let member = |&(cluster, origin, oldest_us, newest_us, _): &(u8, u8, i64, i64, Option<u8>)| {
-                Member { cluster: id(cluster), origin: id(origin), oldest_us, newest_us }
-            };
-            let lineage = Lineage(rows.iter().map(member).collect());
-            for (cluster, .., successor) in rows {
-                assert_eq!(lineage.successor(id(*cluster)), successor.map(id), "{rows:?}");
-            }
+        Relatives {
+            successor: successors.iter().max_by_key(rank).map(|last| last.cluster),
+            forks: forks.iter().map(|fork| fork.cluster).collect(),
         }
+    }
+
+    /// What to tell whoever restores a cluster that may not be the one in use. It blocks.
+    pub(crate) fn warning(&self, cluster: ClusterId) -> Option<String> {
+        let Relatives { successor, forks } = self.relatives(cluster);
+        if let Some(successor) = successor {
+            return Some(format!(
+                "cluster {cluster} is SUPERSEDED: after its last point, the restored cluster {successor} has backed up the same history here. What \
+                 only that has booked is restored with --cluster {successor}."
+            ));
+        }
+        let forks: Vec<_> = forks.iter().map(ToString::to_string).collect();
+        (!forks.is_empty()).then(|| {
+            format!(
+                "the history of cluster {cluster} is FORKED: a restore has parted it from {}, and each may hold entries that the other lacks. \
+                 Check that --cluster names the one that clients have used last.",
+                forks.join(", ")
+            )
+        })
     }
 }

@@ -218,6 +218,24 @@ where
     Ok(response)
 }
 
+/// Records a change that cannot fail and needs no approval: its intent before `change` runs, and its outcome afterwards.
+pub(super) async fn record_change<T>(
+    node: &Node,
+    author: Arc<str>,
+    (call, request): (&str, Value),
+    change: impl Future<Output = T>,
+) -> Result<T, Status> {
+    let intent = json!({ "call": call, "request": request });
+    let key = write(node, Some(author.clone()), &intent).await.map_err(|status| unwritten(&status))?;
+    let done = change.await;
+    let outcome = json!({ "outcome": "done" });
+    if let Err(status) = append(node, Some(author), format!("{key}{END}"), &outcome).await {
+        let why = format!("the outcome of {call} is not in {JOURNAL}: {}", status.message());
+        node.event(0, "audit_incomplete", why);
+    }
+    Ok(done)
+}
+
 fn unwritten(status: &Status) -> Status {
     let why = format!("{JOURNAL} takes no entry, so nothing was done: {}", status.message());
     refuse(Refusal::new(Reason::NoLeader, "", why))

@@ -7,15 +7,20 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use serde_json::json;
+use tercet_backup::StoreRequest;
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
 use tercet_proto::v1;
 use tercet_proto::v1::read_checkpoint_request::Step;
 use tercet_storage::{LogRecord, SegmentLog};
-use tonic::Response;
+use tonic::{Response, Status};
 
 use super::answers::Room;
+use super::audit::record_change;
+use super::refuse;
 use crate::audit::JOURNAL;
+use crate::backup_age::{request_of, url_of};
 use crate::clock::now_us;
 use crate::epoch::{Epoch, Standing};
 use crate::ledger::{CommandView, ProposalView};
@@ -118,7 +123,7 @@ pub(super) async fn read_checkpoint(
     }
     let who = asker.connection.as_ref().and_then(|connection| connection.caller());
     // The state, and a unit, tell as much as the records that they are made of.
-    if let Some(who) = who.filter(|_| is_large && request.offset == 0) {
+    if let Some(who) = who.filter(|_| is_large) {
         node.audit.read_log(who, group.id(), Some((0, *group.state().applied().borrow())), true);
     }
     let mut response = Response::new(v1::ReadCheckpointResponse {
@@ -217,12 +222,8 @@ fn to_message(LogRecord { index, term, leader, tag, payload }: LogRecord) -> v1:
     v1::LogRecord { index, term, leader, tag: tag.into(), payload }
 }
 
-/// Answers ReportBackup.
-pub(super) async fn report(
-    node: &Node,
-    from_peers: bool,
-    report: &v1::ReportBackupRequest,
-) -> Result<v1::BackupStatus, Refusal> {
+/// Checks that a report is about this node's cluster and epoch.
+fn ensure_own(node: &Node, from_peers: bool, report: &v1::ReportBackupRequest) -> Result<(), Refusal> {
     let (cluster_id, epoch) = history(node, from_peers)?;
     if report.cluster_id[..] != cluster_id {
         return Err(Refusal::new(Reason::RequestMalformed, "cluster_id", "the point is another cluster's"));
@@ -231,11 +232,34 @@ pub(super) async fn report(
         let why = format!("the point is of another epoch than this node's, which is {}", epoch.number);
         return Err(Refusal::new(Reason::RequestMalformed, "epoch", why));
     }
-    let status = node.backup_age.note(report, now_us());
-    if let Err(error) = node.backup_age.keep().await {
-        tracing::warn!(%error, "the backup's age is not kept for the next start");
-    }
-    Ok(status)
+    Ok(())
+}
+
+/// Answers ReportBackup. A request that ends a warning is audited.
+pub(super) async fn report(
+    node: &Node,
+    asker: &Asker,
+    from_peers: bool,
+    report: &v1::ReportBackupRequest,
+) -> Result<v1::BackupStatus, Status> {
+    ensure_own(node, from_peers, report).map_err(refuse)?;
+    let note = async {
+        let status = node.backup_age.note(report, now_us());
+        if let Err(error) = node.backup_age.keep().await {
+            tracing::warn!(%error, "the backup's age is not kept for the next start");
+        }
+        status
+    };
+    let url = url_of(report);
+    let action = match request_of(report).filter(|request| node.backup_age.is_affected(*request, &url)) {
+        Some(StoreRequest::Forget) => "forget",
+        Some(StoreRequest::Acknowledge) => "acknowledge_replacement",
+        _ => return Ok(note.await),
+    };
+    let Some(author) = asker.connection.as_ref().and_then(|connection| connection.author()) else {
+        return Ok(note.await);
+    };
+    record_change(node, author, ("ReportBackup", json!({ "action": action, "url": url })), note).await
 }
 
 #[cfg(test)]

@@ -43,7 +43,8 @@ impl BackedUp {
         let own = store.clusters()?.into_iter().find(|id| Cluster::named(&id.0) == cluster);
         let own = own
             .ok_or_else(|| Failure::input(format!("--from: {url} holds no backup of this node's cluster")))?;
-        let (repository, mut epochs) = (Repository::open(&store, own, keys)?, Vec::new());
+        // As for a restore, the intact blocks of a unit with a hole or with damage can be read.
+        let (repository, mut epochs) = (Repository::combine(&[store], own, keys)?, Vec::new());
         for epoch in repository.epochs()?.into_iter().rev() {
             let (point, skipped) = repository.newest_good_point(epoch)?;
             skipped.iter().for_each(|damage| warn(&damage.to_string()));

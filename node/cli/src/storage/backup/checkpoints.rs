@@ -22,6 +22,7 @@ use tercet_storage::table::TableId;
 use tercet_storage::{GroupId, LogRecord};
 
 use super::nodes::{Live, Nodes};
+use super::offloaded::units_to_cover;
 use crate::common::exit::Failure;
 use crate::common::output::{printable, warn};
 
@@ -37,7 +38,7 @@ const CHECKPOINT_PAUSE: Duration = Duration::from_secs(60);
 /// When checkpoints are taken.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
 pub(super) enum When {
-    /// Daily, and after 100,000 entries or a hundredth of the history, whichever is more
+    /// Daily, behind offloaded units, and after 100,000 entries or a hundredth of the history, whichever is more
     #[default]
     Auto,
     /// Whenever there are new records
@@ -149,7 +150,7 @@ impl Taker {
     }
 
     /// Returns whether it has stored any.
-    pub(super) fn take_due(&mut self, when: When) -> Result<bool, BackupError> {
+    pub(super) fn take_due(&mut self, when: When, is_single_run: bool) -> Result<bool, BackupError> {
         if when == When::Never {
             return Ok(false);
         }
@@ -166,8 +167,10 @@ impl Taker {
                 Size { entries: asked.entries, last_hole: asked.last_hole },
                 (view.cluster, view.epoch, group),
             );
+            let to_cover = units_to_cover(&live.answers, group, is_single_run);
             let is_wanted = |newest: &Option<Checkpoint>| {
-                when == When::Always || is_due(newest.as_ref(), size, view.time_us)
+                let covered = newest.as_ref().map_or(0, |newest| newest.units.len() as u64);
+                when == When::Always || covered < to_cover || is_due(newest.as_ref(), size, view.time_us)
             };
             if self.known.get(&key).is_some_and(|(newest, _)| !is_wanted(newest)) {
                 continue;
@@ -189,7 +192,7 @@ impl Taker {
         let work = move || {
             for () in woken {
                 let began = Instant::now();
-                let pause = match self.take_due(when) {
+                let pause = match self.take_due(when, false) {
                     Ok(_) => began.elapsed() * REST_FACTOR,
                     Err(error) => {
                         warn(&no_checkpoint(&error));

@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::time::Duration;
 
-use tercet_backup::{BackupError, Log as _, Point, Repository, View};
+use tercet_backup::{BackupError, Holes, Log as _, Point, Repository, View, name_records};
 use tercet_proto::v1::BackupStatus;
 
 use super::nodes::Live;
@@ -59,13 +59,34 @@ pub(super) fn compare(
     let max_age = max_age.or(stale_after).unwrap_or(DAILY);
     for (group, of) in point.numbered() {
         let (last, tally) = live.goal(group, of.last.index)?;
-        if !of.is_part_of(live, group)? || (last == of.last && tally != of.tally) {
-            let index = of.last.index;
+        let other_state = (last == of.last && tally != of.tally).then_some(last.index);
+        if let Some(index) = repository.difference(point, group, live)?.or(other_state) {
             found
                 .problems
                 .push(format!("group {group}: the cluster and the backup differ at record {index}"));
         }
         found.behind_records += last.index - of.last.index;
+    }
+    for Holes { group, mut lost, .. } in repository.holes(point)? {
+        lost.retain(|range| {
+            [range.start(), range.end()]
+                .into_iter()
+                .any(|index| *index > 0 && live.read(group, *index, *index).is_ok())
+        });
+        if !lost.is_empty() {
+            found.problems.push(format!(
+                "group {group}: the backup lacks {}, and the cluster has some or all of them again; run `tercet backup run --repair`",
+                name_records(&lost)
+            ));
+        }
+    }
+    if let Some(later) =
+        newest.iter().map(|point| point.name.epoch).rfind(|epoch| epoch.number > view.epoch.number)
+    {
+        found.problems.push(format!(
+            "a restore would take epoch {later}, and the nodes of --endpoint have the other history of epoch {}",
+            view.epoch.number
+        ));
     }
     // A long verification must not make the point stale.
     let (latest, now_us) = (repository.newest_good_point(view.epoch)?.0, live.now_us());

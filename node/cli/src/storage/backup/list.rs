@@ -10,7 +10,7 @@ use crate::common::exit::Failure;
 use crate::common::key_args::KeyArgs;
 use crate::common::output::{counted, print, printable, utc, warn};
 use crate::common::store_args::{Opened, StoreArgs};
-use crate::storage::lineage::Lineage;
+use crate::storage::lineage::{Lineage, Relatives};
 
 /// Arguments of `tercet backup list`.
 #[derive(Debug, Args)]
@@ -22,8 +22,9 @@ Examples:
 It shows every cluster of the store, unless --cluster names one. Each takeover begins an epoch. An epoch's newest point holds its whole log, so
 a restore to an earlier time needs no older point.
 
-A cluster is marked SUPERSEDED if its points end before those of a cluster that was restored from the same history. Of a cluster that the keys
-do not open, it shows what the objects' names tell. Exit code 78: they open none.")]
+A cluster is marked SUPERSEDED if a restored cluster's backup holds all its records, and it has written no point since that cluster began.
+Other clusters with a common history, such as a rehearsal's copy and its original, are marked FORKED. Of a cluster that the keys do not open,
+it shows what the objects' names tell. Exit code 78: they open none.")]
 pub(crate) struct ListArgs {
     #[command(flatten)]
     store: StoreArgs,
@@ -54,9 +55,12 @@ pub(super) fn list(args: &ListArgs) -> Result<(), Failure> {
 fn cluster(repository: &Repository, lineage: &Lineage, limit: usize) -> Result<(Value, String), Failure> {
     let (mut epochs, mut lines, mut name) = (Vec::new(), Vec::new(), None);
     let (id, is_open) = (repository.cluster(), !repository.key_ids().is_empty());
-    let (origin, successor) = (lineage.origin(id), lineage.successor(id));
+    let (origin, Relatives { successor, forks }) = (lineage.origin(id), lineage.relatives(id));
     lines.extend(origin.map(|origin| format!("restored from the history that began with cluster {origin}")));
     lines.extend(successor.map(|successor| format!("SUPERSEDED by the restored cluster {successor}")));
+    lines.extend(forks.iter().map(|fork| {
+        format!("FORKED: cluster {fork} began with the same history, and neither replaces the other")
+    }));
     for epoch in repository.epochs()? {
         let (newest, skipped) =
             if is_open { repository.newest_good_point(epoch)? } else { (None, Vec::new()) };
@@ -116,6 +120,7 @@ fn cluster(repository: &Repository, lineage: &Lineage, limit: usize) -> Result<(
         "opened": is_open,
         "origin": origin.map(|origin| origin.to_string()),
         "superseded_by": successor.map(|successor| successor.to_string()),
+        "forks": forks.iter().map(ToString::to_string).collect::<Vec<_>>(),
         "keys": keys,
         "failing_keys": partial,
         "units": value(usage.units),

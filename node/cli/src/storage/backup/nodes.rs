@@ -6,7 +6,9 @@ use std::time::{Duration, Instant};
 
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
-use tercet_backup::{BackupError, ClusterId, EpochName, Log, Round, Unit, View, correction_us, now_us};
+use tercet_backup::{
+    BackupError, ClusterId, EpochName, Log, Offloaded, Round, StoreRequest, Unit, View, correction_us, now_us,
+};
 use tercet_proto::client::{Client, ClientError};
 use tercet_proto::reason::Reason;
 use tercet_proto::v1;
@@ -17,6 +19,7 @@ use tercet_storage::{GroupId, LogPoint, LogRecord};
 use tokio::runtime::Handle;
 use tokio::time::timeout;
 
+use super::offloaded::offloaded;
 use super::sources::{Answer, Sources, members, sources};
 use crate::common::connect::EndpointArgs;
 use crate::common::exit::Failure;
@@ -76,7 +79,9 @@ fn meaning(endpoint: &str, error: ClientError) -> BackupError {
         &error,
         ClientError::Refused(refusal) if [Reason::LevelRefused, Reason::PermissionDenied].contains(&refusal.reason)
     );
-    let why = format!("{endpoint}: {}", Failure::from(error));
+    let is_denied = error.refusal().is_some_and(|refusal| refusal.reason == Reason::PermissionDenied);
+    let advice = if is_denied { "; give --certs a certificate with the role backup" } else { "" };
+    let why = format!("{endpoint}: {}{advice}", Failure::from(error));
     if is_final { BackupError::Refused(why) } else { BackupError::Source(why) }
 }
 
@@ -285,19 +290,19 @@ impl Live<'_> {
 
     /// Sends a report without a point, which a node answers with what it knows of the store. A node of a release that knows only one
     /// store takes it for a late report, and answers with that store. So one that knows no store is not asked. `None`: no answer.
-    fn ask_of_store(
+    pub(super) fn ask_of_store(
         &self,
         view: &View,
         url: &str,
         key_id: u64,
-        interval_ms: u64,
+        request: StoreRequest,
     ) -> Vec<(&Answer, Option<v1::BackupStatus>)> {
         let request = v1::ReportBackupRequest {
             cluster_id: view.cluster.0.to_vec().into(),
             epoch: view.epoch.number,
             epoch_id: view.epoch.id.to_vec().into(),
             age_ms: u64::MAX,
-            interval_ms,
+            interval_ms: request.interval_ms(),
             key_id,
             name_us: 0,
             url: url.to_owned(),
@@ -320,7 +325,7 @@ impl Live<'_> {
     ) -> Result<Vec<v1::BackupStatus>, BackupError> {
         let mut told = Vec::new();
         for key_id in keys.iter().map(|id| u64::from_be_bytes(id.0)) {
-            let answers = self.ask_of_store(view, url, key_id, 0);
+            let answers = self.ask_of_store(view, url, key_id, StoreRequest::Ask);
             if !answers.is_empty() && answers.iter().all(|(_, known)| known.is_none()) {
                 return Err(BackupError::Source("no node has said which point it was told of".into()));
             }
@@ -331,15 +336,15 @@ impl Live<'_> {
         Ok(told)
     }
 
-    /// Has the nodes forget a store. Returns how many knew it, and the endpoints of those that may still do.
-    pub(super) fn forget(&self, view: &View, url: &str) -> (usize, Vec<String>) {
+    /// Has the nodes forget a store, or that it was replaced. Returns how many knew it, and the endpoints of those that may still do.
+    pub(super) fn forget(&self, view: &View, url: &str, request: StoreRequest) -> (usize, Vec<String>) {
         let answered = |endpoint: &&String| self.answers.iter().any(|answer| answer.endpoint == **endpoint);
         let mut left: Vec<_> =
             self.nodes.endpoints().filter(|endpoint| !answered(endpoint)).cloned().collect();
         let is_own = |known: &v1::BackupStatus| known.url == url;
-        let first = self.ask_of_store(view, url, 0, u64::MAX);
+        let first = self.ask_of_store(view, url, 0, request);
         // The second answer shows whether the node has obeyed.
-        let again = self.ask_of_store(view, url, 0, u64::MAX);
+        let again = self.ask_of_store(view, url, 0, request);
         let kept = again.iter().filter(|(_, known)| known.as_ref().is_none_or(is_own));
         left.extend(kept.map(|(member, _)| member.endpoint.clone()));
         let forgot = first
@@ -398,6 +403,10 @@ impl Log for Live<'_> {
         let unit =
             head.units.first().and_then(|unit| Unit::with_id(unit.first_index, unit.last_index, &unit.id));
         Ok(unit.filter(|unit| (unit.first..=unit.last).contains(&index)))
+    }
+
+    fn offloaded(&self, group: GroupId) -> Offloaded {
+        offloaded(&self.answers, group)
     }
 
     fn unit_with_holes(&mut self, group: GroupId, unit: &Unit) -> Result<Option<Vec<u8>>, BackupError> {

@@ -9,7 +9,9 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use indicatif::HumanBytes;
 use serde_json::json;
-use tercet_backup::{BackupError, ClusterId, Damage, Round, Settings, Store, View, Writer, Written};
+use tercet_backup::{
+    BackupError, ClusterId, Damage, Round, Settings, Store, StoreRequest, View, Writer, Written,
+};
 use tercet_replica::raft::codec::CUTS;
 use tercet_storage::cipher::WrappingKeys;
 use tokio::signal::unix::{SignalKind, signal};
@@ -43,13 +45,14 @@ Examples:
 It copies the records that are new, and then writes a point, which can be restored. It reads from followers where it can, follows takeovers,
 and goes on where an earlier run has ended. With an access table it needs the role backup. The first run at a URL warns that a new backup
 begins. It makes the backup's own key, and stores it wrapped under each given key. Any one of them opens the backup, and without one nothing
-does. Later only `tercet keys rewrap` adds a key.
+does. Later only `tercet keys rewrap` adds a key. Give --existing to every run but the first, so that a missing mount begins no second
+backup.
 
 From level 3 on it also takes checkpoints of the ledger's state from a node, so that a restore need not replay the whole log. Points do not wait
 for them.
 
-When it starts, and once an hour, it writes objects again that are missing or have a wrong size. It does not read old units, so a changed byte
-in one stays unnoticed: run `tercet backup verify` every week, and --repair if that finds damage.
+When it starts, and once an hour, it writes objects again that are missing or have a wrong size. Of old units it reads only a sample of those
+that nodes have offloaded, so a changed byte may stay unnoticed: run `tercet backup verify` every week, and --repair if that finds damage.
 
 S3 takes AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, and where needed AWS_SESSION_TOKEN, AWS_REGION, AWS_ENDPOINT, AWS_ALLOW_HTTP=true,
 AWS_CA_BUNDLE and AWS_VIRTUAL_HOSTED_STYLE_REQUEST=true. With --instance-credentials, AWS_EC2_METADATA_SERVICE_ENDPOINT or
@@ -57,7 +60,7 @@ AWS_METADATA_ENDPOINT names another address of the metadata service.
 
 While the store or the cluster fails, it warns and tries again. SIGTERM ends it at once, and does no harm. With --once, exit code 0 means that
 everything that was acknowledged before the command began has been copied; it gives up with 1 after --timeout seconds of failures. Other exit
-codes: 3 the cluster refuses or has another history, 5 objects stay missing or damaged, 78 wrong key.")]
+codes: 3 the cluster refuses or has another history, or --existing finds no backup; 5 objects stay missing or damaged; 78 wrong key.")]
 pub(crate) struct RunArgs {
     /// Where the backup goes: s3://BUCKET/PREFIX, file:///DIR or a path
     #[arg(long, env = "TERCET_BACKUP_URL", value_name = "URL")]
@@ -69,6 +72,9 @@ pub(crate) struct RunArgs {
     keys: KeyArgs,
     #[command(flatten)]
     vault: VaultArgs,
+    /// Never begins a new backup: refuses a store without this cluster's backup, and waits if the backup vanishes while it runs
+    #[arg(long)]
+    existing: bool,
     /// Ends after one complete point
     #[arg(long)]
     once: bool,
@@ -111,6 +117,8 @@ struct Runner {
     args: RunArgs,
     nodes: Nodes,
     writer: Writer,
+    /// The writer's refills that the nodes know of.
+    reported_refills: u64,
     store: Store,
     keys: WrappingKeys,
     url: String,
@@ -156,7 +164,10 @@ impl Runner {
             checkpoints,
             nodes: Nodes::new(&args.endpoint)?,
             url: store.url().to_owned(),
-            writer: Writer::new(store.clone(), keys.clone(), CUTS).with_agreed_time(),
+            writer: Writer::new(store.clone(), keys.clone(), CUTS)
+                .with_agreed_time()
+                .needing_existing(args.existing),
+            reported_refills: 0,
             store,
             keys,
             cluster: None,
@@ -241,7 +252,7 @@ impl Runner {
         } else {
             self.args.checkpoint
         };
-        match taker.take_due(when) {
+        match taker.take_due(when, true) {
             Ok(true) => {}
             Ok(false) => return Ok((view, first)),
             Err(error) if self.args.checkpoint == When::Always || !unbridged.is_empty() => return Err(error),
@@ -252,7 +263,9 @@ impl Runner {
         }
         let (view, mut second) = self.round(next_in, true)?;
         // Only the first round may have read everything.
-        let stays = |damage: &Damage| !unbridged.contains(damage) && !second.damage.contains(damage);
+        let stays = |damage: &Damage| {
+            !unbridged.contains(damage) && second.damage.iter().all(|again| again.object != damage.object)
+        };
         let earlier: Vec<_> = first.damage.into_iter().filter(stays).collect();
         second.damage.extend(earlier);
         second.repaired.extend(first.repaired);
@@ -286,6 +299,12 @@ impl Runner {
         let write = if reads_all && view.is_confirmed && !is_second { Writer::repair } else { Writer::round };
         let round = write(&mut self.writer, &view, &mut live)?;
         round.warnings.iter().for_each(|warning| warn(warning));
+        if self.reported_refills < self.writer.refills() {
+            let answers = live.ask_of_store(&view, &self.url, 0, StoreRequest::Emptied);
+            if answers.iter().any(|(_, answer)| answer.is_some()) {
+                self.reported_refills = self.writer.refills();
+            }
+        }
         if view.is_confirmed && round.is_whole && live.report(&self.url, &view, &round, next_in) == 0 {
             warn("no node has taken the report of this point, so status shows an older one");
         }
