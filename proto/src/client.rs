@@ -340,6 +340,17 @@ impl Client {
         Ok(Self { combines: self.combines, ..Self::connect(vec![endpoint.to_owned()], options)? })
     }
 
+    /// A client of one endpoint that makes a single attempt for each call.
+    #[doc(hidden)]
+    pub fn without_retries(&self, endpoint: &str) -> Result<Self, ClientError> {
+        let mut options = ClientOptions { follow_leader: false, ..self.shared.options.clone() };
+        // A call gives up if its next pause would pass the deadline. Jitter shortens a pause by at most half.
+        options.deadline = options.attempt_timeout;
+        options.backoff_min = 2 * options.deadline;
+        options.backoff_max = options.backoff_min;
+        Self::connect(vec![endpoint.to_owned()], options)
+    }
+
     /// The endpoint that this client uses for a node: its mapped address, otherwise the client address in the topology.
     pub fn endpoint_of(&self, node: &v1::NodeInfo) -> String {
         let scheme = router::Scheme::of(&self.shared.options);

@@ -111,7 +111,7 @@ fn warn_of_holes(views: &[NodeView], group: u32) {
     let mut archives = views.iter().filter_map(|view| group_of(view, group)?.archive.as_ref());
     if archives.any(|archive| archive.holes > 0) {
         warn(
-            "the nodes know of lost records in this journal's group, which this run may not read: verify without --resume and --from-day",
+            "the nodes know of lost records in this journal's group, which this run may not read: verify without --from-day",
         );
     }
 }
@@ -128,6 +128,9 @@ async fn resume(args: &VerifyArgs, client: &Client, path: &Path) -> Result<(), F
         let stands = match seq {
             0 => Some(sha256(&head.creation_record).to_vec().into()),
             _ if head.head.as_ref().is_none_or(|head| head.seq < seq) => None,
+            _ if head.head.as_ref().is_some_and(|head| head.seq == seq) => {
+                head.head.clone().map(|head| head.chain_hash)
+            }
             _ => Some(entry_at(client, &args.journal, seq, Consistency::Linearizable).await?.chain_hash),
         };
         if let Some(why) = last.discontinuity(&cluster_id, &head, stands.as_deref()) {
@@ -135,7 +138,6 @@ async fn resume(args: &VerifyArgs, client: &Client, path: &Path) -> Result<(), F
         }
         let start = Recomputed::from_creation(&head).map_err(wrong)?.resumed(&last.recomputed);
         let start = start.ok_or_else(|| last::malformed(path))?;
-        warn_of_holes(&views, head.group);
         let chain_hash = hex(start.chain_hash());
         whole.passes = Some((seq, *start.chain_hash()));
         rest.start = Some(Arc::new(start));
@@ -144,7 +146,7 @@ async fn resume(args: &VerifyArgs, client: &Client, path: &Path) -> Result<(), F
     }
     let known = last.map(|last| last.replicas).unwrap_or_default();
     let scope_of = |view: &_| {
-        if replica_of(view).is_some_and(|replica| known.contains(&replica)) {
+        if replica_of(view, head.group).is_some_and(|replica| known.contains(&replica)) {
             rest.clone()
         } else {
             whole.clone()
@@ -157,7 +159,11 @@ async fn resume(args: &VerifyArgs, client: &Client, path: &Path) -> Result<(), F
             .iter()
             .any(|verdict| verdict.node == name && matches!(verdict.finding, Finding::Verified { .. }))
     };
-    let replicas = views.iter().filter(|view| is_verified(&view.info.name)).filter_map(replica_of).collect();
+    let replicas = views
+        .iter()
+        .filter(|view| is_verified(&view.info.name))
+        .filter_map(|view| replica_of(view, head.group))
+        .collect();
     let recomputed = whole.at_head.and_then(|at_head| at_head.get().cloned());
     let recomputed = recomputed.ok_or_else(|| Failure::failed("no replica was read through to the head"))?;
     let (journal, journal_hash) = (args.journal.clone(), hex(&sha256(&head.creation_record)));

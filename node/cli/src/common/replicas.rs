@@ -18,12 +18,14 @@ use tercet_proto::v1;
 use tercet_proto::v1::Consistency;
 use tokio::time::Instant;
 
-use self::chain::{Fault, Kept, Recomputed, key_of};
+use self::chain::{Fault, Kept, Recomputed, key_of, name_gaps};
+pub(crate) use self::reader::{Reader, is_damage};
 use crate::common::exit::{Exit, Failure};
 use crate::common::output::{counted, hex, printable};
 use crate::common::views::{NodeView, gather, is_member};
 
 pub(crate) mod chain;
+mod reader;
 
 /// Pause between two checks of a lagging replica's head.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -201,7 +203,9 @@ async fn verify_replica(
     wait: Duration,
     scope: Scope,
 ) -> Result<Finding, Finding> {
-    let client = client.only(&client.endpoint_of(replica), wait)?;
+    let endpoint = client.endpoint_of(replica);
+    let client = client.only(&endpoint, wait)?;
+    let reader = Reader { client: &client, endpoint: &endpoint, journal: head };
     let target = head.head.clone().unwrap_or_default();
     let local = wait_for_head(&client, &head.name, target.seq, wait).await?;
     if local.creation_record != head.creation_record {
@@ -216,11 +220,17 @@ async fn verify_replica(
     }
     let after_seq = recomputed.seq();
     if let Some((seq, chain_hash)) = scope.passes {
-        read_through(&client, &head.name, &mut recomputed, seq).await?;
+        reader.read_through(&mut recomputed, seq).await?;
         ensure_at(&recomputed, (seq, &chain_hash), "it has to be")?;
     }
-    read_through(&client, &head.name, &mut recomputed, target.seq).await?;
+    reader.read_through(&mut recomputed, target.seq).await?;
     ensure_at(&recomputed, (target.seq, &target.chain_hash), "the head's is")?;
+    if !recomputed.gaps().is_empty() {
+        return Err(Finding::Unreadable(format!(
+            "{} lost on every node, in a hole of the log. The hashes of the other entries are right; balances are compared only with --from-day and a date after the hole",
+            name_gaps(recomputed.gaps())
+        )));
+    }
     let chain_hash = hex(recomputed.chain_hash());
     if let Some(at_head) = scope.at_head {
         at_head.get_or_init(|| recomputed.keep());
@@ -230,9 +240,9 @@ async fn verify_replica(
     Ok(Finding::Verified { after_seq, seq: target.seq, chain_hash, balances })
 }
 
-/// Checks that the recomputation stands at this seq with this chain hash.
+/// Checks that the recomputation stands at this seq with this chain hash, unless that entry is lost.
 fn ensure_at(recomputed: &Recomputed, (seq, stated): (u64, &[u8]), whose: &str) -> Result<(), Finding> {
-    if recomputed.seq() == seq && recomputed.chain_hash() == stated {
+    if recomputed.seq() == seq && (recomputed.is_in_gap() || recomputed.chain_hash() == stated) {
         return Ok(());
     }
     Err(Finding::Wrong(format!(
@@ -284,7 +294,7 @@ async fn wait_for_head(
 }
 
 /// Continues the recomputation up to `seq`, with the replica's own entries.
-pub(crate) async fn read_through(
+async fn read_through(
     client: &Client,
     journal: &str,
     recomputed: &mut Recomputed,

@@ -1,6 +1,7 @@
 //! `tercet certificate`: shows what a takeover has carried on, and checks that a replica holds exactly that.
 //!
-//! Invariant: the certificate's statements about a journal are not trusted: its chain is recomputed from the creation record.
+//! Invariant: the certificate's statements about a journal are not trusted: its chain is recomputed from the creation record. Entries
+//! that are lost on every node are passed and named.
 
 use std::path::{Path, PathBuf};
 
@@ -12,9 +13,9 @@ use tercet_proto::v1::Consistency;
 
 use crate::common::connect::EndpointArgs;
 use crate::common::exit::{Exit, Failure};
-use crate::common::output::{counted, hex, print, utc};
-use crate::common::replicas::chain::Recomputed;
-use crate::common::replicas::{Finding, read_through};
+use crate::common::output::{counted, hex, print, utc, warn};
+use crate::common::replicas::chain::{Recomputed, name_gaps};
+use crate::common::replicas::{Finding, Reader};
 use crate::recovery::premises::{self, PREMISES};
 use tercet_replica::data_dir::unhex;
 use tercet_replica::epoch::{Contact, Record, Start};
@@ -54,7 +55,8 @@ Examples:
   tercet certificate verify position.json
   tercet certificate verify position.json --endpoint c1:7201
 
-Reads every entry that the certificate covers from the node at the endpoint, and recomputes the chains. Exit code 5 when anything differs.")]
+Reads every entry that the certificate covers from the node at the endpoint, and recomputes the chains. Exit code 5 when anything differs.
+Entries that are lost on every node are named in a warning. The chain then goes on from the hash that the node states behind them.")]
 pub(crate) struct VerifyArgs {
     /// A certificate as `tercet certificate show --json` prints it
     #[arg(value_name = "FILE")]
@@ -327,18 +329,33 @@ async fn verify(args: VerifyArgs) -> Result<(), Failure> {
     let wrong = |what: String| Failure::new(Exit::Verification, what);
     let (kept, record) = read(&args.file)?;
     let client = args.endpoint.connect_to_one()?;
-    if client.certificate(kept.epoch).await?.record != record.encode() {
+    let address = args.endpoint.endpoints_and_options()?.0.into_iter().next().unwrap_or_default();
+    let endpoint = client.endpoint_of(&v1::NodeInfo { client: address, ..Default::default() });
+    let certified = client.certificate(kept.epoch).await?;
+    if certified.record != record.encode() {
         return Err(wrong(format!("this node knows epoch {} by another takeover record", kept.epoch)));
     }
+    let indexed = Certificate::new(&certified)?.journals;
     for journal in &kept.journals {
         let found = client.get_journal(&journal.journal, Consistency::Local).await?;
         let mut recomputed = Recomputed::from_creation(&found).map_err(|fault| wrong(fault.to_string()))?;
-        match read_through(&client, &journal.journal, &mut recomputed, journal.seq).await {
+        let reader = Reader { client: &client, endpoint: &endpoint, journal: &found };
+        match reader.read_through(&mut recomputed, journal.seq).await {
             Ok(()) => {}
             Err(Finding::Wrong(what)) => return Err(wrong(format!("journal {}: {what}", journal.journal))),
             Err(other) => return Err(Failure::failed(format!("journal {}: {other:?}", journal.journal))),
         }
-        let chain_hash = hex(recomputed.chain_hash());
+        let chain_hash = if recomputed.is_in_gap() {
+            // The node's index keeps the hash of a lost entry.
+            let known =
+                indexed.iter().find(|known| known.journal == journal.journal && known.seq == journal.seq);
+            let other_end = || {
+                wrong(format!("journal {}: the takeover did not end at seq {}", journal.journal, journal.seq))
+            };
+            known.ok_or_else(other_end)?.chain_hash.clone()
+        } else {
+            hex(recomputed.chain_hash())
+        };
         if chain_hash != journal.chain_hash {
             let (name, seq, stated) = (&journal.journal, journal.seq, &journal.chain_hash);
             return Err(wrong(format!(
@@ -346,7 +363,17 @@ async fn verify(args: VerifyArgs) -> Result<(), Failure> {
             )));
         }
         let entries = counted(journal.seq, "entry", "entries");
-        print(&format!("journal {}: {entries} as certified, chain hash {chain_hash}", journal.journal))?;
+        let mut line =
+            format!("journal {}: {entries} as certified, chain hash {chain_hash}", journal.journal);
+        if !recomputed.gaps().is_empty() {
+            let lost = name_gaps(recomputed.gaps());
+            warn(&format!(
+                "journal {}: {lost} lost on every node, in a hole of the log. The certified hash proves only the entries after the last hole",
+                journal.journal
+            ));
+            line += &format!("; {lost} lost and NOT READ");
+        }
+        print(&line)?;
     }
     Ok(())
 }

@@ -12,6 +12,7 @@ use tercet_proto::canonical::sha256;
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
 use tercet_proto::v1;
+use tercet_proto::views::group_of;
 
 use crate::common::exit::Failure;
 use crate::common::output::{hex, printable};
@@ -27,7 +28,7 @@ pub(super) struct Last {
     pub(super) journal: String,
     /// The SHA-256 of its creation record.
     pub(super) journal_hash: String,
-    /// Each node, with the incarnation of its data directory.
+    /// Each node, as [`replica_of`] describes it.
     pub(super) replicas: Vec<(String, String)>,
     pub(super) recomputed: Kept,
 }
@@ -40,9 +41,18 @@ struct File {
     result: Last,
 }
 
-/// A node and its data directory. None: it has not answered.
-pub(super) fn replica_of(view: &NodeView) -> Option<(String, String)> {
-    Some((view.info.name.clone(), view.status.as_ref().ok()?.incarnation.to_string()))
+/// A node and its data directory, with a hash of the damage that it knows of in this group, so that a replica with new damage is read
+/// whole again. None: it has not answered.
+pub(super) fn replica_of(view: &NodeView, group: u32) -> Option<(String, String)> {
+    let mut state = view.status.as_ref().ok()?.incarnation.to_string();
+    let archive = group_of(view, group).and_then(|group| group.archive.as_ref());
+    if let Some(archive) = archive.filter(|archive| archive.holes > 0 || archive.damaged_units > 0) {
+        let units: Vec<_> =
+            archive.damage.iter().map(|unit| format!("{} {}", unit.file, unit.unreadable_records)).collect();
+        let damage = format!("{} {} {}", archive.holes, archive.damaged_units, units.join(" "));
+        state = format!("{state} {}", hex(&sha256(damage.as_bytes())));
+    }
+    Some((view.info.name.clone(), state))
 }
 
 impl Last {

@@ -1,18 +1,20 @@
 //! Recomputes a journal from its creation record, entry by entry, using only what any reader gets (G4).
 //!
 //! Invariant: everything that is checked is recomputed here from the entries' content; no hash and no balance that a replica states
-//! is used to compute another one. `start` begins later, and says what it takes on trust.
+//! is used to compute another one. `start` begins later, and `gaps` passes lost entries. Both say what they take on trust.
 
+mod gaps;
 mod start;
 
 use std::collections::BTreeMap;
-use std::ops::Bound;
+use std::ops::{Bound, RangeInclusive};
 
 use tercet_proto::canonical::{self, CreationRecord, EntryHasher, EntryResult, Hash, sha256};
 use tercet_proto::v1;
 use tercet_proto::v1::entry::Body;
 use tercet_proto::v1::posting::Side;
 
+pub(crate) use self::gaps::name_gaps;
 use self::start::Closed;
 pub(crate) use self::start::Kept;
 use crate::common::output::hex;
@@ -104,6 +106,10 @@ pub(crate) struct Recomputed {
     balances: BTreeMap<AccountKey, Totals>,
     /// If there is one, only the differences of the totals are known.
     closed: Option<Closed>,
+    /// The entries that were passed because they are lost. With any, the balances are incomplete.
+    gaps: Vec<RangeInclusive<u64>>,
+    /// Whether the chain hash is unknown, because the last entry is lost.
+    is_in_gap: bool,
     /// The key of the last posting. It is kept for its memory.
     key: AccountKey,
 }
@@ -124,6 +130,8 @@ impl Recomputed {
             recorded_at_us: record.created_at_us,
             balances: BTreeMap::new(),
             closed: None,
+            gaps: Vec::new(),
+            is_in_gap: false,
             key: AccountKey::default(),
         })
     }
@@ -162,10 +170,14 @@ impl Recomputed {
             canonical::store_part(expected, stored.recorded_at_us, stored.session, result, &stored.author);
         let entry_hash = hasher.entry_hash(&store);
         check_hash(expected, "entry_hash", &stored.entry_hash, &entry_hash)?;
-        let chain_hash = canonical::chain(&self.chain_hash, &entry_hash);
+        let chain_hash = if std::mem::take(&mut self.is_in_gap) {
+            Hash::try_from(&*stored.chain_hash).map_err(|_| content("has no chain hash".to_owned()))?
+        } else {
+            canonical::chain(&self.chain_hash, &entry_hash)
+        };
         check_hash(expected, "chain_hash", &stored.chain_hash, &chain_hash)?;
         let is_counted = self.closed.as_ref().is_some_and(|closed| closed.includes(stored));
-        if result.is_booked() && entry.kind().moves_balances() && !is_counted {
+        if result.is_booked() && entry.kind().moves_balances() && !is_counted && self.gaps.is_empty() {
             self.post(entry).map_err(content)?;
         }
         if let (Some(Body::Amendment(amendment)), true) = (&entry.body, result.is_booked()) {
@@ -480,6 +492,27 @@ mod tests {
         let mut swapped = three();
         swapped.swap(0, 1);
         assert_eq!(recompute(&swapped).expect_err("order"), Fault::Seq { expected: 1, found: 2 });
+    }
+
+    #[test]
+    fn entries_behind_a_gap_are_still_checked() {
+        let entries = three();
+        let behind_gap = |known, rest: &[v1::StoredEntry]| {
+            let mut recomputed = recompute(&[])?;
+            recomputed.skip_to(1, known);
+            rest.iter().try_for_each(|entry| recomputed.push(entry)).map(|()| recomputed)
+        };
+        let passed = behind_gap(None, &entries[1..]).expect("no fault");
+        assert_eq!(passed.chain_hash().as_slice(), &entries[2].chain_hash[..]);
+        assert_eq!(name_gaps(passed.gaps()), "1 entry (seq 1 to 1)");
+        assert!(behind_gap(Some([0; 32]), &entries[1..]).is_err());
+        let changes: [fn(&mut v1::StoredEntry); 2] =
+            [|entry| entry.session += 1, |entry| entry.chain_hash = vec![0; 32].into()];
+        for change in changes {
+            let mut changed = three();
+            change(&mut changed[1]);
+            assert!(behind_gap(None, &changed[1..]).is_err());
+        }
     }
 
     #[test]
