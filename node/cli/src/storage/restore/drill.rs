@@ -7,13 +7,14 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use tercet_backup::Repository;
+use tercet_backup::{EpochName, Holes, Repository};
 use tercet_proto::topology::Topology;
 use tercet_storage::cipher::{Key, WrappingKeys};
 use time::OffsetDateTime;
 
+use super::chains::Restored;
 use super::inherit::OldUnits;
-use super::loss::{Dated, Live, rpo_us};
+use super::loss::{Dated, Live, Loss, rpo_us};
 use super::plan::{JournalCut, Plan};
 use super::planner::Planner;
 use super::sources::Sources;
@@ -26,11 +27,12 @@ use crate::common::drills::restore::{Journal, RestoreReport, Step, Targets};
 use crate::common::drills::{make_place, record, write_restore};
 use crate::common::exit::{Exit, Failure};
 use crate::common::key_args::KeyArgs;
-use crate::common::output::{counted, print, utc, warn};
+use crate::common::output::{counted, print, printable, utc, warn};
+use crate::common::replicas::chain::name_gaps;
 use crate::common::scratch::ScratchDir;
 use crate::common::store_args::blocking;
 use crate::storage::backup::span;
-use crate::storage::dating::last_recorded_us;
+use crate::storage::dating::{first_recorded_us, last_recorded_us};
 use crate::storage::lineage::Lineage;
 use crate::storage::resume::Reading;
 
@@ -47,7 +49,10 @@ and build one node's directory; the RPO is the age of the newest point. If that 
 It needs no cluster. With --endpoint it restores that cluster's backup, counts the entries that the point lacks, and records the report's digest
 in the journal _drills, for `tercet drill verify`; that needs the role operator. Without it, a store of several clusters needs --cluster.
 
-Exit code 5: the restore has failed or missed a target. Exit code 6: it has passed, and the digest is not recorded. Exit code 78: wrong key.")]
+Entries are compared by their chain hashes. Those that were lost on every node before the backup was made are named, and fail no drill.
+
+Exit code 5: the restore has failed, has missed a target, or gives another history than the cluster's. Exit code 6: it has passed, and the
+digest is not recorded. Exit code 78: wrong key.")]
 pub(crate) struct DrillArgs {
     #[command(flatten)]
     store: Sources,
@@ -99,18 +104,13 @@ pub(super) async fn drill(mut args: DrillArgs) -> Result<(), Failure> {
     let (begun, is_json) = (OffsetDateTime::now_utc(), args.json);
     let reached = live.as_ref().and_then(|live| live.as_ref().ok());
     let now_us = tercet_backup::now_us().saturating_add(reached.map_or(0, |live| live.correction_us));
-    let (Drill { mut report, mut checks, dated, .. }, out, plan) =
-        blocking(move || rehearse(&args, begun, now_us)).await?;
-    let loss = match reached.zip(plan.as_ref()) {
-        Some((live, plan)) => live.loss(plan).await,
-        None => None,
-    };
-    report.missing = loss.map(|loss| loss.entries);
-    report.rpo_ms =
-        dated.and_then(|dated| rpo_us(dated, loss, now_us)).map(|rpo_us| ms(Duration::from_micros(rpo_us)));
-    checks.extend(dated.map(|dated| loss_check(dated, report.missing)));
+    let reached = reached.cloned();
+    let (Drill { mut report, checks, first_us, .. }, out) =
+        blocking(move || rehearse(&args, reached.as_ref(), begun, now_us)).await?;
+    let age_us = first_us.and_then(|first_us| u64::try_from(now_us.saturating_sub(first_us)).ok());
+    report.mark_untested(age_us.map(|age_us| ms(Duration::from_micros(age_us))));
     report.conclude(&checks);
-    let json = write_restore(&out, &report)?;
+    let json = write_restore(&out, &mut report)?;
     let recorded = match live {
         None => Ok("no cluster has its digest; --endpoint records it".into()),
         Some(Ok(live)) => record(&live.client, &json, begun).await,
@@ -152,10 +152,87 @@ fn loss_check(dated: Dated, missing: Option<u64>) -> Check {
     }
 }
 
-/// The drill without its verdict, the report's directory, and the plan if it was made.
-type Rehearsed = (Drill, PathBuf, Option<Plan>);
+/// Judges whether the point is of the cluster's history.
+fn history_check(live: &Live, epoch: EpochName, loss: &Result<Option<Loss>, Failure>) -> Check {
+    let epochs =
+        format!("the point is of epoch {}, and the cluster is in epoch {}", epoch.number, live.epoch);
+    let found = match loss {
+        Err(failure) => Err(format!("the point could not be compared with the cluster: {failure}")),
+        Ok(Some(Loss { abandoned: abandoned @ 1.., entries, .. })) => Err(format!(
+            "the backup holds an abandoned history: it has {} that the cluster does not have, and lacks {entries} of the cluster's; {epochs}",
+            counted(*abandoned, "entry", "entries")
+        )),
+        Ok(Some(_)) if live.is_in(epoch) => {
+            Ok("the cluster continues the chain of each of the clients' journals".into())
+        }
+        Ok(Some(_)) => {
+            let found = format!(
+                "the point holds nothing since a takeover, which has carried all its entries on; {epochs}"
+            );
+            warn(&found);
+            Ok(found)
+        }
+        Ok(None) if live.is_in(epoch) => {
+            Ok("the point is of the cluster's epoch; chain hashes were not compared".into())
+        }
+        Ok(None) => Err(format!(
+            "the backup may hold an abandoned history: {epochs}, and comparing them needs the right to read every journal"
+        )),
+    };
+    Check {
+        what: "compare the histories".into(),
+        found,
+        why: "after a takeover, the same sequence number may name another entry",
+        mend: "run `tercet backup run` against the nodes of the present epoch",
+    }
+}
 
-fn rehearse(args: &DrillArgs, begun: OffsetDateTime, now_us: i64) -> Result<Rehearsed, Failure> {
+/// Names the entries that lie in holes. `repaired` is a group in which the cluster has them again.
+fn holes_check(restored: &Restored, repaired: Option<u32>) -> Check {
+    let lost: Vec<_> =
+        restored.gaps.iter().map(|(name, gaps)| format!("{} of journal {name}", name_gaps(gaps))).collect();
+    let lost = lost.join(", ");
+    let found = match repaired {
+        Some(group) => {
+            Err(format!("the backup lacks {lost}, although the nodes have no hole in group {group}"))
+        }
+        None => Ok(format!(
+            "lost on every node, in a hole of the log: {lost}. A restore needs --partial, and takes those journals' balances from a checkpoint"
+        )),
+    };
+    found.iter().for_each(|found| warn(&printable(found)));
+    Check {
+        what: "name the lost entries".into(),
+        found,
+        why: "they count in the balances, but cannot be read",
+        mend: "run `tercet archive repair` from an older copy, and then `tercet backup run --repair`",
+    }
+}
+
+/// Fails if a plan loses records beyond the holes that the nodes had when the backup was written.
+fn ensure_only_known_holes(plan: &Plan, known: &[Holes]) -> Result<(), Failure> {
+    for start in &plan.checkpoints {
+        let holes = || known.iter().filter(|holes| holes.group == start.group).flat_map(|holes| &holes.lost);
+        let is_new =
+            |[first, last]: &&[u64; 2]| !holes().any(|hole| hole.contains(first) && hole.contains(last));
+        if let Some([first, last]) = start.lost_records.iter().find(is_new) {
+            let why = format!(
+                "the unit with the records {first} to {last} of group {} is damaged or missing",
+                start.group
+            );
+            return Err(Failure::new(Exit::Verification, why));
+        }
+    }
+    Ok(())
+}
+
+/// Returns the drill without its verdict, and the report's directory.
+fn rehearse(
+    args: &DrillArgs,
+    live: Option<&Live>,
+    begun: OffsetDateTime,
+    now_us: i64,
+) -> Result<(Drill, PathBuf), Failure> {
     let began = Instant::now();
     let (store, keys) = (args.store.store()?, args.keys.load());
     let lineage = Lineage::read(&store, &keys);
@@ -174,9 +251,22 @@ fn rehearse(args: &DrillArgs, begun: OffsetDateTime, now_us: i64) -> Result<Rehe
         args.out.clone().unwrap_or(report.id.clone().into()),
     );
     make_place(&out)?;
-    let mut drill = Drill { report, checks: Vec::new(), dated: None, chosen_after: began.elapsed(), started };
-    let plan = drill.steps(&repository, newest, &scratch.path, now_us);
-    Ok((drill, out, plan))
+    let mut drill = Drill {
+        report,
+        checks: Vec::new(),
+        dated: None,
+        first_us: None,
+        chosen_after: began.elapsed(),
+        started,
+    };
+    let restored = drill.steps(&repository, newest, &scratch.path, now_us);
+    let loss = restored.and_then(|(restored, epoch)| drill.compare(&restored, epoch, live));
+    drill.report.missing = loss.map(|loss| loss.entries);
+    if let Some(dated) = drill.dated {
+        drill.report.rpo_ms = rpo_us(dated, loss, now_us).map(|rpo_us| ms(Duration::from_micros(rpo_us)));
+        drill.checks.push(loss_check(dated, drill.report.missing));
+    }
+    Ok((drill, out))
 }
 
 /// A drill that is under way.
@@ -185,6 +275,8 @@ struct Drill {
     checks: Vec<Check>,
     /// None until the point is planned.
     dated: Option<Dated>,
+    /// When the history began. None: not known, or not needed.
+    first_us: Option<i64>,
     /// How long after its beginning the point was chosen.
     chosen_after: Duration,
     /// When the present step began.
@@ -213,21 +305,41 @@ impl Drill {
         value
     }
 
-    /// Returns the plan if the restored directory is verified.
+    /// Checks what the restored point lacks, and returns its loss against the cluster.
+    fn compare(&mut self, restored: &Restored, epoch: EpochName, live: Option<&Live>) -> Option<Loss> {
+        if !restored.gaps.is_empty() {
+            self.report.unreadable =
+                Some(restored.gaps.values().flatten().map(|gap| gap.end() - gap.start() + 1).sum());
+            self.checks.push(holes_check(restored, live.and_then(|live| live.repaired_group(restored))));
+        }
+        let live = live?;
+        let loss = live.loss(restored, epoch);
+        self.checks.push(history_check(live, epoch, &loss));
+        // The old city may have confirmed points after the takeover.
+        if let Some(Dated::Agreed(time_us)) = self.dated.filter(|_| !live.is_in(epoch)) {
+            self.dated = Some(Dated::Stated(time_us));
+        }
+        loss.ok()?
+    }
+
+    /// Returns the restored directory and the point's epoch, if the directory is verified.
     fn steps(
         &mut self,
         repository: &Repository,
         newest: Result<tercet_backup::PointName, Failure>,
         scratch: &Path,
         now_us: i64,
-    ) -> Option<Plan> {
+    ) -> Option<(Restored, EpochName)> {
         let planned = newest.and_then(|name| {
             self.report.point = Some(name.to_string());
             let point = repository.point(name)?;
             let (url, successor) = (&self.report.backup, stand_in(point.groups.len())?);
+            let holes = repository.holes(&point)?;
             // The next step reads all that this one leaves unread.
-            let plan = Planner::new(url, (repository, &point), &successor, (Some(scratch), Reading::Quick))
+            let reading = if holes.is_empty() { Reading::Quick } else { Reading::Partial };
+            let plan = Planner::new(url, (repository, &point), &successor, (Some(scratch), reading))
                 .plan(&Target::End)?;
+            ensure_only_known_holes(&plan, &holes)?;
             let how = if plan.checkpoints.is_empty() {
                 "is whole, and replays"
             } else {
@@ -260,9 +372,15 @@ impl Drill {
         self.report.rto_ms = Some(self.report.steps.iter().map(|step| step.lasts_ms).sum());
 
         let journals = counted(plan.journals.len() as u64, "journal", "journals");
-        let verified = chains::verify(&dir, &keys, &plan)
-            .map(|()| ((), format!("{journals} recomputed from the directory's entries")));
-        self.step(
+        let verified = chains::verify(&dir, &keys, &plan).map(|restored| {
+            let except = if restored.gaps.is_empty() {
+                ""
+            } else {
+                ", except for lost entries and their journals' balances"
+            };
+            (restored, format!("{journals} recomputed from the directory's entries{except}"))
+        });
+        let restored = self.step(
             ("verify chains and balances", "the restored entries must give the original's hashes"),
             verified,
         )?;
@@ -273,8 +391,9 @@ impl Drill {
                 chain_hash: one.chain_hash.clone()?,
             })
         };
+        self.first_us = self.report.targets.rpo_ms.and_then(|_| first_recorded_us(repository, &point));
         self.report.journals = plan.journals.iter().filter_map(listed).collect();
-        Some(plan)
+        Some((restored, point.name.epoch))
     }
 }
 
