@@ -55,7 +55,7 @@ requests_per_second = 20
 HOLDERS = ["svc/reader", "svc/writer", "human/clearing", "human/operator", "human/security", "human/auditor", "svc/monitor", "svc/nobody", "svc/backup"]
 LIMITED = "svc/limited"
 READS = "GetJournal ListJournals GetEntry Read Tail GetBalances GetAccount ListAccounts ListHolds GetSession GetPositions StreamBalances GetDay GetStatement FindEntries ListSessions PlanSettlement".split()
-OBSERVES = "WatchEvents ListEvents GetPolicy PlanTakeover GetCertificate GetAccess ListUnits".split()
+OBSERVES = "WatchEvents ListEvents GetPolicy PlanTakeover GetCertificate GetAccess ListUnits GetRecovery".split()
 ALL_BUT_CLIENTS = {"human/clearing", "human/operator", "human/security", "human/auditor", "svc/monitor", "svc/backup"}
 # Who may call what; every other cell must be refused. A method that is in none of these fails the trial.
 ALLOWED = {
@@ -65,10 +65,12 @@ ALLOWED = {
     "CreateJournal": {"human/clearing"},
     **dict.fromkeys(OBSERVES, ALL_BUT_CLIENTS),
     **dict.fromkeys(["ReadLog", "ReadCheckpoint", "ReportBackup"], {"svc/backup"}),
+    # It takes a clearing-operator of every journal, and this table has none.
+    "RecordSalvage": set(),
     "SetAccess": {"human/security"},
     "UseApproval": ALL_BUT_CLIENTS,
 }
-OPERATES = "TransferLeader SetOperation ChangeMember ApplyTopology RaiseLevel SetPolicy Takeover AbortTakeover InjectFault HealFaults RecordDrill ReloadCertificates CutArchive"
+OPERATES = "TransferLeader SetOperation ChangeMember ApplyTopology RaiseLevel SetPolicy Takeover AbortTakeover InjectFault HealFaults RecordDrill ReloadCertificates CutArchive WriteOffHistory"
 ALLOWED |= dict.fromkeys(OPERATES.split(), {"human/operator"})
 
 

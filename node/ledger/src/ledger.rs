@@ -26,6 +26,7 @@
 //! | `policies` | the operators' settings for class `geo` |
 //! | `access` | the access table |
 //! | `operations` | the planned operation that is under way, and where leadership belongs |
+//! | `abandoned` | the histories that takeovers and restores have left behind, until they are salvaged |
 //! | `rebirth` | the command with which a restored log passes to a new cluster |
 //! | `regime` | whether appends wait for the remote site, and how much was acknowledged without it |
 //! | `marks` | find an entry by its sequence number |
@@ -34,6 +35,7 @@
 //! | `checkpoint`, `store`, `kept` | the state as the index stores it |
 //! | `turn` | when a replica writes a checkpoint |
 
+mod abandoned;
 mod access;
 mod accounts;
 mod append;
@@ -95,6 +97,8 @@ use tercet_proto::refusal::Refusal;
 use tercet_proto::topology::{may_follow, may_revise};
 use tercet_proto::v1::HashAlgorithm;
 
+#[doc(hidden)]
+pub use abandoned::{describe_history, history_id};
 pub use access::AccessText;
 pub use accounts::Account;
 pub use append::EntryOutcome;
@@ -122,6 +126,7 @@ pub use store::{IndexFault, KeyIndex, LedgerError, Pair};
 pub use tables::{NewTable, TableSet, listed_table, listed_tables};
 pub use turn::CheckpointTurn;
 
+use abandoned::Abandoned;
 use append::Declined;
 use booking::Effects;
 use catalog::Catalog;
@@ -237,6 +242,7 @@ pub struct Ledger {
     conversion: Conversion,
     odd_names: OddNames,
     catalog: Catalog,
+    abandoned: Abandoned,
     policies: Policies,
     regime: RegimeState,
     tally: Tally,
@@ -296,6 +302,7 @@ impl Ledger {
             conversion: Conversion::default(),
             odd_names: OddNames::default(),
             catalog: Catalog::default(),
+            abandoned: Abandoned::default(),
             policies: Policies::default(),
             regime: RegimeState::default(),
             tally: Tally::default(),
@@ -600,7 +607,9 @@ impl Ledger {
                 let set = self.catalog.set_access(self.group, log_index, follows, toml);
                 set.map_or_else(Outcome::Refused, |()| Outcome::OperationSet)
             }
+            Command::RecordHistory(encoded) => self.record_history(log_index, &encoded),
             Command::OpenEpoch(record) => {
+                self.abandon_epoch(log_index, &record);
                 let policies = self.policies.clone();
                 let number = self.catalog.open_epoch(self.group, log_index, *record, policies);
                 Outcome::EpochOpened { number }

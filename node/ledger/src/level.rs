@@ -32,3 +32,7 @@ pub const FACTS_IN_TABLES: u16 = 3;
 /// The level that conditions, unique references, settlement by account and the reads that come with them need.
 #[doc(hidden)]
 pub const CLEARING_RULES: u16 = 4;
+
+/// The level from which the cluster remembers the histories that takeovers and restores abandon.
+#[doc(hidden)]
+pub const RECOVERY: u16 = 4;

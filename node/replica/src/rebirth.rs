@@ -18,7 +18,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use futures::executor::block_on;
+use prost::Message as _;
 use tercet_proto::topology::Topology;
+use tercet_proto::v1::abandoned_history::Restore;
+use tercet_proto::v1::abandoned_history::restore::LogEnd;
 use tercet_storage::archive::{Archive, Cluster, Limits};
 use tercet_storage::cipher::{self, WrappingKeys};
 use tercet_storage::disk::{DiskChoice, open_directory};
@@ -125,6 +128,8 @@ pub struct Builder {
     ledgers: Vec<Ledger>,
     /// For the groups that have begun with a checkpoint, its last record.
     resumed: BTreeMap<u32, u64>,
+    /// Whether the operator has chosen an earlier moment than the backup's end.
+    has_target: bool,
     heir: Heir,
     index: Arc<Index>,
     log: OpenLog,
@@ -178,7 +183,23 @@ impl Builder {
         let ledgers: Vec<Ledger> = (0..topology.cluster.groups).map(ledger_of).collect();
         ledgers.iter().for_each(Ledger::keep_fates);
         let (resumed, heir) = (BTreeMap::new(), Heir(archive.clone()));
-        Ok(Self { units: Units::start(archive)?, birth, ledgers, resumed, heir, index, log, identity })
+        Ok(Self {
+            units: Units::start(archive)?,
+            birth,
+            ledgers,
+            resumed,
+            has_target: false,
+            heir,
+            index,
+            log,
+            identity,
+        })
+    }
+
+    /// Notes that the restore drops entries on purpose, so that salvage does not book them again by itself.
+    #[doc(hidden)]
+    pub const fn set_has_target(&mut self, has_target: bool) {
+        self.has_target = has_target;
     }
 
     /// What writes the files of a checkpoint.
@@ -247,8 +268,12 @@ impl Builder {
             }
         }
         let (level, mut ends) = (level_of(&self.ledgers), Vec::new());
+        let kept =
+            self.ledgers.iter().filter_map(Ledger::applied).map(|(term, index)| LogEnd { term, index });
+        let cluster_id = self.birth.cluster_id.to_vec().into();
+        let restore = Restore { cluster_id, kept: kept.collect(), has_target: self.has_target };
         for ledger in &mut self.ledgers {
-            let records = new_records(ledger, &self.birth, std::mem::take(&mut journals), level)?;
+            let records = new_records(ledger, &self.birth, std::mem::take(&mut journals), level, &restore)?;
             records.iter().try_for_each(|record| apply(ledger, record))?;
             ends.push(records);
         }
@@ -330,12 +355,14 @@ fn level_of(ledgers: &[Ledger]) -> u16 {
     ledgers.iter().map(of).max().unwrap_or(0)
 }
 
-/// The new voters, and the rebirth. That sets level 2, so a raise to the original's `level` follows it in the same proposal.
+/// The new voters, and the rebirth. That sets level 2, so a raise to the original's `level` follows it in the same proposal,
+/// and then the record of the history that the restore abandons.
 fn new_records(
     ledger: &Ledger,
     birth: &Birth,
     journals: Vec<(String, u32)>,
     level: u16,
+    restore: &Restore,
 ) -> Result<[LogRecord; 2], BuildError> {
     let group = ledger.group();
     let missing = || BuildError::Record { group, index: 0, why: "it is missing".into() };
@@ -352,6 +379,11 @@ fn new_records(
     proposal.push_prepared(&birth.command(group, journals)?);
     if group == 0 && level > crate::level::SETTLEMENT {
         proposal.push(&Command::RaiseLevel { level, outside: Vec::new() }).map_err(BuildError::input)?;
+    }
+    if let Some(history) =
+        ledger.abandoned_by_restore(restore.clone()).filter(|_| level >= crate::level::RECOVERY)
+    {
+        proposal.push(&Command::RecordHistory(history.encode_to_vec())).map_err(BuildError::input)?;
     }
     let term = term.saturating_add(TERMS_APART);
     let record = |index, tag, payload| LogRecord { index, term, leader: 0, tag, payload };

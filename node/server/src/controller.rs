@@ -18,6 +18,7 @@ mod encrypted;
 pub mod level;
 pub mod operation;
 pub mod policy;
+pub(crate) mod recovery;
 mod restored;
 pub mod topology;
 

@@ -129,6 +129,39 @@ impl Client {
         .await
     }
 
+    /// The histories that takeovers and restores have abandoned. LEVEL_REFUSED below level 4.
+    #[doc(hidden)]
+    pub async fn recovery(&self) -> Result<v1::Recovery, ClientError> {
+        self.run(Call::read(None, Prefer::Any), v1::GetRecoveryRequest {}, |channel, request| async move {
+            admin(channel).get_recovery(request).await
+        })
+        .await
+    }
+
+    /// Records what a salvage has found.
+    #[doc(hidden)]
+    pub async fn record_salvage(
+        &self,
+        request: v1::RecordSalvageRequest,
+    ) -> Result<v1::AbandonedHistory, ClientError> {
+        self.run(Call::write(None), request, |channel, request| async move {
+            admin(channel).record_salvage(request).await
+        })
+        .await
+    }
+
+    /// Closes an abandoned history although entries may be missing.
+    #[doc(hidden)]
+    pub async fn write_off_history(
+        &self,
+        request: v1::WriteOffHistoryRequest,
+    ) -> Result<v1::AbandonedHistory, ClientError> {
+        self.run(Call::write(None), request, |channel, request| async move {
+            admin(channel).write_off_history(request).await
+        })
+        .await
+    }
+
     /// Aborts a takeover for which the contacted node has stopped.
     pub async fn abort_takeover(&self) -> Result<v1::AbortTakeoverResponse, ClientError> {
         let request = v1::AbortTakeoverRequest {};

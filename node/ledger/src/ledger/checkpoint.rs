@@ -114,6 +114,7 @@ impl Ledger {
         self.bytes_since_checkpoint = 0;
         let removed = self.catalog.take_removed();
         let mut pairs = self.catalog.take_changed();
+        pairs.extend(self.abandoned.take_changed(self.group));
         pairs.push((store::prefix(self.group, TAG_META), meta));
         if writes_tables {
             pairs.extend(self.odd_names.take_rows(self.group));
@@ -293,6 +294,7 @@ impl Ledger {
         })?;
         ledger.checkpointed = ledger.applied;
         ledger.catalog = Catalog::restore(group, keys.as_ref())?;
+        ledger.abandoned = super::Abandoned::restore(group, keys.as_ref())?;
         if let Some(value) = keys.get(&store::prefix(group, TAG_POLICIES))? {
             ledger.policies = Policies::decode(&value)?;
         }

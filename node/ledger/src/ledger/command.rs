@@ -33,6 +33,7 @@
 //! set policy      at once u8, policy (policies.rs)
 //! set access      version u64 that it is to follow, table text16
 //! rebirth         see rebirth.rs
+//! record history  kind 24: tercet.v1.AbandonedHistory
 //! ```
 
 mod append;
@@ -96,6 +97,7 @@ const KIND_SET_TOPOLOGY: u8 = 20;
 const KIND_DEGRADED_FOR: u8 = 21;
 const KIND_CREATE_WITH_PLAIN_NAMES: u8 = 22;
 const KIND_REVISE_TOPOLOGY: u8 = 23;
+const KIND_RECORD_HISTORY: u8 = 24;
 
 /// Values that a leader states once for all commands of a proposal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -214,6 +216,9 @@ pub enum Command {
     },
     /// Level 2: from here on the log is that of a new cluster. Only a restore writes it.
     Rebirth(Box<Rebirth>),
+    /// Group 0 only, level 4: an encoded `AbandonedHistory`. It opens the history of a restore, or records a salvage or a write-off.
+    #[doc(hidden)]
+    RecordHistory(Vec<u8>),
 }
 
 /// A validated command, encoded once.
@@ -298,6 +303,10 @@ impl PreparedCommand {
             }
             Command::OpenEpoch(record) => {
                 frame(&mut bytes, KIND_OPEN_EPOCH, |out| out.extend_from_slice(&record.encode()))?;
+                None
+            }
+            Command::RecordHistory(encoded) => {
+                frame(&mut bytes, KIND_RECORD_HISTORY, |out| out.extend_from_slice(encoded))?;
                 None
             }
             Command::CloseAlone { epoch } => {

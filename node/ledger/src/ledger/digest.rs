@@ -40,6 +40,7 @@ impl Ledger {
     fn hash_state(&self, is_summed: bool) -> Result<Hash, LedgerError> {
         let group = self.group;
         let mut pairs: BTreeMap<Vec<u8>, Vec<u8>> = self.catalog.pairs(group).collect();
+        pairs.extend(self.abandoned.pairs(group));
         pairs.insert(store::prefix(group, TAG_REGIME), self.regime.encode());
         pairs.insert(store::prefix(group, TAG_POLICIES), self.policies.encode());
         if let Some(applied) = self.applied {

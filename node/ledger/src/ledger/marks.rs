@@ -319,7 +319,7 @@ pub fn entries_of<'p>(mark: &Mark, payload: &'p [u8], journal: &str) -> Result<M
         asked: v1::DurabilityClass::Unspecified,
         author: "",
         netted: None,
-        conditional: None,
+        request: None,
         entry: 0,
         done: 0,
         chain: mark.chain_before,
@@ -340,7 +340,7 @@ pub struct MarkEntries<'p> {
     /// Who has sent it.
     author: &'p str,
     netted: Option<&'p [u8]>,
-    conditional: Option<&'p [u8]>,
+    request: Option<super::AppendView<'p>>,
     /// The number of the next entry in `entries`.
     entry: u32,
     done: u32,
@@ -368,11 +368,11 @@ impl<'p> MarkEntries<'p> {
         self.netted
     }
 
-    /// The same for [`AppendView::conditional`](super::AppendView::conditional).
+    /// The request of the entry that was returned last, with a number that tells it from the proposal's other requests.
     #[doc(hidden)]
     #[must_use]
-    pub const fn conditional(&self) -> Option<&'p [u8]> {
-        self.conditional
+    pub fn request(&self) -> Option<(u32, super::AppendView<'p>)> {
+        self.request.map(|request| (self.command, request))
     }
 
     /// Skips to a former position, without decoding or hashing the entries before it again.
@@ -421,7 +421,7 @@ impl<'p> MarkEntries<'p> {
                 {
                     (self.asked, self.author, self.netted) =
                         (append.class(), append.author(), append.netted());
-                    self.conditional = append.conditional();
+                    self.request = Some(append);
                     Some(append.entries())
                 }
                 _ => None,

@@ -22,7 +22,7 @@ use tercet_proto::v1::account_rule::Role;
 use tercet_proto::v1::entry::Kind;
 use tercet_proto::v1::posting::Side;
 
-use super::command::{AppendView, Clause};
+use super::command::AppendView;
 use super::journal::Journal;
 use super::keys::{Keys, Marker, MarkerKind};
 use super::runs::{CONTENT_BYTES, KeyRecord};
@@ -75,9 +75,7 @@ impl Claims {
     /// None: the journal does not have the rule.
     pub(super) fn of(journal: &Journal, view: &AppendView<'_>) -> Option<Self> {
         journal.options.unique_references?;
-        let repeats = view
-            .clauses()
-            .filter_map(|clause| if let Clause::Repeats(seq) = clause { Some(seq) } else { None });
+        let repeats = view.repeated_references();
         Some(Self { repeats: repeats.collect(), may_share: !view.records_refusals(), wanted: Vec::new() })
     }
 

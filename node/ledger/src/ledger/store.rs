@@ -36,6 +36,7 @@
 //! R  node id u64                                   incarnation, start, nonce u64, level u16     (group 0)
 //! E  epoch's number u64                            log index u64, policies u32 length and value, takeover record (epoch/record.rs)
 //! I  -                                             log index u64 of the newest rebirth (rebirth.rs); none: never restored
+//! Q  log index u64                                 an abandoned history (abandoned.rs)          (group 0)
 //! L  -                                             policies for class geo (policies.rs); none: the topology's
 //! G  -                                             the regime of the remote site (regime.rs); none: normal, nothing waits
 //! ```
@@ -70,6 +71,7 @@ pub(super) const TAG_NAME: u8 = b'N';
 pub(super) const TAG_NODE: u8 = b'R';
 pub(super) const TAG_EPOCH: u8 = b'E';
 pub(super) const TAG_REBIRTH: u8 = b'I';
+pub(super) const TAG_ABANDONED: u8 = b'Q';
 pub(super) const TAG_REGIME: u8 = b'G';
 pub(super) const TAG_POLICIES: u8 = b'L';
 

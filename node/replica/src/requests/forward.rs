@@ -33,8 +33,9 @@ pub fn forwarded<T>(peers: &Peers, message: T, hops: u32) -> Request<T> {
     request
 }
 
-/// Marks an append as forwarded, and names its author.
-fn forwarded_for<T>(peers: &Peers, message: T, caller: &Caller) -> Request<T> {
+/// Marks a request as forwarded, and names its author.
+#[doc(hidden)]
+pub fn forwarded_for<T>(peers: &Peers, message: T, caller: &Caller) -> Request<T> {
     let mut request = forwarded(peers, message, caller.hops);
     // Names are plain ASCII.
     if let Ok(author) = caller.author().parse() {

@@ -3,6 +3,8 @@
 //! Invariants: status asks no other node, so it also answers in a partition; requests that only a leader can carry out are
 //! forwarded to it, at most one hop, whichever node is asked.
 
+mod members;
+
 use std::collections::BTreeSet;
 use std::future::Future;
 use std::pin::Pin;
@@ -27,14 +29,13 @@ use tonic::{Request, Response, Status};
 use super::bodies::Visitor;
 use super::dialled::Dialled;
 use super::{answer, approve, asker_of, backup, caller_of, refuse};
-use crate::controller::{self, access, drills, level, operation, policy, topology as cluster_topology};
+use crate::controller::{access, drills, level, operation, policy, recovery, topology as cluster_topology};
 use crate::node::Node;
-use crate::raft::group::{Group, MemberChange, Members};
+use crate::raft::group::Group;
 use crate::replica::leadership;
 use crate::requests::Caller;
 use crate::requests::append::append_to_system;
-use crate::requests::forward::forwarded;
-use crate::safety;
+use crate::requests::forward::forwarded_for;
 use crate::succession::takeover;
 
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -276,6 +277,57 @@ impl Admin for AdminService {
         certified.map(Response::new).map_err(refuse)
     }
 
+    async fn get_recovery(
+        &self,
+        request: Request<v1::GetRecoveryRequest>,
+    ) -> Result<Response<v1::Recovery>, Status> {
+        let caller = caller_of(&self.node, &request, self.from_peers)?;
+        let (request, zero) = (request.into_inner(), self.node.group_zero().map_err(refuse)?);
+        if !zero.is_leader() {
+            let send =
+                |mut leader: AdminClient<Channel>, request| async move { leader.get_recovery(request).await };
+            return self.at_leader(&zero, caller, request, send).await;
+        }
+        recovery::show(&self.node).await.map(Response::new).map_err(refuse)
+    }
+
+    async fn record_salvage(
+        &self,
+        request: Request<v1::RecordSalvageRequest>,
+    ) -> Result<Response<v1::AbandonedHistory>, Status> {
+        if !self.from_peers {
+            let connection = Visitor::of(&request).cloned();
+            super::guard::ensure_clears_all(&self.node, connection.as_deref()).map_err(refuse)?;
+        }
+        let caller = caller_of(&self.node, &request, self.from_peers)?;
+        let (request, zero) = (request.into_inner(), self.node.group_zero().map_err(refuse)?);
+        if !zero.is_leader() {
+            let send = |mut leader: AdminClient<Channel>, request| async move {
+                leader.record_salvage(request).await
+            };
+            return self.at_leader(&zero, caller, request, send).await;
+        }
+        recovery::record_salvage(&self.node, caller.author(), request)
+            .await
+            .map(Response::new)
+            .map_err(refuse)
+    }
+
+    async fn write_off_history(
+        &self,
+        request: Request<v1::WriteOffHistoryRequest>,
+    ) -> Result<Response<v1::AbandonedHistory>, Status> {
+        let caller = caller_of(&self.node, &request, self.from_peers)?;
+        let (request, zero) = (request.into_inner(), self.node.group_zero().map_err(refuse)?);
+        if !zero.is_leader() {
+            let send = |mut leader: AdminClient<Channel>, request| async move {
+                leader.write_off_history(request).await
+            };
+            return self.at_leader(&zero, caller, request, send).await;
+        }
+        recovery::write_off(&self.node, caller.author(), request).await.map(Response::new).map_err(refuse)
+    }
+
     async fn abort_takeover(
         &self,
         _: Request<v1::AbortTakeoverRequest>,
@@ -411,10 +463,8 @@ impl Admin for AdminService {
         &self,
         request: Request<v1::ReportBackupRequest>,
     ) -> Result<Response<v1::BackupStatus>, Status> {
-        backup::report(&self.node, self.from_peers, request.get_ref())
-            .await
-            .map(Response::new)
-            .map_err(refuse)
+        let asker = asker_of(&self.node, &request, self.from_peers)?;
+        backup::report(&self.node, &asker, self.from_peers, request.get_ref()).await.map(Response::new)
     }
 
     async fn raise_level(
@@ -473,7 +523,7 @@ impl AdminService {
             client.map_err(|unknown| refuse(Refusal::new(Reason::Internal, "", unknown.to_string())))?;
         let result = match tokio::time::timeout(
             FORWARD_TIMEOUT,
-            send(client, forwarded(&self.node.peers, request, 0)),
+            send(client, forwarded_for(&self.node.peers, request, &caller)),
         )
         .await
         {
@@ -484,54 +534,5 @@ impl AdminService {
             Err(_) => Err(refuse(unanswered("it takes too long"))),
         };
         answer(&self.node, group, result)
-    }
-
-    async fn change(
-        &self,
-        group: &Group,
-        node: u64,
-        change: Change,
-        mut with: BTreeSet<u64>,
-        force: bool,
-    ) -> Result<Members, Refusal> {
-        if change != Change::Add && !force {
-            group.confirm_contacts().await;
-        }
-        if change == Change::Remove && !force {
-            safety::ensure_removable(&self.node, group.id(), node).await?;
-        }
-        let members = match change {
-            Change::Unspecified => Err(Refusal::new(Reason::RequestMalformed, "change", "is not given")),
-            Change::Add => group.change_member(MemberChange::Add(node), force).await,
-            Change::Promote => {
-                with.insert(node);
-                group.promote_together(&with, force).await
-            }
-            Change::Remove => group.change_member(MemberChange::Remove(node), force).await,
-            Change::Replace => self.replace(group, node, force).await,
-        }?;
-        if group.id() == 0 {
-            cluster_topology::record_roles(&self.node, (change == Change::Remove).then_some(node)).await;
-        }
-        Ok(members)
-    }
-
-    /// Replaces a node that was lost with its disk. The node id is unbound last, when the node votes in no group any more.
-    async fn replace(&self, group: &Group, node: u64, force: bool) -> Result<Members, Refusal> {
-        let refused = |why: String| Err(Refusal::new(Reason::MemberRefused, "node", why));
-        if group.in_contact().contains(&node) {
-            return refused("it answers; stop it first".into());
-        }
-        if group.id() == 0 {
-            let votes = |other: &Arc<Group>| other.id() != 0 && other.members().voters.contains(&node);
-            if let Some(other) = self.node.groups.running().into_iter().find(votes) {
-                return refused(format!("it votes in group {}: replace it there first", other.id()));
-            }
-        }
-        group.change_member(MemberChange::Remove(node), force).await?;
-        if group.id() == 0 {
-            controller::forget_incarnation(&self.node, node).await?;
-        }
-        group.change_member(MemberChange::Add(node), force).await
     }
 }

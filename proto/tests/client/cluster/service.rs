@@ -558,6 +558,27 @@ impl v1::admin_server::Admin for Node {
         Err(Status::unimplemented("not used here"))
     }
 
+    async fn get_recovery(
+        &self,
+        _: Request<v1::GetRecoveryRequest>,
+    ) -> Result<Response<v1::Recovery>, Status> {
+        Err(Status::unimplemented("not used here"))
+    }
+
+    async fn record_salvage(
+        &self,
+        _: Request<v1::RecordSalvageRequest>,
+    ) -> Result<Response<v1::AbandonedHistory>, Status> {
+        Err(Status::unimplemented("not used here"))
+    }
+
+    async fn write_off_history(
+        &self,
+        _: Request<v1::WriteOffHistoryRequest>,
+    ) -> Result<Response<v1::AbandonedHistory>, Status> {
+        Err(Status::unimplemented("not used here"))
+    }
+
     async fn record_drill(
         &self,
         _: Request<v1::RecordDrillRequest>,

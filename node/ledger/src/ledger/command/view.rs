@@ -19,9 +19,9 @@ use super::super::regime::{read_budget, read_text};
 use super::{
     Clause, Command, HAS_CLAUSES, KIND_ADOPT_JOURNAL, KIND_APPEND, KIND_CLOSE_ALONE, KIND_CREATE_JOURNAL,
     KIND_CREATE_WITH_PLAIN_NAMES, KIND_DEGRADED_FOR, KIND_FORM_CLUSTER, KIND_MAP_JOURNAL, KIND_OPEN_EPOCH,
-    KIND_RAISE_LEVEL, KIND_REBIRTH, KIND_REGISTER_NODE, KIND_REVISE_TOPOLOGY, KIND_SET_ACCESS,
-    KIND_SET_OPERATION, KIND_SET_POLICY, KIND_SET_PREFERENCE, KIND_SET_REGIME, KIND_SET_TOPOLOGY, NET_LIMITS,
-    PROPOSAL_VERSION, PreparedCommand, ProposalHeader,
+    KIND_RAISE_LEVEL, KIND_REBIRTH, KIND_RECORD_HISTORY, KIND_REGISTER_NODE, KIND_REVISE_TOPOLOGY,
+    KIND_SET_ACCESS, KIND_SET_OPERATION, KIND_SET_POLICY, KIND_SET_PREFERENCE, KIND_SET_REGIME,
+    KIND_SET_TOPOLOGY, NET_LIMITS, PROPOSAL_VERSION, PreparedCommand, ProposalHeader,
 };
 use crate::epoch::Record;
 use crate::placement::Cost;
@@ -175,6 +175,7 @@ impl<'a> CommandView<'a> {
                 let topology = Box::new(Agreed::decode(reader.rest())?);
                 return Ok(Self::Other(Command::ReviseTopology { follows, topology }));
             }
+            KIND_RECORD_HISTORY => return Ok(Self::Other(Command::RecordHistory(reader.rest().to_vec()))),
             KIND_REBIRTH => return Ok(Self::Other(Command::Rebirth(Box::new(Rebirth::read(reader)?)))),
             KIND_REGISTER_NODE => {
                 let node_id = reader.u64("node id")?;
@@ -316,6 +317,12 @@ impl<'a> AppendView<'a> {
     #[must_use]
     pub fn conditional(&self) -> Option<&'a [u8]> {
         self.clauses().any(|clause| !matches!(clause, Clause::Repeats(_))).then_some(self.entries)
+    }
+
+    /// The seqs of the entries whose references it may use again.
+    #[doc(hidden)]
+    pub fn repeated_references(&self) -> impl Iterator<Item = u64> + use<'a> {
+        self.clauses().filter_map(|clause| if let Clause::Repeats(seq) = clause { Some(seq) } else { None })
     }
 
     /// The journal's name.

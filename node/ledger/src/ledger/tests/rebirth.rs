@@ -124,3 +124,44 @@ fn a_rebirth_has_the_bytes_that_the_wire_format_states() {
     let too_long = rebirth(Some(&"#".repeat(1 << 16)), &[]);
     assert!(PreparedCommand::new(&too_long).is_err(), "a table is never cut short");
 }
+
+#[test]
+fn an_abandoned_history_outlasts_takeovers_restores_and_restarts_until_it_is_closed() {
+    use prost::Message as _;
+    use tercet_proto::v1::abandoned_history::{Restore, State};
+    use tercet_proto::v1::{AbandonedHistory, SalvageReport};
+
+    let record = |replica: &mut Replica, at: usize, state: State| {
+        let id = replica.ledger.abandoned().nth(at).unwrap().id.clone();
+        let salvage = Some(SalvageReport { present: 7, ..Default::default() });
+        let change = AbandonedHistory { id, state: state.into(), salvage, ..Default::default() };
+        replica.command(&Command::RecordHistory(change.encode_to_vec()));
+    };
+    let after_restart = |replica: &mut Replica| -> Vec<_> {
+        replica.checkpoint();
+        replica.restart();
+        replica.ledger.abandoned().map(|one| (one.epoch, one.state(), one.salvage.is_some())).collect()
+    };
+    let mut replica = original(0);
+    replica.command(&Command::RaiseLevel { level: 4, outside: vec![1] });
+    assert_eq!(after_restart(&mut replica), [], "a takeover below level 4 opens none");
+
+    let second = Command::OpenEpoch(Box::new(takeover(takeover(Epoch::FIRST).epoch())));
+    replica.command(&second);
+    record(&mut replica, 0, State::Open);
+    replica.command(&second);
+    assert_eq!(after_restart(&mut replica), [(2, State::Open, true)]);
+
+    let restore = Restore { cluster_id: NEW.to_vec().into(), ..Default::default() };
+    let abandoned = replica.ledger.abandoned_by_restore(restore).unwrap();
+    replica.command(&rebirth(None, &[]));
+    replica.command(&Command::RecordHistory(abandoned.encode_to_vec()));
+    assert_eq!(after_restart(&mut replica), [(2, State::Open, false), (3, State::Open, false)]);
+
+    for (at, state) in
+        [(0, State::Salvaged), (0, State::WrittenOff), (1, State::WrittenOff), (1, State::Open)]
+    {
+        record(&mut replica, at, state);
+    }
+    assert_eq!(after_restart(&mut replica), [(2, State::Salvaged, true), (3, State::WrittenOff, true)]);
+}
