@@ -2,6 +2,7 @@
 
 pub(crate) mod approvals;
 pub(crate) mod books;
+pub(crate) mod borrower;
 pub(crate) mod catch_up;
 pub(crate) mod checks;
 pub(crate) mod connect;

@@ -6,7 +6,7 @@
 //! | `journals` | journal, append, read, tail, entry, find, balance, account, hold, reverse, export |
 //! | `clearing` | import, deliver, calendar, session, day, positions, settle, statement, reconcile, prove, pack |
 //! | `cluster` | health, status, console, topology, member, level, policy, transfer, switchover, evacuate, verify |
-//! | `recovery` | drill, takeover, certificate, rejoin, failback, salvage, epoch |
+//! | `recovery` | recovery, drill, takeover, certificate, rejoin, failback, salvage, epoch |
 //! | `storage` | backup, restore, archive, inspect, migrate |
 //! | `security` | access, approval, audit, certs, keys |
 //! | `common` | none: what the six share. They import it, and not each other |
@@ -38,7 +38,7 @@ pub use common::{exit, offload_args, output, sample};
 use exit::Failure;
 use journals::{account, append, entry, export, find, hold, read};
 pub use journals::{balance, journal, reverse};
-use recovery::{certificate, drill, epoch, failback, rejoin, salvage, takeover};
+use recovery::{certificate, drill, epoch, failback, guide, rejoin, salvage, takeover};
 pub use security::keys;
 use security::{access, approval, audit, certs};
 use storage::{archive, backup, inspect, migrate, restore};
@@ -143,7 +143,10 @@ pub enum Verb {
     /// Shows and checks what a takeover has carried on
     #[command(subcommand)]
     Certificate(certificate::CertificateCommand),
-    /// Finds the entries that only the lost city's disks hold
+    /// Leads through a recovery, from the loss of a site to the last salvaged entry
+    #[command(subcommand)]
+    Recovery(guide::RecoveryCommand),
+    /// Finds and books the entries that a takeover or a restore has left behind
     Salvage(salvage::SalvageArgs),
     /// Shows which history a data directory belongs to, and restores that record
     #[command(subcommand)]
@@ -232,7 +235,8 @@ async fn dispatch(verb: Verb) -> Result<(), Failure> {
         Verb::Rejoin(args) => rejoin::rejoin(args).await,
         Verb::Failback(args) => failback::failback(args).await,
         Verb::Certificate(command) => certificate::certificate(command).await,
-        Verb::Salvage(args) => salvage::salvage(args).await,
+        Verb::Recovery(command) => Box::pin(guide::recovery(command)).await,
+        Verb::Salvage(args) => Box::pin(salvage::salvage(args)).await,
         Verb::Epoch(command) => epoch::epoch(&command),
         Verb::Verify(args) => verify::verify(args).await,
         Verb::Archive(command) => Box::pin(archive::archive(command)).await,

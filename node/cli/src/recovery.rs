@@ -1,9 +1,11 @@
 //! The verbs for the loss of a zone or of the city, and its rehearsal.
 
+mod abandoned;
 pub(crate) mod certificate;
 pub(crate) mod drill;
 pub(crate) mod epoch;
 pub(crate) mod failback;
+pub(crate) mod guide;
 pub(crate) mod premises;
 pub(crate) mod rejoin;
 pub(crate) mod salvage;

@@ -14,6 +14,8 @@ use std::sync::Arc;
 use tercet_storage::index::{Index, IndexError, Tables};
 use tercet_storage::mutants::Mutant;
 
+#[doc(hidden)]
+pub use self::check::copy_index;
 pub use self::check::{TablesChecked, check_tables};
 pub(crate) use self::filters::bytes_of as filter_bytes_of;
 pub use self::tender::TendError;

@@ -46,7 +46,7 @@ const HEADINGS: [(&str, &[&str]); 8] = [
             "verify",
         ],
     ),
-    ("Recovery", &["drill", "takeover", "certificate", "rejoin", "failback", "salvage", "epoch"]),
+    ("Recovery", &["recovery", "drill", "takeover", "certificate", "rejoin", "failback", "salvage", "epoch"]),
     ("Storage", &["backup", "restore", "archive", "inspect", "migrate"]),
     ("Security", &["access", "approval", "audit", "certs", "keys"]),
     ("Commands", &["context", "man", "completions"]),

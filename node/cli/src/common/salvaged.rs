@@ -1,6 +1,7 @@
 //! A line of what `tercet salvage` writes and `tercet append` reads: an entry, and what is known of it.
 
 pub(crate) mod now;
+pub(crate) mod references;
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -45,6 +46,12 @@ pub(crate) struct Salvaged {
     /// That request had conditions instead, which cannot be judged in another history. It is never appended from these lines.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) had_conditions: bool,
+    /// What a person has to consider before it is booked.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) why: Option<String>,
+    /// In a journal with unique references: the keys of the entries whose references it may use again.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) repeats_references_of: Vec<String>,
 }
 
 /// A request with net limits.
@@ -59,7 +66,7 @@ pub(crate) struct NetRequest {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Outcomes {
     pub(crate) then: Outcome,
-    /// None: it is not in the journal, and the entry that it links to is in conflict.
+    /// None: it is not in the journal.
     pub(crate) now: Option<Outcome>,
 }
 
@@ -145,6 +152,8 @@ mod tests {
             rebook: None,
             net_request: None,
             had_conditions: false,
+            why: None,
+            repeats_references_of: Vec::new(),
         };
         let new = salvaged(Evidence::Possible, Now::New);
         let line = new.to_line(r#"{"key":"k"}"#).expect("JSON");

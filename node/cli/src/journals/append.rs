@@ -34,6 +34,7 @@ use crate::common::books::ensure_all_speak;
 use crate::common::connect::EndpointArgs;
 use crate::common::exit::{Exit, Failure, describe_refusal};
 use crate::common::output::{Lines, even_unread, hex, print, progress_bytes, progress_counter, warn};
+use crate::common::salvaged::references::repeated_seqs;
 use crate::common::salvaged::{IMPORT_AGAIN, Salvaged};
 use crate::journals::journal::ClassArg;
 use crate::money::format_count;
@@ -319,6 +320,7 @@ async fn append_all(
             // Whatever the summary counts apart has a whole receipt in any case: replays, refusals, and entries booked on another date.
             brief_receipts: !args.json && replaced.is_none(),
             net_limits: batch.net_limits,
+            repeats_references_of: repeated_seqs(client, batch.salvaged.iter().flatten()).await?,
             ..Default::default()
         };
         let response = client.append(request).await.map_err(|error| to_failure(error, &file, &batch))?;

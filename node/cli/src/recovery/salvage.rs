@@ -1,92 +1,112 @@
-//! `tercet salvage`: finds the entries that only the disks of a lost city hold, and says how certain each one is.
+//! `tercet salvage`: finds the entries that a takeover or a restore has left behind, and lists or books them.
 //!
 //! | file | purpose |
 //! |---|---|
-//! | `disks` | opens the data directories for reading |
-//! | `backup` | reads the city's backup as one more old log |
-//! | `now` | decides what an append of an entry would find (pure) |
-//! | `line` | the line that `tercet append` takes |
+//! | `disks`, `backup` | open old data directories, and read a backup as one more old log |
+//! | `sources` | replays the logs of each epoch, and says whether they can lack entries |
+//! | `present` | looks the lost entries up in the cluster |
 //! | `outcome` | compares what the two histories have made of an entry (pure) |
-//! | `differences` | tells of those that differ |
-//! | `repeat` | the commands for lost settlements and seals, which get no lines |
+//! | `survey` | judges all lost entries, request by request |
+//! | `list`, `forecast` | write lines for `tercet append`, and predict what the accounts will refuse |
+//! | `decide`, `book`, `close` | `--book`: what needs a decision (pure), the appends, and the report to the cluster |
+//! | `differences`, `repeat`, `summary` | conflicts, the commands for lost settlements and seals, and sums |
 //!
 //! [`tercet_replica::succession::salvage`] finds the entries in their logs.
 //!
-//! Invariants: no directory is changed, and nothing is appended; every entry behind the position is written once, as a
-//! line or as a command; one that was recorded as refused only if it is booked now.
+//! Invariants: no directory is changed; nothing is appended without `--book`; an entry that was recorded as refused is listed only if it is
+//! booked now.
 
 mod backup;
+mod book;
+mod close;
+mod decide;
 mod differences;
 mod disks;
+mod forecast;
+mod list;
 mod outcome;
+mod present;
 mod repeat;
+mod sources;
+mod summary;
+mod survey;
 
-use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
 
 use clap::Args;
-use futures::{StreamExt, TryStreamExt, stream};
-use serde_json::{Value, json};
-use tercet_proto::client::{Client, ClientError};
-use tercet_proto::json::{ENTRY, to_json};
-use tercet_proto::limits::RESERVED_JOURNAL_PREFIX;
-use tercet_proto::reason::Reason;
-use tercet_proto::v1;
+use tercet_backup::ClusterId;
+use tercet_ledger::epoch::Epoch;
+use tercet_ledger::placement::Voter;
+use tercet_proto::client::Client;
 use tercet_proto::v1::Consistency;
-use tercet_proto::v1::get_entry_request::By;
-use tercet_proto::v1::posting::Side;
-use tercet_proto::v1::{DaysRule, LateRule};
+use tercet_storage::cipher::WrappingKeys;
 
-use self::differences::Differences;
-use self::outcome::{Holders, Judge, Old, attempt_keys, is_imported};
-use self::repeat::{Repeat, Repeats, is_repeated};
-use crate::common::books::open_late_session;
+use self::sources::{EpochLogs, Replayed, logs_of, takeovers};
 use crate::common::connect::EndpointArgs;
 use crate::common::exit::{Exit, Failure};
 use crate::common::key_args::KeyArgs;
-use crate::common::meaning::describe;
 use crate::common::offload_args::OffloadArgs;
-use crate::common::output::{Column, Lines, hex, notice, table, utc};
-use crate::common::salvaged::now::{Dates, Now, has_import_suffix};
-use crate::common::salvaged::{NetRequest, Recorded, Salvaged};
-use crate::common::scratch::Scratch;
+use crate::common::output::{hex, notice};
 use crate::common::store_args::blocking;
-use crate::money::{format_amount, format_count};
+use crate::recovery::abandoned::{self, Abandoned, data_dirs_in, owner_of};
 use crate::recovery::certificate::record_in;
-use tercet_ledger::placement::Voter;
-use tercet_replica::identity::{format, key};
-use tercet_replica::succession::salvage::{Evidence, Found, History, Note, SalvageError, histories};
-
-/// How many entries are looked up at the same time.
-const LOOKUPS: usize = 64;
 
 /// Arguments of `tercet salvage`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
-  tercet salvage old/a1 old/a2 old/b1 old/b2 --certificate position.json --endpoint c1:7201 > salvaged.ndjson
-  tercet salvage --from s3://bank/ledger --key-file backup.key --certificate position.json --endpoint c1:7201 > salvaged.ndjson
-  jq -c 'select(.salvage.evidence != \"not_acknowledged\")' salvaged.ndjson > approved.ndjson
-  tercet append --file approved.ndjson --receipts receipts.ndjson --endpoint c1:7201
+  tercet salvage salvage/ --book --endpoint c1:7201
+  tercet salvage salvage/ --book --rebook --leave interbank:pay-17 --reason 'paid again as pay-90' --endpoint c1:7201
+  tercet salvage --from s3://bank/ledger --key-file backup.key --endpoint c1:7201 > salvaged.ndjson
+  tercet append --file salvaged.ndjson --receipts receipts.ndjson --endpoint c1:7201
 
-Give all directories that are left, with their nodes stopped. They are not changed. Each line is an entry that the takeover has not carried
-on. `evidence` says whether its client can have a receipt: acknowledged, possible, not_acknowledged, or refused. `now` says what an append
-would find: new, present (sent again meanwhile), conflict, date_closed, no_journal, or import_again (only `tercet import` may send it). That
-takes a certificate that may read every journal. Settlements and seals get no lines. The commands that repeat them go to standard error, and so
-do the sums and what is LOST: what no given directory can read. Directories with offloaded units need --offload and its key.
+Give all old data directories that are left, or a folder that holds them, with their nodes stopped. They are not changed. Directories with
+offloaded units need --offload and its key. You need the role clearing-operator for every journal.
 
-An entry that was booked then and is refused now, or the other way round, is a conflict, and `outcomes` in its line has both. The exit code is
-6 while there is such a conflict; the list is whole all the same. It is 6, too, if the backup of --from is damaged.")]
+With --book, it books the entries that need no decision, lists the rest, and tells the cluster how far the salvage is. It is safe to repeat.
+The exit code is 0 when nothing can be missing any more, and 6 otherwise. `tercet recovery status` then names the next command.
+
+Without --book, it only lists the entries, one on each line. `evidence` says whether the client can have a receipt: acknowledged, possible,
+not_acknowledged, or refused. `now` says what an append would find: new, present (sent again meanwhile), conflict, date_closed, no_journal, or
+import_again (only `tercet import` may send it). Settlements and seals get no lines. The commands that repeat them go to standard error, and
+so do the sums and what is LOST: what no source can read. The exit code is 6 if an entry has or would get another outcome than it had, if the
+backup of --from is damaged, or, without --certificate, if nothing was read of a history that is not salvaged.")]
 pub(crate) struct SalvageArgs {
-    /// The data directories of the lost city's nodes
+    /// Old data directories, or folders that hold them
     #[arg(value_name = "DIR", required_unless_present = "from")]
     dirs: Vec<PathBuf>,
     /// The cluster's backup, beside the directories or without any; --key-file opens it. Several stores are combined
     #[arg(long, value_name = "URL")]
     from: Vec<String>,
-    /// What `tercet certificate show --json` has printed of the takeover
+    /// What `tercet certificate show --json` has printed of a takeover: reads that history, and earlier ones that are not salvaged
     #[arg(long, value_name = "FILE")]
-    certificate: PathBuf,
+    certificate: Option<PathBuf>,
+    /// Reads only this history of `tercet recovery status`, even if it is closed [default: all that are not salvaged]
+    #[arg(long, value_name = "ID", conflicts_with = "certificate")]
+    history: Option<String>,
+    /// Books the entries that need no decision, and closes the history when nothing is missing
+    #[arg(long)]
+    book: bool,
+    /// Also books entries that have to change: under a new key, on the open date, or a POST as a PAYMENT
+    #[arg(long, requires = "book")]
+    rebook: bool,
+    /// Books this entry in spite of the doubt that salvage has named. KEY may end with *; may be given several times
+    #[arg(long, value_name = "JOURNAL:KEY", requires = "book")]
+    accept: Vec<String>,
+    /// Leaves this entry as it is now, and records that decision. KEY may end with *; may be given several times
+    #[arg(long, value_name = "JOURNAL:KEY", requires_all = ["book", "reason"])]
+    leave: Vec<String>,
+    /// With --leave: why
+    #[arg(long, value_name = "TEXT", requires = "leave", value_parser = abandoned::parse_reason)]
+    reason: Option<String>,
+    /// After a restore with --until or --through: also takes the entries behind that target. Name the wrong ones with --leave
+    #[arg(long)]
+    after_target: bool,
+    /// States that no node has run since its directory was copied, and that none will. Fenced and rejoined nodes do not need this
+    #[arg(long = "final", requires = "book")]
+    is_final: bool,
     /// Where the old ledgers' keys are kept while it runs: about 100 bytes an entry, or 300 for lone appends [default: the system's temporary files]
     #[arg(long, value_name = "DIR")]
     scratch: Option<PathBuf>,
@@ -101,339 +121,170 @@ pub(crate) struct SalvageArgs {
     json: bool,
 }
 
-/// The entries of one journal that have the same evidence and would find the same.
-type Kind = (String, Evidence, Now);
-
-/// Their number, and the sum of their debits by currency.
-#[derive(Default)]
-struct Sum {
-    entries: u64,
-    amounts: BTreeMap<String, i128>,
-}
-
-/// Lists the entries.
+/// Lists or books the entries.
 ///
 /// # Errors
 /// The certificate is not that of the cluster at the endpoint; a directory is in use, or of another cluster or epoch. Exit code 6 if
-/// an entry has another outcome than its client was told.
+/// something needs a decision, or may be missing.
 pub(crate) async fn salvage(mut args: SalvageArgs) -> Result<(), Failure> {
-    let urls = args.dirs.extract_if(.., |dir| backup::is_backup(dir));
+    let urls = args.dirs.extract_if(.., |dir| data_dirs_in(dir).is_empty() && backup::is_backup(dir));
     args.from.extend(urls.map(|url| url.to_string_lossy().into_owned()));
-    args.dirs.iter().try_for_each(|dir| format::check(dir))?;
     let keys = args.keys.load();
-    // A key that is lacking can be fetched, so such a disk must not count as one that cannot be read.
-    let mut locked = args.dirs.iter().filter_map(|dir| key::unlock(dir, &keys).err());
-    if let Some(error) = locked.find(|error| matches!(error.locked(), Some(key::Locked::Key(_)))) {
-        return Err(error.into());
-    }
+    let single: Vec<PathBuf> = args.dirs.iter().filter(|dir| data_dirs_in(dir).is_empty()).cloned().collect();
+    disks::ensure_readable(&single, &keys)?;
     let backups = args.stores.for_tool(&keys)?;
-    let record = record_in(&args.certificate)?;
     let client = args.endpoint.connect()?;
-    let certified = client.certificate(record.number()).await?;
-    if certified.record != record.encode() {
-        let message = format!("the cluster has begun epoch {} by another takeover record", record.number());
-        return Err(Failure::input(format!("{}: {message}", args.certificate.display())));
+    args.certificate.as_deref().map(record_in).transpose()?;
+    let all = abandoned::all(&client).await?;
+    let mut chosen = choose(&client, &args, &all).await?;
+    // An open history may have lost entries that were salvaged from an earlier one.
+    let is_wanted =
+        |at: usize| chosen.contains(&at) || args.book && all[at].was_booked() && chosen.last() > Some(&at);
+
+    let dirs = disks::expand(&args.dirs, &all, &is_wanted);
+    disks::ensure_readable(&dirs, &keys)?;
+    let mut epochs = Vec::new();
+    for (disk, log) in disks::open(&dirs, &keys, &all)? {
+        log.log.archive().inspect(|archive| {
+            archive.attach_stores(backups.for_tool(ClusterId(all[disk.owner].record.cluster_id)))
+        });
+        let logs = logs_of(&mut epochs, &all, disk.owner, disk.node.epoch.epoch);
+        logs.disks.push(disk);
+        logs.logs.push(log);
     }
+    // Only where disks were lost can the backup have been an earlier history's last source.
+    let needs_backup = |at: usize| {
+        chosen.contains(&at)
+            || is_wanted(at) && all[at].stored.salvage.as_ref().is_some_and(|then| !then.gaps.is_empty())
+    };
+    read_backup(&args, &keys, (&all, &needs_backup), &mut epochs).await?;
+    epochs.retain(|logs| {
+        is_wanted(logs.owner) || args.history.is_none() && !(args.book && all[logs.owner].is_tracked)
+    });
+    chosen.extend(epochs.iter().map(|logs| logs.owner).filter(|owner| !all[*owner].is_tracked));
+    if epochs.is_empty() && !chosen.is_empty() {
+        if args.from.is_empty() {
+            return Err(Failure::failed(
+                "none of the directories can be read; --from names a backup instead",
+            ));
+        }
+        if let Some(newest) = chosen.last().filter(|_| !args.book) {
+            return Err(Failure::input(format!("the backup holds nothing of {}", all[*newest].describe())));
+        }
+    }
+    epochs.sort_by_key(|logs| Reverse((logs.owner, logs.epoch.number)));
+    for at in 0..epochs.len() {
+        let EpochLogs { owner, epoch, .. } = epochs[at];
+        let known = takeovers(&all, owner, epochs.iter());
+        epochs[at].seen = all[owner].seen_from(epoch, &known, &all[owner + 1..]);
+        if args.book && !args.is_final {
+            epochs[at].distrust_early_copies(&known);
+        }
+    }
+
     let topology = client.topology().await?;
     let nodes = topology.nodes.into_iter().chain(topology.retired_nodes);
     let places: Vec<Voter> = nodes.map(|node| Voter::new(node.id, node.zone, node.site)).collect();
-    let journals = client.list_journals(Consistency::Linearizable).await?;
-    let dates = stream::iter(journals).map(|journal| dates_of(&client, journal)).buffered(LOOKUPS);
-    let dates = dates.try_collect().await?;
-    ensure_shown(&certified, &dates)?;
+    let replayed = epochs.iter().map(|logs| logs.replay(&places, (args.scratch.as_deref(), &dirs)));
+    let replayed = replayed.collect::<Result<Vec<_>, _>>()?;
+    replayed.iter().flat_map(|epoch| &epoch.groups).for_each(summary::tell_notes);
+    let chosen: Vec<usize> = chosen.into_iter().collect();
+    if args.book {
+        return close::book_all(&client, &args, (&all, &chosen), &replayed).await;
+    }
+    let is_dropped = |epoch: &Replayed<'_>| all[epoch.source.owner].has_target() && !args.after_target;
+    let listed = list::list(&client, &replayed, &is_dropped, args.json).await;
+    let mut unread = None;
+    for (at, history) in all.iter().enumerate().filter(|(_, history)| history.is_open()) {
+        if epochs.iter().all(|logs| logs.owner != at) {
+            notice(&format!("NOT SALVAGED: nothing was read of {}", history.describe()));
+            unread = unread.or(Some(history).filter(|_| args.certificate.is_none() && chosen.contains(&at)));
+        } else if !args.json {
+            notice(&format!(
+                "{} stays open until `tercet salvage --book` has finished it",
+                history.describe()
+            ));
+        }
+    }
+    listed?;
+    unread.map_or(Ok(()), |history| {
+        Err(Failure::new(Exit::InPart, format!("the list lacks the entries of {}", history.describe())))
+    })
+}
 
-    let (mut gaps, mut _copy) = (Vec::new(), None);
-    let disks = if args.from.is_empty() {
-        disks::open(&args.dirs, &keys, &record)?
-    } else {
-        let mut disks = disks::open_any(&args.dirs, &keys, &record)?;
-        disks.ensure_of_ended_epoch(&record)?;
-        let (from, keys, ended, scratch, dirs) =
-            (args.from.clone(), keys.clone(), record.clone(), args.scratch.clone(), args.dirs.clone());
-        let copied =
-            blocking(move || backup::copy(&from, &keys, &ended, (scratch.as_deref(), &dirs))).await?;
-        disks.logs.push(copied.log);
-        (gaps, _copy) = (copied.gaps, Some(copied.dir));
-        disks
+/// The positions of the histories that the arguments ask for.
+async fn choose(client: &Client, args: &SalvageArgs, all: &[Abandoned]) -> Result<BTreeSet<usize>, Failure> {
+    let open = |end: usize| (0..end).filter(|at| all[*at].is_open());
+    if let Some(id) = &args.history {
+        let unknown =
+            || Failure::input(format!("--history: there is no {id:?}; `tercet recovery status` lists them"));
+        return Ok([all.iter().position(|history| history.stored.id == *id).ok_or_else(unknown)?].into());
+    }
+    let named = match &args.certificate {
+        Some(path) => certified(client, path, all).await?,
+        None => all.len().checked_sub(1).ok_or_else(|| {
+            Failure::new(Exit::Refused, "the cluster knows of no takeover, and of no restore since level 4, so there is nothing to salvage")
+        })?,
     };
-    let scratch = Scratch::new(args.scratch.as_deref(), &args.dirs)?;
-    disks.read_through(&backups, &record);
-    let record = disks.seen(&record);
-    let histories = histories(&record, &disks.logs, &places, &scratch.index)?;
-    disks.tell_damaged_units();
-
-    let Listed { sums, repeats, differences } = write_lines(&client, &dates, &histories).await?;
-    conclude(&histories, &sums, &repeats, args.json);
-    let conflicts = differences.conclude(args.json);
-    backup::ensure_whole(&gaps).and(conflicts)
-}
-
-/// Refuses to go on if the caller may not read every journal. One that is hidden looks like one that is not there.
-fn ensure_shown(certified: &v1::PositionCertificate, shown: &BTreeMap<String, Dates>) -> Result<(), Failure> {
-    let certified = certified.journals.iter().filter_map(|journal| journal.journal.as_ref());
-    let mut clients = certified.filter(|journal| !journal.name.starts_with(RESERVED_JOURNAL_PREFIX));
-    match clients.find(|journal| !shown.contains_key(&journal.name)) {
-        Some(hidden) => {
-            let why = format!("your certificate may not read journal {}", hidden.name);
-            Err(Failure::new(Exit::Refused, why))
-        }
-        None => Ok(()),
+    let mut chosen: BTreeSet<usize> = open(named + 1).collect();
+    if !all[named].is_tracked || !args.book && (args.certificate.is_some() || chosen.is_empty()) {
+        chosen.insert(named);
     }
+    Ok(chosen)
 }
 
-async fn dates_of(client: &Client, journal: v1::Journal) -> Result<(String, Dates), Failure> {
-    let late = match journal.days() {
-        DaysRule::Sessions => open_late_session(client, &journal.name).await?,
-        _ => None,
-    };
-    let (late, rolls_late) = (late.map(|session| session.business_date), journal.late() == LateRule::Roll);
-    Ok((journal.name, Dates { open: journal.business_date, late, rolls_late }))
-}
-
-/// What has been written.
-#[derive(Default)]
-struct Listed {
-    sums: BTreeMap<Kind, Sum>,
-    repeats: Repeats,
-    differences: Differences,
-}
-
-/// Looks all entries up, and writes them to standard output.
-async fn write_lines(
-    client: &Client,
-    journals: &BTreeMap<String, Dates>,
-    histories: &[History<'_>],
-) -> Result<Listed, Failure> {
-    let entries =
-        || histories.iter().flat_map(History::entries_and_refusals).map(|found| found.map(Old::from));
-    let (mut listed, mut judge) = (Listed::default(), Judge::default());
-    for old in entries() {
-        judge.foresee(&old?);
+/// The position of the history that a certificate's takeover has abandoned.
+async fn certified(client: &Client, path: &Path, all: &[Abandoned]) -> Result<usize, Failure> {
+    let record = record_in(path)?;
+    let found = all.iter().position(|history| history.record == record);
+    // A restored cluster has no certificates of the original's takeovers.
+    if let Some(at) = found.filter(|at| all[*at..].iter().any(|later| later.takeover().is_none())) {
+        return Ok(at);
     }
-    let mut looked_up = stream::iter(entries()).map(|old| look_up(client, journals, old)).buffered(LOOKUPS);
-    let (mut lines, mut request) = (Lines::new(), Vec::new());
-    while let Some((old, holders)) = looked_up.try_next().await? {
-        // The progress of deliveries is about the lost history. `tercet deliver --last-file` takes its place.
-        if old.entry.kind() == v1::entry::Kind::Note
-            && tercet_clearing::records::is_delivery_key(&old.entry.key)
-        {
-            continue;
-        }
-        let Some(verdict) = judge.decide(&old, journals.get(&old.salvaged.journal), &holders) else {
-            continue;
-        };
-        let Old { entry, mut salvaged, then } = old;
-        if is_repeated(&entry) {
-            if salvaged.evidence != Evidence::Refused && verdict.now != Now::Present {
-                listed.repeats.add(&salvaged.journal, &entry);
-            }
-            continue;
-        }
-        let failed = |error: &dyn std::fmt::Display| Failure::failed(error.to_string());
-        let text_of = |entry: &v1::Entry| to_json(entry, ENTRY).map_err(|error| failed(&error));
-        if let Some(rebook) = &verdict.rebook {
-            salvaged.rebook = Some(serde_json::from_str(&text_of(rebook)?).map_err(|error| failed(&error))?);
-        }
-        if matches!(then, Recorded::Refused { .. }) {
-            salvaged.evidence = Evidence::Refused;
-        }
-        (salvaged.now, salvaged.now_seq, salvaged.outcomes) =
-            (verdict.now, verdict.now_seq, verdict.outcomes);
-        listed.differences.add(&salvaged);
-        listed
-            .sums
-            .entry((salvaged.journal.clone(), salvaged.evidence, salvaged.now))
-            .or_default()
-            .add(&entry);
-        if !request.last().is_some_and(|(before, _)| is_same_request(before, &salvaged)) {
-            write_request(&mut lines, &mut request)?;
-        }
-        request.push((salvaged, text_of(&entry)?));
-    }
-    write_request(&mut lines, &mut request)?;
-    lines.flush()?;
-    Ok(listed)
+    let certificate = client.certificate(record.number()).await?;
+    let shown = client.list_journals(Consistency::Linearizable).await?;
+    let kept =
+        certificate.journals.iter().filter_map(|journal| Some(journal.journal.as_ref()?.name.as_str()));
+    present::ensure_shown(kept, &|name| shown.iter().any(|journal| journal.name == name))?;
+    let why = format!(
+        "{}: the cluster has begun epoch {} by another takeover record",
+        path.display(),
+        record.number()
+    );
+    found.ok_or_else(|| Failure::input(why))
 }
 
-fn is_same_request(one: &Salvaged, next: &Salvaged) -> bool {
-    one.net_request.is_some() && (&one.journal, &one.net_request) == (&next.journal, &next.net_request)
-}
-
-/// Writes an entry, or those of a request with net limits, whose number is known by now.
-fn write_request(lines: &mut Lines, request: &mut Vec<(Salvaged, String)>) -> Result<(), Failure> {
-    let entries = request.len();
-    for (mut salvaged, entry) in request.drain(..) {
-        salvaged.net_request = salvaged.net_request.map(|net| NetRequest { entries, ..net });
-        lines.line(&salvaged.to_line(&entry).map_err(|error| Failure::failed(error.to_string()))?)?;
+/// Adds what the backup holds of the histories that are wanted.
+async fn read_backup(
+    args: &SalvageArgs,
+    keys: &WrappingKeys,
+    (all, is_wanted): (&[Abandoned], &dyn Fn(usize) -> bool),
+    epochs: &mut Vec<EpochLogs>,
+) -> Result<(), Failure> {
+    let clusters: BTreeSet<_> =
+        (0..all.len()).filter(|at| is_wanted(*at)).map(|at| all[at].record.cluster_id).collect();
+    for cluster in clusters {
+        let (from, keys) = (args.from.clone(), keys.clone());
+        let opened = blocking(move || {
+            backup::open(&from, &keys, ClusterId(cluster))?
+                .map(|repository| Ok::<_, Failure>((repository.known_epochs()?, repository)))
+                .transpose()
+        });
+        let Some((names, repository)) = opened.await? else { continue };
+        for name in names {
+            let epoch = Epoch { number: name.number, id: name.id };
+            let Some(owner) = owner_of(all, &hex(&cluster), epoch).filter(|owner| is_wanted(*owner)) else {
+                continue;
+            };
+            let (repository, scratch, dirs) = (repository.clone(), args.scratch.clone(), args.dirs.clone());
+            let (copied, log) =
+                blocking(move || backup::copy(repository, name, (scratch.as_deref(), &dirs))).await?;
+            let logs = logs_of(epochs, all, owner, epoch);
+            logs.backup = Some(copied);
+            logs.logs.push(log);
+        }
     }
     Ok(())
-}
-
-impl From<Found> for Old {
-    fn from(found: Found) -> Self {
-        let then = found.outcome().map_or(Recorded::Unknown, |(result, booking)| match result.to_proto() {
-            Some(refusal) => Recorded::Refused { reason: refusal.reason },
-            None => Recorded::Booked {
-                session: booking.session,
-                accounting_date: booking.date.map(|date| date.to_string()).unwrap_or_default(),
-            },
-        });
-        let salvaged = Salvaged {
-            seq: found.receipt.map(|(seq, _)| seq),
-            entry_hash: found.receipt.map(|(_, hash)| hex(&hash)),
-            content_hash: hex(&found.content_hash),
-            recorded_at: utc(found.recorded_at_us),
-            class: found.class.to_string(),
-            evidence: found.evidence,
-            now: Now::New,
-            now_seq: None,
-            outcomes: None,
-            rebook: None,
-            net_request: found.net_request().map(|id| NetRequest { id: hex(&id[..16]), entries: 0 }),
-            had_conditions: found.has_conditions(),
-            journal: found.journal,
-        };
-        Self { entry: found.entry, salvaged, then }
-    }
-}
-
-/// Looks an entry up in the new history.
-async fn look_up(
-    client: &Client,
-    journals: &BTreeMap<String, Dates>,
-    old: Result<Old, SalvageError>,
-) -> Result<(Old, Holders), Failure> {
-    let (old, mut holders) = (old?, Holders::default());
-    let (journal, entry) = (&old.salvaged.journal, &old.entry);
-    if !journals.contains_key(journal) {
-        return Ok((old, holders));
-    }
-    holders.own = entry_of(client, journal, &entry.key).await?;
-    if holders.own.as_ref().map_or(has_import_suffix(&entry.key), |own| own.refused.is_some()) {
-        for key in attempt_keys(&entry.key) {
-            let Some(stored) = entry_of(client, journal, &key).await? else { break };
-            let is_booked = stored.refused.is_none();
-            holders.attempts.push(stored);
-            if is_booked {
-                break;
-            }
-        }
-    }
-    // An imported return names its payment's key, which may be another one once that is imported again.
-    let target = entry.link.as_ref().map(|link| &link.key).filter(|key| has_import_suffix(key));
-    if let Some(key) = target.filter(|_| holders.own.is_none() && is_imported(&entry.key)) {
-        holders.lacks_payment = entry_of(client, journal, key).await?.is_none();
-    }
-    Ok((old, holders))
-}
-
-async fn entry_of(client: &Client, journal: &str, key: &str) -> Result<Option<v1::StoredEntry>, Failure> {
-    let request = v1::GetEntryRequest {
-        journal: journal.to_owned(),
-        by: Some(By::Key(key.to_owned())),
-        consistency: Consistency::Linearizable.into(),
-    };
-    match client.get_entry(request).await {
-        Ok(entry) => Ok(Some(entry)),
-        Err(ClientError::Refused(refusal)) if refusal.reason == Reason::EntryNotFound => Ok(None),
-        Err(error) => Err(error.into()),
-    }
-}
-
-impl Sum {
-    fn add(&mut self, entry: &v1::Entry) {
-        self.entries += 1;
-        for posting in entry.postings.iter().filter(|posting| posting.side() == Side::Debit) {
-            *self.amounts.entry(posting.currency.clone()).or_default() += i128::from(posting.amount);
-        }
-    }
-}
-
-impl From<SalvageError> for Failure {
-    fn from(error: SalvageError) -> Self {
-        Self::failed(error.to_string())
-    }
-}
-
-fn in_words(note: &Note) -> String {
-    match note {
-        Note::Lost { group, entries } => {
-            let (first, last) = entries.clone().into_inner();
-            let which =
-                if first == last { format!("entry {first}") } else { format!("entries {first} to {last}") };
-            format!("LOST: {which} of group {group}: no given directory can read what was there")
-        }
-        Note::LostEnd { group, node, after } => {
-            format!(
-                "LOST: what {node} may have held of group {group} behind entry {after}: its log is damaged there"
-            )
-        }
-        Note::System { journal, entries } => {
-            format!("only listed: {entries} entries of {journal}, a journal of the system")
-        }
-        Note::Voters { group, index, halves } => {
-            format!("only listed: entry {index} of group {group}: voters {halves:?}")
-        }
-        Note::Command { group, index, command } => {
-            format!("only listed: entry {index} of group {group}: {}", describe(command))
-        }
-    }
-}
-
-/// Writes the sums, the commands to repeat, and what is only listed, to standard error.
-fn conclude(histories: &[History<'_>], sums: &BTreeMap<Kind, Sum>, repeats: &Repeats, as_json: bool) {
-    for history in histories {
-        history.notes.iter().for_each(|note| notice(&in_words(note)));
-    }
-    for Repeat { journal, command, advice } in repeats.iter() {
-        notice(&match as_json {
-            true => json!({ "journal": journal, "repeat": command, "advice": advice }).to_string(),
-            false => format!("REPEAT: {command}\n  {advice}."),
-        });
-    }
-    if as_json {
-        for ((journal, evidence, now), Sum { entries, amounts }) in sums {
-            // Amounts are strings, as in entries: many readers of JSON would round them.
-            let amounts: BTreeMap<_, _> = amounts.iter().map(|(code, sum)| (code, sum.to_string())).collect();
-            let sum = json!({
-                "journal": journal, "evidence": evidence, "now": now, "entries": entries, "amounts": amounts,
-            });
-            notice(&sum.to_string());
-        }
-        return;
-    }
-    if sums.is_empty() {
-        if repeats.iter().next().is_none() {
-            notice("what can be read of the old disks holds nothing that the takeover has not carried on");
-        }
-        return;
-    }
-    let word = |value: Value| value.as_str().unwrap_or_default().to_owned();
-    let rows: Vec<Vec<String>> = sums
-        .iter()
-        .map(|((journal, evidence, now), sum)| {
-            let amount = |(code, minor): (&String, &i128)| {
-                let digits = histories.iter().find_map(|history| history.digits(journal, code));
-                format!("{} {code}", format_amount(*minor, digits.unwrap_or(0)))
-            };
-            let amounts: Vec<String> = sum.amounts.iter().map(amount).collect();
-            vec![
-                journal.clone(),
-                word(json!(evidence)),
-                word(json!(now)),
-                format_count(sum.entries),
-                amounts.join(", "),
-            ]
-        })
-        .collect();
-    let columns = [
-        Column::Text("journal"),
-        Column::Text("evidence"),
-        Column::Text("now"),
-        Column::Number("entries"),
-        Column::Number("debits"),
-    ];
-    notice(&table(&columns, &rows));
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@ use std::{fs, io};
 
 use tercet_storage::cipher::{self, Key};
 use tercet_storage::folder::{DirFolder, Folder};
-use tercet_storage::index::Index;
+use tercet_storage::index::{Index, TableOptions};
 use tercet_storage::table::{Table, TableError, TableInfo, path_of};
 
 use super::SledKeys;
@@ -57,6 +57,21 @@ pub fn check_tables(data_dir: &Path, key: Option<&Key>, scratch: &Path) -> io::R
         }
     }
     Ok(checked)
+}
+
+/// Opens a copy of a data directory's index and tables. `scratch` is an empty directory for it.
+///
+/// # Errors
+/// They cannot be copied or opened.
+pub fn copy_index(data_dir: &Path, key: Option<&Key>, scratch: &Path) -> io::Result<Arc<Index>> {
+    for part in ["index", tercet_storage::table::DIR] {
+        if data_dir.join(part).try_exists()? {
+            copy_dir(&data_dir.join(part), &scratch.join(part))?;
+        }
+    }
+    let index = Index::open_keyed(&scratch.join("index"), key).map_err(io::Error::other)?;
+    index.attach(cipher::folder(DirFolder::new(scratch), key), TableOptions::default()).allow_writing();
+    Ok(Arc::new(index))
 }
 
 fn read_whole(folder: &Arc<dyn Folder>, group: u32, info: &TableInfo) -> Result<(), TableError> {

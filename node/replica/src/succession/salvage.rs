@@ -5,7 +5,9 @@
 //! has all committed entries, and logs with the same entry are the same before it. So this log is applied. What only other logs
 //! hold was never committed.
 //!
-//! `evidence` decides what can have been acknowledged.
+//! Where no disk has a record, the replay continues from a checkpoint behind it. Without one, the log has a *gap*.
+//!
+//! `entries` lists what was found, `evidence` decides what can have been acknowledged, and `coverage` whether the disks hold all of that.
 //!
 //! Invariants: no disk is changed; every entry behind the position is given once; sequence numbers and hashes are stated only if
 //! nothing before them is missing; the entries of a request with net limits are given together, even one that another request had, too.
@@ -14,27 +16,29 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use tercet_proto::canonical::{EntryResult, EntryView, Hash, sha256};
 use tercet_proto::limits::RESERVED_JOURNAL_PREFIX;
-use tercet_proto::v1;
 use tercet_storage::index::Index;
 use tercet_storage::{LogPoint, LogRecord, LostRecord};
 
 use crate::epoch::{Record, Start};
 use crate::keys::{SledKeys, checkpoint_offline};
 use crate::ledger::{
-    AppendView, Booking, CheckpointTurn, Command, CommandView, Journal, Ledger, Outcome, ProposalView,
-    entries_of,
+    AppendView, CheckpointTurn, Command, CommandView, Journal, Ledger, Outcome, ProposalView,
 };
 use crate::placement::{Class, Placed, Voter, Watermarks};
 use crate::raft::codec::{TAG_MEMBERSHIP, TAG_PROPOSAL, decode_membership};
+use crate::raft::electorate;
 
+mod coverage;
+mod entries;
 mod evidence;
 mod note;
 mod old_log;
 
+pub use self::entries::Found;
+use self::entries::Request;
 pub use self::evidence::Evidence;
-use self::evidence::{Holders, evidence};
+use self::evidence::Holders;
 pub use self::note::Note;
 pub use self::old_log::OldLog;
 
@@ -49,27 +53,9 @@ impl SalvageError {
     }
 }
 
-/// An entry that the old disks hold behind the position.
-#[derive(Debug, Clone)]
-pub struct Found {
-    /// Its journal.
-    pub journal: String,
-    /// What its client sent.
-    pub entry: v1::Entry,
-    /// The hash of that.
-    pub content_hash: Hash,
-    /// Its seq and its hash in the old history.
-    pub receipt: Option<(u64, Hash)>,
-    /// The recorded time, or the leader's clock if it was never applied.
-    pub recorded_at_us: i64,
-    /// The class that it was sent with.
-    pub class: Class,
-    /// How certain it is that its client has a receipt.
-    pub evidence: Evidence,
-    outcome: Option<(EntryResult, Booking)>,
-    net_request: Option<Hash>,
-    has_conditions: bool,
-}
+/// Opens a group's state after a record in this range, with the index that holds it. None: there is no such checkpoint.
+#[doc(hidden)]
+pub type Checkpoints<'a> = dyn Fn(u32, RangeInclusive<u64>) -> Option<(Ledger, Arc<Index>)> + 'a;
 
 fn fault(what: &dyn std::fmt::Display, error: &dyn std::fmt::Display) -> SalvageError {
     SalvageError::new(format!("{what}: {error}"))
@@ -98,8 +84,8 @@ impl<'a> Log<'a> {
         let mut away = None;
         for (disk, _) in self.disks.iter().filter(|(_, same)| *same >= index) {
             match disk.log.read(self.group, index) {
-                Ok(Some(record)) => return Ok(Some(record)),
-                Ok(None) => {}
+                Ok(Some(record)) if record.tag != OldLog::TAG_LOST => return Ok(Some(record)),
+                Ok(_) => {}
                 // Another disk may still have the unit.
                 Err(error) if error.is_store_away() => away = Some(fault(&disk.name, &error)),
                 Err(error) => return Err(fault(&disk.name, &error)),
@@ -110,7 +96,7 @@ impl<'a> Log<'a> {
 
     /// Up to which index this log is surely that of the new history.
     fn position(&self, start: &Start) -> u64 {
-        let point = |disk: &OldLog| disk.log.point(self.group, start.last.index);
+        let point = |disk: &OldLog| disk.point(self.group, start.last.index);
         if self.disks.iter().any(|(disk, same)| *same >= start.last.index && point(disk) == Some(start.last))
         {
             start.last.index
@@ -126,8 +112,11 @@ impl<'a> Log<'a> {
         let is_whole = |disk: &OldLog| {
             bound.get(&disk.node_id) == Some(&disk.incarnation) && !disk.may_lack_entries(self.group)
         };
-        let seen = self.disks.iter().filter(|(disk, _)| is_whole(disk));
-        seen.map(|(disk, same)| (disk.node_id, *same))
+        let mut seen: Vec<_> = self.disks.iter().filter(|(disk, _)| is_whole(disk)).collect();
+        // Of two copies of one directory, the longer one counts.
+        seen.sort_by_key(|(_, same)| *same);
+        seen.into_iter()
+            .map(|(disk, same)| (disk.node_id, *same))
             .chain(survivors.map(|survivor| (survivor.node, start.last.index)))
             .collect()
     }
@@ -144,12 +133,29 @@ pub fn histories<'a>(
     places: &[Voter],
     scratch: &Arc<Index>,
 ) -> Result<Vec<History<'a>>, SalvageError> {
+    histories_from_checkpoints(record, disks, places, scratch, &|_, _| None)
+}
+
+/// Like [`histories`], and passes holes with the help of checkpoints.
+///
+/// # Errors
+/// As [`histories`].
+#[doc(hidden)]
+pub fn histories_from_checkpoints<'a>(
+    record: &'a Record,
+    disks: &'a [OldLog],
+    places: &[Voter],
+    scratch: &Arc<Index>,
+    checkpoints: &Checkpoints<'_>,
+) -> Result<Vec<History<'a>>, SalvageError> {
     let mut histories = Vec::new();
     for (group, start) in (0..).zip(&record.groups) {
-        histories.extend(History::apply(group, start, disks, scratch)?);
+        histories.extend(History::apply(group, start, disks, scratch, checkpoints)?);
     }
-    let bound = histories.first().map(|first| first.bound(places)).unwrap_or_default();
-    histories.iter_mut().for_each(|history| history.judge(record, places, &bound));
+    // A restored cluster may have other nodes than the one whose disks these are.
+    let places = histories.first().and_then(History::places).unwrap_or_else(|| places.to_vec());
+    let bound = histories.first().map(|first| first.bound(&places)).unwrap_or_default();
+    histories.iter_mut().for_each(|history| history.judge(record, &places, &bound));
     Ok(histories)
 }
 
@@ -158,9 +164,15 @@ pub struct History<'a> {
     log: Log<'a>,
     start: &'a Start,
     ledger: Ledger,
+    /// Where the ledger keeps its keys.
+    index: Arc<Index>,
+    /// The voters that the log names, by the index from which they are in force. Empty: lost records may have changed them.
+    memberships: BTreeMap<u64, Vec<BTreeSet<u64>>>,
+    /// The directory that each voter used last.
+    bound: BTreeMap<u64, u64>,
     /// The new history goes on behind this index.
     position: u64,
-    /// The first entry that no disk holds.
+    /// The first entry that no disk holds and no checkpoint covers.
     gap: Option<u64>,
     placed: Placed,
     possible: Watermarks,
@@ -180,11 +192,15 @@ impl<'a> History<'a> {
         start: &'a Start,
         disks: &'a [OldLog],
         scratch: &Arc<Index>,
+        checkpoints: &Checkpoints<'_>,
     ) -> Result<Option<Self>, SalvageError> {
         let Some(log) = Log::of(group, disks) else { return Ok(None) };
         let mut history = Self {
             position: log.position(start),
             ledger: Ledger::new(group, Arc::new(SledKeys(scratch.clone()))),
+            index: scratch.clone(),
+            memberships: BTreeMap::new(),
+            bound: BTreeMap::new(),
             log,
             start,
             gap: None,
@@ -198,10 +214,10 @@ impl<'a> History<'a> {
         // Units and segments together are the whole log, from the first membership on.
         for index in 0..=history.log.last.index {
             history
-                .step(index)
+                .step(index, checkpoints)
                 .map_err(|error| SalvageError(format!("group {group}, entry {index}: {error}")))?;
             if history.ledger.is_checkpoint_due(CheckpointTurn::default()) {
-                let written = checkpoint_offline(&mut history.ledger, scratch);
+                let written = checkpoint_offline(&mut history.ledger, &history.index);
                 written.map_err(|error| fault(&"the scratch directory", &error))?;
             }
         }
@@ -225,41 +241,94 @@ impl<'a> History<'a> {
         Ok(())
     }
 
-    fn step(&mut self, index: u64) -> Result<(), SalvageError> {
-        let failed = |error: &dyn std::fmt::Display| SalvageError::new(error.to_string());
-        let Some(record) = self.log.read(index)? else {
-            self.gap.get_or_insert(index);
-            self.note_lost(index);
-            return self.ledger.apply_other(0, index).map_err(|error| failed(&error));
-        };
-        if record.tag != TAG_PROPOSAL {
-            if record.tag == TAG_MEMBERSHIP {
-                let membership = decode_membership(&record.payload).map_err(|error| failed(&error))?;
-                self.add_members(index, membership.get_joint_config());
-            }
-            return self.ledger.apply_other(record.term, index).map_err(|error| failed(&error));
+    fn has_applied(&self, index: u64) -> bool {
+        self.ledger.applied().is_some_and(|(_, applied)| applied >= index)
+    }
+
+    /// Passes a record that no disk has.
+    fn pass_hole(&mut self, index: u64, checkpoints: &Checkpoints<'_>) -> Result<(), SalvageError> {
+        self.note_lost(index);
+        if self.gap.is_none()
+            && !self.has_applied(index)
+            && let Some(resumed) = checkpoints(self.log.group, index..=self.log.last.index)
+        {
+            (self.ledger, self.index) = resumed;
+            let voters = electorate::checkpointed(&self.index, self.log.group);
+            self.memberships.insert(voters.at.1, voters.halves);
+            // The checkpoint does not say which regimes there were before it.
+            self.holders.was_degraded |= self.has_applied(self.position);
+            self.learn_placed();
         }
-        let outcomes =
-            self.ledger.apply(record.term, index, &record.payload).map_err(|error| failed(&error))?;
+        if self.has_applied(index) {
+            // The record may have changed the voters, unless the checkpoint's are older.
+            if self.memberships.keys().next_back().is_none_or(|newest| *newest >= index) {
+                let voters = self.memberships.entry(index).or_default().clone();
+                self.holders.electorates.extend(if voters.is_empty() {
+                    vec![BTreeSet::new()]
+                } else {
+                    voters
+                });
+            }
+            return Ok(());
+        }
+        self.gap.get_or_insert(index);
+        self.memberships.insert(index, Vec::new());
+        self.ledger.apply_other(0, index).map_err(SalvageError::new)
+    }
+
+    fn learn_placed(&mut self) {
+        let index = self.ledger.applied().map_or(0, |(_, index)| index);
         let (city, geo) = (self.ledger.city_watermark(), self.ledger.geo_watermark());
         let degraded = self.ledger.regime().degraded().map(|degraded| degraded.since_index);
         self.placed.learn(Watermarks { city, geo });
         self.placed.follow_regime(degraded, index);
         self.holders.was_degraded |= degraded.is_some() && index >= self.position;
-        if index <= self.position {
+    }
+
+    fn step(&mut self, index: u64, checkpoints: &Checkpoints<'_>) -> Result<(), SalvageError> {
+        let Some(record) = self.log.read(index)? else { return self.pass_hole(index, checkpoints) };
+        if record.tag == TAG_MEMBERSHIP {
+            let membership = decode_membership(&record.payload).map_err(SalvageError::new)?;
+            self.add_members(index, membership.get_joint_config());
+        }
+        // A checkpoint knows what has become of the entries that it covers.
+        let mut outcomes = Vec::new();
+        if !self.has_applied(index) {
+            if record.tag != TAG_PROPOSAL {
+                return self.ledger.apply_other(record.term, index).map_err(SalvageError::new);
+            }
+            outcomes = self.ledger.apply(record.term, index, &record.payload).map_err(SalvageError::new)?;
+            self.learn_placed();
+        }
+        if index <= self.position || record.tag != TAG_PROPOSAL {
             return Ok(());
         }
-        let proposal = ProposalView::parse(&record.payload).map_err(|error| failed(&error))?;
-        for (command, outcome) in proposal.commands().zip(&outcomes) {
-            match (command.map_err(|error| failed(&error))?, outcome) {
-                (CommandView::Append(append), Outcome::Refused(_)) => {
-                    self.add_outside(&append, self.ledger.recorded_at_us(), Evidence::Refused)?;
+        let proposal = ProposalView::parse(&record.payload).map_err(SalvageError::new)?;
+        for (number, command) in (1..).zip(proposal.commands()) {
+            let outcome = outcomes.get(number as usize - 1);
+            let is_refused = matches!(outcome, Some(Outcome::Refused(_)));
+            let is_doubtful = self.gap.is_some() && outcome == Some(&Outcome::Unwitnessed);
+            match command.map_err(SalvageError::new)? {
+                CommandView::Append(append) if is_refused || is_doubtful => {
+                    self.add_outside(
+                        &append,
+                        (index, number),
+                        self.ledger.recorded_at_us(),
+                        Evidence::Refused,
+                    )?;
                 }
-                (CommandView::Other(command), outcome) => self.note(index, command, outcome),
+                CommandView::Other(command) if !is_refused => self.note(index, command),
                 _ => {}
             }
         }
         Ok(())
+    }
+
+    /// The records that no disk has.
+    fn lost(&self) -> impl Iterator<Item = &RangeInclusive<u64>> {
+        self.notes
+            .iter()
+            .filter_map(|note| if let Note::Lost { entries, .. } = note { Some(entries) } else { None })
     }
 
     /// Those in a row are one note.
@@ -296,9 +365,10 @@ impl<'a> History<'a> {
             self.notes.push(Note::Voters { group: self.log.group, index, halves: halves.to_vec() });
         }
         self.holders.electorates.extend(halves.iter().cloned());
+        self.memberships.insert(index, halves.to_vec());
     }
 
-    fn note(&mut self, index: u64, command: Command, outcome: &Outcome) {
+    fn note(&mut self, index: u64, command: Command) {
         let is_listed = matches!(
             &command,
             Command::CreateJournal(_)
@@ -308,7 +378,7 @@ impl<'a> History<'a> {
                 | Command::SetPolicy { .. }
                 | Command::RaiseLevel { .. }
         );
-        if is_listed && !matches!(outcome, Outcome::Refused(_)) {
+        if is_listed {
             self.notes.push(Note::Command { group: self.log.group, index, command });
         }
     }
@@ -317,18 +387,18 @@ impl<'a> History<'a> {
     fn add_outside(
         &mut self,
         append: &AppendView<'_>,
+        place: (u64, u32),
         recorded_at_us: i64,
         evidence: Evidence,
     ) -> Result<(), SalvageError> {
         let default = self.ledger.journal(append.journal()).map_or(Class::City, Journal::class);
         let class = Class::of_request(append.class(), default);
         let evidence = if self.gap.is_some() { Evidence::Possible } else { evidence };
-        let (net_request, has_conditions) =
-            (append.netted().or(append.conditional()).map(sha256), append.conditional().is_some());
+        let request = Request::of(append, place);
         for view in append.entries() {
             let view = view.map_err(|error| SalvageError::new(error.to_string()))?;
             let at = (append.journal(), recorded_at_us, class, evidence);
-            self.outside.push(Found { net_request, has_conditions, ..Found::new(&view, at, None) });
+            self.outside.push(Found::new(&view, at, request.clone(), self.gap.is_some()));
         }
         Ok(())
     }
@@ -344,15 +414,40 @@ impl<'a> History<'a> {
                 let Some(record) = read.filter(|record| record.tag == TAG_PROPOSAL) else { continue };
                 let unreadable = |error| fault(&disk.name, &error);
                 let proposal = ProposalView::parse(&record.payload).map_err(unreadable)?;
-                for command in proposal.commands() {
+                for (number, command) in (1..).zip(proposal.commands()) {
                     if let CommandView::Append(append) = command.map_err(unreadable)? {
                         let clock_us = proposal.header().leader_clock_us;
-                        self.add_outside(&append, clock_us, Evidence::NotAcknowledged)?;
+                        self.add_outside(&append, (index, number), clock_us, Evidence::NotAcknowledged)?;
                     }
                 }
             }
         }
         Ok(())
+    }
+
+    /// The nodes of the old cluster; only group 0 knows them.
+    fn places(&self) -> Option<Vec<Voter>> {
+        let topology = &self.ledger.cluster().filter(|_| self.gap.is_none())?.topology;
+        let site_of =
+            |zone: &str| topology.zones.iter().find(|one| one.name == zone).map(|one| one.site.as_str());
+        topology
+            .nodes
+            .iter()
+            .map(|node| Some(Voter::new(node.id, node.zone.as_str(), site_of(&node.zone)?)))
+            .collect()
+    }
+
+    /// The name of a node of the old cluster; only group 0 knows them.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn node_name(&self, id: u64) -> Option<&str> {
+        Some(&self.ledger.cluster()?.topology.node(id)?.name)
+    }
+
+    /// The clients' journals, each with the last seq that the new history shares. 0: the journal may be missing there.
+    #[doc(hidden)]
+    pub fn journals(&self) -> impl Iterator<Item = (&Journal, u64)> {
+        self.journals.iter().filter_map(|(name, seqs)| Some((self.ledger.journal(name)?, seqs.start() - 1)))
     }
 
     /// The directory that each voter used last; only group 0 knows them.
@@ -364,6 +459,7 @@ impl<'a> History<'a> {
     /// Decides what can have been acknowledged.
     fn judge(&mut self, record: &Record, places: &[Voter], bound: &BTreeMap<u64, u64>) {
         self.holders.places = places.to_vec();
+        self.bound = bound.clone();
         self.holders.held = self.log.held(record, self.start, bound);
         self.holders.was_alone = self.ledger.epochs().next().is_some();
         // A membership may be in the gap.
@@ -378,138 +474,5 @@ impl<'a> History<'a> {
         let currencies = self.ledger.journal(journal)?.currencies();
         let known = currencies.iter().find(|known| known.code_text() == currency)?;
         Some(known.digits.into())
-    }
-
-    /// The entries behind the position, journal by journal in their order. At the end those that are not in the old ledger.
-    pub fn entries(&self) -> impl Iterator<Item = Result<Found, SalvageError>> {
-        // What was refused must not be appended now.
-        let is_refused = |found: &Found| found.outcome.is_some_and(|(result, _)| !result.is_booked());
-        self.entries_and_refusals().filter(move |found| !found.as_ref().is_ok_and(is_refused))
-    }
-
-    /// The same, with those that were recorded as refused.
-    #[doc(hidden)]
-    pub fn entries_and_refusals(&self) -> impl Iterator<Item = Result<Found, SalvageError>> {
-        let mut seen = BTreeSet::new();
-        let requests = self.outside.chunk_by(|one, next| {
-            one.net_request.is_some() && (&one.journal, one.net_request) == (&next.journal, next.net_request)
-        });
-        let outside = requests.flat_map(move |request| {
-            match request.iter().try_fold(true, |has_all, found| Ok(has_all && self.has(found)?)) {
-                Ok(true) => Vec::new(),
-                Ok(false) => {
-                    let unseen = request
-                        .iter()
-                        .filter(|one| seen.insert((&one.journal, one.content_hash, one.net_request)));
-                    unseen.cloned().map(Ok).collect()
-                }
-                Err(error) => vec![Err(error)],
-            }
-        });
-        let held = self.journals.iter().flat_map(|(journal, seqs)| self.of_journal(journal, seqs));
-        held.chain(outside)
-    }
-
-    fn of_journal(
-        &self,
-        journal: &str,
-        seqs: &RangeInclusive<u64>,
-    ) -> impl Iterator<Item = Result<Found, SalvageError>> {
-        let (mut next, last) = (*seqs.start(), *seqs.end());
-        let proposals = std::iter::from_fn(move || {
-            let found = (next <= last).then(|| self.proposal_of(journal, next))?;
-            next = found.as_ref().map_or(last, |found| next + found.len() as u64 - 1) + 1;
-            Some(found.map_or_else(|error| vec![Err(error)], |found| found.into_iter().map(Ok).collect()))
-        });
-        proposals.flatten()
-    }
-
-    /// The entry `seq` of a journal, and those behind it in the same proposal.
-    fn proposal_of(&self, journal: &str, seq: u64) -> Result<Vec<Found>, SalvageError> {
-        let failed = |error: &dyn std::fmt::Display| fault(&format!("journal {journal}, seq {seq}"), error);
-        let mark = self.ledger.locate(journal, seq).map_err(|error| failed(&error))?;
-        let record = mark.as_ref().map(|mark| self.log.read(mark.log_index)).transpose()?.flatten();
-        let Some((mark, record)) = mark.zip(record) else { return Err(failed(&"it cannot be read again")) };
-        let default = self.ledger.journal(journal).map_or(Class::City, Journal::class);
-        let mut entries = entries_of(&mark, &record.payload, journal).map_err(|error| failed(&error))?;
-        let (mut found, mut request, mut net_request) = (Vec::new(), None, None);
-        while let Some(stored) = entries.next() {
-            let stored = stored.map_err(|error| failed(&error))?;
-            let whole = entries.netted().or(entries.conditional());
-            if request != whole.map(<[u8]>::as_ptr) {
-                (request, net_request) = (whole.map(<[u8]>::as_ptr), whole.map(sha256));
-            }
-            if stored.seq >= seq {
-                let class = Class::of_request(stored.asked, default);
-                // What the gap has changed, accounts and funds for example, is missing here. So what the city has booked may look refused,
-                // and the other way round.
-                let is_exact = self.gap.is_none_or(|gap| mark.log_index < gap);
-                let evidence = match is_exact {
-                    true => evidence(class, mark.log_index, self.placed.shown, self.possible),
-                    false => Evidence::Possible,
-                };
-                let receipt = is_exact.then_some((stored.seq, stored.entry_hash));
-                let one =
-                    Found::new(&stored.entry, (journal, stored.recorded_at_us, class, evidence), receipt);
-                let outcome = is_exact.then_some((stored.result, stored.booking));
-                found.push(Found {
-                    outcome,
-                    net_request,
-                    has_conditions: entries.conditional().is_some(),
-                    ..one
-                });
-            }
-        }
-        Ok(found)
-    }
-
-    /// Whether the old ledger has the same entry, too: its client has sent it again.
-    fn has(&self, found: &Found) -> Result<bool, SalvageError> {
-        let known = self.ledger.locate_key(&found.journal, &found.entry.key);
-        let Some(seq) = known.map_err(|error| fault(&found.journal, &error))? else { return Ok(false) };
-        let same = self.proposal_of(&found.journal, seq)?;
-        Ok(same.first().is_some_and(|same| same.content_hash == found.content_hash))
-    }
-}
-
-impl Found {
-    /// How and where the old ledger recorded it. None: it is not in that ledger, or something before it is missing.
-    #[doc(hidden)]
-    #[must_use]
-    pub const fn outcome(&self) -> Option<(EntryResult, Booking)> {
-        self.outcome
-    }
-
-    /// Whether its request had conditions. They were about the lost history, so a person has to decide whether it is booked again.
-    #[doc(hidden)]
-    #[must_use]
-    pub const fn has_conditions(&self) -> bool {
-        self.has_conditions
-    }
-
-    /// Names its request, if that had net limits or conditions.
-    #[doc(hidden)]
-    #[must_use]
-    pub const fn net_request(&self) -> Option<Hash> {
-        self.net_request
-    }
-
-    fn new(
-        view: &EntryView<'_>,
-        (journal, recorded_at_us, class, evidence): (&str, i64, Class, Evidence),
-        receipt: Option<(u64, Hash)>,
-    ) -> Self {
-        Self {
-            journal: journal.to_owned(),
-            entry: view.to_proto(),
-            content_hash: view.hasher().content_hash(),
-            receipt,
-            recorded_at_us,
-            class,
-            evidence,
-            outcome: None,
-            net_request: None,
-            has_conditions: false,
-        }
     }
 }

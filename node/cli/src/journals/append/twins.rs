@@ -31,7 +31,10 @@ fn first_pair(entries: &[v1::Entry]) -> Option<[usize; 2]> {
 
 /// Refuses such a batch in a journal with unique references.
 pub(super) async fn ensure_none(client: &Client, batch: &Batch, file: &str) -> Result<(), Failure> {
-    let Some([first, second]) = first_pair(&batch.entries).map(|pair| pair.map(|at| batch.lines[at])) else {
+    // The lost history has booked both of two salvaged lines, under the same rule.
+    let pair = first_pair(&batch.entries)
+        .filter(|_| batch.salvaged.iter().any(|line| line.as_ref().is_none_or(|line| line.seq.is_none())));
+    let Some([first, second]) = pair.map(|pair| pair.map(|at| batch.lines[at])) else {
         return Ok(());
     };
     let why = format!("{file}:{second}: line {first} has the same UETR and postings");

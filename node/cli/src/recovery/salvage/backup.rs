@@ -1,22 +1,25 @@
-//! The backup of the lost city as one more old log: its records of the ended epoch, copied into a scratch directory.
+//! The backup as one more old log: its records of an abandoned epoch, copied into a scratch directory.
 //!
 //! Invariants: the backup is only read; the copy is encrypted with a key that is never stored; it counts as no voter's disk, so it never
-//! makes an entry `not_acknowledged`; nothing behind a gap is copied, and a gap is named.
+//! makes an entry `not_acknowledged`; a lost record keeps its place in the copy, and is named.
 
+use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc;
 
 use tercet_backup::{BackupError, ClusterId, EpochName, Point, Repository, Settings, Store};
-use tercet_replica::epoch::Record;
+use tercet_ledger::ledger::Ledger;
 use tercet_replica::succession::salvage::OldLog;
 use tercet_storage::cipher::{self, Key, WrappingKeys};
 use tercet_storage::disk::{DiskChoice, open_directory};
 use tercet_storage::folder::DirFolder;
 use tercet_storage::{ClosedLog, LogOptions, LogRecord, SegmentLog};
 
+use crate::common::borrower::Borrower;
 use crate::common::exit::{Exit, Failure};
 use crate::common::output::{counted, notice, printable};
-use crate::common::scratch::ScratchDir;
+use crate::common::scratch::{Scratch, ScratchDir};
+use crate::recovery::abandoned::BACKUP;
 
 const BATCH_BYTES: usize = 1 << 20;
 
@@ -28,13 +31,40 @@ pub(super) fn is_backup(path: &Path) -> bool {
         || (!path.join("log").exists() && path.read_dir().is_ok_and(|all| all.flatten().any(is_cluster)))
 }
 
-/// What a backup holds of the epoch that a takeover has ended.
+/// Records that the backup cannot give.
+pub(super) struct Gap {
+    pub(super) group: u32,
+    pub(super) records: RangeInclusive<u64>,
+    pub(super) cause: String,
+}
+
+/// What a backup holds of one epoch.
 pub(super) struct Copied {
-    pub(super) log: OldLog,
-    /// The groups that could not be read to their end, in words.
-    pub(super) gaps: Vec<String>,
+    repository: Repository,
+    point: Point,
+    pub(super) gaps: Vec<Gap>,
     /// It must outlive the log.
-    pub(super) dir: ScratchDir,
+    _dir: ScratchDir,
+}
+
+impl Copied {
+    /// Opens the newest intact checkpoint of a group that was taken after a record in `range`.
+    pub(super) fn checkpoint(
+        &self,
+        group: u32,
+        range: &RangeInclusive<u64>,
+        scratch: Option<&Path>,
+    ) -> Result<Option<(Ledger, Scratch)>, Failure> {
+        let names = self.repository.checkpoints_before(&self.point, group)?;
+        for name in names.into_iter().rev().filter(|name| range.contains(&name.index)) {
+            let borrower = Borrower::new(&self.repository, scratch)?;
+            match borrower.open(name) {
+                Err(failure) if failure.exit == Exit::Verification => notice(&printable(&failure.message)),
+                opened => return Ok(Some((opened?.1, borrower.scratch))),
+            }
+        }
+        Ok(None)
+    }
 }
 
 fn failed(error: impl std::fmt::Display) -> Failure {
@@ -43,12 +73,6 @@ fn failed(error: impl std::fmt::Display) -> Failure {
 
 /// The epoch's newest point, or one that is rebuilt if the objects reach further: the city may have fallen within a round.
 fn last_point(repository: &Repository, epoch: EpochName) -> Result<Point, Failure> {
-    if !repository.known_epochs()?.contains(&epoch) {
-        return Err(Failure::input(format!(
-            "the backup holds nothing of epoch {}, which the takeover has ended",
-            epoch.number
-        )));
-    }
     let Some(mut point) = repository.newest_good_point(epoch)?.0 else {
         return Ok(repository.rebuild_point(epoch)?);
     };
@@ -71,23 +95,49 @@ fn append(log: &SegmentLog, group: u32, records: Vec<LogRecord>) -> Result<(), F
     finished.recv().map_err(failed)?.map_err(failed)
 }
 
-/// Copies all groups, each up to its first gap. Returns the number of records, and the gaps.
-fn fill(log: &SegmentLog, repository: &Repository, point: &Point) -> Result<(u64, Vec<String>), Failure> {
+/// The last record that is lost together with the one at `index`.
+fn end_of_damage(repository: &Repository, point: &Point, group: u32, index: u64) -> Result<u64, Failure> {
+    let holes = repository.holes(point)?.into_iter().filter(|holes| holes.group == group);
+    if let Some(hole) = holes.flat_map(|holes| holes.lost).find(|hole| hole.contains(&index)) {
+        return Ok(*hole.end());
+    }
+    let Some(of) = point.groups.get(group as usize) else { return Ok(index) };
+    let unit = repository.unit_at(point, group, index)?.or(of.unit).map(|unit| unit.last);
+    let ends = unit.into_iter().chain(of.tails.iter().map(|tail| tail.last));
+    let (mut lost, mut end) = (index, ends.filter(|last| *last >= index).min().unwrap_or(of.last.index));
+    // The object's later blocks may be intact.
+    while lost < end {
+        let middle = lost + (end - lost).div_ceil(2);
+        match repository.records(point, group, middle..=middle).next().transpose() {
+            Err(BackupError::Damaged(_)) => lost = middle,
+            read => end = read.map(|_| middle - 1)?,
+        }
+    }
+    Ok(lost)
+}
+
+/// Copies all groups. Returns the number of records, and the gaps.
+fn fill(log: &SegmentLog, repository: &Repository, point: &Point) -> Result<(u64, Vec<Gap>), Failure> {
     let (mut copied, mut gaps) = (0, Vec::new());
     for (group, end) in point.numbered() {
-        let (mut batch, mut bytes) = (Vec::new(), 0);
-        for (index, record) in (0u64..).zip(repository.records(point, group, 0..=end.last.index)) {
-            let record = match record {
+        let (mut batch, mut bytes, mut term, mut readable_from) = (Vec::new(), 0, 0, 0);
+        let mut records = repository.records(point, group, 0..=end.last.index);
+        for index in 0..=end.last.index {
+            let read = if index < readable_from { Ok(None) } else { records.next().transpose() };
+            let record = match read {
                 Err(BackupError::Damaged(damage)) => {
-                    gaps.push(format!(
-                        "{damage}, so entries {index} to {} of group {group} are not read from the backup",
-                        end.last.index
-                    ));
-                    break;
+                    readable_from = end_of_damage(repository, point, group, index)? + 1;
+                    gaps.push(Gap { group, records: index..=readable_from - 1, cause: damage.to_string() });
+                    records = repository.records(point, group, readable_from..=end.last.index);
+                    None
                 }
-                record => record?,
+                read => read?,
             };
-            (copied, bytes) = (copied + 1, bytes + record.payload.len() + size_of::<LogRecord>());
+            copied += u64::from(record.is_some());
+            let lost =
+                LogRecord { index, term, leader: 0, tag: OldLog::TAG_LOST, payload: Default::default() };
+            let record = record.unwrap_or(lost);
+            (term, bytes) = (record.term, bytes + record.payload.len() + size_of::<LogRecord>());
             batch.push(record);
             if bytes >= BATCH_BYTES {
                 append(log, group, std::mem::take(&mut batch))?;
@@ -99,20 +149,32 @@ fn fill(log: &SegmentLog, repository: &Repository, point: &Point) -> Result<(u64
     Ok((copied, gaps))
 }
 
-/// Reads the stores at `urls` as one. `read` are the directories in which the scratch directory must not lie. It blocks.
+/// Opens the stores that hold a backup of this cluster as one. None: no store does. It blocks.
 ///
 /// # Errors
-/// No key opens the backup, or it holds nothing of the record's cluster or of the ended epoch.
-pub(super) fn copy(
+/// A store holds no backup at all, or no key opens the cluster's.
+pub(super) fn open(
     urls: &[String],
     keys: &WrappingKeys,
-    record: &Record,
+    cluster: ClusterId,
+) -> Result<Option<Repository>, Failure> {
+    let mut stores = Vec::new();
+    for url in urls {
+        let store = Store::open(url, &Settings::default())?;
+        // Credentials need not allow this listing.
+        let clusters = store.clusters().unwrap_or_default();
+        stores.extend((clusters.is_empty() || clusters.contains(&cluster)).then_some(store));
+    }
+    Ok((!stores.is_empty()).then(|| Repository::combine(&stores, cluster, keys)).transpose()?)
+}
+
+/// Copies one epoch. `read` are the directories in which the scratch directory must not lie. It blocks.
+pub(super) fn copy(
+    repository: Repository,
+    epoch: EpochName,
     (scratch, read): (Option<&Path>, &[PathBuf]),
-) -> Result<Copied, Failure> {
-    let stores: Vec<_> =
-        urls.iter().map(|url| Store::open(url, &Settings::default())).collect::<Result<_, _>>()?;
-    let repository = Repository::combine(&stores, ClusterId(record.cluster_id), keys)?;
-    let point = last_point(&repository, EpochName { number: record.follows.number, id: record.follows.id })?;
+) -> Result<(Copied, OldLog), Failure> {
+    let point = last_point(&repository, epoch)?;
     let (dir, key) = (ScratchDir::new(scratch, read)?, Key::generate().map_err(failed)?);
     let path = dir.path.join("log");
     let disk = open_directory(&path, DiskChoice::Portable).map_err(failed)?;
@@ -126,19 +188,12 @@ pub(super) fn copy(
     let log = ClosedLog::read_dir_keyed(&path, Some(&key), folder)
         .map_err(failed)?
         .ok_or_else(|| failed("it is empty"))?;
-    let from = stores.iter().map(Store::url).collect::<Vec<_>>().join(", ");
-    notice(&printable(&format!(
-        "{from}: the backup, {} of epoch {}; what the city acknowledged after its last round is only on the city's disks",
+    notice(&format!(
+        "the backup of cluster {}: {} of epoch {}; what was acknowledged after its last round is only on the old disks",
+        repository.cluster(),
         counted(records, "record", "records"),
-        record.follows.number
-    )));
-    Ok(Copied { log: OldLog { node_id: 0, name: "the backup".into(), incarnation: 0, log }, gaps, dir })
-}
-
-/// Fails if the backup had gaps, because the list may then lack entries.
-pub(super) fn ensure_whole(gaps: &[String]) -> Result<(), Failure> {
-    if gaps.is_empty() {
-        return Ok(());
-    }
-    Err(Failure::new(Exit::InPart, format!("the list may lack entries: {}", gaps.join("; "))))
+        epoch.number
+    ));
+    let log = OldLog { node_id: 0, name: BACKUP.into(), incarnation: 0, log };
+    Ok((Copied { repository, point, gaps, _dir: dir }, log))
 }

@@ -30,7 +30,12 @@ fn in_words(result: &Recorded) -> String {
     }
 }
 
-fn describe(salvaged: &Salvaged, Outcomes { then, now }: &Outcomes) -> String {
+/// Says how the outcomes differ, and what can be done.
+pub(super) fn explain(
+    Outcomes { then, now }: &Outcomes,
+    why: Option<&str>,
+    has_rebook: bool,
+) -> (String, &'static str) {
     let advice = match (&then.result, now.as_ref().map(|now| &now.result)) {
         (Recorded::Refused { .. }, _) => {
             "Tell its sender, or undo it with `tercet reverse` or `tercet hold void`"
@@ -38,16 +43,24 @@ fn describe(salvaged: &Salvaged, Outcomes { then, now }: &Outcomes) -> String {
         (_, Some(Recorded::Booked { .. })) => {
             "Compare it with the receipt, and with the instructions that were sent"
         }
-        _ if salvaged.rebook.is_some() => "Remove the cause, and book it with `tercet append --rebook`",
-        _ => "It cannot be booked as it was: its sender must make a new entry",
+        _ if has_rebook => "Remove the cause, if there is one, and book it with --rebook",
+        _ => "It is not appended from this list: decide with `tercet salvage --book` and --accept or --leave",
     };
-    let now = match now {
-        Some(now) if now.key == then.key => in_words(&now.result),
-        Some(now) => format!("{} under key {}", in_words(&now.result), now.key),
-        None => "the entry that it links to is not as it was".to_owned(),
+    let now = match (why, now) {
+        (Some(why), _) => why.to_owned(),
+        (_, Some(now)) if now.key == then.key => format!("now {}", in_words(&now.result)),
+        (_, Some(now)) => format!("now {} under key {}", in_words(&now.result), now.key),
+        (_, None) => "now the entry that it links to is not as it was".to_owned(),
     };
-    let what = format!("{}, key {}: then {}; now {now}", salvaged.journal, then.key, in_words(&then.result));
-    format!("CONFLICT: {}\n  {advice}.", printable(&what))
+    (format!("then {}; {now}", in_words(&then.result)), advice)
+}
+
+fn describe(salvaged: &Salvaged, outcomes: &Outcomes) -> String {
+    let (what, advice) = explain(outcomes, salvaged.why.as_deref(), salvaged.rebook.is_some());
+    format!(
+        "CONFLICT: {}\n  {advice}.",
+        printable(&format!("{}, key {}: {what}", salvaged.journal, outcomes.then.key))
+    )
 }
 
 impl Differences {

@@ -1,104 +1,131 @@
-//! The data directories of the lost city, opened for reading only.
+//! Old data directories, opened for reading only, and sorted by epoch.
 //!
-//! Invariants: a directory of another cluster, or of another history than the others, ends the command; one that cannot be read counts as a disk that nobody has
-//! seen; no node can start from a directory while it is read.
+//! Invariants: a named directory that belongs to no abandoned history ends the command; one that cannot be read counts as a disk that
+//! nobody has seen; no node can start from a directory while it is read.
 
+use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use tercet_backup::{Backups, ClusterId};
+use tercet_ledger::ledger::Ledger;
 use tercet_storage::archive::Archive;
-use tercet_storage::cipher::{self, WrappingKeys};
+use tercet_storage::cipher::{self, Key, WrappingKeys};
 use tercet_storage::folder::DirFolder;
+use tercet_storage::index::Index;
 use tercet_storage::{ClosedLog, LogError};
 
 use crate::common::exit::Failure;
 use crate::common::output::{counted, hex, notice};
-use tercet_replica::epoch::{Record, State};
-use tercet_replica::identity::format::FormatError;
+use crate::recovery::abandoned::{Abandoned, data_dirs_in, owner_of, source_name};
+use tercet_replica::epoch::{Record, Standing};
+use tercet_replica::identity::format::{self, FormatError};
 use tercet_replica::identity::{IdentityError, Resting, key};
+use tercet_replica::keys::{SledKeys, copy_index};
 use tercet_replica::replica::copy::READY;
 use tercet_replica::succession::salvage::OldLog;
 
 /// So many damaged units of a disk are named.
 const UNITS_NAMED: usize = 8;
 
-/// The directories, which no node can use meanwhile, and their logs.
-pub(super) struct OldDisks {
-    pub(super) logs: Vec<OldLog>,
-    owners: Vec<Resting>,
+/// An old data directory.
+pub(super) struct Disk {
+    pub(super) node: Resting,
+    /// Its history, as a position among all.
+    pub(super) owner: usize,
+    path: PathBuf,
+    key: Option<Key>,
 }
 
-impl OldDisks {
-    /// Lets their offloaded units be read from the backups of their cluster.
-    pub(super) fn read_through(&self, backups: &Backups, record: &Record) {
-        let stores = backups.for_tool(ClusterId(record.cluster_id));
-        self.logs
-            .iter()
-            .filter_map(|disk| disk.log.archive())
-            .for_each(|archive| archive.attach_stores(stores.clone()));
+impl Disk {
+    pub(super) fn name(&self) -> String {
+        source_name(&self.node.node, self.node.epoch.epoch)
     }
 
-    /// Refuses directories of another history than the one that is read from a backup.
-    pub(super) fn ensure_of_ended_epoch(&self, record: &Record) -> Result<(), Failure> {
-        match self.owners.iter().find(|owner| owner.epoch.epoch != record.follows) {
-            Some(other) => Err(Failure::input(format!(
-                "node {} is not in epoch {}, which is read from the backup: salvage each epoch by itself",
-                other.node, record.follows.number
-            ))),
-            None => Ok(()),
-        }
+    /// The takeovers that its node has heard of.
+    pub(super) fn takeovers(&self) -> impl Iterator<Item = &Record> {
+        self.node.epoch.record.iter().chain(self.node.epoch.fenced_by())
     }
 
-    /// Names the units that could not be read. Call it after the logs were applied.
-    pub(super) fn tell_damaged_units(&self) {
-        for disk in &self.logs {
-            let damage = disk.damaged_units();
-            damage
-                .iter()
-                .take(UNITS_NAMED)
-                .for_each(|damage| notice(&format!("node {}: {damage}", disk.name)));
-            if let Some(more @ 1..) = damage.len().checked_sub(UNITS_NAMED) {
-                notice(&format!("node {}: {more} more units are damaged or missing", disk.name));
-            }
-        }
+    /// Whether its node can never add to it: the node is fenced, or `tercet rejoin` has set the directory aside after one of `takeovers`.
+    pub(super) fn is_final(&self, takeovers: &[Record]) -> bool {
+        let state = &self.node.epoch;
+        let suffix = format!(".epoch-{}", state.epoch.number);
+        let is_set_aside = self.path.file_name().is_some_and(|name| name.to_string_lossy().contains(&suffix));
+        state.standing == Standing::Fenced
+            || is_set_aside && takeovers.iter().any(|record| record.follows == state.epoch)
     }
 
-    /// The takeover as these disks see it. If their history parted from the present one at an earlier takeover, the two logs are known to be
-    /// equal only as far as they were then.
-    pub(super) fn seen(&self, record: &Record) -> Record {
-        let mut seen = record.clone();
-        for earlier in self.owners.iter().filter_map(|owner| parted_at(&owner.epoch, record)) {
-            for (start, then) in seen.groups.iter_mut().zip(&earlier.groups) {
-                start.committed = start.committed.min(then.committed);
-            }
+    /// Opens a copy of its node's own checkpoint of a group, if that was taken after a record in `range`.
+    pub(super) fn checkpoint(
+        &self,
+        group: u32,
+        range: &RangeInclusive<u64>,
+        scratch: &Path,
+    ) -> Result<Option<(Ledger, Arc<Index>)>, Box<dyn std::error::Error>> {
+        let index = copy_index(&self.path, self.key.as_ref(), scratch)?;
+        let ledger = Ledger::restore(group, Arc::new(SledKeys(index.clone())))?;
+        if let Some(why) = ledger.tables().lost() {
+            return Err(why.into());
         }
-        seen
+        Ok(ledger.applied().is_some_and(|(_, applied)| range.contains(&applied)).then_some((ledger, index)))
     }
 }
 
-/// The earlier takeover at which a node's history parted from the one that `record` has ended: the one that fenced it, or its own, of which
-/// `record` knew nothing.
-fn parted_at<'a>(state: &'a State, record: &Record) -> Option<&'a Record> {
-    let fenced_by = state.fenced_by().filter(|by| by.follows == state.epoch && by.epoch() == record.follows);
-    fenced_by.or(state.record.as_ref().filter(|own| own.follows == record.follows && *own != record))
+/// Names the units that could not be read. Call it after the log was applied.
+pub(super) fn tell_damaged_units(disk: &OldLog) {
+    let damage = disk.damaged_units();
+    damage.iter().take(UNITS_NAMED).for_each(|damage| notice(&format!("node {}: {damage}", disk.name)));
+    if let Some(more @ 1..) = damage.len().checked_sub(UNITS_NAMED) {
+        notice(&format!("node {}: {more} more units are damaged or missing", disk.name));
+    }
 }
 
-/// Opens the directories of the city that `record` has given up.
+/// Refuses directories of another format, and those whose key is lacking. A key can be fetched, so such a disk must not count as one that
+/// cannot be read.
+pub(super) fn ensure_readable(dirs: &[PathBuf], keys: &WrappingKeys) -> Result<(), Failure> {
+    for dir in dirs {
+        format::check(dir)?;
+        if let Err(error) = key::unlock(dir, keys)
+            && matches!(error.locked(), Some(key::Locked::Key(_)))
+        {
+            return Err(error.into());
+        }
+    }
+    Ok(())
+}
+
+/// Replaces each folder by the data directories in it that belong to a history which is `wanted`. The others are named.
+pub(super) fn expand(named: &[PathBuf], all: &[Abandoned], wanted: &dyn Fn(usize) -> bool) -> Vec<PathBuf> {
+    let is_wanted = |dir: &PathBuf| {
+        let skipped = match Resting::find(dir) {
+            Ok(node) => match belongs(&node, all) {
+                Ok(owner) if wanted(owner) => return true,
+                Ok(owner) => format!("it belongs to {}", all[owner].describe()),
+                Err(why) => why,
+            },
+            Err(error @ IdentityError::InUse { .. }) => error.to_string(),
+            Err(_) => return true,
+        };
+        notice(&format!("{}: skipped: {skipped}", dir.display()));
+        false
+    };
+    let dirs = named.iter().flat_map(|path| match data_dirs_in(path) {
+        within if within.is_empty() => vec![path.clone()],
+        within => within.into_iter().filter(is_wanted).collect(),
+    });
+    dirs.collect()
+}
+
+/// Opens the directories that can be read.
 ///
 /// # Errors
-/// One is in use, or belongs to another cluster or epoch; or none can be read.
-pub(super) fn open(dirs: &[PathBuf], keys: &WrappingKeys, record: &Record) -> Result<OldDisks, Failure> {
-    let disks = open_any(dirs, keys, record)?;
-    if disks.logs.is_empty() {
-        return Err(Failure::failed("none of the directories can be read; --from names a backup instead"));
-    }
-    Ok(disks)
-}
-
-/// Like [`open`], also if none can be read.
-pub(super) fn open_any(dirs: &[PathBuf], keys: &WrappingKeys, record: &Record) -> Result<OldDisks, Failure> {
-    let (mut logs, mut owners) = (Vec::new(), Vec::<Resting>::new());
+/// One is in use, or belongs to no abandoned history.
+pub(super) fn open(
+    dirs: &[PathBuf],
+    keys: &WrappingKeys,
+    all: &[Abandoned],
+) -> Result<Vec<(Disk, OldLog)>, Failure> {
+    let mut disks = Vec::new();
     for dir in dirs {
         let (node, key) = match Resting::find(dir).and_then(|node| Ok((node, key::unlock(dir, keys)?))) {
             Ok(found) => found,
@@ -111,14 +138,7 @@ pub(super) fn open_any(dirs: &[PathBuf], keys: &WrappingKeys, record: &Record) -
                 continue;
             }
         };
-        belongs(&node, record).map_err(|why| Failure::input(format!("{}: {why}", dir.display())))?;
-        if let Some(other) = owners.iter().find(|other| other.epoch.epoch != node.epoch.epoch) {
-            let why = format!(
-                "nodes {} and {} are in different epochs: salvage each epoch by itself",
-                other.node, node.node
-            );
-            return Err(Failure::input(format!("{}: {why}", dir.display())));
-        }
+        let owner = belongs(&node, all).map_err(|why| Failure::input(format!("{}: {why}", dir.display())))?;
         let folder = cipher::folder(DirFolder::new(dir), key.as_ref());
         match ClosedLog::read_dir_keyed(&dir.join("log"), key.as_ref(), folder.clone()) {
             Ok(Some(mut log)) => {
@@ -131,8 +151,7 @@ pub(super) fn open_any(dirs: &[PathBuf], keys: &WrappingKeys, record: &Record) -
                 let (node_id, name, incarnation) = (node.node_id, node.node.clone(), node.incarnation);
                 let log = OldLog { node_id, name, incarnation, log };
                 notice(&format!("{}: node {}, {}", dir.display(), node.node, condition(&log)));
-                logs.push(log);
-                owners.push(node);
+                disks.push((Disk { node, owner, path: dir.clone(), key }, log));
             }
             Ok(None) => unseen(dir, &"it holds no log"),
             Err(newer @ LogError::NewerFormat { .. }) => {
@@ -141,7 +160,7 @@ pub(super) fn open_any(dirs: &[PathBuf], keys: &WrappingKeys, record: &Record) -
             Err(error) => unseen(dir, &error),
         }
     }
-    Ok(OldDisks { logs, owners })
+    Ok(disks)
 }
 
 /// What a disk holds, or why it may have held more.
@@ -171,21 +190,14 @@ fn unseen(dir: &Path, why: &dyn std::fmt::Display) {
     notice(&format!("{}: NOT READ, and counted as a disk that may hold everything: {why}", dir.display()));
 }
 
-/// Whether a node belonged to the city that the takeover has given up.
-fn belongs(node: &Resting, record: &Record) -> Result<(), String> {
-    let (name, cluster_id) = (&node.node, hex(&record.cluster_id));
-    if node.cluster_id != cluster_id {
-        return Err(format!(
-            "node {name} is of cluster {:?}, and the certificate of cluster {cluster_id}",
-            node.cluster_id
-        ));
-    }
-    let (epoch, ended) = (node.epoch.epoch, record.follows);
-    if epoch != ended && parted_at(&node.epoch, record).is_none() {
-        let (own, ended) = (epoch.number, ended.number);
-        return Err(format!(
-            "node {name} is in epoch {own}, and the certificate is of the takeover that ended epoch {ended}"
-        ));
-    }
-    Ok(())
+/// The abandoned history of a node's directory.
+fn belongs(node: &Resting, all: &[Abandoned]) -> Result<usize, String> {
+    let (name, cluster, epoch) = (&node.node, &node.cluster_id, node.epoch.epoch);
+    owner_of(all, cluster, epoch).ok_or_else(|| {
+        if all.iter().any(|one| hex(&one.record.cluster_id) == *cluster) {
+            format!("node {name} is in epoch {}, which no takeover or restore has abandoned", epoch.number)
+        } else {
+            format!("node {name} is of cluster {cluster:?}, of which the cluster at the endpoint has abandoned nothing")
+        }
+    })
 }

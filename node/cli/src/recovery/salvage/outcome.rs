@@ -5,6 +5,8 @@
 //!
 //! Invariant: an attempt is offered only if refused entries have all those before it, so at most one is ever booked.
 
+mod doubts;
+
 use std::collections::{HashMap, HashSet};
 
 use bytes::Bytes;
@@ -20,6 +22,8 @@ use crate::common::salvaged::{Outcome, Outcomes, Recorded, Salvaged};
 
 /// The last suffix that `tercet import` tries.
 const LAST_ATTEMPT: u8 = 9;
+/// The beginning of the key under which a refused entry is booked again.
+pub(super) const REBOOKED: &str = "rebooked:";
 
 /// An entry of the lost city.
 pub(super) struct Old {
@@ -27,6 +31,10 @@ pub(super) struct Old {
     /// Without what the new history says.
     pub(super) salvaged: Salvaged,
     pub(super) then: Recorded,
+    /// Tells its request from the others of its journal, if that request was all or nothing.
+    pub(super) request: Option<(u64, u32)>,
+    /// Records before it are lost, so nobody knows whether it was booked or refused.
+    pub(super) is_behind_gap: bool,
 }
 
 /// What the journal has under the keys of an old entry.
@@ -37,6 +45,23 @@ pub(super) struct Holders {
     pub(super) attempts: Vec<v1::StoredEntry>,
     /// It is an imported return, and its payment's key has a suffix and is free.
     pub(super) lacks_payment: bool,
+    /// Its key is used by an entry that lies in a hole.
+    pub(super) is_unreadable: bool,
+    /// The booked entries with another key of the same transaction.
+    pub(super) rebooked: Vec<v1::StoredEntry>,
+    /// The entry that it links to.
+    pub(super) target: Option<v1::StoredEntry>,
+    /// That entry lies in a hole, so nothing can link to it.
+    pub(super) is_target_unreadable: bool,
+    /// What is left of that entry, if it is an open hold that others have posted.
+    pub(super) left_of_hold: Vec<v1::Posting>,
+    /// The booked entries that only the new history has, and that have its target, one of its references, or its account.
+    pub(super) others: Vec<v1::StoredEntry>,
+    /// Some entries of the new history lie in a hole, so `others` may be incomplete.
+    pub(super) may_lack_others: bool,
+    /// It ends a session that has ended.
+    pub(super) has_ended: bool,
+    pub(super) has_unique_references: bool,
 }
 
 impl Holders {
@@ -57,6 +82,12 @@ pub(super) struct Verdict {
     pub(super) now_seq: Option<u64>,
     pub(super) outcomes: Option<Outcomes>,
     pub(super) rebook: Option<v1::Entry>,
+    /// What a person has to consider before it is booked.
+    pub(super) why: Option<String>,
+    /// What is booked if a person accepts it in spite of a doubt.
+    pub(super) doubtful: Option<v1::Entry>,
+    /// The journal has its effect already, though not the entry itself.
+    pub(super) is_moot: bool,
 }
 
 pub(super) fn is_imported(key: &str) -> bool {
@@ -74,19 +105,45 @@ pub(super) fn attempt_keys(key: &str) -> impl Iterator<Item = String> + use<> {
     let stem = if is_imported(key) && first.len() <= 62 {
         first.clone()
     } else {
-        format!("rebooked:{}", hex(&sha256(key.as_bytes())[..16]))
+        format!("{REBOOKED}{}", hex(&sha256(key.as_bytes())[..16]))
     };
     std::iter::once(first).chain((2..=LAST_ATTEMPT).map(move |attempt| format!("{stem}:{attempt}")))
 }
 
-fn content_hash(entry: &v1::Entry) -> Option<Bytes> {
+/// Names a transaction, whichever of its attempts has this key.
+pub(super) fn transaction_of(key: &str) -> String {
+    let rebooked = key.strip_prefix(REBOOKED).and_then(|rest| rest.split_once(':'));
+    rebooked.map_or_else(|| hex(&sha256(first_attempt(key).as_bytes())[..16]), |(hash, _)| hash.to_owned())
+}
+
+pub(super) fn content_hash(entry: &v1::Entry) -> Option<Bytes> {
     Some(Bytes::copy_from_slice(&EntryHasher::of(entry).ok()?.content_hash()))
 }
 
+/// A POST or a REVERSAL that can no longer link to its target is booked as a PAYMENT, so these kinds count as one.
 fn has_same_effect(entry: &v1::Entry, stored: &v1::StoredEntry) -> bool {
+    let kind = |entry: &v1::Entry| {
+        if matches!(entry.kind(), Kind::Post | Kind::Reversal) { Kind::Payment } else { entry.kind() }
+    };
     stored.entry.as_ref().is_some_and(|other| {
-        (entry.kind, &entry.postings, &entry.body) == (other.kind, &other.postings, &other.body)
+        (kind(entry), &entry.postings, &entry.body) == (kind(other), &other.postings, &other.body)
     })
+}
+
+/// Whether a booked entry is this one as salvage books it: under another key, on another date, or as a PAYMENT in place of a POST.
+fn stands_for(entry: &v1::Entry, stored: &v1::StoredEntry) -> bool {
+    let target = |entry: &v1::Entry| entry.link.as_ref().map(|link| transaction_of(&link.key));
+    let is_same = |other: &v1::Entry| {
+        let (post, payment) = if entry.kind() == Kind::Post { (entry, other) } else { (other, entry) };
+        match entry.kind == other.kind {
+            true => (&entry.references, target(entry)) == (&other.references, target(other)),
+            false => {
+                doubts::inherit(post.references.as_ref(), payment.references.as_ref()) == payment.references
+            }
+        }
+    };
+    let other = stored.entry.as_ref().filter(|other| other.payload == entry.payload);
+    stored.refused.is_none() && has_same_effect(entry, stored) && other.is_some_and(is_same)
 }
 
 /// The payload does not count: a file may have been saved in another way.
@@ -110,11 +167,21 @@ fn outcome_of(stored: &v1::StoredEntry) -> Outcome {
 }
 
 impl Verdict {
+    fn new(now: Now, stored: Option<&v1::StoredEntry>) -> Self {
+        let now_seq = stored.map(|stored| stored.seq).filter(|seq| *seq > 0);
+        Self { now, now_seq, outcomes: None, rebook: None, why: None, doubtful: None, is_moot: false }
+    }
+
+    /// A conflict about an entry that the journal does not have.
+    pub(super) fn conflict(old: &Old, why: String, rebook: Option<v1::Entry>) -> Self {
+        Self { why: Some(why), ..Self::of(Now::Conflict, old, None, rebook) }
+    }
+
     /// One that shows both outcomes.
     fn of(now: Now, old: &Old, stored: Option<&v1::StoredEntry>, rebook: Option<v1::Entry>) -> Self {
         let then = Outcome { key: old.entry.key.clone(), result: old.then.clone() };
         let outcomes = Some(Outcomes { then, now: stored.map(outcome_of) });
-        Self { now, now_seq: stored.map(|stored| stored.seq), outcomes, rebook }
+        Self { outcomes, rebook, ..Self::new(now, stored) }
     }
 }
 
@@ -127,11 +194,47 @@ pub(super) struct Judge {
     resent: HashMap<(String, String), Vec<v1::Posting>>,
     /// The entries that cannot be linked to as they were, by journal and key. With the key and content hash of the entry in their stead.
     replaced: HashMap<(String, String), Option<(String, Bytes)>>,
+    /// The lost holds that the journal does not have as they were, by journal and key.
+    missing_holds: HashMap<(String, String), v1::Entry>,
+    /// The keys of the PAYMENTs in place of lost POSTs, by journal and hold.
+    paid_instead: HashMap<(String, String), Vec<String>>,
+    /// The postings of the lost reversals that are still to be booked, by journal and target.
+    reversing: HashMap<(String, String), Vec<v1::Posting>>,
 }
 
 impl Judge {
+    /// Whether the lost history may have sent instructions for any session of a journal.
+    pub(super) fn has_settlements(&self, journal: &str) -> bool {
+        self.settled.iter().any(|(settled, ..)| settled == journal)
+    }
+
+    /// Whether an entry would be settled twice or never in session `now`: it leaves or joins a session with instructions.
+    pub(super) fn changes_settlement(&self, old: &Old, now: u32) -> bool {
+        let is_settled = |session| {
+            let is_settled = |posting: &v1::Posting| {
+                self.settled.contains(&(old.salvaged.journal.clone(), session, posting.currency.clone()))
+            };
+            old.entry.kind().moves_balances() && old.entry.postings.iter().any(is_settled)
+        };
+        matches!(old.then, Recorded::Booked { session, .. } if session != now && (is_settled(session) || is_settled(now)))
+    }
+
+    /// Notes the PAYMENT that stands for a POST. Returns the keys of its hold, and of the PAYMENTs for that hold's earlier POSTs.
+    pub(super) fn sharing_claim(
+        &mut self,
+        post: &Old,
+        payment: Option<&v1::Entry>,
+        hold: Option<&v1::Entry>,
+    ) -> Vec<String> {
+        let Some(link) = &post.entry.link else { return Vec::new() };
+        let paid = self.paid_instead.entry((post.salvaged.journal.clone(), link.key.clone())).or_default();
+        let sharing = hold.map(|hold| hold.key.clone()).into_iter().chain(paid.iter().cloned()).collect();
+        paid.extend(payment.map(|payment| payment.key.clone()));
+        sharing
+    }
+
     /// Notes what matters for earlier entries.
-    pub(super) fn foresee(&mut self, Old { entry, salvaged, then }: &Old) {
+    pub(super) fn foresee(&mut self, Old { entry, salvaged, then, .. }: &Old) {
         if salvaged.evidence == Evidence::Refused || matches!(then, Recorded::Refused { .. }) {
             return;
         }
@@ -154,15 +257,24 @@ impl Judge {
             Now::New if holders.lacks_payment => Now::ImportAgain,
             now => now,
         };
-        let by_key = Verdict { now, now_seq: own.map(|own| own.seq), outcomes: None, rebook: None };
+        let by_key = Verdict::new(now, own);
         // A refusal that was not recorded left the key free, and promised nothing.
         let Some(dates) = dates.filter(|_| salvaged.evidence != Evidence::Refused) else {
             return Some(by_key);
         };
         let verdict = self.of_booked(old, dates, holders, by_key);
+        let verdict = self.review(old, dates, holders, verdict);
         let is_there = has_same_content == Some(true) && own.is_some_and(|own| own.refused.is_none());
-        if !is_there && matches!(verdict.now, Now::Conflict | Now::Present | Now::ImportAgain) {
-            let instead = verdict.rebook.as_ref().and_then(|it| Some((it.key.clone(), content_hash(it)?)));
+        if !is_there && verdict.now != Now::New {
+            if entry.kind() == Kind::Hold {
+                self.missing_holds.insert((salvaged.journal.clone(), entry.key.clone()), entry.clone());
+            }
+            // `tercet append` does not move an entry to the open date.
+            let instead = verdict
+                .rebook
+                .as_ref()
+                .filter(|_| verdict.now != Now::DateClosed)
+                .and_then(|it| Some((it.key.clone(), content_hash(it)?)));
             self.replaced.insert((salvaged.journal.clone(), entry.key.clone()), instead);
         }
         Some(verdict)
@@ -185,6 +297,11 @@ impl Judge {
         if let Some(own) = own.filter(|own| by_key.now == Now::Present && own.refused.is_none()) {
             let is_same = old.then == Recorded::Unknown || old.then == outcome_of(own).result;
             return if is_same { by_key } else { self.of_booked_twice(old, own, None) };
+        }
+        if let Some(instead) =
+            own.into_iter().chain(&holders.rebooked).find(|stored| stands_for(entry, stored))
+        {
+            return self.of_booked_twice(old, instead, instead.entry.clone());
         }
         let target = entry
             .link
@@ -212,16 +329,9 @@ impl Judge {
         }
     }
 
-    /// Of an entry that both histories have booked. It is settled twice or never if it has left or joined a session with instructions.
+    /// Of an entry that both histories have booked.
     fn of_booked_twice(&self, old: &Old, booked: &v1::StoredEntry, instead: Option<v1::Entry>) -> Verdict {
-        let is_settled = |session| {
-            let is_settled = |posting: &v1::Posting| {
-                self.settled.contains(&(old.salvaged.journal.clone(), session, posting.currency.clone()))
-            };
-            old.entry.kind().moves_balances() && old.entry.postings.iter().any(is_settled)
-        };
-        let is_unsettled = matches!(old.then, Recorded::Booked { session, .. }
-            if session != booked.session && (is_settled(session) || is_settled(booked.session)));
+        let is_unsettled = self.changes_settlement(old, booked.session);
         Verdict::of(if is_unsettled { Now::Conflict } else { Now::Present }, old, Some(booked), instead)
     }
 }

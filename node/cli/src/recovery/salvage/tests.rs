@@ -12,8 +12,16 @@ use tercet_storage::disk::{DiskChoice, open_directory};
 use tercet_storage::folder::DirFolder;
 use tercet_storage::{LogOptions, LogPoint, LogRecord, SegmentLog, StoreId};
 
+use tercet_ledger::placement::Voter;
+use tercet_proto::v1;
+use tercet_replica::succession::salvage::{Evidence, OldLog, histories};
+
+use super::present::ensure_shown;
+use super::summary::in_words;
 use super::*;
+use crate::common::output::hex;
 use crate::common::sample::sample_entries;
+use crate::common::scratch::Scratch;
 use tercet_ledger::ledger::{Command, PreparedCommand, ProposalBuilder, ProposalHeader, Registered};
 use tercet_ledger::placement::Budget;
 use tercet_replica::epoch::{Contact, Epoch, Loss, Record, Start, Survivor};
@@ -125,12 +133,17 @@ fn found_with_notes(dirs: &[PathBuf]) -> (Vec<Row>, Vec<String>) {
     found_after(&record(), dirs)
 }
 
+fn open(dirs: &[PathBuf], record: &Record) -> Result<Vec<OldLog>, Failure> {
+    let all = [Abandoned::untracked(record.clone(), record.follows)];
+    Ok(disks::open(dirs, &Default::default(), &all)?.into_iter().map(|(_, log)| log).collect())
+}
+
 fn found_after(record: &Record, dirs: &[PathBuf]) -> (Vec<Row>, Vec<String>) {
     let scratch = Scratch::new(None, &[]).expect("a directory");
-    let disks = disks::open(dirs, &Default::default(), record).expect("readable");
+    let disks = open(dirs, record).expect("readable");
     let places = [(1, "a"), (2, "a"), (3, "b"), (4, "b"), (5, "c")];
     let places = places.map(|(id, zone)| Voter::new(id, zone, if zone == "c" { "west" } else { "east" }));
-    let histories = histories(record, &disks.logs, &places, &scratch.index).expect("readable");
+    let histories = histories(record, &disks, &places, &scratch.index).expect("readable");
     let entries = histories[0].entries().map(|found| found.expect("readable"));
     let rows = entries.map(|found| (found.entry.key, found.receipt.map(|(seq, _)| seq), found.evidence));
     (rows.collect(), histories[0].notes.iter().map(in_words).collect())
@@ -278,30 +291,21 @@ fn a_gap_that_the_takeover_has_carried_on_is_named_because_nothing_behind_it_is_
 fn a_directory_of_another_history_is_refused_by_name() {
     let above = tempfile::tempdir().expect("a directory");
     let dirs = [data_dir(above.path(), 1, &[])];
-    let refusal =
-        |record: &Record| disks::open(&dirs, &Default::default(), record).err().expect("refused").message;
+    let refusal = |record: &Record| open(&dirs, record).err().expect("refused").message;
     let other = Record { cluster_id: [8; 16], ..record() };
     assert!(refusal(&other).contains("n1: node n1 is of cluster"), "{}", refusal(&other));
     let later = Record { follows: Epoch { number: 3, id: [1; 16] }, ..record() };
     assert!(refusal(&later).contains("node n1 is in epoch 1"), "{}", refusal(&later));
-    let in_use = disks::open(&[dirs[0].clone(), dirs[0].clone()], &Default::default(), &record())
-        .err()
-        .expect("refused");
+    let in_use = open(&[dirs[0].clone(), dirs[0].clone()], &record()).err().expect("refused");
     assert!(in_use.message.contains("another process is using it"), "{in_use}");
 }
 
 /// Regression: a journal that the caller may not read was called `no_journal`, and nobody appended its payments.
 #[test]
 fn a_hidden_journal_is_not_taken_for_a_missing_one() {
-    let journal = |name: &str| v1::Journal { name: name.into(), ..v1::Journal::default() };
-    let certified = ["_audit", "cards", "j"]
-        .map(|name| v1::CertifiedJournal { journal: Some(journal(name)), ..v1::CertifiedJournal::default() });
-    let certified = v1::PositionCertificate { journals: certified.to_vec(), ..Default::default() };
-    let shown = |names: &[&str]| -> BTreeMap<String, Dates> {
-        names.iter().map(|name| ((*name).to_owned(), Dates::default())).collect()
-    };
-    ensure_shown(&certified, &shown(&["cards", "j", "new"])).expect("all are shown");
-    let refused = ensure_shown(&certified, &shown(&["j"])).expect_err("cards is hidden");
+    let kept = ["_audit", "cards", "j"];
+    ensure_shown(kept, &|name| ["cards", "j", "new"].contains(&name)).expect("all are shown");
+    let refused = ensure_shown(kept, &|name| name == "j").expect_err("cards is hidden");
     assert_eq!(
         (refused.exit, &*refused.message),
         (Exit::Refused, "your certificate may not read journal cards")

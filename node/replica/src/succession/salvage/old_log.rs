@@ -20,17 +20,27 @@ pub struct OldLog {
 }
 
 impl OldLog {
+    /// In a copy of a backup, the tag of a record that only keeps the place of a lost one.
+    #[doc(hidden)]
+    pub const TAG_LOST: u8 = u8::MAX;
+
+    /// The point at an index, if it is certain.
+    pub(super) fn point(&self, group: u32, index: u64) -> Option<LogPoint> {
+        let is_lost = self.log.archive().is_none() && self.log.tag(group, index) == Some(Self::TAG_LOST);
+        self.log.point(group, index).filter(|_| !is_lost)
+    }
+
     /// The last entry of a group whose place is certain.
     pub(super) fn last(&self, group: u32) -> Option<LogPoint> {
         let (first, last) = self.log.range(group)?;
-        (first..=last).rev().find_map(|index| self.log.point(group, index))
+        (first..=last).rev().find_map(|index| self.point(group, index))
     }
 
     /// Up to which index its log is the same as the one that ends last. By Raft's rules, two logs with the same entry are the same
     /// before it. What was committed here is in that log, too, even if it has lost the terms with its archive.
     pub(super) fn same_as(&self, other: &Self, group: u32) -> Option<u64> {
         let ((first, last), (_, other_last)) = (self.log.range(group)?, other.log.range(group)?);
-        let point = |disk: &Self, index| disk.log.point(group, index);
+        let point = |disk: &Self, index| disk.point(group, index);
         let same = (first..=last.min(other_last))
             .rev()
             .find(|index| point(self, *index).is_some_and(|own| point(other, *index) == Some(own)));

@@ -46,6 +46,8 @@ fn old(stored: &v1::StoredEntry) -> Old {
         journal: "j".into(),
         seq: None,
         had_conditions: false,
+        why: None,
+        repeats_references_of: Vec::new(),
         entry_hash: None,
         content_hash: hex(&stored.content_hash),
         recorded_at: String::new(),
@@ -57,7 +59,13 @@ fn old(stored: &v1::StoredEntry) -> Old {
         rebook: None,
         net_request: None,
     };
-    Old { entry: stored.entry.clone().unwrap(), salvaged, then: outcome_of(stored).result }
+    Old {
+        entry: stored.entry.clone().unwrap(),
+        salvaged,
+        then: outcome_of(stored).result,
+        request: None,
+        is_behind_gap: false,
+    }
 }
 
 /// The verdicts on the entries of the lost city that are listed.
@@ -70,7 +78,7 @@ fn verdicts(then: &[v1::StoredEntry], now: &[v1::StoredEntry], open: &str) -> Ve
         judge.decide(
             &old,
             Some(&dates),
-            &Holders { own: find(&old.entry.key), attempts, lacks_payment: false },
+            &Holders { own: find(&old.entry.key), attempts, ..Holders::default() },
         )
     };
     then.iter().map(old).filter_map(decide).collect()

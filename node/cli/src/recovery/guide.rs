@@ -1,0 +1,224 @@
+//! `tercet recovery`: says where a recovery stands and what to run next, and writes off what cannot be salvaged.
+//!
+//! | file | purpose |
+//! |---|---|
+//! | `step` | a command to run, with the steps that get it approved |
+//! | `service` | the steps from the loss of a majority to the failback |
+//! | `histories` | the steps that salvage an abandoned history |
+//!
+//! Invariants: `status` changes nothing, and keeps no state of its own; a recovery is finished only if a leader has said so.
+
+mod histories;
+mod service;
+mod step;
+
+use std::path::PathBuf;
+
+use clap::{Args, Subcommand};
+use serde_json::json;
+use tercet_ledger::access::{Counts, Table};
+use tercet_proto::client::{Client, ClientError};
+use tercet_proto::v1;
+use tercet_proto::v1::abandoned_history::State;
+use tercet_proto::views::steering;
+
+use self::histories::Sources;
+use self::step::{Shell, Stage, Step};
+use crate::common::approvals::{ApprovalArgs, call};
+use crate::common::connect::EndpointArgs;
+use crate::common::exit::{Exit, Failure};
+use crate::common::key_args::KeyArgs;
+use crate::common::output::{even_unread, print, printable, warn};
+use crate::common::views;
+use crate::recovery::abandoned::{self, Abandoned, findings};
+
+/// The subcommands of `tercet recovery`.
+#[derive(Debug, Subcommand)]
+pub(crate) enum RecoveryCommand {
+    /// Says where a recovery stands, what is still missing, and what to run next
+    Status(StatusArgs),
+    /// Closes an abandoned history although acknowledged entries may be missing
+    WriteOff(WriteOffArgs),
+}
+
+/// Arguments of `tercet recovery status`.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  tercet recovery status --endpoint a1:7201,b1:7201,c1:7201
+  tercet recovery status --dir salvage --from s3://bank/ledger --key-file safe.key --json
+
+It changes nothing. Run the commands that it prints, and then run it again. Name a node of each zone as an endpoint. The sources and keys that
+you give are only put into those commands. The exit code is 0 when the recovery is finished, and 6 until then.")]
+pub(crate) struct StatusArgs {
+    /// A folder with old data directories; may be given several times
+    #[arg(long = "dir", value_name = "FOLDER", default_value = "salvage")]
+    dirs: Vec<PathBuf>,
+    /// The cluster's backup; may be given several times
+    #[arg(long, value_name = "URL")]
+    from: Vec<String>,
+    /// A backup that holds the old directories' offloaded units
+    #[arg(long, value_name = "URL")]
+    offload: Vec<String>,
+    #[command(flatten)]
+    keys: KeyArgs,
+    #[command(flatten)]
+    endpoint: EndpointArgs,
+    /// Prints one JSON object
+    #[arg(long)]
+    json: bool,
+}
+
+/// Arguments of `tercet recovery write-off`.
+#[derive(Debug, Args)]
+#[command(
+    mut_arg("reason", |_| clap::Arg::new("reason").long("reason").value_name("TEXT").required(true).value_parser(abandoned::parse_reason)
+        .help("Why the rest cannot be salvaged. The cluster records it")),
+    after_help = "\
+Examples:
+  tercet recovery write-off 5f0c1a2b-9e8d7c6b5a49 --reason 'the disks of zones a and b have burnt'
+
+Salvage every source that is left first. Whatever only the lost disks held stays missing, so ask the clients for their receipts. It is approved
+like a takeover. If a disk turns up later, `tercet salvage DIR --history ID --book` still reads it."
+)]
+pub(crate) struct WriteOffArgs {
+    /// The history, as `tercet recovery status` names it
+    id: String,
+    #[command(flatten)]
+    endpoint: EndpointArgs,
+    #[command(flatten)]
+    approval: ApprovalArgs,
+    /// Prints one JSON object
+    #[arg(long)]
+    json: bool,
+}
+
+/// Runs a subcommand.
+///
+/// # Errors
+/// What the cluster refused. Exit code 6 while a recovery is not finished.
+pub(crate) async fn recovery(command: RecoveryCommand) -> Result<(), Failure> {
+    match command {
+        RecoveryCommand::Status(args) => status(args).await,
+        RecoveryCommand::WriteOff(args) => write_off(args).await,
+    }
+}
+
+/// How many people have to approve each kind of operation. None: there is no access table.
+async fn approvals(client: &Client, has_certificate: bool) -> Result<Option<Counts>, Failure> {
+    if !has_certificate {
+        return Ok(None);
+    }
+    match client.access().await {
+        Ok(table) if table.version == 0 => Ok(None),
+        Ok(table) => Ok(Some(Table::read(&table.toml).map_err(Failure::failed)?.approvals().clone())),
+        // A node whose groups do not run cannot show its table. An approval too many does no harm.
+        Err(_) => Ok(Some(Counts::default())),
+    }
+}
+
+/// The stages that are still to come, and the abandoned histories if a leader can tell them.
+async fn look(args: &StatusArgs) -> Result<(Vec<Stage>, Option<Vec<Abandoned>>), Failure> {
+    let (client, certs) = (args.endpoint.connect()?, args.endpoint.certs());
+    let mut shell = Shell::new(args.endpoint.endpoints_and_options()?.0.join(","), certs);
+    let sources = Sources { folders: &args.dirs, from: &args.from, offload: &args.offload, keys: &args.keys };
+    let nodes = match client.topology().await {
+        Err(error @ ClientError::Unreachable { .. }) => {
+            return Ok((vec![service::no_answer(&error.to_string(), sources.backup_flags())], None));
+        }
+        topology => topology?.nodes,
+    };
+    let views = views::ask_all(&client, nodes).await;
+    let has_leader = |group| views::leader_of(&views, group).is_some_and(|(_, status)| status.leader_id != 0);
+    let Some(leader) = steering(&views).filter(|_| views::groups(&views).into_iter().all(has_leader)) else {
+        let Some(survivor) = service::survivor(&views) else {
+            return Err(Failure::failed(
+                "no node answers at its address in the topology: look at `tercet status`",
+            ));
+        };
+        shell.endpoint.clone_from(&survivor.info.client);
+        let client = client.without_retries(&client.endpoint_of(&survivor.info))?;
+        shell.approvals = approvals(&client, certs.is_some()).await?;
+        return Ok((vec![service::takeover(&client, survivor, &shell).await?], None));
+    };
+    // The endpoints may include nodes that go on in an abandoned epoch.
+    let current =
+        views.iter().filter(|view| service::votes(view, leader)).map(|view| view.info.client.clone());
+    let current: Vec<String> = current.collect();
+    shell.endpoint = current.join(",");
+    let client = Client::connect(current, args.endpoint.endpoints_and_options()?.1)?;
+    shell.approvals = approvals(&client, certs.is_some()).await?;
+    let all = abandoned::all(&client).await?;
+    let stages = service::failback(&views, leader, &shell)
+        .into_iter()
+        .chain(histories::salvage(&all, &sources, &views, &shell));
+    Ok((stages.collect(), Some(all)))
+}
+
+async fn status(args: StatusArgs) -> Result<(), Failure> {
+    let (stages, all) = look(&args).await?;
+    let (now, later) = (stages.first(), stages.get(1..).unwrap_or_default());
+    let summary = now.map_or_else(
+        || histories::conclusion(all.as_deref().unwrap_or_default()),
+        |now| now.summary.as_str(),
+    );
+    let text = if args.json {
+        let steps = |stage: &Stage| stage.steps.iter().map(Step::to_json).collect::<Vec<_>>();
+        let later = later
+            .iter()
+            .map(|stage| json!({ "stage": stage.name, "summary": stage.summary, "next": steps(stage) }));
+        let status = json!({
+            "finished": now.is_none(), "stage": now.map_or("finished", |now| now.name), "summary": summary,
+            "histories": all.map(|all| all.iter().map(histories::to_json).collect::<Vec<_>>()),
+            "next": now.map(steps).unwrap_or_default(), "later": later.collect::<Vec<_>>(),
+        });
+        status.to_string()
+    } else {
+        let mut lines =
+            vec![format!("{}: {summary}", if now.is_none() { "FINISHED" } else { "NOT FINISHED" })];
+        lines.extend(all.iter().flatten().flat_map(histories::to_lines));
+        if let Some(now) = now {
+            lines.extend([String::new(), "Next:".to_owned()]);
+            lines.extend(now.steps.iter().flat_map(Step::to_lines));
+            lines.extend([String::new(), "Then run this command again.".to_owned()]);
+        }
+        lines.iter().map(|line| printable(line)).collect::<Vec<_>>().join("\n")
+    };
+    even_unread(print(&text))?;
+    now.map_or(Ok(()), |now| {
+        Err(Failure::new(Exit::InPart, format!("the recovery is not finished (stage: {})", now.name)))
+    })
+}
+
+async fn write_off(args: WriteOffArgs) -> Result<(), Failure> {
+    let client = args.endpoint.connect()?;
+    let found = abandoned::all(&client)
+        .await?
+        .into_iter()
+        .find(|history| history.is_tracked && history.stored.id == args.id);
+    let unknown = || {
+        Failure::input(format!(
+            "the cluster tracks no history {:?}; `tercet recovery status` lists them",
+            args.id
+        ))
+    };
+    let mut history = found.ok_or_else(unknown)?;
+    if history.stored.state() == State::Open {
+        let report = history.stored.salvage.clone().unwrap_or_default();
+        findings(&report).for_each(|finding| warn(&printable(&finding)));
+        if report.sources.is_empty() {
+            warn("no source of this history has been salvaged");
+        }
+        let reason = args.approval.reason().unwrap_or_default().to_owned();
+        let request = v1::WriteOffHistoryRequest { id: args.id, reason };
+        let Some(client) =
+            args.approval.client(&args.endpoint, client, vec![call("WriteOffHistory", &request)?]).await?
+        else {
+            return Ok(());
+        };
+        history.stored = client.write_off_history(request).await?;
+    }
+    let lines: Vec<_> =
+        histories::to_lines(&history).iter().skip(1).map(|line| printable(line).to_string()).collect();
+    print(&if args.json { histories::to_json(&history).to_string() } else { lines.join("\n") })
+}

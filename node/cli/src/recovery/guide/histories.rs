@@ -1,0 +1,258 @@
+//! Shows the abandoned histories, and finds the next step of their salvage.
+//!
+//! Invariant: a write-off is offered only when every source at hand has been salvaged and no entry is undecided, and then only as the
+//! alternative to finding more sources.
+
+use std::path::PathBuf;
+
+use serde_json::{Value, json};
+use tercet_proto::v1;
+use tercet_proto::v1::abandoned_history::State;
+use tercet_replica::identity::Resting;
+
+use super::service::data_dir;
+use super::step::{Shell, Stage, Step, word};
+use crate::common::key_args::KeyArgs;
+use crate::common::output::{counted, utc};
+use crate::common::views::NodeView;
+use crate::recovery::abandoned::{Abandoned, BACKUP, data_dirs_in, findings, owner_of, source_name};
+
+/// What the operator has for a salvage.
+pub(super) struct Sources<'a> {
+    pub(super) folders: &'a [PathBuf],
+    pub(super) from: &'a [String],
+    pub(super) offload: &'a [String],
+    pub(super) keys: &'a KeyArgs,
+}
+
+fn flags<T: AsRef<str>>(name: &str, values: impl IntoIterator<Item = T>) -> String {
+    values.into_iter().map(|value| format!(" {name} {}", word(value.as_ref()))).collect()
+}
+
+impl Sources<'_> {
+    /// The flags for the backup, and those for the keys.
+    pub(super) fn backup_flags(&self) -> (String, String) {
+        let files = flags("--key-file", self.keys.key_file.iter().map(|file| file.to_string_lossy()));
+        (flags("--from", self.from), files + &flags("--key-command", &self.keys.key_command))
+    }
+
+    /// The old directories in the folders: each with its folder, its history and its name.
+    fn directories(&self, all: &[Abandoned]) -> Vec<(&PathBuf, usize, String)> {
+        let mut found = Vec::new();
+        for folder in self.folders {
+            let itself = folder.join("NODE").exists().then(|| folder.clone());
+            for node in
+                data_dirs_in(folder).into_iter().chain(itself).filter_map(|dir| Resting::find(&dir).ok())
+            {
+                let owner = owner_of(all, &node.cluster_id, node.epoch.epoch);
+                found.extend(owner.map(|owner| (folder, owner, source_name(&node.node, node.epoch.epoch))));
+            }
+        }
+        found
+    }
+}
+
+/// None: no history is open.
+pub(super) fn salvage(
+    all: &[Abandoned],
+    sources: &Sources<'_>,
+    views: &[NodeView],
+    shell: &Shell,
+) -> Option<Stage> {
+    let open = || all.iter().enumerate().rev().filter(|(_, history)| history.is_open());
+    let (_, newest) = open().next()?;
+    let directories = sources.directories(all);
+    let folders = sources.folders.iter().filter(|folder| directories.iter().any(|(own, ..)| own == folder));
+    let (from, keys) = sources.backup_flags();
+    let given =
+        folders.map(|folder| format!(" {}", word(&folder.to_string_lossy()))).collect::<String>() + &from;
+    let salvage = |more: &str| {
+        shell.tercet(&format!("salvage{given}{}{keys} --book{more}", flags("--offload", sources.offload)))
+    };
+    let report_of = |history: &Abandoned| history.stored.salvage.clone().unwrap_or_default();
+    let stage = |name, steps| {
+        let count = counted(open().count() as u64, "history is", "histories are");
+        Some(Stage {
+            name,
+            summary: format!("{count} not salvaged, so acknowledged payments may be missing"),
+            steps,
+        })
+    };
+
+    let has_work = |(at, history): (usize, &Abandoned)| {
+        let report = report_of(history);
+        let own = directories.iter().filter(|(_, owner, _)| *owner == at).map(|(.., name)| name.as_str());
+        let has_unread = own
+            .chain((!from.is_empty()).then_some(BACKUP))
+            .any(|name| report.sources.iter().all(|read| read != name));
+        let has_any = !from.is_empty()
+            || directories
+                .iter()
+                .any(|(_, owner, _)| *owner == at || *owner < at && all[*owner].was_booked());
+        has_unread || has_any && report.gaps.is_empty() && report.first_pending.is_empty()
+    };
+    if open().any(has_work) {
+        return stage(
+            "salvage",
+            vec![Step::run(
+                "As a clearing-operator, book the lost entries that need no decision.",
+                salvage(""),
+            )],
+        );
+    }
+    let reports = || open().map(|(_, history)| report_of(history)).filter(|_| !given.is_empty());
+    if let Some(report) = reports().find(|report| !report.first_pending.is_empty()) {
+        return stage("decide", decisions(&report.first_pending, &salvage, shell));
+    }
+    if let Some(report) = reports().find(|report| !report.unconfirmed.is_empty()) {
+        let why = format!(
+            "Confirm that the nodes of {} have not run since these copies were made, and never will.",
+            report.unconfirmed.join(", ")
+        );
+        return stage("decide", vec![Step::run(why, salvage(" --final")).decision()]);
+    }
+
+    let folder =
+        sources.folders.first().map_or_else(String::new, |folder| word(&format!("{}/", folder.display())));
+    let copy = match newest.takeover() {
+        Some(record) => {
+            let is_old =
+                |view: &&NodeView| record.survivors.iter().all(|survivor| survivor.node != view.info.id);
+            let remote = |view: &NodeView| {
+                word(&format!("{}:{}.epoch-*", view.info.name, data_dir(views, &view.info.name)))
+            };
+            views
+                .iter()
+                .filter(is_old)
+                .map(|view| format!("rsync -a {} {folder}", remote(view)))
+                .collect::<Vec<_>>()
+                .join("; ")
+        }
+        None => format!("rsync -a OLD-MACHINE:OLD-DATA-DIR {folder}"),
+    };
+    let why = format!(
+        "Copy every data directory that is left of {}, or name its folder with --dir. --from names the backup.",
+        newest.describe()
+    );
+    let id = &newest.stored.id;
+    let write_off = shell.tercet(&format!("recovery write-off {id} --reason 'no further source is left'"));
+    let write_off =
+        Step::run("If no further source is left anywhere, write the rest off.", write_off).decision();
+    let mut write_off = shell.approved(|counts| counts.takeover, &format!("write-off-{id}"), "", write_off);
+    write_off.retain(|_| report_of(newest).pending == 0);
+    stage("gather", vec![Step { action: "copy", ..Step::run(why, copy) }.or(write_off)])
+}
+
+/// The steps for the first undecided entry that a command can book, or else for the very first one.
+fn decisions(
+    pending: &[v1::salvage_report::Pending],
+    salvage: &dyn Fn(&str) -> String,
+    shell: &Shell,
+) -> Vec<Step> {
+    let bookable = pending.iter().find(|one| !one.flag.is_empty() || !one.command.is_empty());
+    let Some(first) = bookable.or(pending.first()) else { return Vec::new() };
+    let entry = word(&first.entry);
+    let leave = vec![
+        Step::run(
+            "Or leave that entry as it is, with your reason:",
+            salvage(&format!(" --leave={entry} --reason WHY")),
+        )
+        .decision(),
+    ];
+    if let Some(arguments) = first.command.strip_prefix("tercet ") {
+        let repeat = Step::run(format!("{}.", first.why), shell.tercet(arguments)).decision().or(leave);
+        return vec![repeat, Step::run("Salvage again.", salvage(""))];
+    }
+    let (why, more) = match first.flag.as_str() {
+        "--rebook" => (
+            "Book all entries that are marked --rebook, unless their senders have paid them in another way."
+                .to_owned(),
+            " --rebook".to_owned(),
+        ),
+        "--after-target" => (
+            "Book the entries behind the restore's target, except the wrong ones.".to_owned(),
+            " --after-target --leave 'JOURNAL:WRONG-KEYS*' --reason WHY".to_owned(),
+        ),
+        "--accept" => (
+            format!("Book {} if its sender confirms that it is still owed.", first.entry),
+            format!(" --accept={entry}"),
+        ),
+        _ => (format!("Resolve {} as described above, and salvage again.", first.entry), String::new()),
+    };
+    vec![Step::run(why, salvage(&more)).decision().or(leave)]
+}
+
+/// What can be said when nothing is left to do.
+pub(super) fn conclusion(all: &[Abandoned]) -> &'static str {
+    let has_left =
+        |history: &Abandoned| history.stored.salvage.as_ref().is_some_and(|report| !report.left.is_empty());
+    if all.is_empty() {
+        "the cluster serves, and knows of no abandoned history"
+    } else if all.iter().any(|history| !history.is_tracked) {
+        "the cluster serves, but it cannot tell whether the takeovers below level 4 were salvaged"
+    } else if all.iter().any(|history| history.stored.state() == State::WrittenOff) {
+        "the cluster serves, and what could not be salvaged is written off"
+    } else if all.iter().any(has_left) {
+        "every acknowledged entry is booked, or was left out by a decision"
+    } else {
+        "every acknowledged entry is booked"
+    }
+}
+
+fn state_of(history: &Abandoned) -> &'static str {
+    match history.stored.state() {
+        _ if !history.is_tracked => "not_tracked",
+        State::Open => "open",
+        State::Salvaged => "salvaged",
+        State::WrittenOff => "written_off",
+    }
+}
+
+pub(super) fn to_json(history: &Abandoned) -> Value {
+    let v1::AbandonedHistory { id, by, at_us, reason, salvage, .. } = &history.stored;
+    let salvage = salvage.as_ref().map(|report| {
+        let undecided = report.first_pending.iter().map(|one| json!({ "entry": one.entry, "why": one.why, "flag": one.flag, "command": one.command }));
+        let left = report.left.iter().map(|left| json!({ "entries": left.entries, "reason": left.reason }));
+        json!({
+            "sources": report.sources, "gaps": report.gaps, "unconfirmed": report.unconfirmed, "present": report.present,
+            "pending": report.pending, "first_pending": undecided.collect::<Vec<_>>(), "left": left.collect::<Vec<_>>(),
+        })
+    });
+    json!({
+        "id": id, "description": history.describe(), "cause": if history.takeover().is_some() { "takeover" } else { "restore" },
+        "state": state_of(history), "by": by, "at": (*at_us > 0).then(|| utc(*at_us)), "reason": reason, "salvage": salvage,
+    })
+}
+
+/// An empty line, the history with its state, and the details.
+pub(super) fn to_lines(history: &Abandoned) -> Vec<String> {
+    let v1::AbandonedHistory { by, at_us, reason, salvage, .. } = &history.stored;
+    let when = format!("at {}{}{by}", utc(*at_us), if by.is_empty() { "" } else { " by " });
+    let state = match history.stored.state() {
+        _ if !history.is_tracked => {
+            format!("not tracked; `tercet salvage DIR --history {}` shows what is missing", history.stored.id)
+        }
+        State::Open => "NOT SALVAGED".to_owned(),
+        State::Salvaged => format!("salvaged {when}"),
+        State::WrittenOff => format!("WRITTEN OFF {when}: {reason}"),
+    };
+    let mut lines = vec![String::new(), format!("{}: {state}", history.describe())];
+    if let Some(report) = salvage {
+        if !report.sources.is_empty() {
+            let present = counted(report.present, "lost entry is", "lost entries are");
+            lines.push(format!(
+                "  read {}: {present} back, {} to decide",
+                report.sources.join(", "),
+                report.pending
+            ));
+        }
+        lines.extend(
+            report
+                .left
+                .iter()
+                .map(|left| format!("  left out: {}: {}", left.entries.join(", "), left.reason)),
+        );
+        lines.extend(findings(report).map(|finding| format!("  {finding}")));
+    }
+    lines
+}

@@ -1,0 +1,242 @@
+//! Books the lost entries of one epoch that need no decision, request by request.
+//!
+//! Invariants: every request is all or nothing, so a refusal uses up no key; a session or date is not ended before its lost entries are
+//! decided; the result comes from a pass that has booked nothing, and so from what the cluster holds.
+
+use std::collections::HashSet;
+
+use tercet_proto::client::{Client, ClientError};
+use tercet_proto::reason::{Reason, Retry};
+use tercet_proto::v1;
+use tercet_proto::v1::entry::Kind;
+use tercet_proto::v1::salvage_report::Pending;
+use tercet_replica::succession::salvage::History;
+
+use super::decide::{Action, Decisions, ask, name_of};
+use super::outcome::Judge;
+use super::present::Listed;
+use super::repeat::is_repeated;
+use super::survey::{Line, survey};
+use crate::common::exit::{Failure, describe_refusal};
+use crate::common::output::notice;
+use crate::common::salvaged::references::repeated_seqs;
+
+/// What has become of the lost entries.
+#[derive(Debug, Default)]
+pub(super) struct Tally {
+    /// The entries that this run has booked. They count as present, too.
+    pub(super) booked: u64,
+    pub(super) present: u64,
+    pub(super) left: u64,
+    /// The entries that need a decision, and those that wait for them.
+    pub(super) undecided: Vec<Pending>,
+    pub(super) waiting: Vec<Pending>,
+    /// The lines of both.
+    pub(super) lines: Vec<String>,
+}
+
+/// One pass over the lost entries.
+struct Pass<'a> {
+    client: &'a Client,
+    decisions: &'a Decisions,
+    tally: Tally,
+    /// The journals with an entry that is not decided.
+    incomplete: HashSet<String>,
+    /// The journals in which the end of a session or date is not booked. Later entries would land in the wrong session.
+    halted: HashSet<String>,
+}
+
+impl Pass<'_> {
+    async fn take(
+        &mut self,
+        request: Vec<Line>,
+        journal: Option<&v1::Journal>,
+        judge: &Judge,
+    ) -> Result<(), Failure> {
+        let Some(first) = request.first().map(|line| &line.old) else { return Ok(()) };
+        let (name, ends_session) =
+            (first.salvaged.journal.clone(), matches!(first.entry.kind(), Kind::Cutoff | Kind::Session));
+        let mut actions = self.decisions.of_request(&request);
+        let is_due = |action: &Action| matches!(action, Action::Book(_));
+        if let Some(at) = actions.iter().position(is_due) {
+            let has_sessions = journal.is_some_and(|journal| journal.days() == v1::DaysRule::Sessions);
+            let obstacle = if self.halted.contains(&name) || ends_session && self.incomplete.contains(&name) {
+                Some((
+                    at,
+                    Action::Wait("the entries of an earlier session have to be decided first".to_owned()),
+                ))
+            } else if has_sessions
+                && let Some(moved) = self.changed_settlement(&request, &actions, judge).await?
+            {
+                let why = "it would be booked in another session, and instructions may have been sent for one of the two";
+                Some((moved, ask(&request[moved].old, why, "--accept")))
+            } else {
+                self.append(&request, &actions).await?
+            };
+            for (at, action) in actions.iter_mut().enumerate().filter(|(_, action)| is_due(action)) {
+                *action = match &obstacle {
+                    None => Action::Present,
+                    Some((culprit, instead)) if *culprit == at => instead.clone(),
+                    Some((culprit, _)) => {
+                        Action::Wait(format!("it was one request with {}", name_of(&request[*culprit].old)))
+                    }
+                };
+            }
+        }
+        let entries = request.len();
+        for (mut line, action) in request.into_iter().zip(actions) {
+            self.tally.present += u64::from(action == Action::Present);
+            self.tally.left += u64::from(action == Action::Leave);
+            let (list, pending) = match action {
+                Action::Ask(pending) => (&mut self.tally.undecided, pending),
+                Action::Wait(why) => (
+                    &mut self.tally.waiting,
+                    Pending { entry: name_of(&line.old), why, ..Default::default() },
+                ),
+                _ => continue,
+            };
+            if !is_repeated(&line.old.entry) {
+                self.incomplete.insert(name.clone());
+                self.halted.extend(ends_session.then(|| name.clone()));
+                line.withhold(&pending.why);
+                self.tally.lines.push(line.written(entries)?.1);
+            }
+            list.push(pending);
+        }
+        Ok(())
+    }
+
+    /// The position of an entry that would be settled twice or never in the open session.
+    async fn changed_settlement(
+        &self,
+        request: &[Line],
+        actions: &[Action],
+        judge: &Judge,
+    ) -> Result<Option<usize>, Failure> {
+        let journal = &request[0].old.salvaged.journal;
+        if !judge.has_settlements(journal) {
+            return Ok(None);
+        }
+        let open = self.client.session(journal, 0).await?.number;
+        Ok(request.iter().zip(actions).position(|(Line { old, .. }, action)| {
+            matches!(action, Action::Book(_))
+                && judge.changes_settlement(old, open)
+                && !self.decisions.accepts(old)
+        }))
+    }
+
+    /// Appends the entries that are due. If the journal refuses them, returns the position of the one at fault, with the question about it.
+    async fn append(
+        &mut self,
+        request: &[Line],
+        actions: &[Action],
+    ) -> Result<Option<(usize, Action)>, Failure> {
+        let due = actions.iter().enumerate().filter_map(|(at, action)| {
+            if let Action::Book(entry) = action { Some((at, (**entry).clone())) } else { None }
+        });
+        let (positions, entries): (Vec<usize>, Vec<v1::Entry>) = due.unzip();
+        let first = &request[0].old.salvaged;
+        let class =
+            if first.class == "geo" { v1::DurabilityClass::Geo } else { v1::DurabilityClass::Unspecified };
+        let append = v1::AppendRequest {
+            journal: first.journal.clone(),
+            entries,
+            durability_class: class.into(),
+            net_limits: first.net_request.is_some() && !first.had_conditions,
+            repeats_references_of: repeated_seqs(self.client, request.iter().map(|line| &line.old.salvaged))
+                .await?,
+            ..Default::default()
+        };
+        let refusal = match self.client.append(append).await {
+            Ok(response) => {
+                self.tally.booked +=
+                    response.receipts.iter().filter(|receipt| !receipt.replayed).count() as u64;
+                let refused =
+                    response.receipts.iter().zip(&positions).find(|(receipt, _)| receipt.refused.is_some());
+                return Ok(refused.map(|(_, at)| {
+                    (*at, ask(&request[*at].old, "the journal has just refused its key", "--rebook"))
+                }));
+            }
+            Err(ClientError::Refused(refusal))
+                if refusal.reason.retry() != Retry::SameRequest
+                    && refusal.reason != Reason::PermissionDenied =>
+            {
+                refusal
+            }
+            Err(error) => return Err(Failure::from(error).while_doing(name_of(&request[positions[0]].old))),
+        };
+        let number = refusal
+            .field
+            .strip_prefix("entries[")
+            .and_then(|rest| rest.split_once(']')?.0.parse::<usize>().ok());
+        let at = *number.and_then(|number| positions.get(number)).unwrap_or(&positions[0]);
+        let why = format!(
+            "the journal refuses it: {}. Remove the cause, and repeat the command",
+            describe_refusal(&refusal)
+        );
+        Ok(Some((at, ask(&request[at].old, &why, ""))))
+    }
+}
+
+/// Creates the journals that only the lost history has.
+async fn create_journals(client: &Client, groups: &[History<'_>]) -> Result<(), Failure> {
+    let present = client.list_journals(v1::Consistency::Linearizable).await?;
+    for (lost, shared) in groups.iter().flat_map(History::journals) {
+        let journal = lost.to_proto(lost.head(), 0);
+        if shared > 0 || present.iter().any(|known| known.name == journal.name) {
+            continue;
+        }
+        let v1::Journal { name, default_class, accounts, late, days, plain_names, .. } = journal;
+        let currencies = lost.settings().currencies.iter().map(|currency| currency.to_proto()).collect();
+        let business_date = lost.settings().business_date.to_string();
+        let request = v1::CreateJournalRequest {
+            name,
+            currencies,
+            default_class,
+            business_date,
+            accounts,
+            late,
+            days,
+            plain_names,
+        };
+        notice(&format!(
+            "journal {} was lost, and is created again",
+            client.create_journal(request).await?.name
+        ));
+    }
+    Ok(())
+}
+
+/// Books what it may, and adds the result to `total`. An entry can make room for an earlier one, so it repeats until nothing changes.
+pub(super) async fn book(
+    client: &Client,
+    groups: &[History<'_>],
+    decisions: &Decisions,
+    total: &mut Tally,
+) -> Result<(), Failure> {
+    if !decisions.is_dropped {
+        create_journals(client, groups).await?;
+    }
+    loop {
+        let mut pass = Pass {
+            client,
+            decisions,
+            tally: Tally::default(),
+            incomplete: HashSet::new(),
+            halted: HashSet::new(),
+        };
+        survey(client, groups, &Listed::new(), async |request, journal, judge| {
+            pass.take(request, journal, judge).await
+        })
+        .await?;
+        let Tally { booked, present, left, undecided, waiting, lines } = pass.tally;
+        total.booked += booked;
+        if booked == 0 {
+            (total.present, total.left) = (total.present + present, total.left + left);
+            total.undecided.extend(undecided);
+            total.waiting.extend(waiting);
+            total.lines.extend(lines);
+            return Ok(());
+        }
+    }
+}

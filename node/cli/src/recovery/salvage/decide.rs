@@ -1,0 +1,158 @@
+//! Decides what `tercet salvage --book` does with each entry of a lost request. Pure.
+//!
+//! Invariants: an entry that its client was told is refused is never booked; the missing entries of an all-or-nothing request are booked
+//! together or not at all, unless a person has left some of them out; `--leave` prevails over every other flag.
+
+use tercet_proto::text::quote;
+use tercet_proto::v1;
+use tercet_replica::succession::salvage::Evidence;
+
+use super::differences::explain;
+use super::list::AFTER_TARGET;
+use super::outcome::Old;
+use super::repeat::{Repeats, is_repeated};
+use super::survey::Line;
+use crate::common::salvaged::Recorded;
+use crate::common::salvaged::now::Now;
+
+/// Names an entry on the command line and in reports.
+pub(super) fn name_of(old: &Old) -> String {
+    format!("{}:{}", old.salvaged.journal, old.entry.key)
+}
+
+/// A pattern matches exactly, or by its beginning if it ends with `*`.
+pub(super) fn matches(pattern: &str, name: &str) -> bool {
+    pattern.strip_suffix('*').map_or(pattern == name, |beginning| name.starts_with(beginning))
+}
+
+/// What people have decided.
+#[derive(Debug, Default)]
+pub(super) struct Decisions {
+    pub(super) rebook: bool,
+    pub(super) accept: Vec<String>,
+    pub(super) leave: Vec<String>,
+    /// A restore has dropped these entries on purpose, and nobody has asked for them.
+    pub(super) is_dropped: bool,
+}
+
+/// What becomes of an entry.
+#[derive(Debug, Clone, PartialEq)]
+pub(super) enum Action {
+    /// No client has a receipt for it.
+    Ignore,
+    Present,
+    Leave,
+    Book(Box<v1::Entry>),
+    /// A person has to decide.
+    Ask(v1::salvage_report::Pending),
+    /// Another entry has to be decided first.
+    Wait(String),
+}
+
+pub(super) fn ask(old: &Old, why: &str, flag: &str) -> Action {
+    Action::Ask(v1::salvage_report::Pending {
+        entry: name_of(old),
+        why: why.to_owned(),
+        flag: flag.to_owned(),
+        command: String::new(),
+    })
+}
+
+impl Decisions {
+    pub(super) fn accepts(&self, old: &Old) -> bool {
+        self.accept.iter().any(|pattern| matches(pattern, &name_of(old)))
+    }
+
+    /// One action for each line.
+    pub(super) fn of_request(&self, request: &[Line]) -> Vec<Action> {
+        let mut actions: Vec<Action> = request.iter().map(|line| self.of_line(line)).collect();
+        let first = |wanted: fn(&Action) -> bool| {
+            actions.iter().position(wanted).map(|at| quote(&request[at].old.entry.key).to_string())
+        };
+        let (undecided, left_out) = (
+            first(|action| matches!(action, Action::Ask(_))),
+            first(|action| matches!(action, Action::Leave | Action::Ignore)),
+        );
+        for (Line { old, .. }, action) in
+            request.iter().zip(&mut actions).filter(|(_, action)| matches!(action, Action::Book(_)))
+        {
+            if let Some(other) = &undecided {
+                *action = Action::Wait(format!("it was one request with {other}, which needs a decision"));
+            } else if let Some(other) = left_out.as_ref().filter(|_| !self.accepts(old)) {
+                *action =
+                    ask(old, &format!("it was one request with {other}, which is left out"), "--accept");
+            }
+        }
+        actions
+    }
+
+    fn of_line(&self, Line { old, verdict, .. }: &Line) -> Action {
+        let is_accepted = self.accepts(old);
+        match old.salvaged.evidence {
+            Evidence::Refused if verdict.outcomes.is_none() => return Action::Ignore,
+            Evidence::NotAcknowledged if !is_accepted => return Action::Ignore,
+            _ => {}
+        }
+        // The commands give a repeated settlement or seal its old key.
+        if verdict.now == Now::Present
+            || verdict.is_moot
+            || is_repeated(&old.entry) && verdict.now_seq.is_some()
+        {
+            return Action::Present;
+        }
+        if self.leave.iter().any(|pattern| matches(pattern, &name_of(old))) {
+            return Action::Leave;
+        }
+        let mut repeats = Repeats::default();
+        repeats.add(&old.salvaged.journal, &old.entry);
+        if let Some(repeat) = repeats.iter().next() {
+            let (why, command) = (repeat.advice.clone(), repeat.command.clone());
+            return Action::Ask(v1::salvage_report::Pending {
+                entry: name_of(old),
+                why,
+                command,
+                flag: String::new(),
+            });
+        }
+        let why = match (&verdict.why, &verdict.outcomes, verdict.now) {
+            (Some(why), ..) => why.clone(),
+            (_, Some(outcomes), _) => explain(outcomes, None, false).0,
+            (.., Now::DateClosed) => format!(
+                "its business date {} is closed, so it can only be booked on the open one",
+                old.entry.business_date
+            ),
+            (.., Now::ImportAgain) => "only `tercet import` may send it: import its file again".to_owned(),
+            (.., Now::NoJournal) => "its journal does not exist".to_owned(),
+            _ => "its key belongs to a different entry now".to_owned(),
+        };
+        let now = verdict.outcomes.as_ref().and_then(|outcomes| outcomes.now.as_ref());
+        let (entry, flag) = match (&verdict.doubtful, &verdict.rebook) {
+            _ if now.is_some_and(|now| matches!(now.result, Recorded::Booked { .. })) => {
+                return ask(old, &why, "");
+            }
+            (Some(entry), _) => (entry, Some("--accept")),
+            (_, Some(entry)) => (entry, (!self.rebook).then_some("--rebook")),
+            _ if verdict.now == Now::New => (&old.entry, None),
+            _ if self.is_dropped => return ask(old, AFTER_TARGET, "--after-target"),
+            _ => return ask(old, &why, ""),
+        };
+        match flag {
+            _ if old.salvaged.had_conditions && tercet_ledger::records::is_reserved_key(&old.entry.key) => {
+                ask(
+                    old,
+                    "it is a step of a settlement: repeat its `tercet settle` command, and send no instruction twice",
+                    "",
+                )
+            }
+            _ if is_accepted => Action::Book(Box::new(entry.clone())),
+            _ if self.is_dropped => ask(old, AFTER_TARGET, "--after-target"),
+            _ if old.salvaged.had_conditions => ask(
+                old,
+                "its request had conditions about the lost history, so its sender has to decide again",
+                "--accept",
+            ),
+            Some(flag) => ask(old, &why, flag),
+            None => Action::Book(Box::new(entry.clone())),
+        }
+    }
+}

@@ -1,0 +1,328 @@
+//! Reviews the verdict on an entry's key against what else has happened since: to its hold or payment, its references, and its account.
+//!
+//! A lost POST whose hold has ended is booked as a PAYMENT under the POST's own key, if that is free. So the key keeps it from being paid
+//! twice, in whatever order histories are salvaged.
+//!
+//! Invariant: an entry that may have been refused, or may be booked already under another key, is only ever offered as `doubtful`.
+
+use tercet_proto::text::quote;
+use tercet_proto::v1;
+use tercet_proto::v1::entry::{Body, Kind};
+use tercet_proto::v1::fate::State;
+use tercet_proto::v1::link::Relation;
+use tercet_proto::v1::posting::Side;
+
+use super::{Holders, Judge, Old, Verdict, attempt_keys, has_same_effect, is_imported, rebook};
+use crate::common::salvaged::now::{Dates, Now};
+
+/// A POST's own references, with its hold's in place of those that it lacks.
+pub(super) fn inherit(own: Option<&v1::References>, hold: Option<&v1::References>) -> Option<v1::References> {
+    let (Some(own), Some(hold)) = (own, hold) else { return own.or(hold).cloned() };
+    let pick = |own: &String, hold: &String| if own.is_empty() { hold.clone() } else { own.clone() };
+    Some(v1::References {
+        message_id: pick(&own.message_id, &hold.message_id),
+        instruction_id: pick(&own.instruction_id, &hold.instruction_id),
+        end_to_end_id: pick(&own.end_to_end_id, &hold.end_to_end_id),
+        transaction_id: pick(&own.transaction_id, &hold.transaction_id),
+        clearing_system_reference: pick(&own.clearing_system_reference, &hold.clearing_system_reference),
+        uetr: pick(&own.uetr, &hold.uetr),
+    })
+}
+
+fn debits(entry: &v1::Entry) -> impl Iterator<Item = &v1::Posting> {
+    entry.postings.iter().filter(|posting| posting.side() == Side::Debit)
+}
+
+fn amount(entry: &v1::Entry) -> String {
+    debits(entry)
+        .map(|posting| format!("{} minor units of {}", posting.amount, posting.currency))
+        .collect::<Vec<_>>()
+        .join(" and ")
+}
+
+/// Whether `left` has enough for all `wanted` postings, on the same side or on the opposite one.
+fn covers(left: &[v1::Posting], wanted: &[v1::Posting], same_side: bool) -> bool {
+    let sum = |postings: &[v1::Posting], like: &v1::Posting, same_side: bool| -> i128 {
+        let is_like = |one: &&v1::Posting| {
+            (&one.account, &one.currency) == (&like.account, &like.currency)
+                && (one.side == like.side) == same_side
+        };
+        postings.iter().filter(is_like).map(|one| i128::from(one.amount)).sum()
+    };
+    wanted.iter().all(|like| sum(wanted, like, true) <= sum(left, like, same_side))
+}
+
+fn has_expired(hold: &v1::Entry, dates: &Dates) -> bool {
+    !hold.expires_on.is_empty() && hold.expires_on < dates.open
+}
+
+impl Holders {
+    /// The new history's own entries of one kind that link to the same entry as this one.
+    fn linked(&self, entry: &v1::Entry, kind: Kind) -> impl Iterator<Item = &v1::Entry> {
+        let target = |entry: &v1::Entry| entry.link.as_ref().map(|link| super::transaction_of(&link.key));
+        let wanted = target(entry);
+        let others = self.others.iter().filter_map(|other| other.entry.as_ref());
+        others.filter(move |other| other.kind() == kind && target(other) == wanted)
+    }
+
+    /// An entry of the new history that may be the same payment or return under another key, and whether the two share a reference that
+    /// a journal can keep unique.
+    fn duplicate_of(&self, entry: &v1::Entry) -> Option<(&v1::Entry, bool)> {
+        let own = entry.references.as_ref()?;
+        let same = |own: &str, other: &str| own == other && !matches!(own, "" | "NOTPROVIDED");
+        if entry.kind() == Kind::Reversal {
+            let of_payment =
+                self.target.as_ref().and_then(|target| target.entry.as_ref()?.references.as_ref());
+            let is_own_id = of_payment.is_none_or(|ids| ids.instruction_id != own.instruction_id);
+            let has_id = |other: &&v1::Entry| {
+                other.references.as_ref().is_some_and(|ids| same(&own.instruction_id, &ids.instruction_id))
+            };
+            return self
+                .linked(entry, Kind::Reversal)
+                .find(has_id)
+                .filter(|_| is_own_id)
+                .map(|other| (other, true));
+        }
+        let pays = |entry: &v1::Entry| matches!(entry.kind(), Kind::Payment | Kind::Hold | Kind::Post);
+        self.others
+            .iter()
+            .filter_map(|other| other.entry.as_ref())
+            .filter(|other| pays(entry) && pays(other))
+            .find_map(|other| {
+                let ids = other.references.as_ref()?;
+                let has_payer =
+                    debits(entry).any(|debit| debits(other).any(|it| it.account == debit.account));
+                let has_uetr = has_payer && same(&own.uetr, &ids.uetr);
+                let has_id = same(&own.transaction_id, &ids.transaction_id)
+                    || same(&own.end_to_end_id, &ids.end_to_end_id);
+                (has_uetr || has_id && other.postings == entry.postings).then_some((other, has_uetr))
+            })
+    }
+}
+
+impl Verdict {
+    /// The entry that would be booked for it, with or without a flag.
+    fn offer(&self, old: &Old) -> Option<v1::Entry> {
+        self.doubtful
+            .clone()
+            .or_else(|| self.rebook.clone())
+            .or_else(|| (self.now == Now::New).then(|| old.entry.clone()))
+    }
+
+    /// A conflict that only a person's word books.
+    fn doubt(old: &Old, why: String, doubtful: Option<v1::Entry>) -> Self {
+        Self { doubtful, ..Self::conflict(old, why, None) }
+    }
+
+    fn moot(self, why: &str) -> Self {
+        let now = if self.now == Now::New { Now::Conflict } else { self.now };
+        Self { now_seq: self.now_seq, why: Some(why.to_owned()), is_moot: true, ..Self::new(now, None) }
+    }
+}
+
+impl Judge {
+    pub(super) fn review(
+        &mut self,
+        old: &Old,
+        dates: &Dates,
+        holders: &Holders,
+        mut verdict: Verdict,
+    ) -> Verdict {
+        let entry = &old.entry;
+        if holders.is_unreadable {
+            return Verdict::doubt(
+                old,
+                "its key is used by an entry that lies in a hole, and cannot be compared".into(),
+                None,
+            );
+        }
+        let is_booked_twice = verdict.now == Now::Conflict
+            && holders.all().chain(&holders.rebooked).any(|stored| super::stands_for(entry, stored));
+        if verdict.now == Now::Present || is_booked_twice {
+            return verdict;
+        }
+        if holders.has_ended
+            || matches!(&entry.body, Some(Body::Cutoff(cutoff)) if cutoff.closing < dates.open)
+        {
+            return verdict.moot("its session or business date has ended already");
+        }
+        if let Some(booked) = holders.booked() {
+            return of_used_key(old, dates, booked, verdict);
+        }
+        if entry.kind() == Kind::Hold && has_expired(entry, dates) {
+            return verdict.moot("the hold would have expired by now");
+        }
+        if verdict.now == Now::DateClosed {
+            verdict.rebook = rebook(entry, None, dates, holders);
+        } else if verdict.now == Now::Conflict && verdict.outcomes.is_none() {
+            verdict.why = Some("another entry was refused under its key".to_owned());
+            verdict.doubtful = rebook(entry, None, dates, holders);
+        }
+        verdict = match entry.kind() {
+            _ if holders.is_target_unreadable => {
+                let payment = v1::Entry { kind: Kind::Payment.into(), link: None, ..entry.clone() };
+                let payment = rebook(&payment, None, dates, holders).filter(|_| entry.kind() != Kind::Void);
+                Verdict::doubt(
+                    old,
+                    "the entry that it links to lies in a hole, so only a PAYMENT can move its money".into(),
+                    payment,
+                )
+            }
+            Kind::Post | Kind::Void => self.of_resolution(old, dates, holders, verdict),
+            _ if is_imported(&entry.key)
+                && holders
+                    .duplicate_of(entry)
+                    .is_some_and(|(other, is_sure)| is_sure && other.postings == entry.postings) =>
+            {
+                return verdict.moot("it is booked under another key");
+            }
+            Kind::Reversal => self.of_reversal(old, holders, verdict),
+            _ => verdict,
+        };
+        let offer = verdict.offer(old);
+        if old.is_behind_gap && !verdict.is_moot {
+            let why = "records before it are lost, so nobody can tell whether it was booked or refused. Ask its sender for the receipt";
+            return Verdict::doubt(old, why.into(), offer);
+        }
+        let Some(offer) = offer.filter(|_| verdict.doubtful.is_none()) else { return verdict };
+        let changed = holders
+            .others
+            .iter()
+            .filter_map(|other| other.entry.as_ref())
+            .find(|other| other.kind() == Kind::Account);
+        let (why, is_refused) = match (holders.duplicate_of(&offer), changed) {
+            (Some((other, is_unique)), _) => (
+                format!("{} has its references, and may be the same payment", quote(&other.key)),
+                is_unique && holders.has_unique_references,
+            ),
+            (_, Some(other)) if other.body != entry.body => (
+                format!(
+                    "{} has changed the account since, and this older change would override that",
+                    quote(&other.key)
+                ),
+                false,
+            ),
+            _ => return verdict,
+        };
+        match verdict.now {
+            Now::New | Now::DateClosed if !is_refused => {
+                Verdict { why: Some(why), doubtful: Some(offer), rebook: None, ..verdict }
+            }
+            _ => Verdict::doubt(old, why, Some(offer)),
+        }
+    }
+
+    /// Of a POST or a VOID.
+    fn of_resolution(&self, old: &Old, dates: &Dates, holders: &Holders, verdict: Verdict) -> Verdict {
+        let entry = &old.entry;
+        let Some(link) = &entry.link else { return verdict };
+        let stored = holders.target.as_ref().filter(|target| target.refused.is_none());
+        let missing = self.missing_holds.get(&(old.salvaged.journal.clone(), link.key.clone()));
+        let Some(hold) = missing.or_else(|| stored?.entry.as_ref()) else { return verdict };
+        let fate = stored.and_then(|stored| stored.fate.as_ref()).map(v1::Fate::state);
+        let has_ended = has_expired(hold, dates)
+            || fate.is_some_and(|fate| fate != State::Open)
+            || holders.linked(entry, Kind::Void).next().is_some();
+        let posts: Vec<String> = holders
+            .linked(entry, Kind::Post)
+            .map(|post| format!("{} ({})", quote(&post.key), amount(post)))
+            .collect();
+        let (posts, name) = (posts.join(", "), quote(&link.key));
+        if entry.kind() == Kind::Void {
+            return match (posts.is_empty() && fate != Some(State::Posted), has_ended) {
+                (true, true) => verdict.moot("its hold has ended already"),
+                (true, false) => verdict,
+                _ => {
+                    let why = format!("it cancelled the hold {name}, which has been paid since: {posts}");
+                    Verdict::doubt(old, why, verdict.offer(old).filter(|_| !has_ended))
+                }
+            };
+        }
+        let references = inherit(entry.references.as_ref(), hold.references.as_ref());
+        let payment = v1::Entry { kind: Kind::Payment.into(), link: None, references, ..entry.clone() };
+        let payment = rebook(&payment, None, dates, holders);
+        if !posts.is_empty() {
+            let why = format!(
+                "it posted {} of the hold {name}, which has been posted again since: {posts}. That may be the same payment",
+                amount(entry)
+            );
+            let is_admitted = !has_ended && covers(&holders.left_of_hold, &entry.postings, true);
+            Verdict::doubt(old, why, if is_admitted { verdict.offer(old) } else { payment })
+        } else if !has_ended {
+            verdict
+        } else if holders.may_lack_others || fate == Some(State::Posted) {
+            Verdict::doubt(
+                old,
+                format!("its hold {name} has ended, and may have been paid under another key"),
+                payment,
+            )
+        } else {
+            let why = format!(
+                "its hold {name} has been voided or has expired, so it can only be booked as a PAYMENT"
+            );
+            Verdict { why: Some(why), ..Verdict::of(Now::Conflict, old, holders.own.as_ref(), payment) }
+        }
+    }
+
+    fn of_reversal(&mut self, old: &Old, holders: &Holders, verdict: Verdict) -> Verdict {
+        let entry = &old.entry;
+        let (Some(link), Some(other)) = (&entry.link, holders.linked(entry, Kind::Reversal).next()) else {
+            return verdict;
+        };
+        let earlier = self.reversing.entry((old.salvaged.journal.clone(), link.key.clone())).or_default();
+        // Those without a seq are lines of a later history, which the journal does not have yet.
+        let listed =
+            holders.others.iter().filter(|other| other.seq == 0).filter_map(|other| other.entry.as_ref());
+        let listed = listed.filter(|other| other.kind() == Kind::Reversal).flat_map(|other| &other.postings);
+        let wanted: Vec<_> = earlier.iter().chain(listed).chain(&entry.postings).cloned().collect();
+        let left = holders.target.as_ref().and_then(|target| match &target.undone {
+            Some(undone) if undone.by_seq > 0 => Some(&undone.left),
+            _ => target.entry.as_ref().map(|target| &target.postings),
+        });
+        let why = format!(
+            "it gave {} of {} back, and {} has given {} back since",
+            amount(entry),
+            quote(&link.key),
+            quote(&other.key),
+            amount(other)
+        );
+        if link.relation() == Relation::Reverses || left.is_some_and(|left| !covers(left, &wanted, false)) {
+            return Verdict::doubt(
+                old,
+                format!("{why}, so too little is left. `tercet reverse` undoes the rest"),
+                None,
+            );
+        }
+        earlier.extend(entry.postings.iter().cloned());
+        let is_alike =
+            |other: &v1::Entry| (&other.postings, &other.references) == (&entry.postings, &entry.references);
+        if holders.linked(entry, Kind::Reversal).any(is_alike) {
+            return Verdict::doubt(old, format!("{why}. That may be the same return"), verdict.offer(old));
+        }
+        verdict
+    }
+}
+
+/// Of an entry whose key, or a later attempt's, belongs to another booked entry.
+fn of_used_key(old: &Old, dates: &Dates, booked: &v1::StoredEntry, verdict: Verdict) -> Verdict {
+    let entry = &old.entry;
+    if verdict.outcomes.is_some() {
+        return verdict;
+    }
+    // An import's key stands for the transaction, whichever message has brought it.
+    if is_imported(&entry.key) {
+        return if has_same_effect(entry, booked) {
+            verdict.moot("it has been imported again")
+        } else {
+            verdict
+        };
+    }
+    let moved = rebook(entry, None, dates, &Holders::default())
+        .filter(|_| !tercet_ledger::records::is_reserved_key(&entry.key));
+    let doubtful = moved.zip(attempt_keys(&entry.key).nth(1)).map(|(entry, key)| v1::Entry { key, ..entry });
+    Verdict {
+        why: Some(format!("its key belongs to a different entry now, seq {}", booked.seq)),
+        doubtful,
+        ..verdict
+    }
+}

@@ -1,0 +1,295 @@
+//! Asks the cluster what its journals hold for the entries of an abandoned epoch.
+//!
+//! Invariant: an entry that cannot be read is never taken for one that is not there.
+
+use std::collections::{BTreeMap, HashMap, HashSet};
+
+use futures::{StreamExt, TryStreamExt, stream};
+use tercet_proto::client::{Client, ClientError};
+use tercet_proto::limits::RESERVED_JOURNAL_PREFIX;
+use tercet_proto::reason::Reason;
+use tercet_proto::v1;
+use tercet_proto::v1::entry::{Body, Kind};
+use tercet_proto::v1::fate::State;
+use tercet_proto::v1::get_entry_request::By;
+use tercet_proto::v1::{Consistency, DaysRule, LateRule};
+
+use super::outcome::{Holders, Old, REBOOKED, attempt_keys, is_imported, transaction_of};
+use crate::common::books::open_late_session;
+use crate::common::exit::{Exit, Failure};
+use crate::common::replicas::is_damage;
+use crate::common::salvaged::Recorded;
+use crate::common::salvaged::now::{Dates, has_import_suffix};
+use crate::common::views;
+
+/// Maximum number of concurrent look-ups.
+pub(super) const LOOKUPS: usize = 64;
+
+/// Refuses to go on if the caller may not read a journal that was `kept`. One that is hidden looks like one that is not there.
+pub(super) fn ensure_shown<'a>(
+    kept: impl IntoIterator<Item = &'a str>,
+    is_shown: &dyn Fn(&str) -> bool,
+) -> Result<(), Failure> {
+    match kept.into_iter().find(|name| !name.starts_with(RESERVED_JOURNAL_PREFIX) && !is_shown(name)) {
+        Some(hidden) => {
+            Err(Failure::new(Exit::Refused, format!("your certificate may not read journal {hidden}")))
+        }
+        None => Ok(()),
+    }
+}
+
+/// What two entries can have in common, so that one matters for the other.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+enum Topic {
+    Target(String),
+    Reference(String),
+    Account(String),
+}
+
+fn topics(entry: &v1::Entry) -> impl Iterator<Item = Topic> {
+    let references =
+        entry.references.iter().flat_map(|ids| [&ids.uetr, &ids.transaction_id, &ids.end_to_end_id]);
+    let references =
+        references.filter(|id| !matches!(id.as_str(), "" | "NOTPROVIDED")).cloned().map(Topic::Reference);
+    let account = if let Some(Body::Account(rule)) = &entry.body {
+        Some(Topic::Account(rule.account.clone()))
+    } else {
+        None
+    };
+    references.chain(account).chain(entry.link.iter().map(|link| Topic::Target(transaction_of(&link.key))))
+}
+
+/// A journal of the cluster, with those of its newer entries that matter for the lost ones.
+pub(super) struct Journal {
+    pub(super) settings: v1::Journal,
+    pub(super) dates: Dates,
+    /// The transactions that the lost history has booked.
+    lost: HashSet<String>,
+    /// The keys of the holds that it has posted.
+    posted: HashSet<String>,
+    /// For each topic of a lost entry, the booked entries that only the new history has.
+    others: HashMap<Topic, Vec<v1::StoredEntry>>,
+    /// The booked entries of each transaction that either history has under a later attempt's key.
+    rebooked: HashMap<String, Vec<v1::StoredEntry>>,
+    has_holes: bool,
+}
+
+impl Journal {
+    fn note(&mut self, stored: &v1::StoredEntry) {
+        let Some(entry) = stored.entry.as_ref().filter(|_| stored.refused.is_none()) else { return };
+        let transaction = transaction_of(&entry.key);
+        if !self.lost.contains(&transaction) {
+            for topic in topics(entry) {
+                self.others.entry(topic).and_modify(|others| others.push(stored.clone()));
+            }
+        }
+        if entry.key.starts_with(REBOOKED) || self.rebooked.contains_key(&transaction) {
+            self.rebooked.entry(transaction).or_default().push(stored.clone());
+        }
+    }
+}
+
+/// The entries that earlier lines of the same list will book, by journal and key. They have no seq.
+pub(super) type Listed = BTreeMap<(String, String), v1::StoredEntry>;
+
+/// The answer to a look-up.
+enum Lookup {
+    Free,
+    Found(Box<v1::StoredEntry>),
+    InHole,
+}
+
+impl Lookup {
+    fn found(self) -> Option<v1::StoredEntry> {
+        if let Self::Found(stored) = self { Some(*stored) } else { None }
+    }
+}
+
+/// The cluster's journals at one moment.
+pub(super) struct Present<'a> {
+    client: &'a Client,
+    /// If the cluster's log has holes: a client that does not wait for their repair.
+    probe: Option<Client>,
+    listed: &'a Listed,
+    pub(super) journals: BTreeMap<String, Journal>,
+}
+
+impl<'a> Present<'a> {
+    pub(super) async fn read(client: &'a Client, listed: &'a Listed) -> Result<Self, Failure> {
+        let journals = stream::iter(client.list_journals(Consistency::Linearizable).await?);
+        let journals =
+            journals.map(|journal| read_journal(client, journal)).buffered(LOOKUPS).try_collect().await?;
+        let has_holes = |view: &&views::NodeView| {
+            let mut groups = view.status.iter().flat_map(|status| &status.groups);
+            groups.any(|group| {
+                group.role == "leader" && group.archive.as_ref().is_some_and(|archive| archive.holes > 0)
+            })
+        };
+        let views = views::gather(client).await?;
+        let probe =
+            views.iter().find(has_holes).map(|view| client.without_retries(&client.endpoint_of(&view.info)));
+        Ok(Self { client, probe: probe.transpose()?, listed, journals })
+    }
+
+    /// Notes what has to be searched for a lost entry.
+    pub(super) fn foresee(&mut self, old: &Old) {
+        let (entry, Some(journal)) = (&old.entry, self.journals.get_mut(&old.salvaged.journal)) else {
+            return;
+        };
+        journal.others.extend(topics(entry).map(|topic| (topic, Vec::new())));
+        journal
+            .posted
+            .extend(entry.link.iter().filter(|_| entry.kind() == Kind::Post).map(|link| link.key.clone()));
+        if matches!(old.then, Recorded::Booked { .. }) || old.is_behind_gap {
+            journal.lost.insert(transaction_of(&entry.key));
+        }
+        if entry.key.starts_with(REBOOKED) {
+            journal.rebooked.entry(transaction_of(&entry.key)).or_default();
+        }
+    }
+
+    /// Reads the entries of a journal after `shared`, the last one that both histories have.
+    pub(super) async fn search(&mut self, name: &str, shared: u64) -> Result<(), Failure> {
+        let Some(mut journal) = self.journals.remove(name) else { return Ok(()) };
+        // A POST may be booked with its hold's references.
+        let holds = stream::iter(&journal.posted).map(|key| self.by_key(name, key)).buffered(LOOKUPS);
+        for hold in holds.try_collect::<Vec<_>>().await?.into_iter().filter_map(|hold| hold.found()?.entry) {
+            journal.others.extend(topics(&hold).map(|topic| (topic, Vec::new())));
+        }
+        let head =
+            journal.settings.head.as_ref().filter(|_| !journal.lost.is_empty()).map_or(0, |head| head.seq);
+        let mut next = shared + 1;
+        while next <= head {
+            let request = v1::ReadRequest {
+                journal: name.to_owned(),
+                from_seq: next,
+                to_seq: head,
+                ..Default::default()
+            };
+            let mut entries = self.probe.as_ref().unwrap_or(self.client).read(request);
+            while let Some(Ok(stored)) = entries.next().await {
+                next = stored.seq + 1;
+                journal.note(&stored);
+            }
+            // If the read has failed, single entries pass a hole, or show the cause.
+            while next <= head {
+                let single = self.get(name, By::Seq(next)).await?.found();
+                next += 1;
+                journal.has_holes |= single.is_none();
+                if let Some(stored) = single {
+                    journal.note(&stored);
+                    break;
+                }
+            }
+        }
+        self.listed.iter().filter(|((of, _), _)| of == name).for_each(|(_, stored)| journal.note(stored));
+        self.journals.insert(name.to_owned(), journal);
+        Ok(())
+    }
+
+    async fn get(&self, journal: &str, by: By) -> Result<Lookup, Failure> {
+        let request = v1::GetEntryRequest {
+            journal: journal.to_owned(),
+            by: Some(by),
+            consistency: Consistency::Linearizable.into(),
+        };
+        if let Some(probe) = &self.probe {
+            match probe.get_entry(request.clone()).await {
+                Ok(stored) => return Ok(Lookup::Found(Box::new(stored))),
+                Err(error) if is_damage(&error) => return Ok(Lookup::InHole),
+                Err(_) => {}
+            }
+        }
+        match self.client.get_entry(request).await {
+            Err(ClientError::Refused(refusal)) if refusal.reason == Reason::EntryNotFound => Ok(Lookup::Free),
+            stored => Ok(Lookup::Found(Box::new(stored?))),
+        }
+    }
+
+    async fn by_key(&self, journal: &str, key: &str) -> Result<Lookup, Failure> {
+        match self.listed.get(&(journal.to_owned(), key.to_owned())) {
+            Some(stored) => Ok(Lookup::Found(Box::new(stored.clone()))),
+            None => self.get(journal, By::Key(key.to_owned())).await,
+        }
+    }
+
+    /// Looks a lost entry up.
+    pub(super) async fn holders(&self, old: &Old) -> Result<Holders, Failure> {
+        let (name, entry) = (&old.salvaged.journal, &old.entry);
+        let Some(journal) = self.journals.get(name) else { return Ok(Holders::default()) };
+        let own = self.by_key(name, &entry.key).await?;
+        let rebooked = |key: &str| journal.rebooked.get(&transaction_of(key)).into_iter().flatten();
+        let mut holders = Holders {
+            is_unreadable: matches!(own, Lookup::InHole),
+            own: own.found(),
+            rebooked: rebooked(&entry.key).cloned().collect(),
+            may_lack_others: journal.has_holes,
+            has_unique_references: journal.settings.unique_references_from > 0,
+            ..Holders::default()
+        };
+        if holders.own.as_ref().map_or(has_import_suffix(&entry.key), |own| own.refused.is_some()) {
+            for key in attempt_keys(&entry.key) {
+                let attempt = self.by_key(name, &key).await?;
+                holders.is_unreadable |= matches!(attempt, Lookup::InHole);
+                let Some(stored) = attempt.found() else { break };
+                let is_booked = stored.refused.is_none();
+                holders.attempts.push(stored);
+                if is_booked {
+                    break;
+                }
+            }
+        }
+        if let Some(link) = &entry.link {
+            let moved = rebooked(&link.key).find_map(|stored| stored.entry.as_ref());
+            let target = self.by_key(name, moved.map_or(&link.key, |moved| &moved.key)).await?;
+            holders.is_target_unreadable = matches!(target, Lookup::InHole);
+            // An imported return names its payment's key, which may be another one once that is imported again.
+            holders.lacks_payment = matches!(target, Lookup::Free)
+                && has_import_suffix(&link.key)
+                && holders.own.is_none()
+                && is_imported(&entry.key);
+            holders.target = target.found();
+        }
+        let hold = holders.target.as_ref().filter(|_| entry.kind() == Kind::Post);
+        let about =
+            topics(entry).chain(hold.and_then(|hold| hold.entry.as_ref()).into_iter().flat_map(topics));
+        for other in about.filter_map(|topic| journal.others.get(&topic)).flatten() {
+            if holders.others.iter().all(|known| known.content_hash != other.content_hash) {
+                holders.others.push(other.clone());
+            }
+        }
+        if let Some(hold) = hold.filter(|hold| {
+            !holders.others.is_empty() && hold.fate.is_some_and(|fate| fate.state() == State::Open)
+        }) {
+            let open = self
+                .client
+                .holds(name, entry.postings.first().map(|posting| posting.account.as_str()))
+                .await?;
+            holders.left_of_hold = open
+                .into_iter()
+                .find(|open| open.seq == hold.seq)
+                .map(|open| open.postings)
+                .unwrap_or_default();
+        }
+        if let Some(Body::Session(end)) =
+            entry.body.as_ref().filter(|_| journal.settings.days() == DaysRule::Sessions)
+        {
+            holders.has_ended = match self.client.session(name, end.number).await {
+                Err(ClientError::Refused(refusal)) if refusal.reason == Reason::SessionNotFound => false,
+                session => session?.closed,
+            };
+        }
+        Ok(holders)
+    }
+}
+
+async fn read_journal(client: &Client, settings: v1::Journal) -> Result<(String, Journal), Failure> {
+    let late = match settings.days() {
+        DaysRule::Sessions => open_late_session(client, &settings.name).await?,
+        _ => None,
+    };
+    let (late, rolls_late) = (late.map(|session| session.business_date), settings.late() == LateRule::Roll);
+    let dates = Dates { open: settings.business_date.clone(), late, rolls_late };
+    let (lost, posted, others, rebooked) = Default::default();
+    Ok((settings.name.clone(), Journal { settings, dates, lost, posted, others, rebooked, has_holes: false }))
+}

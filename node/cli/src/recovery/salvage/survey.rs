@@ -1,0 +1,169 @@
+//! Judges the lost entries of one epoch against the cluster, and hands them on request by request.
+
+use futures::{StreamExt, TryStreamExt, stream};
+use tercet_proto::client::Client;
+use tercet_proto::json::{ENTRY, to_json};
+use tercet_proto::v1;
+use tercet_proto::v1::entry::Kind;
+use tercet_replica::succession::salvage::{Evidence, Found, History, SalvageError};
+
+use super::outcome::{Judge, Old, Verdict};
+use super::present::{LOOKUPS, Listed, Present, ensure_shown};
+use crate::common::exit::Failure;
+use crate::common::output::{hex, utc};
+use crate::common::salvaged::now::Now;
+use crate::common::salvaged::{NetRequest, Recorded, Salvaged};
+
+/// A lost entry with what the new history says of it.
+pub(super) struct Line {
+    pub(super) old: Old,
+    pub(super) verdict: Verdict,
+    /// The postings of the entry that it links to, if the journal has that.
+    pub(super) target_postings: Vec<v1::Posting>,
+}
+
+impl Line {
+    /// Says why it is not booked, and keeps `tercet append` from booking it without the rest of its request.
+    pub(super) fn withhold(&mut self, why: &str) {
+        if self.verdict.now == Now::New {
+            self.verdict = Verdict::conflict(&self.old, String::new(), None);
+        }
+        (self.verdict.why, self.verdict.rebook) = (Some(why.to_owned()), None);
+    }
+
+    /// What is known of it, and its line of output. `entries` is the number of lines of its request.
+    pub(super) fn written(&self, entries: usize) -> Result<(Salvaged, String), Failure> {
+        let failed = |error: &dyn std::fmt::Display| Failure::failed(error.to_string());
+        let text_of = |entry: &v1::Entry| to_json(entry, ENTRY).map_err(|error| failed(&error));
+        let (mut salvaged, verdict) = (self.old.salvaged.clone(), &self.verdict);
+        if let Some(rebook) = verdict.rebook.as_ref().filter(|_| verdict.now != Now::DateClosed) {
+            salvaged.rebook = Some(serde_json::from_str(&text_of(rebook)?).map_err(|error| failed(&error))?);
+        }
+        (salvaged.now, salvaged.now_seq) = (verdict.now, verdict.now_seq);
+        (salvaged.outcomes, salvaged.why) = (verdict.outcomes.clone(), verdict.why.clone());
+        salvaged.net_request = salvaged.net_request.map(|net| NetRequest { entries, ..net });
+        let line = salvaged.to_line(&text_of(&self.old.entry)?).map_err(|error| failed(&error))?;
+        Ok((salvaged, line))
+    }
+}
+
+/// The entries behind the position. The progress of deliveries is about the lost history; `tercet deliver --last-file` takes its place.
+pub(super) fn lost_entries(groups: &[History<'_>]) -> impl Iterator<Item = Result<Old, SalvageError>> {
+    let is_delivery = |old: &Old| {
+        old.entry.kind() == Kind::Note && tercet_clearing::records::is_delivery_key(&old.entry.key)
+    };
+    let entries = groups.iter().flat_map(History::entries_and_refusals).map(|found| found.map(Old::from));
+    entries.filter(move |old| !old.as_ref().is_ok_and(is_delivery))
+}
+
+/// Calls `take` with each all-or-nothing request, and with each single entry of other requests, in their order. It gets the journal's
+/// settings, too, if the cluster has the journal.
+pub(super) async fn survey(
+    client: &Client,
+    groups: &[History<'_>],
+    listed: &Listed,
+    mut take: impl AsyncFnMut(Vec<Line>, Option<&v1::Journal>, &Judge) -> Result<(), Failure>,
+) -> Result<(), Failure> {
+    let (mut present, mut judge) = (Present::read(client, listed).await?, Judge::default());
+    let journals = || groups.iter().flat_map(History::journals);
+    let kept = journals().filter(|(_, shared)| *shared > 0).map(|(journal, _)| &**journal.name());
+    ensure_shown(kept, &|name| present.journals.contains_key(name))?;
+    for old in lost_entries(groups) {
+        let old = old?;
+        judge.foresee(&old);
+        present.foresee(&old);
+    }
+    for (journal, shared) in journals() {
+        present.search(journal.name(), shared).await?;
+    }
+    let look_up = async |old: Result<Old, SalvageError>| {
+        let old = old?;
+        present.holders(&old).await.map(|holders| (old, holders))
+    };
+    let settings_of =
+        |line: &Line| present.journals.get(&line.old.salvaged.journal).map(|journal| &journal.settings);
+    let (mut entries, mut request) = (lost_entries(groups).peekable(), Vec::<Line>::new());
+    while entries.peek().is_some() {
+        // All look-ups end before `take` runs, because they would time out while it does.
+        let looked_up =
+            stream::iter(entries.by_ref().take(16 * LOOKUPS)).map(|old| look_up(old)).buffered(LOOKUPS);
+        for (mut old, holders) in looked_up.try_collect::<Vec<_>>().await? {
+            let dates = present.journals.get(&old.salvaged.journal).map(|journal| &journal.dates);
+            let Some(verdict) = judge.decide(&old, dates, &holders) else { continue };
+            if matches!(old.then, Recorded::Refused { .. }) {
+                old.salvaged.evidence = Evidence::Refused;
+            }
+            let target = holders.target.and_then(|target| target.entry);
+            let instead = verdict.rebook.as_ref().or(verdict.doubtful.as_ref());
+            if holders.has_unique_references && instead.is_some_and(|instead| instead.kind != old.entry.kind)
+            {
+                // A PAYMENT in place of a POST inherits the claim of the hold, and of the hold's earlier POSTs.
+                old.salvaged.repeats_references_of.extend(judge.sharing_claim(
+                    &old,
+                    instead,
+                    target.as_ref(),
+                ));
+            }
+            if let Some(before) = request.last().filter(|before| !is_same_request(&before.old, &old)) {
+                let settings = settings_of(before);
+                take(std::mem::take(&mut request), settings, &judge).await?;
+            }
+            request.push(Line {
+                old,
+                verdict,
+                target_postings: target.map(|target| target.postings).unwrap_or_default(),
+            });
+        }
+    }
+    match request.last().map(settings_of) {
+        Some(settings) => take(request, settings, &judge).await,
+        None => Ok(()),
+    }
+}
+
+fn is_same_request(one: &Old, next: &Old) -> bool {
+    let request = |old: &Old| (old.request, old.salvaged.evidence, old.salvaged.net_request.clone());
+    one.request.is_some() && one.salvaged.journal == next.salvaged.journal && request(one) == request(next)
+}
+
+impl From<Found> for Old {
+    fn from(found: Found) -> Self {
+        let then = found.outcome().map_or(Recorded::Unknown, |(result, booking)| match result.to_proto() {
+            Some(refusal) => Recorded::Refused { reason: refusal.reason },
+            None => Recorded::Booked {
+                session: booking.session,
+                accounting_date: booking.date.map(|date| date.to_string()).unwrap_or_default(),
+            },
+        });
+        let salvaged = Salvaged {
+            seq: found.receipt.map(|(seq, _)| seq),
+            entry_hash: found.receipt.map(|(_, hash)| hex(&hash)),
+            content_hash: hex(&found.content_hash),
+            recorded_at: utc(found.recorded_at_us),
+            class: found.class.to_string(),
+            evidence: found.evidence,
+            now: Now::New,
+            now_seq: None,
+            outcomes: None,
+            rebook: None,
+            net_request: found.net_request().map(|id| NetRequest { id: hex(&id[..16]), entries: 0 }),
+            had_conditions: found.has_conditions(),
+            why: None,
+            repeats_references_of: found.repeats_references_of().to_vec(),
+            journal: found.journal.clone(),
+        };
+        Self {
+            request: found.atomic_request(),
+            is_behind_gap: found.is_behind_gap(),
+            entry: found.entry,
+            salvaged,
+            then,
+        }
+    }
+}
+
+impl From<SalvageError> for Failure {
+    fn from(error: SalvageError) -> Self {
+        Self::failed(error.to_string())
+    }
+}
