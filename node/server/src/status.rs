@@ -143,6 +143,9 @@ impl Node {
         let backup = self.backup_age.status(now_us()).filter(|_| takes_part);
         let stores = self.backup_age.stores(now_us());
         warnings.extend(stores.iter().filter(|_| takes_part).filter_map(backup_age::warning));
+        if takes_part {
+            warnings.extend(self.backup_age.replaced().iter().map(|url| backup_age::replaced_warning(url)));
+        }
         let membership = self.membership();
         let is_member = |id| membership.members.contains(&id);
         let topology_differences = self.topology.warnings_with(is_member, &membership.voters);
@@ -168,6 +171,7 @@ impl Node {
             fault: fault.unwrap_or_default(),
             certificate,
             unfenced,
+            unsalvaged: crate::controller::recovery::unsalvaged(self),
             backup,
             now_us: (self.params.clock)(),
             node: self.name.clone(),

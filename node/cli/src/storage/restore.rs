@@ -8,6 +8,7 @@
 //! | `plan`, `describe` | the plan as a file, and in words |
 //! | `build`, `inherit`, `place` | build a node's directory aside from checkpoints and records, and rename it |
 //! | `drill`, `chains` | rehearse all that, and verify the result |
+//! | `loss`, `fork` | compare that result with the running cluster |
 //!
 //! Invariants: the backup is only read; a plan and a run ask no node; nothing is written before the key has opened the backup; less than
 //! the newest point is restored only if people say so.
@@ -17,6 +18,7 @@ mod chains;
 mod choose;
 mod describe;
 mod drill;
+mod fork;
 mod inherit;
 mod loss;
 mod place;
@@ -50,6 +52,10 @@ use crate::common::output::{counted, print, printable, utc, warn};
 use crate::common::store_args::blocking;
 use crate::storage::lineage::Lineage;
 use crate::storage::resume::Reading;
+
+/// The note of a plan whose recovery target nobody has chosen. Stored plans are recognised by this text.
+const CUT_BY_DAMAGE: &str =
+    "Only damage limits this restore. `tercet salvage` can bring back later entries from old disks.";
 
 /// `tercet restore`
 #[derive(Debug, Subcommand)]
@@ -207,6 +213,9 @@ fn make_plan(args: &PlanArgs) -> Result<(), Failure> {
     });
     let mut plan = planned.map_err(|failure| choose::with_advice(&repository, name, failure))?;
     plan.notes.extend(superseded);
+    if gap_us.is_some() && args.until.is_none() && args.through.is_none() {
+        plan.notes.push(CUT_BY_DAMAGE.to_owned());
+    }
     if gaps.iter().any(|(group, _)| *group == 0) && plan.access.is_some() && successor.access.is_none() {
         return Err(Failure::input(
             "damage hides whether the original's access table was changed after the cut: name the new cluster's access table with --access FILE",

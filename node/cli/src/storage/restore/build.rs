@@ -68,6 +68,9 @@ pub(super) fn build(
     let cluster_id = field::<ClusterId>(&plan.cluster_id)?.0;
     let birth = Birth { cluster_id, topology: Topology::parse(&plan.topology)?, access: plan.access.clone() };
     let mut builder = Builder::begin(dir, node, birth, keys)?;
+    // Damage sets `until`, too, but drops nothing on purpose.
+    let is_cut_by_damage = plan.notes.iter().any(|note| note == super::CUT_BY_DAMAGE);
+    builder.set_has_target(plan.through.is_some() || plan.until.is_some() && !is_cut_by_damage);
     let mut ranges = Vec::new();
     for cut in &plan.groups {
         let start = plan.checkpoints.iter().find(|start| start.group == cut.group);
