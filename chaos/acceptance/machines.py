@@ -25,7 +25,6 @@ for top in usr etc var; do
 done
 mount -t tmpfs -o mode=755 tmpfs /run
 mkdir -p /var/lib/tercet
-mount --bind "$2/disk" /var/lib/tercet
 echo 'hosts: files' > /etc/nsswitch.new
 grep -v '^hosts:' /etc/nsswitch.conf >> /etc/nsswitch.new
 mv /etc/nsswitch.new /etc/nsswitch.conf
@@ -33,16 +32,18 @@ mv /etc/nsswitch.new /etc/nsswitch.conf
 rm -f /var/lib/man-db/auto-update
 ip link set lo up
 """
-IDLE = "echo up; exec sleep infinity"
+IDLE = 'mount --bind "$2/disk" /var/lib/tercet; echo up; exec sleep infinity'
 
-SYSTEMD = """
+FIRST_BOOT = """
 cd /usr/lib/systemd/system
 mkdir /run/kept
 cp -P systemd-journald.service systemd-journald.socket systemd-journald-dev-log.socket ssh.service /run/kept
 [ ! -f prometheus.service ] || cp prometheus.service /run/kept
-rm -rf ./* ../system-generators /etc/systemd/system/* /var/log/journal
+find ../system-generators -mindepth 1 ! -name systemd-fstab-generator -delete
+rm -rf ./* /etc/systemd/system/* /var/log/journal
 mv /run/kept/* .
-for target in sysinit basic timers network-online; do printf '[Unit]\\nDefaultDependencies=no\\n' > $target.target; done
+for target in sysinit local-fs basic timers network-online; do printf '[Unit]\\nDefaultDependencies=no\\n' > $target.target; done
+printf 'Wants=local-fs.target\\nAfter=local-fs.target\\n' >> sysinit.target
 printf '[Unit]\\nWants=systemd-journald.service ssh.service timers.target\\n' > multi-user.target
 cd /
 tr -d - < /proc/sys/kernel/random/uuid > /etc/machine-id
@@ -51,6 +52,18 @@ rm -f /etc/ssh/ssh_host_* /etc/ssh/ssh_config.d/* /etc/ssh/sshd_config.d/*
 ssh-keygen -q -t ed25519 -N '' -f /etc/ssh/ssh_host_ed25519_key
 echo 'UsePAM no' > /etc/ssh/sshd_config.d/trial.conf
 sed -i 's/^root:[^:]*:/root:*:/' /etc/shadow
+echo '/run/disks/disk /var/lib/tercet none bind,nofail 0 0' > /etc/fstab
+"""
+SYSTEMD = """
+# Read-only, because systemd would create the source of a bind mount whose disk is missing.
+mkdir /run/disks
+mount -t tmpfs tmpfs /run/disks
+for disk in "$2"/disk*; do
+    [ -d "$disk" ] || continue
+    mkdir "/run/disks/${disk##*/}"
+    mount --bind "$disk/" "/run/disks/${disk##*/}"
+done
+mount -o remount,ro /run/disks
 
 mkdir /run/dev
 mount -t tmpfs -o mode=755 tmpfs /run/dev
@@ -122,10 +135,15 @@ class Machine:
         self.home.mkdir(parents=True)
         self.disk.mkdir()
         self.env = {"PATH": PATH, "HOME": str(self.home), "LANG": "C.UTF-8"}
-        self.boot()
-        sh(f"ip link add to-{name} type veth peer name eth0 netns {self.holder.pid}; ip link set to-{name} master switch up")
-        self.sh(f"ip address add {self.address}/24 dev eth0; ip link set eth0 up")
+        self.boots, self.mac = 0, f"02:00:00:00:00:{number:02x}"
+        self.switch_on()
         self.resolve({})
+
+    def switch_on(self):
+        self.boot()
+        self.boots += 1
+        sh(f"ip link add to-{self.name} type veth peer name eth0 netns {self.holder.pid}; ip link set to-{self.name} master switch up")
+        self.sh(f"ip address add {self.address}/24 dev eth0; ip link set eth0 address {self.mac} up")
 
     def boot(self):
         self.hold(["unshare", "--net", "--mount", "--uts"], BOOT + IDLE)
@@ -146,20 +164,24 @@ class Machine:
 
 
 class Server(Machine):
-    """A machine that systemd runs, with sshd, and with its own processes, /tmp and /dev. Its home is its /root. NAME.log has its journal."""
+    """A machine that systemd runs, with sshd, and with its own processes, /tmp and /dev. Its home is its /root. NAME.log has its journal.
+
+    Its disks are the folders disk* of its directory at the time of a boot. systemd mounts them by /etc/fstab.
+    """
 
     def boot(self):
-        group = Path(os.environ["TERCET_TRIAL_CGROUP"], f"{self.dir.parent.name}-{self.name}")
+        self.group = group = Path(os.environ["TERCET_TRIAL_CGROUP"], f"{self.dir.parent.name}-{self.name}-{self.boots}")
         group.mkdir()
         join = ["sh", "-ec", 'echo 0 > "$0/cgroup.procs"; exec "$@"', group]
-        self.hold([*join, *ISOLATE, "--uts", "--ipc", "--cgroup"], BOOT + SYSTEMD)
+        self.hold([*join, *ISOLATE, "--uts", "--ipc", "--cgroup"], BOOT + ("" if self.boots else FIRST_BOOT) + SYSTEMD)
         init = Path(f"/proc/{self.holder.pid}/task/{self.holder.pid}/children").read_text().strip()
         self.root = Path(f"/proc/{init}/root")
         self.enter = ["nsenter", f"--target={init}", "--all", "env", "-C", "/root"]
         self.env["HOME"] = "/root"
         wait_for(f"sshd runs on {self.name}", lambda: self.sh("systemctl is-active ssh 2>&1 || true") == "active\n", pause=0.2)
-        with (self.dir / f"{self.name}.log").open("w") as log:
-            subprocess.Popen([*self.enter, "journalctl", "--follow", "--lines=all"], env=self.env, stdout=log)
+        with (self.dir / f"{self.name}.log").open("a") as log:
+            # As a child of its systemd. A process that nobody outside reaps would keep the server from ending.
+            subprocess.run([*self.enter, "setsid", "--fork", "journalctl", "--follow", "--lines=all"], env=self.env, stdout=log, check=True)
 
     def pid(self, unit):
         return int(self.sh(f"systemctl show --property=MainPID --value {unit}"))
@@ -168,6 +190,18 @@ class Server(Machine):
         sh(f"ip link delete to-{self.name}")
         self.holder.kill()
         self.holder.wait()
+        wait_for(f"{self.name} is off", lambda: "populated 0" in (self.group / "cgroup.events").read_text())
+
+    def reboot(self):
+        """Kills every process, and boots again. Only what is on the disks survives."""
+        self.switch_off()
+        self.switch_on()
+
+    def attach(self, disk, path, options):
+        """Plugs in a folder as a disk, from the next boot on, and lists it in /etc/fstab. Moving the folder away unplugs it."""
+        disk.mkdir(exist_ok=True)
+        (self.dir / f"disk-{disk.name}").symlink_to(disk)
+        self.sh(f"mkdir -p {path}; echo '/run/disks/disk-{disk.name} {path} none bind,{options} 0 0' >> /etc/fstab")
 
 
 def introduce(ops, servers):
