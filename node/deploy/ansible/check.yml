@@ -1,7 +1,8 @@
 ---
 # Checks the topology and every machine, and changes nothing. The other playbooks begin with it.
 - name: Check the inventory
-  hosts: localhost
+  # --limit would skip a play for localhost alone.
+  hosts: localhost:all
   gather_facts: false
   any_errors_fatal: true
   tasks:
@@ -11,6 +12,7 @@
         that: groups.tercet_nodes is defined
         fail_msg: Run this in a directory with the files of {{ playbook_dir }}/example.
         quiet: true
+      run_once: true # noqa: run-once[task]
 
 - name: Check the machines
   hosts: tercet_nodes:tercet_backup:tercet_monitoring

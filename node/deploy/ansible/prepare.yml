@@ -1,5 +1,6 @@
 ---
 # Gives every machine the package, its certificate and its settings, and starts nothing. deploy.yml begins with it, and so does a restore.
+# A node that already has settings keeps them until deploy.yml has proved the new ones.
 - name: Check the machines
   ansible.builtin.import_playbook: check.yml
 

@@ -29,3 +29,14 @@
       ansible.builtin.import_role:
         name: tercet
         tasks_from: reload
+
+- name: Check the services
+  hosts: tercet_backup:tercet_monitoring
+  gather_facts: false
+  become: true
+  any_errors_fatal: true
+  tasks:
+    - name: Check the backup and Prometheus
+      ansible.builtin.import_role:
+        name: tercet
+        tasks_from: services

@@ -12,6 +12,8 @@ tercet_access_file: "{{ tercet_dir }}/access.toml"
 
 # The certificate authorities. They are needed only when a certificate is due.
 tercet_ca: "{{ tercet_dir }}/safe/ca"
+# Makes the authorities of a new cluster although --limit leaves nodes out, or nodes have data. Give it with -e, for one run.
+tercet_begin_ca: false
 tercet_valid_days: 90
 # A certificate is due when it ends within so many days.
 tercet_renew_days: 45
@@ -32,14 +34,26 @@ tercet_pause_geo: false
 # How long a node may take to start and catch up, and how long the cluster may take until it can spare the next one.
 tercet_wait_seconds: 600
 tercet_spare_seconds: 30
+# How long the backup may take to write a restore point, and Prometheus to scrape the nodes.
+tercet_service_seconds: 120
 
 # A directory or s3://BUCKET/PREFIX.
 tercet_backup_url: /var/lib/tercet-backup
+# Begins a new backup if the cluster's is not at that URL. Give it with -e, for one run.
+tercet_begin_backup: false
 # Flags for `backup run`, `prune` and `verify` alike, such as --instance-credentials, and their variables, such as AWS_ACCESS_KEY_ID.
 tercet_backup_options: ""
 tercet_backup_environment: {}
 # Where the backup's machine writes the second key of a new backup. Mount a removable disk there.
 tercet_safe_key: "{{ tercet_dir if ansible_connection == 'local' else '/root' }}/safe/safe.key"
 
+# Where recover.yml gathers the old data directories, and the key that it makes for the copies of encrypted ones.
+tercet_salvage_dir: "{{ tercet_dir }}/salvage"
+tercet_salvage_key: "{{ tercet_ca | dirname }}/salvage.key"
+# If this certificate exists, the command for salvage names it. It needs the roles operator and clearing-operator for all journals.
+tercet_salvage_certs: "{{ tercet_ca | dirname }}/recovery"
+
 # Replaces a prometheus.yml that lacks Tercet's job, and keeps a copy. Otherwise merge /etc/prometheus/tercet/prometheus.yml into yours.
 tercet_prometheus_replace_config: false
+# Where Prometheus answers on its machine, if not at http://localhost:9090.
+tercet_prometheus_url: ""

@@ -2,8 +2,11 @@
 
     cluster.py spare|spare-but-geo|caught-up|rejoined NODE SECONDS TERCET [CONNECTION FLAG...]
     cluster.py harmless NODE,NODE... SECONDS TERCET [CONNECTION FLAG...]
+    cluster.py describe all SECONDS TERCET [CONNECTION FLAG...]
 
-Invariant: the exit code is 0 only after a yes; what cannot be told counts as no, except for `harmless`.
+`describe` waits for a leader, and prints what the nodes say as JSON, also if there is none.
+
+Invariant: a question's exit code is 0 only after a yes; what cannot be told counts as no, except for `harmless`.
 """
 
 from __future__ import annotations
@@ -121,10 +124,29 @@ def spare(ask: Ask, name: str, but_geo: bool) -> Iterator[str | None]:
             yield why
 
 
+def describe(ask: Ask, deadline: float) -> dict[str, Any]:
+    while not (led := leaders(status := answer(ask("status", "--json")))) and time.monotonic() < deadline:
+        time.sleep(0.5)
+    present = [own for own in newest_epoch(status) if own.get("clusterId")]
+    known = [node["name"] for node in status.get("nodes", [])]
+    return {
+        "has_leader": bool(led),
+        "epoch": max((int(own.get("epoch", 0)) for own in present), default=0),
+        "known": known,
+        "removed": [node["name"] for node in status.get("nodes", []) if node.get("member_role") == "former"],
+        "present": [own["node"] for own in present],
+        "members": [name for name in known if led and is_member(status, led, name)],
+    }
+
+
 def main(question: str, name: str, seconds: str, tercet: str, *connection: str) -> str | None:
     def ask(*arguments: str) -> subprocess.CompletedProcess[str]:
         return subprocess.run([tercet, *arguments, *connection, "--timeout=10"], capture_output=True, text=True, check=False)
 
+    deadline = time.monotonic() + float(seconds)
+    if question == "describe":
+        print(json.dumps(describe(ask, deadline)))
+        return None
     if question == "caught-up":
         objections, verdict = caught_up(ask, name), f"{name} has not caught up; see `journalctl -u tercet@{name}` there"
     elif question == "rejoined":
@@ -133,7 +155,6 @@ def main(question: str, name: str, seconds: str, tercet: str, *connection: str) 
         objections, verdict = harmless(ask, name.split(",")), "nodes that a takeover has given up could acknowledge payments"
     else:
         objections, verdict = spare(ask, name, question == "spare-but-geo"), f"the cluster cannot spare {name}"
-    deadline = time.monotonic() + float(seconds)
     while (objection := next(objections)) is not None:
         if time.monotonic() >= deadline:
             return f"{verdict}:\n{objection}"

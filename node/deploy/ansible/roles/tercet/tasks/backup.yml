@@ -1,33 +1,5 @@
 ---
-- name: Make the backup's directory
-  ansible.builtin.file:
-    path: "{{ tercet_backup_dir }}"
-    state: directory
-    owner: tercet
-    group: tercet
-    mode: "0700"
-  when: tercet_backup_dir | length > 0
-
-- name: Let the units write to another directory than their own
-  when: tercet_backup_dir not in ['', '/var/lib/tercet-backup']
-  block:
-    - name: Make the folders of the drop-ins
-      ansible.builtin.file:
-        path: /etc/systemd/system/{{ item }}.service.d
-        state: directory
-        mode: "0755"
-      loop: [tercet-backup, tercet-backup-prune]
-
-    - name: Write the drop-ins
-      ansible.builtin.copy:
-        content: |
-          [Service]
-          ReadWritePaths="{{ tercet_backup_dir }}"
-        dest: /etc/systemd/system/{{ item }}.service.d/store.conf
-        mode: "0644"
-      loop: [tercet-backup, tercet-backup-prune]
-
-- name: Ask for the cluster's id
+- name: Ask for the cluster's id, and whether it has had a backup
   ansible.builtin.command:
     argv: "{{ [tercet_program, 'status', '--json'] + tercet_connection }}"
   register: tercet_status
@@ -35,32 +7,32 @@
   delegate_to: localhost
   become: false
 
-- name: Read what has been backed up, and where
-  ansible.builtin.command:
-    argv: [grep, -sE, "^(TERCET_BACKUP_URL|CLUSTER_ID)=", /etc/tercet/backup.env]
-  register: tercet_backed_up
+- name: See whether the safe is mounted
+  ansible.builtin.script:
+    cmd: unmounted {{ tercet_safe_key | quote }}
+  register: tercet_safe_unmounted
   changed_when: false
-  failed_when: false
 
-# A restored cluster has another id. A file that was written by hand has none, and counts by its URL.
-- name: Note whether this cluster's backup has begun at this URL
-  vars:
-    url: TERCET_BACKUP_URL={{ tercet_backup_url | quote }}
-  ansible.builtin.set_fact:
-    tercet_begun: "{{ tercet_backed_up.stdout_lines in [[url], [url, 'CLUSTER_ID=' ~ tercet_cluster_id]] }}"
-
-- name: Write backup.env
+- name: Stage backup.env
   ansible.builtin.template:
     src: backup.env.j2
-    dest: /etc/tercet/backup.env{{ '' if tercet_begun else '.new' }}
+    dest: "{{ tercet_staged }}/backup.env"
     mode: "0600"
   diff: false
 
-- name: Make the backup's two keys and its first point
+- name: Run the backup, and wait for a restore point of the service
+  vars:
+    reports: "{{ (tercet_status.stdout | from_json).nodes | map(attribute='status.backup', default='') | select }}"
+    lacks_ca: "{{ ansible_connection == 'local' and tercet_ca | dirname == tercet_safe_key | dirname and not tercet_has_ca }}"
+    facts: "{{ [tercet_begin_backup | bool, reports | length > 0, lacks_ca or tercet_safe_unmounted.stdout | trim != ''] | map('lower') }}"
   ansible.builtin.script:
-    cmd: begin-backup {{ tercet_safe_key | quote }}
-  changed_when: true
-  when: not tercet_begun
+    cmd: backup-service deploy {{ ([tercet_service_seconds, tercet_backup_dir, tercet_safe_key] + facts) | map('quote') | join(' ') }}
+  register: tercet_backup_deployed
+  changed_when: "'changed' in tercet_backup_deployed.stdout_lines"
 
-- name: Run the backup
-  ansible.builtin.import_tasks: backup_units.yml
+- name: Enable the backup, and schedule prune and verify
+  ansible.builtin.systemd:
+    name: "{{ item }}"
+    state: started
+    enabled: true
+  loop: [tercet-backup, tercet-backup-prune.timer, tercet-backup-verify.timer]

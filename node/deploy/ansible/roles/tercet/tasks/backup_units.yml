@@ -18,3 +18,6 @@
     state: started
     enabled: true
   loop: [tercet-backup-prune.timer, tercet-backup-verify.timer]
+
+- name: Check the backup
+  ansible.builtin.import_tasks: backup_check.yml

@@ -29,6 +29,13 @@
       ansible.builtin.set_fact:
         tercet_began: "{{ now().timestamp() }}"
 
+- name: Check the disks
+  ansible.builtin.import_tasks: mounted.yml
+  vars:
+    paths:
+      - "{{ '/var/lib/tercet' if 'tercet_nodes' in group_names else '' }}"
+      - "{{ tercet_backup_dir if 'tercet_backup' in group_names else '' }}"
+
 - name: Survey the machine
   vars:
     others: "{{ ansible_play_hosts_all | intersect(groups.tercet_nodes) | difference([inventory_hostname]) | map('extract', hostvars, 'tercet_node') }}"

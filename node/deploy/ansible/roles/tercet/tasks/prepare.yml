@@ -24,9 +24,16 @@
 - name: Issue certificates
   ansible.builtin.import_tasks: certificates.yml
 
+- name: Ask the nodes that --limit leaves out
+  ansible.builtin.import_tasks: look.yml
+  when: tercet_may_found | default(false) and not tercet_sees_all_nodes
+
 - name: Note whether the cluster exists
+  vars:
+    answers: "{{ tercet_described.stdout is defined and tercet_cluster.present | length > 0 }}"
   ansible.builtin.set_fact:
-    tercet_joins: "{{ tercet_found_anywhere | selectattr('joins') | length > 0 or not tercet_may_found | default(false) }}"
+    tercet_joins: "{{ answers or tercet_found_anywhere | selectattr('joins') | length > 0 or not tercet_may_found | default(false) }}"
+    tercet_adds_node: "{{ answers and ansible_play_hosts_all | intersect(groups.tercet_nodes) | difference(tercet_cluster.known) | length > 0 }}"
   run_once: true # noqa: run-once[task]
 
 # First, because the cluster refuses a file that no node could start with.
@@ -37,12 +44,18 @@
   changed_when: tercet_applied.rc == 0 and (tercet_applied.stdout | from_json).changed | length > 0
   when:
     - tercet_joins or tercet_found_anywhere | selectattr('by_hand') | length > 0
-    - tercet_found_anywhere | map(attribute='topology') | select
+    - tercet_adds_node or tercet_found_anywhere | map(attribute='topology') | select
       | difference([lookup('ansible.builtin.file', tercet_topology_file, rstrip=false) | hash('sha256')]) | length > 0
   run_once: true # noqa: run-once[task]
   delegate_to: localhost
   become: false
   tags: apply
+
+- name: Make the folder for settings that are not proved yet
+  ansible.builtin.file:
+    path: "{{ tercet_staged }}"
+    state: directory
+    mode: "0755"
 
 - name: Configure the node
   when: "'tercet_nodes' in group_names"
@@ -55,10 +68,10 @@
         group: tercet
         mode: "0750"
 
-    - name: Copy the topology
+    - name: Stage the topology
       ansible.builtin.copy:
         src: "{{ tercet_topology_file }}"
-        dest: /etc/tercet/topology.toml
+        dest: "{{ tercet_staged }}/topology.toml"
         mode: "0644"
 
     - name: Write the node's settings

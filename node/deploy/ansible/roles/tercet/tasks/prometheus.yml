@@ -10,3 +10,6 @@
     name: prometheus
     state: started
     enabled: true
+
+- name: Check Prometheus
+  ansible.builtin.import_tasks: prometheus_check.yml

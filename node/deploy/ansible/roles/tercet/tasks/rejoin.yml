@@ -3,7 +3,7 @@
 - name: Check that the node would not form another cluster on an empty directory
   ansible.builtin.assert:
     that: tercet_found.joins
-    fail_msg: Add --join to TERCET_OPTIONS in {{ tercet_env_file }}.
+    fail_msg: Add --join to TERCET_OPTIONS in {{ tercet_env_file }}. On a new machine, run prepare.yml with --limit {{ inventory_hostname }}.
     quiet: true
 
 - name: See whether the node has rejoined
@@ -44,7 +44,12 @@
           {{ [tercet_found.program, 'rejoin', '--data-dir=/var/lib/tercet/' ~ inventory_hostname, '--endpoint=' ~ tercet_endpoints, '--certs=.']
              + tercet_approval | map('basename') }}
         chdir: "{{ holder.dir }}"
-      changed_when: true
+        removes: /var/lib/tercet/{{ inventory_hostname }}
+      register: tercet_exchanged
+      # A node that has rejoined before, and was only stopped, is started again.
+      failed_when: tercet_exchanged.rc != 0 and 'there is nothing to rejoin' not in tercet_exchanged.stderr
+      # A group takes one change of its members at a time.
+      throttle: 1
   always:
     - name: Remove the operator's key
       ansible.builtin.file:

@@ -92,6 +92,12 @@
   changed_when: true
   when: not tercet_plan.is_moved
 
+- name: Start the node with the new settings
+  ansible.builtin.script:
+    cmd: node-settings try {{ inventory_hostname }}
+  changed_when: true
+  when: not tercet_plan.is_moved or tercet_state == 'stopped'
+
 - name: Start the node
   ansible.builtin.systemd:
     name: "{{ tercet_unit }}"

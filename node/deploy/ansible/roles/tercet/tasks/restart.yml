@@ -18,6 +18,15 @@
       ansible.builtin.systemd:
         name: "{{ tercet_unit }}"
         state: restarted
+      when: tercet_upgrades | default(false)
+
+    - name: Restart the node with the new settings
+      ansible.builtin.script:
+        cmd: node-settings try {{ inventory_hostname }}
+      register: tercet_tried
+      changed_when: true
+      failed_when: false
+      when: not tercet_upgrades | default(false)
 
     - name: Wait for the node
-      ansible.builtin.import_tasks: caught_up.yml
+      ansible.builtin.import_tasks: prove.yml

@@ -24,14 +24,23 @@
   ansible.builtin.import_tasks: install.yml
   when: tercet_upgrades | default(false) and tercet_state == 'stopped'
 
+- name: Start the node with the new settings
+  ansible.builtin.script:
+    cmd: node-settings try {{ inventory_hostname }}
+  register: tercet_tried
+  changed_when: true
+  failed_when: false
+  when: tercet_state == 'stopped' and not tercet_upgrades | default(false)
+
 - name: Start the node
   ansible.builtin.systemd:
     name: "{{ tercet_unit }}"
     state: started
     enabled: true
+  when: tercet_tried.rc | default(0) == 0
 
 - name: Wait for the node
-  ansible.builtin.import_tasks: caught_up.yml
+  ansible.builtin.import_tasks: prove.yml
 
 - name: Note whether the node needs a restart
   ansible.builtin.set_fact:

@@ -1,6 +1,12 @@
 ---
 tercet_unit: tercet@{{ inventory_hostname }}
 tercet_env_file: /etc/tercet/{{ inventory_hostname }}.env
+tercet_staged: /var/cache/tercet/staged
+tercet_has_ca: "{{ (tercet_ca ~ '/node-ca.pem') is exists }}"
+tercet_sees_all_nodes: "{{ groups.tercet_nodes | difference(ansible_play_hosts_all) | length == 0 }}"
+# What tasks/look.yml has found, and the addresses of the nodes in the present epoch.
+tercet_cluster: "{{ tercet_described.stdout | from_json }}"
+tercet_present_endpoints: "{{ tercet_topology.nodes | selectattr('name', 'in', tercet_cluster.present) | map(attribute='client') | join(',') }}"
 tercet_endpoints: "{{ tercet_topology.nodes | map(attribute='client') | join(',') }}"
 tercet_connection:
   - --endpoint={{ tercet_endpoints }}
