@@ -62,7 +62,7 @@ class Drill:
         """The report, whose verdict matches this pattern. Whatever the verdict, the cluster has its digest."""
         code, said = self.process.wait(timeout=180), self.log.read_text()
         report = json.loads((self.out / "report.json").read_text())
-        assert re.fullmatch(verdict, report["verdict"]) and code == (0 if verdict == "passed" else 5), said
+        assert re.fullmatch(verdict, report["verdict"]) and code == (0 if verdict.startswith("passed") else 5), said
         assert "The fault was external" in said and "The fault was external" in (self.out / "report.html").read_text(), said
         who = "human-auditor" if (self.out.parent / "access.toml").exists() else "svc-trial"
         done, said = self.cluster["c1"].command("drill", "verify", str(self.out / "report.json"), certs=who)
@@ -191,6 +191,15 @@ def its_own_network(dir):
         drill.ends("failed: zone a was not seen to go within 6s: a1 does not answer the drill, and no node misses it.*")
 
 
+def names_the_people(report, page):
+    """The auditor has signed the takeover too, but is no operator, and so no approver."""
+    common = {"operator": "human/li.wei", "approval_checked": True, "reason": "the disk has died, ticket 4711"}
+    assert report["people"] == common | {"approvers": ["human/wang.fang"]}, report["people"]
+    assert report["takeover"]["people"] == common | {"approvers": ["human/wang.fang", "human/zhao.min"]}, report["takeover"]
+    for words in (f"outside ({report['cluster_id']})", "human/li.wei", "human/zhao.min", "ticket 4711", "salvage is not done"):
+        assert words in page, words
+
+
 def yearly(dir):
     """The plan that comes with Tercet, and the runbook. The remote site lags, so that the takeover does lose entries."""
     with Cluster(dir, tls=True, groups=2, lines=[(name, "c1") for name in CITY]) as cluster:
@@ -218,7 +227,7 @@ def yearly(dir):
         done, said = people.may("c1", "li.wei", "takeover", "--plan", "--json")
         assert done, said
         confirm = ("takeover", "--confirm", json.loads(said)["plan_hash"])
-        approval = approved("c1", *confirm, by=("wang.fang", "zhao.min"))
+        approval = approved("c1", *confirm, by=("wang.fang", "zhao.min", "auditor"))
         wait_for("the takeover", lambda: people.may("c1", "li.wei", *confirm, *approval)[0])
         drill.says("the takeover is done")
         for line in cluster.line.values():
@@ -228,15 +237,16 @@ def yearly(dir):
         drill.says("`tercet rejoin` each of")
         wait_for("the city is fenced", lambda: all((s := cluster[name].status()) and s.standing == "fenced" for name in CITY))
         each(cluster, CITY, "kill")
+        approval = approved("c1", "rejoin", "--site", "east")
         for name in CITY:
-            rejoin = ("rejoin", "--data-dir", str(cluster[name].dir))
-            done, said = people.may("c1", "li.wei", *rejoin, *approved("c1", *rejoin))
+            done, said = people.may("c1", "li.wei", "rejoin", "--data-dir", str(cluster[name].dir), *approval)
             assert done, said
             cluster[name].start("--join")
         drill.says("run `tercet failback`")
         done, said = people.may("c1", "li.wei", "failback")
         assert done, said
-        report = drill.ends("passed")
+        report = drill.ends("passed: but salvage is not done, .*")
+        names_the_people(report, (drill.out / "report.html").read_text())
 
         stages = {stage["what"]: stage["lasts_ms"] for stage in report["steps"][0]["external"]["stages"]}
         assert list(stages) == ["waiting for the fault", "takeover", "running alone", "rejoin", "failback", "return of leadership"], stages
@@ -253,6 +263,22 @@ def yearly(dir):
         salvaged = sum(line["salvage"]["now"] == "new" for line in lines if line["salvage"]["journal"] == "drill_probe")
         assert missing <= salvaged <= missing + 20, (missing, salvaged, said[-2000:])
         assert f"{missing} of {loss['city_acknowledged']} of class city" in (drill.out / "report.html").read_text()
+        assert bool(report.get("not_tested", {}).get("rpo")) == (loss["city_acknowledged"] <= 200), report
+
+        verify = lambda: people.may("c1", "auditor", "drill", "verify", str(drill.out / "report.json"))
+        done, said = verify()
+        assert done and "now: salvage is not done" in said, said
+        write_off = ("recovery", "write-off", report["salvage"][0]["history"])
+        approval = approved("c1", *write_off, by=("wang.fang", "zhao.min"))
+        done, said = people.may("c1", "li.wei", *write_off, "--reason", report["people"]["reason"], *approval)
+        assert done, said
+        done, said = verify()
+        assert done and "now: salvage was written off" in said and "by human/li.wei: the disk has died" in said, said
+        old = [f"{cluster[name].dir}.epoch-1" for name in CITY]
+        done, said = remote.command("salvage", *old, "--history", write_off[-1], "--book")
+        assert done, said
+        done, said = verify()
+        assert done and "now: salvage is done" in said, said
         return f"the yearly exercise lost {missing} entries in {loss['window_ms']:.0f} ms, and salvage lists {salvaged}"
 
 
