@@ -62,7 +62,7 @@ class Drill:
         """The report, whose verdict matches this pattern. Whatever the verdict, the cluster has its digest."""
         code, said = self.process.wait(timeout=180), self.log.read_text()
         report = json.loads((self.out / "report.json").read_text())
-        assert re.fullmatch(verdict, report["verdict"]) and code == (0 if verdict.startswith("passed") else 5), said
+        assert re.fullmatch(verdict, report["verdict"]) and code == (0 if verdict == "passed" else 5), said
         assert "The fault was external" in said and "The fault was external" in (self.out / "report.html").read_text(), said
         who = "human-auditor" if (self.out.parent / "access.toml").exists() else "svc-trial"
         done, said = self.cluster["c1"].command("drill", "verify", str(self.out / "report.json"), certs=who)
@@ -245,7 +245,8 @@ def yearly(dir):
         drill.says("run `tercet failback`")
         done, said = people.may("c1", "li.wei", "failback")
         assert done, said
-        report = drill.ends("passed: but salvage is not done, .*")
+        report = drill.ends("passed")
+        assert "passed: but salvage is not done" in drill.log.read_text() and report["salvage"][0]["state"] == "open"
         names_the_people(report, (drill.out / "report.html").read_text())
 
         stages = {stage["what"]: stage["lasts_ms"] for stage in report["steps"][0]["external"]["stages"]}

@@ -37,7 +37,7 @@ pub(crate) fn summarise(json: &[u8]) -> Option<tercet_console::Drill> {
         target_ms: target_ms.map(whole),
         missing: summary.missing,
         id: summary.drill,
-        verdict: summary.verdict,
+        verdict: Report::from_json(json).map_or(summary.verdict, |report| report.verdict_in_words()),
     })
 }
 

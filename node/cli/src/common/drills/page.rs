@@ -37,7 +37,7 @@ figure{margin:16px 0;break-inside:avoid}figcaption{color:var(--muted);font-size:
 pub(crate) fn of(report: &Report) -> String {
     let body = html! {
         h1 { "Drill " (report.drill) }
-        (verdict(&report.verdict, report.passed(), report.reservation().is_some(), &report.not_tested))
+        (verdict(&report.verdict_in_words(), report.passed(), report.reservation().is_some(), &report.not_tested))
         @if report.salvage.iter().any(|one| one.history.is_some()) {
             p { "This page shows salvage as it stood when the drill ended. " code { "tercet drill verify" } " shows it as it stands now." }
         }

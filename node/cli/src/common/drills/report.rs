@@ -230,6 +230,12 @@ impl Report {
         self.salvage.iter().map(|one| one.state).max().filter(|state| *state != State::Salvaged)
     }
 
+    /// The verdict as people are shown it. The field itself stays `passed`, because programs compare it.
+    pub(crate) fn verdict_in_words(&self) -> String {
+        let reservation = self.reservation().filter(|_| self.verdict == PASSED);
+        reservation.map_or_else(|| self.verdict.clone(), |state| format!("{PASSED}: but {}", state.words()))
+    }
+
     /// The cluster, the people and the state of salvage, each with its label.
     pub(crate) fn audit_facts(&self) -> Vec<(&'static str, String)> {
         let id = &self.cluster_id;
@@ -279,7 +285,7 @@ impl Report {
             Some(took_ms) if took_ms > rto.0.as_secs_f64() * 1e3 => {
                 format!("failed: clients waited for {took_ms:.0} ms, the target is {rto}")
             }
-            _ => self.reservation().map_or(PASSED.into(), |state| format!("{PASSED}: but {}", state.words())),
+            _ => PASSED.into(),
         }
     }
 
@@ -290,7 +296,7 @@ impl Report {
 
     /// Whether the drill has done what it was to do. Salvage may still be due.
     pub(crate) fn passed(&self) -> bool {
-        self.verdict.split(':').next() == Some(PASSED) || self.verdict == OBSERVED
+        self.verdict == PASSED || self.verdict == OBSERVED
     }
 
     /// The bytes of the file.
@@ -337,7 +343,7 @@ impl Report {
         for line in facts.chain(self.not_tested.sentences()) {
             text += &format!("{}\n", printable(&line));
         }
-        text + &format!("drill {}: {}", self.id, self.verdict)
+        text + &format!("drill {}: {}", self.id, self.verdict_in_words())
     }
 }
 
@@ -484,7 +490,7 @@ mod tests {
                 .into();
             report.conclude(&drill, true);
             assert!(report.passed());
-            assert_eq!(report.verdict == PASSED, state == State::Salvaged, "{}", report.verdict);
+            assert_eq!(report.verdict_in_words() == PASSED, state == State::Salvaged, "{state:?}");
         }
     }
 
