@@ -126,7 +126,7 @@ class Operator:
     def follow(self, *until):
         """Follows the status up to one of these stages."""
         for _ in range(30):
-            status = wait_for("a leader, or a takeover", lambda: (now := self.status())["stage"] != "no_leader" and now)
+            status = wait_for("a leader, or a takeover", lambda: (now := self.status())["stage"] not in ("no_leader", "silent") and now)
             if status["stage"] in (*until, "finished"):
                 return status
             if status["stage"] == "restore":
@@ -141,6 +141,8 @@ class Operator:
         assert "--accept=" not in command, f"nothing here is doubtful: {step}"
         if action == "stop":
             node.kill()
+        elif action in ("start", "join") and node.is_running():
+            wait_for(f"{node.name} answers", node.status)
         elif action == "join":
             wait_for(f"{node.name} has joined", partial(lambda node: (now := node.status()) and now.epoch > 1, node.start("--join")))
         elif node and not node.dir.exists():
@@ -160,7 +162,8 @@ class Operator:
             if self.run(step, (0, 5)):
                 self.run(step["otherwise"][0])
         else:
-            self.run(step, (0, 6) if " salvage " in command else (0,))
+            # After a change of leader, the status names the command again.
+            self.run(step, {"salvage": (0, 4, 6), "failback": (0, 3, 4)}.get(command.split()[1], (0,)))
 
     def gather(self):
         """Moves the old directories into the folder. Returns whether there were any."""

@@ -22,6 +22,9 @@ use crate::common::output::hex;
 /// The name of a backup among the sources of a salvage.
 pub(super) const BACKUP: &str = "the backup";
 
+/// Follows the name of a source whose log could not be read.
+pub(super) const UNREADABLE: &str = " (unreadable)";
+
 /// The name of a data directory among the sources of a salvage.
 pub(super) fn source_name(node: &str, epoch: Epoch) -> String {
     format!("{node}.epoch-{}", epoch.number)

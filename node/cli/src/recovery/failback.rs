@@ -243,6 +243,11 @@ fn describe(step: &Step, alone: bool) -> String {
     }
 }
 
+/// Whether the cluster can lose any zone again, and the nodes that still do not vote would take that away.
+pub(super) async fn is_as_far_as_safe(client: &Client) -> Result<bool, Failure> {
+    Ok(look(client, &[]).await?.is_some_and(|look| !look.alone && matches!(look.step, Step::Unsafe(..))))
+}
+
 /// The next step. None: a group has no leader now. A node is as far as it is in the group where it is least far.
 async fn look(client: &Client, chosen: &[String]) -> Result<Option<Look>, Failure> {
     let views = views::gather(client).await?;

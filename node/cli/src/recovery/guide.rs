@@ -31,6 +31,7 @@ use crate::common::key_args::KeyArgs;
 use crate::common::output::{even_unread, print, printable, warn};
 use crate::common::views;
 use crate::recovery::abandoned::{self, Abandoned, findings};
+use crate::recovery::failback::is_as_far_as_safe;
 
 /// The subcommands of `tercet recovery`.
 #[derive(Debug, Subcommand)]
@@ -84,6 +85,9 @@ like a takeover. If a disk turns up later, `tercet salvage DIR --history ID --bo
 pub(crate) struct WriteOffArgs {
     /// The history, as `tercet recovery status` names it
     id: String,
+    /// Also if the last salvage has found entries that are not decided
+    #[arg(long)]
+    force: bool,
     #[command(flatten)]
     endpoint: EndpointArgs,
     #[command(flatten)]
@@ -129,6 +133,9 @@ async fn look(args: &StatusArgs) -> Result<(Vec<Stage>, Option<Vec<Abandoned>>),
         topology => topology?.nodes,
     };
     let views = views::ask_all(&client, nodes).await;
+    if let Some(stage) = service::unfinished_restore(&views, &shell) {
+        return Ok((vec![stage], None));
+    }
     let has_leader = |group| views::leader_of(&views, group).is_some_and(|(_, status)| status.leader_id != 0);
     let Some(leader) = steering(&views).filter(|_| views::groups(&views).into_iter().all(has_leader)) else {
         let Some(survivor) = service::survivor(&views) else {
@@ -149,9 +156,23 @@ async fn look(args: &StatusArgs) -> Result<(Vec<Stage>, Option<Vec<Abandoned>>),
     let client = Client::connect(current, args.endpoint.endpoints_and_options()?.1)?;
     shell.approvals = approvals(&client, certs.is_some()).await?;
     let all = abandoned::all(&client).await?;
-    let stages = service::failback(&views, leader, &shell)
-        .into_iter()
-        .chain(histories::salvage(&all, &sources, &views, &shell));
+    if leader.backup.is_none() && all.iter().any(|history| history.takeover().is_none()) {
+        warn("this cluster was restored, and its leader knows of no backup of it: start `tercet backup run`");
+    }
+    let mut failback = service::failback(&views, leader, &shell);
+    if failback.as_ref().is_some_and(|stage| stage.name == "failback") && is_as_far_as_safe(&client).await? {
+        warn(
+            "some nodes stay learners, because with their votes the loss of one zone would stop the cluster: see `tercet failback --plan`",
+        );
+        failback = None;
+    }
+    let stages = [
+        failback,
+        histories::salvage(&all, &sources, &views, &shell),
+        service::silent_voters(&views, leader, &shell),
+    ]
+    .into_iter()
+    .flatten();
     Ok((stages.collect(), Some(all)))
 }
 
@@ -180,6 +201,11 @@ async fn status(args: StatusArgs) -> Result<(), Failure> {
         if let Some(now) = now {
             lines.extend([String::new(), "Next:".to_owned()]);
             lines.extend(now.steps.iter().flat_map(Step::to_lines));
+            // A site that never returns must not keep its payments from being salvaged.
+            for stage in later.iter().filter(|stage| stage.name != "gather") {
+                lines.extend([String::new(), format!("Meanwhile, {}:", stage.summary)]);
+                lines.extend(stage.steps.iter().flat_map(Step::to_lines));
+            }
             lines.extend([String::new(), "Then run this command again.".to_owned()]);
         }
         lines.iter().map(|line| printable(line)).collect::<Vec<_>>().join("\n")
@@ -210,7 +236,7 @@ async fn write_off(args: WriteOffArgs) -> Result<(), Failure> {
             warn("no source of this history has been salvaged");
         }
         let reason = args.approval.reason().unwrap_or_default().to_owned();
-        let request = v1::WriteOffHistoryRequest { id: args.id, reason };
+        let request = v1::WriteOffHistoryRequest { id: args.id, reason, force: args.force };
         let Some(client) =
             args.approval.client(&args.endpoint, client, vec![call("WriteOffHistory", &request)?]).await?
         else {

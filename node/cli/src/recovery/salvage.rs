@@ -43,7 +43,7 @@ use tercet_proto::client::Client;
 use tercet_proto::v1::Consistency;
 use tercet_storage::cipher::WrappingKeys;
 
-use self::sources::{EpochLogs, Replayed, logs_of, takeovers};
+use self::sources::{EpochLogs, logs_of, takeovers};
 use crate::common::connect::EndpointArgs;
 use crate::common::exit::{Exit, Failure};
 use crate::common::key_args::KeyArgs;
@@ -152,6 +152,7 @@ pub(crate) async fn salvage(mut args: SalvageArgs) -> Result<(), Failure> {
         logs.disks.push(disk);
         logs.logs.push(log);
     }
+    let unreadable = disks::unreadable(&dirs, &all);
     // Only where disks were lost can the backup have been an earlier history's last source.
     let needs_backup = |at: usize| {
         chosen.contains(&at)
@@ -163,7 +164,7 @@ pub(crate) async fn salvage(mut args: SalvageArgs) -> Result<(), Failure> {
     });
     chosen.extend(epochs.iter().map(|logs| logs.owner).filter(|owner| !all[*owner].is_tracked));
     if epochs.is_empty() && !chosen.is_empty() {
-        if args.from.is_empty() {
+        if args.from.is_empty() && (unreadable.is_empty() || !args.book) {
             return Err(Failure::failed(
                 "none of the directories can be read; --from names a backup instead",
             ));
@@ -190,10 +191,22 @@ pub(crate) async fn salvage(mut args: SalvageArgs) -> Result<(), Failure> {
     replayed.iter().flat_map(|epoch| &epoch.groups).for_each(summary::tell_notes);
     let chosen: Vec<usize> = chosen.into_iter().collect();
     if args.book {
-        return close::book_all(&client, &args, (&all, &chosen), &replayed).await;
+        return close::Run {
+            client: &client,
+            args: &args,
+            all: &all,
+            epochs: &replayed,
+            unreadable: &unreadable,
+        }
+        .book_all(&chosen)
+        .await;
     }
-    let is_dropped = |epoch: &Replayed<'_>| all[epoch.source.owner].has_target() && !args.after_target;
-    let listed = list::list(&client, &replayed, &is_dropped, args.json).await;
+    let decided = |owner: usize| decide::Decisions {
+        leave: sources::left_out(&all, owner, &replayed).into_iter().flat_map(|left| left.entries).collect(),
+        is_dropped: all[owner].has_target() && !args.after_target,
+        ..Default::default()
+    };
+    let listed = list::list(&client, &replayed, &decided, args.json).await;
     let mut unread = None;
     for (at, history) in all.iter().enumerate().filter(|(_, history)| history.is_open()) {
         if epochs.iter().all(|logs| logs.owner != at) {

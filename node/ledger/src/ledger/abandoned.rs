@@ -1,7 +1,8 @@
 //! The histories that takeovers and restores have abandoned. Only group 0 keeps them, from level 4 on.
 //!
-//! Invariants: a history is never forgotten, not even by a rebirth; a salvaged history never changes, and one that is written off can
-//! only become salvaged; the report of an open history is newer than the last takeover or restore, which may have lost what it counts.
+//! Invariants: a history is never forgotten, not even by a rebirth; a salvaged history never changes, and one that is written off
+//! opens again if a salvage finds undecided entries; the report of an open history is newer than the last takeover or restore, which may
+//! have lost what it counts.
 //!
 //! ```text
 //! index key, tag Q: the log index that opened it u64       value: tercet.v1.AbandonedHistory
@@ -72,15 +73,17 @@ impl Abandoned {
                 format!("there is no history {}; `tercet recovery status` lists them", quote(&change.id));
             return Err(Refusal::new(Reason::RequestMalformed, "id", why));
         };
-        if matches!(
-            (history.state(), change.state()),
-            (State::Open, _) | (State::WrittenOff, State::Salvaged)
-        ) {
-            history.salvage = change.salvage.or(history.salvage.take());
-            (history.state, history.by, history.reason) = (change.state, change.by, change.reason);
-            history.at_us = now_us;
-            self.changed.insert(*at);
+        let has_pending = change.salvage.as_ref().is_some_and(|report| report.pending > 0);
+        match (history.state(), change.state()) {
+            (State::Salvaged, _) | (State::WrittenOff, State::WrittenOff) => return Ok(()),
+            (State::WrittenOff, State::Open) if !has_pending => {}
+            _ => {
+                (history.state, history.by, history.reason, history.at_us) =
+                    (change.state, change.by, change.reason, now_us)
+            }
         }
+        history.salvage = change.salvage.or(history.salvage.take());
+        self.changed.insert(*at);
         Ok(())
     }
 

@@ -76,10 +76,18 @@ pub(crate) async fn record_salvage(
 pub(crate) async fn write_off(
     node: &Node,
     by: &str,
-    v1::WriteOffHistoryRequest { id, reason }: v1::WriteOffHistoryRequest,
+    v1::WriteOffHistoryRequest { id, reason, force }: v1::WriteOffHistoryRequest,
 ) -> Result<v1::AbandonedHistory, Refusal> {
     check_reason(&reason)?;
-    let unfenced = show(node).await?.unfenced;
+    let v1::Recovery { histories, unfenced } = show(node).await?;
+    let open = histories.iter().find(|history| history.id == id && history.state() == State::Open);
+    let pending = open.and_then(|history| history.salvage.as_ref()).map_or(0, |report| report.pending);
+    if pending > 0 && !force {
+        let why = format!(
+            "the last salvage has left {pending} of its entries undecided. Decide them first, or use --force if their sources are gone"
+        );
+        return Err(Refusal::new(Reason::TakeoverRefused, "", why));
+    }
     if !unfenced.is_empty() {
         let why = format!(
             "{} may still acknowledge entries. Start them so that they are fenced, or run `tercet takeover --destroyed NODE`",

@@ -15,7 +15,9 @@ use super::step::{Shell, Stage, Step, word};
 use crate::common::key_args::KeyArgs;
 use crate::common::output::{counted, utc};
 use crate::common::views::NodeView;
-use crate::recovery::abandoned::{Abandoned, BACKUP, data_dirs_in, findings, owner_of, source_name};
+use crate::recovery::abandoned::{
+    Abandoned, BACKUP, UNREADABLE, data_dirs_in, findings, owner_of, source_name,
+};
 
 /// What the operator has for a salvage.
 pub(super) struct Sources<'a> {
@@ -84,7 +86,7 @@ pub(super) fn salvage(
         let own = directories.iter().filter(|(_, owner, _)| *owner == at).map(|(.., name)| name.as_str());
         let has_unread = own
             .chain((!from.is_empty()).then_some(BACKUP))
-            .any(|name| report.sources.iter().all(|read| read != name));
+            .any(|name| report.sources.iter().all(|read| read.trim_end_matches(UNREADABLE) != name));
         let has_any = !from.is_empty()
             || directories
                 .iter()
@@ -100,16 +102,28 @@ pub(super) fn salvage(
             )],
         );
     }
-    let reports = || open().map(|(_, history)| report_of(history)).filter(|_| !given.is_empty());
-    if let Some(report) = reports().find(|report| !report.first_pending.is_empty()) {
-        return stage("decide", decisions(&report.first_pending, &salvage, shell));
+    let reports = || open().map(|(_, history)| (history, report_of(history))).filter(|_| !given.is_empty());
+    if let Some((history, report)) = reports().find(|(_, report)| !report.first_pending.is_empty()) {
+        // If nothing waits for --after-target, that flag was given, and the next command needs it again.
+        let scope = match report.first_pending.iter().any(|one| one.flag == "--after-target") {
+            _ if !history.has_target() => String::new(),
+            true => format!(" --history {}", history.stored.id),
+            false => format!(" --history {} --after-target", history.stored.id),
+        };
+        return stage(
+            "decide",
+            decisions(&report.first_pending, &|more| salvage(&format!("{scope}{more}")), shell),
+        );
     }
-    if let Some(report) = reports().find(|report| !report.unconfirmed.is_empty()) {
+    if let Some((history, report)) = reports().find(|(_, report)| !report.unconfirmed.is_empty()) {
         let why = format!(
             "Confirm that the nodes of {} have not run since these copies were made, and never will.",
             report.unconfirmed.join(", ")
         );
-        return stage("decide", vec![Step::run(why, salvage(" --final")).decision()]);
+        return stage(
+            "decide",
+            vec![Step::run(why, salvage(&format!(" --history {} --final", history.stored.id))).decision()],
+        );
     }
 
     let folder =
@@ -140,6 +154,11 @@ pub(super) fn salvage(
         Step::run("If no further source is left anywhere, write the rest off.", write_off).decision();
     let mut write_off = shell.approved(|counts| counts.takeover, &format!("write-off-{id}"), "", write_off);
     write_off.retain(|_| report_of(newest).pending == 0);
+    let again = Step::run(
+        "If you have replaced a source by a better copy of the same name, salvage again.",
+        salvage(""),
+    );
+    write_off.extend((!given.is_empty()).then_some(again));
     stage("gather", vec![Step { action: "copy", ..Step::run(why, copy) }.or(write_off)])
 }
 

@@ -16,6 +16,7 @@ use crate::common::output::hex;
 use crate::common::views::{self, NodeView};
 
 const PLAYBOOK: &str = "/usr/share/tercet/ansible/recover.yml";
+const JOIN: &str = "start the node with --join, which the service takes from TERCET_OPTIONS.";
 
 /// No endpoint answers. `backup` are the flags that name the backup and its key.
 pub(super) fn no_answer(error: &str, backup: (String, String)) -> Stage {
@@ -40,6 +41,23 @@ pub(super) fn no_answer(error: &str, backup: (String, String)) -> Stage {
             },
         ],
     }
+}
+
+/// Restored nodes wait for the other voters, or nodes of two clusters answer. A takeover would be wrong in both cases.
+pub(super) fn unfinished_restore(views: &[NodeView], shell: &Shell) -> Option<Stage> {
+    let statuses = || views.iter().flat_map(|view| &view.status);
+    let clusters: BTreeSet<&str> =
+        statuses().map(|status| status.cluster_id.as_str()).filter(|id| !id.is_empty()).collect();
+    let waiting = statuses().find_map(|status| {
+        let warning =
+            status.warnings.iter().find(|warning| warning.starts_with("it is restored from a backup"))?;
+        Some(format!("node {}: {warning}", status.node))
+    });
+    let summary = (clusters.len() > 1)
+        .then(|| format!("the nodes belong to {} different clusters", clusters.len()))
+        .or(waiting)?;
+    let why = "Restore every voter from the same plan.json, and start all of them. Keep the nodes of the original switched off.";
+    Some(Stage { name: "no_leader", summary, steps: vec![Step::run(why, shell.tercet("status"))] })
 }
 
 /// The node to ask for a takeover: one with the newest history, and among those one whose logs are intact and reach furthest.
@@ -73,7 +91,7 @@ pub(super) async fn takeover(client: &Client, survivor: &NodeView, shell: &Shell
     }
     let wait = |why: String| Stage {
         name: "no_leader",
-        summary: format!("a group has no leader, and {name} cannot take over now: {why}"),
+        summary: format!("a group had no leader a moment ago, and {name} cannot take over now: {why}"),
         steps: vec![Step::run(
             "Look at the nodes and their links. Right after a failure, wait a few seconds.",
             shell.tercet("status"),
@@ -156,6 +174,36 @@ fn start(node: &str, action: &'static str, why: &str) -> Step {
     Step::run(why, format!("systemctl start tercet@{node}")).on(node, action)
 }
 
+/// The steps that take a node out of the cluster for good.
+fn remove(node: &str, leader: &v1::NodeStatus, shell: &Shell) -> Vec<Step> {
+    let step = Step::run(
+        format!("If no machine takes the place of {node}, remove it."),
+        shell.tercet(&format!("member remove {node}")),
+    );
+    shell.approved(
+        |counts| counts.members,
+        &format!("remove-{node}-{}", leader.epoch),
+        "it is gone for good",
+        step.decision(),
+    )
+}
+
+/// A voter that does not answer may have taken over, and then this is the abandoned side.
+pub(super) fn silent_voters(views: &[NodeView], leader: &v1::NodeStatus, shell: &Shell) -> Option<Stage> {
+    let is_silent = |view: &&NodeView| {
+        view.status.is_err() && leader.groups.iter().any(|group| group.voter_ids.contains(&view.info.id))
+    };
+    let silent: Vec<&str> = views.iter().filter(is_silent).map(|view| view.info.name.as_str()).collect();
+    let why = "start the node. If it has taken over, that fences the nodes that serve now (docs/disaster-recovery.md).";
+    let steps: Vec<Step> =
+        silent.iter().map(|node| start(node, "start", why).or(remove(node, leader, shell))).collect();
+    let summary = format!(
+        "the cluster serves, but cannot tell whether a silent voter has taken over: {}",
+        silent.join(", ")
+    );
+    (!steps.is_empty()).then_some(Stage { name: "silent", summary, steps })
+}
+
 /// The cluster serves. None: no node that a takeover has given up is missing any more.
 pub(super) fn failback(views: &[NodeView], leader: &v1::NodeStatus, shell: &Shell) -> Option<Stage> {
     let (epoch, groups) = (leader.epoch, views::groups(views));
@@ -198,12 +246,12 @@ pub(super) fn failback(views: &[NodeView], leader: &v1::NodeStatus, shell: &Shel
     let (name, summary, steps) = if !absent.is_empty() {
         let sites: BTreeSet<&str> = absent.iter().map(|view| view.info.site.as_str()).collect();
         let steps = sites.into_iter().flat_map(|site| rejoin(views, &absent, (site, leader), shell));
-        ("rejoin", format!("{} still have to rejoin", names(&absent)), steps.collect())
+        ("rejoin", format!("these nodes have not rejoined: {}", names(&absent)), steps.collect())
     } else if unfenced.is_empty() && (!joining.is_empty() || leaders().any(|group| group.alone)) {
         let stopped = joining
             .iter()
             .filter(|view| view.status.is_err())
-            .map(|view| start(&view.info.name, "join", "start the node with --join."));
+            .map(|view| start(&view.info.name, "join", JOIN).or(remove(&view.info.name, leader, shell)));
         let vote = Step::run(
             "Let the nodes vote again. This waits until they have caught up.",
             shell.tercet("failback"),
@@ -221,7 +269,10 @@ pub(super) fn failback(views: &[NodeView], leader: &v1::NodeStatus, shell: &Shel
         });
         (
             "fence",
-            format!("{} are not fenced, and may still acknowledge entries", leader.unfenced.join(", ")),
+            format!(
+                "these nodes are not fenced, and may still acknowledge entries: {}",
+                leader.unfenced.join(", ")
+            ),
             fence.chain(vote).collect(),
         )
     } else {
@@ -261,16 +312,17 @@ fn rejoin(
         let rejoin = shell.tercet(&format!("rejoin --data-dir {}{flags}", word(&data_dir(views, node))));
         let rejoin = Step::run("set its old directory aside.", rejoin).on(node, "run");
         let is_empty = |status: &v1::NodeStatus| status.groups.iter().all(|group| group.last_index == 0);
-        let stop = view
-            .status
-            .is_ok()
-            .then(|| Step::run("stop the node.", format!("systemctl stop tercet@{node}")).on(node, "stop"));
+        let stop = Step::run("stop the node.", format!("systemctl stop tercet@{node}")).on(node, "stop");
         let exchange = match &view.status {
             Ok(status) if is_empty(status) => replace("Admit the node with its new disk."),
             Ok(_) => rejoin,
-            Err(_) => rejoin.or(vec![replace("If its old disk is lost, admit it with a new one:")]),
+            Err(_) => rejoin.or([
+                vec![replace("If its old disk is lost, admit it with a new one:")],
+                remove(node, leader, shell),
+            ]
+            .concat()),
         };
-        stop.into_iter().chain([exchange, start(node, "join", "start the node with --join.")])
+        [stop, exchange, start(node, "join", JOIN)]
     };
     nodes().flat_map(of_node).collect()
 }

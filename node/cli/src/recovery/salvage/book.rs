@@ -27,7 +27,8 @@ pub(super) struct Tally {
     /// The entries that this run has booked. They count as present, too.
     pub(super) booked: u64,
     pub(super) present: u64,
-    pub(super) left: u64,
+    /// The names of the entries that are left out.
+    pub(super) left: Vec<String>,
     /// The entries that need a decision, and those that wait for them.
     pub(super) undecided: Vec<Pending>,
     pub(super) waiting: Vec<Pending>,
@@ -86,8 +87,12 @@ impl Pass<'_> {
         let entries = request.len();
         for (mut line, action) in request.into_iter().zip(actions) {
             self.tally.present += u64::from(action == Action::Present);
-            self.tally.left += u64::from(action == Action::Leave);
+            self.tally.left.extend((action == Action::Leave).then(|| name_of(&line.old)));
             let (list, pending) = match action {
+                // Its session cannot be closed yet.
+                Action::Ask(pending) if is_repeated(&line.old.entry) && self.halted.contains(&name) => {
+                    (&mut self.tally.waiting, pending)
+                }
                 Action::Ask(pending) => (&mut self.tally.undecided, pending),
                 Action::Wait(why) => (
                     &mut self.tally.waiting,
@@ -232,7 +237,8 @@ pub(super) async fn book(
         let Tally { booked, present, left, undecided, waiting, lines } = pass.tally;
         total.booked += booked;
         if booked == 0 {
-            (total.present, total.left) = (total.present + present, total.left + left);
+            total.present += present;
+            total.left.extend(left);
             total.undecided.extend(undecided);
             total.waiting.extend(waiting);
             total.lines.extend(lines);

@@ -3,6 +3,8 @@
 //! Histories are booked from the newest to the oldest, because a newer one continues from what the cluster has, and may hold entries that
 //! were salvaged from an older one before.
 
+use std::collections::HashSet;
+
 use serde_json::json;
 use tercet_proto::client::Client;
 use tercet_proto::v1;
@@ -11,144 +13,199 @@ use tercet_proto::v1::salvage_report::Left;
 
 use super::SalvageArgs;
 use super::book::{Tally, book};
-use super::decide::{Decisions, matches, name_of};
-use super::sources::{Replayed, coverage};
+use super::decide::{Decisions, matches, name_of, transaction_named};
+use super::sources::{Replayed, coverage, left_out};
 use super::survey::lost_entries;
 use crate::common::exit::{Exit, Failure};
 use crate::common::output::{Lines, counted, even_unread, notice, printable};
-use crate::recovery::abandoned::{Abandoned, BACKUP};
+use crate::recovery::abandoned::{Abandoned, BACKUP, UNREADABLE};
 
 /// Maximum number of undecided entries and of gaps in a report.
 const REPORTED_MAX: usize = 20;
 
-/// The patterns that match an entry of these epochs.
-fn matching<'e>(
-    patterns: &[String],
-    epochs: impl Iterator<Item = &'e Replayed<'e>>,
-) -> Result<Vec<String>, Failure> {
-    let (mut unmatched, mut matched) = (patterns.to_vec(), Vec::new());
-    for old in epochs.filter(|_| !patterns.is_empty()).flat_map(|epoch| lost_entries(&epoch.groups)) {
-        let name = name_of(&old?);
-        matched.extend(unmatched.extract_if(.., |pattern| matches(pattern, &name)));
-    }
-    Ok(matched)
+/// Maximum number of entries that one decision records by name. For more, it records its patterns.
+const NAMED_MAX: usize = 200;
+
+/// One run of `tercet salvage --book`.
+pub(super) struct Run<'a> {
+    pub(super) client: &'a Client,
+    pub(super) args: &'a SalvageArgs,
+    pub(super) all: &'a [Abandoned],
+    pub(super) epochs: &'a [Replayed<'a>],
+    /// The directories whose logs could not be read, each with its history.
+    pub(super) unreadable: &'a [(usize, String)],
 }
 
-/// Salvages the histories at the positions `chosen`.
-///
-/// # Errors
-/// Exit code 6 if something may still be missing.
-pub(super) async fn book_all(
-    client: &Client,
-    args: &SalvageArgs,
-    (all, chosen): (&[Abandoned], &[usize]),
-    epochs: &[Replayed<'_>],
-) -> Result<(), Failure> {
-    // A mistyped --leave would let its entry be booked.
-    let named = [&args.accept[..], &args.leave[..]].concat();
-    let found = matching(&named, epochs.iter())?;
-    if let Some(unknown) = named.iter().find(|pattern| !found.contains(pattern) && !chosen.is_empty()) {
-        return Err(Failure::input(format!(
-            "no lost entry is named {unknown:?}; write JOURNAL:KEY. Nothing was booked"
-        )));
-    }
-    let mut unfinished = (0..all.len()).filter(|at| all[*at].is_open() && !chosen.contains(at)).count();
-    for owner in chosen.iter().rev() {
-        unfinished += usize::from(!book_history(client, args, (all, *owner), epochs).await?);
-    }
-    if unfinished > 0 {
-        let count = counted(unfinished as u64, "history is", "histories are");
-        return Err(Failure::new(
-            Exit::InPart,
-            format!("{count} not salvaged yet; `tercet recovery status` names the next command"),
-        ));
-    }
-    if chosen.is_empty() {
-        notice("nothing is left to salvage; --history ID reads a closed history again");
-    }
-    Ok(())
-}
-
-/// Returns whether nothing of it is missing any more.
-async fn book_history(
-    client: &Client,
-    args: &SalvageArgs,
-    (all, owner): (&[Abandoned], usize),
-    epochs: &[Replayed<'_>],
-) -> Result<bool, Failure> {
-    let report_of = |at: usize| {
-        let mut report = coverage(all, at, epochs, args.is_final);
-        report.sources.extend((!args.from.is_empty()).then(|| BACKUP.to_owned()));
-        report
-    };
-    let (history, mut report) = (&all[owner], report_of(owner));
-    // What cannot be read of this history may have been salvaged from an earlier one. With fewer disks than then, entries that nobody
-    // acknowledged would look possible.
-    let is_read_again = |at: usize| {
-        let has_sources = |then: &v1::SalvageReport| {
-            then.sources.iter().all(|one| one == BACKUP || report_of(at).sources.contains(one))
-        };
-        at < owner
-            && !report.gaps.is_empty()
-            && all[at].was_booked()
-            && all[at].stored.salvage.as_ref().is_some_and(has_sources)
-    };
-    let own: Vec<_> = epochs
-        .iter()
-        .filter(|epoch| epoch.source.owner == owner || is_read_again(epoch.source.owner))
-        .collect();
-    let earlier = history.stored.salvage.clone().unwrap_or_default();
-    report.left = earlier.left;
-    for left in &mut report.left {
-        left.entries.retain(|pattern| !args.accept.contains(pattern) && !args.leave.contains(pattern));
-    }
-    report.left.push(Left {
-        entries: matching(&args.leave, own.iter().copied())?,
-        reason: args.reason.clone().unwrap_or_default(),
-    });
-    report.left.retain(|left| !left.entries.is_empty());
-
-    let mut tally = Tally::default();
-    for epoch in own {
-        let of = &all[epoch.source.owner];
-        let recorded =
-            of.stored.salvage.iter().filter(|_| epoch.source.owner != owner).flat_map(|report| &report.left);
-        let decisions = Decisions {
-            rebook: args.rebook,
-            accept: args.accept.clone(),
-            leave: report.left.iter().chain(recorded).flat_map(|left| left.entries.clone()).collect(),
-            is_dropped: of.has_target() && !args.after_target,
-        };
-        book(client, &epoch.groups, &decisions, &mut tally).await?;
-    }
-    report.gaps.truncate(REPORTED_MAX);
-    (report.present, report.pending) = (tally.present, (tally.undecided.len() + tally.waiting.len()) as u64);
-    report.first_pending = tally.undecided.iter().take(REPORTED_MAX).cloned().collect();
-    let mut lines = Lines::new();
-    even_unread(tally.lines.iter().try_for_each(|line| lines.line(line)).and_then(|()| lines.flush()))?;
-
-    let mut is_done = report.pending == 0 && report.gaps.is_empty();
-    if history.is_tracked && (!report.sources.is_empty() || earlier.sources.is_empty()) {
-        let newest_id = all.last().map(|newest| newest.stored.id.clone()).unwrap_or_default();
-        let request = v1::RecordSalvageRequest {
-            id: history.stored.id.clone(),
-            report: Some(report.clone()),
-            newest_id,
-        };
-        let is_closed = client.record_salvage(request).await?.state() != State::Open;
-        if is_done && !is_closed {
-            report
-                .gaps
-                .push("some of its nodes are not fenced, and may still acknowledge entries".to_owned());
+impl Run<'_> {
+    /// Salvages the histories at the positions `chosen`.
+    ///
+    /// # Errors
+    /// Exit code 6 if something may still be missing.
+    pub(super) async fn book_all(&self, chosen: &[usize]) -> Result<(), Failure> {
+        if !chosen.is_empty() {
+            self.ensure_names_exist()?;
         }
-        is_done = is_closed && report.pending == 0;
+        let (mut unfinished, mut held_back) = (0, HashSet::new());
+        for (owner, history) in self.all.iter().enumerate().rev() {
+            if chosen.contains(&owner) {
+                unfinished +=
+                    u64::from(!self.book_history(owner, &mut held_back).await.map_err(interrupted)?);
+                continue;
+            }
+            unfinished += u64::from(history.is_open());
+            let left = left_out(self.all, owner, self.epochs).into_iter().flat_map(|left| left.entries);
+            held_back.extend(left.filter_map(|name| transaction_named(&name)));
+        }
+        if unfinished > 0 {
+            let count = counted(unfinished, "history is", "histories are");
+            return Err(Failure::new(
+                Exit::InPart,
+                format!("{count} not salvaged yet; `tercet recovery status` names the next command"),
+            ));
+        }
+        if chosen.is_empty() {
+            notice("nothing is left to salvage; --history ID reads a closed history again");
+        }
+        Ok(())
     }
-    tell(history, &report, &tally, is_done, args.json);
-    Ok(is_done)
+
+    /// A mistyped `--leave` would let its entry be booked.
+    fn ensure_names_exist(&self) -> Result<(), Failure> {
+        let mut unmatched = [&self.args.accept[..], &self.args.leave[..]].concat();
+        let mut entries = self.epochs.iter().flat_map(|epoch| lost_entries(&epoch.groups));
+        while let Some(unknown) = unmatched.first() {
+            let Some(old) = entries.next() else {
+                return Err(Failure::input(format!(
+                    "no lost entry is named {unknown:?}; write JOURNAL:KEY. Nothing was booked"
+                )));
+            };
+            let name = name_of(&old?);
+            unmatched.retain(|pattern| !matches(pattern, &name));
+        }
+        Ok(())
+    }
+
+    /// What was read of a history, and the earlier decisions that this run does not take back.
+    fn report_of(&self, owner: usize) -> v1::SalvageReport {
+        let mut report = coverage(self.all, owner, self.epochs, self.args.is_final);
+        report
+            .sources
+            .extend(self.unreadable.iter().filter(|(of, _)| *of == owner).map(|(_, name)| name.clone()));
+        report.sources.extend((!self.args.from.is_empty()).then(|| BACKUP.to_owned()));
+        report.left = left_out(self.all, owner, self.epochs);
+        report.left.iter_mut().for_each(|left| left.entries.retain(|name| !self.args.accept.contains(name)));
+        report
+    }
+
+    /// Whether this run has every directory that the history's last salvage could read.
+    fn has_earlier_directories(&self, owner: usize) -> bool {
+        let (earlier, now) = (
+            self.all[owner].stored.salvage.iter().flat_map(|report| &report.sources),
+            self.report_of(owner).sources,
+        );
+        earlier.filter(|name| *name != BACKUP && !name.ends_with(UNREADABLE)).all(|name| now.contains(name))
+    }
+
+    /// Returns whether nothing of it is missing any more. Adds the transactions that it has not booked to `held_back`.
+    async fn book_history(
+        &self,
+        owner: usize,
+        held_back: &mut HashSet<(String, String)>,
+    ) -> Result<bool, Failure> {
+        let Self { client, args, all, .. } = *self;
+        let (history, mut report, mut tally) = (&all[owner], self.report_of(owner), Tally::default());
+        // What cannot be read of this history may have been salvaged from an earlier one. With fewer disks than then, entries that
+        // nobody acknowledged would look possible.
+        let is_read_again = |at: usize| {
+            at < owner && !report.gaps.is_empty() && all[at].was_booked() && self.has_earlier_directories(at)
+        };
+        for epoch in self
+            .epochs
+            .iter()
+            .filter(|epoch| epoch.source.owner == owner || is_read_again(epoch.source.owner))
+        {
+            let recorded = report.left.iter().cloned().chain(self.report_of(epoch.source.owner).left);
+            let decisions = Decisions {
+                rebook: args.rebook,
+                accept: args.accept.clone(),
+                leave: recorded.flat_map(|left| left.entries).chain(args.leave.clone()).collect(),
+                is_dropped: all[epoch.source.owner].has_target() && !args.after_target,
+                held_back: held_back.clone(),
+            };
+            book(client, &epoch.groups, &decisions, &mut tally).await?;
+            let pending = tally.undecided.iter().chain(&tally.waiting).map(|pending| &pending.entry);
+            held_back.extend(pending.chain(&tally.left).filter_map(|name| transaction_named(name)));
+        }
+        let is_recorded = |name: &str| {
+            report.left.iter().flat_map(|left| &left.entries).any(|pattern| matches(pattern, name))
+        };
+        let is_decided_now =
+            |name: &&String| !is_recorded(name) && args.leave.iter().any(|pattern| matches(pattern, name));
+        let named: Vec<String> = tally.left.iter().filter(is_decided_now).cloned().collect();
+        let entries = if named.len() <= NAMED_MAX { named } else { args.leave.clone() };
+        report.left.push(Left { entries, reason: args.reason.clone().unwrap_or_default() });
+        report.left.retain(|left| !left.entries.is_empty());
+        report.gaps.truncate(REPORTED_MAX);
+        (report.present, report.pending) =
+            (tally.present, (tally.undecided.len() + tally.waiting.len()) as u64);
+        report.first_pending = tally.undecided.iter().take(REPORTED_MAX).cloned().collect();
+        let mut lines = Lines::new();
+        even_unread(tally.lines.iter().try_for_each(|line| lines.line(line)).and_then(|()| lines.flush()))?;
+
+        let mut is_done = report.pending == 0 && report.gaps.is_empty();
+        if history.is_tracked {
+            report = self.with_earlier_findings(owner, report);
+            let newest_id = all.last().map(|newest| newest.stored.id.clone()).unwrap_or_default();
+            let request = v1::RecordSalvageRequest {
+                id: history.stored.id.clone(),
+                report: Some(report.clone()),
+                newest_id,
+            };
+            let is_closed = client.record_salvage(request).await?.state() != State::Open;
+            if is_done && !is_closed {
+                report
+                    .gaps
+                    .push("some of its nodes are not fenced, and may still acknowledge entries".to_owned());
+            }
+            is_done = is_closed && report.pending == 0;
+        }
+        tell(history, &report, &tally, is_done, args.json);
+        Ok(is_done)
+    }
+
+    /// A run with fewer sources than the last one must not hide the undecided entries which that one has found.
+    fn with_earlier_findings(&self, owner: usize, report: v1::SalvageReport) -> v1::SalvageReport {
+        let earlier = self.all[owner].stored.salvage.clone().unwrap_or_default();
+        let lacks_backup = self.args.from.is_empty() && earlier.sources.iter().any(|name| name == BACKUP);
+        let has_fewer = lacks_backup || !self.has_earlier_directories(owner);
+        if !has_fewer || report.gaps.is_empty() || report.pending >= earlier.pending {
+            return report;
+        }
+        notice(&printable(&format!(
+            "the last salvage has read {}. Give all of them again to decide its entries",
+            earlier.sources.join(", ")
+        )));
+        v1::SalvageReport { left: report.left, ..earlier }
+    }
+}
+
+/// A refusal says that its own request did nothing, which need not hold for the run.
+fn interrupted(mut failure: Failure) -> Failure {
+    let is_passing = failure
+        .refusal
+        .as_ref()
+        .is_some_and(|refusal| refusal.reason != tercet_proto::reason::Reason::PermissionDenied);
+    if failure.exit == Exit::Refused && is_passing {
+        failure.exit = Exit::Unknown;
+    }
+    failure.message.push_str(
+        "\nBefore that, this run may have booked entries. Do not pay them by hand: running it again is safe",
+    );
+    failure
 }
 
 fn tell(history: &Abandoned, report: &v1::SalvageReport, tally: &Tally, is_done: bool, as_json: bool) {
-    let (Tally { booked, present, left, .. }, pending) = (tally, report.pending);
+    let (Tally { booked, present, .. }, left, pending) = (tally, tally.left.len(), report.pending);
     if as_json {
         let summary = json!({
             "history": history.stored.id, "finished": is_done, "booked": booked, "present": present, "left": left, "pending": pending,

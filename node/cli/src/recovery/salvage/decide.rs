@@ -1,19 +1,29 @@
 //! Decides what `tercet salvage --book` does with each entry of a lost request. Pure.
 //!
 //! Invariants: an entry that its client was told is refused is never booked; the missing entries of an all-or-nothing request are booked
-//! together or not at all, unless a person has left some of them out; `--leave` prevails over every other flag.
+//! together or not at all, unless a person has left some of them out; only an exact `--accept` prevails over a pattern of `--leave`.
+
+use std::collections::HashSet;
 
 use tercet_proto::text::quote;
 use tercet_proto::v1;
 use tercet_replica::succession::salvage::Evidence;
 
 use super::differences::explain;
-use super::list::AFTER_TARGET;
-use super::outcome::Old;
+use super::outcome::{Old, transaction_of};
 use super::repeat::{Repeats, is_repeated};
 use super::survey::Line;
 use crate::common::salvaged::Recorded;
 use crate::common::salvaged::now::Now;
+
+/// Why an entry behind the target of a restore is not booked by itself.
+pub(super) const AFTER_TARGET: &str =
+    "the restore has dropped it on purpose, and it may be one of the wrong entries";
+
+/// The journal and transaction of the entry with this name.
+pub(super) fn transaction_named(name: &str) -> Option<(String, String)> {
+    name.split_once(':').map(|(journal, key)| (journal.to_owned(), transaction_of(key)))
+}
 
 /// Names an entry on the command line and in reports.
 pub(super) fn name_of(old: &Old) -> String {
@@ -33,6 +43,8 @@ pub(super) struct Decisions {
     pub(super) leave: Vec<String>,
     /// A restore has dropped these entries on purpose, and nobody has asked for them.
     pub(super) is_dropped: bool,
+    /// The journals and transactions that a later history has, too, and that are undecided or left out there.
+    pub(super) held_back: HashSet<(String, String)>,
 }
 
 /// What becomes of an entry.
@@ -63,6 +75,12 @@ impl Decisions {
         self.accept.iter().any(|pattern| matches(pattern, &name_of(old)))
     }
 
+    pub(super) fn leaves(&self, old: &Old) -> bool {
+        let name = name_of(old);
+        self.leave.contains(&name)
+            || !self.accept.contains(&name) && self.leave.iter().any(|pattern| matches(pattern, &name))
+    }
+
     /// One action for each line.
     pub(super) fn of_request(&self, request: &[Line]) -> Vec<Action> {
         let mut actions: Vec<Action> = request.iter().map(|line| self.of_line(line)).collect();
@@ -90,23 +108,30 @@ impl Decisions {
         let is_accepted = self.accepts(old);
         match old.salvaged.evidence {
             Evidence::Refused if verdict.outcomes.is_none() => return Action::Ignore,
-            Evidence::NotAcknowledged if !is_accepted => return Action::Ignore,
+            Evidence::NotAcknowledged if !self.accept.contains(&name_of(old)) => return Action::Ignore,
             _ => {}
         }
         // The commands give a repeated settlement or seal its old key.
-        if verdict.now == Now::Present
-            || verdict.is_moot
-            || is_repeated(&old.entry) && verdict.now_seq.is_some()
-        {
+        let is_present = verdict.now == Now::Present || is_repeated(&old.entry) && verdict.now_seq.is_some();
+        if verdict.is_moot || is_present && verdict.why.is_none() {
             return Action::Present;
         }
-        if self.leave.iter().any(|pattern| matches(pattern, &name_of(old))) {
+        if self.leaves(old) {
             return Action::Leave;
+        }
+        if self.is_dropped && !is_accepted {
+            return ask(old, AFTER_TARGET, "--after-target");
+        }
+        if let Some(why) = verdict.why.as_ref().filter(|_| is_present) {
+            return ask(old, why, "");
         }
         let mut repeats = Repeats::default();
         repeats.add(&old.salvaged.journal, &old.entry);
         if let Some(repeat) = repeats.iter().next() {
-            let (why, command) = (repeat.advice.clone(), repeat.command.clone());
+            let (why, command) = (
+                verdict.why.iter().fold(repeat.advice.clone(), |advice, why| format!("{advice}; {why}")),
+                repeat.command.clone(),
+            );
             return Action::Ask(v1::salvage_report::Pending {
                 entry: name_of(old),
                 why,
@@ -133,7 +158,6 @@ impl Decisions {
             (Some(entry), _) => (entry, Some("--accept")),
             (_, Some(entry)) => (entry, (!self.rebook).then_some("--rebook")),
             _ if verdict.now == Now::New => (&old.entry, None),
-            _ if self.is_dropped => return ask(old, AFTER_TARGET, "--after-target"),
             _ => return ask(old, &why, ""),
         };
         match flag {
@@ -145,7 +169,9 @@ impl Decisions {
                 )
             }
             _ if is_accepted => Action::Book(Box::new(entry.clone())),
-            _ if self.is_dropped => ask(old, AFTER_TARGET, "--after-target"),
+            _ if self.held_back.contains(&(old.salvaged.journal.clone(), transaction_of(&old.entry.key))) => {
+                ask(old, "a later history has it, too, and there it is undecided or left out", "--accept")
+            }
             _ if old.salvaged.had_conditions => ask(
                 old,
                 "its request had conditions about the lost history, so its sender has to decide again",

@@ -16,7 +16,7 @@ use tercet_storage::{ClosedLog, LogError};
 
 use crate::common::exit::Failure;
 use crate::common::output::{counted, hex, notice};
-use crate::recovery::abandoned::{Abandoned, data_dirs_in, owner_of, source_name};
+use crate::recovery::abandoned::{Abandoned, UNREADABLE, data_dirs_in, owner_of, source_name};
 use tercet_replica::epoch::{Record, Standing};
 use tercet_replica::identity::format::{self, FormatError};
 use tercet_replica::identity::{IdentityError, Resting, key};
@@ -161,6 +161,16 @@ pub(super) fn open(
         }
     }
     Ok(disks)
+}
+
+/// The directories that name their node but were not opened, each with its history. Call it while the opened ones are locked.
+pub(super) fn unreadable(dirs: &[PathBuf], all: &[Abandoned]) -> Vec<(usize, String)> {
+    let nodes = dirs.iter().filter_map(|dir| Resting::find(dir).ok());
+    nodes
+        .filter_map(|node| {
+            Some((belongs(&node, all).ok()?, source_name(&node.node, node.epoch.epoch) + UNREADABLE))
+        })
+        .collect()
 }
 
 /// What a disk holds, or why it may have held more.

@@ -12,6 +12,7 @@ use tercet_proto::text::quote;
 use tercet_proto::v1;
 use tercet_replica::succession::salvage::Evidence;
 
+use super::decide::{AFTER_TARGET, Decisions};
 use super::differences::Differences;
 use super::forecast::{Forecast, accounts_of};
 use super::outcome::{Verdict, content_hash};
@@ -24,10 +25,6 @@ use crate::common::exit::{Exit, Failure};
 use crate::common::output::{Lines, printable, warn};
 use crate::common::salvaged::Recorded;
 use crate::common::salvaged::now::Now;
-
-/// Why an entry behind the target of a restore is not booked by itself.
-pub(super) const AFTER_TARGET: &str =
-    "the restore has dropped it on purpose, and it may be one of the wrong entries (see --after-target)";
 
 impl Line {
     /// Whether `tercet append` sends it, and would add it to the journal.
@@ -113,6 +110,14 @@ impl Prediction {
         let conditional =
             request.iter().filter(|line| line.verdict.now == Now::New && line.old.salvaged.had_conditions);
         self.withheld.extend(conditional.map(|line| (line.old.entry.key.clone(), false)));
+        let is_left_out =
+            |line: &&Line| !matches!(line.verdict.now, Now::New | Now::Present) && !line.verdict.is_moot;
+        let left_out = request.iter().find(is_left_out).map(|line| quote(&line.old.entry.key).to_string());
+        if let Some((other, first)) = left_out.zip(request.iter_mut().find(|line| line.is_new())) {
+            first.verdict.why.get_or_insert(format!(
+                "it was one request with {other}, so an append of this list books that request only in part"
+            ));
+        }
         let Some((key, why, is_sent)) = self.obstacle(request) else { return };
         for Line { old, verdict, .. } in request.iter_mut().filter(|line| line.is_new()) {
             let why = if old.entry.key == key {
@@ -137,14 +142,14 @@ fn as_booked(line: &Line) -> ((String, String), v1::StoredEntry) {
     ((line.old.salvaged.journal.clone(), entry.key.clone()), stored)
 }
 
-/// Lists the entries of these epochs. `is_dropped` says which epochs a restore has dropped on purpose.
+/// Lists the entries of these epochs. `decided` gives what people have decided about each history.
 ///
 /// # Errors
 /// Exit code 6 if there is a conflict, or the backup is damaged.
 pub(super) async fn list(
     client: &Client,
     epochs: &[Replayed<'_>],
-    is_dropped: &dyn Fn(&Replayed<'_>) -> bool,
+    decided: &dyn Fn(usize) -> Decisions,
     as_json: bool,
 ) -> Result<(), Failure> {
     let (mut sums, mut repeats, mut differences) =
@@ -152,17 +157,23 @@ pub(super) async fn list(
     let (mut lines, mut listed, mut predictions) =
         (Lines::new(), Listed::new(), HashMap::<String, Prediction>::new());
     for (number, epoch) in (1..).zip(epochs) {
-        let mut booked = Listed::new();
+        let (mut booked, decisions) = (Listed::new(), decided(epoch.source.owner));
         survey(client, &epoch.groups, &listed, async |mut request, journal, judge| {
             for Line { old, verdict, .. } in request.extract_if(.., |line| is_repeated(&line.old.entry)) {
                 if old.salvaged.evidence != Evidence::Refused && verdict.now != Now::Present {
                     repeats.add(&old.salvaged.journal, &old.entry);
                 }
             }
+            for Line { old, verdict, .. } in &mut request {
+                if verdict.now != Now::Present && decisions.leaves(old) {
+                    let why = "a person has decided to leave it out; `tercet recovery status` has the reason";
+                    *verdict = Verdict { outcomes: None, ..Verdict::conflict(old, why.to_owned(), None) };
+                }
+            }
             let may_be_sent = |line: &&mut Line| {
                 line.is_new() || line.verdict.now == Now::Conflict && line.verdict.rebook.is_some()
             };
-            for line in request.iter_mut().filter(may_be_sent).filter(|_| is_dropped(epoch)) {
+            for line in request.iter_mut().filter(may_be_sent).filter(|_| decisions.is_dropped) {
                 line.verdict = Verdict::conflict(&line.old, AFTER_TARGET.to_owned(), None);
             }
             if let Some(journal) = journal {

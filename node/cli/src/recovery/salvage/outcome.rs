@@ -61,6 +61,8 @@ pub(super) struct Holders {
     pub(super) may_lack_others: bool,
     /// It ends a session that has ended.
     pub(super) has_ended: bool,
+    /// It settles a session that holds payments now which it did not hold then.
+    pub(super) has_new_payments: bool,
     pub(super) has_unique_references: bool,
 }
 
@@ -131,7 +133,7 @@ fn has_same_effect(entry: &v1::Entry, stored: &v1::StoredEntry) -> bool {
 }
 
 /// Whether a booked entry is this one as salvage books it: under another key, on another date, or as a PAYMENT in place of a POST.
-fn stands_for(entry: &v1::Entry, stored: &v1::StoredEntry) -> bool {
+pub(super) fn stands_for(entry: &v1::Entry, stored: &v1::StoredEntry) -> bool {
     let target = |entry: &v1::Entry| entry.link.as_ref().map(|link| transaction_of(&link.key));
     let is_same = |other: &v1::Entry| {
         let (post, payment) = if entry.kind() == Kind::Post { (entry, other) } else { (other, entry) };

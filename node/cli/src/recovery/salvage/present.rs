@@ -14,7 +14,7 @@ use tercet_proto::v1::fate::State;
 use tercet_proto::v1::get_entry_request::By;
 use tercet_proto::v1::{Consistency, DaysRule, LateRule};
 
-use super::outcome::{Holders, Old, REBOOKED, attempt_keys, is_imported, transaction_of};
+use super::outcome::{Holders, Old, REBOOKED, attempt_keys, is_imported, stands_for, transaction_of};
 use crate::common::books::open_late_session;
 use crate::common::exit::{Exit, Failure};
 use crate::common::replicas::is_damage;
@@ -63,8 +63,10 @@ fn topics(entry: &v1::Entry) -> impl Iterator<Item = Topic> {
 pub(super) struct Journal {
     pub(super) settings: v1::Journal,
     pub(super) dates: Dates,
-    /// The transactions that the lost history has booked.
-    lost: HashSet<String>,
+    /// The entries that the lost history has booked, with their old seqs, by transaction.
+    lost: HashMap<String, (Option<u64>, v1::Entry)>,
+    /// The sessions and currencies in which only the new history has moved money.
+    joined: HashSet<(u32, String)>,
     /// The keys of the holds that it has posted.
     posted: HashSet<String>,
     /// For each topic of a lost entry, the booked entries that only the new history has.
@@ -75,10 +77,22 @@ pub(super) struct Journal {
 }
 
 impl Journal {
+    /// The old seq of the lost entry that a booked one stands for. None: only the new history has it.
+    fn old_seq(&self, stored: &v1::StoredEntry) -> Option<u64> {
+        let (seq, lost) = self.lost.get(&transaction_of(&stored.entry.as_ref()?.key))?;
+        (is_imported(&lost.key) || stands_for(lost, stored)).then(|| seq.unwrap_or(0))
+    }
+
     fn note(&mut self, stored: &v1::StoredEntry) {
         let Some(entry) = stored.entry.as_ref().filter(|_| stored.refused.is_none()) else { return };
         let transaction = transaction_of(&entry.key);
-        if !self.lost.contains(&transaction) {
+        let is_new = self.old_seq(stored).is_none();
+        if is_new && entry.kind().moves_balances() && entry.kind() != Kind::Settlement {
+            self.joined
+                .extend(entry.postings.iter().map(|posting| (stored.session, posting.currency.clone())));
+        }
+        // The changes of an account must keep their order, even if all of them are lost ones.
+        if is_new || entry.kind() == Kind::Account {
             for topic in topics(entry) {
                 self.others.entry(topic).and_modify(|others| others.push(stored.clone()));
             }
@@ -141,7 +155,7 @@ impl<'a> Present<'a> {
             .posted
             .extend(entry.link.iter().filter(|_| entry.kind() == Kind::Post).map(|link| link.key.clone()));
         if matches!(old.then, Recorded::Booked { .. }) || old.is_behind_gap {
-            journal.lost.insert(transaction_of(&entry.key));
+            journal.lost.insert(transaction_of(&entry.key), (old.salvaged.seq, entry.clone()));
         }
         if entry.key.starts_with(REBOOKED) {
             journal.rebooked.entry(transaction_of(&entry.key)).or_default();
@@ -254,7 +268,9 @@ impl<'a> Present<'a> {
         let about =
             topics(entry).chain(hold.and_then(|hold| hold.entry.as_ref()).into_iter().flat_map(topics));
         for other in about.filter_map(|topic| journal.others.get(&topic)).flatten() {
-            if holders.others.iter().all(|known| known.content_hash != other.content_hash) {
+            let is_later =
+                journal.old_seq(other).is_none_or(|seq| old.salvaged.seq.is_some_and(|own| seq > own));
+            if is_later && holders.others.iter().all(|known| known.content_hash != other.content_hash) {
                 holders.others.push(other.clone());
             }
         }
@@ -279,6 +295,9 @@ impl<'a> Present<'a> {
                 session => session?.closed,
             };
         }
+        if let Some(Body::Settlement(lost)) = &entry.body {
+            holders.has_new_payments = journal.joined.contains(&(lost.session, lost.currency.clone()));
+        }
         Ok(holders)
     }
 }
@@ -290,6 +309,9 @@ async fn read_journal(client: &Client, settings: v1::Journal) -> Result<(String,
     };
     let (late, rolls_late) = (late.map(|session| session.business_date), settings.late() == LateRule::Roll);
     let dates = Dates { open: settings.business_date.clone(), late, rolls_late };
-    let (lost, posted, others, rebooked) = Default::default();
-    Ok((settings.name.clone(), Journal { settings, dates, lost, posted, others, rebooked, has_holes: false }))
+    let (lost, joined, posted, others, rebooked) = Default::default();
+    Ok((
+        settings.name.clone(),
+        Journal { settings, dates, lost, joined, posted, others, rebooked, has_holes: false },
+    ))
 }

@@ -234,3 +234,29 @@ pub(super) fn coverage(
         ..Default::default()
     }
 }
+
+/// What people have decided to leave out of the history `all[owner]`. A later disaster may have lost that record, so the replayed logs
+/// are asked, too.
+pub(super) fn left_out(
+    all: &[Abandoned],
+    owner: usize,
+    replayed: &[Replayed<'_>],
+) -> Vec<v1::salvage_report::Left> {
+    let stored = &all[owner].stored;
+    let lost = replayed
+        .iter()
+        .flat_map(|epoch| &epoch.groups)
+        .flat_map(History::abandoned)
+        .filter(|lost| lost.id == stored.id);
+    let mut decisions = Vec::new();
+    for left in std::iter::once(stored)
+        .chain(lost)
+        .flat_map(|history| &history.salvage)
+        .flat_map(|report| &report.left)
+    {
+        if !decisions.contains(left) {
+            decisions.push(left.clone());
+        }
+    }
+    decisions
+}

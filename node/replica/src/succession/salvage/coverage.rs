@@ -24,10 +24,9 @@ impl History<'_> {
         self.log.group
     }
 
-    /// The index of the last record that was read.
-    #[must_use]
-    pub const fn last_index(&self) -> u64 {
-        self.log.last.index
+    /// What the old cluster had recorded of earlier abandoned histories; only group 0 knows.
+    pub fn abandoned(&self) -> impl Iterator<Item = &tercet_proto::v1::AbandonedHistory> {
+        self.ledger.abandoned()
     }
 
     /// Whether checkpoints have the effects of all lost records.

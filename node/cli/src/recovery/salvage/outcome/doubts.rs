@@ -129,6 +129,10 @@ impl Judge {
         mut verdict: Verdict,
     ) -> Verdict {
         let entry = &old.entry;
+        if matches!(entry.body, Some(Body::Settlement(_) | Body::DaySeal(_))) {
+            let why = "its session holds new payments, so the instructions differ from those that were sent. Have the difference transferred";
+            return Verdict { why: holders.has_new_payments.then(|| why.to_owned()), ..verdict };
+        }
         if holders.is_unreadable {
             return Verdict::doubt(
                 old,
@@ -145,6 +149,19 @@ impl Judge {
             || matches!(&entry.body, Some(Body::Cutoff(cutoff)) if cutoff.closing < dates.open)
         {
             return verdict.moot("its session or business date has ended already");
+        }
+        // An import's key stands for the transaction, whichever message has brought it. A return's key may follow its payment's.
+        if is_imported(&entry.key) {
+            let duplicate =
+                holders.duplicate_of(entry).filter(|(_, is_sure)| *is_sure).map(|(other, _)| other);
+            let duplicate = holders.others.iter().find(|stored| stored.entry.as_ref() == duplicate);
+            match holders.booked().or(duplicate).filter(|again| has_same_effect(entry, again)) {
+                Some(again) if self.changes_settlement(old, again.session) => {
+                    return self.of_booked_twice(old, again, None);
+                }
+                Some(_) => return verdict.moot("it has been imported again"),
+                None => {}
+            }
         }
         if let Some(booked) = holders.booked() {
             return of_used_key(old, dates, booked, verdict);
@@ -169,13 +186,6 @@ impl Judge {
                 )
             }
             Kind::Post | Kind::Void => self.of_resolution(old, dates, holders, verdict),
-            _ if is_imported(&entry.key)
-                && holders
-                    .duplicate_of(entry)
-                    .is_some_and(|(other, is_sure)| is_sure && other.postings == entry.postings) =>
-            {
-                return verdict.moot("it is booked under another key");
-            }
             Kind::Reversal => self.of_reversal(old, holders, verdict),
             _ => verdict,
         };
@@ -190,20 +200,27 @@ impl Judge {
             .iter()
             .filter_map(|other| other.entry.as_ref())
             .find(|other| other.kind() == Kind::Account);
-        let (why, is_refused) = match (holders.duplicate_of(&offer), changed) {
-            (Some((other, is_unique)), _) => (
-                format!("{} has its references, and may be the same payment", quote(&other.key)),
-                is_unique && holders.has_unique_references,
-            ),
-            (_, Some(other)) if other.body != entry.body => (
-                format!(
-                    "{} has changed the account since, and this older change would override that",
-                    quote(&other.key)
+        let hold = holders
+            .target
+            .as_ref()
+            .and_then(|hold| hold.entry.as_ref())
+            .filter(|_| offer.kind() == Kind::Post);
+        let references = inherit(offer.references.as_ref(), hold.and_then(|hold| hold.references.as_ref()));
+        let (why, is_refused) =
+            match (holders.duplicate_of(&v1::Entry { references, ..offer.clone() }), changed) {
+                (Some((other, is_unique)), _) => (
+                    format!("{} has its references, and may be the same payment", quote(&other.key)),
+                    is_unique && holders.has_unique_references,
                 ),
-                false,
-            ),
-            _ => return verdict,
-        };
+                (_, Some(other)) if other.body != entry.body => (
+                    format!(
+                        "{} has changed the account since, and this older change would override that",
+                        quote(&other.key)
+                    ),
+                    false,
+                ),
+                _ => return verdict,
+            };
         match verdict.now {
             Now::New | Now::DateClosed if !is_refused => {
                 Verdict { why: Some(why), doubtful: Some(offer), rebook: None, ..verdict }
@@ -306,16 +323,8 @@ impl Judge {
 /// Of an entry whose key, or a later attempt's, belongs to another booked entry.
 fn of_used_key(old: &Old, dates: &Dates, booked: &v1::StoredEntry, verdict: Verdict) -> Verdict {
     let entry = &old.entry;
-    if verdict.outcomes.is_some() {
+    if verdict.outcomes.is_some() || is_imported(&entry.key) {
         return verdict;
-    }
-    // An import's key stands for the transaction, whichever message has brought it.
-    if is_imported(&entry.key) {
-        return if has_same_effect(entry, booked) {
-            verdict.moot("it has been imported again")
-        } else {
-            verdict
-        };
     }
     let moved = rebook(entry, None, dates, &Holders::default())
         .filter(|_| !tercet_ledger::records::is_reserved_key(&entry.key));
