@@ -1,6 +1,6 @@
 """What salvage must not book unasked, and that decisions last.
 
-    python trial_salvage_decisions.py --only doubts      or `sessions`, `target`, `gap`, `gone`
+    python trial_salvage_decisions.py --only doubts      or another of CASES
 
 Each journal has one situation. In all of them X pays Y, so Y's balance shows what was paid.
 """
@@ -221,10 +221,60 @@ def gone(clerk, send):
     assert clerk.follow()["finished"] and clerk.paid("plain") == {"plain": 100}
 
 
-CASES = {case.__name__: case for case in (doubts, sessions, target, gap, gone)}
+def latest(clerk, send):
+    """The newest certificate lists what an earlier takeover has lost, and a restore does not end that."""
+    clerk.cut_off_remote()
+    send("plain", payment("first"))
+    clerk.backup("run", "--once")
+    clerk.lose_the_city()
+    clerk.backup("run", "--once")
+    clerk.cut_off_remote()
+    send("plain", payment("second", 20))
+    clerk.lose_the_city()
+    (clerk.dir / "position.json").write_text(clerk.ask("certificate", "show", "--json").stdout)
+    listed = clerk.ask("salvage", "--from", clerk.backup.url, "--key-file", clerk.backup.key, "--certificate", "position.json").stdout
+    assert [json.loads(line)["entry"]["key"] for line in listed.splitlines()] == ["first"]
+
+    # The backup has not seen the second takeover, so only the old directories tell of the epoch after it.
+    send("plain", payment("third", 3))
+    for node in clerk.cluster:
+        node.kill()
+    assert clerk.follow("gather")["stage"] == "gather" and clerk.paid("plain") == {"plain": 120}
+    assert clerk.follow()["finished"] and clerk.paid("plain") == {"plain": 123}
 
 
-@cases(*CASES, long=["sessions", "target", "gap", "gone"], flag="--only")
+def fenced(clerk, send):
+    """c1 is lost after its takeover, and the fenced city takes over in turn."""
+    clerk.cut_off_remote()
+    send("plain", payment("city"))
+    for name in CITY:
+        clerk.cluster[name].kill()
+    wait_for("c1 answers", clerk.cluster["c1"].start().status)
+    clerk.follow("rejoin")
+    append(clerk.cluster["c1"], "plain", payment("alone", 20))
+    clerk.cluster["c1"].kill()
+    assert clerk.follow()["finished"] and clerk.paid("plain") == {"plain": 120}
+
+
+def early(clerk, send):
+    """The city runs once more after its disks were copied, so those copies close nothing."""
+    clerk.cut_off_remote()
+    send("plain", payment("before"))
+    for name in CITY:
+        clerk.cluster[name].kill()
+        shutil.copytree(clerk.cluster[name].dir, clerk.dir / "early" / name)
+        wait_for(f"{name} answers", clerk.cluster[name].start().status)
+    send("plain", payment("after", 20))
+    clerk.lose_the_city()
+    assert "NOT FINAL" in clerk.ask("salvage", "early", "--book", code=6).stderr
+    assert "--final" not in clerk.status()["next"][0]["command"]
+    assert clerk.follow()["finished"] and clerk.paid("plain") == {"plain": 120}
+
+
+CASES = {case.__name__: case for case in (doubts, sessions, target, gap, gone, latest, fenced, early)}
+
+
+@cases(*CASES, long=CASES, flag="--only")
 def trial(dir):
     parser = argparse.ArgumentParser()
     parser.add_argument("--only", choices=CASES, default="doubts")

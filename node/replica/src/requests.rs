@@ -21,6 +21,8 @@
 //!
 //! Invariant: a request that may have been proposed is never refused as if it had not been.
 
+#[doc(hidden)]
+pub mod abandoned;
 pub mod all_balances;
 pub mod answer;
 pub mod append;

@@ -3,8 +3,6 @@
 //! Invariants: no history is closed while a node that a takeover has given up may still acknowledge entries; the node, and not the caller,
 //! decides from a report whether the history is salvaged.
 
-use std::time::Duration;
-
 use prost::Message as _;
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
@@ -12,12 +10,10 @@ use tercet_proto::v1;
 use tercet_proto::v1::abandoned_history::State;
 
 use crate::ledger::{Command, describe_history};
-use crate::level;
 use crate::node::Node;
-use crate::raft::group::NoReadPoint;
+use crate::requests::abandoned;
 use crate::succession::unfenced;
 
-const READ_TIMEOUT: Duration = Duration::from_secs(5);
 const REPORT_BYTES_MAX: usize = 256 << 10;
 const REASON_BYTES_MAX: usize = 1_000;
 
@@ -35,16 +31,7 @@ pub(crate) fn unsalvaged(node: &Node) -> Vec<v1::UnsalvagedHistory> {
 
 /// All histories, by a linearizable read.
 pub(crate) async fn show(node: &Node) -> Result<v1::Recovery, Refusal> {
-    let zero = node.group_zero()?;
-    if !zero.is_opened() {
-        return Err(Refusal::new(Reason::Recovering, "", "the epoch has not begun yet"));
-    }
-    zero.linearizable_point(None, READ_TIMEOUT).await.map_err(|error| match error {
-        NoReadPoint::NotLeader(_) => Refusal::new(Reason::NoLeader, "", "leadership has just moved"),
-        NoReadPoint::Refused(refusal) => refusal,
-    })?;
-    node.ensure_level(level::RECOVERY, "")?;
-    let histories = zero.state().ledger().abandoned().cloned().collect();
+    let histories = abandoned::histories(node).await?;
     Ok(v1::Recovery {
         histories,
         unfenced: unfenced::nodes(node).into_iter().map(|id| node.name_of(id)).collect(),

@@ -231,7 +231,7 @@ pub(super) async fn book(
             halted: HashSet::new(),
         };
         survey(client, groups, &Listed::new(), async |request, journal, judge| {
-            pass.take(request, journal, judge).await
+            pass.take(request, journal.map(|journal| &journal.settings), judge).await
         })
         .await?;
         let Tally { booked, present, left, undecided, waiting, lines } = pass.tally;

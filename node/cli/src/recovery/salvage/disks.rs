@@ -27,6 +27,9 @@ use tercet_replica::succession::salvage::OldLog;
 /// So many damaged units of a disk are named.
 const UNITS_NAMED: usize = 8;
 
+/// A checkpoint's state, with the index that holds it.
+type Resumed = (Ledger, Arc<Index>);
+
 /// An old data directory.
 pub(super) struct Disk {
     pub(super) node: Resting,
@@ -61,7 +64,7 @@ impl Disk {
         group: u32,
         range: &RangeInclusive<u64>,
         scratch: &Path,
-    ) -> Result<Option<(Ledger, Arc<Index>)>, Box<dyn std::error::Error>> {
+    ) -> Result<Option<Resumed>, Box<dyn std::error::Error>> {
         let index = copy_index(&self.path, self.key.as_ref(), scratch)?;
         let ledger = Ledger::restore(group, Arc::new(SledKeys(index.clone())))?;
         if let Some(why) = ledger.tables().lost() {

@@ -58,7 +58,7 @@ pub(super) struct Forecast {
     holds: HashMap<String, Vec<v1::Posting>>,
     /// Whether the journal refuses accounts that are not declared.
     pub(super) needs_declarations: bool,
-    /// A settlement or a cut-off frees an unknown amount, so limits are no longer predicted.
+    /// A settlement, a cut-off or the undoing of a conflict frees an unknown amount, so limits are no longer predicted.
     pub(super) ignores_limits: bool,
 }
 

@@ -176,10 +176,12 @@ pub(super) async fn list(
             for line in request.iter_mut().filter(may_be_sent).filter(|_| decisions.is_dropped) {
                 line.verdict = Verdict::conflict(&line.old, AFTER_TARGET.to_owned(), None);
             }
-            if let Some(journal) = journal {
+            if let Some(present) = journal {
+                let journal = &present.settings;
                 let prediction = predictions.entry(journal.name.clone()).or_default();
                 prediction.forecast.needs_declarations = journal.accounts() == v1::AccountsRule::Declared;
-                prediction.forecast.ignores_limits |= judge.has_settlements(&journal.name);
+                prediction.forecast.ignores_limits |=
+                    judge.has_settlements(&journal.name) || present.has_booked_a_refusal();
                 prediction.read_accounts(client, &journal.name, &request).await?;
                 prediction.judge(&mut request);
             }

@@ -65,6 +65,8 @@ pub(super) struct Journal {
     pub(super) dates: Dates,
     /// The entries that the lost history has booked, with their old seqs, by transaction.
     lost: HashMap<String, (Option<u64>, v1::Entry)>,
+    /// The transactions that it has refused, and whether the new history has booked each and not undone it.
+    refused: HashMap<String, bool>,
     /// The sessions and currencies in which only the new history has moved money.
     joined: HashSet<(u32, String)>,
     /// The keys of the holds that it has posted.
@@ -77,6 +79,11 @@ pub(super) struct Journal {
 }
 
 impl Journal {
+    /// Whether it has booked an entry that the lost history has refused. Undoing that conflict frees limits.
+    pub(super) fn has_booked_a_refusal(&self) -> bool {
+        self.refused.values().any(|is_booked| *is_booked)
+    }
+
     /// The old seq of the lost entry that a booked one stands for. None: only the new history has it.
     fn old_seq(&self, stored: &v1::StoredEntry) -> Option<u64> {
         let (seq, lost) = self.lost.get(&transaction_of(&stored.entry.as_ref()?.key))?;
@@ -87,6 +94,10 @@ impl Journal {
         let Some(entry) = stored.entry.as_ref().filter(|_| stored.refused.is_none()) else { return };
         let transaction = transaction_of(&entry.key);
         let is_new = self.old_seq(stored).is_none();
+        self.refused.entry(transaction.clone()).and_modify(|is_booked| *is_booked = is_new);
+        if let Some(link) = entry.link.as_ref().filter(|_| entry.kind() != Kind::Post) {
+            self.refused.remove(&transaction_of(&link.key));
+        }
         if is_new && entry.kind().moves_balances() && entry.kind() != Kind::Settlement {
             self.joined
                 .extend(entry.postings.iter().map(|posting| (stored.session, posting.currency.clone())));
@@ -156,6 +167,9 @@ impl<'a> Present<'a> {
             .extend(entry.link.iter().filter(|_| entry.kind() == Kind::Post).map(|link| link.key.clone()));
         if matches!(old.then, Recorded::Booked { .. }) || old.is_behind_gap {
             journal.lost.insert(transaction_of(&entry.key), (old.salvaged.seq, entry.clone()));
+        }
+        if matches!(old.then, Recorded::Refused { .. }) {
+            journal.refused.insert(transaction_of(&entry.key), false);
         }
         if entry.key.starts_with(REBOOKED) {
             journal.rebooked.entry(transaction_of(&entry.key)).or_default();
@@ -309,9 +323,9 @@ async fn read_journal(client: &Client, settings: v1::Journal) -> Result<(String,
     };
     let (late, rolls_late) = (late.map(|session| session.business_date), settings.late() == LateRule::Roll);
     let dates = Dates { open: settings.business_date.clone(), late, rolls_late };
-    let (lost, joined, posted, others, rebooked) = Default::default();
+    let (lost, refused, joined, posted, others, rebooked) = Default::default();
     Ok((
         settings.name.clone(),
-        Journal { settings, dates, lost, joined, posted, others, rebooked, has_holes: false },
+        Journal { settings, dates, lost, refused, joined, posted, others, rebooked, has_holes: false },
     ))
 }

@@ -8,7 +8,7 @@ use tercet_proto::v1::entry::Kind;
 use tercet_replica::succession::salvage::{Evidence, Found, History, SalvageError};
 
 use super::outcome::{Judge, Old, Verdict};
-use super::present::{LOOKUPS, Listed, Present, ensure_shown};
+use super::present::{Journal, LOOKUPS, Listed, Present, ensure_shown};
 use crate::common::exit::Failure;
 use crate::common::output::{hex, utc};
 use crate::common::salvaged::now::Now;
@@ -56,13 +56,13 @@ pub(super) fn lost_entries(groups: &[History<'_>]) -> impl Iterator<Item = Resul
     entries.filter(move |old| !old.as_ref().is_ok_and(is_delivery))
 }
 
-/// Calls `take` with each all-or-nothing request, and with each single entry of other requests, in their order. It gets the journal's
-/// settings, too, if the cluster has the journal.
+/// Calls `take` with each all-or-nothing request, and with each single entry of other requests, in their order. It gets the journal,
+/// too, if the cluster has it.
 pub(super) async fn survey(
     client: &Client,
     groups: &[History<'_>],
     listed: &Listed,
-    mut take: impl AsyncFnMut(Vec<Line>, Option<&v1::Journal>, &Judge) -> Result<(), Failure>,
+    mut take: impl AsyncFnMut(Vec<Line>, Option<&Journal>, &Judge) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
     let (mut present, mut judge) = (Present::read(client, listed).await?, Judge::default());
     let journals = || groups.iter().flat_map(History::journals);
@@ -80,13 +80,11 @@ pub(super) async fn survey(
         let old = old?;
         present.holders(&old).await.map(|holders| (old, holders))
     };
-    let settings_of =
-        |line: &Line| present.journals.get(&line.old.salvaged.journal).map(|journal| &journal.settings);
+    let journal_of = |line: &Line| present.journals.get(&line.old.salvaged.journal);
     let (mut entries, mut request) = (lost_entries(groups).peekable(), Vec::<Line>::new());
     while entries.peek().is_some() {
         // All look-ups end before `take` runs, because they would time out while it does.
-        let looked_up =
-            stream::iter(entries.by_ref().take(16 * LOOKUPS)).map(|old| look_up(old)).buffered(LOOKUPS);
+        let looked_up = stream::iter(entries.by_ref().take(16 * LOOKUPS)).map(&look_up).buffered(LOOKUPS);
         for (mut old, holders) in looked_up.try_collect::<Vec<_>>().await? {
             let dates = present.journals.get(&old.salvaged.journal).map(|journal| &journal.dates);
             let Some(verdict) = judge.decide(&old, dates, &holders) else { continue };
@@ -105,8 +103,8 @@ pub(super) async fn survey(
                 ));
             }
             if let Some(before) = request.last().filter(|before| !is_same_request(&before.old, &old)) {
-                let settings = settings_of(before);
-                take(std::mem::take(&mut request), settings, &judge).await?;
+                let journal = journal_of(before);
+                take(std::mem::take(&mut request), journal, &judge).await?;
             }
             request.push(Line {
                 old,
@@ -115,8 +113,8 @@ pub(super) async fn survey(
             });
         }
     }
-    match request.last().map(settings_of) {
-        Some(settings) => take(request, settings, &judge).await,
+    match request.last().map(journal_of) {
+        Some(journal) => take(request, journal, &judge).await,
         None => Ok(()),
     }
 }
