@@ -1,6 +1,6 @@
 """The verdicts on a backup whose store was replaced, whose history was abandoned or cloned, or that has lost records.
 
-    python trial_backup_histories.py --only mount    or `roles`, `abandoned`, `clone`, `hole`, `offloaded`
+    python trial_backup_histories.py --only mount    or `roles`, `abandoned`, `clone`, `rollback`, `hole`, `offloaded`
 
 Invariant: each number that a tool reports is compared with what the clients have booked, or with what the nodes still give them.
 """
@@ -192,6 +192,28 @@ def is_readable(node, journal, seq):
         return False
 
 
+def rollback(dir):
+    """The cluster is started from older copies of its directories, so its epoch is the backup's."""
+    with Named(dir, "bank") as cluster:
+        node, backup = begin(cluster, ["one"])
+        cluster.book(node, "both", ["one"], 3)
+        for one in cluster:
+            one.kill()
+            shutil.copytree(one.dir, f"{one.dir}.copy")
+        cluster.serve()
+        cluster.book(node, "old", ["one"], 10)
+        eventually(partial(node.client.create_journal, "two"))
+        backup("run", "--once")
+        for one in cluster:
+            one.kill()
+            shutil.rmtree(one.dir)
+            os.rename(f"{one.dir}.copy", one.dir)
+        cluster.serve()
+        drill(backup, code=5)
+        cluster.book(node, "new", ["one"], 8)
+        assert drill(backup, code=5)["missing"] == 8
+
+
 def hole(dir):
     """Journal `one` has two holes, `idle` ends in one, and `two` has none."""
     with Named(dir, "original") as original:
@@ -270,7 +292,7 @@ def offloaded(dir):
         backup("run", "--once")
 
 
-STORIES = {story.__name__: story for story in (mount, abandoned, clone, hole, offloaded, roles)}
+STORIES = {story.__name__: story for story in (mount, abandoned, clone, rollback, hole, offloaded, roles)}
 
 
 @pytest.mark.long

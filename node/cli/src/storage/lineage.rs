@@ -2,8 +2,8 @@
 //!
 //! A restored log begins with the original's records, and so names the id that the first cluster of the history was formed with.
 //!
-//! Invariants: it only advises, so what cannot be read is left out; a backup that holds a record which another lacks is never superseded
-//! by that one.
+//! Invariants: it only advises, so what cannot be read is left out; a backup whose last epoch holds a record which another lacks is never
+//! superseded by that one.
 
 use tercet_backup::{BackupError, ClusterId, Log, Point, Repository, Store, now_us};
 use tercet_ledger::ledger::{Command, CommandView, ProposalView};

@@ -22,7 +22,7 @@ Examples:
 It shows every cluster of the store, unless --cluster names one. Each takeover begins an epoch. An epoch's newest point holds its whole log, so
 a restore to an earlier time needs no older point.
 
-A cluster is marked SUPERSEDED if a restored cluster's backup holds all its records, and it has written no point since that cluster began.
+A cluster is marked SUPERSEDED if a restored cluster's backup holds all of its last epoch, and it has written no point since.
 Other clusters with a common history, such as a rehearsal's copy and its original, are marked FORKED. Of a cluster that the keys do not open,
 it shows what the objects' names tell. Exit code 78: they open none.")]
 pub(crate) struct ListArgs {
@@ -58,6 +58,9 @@ fn cluster(repository: &Repository, lineage: &Lineage, limit: usize) -> Result<(
     let (origin, Relatives { successor, forks }) = (lineage.origin(id), lineage.relatives(id));
     lines.extend(origin.map(|origin| format!("restored from the history that began with cluster {origin}")));
     lines.extend(successor.map(|successor| format!("SUPERSEDED by the restored cluster {successor}")));
+    if successor.is_some() && repository.epochs()?.len() > 1 {
+        lines.push("keep it until the recovery is finished: its earlier epochs may hold entries that are not salvaged".into());
+    }
     lines.extend(forks.iter().map(|fork| {
         format!("FORKED: cluster {fork} began with the same history, and neither replaces the other")
     }));

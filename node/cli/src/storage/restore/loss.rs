@@ -125,7 +125,8 @@ impl Live {
         common_entries(journal.head().seq.min(head.seq), |seq| link_before(ledger, journal, seq), is_shared)
     }
 
-    /// Compares a restored point of this epoch with the cluster. None: the caller does not see all of its journals. It blocks.
+    /// Compares a restored point of this epoch with the cluster. None: the caller does not see all of its journals, and the others
+    /// agree. It blocks.
     ///
     /// # Errors
     /// An entry that the comparison needs cannot be read.
@@ -137,21 +138,35 @@ impl Live {
             heads.map(|one| (one.name.as_str(), one.head.clone().unwrap_or_default())).collect();
         let mut lost: BTreeMap<_, _> =
             heads.iter().map(|(name, head)| ((*name).to_owned(), (0, head.seq))).collect();
-        let (is_current, mut abandoned) = (self.is_in(epoch), 0);
+        let (is_current, mut abandoned, mut is_partial) = (self.is_in(epoch), 0, false);
         for ledger in &restored.ledgers {
             for journal in ledger.journals(None).filter(|journal| is_clients(journal.name())) {
                 let name: &str = journal.name();
                 let (common, held) = match heads.get(name) {
                     Some(head) => (self.common(restored, (ledger, journal), head)?, head.seq),
                     None if !is_current && self.has_dropped(name) => (0, 0),
-                    None => return Ok(None),
+                    None => {
+                        is_partial = true;
+                        continue;
+                    }
                 };
-                // A running backup may have copied entries since the cluster's heads were read.
                 if !is_current || common < held {
                     abandoned += journal.head().seq - common;
+                } else if journal.head().seq > held
+                    && journal.class() == tercet_ledger::placement::Class::City
+                {
+                    // A running backup may have copied entries since the heads were read, and then the cluster has them now. A
+                    // journal of class geo would not show them before they have reached the remote site.
+                    let now = Handle::current()
+                        .block_on(Box::pin(self.client.get_journal(name, Consistency::Linearizable)))?;
+                    abandoned += journal.head().seq
+                        - self.common(restored, (ledger, journal), &now.head.unwrap_or_default())?;
                 }
                 lost.insert(name.to_owned(), (common, held));
             }
+        }
+        if is_partial && abandoned == 0 {
+            return Ok(None);
         }
         lost.retain(|_, (kept, held)| kept < held);
         let entries = lost.values().map(|(kept, held)| held - kept).sum();

@@ -11,6 +11,7 @@ Invariants: a directory appears in FOLDER only when its contents equal the node'
 
 from __future__ import annotations
 
+import filecmp
 import json
 import os
 import re
@@ -78,7 +79,9 @@ class Gatherer:
         output(["sync", "--file-system", str(partial)])
         self.folder.mkdir(exist_ok=True)
         if target.exists():
-            target.rename(tempfile.mkdtemp(prefix=f"{name}.", dir=self.beside("replaced")))
+            # A restored cluster counts its epochs from 1 again, so the same name may belong to another history.
+            is_other = all((one / "NODE").exists() for one in (target, partial)) and not filecmp.cmp(target / "NODE", partial / "NODE", False)
+            target.rename(tempfile.mkdtemp(prefix=f"{name}.", dir=self.folder if is_other else self.beside("replaced")))
         partial.rename(target)
         return True
 
