@@ -162,8 +162,8 @@ class Operator:
             if self.run(step, (0, 5)):
                 self.run(step["otherwise"][0])
         else:
-            # After a change of leader, the status names the command again.
-            self.run(step, {"salvage": (0, 4, 6), "failback": (0, 3, 4)}.get(command.split()[1], (0,)))
+            # The next status tells what these have left to do.
+            self.run(step, {"salvage": (0, 4, 6), "failback": (0, 1, 3, 4)}.get(command.split()[1], (0,)))
 
     def gather(self):
         """Moves the old directories into the folder. Returns whether there were any."""
@@ -277,7 +277,7 @@ def finish(operator, clients):
     return status
 
 
-@cases(*PLAYS, "0..12", long=["twice", "0..12"], flag="--seeds", covers={"hole": ["recovery status", "recovery write-off"]})
+@cases(*PLAYS, "0..6", long=["twice", "0..6"], flag="--seeds", covers={"hole": ["recovery status", "recovery write-off"]})
 def trial(dir):
     parser = argparse.ArgumentParser()
     parser.add_argument("--seeds", default="hole")

@@ -29,6 +29,7 @@ use crate::common::connect::EndpointArgs;
 use crate::common::exit::{Exit, Failure};
 use crate::common::key_args::KeyArgs;
 use crate::common::output::{even_unread, print, printable, warn};
+use crate::common::store_args::blocking;
 use crate::common::views;
 use crate::recovery::abandoned::{self, Abandoned, findings};
 use crate::recovery::failback::is_as_far_as_safe;
@@ -50,7 +51,7 @@ Examples:
   tercet recovery status --dir salvage --from s3://bank/ledger --key-file safe.key --json
 
 It changes nothing. Run the commands that it prints, and then run it again. Name a node of each zone as an endpoint. The sources and keys that
-you give are only put into those commands. The exit code is 0 when the recovery is finished, and 6 until then.")]
+you give are put into those commands. The exit code is 0 when the recovery is finished, and 6 until then.")]
 pub(crate) struct StatusArgs {
     /// A folder with old data directories; may be given several times
     #[arg(long = "dir", value_name = "FOLDER", default_value = "salvage")]
@@ -128,7 +129,14 @@ async fn look(args: &StatusArgs) -> Result<(Vec<Stage>, Option<Vec<Abandoned>>),
     let sources = Sources { folders: &args.dirs, from: &args.from, offload: &args.offload, keys: &args.keys };
     let nodes = match client.topology().await {
         Err(error @ ClientError::Unreachable { .. }) => {
-            return Ok((vec![service::no_answer(&error.to_string(), sources.backup_flags())], None));
+            let url = args.from.first().cloned();
+            let clusters =
+                blocking(move || url.map_or(Ok(Vec::new()), |url| service::backed_up_clusters(&url))).await;
+            let clusters = clusters.inspect_err(|failure| warn(&failure.message)).unwrap_or_default();
+            return Ok((
+                vec![service::no_answer(&error.to_string(), sources.backup_flags(), &clusters)],
+                None,
+            ));
         }
         topology => topology?.nodes,
     };

@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
+use tercet_backup::{ClusterId, Repository, Settings, Store};
 use tercet_ledger::epoch::{Epoch, Standing};
 use tercet_proto::client::{Client, ClientError};
 use tercet_proto::reason::Reason;
@@ -12,24 +13,48 @@ use tercet_proto::v1;
 
 use super::step::{Approval, Shell, Stage, Step, word};
 use crate::common::exit::Failure;
-use crate::common::output::hex;
+use crate::common::output::{hex, utc};
 use crate::common::views::{self, NodeView};
 
 const PLAYBOOK: &str = "/usr/share/tercet/ansible/recover.yml";
 const JOIN: &str = "start the node with --join, which the service takes from TERCET_OPTIONS.";
 
-/// No endpoint answers. `backup` are the flags that name the backup and its key.
-pub(super) fn no_answer(error: &str, backup: (String, String)) -> Stage {
+/// The clusters in a store, each with the time of its newest restore point. The newest comes first. It blocks.
+pub(super) fn backed_up_clusters(url: &str) -> Result<Vec<(i64, ClusterId)>, Failure> {
+    let (store, mut clusters) = (Store::open(url, &Settings::default())?, Vec::new());
+    for cluster in store.clusters()? {
+        let repository = Repository::without_key(&store, cluster);
+        let points = repository.epochs()?.last().map(|epoch| repository.points(*epoch)).transpose()?;
+        clusters.push((points.unwrap_or_default().last().map_or(0, |point| point.time_us), cluster));
+    }
+    clusters.sort_by_key(|(time_us, _)| std::cmp::Reverse(*time_us));
+    Ok(clusters)
+}
+
+/// No endpoint answers. `backup` are the flags that name the backup and its key, and `clusters` what its store holds.
+pub(super) fn no_answer(error: &str, backup: (String, String), clusters: &[(i64, ClusterId)]) -> Stage {
+    // The newest may be a rehearsal's copy, which only a person can tell.
+    let (cluster, choice) = match clusters {
+        [(time_us, newest), _, ..] => (
+            format!(" --cluster {newest}"),
+            format!(
+                " Of several clusters, this one was backed up last, at {}: check with `tercet backup list` that clients used it.",
+                utc(*time_us)
+            ),
+        ),
+        _ => Default::default(),
+    };
     let from = if backup.0.is_empty() { " --from URL" } else { &backup.0 };
     let keys = if backup.1.is_empty() { " --key-file FILE" } else { &backup.1 };
-    let plan = |flag| format!("tercet restore plan{from}{keys} --topology new.toml --out plan.json{flag}");
+    let plan =
+        |flag| format!("tercet restore plan{from}{cluster}{keys} --topology new.toml --out plan.json{flag}");
     let why = "Only if no node is left anywhere: write new.toml with a new cluster name (docs/backup.md), and plan a restore. Keep old disks.";
     let run = format!("tercet restore run plan.json --node NODE --data-dir DIR{keys}");
     Stage {
         name: "restore",
         summary: format!("{error}. Start every node that is left, and name all of them with --endpoint"),
         steps: vec![
-            Step::run(why, plan(""))
+            Step::run(format!("{why}{choice}"), plan(""))
                 .decision()
                 .or(vec![Step::run("If the backup has lost records:", plan(" --partial"))]),
             Step {
@@ -253,7 +278,7 @@ pub(super) fn failback(views: &[NodeView], leader: &v1::NodeStatus, shell: &Shel
             .filter(|view| view.status.is_err())
             .map(|view| start(&view.info.name, "join", JOIN).or(remove(&view.info.name, leader, shell)));
         let vote = Step::run(
-            "Let the nodes vote again. This waits until they have caught up.",
+            "Let the nodes vote again. This waits until they have caught up, and exits with 1 if one of them cannot vote safely.",
             shell.tercet("failback"),
         );
         ("failback", "the failback is not complete".to_owned(), stopped.chain([vote]).collect())
