@@ -15,10 +15,12 @@ from pathlib import Path
 from links import links, tokens
 
 TRANSLATIONS = Path("docs/zh")
+# The originals that are not directly in docs/.
+ORIGINALS = {"README.md": Path("README.md"), "clearing.md": Path("docs/clearing/clearing.md")}
 
 
 def original_of(translation: Path) -> Path:
-    return Path("README.md") if translation.name == "README.md" else TRANSLATIONS.parent / translation.name
+    return ORIGINALS.get(translation.name, TRANSLATIONS.parent / translation.name)
 
 
 def commands(page: Path) -> list[str]:

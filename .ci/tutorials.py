@@ -95,7 +95,7 @@ def check(page: Path, tercet: Path, base_port: int, update: bool) -> bool:
         page.write_text(actual, encoding="utf-8")
         print(*difference, f"{page} is updated: check that its text still fits the output", sep="\n")
     else:
-        print(*difference, f'{page} shows other output. If the change is intended, see "Tutorials" in docs/testing.md.', sep="\n")
+        print(*difference, f'{page} shows other output. If the change is intended, see "Tutorials" in docs/contributors/testing.md.', sep="\n")
     return update or not difference
 
 

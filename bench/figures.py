@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Measures one release build on this machine, and writes the figures into README and docs/performance.md.
+"""Measures one release build on this machine, and writes the figures into README and docs/performance/performance.md.
 
 A page has a block for each table: a line `<!-- figures: NAME -->`, and later a line `<!-- /figures -->`. Only what some block needs is
 measured. The pages change only when every measurement has succeeded, so their figures are always of one machine and one build.
@@ -22,8 +22,8 @@ from pathlib import Path
 from typing import Any
 
 REPOSITORY = Path(__file__).resolve().parents[1]
-PAGES = ["README.md", "docs/zh/README.md", "docs/performance.md"]
-PLOT = "docs/sweep.svg"
+PAGES = ["README.md", "docs/zh/README.md", "docs/performance/performance.md"]
+PLOT = "docs/performance/sweep.svg"
 OPENING = re.compile(r"<!-- figures: (\S+) -->")
 CLOSING = "<!-- /figures -->"
 MIB = 1 << 20

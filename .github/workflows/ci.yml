@@ -1,4 +1,4 @@
-# Runs .ci/run. docs/testing.md says what this needs, and what it leaves out.
+# Runs .ci/run. docs/contributors/testing.md says what this needs, and what it leaves out.
 name: CI
 
 on:

@@ -2,7 +2,7 @@
 //! of each round.
 //!
 //! Invariants: all run on this machine with their data on the same file system, never at the same time; all flush before they
-//! answer; nothing of the others is left behind. docs/benchmarks.md lists the differences.
+//! answer; nothing of the others is left behind. docs/performance/benchmarks.md lists the differences.
 
 mod etcd;
 mod nats;

@@ -82,7 +82,7 @@ Examples:
   tercet-bench clearing --seconds 30
   tercet-bench diff before/report.json after/report.json
 
-Build with --release, and give a --dir on the disk that is to be measured. docs/benchmarks.md has the methods.")]
+Build with --release, and give a --dir on the disk that is to be measured. docs/performance/benchmarks.md has the methods.")]
 struct Cli {
     #[command(subcommand)]
     verb: Verb,

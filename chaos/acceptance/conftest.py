@@ -1,4 +1,4 @@
-"""Runs the trials under pytest: finds them, gives each its folder, ports and processes, and reports. docs/testing.md has the manual.
+"""Runs the trials under pytest: finds them, gives each its folder, ports and processes, and reports. docs/contributors/testing.md has the manual.
 
 Every function whose name begins with `trial` or `test_` is run. pyproject.toml describes the markers.
 """

@@ -8,7 +8,7 @@ import tomllib
 import pytest
 from surroundings import CHAOS, ROOT, TERCET, skip
 
-# .ci/run takes these, for the guarantees of docs/guarantees.md. All others are long.
+# .ci/run takes these, for the guarantees of docs/developers/guarantees.md. All others are long.
 MAIN = {
     "stale-leader",  # G2, G10
     "power-loss",  # G1

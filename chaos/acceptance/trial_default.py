@@ -1,4 +1,4 @@
-"""The commands of docs/default.md, as they stand there. The central bank and the banks read the files, and end with the page's figures."""
+"""The commands of docs/clearing/default.md, as they stand there. The central bank and the banks read the files, and end with the page's figures."""
 
 import json
 import os
@@ -17,7 +17,7 @@ DEPOSITS = {"collateral-A": 200_00, "fund": 300_00}
 @pytest.mark.patient
 @pytest.mark.covers("import", "append", "session close", "settle prepare", "settle cover", "settle final", "settle repay")
 def trial(dir: Path) -> None:
-    page = (ROOT / "docs/default.md").read_text(encoding="utf-8")
+    page = (ROOT / "docs/clearing/default.md").read_text(encoding="utf-8")
     session, ready, cover, final, late, rest = re.findall(r"^```sh\n(.*?)^```$", page, re.MULTILINE | re.DOTALL)
     desk = dir / "desk"
     (desk / "bin").mkdir(parents=True)

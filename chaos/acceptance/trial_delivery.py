@@ -1,4 +1,4 @@
-"""`tercet deliver`, as docs/delivery.md has it: banks that read only their files credit each customer exactly once.
+"""`tercet deliver`, as docs/clearing/delivery.md has it: banks that read only their files credit each customer exactly once.
 
 The stories: kills at every sync and rename, returns and reversals, payloads that are withheld, a takeover, and a restore.
 Where ../shared has the schemas, every message is validated against them.

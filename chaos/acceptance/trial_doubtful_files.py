@@ -1,4 +1,4 @@
-"""No file is paid twice or refused wrongly, and what cannot be decided is said: docs/import.md."""
+"""No file is paid twice or refused wrongly, and what cannot be decided is said: docs/clearing/import.md."""
 
 import base64
 import json

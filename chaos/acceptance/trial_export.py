@@ -3,7 +3,7 @@
     python trial_export.py            with DuckDB
     python trial_export.py --spark    with pyspark, too, which needs Java 17
 
-The queries are those of docs/export.md.
+The queries are those of docs/clearing/export.md.
 """
 
 import json
@@ -23,7 +23,7 @@ from harness import ROOT, TERCET, Cluster, run, wait_for
 from trial_settlement import DAY, NEXT_DAY, Journal
 from trial_takeover import CITY, take_over
 
-DUCKDB_VIEWS, SPARK_VIEWS, BALANCES, FLOWS, REFUSALS = re.findall(r"```sql\n(.*?)```", (ROOT / "docs/export.md").read_text(), re.DOTALL)
+DUCKDB_VIEWS, SPARK_VIEWS, BALANCES, FLOWS, REFUSALS = re.findall(r"```sql\n(.*?)```", (ROOT / "docs/clearing/export.md").read_text(), re.DOTALL)
 DIGITS = {"CNY": 2, "JPY": 0, "KWD": 3}
 KILLS = 20
 Query = Callable[[str], list[Any]]

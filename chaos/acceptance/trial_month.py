@@ -82,7 +82,7 @@ class Session:
 
 
 class Replay:
-    """The rules of docs/clearing.md, import.md and settlement.md."""
+    """The rules of docs/clearing/clearing.md, import.md and settlement.md."""
 
     def __init__(self, caps: dict[str, int]) -> None:
         self.caps = caps
@@ -479,7 +479,7 @@ class Month:
             self.fail_back()
 
     def lose_the_city(self, late: Session) -> None:
-        """The remote site misses a FINAL, a seal and an import. They are brought back as docs/settlement.md says."""
+        """The remote site misses a FINAL, a seal and an import. They are brought back as docs/clearing/settlement.md says."""
         tercet, remote, session = self.tercet, self.cluster["c1"], self.replay.closed()[0]
         tercet.text("session", "close", late.number)
         self.replay.late = None

@@ -1,4 +1,4 @@
-"""Net settlement with the commands of docs/settlement.md: caps, repeats, files, amendments, fates of holds, and a takeover.
+"""Net settlement with the commands of docs/clearing/settlement.md: caps, repeats, files, amendments, fates of holds, and a takeover.
 
 Where ../shared has the schemas, every file is validated against them.
 """

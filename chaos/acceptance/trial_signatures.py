@@ -1,4 +1,4 @@
-"""Signed packs and instructions, as docs/audit.md has them: OpenSSL verifies ECDSA and SM2, and a bank its own folder alone."""
+"""Signed packs and instructions, as docs/clearing/audit.md has them: OpenSSL verifies ECDSA and SM2, and a bank its own folder alone."""
 
 import shlex
 import shutil

@@ -1,4 +1,4 @@
-"""A standby continues a delivery with the same files, and folders that are shared or mounted get theirs: docs/delivery.md."""
+"""A standby continues a delivery with the same files, and folders that are shared or mounted get theirs: docs/clearing/delivery.md."""
 
 import json
 import os

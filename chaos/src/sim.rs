@@ -8,7 +8,7 @@
 //! A run forms one or two groups, plays one of the `episodes`, lets clients work during the plan's faults (safety, and `progress`
 //! wherever it is possible), heals a core of the nodes and demands that writes succeed there within a bound (liveness),
 //! heals the rest, and compares all replicas. The [`invariants`] are checked during the
-//! whole run, and the [checker](crate::checker) judges the clients' history at the end. docs/testing.md lists what
+//! whole run, and the [checker](crate::checker) judges the clients' history at the end. docs/contributors/testing.md lists what
 //! is not simulated.
 //!
 //! Invariants: the plan decides everything; equal plans give equal traces, in any process under any load.

@@ -1,4 +1,4 @@
-"""Verifies the pack of a sealed Tercet day, and inclusion proofs, offline. Exit code 5: something is wrong. See docs/audit.md."""
+"""Verifies the pack of a sealed Tercet day, and inclusion proofs, offline. Exit code 5: something is wrong. See docs/clearing/audit.md."""
 import argparse
 import csv
 import hashlib

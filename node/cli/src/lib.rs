@@ -185,7 +185,7 @@ pub async fn run(verb: Verb) -> Result<(), Failure> {
     run_boxed(verb).await
 }
 
-/// Keeps the verbs out of the caller's crate (docs/architecture.md, "Build time").
+/// Keeps the verbs out of the caller's crate (docs/contributors/architecture.md, "Build time").
 #[inline(never)]
 fn run_boxed(verb: Verb) -> LocalBoxFuture<'static, Result<(), Failure>> {
     Box::pin(dispatch(verb))

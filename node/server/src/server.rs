@@ -277,7 +277,7 @@ impl Server {
         Self::start_with(config, Arc::new(now_us), options).await
     }
 
-    /// Keeps the services out of the callers' crates (docs/architecture.md, "Build time").
+    /// Keeps the services out of the callers' crates (docs/contributors/architecture.md, "Build time").
     #[inline(never)]
     fn start_with(
         config: ServerConfig,

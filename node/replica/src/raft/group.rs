@@ -209,7 +209,7 @@ impl Group {
         Self::start_boxed(params, restored, Arc::default()).await
     }
 
-    /// Like [`Group::start`], for one of a node's groups. Keeps openraft's core out of the callers' crates (docs/architecture.md, "Build time").
+    /// Like [`Group::start`], for one of a node's groups. Keeps openraft's core out of the callers' crates (docs/contributors/architecture.md, "Build time").
     #[inline(never)]
     pub(crate) fn start_boxed(
         params: GroupParams,

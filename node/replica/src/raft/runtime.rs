@@ -2,7 +2,7 @@
 //!
 //! In production this is tokio and nothing else. A simulation runs each node's work inside a [`Scope`], which spawned tasks
 //! inherit. The scope seeds the random numbers, can hold all tasks of a node as SIGSTOP does, and can end them all at one instant
-//! as SIGKILL does. It can also vary the order of the tasks, and let time pass while they run. docs/testing.md lists the other conditions for repeating a run.
+//! as SIGKILL does. It can also vary the order of the tasks, and let time pass while they run. docs/contributors/testing.md lists the other conditions for repeating a run.
 //!
 //! Invariants: outside a scope nothing is seeded, held or ended; inside one, nothing depends on the process's entropy, and no task
 //! is polled after it has been ended.

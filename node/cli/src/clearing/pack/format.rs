@@ -1,4 +1,4 @@
-//! The files of a pack. `docs/audit.md` describes them for auditors, and `verify_day.py` reads them, too.
+//! The files of a pack. `docs/clearing/audit.md` describes them for auditors, and `verify_day.py` reads them, too.
 //!
 //! Invariant: a pack has *sources*, each of which is checked against the day record, and files that follow from the sources byte by byte.
 //!
