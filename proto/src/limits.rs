@@ -28,6 +28,9 @@ pub const MAX_PARTICIPANTS: usize = 10_000;
 pub const MAX_CONDITIONS: usize = 10_000;
 /// Most holds of a journal of which something is left, and most postings of them all.
 pub const MAX_OPEN_HOLDS: usize = 1 << 18;
+/// The longest time-out of holds. A longer reservation states its `expires_on`.
+#[doc(hidden)]
+pub const MAX_HOLD_TIMEOUT_SECONDS: u32 = 86_400;
 /// See [`MAX_OPEN_HOLDS`].
 pub const MAX_HELD_POSTINGS: usize = 1 << 20;
 /// Most accounts of a group. An account counts once for each currency in which anything was posted to it, and once more if it was declared.

@@ -110,6 +110,8 @@ mutants! {
     RepaidTwice "repaid-twice": "a repeated repayment is not recognised by its reference",
     PlansUnread "plans-unread": "an outbox delivers by its own progress, and not by the journal's",
     LostFilesIgnored "lost-files-ignored": "file numbers that a bank has from a lost history are used again",
+    TimeoutEarly "timeout-early": "a leader times a hold out by its wall clock alone",
+    InheritedHoldsTimeOut "inherited-holds-time-out": "holds from before a takeover time out while their POSTs may still be salvaged",
 }
 
 #[cfg(feature = "mutants")]

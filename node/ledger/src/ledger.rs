@@ -83,8 +83,11 @@ mod tables;
 mod tally;
 #[cfg(test)]
 mod tests;
+mod timed_holds;
+mod timeouts;
 mod turn;
 mod unplaced;
+mod wording;
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -102,6 +105,8 @@ pub use abandoned::{describe_history, history_id};
 pub use access::AccessText;
 pub use accounts::Account;
 pub use append::EntryOutcome;
+#[doc(hidden)]
+pub use balances::{Available, AvailablePage};
 pub use balances::{BalancePage, BalanceRow, BalanceSnapshot, SnapshotPage, Totals};
 pub use checkpoint::Checkpoint;
 pub use command::{
@@ -124,7 +129,13 @@ pub use reversals::Undone;
 pub use seals::Seal;
 pub use store::{IndexFault, KeyIndex, LedgerError, Pair};
 pub use tables::{NewTable, TableSet, listed_table, listed_tables};
+#[doc(hidden)]
+pub use timed_holds::{DueHolds, HoldSurvey, TimedHolds};
+#[doc(hidden)]
+pub use timeouts::TimeoutPeriod;
 pub use turn::CheckpointTurn;
+#[doc(hidden)]
+pub use wording::RefusedEntry;
 
 use abandoned::Abandoned;
 use append::Declined;

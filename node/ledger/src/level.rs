@@ -36,3 +36,7 @@ pub const CLEARING_RULES: u16 = 4;
 /// The level from which the cluster remembers the histories that takeovers and restores abandon.
 #[doc(hidden)]
 pub const RECOVERY: u16 = 4;
+
+/// The level from which checkpoints keep whether an ended hold was partly posted or timed out, and what an account could hold.
+#[doc(hidden)]
+pub const HOLD_DETAILS: u16 = 4;

@@ -21,12 +21,19 @@ pub use self::reserved::ReservedAccounts;
 pub const IMPORTED: &str = "iso:";
 /// The beginning of the key of a NOTE that announces the keys of an import's next request.
 pub const IMPORT_CLAIM: &str = "import-claim";
+/// The beginning of the key of a NOTE that lists those of the claims so far which may still be open.
+pub const IMPORT_SUMMARY: &str = "import-summary";
 /// The beginning of the key of a NOTE that has the hash of a message.
 pub const IMPORT_MESSAGE: &str = "import-message";
 /// The beginning of the key of an entry of `import --init`.
 pub const IMPORT_INIT: &str = "init";
 /// The beginning of the key of a session's end that a calendar has asked for.
 pub const CALENDAR: &str = "calendar";
+/// The `instruction_id` of a DAY_SEAL whose date's pack shows each POST with the references of its hold.
+pub const PACK_WITH_HOLDS: &str = "pack-2";
+
+const HOLD_TIMEOUT: &str = "tercet-timeout-";
+const HOLD_SALVAGED: &str = "tercet-salvaged-hold-";
 
 const DELIVERY: &str = "deliver-plan-";
 /// The end of the key of the NOTE which says that the files of all plans up to one have reached the banks' folders.
@@ -98,6 +105,42 @@ pub fn is_delivery_key(key: &str) -> bool {
     }
 }
 
+/// The key of the VOID with which the store ends the hold that has this content hash. If the key is taken, the store adds `-2`, `-3`...
+#[must_use]
+pub fn timeout_key(content_hash: &[u8]) -> String {
+    format!("{HOLD_TIMEOUT}{}", hex::encode(content_hash.get(..16).unwrap_or(content_hash)))
+}
+
+/// Whether a VOID with this key, whose link has this content hash, is the time-out of its hold.
+#[must_use]
+pub fn is_timeout(key: &str, content_hash: &[u8]) -> bool {
+    is_hold_record(key) && key.starts_with(&timeout_key(content_hash))
+}
+
+/// The key of the NOTE which says that the hold with the key `hold` is salvaged, so that its POST may still be among the lost entries.
+#[must_use]
+pub fn salvaged_hold_key(hold: &str) -> String {
+    format!("{HOLD_SALVAGED}{}", hex::encode(&sha256(hold.as_bytes())[..16]))
+}
+
+/// Whether a key is a [`salvaged_hold_key`].
+#[must_use]
+pub fn is_salvaged_hold_key(key: &str) -> bool {
+    key.strip_prefix(HOLD_SALVAGED).is_some_and(is_id)
+}
+
+fn is_hold_record(key: &str) -> bool {
+    let is_timeout = |rest: &str| {
+        let (id, attempt) = rest.split_once('-').unwrap_or((rest, "1"));
+        is_id(id) && is_number(attempt)
+    };
+    key.strip_prefix(HOLD_TIMEOUT).is_some_and(is_timeout) || is_salvaged_hold_key(key)
+}
+
+fn is_id(text: &str) -> bool {
+    text.len() == 32 && text.bytes().all(|byte| byte.is_ascii_hexdigit())
+}
+
 fn is_number(text: &str) -> bool {
     !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit())
 }
@@ -109,11 +152,11 @@ fn is_currency(text: &str) -> bool {
 /// Whether only a clearing operator may use a key, or link to the entry that has it.
 #[must_use]
 pub fn is_reserved_key(key: &str) -> bool {
-    let Some(rest) = key.strip_prefix("settle-") else { return false };
+    let Some(rest) = key.strip_prefix("settle-") else { return is_hold_record(key) };
     let numbers = |texts: &[&str]| texts.iter().all(|text| is_number(text));
     match rest.split('-').collect::<Vec<_>>()[..] {
         ["restored" | "decision", seq, number] => numbers(&[seq, number]),
-        ["late", id] => id.len() == 32 && id.bytes().all(|byte| byte.is_ascii_hexdigit()),
+        ["late", id] => is_id(id),
         [session, currency, ref end @ ..] if is_number(session) && is_currency(currency) => match *end {
             ["prepared"] => true,
             ["step" | "final", number] => is_number(number),
@@ -197,7 +240,13 @@ mod tests {
         let late = late_key(&"0a".repeat(16));
         let ends = ["prepared", "step-2", "step-2-part-1", "step-12-account-3", "final-1", "final-again-1-2"];
         let reserved = ends.map(|end| settlement_key(1, "CNY", end));
-        let others = [format!("{}-1", restored_prefix(7)), format!("{}-2", decision_prefix(9)), late];
+        let others = [
+            format!("{}-1", restored_prefix(7)),
+            format!("{}-2", decision_prefix(9)),
+            late,
+            timeout_key(&[7; 32]),
+            salvaged_hold_key("h"),
+        ];
         for key in reserved.iter().chain(&others) {
             assert!(is_reserved_key(key), "{key}");
             assert!(!is_reserved_key(&format!("{key}-x")) && !is_reserved_key(&format!("x{key}")), "{key}");

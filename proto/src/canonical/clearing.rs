@@ -5,14 +5,15 @@
 //! ```text
 //! SETTLEMENT   session u32, currency 3 bytes, stage u8 (1 prepared, 2 final, 3 retracted, 4 corrected), reference text8
 //! DAY_SEAL     date u32, day hash 32, previous day hash 32
-//! AMENDMENT    session caps u8 (0, 1), currencies u8 count, each: code 3 bytes, digits u8
+//! AMENDMENT    rules u8 (1 session caps, 2 unique references, 4 settlement by account, 8 hold time-out, 16 release of inherited holds),
+//!              currencies u8 count, each: code 3 bytes, digits u8; with 8: seconds u32
 //! ```
 
 use bytes::Bytes;
 
 use super::rules::{currency_code, is_printable, put_short_text};
 use super::{BusinessDate, CanonicalError, CurrencySpec, HASH_BYTES, Hash, Reader};
-use crate::limits::{MAX_CURRENCIES, MAX_CURRENCY_DIGITS, MAX_REFERENCE_CHARS};
+use crate::limits::{MAX_CURRENCIES, MAX_CURRENCY_DIGITS, MAX_HOLD_TIMEOUT_SECONDS, MAX_REFERENCE_CHARS};
 use crate::reason::Reason;
 use crate::refusal::Refusal;
 use crate::text::quote;
@@ -193,6 +194,12 @@ pub struct AmendmentView<'a> {
     /// Whether it has FINAL checked account by account.
     #[doc(hidden)]
     pub settle_by_account: bool,
+    /// The time-out of later holds, if it sets one. 0: they have none.
+    #[doc(hidden)]
+    pub hold_timeout_seconds: Option<u32>,
+    /// Whether it lets inherited and salvaged holds time out.
+    #[doc(hidden)]
+    pub release_inherited_holds: bool,
     currencies: &'a [[u8; 4]],
 }
 
@@ -211,15 +218,25 @@ impl<'a> AmendmentView<'a> {
                 && currencies[..at].iter().all(|before| before[..3] != one[..3])
         };
         let has_content = rules > 0 || count > 0;
-        if rules > 0b111
+        let hold_timeout_seconds = (rules & 8 != 0).then(|| reader.u32("amendment")).transpose()?;
+        if rules > 0b1_1111
+            || hold_timeout_seconds > Some(MAX_HOLD_TIMEOUT_SECONDS)
             || !has_content
             || count > MAX_CURRENCIES
             || !currencies.iter().enumerate().all(is_valid)
         {
             return Err(CanonicalError::Invalid { what: "amendment" });
         }
-        let [session_caps, unique_references, settle_by_account] = [1, 2, 4].map(|bit| rules & bit != 0);
-        Ok(Self { session_caps, unique_references, settle_by_account, currencies })
+        let [session_caps, unique_references, settle_by_account, release_inherited_holds] =
+            [1, 2, 4, 16].map(|bit| rules & bit != 0);
+        Ok(Self {
+            session_caps,
+            unique_references,
+            settle_by_account,
+            hold_timeout_seconds,
+            release_inherited_holds,
+            currencies,
+        })
     }
 
     /// Digits that are named are not compared with ISO 4217 here: a stored entry must encode alike when that list has changed.
@@ -227,7 +244,15 @@ impl<'a> AmendmentView<'a> {
         let added = &body.add_currencies;
         let rules = u8::from(body.session_caps)
             | u8::from(body.unique_references) << 1
-            | u8::from(body.settle_by_account) << 2;
+            | u8::from(body.settle_by_account) << 2
+            | u8::from(body.hold_timeout_seconds.is_some()) << 3
+            | u8::from(body.release_inherited_holds) << 4;
+        if body.hold_timeout_seconds > Some(MAX_HOLD_TIMEOUT_SECONDS) {
+            let why = format!(
+                "a time-out is at most {MAX_HOLD_TIMEOUT_SECONDS} seconds; give longer holds an expires_on"
+            );
+            return Err(Refusal::new(Reason::KindInvalid, "amendment.hold_timeout_seconds", why));
+        }
         if added.is_empty() && rules == 0 {
             return Err(Refusal::new(Reason::KindInvalid, "amendment", "it changes nothing"));
         }
@@ -250,6 +275,7 @@ impl<'a> AmendmentView<'a> {
             out.extend_from_slice(&code);
             out.push(digits.ok_or_else(|| invalid(&format!("{field}.digits"), why))?);
         }
+        out.extend(body.hold_timeout_seconds.into_iter().flat_map(u32::to_le_bytes));
         Ok(())
     }
 
@@ -257,8 +283,22 @@ impl<'a> AmendmentView<'a> {
     #[must_use]
     pub fn to_proto(&self) -> v1::Amendment {
         let add_currencies = self.currencies().map(|currency| currency.to_proto()).collect();
-        let Self { session_caps, unique_references, settle_by_account, .. } = *self;
-        v1::Amendment { add_currencies, session_caps, unique_references, settle_by_account }
+        let Self {
+            session_caps,
+            unique_references,
+            settle_by_account,
+            hold_timeout_seconds,
+            release_inherited_holds,
+            ..
+        } = *self;
+        v1::Amendment {
+            add_currencies,
+            session_caps,
+            unique_references,
+            settle_by_account,
+            hold_timeout_seconds,
+            release_inherited_holds,
+        }
     }
 }
 

@@ -302,6 +302,25 @@ impl EntryView<'_> {
     }
 }
 
+impl v1::References {
+    /// Gives a POST the references that only its hold has.
+    #[doc(hidden)]
+    pub fn fill_from(&mut self, held: Self) {
+        for (own, held) in [
+            (&mut self.message_id, held.message_id),
+            (&mut self.instruction_id, held.instruction_id),
+            (&mut self.end_to_end_id, held.end_to_end_id),
+            (&mut self.transaction_id, held.transaction_id),
+            (&mut self.clearing_system_reference, held.clearing_system_reference),
+            (&mut self.uetr, held.uetr),
+        ] {
+            if own.is_empty() {
+                *own = held;
+            }
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -72,6 +72,7 @@ pub struct Tables {
     options: TableOptions,
     is_writing: AtomicBool,
     takes_facts: AtomicBool,
+    takes_details: AtomicBool,
     leased: Arc<AtomicU64>,
     losses: Mutex<Losses>,
     on_loss: OnceLock<Box<dyn Fn() + Send + Sync>>,
@@ -84,6 +85,7 @@ impl Tables {
             options,
             is_writing: AtomicBool::new(false),
             takes_facts: AtomicBool::new(false),
+            takes_details: AtomicBool::new(false),
             leased: Arc::default(),
             losses: Mutex::default(),
             on_loss: OnceLock::new(),
@@ -119,6 +121,18 @@ impl Tables {
     #[doc(hidden)]
     pub fn allow_facts(&self) {
         self.takes_facts.store(true, Ordering::Relaxed);
+    }
+
+    /// Lets checkpoints store the details that only level 4 can read.
+    #[doc(hidden)]
+    pub fn allow_details(&self) {
+        self.takes_details.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether [`Tables::allow_details`] was called.
+    #[doc(hidden)]
+    pub fn takes_details(&self) -> bool {
+        self.takes_details.load(Ordering::Relaxed)
     }
 
     /// Whether [`Tables::allow_facts`] was called.

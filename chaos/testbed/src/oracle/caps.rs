@@ -3,7 +3,7 @@
 //! Invariant: nothing is kept here; each figure is summed anew from the account's sessions.
 
 use tercet_proto::v1::Entry;
-use tercet_proto::v1::account_rule::Role;
+use tercet_proto::v1::account_rule::{Role, Status};
 
 use super::{Account, Oracle, account};
 
@@ -15,6 +15,18 @@ impl Oracle {
         let Some(excess) = self.excess(place) else { return Some(by_floor) };
         let in_open = self.nets.get(place).and_then(|nets| nets.get(&self.open().0));
         Some(by_floor.min(in_open.map_or(0, |net| (*net).max(0)) - excess))
+    }
+
+    /// The largest debit of a new hold. None: no floor limits the account.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn available_to_hold(&self, place: &Account) -> Option<i128> {
+        let by_floor = self.balance(place) - self.held(place).0 - self.floor(place)?;
+        if matches!(self.accounts.get(&place.0)?.status(), Status::NoDebit | Status::Frozen | Status::Closed)
+        {
+            return Some(0);
+        }
+        Some(self.excess(place).map_or(by_floor, |excess| by_floor.min(-excess)).max(0))
     }
 
     /// The excess of each posting's account.

@@ -22,7 +22,7 @@ impl Oracle {
     pub fn fate(&self, key: &str) -> Option<Fate> {
         self.known.get(key).filter(|known| known.entry.kind() == Kind::Hold && known.session.is_some())?;
         let state = if self.holds.contains_key(key) { State::Open } else { State::Expired };
-        Some(self.fates.get(key).copied().unwrap_or(Fate { state: state.into(), by_seq: 0 }))
+        Some(self.fates.get(key).copied().unwrap_or(Fate { state: state.into(), ..Fate::default() }))
     }
 
     /// The entry that a link leads to.
@@ -78,7 +78,7 @@ impl Oracle {
         let is_gone = entry.kind() == Kind::Void || held.iter().all(|one| one.amount == 0);
         if is_gone {
             let state = if entry.kind() == Kind::Void { State::Voided } else { State::Posted };
-            self.fates.insert(link.key.clone(), Fate { state: state.into(), by_seq: seq });
+            self.fates.insert(link.key.clone(), Fate { state: state.into(), by_seq: seq, ..Fate::default() });
         }
         self.set_hold(link.key, (!is_gone).then_some((expires_on, held)));
         Ok(())

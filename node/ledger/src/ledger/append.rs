@@ -21,6 +21,7 @@ use super::keys::{JournalKey, Keys, READ_AHEAD};
 use super::references::{self, Claims};
 use super::runs::{CONTENT_BYTES, KeyRecord};
 use super::store::LedgerError;
+use super::wording::RefusedEntry;
 
 /// Only a mutant uses it.
 const DAY_US: i64 = 86_400_000_000;
@@ -243,7 +244,10 @@ impl<'a, 'p> Attempt<'a, 'p> {
             // Whoever does not ask for recorded refusals would take its receipt for that of a booked entry.
             Some(known) if known.content == content && known.is_refused() && !records_refusals => {
                 self.refuse(|| {
-                    let message = format!("seq {} says why it was refused before", known.seq());
+                    let message = format!(
+                        "this entry was refused before, as seq {0}: `tercet entry --seq {0}` says why; to try again, use a new key",
+                        known.seq()
+                    );
                     Refusal::new(Reason::EntryRefused, format!("entries[{number}].key"), message)
                         .with("key", entry.key())
                         .with("seq", known.seq().to_string())
@@ -253,7 +257,7 @@ impl<'a, 'p> Attempt<'a, 'p> {
                 self.skip(number, EntryOutcome::Replayed { seq: known.seq() });
             }
             Some(known) if known.seq() > self.journal.head.seq => self.refuse(|| {
-                let message = "the request has this key twice, with other content";
+                let message = "two different entries of the request have this key; give each its own";
                 Refusal::new(Reason::KeyRepeated, format!("entries[{number}].key"), message)
                     .with("key", entry.key())
             }),
@@ -374,18 +378,21 @@ impl<'a, 'p> Attempt<'a, 'p> {
         let Err((line, short_by)) = self.journal.book_net(&mut self.effects) else { return };
         let all = entries.iter().zip(&self.outcomes).enumerate();
         let new = all.filter(|(_, (_, outcome))| matches!(outcome, EntryOutcome::New { .. }));
-        let mut postings = new.flat_map(|(number, (entry, _))| {
+        let mut postings = new.clone().flat_map(|(number, (entry, _))| {
             (0..entry.view.postings().len()).map(move |at| (number, entry, at))
         });
         let refusal = postings.nth(line).map(|(number, entry, at)| {
             let refused = Refused::at(Reason::LimitExceeded, at).with(short_by);
-            self.journal.explain(refused, &entry.view).within(&format!("entries[{number}]"))
+            let others = new.filter(|(other, _)| *other != number);
+            let others = others.flat_map(|(_, (other, _))| other.view.postings());
+            let postings: Vec<_> = entry.view.postings().chain(others).collect();
+            let currencies = self.journal.currencies();
+            let net = RefusedEntry { postings: &postings, currencies, ..RefusedEntry::default() };
+            let refusal = self.journal.explain(refused, &entry.view).within(&format!("entries[{number}]"));
+            let why = net.explain(refused).unwrap_or_default();
+            Refusal { message: format!("on the net of the request, {why}"), ..refusal }
         });
-        let message = "the net of the request would move the account beyond its limit".to_owned();
-        self.refuse(|| Refusal {
-            message,
-            ..refusal.unwrap_or_else(|| Refused::new(Reason::LimitExceeded).refusal())
-        });
+        self.refuse(|| refusal.unwrap_or_else(|| Refused::new(Reason::LimitExceeded).refusal()));
     }
 
     /// These kinds are never recorded as refused.
@@ -478,7 +485,11 @@ fn conflict_refusal(conflicts: &[Conflict<'_>]) -> Refusal {
     }
     let left_off = conflicts.len() - shown.len();
     let more = if left_off > 0 { format!(", and {left_off} more") } else { String::new() };
-    let message = format!("known with other content: {}{more}", shown.join(", "));
+    let what = match conflicts {
+        [only] => format!("{:?} already belongs to a different entry, seq {}", only.key, only.seq),
+        _ => format!("these keys already belong to different entries: {}{more}", shown.join(", ")),
+    };
+    let message = format!("{what}; a new entry needs a new key");
     let first = conflicts.first();
     Refusal::new(
         Reason::KeyConflict,

@@ -19,7 +19,8 @@ use tercet_proto::reason::Reason;
 use self::before::{Before, Dates, put_before, read_before};
 use self::caps::Caps;
 use self::snapshot::Snapshots;
-pub use self::snapshot::{BalanceSnapshot, SnapshotPage};
+pub use self::snapshot::{AvailablePage, BalanceSnapshot, SnapshotPage};
+pub use self::terms::Available;
 pub use self::terms::Totals;
 pub(super) use self::terms::{Line, Terms};
 use self::terms::{State, add, subtract};
@@ -289,8 +290,8 @@ impl Balances {
             let now = self.log_index as u32;
             if slot.noted != now {
                 slot.noted = now;
-                let spendable = self.caps.spendable(balance, slot, self.caps.open());
-                unplaced.note(self.log_index, balance, Before::new(slot, self.dates, spendable));
+                let capped = self.caps.capped(balance, slot, self.caps.open());
+                unplaced.note(self.log_index, balance, Before::new(slot, self.dates, capped));
             }
         }
         if let Some(terms) = &mut slot.terms {
@@ -364,12 +365,12 @@ impl Balances {
     }
 
     /// The changes since the last call of what is not placed, by log index. None: they are placed by now.
-    pub(super) fn take_unplaced(&mut self) -> Vec<(u64, Option<Vec<u8>>)> {
+    pub(super) fn take_unplaced(&mut self, has_details: bool) -> Vec<(u64, Option<Vec<u8>>)> {
         let Some(unplaced) = &mut self.unplaced else { return Vec::new() };
         let encode = |rows: Vec<(u32, &Before)>| {
             let mut value = Vec::with_capacity(rows.len() * 64);
             for (balance, before) in rows {
-                put_before(&mut value, self.table.key(balance as usize), before);
+                put_before(&mut value, self.table.key(balance as usize), before, has_details);
             }
             value
         };
@@ -440,30 +441,39 @@ impl Balances {
         let slot = self.table.value(number as usize);
         let terms = slot.terms.as_deref();
         let floor = terms.and_then(|terms| terms.limit.floor);
+        let status = terms.map(|terms| terms.status).unwrap_or_default();
         match self.unplaced.as_ref().and_then(|unplaced| unplaced.at(number, shown)) {
             Some(before) => {
-                State { totals: before.totals, held: before.held(date), floor, spendable: before.spendable }
+                State { totals: before.totals, held: before.held(date), floor, status, capped: before.capped }
             }
             None => {
                 let held = terms.map_or_else(Totals::default, |terms| terms.held(date));
-                State { totals: slot.totals, held, floor, spendable: self.caps.spendable(number, slot, open) }
+                State {
+                    totals: slot.totals,
+                    held,
+                    floor,
+                    status,
+                    capped: self.caps.capped(number, slot, open),
+                }
             }
         }
     }
 
     /// How much may still be debited to a row that was listed as of the log index `shown`.
-    pub(super) fn available(&self, row: &BalanceRow, shown: u64) -> Option<i128> {
+    pub(super) fn available(&self, row: &BalanceRow, shown: u64) -> Available {
         let find = |_| self.find(&row.account, row.currency.as_bytes().try_into().ok()?);
-        let capped = self.caps.open().and_then(find);
-        let spendable =
-            capped.and_then(|number| self.state(number, (shown, self.dates[0]), self.caps.open()).spendable);
-        State { totals: row.totals, held: row.held, floor: row.floor, spendable }.available()
+        let state = row
+            .floor
+            .and_then(find)
+            .map(|number| self.state(number, (shown, self.dates[0]), self.caps.open()));
+        let (status, capped) = state.map(|state| (state.status, state.capped)).unwrap_or_default();
+        State { totals: row.totals, held: row.held, floor: row.floor, status, capped }.available()
     }
 
     /// The thousandths of a balance's debit cap that are used now. None: it has no floor below zero.
     pub(super) fn cap_used(&self, number: u32, date: BusinessDate) -> Option<i128> {
         let cap = -i128::from(self.terms(number)?.limit.floor.filter(|floor| *floor < 0)?);
-        let available = self.state(number, (u64::MAX, date), self.caps.open()).available()?;
+        let available = self.state(number, (u64::MAX, date), self.caps.open()).available().to_pay?;
         Some(cap.saturating_sub(available).max(0).saturating_mul(1_000) / cap)
     }
 

@@ -5,12 +5,12 @@
 //! counts, so every replica finds the same reason. With net limits, payments are judged by all other rules first, and then limits once, for
 //! all their postings together.
 
+mod explain;
+
 use std::collections::BTreeMap;
 
 use tercet_proto::canonical::{BodyView, BusinessDate, EntryView, Refused};
 use tercet_proto::reason::Reason;
-use tercet_proto::refusal::Refusal;
-use tercet_proto::text::quote;
 use tercet_proto::v1::account_rule::Role;
 use tercet_proto::v1::entry::Kind;
 use tercet_proto::v1::link::Relation;
@@ -19,7 +19,7 @@ use tercet_storage::mutants::Mutant;
 use super::accounts::Account;
 use super::balances::{Line, Mark};
 use super::days::{Booking, Counts, DayChange};
-use super::fates::Fate;
+use super::fates::{Fate, VoidDetails};
 use super::holds::Hold;
 use super::journal::Journal;
 use super::reversals::{Undone, reverse};
@@ -87,6 +87,7 @@ enum Effect<'e> {
     Void {
         seq: u64,
         hold: Hold,
+        details: VoidDetails,
     },
     Reverse {
         target: u64,
@@ -209,14 +210,17 @@ impl Journal {
         }
         let effect = match (entry.kind(), target?) {
             (Kind::Reversal, Some(target)) => self.reversal(seq, entry, target)?,
-            (Kind::Post | Kind::Void, Some(target)) => return Ok((booking, self.resolve(&target, lines)?)),
+            (Kind::Post | Kind::Void, Some(target)) => {
+                return Ok((booking, self.resolve(entry, &target, lines)?));
+            }
             (Kind::Account, _) => self.declaration(seq, entry)?,
             (Kind::Hold, _) => {
                 let expires_on = entry.extras().expires_on;
                 if expires_on.is_some_and(|expires_on| expires_on < date) {
                     return Err(Refused::new(Reason::HoldExpired));
                 }
-                let swept = |seq, expires_on| _ = self.fates.set(seq, Fate::Expired(expires_on));
+                let swept =
+                    |seq, hold: &Hold| _ = Fate::at_expiry(hold).map(|fate| self.fates.set(seq, fate));
                 if !self.holds.make_room(lines.len(), date, swept) {
                     return Err(Refused::new(Reason::HoldsFull));
                 }
@@ -304,7 +308,12 @@ impl Journal {
     }
 
     /// A POST or VOID entry.
-    fn resolve(&self, target: &Target<'_>, lines: &[Line]) -> Result<Effect<'static>, Refused> {
+    fn resolve(
+        &self,
+        entry: &EntryView<'_>,
+        target: &Target<'_>,
+        lines: &[Line],
+    ) -> Result<Effect<'static>, Refused> {
         if target.entry.kind() != Kind::Hold {
             return Err(Refused::new(Reason::TargetKind));
         }
@@ -315,7 +324,7 @@ impl Journal {
         let seq = target.seq;
         let mut hold = self.holds.get(seq).cloned().ok_or(Refused::new(Reason::HoldResolved))?;
         if target.relation == Relation::Voids {
-            return Ok(Effect::Void { seq, hold });
+            return Ok(Effect::Void { seq, details: VoidDetails::of(entry, &target.entry, &hold), hold });
         }
         hold.take(lines).map_err(|(at, left)| Refused::at(Reason::HoldExceeded, at).with(left))?;
         Ok(Effect::Post { seq, hold })
@@ -378,8 +387,8 @@ impl Journal {
                 self.post(&lines, booking, effects);
                 self.set_hold(target, Some(hold).filter(|hold| !hold.is_empty()), effects);
             }
-            Effect::Void { seq: target, hold } => {
-                effects.fates.push((target, Fate::Voided(seq)));
+            Effect::Void { seq: target, hold, details } => {
+                effects.fates.push((target, Fate::Voided(seq, Some(details))));
                 self.reserve(&hold.lines, hold.expires_on, true, effects);
                 self.set_hold(target, None, effects);
             }
@@ -485,60 +494,5 @@ impl Journal {
         effects.posted.iter().chain(&effects.settled).for_each(|line| self.balances.subtract(line));
         self.accounts.forget_participants(effects.participants);
         self.balances.take_back(effects.balances);
-    }
-
-    /// The refusal of a whole request for one of its entries, with what helps to correct it.
-    pub(super) fn explain(&self, refused: Refused, entry: &EntryView<'_>) -> Refusal {
-        let refusal = refused.refusal();
-        let posting = refused.posting.and_then(|at| entry.postings().nth(usize::from(at)));
-        match (refused.reason, posting) {
-            (Reason::BusinessDateClosed | Reason::BusinessDateNotOpen, _) => {
-                let (asked, open) = (entry.business_date(), self.days.date());
-                let state = match entry.kind() {
-                    _ if asked > open => "not open yet",
-                    Kind::Reversal if self.days.late_date() == Some(asked) => "before what the entry undoes",
-                    _ => "closed",
-                };
-                let message = format!("{asked} is {state}: the journal's business date is {open}");
-                Refusal { message, ..refusal }.with("journal_business_date", open.to_string())
-            }
-            (Reason::CutoffConflict, _) => {
-                let (date, session) = (self.days.date(), self.days.open_booking().session);
-                let message = format!("the journal's business date is {date}, its session {session}");
-                Refusal { message, ..refusal }
-                    .with("journal_business_date", date.to_string())
-                    .with("session", session.to_string())
-            }
-            (Reason::CurrencyUnknown, posting) => {
-                let known = self.currencies().iter().map(|currency| currency.code_text());
-                let known: Vec<String> = known.collect();
-                let currency = posting
-                    .map_or("one".into(), |posting| String::from_utf8_lossy(&posting.currency).into_owned());
-                let message = format!("{currency} is not a currency of the journal ({})", known.join(", "));
-                Refusal { message, ..refusal }
-            }
-            (Reason::AccountConflict, _) => {
-                let Some(BodyView::Account(rule)) = entry.extras().body else { return refusal };
-                match self.accounts.conflict(&rule, self.is_counted(rule.account)) {
-                    Some((field, message)) => {
-                        Refusal { field: format!("account.{field}"), message, ..refusal }
-                    }
-                    None => refusal,
-                }
-            }
-            (Reason::AccountUnknown, Some(posting)) if self.options.unique_references.is_some() => {
-                let refusal = refusal.with("account", posting.account);
-                let Some(participant) = self.alias_target(posting.account) else { return refusal };
-                let message = format!(
-                    "{} is an alias of {}: post to an account of that participant",
-                    quote(posting.account),
-                    quote(participant)
-                );
-                Refusal { message, ..refusal }.with("participant", participant)
-            }
-            // No balances or limits: who may append need not be allowed to read.
-            (_, Some(posting)) => refusal.with("account", posting.account),
-            _ => refusal,
-        }
     }
 }

@@ -129,10 +129,11 @@ impl Ledger {
         writes.extend(removed.into_iter().map(|key| (key, None)));
         let (mut marks, mut numbered, mut facts) = (Vec::new(), Vec::new(), NewFacts::default());
         let mut unfilled = Vec::new();
+        let has_details = self.keys.tables.files().is_some_and(|files| files.takes_details());
         let shown_from = self.shown_from();
         for journal in &mut self.journals {
             journal.balances.placed(shown_from);
-            take_changed(journal, &mut writes);
+            take_changed(journal, has_details, &mut writes);
             journal.balances.freeze();
             journal.accounts.freeze();
             journal.holds.freeze();
@@ -141,6 +142,8 @@ impl Ledger {
             marks.extend(journal.marks.freeze().map(|frozen| (journal.id, frozen)));
             if !has_facts && !self.keeps_fates.load(Ordering::Relaxed) {
                 journal.fates = Kept::default();
+            } else if !has_details {
+                journal.fates.map_new(|fate| fate.without_details());
             }
             let closed = journal.days.closed.freeze();
             let stored = std::mem::replace(&mut journal.stored_session, journal.days.newest_number());
@@ -403,7 +406,7 @@ fn take_frozen(journal: &mut Journal, writes: &mut Vec<(Vec<u8>, Option<Vec<u8>>
 }
 
 /// Takes what has changed in a journal since the last checkpoint, except what the checkpoint takes as a whole or in portions.
-fn take_changed(journal: &mut Journal, writes: &mut Vec<(Vec<u8>, Option<Vec<u8>>)>) {
+fn take_changed(journal: &mut Journal, has_details: bool, writes: &mut Vec<(Vec<u8>, Option<Vec<u8>>)>) {
     let group = journal.creation.group;
     if std::mem::take(&mut journal.dirty) {
         let sessions = open_sessions(journal).map(|record| session_pair(group, journal.id, &record));
@@ -412,7 +415,7 @@ fn take_changed(journal: &mut Journal, writes: &mut Vec<(Vec<u8>, Option<Vec<u8>
     for (key, net) in journal.balances.take_changed_nets() {
         writes.push((journal.key(TAG_NET, &key), net));
     }
-    for (log_index, value) in journal.balances.take_unplaced() {
+    for (log_index, value) in journal.balances.take_unplaced(has_details) {
         writes.push((journal.key(TAG_UNPLACED, &log_index.to_be_bytes()), value));
     }
 }

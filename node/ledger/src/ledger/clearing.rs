@@ -30,6 +30,10 @@ struct Changes {
     by_account: ByAccount,
     /// The seq of an amendment that asks for unique references, and for settlement by account.
     rules: [Option<u64>; 2],
+    /// The seq of an amendment that sets the time-out of holds, and the seconds.
+    hold_timeout: Option<(u64, u32)>,
+    /// The seq of one that releases inherited holds.
+    release: Option<u64>,
     seal: Option<(SealView, Seal)>,
     /// The new currencies, and the first session with session caps if that is new.
     amendment: Option<(Vec<CurrencySpec>, Option<u32>)>,
@@ -68,6 +72,8 @@ impl Pending {
             Some(BodyView::Amendment(body)) => {
                 changes.rules =
                     [body.unique_references, body.settle_by_account].map(|is_asked| is_asked.then_some(seq));
+                changes.hold_timeout = body.hold_timeout_seconds.map(|seconds| (seq, seconds));
+                changes.release = body.release_inherited_holds.then_some(seq);
                 let judged = journal.options.judge(&body, journal.days.first_without_postings());
                 judged.map(|amendment| changes.amendment = Some(amendment))
             }
@@ -103,6 +109,12 @@ impl Pending {
         let rules = [&mut journal.options.unique_references, &mut journal.options.settle_by_account];
         for (rule, asked) in rules.into_iter().zip(changes.rules) {
             *rule = rule.or(asked.map(|seq| Since { seq, log_index }));
+        }
+        if let Some((seq, seconds)) = changes.hold_timeout {
+            journal.options.timeouts.set(seq, log_index, seconds, &journal.holds);
+        }
+        if let Some(seq) = changes.release {
+            journal.options.timeouts.released_at = seq;
         }
         if let Some((body, seal)) = changes.seal {
             journal.seals.set(body.date.number().into(), seal);
@@ -151,13 +163,29 @@ impl Ledger {
     /// # Errors
     /// The index cannot be read.
     pub fn fate(&self, name: &str, seq: u64, shown: u64) -> Result<v1::Fate, LedgerError> {
-        let only = |state: State| v1::Fate { state: state.into(), by_seq: 0 };
+        let v1::Fate { state, by_seq, .. } = self.detailed_fate(name, seq, 0, shown)?;
+        Ok(v1::Fate { state, by_seq, ..Default::default() })
+    }
+
+    /// Like [`Ledger::fate`], and whether it timed out or was partly posted. `reserved` is the sum of the hold's postings.
+    ///
+    /// # Errors
+    /// The index cannot be read.
+    #[doc(hidden)]
+    pub fn detailed_fate(
+        &self,
+        name: &str,
+        seq: u64,
+        reserved: u128,
+        shown: u64,
+    ) -> Result<v1::Fate, LedgerError> {
+        let only = |state: State| v1::Fate { state: state.into(), ..Default::default() };
         let (Some(journal), Some(head)) = (self.journal(name), self.head_at(name, shown)?) else {
             return Ok(only(State::Unspecified));
         };
-        let told = |fate: Fate| fate.to_proto(head.seq, journal.days.date_at(shown));
+        let told = |fate: Fate| fate.to_proto(reserved, head.seq, journal.days.date_at(shown));
         Ok(match journal.holds.get(seq) {
-            Some(hold) => hold.expires_on.map(Fate::Expired).map_or(only(State::Open), told),
+            Some(hold) => Fate::at_expiry(hold).map_or(only(State::Open), told),
             None => {
                 journal.kept(&journal.fates, (TAG_FATE, seq), &self.keys)?.map_or(only(State::Ended), told)
             }

@@ -40,6 +40,13 @@ impl Term {
         Self(hash ^ hash >> 31)
     }
 
+    /// Its hash.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn bits(self) -> u64 {
+        self.0
+    }
+
     /// An account with a booked posting.
     #[must_use]
     pub fn account(name: &str) -> Self {

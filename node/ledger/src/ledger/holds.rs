@@ -47,6 +47,11 @@ impl Hold {
         Ok(())
     }
 
+    /// The sum of what is left of all postings. Every POST lowers it.
+    pub(super) fn sum_left(&self) -> u128 {
+        self.lines.iter().map(|line| u128::from(line.amount)).sum()
+    }
+
     /// Whether nothing is left.
     pub(super) fn is_empty(&self) -> bool {
         self.lines.iter().all(|line| line.amount == 0)
@@ -98,20 +103,19 @@ impl Holds {
     }
 
     /// Makes room for a hold with `lines` postings. False: there is none. The records of a few expired holds go; this is not taken back with a
-    /// refused request, and changes no outcome but this one. `on_swept` gets their numbers and expiry dates.
+    /// refused request, and changes no outcome but this one. `on_swept` gets them with their numbers.
     pub(super) fn make_room(
         &mut self,
         lines: usize,
         date: BusinessDate,
-        mut on_swept: impl FnMut(u64, BusinessDate),
+        mut on_swept: impl FnMut(u64, &Hold),
     ) -> bool {
         let mut swept = 0;
         loop {
             let has_room = self.open.len() < MAX_OPEN_HOLDS && self.lines + lines <= MAX_HELD_POSTINGS;
             match self.expiring.first().copied() {
                 Some((expires_on, seq)) if expires_on < date && !(has_room && swept >= SWEPT) => {
-                    self.set(seq, None);
-                    on_swept(seq, expires_on);
+                    self.set(seq, None).inspect(|hold| on_swept(seq, hold));
                 }
                 _ => return has_room,
             }

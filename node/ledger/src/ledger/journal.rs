@@ -12,7 +12,9 @@ use tercet_proto::v1;
 use tercet_proto::v1::posting::Side;
 
 use super::accounts::{Account, Accounts};
-use super::balances::{BalancePage, BalanceRow, BalanceSnapshot, Balances, Line, SnapshotPage};
+use super::balances::{
+    Available, AvailablePage, BalancePage, BalanceRow, BalanceSnapshot, Balances, Line, SnapshotPage,
+};
 use super::days::{Days, Names, SessionRecord};
 use super::facts::Fact;
 use super::fates::Fate;
@@ -205,6 +207,13 @@ impl Journal {
     /// How much may still be debited to a row that was listed as of the log index `shown`. None: no floor limits it.
     #[must_use]
     pub fn available(&self, row: &BalanceRow, shown: u64) -> Option<i128> {
+        self.all_available(row, shown).to_pay
+    }
+
+    /// Like [`Journal::available`], and how much a new hold may debit.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn all_available(&self, row: &BalanceRow, shown: u64) -> Available {
         self.balances.available(row, shown)
     }
 
@@ -217,6 +226,15 @@ impl Journal {
     /// The rows among the next `looked_at` balances of a snapshot. None: it was given up, because snapshots took too much memory.
     #[must_use]
     pub fn snapshot_page(&self, snapshot: &BalanceSnapshot, looked_at: usize) -> Option<SnapshotPage> {
+        let AvailablePage { rows, is_last } = self.available_page(snapshot, looked_at)?;
+        let rows = rows.into_iter().map(|(row, available)| (row, available.to_pay)).collect();
+        Some(SnapshotPage { rows, is_last })
+    }
+
+    /// Like [`Journal::snapshot_page`], and how much a new hold may debit.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn available_page(&self, snapshot: &BalanceSnapshot, looked_at: usize) -> Option<AvailablePage> {
         self.balances.snapshot_page(snapshot, looked_at)
     }
 
@@ -239,6 +257,13 @@ impl Journal {
     #[must_use]
     pub const fn has_unique_references(&self) -> bool {
         self.options.unique_references.is_some()
+    }
+
+    /// Whether an amendment has ever set a time-out for its holds.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_hold_timeouts(&self) -> bool {
+        self.options.timeouts.periods().next().is_some()
     }
 
     /// The accounts to which only clearing operators may post.
@@ -320,6 +345,7 @@ impl Journal {
             key: hold.key.as_ref().to_owned(),
             expires_on: hold.expires_on.map(|date| date.to_string()).unwrap_or_default(),
             postings: hold.lines.iter().filter(|line| line.amount > 0).map(posting).collect(),
+            ..v1::Hold::default()
         })
     }
 
@@ -387,6 +413,8 @@ impl Journal {
             plain_names: self.options.plain_names,
             unique_references_from: Since::seq_at(self.options.unique_references, shown),
             settle_by_account_from: Since::seq_at(self.options.settle_by_account, shown),
+            hold_timeout_seconds: self.options.timeouts.seconds_at(shown),
+            hold_timeout_from: self.options.timeouts.first_seq_at(shown),
             ..v1::Journal::default()
         };
         settings.rules.to_proto(&mut journal);

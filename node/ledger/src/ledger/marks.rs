@@ -477,6 +477,19 @@ impl<'p> MarkEntries<'p> {
         Ok(std::iter::from_fn(move || rest.next_unhashed()))
     }
 
+    /// Skips to the entry `seq`, and returns it. Afterwards the iterator's chain hashes mean nothing.
+    ///
+    /// # Errors
+    /// The entry was passed already, or the payload does not hold it.
+    #[doc(hidden)]
+    pub fn unhashed_at(&mut self, seq: u64) -> Result<Unhashed<'p>, LedgerError> {
+        while self.mark.first_seq + u64::from(self.done) < seq {
+            self.advance(Entries::pass)?;
+            self.done += 1;
+        }
+        self.next_unhashed().transpose()?.filter(|next| next.seq == seq).ok_or(LedgerError::MarkMismatch)
+    }
+
     fn next_unhashed(&mut self) -> Option<Result<Unhashed<'p>, LedgerError>> {
         Some(self.next_view()?.map(|(position, entry)| Unhashed {
             seq: self.mark.first_seq + u64::from(position),

@@ -10,6 +10,7 @@ use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
 
 use super::store::{self, LedgerError};
+use super::timeouts::Timeouts;
 use crate::level;
 
 const PLAIN_NAMES: u8 = 1;
@@ -18,6 +19,7 @@ const CORRECTIONS: u8 = 4;
 const NET_REQUESTS: u8 = 8;
 const CLAUSES: u8 = 16;
 const RULES: u8 = 32;
+const TIMEOUTS: u8 = 64;
 
 /// The amendment that has turned a rule on.
 #[derive(Debug, Clone, Copy, Default)]
@@ -47,6 +49,7 @@ pub(super) struct Options {
     pub(super) has_clauses: bool,
     pub(super) unique_references: Option<Since>,
     pub(super) settle_by_account: Option<Since>,
+    pub(super) timeouts: Timeouts,
     /// All its currencies. Those that were added are at the end.
     pub(super) currencies: Vec<CurrencySpec>,
     /// The log index at which each of those was added.
@@ -66,6 +69,7 @@ impl Options {
             has_clauses: false,
             unique_references: None,
             settle_by_account: None,
+            timeouts: Timeouts::default(),
             currencies: settings.currencies.clone(),
             added_at: Vec::new(),
             caps: None,
@@ -79,7 +83,7 @@ impl Options {
 
     pub(super) const fn needed_level(&self) -> u16 {
         match (self.has_level_two_entries, self.plain_names) {
-            _ if self.has_clauses || self.has_rules() => level::CLEARING_RULES,
+            _ if self.has_clauses || self.has_rules() || self.timeouts.is_used() => level::CLEARING_RULES,
             _ if self.has_corrections => level::CORRECTIONS,
             _ if self.has_net_requests => level::NET_LIMITS,
             (true, _) => level::SETTLEMENT,
@@ -142,7 +146,8 @@ impl Options {
         self.caps = self.caps.or(caps_from.map(|from| (from, log_index)));
     }
 
-    /// Flags u8 (1 plain names, 2 entries of level 2, 4 corrections, 8 net limits, 16 clauses, 32 rules). With 32: seq u64 and log index
+    /// Flags u8 (1 plain names, 2 entries of level 2, 4 corrections, 8 net limits, 16 clauses, 32 rules, 64 time-outs). With 64:
+    /// [`Timeouts::encode`]. With 32: seq u64 and log index
     /// u64 of the amendments for unique references and for settlement by account (0: none). With 2: first session with caps u32 (0: none), log index u64; last
     /// sealed date u32 (0: none), hash 32; for each added currency: code 3, digits u8, log index u64. None: there is nothing to store.
     pub(super) fn encode(&self) -> Option<Vec<u8>> {
@@ -152,8 +157,12 @@ impl Options {
             | flag(self.has_corrections, CORRECTIONS)
             | flag(self.has_net_requests, NET_REQUESTS)
             | flag(self.has_clauses, CLAUSES)
-            | flag(self.has_rules(), RULES);
+            | flag(self.has_rules(), RULES)
+            | flag(self.timeouts.is_used(), TIMEOUTS);
         let mut value = (flags != 0).then(|| vec![flags])?;
+        if self.timeouts.is_used() {
+            self.timeouts.encode(&mut value);
+        }
         if self.has_rules() {
             for Since { seq, log_index } in
                 [self.unique_references, self.settle_by_account].map(Option::unwrap_or_default)
@@ -187,6 +196,9 @@ impl Options {
             self.has_corrections = flags & CORRECTIONS != 0;
             self.has_net_requests = flags & NET_REQUESTS != 0;
             self.has_clauses = flags & CLAUSES != 0;
+            if flags & TIMEOUTS != 0 {
+                self.timeouts = Timeouts::read(reader)?;
+            }
             if flags & RULES != 0 {
                 for rule in [&mut self.unique_references, &mut self.settle_by_account] {
                     *rule = Some(Since { seq: reader.u64("")?, log_index: reader.u64("")? })
@@ -204,9 +216,14 @@ impl Options {
                     self.added_at.push(reader.u64("")?);
                 }
             }
-            let is_known =
-                (1..=PLAIN_NAMES | LEVEL_TWO_ENTRIES | CORRECTIONS | NET_REQUESTS | CLAUSES | RULES)
-                    .contains(&flags);
+            let is_known = (1..=PLAIN_NAMES
+                | LEVEL_TWO_ENTRIES
+                | CORRECTIONS
+                | NET_REQUESTS
+                | CLAUSES
+                | RULES
+                | TIMEOUTS)
+                .contains(&flags);
             if is_known { Ok(()) } else { Err(CanonicalError::Invalid { what: "options" }) }
         })
     }

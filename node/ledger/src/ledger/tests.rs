@@ -5,6 +5,7 @@ mod apply;
 mod clearing_rules;
 mod day_files;
 mod facts;
+mod holds;
 mod links;
 mod lookalikes;
 mod model;

@@ -4,6 +4,7 @@
 
 use tercet_proto::canonical::{BusinessDate, Reader};
 
+use super::terms::Capped;
 use super::{Slot, Totals};
 
 /// A balance before a change.
@@ -13,7 +14,7 @@ pub(super) struct Before {
     /// None: nothing was held.
     held: Option<Box<HeldBefore>>,
     /// The balance as session caps counted it. None: there were none.
-    pub(super) spendable: Option<i128>,
+    pub(super) capped: Option<Capped>,
 }
 
 /// What was held, on the business date of the change and on the one before: the change may be the first one after a cut-off.
@@ -27,10 +28,10 @@ struct HeldBefore {
 pub(super) type Dates = [BusinessDate; 2];
 
 impl Before {
-    pub(super) fn new(slot: &Slot, dates: Dates, spendable: Option<i128>) -> Self {
+    pub(super) fn new(slot: &Slot, dates: Dates, capped: Option<Capped>) -> Self {
         let held = slot.terms.as_ref().map(|terms| dates.map(|date| terms.held(date)));
         let held = held.filter(|on| *on != [Totals::default(); 2]);
-        Self { totals: slot.totals, held: held.map(|on| Box::new(HeldBefore { dates, on })), spendable }
+        Self { totals: slot.totals, held: held.map(|on| Box::new(HeldBefore { dates, on })), capped }
     }
 
     pub(super) fn held(&self, date: BusinessDate) -> Totals {
@@ -45,17 +46,21 @@ fn put_totals(out: &mut Vec<u8>, totals: Totals) {
 }
 
 /// Writes a balance as it was: key u8 length + bytes, totals, flags u8; with 1: two business dates u32 each, and the held totals on them;
-/// with 2: what was spendable, i128.
-pub(super) fn put_before(out: &mut Vec<u8>, key: &[u8], before: &Before) {
+/// with 2: what was spendable, i128; with 4, which needs `has_details`: the debts, i128.
+pub(super) fn put_before(out: &mut Vec<u8>, key: &[u8], before: &Before, has_details: bool) {
+    let spendable = before.capped.map(|capped| capped.spendable);
+    let debts = before.capped.and_then(|capped| capped.debts).filter(|_| has_details);
     out.push(u8::try_from(key.len()).unwrap_or(u8::MAX));
     out.extend_from_slice(key);
     put_totals(out, before.totals);
-    out.push(u8::from(before.held.is_some()) | u8::from(before.spendable.is_some()) << 1);
+    out.push(
+        u8::from(before.held.is_some()) | u8::from(spendable.is_some()) << 1 | u8::from(debts.is_some()) << 2,
+    );
     if let Some(held) = &before.held {
         held.dates.iter().for_each(|date| out.extend_from_slice(&date.number().to_le_bytes()));
         held.on.iter().for_each(|totals| put_totals(out, *totals));
     }
-    out.extend(before.spendable.iter().flat_map(|spendable| spendable.to_le_bytes()));
+    out.extend(spendable.into_iter().chain(debts).flat_map(i128::to_le_bytes));
 }
 
 /// Reads what [`put_before`] has written. None: it is malformed.
@@ -75,7 +80,10 @@ pub(super) fn read_before<'a>(reader: &mut Reader<'a>) -> Option<(&'a [u8], Befo
         before.held = Some(Box::new(HeldBefore { dates, on }));
     }
     if flags & 2 != 0 {
-        before.spendable = Some(i128::from_le_bytes(reader.array("balance").ok()?));
+        let mut amount = || reader.array("balance").ok().map(i128::from_le_bytes);
+        let spendable = amount()?;
+        before.capped =
+            Some(Capped { spendable, debts: if flags & 4 != 0 { Some(amount()?) } else { None } });
     }
     Some((key, before))
 }

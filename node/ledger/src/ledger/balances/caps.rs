@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use tercet_proto::canonical::BusinessDate;
 use tercet_storage::mutants::Mutant;
 
-use super::terms::{Line, Terms, Totals, signed};
+use super::terms::{Capped, Line, Terms, Totals, room_below_cap, signed};
 use super::{Balances, Slot};
 
 /// A session, and the number of a balance.
@@ -37,6 +37,11 @@ fn earlier(totals: Totals, terms: &Terms) -> i128 {
     totals.balance() - terms.unsettled.balance()
 }
 
+/// The net debits of all sessions that are not settled.
+fn debts(totals: Totals, terms: &Terms) -> i128 {
+    debit_of(earlier(totals, terms)) + signed(terms.unsettled.debits)
+}
+
 impl Caps {
     const fn covers(&self, session: u32) -> bool {
         self.from > 0 && session >= self.from
@@ -52,10 +57,10 @@ impl Caps {
     }
 
     /// A balance without the credits of other sessions than `open`. None: session caps do not concern it.
-    pub(super) fn spendable(&self, balance: u32, slot: &Slot, open: Option<u32>) -> Option<i128> {
+    pub(super) fn capped(&self, balance: u32, slot: &Slot, open: Option<u32>) -> Option<Capped> {
         let (open, terms) = (open?, slot.terms.as_deref().filter(|terms| terms.participant > 0)?);
-        let debits = debit_of(earlier(slot.totals, terms)) + signed(terms.unsettled.debits);
-        Some(self.net((open, balance)).max(0) - debits)
+        let debts = debts(slot.totals, terms);
+        Some(Capped { spendable: self.net((open, balance)).max(0) - debts, debts: Some(debts) })
     }
 
     /// By how much a change in `session` would make an account owe more than its cap. None: it may happen.
@@ -67,13 +72,12 @@ impl Caps {
         (date, session): (BusinessDate, u32),
     ) -> Option<u64> {
         let is_capped = self.open().is_some() && terms.participant > 0 && !Mutant::CreditCarried.is_planted();
-        let cap = debit_of(terms.limit.floor.filter(|_| is_capped)?.into());
-        let earlier = earlier(totals, terms);
-        let owed = debit_of(earlier) + signed(terms.unsettled.debits) + signed(terms.held(date).debits);
-        let net = if self.covers(session) { self.net((session, balance)) } else { earlier };
+        let floor = terms.limit.floor.filter(|_| is_capped)?;
+        let room = room_below_cap(debts(totals, terms), terms.held(date), floor);
+        let net = if self.covers(session) { self.net((session, balance)) } else { earlier(totals, terms) };
         let more =
             if is_hold { signed(change.debits) } else { debit_of(net + change.balance()) - debit_of(net) };
-        (more > 0 && owed + more > cap).then(|| u64::try_from(owed + more - cap).unwrap_or(u64::MAX))
+        (more > 0 && more > room).then(|| u64::try_from(more - room).unwrap_or(u64::MAX))
     }
 
     /// Sets a net, and keeps the sums in the terms of its balance.

@@ -3,23 +3,15 @@
 //! Invariant: a check leaves every balance as it was.
 
 use tercet_proto::canonical::{BusinessDate, Refused};
-use tercet_proto::reason::Reason;
-use tercet_proto::v1::account_rule::Status;
 
 use super::Balances;
-use super::terms::{Line, Totals, add, beyond};
+use super::terms::{Line, Totals, add, beyond, refusal_of_status};
 
 impl Balances {
     /// Checks the status of the accounts. Returns the first posting that one refuses.
     pub(in crate::ledger) fn refused_by_status(&self, lines: &[Line]) -> Option<Refused> {
         lines.iter().enumerate().find_map(|(at, line)| {
-            let reason = match self.terms(line.balance)?.status {
-                Status::Unspecified | Status::Open => return None,
-                Status::NoDebit if !line.is_debit => return None,
-                Status::NoCredit if line.is_debit => return None,
-                Status::NoDebit | Status::NoCredit | Status::Frozen => Reason::AccountFrozen,
-                Status::Closed => Reason::AccountClosed,
-            };
+            let reason = refusal_of_status(self.terms(line.balance)?.status, line.is_debit)?;
             Some(Refused::at(reason, at))
         })
     }

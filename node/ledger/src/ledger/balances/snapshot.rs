@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use tercet_proto::canonical::BusinessDate;
 
-use super::terms::State;
+use super::terms::{Available, State};
 use super::{BalanceRow, Balances, split};
 
 /// Each costs every posting a look.
@@ -26,6 +26,15 @@ pub struct BalanceSnapshot(Arc<Mutex<Listing>>);
 pub struct SnapshotPage {
     /// The rows, each with how much may still be debited.
     pub rows: Vec<(BalanceRow, Option<i128>)>,
+    /// Whether the listing ends with them.
+    pub is_last: bool,
+}
+
+/// A [`SnapshotPage`] that also tells what may be held.
+#[derive(Debug)]
+pub struct AvailablePage {
+    /// The rows.
+    pub rows: Vec<(BalanceRow, Available)>,
     /// Whether the listing ends with them.
     pub is_last: bool,
 }
@@ -72,7 +81,7 @@ impl Balances {
         &self,
         snapshot: &BalanceSnapshot,
         looked_at: usize,
-    ) -> Option<SnapshotPage> {
+    ) -> Option<AvailablePage> {
         let listing = &mut *lock(&snapshot.0);
         let saved = listing.saved.as_mut()?;
         let mut rest = self.order.range::<[u8], _>((Bound::Excluded(&*listing.passed), Bound::Unbounded));
@@ -89,7 +98,7 @@ impl Balances {
         if let Some(last) = last {
             listing.passed = last.clone();
         }
-        Some(SnapshotPage { rows, is_last })
+        Some(AvailablePage { rows, is_last })
     }
 
     /// A balance is about to change.

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
 use tercet_proto::canonical::{AccountLimit, BusinessDate};
+use tercet_proto::reason::Reason;
 use tercet_proto::v1::account_rule::Status;
 use tercet_storage::mutants::Mutant;
 
@@ -130,16 +131,62 @@ pub(super) struct State {
     pub(super) totals: Totals,
     pub(super) held: Totals,
     pub(super) floor: Option<i64>,
-    /// The balance as session caps count it. None: there are none.
-    pub(super) spendable: Option<i128>,
+    pub(super) status: Status,
+    /// None: session caps do not concern it.
+    pub(super) capped: Option<Capped>,
+}
+
+/// A balance as session caps count it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Capped {
+    /// The net credit of the open session, less `debts`.
+    pub(super) spendable: i128,
+    /// The sum of the net debits of all unsettled sessions. None: it is from a checkpoint below level 4.
+    pub(super) debts: Option<i128>,
+}
+
+/// How much may still be debited to a balance. None: no floor limits it.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Available {
+    /// By a payment.
+    pub to_pay: Option<i128>,
+    /// By a hold; never negative.
+    pub to_hold: Option<i128>,
+}
+
+/// How far a balance is above its floor. The rule for entries and the figures for readers both use it.
+fn room_above_floor(totals: Totals, held: Totals, floor: i64) -> i128 {
+    totals.balance() - signed(held.debits) - i128::from(floor)
+}
+
+/// The same under session caps: how much more an account with these debts may owe.
+pub(super) fn room_below_cap(debts: i128, held: Totals, floor: i64) -> i128 {
+    -i128::from(floor.min(0)) - debts - signed(held.debits)
+}
+
+/// Why an account with this status refuses a debit or a credit.
+pub(super) const fn refusal_of_status(status: Status, is_debit: bool) -> Option<Reason> {
+    match status {
+        Status::Unspecified | Status::Open => None,
+        Status::NoDebit if !is_debit => None,
+        Status::NoCredit if is_debit => None,
+        Status::NoDebit | Status::NoCredit | Status::Frozen => Some(Reason::AccountFrozen),
+        Status::Closed => Some(Reason::AccountClosed),
+    }
 }
 
 impl State {
-    /// How much may still be debited. None: no floor limits it.
-    pub(super) fn available(&self) -> Option<i128> {
-        let floor = i128::from(self.floor?);
-        let by_cap = self.spendable.map_or(i128::MAX, |spendable| spendable - floor.min(0));
-        Some((self.totals.balance() - floor).min(by_cap) - signed(self.held.debits))
+    pub(super) fn available(&self) -> Available {
+        let Some(floor) = self.floor else { return Available::default() };
+        let by_floor = room_above_floor(self.totals, self.held, floor);
+        let with_cap = |debts| room_below_cap(debts, self.held, floor).min(by_floor);
+        let to_hold = match self.capped {
+            _ if refusal_of_status(self.status, true).is_some() => Some(0),
+            Some(capped) => capped.debts.map(with_cap),
+            None => Some(by_floor),
+        };
+        let to_pay = self.capped.map_or(by_floor, |capped| with_cap(-capped.spendable));
+        Available { to_pay: Some(to_pay), to_hold: to_hold.map(|room| room.max(0)) }
     }
 
     /// None: nothing was posted, and nothing is held.
@@ -169,19 +216,15 @@ pub(super) fn beyond(
 ) -> Option<u64> {
     let held = terms.held(date);
     let (debits, credits) = (signed(change.debits), signed(change.credits));
-    // What is left after all debits that are held, and what there is after all credits that are held.
-    let lowest = totals.balance() - signed(held.debits);
-    let highest = totals.balance() + signed(held.credits);
-    let (lower, higher) = if is_hold {
-        (lowest - debits, highest + credits)
-    } else {
-        (lowest + credits - debits, highest + credits - debits)
+    // A hold may be posted in parts, so its debits and credits do not offset each other.
+    let (fall, rise) = if is_hold { (debits, credits) } else { (debits - credits, credits - debits) };
+    let excess = |moved: i128, room: i128| {
+        let seen = if Mutant::LimitAfterApply.is_planted() { 0 } else { moved };
+        (moved > 0 && seen > room).then(|| moved - room)
     };
-    let (seen_low, seen_high) =
-        if Mutant::LimitAfterApply.is_planted() { (lowest, highest) } else { (lower, higher) };
-    let under = terms.limit.floor.map(i128::from).filter(|floor| lower < lowest && seen_low < *floor);
-    let over = terms.limit.ceiling.map(i128::from).filter(|ceiling| higher > highest && seen_high > *ceiling);
-    let short_by = under.map(|floor| floor - lower).or(over.map(|ceiling| higher - ceiling))?;
+    let highest = totals.balance() + signed(held.credits);
+    let under = terms.limit.floor.and_then(|floor| excess(fall, room_above_floor(totals, held, floor)));
+    let short_by = under.or_else(|| excess(rise, i128::from(terms.limit.ceiling?) - highest))?;
     Some(u64::try_from(short_by).unwrap_or(u64::MAX))
 }
 

@@ -18,7 +18,7 @@ const BOOKED: Option<Reason> = None;
 const DUPLICATE: Option<Reason> = Some(Reason::KeyConflict);
 
 /// Returns why a request, or its last entry, is refused. `target` is what its first entry links to.
-fn send(replica: &mut Replica, request: &AppendRequest, target: Option<&Entry>) -> Option<Reason> {
+pub(super) fn send(replica: &mut Replica, request: &AppendRequest, target: Option<&Entry>) -> Option<Reason> {
     let (mut command, mut builder) = (PreparedCommand::append(request).unwrap(), replica.builder());
     if let Some(target) = target {
         let mut bytes = Vec::new();
@@ -37,15 +37,15 @@ fn send(replica: &mut Replica, request: &AppendRequest, target: Option<&Entry>) 
     }
 }
 
-fn append(replica: &mut Replica, entry: &Entry) -> Option<Reason> {
+pub(super) fn append(replica: &mut Replica, entry: &Entry) -> Option<Reason> {
     send(replica, &request("j", vec![entry.clone()]), None)
 }
 
-fn control(key: &str, kind: Kind, body: Body) -> Entry {
+pub(super) fn control(key: &str, kind: Kind, body: Body) -> Entry {
     Entry { kind: kind.into(), body: Some(body), postings: Vec::new(), ..payment(key, "B", 1) }
 }
 
-fn declare(replica: &mut Replica, rule: AccountRule) {
+pub(super) fn declare(replica: &mut Replica, rule: AccountRule) {
     let entry =
         control(&format!("declare{}", replica.log.len()), Kind::Account, Body::Account(Box::new(rule)));
     assert_eq!(append(replica, &entry), BOOKED);
@@ -58,7 +58,7 @@ fn declare_alias(replica: &mut Replica, name: &str, participant: &str) {
 }
 
 /// A journal with unique references. Bank A has the accounts A1 and A2, and each other bank one account with its own name.
-fn house() -> Replica {
+pub(super) fn house() -> Replica {
     let mut replica = Replica::with_journal();
     replica.raise();
     let amendment = Amendment { unique_references: true, ..Default::default() };
@@ -77,7 +77,7 @@ fn house() -> Replica {
 }
 
 /// A payment of 100 to B. Equal numbers give equal UETRs.
-fn paid(key: &str, from: &str, uetr: u8) -> Entry {
+pub(super) fn paid(key: &str, from: &str, uetr: u8) -> Entry {
     let uetr = format!("7e2ce700-0000-4000-8000-{uetr:012}");
     let mut entry =
         Entry { references: Some(References { uetr, ..Default::default() }), ..payment(key, "B", 100) };
@@ -90,7 +90,7 @@ fn paid(key: &str, from: &str, uetr: u8) -> Entry {
 }
 
 /// Posts, voids, reverses or returns a tenth of `target`, with its references.
-fn link(replica: &mut Replica, relation: Relation, target: &Entry, id: &str) -> Option<Reason> {
+pub(super) fn link(replica: &mut Replica, relation: Relation, target: &Entry, id: &str) -> Option<Reason> {
     let mut entry = Entry { key: format!("about{}", replica.log.len()), ..target.clone() };
     entry.references.as_mut().unwrap().instruction_id = id.into();
     match relation {

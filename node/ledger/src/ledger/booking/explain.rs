@@ -1,0 +1,67 @@
+//! Completes the refusal of an entry with the facts of its journal that help to correct it.
+
+use tercet_proto::canonical::{BodyView, EntryView, Refused};
+use tercet_proto::reason::Reason;
+use tercet_proto::refusal::Refusal;
+use tercet_proto::text::quote;
+use tercet_proto::v1::entry::Kind;
+
+use crate::ledger::journal::Journal;
+use crate::ledger::wording::refusal_of;
+
+impl Journal {
+    /// The refusal of a whole request for one of its entries, with what helps to correct it.
+    pub(in crate::ledger) fn explain(&self, refused: Refused, entry: &EntryView<'_>) -> Refusal {
+        let refusal = refusal_of(refused, entry, self.currencies());
+        let posting = refused.posting.and_then(|at| entry.postings().nth(usize::from(at)));
+        match (refused.reason, posting) {
+            (Reason::BusinessDateClosed | Reason::BusinessDateNotOpen, _) => {
+                let (asked, open) = (entry.business_date(), self.days.date());
+                let state = match entry.kind() {
+                    _ if asked > open => "not open yet",
+                    Kind::Reversal if self.days.late_date() == Some(asked) => "before what the entry undoes",
+                    _ => "closed",
+                };
+                let message = format!("{asked} is {state}: the journal's business date is {open}");
+                Refusal { message, ..refusal }.with("journal_business_date", open.to_string())
+            }
+            (Reason::CutoffConflict, _) => {
+                let (date, session) = (self.days.date(), self.days.open_booking().session);
+                let message = format!("the journal's business date is {date}, its session {session}");
+                Refusal { message, ..refusal }
+                    .with("journal_business_date", date.to_string())
+                    .with("session", session.to_string())
+            }
+            (Reason::CurrencyUnknown, posting) => {
+                let known = self.currencies().iter().map(|currency| currency.code_text());
+                let known: Vec<String> = known.collect();
+                let currency = posting
+                    .map_or("one".into(), |posting| String::from_utf8_lossy(&posting.currency).into_owned());
+                let message = format!("{currency} is not a currency of the journal ({})", known.join(", "));
+                Refusal { message: message + "; `tercet journal amend --add-currency` adds one", ..refusal }
+            }
+            (Reason::AccountConflict, _) => {
+                let Some(BodyView::Account(rule)) = entry.extras().body else { return refusal };
+                match self.accounts.conflict(&rule, self.is_counted(rule.account)) {
+                    Some((field, message)) => {
+                        Refusal { field: format!("account.{field}"), message, ..refusal }
+                    }
+                    None => refusal,
+                }
+            }
+            (Reason::AccountUnknown, Some(posting)) if self.options.unique_references.is_some() => {
+                let refusal = refusal.with("account", posting.account);
+                let Some(participant) = self.alias_target(posting.account) else { return refusal };
+                let message = format!(
+                    "{} is an alias of {}: post to an account of that participant",
+                    quote(posting.account),
+                    quote(participant)
+                );
+                Refusal { message, ..refusal }.with("participant", participant)
+            }
+            // No balances or limits: who may append need not be allowed to read.
+            (_, Some(posting)) => refusal.with("account", posting.account),
+            _ => refusal,
+        }
+    }
+}

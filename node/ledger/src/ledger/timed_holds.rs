@@ -1,0 +1,184 @@
+//! Tells when the open holds of a journal time out. The leader that voids them, the listing and the alarms all ask here.
+//!
+//! Invariant: while a recovery is open, a hold whose POST may be among the lost entries is *suspended*, unless an operator has released it.
+
+use std::collections::BTreeMap;
+
+use tercet_proto::v1;
+use tercet_storage::mutants::Mutant;
+
+use super::Ledger;
+use super::holds::Hold;
+use super::journal::Journal;
+use super::store::LedgerError;
+use super::timeouts::TimeoutPeriod;
+use crate::records::salvaged_hold_key;
+
+/// Maximum number of holds that one call looks at. Applying waits meanwhile.
+const HOLDS_AT_ONCE: usize = 512;
+
+/// The open holds of one journal.
+pub struct TimedHolds<'a> {
+    ledger: &'a Ledger,
+    journal: &'a Journal,
+    /// The journal's head at the newest takeover or restore. None: no recovery is open.
+    inherited_through: Option<u64>,
+}
+
+/// The holds that the leader may void now.
+#[derive(Debug, Clone, Copy)]
+pub struct DueHolds {
+    /// The time-out of the holds through this seq has passed on the monotonic clock.
+    pub through: u64,
+    /// The wall clock, which must have reached a hold's time, too.
+    pub now_us: i64,
+    /// The holds through this seq wait for the wall clock no longer.
+    pub regardless_through: u64,
+}
+
+/// What the alarms need to know of a journal's holds.
+#[derive(Debug, Default)]
+pub struct HoldSurvey {
+    /// The hold that times out first: its time, and its seq.
+    pub next_due: Option<(i64, u64)>,
+    /// The number of suspended holds.
+    pub suspended: u64,
+    /// The largest share of a debit cap that they reserve, in thousandths.
+    pub suspended_permille: u128,
+    /// Their debits, by the number of the balance.
+    suspended_debits: BTreeMap<u32, u128>,
+    shortest_seconds: Option<u32>,
+    after: u64,
+}
+
+#[doc(hidden)]
+impl Ledger {
+    /// The periods with a time-out that have open holds or can get some, each with its journal.
+    pub fn timeout_periods(&self) -> impl Iterator<Item = (&Journal, TimeoutPeriod)> {
+        self.journals.iter().flat_map(|journal| {
+            let first_open = |period: &TimeoutPeriod| {
+                journal.holds.after(*period.seqs.start()).next().map_or(u64::MAX, |(seq, _)| seq)
+            };
+            let periods = journal.options.timeouts.periods();
+            periods
+                .filter(move |period| period.seqs.contains(&first_open(period)))
+                .map(move |period| (journal, period))
+        })
+    }
+
+    /// `is_recovering`: whether the cluster has an abandoned history that is neither salvaged nor written off.
+    ///
+    /// # Errors
+    /// The index cannot be read.
+    pub fn timed_holds<'a>(
+        &'a self,
+        journal: &'a Journal,
+        is_recovering: bool,
+    ) -> Result<TimedHolds<'a>, LedgerError> {
+        let break_index = self.catalog.newest_epoch().map(|opened| opened.index).max(self.reborn_at());
+        let break_index =
+            break_index.filter(|_| is_recovering && !Mutant::InheritedHoldsTimeOut.is_planted());
+        let head = break_index.map(|index| self.head_at(journal.name(), index)).transpose()?;
+        Ok(TimedHolds {
+            ledger: self,
+            journal,
+            inherited_through: head.map(|head| head.map_or(0, |head| head.seq)),
+        })
+    }
+}
+
+fn after_seconds(at_us: i64, seconds: u32) -> i64 {
+    at_us.saturating_add(i64::from(seconds) * 1_000_000)
+}
+
+impl TimedHolds<'_> {
+    fn seconds_of(&self, seq: u64, hold: &Hold) -> Option<u32> {
+        self.journal.options.timeouts.seconds_of(seq).filter(|_| hold.expires_on.is_none())
+    }
+
+    fn recorded_at_us(&self, seq: u64) -> Result<i64, LedgerError> {
+        let mark = self.ledger.marks_of(self.journal).locate(seq)?;
+        mark.map(|mark| mark.recorded_at_us).ok_or(LedgerError::Corrupt("a mark is missing"))
+    }
+
+    fn is_suspended(&self, seq: u64, hold: &Hold) -> Result<bool, LedgerError> {
+        let Some(inherited) = self.inherited_through else { return Ok(false) };
+        // A release from before the newest takeover or restore says nothing about what that has lost.
+        if self.journal.options.timeouts.released_at > inherited.max(seq) {
+            return Ok(false);
+        }
+        Ok(seq <= inherited
+            || self.ledger.locate_key(self.journal.name(), &salvaged_hold_key(&hold.key))?.is_some())
+    }
+
+    /// Adds the times to a listed hold.
+    ///
+    /// # Errors
+    /// The index cannot be read.
+    pub fn complete(&self, listed: &mut v1::Hold) -> Result<(), LedgerError> {
+        listed.recorded_at_us = self.recorded_at_us(listed.seq)?;
+        if let Some(hold) = self.journal.holds.get(listed.seq)
+            && let Some(seconds) = self.seconds_of(listed.seq, hold)
+        {
+            listed.times_out_at_us = after_seconds(listed.recorded_at_us, seconds);
+            listed.timeout_suspended = self.is_suspended(listed.seq, hold)?;
+        }
+        Ok(())
+    }
+
+    /// The due ones among some holds of one period behind the seq `after`, which is moved on. It ends at `due.through`.
+    ///
+    /// # Errors
+    /// The index cannot be read.
+    pub fn next_due(&self, after: &mut u64, due: DueHolds) -> Result<Vec<u64>, LedgerError> {
+        let (mut found, holds) = (Vec::new(), self.journal.holds.after(*after));
+        for (looked_at, (seq, hold)) in holds.take_while(|(seq, _)| *seq <= due.through).enumerate() {
+            if looked_at == HOLDS_AT_ONCE {
+                *after = seq - 1;
+                return Ok(found);
+            }
+            let Some(seconds) = self.seconds_of(seq, hold) else { continue };
+            if self.is_suspended(seq, hold)? {
+                continue;
+            }
+            if seq > due.regardless_through && after_seconds(self.recorded_at_us(seq)?, seconds) > due.now_us
+            {
+                break;
+            }
+            found.push(seq);
+        }
+        *after = due.through;
+        Ok(found)
+    }
+
+    /// Adds some more holds to a survey. False: it is complete.
+    ///
+    /// # Errors
+    /// The index cannot be read.
+    pub fn survey(&self, survey: &mut HoldSurvey) -> Result<bool, LedgerError> {
+        for (seq, hold) in self.journal.holds.after(survey.after).take(HOLDS_AT_ONCE) {
+            survey.after = seq;
+            let Some(seconds) = self.seconds_of(seq, hold) else { continue };
+            if self.is_suspended(seq, hold)? {
+                self.count_suspended(hold, survey);
+            // Recorded times never fall, so a later hold can be due sooner only with a shorter time-out.
+            } else if survey.shortest_seconds.is_none_or(|shortest| seconds < shortest) {
+                let due = (after_seconds(self.recorded_at_us(seq)?, seconds), seq);
+                survey.next_due = Some(survey.next_due.map_or(due, |earlier| earlier.min(due)));
+                survey.shortest_seconds = Some(seconds);
+            }
+        }
+        Ok(self.journal.holds.after(survey.after).next().is_some())
+    }
+
+    fn count_suspended(&self, hold: &Hold, survey: &mut HoldSurvey) {
+        survey.suspended += 1;
+        for line in hold.lines.iter().filter(|line| line.is_debit) {
+            let floor = self.journal.balances.terms(line.balance).and_then(|terms| terms.limit.floor);
+            let Some(cap) = floor.filter(|floor| *floor < 0).map(i64::unsigned_abs) else { continue };
+            let debits = survey.suspended_debits.entry(line.balance).or_default();
+            *debits += u128::from(line.amount);
+            survey.suspended_permille = survey.suspended_permille.max(*debits * 1_000 / u128::from(cap));
+        }
+    }
+}

@@ -1,0 +1,98 @@
+//! The time-outs that amendments have set for a journal's holds. Applying only records them: the leader voids the holds.
+//!
+//! Invariants: a hold keeps the time-out that was in force when it was booked; the first rule that has set a time-out is never forgotten.
+
+use std::ops::RangeInclusive;
+
+use tercet_proto::canonical::{CanonicalError, Reader};
+
+use super::holds::Holds;
+
+/// The newest rules are kept even without open holds, for readers who are not shown the last amendments yet.
+const NEWEST_KEPT: usize = 8;
+
+/// One amendment.
+#[derive(Debug, Clone, Copy)]
+struct Rule {
+    seq: u64,
+    log_index: u64,
+    /// 0: no time-out.
+    seconds: u32,
+}
+
+/// The holds without an expiry date among these entries time out after so many seconds.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct TimeoutPeriod {
+    /// The entries between two amendments.
+    pub seqs: RangeInclusive<u64>,
+    /// Never 0.
+    pub seconds: u32,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Timeouts {
+    /// By seq.
+    rules: Vec<Rule>,
+    /// The seq of the last amendment that has released inherited holds. 0: none has.
+    pub(super) released_at: u64,
+}
+
+impl Timeouts {
+    pub(super) const fn is_used(&self) -> bool {
+        !self.rules.is_empty() || self.released_at > 0
+    }
+
+    /// Adds a rule, and forgets old ones whose holds have all ended.
+    pub(super) fn set(&mut self, seq: u64, log_index: u64, seconds: u32, holds: &Holds) {
+        self.rules.push(Rule { seq, log_index, seconds });
+        let first = self.first_seq_at(u64::MAX);
+        for at in (0..self.rules.len().saturating_sub(NEWEST_KEPT)).rev() {
+            let (rule, next) = (self.rules[at], self.rules[at + 1]);
+            if rule.seq != first && holds.after(rule.seq).next().is_none_or(|(open, _)| open > next.seq) {
+                self.rules.remove(at);
+            }
+        }
+    }
+
+    fn rules_at(&self, log_index: u64) -> &[Rule] {
+        &self.rules[..self.rules.partition_point(|rule| rule.log_index <= log_index)]
+    }
+
+    /// The time-out of a new hold, as of a log index. 0: none.
+    pub(super) fn seconds_at(&self, log_index: u64) -> u32 {
+        self.rules_at(log_index).last().map_or(0, |rule| rule.seconds)
+    }
+
+    /// The first amendment that has set a time-out, as of a log index. 0: none.
+    pub(super) fn first_seq_at(&self, log_index: u64) -> u64 {
+        self.rules_at(log_index).iter().find(|rule| rule.seconds > 0).map_or(0, |rule| rule.seq)
+    }
+
+    /// The time-out that was in force for the open hold `seq`.
+    pub(super) fn seconds_of(&self, seq: u64) -> Option<u32> {
+        let before = &self.rules[..self.rules.partition_point(|rule| rule.seq < seq)];
+        before.last().map(|rule| rule.seconds).filter(|seconds| *seconds > 0)
+    }
+
+    pub(super) fn periods(&self) -> impl Iterator<Item = TimeoutPeriod> {
+        let ends = self.rules.iter().skip(1).map(|next| next.seq).chain([u64::MAX]);
+        let timed = self.rules.iter().zip(ends).filter(|(rule, _)| rule.seconds > 0);
+        timed.map(|(rule, end)| TimeoutPeriod { seqs: rule.seq..=end, seconds: rule.seconds })
+    }
+
+    /// The seq of the release u64; rules u64 count, each: seq u64, log index u64, seconds u32.
+    pub(super) fn encode(&self, out: &mut Vec<u8>) {
+        out.extend([self.released_at, self.rules.len() as u64].map(u64::to_le_bytes).as_flattened());
+        for rule in &self.rules {
+            out.extend([rule.seq, rule.log_index].map(u64::to_le_bytes).as_flattened());
+            out.extend(rule.seconds.to_le_bytes());
+        }
+    }
+
+    pub(super) fn read(reader: &mut Reader<'_>) -> Result<Self, CanonicalError> {
+        let (released_at, count) = (reader.u64("")?, reader.u64("")?);
+        let rule =
+            |_| Ok(Rule { seq: reader.u64("")?, log_index: reader.u64("")?, seconds: reader.u32("")? });
+        Ok(Self { rules: (0..count).map(rule).collect::<Result<_, CanonicalError>>()?, released_at })
+    }
+}
