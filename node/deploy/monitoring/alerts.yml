@@ -328,6 +328,22 @@ groups:
         annotations:
           summary: "An account of journal {{ $labels.journal }} has used 80 % of its debit cap."
           runbook_url: docs/monitoring.md#a-cap-is-nearly-used-or-a-session-is-unsettled
+      - alert: TercetHoldOverdue
+        expr: avg by (job, journal) (tercet_journal{what="hold_overdue_seconds"} > bool 90) > 0.5
+        for: 30s
+        labels:
+          severity: critical
+        annotations:
+          summary: "A hold of journal {{ $labels.journal }} is still open long after its time-out."
+          runbook_url: docs/monitoring.md#holds-do-not-time-out
+      - alert: TercetHoldTimeoutsSuspended
+        expr: avg by (job, journal) (tercet_journal{what="suspended_holds"} > bool 0) > 0.5
+        for: 30s
+        labels:
+          severity: warning
+        annotations:
+          summary: "Holds of journal {{ $labels.journal }} use caps and do not time out, because a recovery is not finished."
+          runbook_url: docs/monitoring.md#holds-do-not-time-out
       - alert: TercetSessionUnsettled
         expr: avg by (job, journal) (tercet_journal{what="settlement_overdue_seconds"} > bool 0) > 0.5
         for: 1m

@@ -323,6 +323,20 @@ tests:
         eval_time: 20m
         exp_samples: []
 
+  - name: holds alert when they are long overdue or suspended
+    interval: 1m
+    input_series:
+      - { series: 'tercet_journal{job="tercet", node="a1", journal="j", what="hold_overdue_seconds"}', values: "91+60x5" }
+      - { series: 'tercet_journal{job="tercet", node="a1", journal="j", what="suspended_holds"}', values: "0x5" }
+      - { series: 'tercet_journal{job="tercet", node="a1", journal="k", what="hold_overdue_seconds"}', values: "60x5" }
+      - { series: 'tercet_journal{job="tercet", node="a1", journal="k", what="suspended_holds"}', values: "3x5" }
+    promql_expr_test:
+      - expr: count by (alertname, journal) (ALERTS{alertstate="firing"})
+        eval_time: 4m
+        exp_samples:
+          - { labels: '{alertname="TercetHoldOverdue", journal="j"}', value: 1 }
+          - { labels: '{alertname="TercetHoldTimeoutsSuspended", journal="k"}', value: 1 }
+
   - name: each alarm of clearing fires, and ends
     interval: 1m
     input_series:

@@ -3,6 +3,8 @@
 //! Invariants: no `openraft` type leaves this module; everything stored or sent is encoded by `codec`, never by a library's serde;
 //! openraft's callbacks run only when the bytes are on stable media; a restarted leader leads again only after an election.
 
+#[doc(hidden)]
+pub mod apply_time;
 pub(crate) mod burden;
 pub mod codec;
 pub(crate) mod copy_advice;

@@ -240,6 +240,9 @@ impl Builder {
         if ledger.cluster().is_some_and(|cluster| cluster.level >= crate::level::FACTS_IN_TABLES) {
             self.index.tables().inspect(|files| files.allow_facts());
         }
+        if ledger.cluster().is_some_and(|cluster| cluster.level >= crate::level::HOLD_DETAILS) {
+            self.index.tables().inspect(|files| files.allow_details());
+        }
         if ledger.is_checkpoint_due(CheckpointTurn::default()) {
             checkpoint_offline(ledger, &self.index).map_err(|error| BuildError::disk(dir, error))?;
         }

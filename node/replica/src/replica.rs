@@ -18,6 +18,9 @@
 //! | `compare` | checks that the replicas of a group hold the same entries |
 //! | `cursor` | finds a journal's entries in the log |
 //! | `days`, `build_days` | the frozen business dates that this node has computed; computes them |
+//! | `search`, `build_search` | the index of references and accounts; keeps it up to date |
+//! | `pace` | lets the building of both yield to appends |
+//! | `hold_timeouts` | voids the holds whose time-out has passed |
 //! | `epochs` | the node's state in its epoch |
 //! | `original` | recognises the part of a restored log that another cluster has written |
 //!
@@ -27,6 +30,7 @@
 pub mod archive;
 mod background;
 mod build_days;
+mod build_search;
 pub mod compare;
 pub mod copy;
 pub(crate) mod cursor;
@@ -35,15 +39,18 @@ pub mod disk;
 pub mod epochs;
 pub mod exposure;
 pub mod groups;
+mod hold_timeouts;
 pub mod leadership;
 mod level;
 pub mod original;
+mod pace;
 #[doc(hidden)]
 pub mod probes;
 mod promptness;
 pub mod regime;
 pub mod repair;
 pub mod scrub;
+pub(crate) mod search;
 pub mod tables;
 
 use std::collections::BTreeMap;
@@ -63,12 +70,12 @@ use tokio::time::Instant;
 
 use self::days::Days;
 use self::epochs::Epochs;
-use self::groups::{Groups, Held, Quarantine, Standing};
+use self::groups::{Groups, Held, Quarantine, Standing, held_by};
 use self::scrub::Scrubbed;
 use crate::access::Table;
 use crate::admission::Admission;
 use crate::clock::Clock;
-use crate::epoch::{self, Standing as InEpoch};
+use crate::epoch;
 use crate::keys::lost_tables;
 use crate::ledger::{Ledger, Operation};
 use crate::placement::{Budget, Electorate, Policy};
@@ -149,6 +156,7 @@ pub struct Replica {
     /// Changes whenever rot is found while the node runs.
     damaged: crate::raft::runtime::watch::Sender<u64>,
     pub(crate) days: Arc<Days>,
+    pub(crate) search: search::Indexes,
     copies: copy::Copies,
     probes: probes::Probes,
     keep_local_days: OnceLock<u32>,
@@ -225,6 +233,7 @@ impl Replica {
             scrubbed: watch::Sender::default(),
             damaged: crate::raft::runtime::watch::Sender::new(0),
             days: Arc::default(),
+            search: search::Indexes::default(),
             copies: copy::Copies::default(),
             probes: probes::Probes::default(),
             keep_local_days: OnceLock::new(),
@@ -260,6 +269,7 @@ impl Replica {
             Box::pin(scrub::files::watch(self.clone())),
             Box::pin(repair::units::run(self.clone())),
             Box::pin(build_days::run(self.clone())),
+            Box::pin(build_search::run(self.clone())),
             Box::pin(copy::tidy(self.clone())),
             Box::pin(tables::run(self.clone())),
             Box::pin(archive::run(self.clone())),
@@ -273,14 +283,16 @@ impl Replica {
             tasks.push(Box::pin(repair::supervise(self.clone(), group)));
             tasks.push(Box::pin(compare::compare(self.clone(), group)));
             tasks.push(Box::pin(leadership::keep(self.clone(), group)));
+            tasks.push(Box::pin(hold_timeouts::run(self.clone(), group)));
             tasks.push(Box::pin(regime::report(self.clone(), group)));
         }
         tasks
     }
 
-    /// Keeps day files in the folder `days` of this data directory. Otherwise they stay in memory.
+    /// Keeps day files and search indexes in the folder `days` of this data directory. Otherwise they stay in memory.
     pub fn keep_days_in(&self, data_dir: &Path) {
         self.days.files.keep_in(data_dir.join("days"), self.log().key().cloned());
+        self.search.keep_in(&data_dir.join("days"), self.log().key());
     }
 
     /// Says where the access table in force is announced.
@@ -430,23 +442,6 @@ impl Replica {
     pub fn fail(&self, why: String) {
         self.reports.fail(why);
     }
-}
-
-/// Why the node takes no part in its epoch. None: it takes part.
-fn held_by(epoch: &epoch::State) -> Option<Held> {
-    let (reason, why) = match epoch.standing {
-        InEpoch::Member => return None,
-        InEpoch::Pledged | InEpoch::Adopting => (
-            Reason::Recovering,
-            "this node has stopped for a takeover: go on with `tercet takeover --resume`, or give it up with --abort".into(),
-        ),
-        InEpoch::Fenced => {
-            let later = epoch.next.as_ref().map_or(0, |record| record.epoch().number);
-            let why = format!("this node belongs to epoch {}, and a takeover has begun epoch {later} without it", epoch.epoch.number);
-            (Reason::Fenced, why)
-        }
-    };
-    Some(Held { reason, why })
 }
 
 /// Starts a group, or quarantines it if it has lost records or a table, had better copy its index than replay, or needs a store.

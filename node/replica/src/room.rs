@@ -308,7 +308,7 @@ mod tests {
         room.ensure(log).err().map(|refusal| refusal.reason)
     }
 
-    /// Issue 15, row 18: with a frozen disk the leader accepted 1.1 GB in 40 s. Other nodes committed it, and nothing was reported.
+    /// A leader with a frozen disk must report it and stop accepting entries, although other nodes could commit them.
     #[test]
     fn what_waits_for_a_disk_that_stands_still_is_bounded_by_bytes_and_by_age() {
         let (log, mut driver) = log();
@@ -339,8 +339,7 @@ mod tests {
         assert_eq!((reason(&room, &log), room.why_not(&log)), (None, None), "it moves again");
     }
 
-    /// Issue 15, row 16: when all disks were nearly full, followers accepted nothing from any leader. So a new leader's first entry
-    /// was never placed, and nothing could be read.
+    /// Followers with nearly full disks still take a new leader's first entry. Otherwise nothing could be read.
     #[test]
     fn clients_leave_the_rest_of_the_last_segment_to_leaders() {
         const SEGMENT: u64 = 64 << 20;

@@ -180,6 +180,7 @@ fn read_gauges(node: &Node, metrics: &Metrics) {
     for (what, value) in crate::metrics::processor_gauges() {
         metrics.process.with_label_values(&[what]).set(signed(value));
     }
+    metrics.process.with_label_values(&["apply_cpu_us"]).set(signed(crate::raft::apply_time::total_us()));
     metrics.process.with_label_values(&["log_messages_dropped"]).set(signed(crate::stderr::dropped()));
     metrics
         .process

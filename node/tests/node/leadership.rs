@@ -92,7 +92,7 @@ async fn what_only_the_remote_holds_is_kept_and_the_leader_ends_in_b() {
     cluster.stop().await;
 }
 
-/// Issue 15, row 18: a leader whose disk was frozen went on leading for minutes, with everything that it took in memory and no warning.
+/// A leader whose disk is frozen must not go on leading with its entries in memory.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_whose_disk_stands_still_hands_over_and_comes_back_when_it_moves() {
     let cluster = Cluster::start_with(soon()).await;

@@ -334,8 +334,7 @@ async fn the_remote_node_can_prove_what_it_holds() {
     cluster.stop().await;
 }
 
-/// Issue 15, row 19: with c1's disk full, class `geo` was proposed and answered OUTCOME_UNKNOWN after 5 s, because c1 went on answering
-/// heartbeats. A replica that takes nothing is out of reach: refused before anything is proposed, with the reason.
+/// A replica that takes no entries is out of reach, although it answers heartbeats: class `geo` is refused before anything is proposed.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn geo_is_refused_with_the_reason_while_the_remote_disk_takes_nothing() {
     let cluster = Cluster::start().await;

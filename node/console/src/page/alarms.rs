@@ -14,6 +14,10 @@ fn headline(lang: Lang, kind: &str) -> (Tone, &'static str) {
     match kind {
         "cap_nearly_used" => (Tone::Warn, lang.t("A cap is nearly used up", "净借记限额即将用尽")),
         "session_unsettled" => (Tone::Bad, lang.t("A session is not settled", "场次逾期未结算")),
+        "hold_overdue" => (Tone::Bad, lang.t("A hold has not timed out", "圈存超时未解圈")),
+        "hold_timeouts_suspended" => {
+            (Tone::Warn, lang.t("Holds wait for the recovery", "圈存超时因恢复未完成而暂停"))
+        }
         "business_date_old" => (Tone::Warn, lang.t("The business date is old", "营业日长期未切换")),
         "session_end_missed" => (Tone::Warn, lang.t("A session's end was missed", "场次未按时截止")),
         "cut_off_missed" => (Tone::Bad, lang.t("A cut-off was missed", "日切未按时执行")),

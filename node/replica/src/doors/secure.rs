@@ -12,7 +12,9 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
 use futures::future::BoxFuture;
-use tercet_proto::tls::{Certs, Port, ServedStream, Shown, Subject, Who, accept, now_s};
+use tercet_proto::tls::{
+    Certs, Port, ServedStream, Shown, Subject, Who, accept, is_certificate_refused, now_s,
+};
 use tokio::net::TcpStream;
 use tokio::sync::SetOnce;
 use tokio::time::{sleep, timeout};
@@ -63,11 +65,22 @@ pub struct Refused {
 
 impl Refused {
     fn note(&self, port: Port, remote: SocketAddr, error: &io::Error) {
+        use io::ErrorKind::{BrokenPipe, ConnectionAborted, ConnectionReset, UnexpectedEof};
+        // Port probes do this, and so does a client that exits while it connects.
+        if matches!(error.kind(), BrokenPipe | ConnectionAborted | ConnectionReset | UnexpectedEof) {
+            tracing::debug!(?port, %remote, %error, "a caller closed its connection during the TLS handshake");
+            return;
+        }
         let count = self.count.fetch_add(1, Ordering::Relaxed) + 1;
         let mut told = self.told.lock().unwrap_or_else(PoisonError::into_inner);
         if told.is_none_or(|told| told.elapsed() >= TELL) {
             *told = Some(Instant::now());
-            tracing::warn!(?port, %remote, %error, count, "a caller is refused: its certificate is not accepted, or there is none");
+            let what = if is_certificate_refused(error) {
+                "a caller is refused: its certificate is not accepted, or there is none"
+            } else {
+                "the TLS handshake with a caller failed"
+            };
+            tracing::warn!(?port, %remote, %error, count, "{what}");
         }
     }
 }
@@ -87,7 +100,7 @@ impl Secure {
                 let _turn = place.turn_to_open().await.map_err(io::Error::other)?;
                 accept(&certs.current(), port, stream).await
             };
-            let late = |_| Err(io::Error::new(io::ErrorKind::TimedOut, "no certificate in time"));
+            let late = |_| Err(io::Error::new(io::ErrorKind::TimedOut, "the handshake timed out"));
             let opened = timeout(PATIENCE, opening).await.unwrap_or_else(late);
             let (stream, shown) = opened.inspect_err(|error| refused.note(port, remote, error))?;
             Ok((stream, place.introduce(shown, certs)))

@@ -29,6 +29,7 @@ use tokio::time::Instant;
 use self::rebuild::Rebuild;
 pub use self::rows::{ExportError, Exported, replace_rows, table_name};
 use self::service::{IsCalledOff, Replay, Service};
+use super::apply_time;
 use super::deferred::is_deferred;
 use super::log_store::LogStore;
 use super::runtime::watch;
@@ -509,7 +510,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             if let EntryPayload::Normal(Proposal(proposal)) = &entry.payload {
                 bytes += proposal.len() as u64;
             }
-            let applied = self.state.apply_entry(&entry.log_id, entry.payload)?;
+            let applied = apply_time::counted(|| self.state.apply_entry(&entry.log_id, entry.payload))?;
             self.state.applied.send_replace(entry.log_id.index);
             if let Some(responder) = responder {
                 responder.send(applied);

@@ -1,7 +1,7 @@
 //! Builds day files in the background, one at a time: when a reader asks for a date, and when it is sealed.
 //!
 //! Invariants: only entries that are placed go into a file; a file from an earlier run is used only if it follows the date before and ends
-//! in this node's chain; while appends are applied, building takes at most a quarter of one core.
+//! in this node's chain; building yields to appends as `pace` says.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,11 +10,12 @@ use std::time::Duration;
 use tercet_proto::canonical::{BusinessDate, CreationRecord, DayRecord, DayRow};
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{sleep, timeout};
 
 use super::Replica;
 use super::cursor::{Cursor, chain_hash, internal};
 use super::days::{Calendar, Dates, Days, Due};
+use super::pace;
 use crate::ledger::{DayBuilder, DaySummary};
 use crate::level;
 use crate::raft::group::Group;
@@ -195,22 +196,21 @@ impl Work {
         previous: Option<Arc<DaySummary>>,
     ) -> Result<DaySummary, Refusal> {
         let mut builder = self.blocking(move |work| work.begin(previous.as_deref())).await?;
-        let applied = self.group.state().applied();
         while let Some(next) = builder.next_seq() {
             self.days.calendar(&self.journal, |calendar| calendar.progress = next);
             let last = self.shown_from(next).await?.min(next + STEP_ENTRIES - 1);
-            let (began, applied_before) = (Instant::now(), *applied.borrow());
             let step = move |work: &Self| {
+                let step = pace::Step::begin(&work.group);
                 Cursor::new(&work.group, &work.journal).each(next..=last, |stored| {
                     builder.take(stored);
                     builder.next_seq().is_some()
                 })?;
-                Ok(builder)
+                Ok((builder, step.end(&work.group)))
             };
-            builder = self.blocking(step).await?;
-            let is_busy = *applied.borrow() != applied_before;
-            if is_busy && builder.next_seq().is_some() {
-                sleep(3 * began.elapsed()).await;
+            let pause;
+            (builder, pause) = self.blocking(step).await?;
+            if !pause.is_zero() && builder.next_seq().is_some() {
+                sleep(pause).await;
             }
         }
         let has_room = replica.room().ensure(replica.log()).is_ok();

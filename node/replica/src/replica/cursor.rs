@@ -2,6 +2,7 @@
 //!
 //! Invariants: this is the only module that fetches a journal's proposals from the log; the caller decides how far it may read.
 
+use std::collections::VecDeque;
 use std::ops::RangeInclusive;
 
 use bytes::Bytes;
@@ -48,6 +49,21 @@ pub(crate) fn chain_hash(group: &Group, journal: &str, seq: u64) -> Result<Hash,
     found.map(|stored| stored.chain_hash).ok_or_else(|| lacks(&mark, seq))
 }
 
+/// The chain hash at the end of the proposal that holds the entry `seq`. It names the history up to there, and needs no read of the log.
+pub(crate) fn history_through(group: &Group, journal: &str, seq: u64) -> Result<Hash, Refusal> {
+    let log_index = mark(group, journal, seq)?.log_index;
+    let head = group.state().ledger().head_at(journal, log_index)?;
+    head.map(|head| head.chain_hash).ok_or_else(|| internal("the journal is gone"))
+}
+
+/// Ascending ranges of entries that do not overlap. None is empty.
+pub(crate) type Ranges = VecDeque<RangeInclusive<u64>>;
+
+/// The ranges of single entries.
+pub(crate) fn ranges_of(seqs: impl IntoIterator<Item = u64>) -> Ranges {
+    seqs.into_iter().map(|seq| seq..=seq).collect()
+}
+
 fn lacks(mark: &Mark, seq: u64) -> Refusal {
     internal(format!("the proposal at index {} lacks entry {seq}", mark.log_index))
 }
@@ -71,24 +87,46 @@ impl<'a> Cursor<'a> {
         mut take: impl FnMut(&Unhashed<'_>) -> bool,
     ) -> Result<u64, Refusal> {
         let mut next = *run.start();
-        while run.contains(&next) {
-            let known =
-                self.opened.take().filter(|(mark, _)| (mark.first_seq..=mark.last_seq()).contains(&next));
-            let opened = known.map_or_else(|| proposal(self.group, self.journal, next), Ok)?;
-            let (mark, bytes) = &*self.opened.insert(opened);
-            let entries =
-                entries_of(mark, bytes, self.journal).and_then(|entries| entries.unhashed_from(next));
-            for stored in entries.map_err(internal)? {
-                let wants_more = take(&stored.map_err(internal)?);
-                next += 1;
-                if !wants_more || !run.contains(&next) {
-                    return Ok(next);
-                }
-            }
-            if next <= mark.last_seq() {
-                return Err(lacks(mark, next));
-            }
-        }
+        self.each_of(&mut Ranges::from_iter((!run.is_empty()).then_some(run)), |stored| {
+            next += 1;
+            take(stored)
+        })?;
         Ok(next)
     }
+
+    /// Like [`Cursor::each`]. The entries that were passed are removed from `ranges`, also if a later one cannot be read.
+    pub(crate) fn each_of(
+        &mut self,
+        ranges: &mut Ranges,
+        take: impl FnMut(&Unhashed<'_>) -> bool,
+    ) -> Result<(), Refusal> {
+        let Self { group, journal, opened } = self;
+        let fetch = |seq| {
+            let known = opened.take().filter(|(mark, _)| (mark.first_seq..=mark.last_seq()).contains(&seq));
+            Ok(opened.insert(known.map_or_else(|| proposal(group, journal, seq), Ok)?).clone())
+        };
+        each_fetched(journal, ranges, fetch, take)
+    }
+}
+
+/// [`Cursor::each_of`] with the caller's way to `fetch` the proposal of an entry. Each proposal is fetched and walked once.
+pub(crate) fn each_fetched(
+    journal: &str,
+    ranges: &mut Ranges,
+    mut fetch: impl FnMut(u64) -> Result<(Mark, Bytes), Refusal>,
+    mut take: impl FnMut(&Unhashed<'_>) -> bool,
+) -> Result<(), Refusal> {
+    while let Some(first) = ranges.front() {
+        let (mark, bytes) = fetch(*first.start())?;
+        let mut entries = entries_of(&mark, &bytes, journal).map_err(internal)?;
+        while let Some(range) = ranges.front_mut().filter(|range| *range.start() <= mark.last_seq()) {
+            let stored = entries.unhashed_at(*range.start()).map_err(internal)?;
+            *range = stored.seq + 1..=*range.end();
+            ranges.pop_front_if(|range| range.start() > range.end());
+            if !take(&stored) {
+                return Ok(());
+            }
+        }
+    }
+    Ok(())
 }

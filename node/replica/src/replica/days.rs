@@ -26,12 +26,12 @@ use crate::raft::runtime::watch;
 const READY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The index of a log's newest rebirth, and its epoch. Epochs begin anew after a rebirth, so only the pair never falls.
-type Era = (Option<u64>, u64);
+pub(super) type Era = (Option<u64>, u64);
 
 /// A journal's dates at one moment.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Dates {
-    epoch: Era,
+    pub(super) epoch: Era,
     /// Its first business date.
     pub(crate) first: BusinessDate,
     /// The earliest one that is not frozen, and the newest.
@@ -40,6 +40,9 @@ pub(crate) struct Dates {
     last_sealed: Option<BusinessDate>,
     /// The newest entry that may be shown.
     pub(crate) head: u64,
+    /// The log index through which entries may be shown.
+    pub(crate) shown: u64,
+    pub(crate) has_sessions: bool,
 }
 
 impl Dates {
@@ -58,6 +61,8 @@ impl Dates {
             newest: journal.business_date(),
             last_sealed: journal.last_sealed(),
             head: ledger.head_at(name, shown)?.map_or(0, |head| head.seq),
+            shown,
+            has_sessions: journal.settings().rules.has_sessions,
         })
     }
 }
@@ -158,7 +163,7 @@ impl Days {
     }
 
     /// Asks for a journal's frozen dates through a date.
-    pub(super) fn want(&self, group: u32, journal: &str, through: BusinessDate) {
+    pub(crate) fn want(&self, group: u32, journal: &str, through: BusinessDate) {
         self.calendar(journal, |calendar| calendar.wanted = calendar.wanted.max(Some((group, through))));
         self.has_work.notify_one();
     }
@@ -167,6 +172,20 @@ impl Days {
     pub(super) fn wanted(&self) -> Vec<(String, (u32, BusinessDate))> {
         let calendars = self.calendars.lock().unwrap_or_else(PoisonError::into_inner);
         calendars.iter().filter_map(|(name, calendar)| Some((name.clone(), calendar.wanted?))).collect()
+    }
+
+    /// If [`Days::frozen`] would wait for nothing but files that are not built yet: the dates before those.
+    pub(crate) fn before_unbuilt(
+        &self,
+        journal: &str,
+        dates: &Dates,
+        through: BusinessDate,
+    ) -> Option<Vec<Arc<DaySummary>>> {
+        let due @ Due::Compute(_) = self.due(journal, dates, through) else { return None };
+        self.calendar(journal, |calendar| {
+            let is_sound = calendar.epoch == dates.epoch && !matches!(calendar.differs, Some((_, true)));
+            (is_sound && calendar.due(dates, through) == due).then(|| calendar.days.clone())
+        })
     }
 
     /// The dates of a journal up to `through` that are frozen according to `dates`, from its first one on.
@@ -209,8 +228,12 @@ impl Days {
             }
             self.want(group, journal, through);
             if timeout_at(deadline, changed.changed()).await.is_err() {
-                let seq = self.calendar(journal, |calendar| calendar.progress);
-                return Err(not_ready(journal, date, seq, dates.head));
+                let (seq, before) = self.calendar(journal, |calendar| {
+                    (calendar.progress, calendar.days.last().map_or(0, |day| day.record.cutoff_seq))
+                });
+                return Err(
+                    not_ready(journal, date, seq, dates.head).with("first_seq", (before + 1).to_string())
+                );
             }
         }
     }
@@ -284,8 +307,16 @@ mod tests {
             ((1, 1), Some(6), Some((6, true)), 9, Due::Refuse(date(6))),
         ] {
             let (first, first_open, last_sealed) = (date(5), date(12), sealed.map(date));
-            let dates =
-                Dates { epoch: (None, 0), first, first_open, newest: first_open, last_sealed, head: 9 };
+            let dates = Dates {
+                epoch: (None, 0),
+                first,
+                first_open,
+                newest: first_open,
+                last_sealed,
+                head: 9,
+                shown: 9,
+                has_sessions: false,
+            };
             let differs = differs.map(|(day, is_second)| (date(day), is_second));
             let calendar = Calendar { days: all[..known].to_vec(), compared, differs, ..Calendar::default() };
             assert_eq!(

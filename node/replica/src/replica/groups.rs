@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
 
+use crate::epoch::{self, Standing as InEpoch};
 use crate::raft::burden::Burden;
 use crate::raft::group::Group;
 use crate::raft::runtime::watch;
@@ -22,6 +23,23 @@ pub enum Standing {
     Quarantined(Quarantine),
     /// The whole node takes no part in its epoch.
     Held(Held),
+}
+
+/// Why the node takes no part in its epoch. None: it takes part.
+pub(super) fn held_by(epoch: &epoch::State) -> Option<Held> {
+    let (reason, why) = match epoch.standing {
+        InEpoch::Member => return None,
+        InEpoch::Pledged | InEpoch::Adopting => (
+            Reason::Recovering,
+            "this node has stopped for a takeover: go on with `tercet takeover --resume`, or give it up with --abort".into(),
+        ),
+        InEpoch::Fenced => {
+            let later = epoch.next.as_ref().map_or(0, |record| record.epoch().number);
+            let why = format!("this node belongs to epoch {}, and a takeover has begun epoch {later} without it", epoch.epoch.number);
+            (Reason::Fenced, why)
+        }
+    };
+    Some(Held { reason, why })
 }
 
 /// Why a node takes no part, in the form that callers get.

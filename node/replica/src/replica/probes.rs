@@ -1,7 +1,7 @@
 //! Probes the lines to the other voters, and collects what they say of theirs. [`super::promptness`] judges the results.
 //!
 //! Invariants: probes have connections of their own, so they neither wait behind entries nor hold up a heartbeat; one is under way for each peer;
-//! their results concern only who leads, and what operators are told.
+//! their results concern only who leads, which journals are indexed, and what operators are told.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -82,9 +82,11 @@ impl Replica {
 #[doc(hidden)]
 #[must_use]
 pub fn answer(replica: &Replica) -> v1::PeerProbeResponse {
+    let has_index = replica.topology.level() >= crate::level::SEARCH_INDEX;
+    let searched_journals = if has_index { replica.search.some_searched_here() } else { Vec::new() };
     let known = replica.probes.lock();
     let lines = known.iter().map(|(node, known)| v1::PeerLine { node: *node, late: known.window.late() });
-    v1::PeerProbeResponse { header: None, lines: lines.collect() }
+    v1::PeerProbeResponse { header: None, lines: lines.collect(), searched_journals }
 }
 
 /// Never completes.
@@ -136,6 +138,9 @@ async fn watch(replica: &Replica, peers: &Transport, node: u64) {
             Probed::Unanswered
         };
         let allowance = (lease + extension()) / 4;
+        for journal in answer.iter().flat_map(|answer| &answer.searched_journals) {
+            replica.search.want(journal);
+        }
         let mut all = replica.probes.lock();
         let known = all.entry(node).or_default();
         known.window.note(probed, allowance);

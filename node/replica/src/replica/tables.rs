@@ -94,6 +94,9 @@ impl Replica {
 
 /// Lets checkpoints write what a directory may hold whose file `TOPOLOGY` states this level.
 pub(super) fn allow(files: &Tables, kept_level: u16) {
+    if kept_level >= level::HOLD_DETAILS {
+        files.allow_details();
+    }
     // First, so that a new group has nothing to convert.
     if kept_level >= level::FACTS_IN_TABLES {
         files.allow_facts();

@@ -13,7 +13,7 @@ use super::reader::journal_not_found;
 use super::route::REQUEST_TIMEOUT;
 use super::steps::Steps;
 use super::{Forward, refuse};
-use crate::ledger::SnapshotPage;
+use crate::ledger::AvailablePage;
 use crate::level;
 use crate::replica::Replica;
 
@@ -54,8 +54,8 @@ pub async fn stream_balances<W: Forward>(
             .state()
             .ledger()
             .journal(&name)
-            .and_then(|journal| journal.snapshot_page(&snapshot, PAGE_ROWS));
-        let SnapshotPage { rows, is_last } = page.ok_or_else(too_many)?;
+            .and_then(|journal| journal.available_page(&snapshot, PAGE_ROWS));
+        let AvailablePage { rows, is_last } = page.ok_or_else(too_many)?;
         let balances = rows.into_iter().map(message).collect();
         Ok((v1::GetBalancesResponse { balances, next_page_token: String::new(), as_of_seq }, is_last))
     }))

@@ -5,6 +5,7 @@
 pub(super) mod bundle;
 mod clearing;
 mod create;
+mod fate;
 mod receipts;
 mod seal;
 
@@ -278,6 +279,9 @@ async fn explain_refusal(group: &Arc<Group>, request: &v1::AppendRequest, refusa
     if refusal.reason == Reason::KeyConflict {
         return clearing::name_first_entry(group, &request.journal, refusal).await;
     }
+    if fate::is_too_late(refusal.reason) {
+        return fate::add_to_refusal(group, request, refusal).await;
+    }
     // Both may last for hours. Other refusals are over soon, or come when this node's state or disk cannot be relied on.
     if !matches!(refusal.reason, Reason::PlacementUnreachable | Reason::DiskFull) {
         return refusal;
@@ -366,6 +370,9 @@ async fn into_answer(
                     {
                         Box::pin(clearing::name_first_entries(group, &request.journal, &mut receipts)).await;
                     }
+                    if receipts.iter().any(|receipt| receipt.refused.is_some()) {
+                        Box::pin(fate::add_to_receipts(group, request, &mut receipts)).await;
+                    }
                     Local::Done(v1::AppendResponse { receipts, net_limits: request.net_limits })
                 }
                 Err(refusal) => Local::Refused(refusal),
@@ -384,7 +391,7 @@ async fn propose_linked(
     prepared: &PreparedCommand,
 ) -> Proposed {
     for _ in 0..WITNESS_TRIES {
-        let witnesses = witnesses(group, request).await;
+        let witnesses = witnesses(group, &request.journal, links_of(request).collect()).await;
         let with = match witnesses.and_then(|witnesses| prepared.with_witnesses(&witnesses)) {
             Ok(with) => Arc::new(with),
             Err(refusal) => return Proposed::Refused(refusal),
@@ -401,11 +408,18 @@ async fn propose_linked(
     Proposed::Refused(Refusal::new(Reason::Recovering, "", why))
 }
 
-/// The contents of the entries that a request's links name, as far as this node has applied them.
-async fn witnesses(group: &Arc<Group>, request: &v1::AppendRequest) -> Result<Vec<(u32, Vec<u8>)>, Refusal> {
-    let links = request.entries.iter().map(|entry| entry.link.as_ref().map(|link| link.key.clone()));
-    let links: Vec<Option<String>> = links.collect();
-    look_up_in_turn(group, &request.journal, move |reader| reader.witnesses(&links)).await
+/// For each entry, the key that its link names.
+fn links_of(request: &v1::AppendRequest) -> impl Iterator<Item = Option<String>> {
+    request.entries.iter().map(|entry| entry.link.as_ref().map(|link| link.key.clone()))
+}
+
+/// The contents of the entries that the links name, as far as this node has applied them.
+async fn witnesses(
+    group: &Arc<Group>,
+    journal: &str,
+    links: Vec<Option<String>>,
+) -> Result<Vec<(u32, Vec<u8>)>, Refusal> {
+    look_up_in_turn(group, journal, move |reader| reader.witnesses(&links)).await
 }
 
 async fn propose_large(group: &Group, prepared: Arc<PreparedCommand>) -> Proposed {

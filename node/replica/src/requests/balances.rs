@@ -16,12 +16,12 @@ use super::reader::journal_not_found;
 use super::route::REQUEST_TIMEOUT;
 use super::{Forward, refuse};
 use crate::doors::Held;
-use crate::ledger::{BalancePage, BalanceRow, Journal, Ledger, Totals};
+use crate::ledger::{Available, BalancePage, BalanceRow, Journal, Ledger, Totals};
 use crate::placement::{Class, Watermarks};
 use crate::raft::group::Group;
 use crate::replica::Replica;
 
-/// Memory for making one row: an account of 64 bytes, six sums of 39 digits, and their containers.
+/// Memory for making one row: an account of 64 bytes, seven sums of 39 digits, and their containers.
 pub(super) const ROW_BYTES: usize = 768;
 
 /// The account and currency of a balance as a page's cursor. An account never contains NUL.
@@ -35,12 +35,12 @@ pub(super) fn messages(
     rows: Vec<BalanceRow>,
     shown: u64,
 ) -> impl Iterator<Item = v1::Balance> + use<> {
-    let available: Vec<_> = rows.iter().map(|row| journal.available(row, shown)).collect();
+    let available: Vec<_> = rows.iter().map(|row| journal.all_available(row, shown)).collect();
     rows.into_iter().zip(available).map(message)
 }
 
 /// Converts a row.
-pub(super) fn message((row, available): (BalanceRow, Option<i128>)) -> v1::Balance {
+pub(super) fn message((row, available): (BalanceRow, Available)) -> v1::Balance {
     let Totals { debits, credits } = row.totals;
     let sign = if credits < debits { "-" } else { "" };
     v1::Balance {
@@ -51,7 +51,8 @@ pub(super) fn message((row, available): (BalanceRow, Option<i128>)) -> v1::Balan
         balance: format!("{sign}{}", credits.abs_diff(debits)),
         held_debits: row.held.debits.to_string(),
         held_credits: row.held.credits.to_string(),
-        available: available.map(|available| available.to_string()).unwrap_or_default(),
+        available: available.to_pay.map(|amount| amount.to_string()).unwrap_or_default(),
+        available_to_hold: available.to_hold.map(|amount| amount.to_string()).unwrap_or_default(),
     }
 }
 

@@ -53,7 +53,7 @@ pub async fn get_account<W: Forward>(
     let show = move |_: &Ledger, journal: &Journal| match journal.account(&name) {
         Some(account) => Ok(account_of(journal, &name, account)),
         None => {
-            let why = format!("no entry of journal {} has declared {}", quote(journal.name()), quote(&name));
+            let why = format!("journal {} has no declared account {}", quote(journal.name()), quote(&name));
             Err(Refusal::new(Reason::AccountNotFound, "account", why))
         }
     };
@@ -136,11 +136,14 @@ pub async fn list_holds<W: Forward>(
     let after = Pages::of_holds(request).cursor(&request.page_token).map_err(refuse)?;
     let after = after.and_then(|seq| seq.parse().ok()).unwrap_or(0);
     let asked = request.clone();
-    let show = move |_: &Ledger, journal: &Journal| {
+    let is_recovering = replica.is_recovery_open();
+    let show = move |ledger: &Ledger, journal: &Journal| {
         let is_on = journal.holds_on(&asked.account);
         let is_wanted = |seq: u64| asked.account.is_empty() || is_on(seq);
         let wanted = |seq: &u64| is_wanted(*seq).then(|| journal.hold(*seq)).flatten();
-        let (holds, next) = rows(journal.holds_after(after), size, u64::to_string, wanted);
+        let (mut holds, next) = rows(journal.holds_after(after), size, u64::to_string, wanted);
+        let timed = ledger.timed_holds(journal, is_recovering)?;
+        holds.iter_mut().try_for_each(|hold| timed.complete(hold))?;
         let next = next.map(|seq| Pages::of_holds(&asked).token(&seq));
         Ok(v1::ListHoldsResponse {
             holds,

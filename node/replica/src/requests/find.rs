@@ -3,25 +3,30 @@
 //! Invariant: the answer names the dates that were searched, and has every match among them.
 
 use std::collections::HashSet;
+use std::sync::Arc;
 
 use tercet_proto::limits::{DEFAULT_FIND_DATES, MAX_FIND_REFERENCES, READ_MESSAGE_BYTES, UETR_BYTES};
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
 use tercet_proto::v1;
+use tercet_proto::v1::entry::Kind;
 
 use super::asker::Asker;
 use super::entries::open_source;
 use super::reader::Reader;
-use super::scan::{Scan, Source, Wanted};
+use super::scan::{Day, Scan, Source, Wanted};
 use super::steps::Steps;
 use super::{Forward, refuse};
-use crate::ledger::Term;
+use crate::ledger::{Term, Unhashed};
 use crate::replica::Replica;
+use crate::replica::search::Index;
 
 /// About what a stored entry has beside its client part.
 const STORED_BYTES: usize = 256;
 /// 35 characters of four bytes. Nothing longer can match.
 const REFERENCE_BYTES_MAX: usize = 140;
+/// Maximum number of holds whose POSTs and VOIDs one request follows.
+const FOLLOWED_HOLDS_MAX: usize = 10_000;
 
 /// The texts to compare with. A UETR is stored in lower case, however its sender wrote it.
 fn references_of(request: &v1::FindEntriesRequest) -> Result<HashSet<String>, Refusal> {
@@ -61,29 +66,104 @@ pub async fn find_entries<W: Forward>(
     let references = references_of(request).map_err(refuse)?;
     let source = open_source(replica, way, &asker, (&request.journal, request.consistency)).await?;
     let asked = (request.from_date.as_str(), request.to_date.as_str());
-    let (mut days, first, period) = source.period(asked, Some(DEFAULT_FIND_DATES)).await.map_err(refuse)?;
+    let index = replica.search.for_search(&source.journal, &source.dates);
+    let (mut days, first, period) =
+        source.period(&asker, &index, asked, Some(DEFAULT_FIND_DATES)).await.map_err(refuse)?;
+    let (days, follows_holds) = (days.split_off(first), request.follow_holds);
     let begin = move || {
-        let terms = references.iter().map(|text| Term::reference(text)).collect();
-        let wanted = Wanted::Entries(terms, seqs_of_keys(&source, &references)?);
-        Ok((Scan::new(source, wanted, days.split_off(first)), references))
+        let matching =
+            Matching { keyed: seqs_of_keys(&source, &references)?, references, holds: HashSet::new() };
+        let second_scan = follows_holds.then(|| (index.clone(), days.clone()));
+        let scan = Scan::new(source, index, matching.wanted(), days);
+        Ok(Search { scan, matching, follows_holds, second_scan, period: Some(period) })
     };
-    let (mut scan, references) = asker.work(begin).await.map_err(refuse)?;
-    let mut period = Some(period);
-    Ok(Steps::new(asker, move || {
-        let (mut seqs, mut bytes) = (Vec::new(), 0);
+    let mut search = asker.work(begin).await.map_err(refuse)?;
+    Ok(Steps::new(asker, move || search.step()))
+}
+
+/// Which entries belong to the answer.
+struct Matching {
+    references: HashSet<String>,
+    /// The entries that have one of them as their key.
+    keyed: Vec<u64>,
+    /// The keys of the holds whose POSTs and VOIDs are wanted.
+    holds: HashSet<String>,
+}
+
+impl Matching {
+    fn wanted(&self) -> Wanted {
+        let terms = self.references.union(&self.holds).map(|text| Term::reference(text));
+        Wanted::entries(terms.collect(), self.keyed.clone())
+    }
+
+    fn has(&self, Unhashed { entry, .. }: &Unhashed<'_>) -> bool {
+        Term::references_of(entry).chain([entry.key()]).any(|text| self.references.contains(text))
+            || matches!(entry.kind(), Kind::Post | Kind::Void)
+                && entry.extras().link.is_some_and(|link| self.holds.contains(link.key))
+    }
+}
+
+struct Search {
+    scan: Scan,
+    matching: Matching,
+    follows_holds: bool,
+    /// While there is one, `scan` only collects the holds to follow. The answer is in the order of the journal, so it has to wait for all.
+    second_scan: Option<(Arc<Index>, Vec<Day>)>,
+    /// None: it was sent.
+    period: Option<v1::Period>,
+}
+
+impl Search {
+    fn step(&mut self) -> Result<(v1::FindEntriesResponse, bool), Refusal> {
+        if self.second_scan.is_some() {
+            self.collect_holds()?;
+        }
+        let entries = if self.second_scan.is_some() { Vec::new() } else { self.next_entries()? };
+        let follow_holds = self.follows_holds && self.period.is_some();
+        Ok((
+            v1::FindEntriesResponse { period: self.period.take(), entries, follow_holds },
+            self.scan.date().is_none(),
+        ))
+    }
+
+    fn collect_holds(&mut self) -> Result<(), Refusal> {
+        let Self { scan, matching, .. } = self;
         scan.step(|stored| {
-            let entry = &stored.entry;
-            if Term::references_of(entry).chain([entry.key()]).any(|text| references.contains(text)) {
+            if stored.entry.kind() == Kind::Hold && stored.result.is_booked() && matching.has(stored) {
+                matching.holds.insert(stored.entry.key().to_owned());
+            }
+            matching.holds.len() <= FOLLOWED_HOLDS_MAX
+        })?;
+        if matching.holds.len() > FOLLOWED_HOLDS_MAX {
+            let why = format!(
+                "more than {FOLLOWED_HOLDS_MAX} holds have these references: search fewer dates, or do not follow the holds"
+            );
+            return Err(Refusal::new(Reason::RequestTooLarge, "follow_holds", why));
+        }
+        if let Some((index, days)) = self.second_scan.take_if(|_| scan.date().is_none()) {
+            *scan = Scan::new(scan.source.clone(), index, matching.wanted(), days);
+        }
+        Ok(())
+    }
+
+    fn next_entries(&mut self) -> Result<Vec<v1::StoredEntry>, Refusal> {
+        let (mut seqs, mut bytes) = (Vec::new(), 0);
+        self.scan.step(|stored| {
+            if self.matching.has(stored) {
                 seqs.push(stored.seq);
-                bytes += entry.client_part().len() + STORED_BYTES;
+                bytes += stored.entry.client_part().len() + STORED_BYTES;
             }
             bytes < READ_MESSAGE_BYTES
         })?;
-        let mut entries = Vec::with_capacity(seqs.len());
-        Reader::new(&scan.source.group, &scan.source.journal).look_up(&seqs, |_, stored| {
+        let Source { group, journal, dates, .. } = &self.scan.source;
+        let (reader, mut entries) = (Reader::new(group, journal), Vec::with_capacity(seqs.len()));
+        reader.look_up(&seqs, |_, stored| {
             entries.push(stored.to_proto());
             Ok(())
         })?;
-        Ok((v1::FindEntriesResponse { period: period.take(), entries }, scan.date().is_none()))
-    }))
+        if self.follows_holds {
+            entries.iter_mut().try_for_each(|stored| reader.add_fate(stored, dates.shown))?;
+        }
+        Ok(entries)
+    }
 }

@@ -16,6 +16,10 @@ use tercet_proto::v1;
 /// How many rows a page looks at to find those that are wanted.
 pub(super) const ROWS_LOOKED_AT: usize = 10_000;
 
+const STATEMENT: &str = "GetStatement";
+/// A statement's token also has three sums in each of up to 16 currencies.
+const STATEMENT_TOKEN_BYTES: usize = 8 << 10;
+
 const VERSION: u8 = 1;
 const CHECK_BYTES: usize = 8;
 
@@ -80,6 +84,16 @@ impl<'a> Pages<'a> {
         }
     }
 
+    /// `filters` has the request's account, dates and currency.
+    pub(super) fn of_statement(request: &'a v1::GetStatementRequest, filters: &'a str) -> Self {
+        Self {
+            method: STATEMENT,
+            journal: &request.journal,
+            account: filters,
+            consistency: request.consistency,
+        }
+    }
+
     /// The token of the page after `cursor`.
     pub(super) fn token(&self, cursor: &str) -> String {
         let bytes = std::iter::once(VERSION).chain(self.check(cursor)).chain(cursor.bytes());
@@ -99,7 +113,7 @@ impl<'a> Pages<'a> {
     }
 
     fn parse(&self, token: &str) -> Option<String> {
-        if token.len() > MAX_PAGE_TOKEN_BYTES {
+        if token.len() > if self.method == STATEMENT { STATEMENT_TOKEN_BYTES } else { MAX_PAGE_TOKEN_BYTES } {
             return None;
         }
         let bytes = hex::decode_lower(token)?;

@@ -191,12 +191,7 @@ fn show_entry(
         return Err(Refusal::new(Reason::EntryNotFound, field, why));
     };
     let mut stored = Reader::new(group, journal).entry(seq)?;
-    if stored.refused.is_none()
-        && stored.entry.as_ref().is_some_and(|entry| entry.kind() == v1::entry::Kind::Hold)
-    {
-        let shown = point.of(group.class_of_journal(journal));
-        stored.fate = Some(group.state().ledger().fate(journal, seq, shown)?);
-    }
+    Reader::new(group, journal).add_fate(&mut stored, point.of(group.class_of_journal(journal)))?;
     let Some(undone) = undone else { return Ok((0, stored)) };
     let undone = undone.to_proto(postings(&stored));
     let owed = if undone.by_seq > head { owed_for(group, journal, &stored, &undone)? } else { Some(0) };

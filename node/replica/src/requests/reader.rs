@@ -3,7 +3,7 @@
 //! Invariants: it returns nothing above the given head; hashes are recomputed from the
 //! stored bytes, never cached.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
@@ -17,7 +17,9 @@ use tercet_proto::v1;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
-use crate::ledger::{Booking, EntryOutcome, Head, Journal, Ledger, Mark, Passed, StoredView, entries_of};
+use crate::ledger::{
+    Booking, EntryOutcome, Head, Journal, Ledger, Mark, Passed, StoredView, Unhashed, entries_of,
+};
 use crate::placement::{Class, Watermarks};
 use crate::raft::group::Group;
 use crate::raft::runtime::run_blocking_in_turn;
@@ -304,31 +306,68 @@ impl<'a> Reader<'a> {
     /// # Errors
     /// As [`Reader::chunk`]; REQUEST_TOO_LARGE.
     pub fn witnesses(&self, links: &[Option<String>]) -> Result<Vec<(u32, Vec<u8>)>, Refusal> {
-        let mut wanted: BTreeMap<u64, Vec<u32>> = BTreeMap::new();
-        for (at, key) in (0..).zip(links) {
-            let Some(key) = key else { continue };
-            // Locked for one key at a time: an old one is read from the index, and applying entries waits meanwhile.
-            let found = self.group.state().ledger().locate_key(self.journal, key)?;
-            if let Some(seq) = found {
-                wanted.entry(seq).or_default().push(at);
-            }
-        }
-        let seqs: Vec<u64> = wanted.keys().copied().collect();
         let (mut witnesses, mut bytes) = (Vec::with_capacity(links.len()), 0);
-        self.look_up(&seqs, |_, stored| {
+        self.each_target(links, |at, stored| {
             let content = stored.entry.content();
-            for at in wanted.get(&stored.seq).into_iter().flatten() {
-                bytes += content.len();
-                if bytes > MAX_TARGETS_BYTES {
-                    let why = "the entries that the links name are too large together: send fewer at a time";
-                    return Err(Refusal::new(Reason::RequestTooLarge, "entries", why));
-                }
-                witnesses.push((*at, content.clone()));
-            }
-            Ok(())
+            bytes += content.len();
+            witnesses.push((u32::try_from(at).unwrap_or(u32::MAX), content));
+            bytes <= MAX_TARGETS_BYTES
         })?;
+        if bytes > MAX_TARGETS_BYTES {
+            let why = "the entries that the links name are too large together: send fewer at a time";
+            return Err(Refusal::new(Reason::RequestTooLarge, "entries", why));
+        }
         witnesses.sort_unstable_by_key(|(at, _)| *at);
         Ok(witnesses)
+    }
+
+    /// Passes the entries whose keys `links` names to `take`, each with the position of its key there, until that returns false. Keys that
+    /// the journal does not have are left out.
+    pub(super) fn each_target(
+        &self,
+        links: &[Option<String>],
+        mut take: impl FnMut(usize, &Unhashed<'_>) -> bool,
+    ) -> Result<(), Refusal> {
+        let mut wanted = Vec::new();
+        for (at, key) in links.iter().enumerate() {
+            let Some(key) = key else { continue };
+            // Locked for one key at a time: an old one is read from the index, and applying entries waits meanwhile.
+            wanted.extend(self.group.state().ledger().locate_key(self.journal, key)?.map(|seq| (seq, at)));
+        }
+        wanted.sort_unstable();
+        let mut by_target = wanted.chunk_by(|one, next| one.0 == next.0);
+        let mut ranges = cursor::ranges_of(by_target.clone().map(|links| links[0].0));
+        let take =
+            |stored: &Unhashed<'_>| by_target.next().into_iter().flatten().all(|(_, at)| take(*at, stored));
+        cursor::each_fetched(self.journal, &mut ranges, |seq| self.proposal(seq), take)
+    }
+
+    /// Adds what has become of a booked HOLD as of the log index `shown`. Other entries stay as they are.
+    pub(super) fn add_fate(&self, stored: &mut v1::StoredEntry, shown: u64) -> Result<(), Refusal> {
+        let booked = stored.entry.as_ref().filter(|_| stored.refused.is_none());
+        if let Some(hold) = booked.filter(|entry| entry.kind() == v1::entry::Kind::Hold) {
+            stored.fate = Some(self.fate(
+                stored.seq,
+                hold.postings.iter().map(|posting| posting.amount.unsigned_abs()),
+                shown,
+            )?);
+        }
+        Ok(())
+    }
+
+    /// What has become of the booked HOLD `seq`, whose postings have these amounts.
+    pub(super) fn fate(
+        &self,
+        seq: u64,
+        amounts: impl Iterator<Item = u64>,
+        shown: u64,
+    ) -> Result<v1::Fate, Refusal> {
+        Ok(self.group.state().ledger().detailed_fate(
+            self.journal,
+            seq,
+            amounts.map(u128::from).sum(),
+            shown,
+        )?)
     }
 
     /// Passes entries to `take` by ascending sequence numbers, with the log indexes of their proposals. A proposal is read and hashed once,

@@ -209,6 +209,7 @@ mod tests {
             held_debits: u128::MAX.to_string(),
             held_credits: u128::MAX.to_string(),
             available: format!("-{}", u128::MAX),
+            available_to_hold: u128::MAX.to_string(),
         };
         let next_page_token = "t".repeat(limits::MAX_PAGE_TOKEN_BYTES);
         let balances = vec![balance; limits::MAX_BALANCE_PAGE as usize];
@@ -252,6 +253,9 @@ mod tests {
             seq: u64::MAX,
             key: "k".repeat(limits::MAX_KEY_BYTES),
             expires_on: "2026-01-05".into(),
+            recorded_at_us: -1,
+            times_out_at_us: -1,
+            timeout_suspended: true,
             postings: vec![posting; limits::MAX_POSTINGS],
         };
         let holds = vec![hold; limits::MAX_HOLD_PAGE as usize];

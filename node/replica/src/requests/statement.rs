@@ -1,6 +1,9 @@
 //! GetStatement: the booked postings of one account over some business dates, between its opening and closing balances.
 //!
-//! Invariant: the opening balance is the sum of all earlier dates, whether or not they are frozen.
+//! Invariants: the opening balance is the sum of all earlier dates, whether or not they are frozen; the pages together equal the whole
+//! statement at the moment of the first page.
+
+mod bookmark;
 
 use std::collections::BTreeMap;
 
@@ -12,25 +15,40 @@ use tercet_proto::refusal::Refusal;
 use tercet_proto::text::quote;
 use tercet_proto::v1;
 
+use self::bookmark::{Bookmark, Position, Sums, invalid_token};
 use super::asker::Asker;
 use super::entries::open_source;
-use super::reader::journal_not_found;
+use super::reader::{Reader, journal_not_found};
 use super::scan::{Day, Scan, Source, Wanted};
 use super::steps::Steps;
 use super::{Forward, refuse};
 use crate::replica::Replica;
 
+/// The most that the references of its hold add to the line of a POST.
+const REFERENCES_BYTES_MAX: usize = 768;
+
 struct Statement {
+    request: v1::GetStatementRequest,
     scan: Scan,
-    /// A row of the account without sums. Its currency is the only one that is wanted, unless `has_all`.
+    /// A row of the account without sums. Its currency is the only one that is wanted, if the request names one.
     blank: DayRow,
-    has_all: bool,
-    /// None: it was sent.
-    period: Option<v1::Period>,
+    period: v1::Period,
+    is_first_message: bool,
     /// Dates before this one only add to the opening balances. None: the period has no date.
     first: Option<BusinessDate>,
     has_begun: bool,
     rows: BTreeMap<[u8; 3], DayRow>,
+    page: Page,
+}
+
+#[derive(Default)]
+struct Page {
+    /// The lines before this one were on earlier pages.
+    start: Position,
+    /// How many more lines it may have.
+    room: u64,
+    /// The first line for which there was no room.
+    next: Option<Position>,
 }
 
 /// GetStatement.
@@ -44,26 +62,51 @@ pub async fn get_statement<W: Forward>(
     request: &v1::GetStatementRequest,
 ) -> Result<Steps<v1::GetStatementResponse>, W::Refused> {
     let source = open_source(replica, way, &asker, (&request.journal, request.consistency)).await?;
-    let blank = blank_row(&source, request).map_err(refuse)?;
-    let (mut days, first, period) =
-        source.period((&request.from_date, &request.to_date), None).await.map_err(refuse)?;
-    let (has_all, first_date) = (request.currency.is_empty(), days.get(first).map(Day::date));
-    let frozen_before = days[..first].partition_point(|day| matches!(day, Day::Frozen(_)));
-    let scanned = days.split_off(frozen_before);
-    let scan = Scan::new(source, Wanted::Account(request.account.clone()), scanned);
+    if request.page_size > 0 || !request.page_token.is_empty() {
+        replica.ensure_level(crate::level::SEARCH_INDEX, "page_size").map_err(refuse)?;
+    }
+    let mut statement = begin(replica, &asker, source, request).await.map_err(refuse)?;
+    Ok(Steps::new(asker, move || statement.step()))
+}
+
+/// Does what precedes the stream, so that the usual DAY_NOT_READY is the call's status.
+async fn begin(
+    replica: &Replica,
+    asker: &Asker,
+    source: Source,
+    request: &v1::GetStatementRequest,
+) -> Result<Statement, Refusal> {
+    let (asked, here) = (request.clone(), source.clone());
+    let (bookmark, blank) =
+        asker.work(move || Ok((Bookmark::of(&asked, &here)?, blank_row(&here, &asked)?))).await?;
+    let (from, to) =
+        bookmark.as_ref().map_or((&request.from_date, &request.to_date), |known| (&known.from, &known.to));
+    let index = replica.search.for_search(&source.journal, &source.dates);
+    let (mut days, first, period) = source.period(asker, &index, (from, to), None).await?;
+    let first_date = days.get(first).map(Day::date);
+    let built_before = days[..first].partition_point(|day| matches!(day, Day::Frozen(_)));
+    if let Some(unbuilt) =
+        days[built_before..first].iter().map(Day::date).rfind(|date| *date < source.dates.first_open)
+    {
+        // Later statements then take their opening balances from its file.
+        source.days.want(source.group.id(), &source.journal, unbuilt);
+    }
+    let room = if request.page_size == 0 { u64::MAX } else { request.page_size.into() };
     let mut statement = Statement {
-        scan,
+        request: request.clone(),
+        scan: Scan::new(source, index, Wanted::account(&request.account), days.split_off(built_before)),
         blank,
-        has_all,
-        period: Some(period),
+        period,
+        is_first_message: true,
         first: first_date,
         has_begun: false,
         rows: BTreeMap::new(),
+        page: Page { room, ..Page::default() },
     };
-    // Before the stream begins, so that the usual DAY_NOT_READY is its status.
-    let mut statement =
-        asker.work(move || statement.open(days.pop()).map(|()| statement)).await.map_err(refuse)?;
-    Ok(Steps::new(asker, move || statement.step()))
+    match bookmark {
+        Some(bookmark) => statement.resume(bookmark).map(|()| statement),
+        None => asker.work(move || statement.open(days.pop()).map(|()| statement)).await,
+    }
 }
 
 /// A mistyped account or currency is refused, because its statement would look like a true one without postings.
@@ -87,18 +130,51 @@ fn blank_row(source: &Source, request: &v1::GetStatementRequest) -> Result<DayRo
     })
 }
 
+/// The key of the hold that a line posts.
+fn hold_of(line: &v1::StatementLine) -> Option<&str> {
+    line.link.as_ref().filter(|_| line.kind() == v1::entry::Kind::Post).map(|link| &*link.key)
+}
+
 impl Statement {
     /// Takes the balances of the last frozen date before the period.
     fn open(&mut self, before: Option<Day>) -> Result<(), Refusal> {
         let (Some(Day::Frozen(day)), source) = (before, &self.scan.source) else { return Ok(()) };
         let rows = source.days.read(&source.journal, &day, |file| file.rows_of(&self.blank.account))?;
-        let wanted = rows.into_iter().filter(|row| self.has_all || row.currency == self.blank.currency);
+        let wanted = rows
+            .into_iter()
+            .filter(|row| self.request.currency.is_empty() || row.currency == self.blank.currency);
         self.rows = wanted.map(|row| (row.currency, row)).collect();
         Ok(())
     }
 
+    fn resume(&mut self, Bookmark { frozen, as_of_seq, next, sums, .. }: Bookmark) -> Result<(), Refusal> {
+        self.scan.resume(
+            BusinessDate::from_number(next.date).map_err(|_| invalid_token())?,
+            next.seq,
+            as_of_seq,
+        );
+        (self.period.frozen, self.period.as_of_seq) = (frozen, as_of_seq);
+        (self.page.start, self.has_begun) = (next, true);
+        for Sums { currency, opening, debits, credits } in sums {
+            self.rows.insert(currency, DayRow { currency, opening, debits, credits, ..self.blank.clone() });
+        }
+        Ok(())
+    }
+
+    fn token_of(&self, next: Position) -> Result<String, Refusal> {
+        let sums = |&DayRow { currency, opening, debits, credits, .. }: &DayRow| Sums {
+            currency,
+            opening,
+            debits,
+            credits,
+        };
+        Bookmark::new(&self.scan.source, &self.period, next, self.rows.values().map(sums).collect())?
+            .to_token(&self.request)
+    }
+
     fn step(&mut self) -> Result<(v1::GetStatementResponse, bool), Refusal> {
-        let mut message = v1::GetStatementResponse { period: self.period.take(), ..Default::default() };
+        let period = std::mem::take(&mut self.is_first_message).then(|| self.period.clone());
+        let mut message = v1::GetStatementResponse { period, ..Default::default() };
         let date = self.scan.date();
         if !self.has_begun && (date.is_none() || date == self.first) {
             self.has_begun = true;
@@ -110,6 +186,10 @@ impl Statement {
         }
         if let Some(date) = date {
             message.lines = self.lines(date)?;
+            self.add_references_of_holds(&mut message.lines)?;
+        }
+        if let Some(next) = self.page.next {
+            return Ok((v1::GetStatementResponse { next_page_token: self.token_of(next)?, ..message }, true));
         }
         let is_last = self.has_begun && self.scan.date().is_none();
         if is_last {
@@ -118,16 +198,35 @@ impl Statement {
         Ok((message, is_last))
     }
 
+    fn add_references_of_holds(&self, lines: &mut [v1::StatementLine]) -> Result<(), Refusal> {
+        let holds: Vec<_> = lines.iter().map(|line| hold_of(line).map(str::to_owned)).collect();
+        Reader::new(&self.scan.source.group, &self.scan.source.journal).each_target(&holds, |at, hold| {
+            if let Some(held) = hold.entry.to_proto().references {
+                lines[at].references.get_or_insert_default().fill_from(held);
+            }
+            true
+        })
+    }
+
     fn lines(&mut self, date: BusinessDate) -> Result<Vec<v1::StatementLine>, Refusal> {
         let (mut lines, mut bytes) = (Vec::new(), 0);
-        let Self { scan, blank, has_all, has_begun, rows, .. } = self;
+        let has_all = self.request.currency.is_empty();
+        let Self { scan, blank, has_begun, rows, page, .. } = self;
         scan.step(|stored| {
             if !stored.result.is_booked() || !stored.entry.kind().moves_balances() {
                 return true;
             }
             for (at, posting) in stored.entry.postings().enumerate() {
-                if posting.account != blank.account || !(*has_all || posting.currency == blank.currency) {
+                let position = Position { date: date.number(), seq: stored.seq, posting: at };
+                if posting.account != blank.account
+                    || !(has_all || posting.currency == blank.currency)
+                    || position < page.start
+                {
                     continue;
+                }
+                if page.room == 0 {
+                    page.next = Some(position);
+                    return false;
                 }
                 let new = || DayRow { currency: posting.currency, ..blank.clone() };
                 let row = rows.entry(posting.currency).or_insert_with(new);
@@ -137,7 +236,8 @@ impl Statement {
                 if let Some(line) =
                     has_begun.then(|| stored.entry.statement_line(at, &placed, row.closing())).flatten()
                 {
-                    bytes += line.encoded_len();
+                    bytes += line.encoded_len() + hold_of(&line).map_or(0, |_| REFERENCES_BYTES_MAX);
+                    page.room -= 1;
                     lines.push(line);
                 }
             }

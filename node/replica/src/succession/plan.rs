@@ -227,7 +227,7 @@ impl<'a> Survey<'a> {
         selected.map_err(|why| {
             refused(match why {
                 NoTakeover::Majority(voters) => {
-                    format!("a majority of the voters answers ({}) and goes on by itself", self.names(voters))
+                    format!("a majority of the voters answers ({}) and goes on by itself. No takeover is needed", self.names(voters))
                 }
                 NoTakeover::Silent(id) => {
                     let name = node.name_of(id);

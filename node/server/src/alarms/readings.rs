@@ -16,6 +16,19 @@ const GRACE_SECONDS: i64 = 300;
 /// Without a calendar, no business date is expected to last longer than a long weekend.
 const DATE_SECONDS: i64 = 5 * 86_400;
 
+/// A hold may be open for so long after its time. A wrong clock alone can delay it by a minute.
+const HOLD_GRACE_SECONDS: i64 = 90;
+
+/// The holds of a journal with a time-out.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct TimedHolds {
+    /// The one that times out first: that moment, and its seq.
+    pub(super) next_due: Option<(i64, u64)>,
+    /// How many do not time out because a recovery is open, and the largest share of a cap that they reserve, in thousandths.
+    pub(super) suspended: i64,
+    pub(super) suspended_permille: i64,
+}
+
 /// One journal.
 #[derive(Debug, Clone)]
 pub(super) struct Facts {
@@ -28,6 +41,8 @@ pub(super) struct Facts {
     pub(super) cap_used: Option<i64>,
     /// The oldest closed session that is not settled, and its end.
     pub(super) unsettled: Option<(u32, i64)>,
+    /// None: it has never had a time-out.
+    pub(super) holds: Option<TimedHolds>,
 }
 
 #[derive(Debug, Default)]
@@ -73,6 +88,7 @@ impl Readings {
             let own =
                 calendar.iter().flatten().find(|it| it.journals().iter().any(|name| **name == *facts.name));
             readings.read_journal(facts, own, now);
+            facts.holds.inspect(|holds| readings.read_holds(&facts.name, holds, now));
             own.inspect(|calendar| readings.compare(facts, calendar, now));
         }
         readings
@@ -97,6 +113,29 @@ impl Readings {
             );
         } else if left < ENDING_SECONDS {
             self.raise("calendar_ending", "", format!("the calendar runs out at {at}"));
+        }
+    }
+
+    fn read_holds(&mut self, name: &Arc<str>, holds: &TimedHolds, now: i64) {
+        let (overdue, seq) = holds.next_due.map_or((0, 0), |(due, seq)| ((now - due).max(0), seq));
+        self.set(name, "hold_overdue_seconds", overdue);
+        self.set(name, "suspended_holds", holds.suspended);
+        self.set(name, "suspended_cap_permille", holds.suspended_permille);
+        if overdue > HOLD_GRACE_SECONDS {
+            self.raise(
+                "hold_overdue",
+                name,
+                format!("the hold at seq {seq} should have timed out {} ago", span(overdue)),
+            );
+        }
+        if holds.suspended > 0 {
+            let message = format!(
+                "holds do not time out until the recovery is finished: {} of them, reserving up to {} % of an account's cap; \
+                 see `tercet recovery status`",
+                holds.suspended,
+                holds.suspended_permille / 10
+            );
+            self.raise("hold_timeouts_suspended", name, message);
         }
     }
 
@@ -169,6 +208,24 @@ mod tests {
         sessions = '12:00'\ncut_off = '16:30'\nholidays = '2026-10-01..2026-10-07'\nsettle_within = '1h'";
 
     #[test]
+    fn holds_raise_an_alarm_when_they_are_long_overdue_or_suspended() {
+        for (due, suspended, expected) in [
+            (1_010, 0, None),
+            (910, 0, None),
+            (909, 0, Some("hold_overdue")),
+            (1_010, 1, Some("hold_timeouts_suspended")),
+        ] {
+            let mut readings = Readings::default();
+            readings.read_holds(
+                &"j".into(),
+                &TimedHolds { next_due: Some((due, 7)), suspended, ..TimedHolds::default() },
+                1_000,
+            );
+            assert_eq!(readings.alarms.iter().map(|it| &*it.kind).collect::<Vec<_>>(), expected.as_slice());
+        }
+    }
+
+    #[test]
     fn alarms_are_raised_when_something_is_overdue_and_not_by_a_holiday() {
         let calendar = Calendar::parse(CALENDAR.as_bytes()).unwrap();
         let at = |text: &str| calendar.parse_moment(&format!("2026-{text}")).unwrap();
@@ -197,6 +254,7 @@ mod tests {
                 round: Some(round),
                 cap_used: Some(cap_used),
                 unsettled: is_unsettled.then_some((7, began)),
+                holds: None,
             };
             let surveyed =
                 Surveyed { calendar: Some(Ok(calendar.clone())), journals: vec![facts], missing: Vec::new() };

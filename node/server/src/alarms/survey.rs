@@ -12,8 +12,8 @@ use tercet_proto::limits::RESERVED_JOURNAL_PREFIX;
 use tercet_proto::v1::settlement::Stage;
 use tokio::sync::watch;
 
-use super::readings::{Facts, Surveyed};
-use crate::ledger::{Booking, Head, JOURNALS_AT_ONCE, Journal, LedgerError, Session};
+use super::readings::{Facts, Surveyed, TimedHolds};
+use crate::ledger::{Booking, Head, HoldSurvey, JOURNALS_AT_ONCE, Journal, LedgerError, Session};
 use crate::raft::group::Group;
 use crate::replica::Replica;
 
@@ -33,6 +33,8 @@ struct Owing {
 struct Known {
     /// The head and the epoch of `facts`.
     seen: Option<(Head, u64)>,
+    /// Whether a recovery was open then.
+    was_recovering: bool,
     facts: Option<Facts>,
     /// The sessions up to this number were read, except for the open ones.
     read_through: u32,
@@ -64,6 +66,7 @@ impl Survey {
         calendar: Option<Result<Calendar, String>>,
     ) -> Surveyed {
         let (mut before, groups) = (std::mem::take(&mut self.known), replica.groups.running());
+        let is_recovering = replica.is_recovery_open();
         for group in &groups {
             let mut after: Option<Arc<str>> = None;
             while !*self.stopping.borrow() {
@@ -81,7 +84,8 @@ impl Survey {
                         known.seen.is_some_and(|(old, of)| of == epoch && old.seq <= head.seq)
                     };
                     let mut known = before.remove(&name).filter(continues).unwrap_or_default();
-                    if known.seen != Some((head, epoch)) {
+                    if known.seen != Some((head, epoch)) || known.was_recovering != is_recovering {
+                        known.was_recovering = is_recovering;
                         let reader = Reader { group, name: &name, head, stopping: &self.stopping };
                         match reader.facts(&mut known) {
                             Ok(facts) => (known.facts, known.seen) = (facts, Some((head, epoch))),
@@ -98,8 +102,9 @@ impl Survey {
         let has_all = groups.len() == replica.groups.count() as usize;
         let missing = named.iter().filter(|name| has_all && !self.known.contains_key(**name));
         let missing = missing.map(|name| (*name).into()).collect();
-        let is_watched =
-            |it: &&Facts| it.round.is_some() || it.cap_used.is_some() || named.contains(&&*it.name);
+        let is_watched = |it: &&Facts| {
+            it.round.is_some() || it.cap_used.is_some() || it.holds.is_some() || named.contains(&&*it.name)
+        };
         let mut journals: Vec<Facts> = self
             .known
             .values()
@@ -137,6 +142,7 @@ impl Reader<'_> {
                 round: open.map(|open| open.round),
                 cap_used: None,
                 unsettled: None,
+                holds: None,
             };
             (facts, journal.balance_count(), open)
         };
@@ -144,11 +150,31 @@ impl Reader<'_> {
         let fullest =
             pieces.filter_map(|from| self.journal(|it| it.fullest_cap(from..from + BALANCES_AT_ONCE))?);
         facts.cap_used = fullest.max().map(|used| i64::try_from(used).unwrap_or(i64::MAX));
+        facts.holds = self.timed_holds(known.was_recovering)?;
         if let Some(open) = open {
             self.read_sessions(known, open.number)?;
             facts.unsettled = self.oldest_unsettled(known, &facts)?;
         }
         Ok(Some(facts))
+    }
+
+    fn timed_holds(&self, is_recovering: bool) -> Result<Option<TimedHolds>, LedgerError> {
+        let mut survey = HoldSurvey::default();
+        while self.goes_on() {
+            let ledger = self.group.state().ledger();
+            let Some(journal) = ledger.journal(self.name).filter(|journal| journal.has_hold_timeouts())
+            else {
+                return Ok(None);
+            };
+            if !ledger.timed_holds(journal, is_recovering)?.survey(&mut survey)? {
+                break;
+            }
+        }
+        Ok(Some(TimedHolds {
+            next_due: survey.next_due.map(|(at_us, seq)| (at_us / 1_000_000, seq)),
+            suspended: survey.suspended.try_into().unwrap_or(i64::MAX),
+            suspended_permille: survey.suspended_permille.try_into().unwrap_or(i64::MAX),
+        }))
     }
 
     /// Notes the sessions that have closed. A late session may have the number after the open one.

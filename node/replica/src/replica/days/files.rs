@@ -123,6 +123,11 @@ impl Files {
         self.place.get_or_init(|| Place { dir, key });
     }
 
+    /// The name of a journal's folder. None: nothing is stored.
+    pub(crate) fn folder_of(&self, journal: &str) -> Option<String> {
+        self.place.get().map(|place| place.folder_of(journal))
+    }
+
     fn in_memory(&self) -> MutexGuard<'_, InMemory> {
         self.in_memory.lock().unwrap_or_else(PoisonError::into_inner)
     }

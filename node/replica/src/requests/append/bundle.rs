@@ -7,6 +7,7 @@
 //! applied; a bundle without an answer is never simply sent again, because a request that it has refused could be booked behind one that it
 //! has booked; a leader that knows no bundles reads one as an empty request, and refuses it.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,7 +20,8 @@ use tercet_storage::mutants::Mutant;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::{
-    Admitted, ensure_allowed, explain_refusal, group_of_journal, into_answer, while_reachable, witnesses,
+    Admitted, ensure_allowed, explain_refusal, group_of_journal, into_answer, links_of, while_reachable,
+    witnesses,
 };
 use crate::ledger::{LedgerError, PreparedCommand};
 use crate::placement::Class;
@@ -180,14 +182,13 @@ pub async fn append_bundle<W: ForwardBundle>(
 async fn propose(group: &Arc<Group>, term: u64, requests: &[Admitted]) -> v1::PeerBundleAnswer {
     let deadline = Instant::now() + effect_of(requests).patience();
     let (mut commands, mut bytes, mut follows_plain) = (Vec::with_capacity(requests.len()), 0, false);
+    let mut targets = timeout_at(deadline, Targets::read(group, requests)).await.unwrap_or_default();
     for one in requests {
         let is_plain = is_plain(group, one);
-        let command = if is_plain && follows_plain {
-            one.prepared.clone()
-        } else {
-            let Ok(Some(command)) = timeout_at(deadline, command_of(group, one)).await else { break };
-            command
-        };
+        if !(is_plain && follows_plain) && timeout_at(deadline, may_join(group, one)).await != Ok(true) {
+            break;
+        }
+        let Some(command) = targets.command_of_next(one) else { break };
         follows_plain = is_plain;
         bytes += command.len_bytes();
         if bytes > MAX_REQUEST_BYTES {
@@ -225,22 +226,48 @@ async fn propose(group: &Arc<Group>, term: u64, requests: &[Admitted]) -> v1::Pe
 /// Whether the leader's checks say nothing about this request in particular. They are made once for consecutive ones of this kind.
 fn is_plain(group: &Group, one: &Admitted) -> bool {
     (one.needed_level().is_none() || one.request.net_limits && Mutant::LevelSkippedInBundle.is_planted())
-        && one.request.entries.iter().all(|entry| entry.link.is_none())
         && group.class_of(&one.prepared) == Class::City
 }
 
-/// What is proposed for a request. None: it is refused, or it may have to be proposed twice because the target of a link is not applied.
-async fn command_of(group: &Arc<Group>, one: &Admitted) -> Option<Arc<PreparedCommand>> {
-    if one.needed_level().is_some() {
-        return None;
+/// Whether a request passes the leader's checks, and needs no further ones.
+async fn may_join(group: &Arc<Group>, one: &Admitted) -> bool {
+    one.needed_level().is_none() && ensure_allowed(group, &one.prepared).await.is_ok()
+}
+
+/// The entries that the links of a bundle name. They are read together, because the holds of many POSTs lie in the same proposals.
+#[derive(Default)]
+struct Targets {
+    /// Their contents, by the position of the linking entry in the bundle.
+    contents: VecDeque<(u32, Vec<u8>)>,
+    /// The position of the next request's first entry.
+    next: u32,
+}
+
+impl Targets {
+    /// If they cannot be read, the first request with a link goes alone, and hears why.
+    async fn read(group: &Arc<Group>, requests: &[Admitted]) -> Self {
+        let Some(linked) = requests.iter().find(|one| link_count(one) > 0) else { return Self::default() };
+        let links = requests.iter().flat_map(|one| links_of(&one.request)).collect();
+        let contents = witnesses(group, &linked.request.journal, links).await.unwrap_or_default();
+        Self { contents: contents.into(), next: 0 }
     }
-    ensure_allowed(group, &one.prepared).await.ok()?;
-    let links = one.request.entries.iter().filter(|entry| entry.link.is_some()).count();
-    if links == 0 {
-        return Some(one.prepared.clone());
+
+    /// What is proposed for the bundle's next request. None: it may have to be proposed twice, because the target of a link is not applied.
+    fn command_of_next(&mut self, one: &Admitted) -> Option<Arc<PreparedCommand>> {
+        let first = self.next;
+        self.next += u32::try_from(one.request.entries.len()).ok()?;
+        let links = link_count(one);
+        if links == 0 {
+            return Some(one.prepared.clone());
+        }
+        let own = std::iter::from_fn(|| self.contents.pop_front_if(|(at, _)| *at < self.next));
+        let own: Vec<_> = own.map(|(at, content)| (at - first, content)).collect();
+        (own.len() == links).then(|| one.prepared.with_witnesses(&own).ok().map(Arc::new))?
     }
-    let witnesses = witnesses(group, &one.request).await.ok().filter(|found| found.len() == links)?;
-    one.prepared.with_witnesses(&witnesses).ok().map(Arc::new)
+}
+
+fn link_count(one: &Admitted) -> usize {
+    one.request.entries.iter().filter(|entry| entry.link.is_some()).count()
 }
 
 /// What this node's own journal shows of a bundle without an answer.

@@ -24,7 +24,13 @@ const DUPLICATE_OF: &str = "duplicate_of";
 
 /// The field for which a request needs level 4.
 pub(super) fn field_of_level_four(request: &v1::AppendRequest) -> Option<&'static str> {
-    let has_rule = |entry: &v1::Entry| matches!(&entry.body, Some(Body::Amendment(it)) if it.unique_references || it.settle_by_account);
+    let has_rule = |entry: &v1::Entry| {
+        let Some(Body::Amendment(it)) = &entry.body else { return false };
+        it.unique_references
+            || it.settle_by_account
+            || it.hold_timeout_seconds.is_some()
+            || it.release_inherited_holds
+    };
     match request {
         _ if request.on_refusal() == OnRefusal::RefuseAllConditional => Some("conditions"),
         _ if !request.repeats_references_of.is_empty() => Some("repeats_references_of"),

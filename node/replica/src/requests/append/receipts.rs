@@ -71,7 +71,7 @@ pub(super) async fn receipts(
                 ..Default::default()
             },
             EntryOutcome::Conflict { seq } => {
-                let message = format!("{} is known with other content, as seq {seq}", quote(&entry.key));
+                let message = format!("{} belongs to a different entry, seq {seq}", quote(&entry.key));
                 let conflict =
                     Refusal::new(Reason::KeyConflict, "key", message).with("key", entry.key.as_str());
                 let refused = Some(conflict.with("seq", seq.to_string()).into_message());
