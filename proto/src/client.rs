@@ -27,6 +27,7 @@ mod listing;
 mod lookout;
 mod operator;
 mod options;
+mod outcome;
 mod pages;
 mod receipts;
 mod router;
@@ -92,6 +93,7 @@ struct Shared {
     /// The highest epoch in any answer. An answer of an earlier epoch does not come from the cluster that continues.
     epoch: AtomicU64,
     on_retry: OnceLock<OnRetry>,
+    resent_writes: AtomicU64,
 }
 
 /// Is told that a call will be tried again: for how long it has failed, when it will be given up, and the last failure.
@@ -104,7 +106,8 @@ impl Client {
         let router = Router::new(endpoints, &options)?;
         let (lookout, epoch) = (Lookout::default(), AtomicU64::new(0));
         let (lanes, streams, on_retry) = (Lanes::default(), Arc::new(()), OnceLock::new());
-        let shared = Shared { options, router, lookout, lanes, streams, epoch, on_retry };
+        let resent_writes = AtomicU64::new(0);
+        let shared = Shared { options, router, lookout, lanes, streams, epoch, on_retry, resent_writes };
         Ok(Self { shared: Arc::new(shared), approval: None, combines: true })
     }
 
@@ -114,6 +117,12 @@ impl Client {
     pub fn on_retry(self, tell: OnRetry) -> Self {
         self.shared.on_retry.get_or_init(|| tell);
         self
+    }
+
+    /// How often this client and its clones have sent a write again after an attempt with an unknown outcome.
+    #[doc(hidden)]
+    pub fn resent_writes(&self) -> u64 {
+        self.shared.resent_writes.load(std::sync::atomic::Ordering::Relaxed)
     }
 
     /// Hands in what people have approved. Returns a client for the approved calls; `nonce` is the approval's.

@@ -74,11 +74,17 @@ impl Refusal {
         self
     }
 
+    /// Like [`Reason::settles_earlier_attempts`], except for a duplicate reference: that may belong to a hold, which frees it if it is voided.
+    #[must_use]
+    pub fn settles_earlier_attempts(&self) -> bool {
+        self.reason.settles_earlier_attempts() && !self.metadata.contains_key("duplicate_of")
+    }
+
     /// This refusal of one attempt, for a caller who has made an earlier one that may have been carried out. It stays definite only if it
     /// holds for that attempt, too. Otherwise it becomes OUTCOME_UNKNOWN, and the metadata `last_refusal` keeps its reason.
     #[must_use]
     pub fn after_unknown_attempt(self) -> Self {
-        if self.reason.outcome() == Outcome::Unknown || self.reason.settles_earlier_attempts() {
+        if self.reason.outcome() == Outcome::Unknown || self.settles_earlier_attempts() {
             return self;
         }
         let why = format!(

@@ -161,8 +161,10 @@ pub(super) async fn call(client: &Client, method: &str, request: &Value) -> Resu
             encode(&whole, "GetStatementResponse")
         }
         "FindEntries" => {
-            let found = client.find_entries(&decode(request, name)?, &|_| {}).await?;
-            let whole = v1::FindEntriesResponse { period: Some(found.period), entries: found.entries };
+            let request: v1::FindEntriesRequest = decode(request, name)?;
+            let found = client.find_entries(&request, &|_| {}).await?;
+            let (period, follow_holds) = (Some(found.period), request.follow_holds);
+            let whole = v1::FindEntriesResponse { period, entries: found.entries, follow_holds };
             encode(&whole, "FindEntriesResponse")
         }
         _ => bail!("{method} is no method of the suite"),

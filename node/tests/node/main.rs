@@ -14,6 +14,7 @@ mod level;
 mod logging;
 mod membership;
 mod migrate;
+mod outcomes;
 mod ownership;
 mod placement;
 mod quorum;

@@ -139,10 +139,11 @@ impl LanesState {
     }
 }
 
-/// Whether a request is small, and needs nothing of the leader that takes time: the targets of links are read from its disk, and
+/// Whether a request is small, and needs nothing of the leader that takes time: the target of a reversal may be far back in its log, and
 /// a request with net limits is proposed by itself.
 fn is_quick(request: &v1::AppendRequest, bytes: usize) -> bool {
-    let is_plain = |entry: &v1::Entry| entry.link.is_none() && !entry.kind().needs_level_two();
+    let is_plain =
+        |entry: &v1::Entry| entry.kind() != v1::entry::Kind::Reversal && !entry.kind().needs_level_two();
     let is_small = bytes <= SMALL_BYTES && request.entries.len() <= SMALL_ENTRIES;
     let has_clauses = !request.conditions.is_empty() || !request.repeats_references_of.is_empty();
     is_small && !request.net_limits && !has_clauses && request.entries.iter().all(is_plain)
@@ -370,6 +371,16 @@ fn judge(failure: Failure) -> (Option<Failure>, Option<Duration>) {
 mod tests {
     use super::*;
     use crate::refusal::Refusal;
+
+    #[test]
+    fn posts_and_voids_are_combined() {
+        use v1::entry::Kind;
+        for (kind, is_combined) in [(Kind::Post, true), (Kind::Void, true), (Kind::Reversal, false)] {
+            let entry = v1::Entry { kind: kind.into(), link: Some(Default::default()), ..Default::default() };
+            let request = v1::AppendRequest { entries: vec![entry], ..Default::default() };
+            assert_eq!(is_quick(&request, 100), is_combined, "{kind:?}");
+        }
+    }
 
     #[test]
     fn only_a_message_that_was_not_carried_out_is_no_attempt() {

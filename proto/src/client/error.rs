@@ -10,7 +10,8 @@ pub enum ClientError {
     /// The cluster refused the request: it has had no effect and will have none.
     #[error("{}: {}", .0.reason, .0)]
     Refused(Refusal),
-    /// The request may or may not have taken effect. Sending the same request again resolves this.
+    /// The request may or may not have taken effect. Receipts for the same request resolve this, and so does
+    /// [`Client::settle_outcome`](super::Client::settle_outcome).
     #[error("outcome unknown after {attempts} attempts: {message}")]
     Unknown {
         /// The last error.

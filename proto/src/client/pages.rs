@@ -19,7 +19,7 @@ use crate::v1;
 pub struct Beginning<T> {
     /// In the order of the stream.
     pub messages: Vec<T>,
-    /// Whether the stream has ended with them.
+    /// Whether the answer has ended with them.
     pub is_whole: bool,
 }
 
@@ -100,7 +100,9 @@ impl Client {
     ) -> Result<Beginning<v1::GetStatementResponse>, ClientError> {
         let send = |channel, request| async move { ledger(channel).get_statement(request).await };
         let call = read_of(&request.journal, request.consistency());
-        self.beginning(call, request, send, lines, |message| message.lines.len()).await
+        let mut read = self.beginning(call, request, send, lines, |message| message.lines.len()).await?;
+        read.is_whole &= read.messages.iter().all(|message| message.next_page_token.is_empty());
+        Ok(read)
     }
 
     /// The entries that have one of some references, up to the message that takes them beyond `entries`.

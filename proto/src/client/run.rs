@@ -96,7 +96,7 @@ impl Account {
                     self.last_refusal = Some(refusal);
                     return None;
                 }
-                if self.lost && !refusal.reason.settles_earlier_attempts() {
+                if self.lost && !refusal.settles_earlier_attempts() {
                     return Some(self.unknown());
                 }
                 Some(ClientError::Refused(refusal))
@@ -181,6 +181,9 @@ impl Client {
         let mut jumps = 0;
         loop {
             account.attempts += 1;
+            if account.lost {
+                self.shared.resent_writes.fetch_add(1, Ordering::Relaxed);
+            }
             let (endpoint, failure) = if let Some(failed) = failed.take() {
                 *failed
             } else {
@@ -378,5 +381,16 @@ mod tests {
         account.note("a1", Failure::NotSent("another authority".into()), false);
         account.note("a1", Failure::Lost("no answer within 7 ms".into()), false);
         assert!(account.exhausted().to_string().contains("another authority"));
+    }
+
+    #[test]
+    fn a_duplicate_reference_does_not_settle_a_lost_attempt() {
+        let after_loss = |refusal| {
+            let mut account = Account { lost: true, ..Account::default() };
+            account.note("a1", Failure::Refused(refusal, Hint::default()), true)
+        };
+        let conflict = Refusal::new(Reason::KeyConflict, "", "");
+        assert!(matches!(after_loss(conflict.clone()), Some(ClientError::Refused(_))));
+        assert!(matches!(after_loss(conflict.with("duplicate_of", "")), Some(ClientError::Unknown { .. })));
     }
 }

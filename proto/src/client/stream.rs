@@ -96,6 +96,8 @@ struct Follower {
     mode: Mode,
     /// That of the last message.
     head_seq: u64,
+    /// The last seq that a node has promised for this read. A node that lags ends its stream before it.
+    promised_seq: u64,
     next_seq: u64,
     /// The chain hash of the entry before. Empty: not known.
     after: Bytes,
@@ -137,6 +139,7 @@ impl Follower {
             class,
             mode,
             head_seq: 0,
+            promised_seq: 0,
             next_seq,
             after,
             waiting: Vec::new(),
@@ -196,8 +199,10 @@ impl Follower {
             }
             Ok(None) => match self.mode {
                 Mode::Read { .. } if open.owes_echo => Err(class_ignored(&open.endpoint)),
-                Mode::Read { .. } => Ok(Step::End),
-                Mode::Tail => self.broken(&open, Failure::Lost("the node ended the stream".to_owned())).await,
+                Mode::Read { .. } if self.next_seq > self.promised_seq => Ok(Step::End),
+                Mode::Read { .. } | Mode::Tail => {
+                    self.broken(&open, Failure::Lost("the node ended the stream".to_owned())).await
+                }
             },
             Err(status) => self.broken(&open, attempt::classify(&status)).await,
         }
@@ -221,10 +226,11 @@ impl Follower {
         if self.class == SAFE && self.next_seq == 0 {
             self.next_seq = message.head_seq.saturating_add(1);
         }
-        if let Mode::Read { to_seq, .. } = &mut self.mode
-            && *to_seq == 0
-        {
-            *to_seq = message.head_seq;
+        if let Mode::Read { to_seq, .. } = &mut self.mode {
+            if *to_seq == 0 {
+                *to_seq = message.head_seq;
+            }
+            self.promised_seq = self.promised_seq.max(message.head_seq.min(*to_seq));
         }
         for entry in &message.entries {
             if entry.seq != self.next_seq {

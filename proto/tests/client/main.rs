@@ -5,6 +5,7 @@
 
 mod cluster;
 mod combining;
+mod holds;
 mod rules;
 mod safe;
 
@@ -336,6 +337,20 @@ async fn a_read_goes_on_where_it_broke_off() {
     nowhere.journal = "nowhere".to_owned();
     let error = client.read(nowhere).next().await.unwrap().unwrap_err();
     assert_eq!(error.refusal().map(|refusal| refusal.reason), Some(Reason::JournalNotFound), "{error}");
+    cluster.stop().await;
+}
+
+#[tokio::test]
+async fn a_read_does_not_end_before_the_head_that_it_has_seen() {
+    let cluster = Cluster::start(1).await;
+    cluster.lead(0);
+    let client = client(&cluster, &[0]);
+    append_numbers(&client, 0..2).await;
+    cluster.skip_seq(2);
+    let impatient = client.only(&cluster.address(0), Duration::from_secs(1)).unwrap();
+    let read: Vec<_> =
+        impatient.read(v1::ReadRequest { journal: "j".into(), ..Default::default() }).collect().await;
+    assert!(matches!(read.last(), Some(Err(ClientError::Unreachable { .. }))), "{read:?}");
     cluster.stop().await;
 }
 

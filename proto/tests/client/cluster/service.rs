@@ -311,7 +311,7 @@ impl v1::ledger_server::Ledger for Node {
     }
 
     async fn get_entry(&self, _: Request<v1::GetEntryRequest>) -> Result<Response<v1::StoredEntry>, Status> {
-        Err(Status::unimplemented("not used here"))
+        Ok(self.answer(v1::StoredEntry { fate: Some(v1::Fate::default()), ..Default::default() }))
     }
 
     async fn tail(&self, request: Request<v1::TailRequest>) -> Result<Response<Self::TailStream>, Status> {
@@ -380,11 +380,22 @@ impl v1::ledger_server::Ledger for Node {
 
     type FindEntriesStream = Answers<v1::FindEntriesResponse>;
 
+    /// As a node that does not know `follow_holds`.
     async fn find_entries(
         &self,
-        _: Request<v1::FindEntriesRequest>,
+        request: Request<v1::FindEntriesRequest>,
     ) -> Result<Response<Self::FindEntriesStream>, Status> {
-        Err(not_served())
+        let (asked, all) = (request.into_inner().references, self.world.entries.borrow().clone());
+        let period = Some(v1::Period { as_of_seq: all.len() as u64, ..Default::default() });
+        let mut answer = v1::FindEntriesResponse { period, ..Default::default() };
+        for (entry, seq) in all.into_iter().zip(1..) {
+            let id = entry.references.clone().unwrap_or_default().end_to_end_id;
+            let link = entry.link.clone().unwrap_or_default().key;
+            if [&entry.key, &id, &link].into_iter().any(|text| asked.contains(text)) {
+                answer.entries.push(v1::StoredEntry { seq, entry: Some(entry), ..Default::default() });
+            }
+        }
+        Ok(self.answer(futures::stream::iter([Ok(answer)]).boxed()))
     }
 
     async fn get_day(&self, _: Request<v1::GetDayRequest>) -> Result<Response<v1::GetDayResponse>, Status> {
