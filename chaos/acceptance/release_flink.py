@@ -16,7 +16,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from flink import Flink
-from harness import LONG_RTT_MS, TERCET, Cluster, Refused, eventually, run, wait_for
+from harness import ALONE, LONG_RTT_MS, TERCET, Cluster, Refused, eventually, run, wait_for
 from trial_takeover import CITY, take_over
 
 JOURNALS = ("large", "retail")
@@ -133,6 +133,31 @@ def check_mistakes(flink, job, dir):
     assert all(f"{dir}/nowhere/" in failure for failure in said), said
 
 
+def check_missing_grant(flink, job, node, dir):
+    """While the job may not read its journals, they appear not to exist. It goes on behind its cursors when the grant is back."""
+    out, table, pki = dir / "granted", dir / "access.toml", node.cluster.pki
+
+    def let_job_read(journals):
+        table.write_text(
+            '[[grants]]\nwho = "human/security"\nroles = ["security-admin"]\n'
+            '[[grants]]\nwho = "svc/trial"\nroles = ["reader", "writer", "monitor"]\njournals = ["*"]\n'
+            f'[[grants]]\nwho = "svc/job"\nroles = ["reader"]\njournals = ["{journals}"]\n{ALONE}'
+        )
+        done, said = node.command("access", "apply", str(table), certs="human-security")
+        assert done, said
+
+    pki.client("human/security")
+    let_job_read("*")
+    reading = flink.run(*job, "--certs", pki.client("svc/job"), "--out", out.as_uri())
+    await_counted(flink, reading, out, heads(node))
+    let_job_read("another")
+    said = flink.wait_for("the job's deadline has passed", lambda: flink.failures(reading) or None)[0]
+    assert "does not let this job read it" in said and "forked" not in said, said
+    let_job_read("*")
+    eventually(lambda: node.client.append(JOURNALS[0], ["granted again"]))
+    await_counted(flink, reading, out, heads(node))
+
+
 @pytest.mark.long
 @pytest.mark.stage("flink")
 def trial(dir):
@@ -203,6 +228,7 @@ def trial(dir):
         flink.wait_for("the jobs' classes are unloaded", lambda: not flink.has_classes_of_jobs())
         assert "NoClassDefFoundError: tercet" not in (flink.dir / "taskmanager.log").read_text(), "they have outlived the job's class loader"
         check_mistakes(flink, job, dir)
+        check_missing_grant(flink, job, remote, dir)
         return said
 
 

@@ -66,7 +66,7 @@ final class JournalReader implements SourceReader<JournalEntry, JournalSplit> {
       one.journal = split.journal;
       one.cursor = split.cursor;
       one.seq = Cursor.parse(split.cursor).seq();
-      one.fetcher = new Fetcher(split.journal, source.tail(client, split), this::wake);
+      one.fetcher = new Fetcher(split.journal, source.tail(client, split), source.deadline, this::wake);
       followed.add(one);
       context.metricGroup().addGroup("journal", split.journal).gauge("seq", (Gauge<Long>) () -> one.seq);
     }

@@ -37,7 +37,7 @@ public final class TercetSource implements Source<JournalEntry, JournalSplit, Se
   private final Durability durability;
   /** Null: no TLS. */
   private final String certificates;
-  private final Duration deadline;
+  final Duration deadline;
 
   private TercetSource(Builder builder) {
     endpoints = builder.endpoints;
