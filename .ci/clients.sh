@@ -200,6 +200,20 @@ client_pages() {
     echo "the three pages run"
 }
 
+# The recipes of each language are one program, which prints what their page shows.
+client_recipes() {
+    local language
+    for language in python java text; do
+        awk -v fence='```'"$language" '$0 == fence { on = 1; next } /^```$/ { on = 0 } on' "$clients/RECIPES.md" \
+            | sed "s/127.0.0.1:72/127.0.0.1:$((base_port / 100 + 2))/g" > "$scratch/Recipes.$language"
+        [ -s "$scratch/Recipes.$language" ] || fail "RECIPES.md has no block of $language"
+    done
+    timeout 120 "$python" "$scratch/Recipes.python" | diff "$scratch/Recipes.text" - || fail "the recipes in Python differ from their page"
+    timeout 120 "$clients/java/run" -XX:TieredStopAtLevel=1 "$scratch/Recipes.java" | diff "$scratch/Recipes.text" - \
+        || fail "the recipes in Java differ from their page"
+    echo "the recipes run"
+}
+
 # The examples print the same on a new journal and on their own.
 client_examples() {
     local copied nodes java=("$clients/java/run" -XX:TieredStopAtLevel=1)

@@ -16,8 +16,8 @@
     <maven.compiler.source>8</maven.compiler.source>
     <maven.compiler.target>8</maven.compiler.target>
     <grpc.version>1.41.3</grpc.version>
-    <!-- No older than the protoc that generates the messages. -->
-    <protobuf.version>3.21.12</protobuf.version>
+    <!-- No older than the protoc that generates the messages, or than 3.25.5 (CVE-2024-7254). -->
+    <protobuf.version>3.25.5</protobuf.version>
     <gson.version>2.10</gson.version>
     <junit.version>5.9.2</junit.version>
     <surefire.version>2.22.2</surefire.version>

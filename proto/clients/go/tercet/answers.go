@@ -72,9 +72,13 @@ func belongs(request, response interface{}) bool {
 		for _, reference := range asked.References {
 			wanted[strings.ToLower(reference)] = true
 		}
-		return all(response.(*v1.FindEntriesResponse).Entries, func(one *v1.StoredEntry) bool {
+		found, followed := response.(*v1.FindEntriesResponse).Entries, map[string]bool{}
+		for _, one := range found {
+			followed[one.Entry.GetKey()] = asked.FollowHolds && one.Entry.GetKind() == v1.Entry_HOLD
+		}
+		return all(found, func(one *v1.StoredEntry) bool {
 			texts := append(references(one.Entry), one.Entry.GetKey(), one.Entry.GetLink().GetKey())
-			return !all(texts, func(text string) bool { return !wanted[strings.ToLower(text)] })
+			return followed[one.Entry.GetLink().GetKey()] || !all(texts, func(text string) bool { return !wanted[strings.ToLower(text)] })
 		})
 	}
 	return true

@@ -61,11 +61,14 @@ func TestRowsThatWereNotAskedForGiveAnAnswerAway(t *testing.T) {
 	group := uint32(0)
 	holds := &v1.ListHoldsResponse{Holds: []*v1.Hold{{Postings: Payment("k", "2026-01-05", "A", "B", 1, "CNY").Postings}}}
 	found := &v1.FindEntriesResponse{Entries: []*v1.StoredEntry{{Entry: &v1.Entry{References: &v1.References{Uetr: "eb63"}}}}}
+	hold := &v1.Entry{Key: "h", Kind: v1.Entry_HOLD, References: &v1.References{Uetr: "eb63"}}
+	followed := &v1.FindEntriesResponse{Entries: []*v1.StoredEntry{{Entry: hold}, {Entry: &v1.Entry{Key: "p", Link: &v1.Link{Key: "h"}}}}}
 	statement := &v1.GetStatementResponse{Closing: []*v1.DayBalance{{Currency: "CNY"}}}
 	plan := &v1.SettlementPlan{Session: &v1.Session{Number: 2}, Currency: "CNY", Finalise: &v1.AppendRequest{Journal: "j"}}
 	for _, row := range []struct{ answer, own, other interface{} }{
 		{holds, &v1.ListHoldsRequest{Account: "B"}, &v1.ListHoldsRequest{Account: "C"}},
 		{found, &v1.FindEntriesRequest{References: []string{"EB63"}}, &v1.FindEntriesRequest{References: []string{"other"}}},
+		{followed, &v1.FindEntriesRequest{References: []string{"eb63"}, FollowHolds: true}, &v1.FindEntriesRequest{References: []string{"eb63"}}},
 		{statement, &v1.GetStatementRequest{Currency: "CNY"}, &v1.GetStatementRequest{Currency: "EUR"}},
 		{plan, &v1.PlanSettlementRequest{Journal: "j", Session: 2}, &v1.PlanSettlementRequest{Journal: "j", Session: 3}},
 		{plan, &v1.PlanSettlementRequest{Journal: "j", Currency: "CNY"}, &v1.PlanSettlementRequest{Journal: "j", Currency: "EUR"}},

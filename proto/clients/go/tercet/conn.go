@@ -28,7 +28,7 @@ import (
 var (
 	// ErrUnreachable: no node has taken the request, or none has answered a read.
 	ErrUnreachable = errors.New("no node has answered")
-	// ErrOutcomeUnknown: the request may have been carried out. Send it again with the same keys, and do not pay in another way.
+	// ErrOutcomeUnknown: the request may have been carried out. Send it again unchanged, and do not pay in another way.
 	ErrOutcomeUnknown = errors.New("the outcome is unknown")
 )
 
@@ -39,6 +39,12 @@ type Refused struct {
 }
 
 func (refusal *Refused) Error() string { return refusal.Reason + ": " + refusal.Message }
+
+// settlesEarlierAttempts is false for a duplicate reference: that may belong to a hold, which frees it if it is voided.
+func (refusal *Refused) settlesEarlierAttempts() bool {
+	_, isDuplicate := refusal.Metadata["duplicate_of"]
+	return rules[refusal.Reason] == ruleSettling && !isDuplicate
+}
 
 // Conn is a connection to a cluster that repeats calls. Give it to v1.NewLedgerClient. Goroutines may share it.
 type Conn struct {
@@ -98,9 +104,14 @@ func (conn *Conn) Invoke(ctx context.Context, method string, request, response i
 	patience := conn.AttemptTimeout + time.Duration(proto.Size(request.(proto.Message)))*time.Second/32_000
 	name := method[strings.LastIndex(method, "/")+1:]
 	writes := !strings.HasPrefix(name, "Get") && !strings.HasPrefix(name, "List") && name != "PlanSettlement"
+	attempts := 0
 	return conn.repeat(ctx, writes, func(ctx context.Context, node *grpc.ClientConn) error {
 		ctx, cancel := context.WithTimeout(ctx, patience)
 		defer cancel()
+		// The refusals inside this answer do not pass through repeat. With the count, the node gives only those that settle earlier attempts.
+		if attempts++; name == "AppendMany" {
+			ctx = metadata.AppendToOutgoingContext(ctx, "x-envoy-attempt-count", strconv.Itoa(attempts))
+		}
 		var header, trailer metadata.MD
 		err := node.Invoke(conn.withEpoch(ctx), method, request, response, append([]grpc.CallOption{grpc.Header(&header), grpc.Trailer(&trailer)}, options...)...)
 		if err == nil && !belongs(request, response) {
@@ -145,7 +156,7 @@ func (conn *Conn) repeat(ctx context.Context, writes bool, attempt func(context.
 			lost = lost || writes
 		case rules[refusal.Reason] == ruleRepeat:
 			lastRefusal = refusal
-		case lost && rules[refusal.Reason] != ruleSettling:
+		case lost && !refusal.settlesEarlierAttempts():
 			return fmt.Errorf("%w: an attempt was lost, and another one refused: %v", ErrOutcomeUnknown, refusal)
 		default:
 			return refusal

@@ -87,13 +87,13 @@ func (conn *Conn) collect(ctx context.Context, method string, request, whole pro
 	})
 }
 
-// Statement returns an account's whole statement.
+// Statement returns an account's whole statement, or with PageSize one page of it.
 func (conn *Conn) Statement(ctx context.Context, request *v1.GetStatementRequest) (*v1.GetStatementResponse, error) {
 	whole := &v1.GetStatementResponse{}
 	return whole, conn.collect(ctx, "GetStatement", request, whole)
 }
 
-// Find returns all entries with one of some references.
+// Find returns all entries with one of some references. The answer's FollowHolds says whether the node has obeyed the request's.
 func (conn *Conn) Find(ctx context.Context, request *v1.FindEntriesRequest) (*v1.FindEntriesResponse, error) {
 	whole := &v1.FindEntriesResponse{}
 	return whole, conn.collect(ctx, "FindEntries", request, whole)

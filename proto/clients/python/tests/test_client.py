@@ -110,6 +110,7 @@ class Calls(unittest.TestCase):
             self.assertTrue(arrived.wait(30))
             client.close()
             self.assertIsInstance(call.exception(), tercet.OutcomeUnknown)
+        self.assertEqual(pickle.loads(pickle.dumps(call.exception())).request, v1.AppendRequest(journal="j", entries=[PAYMENT]))
         self.assertRaisesRegex(tercet.ClientClosed, "closed", client.append, "j", PAYMENT)
         self.assertRaises(tercet.ClientClosed, next, client.tail("j", tercet.Cursor()))
         self.assertFalse(issubclass(tercet.ClientClosed, tercet.TercetError))
@@ -131,6 +132,24 @@ class Calls(unittest.TestCase):
         client = self.client(self.serve("GetStatement", first), self.serve("GetStatement", second))
         self.assertEqual([line.seq for line in client.get_statement(v1.GetStatementRequest()).lines], [1, 2])
         self.assertEqual(asked, ["first", "first", "first", "second"])
+
+    def test_holds_are_followed_at_any_node(self) -> None:
+        held = tercet.hold("h", "2026-01-05", "A", "B", 1, "CNY")
+        held.references.end_to_end_id = "E"
+        unrelated = v1.Entry(key="other", references=v1.References(end_to_end_id="h"))
+        booked = (held, tercet.post_hold("p", "2026-01-05", held), unrelated, tercet.void_hold("later", "2026-01-05", held))
+        stored = [v1.StoredEntry(seq=seq, entry=entry) for seq, entry in enumerate(booked, 1)]
+        with_fate, period = v1.StoredEntry(seq=1, entry=held, fate=v1.Fate(state=v1.Fate.POSTED)), v1.Period(as_of_seq=3)
+        whole = v1.FindEntriesResponse(period=period, entries=[with_fate, stored[1]], follow_holds=True)
+
+        def older(request: Any, _: Any) -> Iterator[Any]:
+            if isinstance(request, v1.GetEntryRequest):
+                yield with_fate
+            else:
+                yield v1.FindEntriesResponse(period=period, entries=stored if request.references == ["h"] else stored[:1])
+
+        for node in (self.serve("FindEntries", lambda *_: iter([whole])), self.serve("FindEntries GetEntry", older)):
+            self.assertEqual(self.client(node).find_entries(v1.FindEntriesRequest(references=["E"], follow_holds=True)), whole)
 
     def test_a_read_does_not_end_before_the_head_that_it_has_seen(self) -> None:
         asked = []

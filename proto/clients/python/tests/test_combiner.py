@@ -98,6 +98,13 @@ class Combining(unittest.TestCase):
         self.start()
         self.assertEqual(self.together("a", "KEY_CONFLICT", "mixed"), ["OutcomeUnknown"] * 3)
 
+    def test_posts_and_voids_are_combined(self) -> None:
+        self.start()
+        for make in (tercet.post_hold, tercet.void_hold):
+            self.threads.submit(self.client.append, "j", make(make.__name__, "2026-01-05", payment("h")))
+            self.assertTrue(self.joined.acquire(timeout=30))
+        self.assertEqual((self.together("a"), self.messages), (["a"], [["post_hold", "void_hold", "a"]]))
+
     def test_net_limits_stay_with_their_request(self) -> None:
         self.start()
         calls = [self.waiting("a"), self.waiting("b", net_limits=True), self.waiting("c")]

@@ -3,7 +3,7 @@
 from tercet._amounts import decimal_amount, digits_of, minor_units
 from tercet._client import Client, Receipts, pages
 from tercet._conditions import account_unchanged, balance_at_least, key_unused, settlement_at
-from tercet._entries import close_session, cutoff, declare_position, hold, payment, post_hold, reversal, void_hold
+from tercet._entries import close_session, cutoff, declare_position, hold, payment, post_hold, refund, reversal, void_hold
 from tercet._errors import CertificateError, ClientClosed, HistoryForked, OutcomeUnknown, Refused, TercetError, Unreachable
 from tercet._reader import Cursor, Reader
 from tercet._reason import Reason
@@ -34,6 +34,7 @@ __all__ = [
     "pages",
     "payment",
     "post_hold",
+    "refund",
     "reversal",
     "settlement_at",
     "void_hold",

@@ -66,6 +66,11 @@ def classify_answer(code: str, message: str, name: str, metadata: dict[str, str]
     return Failure(Kind.REFUSED, str(refusal), refusal)
 
 
+def settles_earlier_attempts(refusal: Refused) -> bool:
+    """A duplicate reference does not: it may belong to a hold, which frees it if it is voided."""
+    return refusal.reason.rule is Rule.SETTLING and "duplicate_of" not in refusal.metadata
+
+
 class Attempts:
     """The failed attempts of one call."""
 
@@ -80,7 +85,7 @@ class Attempts:
         self._texts[endpoint] = str(failure)
         if failure.refusal is not None:
             self._last_refusal = failure.refusal
-            if failure.refusal.reason.rule is Rule.SETTLING:
+            if settles_earlier_attempts(failure.refusal):
                 return failure.refusal
             return self.give_up() if failure.is_final else None
         if failure.kind is Kind.UNEXPECTED:

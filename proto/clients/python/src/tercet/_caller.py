@@ -237,19 +237,19 @@ class Caller:
 
     def collect(self, request: Request) -> Any:
         """All messages of a stream, merged. One that breaks off is begun again, so the answer is whole and from one node."""
+        return self.run(request.journal, False, lambda node, left: self.merge(node, request, time.monotonic() + left))
 
-        def attempt(node: Node, left: float) -> Any:
-            end, whole, stream = time.monotonic() + left, request.decode(b""), Stream(self, node, request)
-            try:
-                while (part := stream.take(min(self.limits.attempt, end - time.monotonic()))) is not None:
-                    whole.MergeFrom(part)
-                if mix_up := request.mix_up(whole):
-                    raise mix_up
-                return whole
-            finally:
-                stream.close()
-
-        return self.run(request.journal, False, attempt)
+    def merge(self, node: Node, request: Request, end: float) -> Any:
+        """One attempt of `collect`. Raises Failure."""
+        whole, stream = request.decode(b""), Stream(self, node, request)
+        try:
+            while (part := stream.take(min(self.limits.attempt, end - time.monotonic()))) is not None:
+                whole.MergeFrom(part)
+            if mix_up := request.mix_up(whole):
+                raise mix_up
+            return whole
+        finally:
+            stream.close()
 
 
 class Stream:

@@ -11,8 +11,11 @@ from typing import Any, TypeVar
 import tercet.v1 as v1
 from tercet._caller import Caller, Limits, Request
 from tercet._combiner import Combiner
+from tercet._errors import OutcomeUnknown
+from tercet._outcome import settle
 from tercet._reader import Cursor, Reader, safe_head
 from tercet._router import Router, Target
+from tercet._search import search
 
 Asked = TypeVar("Asked")
 Answer = TypeVar("Answer")
@@ -93,7 +96,14 @@ class Client:
         encoded = Request(method, journal, request.SerializeToString(), message.FromString, request)
         response: Answer
         if method == "Append":
-            response = self._combiner.append(request, encoded)
+            try:
+                response = self._combiner.append(request, encoded)
+            except OutcomeUnknown as unknown:
+                unknown.request = v1.AppendRequest.FromString(encoded.encoded)
+                raise
+        elif method == "FindEntries":
+            found: Any = self._caller.run(journal, False, lambda node, left: search(self._caller, node, encoded, left))
+            response = found
         else:
             response = self._caller.collect(encoded) if streams else self._caller.unary(encoded, writes)
         return response
@@ -134,6 +144,19 @@ class Client:
         receipts = Receipts(answer.receipts)
         receipts.net_limits = answer.net_limits
         return receipts
+
+    def settle_outcome(self, request: v1.AppendRequest, own_key: str | None = None) -> v1.AppendResponse | None:
+        """Gets a final answer for a request whose outcome is unknown: its receipts, or None if it has booked nothing and never will.
+
+        Pass the request exactly as it was sent, as `OutcomeUnknown.request` has it. An all-or-nothing request that is not booked yet is
+        given up: a NOTE takes `own_key`, which must be one of its keys that no other request uses. Leave it out if the request has only one
+        key. A request that records refusals needs no key: it is carried out, and each receipt is final for its entry.
+
+        It makes up to three calls. If one fails, it raises OutcomeUnknown, and can be repeated.
+        """
+        if not isinstance(request, v1.AppendRequest):
+            raise TypeError(f"settle_outcome takes a tercet.v1.AppendRequest, not a {type(request).__name__}")
+        return settle(self.append_request, request, own_key)
 
     def read(self, journal: str, after: Cursor = START, *, to_seq: int = 0, local: bool = False, geo: bool = False) -> Reader:
         """The entries behind `after`, up to `to_seq` or the present head. A `local` read works without a leader, and may lag.
@@ -228,12 +251,12 @@ class Client:
         return self._call("StreamBalances", request, v1.GetBalancesResponse, streams=True)
 
     def get_statement(self, request: v1.GetStatementRequest) -> v1.GetStatementResponse:
-        """An account's whole statement."""
+        """An account's whole statement, or with `page_size` one page of it: see `pages`."""
         return self._call("GetStatement", request, v1.GetStatementResponse, streams=True)
 
     def find_entries(self, request: v1.FindEntriesRequest) -> v1.FindEntriesResponse:
-        """All entries with one of some references."""
-        return self._call("FindEntries", request, v1.FindEntriesResponse, streams=True)
+        """All entries with one of some references. With `follow_holds`, each hold comes with its fate, its POSTs and its VOID."""
+        return self._call("FindEntries", request, v1.FindEntriesResponse)
 
 
 def pages(call: Callable[[Asked], Answer], request: Asked) -> Iterator[Answer]:

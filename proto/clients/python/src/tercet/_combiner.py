@@ -19,7 +19,7 @@ from tercet._reason import Reason
 from tercet._router import Node
 
 #: The answers of a message come together, so it takes only requests that a node decides quickly.
-QUICK_KINDS = {v1.Entry.PAYMENT, v1.Entry.ADJUSTMENT, v1.Entry.NOTE, v1.Entry.HOLD, v1.Entry.ACCOUNT}
+QUICK_KINDS = {v1.Entry.PAYMENT, v1.Entry.ADJUSTMENT, v1.Entry.NOTE, v1.Entry.HOLD, v1.Entry.POST, v1.Entry.VOID, v1.Entry.ACCOUNT}
 SMALL_ENTRIES, SMALL_BYTES = 16, 16 << 10
 MESSAGE_REQUESTS, MESSAGE_BYTES = 512, 256 << 10
 #: Requests wait while so many calls of their queue are in flight, and for so many seconds behind the last one at most.

@@ -1,9 +1,13 @@
-"""The usual entries of a clearing day. The caller gives every key, and may set more fields of the result. Amounts are minor units."""
+"""The usual entries of a clearing day. The caller gives every key, and may set more fields of the result. Amounts are minor units.
+
+An entry that another one is about can be given as it was read, or exactly as it was appended. Both give the same result.
+"""
 
 from __future__ import annotations
 
 import tercet.v1 as v1
 from tercet._amounts import MAX_AMOUNT
+from tercet._answers import content_hash
 
 
 def _units(amount: int, least: int) -> int:
@@ -14,8 +18,17 @@ def _units(amount: int, least: int) -> int:
     return amount
 
 
-def _link(relation: v1.Link.Relation, target: v1.StoredEntry) -> v1.Link:
-    return v1.Link(relation=relation, key=target.entry.key, content_hash=target.content_hash)
+def _link(relation: v1.Link.Relation, target: v1.StoredEntry | v1.Entry | v1.Receipt) -> v1.Link:
+    if isinstance(target, v1.Entry):
+        return v1.Link(relation=relation, key=target.key, content_hash=content_hash(target))
+    key = target.key if isinstance(target, v1.Receipt) else target.entry.key
+    return v1.Link(relation=relation, key=key, content_hash=target.content_hash)
+
+
+def _postings(target: v1.StoredEntry | v1.Entry) -> list[v1.Posting]:
+    if isinstance(target, v1.Receipt):
+        raise TypeError("a receipt has no postings: give the entry that was appended")
+    return list((target if isinstance(target, v1.Entry) else target.entry).postings)
 
 
 def payment(key: str, business_date: str, payer: str, payee: str, amount: int, currency: str) -> v1.Entry:
@@ -34,22 +47,33 @@ def hold(key: str, business_date: str, payer: str, payee: str, amount: int, curr
     return entry
 
 
-def post_hold(key: str, business_date: str, held: v1.StoredEntry) -> v1.Entry:
+def post_hold(key: str, business_date: str, held: v1.StoredEntry | v1.Entry) -> v1.Entry:
     """Books all that a hold has reserved. For a part, lower the amounts of the result."""
-    return v1.Entry(key=key, kind=v1.Entry.POST, business_date=business_date, link=_link(v1.Link.POSTS, held), postings=held.entry.postings)
+    return v1.Entry(key=key, kind=v1.Entry.POST, business_date=business_date, link=_link(v1.Link.POSTS, held), postings=_postings(held))
 
 
-def void_hold(key: str, business_date: str, held: v1.StoredEntry) -> v1.Entry:
+def void_hold(key: str, business_date: str, held: v1.StoredEntry | v1.Entry | v1.Receipt) -> v1.Entry:
     """Frees what is left of a hold."""
     return v1.Entry(key=key, kind=v1.Entry.VOID, business_date=business_date, link=_link(v1.Link.VOIDS, held))
 
 
-def reversal(key: str, business_date: str, booked: v1.StoredEntry) -> v1.Entry:
+def reversal(key: str, business_date: str, booked: v1.StoredEntry | v1.Entry) -> v1.Entry:
     """Undoes a whole entry."""
     link = _link(v1.Link.REVERSES, booked)
-    entry = v1.Entry(key=key, kind=v1.Entry.REVERSAL, business_date=business_date, link=link, postings=booked.entry.postings)
+    entry = v1.Entry(key=key, kind=v1.Entry.REVERSAL, business_date=business_date, link=link, postings=_postings(booked))
     for posting in entry.postings:
         posting.side = v1.Posting.CREDIT if posting.side == v1.Posting.DEBIT else v1.Posting.DEBIT
+    return entry
+
+
+def refund(key: str, business_date: str, booked: v1.StoredEntry | v1.Entry, amount: int) -> v1.Entry:
+    """Returns a part of a payment or POST that has two postings. All its refunds together cannot exceed it."""
+    entry = reversal(key, business_date, booked)
+    if len(entry.postings) != 2:
+        raise ValueError(f"the entry has {len(entry.postings)} postings, not 2: make a reversal, and set its postings and the relation RETURNS")
+    entry.link.relation = v1.Link.RETURNS
+    for posting in entry.postings:
+        posting.amount = _units(amount, 1)
     return entry
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import tercet.v1 as v1
 from tercet._reason import Reason
 
 
@@ -35,13 +36,15 @@ class Unreachable(TercetError):
 
 
 class OutcomeUnknown(TercetError):
-    """The request may have been carried out, or may still be. Send it again with the same keys, and do not pay in another way."""
+    """The request may have been carried out, or may still be. Send it again unchanged, or give it to `Client.settle_outcome`."""
 
     def __init__(self, message: str, last_refusal: Refused | None = None) -> None:
         super().__init__(message, last_refusal)
         self.message = message
         #: The refusal of a later attempt, which says nothing about the lost one.
         self.last_refusal = last_refusal
+        #: Of an append: the request as it was sent.
+        self.request: v1.AppendRequest | None = None
 
     def __str__(self) -> str:
         return self.message

@@ -2,9 +2,11 @@ package tercet.client;
 
 import com.google.protobuf.ByteString;
 import java.util.Arrays;
+import java.util.Collections;
 import java.util.Set;
 import java.util.TreeSet;
 import java.util.function.Predicate;
+import java.util.stream.Collectors;
 import tercet.v1.LedgerOuterClass.AppendRequest;
 import tercet.v1.LedgerOuterClass.AppendResponse;
 import tercet.v1.LedgerOuterClass.FindEntriesRequest;
@@ -88,8 +90,22 @@ final class Answers {
   static Predicate<FindEntriesResponse> foundBy(FindEntriesRequest request) {
     Set<String> asked = new TreeSet<>(String.CASE_INSENSITIVE_ORDER);
     asked.addAll(request.getReferencesList());
-    return part -> part.getEntriesList().stream().map(StoredEntry::getEntry).allMatch(entry -> asked.contains(entry.getKey())
-        || asked.contains(entry.getLink().getKey()) || Arrays.stream(Hashes.references(entry)).anyMatch(asked::contains));
+    return answer -> {
+      Set<String> holds = request.getFollowHolds() ? bookedHolds(answer) : Collections.emptySet();
+      return answer.getEntriesList().stream().map(StoredEntry::getEntry).allMatch(entry -> asked.contains(entry.getKey())
+          || asked.contains(entry.getLink().getKey()) || Arrays.stream(Hashes.references(entry)).anyMatch(asked::contains) || resolves(entry, holds));
+    };
+  }
+
+  /** The keys of the booked holds in an answer. */
+  static Set<String> bookedHolds(FindEntriesResponse answer) {
+    return answer.getEntriesList().stream().filter(stored -> stored.getEntry().getKind() == Entry.Kind.HOLD && !stored.hasRefused())
+        .map(stored -> stored.getEntry().getKey()).collect(Collectors.toSet());
+  }
+
+  /** Whether an entry is a POST or VOID of a hold with one of these keys. */
+  static boolean resolves(Entry entry, Set<String> holds) {
+    return (entry.getKind() == Entry.Kind.POST || entry.getKind() == Entry.Kind.VOID) && holds.contains(entry.getLink().getKey());
   }
 
   static boolean fits(GetEntryRequest request, StoredEntry answer) {

@@ -27,7 +27,7 @@ final class Attempts {
         return null;
       case REFUSED:
         lastRefusal = failure.refusal;
-        if (lastRefusal.reason().rule == Reason.Rule.SETTLING) {
+        if (lastRefusal.settlesEarlierAttempts()) {
           return lastRefusal;
         }
         return failure.isFinal() ? giveUp() : null;

@@ -132,13 +132,18 @@ final class Caller {
 
   /** All messages of a stream, merged. One that breaks off is begun again, so the answer is whole and from one node. */
   <R extends Message> CompletableFuture<R> collect(Request<R> request) {
-    return new Call<R>(request.journal, request.encoded.length, false, (node, left, done) -> {
+    return collectBy(request.journal, request.encoded.length, (node, left) -> merge(node, request, System.nanoTime() + left));
+  }
+
+  /** A read whose attempts wait for streams. */
+  <T> CompletableFuture<T> collectBy(String journal, int requestBytes, BlockingAttempt<T> attempt) {
+    return new Call<T>(journal, requestBytes, false, (node, left, done) -> {
       long end = System.nanoTime() + left;
-      collectors.execute(() -> finish(() -> merge(node, request, end), done));
+      collectors.execute(() -> finish(() -> attempt.make(node, end - System.nanoTime()), done));
     }).beginInTurn();
   }
 
-  private <R extends Message> R merge(Node node, Request<R> request, long end) throws Failure {
+  <R extends Message> R merge(Node node, Request<R> request, long end) throws Failure {
     Message.Builder whole = request.decode(new byte[0]).toBuilder();
     try (Stream<R> stream = new Stream<>(this, node, request)) {
       for (R part; (part = stream.take(Math.min(attemptTimeout, end - System.nanoTime()))) != null; ) {

@@ -30,7 +30,7 @@ import tercet.v1.Types.Entry;
 final class Combiner {
   /** The answers of a message come together, so it takes only requests that a node decides quickly. */
   private static final Set<Entry.Kind> QUICK_KINDS =
-      EnumSet.of(Entry.Kind.PAYMENT, Entry.Kind.ADJUSTMENT, Entry.Kind.NOTE, Entry.Kind.HOLD, Entry.Kind.ACCOUNT);
+      EnumSet.of(Entry.Kind.PAYMENT, Entry.Kind.ADJUSTMENT, Entry.Kind.NOTE, Entry.Kind.HOLD, Entry.Kind.POST, Entry.Kind.VOID, Entry.Kind.ACCOUNT);
   private static final int SMALL_ENTRIES = 16;
   private static final int SMALL_BYTES = 16 << 10;
   private static final int MESSAGE_BYTES = 256 << 10;

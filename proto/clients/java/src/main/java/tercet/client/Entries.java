@@ -7,6 +7,7 @@ import tercet.v1.Types.Limit;
 import tercet.v1.Types.Link;
 import tercet.v1.Types.Posting;
 import tercet.v1.Types.Posting.Side;
+import tercet.v1.Types.Receipt;
 import tercet.v1.Types.SessionClose;
 import tercet.v1.Types.StoredEntry;
 
@@ -16,10 +17,7 @@ public final class Entries {
 
   /** Debits the payer's account and credits the payee's. */
   public static Entry payment(String key, String businessDate, String payer, String payee, long amount, String currency) {
-    if (amount < 1) {
-      throw new IllegalArgumentException(amount + " is not between 1 and 2^63-1 minor units");
-    }
-    Posting.Builder posting = Posting.newBuilder().setAmount(amount).setCurrency(currency);
+    Posting.Builder posting = Posting.newBuilder().setAmount(positive(amount)).setCurrency(currency);
     return entry(key, Entry.Kind.PAYMENT, businessDate)
         .addPostings(posting.setAccount(payer).setSide(Side.DEBIT).build())
         .addPostings(posting.setAccount(payee).setSide(Side.CREDIT).build())
@@ -36,9 +34,25 @@ public final class Entries {
     return entry(key, Entry.Kind.POST, businessDate).setLink(link(Link.Relation.POSTS, held)).addAllPostings(held.getEntry().getPostingsList()).build();
   }
 
+  /** The same for the hold exactly as it was appended. */
+  public static Entry postHold(String key, String businessDate, Entry held) {
+    return postHold(key, businessDate, stored(held));
+  }
+
   /** Frees what is left of a hold. */
   public static Entry voidHold(String key, String businessDate, StoredEntry held) {
     return entry(key, Entry.Kind.VOID, businessDate).setLink(link(Link.Relation.VOIDS, held)).build();
+  }
+
+  /** The same for the hold exactly as it was appended. */
+  public static Entry voidHold(String key, String businessDate, Entry held) {
+    return voidHold(key, businessDate, stored(held));
+  }
+
+  /** The same for the hold's receipt. */
+  public static Entry voidHold(String key, String businessDate, Receipt held) {
+    Entry.Builder named = Entry.newBuilder().setKey(held.getKey());
+    return voidHold(key, businessDate, StoredEntry.newBuilder().setEntry(named).setContentHash(held.getContentHash()).build());
   }
 
   /** Undoes a whole entry. */
@@ -48,6 +62,27 @@ public final class Entries {
       reversal.addPostings(posting.toBuilder().setSide(posting.getSide() == Side.DEBIT ? Side.CREDIT : Side.DEBIT));
     }
     return reversal.build();
+  }
+
+  /** The same for the entry exactly as it was appended. */
+  public static Entry reversal(String key, String businessDate, Entry booked) {
+    return reversal(key, businessDate, stored(booked));
+  }
+
+  /** Returns a part of a payment or POST that has two postings. All its refunds together cannot exceed it. */
+  public static Entry refund(String key, String businessDate, StoredEntry booked, long amount) {
+    Entry.Builder refund = reversal(key, businessDate, booked).toBuilder().setLink(link(Link.Relation.RETURNS, booked));
+    if (refund.getPostingsCount() != 2) {
+      throw new IllegalArgumentException(
+          "the entry has " + refund.getPostingsCount() + " postings, not 2: make a reversal, and set its postings and the relation RETURNS");
+    }
+    refund.getPostingsBuilderList().forEach(posting -> posting.setAmount(positive(amount)));
+    return refund.build();
+  }
+
+  /** The same for the entry exactly as it was appended. */
+  public static Entry refund(String key, String businessDate, Entry booked, long amount) {
+    return refund(key, businessDate, stored(booked), amount);
   }
 
   /** Declares a participant's POSITION account. {@code floor} is its lowest balance: a debit cap is negative. */
@@ -69,6 +104,17 @@ public final class Entries {
 
   private static Entry.Builder entry(String key, Entry.Kind kind, String businessDate) {
     return Entry.newBuilder().setKey(key).setKind(kind).setBusinessDate(businessDate);
+  }
+
+  private static long positive(long amount) {
+    if (amount < 1) {
+      throw new IllegalArgumentException(amount + " is not between 1 and 2^63-1 minor units");
+    }
+    return amount;
+  }
+
+  private static StoredEntry stored(Entry appended) {
+    return StoredEntry.newBuilder().setEntry(appended).setContentHash(Hashes.content(appended)).build();
   }
 
   private static Link link(Link.Relation relation, StoredEntry target) {

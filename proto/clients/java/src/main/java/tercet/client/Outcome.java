@@ -3,6 +3,7 @@ package tercet.client;
 import java.util.Objects;
 import java.util.concurrent.CancellationException;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.CompletionException;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.TimeoutException;
@@ -32,7 +33,7 @@ final class Outcome<T> extends CompletableFuture<T> {
     });
   }
 
-  /** For the methods that later versions of Java have added, such as {@code resultNow}. */
+  /** For Java 19's {@code state}, which code for Java 8 cannot override. */
   private void publishIfBare() {
     if (!isPrivate && known.isDone() && getNumberOfDependents() == 0) {
       publish();
@@ -104,6 +105,23 @@ final class Outcome<T> extends CompletableFuture<T> {
   @Override
   public T getNow(T absent) {
     return known.getNow(absent);
+  }
+
+  /** Overrides the method of Java 19, which would not see a result before it is published. */
+  public T resultNow() {
+    if (!known.isDone() || known.isCompletedExceptionally()) {
+      throw new IllegalStateException("the call has no result");
+    }
+    return known.join();
+  }
+
+  /** As {@link #resultNow}. */
+  public Throwable exceptionNow() {
+    if (!known.isCompletedExceptionally() || known.isCancelled()) {
+      throw new IllegalStateException("the call has not failed");
+    }
+    Throwable error = known.handle((answer, thrown) -> thrown).join();
+    return error instanceof CompletionException && error.getCause() != null ? error.getCause() : error;
   }
 
   @Override

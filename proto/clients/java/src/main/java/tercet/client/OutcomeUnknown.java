@@ -2,7 +2,7 @@ package tercet.client;
 
 import java.util.Optional;
 
-/** The request may have been carried out, or may still be. Send it again with the same keys, and do not pay in another way. */
+/** The request may have been carried out, or may still be. Send it again unchanged, or give it to {@link TercetClient#settleOutcome}. */
 public final class OutcomeUnknown extends TercetException {
   private static final long serialVersionUID = 1L;
 

@@ -33,4 +33,9 @@ public class Refused extends TercetException {
   public Map<String, String> metadata() {
     return Collections.unmodifiableMap(metadata);
   }
+
+  /** A duplicate reference does not: it may belong to a hold, which frees it if it is voided. */
+  boolean settlesEarlierAttempts() {
+    return reason.rule == Reason.Rule.SETTLING && !metadata.containsKey("duplicate_of");
+  }
 }

@@ -8,6 +8,7 @@ import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.List;
 import java.util.Objects;
+import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.Executor;
 import java.util.function.Supplier;
@@ -215,6 +216,23 @@ public final class TercetClient implements AutoCloseable {
       request.setOnRefusal(AppendRequest.OnRefusal.REFUSE_ALL_CONDITIONAL);
     }
     return appendAsync(request.build());
+  }
+
+  /**
+   * Gets a final answer for a request whose outcome is unknown: its receipts, or nothing if it has booked nothing and never will. Pass the
+   * request exactly as it was sent. An all-or-nothing request that is not booked yet is given up. One that records refusals is carried out, and
+   * each receipt is final for its entry. This makes up to three calls.
+   *
+   * @param ownKey one of the request's keys that no other request uses; a NOTE takes it if the request is given up
+   * @throws OutcomeUnknown nothing is settled, and the call can be repeated
+   */
+  public Optional<AppendResponse> settleOutcome(AppendRequest request, String ownKey) throws OutcomeUnknown {
+    return UnknownOutcomes.settle(this::append, request, ownKey);
+  }
+
+  /** As {@link #settleOutcome(AppendRequest, String)}, for a request that has only one key, or records refusals. */
+  public Optional<AppendResponse> settleOutcome(AppendRequest request) throws OutcomeUnknown {
+    return settleOutcome(request, null);
   }
 
   /** The entries behind a cursor, up to the present head. */
@@ -443,7 +461,7 @@ public final class TercetClient implements AutoCloseable {
     return caller.collect(new Request<>("StreamBalances", request.getJournal(), request, GetBalancesResponse.parser()));
   }
 
-  /** An account's whole statement. */
+  /** An account's whole statement, or with {@code page_size} one page of it. */
   public GetStatementResponse getStatement(GetStatementRequest request) throws TercetException {
     return Caller.await(getStatementAsync(request), false);
   }
@@ -454,13 +472,13 @@ public final class TercetClient implements AutoCloseable {
         .expecting(part -> Answers.fits(request, part)));
   }
 
-  /** All entries with one of some references. */
+  /** All entries with one of some references. With {@code follow_holds}, each hold comes with its fate, its POSTs and its VOID. */
   public FindEntriesResponse findEntries(FindEntriesRequest request) throws TercetException {
     return Caller.await(findEntriesAsync(request), false);
   }
 
   /** As {@link #findEntries(FindEntriesRequest)}, without blocking. */
   public CompletableFuture<FindEntriesResponse> findEntriesAsync(FindEntriesRequest request) {
-    return caller.collect(new Request<>("FindEntries", request.getJournal(), request, FindEntriesResponse.parser()).expecting(Answers.foundBy(request)));
+    return caller.collectBy(request.getJournal(), request.getSerializedSize(), (node, left) -> new Search(caller, node, left).find(request));
   }
 }

@@ -149,6 +149,30 @@ class CallsTest {
   }
 
   @Test
+  void holdsAreFollowedAtAnyNode() throws Exception {
+    Entry held = PAYMENT.toBuilder().setKind(Entry.Kind.HOLD).setReferences(References.newBuilder().setEndToEndId("E")).build();
+    StoredEntry hold = StoredEntry.newBuilder().setSeq(1).setEntry(held).build();
+    StoredEntry withFate = hold.toBuilder().setFate(Fate.newBuilder().setState(Fate.State.POSTED)).build();
+    StoredEntry post = StoredEntry.newBuilder().setSeq(2).setEntry(Entries.postHold("p", "2026-01-05", held)).build();
+    FindEntriesResponse first = FindEntriesResponse.newBuilder().setPeriod(Period.newBuilder().setAsOfSeq(2)).addEntries(hold).build();
+    FindEntriesResponse echoed = first.toBuilder().setEntries(0, withFate).setFollowHolds(true).build();
+    FindEntriesResponse second = FindEntriesResponse.newBuilder().addEntries(post).build();
+    String older = serve("FindEntries GetEntry", (request, call) -> {
+      if (call.getMethodDescriptor().getFullMethodName().endsWith("GetEntry")) {
+        send(call, Status.OK, withFate);
+      } else if (FindEntriesRequest.parseFrom(request).getReferences(0).equals("k")) {
+        send(call, Status.OK, first, second);
+      } else {
+        send(call, Status.OK, first);
+      }
+    });
+    for (String node : Arrays.asList(older, serve("FindEntries", (request, call) -> send(call, Status.OK, echoed, second)))) {
+      FindEntriesResponse found = client(60_000, node).findEntries(FindEntriesRequest.newBuilder().addReferences("E").setFollowHolds(true).build());
+      assertEquals(echoed.toBuilder().addEntries(post).build(), found);
+    }
+  }
+
+  @Test
   void aCallbackMayBlockAndACancelledContextEndsNothing() throws Exception {
     TercetClient client = client(60_000, serve("Append", naming(1, "none")));
     Context.CancellableContext cancelled = Context.current().withCancellation();

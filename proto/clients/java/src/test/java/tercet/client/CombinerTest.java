@@ -142,6 +142,18 @@ class CombinerTest {
   }
 
   @Test
+  void postsAndVoidsAreCombined() throws Exception {
+    start(NEVER);
+    Entry held = Entries.hold("h", "2026-01-05", "A", "B", 1, "CNY");
+    for (Entry entry : Arrays.asList(Entries.postHold("p", "2026-01-05", held), Entries.voidHold("v", "2026-01-05", held))) {
+      router.choose("j").onAnswer();
+      combiner.append(request("").setEntries(0, entry).build());
+    }
+    stalled.answer(answers("stalled").getAnswers(0).getAppended());
+    assertEquals(2, AppendManyRequest.parseFrom(next("AppendMany").request).getRequestsCount());
+  }
+
+  @Test
   void netLimitsStayWithTheirRequest() throws Exception {
     start(NEVER);
     CompletableFuture<AppendResponse> plain = append("a");
