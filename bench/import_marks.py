@@ -62,7 +62,7 @@ def take_turn(dir: Path, program: Path, level: int | None, history: list[Inbox],
 
         def head(date: str) -> int:
             """Without the notes by which imports have claimed that date's payments."""
-            found = bench.text("find", f"import-claim-{date}", "--journal", journal, "--json")
+            found = bench.text("find", f"import-claim-{date}", f"import-summary-{date}", "--journal", journal, "--json")
             return int(json.loads(bench.text("journal", "show", journal, "--json"))["head"]["seq"]) - len(json.loads(found)["entries"])
 
         for day, inbox in enumerate(history, 1):

@@ -15,10 +15,10 @@
 //! | `init`, `names`, `relays` | how `--init` makes them |
 //! | `keys`, `entries`, `payload` | the entry of a transaction |
 //! | `sources` | the transaction of an entry, for `tercet deliver` |
-//! | `returns`, `groups`, `originals` | the payments of a return |
+//! | `returns`, `groups`, `originals`, `held` | the payments of a return |
 //! | `twins`, `programs`, `versions` | what repeats an imported payment, a program's, or a message |
 //! | `details`, `repetitions`, `confirmed` | what only looks like a repetition, and what may be one |
-//! | `guard`, `history`, `claims` | finds those in the journal, also while another import runs |
+//! | `guard`, `history`, `claims`, `summary` | finds those in the journal, also while another import runs |
 //! | `send`, `slots` | books entries in order, and decides about keys that are taken |
 //! | `run` | takes the files through these steps |
 //! | `verdict`, `answers`, `report` | what has become of a transaction, for its bank and for the user |
@@ -35,6 +35,7 @@ mod entries;
 mod files;
 mod groups;
 mod guard;
+mod held;
 mod history;
 mod init;
 mod input;
@@ -52,6 +53,7 @@ mod run;
 mod send;
 mod slots;
 pub(crate) mod sources;
+mod summary;
 mod twins;
 mod verdict;
 mod versions;

@@ -16,7 +16,8 @@ pub mod ends;
 mod failure;
 #[doc(hidden)]
 pub mod geo;
-mod holds;
+#[doc(hidden)]
+pub mod holds;
 #[doc(hidden)]
 pub mod house;
 #[doc(hidden)]

@@ -17,7 +17,7 @@ use super::batch::Batch;
 use super::sort::Sorter;
 use crate::context::Context;
 use crate::failure::Failure;
-use crate::holds::completed;
+use crate::holds::{HoldCache, booked_as, fill, hold_of, linked_key};
 use crate::once::{self, is_refused_as};
 use v1::get_entry_request::By;
 
@@ -32,6 +32,7 @@ type Read = (Result<v1::StoredEntry, ClientError>, Option<(MessageType, String)>
 pub(super) struct Gatherer<'a> {
     context: Context<'a>,
     journal: String,
+    holds: HoldCache<'a>,
     chunks: BoxStream<'a, Result<Vec<Read>, Failure>>,
     /// What is left of the present chunk.
     chunk: std::vec::IntoIter<Read>,
@@ -53,6 +54,7 @@ fn with_advice(error: ClientError) -> Failure {
 impl<'a> Gatherer<'a> {
     pub(super) fn new(context: Context<'a>, request: v1::ReadRequest, sorter: &Sorter<'_>) -> Self {
         let (declared, journal) = (Arc::new(sorter.declared()), request.journal.clone());
+        let holds = HoldCache::new(context.journals, &request);
         let chunks = context.journals.read(request).ready_chunks(CHUNK_ENTRIES).map(move |chunk| {
             let declared = Arc::clone(&declared);
             context.host.start(move || {
@@ -66,6 +68,7 @@ impl<'a> Gatherer<'a> {
         Self {
             context,
             journal,
+            holds,
             chunks: chunks.buffered(CHUNKS_IN_FLIGHT).boxed(),
             chunk: Vec::new().into_iter(),
             targets: HashMap::new(),
@@ -75,31 +78,24 @@ impl<'a> Gatherer<'a> {
     /// Gives each POST of a chunk what only its hold says, and looks up what the reversals undo.
     async fn complete(&mut self, chunk: &mut [Read]) -> Result<(), ClientError> {
         let (client, journal) = (self.context.journals, self.journal.as_str());
-        let complete = async |stored: &mut v1::StoredEntry| {
-            let link = stored
-                .entry
-                .iter()
-                .filter(|entry| entry.kind() == Kind::Reversal)
-                .find_map(|entry| entry.link.as_ref());
-            let Some(link) = link else {
-                *stored = completed(client, journal, std::mem::take(stored)).await?;
-                return Ok::<_, ClientError>(None);
-            };
-            let target = once::get(client, journal, By::Key(link.key.clone())).await?;
-            Ok(Some((stored.seq, completed(client, journal, target).await?)))
+        let entries: Vec<_> = chunk.iter().flat_map(|(stored, _)| stored).collect();
+        let holds = self.holds.holds_of(&entries).await?;
+        let target_of = async |seq: u64, key: String| {
+            let mut target = once::get(client, journal, By::Key(key)).await?;
+            if let Some(hold) = hold_of(client, journal, &target).await? {
+                fill(&mut target, &hold);
+            }
+            Ok::<_, ClientError>((seq, target))
         };
-        let refers = |stored: &&mut v1::StoredEntry| {
-            stored.refused.is_none()
-                && stored.entry.iter().any(|entry| matches!(entry.kind(), Kind::Reversal | Kind::Post))
-        };
-        let lookups: Vec<_> = chunk
-            .iter_mut()
-            .filter_map(|(stored, _)| stored.as_mut().ok())
-            .filter(refers)
-            .map(&complete)
-            .collect();
-        let found: Vec<_> = stream::iter(lookups).buffer_unordered(LOOKUPS_IN_FLIGHT).try_collect().await?;
-        self.targets = found.into_iter().flatten().collect();
+        let mut lookups = Vec::new();
+        for (stored, hold) in chunk.iter_mut().flat_map(|(stored, _)| stored).zip(holds) {
+            if let Some(hold) = hold {
+                fill(stored, &hold);
+            } else if let Some(key) = booked_as(stored, Kind::Reversal).and(linked_key(stored)) {
+                lookups.push(target_of(stored.seq, key.to_owned()));
+            }
+        }
+        self.targets = stream::iter(lookups).buffer_unordered(LOOKUPS_IN_FLIGHT).try_collect().await?;
         Ok(())
     }
 

@@ -5,6 +5,7 @@
 use std::sync::Arc;
 
 use futures::stream::BoxStream;
+use tercet_ledger::level;
 use tercet_proto::canonical::{BusinessDate, CurrencySpec};
 use tercet_proto::client::{ClientError, Found};
 use tercet_proto::reason::Reason;
@@ -31,6 +32,8 @@ pub(super) struct Books<'a> {
     pub(super) journal: String,
     pub(super) calendar: Calendar,
     pub(super) head_seq: u64,
+    /// Whether the nodes index references, so that a search does not scan its dates.
+    pub(super) is_indexed: bool,
     pub(super) currencies: Vec<CurrencySpec>,
     pub(super) banks: Arc<Banks>,
     /// The clearing house's name.
@@ -78,6 +81,7 @@ impl<'a> Books<'a> {
         Ok(Self {
             has_settlement_account: !declared.is_empty(),
             calendar,
+            is_indexed: client.topology().await?.level >= level::CLEARING_RULES.into(),
             head_seq: found.and_then(|found| found.head.as_ref()).map_or(0, |head| head.seq),
             currencies: found.iter().flat_map(|found| &found.currencies).filter_map(currency).collect(),
             banks: Arc::new(Banks::new(&accounts, &system)),

@@ -7,7 +7,7 @@
 //! Invariants: an entry with marks is sent only under a claim, and only when no earlier claim of another key on one of its marks is open; the
 //! keys and payloads of these notes never change.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use tercet_proto::canonical::{BusinessDate, sha256};
 use tercet_proto::v1;
@@ -69,25 +69,57 @@ pub(super) fn void((key, attempt): Claimed, date: BusinessDate) -> v1::Entry {
     note(key.text(attempt), date, b"claimed by an import that did not go on".into())
 }
 
+/// The claims that an entry makes, each with its marks.
+pub(super) fn made_by(entry: &v1::Entry) -> impl Iterator<Item = (Claimed, [Mark; 2])> {
+    let payload = if entry.key.starts_with(PREFIX) { &entry.payload[..] } else { &[] };
+    payload.chunks_exact(CLAIM_BYTES).filter_map(|claim| {
+        let (key, rest) = claim.split_first_chunk()?;
+        let (attempt, marks) = rest.split_first()?;
+        let marks = [marks.first_chunk()?, marks.last_chunk()?].map(|bytes| Mark::of_bytes(*bytes));
+        Some(((Key::of_bytes(*key), *attempt), marks))
+    })
+}
+
+/// A set of marks that rules out most others without hashing them. A day may have millions of claims.
+pub(super) struct WantedMarks {
+    marks: HashSet<Mark>,
+    has_prefix: Vec<bool>,
+}
+
+impl WantedMarks {
+    pub(super) fn new(marks: HashSet<Mark>) -> Self {
+        let mut has_prefix = vec![false; 1 << 16];
+        marks.iter().for_each(|mark| has_prefix[Self::prefix(mark)] = true);
+        Self { marks, has_prefix }
+    }
+
+    fn prefix(mark: &Mark) -> usize {
+        let [first, second, ..] = mark.bytes();
+        u16::from_le_bytes([first, second]).into()
+    }
+
+    fn contains(&self, mark: &Mark) -> bool {
+        self.has_prefix[Self::prefix(mark)] && self.marks.contains(mark)
+    }
+}
+
 /// The open claims, each with its seq and marks.
 #[derive(Debug, Default)]
 pub(super) struct Claims(BTreeMap<Claimed, Vec<(u64, [Mark; 2])>>);
 
 impl Claims {
     /// Opens the claims that an entry makes. With `wanted`, only those on one of these marks.
-    pub(super) fn open(&mut self, seq: u64, entry: &v1::Entry, wanted: Option<&HashSet<Mark>>) {
-        let parse = |claim: &[u8]| {
-            let (key, rest) = claim.split_first_chunk()?;
-            let (attempt, marks) = rest.split_first()?;
-            let marks = [marks.first_chunk()?, marks.last_chunk()?].map(|bytes| Mark::of_bytes(*bytes));
-            Some(((Key::of_bytes(*key), *attempt), marks))
-        };
-        let claims = entry.payload.chunks_exact(CLAIM_BYTES).take_while(|_| entry.key.starts_with(PREFIX));
-        for (claimed, marks) in claims.filter_map(parse) {
+    pub(super) fn open(&mut self, seq: u64, entry: &v1::Entry, wanted: Option<&WantedMarks>) {
+        for (claimed, marks) in made_by(entry) {
             if wanted.is_none_or(|wanted| marks.iter().any(|mark| wanted.contains(mark))) {
                 self.0.entry(claimed).or_default().push((seq, marks));
             }
         }
+    }
+
+    /// The seqs of the notes that have made them.
+    pub(super) fn notes(&self) -> BTreeSet<u64> {
+        self.0.values().flatten().map(|(seq, _)| *seq).collect()
     }
 
     /// An entry has this key.
@@ -145,7 +177,11 @@ mod tests {
         let [other, mut first, mut second] = [draft("T2", ""), draft("T1", ""), draft("T1", "u")];
         let mut claims = Claims::default();
         claims.open(5, &claim([&other, &first].into_iter(), first.date), None);
-        claims.open(6, &claim([&second].into_iter(), first.date), Some(&first.marks().collect()));
+        claims.open(
+            6,
+            &claim([&second].into_iter(), first.date),
+            Some(&WantedMarks::new(first.marks().collect())),
+        );
         (first.claim, second.claim) = (claims.of(&first), claims.of(&second));
         assert_eq!([first.claim, second.claim, claims.of(&draft("T3", "u"))], [Some(5), Some(6), None]);
         assert_eq!(claims.rivals([&first].into_iter()), []);

@@ -16,9 +16,12 @@ use super::calendar::Calendar;
 use super::input::Instruction;
 use super::keys::{Key, Mark};
 use super::originals::{ASKED_DATE, Paid, asked_date, transaction_xml};
-use super::payload::{Payload, stand_in};
+use super::payload::{Kept, Payload, stand_in};
 use super::verdict::Cause;
 use crate::participants::Banks;
+
+/// Maximum number of entries of one return. They share a request, and each has the payload.
+const MAX_SHARES: usize = 16;
 
 /// The date and the amount of a transaction that may be sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -88,6 +91,8 @@ pub(super) struct Draft<'a> {
     pub(super) payee: &'a str,
     pub(super) addressee: &'a str,
     pub(super) entry: v1::Entry,
+    /// The other entries of a return that is divided among several POSTs. [`Draft::entries`] gives them their keys.
+    pub(super) further: Vec<v1::Entry>,
 }
 
 impl<'a> Draft<'a> {
@@ -206,6 +211,26 @@ impl<'a> Draft<'a> {
             payee,
             addressee,
             entry,
+            further: Vec::new(),
+        }
+    }
+
+    /// What is appended for it, all or nothing.
+    pub(super) fn entries(&self) -> impl Iterator<Item = v1::Entry> {
+        let further = self.further.iter().map(|entry| {
+            let post_key = entry.link.as_ref().map_or("", |link| &link.key);
+            v1::Entry { key: Key::of_share(&self.entry.key, post_key).text(1), ..entry.clone() }
+        });
+        std::iter::once(self.entry.clone()).chain(further)
+    }
+
+    /// Adds the further shares of a return. Delivery finds a withheld text by its amount, which no share has.
+    pub(super) fn add_shares(&mut self, shares: impl Iterator<Item = Self>, payload: Option<Payload>) {
+        self.further.extend(shares.map(|share| share.entry));
+        let is_withheld = payload.is_some_and(|kept| kept != Payload::Full)
+            || matches!(Kept::of(transaction_xml(&self.entry)), Kept::Withheld { .. });
+        if self.further.len() >= MAX_SHARES || is_withheld && !self.further.is_empty() {
+            self.bar.get_or_insert(Cause::NotDivisible);
         }
     }
 

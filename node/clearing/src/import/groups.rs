@@ -13,6 +13,7 @@ use tercet_proto::v1::entry::Kind;
 use tercet_proto::v1::posting::Side;
 
 use super::books::{Books, LOOKUPS_IN_FLIGHT};
+use super::held;
 use super::input::Group;
 use super::input::Instruction;
 use super::originals::Paid;
@@ -48,7 +49,8 @@ pub(super) async fn find(
             let request = v1::GetStatementRequest { journal, account, to_date, ..Default::default() };
             let lines = books.client.statement(&request, &|| {}).await?.lines.into_iter();
             let is_of_message = |line: &v1::StatementLine| {
-                (line.kind(), line.side()) == (Kind::Payment, side)
+                matches!(line.kind(), Kind::Payment | Kind::Post)
+                    && line.side() == side
                     && line.references.iter().any(|ids| ids.message_id == back.original.message_id)
             };
             keys.extend(lines.filter(is_of_message).map(|line| line.key));
@@ -58,10 +60,9 @@ pub(super) async fn find(
     keys.sort_unstable();
     keys.dedup();
     let entries = stream::iter(keys).map(|key| books.entry(key)).buffered(LOOKUPS_IN_FLIGHT);
-    let mut payments: Vec<Paid> = entries
-        .map_ok(|stored| stored.map(|it| Paid::legs(it, &books.banks)).unwrap_or_default())
-        .try_concat()
-        .await?;
+    let entries = entries.map_ok(Vec::from_iter).try_concat().await?;
+    let mut payments: Vec<Paid> =
+        held::payments(books, entries).await?.into_iter().flat_map(|(_, legs)| legs).collect();
     payments.retain(|paid| {
         paid.dates[0] <= back.date
             && is_between(back, paid, &books.banks)
@@ -76,8 +77,9 @@ pub(super) async fn find(
 
 /// Banks use MsgIds again on other days, and those of each other. `OrgnlCreDtTm` tells days apart, and the count and sums must fit.
 fn of_one_message(mut payments: Vec<Paid>, group: &GroupReturn<'_>, currencies: &[CurrencySpec]) -> Group {
+    let date_of = |paid: &Paid| paid.held.as_ref().map_or(paid.dates[0], |held| held.date);
     let messages = |payments: &[Paid]| {
-        payments.iter().map(|it| (&it.debited, it.dates[0])).collect::<BTreeSet<_>>().len()
+        payments.iter().map(|it| (&it.debited, date_of(it))).collect::<BTreeSet<_>>().len()
     };
     let created = group.original_created.get(..10).and_then(BusinessDate::parse);
     // A message settles on the day on which it is made, or later.
@@ -85,8 +87,8 @@ fn of_one_message(mut payments: Vec<Paid>, group: &GroupReturn<'_>, currencies: 
     // Payments of later days may be the rest of the same message. Only a count or a sum shows that they are not.
     let has_totals =
         group.count.is_some_and(|count| count.parse() != Ok(0)) || group.sums.iter().any(Option::is_some);
-    if has_totals && messages(&payments) > 1 && payments.iter().any(|paid| paid.dates[0] == created) {
-        payments.retain(|paid| paid.dates[0] == created);
+    if has_totals && messages(&payments) > 1 && payments.iter().any(|paid| date_of(paid) == created) {
+        payments.retain(|paid| date_of(paid) == created);
     }
     match messages(&payments) {
         0 => return Err(Cause::NoPayment),
@@ -103,8 +105,10 @@ fn of_one_message(mut payments: Vec<Paid>, group: &GroupReturn<'_>, currencies: 
     let digits = payments.iter().map(|(_, amount)| amount.currency.digits).max().unwrap_or(0);
     let scaled = |it: &Amount| i128::from(it.minor_units) * 10_i128.pow((digits - it.currency.digits).into());
     let sum: i128 = payments.iter().map(|(_, amount)| scaled(amount)).sum();
-    // Some banks count the transactions of the return, which has none.
-    if group.count.is_some_and(|count| count.parse() != Ok(0) && count.parse() != Ok(payments.len())) {
+    // Some banks count the transactions of the return, which has none. The POSTs of one hold may count as one payment.
+    let counts =
+        [0, payments.len(), BTreeSet::from_iter(payments.iter().map(|(paid, _)| paid.whole())).len()];
+    if group.count.is_some_and(|count| !count.parse().is_ok_and(|count| counts.contains(&count))) {
         Err(Cause::Disagrees(Detail::Count))
     } else if group.sums.iter().flatten().any(|text| minor_units(text, digits).map(i128::from) != Ok(sum))
         || group.currency.is_some_and(|code| payments.iter().any(|(paid, _)| paid.currency != code))

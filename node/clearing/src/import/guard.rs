@@ -27,12 +27,14 @@ use super::slots::{MAX_DRAFTS, Outcome, Remark, Slot};
 use super::twins::{Finding, Holder, holder, judge};
 use super::verdict::Cause;
 use crate::failure::Failure;
+use crate::holds::{booked_as, fate_of};
 use crate::once::{append, append_named, is_refused_as};
 
 /// How long an earlier claim is waited for, and how often the journal is read meanwhile.
 const CLAIM_TIMEOUT: Duration = Duration::from_secs(3);
 const CLAIM_POLL: Duration = Duration::from_millis(50);
-/// Of so many known payments the journal is asked whether they are reversed. After that, only of those whose reversal was seen.
+/// This many known payments are looked up one by one to see whether they are reversed. Later ones are looked up only if a read or a
+/// search has shown a reversal.
 const ALWAYS_ASKED: usize = 4_000;
 
 /// An inbox that version 0.3.0 has answered more days ago than these has only payments of closed dates.
@@ -46,6 +48,7 @@ pub(super) struct Guard<'b> {
     pub(super) history: History<'b>,
     /// The date of new notes. It follows a cut-off.
     date: Option<BusinessDate>,
+    has_claimed: bool,
     known: usize,
     /// By date: whether version 0.3.0 has imported anything on it.
     strict_dates: BTreeMap<BusinessDate, bool>,
@@ -61,6 +64,7 @@ impl<'b> Guard<'b> {
             books,
             history: History::new(books),
             date: books.calendar.today,
+            has_claimed: false,
             known: 0,
             strict_dates: BTreeMap::new(),
         }
@@ -129,16 +133,10 @@ impl<'b> Guard<'b> {
         let mut entries = HashMap::new();
         let wanted: BTreeSet<u64> = seqs.iter().flatten().copied().collect();
         self.history.each(&wanted, |stored| _ = entries.insert(stored.seq, detached(stored))).await?;
-        // Only a look-up by key tells what has become of a hold.
-        for seq in &wanted {
-            let hold = entries
-                .get(seq)
-                .and_then(|stored: &v1::StoredEntry| stored.entry.as_ref())
-                .filter(|entry| entry.kind() == Kind::Hold);
-            if let Some(key) = hold.map(|entry| entry.key.clone()) {
-                entries.extend(self.books.entry(key).await?.map(|stored| (*seq, stored)));
-            }
-        }
+        let holds = wanted.iter().filter_map(|seq| booked_as(entries.get(seq)?, Kind::Hold));
+        let lookups: Vec<_> = holds.map(|hold| self.with_fate(hold.key.clone())).collect();
+        let holds: Vec<_> = stream::iter(lookups).buffered(LOOKUPS_IN_FLIGHT).try_collect().await?;
+        entries.extend(holds.into_iter().flatten().map(|stored| (stored.seq, stored)));
         for claimed in entries.values().filter_map(|stored| Key::parse(&stored.entry.as_ref()?.key)) {
             self.history.claims.close(claimed);
         }
@@ -175,6 +173,23 @@ impl<'b> Guard<'b> {
             }
         }
         self.recall(slots).await
+    }
+
+    /// A hold with what has become of it, which a read does not tell.
+    async fn with_fate(&self, key: String) -> Result<Option<v1::StoredEntry>, ClientError> {
+        let Some(stored) = self.books.entry(key).await? else { return Ok(None) };
+        let fate = Some(fate_of(self.books.client, &self.books.journal, &stored).await?);
+        Ok(Some(v1::StoredEntry { fate, ..stored }))
+    }
+
+    /// Spares later imports the claims that are closed. An import that has claimed nothing appends nothing.
+    pub(super) async fn summarise_claims(&self) {
+        let Some(today) = self.date.filter(|_| self.has_claimed) else { return };
+        if let Err(error) = self.history.summarise_claims(today).await {
+            self.books
+                .host
+                .warn(&format!("the import is complete, but the next one may take longer: {error}"));
+        }
     }
 
     /// Decides the drafts that must not be sent, and those that have another key, too: what the journal has of them keeps its answer.
@@ -244,6 +259,7 @@ impl<'b> Guard<'b> {
                 .await
             {
                 Ok(v1::Receipt { seq, .. }) => {
+                    self.has_claimed = true;
                     self.history.claims.open(seq, &note, None);
                     self.history.appended(seq, &note, [None; 2]);
                     unclaimed.iter_mut().for_each(|draft| draft.claim = Some(seq));
@@ -313,8 +329,21 @@ impl<'b> Guard<'b> {
         Ok(())
     }
 
-    /// Remarks on the known payments that something else than an imported return has undone.
-    pub(super) async fn remark_reversals(&mut self, slots: &mut [Slot<'_>]) -> Result<(), ClientError> {
+    /// Remarks on the known payments that something else than an imported return has undone. None lies before `since`.
+    pub(super) async fn remark_reversals(
+        &mut self,
+        slots: &mut [Slot<'_>],
+        since: Option<BusinessDate>,
+    ) -> Result<(), ClientError> {
+        if self.books.is_indexed && self.known + slots.len() > ALWAYS_ASKED {
+            let known = slots.iter().filter_map(|slot| match slot {
+                Slot::Decided(outcome) if outcome.is_known => {
+                    Some((outcome.verdict.entry()?.seq, outcome.key.as_str()))
+                }
+                _ => None,
+            });
+            self.history.find_reversals(&known.collect::<Vec<_>>(), since).await?;
+        }
         let (books, mut asked) = (self.books, Vec::new());
         let ask = async |outcome: &mut Outcome| {
             let Some(undone) = books.entry(outcome.key.clone()).await?.and_then(|it| it.undone) else {

@@ -1,7 +1,7 @@
 //! Finds the entries that share a mark with a draft, without a look-up for each.
 //!
-//! A search by references passes over the whole open date, so a small import searches a few times, and a large one reads that date once. Both
-//! fill one index, which then follows the journal. Frozen dates are only searched.
+//! An import searches the open dates until reading them once would be cheaper. Both fill one index, which then follows the journal. Frozen
+//! dates are only searched. From level 4 a search costs the same however large a date is; below, it scans the open date.
 //!
 //! Invariants: after [`History::gather`], the index has every entry up to `head` that shares a mark with those drafts and lies in their
 //! dates; it takes 8 bytes for a mark, and nothing for a frozen date but what was found.
@@ -18,23 +18,27 @@ use tercet_storage::mutants::Mutant;
 
 use super::books::Books;
 use super::calendar::plus_days;
-use super::claims::{self, Claims};
+use super::claims::{self, Claims, WantedMarks};
 use super::entries::{self, Draft};
 use super::keys::{Key, Mark, is_given};
 use super::originals::asked_date;
+use super::summary::{EarlierClaims, Seen};
 use super::{programs, repetitions};
 use crate::failure::Failure;
+use crate::holds::linking_to;
 use crate::once;
 use crate::participants::Banks;
 
-/// So many searches of the open dates take about as long as reading them.
-const SEARCHES: usize = 16;
+/// This many scans of the open dates take about as long as reading them.
+const SCANS_PER_READ: u64 = 16;
+/// A search in the nodes' index takes about as long as reading this many entries.
+const ENTRIES_PER_SEARCH: u64 = 2_000;
 /// All banks may use the same references if those are this short. So the first search asks for few of them, and a later one for as many as
 /// are likely to find `FOUND_ENTRIES`.
 const SHORT_REFERENCE_BYTES: usize = 8;
 const SHORT_REFERENCES: usize = 64;
 const FOUND_ENTRIES: usize = 8_192;
-/// So many of an import's first transactions are looked for in frozen dates without a special reason.
+/// Below level 4, only this many of an import's first transactions are looked for in frozen dates without a special reason.
 const ALWAYS_SEARCHED: usize = 4_000;
 /// A payment of a frozen date is looked for in so many days after it, to which it may have been rolled.
 const ROLLED_DAYS: i32 = 10;
@@ -85,7 +89,11 @@ pub(super) struct History<'b> {
     pub(super) head: u64,
     /// Whether that includes all of the previous date, and of today.
     has_read: [bool; 2],
-    searches_left: usize,
+    /// The searches of the open dates so far, and the number that the announced transactions will bring them to.
+    searches: u64,
+    expected_searches: u64,
+    /// Of the previous date and of today, once they were needed. Only from level 4.
+    earlier_claims: [Option<EarlierClaims>; 2],
     gathered: usize,
     /// The participants that this import has seen under another name.
     renamed: HashSet<String>,
@@ -103,7 +111,9 @@ impl<'b> History<'b> {
             first: books.head_seq + 1,
             head: books.head_seq,
             has_read: [false; 2],
-            searches_left: SEARCHES,
+            searches: 0,
+            expected_searches: 0,
+            earlier_claims: [None, None],
             gathered: 0,
             renamed: HashSet::new(),
             last_message: Default::default(),
@@ -112,15 +122,21 @@ impl<'b> History<'b> {
 
     /// So many transactions come next. If they would use up the searches, none is made in vain.
     pub(super) fn expect(&mut self, transactions: usize) {
-        if transactions.div_ceil(MAX_FIND_REFERENCES) > self.searches_left {
-            self.searches_left = 0;
-        }
+        self.expected_searches = self.searches + transactions.div_ceil(MAX_FIND_REFERENCES) as u64;
     }
 
-    /// Looks for the twins of drafts. Those of a closed date cannot be booked, so in a large import they wait for `is_refused`.
+    /// The number of searches that cost as much as reading the open dates.
+    fn searches_per_read(&self, with_previous: bool) -> u64 {
+        let Books { calendar, head_seq, is_indexed, .. } = self.books;
+        let first = calendar.first_seqs.map_or(1, |seqs| seqs[usize::from(!with_previous)]);
+        let indexed = if *is_indexed { head_seq.saturating_sub(first) / ENTRIES_PER_SEARCH } else { 0 };
+        indexed.max(SCANS_PER_READ)
+    }
+
+    /// Looks for the twins of drafts. Those of a closed date cannot be booked, so where searches are costly they wait for `is_refused`.
     pub(super) async fn gather(&mut self, drafts: &[&Draft<'_>], is_refused: bool) -> Result<(), Failure> {
         let (banks, calendar) = (&self.books.banks, self.books.calendar);
-        let is_early = self.gathered < ALWAYS_SEARCHED;
+        let is_cheap = self.books.is_indexed || self.gathered < ALWAYS_SEARCHED;
         self.gathered += drafts.len();
         for draft in drafts.iter().filter(|draft| !banks.is_own_name(draft.payer)) {
             self.renamed.insert(banks.participant(draft.payer).into_owned());
@@ -129,7 +145,7 @@ impl<'b> History<'b> {
         let (mut marks, mut with_previous) = (HashSet::new(), false);
         for draft in drafts.iter().filter(|draft| draft.marks().next().is_some()) {
             let is_closed = calendar.is_closed(draft.date);
-            let Some(ids) = draft.entry.references.as_ref().filter(|_| is_early || is_refused || !is_closed)
+            let Some(ids) = draft.entry.references.as_ref().filter(|_| is_cheap || is_refused || !is_closed)
             else {
                 continue;
             };
@@ -137,21 +153,21 @@ impl<'b> History<'b> {
                 Some(link) => ("", link.key.as_str()),
                 None => (ids.transaction_id.as_str(), ids.uetr.as_str()),
             };
-            // A program may have booked the UETR under any key. A large import reads the previous date for that, and does not scan it often.
+            // A program may have booked the UETR under any key. Without an index, a large import reads the previous date for that.
             let looks_back = is_given(of_all_dates)
                 && (draft.entry.link.is_some()
-                    || !is_early
+                    || !is_cheap
                     || banks.has_aliases(draft.payer)
                     || self.renamed.contains(&*banks.participant(draft.payer)));
             with_previous |= looks_back || Some(draft.date) < calendar.today;
             marks.extend(draft.marks());
             recent.extend([of_date, of_all_dates].into_iter().filter(|it| is_given(it)));
-            older.extend(Some(of_all_dates).filter(|it| is_given(it) && (is_early || looks_back)));
+            older.extend(Some(of_all_dates).filter(|it| is_given(it) && (is_cheap || looks_back)));
             if is_closed && is_given(of_date) {
                 dated.entry(draft.date).or_default().push(of_date);
             }
         }
-        // What only makes a payment look repeated is searched for while an import is small, and else found in what it reads anyway.
+        // What only makes a payment look repeated is searched for where that is cheap, and else found in what it reads anyway.
         for draft in drafts.iter().filter(|draft| draft.entry.link.is_none()) {
             let Some(ids) =
                 draft.entry.references.as_ref().filter(|ids| !is_refused && !ids.message_id.is_empty())
@@ -167,16 +183,21 @@ impl<'b> History<'b> {
                 references.into_iter().filter(|(applies, reference)| *applies && is_given(reference))
             {
                 recent.push(reference);
-                older.extend(is_early.then_some(reference));
+                older.extend(is_cheap.then_some(reference));
             }
-            with_previous |= draft.is_date_of_creation && !is_early;
+            with_previous |= draft.is_date_of_creation && !is_cheap;
         }
         if marks.is_empty() && recent.is_empty() {
             return Ok(());
         }
         let notes = [calendar.previous, calendar.today].into_iter().flatten().map(claims::reference);
         let notes: Vec<String> = notes.collect();
-        recent.splice(..0, notes.iter().map(String::as_str));
+        let marks = WantedMarks::new(marks);
+        if self.books.is_indexed {
+            self.open_earlier_claims(with_previous, &marks).await?;
+        } else {
+            recent.splice(..0, notes.iter().map(String::as_str));
+        }
         self.search_or_read(&recent, with_previous, &marks).await?;
         // What is left of the dates before today.
         let last = calendar.previous.filter(|_| !with_previous);
@@ -193,12 +214,64 @@ impl<'b> History<'b> {
         Ok(())
     }
 
+    /// Opens the claims on `marks` from before this import. A search has to follow, which finds the entries that have closed them.
+    async fn open_earlier_claims(
+        &mut self,
+        with_previous: bool,
+        marks: &WantedMarks,
+    ) -> Result<(), ClientError> {
+        let calendar = self.books.calendar;
+        for (at, date) in
+            [calendar.previous.filter(|_| with_previous), calendar.today].into_iter().enumerate()
+        {
+            let Some(date) = date else { continue };
+            let earlier = match self.earlier_claims[at].take() {
+                Some(earlier) => earlier,
+                None => EarlierClaims::read(self.books, date).await?,
+            };
+            let first = self.first;
+            for note in earlier.notes.iter().filter(|note| note.seq < first) {
+                self.learn(note, Some(marks));
+            }
+            self.earlier_claims[at] = Some(earlier);
+        }
+        Ok(())
+    }
+
+    /// Appends the summaries of claims that are due.
+    pub(super) async fn summarise_claims(&self, today: BusinessDate) -> Result<(), ClientError> {
+        let seen = Seen {
+            first_seq: self.first,
+            last_seq: self.head,
+            open_notes: self.claims.notes(),
+            transactions: self.gathered,
+        };
+        for earlier in self.earlier_claims.iter().flatten() {
+            earlier.summarise(self.books, &seen, today).await?;
+        }
+        Ok(())
+    }
+
+    /// Completes `reversed` for some payments, each given by its seq and key. None of them lies before `since`.
+    pub(super) async fn find_reversals(
+        &mut self,
+        payments: &[(u64, &str)],
+        since: Option<BusinessDate>,
+    ) -> Result<(), ClientError> {
+        let unread = payments.iter().filter(|(seq, _)| *seq < self.first).map(|(_, key)| (*key).to_owned());
+        let (keys, from) = (unread.collect(), since.map(|date| date.to_string()).unwrap_or_default());
+        for stored in linking_to(self.books.client, &self.books.journal, &keys, (&from, "")).await? {
+            self.learn(&stored, None);
+        }
+        Ok(())
+    }
+
     /// Gets today's entries with these references, and the claims on `marks`.
     pub(super) async fn search_or_read(
         &mut self,
         references: &[&str],
         with_previous: bool,
-        marks: &HashSet<Mark>,
+        marks: &WantedMarks,
     ) -> Result<(), Failure> {
         let calendar = self.books.calendar;
         if self.has_read[usize::from(!with_previous)] {
@@ -207,12 +280,13 @@ impl<'b> History<'b> {
         let from = calendar.previous.filter(|_| with_previous).or(calendar.today);
         let mut batches = Batches::new(references);
         while !batches.rest.is_empty() {
-            if batches.rest.len().div_ceil(MAX_FIND_REFERENCES) > self.searches_left
+            let needed = self.searches + batches.rest.len().div_ceil(MAX_FIND_REFERENCES) as u64;
+            if needed.max(self.expected_searches) > self.searches_per_read(with_previous)
                 || !self.search_next(&mut batches, (from, None), marks).await?
             {
                 return self.read_dates(with_previous).await;
             }
-            self.searches_left -= 1;
+            self.searches += 1;
         }
         Ok(())
     }
@@ -299,7 +373,7 @@ impl<'b> History<'b> {
         &mut self,
         references: &[&str],
         dates: (Option<BusinessDate>, Option<BusinessDate>),
-        marks: &HashSet<Mark>,
+        marks: &WantedMarks,
     ) -> Result<(), ClientError> {
         let mut batches = Batches::new(references);
         while !batches.rest.is_empty() && self.search_next(&mut batches, dates, marks).await? {}
@@ -311,7 +385,7 @@ impl<'b> History<'b> {
         &mut self,
         batches: &mut Batches<'_>,
         dates: (Option<BusinessDate>, Option<BusinessDate>),
-        marks: &HashSet<Mark>,
+        marks: &WantedMarks,
     ) -> Result<bool, ClientError> {
         let references = batches.take();
         let Some(found) = self.books.find(references.iter().copied(), dates).await? else { return Ok(false) };
@@ -320,7 +394,7 @@ impl<'b> History<'b> {
         Ok(true)
     }
 
-    fn learn(&mut self, stored: &v1::StoredEntry, wanted: Option<&HashSet<Mark>>) {
+    fn learn(&mut self, stored: &v1::StoredEntry, wanted: Option<&WantedMarks>) {
         let Some(entry) = &stored.entry else { return };
         if Key::parse(&entry.key).is_some() {
             self.insert(stored.seq, entry, entries::marks(entry, &self.books.banks));

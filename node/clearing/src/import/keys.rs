@@ -95,6 +95,11 @@ impl Key {
         }
     }
 
+    /// The key of a return's share of a further POST. `first_key` is that of its first share, with its suffix.
+    pub(super) fn of_share(first_key: &str, post_key: &str) -> Self {
+        Self::of(&[MessageType::Pacs004.name(), post_key, "share", first_key])
+    }
+
     /// The key as the journal has it, for the attempts from 1 to [`LAST_ATTEMPT`].
     pub(super) fn text(self, attempt: u8) -> String {
         let hash = u128::from_be_bytes(self.0);

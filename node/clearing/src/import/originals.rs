@@ -34,6 +34,18 @@ pub(super) struct Paid {
     pub(super) kind: Option<MessageType>,
     /// What the journal has kept of its element. Empty, too, if no import has made it.
     pub(super) xml: Bytes,
+    /// Only of a POST.
+    pub(super) held: Option<Held>,
+}
+
+/// The hold of a POST. A bank may know the payment by these facts instead of the POST's own.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) struct Held {
+    pub(super) key: String,
+    pub(super) date: Option<BusinessDate>,
+    /// What it has reserved for the credited account, and what all its POSTs have paid to that.
+    pub(super) reserved: i128,
+    pub(super) posted: i128,
 }
 
 impl Paid {
@@ -99,7 +111,32 @@ impl Paid {
             references: entry.references.clone().unwrap_or_default(),
             key: entry.key.clone(),
             kind: None,
+            held: None,
         }
+    }
+
+    /// Whether both are POSTs of one hold between the same accounts, or the same payment.
+    pub(super) fn is_part_of_same(&self, other: &Self) -> bool {
+        self.whole() == other.whole()
+    }
+
+    /// What the parts of one payment have in common.
+    pub(super) fn whole(&self) -> [&str; 4] {
+        [
+            self.held.as_ref().map_or(&self.key, |held| &held.key),
+            &self.debited,
+            &self.credited,
+            &self.currency,
+        ]
+    }
+
+    fn has_date(&self, date: BusinessDate) -> bool {
+        self.dates.contains(&Some(date)) || self.held.iter().any(|held| held.date == Some(date))
+    }
+
+    fn has_amount(&self, amount: i64) -> bool {
+        amount == self.minor_units
+            || self.held.iter().any(|held| [held.reserved, held.posted].contains(&amount.into()))
     }
 
     /// A UETR is unique. Other references are used again, so the dates and all of them have to agree.
@@ -110,7 +147,7 @@ impl Paid {
                 agrees(&references.transaction_id, back.tx_id),
                 agrees(&references.end_to_end_id, back.end_to_end_id),
             ];
-            let is_of_date = back.original.date.is_none() || self.dates.contains(&back.original.date);
+            let is_of_date = back.original.date.is_none_or(|date| self.has_date(date));
             ids.contains(&Some(true))
                 && !ids.contains(&Some(false))
                 && is_of_date
@@ -176,11 +213,12 @@ impl Paid {
         let is_amount = |(amount, code): &(&str, &str)| {
             let currency = currencies.iter().find(|it| it.code == self.currency.as_bytes());
             !differs(&self.currency, code)
-                && currency.is_some_and(|it| minor_units(amount, it.digits) == Ok(self.minor_units))
+                && currency.is_some_and(|it| {
+                    minor_units(amount, it.digits).is_ok_and(|named| self.has_amount(named))
+                })
         };
-        let is_date = |text: &&str| {
-            text.get(..10).and_then(BusinessDate::parse).is_some_and(|it| self.dates.contains(&Some(it)))
-        };
+        let is_date =
+            |text: &&str| text.get(..10).and_then(BusinessDate::parse).is_some_and(|it| self.has_date(it));
         [
             (
                 differs(&ids.message_id, named.message_id) && !may_have_carried(named.message_id, self.seq),

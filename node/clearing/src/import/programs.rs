@@ -81,9 +81,10 @@ pub(super) fn compare(draft: &Draft<'_>, stored: &v1::StoredEntry, banks: &Banks
             _ => Likeness::Other,
         };
     }
-    let has_ended =
-        stored.fate.as_ref().is_some_and(|fate| matches!(fate.state(), State::Voided | State::Expired));
-    let is_payment = matches!(theirs.kind(), Kind::Payment | Kind::Hold | Kind::Post) && !has_ended;
+    let has_paid_nothing = stored.fate.as_ref().is_some_and(|fate| {
+        matches!(fate.state(), State::Voided | State::Expired) && fate.partly_posted == Some(false)
+    });
+    let is_payment = matches!(theirs.kind(), Kind::Payment | Kind::Hold | Kind::Post) && !has_paid_nothing;
     if !is_payment
         || !debited(theirs, banks).any(|account| banks.owner(account) == banks.owner(&debit.account))
     {

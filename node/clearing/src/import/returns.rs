@@ -14,11 +14,12 @@ use tercet_proto::v1;
 use tercet_proto::v1::entry::Kind;
 
 use super::books::{Books, LOOKUPS_IN_FLIGHT};
+use super::held::{self, Reversals, Shares};
 use super::input::Instruction;
 use super::keys::{Key, LAST_ATTEMPT, is_given};
 use super::originals::Paid;
 use super::verdict::Cause;
-use crate::holds::paying_entry;
+use crate::holds::{booked_as, linking_to};
 use crate::participants::Banks;
 
 /// The most returns of one call of [`find`]. Each is searched by two references at most.
@@ -37,10 +38,12 @@ fn leg_of(paid: &Paid) -> [&str; 4] {
 }
 
 /// The payment of each return, which comes with its message's id. It disagrees with the return only if that has an entry for it already.
+///
+/// The result ends before a second return of a payment with several POSTs, whose shares depend on the outcome of the first.
 pub(super) async fn find(
     books: &Books<'_>,
     returns: &[(&str, &Instruction<'_>)],
-) -> Result<Vec<Result<Paid, Cause>>, ClientError> {
+) -> Result<Vec<Result<Shares, Cause>>, ClientError> {
     let keyed = stream::iter(returns).map(|(_, back)| by_key(books, back)).buffered(LOOKUPS_IN_FLIGHT);
     let keyed: Vec<Vec<Paid>> = keyed.try_collect().await?;
     let is_found = |back: &Instruction<'_>, keyed: &[Paid]| {
@@ -52,6 +55,7 @@ pub(super) async fn find(
     let lost = returns.iter().zip(&keyed).filter(|((_, back), keyed)| !is_found(back, keyed));
     let searched = search(books, &lost.map(|((_, back), _)| &back.transaction).collect::<Vec<_>>()).await?;
     let mut payments = Vec::with_capacity(returns.len());
+    let mut divided = BTreeSet::new();
     for ((message_id, back), keyed) in returns.iter().zip(&keyed) {
         let mut candidates: BTreeMap<_, &Paid> = keyed.iter().map(|paid| (leg_of(paid), paid)).collect();
         if let Some(searched) = searched.as_ref().filter(|_| !is_found(back, keyed)) {
@@ -62,7 +66,19 @@ pub(super) async fn find(
             }
         }
         payments.push(match fitting(back, candidates.into_values(), &books.banks) {
-            Ok(fitting) => one_of(books, message_id, back, fitting).await?,
+            Ok(mut fitting) => {
+                fitting.sort_by_key(|paid| paid.held.is_some().then_some(paid.seq));
+                match one_of(books, message_id, back, fitting.clone()).await? {
+                    Ok(named) => {
+                        fitting.retain(|paid| paid.is_part_of_same(named[0]));
+                        if fitting.len() > 1 && !divided.insert(named[0].whole()) {
+                            break;
+                        }
+                        shares(books, (message_id, back), &fitting, named).await?
+                    }
+                    Err(cause) => Err(cause),
+                }
+            }
             Err(Cause::NoPayment) if searched.is_none() => Err(Cause::NoSearch),
             Err(Cause::NoPayment)
                 if searched
@@ -75,6 +91,26 @@ pub(super) async fn find(
         });
     }
     Ok(payments)
+}
+
+/// Divides a return among the entries of its payment. It agrees with those that are `named`.
+async fn shares(
+    books: &Books<'_>,
+    (message_id, back): (&str, &Transaction<'_>),
+    parts: &[&Paid],
+    mut named: Vec<&Paid>,
+) -> Result<Result<Shares, Cause>, ClientError> {
+    let Some(amount) = back.amount.map(|amount| amount.minor_units) else { return Ok(Err(Cause::Fault)) };
+    if let [only] = parts {
+        return Ok(Ok(vec![((*only).clone(), amount)]));
+    }
+    if let Some(one) = named.iter().find(|paid| paid.seq.to_string() == back.clearing_system_reference) {
+        named = vec![*one];
+    }
+    let keys = parts.iter().map(|paid| paid.key.clone()).collect();
+    let from = parts.iter().filter_map(|paid| paid.dates[1]).min().map(|date| date.to_string());
+    let linking = linking_to(books.client, &books.journal, &keys, (&from.unwrap_or_default(), "")).await?;
+    Ok(Reversals::of(parts, &linking).divide((message_id, back), amount, &named))
 }
 
 /// The booked payments under the keys that an import would have given the payment.
@@ -114,7 +150,7 @@ fn searched_references<'a>(back: &Transaction<'a>) -> impl Iterator<Item = &'a s
 /// The booked payments that have a reference of the returns, by each of their references. None: the cluster's level has no search.
 async fn search(books: &Books<'_>, returns: &[&Transaction<'_>]) -> Result<Option<Searched>, ClientError> {
     let Some(recent) = search_dates(books, (None, None), returns).await? else { return Ok(None) };
-    let mut entries = recent.entries;
+    let (mut entries, mut from_date) = (recent.entries, recent.period.from_date.clone());
     if recent.period.dates.len() >= DEFAULT_FIND_DATES {
         // There may be older dates. A return reaches the date that it names, and as far back as on its own date.
         let first = BusinessDate::parse(&recent.period.from_date);
@@ -128,23 +164,24 @@ async fn search(books: &Books<'_>, returns: &[&Transaction<'_>]) -> Result<Optio
             older.entry(dates).or_default().push(*back);
         }
         for (dates, returns) in older {
-            entries.extend(search_dates(books, dates, &returns).await?.unwrap_or_default().entries);
+            // The date that a return names may be that of a POST, whose references lie in an earlier date.
+            for searched in BTreeSet::from([dates, (None, dates.1)]) {
+                let mut found = search_dates(books, searched, &returns).await?.unwrap_or_default();
+                found.entries.retain(|stored| searched == dates || booked_as(stored, Kind::Hold).is_some());
+                if !found.entries.is_empty() {
+                    from_date = from_date.min(found.period.from_date);
+                }
+                entries.extend(found.entries);
+            }
         }
     }
-    let booked = entries.into_iter().filter(|stored| stored.refused.is_none());
-    let mut paying = stream::iter(booked)
-        .map(|stored| paying_entry(books.client, &books.journal, stored))
-        .buffered(LOOKUPS_IN_FLIGHT);
+    let holds =
+        entries.iter().filter_map(|stored| Some(booked_as(stored, Kind::Hold)?.key.clone())).collect();
+    entries.extend(linking_to(books.client, &books.journal, &holds, (&from_date, "")).await?);
     let mut searched = Searched::default();
-    while let Some(stored) = paying.try_next().await? {
-        let payment =
-            stored.entry.as_ref().filter(|entry| matches!(entry.kind(), Kind::Payment | Kind::Post));
-        let Some(v1::References { uetr, transaction_id, end_to_end_id, .. }) =
-            payment.and_then(|entry| entry.references.clone())
-        else {
-            continue;
-        };
-        let legs = Paid::legs(stored, &books.banks);
+    for (v1::References { uetr, transaction_id, end_to_end_id, .. }, legs) in
+        held::payments(books, entries).await?
+    {
         for reference in [uetr, transaction_id, end_to_end_id].into_iter().filter(|it| is_given(it)) {
             searched.without_legs.extend(legs.is_empty().then(|| reference.clone()));
             searched.legs.entry(reference).or_default().extend(legs.iter().cloned());
@@ -194,13 +231,14 @@ fn fitting<'p>(
     }
 }
 
-/// The payment that this return has been recorded for, or else the only one of which all that it says is true.
-async fn one_of(
+/// The payment that this return has been recorded for, or else the only one of which all that it says is true. A held payment
+/// comes as those of its POSTs that the return may mean: at least one.
+async fn one_of<'p>(
     books: &Books<'_>,
     message_id: &str,
     back: &Instruction<'_>,
-    mut payments: Vec<&Paid>,
-) -> Result<Result<Paid, Cause>, ClientError> {
+    mut payments: Vec<&'p Paid>,
+) -> Result<Result<Vec<&'p Paid>, Cause>, ClientError> {
     let disagreement =
         |paid: &Paid| paid.disagreement((back, &back.particulars), &books.banks, &books.currencies);
     let first_disagreement = payments.iter().find_map(|paid| disagreement(paid));
@@ -213,7 +251,7 @@ async fn one_of(
             stored.entry.iter().flat_map(|entry| &entry.references).any(|it| it.message_id == message_id)
         };
         if let Some(at) = earlier.iter().position(|stored| stored.as_ref().is_some_and(is_ours)) {
-            return Ok(Ok(payments[at].clone()));
+            return Ok(Ok(vec![payments[at]]));
         }
     }
     payments.retain(|paid| disagreement(paid).is_none());
@@ -225,13 +263,12 @@ async fn one_of(
     if payments.iter().any(is_of_type) {
         payments.retain(is_of_type);
     }
-    if payments.len() > 1 {
+    let is_one =
+        |parts: &[&Paid]| parts.first().is_some_and(|first| parts.iter().all(|it| it.is_part_of_same(first)));
+    if !is_one(&payments) {
         payments.retain(|paid| is_given(named.message_id) && paid.references.message_id == named.message_id);
     }
-    Ok(match payments[..] {
-        [only] => Ok(only.clone()),
-        _ => Err(Cause::SeveralPayments),
-    })
+    Ok(if is_one(&payments) { Ok(payments) } else { Err(Cause::SeveralPayments) })
 }
 
 #[cfg(test)]

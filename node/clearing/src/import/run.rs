@@ -5,7 +5,7 @@
 
 use std::collections::{HashMap, HashSet};
 
-use tercet_iso20022::message::MessageType;
+use tercet_iso20022::message::{Amount, MessageType};
 use tercet_proto::canonical::BusinessDate;
 use tercet_proto::limits::MAX_PAYLOAD_BYTES;
 
@@ -13,6 +13,7 @@ use super::answers::Answers;
 use super::books::Books;
 use super::entries::{Draft, Terms, withhold};
 use super::files::InputFile;
+use super::held::Shares;
 use super::input::{Instruction, Part, Reader};
 use super::keys::Key;
 use super::report::Report;
@@ -52,7 +53,9 @@ pub(super) async fn run<'f>(
 ) -> Result<(), Failure> {
     let mut run = Run { books, sender: Sender::new(books), answers, report };
     let with_returns = run.pass(Pass::Payments, files.iter().collect(), reader).await?;
-    run.pass(Pass::Returns, with_returns, reader).await.map(drop)
+    run.pass(Pass::Returns, with_returns, reader).await?;
+    run.sender.guard.summarise_claims().await;
+    Ok(())
 }
 
 impl Run<'_, '_> {
@@ -150,13 +153,17 @@ impl Run<'_, '_> {
             Pass::Payments => versions::changed(self.books, &mut self.sender.guard.history, parts).await?,
             Pass::Returns => HashSet::new(),
         };
+        let mut deferred = Vec::new();
         while left > 0 {
-            let mut chunk =
-                next_chunk(&mut orders, if pass == Pass::Returns { MAX_RETURNS } else { MAX_DRAFTS });
+            let mut chunk = std::mem::take(&mut deferred);
+            if chunk.is_empty() {
+                chunk = next_chunk(&mut orders, if pass == Pass::Returns { MAX_RETURNS } else { MAX_DRAFTS });
+            }
             for (_, it) in chunk.iter_mut().filter(|(at, _)| changed.contains(at)) {
                 it.objection.get_or_insert(Cause::ChangedMessage);
             }
             let mut drafts = self.drafts(pass, parts, &chunk).await?;
+            deferred = chunk.split_off(drafts.len());
             for (draft, (at, it)) in drafts.iter_mut().zip(&chunk) {
                 let Ok(draft) = draft else { continue };
                 self.allow_for_old_answers(draft, (&parts[*at], it), answered.entry(*at).or_default())
@@ -216,6 +223,7 @@ impl Run<'_, '_> {
         Ok(())
     }
 
+    /// The drafts of a chunk, or of as many of its first returns as do not depend on each other.
     async fn drafts<'a>(
         &self,
         pass: Pass,
@@ -238,21 +246,40 @@ impl Run<'_, '_> {
         let sought = checked.clone().filter(|(_, back, terms)| terms.is_ok() && back.returned.is_none());
         let sought: Vec<_> = sought.map(|(part, back, _)| (part.id(), back)).collect();
         let mut payments = returns::find(books, &sought).await?.into_iter();
-        let drafts = checked.map(|(part, back, terms)| {
-            let terms = terms?;
-            let paid = back.returned.cloned().map(Ok).or_else(|| payments.next()).ok_or(Cause::NoPayment)?;
-            let paid = paid.map_err(|cause| back.objection.unwrap_or(cause))?;
-            if part.rules.forbids(&books.banks.owner(&paid.credited)) {
-                return Err(Cause::OtherSender);
-            }
-            let mut draft = Draft::of_return(part.id(), back, terms, &paid, &books.banks);
-            draft.bar = draft.bar.or(paid
-                .disagreement((back, &back.particulars), &books.banks, &books.currencies)
-                .map(Cause::Disagrees));
-            Ok(draft)
+        let drafts = checked.map_while(|(part, back, terms)| {
+            let terms = match terms {
+                Ok(terms) => terms,
+                Err(cause) => return Some(Err(cause)),
+            };
+            let shares = match back.returned {
+                Some(paid) => Ok(vec![(paid.clone(), terms.amount.minor_units)]),
+                None => payments.next()?.map_err(|cause| back.objection.unwrap_or(cause)),
+            };
+            Some(shares.and_then(|shares| return_draft(books, part, back, terms, &shares)))
         });
         Ok(drafts.collect())
     }
+}
+
+fn return_draft<'a>(
+    books: &Books<'_>,
+    part: &Part<'_>,
+    back: &Instruction<'a>,
+    terms: Terms,
+    shares: &Shares,
+) -> Result<Draft<'a>, Cause> {
+    let mut drafts = shares.iter().map(|(paid, share)| {
+        let amount = Amount { minor_units: *share, ..terms.amount };
+        Draft::of_return(part.id(), back, Terms { amount, ..terms }, paid, &books.banks)
+    });
+    let (mut draft, (paid, _)) = drafts.next().zip(shares.first()).ok_or(Cause::NoPayment)?;
+    if part.rules.forbids(&books.banks.owner(&paid.credited)) {
+        return Err(Cause::OtherSender);
+    }
+    let disagreement = paid.disagreement((back, &back.particulars), &books.banks, &books.currencies);
+    draft.bar = draft.bar.or(disagreement.map(Cause::Disagrees));
+    draft.add_shares(drafts, part.rules.payload);
+    Ok(draft)
 }
 
 fn next_chunk<'a>(orders: &mut impl Iterator<Item = Order<'a>>, most: usize) -> Vec<Order<'a>> {

@@ -63,12 +63,13 @@ fn distinct(slots: &[Slot<'_>], may_share_ids: bool) -> usize {
         // Payments that each have a UETR may share their TxId, if their amounts or their end-to-end ids differ.
         let [by_id, by_uetr] = draft.marks;
         let may_share = may_share_ids && by_uetr.is_some() && differs(draft);
-        keys.insert(draft.key)
+        draft.further.is_empty()
+            && keys.insert(draft.key)
             && by_id
                 .is_none_or(|mark| marks.insert(mark, may_share).is_none_or(|may_too| may_too && may_share))
             && by_uetr.is_none_or(|mark| marks.insert(mark, false).is_none())
     };
-    // The first draft goes in any case.
+    // The first draft goes in any case. So one with further entries goes alone.
     let first = slots.iter().position(|slot| slot.draft().is_some()).map_or(0, |at| at + 1);
     slots.iter().take_while(|slot| slot.draft().is_none_or(&mut is_new)).count().max(first)
 }
@@ -90,6 +91,7 @@ impl<'b> Sender<'b> {
 
     /// Decides all slots. After a failure, those that are decided stay so.
     pub(super) async fn send(&mut self, all: &mut [Slot<'_>]) -> Result<(), Failure> {
+        let since = all.iter().filter_map(Slot::draft).map(|draft| draft.date).min();
         self.guard.begin(all).await?;
         let prints: Vec<_> = all
             .iter()
@@ -116,7 +118,7 @@ impl<'b> Sender<'b> {
             slots = rest;
         }
         self.guard.remark_repetitions(all, &prints).await?;
-        Ok(self.guard.remark_reversals(all).await?)
+        Ok(self.guard.remark_reversals(all, since).await?)
     }
 
     async fn decide(&mut self, slots: &mut [Slot<'_>]) -> Result<(), Failure> {
@@ -124,7 +126,9 @@ impl<'b> Sender<'b> {
         loop {
             self.guard.clear(slots).await?;
             let entries: Vec<v1::Entry> =
-                slots.iter().filter_map(Slot::draft).map(|it| it.entry.clone()).collect();
+                slots.iter().filter_map(Slot::draft).flat_map(Draft::entries).collect();
+            // With RECORD, only some shares of a return might be booked.
+            let is_divided = slots.iter().filter_map(Slot::draft).any(|it| !it.further.is_empty());
             if entries.is_empty() {
                 return Ok(());
             }
@@ -149,7 +153,7 @@ impl<'b> Sender<'b> {
                     self.resolve_conflicts(slots, &refusal).await?
                 }
                 Err(ClientError::Refused(refusal))
-                    if asked == OnRefusal::RefuseAll && is_recordable(refusal.reason) =>
+                    if asked == OnRefusal::RefuseAll && is_recordable(refusal.reason) && !is_divided =>
                 {
                     self.guard.reconsider(slots).await?;
                     on_refusal = OnRefusal::Record;
@@ -160,7 +164,7 @@ impl<'b> Sender<'b> {
                     let is_malformed = refusal.reason.is_malformed();
                     // Only a malformed entry cannot have been booked by an earlier attempt.
                     let at = refused_entry(&refusal).filter(|_| is_malformed || !self.is_in_doubt);
-                    let Some(slot) = at.and_then(|at| waiting.nth(at)) else {
+                    let Some(slot) = at.and_then(|at| waiting.nth(if is_divided { 0 } else { at })) else {
                         return Err(Failure::refused(refusal));
                     };
                     let cause = if is_malformed { Cause::Refused } else { Cause::NotTaken };

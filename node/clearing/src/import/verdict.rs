@@ -51,6 +51,8 @@ pub(super) enum Cause {
     NoPayment,
     /// Its payment has no debit and credit of banks in one currency.
     NotReturnable,
+    /// A return would have to be divided among the POSTs of its payment, and cannot be.
+    NotDivisible,
     /// A group return names no bank.
     NoBanks,
     /// A return says something of its payment that is not so.
@@ -75,6 +77,7 @@ impl Cause {
             | Self::UnknownPayee
             | Self::NoPayment
             | Self::NotReturnable
+            | Self::NotDivisible
             | Self::Disagrees(_)
             | Self::NoSearch
             | Self::SeveralPayments
@@ -131,6 +134,9 @@ impl Cause {
             Self::NoPayment => ("NARR", "no booked payment has the references and banks of this return"),
             Self::NotReturnable => {
                 ("NARR", "the payment is not from bank to bank in one currency: its program has to return it")
+            }
+            Self::NotDivisible => {
+                ("NARR", "the payment was posted in parts: return each part, with its seq as OrgnlClrSysRef")
             }
             Self::NoSearch => {
                 ("NARR", "the payment has another key, and a search for it needs `tercet level raise`")

@@ -15,6 +15,7 @@ use tercet_proto::v1::append_request::OnRefusal;
 use tercet_proto::v1::entry::Kind;
 
 use super::books::Books;
+use super::claims::WantedMarks;
 use super::entries::{Draft, Terms};
 use super::history::{History, has_only_position, message_mark};
 use super::input::Part;
@@ -77,7 +78,7 @@ pub(super) async fn changed(
         });
         let keys: Vec<String> = keys.collect();
         let keys: Vec<&str> = keys.iter().map(String::as_str).collect();
-        history.search_or_read(&keys, with_previous, &HashSet::new()).await?;
+        history.search_or_read(&keys, with_previous, &WantedMarks::new(HashSet::new())).await?;
     }
     let mut changed = compare_with_entries(books, history, parts, &mut shares).await?;
     let (mut notes, mut hashes, mut seen) = (Vec::new(), HashMap::new(), HashMap::new());
