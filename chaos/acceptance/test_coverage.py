@@ -12,7 +12,7 @@ from surroundings import ROOT, TERCET
 # A name stands for the subcommands below it, too.
 NEED_NO_TRIAL = {
     # They only read, or write reports.
-    *("journal list", "journal show", "read", "tail", "entry", "find", "balance", "account list", "account show", "hold list"),
+    *("journal list", "journal show", "read", "tail", "entry", "find", "balance", "account list", "account show", "hold list", "hold show"),
     *("export", "calendar check", "settle check", "session list", "day show", "positions", "statement", "reconcile", "prove", "pack"),
     *("health", "status", "console", "verify", "certificate", "epoch show", "backup list", "archive show", "archive verify", "inspect", "audit"),
     # They set rules, or seal what is booked.

@@ -23,7 +23,7 @@ from harness import ROOT, TERCET, Cluster, run, wait_for
 from trial_settlement import DAY, NEXT_DAY, Journal
 from trial_takeover import CITY, take_over
 
-DUCKDB_VIEWS, SPARK_VIEWS, BALANCES, FLOWS, REFUSALS = re.findall(r"```sql\n(.*?)```", (ROOT / "docs/clearing/export.md").read_text(), re.DOTALL)
+DUCKDB_VIEWS, SPARK_VIEWS, BALANCES, FLOWS, REFUSALS, PAYMENTS = re.findall(r"(?s)```sql\n(.*?)```", (ROOT / "docs/clearing/export.md").read_text())
 DIGITS = {"CNY": 2, "JPY": 0, "KWD": 3}
 KILLS = 20
 Query = Callable[[str], list[Any]]

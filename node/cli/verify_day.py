@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Any
 from xml.etree import ElementTree
 
-DEBIT, CREDIT, REVERSAL, HOLD, SETTLEMENT, DAY_SEAL, AMENDMENT = 1, 2, 4, 6, 11, 14, 15
+DEBIT, CREDIT, REVERSAL, HOLD, POST, SETTLEMENT, DAY_SEAL, AMENDMENT = 1, 2, 4, 6, 7, 11, 14, 15
 RETRACTED = 3
 KINDS = {1: "PAYMENT", 2: "ADJUSTMENT", 4: "REVERSAL", 7: "POST", 11: "SETTLEMENT"}
 MESSAGE, INSTRUCTION, END_TO_END, TRANSACTION, CLEARING_SYSTEM, UETR = range(1, 7)
@@ -31,10 +31,10 @@ ESCAPES = str.maketrans({"&": "&amp;", "<": "&lt;", ">": "&gt;", '"': "&quot;", 
 FAULTS = (ValueError, LookupError, TypeError, AttributeError, OverflowError, RecursionError, OSError, SyntaxError, struct.error, csv.Error)
 RECORD = struct.Struct("<4s32sI32s3Q32s32s3Q32s32sI")
 Day = namedtuple("Day", "magic journal date previous booked refused rows entries balances first cutoff frozen before after session_count")
-Entry = namedtuple("Entry", "hash seq time session booked kind key postings references body")
+Entry = namedtuple("Entry", "hash seq time session booked kind key postings references body link")  # The link is the other entry's content hash.
 Posting = namedtuple("Posting", "side currency amount account")
 Row = namedtuple("Row", "account currency participant opening debits credits closing lines")  # A line: its entry's offset, its place, its amount.
-Pack = namedtuple("Pack", "hash day date rows entries digits house sealed_at")
+Pack = namedtuple("Pack", "hash day date rows entries digits house sealed_at holds")  # By the seq of each POST, its hold's content; None in version 1.
 
 def check(holds: object, what: str) -> None:
     if not holds:
@@ -64,13 +64,13 @@ def parse_entry(content: bytes, store: bytes) -> Entry:
     version, length, kind, key, date = data.number(1), data.number(4), data.number(1), data.counted(2).decode(), data.number(4)
     postings = [Posting(data.number(1), data.take(3).decode(), data.number(8), data.counted().decode()) for _ in range(data.number(1))]
     references, extras = {data.number(1): data.counted().decode() for _ in range(data.number(1))}, data.number(1)
-    _link, _expiry = extras & 1 and (data.take(1), data.counted(2), data.take(32)), extras & 2 and data.take(4)
+    link, _expiry = extras & 1 and (data.take(1), data.counted(2), data.take(32))[2], extras & 2 and data.take(4)
     body, payload = data.counted(2) if extras & 4 else b"", data.number(4)
     seq, time, session, result = added.number(8), added.number(8, signed=True), added.number(4), added.number(1)
     _cause, _author, _date = result and added.take(9), added.counted().decode(), iso_date(date)
     is_whole = (version, length, len(data.read()), added.read()) == (1, len(content) + (payload and payload - 32), payload and 32, b"")
     check(is_whole and extras < 8 and key and not re.search("[\0-\x1f\x7f-\x9f]", key), f"the entry {key!r} is malformed")
-    return Entry(sha256(content, store), seq, time, session, result == 0, kind, key, postings, references, body)
+    return Entry(sha256(content, store), seq, time, session, result == 0, kind, key, postings, references, body, link)
 
 def read_rows(data: bytes, day: Day) -> dict[tuple[str, str], Row]:
     rows, leaves, file, openings = {}, [], Bytes(data), Counter[str]()
@@ -93,24 +93,29 @@ def verify_pack(folder: Path) -> Pack:
     check(0 < day.first <= day.cutoff <= day.frozen and sessions == sorted(set(sessions)), "day.bin is malformed")
     chain, leaves, booked, file = day.before, [], 0, Bytes(entries)
     moved, positions = Counter[tuple[str, str, int]](), Counter[tuple[int, str, str, int]]()
+    has_holds = (summary := read_json(folder / "day.json"))["pack_version"] == 2
+    holds_file, holds = Bytes((folder / "holds.bin").read_bytes() if has_holds else b""), dict[int, bytes]()
     for seq in range(day.first, day.frozen + 1):
         offset, entry = file.tell(), parse_entry(file.counted(4), file.counted())
         check(entry.seq == seq, f"entries.bin lacks seq {seq}")
         chain, is_own = sha256(chain, entry.hash), not sessions or entry.session in sessions
-        currencies += entry.body[2:] if entry.kind == AMENDMENT and entry.booked else b""
+        currencies += entry.body[2 : 2 + 4 * entry.body[1]] if entry.kind == AMENDMENT and entry.booked else b""
         leaves += [sha256(b"\0", entry.hash)] if is_own else []
         booked += is_own and entry.booked
+        if has_holds and is_own and entry.booked and entry.kind == POST:
+            holds[seq] = holds_file.counted(4)
+            check(sha256(holds[seq]) == entry.link, f"holds.bin lacks the hold of seq {seq}")
         for place, (side, currency, amount, account) in enumerate(entry.postings if is_own and entry.booked and entry.kind != HOLD else []):
             moved[account, currency, side] += amount
             rows[account, currency].lines.append((offset, place, amount))
             if sessions and entry.kind != SETTLEMENT:
                 positions[entry.session, rows[account, currency].participant, currency, side] += amount
+    check(not holds_file.read(1), "holds.bin goes on after the hold of the last POST")
     check(chain == day.after and not file.read(1), "entries.bin does not give the chain hash")
     check((root(leaves), booked, len(leaves) - booked) == (day.entries, day.booked, day.refused), "entries.bin gives another root")
     sums = Counter({(*key, side): amount for key, row in rows.items() for side, amount in ((DEBIT, row.debits), (CREDIT, row.credits))})
     check(moved == sums, "the entries give other balances")
 
-    summary = read_json(folder / "day.json")
     digits, house = {row.currency: summary["currencies"][row.currency] for row in rows.values()}, summary["clearing_house"] if rows else ""
     known = {code: count for count, codes in ISO_4217.items() for code in codes.split()}
     known |= {code.decode(): count for code, count in struct.iter_unpack("3sB", currencies)}
@@ -118,9 +123,10 @@ def verify_pack(folder: Path) -> Pack:
     due = {"journal": name, "date": iso_date(day.date), "day_hash": sha256(record), "previous_day_hash": day.previous, "journal_hash": day.journal}
     due |= {"sessions": sessions, "booked": day.booked, "refused": day.refused, "rows": day.rows, "entries_root": day.entries}
     due |= {"balances_root": day.balances, "first_seq": day.first, "cutoff_seq": day.cutoff, "frozen_seq": day.frozen, "chain_before": day.before}
-    due |= {"chain_after": day.after, "pack_version": 1, "clearing_house": str(house), "currencies": digits}
+    due |= {"chain_after": day.after, "pack_version": 2 if has_holds else 1, "clearing_house": str(house), "currencies": digits}
     check(is_same(summary, due), "day.json does not say what day.bin says")
-    pack = Pack(sha256(record), day, iso_date(day.date), rows, file, digits, house, verify_seal(folder / "seal.json", record, day, entry.time))
+    sealed_at = verify_seal(folder / "seal.json", record, day, entry.time)
+    pack = Pack(sha256(record), day, iso_date(day.date), rows, file, digits, house, sealed_at, holds if has_holds else None)
     verify_files(folder, pack, positions)
     return pack
 
@@ -162,6 +168,7 @@ def verify_files(folder: Path, pack: Pack, positions: Counter[tuple[int, str, st
     nets = ([str(session), cell(name), code, *amounts(code, paid, got, got - paid)] for session, name, code, paid, got in sums)
     verify_csv(folder / "positions.csv", "session,participant,currency,debits,credits,position", nets)
     due = {"day.bin", "journal.bin", "balances.bin", "entries.bin", "day.json", "seal.json", "balances.csv", "positions.csv"}
+    due |= set() if pack.holds is None else {"holds.bin"}
     for name, owner, rows in folders(list(pack.rows.values())):
         due |= {name.partition("/")[0], name, f"{name}/statement.csv"}
         columns = "type,account,currency,date,seq,time,session,kind,side,amount,balance,counterparty,end_to_end_id,transaction_id,uetr,key"
@@ -191,7 +198,9 @@ def postings_of(pack: Pack, row: Row) -> Iterator[tuple[Entry, int, Posting, str
     """Each posting of a row: its entry, its place there, itself, and the other side's account if that is a single one."""
     for offset, place, _ in row.lines:
         pack.entries.seek(offset)
-        entry = parse_entry(pack.entries.counted(4), pack.entries.counted())
+        entry = parse_entry(pack.entries.counted(4), store := pack.entries.counted())
+        if pack.holds and entry.kind == POST:  # It gets the references that only its hold has.
+            entry = entry._replace(references=parse_entry(pack.holds[entry.seq], store).references | entry.references)
         others = {one.account for one in entry.postings if one.side != entry.postings[place].side and one.currency == row.currency}
         yield entry, place, entry.postings[place], others.pop() if len(others) == 1 and entry.kind != SETTLEMENT else ""
 

@@ -3,7 +3,7 @@
 //! | module | purpose |
 //! |---|---|
 //! | `format` | the files and their bytes |
-//! | `sources` | checks the files that are hashed |
+//! | `sources`, `holds` | check the files that are hashed |
 //! | `derived`, `output` | write the other files, or compare them |
 //! | `folder` | lists a pack, and puts a new one into place |
 //! | `signed` | the signatures beside a pack |
@@ -12,6 +12,7 @@
 mod derived;
 mod folder;
 mod format;
+mod holds;
 mod make;
 mod output;
 mod signed;

@@ -10,6 +10,7 @@ mod facts;
 mod item;
 mod names;
 mod pairs;
+mod posts;
 mod report;
 mod rows;
 mod source;
@@ -127,6 +128,7 @@ pub(crate) async fn reconcile(args: ReconcileArgs) -> Result<(), Failure> {
     let (mut books, period) = fetch.books(source.period(dates)).await?;
     books.names = names;
     resolve_banks(&mut source, &mut books);
+    posts::merge(&source.items, &mut books.items);
     let mut result = compare(&source, &books);
     if result.differences.iter().any(|difference| difference.kind == Kind::MissingInJournal) {
         let nearby = fetch.nearby(&books).await?;

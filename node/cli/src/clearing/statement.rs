@@ -19,7 +19,7 @@ use tercet_iso20022::write::camt::Account;
 use tercet_iso20022::write::camt053::{self, Balance};
 use tercet_iso20022::write::xml::Heading;
 use tercet_iso20022::write::{WriteError, derived_id};
-use tercet_proto::client::{Client, Statement};
+use tercet_proto::client::{Client, ClientError, Progress, Statement};
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
 use tercet_proto::text::quote;
@@ -28,8 +28,8 @@ use tercet_proto::v1::Consistency;
 use tercet_proto::v1::posting::Side;
 
 use self::files::{Section, StatementCsv, clearing_house};
-use crate::common::books::digits_of;
 use crate::common::books::minor_units;
+use crate::common::books::{digits_of, ensure_level_four};
 use crate::common::connect::EndpointArgs;
 use crate::common::exit::Failure;
 use crate::common::frozen::{
@@ -92,6 +92,9 @@ pub(crate) struct StatementArgs {
     /// Puts a head.001 before the camt.053
     #[arg(long)]
     envelope: bool,
+    /// Fetches so many lines a call, so that a broken connection repeats only one page. The output is the same. Needs level 4
+    #[arg(long, value_name = "LINES", value_parser = clap::value_parser!(u32).range(1..))]
+    page_size: Option<u32>,
     /// Writes to this file instead of standard output
     #[arg(long, value_name = "FILE")]
     out: Option<PathBuf>,
@@ -120,15 +123,19 @@ pub(crate) async fn statement(args: StatementArgs) -> Result<(), Failure> {
     check_period(args.from.as_deref(), args.to.as_deref())?;
     warn_if_odd(&args.account);
     let client = args.endpoint.connect()?;
+    if args.page_size.is_some() {
+        ensure_level_four(&client).await?;
+    }
     let request = v1::GetStatementRequest {
         journal: args.journal,
         account: args.account,
         from_date: args.from.unwrap_or_default(),
         to_date: args.to.unwrap_or_default(),
         currency: args.currency.unwrap_or_default().to_ascii_uppercase(),
+        page_size: args.page_size.unwrap_or(0),
         ..Default::default()
     };
-    let mut statement = client.statement(&request, &progress(args.json)).await.map_err(of_read)?;
+    let mut statement = fetch(&client, request.clone(), &progress(args.json)).await.map_err(of_read)?;
     let journal = client.get_journal(&request.journal, Consistency::Linearizable).await?;
     if statement.balances.is_empty() {
         statement.balances = zero_balances(&client, &journal, &request).await?;
@@ -171,6 +178,22 @@ pub(crate) async fn statement(args: StatementArgs) -> Result<(), Failure> {
         }
     };
     write_out(args.out.as_deref(), &text)
+}
+
+/// All pages of a statement. They show the journal as of one seq.
+async fn fetch(
+    client: &Client,
+    mut request: v1::GetStatementRequest,
+    progress: Progress<'_>,
+) -> Result<Statement, ClientError> {
+    let mut page = client.statement_page(&request, progress).await?;
+    let (period, mut lines) = (page.period.unwrap_or_default(), page.lines);
+    while !page.next_page_token.is_empty() {
+        request.page_token = page.next_page_token;
+        page = client.statement_page(&request, progress).await?;
+        lines.extend(page.lines);
+    }
+    Ok(Statement { period, balances: page.closing, lines })
 }
 
 /// The balances of an account without a balance or a movement. They must not hide a misspelt name or currency.

@@ -38,9 +38,18 @@ pub(crate) fn progress(is_json: bool) -> impl Fn(&Refusal) + Sync {
             json!({ "progress": refusal.metadata }).to_string()
         } else {
             let (date, seq, head) = (fact("date"), fact("seq"), fact("head_seq"));
-            format!("tercet: waiting for the day file of {date}: the node is at seq {seq} of {head}")
+            let share = percent_read(refusal).map(|percent| format!(" ({percent}%)")).unwrap_or_default();
+            format!("tercet: waiting for the day file of {date}: the node is at seq {seq} of {head}{share}")
         });
     }
+}
+
+/// How much of a date the node has read. A node of an older version does not say where the date begins.
+fn percent_read(refusal: &Refusal) -> Option<u64> {
+    let number = |name: &str| refusal.metadata.get(name)?.parse::<u64>().ok();
+    let before = number("first_seq")?.saturating_sub(1);
+    let (read, all) = (number("seq")?.saturating_sub(before), number("head_seq")?.saturating_sub(before));
+    read.min(all).checked_mul(100)?.checked_div(all)
 }
 
 /// The failure of a read that needs level 2. A node of an older version only says that it does not know the method.
@@ -162,6 +171,16 @@ pub(crate) fn write_out(out: Option<&Path>, text: &str) -> Result<(), Failure> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn progress_counts_from_the_first_entry_of_the_date() {
+        for (first, seq, percent) in
+            [("901", "925", Some(25)), ("901", "0", Some(0)), ("1001", "1000", None), ("", "925", None)]
+        {
+            let refusal = Refusal::new(Reason::DayNotReady, "", "").with("head_seq", "1000");
+            assert_eq!(percent_read(&refusal.with("first_seq", first).with("seq", seq)), percent);
+        }
+    }
 
     #[test]
     fn a_hash_is_64_hexadecimal_digits_in_any_case() {

@@ -26,7 +26,7 @@ Examples:
 
 The table shows decimals as the journal's currencies have them; JSON holds minor units, as strings. All balances are those of one seq.
 Below level 2, more than 10,000 come in pages. If entries were appended between them, a warning says so, and each line of JSON has its
-`asOfSeq`.")]
+`asOfSeq`. The table has the column `available to hold` if a hold may debit less than `available` from one of its accounts.")]
 pub(crate) struct BalanceArgs {
     #[command(flatten)]
     endpoint: EndpointArgs,
@@ -66,6 +66,13 @@ pub(crate) async fn balance(args: BalanceArgs) -> Result<(), Failure> {
     print_table(&balances, &balances_table(&balances.rows, &journal)?)
 }
 
+/// Whether a new hold may debit less than a payment, as it may under session caps.
+fn holds_get_less(balance: &v1::Balance) -> bool {
+    let [to_hold, to_pay] =
+        [&balance.available_to_hold, &balance.available].map(|text| text.parse::<i128>().ok());
+    to_hold.is_some() && to_hold < to_pay
+}
+
 /// Balances as a table.
 ///
 /// # Errors
@@ -73,7 +80,7 @@ pub(crate) async fn balance(args: BalanceArgs) -> Result<(), Failure> {
 pub(crate) fn balances_table(balances: &[v1::Balance], journal: &v1::Journal) -> Result<String, Failure> {
     let digits: BTreeMap<&str, u32> =
         journal.currencies.iter().map(|currency| (currency.code.as_str(), currency.digits())).collect();
-    let columns = [
+    let mut columns = vec![
         Column::Text("account"),
         Column::Text("currency"),
         Column::Number("debits"),
@@ -83,13 +90,16 @@ pub(crate) fn balances_table(balances: &[v1::Balance], journal: &v1::Journal) ->
         Column::Number("held credits"),
         Column::Number("available"),
     ];
+    let has_hold_column = balances.iter().any(holds_get_less);
+    columns.extend(has_hold_column.then_some(Column::Number("available to hold")));
     let rows: Result<Vec<Vec<String>>, Failure> = balances
         .iter()
         .map(|balance| {
             let digits = digits.get(balance.currency.as_str()).copied().unwrap_or(0);
             let amount =
                 |text: &str| -> Result<String, Failure> { Ok(format_amount(minor_units(text)?, digits)) };
-            Ok(vec![
+            let limit = |text: &str| if text.is_empty() { Ok("-".to_owned()) } else { amount(text) };
+            let mut row = vec![
                 balance.account.clone(),
                 balance.currency.clone(),
                 amount(&balance.debits)?,
@@ -97,8 +107,12 @@ pub(crate) fn balances_table(balances: &[v1::Balance], journal: &v1::Journal) ->
                 amount(&balance.balance)?,
                 amount(&balance.held_debits)?,
                 amount(&balance.held_credits)?,
-                if balance.available.is_empty() { "-".to_owned() } else { amount(&balance.available)? },
-            ])
+                limit(&balance.available)?,
+            ];
+            if has_hold_column {
+                row.push(limit(&balance.available_to_hold)?);
+            }
+            Ok(row)
         })
         .collect();
     Ok(table(&columns, &rows?))
@@ -127,6 +141,7 @@ mod tests {
                 held_debits: "0".to_owned(),
                 held_credits: "0".to_owned(),
                 available: if currency == "CZK" { "5".to_owned() } else { String::new() },
+                ..Default::default()
             };
         let balances =
             [balance("AB", "CZK", "0", "170738950", "170738950"), balance("AB", "JPY", "1234", "0", "-1234")];
@@ -137,6 +152,9 @@ mod tests {
              AB       CZK         0.00  1,707,389.50  1,707,389.50         0.00          0.00       0.05\n\
              AB       JPY        1,234             0        -1,234            0             0          -"
         );
+        let capped = v1::Balance { available_to_hold: "3".to_owned(), ..balances[0].clone() };
+        let text = balances_table(&[capped], &journal).expect("amounts");
+        assert!(text.contains("available  available to hold\n") && text.ends_with("0.03"), "{text}");
         assert!(balances_table(&[balance("AB", "CZK", "x", "0", "0")], &journal).is_err());
     }
 }

@@ -1,12 +1,14 @@
 //! `tercet entry`: one entry by its key or seq, with what has become of it. It needs no level.
 
+use std::collections::BTreeMap;
+
 use clap::Args;
-use futures::TryStreamExt;
-use tercet_proto::client::Client;
+use tercet_clearing::holds::{booked_as, fate_of, fill, hold_of};
 use tercet_proto::v1;
 use tercet_proto::v1::Consistency;
-use tercet_proto::v1::entry::{Body, Kind};
+use tercet_proto::v1::entry::Kind;
 use tercet_proto::v1::fate::State;
+use tercet_proto::v1::posting::Side;
 
 use crate::common::books::EntryName;
 use crate::common::books::digits_of;
@@ -47,39 +49,16 @@ pub(crate) async fn entry(args: EntryArgs) -> Result<(), Failure> {
     let client = args.endpoint.connect()?;
     let mut stored = once::get(&client, &args.journal, args.name.by()).await?;
     let journal = client.get_journal(&args.journal, Consistency::Linearizable).await?;
-    let is_untold = matches!(stored.fate.unwrap_or_default().state(), State::Ended | State::Unspecified);
-    if let Some(held) = stored.entry.as_ref().filter(|entry| entry.kind() == Kind::Hold)
-        && stored.refused.is_none()
-        && is_untold
-    {
-        stored.fate = Some(read_fate(&client, &args.journal, stored.seq, held).await?);
+    if booked_as(&stored, Kind::Hold).is_some() {
+        stored.fate = Some(fate_of(&client, &args.journal, &stored).await?);
     }
-    print(&if args.json { json_of(&stored, "StoredEntry")? } else { describe(&stored, &journal)? })
-}
-
-/// The fate of a hold, from the entries after it. A node notes fates only at level 2.
-async fn read_fate(client: &Client, journal: &str, seq: u64, held: &v1::Entry) -> Result<v1::Fate, Failure> {
-    let fate = |state: State, by_seq| Ok(v1::Fate { state: state.into(), by_seq });
-    let sum = |entry: &v1::Entry| entry.postings.iter().map(|one| i128::from(one.amount)).sum::<i128>();
-    let mut left = sum(held);
-    let mut entries =
-        client.read(v1::ReadRequest { journal: journal.to_owned(), from_seq: seq, ..Default::default() });
-    while let Some(stored) = entries.try_next().await? {
-        let Some(entry) = stored.entry.filter(|_| stored.refused.is_none()) else { continue };
-        if entry.link.as_ref().is_some_and(|link| link.key == held.key) {
-            left -= sum(&entry);
-            match entry.kind() {
-                Kind::Void => return fate(State::Voided, stored.seq),
-                _ if left == 0 => return fate(State::Posted, stored.seq),
-                _ => {}
-            }
-        }
-        if matches!(&entry.body, Some(Body::Cutoff(cut)) if !held.expires_on.is_empty() && cut.next > held.expires_on)
-        {
-            return fate(State::Expired, 0);
-        }
+    if args.json {
+        return print(&json_of(&stored, "StoredEntry")?);
     }
-    fate(State::Open, 0)
+    if let Some(hold) = hold_of(&client, &args.journal, &stored).await? {
+        fill(&mut stored, &v1::Entry { references: hold.references, ..Default::default() });
+    }
+    print(&describe(&stored, &journal)?)
 }
 
 /// The business date in which an entry is booked. In a journal without sessions that is its own.
@@ -146,14 +125,26 @@ fn describe(stored: &v1::StoredEntry, journal: &v1::Journal) -> Result<String, F
     Ok(lines.join("\n"))
 }
 
-fn describe_fate(fate: &v1::Fate) -> String {
-    match fate.state() {
+/// What has become of a hold.
+pub(crate) fn describe_fate(fate: &v1::Fate) -> String {
+    let state = match fate.state() {
         State::Open => "open".to_owned(),
         State::Posted => format!("posted by seq {}", fate.by_seq),
+        State::Voided if fate.timed_out => format!("voided by seq {} because it timed out", fate.by_seq),
         State::Voided => format!("voided by seq {}", fate.by_seq),
         State::Expired => "expired".to_owned(),
         State::Ended | State::Unspecified => "ended".to_owned(),
+    };
+    if fate.partly_posted() { format!("{state}, after a part of it had been posted") } else { state }
+}
+
+/// The sum of the debits in each currency.
+pub(crate) fn debited(postings: &[v1::Posting], journal: &v1::Journal) -> String {
+    let mut sums = BTreeMap::<&str, i128>::new();
+    for debit in postings.iter().filter(|posting| posting.side() == Side::Debit) {
+        *sums.entry(&debit.currency).or_default() += i128::from(debit.amount);
     }
+    Vec::from_iter(sums.iter().map(|(currency, sum)| amount_of(*sum, currency, journal))).join(", ")
 }
 
 /// A posting's amount. One in a currency that the journal does not know can only be given in minor units.

@@ -5,20 +5,27 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use clap::Args;
+use futures::{StreamExt, TryStreamExt, stream};
 use serde_json::json;
-use tercet_proto::client::Found;
+use tercet_clearing::holds::{booked_as, fate_of, linked_key, linking_to};
+use tercet_proto::client::{Client, ClientError, Found, Progress};
 use tercet_proto::limits::{MAX_FIND_REFERENCES, UETR_BYTES};
+use tercet_proto::reason::Reason;
 use tercet_proto::text::quote;
 use tercet_proto::v1;
 use tercet_proto::v1::Consistency;
+use tercet_proto::v1::entry::Kind;
+use tercet_proto::v1::get_entry_request::By;
 use tercet_proto::v1::posting::Side;
 
 use crate::common::connect::EndpointArgs;
 use crate::common::exit::Failure;
 use crate::common::frozen::{check_period, describe_period, json_array, json_of, of_read, progress};
-use crate::common::once::parse_date;
+use crate::common::once::{self, is_refused_as, parse_date};
 use crate::common::output::{Column, counted, print, table};
-use crate::journals::entry::{amount_of, date_of, result_of};
+use crate::journals::entry::{date_of, debited, describe_fate, result_of};
+
+const LOOKUPS_IN_FLIGHT: usize = 32;
 
 /// Arguments of `tercet find`.
 #[derive(Debug, Args)]
@@ -28,6 +35,7 @@ Examples:
   tercet find E2E-7 TX-8 --journal interbank --from 2026-01-01 --to 2026-03-31 --json
 
 A reference is compared with UETRs, end-to-end ids, transaction ids, keys and the keys in links, so a payment's key also finds its returns.
+A hold comes with its POSTs and its VOID, and with what has become of it.
 Refused entries are shown, too. The exit code is 0 also if nothing is found.")]
 pub(crate) struct FindArgs {
     #[command(flatten)]
@@ -63,14 +71,13 @@ pub(crate) async fn find(args: FindArgs) -> Result<(), Failure> {
     let asked: BTreeSet<String> = args.references.iter().flat_map(|one| spellings(one)).collect();
     let (mut period, mut entries) = (None::<v1::Period>, BTreeMap::new());
     for references in Vec::from_iter(asked).chunks(MAX_FIND_REFERENCES) {
-        let (from_date, to_date) = match &period {
-            Some(period) => (period.from_date.clone(), period.to_date.clone()),
-            None => (args.from.clone().unwrap_or_default(), args.to.clone().unwrap_or_default()),
-        };
+        let from_date = args.from.clone().unwrap_or_default();
+        let to_date =
+            period.as_ref().map(|first| first.to_date.clone()).or(args.to.clone()).unwrap_or_default();
         let (journal, references) = (args.journal.clone(), references.to_vec());
         let request =
             v1::FindEntriesRequest { journal, references, from_date, to_date, ..Default::default() };
-        let found = client.find_entries(&request, &progress(args.json)).await.map_err(of_read)?;
+        let found = Box::pin(search(&client, request, &progress(args.json))).await.map_err(of_read)?;
         period.get_or_insert(found.period);
         entries.extend(found.entries.into_iter().map(|stored| (stored.seq, stored)));
     }
@@ -87,8 +94,70 @@ pub(crate) async fn find(args: FindArgs) -> Result<(), Failure> {
     }
     let journal = client.get_journal(&args.journal, Consistency::Linearizable).await?;
     print(&entries_table(&found.entries, &journal))?;
+    for (seq, fate) in found.entries.iter().filter_map(|stored| Some((stored.seq, stored.fate.as_ref()?))) {
+        print(&format!("the hold with seq {seq} is {}", describe_fate(fate)))?;
+    }
     print(&format!("{} found in {searched}", counted(found.entries.len() as u64, "entry", "entries")))?;
     missing.iter().try_for_each(|reference| print(&format!("no entry has {}", quote(reference))))
+}
+
+/// The entries with the references, and those that belong to a held payment with them. They are in no order, and may repeat.
+async fn search(
+    client: &Client,
+    request: v1::FindEntriesRequest,
+    progress: Progress<'_>,
+) -> Result<Found, ClientError> {
+    let following = v1::FindEntriesRequest { follow_holds: true, ..request.clone() };
+    let (Found { period, mut entries }, is_followed) = match client.find_entries(&following, progress).await {
+        Err(error) if is_refused_as(&error, Reason::RequestTooLarge) => {
+            (client.find_entries(&request, progress).await?, false)
+        }
+        found => (found?, true),
+    };
+    if period.dates.is_empty() {
+        return Ok(Found { period, entries });
+    }
+    let (journal, dates) = (&request.journal, (period.from_date.as_str(), period.to_date.as_str()));
+    let known = keys_of(&entries, Kind::Hold);
+    if !is_followed {
+        entries.extend(linking_to(client, journal, &known, dates).await?);
+    }
+    if !request.from_date.is_empty() {
+        // A POST of the period may have left its references to a hold of an earlier date.
+        let before = v1::FindEntriesRequest {
+            from_date: String::new(),
+            to_date: period.from_date.clone(),
+            ..request.clone()
+        };
+        let mut earlier = client.find_entries(&before, progress).await?.entries;
+        let linking = linking_to(client, journal, &(&keys_of(&earlier, Kind::Hold) - &known), dates).await?;
+        let linked: BTreeSet<&str> = linking.iter().filter_map(linked_key).collect();
+        earlier.retain(|stored| stored.entry.iter().any(|entry| linked.contains(entry.key.as_str())));
+        entries.extend(earlier.into_iter().chain(linking));
+    }
+    // The key of a hold finds the returns of its POSTs.
+    let is_of_named_hold = |stored: &&v1::StoredEntry| {
+        request.references.iter().any(|one| Some(one.as_str()) == linked_key(stored))
+    };
+    let posts = keys_of(entries.iter().filter(is_of_named_hold), Kind::Post);
+    entries.extend(linking_to(client, journal, &posts, dates).await?);
+    let holds = entries.iter_mut().filter(|stored| booked_as(stored, Kind::Hold).is_some());
+    let lookups: Vec<_> = holds.map(|hold| add_fate(client, journal, hold)).collect();
+    stream::iter(lookups).buffer_unordered(LOOKUPS_IN_FLIGHT).try_collect::<()>().await?;
+    Ok(Found { period, entries })
+}
+
+async fn add_fate(client: &Client, journal: &str, hold: &mut v1::StoredEntry) -> Result<(), ClientError> {
+    if hold.fate.is_none() {
+        hold.fate = once::get(client, journal, By::Seq(hold.seq)).await?.fate;
+    }
+    hold.fate = Some(fate_of(client, journal, hold).await?);
+    Ok(())
+}
+
+/// The keys of the booked entries of a kind.
+fn keys_of<'a>(entries: impl IntoIterator<Item = &'a v1::StoredEntry>, kind: Kind) -> BTreeSet<String> {
+    entries.into_iter().filter_map(|stored| Some(booked_as(stored, kind)?.key.clone())).collect()
 }
 
 /// A UETR is stored in lower case, and other systems show it in capitals.
@@ -109,11 +178,15 @@ fn missing<'a>(references: &'a [String], found: &[v1::StoredEntry]) -> Vec<&'a S
     references.iter().filter(|one| !spellings(one).any(|spelling| present.contains(&spelling))).collect()
 }
 
-fn entries_table(entries: &[v1::StoredEntry], journal: &v1::Journal) -> String {
+/// An entry that links to a hold among them is shown with the references of that hold.
+pub(crate) fn entries_table(entries: &[v1::StoredEntry], journal: &v1::Journal) -> String {
     let mut columns = vec![Column::Number("seq")];
     columns.extend(["date", "kind", "result", "from", "to"].map(Column::Text));
     columns.push(Column::Number("amount"));
     columns.extend(["end-to-end id", "transaction id", "UETR", "key"].map(Column::Text));
+    let holds = entries.iter().filter_map(|stored| booked_as(stored, Kind::Hold));
+    let held: BTreeMap<_, _> =
+        holds.filter_map(|hold| Some((hold.key.as_str(), hold.references.as_ref()?))).collect();
     let row = |stored: &v1::StoredEntry| {
         let entry = stored.entry.clone().unwrap_or_default();
         let on = |side| entry.postings.iter().filter(move |posting| posting.side() == side);
@@ -123,11 +196,10 @@ fn entries_table(entries: &[v1::StoredEntry], journal: &v1::Journal) -> String {
             [only] => only.clone(),
             ref several => format!("({} accounts)", several.len()),
         };
-        let mut sums = BTreeMap::<&str, i128>::new();
-        on(Side::Debit).for_each(|one| *sums.entry(&one.currency).or_default() += i128::from(one.amount));
-        let sums: Vec<String> =
-            sums.iter().map(|(currency, sum)| amount_of(*sum, currency, journal)).collect();
-        let references = entry.references.clone().unwrap_or_default();
+        let mut references = entry.references.clone().unwrap_or_default();
+        if let Some(held) = linked_key(stored).and_then(|key| held.get(key).copied()) {
+            references.fill_from(held.clone());
+        }
         vec![
             stored.seq.to_string(),
             date_of(stored).to_owned(),
@@ -135,7 +207,7 @@ fn entries_table(entries: &[v1::StoredEntry], journal: &v1::Journal) -> String {
             result_of(stored),
             accounts(Side::Debit),
             accounts(Side::Credit),
-            sums.join(", "),
+            debited(&entry.postings, journal),
             references.end_to_end_id,
             references.transaction_id,
             references.uetr,

@@ -6,6 +6,7 @@ use clap::{Args, Subcommand, ValueEnum};
 use tercet_proto::canonical::{encode_entry, sha256};
 use tercet_proto::client::Client;
 use tercet_proto::json::to_json;
+use tercet_proto::limits::MAX_HOLD_TIMEOUT_SECONDS;
 use tercet_proto::v1;
 use tercet_proto::v1::entry::{Body, Kind};
 use tercet_proto::v1::{AccountsRule, Consistency, DaysRule, DurabilityClass, HashAlgorithm, LateRule};
@@ -14,7 +15,7 @@ use crate::common::books::{ensure_level_four, ensure_no_old_node};
 use crate::common::connect::EndpointArgs;
 use crate::common::exit::{Exit, Failure};
 use crate::common::once::{append, append_named};
-use crate::common::output::{Column, hex, print, printable, table, utc};
+use crate::common::output::{Column, counted, hex, print, printable, table, utc};
 
 /// Full name of [`v1::Journal`].
 const JOURNAL: &str = "tercet.v1.Journal";
@@ -24,7 +25,7 @@ const JOURNAL: &str = "tercet.v1.Journal";
 pub(crate) enum JournalCommand {
     /// Makes a journal; the same name with the same settings is the journal that exists
     Create(CreateArgs),
-    /// Adds a currency to a journal, or turns a rule on, for good
+    /// Adds a currency to a journal, turns a rule on, or sets the time-out of its holds
     Amend(AmendArgs),
     /// Lists all journals
     List(ListArgs),
@@ -115,8 +116,9 @@ Examples:
   tercet journal amend --journal interbank --add-currency USD
   tercet journal amend --journal interbank --session-caps
   tercet journal amend --journal interbank --unique-references --settle-by-account
+  tercet journal amend --journal interbank --hold-timeout 30s
 
-Nothing of this can be undone. Currencies and session caps need level 2, and the other rules level 4.
+Only the time-out can be changed again. Currencies and session caps need level 2, and the other rules level 4.
 A journal has at most 16 currencies. If all is so already, nothing is appended.")]
 pub(crate) struct AmendArgs {
     #[command(flatten)]
@@ -125,7 +127,7 @@ pub(crate) struct AmendArgs {
     name: JournalName,
     /// ISO 4217 code; may be given several times. Other currencies need their minor-unit digits, too: ABC:2
     #[arg(long = "add-currency", value_name = "CODE[:DIGITS]", value_delimiter = ',', value_parser = parse_currency)]
-    #[arg(required_unless_present_any = ["session_caps", "unique_references", "settle_by_account"])]
+    #[arg(required_unless_present_any = ["session_caps", "unique_references", "settle_by_account", "hold_timeout", "release_inherited_holds"])]
     currencies: Vec<v1::Currency>,
     /// Lets a bank's credits count against its cap only within their own session, from the first session without postings
     #[arg(long)]
@@ -136,6 +138,12 @@ pub(crate) struct AmendArgs {
     /// Checks FINAL account by account, for the sessions with caps that are prepared from now on
     #[arg(long)]
     settle_by_account: bool,
+    /// Voids each later hold without an expiry date that is still open after this time, from 1s to 24h; `off` stops that for later holds
+    #[arg(long, value_name = "DURATION", value_parser = parse_hold_timeout)]
+    hold_timeout: Option<u32>,
+    /// Lets the holds time out that a takeover or a restore has suspended, although their POSTs may be among the lost entries
+    #[arg(long)]
+    release_inherited_holds: bool,
     /// Shows what would be amended and what is implausible; appends nothing
     #[arg(long)]
     dry_run: bool,
@@ -244,22 +252,40 @@ async fn amend(args: AmendArgs) -> Result<(), Failure> {
     let name = args.name.given();
     let mut journal = client.get_journal(&name, Consistency::Linearizable).await?;
     let mut done = "it was done before".to_owned();
+    let mut suspended = 0;
+    if args.release_inherited_holds {
+        ensure_level_four(&client).await?;
+        suspended =
+            client.holds(&name, None).await?.iter().filter(|hold| hold.timeout_suspended).count() as u64;
+        "no hold is suspended".clone_into(&mut done);
+    }
     let amendment = v1::Amendment {
+        hold_timeout_seconds: args.hold_timeout.filter(|seconds| *seconds != journal.hold_timeout_seconds),
+        release_inherited_holds: suspended > 0,
         unique_references: args.unique_references && journal.unique_references_from == 0,
         settle_by_account: args.settle_by_account && journal.settle_by_account_from == 0,
         ..still_to_amend(&journal, args.currencies, args.session_caps).unwrap_or_default()
     };
-    if amendment.unique_references || amendment.settle_by_account {
+    if amendment.unique_references || amendment.settle_by_account || amendment.hold_timeout_seconds.is_some()
+    {
         ensure_level_four(&client).await?;
     }
     let amendment = Some(amendment).filter(|amendment| *amendment != v1::Amendment::default());
     if args.dry_run {
-        return dry_run::show(&client, &journal, amendment.unwrap_or_default(), args.json).await;
+        return dry_run::show(&client, &journal, amendment.unwrap_or_default(), suspended, args.json).await;
     }
     if let Some(amendment) = amendment {
         let receipt = append_amendment(&client, &journal, amendment).await?;
         done = format!("amended by seq {}", receipt.seq);
+        if suspended > 0 {
+            done += &format!(", which releases {}", counted(suspended, "hold", "holds"));
+        }
         journal = client.get_journal(&name, Consistency::Linearizable).await?;
+        if args.hold_timeout.is_some_and(|seconds| seconds != journal.hold_timeout_seconds) {
+            let why =
+                format!("{done}, but the time-out has been changed again; rules: {}", rules_text(&journal));
+            return Err(Failure::new(Exit::InPart, why));
+        }
     }
     if args.json {
         return show_one(&journal, true);
@@ -276,6 +302,7 @@ async fn append_amendment(
     journal: &v1::Journal,
     amendment: v1::Amendment,
 ) -> Result<v1::Receipt, Failure> {
+    let may_recur = amendment.hold_timeout_seconds.is_some() || amendment.release_inherited_holds;
     let mut entry = v1::Entry {
         key: "amendment".to_owned(),
         kind: Kind::Amendment.into(),
@@ -286,6 +313,10 @@ async fn append_amendment(
     let mut bytes = Vec::new();
     encode_entry(&entry, &mut bytes)
         .map_err(|refusal| Failure { exit: Exit::Input, ..Failure::refused(refusal) })?;
+    if let Some(head) = journal.head.as_ref().filter(|_| may_recur) {
+        // Under the key of an equal, earlier amendment it would be a replay, and change nothing.
+        bytes.extend_from_slice(&head.chain_hash);
+    }
     entry.key = format!("amendment-{:.32}", hex(&sha256(&bytes)));
     ensure_no_old_node(client, "").await?;
     Ok(append_named(client, entry, |entry| append(client, &journal.name, entry)).await?)
@@ -376,6 +407,7 @@ fn describe(journal: &v1::Journal) -> String {
 /// The journal's clearing rules.
 fn rules_text(journal: &v1::Journal) -> String {
     let caps = format!("session caps from session {}", journal.session_caps_from);
+    let timeout = format!("holds time out after {}s", journal.hold_timeout_seconds);
     let rules = [
         (journal.accounts() == AccountsRule::Declared, "declared accounts"),
         (journal.days() == DaysRule::Sessions, "sessions"),
@@ -384,6 +416,7 @@ fn rules_text(journal: &v1::Journal) -> String {
         (journal.session_caps_from > 0, caps.as_str()),
         (journal.unique_references_from > 0, "unique references"),
         (journal.settle_by_account_from > 0, "settlement by account"),
+        (journal.hold_timeout_seconds > 0, timeout.as_str()),
     ];
     let rules: Vec<&str> = rules.into_iter().filter(|(is_set, _)| *is_set).map(|(_, name)| name).collect();
     if rules.is_empty() { "-".to_owned() } else { rules.join(", ") }
@@ -405,6 +438,18 @@ pub const fn class_text(class: DurabilityClass) -> &'static str {
         DurabilityClass::Geo => "geo",
         DurabilityClass::Unspecified => "-",
     }
+}
+
+/// Seconds, or 0 for `off`. A duration of zero is refused, because it could also mean "at once".
+fn parse_hold_timeout(text: &str) -> Result<u32, &'static str> {
+    if text.eq_ignore_ascii_case("off") {
+        return Ok(0);
+    }
+    let duration = tercet_base::duration::parse_or_seconds(text).ok().filter(|it| it.subsec_nanos() == 0);
+    let seconds = duration.and_then(|it| u32::try_from(it.as_secs()).ok());
+    seconds
+        .filter(|it| (1..=MAX_HOLD_TIMEOUT_SECONDS).contains(it))
+        .ok_or("it must be `off`, or whole seconds from 1s to 24h, such as 30s or 5m")
 }
 
 fn parse_currency(text: &str) -> Result<v1::Currency, String> {
@@ -444,6 +489,17 @@ mod tests {
         assert_eq!(parse_currency("CZK"), Ok(v1::Currency { code: "CZK".to_owned(), digits: None }));
         for wrong in ["CZK:", "CZK:x", "CZK:-1"] {
             assert!(parse_currency(wrong).is_err(), "{wrong}");
+        }
+    }
+
+    #[test]
+    fn a_hold_timeout_is_whole_seconds_or_off() {
+        assert_eq!(
+            ["30s", "30", "5m", "24h", "off"].map(parse_hold_timeout),
+            [30, 30, 300, 86_400, 0].map(Ok)
+        );
+        for wrong in ["0", "0s", "500ms", "1.5s", "86401s", "-1s", "never", ""] {
+            assert!(parse_hold_timeout(wrong).is_err(), "{wrong}");
         }
     }
 

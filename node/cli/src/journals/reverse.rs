@@ -4,6 +4,8 @@
 //! entry that has done it.
 
 use clap::Args;
+use tercet_clearing::holds::{HoldHistory, booked_as, hold_of};
+use tercet_proto::client::Client;
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
 use tercet_proto::v1;
@@ -28,7 +30,8 @@ Examples:
   tercet reverse --journal interbank --key ord-29401
   tercet reverse --journal interbank --key ord-29401 --return
 
-Undoes what earlier returns have left of the entry. A part is given back with `tercet append`: a REVERSAL entry whose link says RETURNS.")]
+Undoes what earlier returns have left of the entry. A part is given back with `tercet append`: a REVERSAL entry whose link says RETURNS.
+The key of a hold that has ended stands for all its POSTs. They are undone together, and each gets its own receipt.")]
 pub(crate) struct ReverseArgs {
     #[command(flatten)]
     endpoint: EndpointArgs,
@@ -57,27 +60,94 @@ pub(crate) async fn reverse(args: ReverseArgs) -> Result<(), Failure> {
     let client = args.endpoint.connect()?;
     warn_if_odd(&args.key);
     let stored = once::get(&client, &args.journal, By::Key(args.key.clone())).await?;
-    ensure_reversible(&stored, &args.key)?;
+    let targets = targets(&client, &args, stored).await?;
     let relation = if args.is_return { Relation::Returns } else { Relation::Reverses };
-    let receipt = match stored.undone.as_ref().filter(|undone| undone.left.is_empty()) {
-        Some(undone) => {
-            let earlier = once::get(&client, &args.journal, By::Seq(undone.by_seq)).await?;
-            ensure_same(&earlier, relation, &args)?;
-            once::receipt_of(&client, &args.journal, earlier).await?
+    let (undone, due): (Vec<_>, Vec<_>) = targets
+        .into_iter()
+        .partition(|target| target.undone.as_ref().is_some_and(|undone| undone.left.is_empty()));
+    let (mut done, mut conflict) = (Vec::new(), None);
+    for target in undone {
+        let by_seq = target.undone.map_or(0, |undone| undone.by_seq);
+        let earlier = once::get(&client, &args.journal, By::Seq(by_seq)).await?;
+        match ensure_same(&earlier, relation, &args) {
+            Ok(()) => done.push((target.seq, once::receipt_of(&client, &args.journal, earlier).await?)),
+            Err(failure) => conflict = Some(failure),
         }
-        None => {
-            let journal = client.get_journal(&args.journal, Consistency::Linearizable).await?;
-            let entry =
-                reversal_of(&stored, args.business_date.as_ref().unwrap_or(&journal.business_date), relation);
-            append_named(&client, entry, |entry| append(&client, &args.journal, entry)).await?
-        }
-    };
+    }
+    if !due.is_empty() {
+        let receipts = undo(&client, &args, &due, relation).await?;
+        done.extend(due.iter().map(|target| target.seq).zip(receipts));
+    }
+    if let Some(failure) = conflict.filter(|_| done.is_empty()) {
+        return Err(failure);
+    }
     let (key, how, journal) = (printable(&args.key), participle(relation), printable(&args.journal));
-    show(
-        &receipt,
-        args.json,
-        &format!("{key} (seq {}) is {how} by seq {} of {journal}", stored.seq, receipt.seq),
-    )
+    done.iter().try_for_each(|(seq, receipt)| {
+        show(receipt, args.json, &format!("{key} (seq {seq}) is {how} by seq {} of {journal}", receipt.seq))
+    })
+}
+
+/// The entries that have moved a payment's money: itself, or the POSTs of a hold.
+async fn targets(
+    client: &Client,
+    args: &ReverseArgs,
+    stored: v1::StoredEntry,
+) -> Result<Vec<v1::StoredEntry>, Failure> {
+    let Some(hold) = booked_as(&stored, Kind::Hold) else {
+        ensure_reversible(&stored, &args.key)?;
+        let hold = hold_of(client, &args.journal, &stored).await?;
+        return Ok(vec![with_references(stored, hold.as_ref())]);
+    };
+    let history = HoldHistory::read(client, &args.journal, &stored).await?;
+    if history.is_open() || history.posted.is_empty() {
+        let why = if history.is_open() {
+            "that is still open: `tercet hold void` frees what is left, and then its POSTs can be reversed"
+        } else {
+            "that has ended with nothing posted, so there is nothing to reverse"
+        };
+        return Err(Failure::new(
+            Exit::Refused,
+            format!("{} (seq {}) is a HOLD {why}", printable(&args.key), stored.seq),
+        ));
+    }
+    let mut posts = Vec::new();
+    for post in history.posts() {
+        // Only GetEntry tells what is undone of it.
+        posts.push(with_references(once::get(client, &args.journal, By::Seq(post.seq)).await?, Some(hold)));
+    }
+    Ok(posts)
+}
+
+/// A POST with its hold's references, for its reversal to copy. An `instruction_id` that the POST lacks would count as a return's own id.
+fn with_references(mut post: v1::StoredEntry, hold: Option<&v1::Entry>) -> v1::StoredEntry {
+    if let Some((entry, held)) = post.entry.as_mut().zip(hold.and_then(|hold| hold.references.clone())) {
+        entry
+            .references
+            .get_or_insert_default()
+            .fill_from(v1::References { instruction_id: String::new(), ..held });
+    }
+    post
+}
+
+/// Undoes all of the targets, or none.
+async fn undo(
+    client: &Client,
+    args: &ReverseArgs,
+    targets: &[v1::StoredEntry],
+    relation: Relation,
+) -> Result<Vec<v1::Receipt>, Failure> {
+    let journal = client.get_journal(&args.journal, Consistency::Linearizable).await?;
+    let date = args.business_date.as_ref().unwrap_or(&journal.business_date);
+    let entries: Vec<_> = targets.iter().map(|target| reversal_of(target, date, relation)).collect();
+    if let [only] = &entries[..] {
+        return Ok(vec![
+            append_named(client, only.clone(), |entry| append(client, &args.journal, entry)).await?,
+        ]);
+    }
+    Ok(client
+        .append(v1::AppendRequest { journal: journal.name, entries, ..Default::default() })
+        .await?
+        .receipts)
 }
 
 fn participle(relation: Relation) -> &'static str {

@@ -98,8 +98,8 @@ pub(super) async fn statement(
         account: account.into(),
         from_date: from.into(),
         to_date: to.into(),
-        currency: String::new(),
         consistency: reader.consistency(),
+        ..Default::default()
     };
     let read = reader.client.statement_beginning(&request, STATEMENT_LINES).await?;
     let (mut statement, mut closing) =

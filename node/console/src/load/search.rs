@@ -63,6 +63,19 @@ pub(crate) struct Search {
 }
 
 impl Voucher {
+    /// The entry's references. Those that a POST or VOID lacks are taken from its hold.
+    pub(crate) fn references(&self) -> v1::References {
+        let mut own =
+            self.stored.entry.as_ref().and_then(|entry| entry.references.clone()).unwrap_or_default();
+        let is_its_hold = |one: &&v1::Entry| {
+            one.kind() == v1::entry::Kind::Hold && link_of(&self.stored) == Some(one.key.as_str())
+        };
+        if let Some(hold) = self.trail.iter().flat_map(|one| &one.entry).find(is_its_hold) {
+            own.fill_from(hold.references.clone().unwrap_or_default());
+        }
+        own
+    }
+
     pub(super) fn is_pending(&self) -> bool {
         self.searched.as_ref().is_none_or(|searched| searched.as_ref().is_err_and(Problem::may_pass))
     }
@@ -115,15 +128,41 @@ async fn find(
         from_date: from.into(),
         to_date: String::new(),
         consistency: v1::Consistency::Local.into(),
+        follow_holds: true,
     };
     loop {
-        let read = reader.client.find_beginning(&request, HITS).await?;
+        let read = match reader.client.find_beginning(&request, HITS).await.map_err(Problem::from) {
+            Err(problem) if request.follow_holds && problem.is(Reason::RequestTooLarge) => {
+                request.follow_holds = false;
+                continue;
+            }
+            read => read?,
+        };
         let period = read.messages.first().and_then(|first| first.period.clone()).unwrap_or_default();
         if period.as_of_seq >= head(journal) || request.consistency == reader.consistency() {
             let entries = read.messages.into_iter().flat_map(|message| message.entries).take(HITS).collect();
             return Ok((entries, Searched { period, is_whole: read.is_whole }));
         }
         request.consistency = reader.consistency();
+    }
+}
+
+/// The entries that link to one of `keys`, and the reversals of the POSTs among them.
+async fn linking_to(
+    reader: &Reader,
+    journal: &v1::Journal,
+    mut keys: BTreeSet<String>,
+    from: &str,
+) -> Result<(Vec<v1::StoredEntry>, Searched), Problem> {
+    let is_post = |one: &v1::StoredEntry| one.entry.iter().any(|entry| entry.kind() == v1::entry::Kind::Post);
+    loop {
+        let (mut found, searched) = find(reader, journal, keys.iter().cloned().collect(), from).await?;
+        found.retain(|one| link_of(one).is_some_and(|key| keys.contains(key)));
+        let before = keys.len();
+        keys.extend(found.iter().filter(|one| is_post(one)).map(|one| key_of(one).to_owned()));
+        if keys.len() == before || !searched.is_whole {
+            return Ok((found, searched));
+        }
     }
 }
 
@@ -144,15 +183,14 @@ pub(super) async fn voucher(
         first = target;
     }
     let keys: BTreeSet<String> = trail.values().map(|one| key_of(one).to_owned()).collect();
-    let finding = Box::pin(find(reader, &journal, keys.iter().cloned().collect(), &first.accounting_date));
+    let finding = Box::pin(linking_to(reader, &journal, keys, &first.accounting_date));
     let found = match until {
         Some(until) => timeout_at(until, finding).await.ok(),
         None => Some(finding.await),
     };
     let searched = found.map(|found| {
-        let (found, searched) = found?;
-        let linked = found.into_iter().filter(|one| link_of(one).is_some_and(|key| keys.contains(key)));
-        trail.extend(linked.map(|one| (one.seq, one)));
+        let (linking, searched) = found?;
+        trail.extend(linking.into_iter().map(|one| (one.seq, one)));
         Ok(searched)
     });
     Ok(Voucher { journal, stored, trail: trail.into_values().collect(), searched })

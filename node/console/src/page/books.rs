@@ -19,13 +19,14 @@ pub(super) fn accounts(
     page: &v1::GetBalancesResponse,
 ) -> Markup {
     let (lang, seq) = (context.lang, page.as_of_seq);
-    let figures = [
+    let mut figures = vec![
         lang.t("Debits", "借方发生额"),
         lang.t("Credits", "贷方发生额"),
         lang.t("Held debits", "圈存金额"),
         lang.t("Available", "可用额度"),
         lang.t("Balance", "余额"),
     ];
+    figures.extend((journal.session_caps_from > 0).then(|| lang.t("Available to hold", "可圈存额度")));
     html! {
         (heading(context, journal))
         section #accounts.card data-region {
@@ -36,7 +37,7 @@ pub(super) fn accounts(
                     tbody { @for row in &page.balances { tr {
                         th scope="row" { a href=(View::statement(&journal.name, &row.account, "").href(lang)) { (text(&row.account)) } }
                         td { (row.currency) }
-                        @for (column, minor) in figures.iter().zip([&row.debits, &row.credits, &row.held_debits, &row.available, &row.balance]) {
+                        @for (column, minor) in figures.iter().zip([&row.debits, &row.credits, &row.held_debits, &row.available, &row.balance, &row.available_to_hold]) {
                             (figure(column, &total(lang, journal, if minor.is_empty() { "–" } else { minor }, &row.currency)))
                         }
                     } } }

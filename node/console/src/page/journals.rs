@@ -47,6 +47,8 @@ fn card(lang: Lang, Card { journal, session, rate }: &Card) -> Markup {
                 (fact(lang.t("Business date", "营业日"), html! { @if is_systems { "–" } @else { (journal.business_date) } }))
                 (fact(lang.t("Session", "当前场次"), html! { (session.as_ref().map_or_else(none, |open| open.number.to_string())) }))
                 (fact(lang.t("Class", "持久化级别"), html! { (lang.class(journal.default_class())) }))
+                @let seconds = journal.hold_timeout_seconds;
+                @if seconds > 0 { (fact(lang.t("Hold time-out", "圈存超时"), html! { (say!(lang, "{seconds} s", "{seconds} 秒")) })) }
                 (fact(lang.t("Entries", "分录数"), html! { (format_count(head(journal))) }))
                 (fact(lang.t("Entries a second", "每秒分录数"), html! { (rate.map_or_else(none, format_count)) }))
             }
@@ -181,10 +183,19 @@ pub(super) fn summary(lang: Lang, entry: &v1::Entry) -> Markup {
         }
         Some(Body::DaySeal(seal)) => seal.date.clone(),
         Some(Body::Amendment(change)) => {
+            let timeout = match change.hold_timeout_seconds() {
+                0 => lang.t("holds do not time out", "圈存不超时").to_owned(),
+                seconds => say!(lang, "holds time out after {seconds} s", "圈存 {seconds} 秒后超时"),
+            };
             let rules = [
                 (change.session_caps, lang.t("session caps", "按场次限额")),
                 (change.unique_references, lang.t("unique references", "参考号唯一")),
                 (change.settle_by_account, lang.t("settlement by account", "按账户结算")),
+                (change.hold_timeout_seconds.is_some(), timeout.as_str()),
+                (
+                    change.release_inherited_holds,
+                    lang.t("inherited holds may time out", "继承的圈存恢复超时"),
+                ),
             ];
             let caps = rules.into_iter().filter(|(is_set, _)| *is_set).map(|(_, name)| name.to_owned());
             lang.list(

@@ -565,7 +565,7 @@ fn a_voucher_says_what_has_become_of_its_entry_and_a_search_where_it_has_looked(
     };
     let undone = v1::StoredEntry { undone: Some(v1::Undone::default()), ..payment(7) };
     let held = v1::StoredEntry {
-        fate: Some(v1::Fate { state: v1::fate::State::Voided.into(), by_seq: 8 }),
+        fate: Some(v1::Fate { state: v1::fate::State::Voided.into(), by_seq: 8, ..Default::default() }),
         ..payment(7)
     };
     for (stored, texts) in [

@@ -75,6 +75,7 @@ fn standing(lang: Lang, stored: &v1::StoredEntry) -> Markup {
     let fate = stored.fate.as_ref().map(|fate| match fate.state() {
         State::Open => lang.t("Open", "圈存中"),
         State::Posted => lang.t("Posted", "已入账"),
+        State::Voided if fate.timed_out => lang.t("Timed out", "已超时解圈"),
         State::Voided => lang.t("Voided", "已解圈"),
         State::Expired => lang.t("Expired", "已过期"),
         State::Ended | State::Unspecified => lang.t("Ended", "已结束"),
@@ -83,6 +84,7 @@ fn standing(lang: Lang, stored: &v1::StoredEntry) -> Markup {
         @if stored.refused.is_some() { (badge(Tone::Bad, lang.t("Refused", "已拒绝"))) }
         @else { (badge(Tone::Good, lang.t("Booked", "已记账"))) }
         @if let Some(fate) = fate { " " (badge(Tone::Plain, fate)) }
+        @if stored.fate.as_ref().is_some_and(v1::Fate::partly_posted) { " " (badge(Tone::Warn, lang.t("Posted in part", "已部分入账"))) }
         @if let Some(undone) = &stored.undone {
             " " (badge(Tone::Warn, if undone.left.is_empty() { lang.t("Undone", "已全额冲正") } else { lang.t("Undone in part", "已部分冲正") }))
         }
@@ -115,8 +117,8 @@ fn side(lang: Lang, Voucher { journal, stored, .. }: &Voucher, entry: &v1::Entry
     }
 }
 
-fn facts(lang: Lang, Voucher { journal, stored, .. }: &Voucher, entry: &v1::Entry) -> Markup {
-    let references = entry.references.clone().unwrap_or_default();
+fn facts(lang: Lang, voucher: &Voucher, entry: &v1::Entry) -> Markup {
+    let (Voucher { journal, stored, .. }, references) = (voucher, voucher.references());
     let author =
         if stored.author.is_empty() { lang.t("No certificate", "未使用证书") } else { &stored.author };
     let postings =

@@ -28,6 +28,8 @@ use crate::common::once::{self, append, append_named, is_refused_as, parse_date}
 use crate::common::output::{counted, hex, print, warn};
 use tercet_clearing::ends::close_entry;
 use tercet_clearing::geo::{Reach, append_geo};
+use tercet_ledger::level;
+use tercet_ledger::records::PACK_WITH_HOLDS;
 
 /// How long the remaining nodes may take once a majority agrees, in seconds.
 const DEFAULT_WAIT: u64 = 10;
@@ -296,8 +298,12 @@ impl Sealing<'_> {
         let body = Some(Body::DaySeal(Box::new(seal.to_proto())));
         let entry = if seal_seq == 0 {
             let (key, business_date) = (format!("seal-{date}"), date.to_string());
+            // Below level 4 the cluster can go back to a release that verifies only the first version of packs.
+            let is_raised = self.client.topology().await?.level >= level::CLEARING_RULES.into();
+            let mark = v1::References { instruction_id: PACK_WITH_HOLDS.to_owned(), ..Default::default() };
             v1::Entry {
                 key,
+                references: is_raised.then_some(mark),
                 kind: Kind::DaySeal.into(),
                 business_date,
                 body: body.clone(),

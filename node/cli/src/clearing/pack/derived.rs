@@ -242,6 +242,10 @@ impl Statements<'_> {
             *balance = balance.saturating_add(if posting.side == Side::Debit { -amount } else { amount });
             hashed.entry.statement_line(at, &placed, *balance)
         });
-        line.ok_or_else(|| PackError::wrong(ENTRIES, "it has changed while it was read"))
+        let mut line = line.ok_or_else(|| PackError::wrong(ENTRIES, "it has changed while it was read"))?;
+        if let Some(holds) = &self.day.holds {
+            holds.fill(&mut line)?;
+        }
+        Ok(line)
     }
 }

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 
 use tercet_base::durable::{self, Access, Owner};
 
-use super::format::{ACCOUNTS, BALANCES, BANKS, CAMT, POSITIONS, PackError, SOURCES, STATEMENT};
+use super::format::{ACCOUNTS, BALANCES, BANKS, CAMT, HOLDS, POSITIONS, PackError, SOURCES, STATEMENT};
 use crate::clearing::signing;
 use crate::common::exit::Failure;
 use crate::common::output::printable;
@@ -45,7 +45,7 @@ pub(super) fn list(dir: &Path) -> Result<BTreeSet<String>, PackError> {
 
 fn is_pack_file(name: &str) -> bool {
     match name.split('/').collect::<Vec<_>>()[..] {
-        [name] => SOURCES.contains(&name) || [BALANCES, POSITIONS].contains(&name),
+        [name] => SOURCES.contains(&name) || [BALANCES, POSITIONS, HOLDS].contains(&name),
         [BANKS | ACCOUNTS, .., CAMT | STATEMENT] => true,
         _ => false,
     }

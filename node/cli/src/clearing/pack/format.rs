@@ -7,6 +7,7 @@
 //! journal.bin    the creation record; its SHA-256 is in the day record
 //! balances.bin   the rows, one after the other
 //! entries.bin    for each seq of the record's range: content length u32, content, store part length u8, store part
+//! holds.bin      only in version 2; for each booked POST of the date, its hold: content length u32, content
 //! seal.json      the DAY_SEAL entry, with the chain hashes before and after it
 //! day.json       the record for people; a source only of the clearing house's name and the digits of currencies
 //!
@@ -30,6 +31,7 @@ pub(super) const RECORD: &str = "day.bin";
 pub(super) const CREATION: &str = "journal.bin";
 pub(super) const ROWS: &str = "balances.bin";
 pub(super) const ENTRIES: &str = "entries.bin";
+pub(super) const HOLDS: &str = "holds.bin";
 pub(super) const SEAL: &str = "seal.json";
 pub(super) const SUMMARY: &str = "day.json";
 pub(super) const SOURCES: [&str; 6] = [RECORD, CREATION, ROWS, ENTRIES, SEAL, SUMMARY];
@@ -43,9 +45,11 @@ pub(super) const STATEMENT: &str = "statement.csv";
 
 /// Counts changes of any file's bytes, including those of the statements: a pack is verified by writing them again.
 pub(super) const VERSION: u32 = 1;
+/// The version that has [`HOLDS`], and whose statements give a POST the references of its hold.
+pub(super) const VERSION_WITH_HOLDS: u32 = 2;
 
 /// More than the content of any entry.
-const MAX_CONTENT_BYTES: usize = 64 * 1024;
+pub(super) const MAX_CONTENT_BYTES: usize = 64 * 1024;
 
 /// Why a pack cannot be made or is not valid.
 #[derive(Debug, thiserror::Error)]
@@ -101,7 +105,7 @@ pub(super) fn code_of(row: &DayRow) -> &str {
 /// What the day record does not fix.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Labels {
-    /// [`VERSION`]
+    /// [`VERSION`] or [`VERSION_WITH_HOLDS`].
     pub(super) pack_version: u32,
     /// The sender of the statements.
     pub(super) clearing_house: String,

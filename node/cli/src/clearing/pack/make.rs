@@ -7,6 +7,8 @@ use clap::Args;
 use futures::TryStreamExt;
 use serde_json::json;
 use tercet_base::durable::{Access, create};
+use tercet_clearing::holds::HoldCache;
+use tercet_ledger::records::PACK_WITH_HOLDS;
 use tercet_proto::canonical::{DayRecord, DayRow, Hash};
 use tercet_proto::client::Client;
 use tercet_proto::v1;
@@ -15,9 +17,10 @@ use tercet_proto::v1::get_entry_request::By;
 use super::derived::{derive, folders};
 use super::folder::Staging;
 use super::format::{
-    CREATION, ENTRIES, Labels, PackError, RECORD, ROWS, SEAL, SUMMARY, SealFile, VERSION, json_file,
-    write_entry,
+    CREATION, ENTRIES, Labels, PackError, RECORD, ROWS, SEAL, SUMMARY, SealFile, VERSION_WITH_HOLDS,
+    json_file, write_entry,
 };
+use super::holds::HoldsWriter;
 use super::output::Mode;
 use super::signed;
 use super::sources::{Day, read_record};
@@ -57,6 +60,10 @@ pub(crate) struct MakeArgs {
     /// Reads the day from the node at the first endpoint, and from no other
     #[arg(long)]
     local: bool,
+    /// The newest format to use. 2 shows a POST with its hold's references, and needs a verifier of 0.4.0. Without it, 2 for a date that
+    /// `day seal` has sealed at level 4, and otherwise 1
+    #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u32).range(1..=2))]
+    pack_version: Option<u32>,
     #[command(flatten)]
     sign: SignArgs,
     /// Prints one JSON object
@@ -74,10 +81,9 @@ pub(super) struct Head {
 }
 
 impl Head {
-    pub(super) fn write(&self, dir: &Path) -> Result<(), PackError> {
+    pub(super) fn write(&self, dir: &Path, pack_version: u32) -> Result<(), PackError> {
         let currencies = self.journal.currencies.iter().map(|one| (one.code.clone(), one.digits())).collect();
-        let labels =
-            Labels { pack_version: VERSION, clearing_house: self.clearing_house.clone(), currencies };
+        let labels = Labels { pack_version, clearing_house: self.clearing_house.clone(), currencies };
         let mut rows = Vec::new();
         self.rows.iter().for_each(|row| row.encode(&mut rows));
         let files = [
@@ -118,7 +124,8 @@ pub(super) fn complete(dir: &Path) -> Result<usize, PackError> {
 pub(super) async fn make(args: MakeArgs) -> Result<(), Failure> {
     let signer = args.sign.load()?;
     let client = if args.local { args.endpoint.connect_to_one()? } else { args.endpoint.connect()? };
-    let head = fetch_head(&client, &args).await?;
+    let (head, is_sealed_with_holds) = fetch_head(&client, &args).await?;
+    let with_holds = args.pack_version.map_or(is_sealed_with_holds, |version| version == VERSION_WITH_HOLDS);
     let staging = Staging::new(&args.out)?;
     let (dir, record) = (staging.dir(), &head.record);
     let earlier = read_record(&args.out).ok().filter(|earlier| earlier != record);
@@ -127,8 +134,8 @@ pub(super) async fn make(args: MakeArgs) -> Result<(), Failure> {
             format!("--out {}: it has the pack of another journal; name another folder", args.out.display());
         return Err(Failure::input(why));
     }
-    head.write(&dir)?;
-    fetch_entries(&client, &args, record, &dir).await?;
+    let version = fetch_entries(&client, &args, record, &dir, with_holds).await?;
+    head.write(&dir, version)?;
     let completed = tokio::task::spawn_blocking(move || complete(&dir)).await;
     let folders = completed.map_err(|error| Failure::failed(error.to_string()))?;
     let folders = folders.map_err(|error| Failure::from(error).while_doing("no pack is made"))?;
@@ -171,7 +178,8 @@ pub(super) async fn make(args: MakeArgs) -> Result<(), Failure> {
     ))
 }
 
-async fn fetch_head(client: &Client, args: &MakeArgs) -> Result<Head, Failure> {
+/// Also returns whether the seal asks for a pack with holds. So the pack of a date that an earlier release has sealed keeps its bytes.
+async fn fetch_head(client: &Client, args: &MakeArgs) -> Result<(Head, bool), Failure> {
     let (name, consistency) = (&args.journal, consistency(args.local));
     let request = v1::GetDayRequest {
         journal: name.clone(),
@@ -190,42 +198,62 @@ async fn fetch_head(client: &Client, args: &MakeArgs) -> Result<Head, Failure> {
         let by = Some(By::Seq(seq));
         client.get_entry(v1::GetEntryRequest { journal: name.clone(), by, consistency: consistency.into() })
     };
-    let (content, store) = parts_of(&get(day.seal_seq).await?)?;
+    let seal = get(day.seal_seq).await?;
+    let with_holds =
+        seal.entry.iter().flat_map(|it| &it.references).any(|ids| ids.instruction_id == PACK_WITH_HOLDS);
+    let (content, store) = parts_of(&seal)?;
     let chain_before = Hash::try_from(&get(day.seal_seq - 1).await?.chain_hash[..]).ok();
     let rows: Option<Vec<DayRow>> = answer.balances.iter().map(DayRow::from_proto).collect();
     let faulty = || Failure::failed("the cluster sent a faulty hash or row");
     let (chain_before, rows) = chain_before.zip(rows).ok_or_else(faulty)?;
-    Ok(Head {
+    let head = Head {
         journal: client.get_journal(name, consistency).await?,
         rows,
         seal: SealFile::new(&content, &store, &chain_before)?,
         clearing_house: clearing_house(client, name, record.frozen_seq).await?,
         record,
-    })
+    };
+    Ok((head, with_holds))
 }
 
+/// Returns the version of the pack.
 async fn fetch_entries(
     client: &Client,
     args: &MakeArgs,
     record: &DayRecord,
     dir: &Path,
-) -> Result<(), Failure> {
+    with_holds: bool,
+) -> Result<u32, Failure> {
     let failed = |error| PackError::of_io(ENTRIES, error);
     let mut file =
         BufWriter::with_capacity(1 << 20, create(&dir.join(ENTRIES), Access::Ordinary).map_err(failed)?);
-    let mut entries = client.read(v1::ReadRequest {
+    let request = v1::ReadRequest {
         journal: args.journal.clone(),
         from_seq: record.first_seq,
         to_seq: record.frozen_seq,
         consistency: consistency(args.local).into(),
         ..Default::default()
-    });
+    };
+    let (mut cache, mut holds) = (HoldCache::new(client, &request), HoldsWriter::create(dir)?);
+    let mut chunks = client.read_chunks(request);
     let bar = progress_bar(record.frozen_seq - record.first_seq + 1, "entries");
-    while let Some(stored) = entries.try_next().await? {
-        let (content, store) = parts_of(&stored)?;
-        write_entry(&mut file, &content, &store).map_err(failed)?;
-        bar.inc(1);
+    while let Some(chunk) = chunks.try_next().await? {
+        for stored in &chunk {
+            let (content, store) = parts_of(stored)?;
+            write_entry(&mut file, &content, &store).map_err(failed)?;
+        }
+        if with_holds {
+            let is_of_date = |stored: &&v1::StoredEntry| {
+                record.sessions.is_empty() || record.sessions.contains(&stored.session)
+            };
+            let own: Vec<_> = chunk.iter().filter(is_of_date).collect();
+            for (stored, hold) in own.iter().zip(cache.holds_of(&own).await?) {
+                stored.entry.as_ref().zip(hold).map_or(Ok(()), |(post, hold)| holds.add(post, &hold))?;
+            }
+        }
+        bar.inc(chunk.len() as u64);
     }
     bar.finish_and_clear();
-    Ok(file.flush().map_err(failed)?)
+    file.flush().map_err(failed)?;
+    Ok(holds.finish()?)
 }

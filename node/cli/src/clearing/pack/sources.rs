@@ -17,9 +17,10 @@ use tercet_proto::v1::entry::Kind;
 use tercet_replica::data_dir::unhex;
 
 use super::format::{
-    CREATION, ENTRIES, Labels, PackError, RECORD, ROWS, SEAL, SUMMARY, SealFile, VERSION, code_of, ensure,
-    json_file, parse_frame, read_frame,
+    CREATION, ENTRIES, Labels, PackError, RECORD, ROWS, SEAL, SUMMARY, SealFile, VERSION, VERSION_WITH_HOLDS,
+    code_of, ensure, json_file, parse_frame, read_frame,
 };
+use super::holds::Holds;
 use crate::clearing::hashed::Hashed;
 use crate::common::frozen::parse_hash;
 
@@ -62,6 +63,8 @@ pub(super) struct Day {
     pub(super) rows: Vec<DayRow>,
     /// One for each row.
     pub(super) movements: Vec<Movements>,
+    /// None in version 1.
+    pub(super) holds: Option<Holds>,
 }
 
 fn read(dir: &Path, name: &str, most: u64) -> Result<Vec<u8>, PackError> {
@@ -93,6 +96,7 @@ impl Day {
             record,
             journal: settings.name,
             unproven_digits: labels.currencies.keys().cloned().collect(),
+            holds: (labels.pack_version == VERSION_WITH_HOLDS).then(|| Holds::open(dir)).transpose()?,
             labels,
             seal,
             sealed_at_us,
@@ -112,7 +116,7 @@ impl Day {
 
     /// Follows the chain through the range, and notes the date's postings. Returns the currencies that amendments in the range add.
     fn scan_entries(&mut self, dir: &Path) -> Result<Vec<CurrencySpec>, PackError> {
-        let Self { record, rows, movements, labels, .. } = self;
+        let Self { record, rows, movements, labels, holds, .. } = self;
         let failed = |error| PackError::of_io(ENTRIES, error);
         let mut file = BufReader::with_capacity(1 << 20, File::open(dir.join(ENTRIES)).map_err(failed)?);
         let row_at: HashMap<(&str, [u8; 3]), usize> =
@@ -147,6 +151,9 @@ impl Day {
             if !hashed.is_booked || !kind.moves_balances() {
                 continue;
             }
+            if let Some(holds) = holds.as_mut().filter(|_| kind == Kind::Post) {
+                holds.check_next(&hashed)?;
+            }
             for (posting, one) in (0..=u8::MAX).zip(hashed.entry.postings()) {
                 let at = row_at.get(&(one.account, one.currency));
                 let &at =
@@ -172,6 +179,7 @@ impl Day {
             "its debits and credits are not those of the entries",
         )?;
         ensure(last_time <= self.sealed_at_us, SEAL, "it is older than the day's last entry")?;
+        holds.as_mut().map_or(Ok(()), Holds::check_end)?;
         Ok(amended)
     }
 }
@@ -227,9 +235,9 @@ fn read_labels(dir: &Path, journal: &str, record: &DayRecord, rows: &[DayRow]) -
     let labels: Labels = serde_json::from_slice(&bytes).map_err(|error| PackError::wrong(SUMMARY, error))?;
     let version = labels.pack_version;
     ensure(
-        version == VERSION,
+        [VERSION, VERSION_WITH_HOLDS].contains(&version),
         SUMMARY,
-        &format!("the pack has version {version}; this program reads {VERSION}"),
+        &format!("the pack has version {version}; this program reads {VERSION} and {VERSION_WITH_HOLDS}"),
     )?;
     let labels = labels.used_by(rows);
     let has_digits =

@@ -15,7 +15,7 @@ use tercet_proto::v1::entry::{Body, Kind};
 use tercet_proto::v1::posting::Side;
 
 use super::folder::{Staging, list};
-use super::format::{ENTRIES, PackError, RECORD, ROWS, SOURCES, SUMMARY, SealFile, write_entry};
+use super::format::{ENTRIES, PackError, RECORD, ROWS, SOURCES, SUMMARY, SealFile, VERSION, write_entry};
 use super::make::{Head, complete};
 use super::verify::{check, check_follows};
 use crate::clearing::hashed::Hashed;
@@ -191,7 +191,7 @@ impl Journal {
         }
         fs::write(dir.path().join(ENTRIES), entries).unwrap();
         let seal = SealFile::new(&content, &store, &[9; 32])?;
-        Head { record, journal, rows, seal, clearing_house: "TERCET".into() }.write(dir.path())?;
+        Head { record, journal, rows, seal, clearing_house: "TERCET".into() }.write(dir.path(), VERSION)?;
         complete(dir.path()).map(|_| dir)
     }
 

@@ -12,7 +12,7 @@ use tercet_proto::canonical::{CurrencySpec, Hash};
 
 use super::derived::{derive, folders};
 use super::folder::list;
-use super::format::{BALANCES, POSITIONS, PackError, RECORD, ROWS, SOURCES, SUMMARY, ensure};
+use super::format::{BALANCES, HOLDS, POSITIONS, PackError, RECORD, ROWS, SOURCES, SUMMARY, ensure};
 use super::output::Mode;
 use super::signed;
 use super::sources::Day;
@@ -76,6 +76,7 @@ pub(super) fn check(dir: &Path) -> Result<Day, PackError> {
     let folders = folders(&day);
     let mut due: BTreeSet<String> = folders.iter().flat_map(|folder| folder.files()).collect();
     due.extend(SOURCES.iter().chain(&[BALANCES, POSITIONS]).map(|name| (*name).to_owned()));
+    due.extend(day.holds.as_ref().map(|_| HOLDS.to_owned()));
     if let Some(name) = found.symmetric_difference(&due).next() {
         let why = if due.contains(name) { "it is missing" } else { "it is no part of this pack" };
         return Err(PackError::wrong(name, why));

@@ -71,6 +71,12 @@ impl Item {
         }
     }
 
+    /// The key of its hold, if it is a POST of the journal.
+    pub(super) fn hold_key(&self) -> Option<&str> {
+        let line = self.posting.as_ref().filter(|line| line.kind() == v1::entry::Kind::Post)?;
+        Some(&line.link.as_ref()?.key)
+    }
+
     /// What it adds to the balance.
     pub(super) fn net(&self) -> i128 {
         signed(self.direction, self.amount)

@@ -28,6 +28,12 @@ enum Link {
     Other(usize),
     /// Neither has a reference.
     Nothing,
+    /// The journal's entry is a POST, and the file names its key, its place, its hold's key or nothing. Up to 0.3.0, statements showed a
+    /// POST without the references of its hold.
+    PostKey,
+    PostPlace,
+    HoldKey,
+    UnnamedPost,
 }
 
 /// What else they must share.
@@ -65,7 +71,15 @@ impl Link {
         let ids = &item.references;
         let is_bare = ids.strongest().is_none();
         let one = |text| Some([text, "", "", ""]).filter(|_| !str::is_empty(text));
+        let may_be_post =
+            if side == Side::File { ids.end_to_end_id.is_empty() } else { item.hold_key().is_some() };
         match self {
+            Self::PostKey | Self::PostPlace | Self::HoldKey | Self::UnnamedPost if !may_be_post => None,
+            Self::PostKey => one(&item.key),
+            Self::PostPlace => one(&item.place),
+            Self::HoldKey if side == Side::File => one(&item.key).or(one(&item.other_reference)),
+            Self::HoldKey => one(item.hold_key()?),
+            Self::UnnamedPost => (is_bare || side == Side::Journal).then_some([""; 4]),
             Self::All => Some([&*ids.uetr, &ids.transaction_id, &ids.end_to_end_id, &item.key]),
             Self::UetrAndTransactionId => one(&ids.uetr).map(|_| [&*ids.uetr, &ids.transaction_id, "", ""]),
             Self::UetrAndEndToEndId => one(&ids.uetr).map(|_| [&*ids.uetr, &ids.end_to_end_id, "", ""]),
@@ -120,11 +134,12 @@ impl Pairs {
             for link in [Link::BothIds, Link::TransactionId, Link::EndToEndId, Link::Key, Link::Place]
                 .into_iter()
                 .chain((0..4).map(Link::Other))
+                .chain([Link::PostKey, Link::PostPlace, Link::HoldKey])
             {
                 pass(link, likeness, Conflict::Refused);
             }
         }
-        for link in [Link::TransactionId, Link::EndToEndId, Link::Nothing] {
+        for link in [Link::TransactionId, Link::EndToEndId, Link::Nothing, Link::UnnamedPost] {
             pass(link, EQUAL, Conflict::Allowed);
         }
         pairs

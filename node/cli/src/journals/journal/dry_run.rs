@@ -14,11 +14,12 @@ use tercet_proto::v1::account_rule::Role;
 use crate::common::exit::Failure;
 use crate::common::output::{counted, print, warn};
 
-/// `amendment` has only what the journal lacks.
+/// `amendment` has only what the journal lacks. It releases `suspended` holds.
 pub(super) async fn show(
     client: &Client,
     journal: &v1::Journal,
     amendment: v1::Amendment,
+    suspended: u64,
     as_json: bool,
 ) -> Result<(), Failure> {
     let refuse = |reason, why: &str| Err(Failure::refused(Refusal::new(reason, "", why)));
@@ -64,6 +65,17 @@ pub(super) async fn show(
     effects.extend(amendment.unique_references.then(|| "references would be unique from here on".to_owned()));
     effects
         .extend(amendment.settle_by_account.then(|| "FINAL would be checked account by account".to_owned()));
+    effects.extend(amendment.hold_timeout_seconds.map(|seconds| match seconds {
+        0 => "later holds would not time out".to_owned(),
+        _ => format!("later holds without an expiry date would time out after {seconds}s"),
+    }));
+    if amendment.release_inherited_holds {
+        effects.push(format!("{} would time out", counted(suspended, "suspended hold", "suspended holds")));
+        doubts.push(
+            "the recovery is not finished: a hold whose POST is lost would be voided, although it was paid"
+                .to_owned(),
+        );
+    }
     doubts.iter().for_each(|doubt| warn(doubt));
     if as_json {
         return print(
