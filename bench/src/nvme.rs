@@ -63,7 +63,7 @@ pub(crate) struct NvmeArgs {
     /// Payments a second that the machine shall carry: the page says whether it does
     #[arg(long, default_value_t = 20_000.0, value_name = "PER_SECOND", value_parser = rate)]
     rate: f64,
-    /// How long 99 of 100 payments may take
+    /// The highest acceptable p99 latency
     #[arg(long, default_value_t = 30.0, value_name = "MILLISECONDS", value_parser = limit_ms)]
     p99_limit_ms: f64,
     /// Payments that the ledger holds when a node comes back

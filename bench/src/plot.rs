@@ -30,7 +30,11 @@ const LEGEND_LINE: i32 = 20;
 const LETTER_WIDTH: i32 = 8;
 /// The most labels of a logarithmic axis.
 const LABELS_MAX: usize = 9;
-const LATENCY_AXIS: &str = "latency from the due time, ms";
+const LATENCY_AXIS: &str = "latency from the scheduled send time, ms";
+/// Its name up to release 0.3.0, by which the plots of those releases are recognised.
+const RELEASED_LATENCY_AXIS: &str = "latency from the due time, ms";
+/// A percentile axis as in HdrHistogram's plots: the quantile q lies at 1 / (1 - q), which spreads the tail out.
+pub(crate) const PERCENTILE_AXIS: Axis = Axis { name: "percentile", is_logarithmic: true };
 
 /// An axis.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -39,6 +43,16 @@ pub(crate) struct Axis {
     pub(crate) name: &'static str,
     /// Whether equal distances are equal factors. All values are above 0 then.
     pub(crate) is_logarithmic: bool,
+}
+
+impl Axis {
+    fn label(self, value: f64) -> String {
+        if self == PERCENTILE_AXIS {
+            format!("p{}", (1e4 - 1e4 / value).round() / 100.0)
+        } else {
+            grouped(value)
+        }
+    }
 }
 
 /// Points that belong together.
@@ -87,13 +101,13 @@ pub(crate) fn throughput_and_latency(report: &Report, p99_limit_ms: f64) -> Plot
     let ends = [answered_per_second().reduce(f64::min), answered_per_second().reduce(f64::max)];
     let limit = ends.into_iter().flatten().map(|end| (end, p99_limit_ms)).collect();
     Plot {
-        x: Axis { name: "payments/s answered", is_logarithmic: true },
+        x: Axis { name: "throughput, payments/s", is_logarithmic: true },
         y: Axis { name: LATENCY_AXIS, is_logarithmic: true },
         shape: Shape::Lines,
         series: vec![
             series("p50", |latency| latency.p50_us),
             series("p99", |latency| latency.p99_us),
-            Series { name: format!("{p99_limit_ms} ms, allowed for the p99"), points: limit },
+            Series { name: format!("p99 limit, {p99_limit_ms} ms"), points: limit },
         ],
     }
 }
@@ -102,7 +116,8 @@ pub(crate) fn throughput_and_latency(report: &Report, p99_limit_ms: f64) -> Plot
 pub(crate) fn is_own(path: &Path) -> bool {
     let text = beginning(path, 16 << 20);
     let plot = format!("<svg width=\"{0}\" height=\"{1}\" viewBox=\"0 0 {0} {1}\"", SIZE.0, SIZE.1);
-    let is_curve = text.starts_with(&plot) && text.contains(&format!("\n{LATENCY_AXIS}\n"));
+    let is_curve = text.starts_with(&plot)
+        && [LATENCY_AXIS, RELEASED_LATENCY_AXIS].iter().any(|axis| text.contains(&format!("\n{axis}\n")));
     let sheet = format!("<svg xmlns=\"http://www.w3.org/2000/svg\" width=\"{}\" height=", 2 * SIZE.0);
     let first = format!("fill=\"white\"/>\n<g transform=\"translate(0 0)\">{plot}");
     (is_curve || text.starts_with(&sheet) && text.contains(&first)) && text.trim_end().ends_with("</svg>")
@@ -160,7 +175,7 @@ impl Plot {
             .bold_line_style(BLACK.mix(0.15))
             .x_labels(6)
             .y_labels(6)
-            .x_label_formatter(&|value| grouped(*value))
+            .x_label_formatter(&|value| self.x.label(*value))
             .y_label_formatter(&|value| grouped(*value))
             .label_style(LETTERS)
             .x_desc(self.x.name)
@@ -352,6 +367,7 @@ mod tests {
         for (text, is_recognised) in [
             (curve.clone(), true),
             (sheet([&plot].into_iter()).unwrap(), true),
+            (curve.replace(LATENCY_AXIS, RELEASED_LATENCY_AXIS), true),
             (curve.replace(LATENCY_AXIS, "sales"), false),
             (curve + "my notes", false),
             ("<svg xmlns=\"http://www.w3.org/2000/svg\"></svg>".to_owned(), false),
@@ -359,5 +375,10 @@ mod tests {
             std::fs::write(&file, &text).unwrap();
             assert_eq!(is_own(file.path()), is_recognised, "{text}");
         }
+    }
+
+    #[test]
+    fn a_percentile_axis_names_percentiles() {
+        assert_eq!([2.0, 100.0, 1_000.0].map(|at| PERCENTILE_AXIS.label(at)), ["p50", "p99", "p99.9"]);
     }
 }

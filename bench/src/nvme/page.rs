@@ -26,7 +26,7 @@ code{overflow-wrap:anywhere;background:var(--page);padding:.1em .3em}\
 
 /// The page.
 pub(super) fn of(run: &Run) -> String {
-    let title = "What this machine carries";
+    let title = "Benchmark of this machine";
     let body = [
         format!("<h1>{title}</h1>\n"),
         text(&format!(
@@ -127,10 +127,10 @@ fn floors(run: &Run) -> String {
     if rows.is_empty() {
         return String::new();
     }
-    let header = ["", "half of them within", "floor", "times the floor"];
-    "<h2>Beside what the disk needs</h2>\n".to_owned()
+    let header = ["", "p50 latency", "floor", "ratio to the floor"];
+    "<h2>Latency against the disk baseline</h2>\n".to_owned()
         + &text(
-            "The floor is one small write that is durable on this disk, without Tercet, measured right before. A payment needs at least one such write, and a way to another zone and back. Steps that were disturbed are left out.",
+            "The floor is the baseline: one small durable write on this disk, without Tercet, measured just before the step. A payment needs at least one such write, and a round trip to another zone. Steps that were disturbed are left out.",
         )
         + &table(&header, &rows)
 }
@@ -160,12 +160,12 @@ fn section(run: &Run, step: &Step) -> String {
 
 fn reading() -> String {
     let lines = [
-        "p50 is the time within which half of all requests were answered, p99 that for 99 of 100. What clients complain about is the p99.",
-        "All five nodes and the clients ran on this one machine, and shared its cores. On machines of their own, nodes carry more; over long lines between zones each answer takes a round trip longer.",
-        "Nodes and clients spoke without TLS. A cluster over several machines speaks TLS, which needs more of the processors. To see how much: tercet-bench cluster --tls on,off",
+        "p50 is the median latency. p99 is the 99th percentile: 1 % of the requests took longer.",
+        "All five nodes and the clients ran on this one machine, and shared its cores. On machines of their own, nodes reach a higher throughput; long links between zones add a round trip to the latency.",
+        "Nodes and clients did not use TLS. A cluster over several machines uses TLS, which takes more CPU time. To see how much: tercet-bench cluster --tls on,off",
         "A payment is one debit and one credit with a random key and 256 bytes of text. It counts when it is on disk in two zones.",
         "A payment is also called an entry, and a request an append. It has one payment, or a batch of them.",
-        "Where a step is marked as disturbed, the machine can do better: it carries more, and answers sooner. Repeat the step with its command.",
+        "Where a step is marked as disturbed, the machine can reach a higher throughput and a lower latency. Repeat the step with its command.",
     ];
     "<h2>How to read this page</h2>\n".to_owned() + &list(&lines.map(str::to_owned))
 }
@@ -267,8 +267,11 @@ mod tests {
             run.findings[0].level = level;
             of(&run)
         };
-        let good =
-            ["verdict good\">20,000 payments a second", "It carries 20,000 a second", "the machine carries"];
+        let good = [
+            "verdict good\">20,000 payments a second",
+            "It sustains 20,000 a second",
+            "the machine sustains",
+        ];
         let said = |page: &str| good.map(|words| page.contains(words));
         assert_eq!(said(&page(Level::Warning, None)), [true; 3]);
         assert_eq!(said(&page(Level::Warning, Some("DISK_FULL"))), [true, true, false]);

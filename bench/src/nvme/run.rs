@@ -86,8 +86,8 @@ impl Kind {
         match self {
             Self::Sweep => "Rising rates of payments",
             Self::Failover => "Loss of a zone",
-            Self::Recover => "Return of a node",
-            Self::Cluster => "Waiting clients",
+            Self::Recover => "Recovery of a node",
+            Self::Cluster => "Latency by number of clients",
             Self::Growth => "Batches over time",
             Self::Log => "The log alone",
         }

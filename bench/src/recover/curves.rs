@@ -12,8 +12,8 @@ type Figure = fn(&Size) -> Option<f64>;
 
 /// What is plotted: the axis, whether it is logarithmic, the caption, and the figure.
 const CURVES: [(&str, bool, &str, Figure); 5] = [
-    ("start, s", false, "How long a follower needs after a crash.", |size| size.start_seconds(After::Kill)),
-    ("memory, MiB", false, "Memory under load, of the node that needs most.", |size| {
+    ("start, s", false, "Recovery time of a follower after a crash.", |size| size.start_seconds(After::Kill)),
+    ("memory, MiB", false, "Highest resident memory of any node under load.", |size| {
         size.filling.map(|filling| mebibytes(filling.resident_bytes))
     }),
     ("log, segments", false, "The longest log of any node.", |size| {

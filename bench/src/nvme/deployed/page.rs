@@ -19,7 +19,7 @@ const ABSENT: &str = "-";
 
 /// The page.
 pub(in crate::nvme) fn of(run: &Run) -> String {
-    let (title, cluster) = ("What this cluster carries", &run.cluster);
+    let (title, cluster) = ("Benchmark of this cluster", &run.cluster);
     let tls = if cluster.has_tls { "with" } else { "without" };
     let (is_carried, answer) = words::answer(run);
     let seen = run.conditions();
@@ -77,7 +77,7 @@ fn bottleneck(run: &Run) -> String {
     let case = deciding(run).map(|Measurement { load, .. }| {
         let too_high = load.too_high.as_ref().map(|why| format!(" That rate is too high: {why}."));
         format!(
-            "{}: {} payments a second were answered, half of them within {}, and 99 of 100 within {}.{}",
+            "{}: {} payments a second, with a p50 latency of {} and a p99 of {}.{}",
             load.name,
             grouped(load.entries_per_second),
             ms(load.latency.p50_us),
@@ -104,7 +104,7 @@ fn warnings(run: &Run) -> String {
         })
     });
     let other_load =
-        run.neighbours.and_then(|seen| Some(format!("On the load's machine, {}", seen.warning()?)));
+        run.neighbours.and_then(|seen| Some(format!("On the load generator's machine, {}", seen.warning()?)));
     let all: Vec<String> = words::warnings(run)
         .into_iter()
         .chain(words::early_warnings(run))
@@ -121,7 +121,7 @@ fn load(run: &Run) -> String {
         let floor_ms = way.as_ref().filter(|way| way.write_ms.is_some()).map(Way::p50_ms);
         let disturbed =
             (!case.events.is_empty()).then(|| format!("disturbed: {}", words::events(&case.events)));
-        let limit = load.load_limit.as_ref().map(|why| format!("the load was at its limit: {why}"));
+        let limit = load.load_limit.as_ref().map(|why| format!("the load generator was at its limit: {why}"));
         let remarks = [load.too_high.clone().or_else(|| load.first_error.clone()), disturbed, limit];
         vec![
             load.name.clone(),
@@ -138,13 +138,13 @@ fn load(run: &Run) -> String {
     let rates = run.report_of(run.rates());
     let highest = rates
         .highest_rate()
-        .map(|rate| text(&format!("The highest rate that was carried is {} a second.", grouped(rate))));
-    let header = ["", "payments/s", "p50", "p99", "slowest", "floor", "leader", "floor set by", ""];
+        .map(|rate| text(&format!("The highest sustained rate is {} a second.", grouped(rate))));
+    let header = ["", "payments/s", "p50", "p99", "max", "floor", "leader", "floor set by", ""];
     let has_geo = run.measurements.iter().any(|case| case.class == crate::nvme::deployed::report::Class::Geo);
     [
         "<h2>The load</h2>\n".to_owned(),
         highest.unwrap_or_default(),
-        figure(&throughput_and_latency(&rates, run.asked.p99_ms), "Payments a second that were answered, and how long an answer took."),
+        figure(&throughput_and_latency(&rates, run.asked.p99_ms), "Latency against throughput."),
         table(&header, &run.measurements.iter().map(row).collect::<Vec<_>>()),
         text("The floor is a call to the leader, the round trip to the last voter that the class waits for, and one durable write on its host."),
         if has_geo { String::new() } else { text("Class geo was not measured. It is left out while it is degraded or cannot be reached.") },
@@ -222,9 +222,9 @@ fn node_table(case: &Measurement) -> String {
     };
     let header = [
         "node",
-        "answered/s",
+        "entries/s",
         "append",
-        "behind",
+        "replication lag",
         "flush",
         "apply",
         "flushes/s",
@@ -245,7 +245,7 @@ fn nodes(run: &Run) -> String {
         .map(|case| text(&format!("{}:", case.load.name)) + &node_table(case))
         .collect();
     let explained = text(
-        "Times are means. Append is from a request's arrival to its answer. Behind is from a record's arrival in the leader's log until \
+        "Times are means. Append is from a request's arrival to its answer. Replication lag is from a record's arrival in the leader's log until \
          the leader knows that it is durable on the node. Flush and apply are how long it waits there for the disk and for the ledger. A \
          follower that the class does not need gets its records later. The figures include the work of other clients.",
     );
@@ -261,7 +261,7 @@ fn reading(run: &Run) -> String {
     let lines = [
         format!("The cases above appended {appended} payments to the journal {}. They stay in the ledger for ever.", cluster.journal),
         format!("That journal is in group {}. The cluster has {} in all, and the others had no load.", cluster.group, cluster.groups),
-        "A payment is one debit and one credit with a random key and 256 bytes of text, in a request of its own. At a rate, its latency begins when it was due.".to_owned(),
+        "A payment is one debit and one credit with a random key and 256 bytes of text, in a request of its own. At a fixed rate, its latency counts from its scheduled send time.".to_owned(),
         "No node was stopped. To learn how long clients wait when a zone is lost, run a drill: tercet drill run".to_owned(),
         format!("To repeat it: {}", run.command),
     ];

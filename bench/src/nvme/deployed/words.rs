@@ -38,7 +38,11 @@ pub(crate) fn answer(run: &Run) -> (Option<bool>, String) {
     };
     (
         is_carried,
-        format!("{} payments a second, 99 of 100 within {} ms: {said}.", grouped(asked), run.asked.p99_ms),
+        format!(
+            "{} payments a second with a p99 latency within {} ms: {said}.",
+            grouped(asked),
+            run.asked.p99_ms
+        ),
     )
 }
 
@@ -48,9 +52,9 @@ pub(crate) fn bottleneck(run: &Run) -> String {
     match &run.bottleneck.cause {
         Cause::NotMeasured => "The bottleneck cannot be told: no rate has been measured.".to_owned(),
         Cause::Unknown { missing } => format!("The bottleneck cannot be told: {missing}."),
-        Cause::NotReached => "No bottleneck was reached: every rate was carried.".to_owned(),
+        Cause::NotReached => "No bottleneck was reached: every rate was sustained.".to_owned(),
         cause if case.is_some_and(|case| case.load.too_high.is_none()) => {
-            format!("Every rate was carried. The bottleneck for latency is {cause}.")
+            format!("Every rate was sustained. The bottleneck for latency is {cause}.")
         }
         cause => format!("The bottleneck is {cause}."),
     }
@@ -104,7 +108,7 @@ impl Cause {
                 "Every payment of this class waits for that round trip. Check the link and its route, or allow more time."
             }
             Self::Bandwidth { .. } => {
-                "Records queue on their way. Check what the link carries, and whether it loses packets."
+                "Records queue on their way. Check the link's bandwidth, and whether it loses packets."
             }
             Self::Disk { .. } => {
                 "Every payment waits for a durable write there. Look at the checks of its host, and at what else uses the disk."
@@ -119,7 +123,7 @@ impl Cause {
                 "The time is spent outside the cluster. Run the load where the real clients will be."
             }
             Self::LoadGenerator => {
-                "The cluster may carry more. Run the load on a faster or idle machine, or give it more --channels."
+                "The cluster may sustain more. Run the load on a faster or idle machine, or give it more --channels."
             }
             Self::NotReached => "A higher --max-rate looks further.",
             Self::Unknown { .. } | Self::NotMeasured => return None,

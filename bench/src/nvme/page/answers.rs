@@ -35,10 +35,10 @@ fn payments(run: &Run) -> String {
     if run.void().is_none() {
         html += &text(&match report.highest_rate() {
             Some(rate) if rates.iter().all(|case| case.too_high.is_none()) => {
-                format!("It carries {} a second or more: higher rates were not tried.", grouped(rate))
+                format!("It sustains {} a second or more: higher rates were not tried.", grouped(rate))
             }
-            Some(rate) => format!("The highest rate that was carried is {} a second.", grouped(rate)),
-            None => "Not even the lowest rate below was carried.".to_owned(),
+            Some(rate) => format!("The highest sustained rate is {} a second.", grouped(rate)),
+            None => "Not even the lowest rate below was sustained.".to_owned(),
         });
     }
     html += &text(&format!("Each rate was measured for {} s.", report.seconds));
@@ -49,7 +49,7 @@ fn payments(run: &Run) -> String {
         ));
     }
     html += &text(
-        "Payments arrive one by one at an even rate, whether the ones before are answered or not. Each is on disk in two zones before it is answered. A rate is tried again before it counts as too high. To ask for another number, give --rate and --p99-limit-ms.",
+        "Open loop: single payments arrive at a fixed rate, whether or not earlier ones are acknowledged. Each is on disk in two zones before it is acknowledged. A rate is tried again before it counts as too high. To test another target, give --rate and --p99-limit-ms.",
     );
     let rows: Vec<Vec<String>> = rates
         .iter()
@@ -72,7 +72,7 @@ fn payments(run: &Run) -> String {
             ]
         })
         .collect();
-    html += &table(&["payments a second", "99 of 100 within (p99)", "carried"], &rows);
+    html += &table(&["payments a second", "p99 latency", "sustained"], &rows);
     html + &batches(run)
 }
 
@@ -85,7 +85,7 @@ fn batches(run: &Run) -> String {
     let good = report.cases.iter().filter(|case| case.first_error.is_none());
     good.map(|case| {
         text(&format!(
-            "If clients send {} payments in one request, the machine carries {} payments a second, and 99 of 100 requests are answered within {}.",
+            "If clients send {} payments in one request, the machine sustains {} payments a second, with a p99 latency of {}.",
             grouped(count(case.entries_per_request)),
             grouped(case.entries_per_second),
             ms(case.latency.p99_us)
@@ -108,8 +108,7 @@ fn answer(
     void: Option<&str>,
 ) -> (Verdict, String) {
     let Asked { per_second, p99_ms } = asked;
-    let asked =
-        format!("{} payments a second with 99 of 100 answered within {p99_ms} ms", grouped(per_second));
+    let asked = format!("{} payments a second with a p99 latency within {p99_ms} ms", grouped(per_second));
     let is_asked =
         |case: &&&CaseFigures| case.due_per_second.is_some_and(|due| due.total_cmp(&per_second).is_eq());
     let Some(case) = rates.iter().find(is_asked) else {
@@ -153,7 +152,7 @@ fn answer(
 /// Why not every loss of a zone was measured, if so. No answer about them may be a plain good one then.
 fn unmeasured_losses(run: &Run) -> Option<String> {
     let why = run.measured(Kind::Failover)?.failure.as_ref()?;
-    Some(text(&format!("This is not about all losses. The measurement ended early: {why}.")))
+    Some(text(&format!("Some rounds are missing. The measurement ended early: {why}.")))
 }
 
 fn waiting(run: &Run) -> String {
@@ -174,7 +173,7 @@ fn waiting(run: &Run) -> String {
     html += &mark_of(run, Kind::Failover);
     html += &unmeasured.unwrap_or_default();
     html += &text(&format!(
-        "The zone that leads was lost {} times. A client that writes without a pause was not answered for this long:",
+        "The leader's zone was lost in {} rounds. The failover time is the longest gap between two acknowledgements to a client that writes continuously:",
         report.rounds.len()
     ));
     let row = |waits: &Waits| {
@@ -191,12 +190,12 @@ fn waiting(run: &Run) -> String {
         ]
     };
     let rows: Vec<Vec<String>> = waits.iter().map(row).collect();
-    html += &table(&["", "usually", "at most", "should be below"], &rows);
+    html += &table(&["fault", "median", "max", "targets for median and max"], &rows);
     html
 }
 
 fn returning(run: &Run) -> String {
-    let mut html = String::from("<h2>How long does a node need to come back?</h2>\n");
+    let mut html = String::from("<h2>How long does a node need to recover?</h2>\n");
     let Some(Figures::Recover(report)) = run.measured(Kind::Recover).map(|measured| &measured.figures) else {
         return html + &text("This has not been measured.");
     };
@@ -215,7 +214,7 @@ fn returning(run: &Run) -> String {
             vec![after.to_owned(), entries, format!("{:.2} s", start.serves_seconds)]
         })
         .collect();
-    html += &table(&["after", "payments in the ledger", "back after"], &rows);
+    html += &table(&["after", "payments in the ledger", "recovery time"], &rows);
     html
 }
 

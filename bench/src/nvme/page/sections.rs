@@ -8,7 +8,7 @@ use crate::log::figures::{Cell, Report as Log};
 use crate::machine::mebibytes;
 use crate::nvme::disturbed;
 use crate::nvme::run::{Figures, Kind, Outcome, Run};
-use crate::plot::{Axis, Plot, Series, Shape, grouped, throughput_and_latency};
+use crate::plot::{Axis, PERCENTILE_AXIS, Plot, Series, Shape, grouped, throughput_and_latency};
 use crate::recover::curves;
 use crate::recover::report::Report as Recover;
 use crate::report::{Report, cpu_per_entry};
@@ -81,7 +81,7 @@ fn latency_table(cases: &[CaseFigures]) -> String {
             row
         })
         .collect();
-    table(&["", "payments/s", "p50", "p99", "p99.9", "slowest", "failed", "CPU a payment"], &rows)
+    table(&["", "payments/s", "p50", "p99", "p99.9", "max", "failed", "CPU per payment"], &rows)
 }
 
 /// What went wrong in these cases.
@@ -99,10 +99,8 @@ fn errors(cases: &[CaseFigures]) -> String {
 
 fn sweep(report: &Report, p99_limit_ms: f64) -> String {
     let plot = throughput_and_latency(report, p99_limit_ms);
-    figure(
-        &plot,
-        "Payments a second that were answered, and how long an answer took. Where the curve turns up is the limit.",
-    ) + &errors(&report.cases)
+    figure(&plot, "Latency against throughput. The cluster is saturated where the curve turns up.")
+        + &errors(&report.cases)
         + &details("The numbers of this plot", &latency_table(&report.cases))
 }
 
@@ -114,16 +112,13 @@ fn cluster(report: &Report) -> String {
             .to_vec(),
     });
     let plot = Plot {
-        x: Axis { name: "one of so many requests takes longer", is_logarithmic: true },
-        y: Axis { name: "ms", is_logarithmic: true },
+        x: PERCENTILE_AXIS,
+        y: Axis { name: "latency, ms", is_logarithmic: true },
         shape: Shape::Lines,
         series: series.collect(),
     };
-    text("Each client sends its next payment when it has the answer to the last.")
-        + &figure(
-            &plot,
-            "How long answers took: one of 2 longer than the p50, one of 100 longer than the p99, one of 1,000 longer than the p99.9.",
-        )
+    text("Closed loop: each client sends its next payment when the previous one is acknowledged.")
+        + &figure(&plot, "Latency by percentile, measured at p50, p99 and p99.9.")
         + &errors(&report.cases)
         + &details("The numbers of this plot", &latency_table(&report.cases))
 }
@@ -132,7 +127,7 @@ fn growth(report: &Report) -> String {
     let mut html = latency_table(&report.cases) + &errors(&report.cases);
     for case in &report.cases {
         let lines = |y: &'static str, points: Vec<(f64, f64)>| Plot {
-            x: Axis { name: "seconds", is_logarithmic: false },
+            x: Axis { name: "elapsed time, s", is_logarithmic: false },
             y: Axis { name: y, is_logarithmic: false },
             shape: Shape::Lines,
             series: vec![Series { name: y.to_owned(), points }],
@@ -145,10 +140,12 @@ fn growth(report: &Report) -> String {
         let rates =
             figure(&lines("payments/s", rates.collect()), "Throughput over the run. It should stay level.");
         let memory = case.samples.iter().map(|sample| (sample.seconds, mebibytes(sample.resident_bytes)));
-        let memory = figure(&lines("MiB", memory.collect()), "Memory of the node that needs most.");
+        let memory = figure(&lines("memory, MiB", memory.collect()), "Highest resident memory of any node.");
         let disk = case.samples.iter().map(|sample| (sample.seconds, mebibytes(sample.log_bytes)));
-        let disk =
-            figure(&lines("MiB", disk.collect()), "Size of the leader's log, in steps of whole files.");
+        let disk = figure(
+            &lines("log size, MiB", disk.collect()),
+            "Size of the leader's log, in steps of whole segments.",
+        );
         html += &beside(&[rates, memory, disk]);
         let rows: Vec<Vec<String>> = case
             .samples
@@ -174,7 +171,7 @@ fn growth(report: &Report) -> String {
         html += &details(
             "The numbers of these plots",
             &(table(&["second, warm-up included", "payments so far", "memory, MiB", "log, MiB"], &rows)
-                + &table(&["counted second", "payments", "p99", "slowest"], &seconds)),
+                + &table(&["measured second", "payments", "p99", "max"], &seconds)),
         );
     }
     html
@@ -195,8 +192,8 @@ fn failover(report: &Failover) -> String {
             }
         });
     let plot = Plot {
-        x: Axis { name: "longest time without an answer, ms", is_logarithmic: false },
-        y: Axis { name: "losses", is_logarithmic: false },
+        x: Axis { name: "failover time, ms", is_logarithmic: false },
+        y: Axis { name: "rounds", is_logarithmic: false },
         shape: Shape::Bars { width: GAP_MS },
         series: series.into(),
     };
@@ -214,10 +211,14 @@ fn failover(report: &Failover) -> String {
             ]
         })
         .collect();
-    let header = ["lost by", "leader", "without an answer", "new leader after", "acknowledged", "lost"];
-    text(&format!("Lines between the zones were as slow as declared; {}.", report.timing))
-        + &figure(&plot, "How often clients waited how long.")
-        + &details("Each loss", &table(&header, &rows))
+    let header =
+        ["fault", "leader", "failover time", "election time", "payments acknowledged", "payments lost"];
+    text(&format!("The links between the zones had their declared latency; {}.", report.timing))
+        + &figure(
+            &plot,
+            "Histogram of failover times: the longest gap between two acknowledgements in each round.",
+        )
+        + &details("Each round", &table(&header, &rows))
 }
 
 fn recover(report: &Recover) -> String {
@@ -248,7 +249,15 @@ fn recover(report: &Recover) -> String {
     let plots = curves::plots(&report.ledgers());
     let figures: Vec<String> = plots.iter().map(|(plot, caption)| figure(plot, caption)).collect();
     let (names, numbers) = curves::plotted(&report.ledgers());
-    let header = ["start after", "payments", "missed", "answers", "serves", "CPU", "memory"];
+    let header = [
+        "restart after",
+        "payments",
+        "missed payments",
+        "time to first response",
+        "time to catch up",
+        "CPU time",
+        "peak memory",
+    ];
     table(&header, &rows)
         + &sizes.collect::<String>()
         + &beside(&figures)
@@ -276,7 +285,7 @@ fn log(report: &Log) -> String {
         ]
     });
     let plot = Plot {
-        x: Axis { name: "appends at the same time", is_logarithmic: true },
+        x: Axis { name: "queue depth (concurrent appends)", is_logarithmic: true },
         y: Axis { name: "durable appends/s", is_logarithmic: true },
         shape: Shape::Lines,
         series: series.collect(),
@@ -296,10 +305,17 @@ fn log(report: &Log) -> String {
             ]
         })
         .collect();
-    let header =
-        ["bytes", "at once", "log, appends/s", "bare disk, appends/s", "log over disk", "p50", "p99"];
+    let header = [
+        "record bytes",
+        "queue depth",
+        "log, appends/s",
+        "bare disk, appends/s",
+        "ratio, log / disk",
+        "p50",
+        "p99",
+    ];
     text(
         "The log is the part of a node that writes to the disk. Here it runs without the rest, beside the same writes without the log.",
-    ) + &figure(&plot, "Durable appends a second.")
-        + &details("The whole grid", &table(&header, &rows))
+    ) + &figure(&plot, "Throughput of the log and of the bare disk, by queue depth.")
+        + &details("All record sizes and queue depths", &table(&header, &rows))
 }

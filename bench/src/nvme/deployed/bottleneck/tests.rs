@@ -158,7 +158,7 @@ fn the_way_of_one_payment_is_named_if_it_takes_most_of_the_time() {
             only(run, 27.0, 35.0);
             slow_disks(run, "b1 c1");
         }),
-        ("Every rate was carried. The bottleneck for latency is the round trip", |run| only(run, 1.8, 9.0)),
+        ("Every rate was sustained. The bottleneck for latency is the round trip", |run| only(run, 1.8, 9.0)),
         ("No bottleneck was reached", |run| only(run, 3.0, 9.0)),
     ]);
 }
