@@ -2,7 +2,8 @@
 """Measures one release build on this machine, and writes the figures into README and docs/performance/performance.md.
 
 A page has a block for each table: a line `<!-- figures: NAME -->`, and later a line `<!-- /figures -->`. Only what some block needs is
-measured. The pages change only when every measurement has succeeded, so their figures are always of one machine and one build.
+measured. The pages change only when every measurement has succeeded, so their figures are of one machine and one build. A block that
+--only has written names its own machine and build.
 """
 
 import argparse
@@ -47,6 +48,12 @@ COMMANDS = {
     ),
     "age": ("age", "age --payments 2000,4000 --days 2,4"),
     "overload": ("overload --callers 64 --batch 8000 --seconds 60", f"overload --callers 2 --batch 20 {BRIEF}"),
+    "switch": ("switch --rounds 5", f"switch --rounds 1 --callers 4 {BRIEF}"),
+    "security": ("switch --parts security --rounds 5", f"switch --parts security --rounds 1 --callers 4 {BRIEF}"),
+    "large-day": (
+        "switch --parts lookups,seal,timeouts --rounds 1",
+        "switch --parts lookups,seal,timeouts --rounds 1 --day 100 --holds 100 --due-after 3 --floor-seconds 0.1",
+    ),
     "day": ("bench/day_marks.py --entries 1000000", "bench/day_marks.py --entries 1000 --rounds 1"),
     "backup": ("bench/backup_marks.py --entries 10000000 --restore-only", "bench/backup_marks.py --entries 200000 --restore-only --rounds 1"),
 }
@@ -138,6 +145,8 @@ class Measurements:
         figures: Any = costs_of(name, done.stdout) if name in SCRIPTS else json.loads(done.stdout)
         if name in ("cluster", "distance") and any(case["failed"] for case in figures.get("cases") or figures["classes"]):
             raise Failure(f"requests have failed in {name}")
+        if unknown := [row["what"] for row in figures.get("rows", []) if row["seen"] is None]:
+            raise Failure(f"{name} has no figure for: {'; '.join(unknown)}")
         warnings = re.findall(r"^tercet-bench: warning: (.*)$", done.stderr, re.MULTILINE)
         return {"figures": figures, "warnings": warnings, "date": str(datetime.datetime.now(datetime.UTC).date())}
 
@@ -148,6 +157,13 @@ class Measurements:
             own.append(f"one write to the bare disk took {duration(stall)}")
         warnings = "".join(f" Warning: {warning.rstrip('.')}." for warning in own)
         return f"Measured by `{'python ' if name in SCRIPTS else ''}{self.command(name)}`.{warnings}"
+
+    def own_origin(self, name: str) -> str:
+        """The machine and build of a measurement that was made apart from the others."""
+        model = re.search(r"^model name\s*: (.+)$", Path("/proc/cpuinfo").read_text(), re.MULTILINE)
+        cores = f"{len(os.sched_getaffinity(0))} cores of {model[1] if model else platform.machine()}"
+        stolen = "".join(f" The hypervisor took {share} % of the CPU." for share in STOLEN.findall("; ".join(self.results[name]["warnings"])))
+        return f"This table is from a separate run, on {self.results[name]['date']} with {self.version}, on {cores}.{stolen}"
 
 
 def stall_of(figures: Any) -> float | None:
@@ -291,8 +307,8 @@ def age(measured: Measurements) -> str:
     return table(["history", "start after a clean stop", "a follower's peak memory"], rows)
 
 
-def overload(measured: Measurements) -> str:
-    rows = [[row["what"], f"{row['seen']:,.{2 if row['seen'] < 100 and row['seen'] % 1 else 0}f}"] for row in measured["overload"]["rows"]]
+def results(name: str, measured: Measurements) -> str:
+    rows = [[row["what"], f"{row['seen']:,.{2 if row['seen'] < 100 and row['seen'] % 1 else 0}f}"] for row in measured[name]["rows"]]
     return table(["measurement", "result"], rows)
 
 
@@ -362,13 +378,13 @@ BLOCKS: dict[str, tuple[Callable[[Measurements], str], str | None]] = {
     "stores": (stores, "stores"),
     "growth": (growth, "growth"),
     "age": (age, "age"),
-    "overload": (overload, "overload"),
+    **{name: (partial(results, name), name) for name in ("overload", "switch", "security", "large-day")},
     **{script: (partial(costs, script), script) for script in SCRIPTS},
 }
 
 
-def filled(page: Path, content: Callable[[str], str]) -> str:
-    """The text of a page with new content in its blocks."""
+def filled(page: Path, content: Callable[[str], str], wanted: list[str]) -> str:
+    """The text of a page with new content in the wanted blocks."""
     lines, block = [], None
     for number, line in enumerate(page.read_text(encoding="utf-8").split("\n"), 1):
         opening = OPENING.fullmatch(line.strip())
@@ -376,11 +392,11 @@ def filled(page: Path, content: Callable[[str], str]) -> str:
             block = opening[1]
             lines.append(line)
         elif line.strip() == CLOSING and block is not None:
-            lines += ["", content(block), "", line]
+            lines += ["", content(block), "", line] if block in wanted else [line]
             block = None
         elif re.match(r"\s*<!--\s*/?figures", line):
             raise Failure(f"{page}:{number}: this marker is out of place, or names none of {', '.join(BLOCKS)}")
-        elif block is None:
+        elif block not in wanted:
             lines.append(line)
     if block is not None:
         raise Failure(f"{page}: the block {block} lacks {CLOSING}")
@@ -400,16 +416,19 @@ def main() -> None:
     parser.add_argument("--resume", action="store_true", help="take the results in --work that are of this machine, build and command")
     parser.add_argument("--root", type=Path, default=REPOSITORY, help="the directory with the pages")
     parser.add_argument("--tiny", action="store_true", help="try this script at sizes that say nothing; needs a --root with copies")
+    captioned = [block for block, (_, source) in BLOCKS.items() if source]
+    parser.add_argument("--only", nargs="+", choices=captioned, help="write only these blocks, each with its own machine and build")
     options = parser.parse_args()
+    wanted = options.only or list(BLOCKS)
     if options.tiny and options.root.resolve() == REPOSITORY:
         parser.error("--tiny would write false figures into the repository: give a --root with copies of the pages")
     pages = [options.root / page for page in PAGES if (options.root / page).exists()]
     # A wrong marker is found before anything is measured.
     for page in pages:
-        filled(page, str)
+        filled(page, str, wanted)
     if not any(CLOSING in page.read_text(encoding="utf-8") for page in pages):
         raise Failure(f"no page below {options.root} has a block")
-    if any(block in SCRIPTS for page in pages for block in OPENING.findall(page.read_text(encoding="utf-8"))):
+    if any(block in SCRIPTS and block in wanted for page in pages for block in OPENING.findall(page.read_text(encoding="utf-8"))):
         check_scripts()
     if options.programs is None:
         build = ["cargo", "build", "--release", "--locked", "--workspace", "--bin", "tercet", "--bin", "tercet-bench"]
@@ -419,12 +438,13 @@ def main() -> None:
 
     def content(block: str) -> str:
         write, source = BLOCKS[block]
-        return write(measured) + (f"\n\n{measured.caption(source)}" if source else "")
+        text = write(measured) + (f"\n\n{measured.caption(source)}" if source else "")
+        return f"{text} {measured.own_origin(source)}" if options.only and source else text
 
     # All measurements come first, so that what people have edited meanwhile is kept.
     for page in pages:
-        filled(page, content)
-    texts = {page: filled(page, content) for page in pages}
+        filled(page, content, wanted)
+    texts = {page: filled(page, content, wanted) for page in pages}
     if "sweep" in measured.results:
         texts[options.root / PLOT] = measured.plot.read_text(encoding="utf-8")
     for file, text in texts.items():

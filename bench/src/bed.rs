@@ -110,7 +110,7 @@ pub(crate) struct Bed {
     pub(crate) channels: Vec<Client>,
     /// The floors; figures are given as multiples of the first.
     pub(crate) floors: Vec<Floor>,
-    /// The leader of group 0 at the start.
+    /// The leader of group 0 at the start, or at the last [`Bed::find_leader`].
     pub(crate) leader: String,
     /// The nodes' disk layer, as they describe it.
     pub(crate) disk: String,
@@ -130,6 +130,21 @@ impl Bed {
     /// The log of the node that led at the start; none if it is not on this machine.
     pub(crate) fn log_dir(&self) -> Option<PathBuf> {
         Some(self.data_dir.as_ref()?.join(&self.leader).join("log"))
+    }
+
+    /// Waits until the nodes agree on a leader, and notes it.
+    pub(crate) async fn find_leader(&mut self) -> Result<()> {
+        let client = self.channels.first().context("no channel")?;
+        (self.leader, _) = ready(&mut self.nodes, &self.addresses, client).await?;
+        Ok(())
+    }
+
+    /// Kills the leader's process for good, and waits for the next leader.
+    pub(crate) async fn kill_leader(&mut self) -> Result<()> {
+        self.find_leader().await?;
+        self.nodes.kill(&self.leader)?;
+        self.addresses.remove(&self.leader);
+        self.find_leader().await
     }
 
     /// The nodes in words, as they were observed.

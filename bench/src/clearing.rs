@@ -23,7 +23,7 @@ use crate::kept::Kept;
 use crate::load::{BUSINESS_DATE, CURRENCY};
 use crate::settings::Setup;
 
-const NEXT_DATE: &str = "2026-01-06";
+pub(crate) const NEXT_DATE: &str = "2026-01-06";
 const PLAIN: &str = "plain";
 const CLEARING: &str = "clearing";
 /// The debit cap of every participant. No run of planned payments reaches it.
@@ -266,7 +266,7 @@ pub(crate) fn entry(key: String, kind: Kind) -> Entry {
     Entry { key, kind: kind.into(), business_date: BUSINESS_DATE.to_owned(), ..Default::default() }
 }
 
-fn bank(number: usize) -> String {
+pub(crate) fn bank(number: usize) -> String {
     format!("BANK{number:05}")
 }
 
@@ -302,7 +302,7 @@ fn payment(client: usize, number: usize, participants: usize, is_beyond: bool) -
     Entry { postings, ..entry(format!("{client}-{number}"), Kind::Payment) }
 }
 
-fn cutoff() -> Entry {
+pub(crate) fn cutoff() -> Entry {
     let (closing, next) = (BUSINESS_DATE.to_owned(), NEXT_DATE.to_owned());
     let body = Some(Body::Cutoff(Box::new(Cutoff { closing, next, session: 0 })));
     Entry { body, ..entry("cutoff".to_owned(), Kind::Cutoff) }

@@ -11,7 +11,7 @@ mod rival;
 mod servers;
 mod summary;
 mod tigerbeetle;
-mod turn;
+pub(crate) mod turn;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -55,6 +55,9 @@ pub(crate) struct CompareArgs {
     /// Compare with another `tercet` executable, and with only those stores that --with names
     #[arg(long, value_name = "FILE", conflicts_with = "in_process")]
     with_tercet: Option<PathBuf>,
+    /// With --with-tercet alone: the --clients send batches of this many entries to both programs
+    #[arg(long, value_name = "N", requires = "with_tercet", conflicts_with = "with")]
+    entries: Option<usize>,
     /// Clients of the closed loop with one entry a request
     #[arg(long, default_value_t = 256, value_name = "N")]
     pub(crate) clients: usize,
@@ -86,6 +89,9 @@ impl CompareArgs {
         }
         if !(1..=MAX_REQUEST_ENTRIES).contains(&self.batch) || self.batch_clients == 0 {
             bail!("--batch: from 1 to {MAX_REQUEST_ENTRIES}; --batch-clients: at least 1");
+        }
+        if self.entries.is_some_and(|entries| !(1..=MAX_REQUEST_ENTRIES).contains(&entries)) {
+            bail!("--entries: from 1 to {MAX_REQUEST_ENTRIES}");
         }
         let may_run = self.with.contains(&Peer::Tigerbeetle) || self.takes_all_stores();
         if may_run && (self.batch > BATCH_MAX || self.batch_clients > CLIENTS_MAX) {
@@ -140,7 +146,7 @@ impl CompareArgs {
     }
 
     fn singles(&self) -> Case {
-        self.work.case(0, Pace::Closed { clients: self.clients }, 1)
+        self.work.case(0, Pace::Closed { clients: self.clients }, self.entries.unwrap_or(1))
     }
 
     fn batches(&self) -> Case {
@@ -195,6 +201,7 @@ fn measure(args: &CompareArgs) -> Result<Kept<Comparison>> {
         machine: Machine::this(),
         clients: args.clients,
         payload_bytes: args.work.payload,
+        entries: args.entries,
         batch: args.batch,
         batch_clients: args.batch_clients,
         ratios: versions.into_iter().filter_map(ratios).collect(),
@@ -308,7 +315,11 @@ fn tercet(bed: &BedArgs, work: &WorkArgs, case: &Case, floor: &mut Option<Floor>
         for deviation in figures.conditions.iter().flat_map(Conditions::deviations) {
             say(&format!("warning: in a turn of tercet, {deviation}"));
         }
-        Ok(Turn { per_second: figures.entries_per_second, latency: figures.latency })
+        Ok(Turn {
+            per_second: figures.entries_per_second,
+            latency: figures.latency,
+            leader_cpu_us: figures.leader_cpu_us_per_entry(),
+        })
     })
 }
 

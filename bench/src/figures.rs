@@ -201,6 +201,14 @@ impl CaseFigures {
         self
     }
 
+    /// The leader's share of `cpu_us_per_entry`. None if the leader changed, or has no process of its own.
+    pub(crate) fn leader_cpu_us_per_entry(&self) -> Option<f64> {
+        let has_changed = self.conditions.as_ref().is_some_and(|seen| seen.leaders.len() > 1);
+        let leader = self.nodes.iter().find(|node| node.leader && !has_changed)?;
+        let seconds = self.load_cpu_seconds + self.nodes.iter().map(|node| node.cpu_seconds).sum::<f64>();
+        Some(self.cpu_us_per_entry? * leader.cpu_seconds / seconds)
+    }
+
     /// Adds the CPU and memory that the nodes and the load used between two moments.
     pub(crate) fn with_usage(
         mut self,

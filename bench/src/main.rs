@@ -32,6 +32,8 @@ mod scratch;
 mod settings;
 mod strain;
 mod sweep;
+mod switch;
+mod targets;
 mod work;
 
 use std::io::IsTerminal;
@@ -55,6 +57,7 @@ use recover::RecoverArgs;
 use recover::age::AgeArgs;
 use strain::{FiltersArgs, OverloadArgs};
 use sweep::SweepArgs;
+use switch::SwitchArgs;
 
 #[derive(Parser)]
 #[command(
@@ -80,6 +83,7 @@ Examples:
   tercet-bench recover --entries 1000000,2000000 --lone 10000,100000 --plot growth.svg
   tercet-bench age --payments 1000000,10000000 --days 365,3650
   tercet-bench clearing --seconds 30
+  tercet-bench switch --parts payments,lookups,timeouts
   tercet-bench diff before/report.json after/report.json
 
 Build with --release, and give a --dir on the disk that is to be measured. docs/performance/benchmarks.md has the methods.")]
@@ -106,6 +110,8 @@ enum Verb {
     Compare(CompareArgs),
     /// Payments under debit caps and a cut-off, beside plain ones
     Clearing(ClearingArgs),
+    /// A payment switch: HOLD and POST, enquiries, time-outs, and a large business day
+    Switch(SwitchArgs),
     /// How a node comes back as the ledger grows, and the cost of a lost or a new node
     Recover(RecoverArgs),
     /// Far more batches than the cluster carries, with single payments beside them
@@ -163,6 +169,7 @@ fn run(verb: Verb) -> anyhow::Result<()> {
         Verb::Sweep(args) => sweep::run(args),
         Verb::Compare(args) => compare::run(args),
         Verb::Clearing(args) => clearing::run(args),
+        Verb::Switch(args) => switch::run(args),
         Verb::Recover(args) => recover::run(args),
         Verb::Overload(args) => strain::overload(args),
         Verb::Filters(args) => strain::filters(args),

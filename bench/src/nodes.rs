@@ -20,6 +20,8 @@ use tercet_proto::tls::Certs;
 use tercet_proto::topology::{DiskSetting, Topology};
 use tercet_replica::loopback::free_address;
 
+use crate::machine::mebibytes;
+
 pub(crate) use counters::{LogCounters, metrics_page};
 pub(crate) use in_process::InProcess;
 pub(crate) use process::{NodeProcess, Processes, workers_each};
@@ -49,6 +51,30 @@ impl Nodes {
             Self::InProcess(_) => Ok(vec![("all five and the load".into(), Usage::of(std::process::id())?)]),
             Self::Elsewhere => Ok(Vec::new()),
         }
+    }
+
+    /// The highest peak memory of any running node.
+    pub(crate) fn peak_mebibytes(&self) -> Result<f64> {
+        Ok(mebibytes(self.usage()?.iter().map(|(_, usage)| usage.peak_bytes).max().unwrap_or(0)))
+    }
+
+    /// A node's CPU time so far, and the part of it spent applying proposals, in microseconds.
+    pub(crate) async fn cpu_us(&self, node: &str) -> Result<[f64; 2]> {
+        let Self::Processes(processes) = self else { bail!("{node} has no process of its own") };
+        let address = processes.metrics().get(processes.position(node)?).context("no metrics address")?;
+        counters::cpu_us(address, self.certs().map(|certs| certs.current()).as_deref()).await
+    }
+
+    /// Kills a node's process, and forgets the node.
+    pub(crate) fn kill(&mut self, node: &str) -> Result<()> {
+        let Self::Processes(processes) = self else { bail!("{node} has no process of its own") };
+        processes.kill(node)
+    }
+
+    /// The environment variable that gives the load's certificates to a `tercet` command, if the nodes speak TLS.
+    pub(crate) fn certs_variable(&self) -> Option<(&'static str, String)> {
+        let Self::Processes(processes) = self else { return None };
+        Some(processes.pki.as_ref()?.of_clients())
     }
 
     /// The writes of all logs since the nodes were started; none for a cluster elsewhere.

@@ -2,12 +2,10 @@
 //!
 //! Invariants: the two take turns, and each turn has a new cluster; a ratio is the median of the rounds, and every other figure their worst.
 
-use std::fmt;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 use clap::Args;
-use serde::Serialize;
 use tercet_proto::client::{Client, ClientOptions};
 use tercet_proto::limits::MAX_REQUEST_ENTRIES;
 use tercet_proto::v1;
@@ -17,9 +15,9 @@ use crate::bed::{Bed, BedArgs, note};
 use crate::figures::{Floor, ratio};
 use crate::guard::failures;
 use crate::load::{self, Case, Outcome, Pace, watched};
-use crate::machine::mebibytes;
 use crate::progress::print_as;
 use crate::settings::Setup;
+use crate::targets::{Row, Table};
 use crate::work::WorkArgs;
 
 /// The load with which a cluster reaches its best rate.
@@ -76,49 +74,6 @@ pub(crate) struct FiltersArgs {
     common: Common,
 }
 
-/// A figure, and its target if it has one.
-#[derive(Debug, PartialEq, Serialize)]
-struct Row {
-    what: &'static str,
-    seen: f64,
-    at_least: Option<f64>,
-    at_most: Option<f64>,
-}
-
-impl Row {
-    const fn new(what: &'static str, seen: f64) -> Self {
-        Self { what, seen, at_least: None, at_most: None }
-    }
-
-    const fn at_least(self, limit: f64) -> Self {
-        Self { at_least: Some(limit), ..self }
-    }
-
-    const fn at_most(self, limit: f64) -> Self {
-        Self { at_most: Some(limit), ..self }
-    }
-}
-
-#[derive(Debug, Serialize)]
-struct Table {
-    rows: Vec<Row>,
-    #[serde(flatten)]
-    setup: Setup,
-}
-
-impl fmt::Display for Table {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let line = |Row { what, seen, at_least, at_most }: &Row| {
-            let verdict = |is_met| if is_met { "met" } else { "MISSED" };
-            let low = at_least.map(|limit| format!("  at least {limit}: {}", verdict(*seen >= limit)));
-            let high = at_most.map(|limit| format!("  at most {limit}: {}", verdict(*seen <= limit)));
-            let digits = if seen.fract() == 0.0 || *seen >= 100.0 { 0 } else { 2 };
-            format!("{what:<44}{seen:>10.digits$}{}", low.or(high).unwrap_or_default())
-        };
-        write!(f, "{}\n{}", self.setup, self.rows.iter().map(line).collect::<Vec<_>>().join("\n"))
-    }
-}
-
 /// What one cluster has done.
 #[derive(Debug, Default)]
 struct Turn {
@@ -164,7 +119,7 @@ fn rates(rounds: &[[Turn; 2]], names: [&'static str; 2], target: f64) -> Vec<Row
     ]
 }
 
-async fn statuses(bed: &Bed) -> Result<Vec<v1::NodeStatus>> {
+pub(crate) async fn statuses(bed: &Bed) -> Result<Vec<v1::NodeStatus>> {
     let client = bed.channels.first().context("no channel")?;
     let (mut all, deadline) = (Vec::new(), Instant::now() + STATUS_TIMEOUT);
     for address in bed.addresses.values() {
@@ -179,7 +134,7 @@ async fn statuses(bed: &Bed) -> Result<Vec<v1::NodeStatus>> {
 }
 
 /// The sum of the groups' terms, each as the node with the highest sum has them.
-fn terms(statuses: &[v1::NodeStatus]) -> u64 {
+pub(crate) fn terms(statuses: &[v1::NodeStatus]) -> u64 {
     statuses.iter().map(|status| status.groups.iter().map(|group| group.term).sum()).max().unwrap_or(0)
 }
 
@@ -238,13 +193,12 @@ impl Common {
             let tables =
                 after.iter().flat_map(|status| &status.groups).filter_map(|group| group.archive.as_ref());
             let sum = |of: fn(&v1::ArchiveStatus) -> u64| tables.clone().map(of).sum::<u64>();
-            let peak = bed.nodes.usage()?.iter().map(|(_, usage)| usage.peak_bytes).max();
             Ok(Turn {
                 entries_per_second: ratio(outcome.in_time.1, case.measured.as_secs_f64()),
                 failed: outcome.failed,
                 first_error: outcome.first_error,
                 elections: terms(&after).saturating_sub(terms_before),
-                peak_mebibytes: mebibytes(peak.unwrap_or(0)),
+                peak_mebibytes: bed.nodes.peak_mebibytes()?,
                 loaded: ratio(
                     sum(|one| one.loaded_filter_bytes),
                     ratio(sum(|one| one.filter_bytes).max(1), 1.0),

@@ -58,6 +58,10 @@ fn a_flag_that_would_have_no_effect_is_refused() {
         ("recover --only seed --repeats 3", "--repeats"),
         ("recover --only down --entries 10,20", "--entries"),
         ("recover --plot same --save same", "--save"),
+        ("compare --with batches --with-tercet old --entries 50", "--entries"),
+        ("switch --day 1000", "--day"),
+        ("switch --parts seal --callers 8", "--callers"),
+        ("switch --parts security --tls off", "--tls"),
         ("age --only holds --days 2,4", "--days"),
         ("age --only days --payments 2,4", "--payments"),
     ] {
@@ -77,6 +81,7 @@ fn flags_that_agree_with_what_is_measured_are_accepted() {
         "recover --entries 500,1000 --lone 50 --batch 50 --only start,archive --brief --repeats 3 --away 0.2",
         "recover --only seed --entries 20000 --away 1 --seconds 1 --warmup 0.5",
         "age --payments 2000,4000 --days 2,4",
+        "switch --parts payments,security,lookups,seal,timeouts --rounds 1 --seconds 1 --day 20000 --holds 2000",
     ] {
         let (code, said) = bench(dir.path(), line);
         assert!(code == Some(1) && said.contains("no `tercet` executable"), "{line}: {code:?} {said}");

@@ -46,6 +46,9 @@ pub(crate) struct Ratios {
     pub(crate) throughput_range: Range,
     pub(crate) p50_range: Range,
     pub(crate) p99_range: Range,
+    /// The leader's CPU time for one entry, if both sides are Tercet.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) leader_cpu: Option<f64>,
     /// What still differs between the two, in words.
     pub(crate) differences: String,
 }
@@ -61,6 +64,9 @@ pub(crate) struct Comparison {
     pub(crate) clients: usize,
     /// Payload bytes of each entry, except in the turns against TigerBeetle.
     pub(crate) payload_bytes: usize,
+    /// Entries of each request of those clients, if `--entries` was given.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) entries: Option<usize>,
     /// Entries of a batch.
     pub(crate) batch: usize,
     /// Clients of a closed loop with batches.
@@ -114,8 +120,11 @@ impl Ratios {
         };
         let throughput = ratios(|turn| turn.per_second);
         let (p50, p99) = (ratios(|turn| turn.latency.p50_us), ratios(|turn| turn.latency.p99_us));
+        let mut leader_cpu = ratios(|turn| turn.leader_cpu_us.unwrap_or(f64::NAN));
+        leader_cpu.retain(|ratio| ratio.is_finite());
         Some(Self {
             version,
+            leader_cpu: (!leader_cpu.is_empty()).then(|| median(leader_cpu)),
             throughput_range: Range::of(&throughput)?,
             p50_range: Range::of(&p50)?,
             p99_range: Range::of(&p99)?,
@@ -139,7 +148,8 @@ impl Comparison {
         let Self { version, machine, clients, payload_bytes, batch, batch_clients, .. } = self;
         writeln!(f, "tercet {version} on {machine}")?;
         if rivals.iter().any(|rival| rival.ids().is_none()) {
-            writeln!(f, "{clients} clients, {payload_bytes} bytes of payload, one entry a request")?;
+            let entries = self.entries.map_or("one entry".to_owned(), |entries| format!("{entries} entries"));
+            writeln!(f, "{clients} clients, {payload_bytes} bytes of payload, {entries} a request")?;
         }
         if rivals.contains(&Rival::Batches) {
             writeln!(f, "batches: {batch_clients} clients, {batch} such entries a request")?;
@@ -186,6 +196,9 @@ impl fmt::Display for Comparison {
                 "\nmedians of tercet / {name} {version}: throughput {throughput:.2}, p50 {p50:.2}, p99 {p99:.2}\
                  \n  ranges: throughput {throughput_range}, p50 {p50_range}, p99 {p99_range}"
             )?;
+            if let Some(ratio) = ratios.leader_cpu {
+                write!(f, "\n  leader's CPU time for an entry: {ratio:.2}")?;
+            }
         }
         let mut differences: Vec<_> = self.ratios.values().map(|ratios| &ratios.differences).collect();
         differences.dedup();
@@ -200,7 +213,11 @@ mod tests {
     use crate::figures::Latency;
 
     fn turn(per_second: f64, us: f64) -> Turn {
-        Turn { per_second, latency: Latency { count: 1, p50_us: us, p99_us: us, p999_us: us, max_us: us } }
+        Turn {
+            per_second,
+            latency: Latency { count: 1, p50_us: us, p99_us: us, p999_us: us, max_us: us },
+            leader_cpu_us: Some(us),
+        }
     }
 
     fn round(turns: &[(Step, Turn)]) -> Round {
@@ -219,6 +236,7 @@ mod tests {
         ];
         let ratios = Ratios::new(Rival::Nats, "1".into(), &rounds).unwrap();
         assert_eq!((ratios.throughput, ratios.p50, ratios.p99), (3.0, 0.5, 0.5));
+        assert_eq!(ratios.leader_cpu, Some(0.5));
         assert_eq!(ratios.throughput_range, Range { min: 2.0, max: 10.0 });
         assert_eq!(ratios.p99_range, Range { min: 0.25, max: 3.0 });
         assert_eq!(Ratios::new(Rival::Etcd, "1".into(), &rounds), None);

@@ -20,19 +20,22 @@ pub(crate) struct Turn {
     pub(crate) per_second: f64,
     /// The latency of a request.
     pub(crate) latency: Latency,
+    /// The leader's CPU time for one entry, in microseconds. Only in a turn of Tercet that had one leader.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) leader_cpu_us: Option<f64>,
 }
 
 /// A closed loop against a store.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Loop {
+pub(crate) struct Loop {
     /// Concurrent clients, each with one request after the other.
-    pub(super) clients: usize,
+    pub(crate) clients: usize,
     /// Payload bytes of each request.
-    pub(super) payload_bytes: usize,
+    pub(crate) payload_bytes: usize,
     /// The time before the measurement, which is not counted.
-    pub(super) warm_up: Duration,
+    pub(crate) warm_up: Duration,
     /// The measured time.
-    pub(super) measured: Duration,
+    pub(crate) measured: Duration,
 }
 
 /// A request in the log of another store's own load generator.
@@ -67,12 +70,16 @@ impl Turn {
 
     /// From the number of entries answered in the measured time, and the latencies in nanoseconds.
     fn new(answered: u64, latencies: &Histogram<u64>, measured: Duration) -> Self {
-        Self { per_second: ratio(answered, measured.as_secs_f64()), latency: Latency::of(latencies) }
+        Self {
+            per_second: ratio(answered, measured.as_secs_f64()),
+            latency: Latency::of(latencies),
+            leader_cpu_us: None,
+        }
     }
 }
 
 /// Runs the loop. `send` gets the client's number and how many requests it sent before, and ends with the answer.
-pub(super) async fn closed_loop<Answer>(
+pub(crate) async fn closed_loop<Answer>(
     load: Loop,
     send: impl Fn(usize, u64) -> Answer + Clone + Send + 'static,
 ) -> Result<Turn>

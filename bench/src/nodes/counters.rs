@@ -1,4 +1,4 @@
-//! Reads the write counters of the nodes' logs from their metrics pages.
+//! Reads counters of writes and CPU time from the nodes' metrics pages.
 
 use std::ops::Sub;
 use std::time::Duration;
@@ -38,10 +38,20 @@ pub(super) async fn read(addresses: &[String], certs: Option<&Loaded>) -> Result
     let mut sum = LogCounters::default();
     for address in addresses {
         let page = metrics_page(address, certs).await?;
-        sum.flushes += value(&page, "batches").context("no batches on the metrics page")?;
-        sum.written_bytes += value(&page, "written_bytes").context("no written_bytes on the metrics page")?;
+        sum.flushes += value(&page, "tercet_log", "batches").context("no batches on the metrics page")?;
+        sum.written_bytes +=
+            value(&page, "tercet_log", "written_bytes").context("no written_bytes on the metrics page")?;
     }
     Ok(sum)
+}
+
+/// Reads a node's CPU time, and the part of it spent applying proposals, in microseconds.
+pub(super) async fn cpu_us(address: &str, certs: Option<&Loaded>) -> Result<[f64; 2]> {
+    let page = metrics_page(address, certs).await?;
+    let read = |what: &str| {
+        value(&page, "tercet_process", what).with_context(|| format!("no {what} on the metrics page"))
+    };
+    Ok([read("cpu_ms")? as f64 * 1e3, read("apply_cpu_us")? as f64])
 }
 
 /// The answer to a request for a node's metrics, with its HTTP headers.
@@ -65,10 +75,11 @@ async fn get_on(mut stream: impl AsyncRead + AsyncWrite + Unpin, address: &str) 
     Ok(page)
 }
 
-/// The value of the log's gauge `what`, from the line with that label.
-fn value(page: &str, what: &str) -> Option<u64> {
+/// The value of a gauge, from its line with the label `what`.
+fn value(page: &str, gauge: &str, what: &str) -> Option<u64> {
+    let name = format!("{gauge}{{");
     let label = format!("what=\"{what}\"");
-    let line = page.lines().find(|line| line.starts_with("tercet_log{") && line.contains(&label))?;
+    let line = page.lines().find(|line| line.starts_with(&name) && line.contains(&label))?;
     line.rsplit_once(' ')?.1.trim().parse().ok()
 }
 
@@ -80,7 +91,7 @@ mod tests {
     fn the_log_s_lines_are_found() {
         let page =
             "# HELP x\ntercet_group{group=\"0\",what=\"batches\"} 7\ntercet_log{what=\"batches\"} 42\n";
-        assert_eq!(value(page, "batches"), Some(42));
-        assert_eq!(value(page, "written_bytes"), None);
+        assert_eq!(value(page, "tercet_log", "batches"), Some(42));
+        assert_eq!(value(page, "tercet_log", "written_bytes"), None);
     }
 }

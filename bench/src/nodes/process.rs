@@ -23,7 +23,7 @@ pub(crate) struct Processes {
     nodes: Vec<NodeProcess>,
     metrics: Vec<String>,
     /// The load's, if the nodes speak TLS.
-    pki: Option<Pki>,
+    pub(super) pki: Option<Pki>,
 }
 
 /// One `tercet serve` process.
@@ -148,6 +148,19 @@ impl Processes {
 
     pub(super) fn metrics(&self) -> &[String] {
         &self.metrics
+    }
+
+    pub(super) fn position(&self, name: &str) -> Result<usize> {
+        self.nodes
+            .iter()
+            .position(|node| node.name == name)
+            .with_context(|| format!("node {name} does not run"))
+    }
+
+    pub(super) fn kill(&mut self, name: &str) -> Result<()> {
+        let position = self.position(name)?;
+        self.metrics.remove(position);
+        self.nodes.remove(position).kill()
     }
 
     pub(super) fn certs(&self) -> Option<&Arc<Certs>> {
