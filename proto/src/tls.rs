@@ -31,5 +31,7 @@ pub use flaw::Flaw;
 pub use name::{Name, Subject, Who, certificates_in, domain_of_authority};
 pub use shown::Shown;
 pub use sign::{certificates_of, is_signed_by, sign};
+#[doc(hidden)]
+pub use stream::is_certificate_refused;
 pub use stream::{Accepted, ServedStream, TlsStream, accept, connect, connect_to_metrics};
 pub(crate) use stream::{Mismatch, ensure_plain};

@@ -118,6 +118,16 @@ where
     TlsConnector::from(config).connect(anywhere(), stream).await.map_err(explained)
 }
 
+/// Whether [`accept`] has failed because of the caller's certificate, or because the caller has shown none.
+#[doc(hidden)]
+#[must_use]
+pub fn is_certificate_refused(error: &io::Error) -> bool {
+    use rustls::Error::{InvalidCertificate, NoCertificatesPresented};
+    let cause = error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>());
+    error.kind() == io::ErrorKind::InvalidData
+        && matches!(cause, None | Some(InvalidCertificate(_) | NoCertificatesPresented))
+}
+
 /// Opens TLS for a caller at a port. The caller of this function sets the time limit.
 ///
 /// # Errors
