@@ -34,6 +34,8 @@ use crate::common::books::ensure_all_speak;
 use crate::common::connect::EndpointArgs;
 use crate::common::exit::{Exit, Failure, describe_refusal};
 use crate::common::output::{Lines, even_unread, hex, print, progress_bytes, progress_counter, warn};
+use crate::common::salvaged::holds::mark_holds;
+use crate::common::salvaged::now::Now;
 use crate::common::salvaged::references::repeated_seqs;
 use crate::common::salvaged::{IMPORT_AGAIN, Salvaged};
 use crate::journals::journal::ClassArg;
@@ -41,6 +43,7 @@ use crate::money::format_count;
 
 mod ahead;
 mod input;
+mod recorded;
 mod records;
 mod stale;
 mod twins;
@@ -73,7 +76,7 @@ Amounts are whole minor units, without a point: 1,250.00 CNY is 125000. Batches 
 ends the command. The keys make it safe to run the same file again: what is known already is answered and not appended twice.
 
 With --record-refusals a bad payment does not hold up the others: it gets its place in the journal with the reason, and without effect. The
-exit code is 6 then.
+exit code is 6 then. Do not use it for entries that must be booked together or not at all.
 
 Takes what `tercet salvage` has written as it is: each line names its journal, and only those that are `new` are appended. The others are
 counted, with the reason. With --rebook, what the lost city booked and the journal has refused since is booked under another key.")]
@@ -115,8 +118,8 @@ pub(crate) struct AppendArgs {
 /// The acknowledged entries of a journal so far.
 #[derive(Debug, Default)]
 struct Acknowledged {
-    /// The journal's head when the command began. A replay above it was appended by this command itself, whose answer had been
-    /// lost, unless it repeats a line that is counted already.
+    /// The journal's head when the command began. A replay above it counts as appended only if its batch was sent again after a
+    /// lost answer. Otherwise another caller, or an earlier line, has booked it.
     head_before: u64,
     appended: u64,
     /// Those of the appended entries whose receipt was a replay: another caller may have sent them meanwhile.
@@ -130,11 +133,12 @@ struct Acknowledged {
 }
 
 impl Acknowledged {
-    fn count(&mut self, receipt: &v1::Receipt, business_date: &str) {
+    fn count(&mut self, receipt: &v1::Receipt, business_date: &str, was_resent: bool) {
         if receipt.refused.is_none() && !["", business_date].contains(&&*receipt.accounting_date) {
             *self.rolled.entry(receipt.accounting_date.clone()).or_default() += 1;
         }
-        let was_there = receipt.replayed && receipt.seq <= self.head_before.max(self.last_seq);
+        let was_there =
+            receipt.replayed && (!was_resent || receipt.seq <= self.head_before.max(self.last_seq));
         self.replayed += u64::from(receipt.replayed && !was_there && receipt.refused.is_none());
         let count = match receipt.refused {
             Some(_) => &mut self.refused,
@@ -231,7 +235,7 @@ pub(crate) async fn append(args: AppendArgs) -> Result<(), Failure> {
     let replayed: u64 = progress.0.values().map(|seen| seen.replayed).sum();
     if replayed > 0 {
         warn(&format!(
-            "{} of the appended entries were there when the last attempt came: an earlier attempt or another caller has just booked them, once",
+            "an answer was lost, and the retry found {} of the appended entries booked: each is in the journal once, but another caller with the same keys may have booked it",
             format_count(replayed)
         ));
     }
@@ -311,10 +315,15 @@ async fn append_all(
                 continue;
             }
         }
+        let known = batch.entries.iter().zip(&batch.salvaged);
+        let missing = known.filter_map(|(entry, line)| (line.as_ref()?.now == Now::New).then_some(entry));
+        mark_holds(client, &batch.journal, missing).await?;
         let dates: Vec<String> = batch.entries.iter().map(|entry| entry.business_date.clone()).collect();
+        // Kept to word the refusals that will be shown.
+        let is_kept = on_refusal == OnRefusal::Record && acknowledged.refused < REFUSED_SHOWN;
         let request = v1::AppendRequest {
             journal: batch.journal.clone(),
-            entries: std::mem::take(&mut batch.entries),
+            entries: if is_kept { batch.entries.clone() } else { std::mem::take(&mut batch.entries) },
             durability_class: class.into(),
             on_refusal: on_refusal.into(),
             // Whatever the summary counts apart has a whole receipt in any case: replays, refusals, and entries booked on another date.
@@ -323,13 +332,24 @@ async fn append_all(
             repeats_references_of: repeated_seqs(client, batch.salvaged.iter().flatten()).await?,
             ..Default::default()
         };
+        let resent_before = client.resent_writes();
         let response = client.append(request).await.map_err(|error| to_failure(error, &file, &batch))?;
+        let was_resent = client.resent_writes() > resent_before;
+        let has_refusals = is_kept && response.receipts.iter().any(|receipt| receipt.refused.is_some());
+        let currencies =
+            if has_refusals { recorded::currencies(client, &batch.journal).await } else { Vec::new() };
         let sent = batch.salvaged.iter().zip(&batch.lines).zip(&dates);
-        for (receipt, ((salvaged, line), date)) in response.receipts.iter().zip(sent) {
-            acknowledged.count(receipt, date);
+        for ((at, receipt), ((salvaged, line), date)) in response.receipts.iter().enumerate().zip(sent) {
+            acknowledged.count(receipt, date, was_resent);
             if let Some(refusal) = receipt.refused.as_ref().filter(|_| acknowledged.refused <= REFUSED_SHOWN)
             {
-                warn(&format!("{file}:{line}: {}: {}", refusal.reason, refusal.message));
+                let why =
+                    batch.entries.get(at).and_then(|entry| recorded::explain(refusal, entry, &currencies));
+                let why = why.map_or_else(
+                    || refusal.message.clone(),
+                    |why| format!("{why}. Another attempt needs a new key"),
+                );
+                warn(&format!("{file}:{line}: {}: {why}", refusal.reason));
             }
             if args.json {
                 let line = receipt_to_json(receipt).map_err(|error| Failure::failed(error.to_string()))?;
@@ -428,20 +448,22 @@ fn to_failure(error: ClientError, file: &str, batch: &Batch) -> Failure {
         ClientError::Refused(refusal) => in_file(refusal, file, batch),
         _ => None,
     };
-    // Such a request can never have been carried out.
-    let is_malformed = error.refusal().is_some_and(|refusal| refusal.reason.is_malformed());
+    // No earlier attempt can have booked such a request either.
+    let is_final = error
+        .refusal()
+        .is_some_and(|refusal| refusal.reason.is_malformed() || refusal.metadata.contains_key(CONFLICTS));
     let mut failure = Failure::from(error);
     match refused {
         Some(text) => failure.message = text,
         None => failure = failure.while_doing(lines),
     }
     match failure.exit {
-        Exit::Refused if is_malformed => failure.message.push_str("; this run appended nothing of its batch"),
+        Exit::Refused if is_final => failure.message.push_str("\nthis run appended nothing of that batch"),
         Exit::Refused => failure.message.push_str(
-            "; this run appended nothing of its batch; if an earlier run ended with an unknown outcome, that one may have",
+            "\nthis run appended nothing of that batch. If an earlier run ended with an unknown outcome, that run may have booked it: keep the keys of what you send again",
         ),
         Exit::Unknown => failure.message.push_str(
-            "; the batch may have been appended or not: running the same file again is safe, and tells which",
+            "\nthe batch may or may not have been appended: running the same file again is safe. Keep the same flags: adding --record-refusals could book only some of the entries that belong together",
         ),
         _ => {}
     }
@@ -453,8 +475,12 @@ fn in_file(refusal: &Refusal, file: &str, batch: &Batch) -> Option<String> {
     let (line, rest) = batch.line_of(&refusal.field)?;
     let mut located =
         Refusal { field: rest.to_owned(), message: batch.with_lines(&refusal.message), ..refusal.clone() };
+    // The message names the first conflicts, and counts the others.
     if let Some(runs) = located.metadata.remove(CONFLICTS) {
-        located.metadata.insert("conflicting lines".to_owned(), batch.runs_with_lines(&runs));
+        located.metadata.clear();
+        if runs.contains([',', '.']) {
+            located.metadata.insert("conflicts as line=seq:".to_owned(), batch.runs_with_lines(&runs));
+        }
     }
     Some(format!("{file}:{line}: {}", describe_refusal(&located)))
 }
@@ -477,18 +503,17 @@ mod tests {
     #[test]
     fn a_refused_batch_names_the_line_and_the_field_in_it_and_speaks_only_of_this_run() {
         let batch = Batch { entries: Vec::new(), lines: vec![4, 7], ..Batch::default() };
-        let refusal =
-            Refusal::new(Reason::KeyConflict, "entries[1].key", "known with other content").with("seq", "9");
+        let refusal = Refusal::new(Reason::AccountClosed, "entries[1].postings[0].account", "A is closed");
         let failure = to_failure(ClientError::Refused(refusal), "day.ndjson", &batch);
         assert_eq!(failure.exit, Exit::Refused);
         assert_eq!(
             failure.message,
-            "day.ndjson:7: KEY_CONFLICT: key: known with other content (seq 9); this run appended nothing of its batch; \
-             if an earlier run ended with an unknown outcome, that one may have"
+            "day.ndjson:7: ACCOUNT_CLOSED: postings[0].account: A is closed\nthis run appended nothing of that batch. \
+             If an earlier run ended with an unknown outcome, that run may have booked it: keep the keys of what you send again"
         );
         let refusal = Refusal::new(Reason::Unbalanced, "entries[0]", "3 and 4");
         let failure = to_failure(ClientError::Refused(refusal), "day.ndjson", &batch);
-        assert!(failure.message.ends_with("3 and 4; this run appended nothing of its batch"), "{failure}");
+        assert!(failure.message.ends_with("3 and 4\nthis run appended nothing of that batch"), "{failure}");
     }
 
     /// Regression: leadership moved while a new file was appended. The command's own repetitions were counted as "known already",
@@ -497,7 +522,7 @@ mod tests {
     fn known_is_what_the_journal_held_when_the_command_began() {
         let mut seen = Acknowledged { head_before: 10, ..Acknowledged::default() };
         for (seq, replayed) in [(10, true), (11, true), (12, false)] {
-            seen.count(&v1::Receipt { seq, replayed, ..v1::Receipt::default() }, "");
+            seen.count(&v1::Receipt { seq, replayed, ..v1::Receipt::default() }, "", true);
         }
         assert_eq!((seen.known, seen.appended, seen.replayed, seen.last_seq), (1, 2, 1, 12));
     }
@@ -506,7 +531,7 @@ mod tests {
     fn a_line_that_stands_twice_is_appended_once() {
         let mut seen = Acknowledged::default();
         for (seq, replayed) in [(1, false), (2, false), (1, true), (2, true), (3, false)] {
-            seen.count(&v1::Receipt { seq, replayed, ..v1::Receipt::default() }, "");
+            seen.count(&v1::Receipt { seq, replayed, ..v1::Receipt::default() }, "", true);
         }
         assert_eq!((seen.known, seen.appended), (2, 3));
     }
@@ -519,7 +544,7 @@ mod tests {
             let mut seen =
                 Acknowledged { head_before: refused(reason).expect("it goes on"), ..Default::default() };
             for replayed in [true, false] {
-                seen.count(&v1::Receipt { seq: 7, replayed, ..v1::Receipt::default() }, "");
+                seen.count(&v1::Receipt { seq: 7, replayed, ..v1::Receipt::default() }, "", true);
             }
             assert_eq!((seen.known, seen.appended), (1, 1));
         }
@@ -542,7 +567,7 @@ mod tests {
         let refusal = Refusal::new(Reason::KeyConflict, "entries[0].key", "\"a\" (entries[0]) is seq 1")
             .with("conflicts", "0..1=1..2");
         let failure = to_failure(ClientError::Refused(refusal), "f", &batch);
-        let expected = "f:4: KEY_CONFLICT: key: \"a\" (line 4) is seq 1 (conflicting lines 4..7=1..2); ";
+        let expected = "f:4: KEY_CONFLICT: key: \"a\" (line 4) is seq 1 (conflicts as line=seq: 4..7=1..2)\n";
         assert!(failure.message.starts_with(expected), "{failure}");
     }
 

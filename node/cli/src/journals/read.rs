@@ -18,7 +18,7 @@ use super::safe::{ReadClass, tell_of_waiting, watch_sites};
 use crate::common::books::consistency;
 use crate::common::connect::EndpointArgs;
 use crate::common::exit::Failure;
-use crate::common::output::Lines;
+use crate::common::output::{Lines, warn};
 
 /// Arguments of `tercet read`.
 #[derive(Debug, Args)]
@@ -96,23 +96,34 @@ pub(crate) async fn read(args: ReadArgs) -> Result<(), Failure> {
         after_chain_hash: args.after.unwrap_or_default(),
         durability_class: args.class.number(),
     };
-    match (args.class.is_safe(), request.to_seq) {
-        (false, _) => write_entries(client.read_chunks(request)).await.map(drop),
+    let last = match (args.class.is_safe(), request.to_seq) {
+        (false, _) => write_entries(client.read_chunks(request)).await,
         (true, 0) => read_what_is_safe(&client, request).await,
         (true, to) => tokio::select! {
-            written = write_entries(client.read_chunks(request)) => written.map(drop),
+            written = write_entries(client.read_chunks(request)) => written,
             never = watch_sites(&client, &args.journal, to) => match never {},
         },
+    }?;
+    if last.is_none() {
+        // The read has succeeded, so a head that cannot be fetched only makes the message shorter.
+        let journal = client.get_journal(&args.journal, consistency(args.local)).await;
+        let end = match journal.ok().and_then(|journal| journal.head).map(|head| head.seq) {
+            Some(0) => ": it is empty".to_owned(),
+            Some(head) => format!(": its last entry is seq {head}"),
+            None => String::new(),
+        };
+        warn(&format!("journal {} has no entries to show from seq {}{end}", args.journal, args.from));
     }
+    Ok(())
 }
 
-/// Writes what every site holds, and tells what is left out.
-async fn read_what_is_safe(client: &Client, request: v1::ReadRequest) -> Result<(), Failure> {
+/// Writes what every site holds, and tells what is left out. Returns the seq of the last entry.
+async fn read_what_is_safe(client: &Client, request: v1::ReadRequest) -> Result<Option<u64>, Failure> {
     let journal = client.get_journal(&request.journal, request.consistency()).await?;
     let before = request.from_seq.saturating_sub(1);
-    let last = write_entries(client.read_chunks(request)).await?.unwrap_or(before);
-    tell_of_waiting(&journal.name, last, journal.head.map_or(0, |head| head.seq));
-    Ok(())
+    let last = write_entries(client.read_chunks(request)).await?;
+    tell_of_waiting(&journal.name, last.unwrap_or(before), journal.head.map_or(0, |head| head.seq));
+    Ok(last)
 }
 
 /// Writes entries as they are appended, until Ctrl-C.
