@@ -66,21 +66,24 @@ fn facts(page: &mut String, report: &Report) -> std::fmt::Result {
             row(name, &text)?;
         }
         let text = format!(
-            "{} entries; {} keys acknowledged; of unknown outcome {} are there, {} are not",
+            "{} entries; {} keys acknowledged; of the keys with an unknown outcome, {} were committed and {} were not",
             judgement.final_entries,
             judgement.acknowledged_keys,
             judgement.unknown_present,
             judgement.unknown_absent
         );
         row("final log", &text)?;
-        row("RPO", &format!("{} acknowledged keys lost{}", judgement.lost, classes(judgement)))?;
+        row("data loss (RPO)", &format!("{} acknowledged keys lost{}", judgement.lost, classes(judgement)))?;
     }
-    row("RTO", &format!("{:.0} ms, the longest time without an acknowledgement", report.rto_ms))?;
+    row(
+        "recovery time (RTO)",
+        &format!("{:.0} ms, the longest time without an acknowledgement", report.rto_ms),
+    )?;
     row("processes killed", &report.kills.to_string())?;
     if !report.proofs.is_empty() {
         let text =
-            format!("{} health requests over blackholed links met their own deadlines", report.proofs.len());
-        row("blackholes proven", &text)?;
+            format!("{} health checks over blackholed links timed out, as expected", report.proofs.len());
+        row("blackholes verified", &text)?;
     }
     if let Some(packets) = report.packets_dropped {
         row("packets dropped", &packets.to_string())?;
@@ -91,10 +94,10 @@ fn facts(page: &mut String, report: &Report) -> std::fmt::Result {
 
 fn faults(page: &mut String, report: &Report) -> std::fmt::Result {
     page.push_str(
-        "<h2>Faults</h2>\n<table><tr><th>from</th><th>to</th><th>what</th><th>RTO around it</th></tr>\n",
+        "<h2>Faults</h2>\n<table><tr><th>start</th><th>end</th><th>fault</th><th>recovery time (RTO)</th></tr>\n",
     );
     for fault in &report.faults {
-        let end = fault.span.end.map_or_else(|| "never undone".to_owned(), seconds);
+        let end = fault.span.end.map_or_else(|| "not healed".to_owned(), seconds);
         writeln!(
             page,
             "<tr><td class=\"num\">{}</td><td class=\"num\">{end}</td><td>{}</td><td class=\"num\">{:.0} ms</td></tr>",

@@ -78,7 +78,7 @@ pub enum Verb {
     /// Declares, limits, freezes, closes and shows accounts
     #[command(subcommand)]
     Account(account::AccountCommand),
-    /// Shows, books and frees what is reserved
+    /// Lists, posts and voids holds, which reserve funds for a payment
     #[command(subcommand)]
     Hold(hold::HoldCommand),
     /// Reverses a payment, or gives it back
@@ -113,10 +113,10 @@ pub enum Verb {
     /// Shows and changes who may do what
     #[command(subcommand)]
     Access(access::AccessCommand),
-    /// Approves what somebody else wants to do
+    /// Approves another operator's request
     #[command(subcommand)]
     Approval(approval::ApprovalCommand),
-    /// Shows who has changed the cluster, and checks the record
+    /// Shows who has changed the cluster, and verifies the audit log
     #[command(subcommand)]
     Audit(audit::AuditCommand),
     /// Makes, signs, shows and reloads the cluster's certificates
@@ -128,19 +128,19 @@ pub enum Verb {
     /// Shows and changes which nodes belong to the cluster
     #[command(subcommand)]
     Member(member::MemberCommand),
-    /// Shows or raises the cluster's level, which ends an upgrade
+    /// Shows or raises the level (the cluster version), which ends an upgrade
     #[command(subcommand)]
     Level(level::LevelCommand),
     /// Shows and changes what class geo does without the remote site
     #[command(subcommand)]
     Policy(policy::PolicyCommand),
-    /// Lets the remote site go on alone after the city is lost
+    /// Fails over to the remote site after the primary site is lost
     Takeover(takeover::TakeoverArgs),
     /// Gives a node that a takeover has left out an empty directory, so that it can join again
     Rejoin(rejoin::RejoinArgs),
     /// Restores voting after a takeover, for the nodes that have rejoined
     Failback(failback::FailbackArgs),
-    /// Shows and checks what a takeover has carried on
+    /// Shows and verifies which entries a takeover has kept
     #[command(subcommand)]
     Certificate(certificate::CertificateCommand),
     /// Leads through a recovery, from the loss of a site to the last salvaged entry

@@ -207,7 +207,7 @@ async fn plan(task: &mut Task<'_>, asked: Repay) -> Result<Repay, Failure> {
     let Some(repay) = distribute(record, asked.clone()) else {
         let why = match record.shortfall_of(&asked.bank) {
             None => format!(
-                "nobody has covered {name} in session {session}; money that comes before a cover is its --paid"
+                "nobody has covered {name} in session {session}; money that comes before a cover goes into `tercet settle cover --paid`"
             ),
             Some(_) => {
                 let owed = record.with(Deed::Repay(asked.clone())).debt_of(&asked.bank);

@@ -18,9 +18,9 @@ const START_PAUSE: Duration = Duration::from_millis(200);
 /// `tercet level VERB`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum LevelCommand {
-    /// Shows the cluster's level and what every node speaks
+    /// Shows the level (the cluster version), and the highest level that each node supports
     Show(ShowArgs),
-    /// Lets the cluster use what only a newer version knows, once every node has that version
+    /// Raises the level (the cluster version), which turns new features on once every node is upgraded
     Raise(RaiseArgs),
 }
 

@@ -26,9 +26,9 @@ pub(crate) enum MemberCommand {
     List(ListArgs),
     /// Adds a node as a learner: it receives the log and does not vote
     Add(ChangeArgs),
-    /// Lets a learner vote that has caught up
+    /// Makes a learner a voter, once it has caught up
     Promote(ChangeArgs),
-    /// Takes a node out
+    /// Removes a node from the cluster
     Remove(ChangeArgs),
     /// Declares a node's disk lost: it may return with an empty directory, as a learner
     Replace(ChangeArgs),

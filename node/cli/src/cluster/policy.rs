@@ -16,7 +16,7 @@ use crate::common::views;
 pub(crate) enum PolicyCommand {
     /// Shows what class geo does without the remote site
     Show(ShowArgs),
-    /// Changes it, in every group
+    /// Sets what class geo does without the remote site, in every group
     Set(SetArgs),
 }
 

@@ -143,10 +143,7 @@ async fn carry_out(
         print(&all.to_string())?;
     } else {
         for (group, to) in &moved {
-            print(&format!(
-                "group {group}: led by {} in term {}; its first entry is placed",
-                to.leader, to.term
-            ))?;
+            print(&format!("group {group}: led by {} in term {}, which accepts writes", to.leader, to.term))?;
         }
     }
     let zone = goal.evacuated.as_deref().unwrap_or_default();

@@ -23,7 +23,7 @@ pub(crate) enum TopologyCommand {
     Check(CheckArgs),
     /// Prints a topology to begin with
     Template(TemplateArgs),
-    /// Makes a topology file's content the cluster's, where that may change
+    /// Applies a topology file's changes to the running cluster
     Apply(ApplyArgs),
 }
 

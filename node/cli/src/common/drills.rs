@@ -93,7 +93,10 @@ pub(crate) fn make_place(dir: &Path) -> Result<(), Failure> {
     durable::make_dirs(dir, Access::Ordinary)
         .map_err(|error| Failure::failed(format!("{}: {error}", dir.display())))?;
     if dir.join("report.json").exists() {
-        return Err(Failure::input(format!("--out: {} holds a report already", dir.display())));
+        return Err(Failure::input(format!(
+            "--out: {} holds a report already; name another folder",
+            dir.display()
+        )));
     }
     Ok(())
 }

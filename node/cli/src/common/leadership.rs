@@ -95,5 +95,9 @@ async fn move_group(
 /// There is none.
 pub(crate) fn ensure_zone(topology: &v1::TopologyInfo, zone: &str) -> Result<(), Failure> {
     let is_known = topology.nodes.iter().any(|node| node.zone == zone);
-    if is_known { Ok(()) } else { Err(Failure::input(format!("no node is in a zone {zone:?}"))) }
+    if is_known {
+        Ok(())
+    } else {
+        Err(Failure::input(format!("no node is in a zone {zone:?}; `tercet status` shows the zones")))
+    }
 }

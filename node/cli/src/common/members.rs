@@ -23,7 +23,7 @@ pub(crate) async fn changes(
     let retired = retired_nodes.iter().filter(|_| change == Change::Remove);
     // A new node may only be in the leader's file so far.
     if change != Change::Add && nodes.iter().chain(retired).all(|known| known.name != node) {
-        return Err(Failure::input(format!("the cluster has no node {node:?}")));
+        return Err(Failure::input(format!("the cluster has no node {node:?}; see `tercet status`")));
     }
     // Group 0 adds a new node to the cluster's topology before any other group gets the node.
     let order: Vec<u32> =

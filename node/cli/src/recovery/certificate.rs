@@ -23,7 +23,7 @@ use tercet_replica::epoch::{Contact, Record, Start};
 /// `tercet certificate VERB`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum CertificateCommand {
-    /// Shows what the last takeover has carried on: what is proven, what is bounded, and what nobody can know yet
+    /// Shows which entries the last takeover has kept, and what may be lost
     Show(ShowArgs),
     /// Recomputes every journal of a certificate from a replica
     Verify(VerifyArgs),

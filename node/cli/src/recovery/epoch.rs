@@ -14,7 +14,7 @@ use tercet_replica::identity;
 /// `tercet epoch VERB`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum EpochCommand {
-    /// Shows the epoch of a data directory, and how the node stands in it
+    /// Shows the epoch of a data directory, and whether its node is fenced
     Show(ShowArgs),
     /// Writes the file EPOCH anew, where it is lost or damaged
     Restore(RestoreArgs),

@@ -252,7 +252,7 @@ pub(super) async fn is_as_far_as_safe(client: &Client) -> Result<bool, Failure> 
 async fn look(client: &Client, chosen: &[String]) -> Result<Option<Look>, Failure> {
     let views = views::gather(client).await?;
     if let Some(unknown) = chosen.iter().find(|name| views.iter().all(|view| view.info.name != **name)) {
-        return Err(Failure::input(format!("the cluster has no node {unknown:?}")));
+        return Err(Failure::input(format!("the cluster has no node {unknown:?}; see `tercet status`")));
     }
     let leader = |group| views::leader_of(&views, group).map(|(_, status)| status);
     let Some(groups) = views::groups(&views).into_iter().map(leader).collect::<Option<Vec<_>>>() else {

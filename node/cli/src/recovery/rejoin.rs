@@ -26,7 +26,7 @@ Examples:
   tercet rejoin --data-dir /var/lib/tercet/a1 --endpoint c1:7201
   tercet rejoin --site east --ask rejoin-east --reason 'the city is back' --endpoint c1:7201
 
-Stop the node first, run this on its machine, and start the node again with --join: it copies everything from the others. The old directory stays beside the
+Stop the node first, run this on its machine, and start the node again with `tercet serve --join`: it copies everything from the others. The old directory stays beside the
 new one (a1.epoch-1). Keep it until `tercet salvage` has listed what only the city had acknowledged.
 
 With --site it only writes one request for approval, on any machine. Pass that file and its signature to the rejoin of each node of the site.")]
@@ -112,11 +112,13 @@ async fn rejoin_node(data_dir: &Path, args: &RejoinArgs) -> Result<(), Failure> 
     dispose(&kept, args.discard)?;
     if !args.discard && kept.join("archive").is_dir() {
         notice(&format!(
-            "tercet: with `--reuse {}` the node fetches only the units that it lacks",
+            "tercet: with `tercet serve --reuse {}` the node fetches only the units that it lacks",
             kept.display()
         ));
     }
-    print(&format!("start {node} now, with --join; `tercet failback` lets it vote when it has caught up"))?;
+    print(&format!(
+        "start {node} now, with `tercet serve --join`; `tercet failback` lets it vote when it has caught up"
+    ))?;
     if args.wait {
         catch_up::wait(&client, node, false).await?;
         print(&format!("{node} has caught up"))?;

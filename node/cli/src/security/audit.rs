@@ -23,11 +23,11 @@ use tercet_replica::data_dir::unhex;
 /// `tercet audit VERB`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum AuditCommand {
-    /// Writes the record, one JSON object a line
+    /// Writes the audit log as NDJSON
     Export(ExportArgs),
-    /// Checks that nothing in the record is missing or changed
+    /// Checks that nothing in the audit log is missing or changed
     Verify(VerifyArgs),
-    /// Prints the record's head, to be kept elsewhere
+    /// Prints the head of the audit log, to be kept elsewhere
     Anchor(AnchorArgs),
 }
 

@@ -33,13 +33,13 @@ pub(crate) enum CertsCommand {
     Client(ClientArgs),
     /// Makes a key here, and a request for its certificate
     Csr(CsrArgs),
-    /// Signs a request
+    /// Signs a certificate signing request
     Sign(SignArgs),
     /// Shows the certificates of directories, or those that the nodes use now
     Show(ShowArgs),
     /// Fails if a node's certificate has to be replaced
     Check(CheckArgs),
-    /// Lets a node use its new files at once
+    /// Makes a node reload its certificates at once
     Reload(ReloadArgs),
 }
 

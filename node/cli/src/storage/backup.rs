@@ -24,11 +24,11 @@ use crate::common::store_args::blocking;
 pub(crate) enum BackupCommand {
     /// Copies the cluster's log, encrypted, to a directory or an S3-compatible store
     Run(run::RunArgs),
-    /// Shows the clusters, epochs and points of a backup
+    /// Shows the clusters, epochs and restore points of a backup
     List(list::ListArgs),
     /// Reads every object of a backup, and names those that are missing or damaged
     Verify(verify::VerifyArgs),
-    /// Deletes old points, and the tails that only they need
+    /// Deletes old restore points, and the log data that only they need
     Prune(prune::PruneArgs),
     /// Tells the nodes that a store is given up or was replaced, which ends their warnings about it
     Forget(forget::ForgetArgs),

@@ -62,7 +62,7 @@ const CUT_BY_DAMAGE: &str =
 pub(crate) enum RestoreCommand {
     /// Writes the plan for a new cluster, and says what it keeps and what is lost
     Plan(PlanArgs),
-    /// Builds the data directory of one node of that cluster
+    /// Builds one node's data directory from a restore plan
     Run(RunArgs),
     /// Restores the newest point into a scratch directory, verifies it, and writes a report
     Drill(drill::DrillArgs),

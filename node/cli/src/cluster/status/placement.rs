@@ -20,7 +20,7 @@ pub(super) fn describe(status: &v1::GroupStatus) -> String {
 
 fn class_line(class: &v1::ClassStatus, geo_regime: &str) -> String {
     let name = class_name(class.durability_class());
-    let mut line = format!("class {name}: placed through {}", class.watermark);
+    let mut line = format!("class {name}: replicated through log index {}", class.watermark);
     if class.behind_entries > 0 {
         let entries = counted(class.behind_entries, "entry", "entries");
         line.push_str(&format!(", {entries} behind for {} ms", class.behind_ms));
@@ -33,7 +33,7 @@ fn class_line(class: &v1::ClassStatus, geo_regime: &str) -> String {
     }
     if class.degraded {
         line.push_str(&format!(
-            "; DEGRADED to city since {}: {}; {} of {} entries of the budget spent",
+            "; DEGRADED to city since index {}: {}; {} of {} entries of the budget spent",
             class.degraded_since, class.reason, class.spent_entries, class.budget_entries
         ));
     }
@@ -140,8 +140,8 @@ mod tests {
         };
         assert_eq!(
             describe(&status),
-            "\n  class city: placed through 90\
-             \n  class geo: placed through 70, 1,200 entries behind for 2500 ms, 1 reply waits; DEGRADED to city since 71: \
+            "\n  class city: replicated through log index 90\
+             \n  class geo: replicated through log index 70, 1,200 entries behind for 2500 ms, 1 reply waits; DEGRADED to city since index 71: \
              site west is silent; 12 of 100 entries of the budget spent; no contact with a voter in site west\
              \n  if lost now  leader             city RPO        geo RPO              writable\
              \n  zone a       zone b (b1 or b2)  0               0                    city\
@@ -152,6 +152,6 @@ mod tests {
             geo_regime: "required".into(),
             ..v1::GroupStatus::default()
         };
-        assert_eq!(describe(&healthy), "\n  class geo: placed through 90 (required)");
+        assert_eq!(describe(&healthy), "\n  class geo: replicated through log index 90 (required)");
     }
 }

@@ -269,11 +269,16 @@ fn marks(step: &StepReport) -> Markup {
             table {
                 tr { th { "no." } th .num { "after" } th { "what happened" } }
                 @for (number, Mark { at_ms, what, who }) in (1_u32..).zip(&step.marks) {
-                    tr { td { (number) } td .num { (duration(*at_ms)) } td { (what) small { (who) } } }
+                    tr { td { (number) } td .num { (duration(*at_ms)) } td { (label(what)) small { (who) } } }
                 }
             }
         }
     }
+}
+
+/// An event of the timeline, for people. The report's JSON keeps the name that programs know.
+fn label(event: &str) -> &str {
+    if event == "its first entry is placed" { "the new leader accepts writes" } else { event }
 }
 
 #[cfg(test)]

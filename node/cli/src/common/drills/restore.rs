@@ -158,7 +158,7 @@ impl RestoreReport {
         let note =
             |ms: Option<f64>, is_tested| ms.map_or("no target".into(), |ms| target(&duration(ms), is_tested));
         let counted = if self.missing.is_some() {
-            "in the cluster, and not in the point"
+            "in the cluster, but not in the backup"
         } else {
             "the cluster was not read"
         };
@@ -169,7 +169,7 @@ impl RestoreReport {
                 &note(self.targets.rto_ms, self.not_tested.rto.is_none()),
             ),
             figure(
-                "Age of the point (RPO)",
+                "Age of the restore point (RPO)",
                 self.rpo_ms.map(duration),
                 &note(self.targets.rpo_ms, self.not_tested.rpo.is_none()),
             ),

@@ -131,7 +131,7 @@ impl<'w> Watch<'w> {
             }
             Stage::Returned => format!("switch {place} on again when you are ready"),
             Stage::CaughtUp if self.step.takeover => {
-                format!("`tercet rejoin` each of {names}, and start it with --join")
+                format!("`tercet rejoin` each of {names}, and start it with `tercet serve --join`")
             }
             Stage::FailedBack => "run `tercet failback`".into(),
             Stage::CaughtUp | Stage::Leading => return None,

@@ -18,6 +18,13 @@ use crate::common::output::{hex, print, printable, utc, warn};
 /// Releases 0.1.0 and 0.2.0 both wrote this version, and only the latter's pages can be reproduced.
 const AMBIGUOUS_VERSION: &str = "0.1.0";
 
+/// Labels of today's pages, each with the one that releases up to 0.3.0 wrote in its place.
+const EARLIER_LABELS: [(&str, &str); 3] = [
+    ("<td>the new leader accepts writes<", "<td>its first entry is placed<"),
+    ("<dt>Age of the restore point (RPO)<", "<dt>Age of the point (RPO)<"),
+    ("<small>in the cluster, but not in the backup<", "<small>in the cluster, and not in the point<"),
+];
+
 /// The fields by which the page of either kind of report is checked.
 #[derive(Deserialize)]
 struct Origin {
@@ -103,9 +110,11 @@ fn check_page(path: &Path, json: &[u8]) -> Result<bool, Failure> {
 /// Compares a page without a digest to what its report gives. Releases up to 0.3.0 escaped apostrophes and broke lines between tags.
 fn is_rendered_from(page: &[u8], json: &[u8]) -> bool {
     let normalised = |page: &str| page.replace(">\n<", "><").replace("&#39;", "'");
+    let as_released =
+        |page: String| EARLIER_LABELS.iter().fold(page, |page, (now, then)| page.replace(now, then));
     std::str::from_utf8(page)
         .ok()
-        .zip(render(json))
+        .zip(render(json).map(as_released))
         .is_some_and(|(page, expected)| normalised(page) == normalised(&expected))
 }
 

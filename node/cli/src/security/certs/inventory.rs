@@ -214,7 +214,7 @@ pub(super) async fn reload(args: ReloadArgs) -> Result<(), Failure> {
     let client = args.endpoint.connect()?;
     let views = gather(&client).await?;
     if let Some(unknown) = args.nodes.iter().find(|name| views.iter().all(|view| view.info.name != **name)) {
-        return Err(Failure::input(format!("the cluster has no node {unknown:?}")));
+        return Err(Failure::input(format!("the cluster has no node {unknown:?}; see `tercet status`")));
     }
     let mut faults = Vec::new();
     // A node that is named must answer, even if it has left.

@@ -128,7 +128,9 @@ fn describe(nodes: &[Node]) -> String {
             notes.extend(store_notes(store).map(|note| format!("{name}: store {}: {note}", store.url)));
         }
         if status.offload_stores.is_empty() && groups.iter().any(|group| group.archive.offloaded_units > 0) {
-            notes.push(format!("{name}: cannot read its offloaded units: start it with --offload"));
+            notes.push(format!(
+                "{name}: cannot read its offloaded units: start it with `tercet serve --offload`"
+            ));
         }
         for group in groups {
             let archive = &group.archive;

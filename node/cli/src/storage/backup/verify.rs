@@ -202,7 +202,7 @@ fn check(
     for Holes { group, lost, .. } in &verified.holes {
         let lost = name_records(lost);
         warn(&format!(
-            "{lost} of group {group} are lost on every node and in this store; a restore needs --partial"
+            "{lost} of group {group} are lost on every node and in this store; a restore needs `tercet restore plan --partial`"
         ));
     }
     report.has_holes |= !verified.holes.is_empty();

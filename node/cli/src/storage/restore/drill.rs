@@ -197,7 +197,7 @@ fn holes_check(restored: &Restored, repaired: Option<u32>) -> Check {
             Err(format!("the backup lacks {lost}, although the nodes have no hole in group {group}"))
         }
         None => Ok(format!(
-            "lost on every node, in a hole of the log: {lost}. A restore needs --partial, and takes those journals' balances from a checkpoint"
+            "lost on every node, in a hole of the log: {lost}. A restore needs `tercet restore plan --partial`, and takes those journals' balances from a checkpoint"
         )),
     };
     found.iter().for_each(|found| warn(&printable(found)));
