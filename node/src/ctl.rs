@@ -42,6 +42,10 @@ const LOG_VARIABLE: &str = "TERCET_LOG";
 /// The one with its format.
 const FORMAT_VARIABLE: &str = "TERCET_LOG_FORMAT";
 
+/// These modules of openraft log an error for each call or heartbeat that meets a stopped group, as some do at every clean stop. Calls
+/// also return their error, and other modules log why a group has failed. A filter that names openraft turns them on again.
+const QUIET_MODULES: [&str; 2] = ["openraft::raft=off", "openraft::core::heartbeat=off"];
+
 static VERSION: LazyLock<String> = LazyLock::new(|| {
     format!("{} (commit {}, level {})", env!("CARGO_PKG_VERSION"), env!("TERCET_BUILT_FROM"), level::SPOKEN)
 });
@@ -247,7 +251,12 @@ async fn run(verb: Verb) -> Result<(), Failure> {
 }
 
 fn start_log(default: &str) {
-    let filter = log_filter::from_env(LOG_VARIABLE, default);
+    let mut filter = log_filter::from_env(LOG_VARIABLE, default);
+    if !std::env::var(LOG_VARIABLE).is_ok_and(|given| given.contains("openraft")) {
+        for directive in QUIET_MODULES.iter().filter_map(|text| text.parse().ok()) {
+            filter = filter.add_directive(directive);
+        }
+    }
     let colours = std::io::stderr().is_terminal();
     let log = tracing_subscriber::fmt()
         .with_env_filter(filter)

@@ -38,6 +38,12 @@ const DEADLINE: Duration = Duration::from_secs(60);
 /// Time limit for the replicas to reach the head.
 const VERIFY_WAIT: Duration = Duration::from_secs(30);
 
+/// What to do after `--once`.
+const NEXT_STEPS: &str = "\
+Run the same command without --once to keep the cluster running; it then prints commands to try.
+Add --console to see the cluster in a browser.
+To send a payment from your own program, follow docs/tutorials/first-payment.md.";
+
 /// Arguments of `tercet dev`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -136,7 +142,15 @@ pub(crate) async fn dev(args: DevArgs) -> Result<(), Failure> {
     };
     cluster.stop().await;
     notice("tercet: all nodes stopped");
+    if args.once && result.is_ok() {
+        section("Next steps", NEXT_STEPS).await?;
+    }
     result
+}
+
+/// Prints a part of the output under its heading.
+async fn section(heading: &str, text: &str) -> Result<(), Failure> {
+    print_aside(format!("\n== {heading} ==\n{text}")).await
 }
 
 /// Serves the console until it is dropped.
@@ -183,22 +197,22 @@ async fn show(
         return migrated::show(&client, &orders).await;
     }
     let loaded = load::load(&client, &orders).await?;
-    print_aside(format!(
-        "journal {}: {} orders appended, {} known already\n\n{}\n",
+    let appended = format!(
+        "journal {}: {} orders appended, {} known already\n\n{}",
         sample::JOURNAL,
         format_count(loaded.appended),
         format_count(loaded.known),
         load::describe_receipt(&loaded.receipt)
-    ))
-    .await?;
+    );
+    section("Sample payments, and the first one's receipt", &appended).await?;
     let (banks, others) = load::banks(&client).await?;
-    print_aside(format!("{}\n", load::banks_table(&banks))).await?;
+    section("What each bank received", &load::banks_table(&banks)).await?;
     if others == 0 {
         load::check_banks(&banks, &orders)?;
     }
     let mut names = banks.keys().map(String::as_str);
     if let (Some(from), Some(to)) = (names.next(), names.next()) {
-        print_aside(format!("{}\n", day::end(&client, (from, to)).await?)).await?;
+        section("End of the day, and net positions", &day::end(&client, (from, to)).await?).await?;
     }
     // A cluster from an earlier start may be at level 1, and its user may have done anything to the journal.
     let may_refuse = loaded.known > 0 || form_level < level::SETTLEMENT;
@@ -206,13 +220,14 @@ async fn show(
         Err(failure) if may_refuse && failure.exit == Exit::Refused => {
             notice(&format!("tercet: the settlement and the second day are left out: {failure}"));
         }
-        shown => print_aside(format!("{}\n", shown?)).await?,
+        shown => section("Settlement, and the next day", &shown?).await?,
     }
-    print_aside(format!("{}\n", status::describe(&status::gather(&client).await?))).await?;
+    let nodes = status::describe(&status::gather(&client).await?);
+    section("Cluster status, and what a failure would lose (RPO)", &nodes).await?;
     let verdicts = verify::verify_all(&client, sample::JOURNAL, VERIFY_WAIT).await?;
-    for verdict in &verdicts {
-        print_aside(format!("verify {}", verify::describe(verdict))).await?;
-    }
+    let lines: Vec<_> =
+        verdicts.iter().map(|verdict| format!("verify {}", verify::describe(verdict))).collect();
+    section("Verification of every replica", &lines.join("\n")).await?;
     verify::conclude(sample::JOURNAL, &verdicts, false)
 }
 

@@ -1,5 +1,6 @@
 //! `tercet man` and `tercet completions`: the command line's own description, for `man` and for shells.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -10,6 +11,30 @@ use serde_json::json;
 use tercet_base::durable::{self, Access};
 use tercet_cli::exit::Failure;
 use tercet_cli::output::print;
+
+/// The environment variables that clap does not know: each with the flag of the subcommands that read it (none: all), and its meaning.
+const VARIABLES: [(&str, Option<&str>, &str); 5] = [
+    ("TERCET_JOURNAL", Some("journal"), "The journal, for a command that would otherwise have none."),
+    ("TERCET_CONTEXT", Some("context"), "The context that names the cluster."),
+    (
+        "TERCET_CONFIG",
+        None,
+        "The file of contexts. The default is tercet/config.toml in $XDG_CONFIG_HOME, or else in $HOME/.config.",
+    ),
+    ("TERCET_LOG", None, "The filter for the log on standard error, such as info or warn,tercet_node=debug."),
+    ("TERCET_LOG_FORMAT", None, "The format of the log of serve, dev and backup run: text or json."),
+];
+/// Those of the subcommands that use an object store.
+const STORE_VARIABLES: (&str, &str) = (
+    "AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION, AWS_ENDPOINT_URL",
+    "The credentials and the address of an S3 store. backup.md in the manual lists further variables.",
+);
+
+/// How clap completes file names in bash, which splits them at spaces.
+const SPLIT_FILES: &str = r#"COMPREPLY=($(compgen -f "${cur}"))"#;
+/// The replacement. `filenames` makes bash quote what it inserts.
+const WHOLE_FILES: &str =
+    r#"compopt -o filenames 2> /dev/null; mapfile -t COMPREPLY < <(compgen -f -- "${cur}")"#;
 
 /// Arguments of `tercet man`.
 #[derive(Debug, Args)]
@@ -62,12 +87,48 @@ fn write_pages(command: &Command, dir: &Path, names: &mut Vec<String>) -> io::Re
     let page = Man::new(command.clone()).source(concat!("tercet ", env!("CARGO_PKG_VERSION")));
     let mut text = Vec::new();
     page.render(&mut text)?;
-    // The library's heading for what follows the options.
-    let text = String::from_utf8_lossy(&text).replace("\n.SH EXTRA\n", "\n.SH NOTES\n");
+    let mut text = lay_out(&String::from_utf8_lossy(&text)) + ".SH ENVIRONMENT\n";
+    for (name, meaning) in variables(command) {
+        text += &format!(".TP\n\\fB{name}\\fR\n{}\n", meaning.replace('-', "\\-"));
+    }
     durable::write(&dir.join(page.get_filename()), text.as_bytes())?;
     names.push(page.get_filename());
     let mut shown = command.get_subcommands().filter(|command| !command.is_hide_set());
     shown.try_for_each(|command| write_pages(command, dir, names))
+}
+
+/// Turns hyphenation off and keeps indented lines whole, so that examples, flags and paths can be copied.
+fn lay_out(page: &str) -> String {
+    let lines = page.lines().map(|line| match line {
+        // The library's heading for what follows the options.
+        ".SH EXTRA" => ".SH NOTES\n".to_owned(),
+        // groff's macros restore hyphenation from the register.
+        _ if line.starts_with(".TH ") => format!(".nr HY 0\n{line}\n.nh\n"),
+        _ if line.starts_with("  ") => format!(".nf\n{line}\n.fi\n"),
+        _ => format!("{line}\n"),
+    });
+    lines.collect::<String>().replace("\n.fi\n.nf\n", "\n")
+}
+
+/// The environment variables of a command and its subcommands, with their meanings.
+fn variables(command: &Command) -> BTreeMap<String, String> {
+    let has = |flag: &str| command.get_arguments().any(|arg| arg.get_long() == Some(flag));
+    let mut found: BTreeMap<_, _> = command.get_subcommands().flat_map(variables).collect();
+    for arg in command.get_arguments() {
+        if let Some((name, flag)) = arg.get_env().zip(arg.get_long()) {
+            found.insert(
+                name.to_string_lossy().into_owned(),
+                format!("The value of --{flag}, if that is not given."),
+            );
+        }
+    }
+    let store = (has("offload") || found.contains_key("TERCET_BACKUP_URL")).then_some(STORE_VARIABLES);
+    let read =
+        VARIABLES.into_iter().filter(|(_, flag, _)| flag.is_none_or(|flag| has(flag) && has("context")));
+    for (name, meaning) in read.map(|(name, _, meaning)| (name, meaning)).chain(store) {
+        found.insert(name.to_owned(), meaning.to_owned());
+    }
+    found
 }
 
 /// Prints the script that completes `command` in a shell.
@@ -75,7 +136,7 @@ pub(super) fn completions(args: &CompletionsArgs, mut command: Command) -> Resul
     // Into memory, because the library panics on a closed pipe.
     let mut script = Vec::new();
     clap_complete::generate(args.shell, &mut command, "tercet", &mut script);
-    let script = String::from_utf8_lossy(&script);
+    let script = String::from_utf8_lossy(&script).replace(SPLIT_FILES, WHOLE_FILES);
     if args.json {
         return print(&json!({ "shell": args.shell.to_string(), "script": script }).to_string());
     }

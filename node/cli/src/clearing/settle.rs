@@ -149,6 +149,19 @@ pub async fn prepare_session(
     Ok(Box::pin(steps::prepare(context(client), &order)).await?)
 }
 
+/// Like [`prepare_session`], with the day on which the money moves.
+#[doc(hidden)]
+pub async fn prepare_session_for(
+    client: &Client,
+    journal: &str,
+    session: u32,
+    value_date: &str,
+) -> Result<Vec<Reached>, Failure> {
+    let value_date = Some(value_date.to_owned());
+    let order = Order { journal: journal.to_owned(), session, value_date, ..Order::default() };
+    Ok(Box::pin(steps::prepare(context(client), &order)).await?)
+}
+
 /// Settles a prepared session in all its currencies, without writing notices.
 ///
 /// # Errors

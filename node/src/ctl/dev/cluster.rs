@@ -70,15 +70,12 @@ impl DevCluster {
         self.servers.iter().map(|server| format!("{}://{}", self.scheme, server.client_address())).collect()
     }
 
-    /// Describes the nodes and their disks, one line each.
+    /// Names the nodes and their client addresses, one line each.
     pub(crate) fn describe(&self) -> Vec<String> {
-        self.servers
-            .iter()
-            .map(|server| {
-                let disk = server.disk_description();
-                format!("node {} serving clients on {}, disk {disk}", server.node(), server.client_address())
-            })
-            .collect()
+        let line = |server: &Server| {
+            format!("node {} serving clients on {}", server.node(), server.client_address())
+        };
+        self.servers.iter().map(line).collect()
     }
 
     /// Completes when a node cannot continue, and returns its name and the reason.

@@ -5,7 +5,7 @@
 use tercet_cli::exit::Failure;
 use tercet_cli::money::format_amount;
 use tercet_cli::sample::{self, BUSINESS_DATE, CURRENCY, CURRENCY_DIGITS, JOURNAL, Order, SENDER};
-use tercet_cli::settle::{finalise_session, prepare_session};
+use tercet_cli::settle::{finalise_session, prepare_session_for};
 use tercet_proto::client::Client;
 use tercet_proto::v1;
 use tercet_proto::v1::account_rule::Role;
@@ -43,7 +43,7 @@ fn declaration() -> v1::Entry {
 pub(super) async fn run(client: &Client, orders: &[Order]) -> Result<String, Failure> {
     append(client, vec![declaration()]).await?;
     if client.session(JOURNAL, SESSION).await?.settlements.is_empty() {
-        prepare_session(client, JOURNAL, SESSION, false).await?;
+        prepare_session_for(client, JOURNAL, SESSION, NEXT_DATE).await?;
     }
     let settled = finalise_session(client, JOURNAL, SESSION, REFERENCE).await?.pop();
     let settled = settled.ok_or_else(|| Failure::failed("the first day has nothing to settle"))?;
@@ -70,7 +70,7 @@ pub(super) async fn run(client: &Client, orders: &[Order]) -> Result<String, Fai
     Ok(format!(
         "settled   seq {} is the settlement {REFERENCE} of {BUSINESS_DATE}: {} banks got {}\n\
          day 2     {SENDER} opened {NEXT_DATE} at {}, and the settlement brought it to {}\n\
-         paid      the same sums went out again; {SENDER}'s position in session {} is {}, without the settlement",
+         paid      {SENDER} made the second day's new payments, one to each bank; its net position in session {} is {}",
         settled.seq,
         paid_out.len(),
         amount(paid_out.iter().sum()),
