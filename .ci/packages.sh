@@ -99,11 +99,10 @@ check_packages() {
     fi
 }
 
-# cargo_install NAME ARGUMENT...: installs into $scratch/NAME. All installs share their libraries, so the release profile is Cargo's own,
-# which is that of the packaged crates.
+# cargo_install NAME ARGUMENT...: installs into $scratch/NAME. It shows that the sources are complete, which needs no second optimised build.
 cargo_install() {
-    CARGO_PROFILE_RELEASE_LTO=false CARGO_PROFILE_RELEASE_CODEGEN_UNITS=16 env -C "$scratch" \
-        cargo install --locked --profile "${PACKAGE_PROFILE:-release}" --target-dir "$target/ci/install" --root "$scratch/$1" "${@:2}"
+    CARGO_PROFILE_DEV_DEBUG=false env -C "$scratch" \
+        cargo install --locked --profile dev --target-dir "$target/ci/install" --root "$scratch/$1" "${@:2}"
 }
 
 # commit_tree DIR: makes DIR a repository with the working tree as its only commit.
