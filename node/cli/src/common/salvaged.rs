@@ -1,5 +1,6 @@
 //! A line of what `tercet salvage` writes and `tercet append` reads: an entry, and what is known of it.
 
+pub(crate) mod holds;
 pub(crate) mod now;
 pub(crate) mod references;
 

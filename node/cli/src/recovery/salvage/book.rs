@@ -13,12 +13,13 @@ use tercet_proto::v1::salvage_report::Pending;
 use tercet_replica::succession::salvage::History;
 
 use super::decide::{Action, Decisions, ask, name_of};
-use super::outcome::Judge;
+use super::outcome::{Judge, sets_timeout};
 use super::present::Listed;
 use super::repeat::is_repeated;
 use super::survey::{Line, survey};
 use crate::common::exit::{Failure, describe_refusal};
 use crate::common::output::notice;
+use crate::common::salvaged::holds::mark_holds;
 use crate::common::salvaged::references::repeated_seqs;
 
 /// What has become of the lost entries.
@@ -45,6 +46,8 @@ struct Pass<'a> {
     incomplete: HashSet<String>,
     /// The journals in which the end of a session or date is not booked. Later entries would land in the wrong session.
     halted: HashSet<String>,
+    /// The journals in which a change of the time-out is not decided. Later holds might never time out.
+    lacking_timeout: HashSet<String>,
 }
 
 impl Pass<'_> {
@@ -65,6 +68,11 @@ impl Pass<'_> {
                 Some((
                     at,
                     Action::Wait("the entries of an earlier session have to be decided first".to_owned()),
+                ))
+            } else if self.lacking_timeout.contains(&name) {
+                Some((
+                    at,
+                    Action::Wait("an earlier change of the time-out has to be decided first".to_owned()),
                 ))
             } else if has_sessions
                 && let Some(moved) = self.changed_settlement(&request, &actions, judge).await?
@@ -103,6 +111,7 @@ impl Pass<'_> {
             if !is_repeated(&line.old.entry) {
                 self.incomplete.insert(name.clone());
                 self.halted.extend(ends_session.then(|| name.clone()));
+                self.lacking_timeout.extend(sets_timeout(&line.old.entry).then(|| name.clone()));
                 line.withhold(&pending.why);
                 self.tally.lines.push(line.written(entries)?.1);
             }
@@ -141,6 +150,7 @@ impl Pass<'_> {
         });
         let (positions, entries): (Vec<usize>, Vec<v1::Entry>) = due.unzip();
         let first = &request[0].old.salvaged;
+        mark_holds(self.client, &first.journal, entries.iter()).await?;
         let class =
             if first.class == "geo" { v1::DurabilityClass::Geo } else { v1::DurabilityClass::Unspecified };
         let append = v1::AppendRequest {
@@ -229,6 +239,7 @@ pub(super) async fn book(
             tally: Tally::default(),
             incomplete: HashSet::new(),
             halted: HashSet::new(),
+            lacking_timeout: HashSet::new(),
         };
         survey(client, groups, &Listed::new(), async |request, journal, judge| {
             pass.take(request, journal.map(|journal| &journal.settings), judge).await

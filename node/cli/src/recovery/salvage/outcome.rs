@@ -6,6 +6,7 @@
 //! Invariant: an attempt is offered only if refused entries have all those before it, so at most one is ever booked.
 
 mod doubts;
+mod timeouts;
 
 use std::collections::{HashMap, HashSet};
 
@@ -16,6 +17,8 @@ use tercet_proto::v1::entry::{Body, Kind};
 use tercet_proto::v1::fate::State;
 use tercet_replica::succession::salvage::Evidence;
 
+use self::timeouts::LostHolds;
+pub(super) use self::timeouts::{is_timeout, sets_timeout};
 use crate::common::output::hex;
 use crate::common::salvaged::now::{Dates, Now, has_import_suffix, now};
 use crate::common::salvaged::{Outcome, Outcomes, Recorded, Salvaged};
@@ -53,9 +56,12 @@ pub(super) struct Holders {
     pub(super) target: Option<v1::StoredEntry>,
     /// That entry lies in a hole, so nothing can link to it.
     pub(super) is_target_unreadable: bool,
+    /// That entry is an open hold whose time-out is running. Only for a lost time-out.
+    pub(super) is_target_timing_out: bool,
     /// What is left of that entry, if it is an open hold that others have posted.
     pub(super) left_of_hold: Vec<v1::Posting>,
-    /// The booked entries that only the new history has, and that have its target, one of its references, or its account.
+    /// The booked entries that only the new history has, and that have its target, one of its references, or its account, or
+    /// that set the time-out of holds as it does.
     pub(super) others: Vec<v1::StoredEntry>,
     /// Some entries of the new history lie in a hole, so `others` may be incomplete.
     pub(super) may_lack_others: bool,
@@ -129,6 +135,7 @@ fn has_same_effect(entry: &v1::Entry, stored: &v1::StoredEntry) -> bool {
     };
     stored.entry.as_ref().is_some_and(|other| {
         (kind(entry), &entry.postings, &entry.body) == (kind(other), &other.postings, &other.body)
+            || timeouts::is_reduced(entry, other)
     })
 }
 
@@ -202,6 +209,8 @@ pub(super) struct Judge {
     paid_instead: HashMap<(String, String), Vec<String>>,
     /// The postings of the lost reversals that are still to be booked, by journal and target.
     reversing: HashMap<(String, String), Vec<v1::Posting>>,
+    /// By journal.
+    holds: HashMap<String, LostHolds>,
 }
 
 impl Judge {
@@ -236,10 +245,12 @@ impl Judge {
     }
 
     /// Notes what matters for earlier entries.
-    pub(super) fn foresee(&mut self, Old { entry, salvaged, then, .. }: &Old) {
+    pub(super) fn foresee(&mut self, old: &Old) {
+        let Old { entry, salvaged, then, .. } = old;
         if salvaged.evidence == Evidence::Refused || matches!(then, Recorded::Refused { .. }) {
             return;
         }
+        self.holds.entry(salvaged.journal.clone()).or_default().foresee(old);
         if let Some(Body::Settlement(lost)) = &entry.body {
             self.settled.insert((salvaged.journal.clone(), lost.session, lost.currency.clone()));
         } else if has_import_suffix(&entry.key) {
@@ -251,7 +262,7 @@ impl Judge {
     /// `dates`: those of the journal, if it is there. None: it is not listed.
     pub(super) fn decide(&mut self, old: &Old, dates: Option<&Dates>, holders: &Holders) -> Option<Verdict> {
         if matches!(old.then, Recorded::Refused { .. }) {
-            return self.of_refused(old, holders);
+            return self.of_refused(old, holders).filter(|_| !is_timeout(&old.entry));
         }
         let (Old { entry, salvaged, .. }, own) = (old, holders.own.as_ref());
         let has_same_content = own.map(|own| hex(&own.content_hash) == salvaged.content_hash);
@@ -262,10 +273,14 @@ impl Judge {
         let by_key = Verdict::new(now, own);
         // A refusal that was not recorded left the key free, and promised nothing.
         let Some(dates) = dates.filter(|_| salvaged.evidence != Evidence::Refused) else {
-            return Some(by_key);
+            return (!is_timeout(entry)).then_some(by_key);
         };
         let verdict = self.of_booked(old, dates, holders, by_key);
         let verdict = self.review(old, dates, holders, verdict);
+        if is_timeout(entry) {
+            return self.holds.get(&salvaged.journal)?.review_timeout(old, holders, verdict);
+        }
+        let verdict = timeouts::review_amendment(old, holders, verdict);
         let is_there = has_same_content == Some(true) && own.is_some_and(|own| own.refused.is_none());
         if !is_there && verdict.now != Now::New {
             if entry.kind() == Kind::Hold {

@@ -14,7 +14,9 @@ use tercet_proto::v1::fate::State;
 use tercet_proto::v1::get_entry_request::By;
 use tercet_proto::v1::{Consistency, DaysRule, LateRule};
 
-use super::outcome::{Holders, Old, REBOOKED, attempt_keys, is_imported, stands_for, transaction_of};
+use super::outcome::{
+    Holders, Old, REBOOKED, attempt_keys, is_imported, is_timeout, sets_timeout, stands_for, transaction_of,
+};
 use crate::common::books::open_late_session;
 use crate::common::exit::{Exit, Failure};
 use crate::common::replicas::is_damage;
@@ -44,6 +46,7 @@ enum Topic {
     Target(String),
     Reference(String),
     Account(String),
+    HoldTimeout,
 }
 
 fn topics(entry: &v1::Entry) -> impl Iterator<Item = Topic> {
@@ -51,12 +54,12 @@ fn topics(entry: &v1::Entry) -> impl Iterator<Item = Topic> {
         entry.references.iter().flat_map(|ids| [&ids.uetr, &ids.transaction_id, &ids.end_to_end_id]);
     let references =
         references.filter(|id| !matches!(id.as_str(), "" | "NOTPROVIDED")).cloned().map(Topic::Reference);
-    let account = if let Some(Body::Account(rule)) = &entry.body {
+    let setting = if let Some(Body::Account(rule)) = &entry.body {
         Some(Topic::Account(rule.account.clone()))
     } else {
-        None
+        sets_timeout(entry).then_some(Topic::HoldTimeout)
     };
-    references.chain(account).chain(entry.link.iter().map(|link| Topic::Target(transaction_of(&link.key))))
+    references.chain(setting).chain(entry.link.iter().map(|link| Topic::Target(transaction_of(&link.key))))
 }
 
 /// A journal of the cluster, with those of its newer entries that matter for the lost ones.
@@ -75,6 +78,8 @@ pub(super) struct Journal {
     others: HashMap<Topic, Vec<v1::StoredEntry>>,
     /// The booked entries of each transaction that either history has under a later attempt's key.
     rebooked: HashMap<String, Vec<v1::StoredEntry>>,
+    /// The seqs of the open holds whose time-out is running. Read only if a time-out is lost.
+    timing_out: HashSet<u64>,
     has_holes: bool,
 }
 
@@ -102,8 +107,8 @@ impl Journal {
             self.joined
                 .extend(entry.postings.iter().map(|posting| (stored.session, posting.currency.clone())));
         }
-        // The changes of an account must keep their order, even if all of them are lost ones.
-        if is_new || entry.kind() == Kind::Account {
+        // The changes of an account or of the time-out must keep their order, even if all of them are lost ones.
+        if is_new || entry.kind() == Kind::Account || sets_timeout(entry) {
             for topic in topics(entry) {
                 self.others.entry(topic).and_modify(|others| others.push(stored.clone()));
             }
@@ -183,6 +188,11 @@ impl<'a> Present<'a> {
         let holds = stream::iter(&journal.posted).map(|key| self.by_key(name, key)).buffered(LOOKUPS);
         for hold in holds.try_collect::<Vec<_>>().await?.into_iter().filter_map(|hold| hold.found()?.entry) {
             journal.others.extend(topics(&hold).map(|topic| (topic, Vec::new())));
+        }
+        if journal.lost.values().any(|(_, entry)| is_timeout(entry)) {
+            let open = self.client.holds(name, None).await?.into_iter();
+            let running = open.filter(|hold| hold.times_out_at_us > 0 && !hold.timeout_suspended);
+            journal.timing_out = running.map(|hold| hold.seq).collect();
         }
         let head =
             journal.settings.head.as_ref().filter(|_| !journal.lost.is_empty()).map_or(0, |head| head.seq);
@@ -277,6 +287,8 @@ impl<'a> Present<'a> {
                 && holders.own.is_none()
                 && is_imported(&entry.key);
             holders.target = target.found();
+            holders.is_target_timing_out =
+                holders.target.as_ref().is_some_and(|hold| journal.timing_out.contains(&hold.seq));
         }
         let hold = holders.target.as_ref().filter(|_| entry.kind() == Kind::Post);
         let about =
@@ -289,7 +301,7 @@ impl<'a> Present<'a> {
             }
         }
         if let Some(hold) = hold.filter(|hold| {
-            !holders.others.is_empty() && hold.fate.is_some_and(|fate| fate.state() == State::Open)
+            !holders.others.is_empty() && hold.fate.as_ref().is_some_and(|fate| fate.state() == State::Open)
         }) {
             let open = self
                 .client
@@ -323,9 +335,20 @@ async fn read_journal(client: &Client, settings: v1::Journal) -> Result<(String,
     };
     let (late, rolls_late) = (late.map(|session| session.business_date), settings.late() == LateRule::Roll);
     let dates = Dates { open: settings.business_date.clone(), late, rolls_late };
-    let (lost, refused, joined, posted, others, rebooked) = Default::default();
+    let (lost, refused, joined, posted, others, rebooked, timing_out) = Default::default();
     Ok((
         settings.name.clone(),
-        Journal { settings, dates, lost, refused, joined, posted, others, rebooked, has_holes: false },
+        Journal {
+            settings,
+            dates,
+            lost,
+            refused,
+            joined,
+            posted,
+            others,
+            rebooked,
+            timing_out,
+            has_holes: false,
+        },
     ))
 }

@@ -1,6 +1,7 @@
 //! Judges the lost entries of one epoch against the cluster, and hands them on request by request.
 
 use futures::{StreamExt, TryStreamExt, stream};
+use tercet_ledger::records::{is_delivery_key, is_salvaged_hold_key};
 use tercet_proto::client::Client;
 use tercet_proto::json::{ENTRY, to_json};
 use tercet_proto::v1;
@@ -48,12 +49,14 @@ impl Line {
 }
 
 /// The entries behind the position. The progress of deliveries is about the lost history; `tercet deliver --last-file` takes its place.
+/// The marks of salvaged holds are left out, too, because each salvage books its own.
 pub(super) fn lost_entries(groups: &[History<'_>]) -> impl Iterator<Item = Result<Old, SalvageError>> {
-    let is_delivery = |old: &Old| {
-        old.entry.kind() == Kind::Note && tercet_clearing::records::is_delivery_key(&old.entry.key)
+    let is_bookkeeping = |old: &Old| {
+        old.entry.kind() == Kind::Note
+            && (is_delivery_key(&old.entry.key) || is_salvaged_hold_key(&old.entry.key))
     };
     let entries = groups.iter().flat_map(History::entries_and_refusals).map(|found| found.map(Old::from));
-    entries.filter(move |old| !old.as_ref().is_ok_and(is_delivery))
+    entries.filter(move |old| !old.as_ref().is_ok_and(is_bookkeeping))
 }
 
 /// Calls `take` with each all-or-nothing request, and with each single entry of other requests, in their order. It gets the journal,

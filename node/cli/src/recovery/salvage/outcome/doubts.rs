@@ -18,15 +18,9 @@ use crate::common::salvaged::now::{Dates, Now};
 /// A POST's own references, with its hold's in place of those that it lacks.
 pub(super) fn inherit(own: Option<&v1::References>, hold: Option<&v1::References>) -> Option<v1::References> {
     let (Some(own), Some(hold)) = (own, hold) else { return own.or(hold).cloned() };
-    let pick = |own: &String, hold: &String| if own.is_empty() { hold.clone() } else { own.clone() };
-    Some(v1::References {
-        message_id: pick(&own.message_id, &hold.message_id),
-        instruction_id: pick(&own.instruction_id, &hold.instruction_id),
-        end_to_end_id: pick(&own.end_to_end_id, &hold.end_to_end_id),
-        transaction_id: pick(&own.transaction_id, &hold.transaction_id),
-        clearing_system_reference: pick(&own.clearing_system_reference, &hold.clearing_system_reference),
-        uetr: pick(&own.uetr, &hold.uetr),
-    })
+    let mut filled = own.clone();
+    filled.fill_from(hold.clone());
+    Some(filled)
 }
 
 fn debits(entry: &v1::Entry) -> impl Iterator<Item = &v1::Posting> {
@@ -63,6 +57,13 @@ impl Holders {
         let wanted = target(entry);
         let others = self.others.iter().filter_map(|other| other.entry.as_ref());
         others.filter(move |other| other.kind() == kind && target(other) == wanted)
+    }
+
+    /// The keys and amounts of the new history's own POSTs of the hold that this entry links to.
+    pub(super) fn describe_posts(&self, entry: &v1::Entry) -> String {
+        let posts =
+            self.linked(entry, Kind::Post).map(|post| format!("{} ({})", quote(&post.key), amount(post)));
+        posts.collect::<Vec<_>>().join(", ")
     }
 
     /// An entry of the new history that may be the same payment or return under another key, and whether the two share a reference that
@@ -102,7 +103,7 @@ impl Holders {
 
 impl Verdict {
     /// The entry that would be booked for it, with or without a flag.
-    fn offer(&self, old: &Old) -> Option<v1::Entry> {
+    pub(super) fn offer(&self, old: &Old) -> Option<v1::Entry> {
         self.doubtful
             .clone()
             .or_else(|| self.rebook.clone())
@@ -110,11 +111,11 @@ impl Verdict {
     }
 
     /// A conflict that only a person's word books.
-    fn doubt(old: &Old, why: String, doubtful: Option<v1::Entry>) -> Self {
+    pub(super) fn doubt(old: &Old, why: String, doubtful: Option<v1::Entry>) -> Self {
         Self { doubtful, ..Self::conflict(old, why, None) }
     }
 
-    fn moot(self, why: &str) -> Self {
+    pub(super) fn moot(self, why: &str) -> Self {
         let now = if self.now == Now::New { Now::Conflict } else { self.now };
         Self { now_seq: self.now_seq, why: Some(why.to_owned()), is_moot: true, ..Self::new(now, None) }
     }
@@ -144,6 +145,14 @@ impl Judge {
             && holders.all().chain(&holders.rebooked).any(|stored| super::stands_for(entry, stored));
         if verdict.now == Now::Present || is_booked_twice {
             return verdict;
+        }
+        if entry.kind() == Kind::Hold
+            && self
+                .holds
+                .get_mut(&old.salvaged.journal)
+                .is_some_and(|holds| holds.drop_if_timed_out(&entry.key))
+        {
+            return verdict.moot("the hold had timed out with nothing posted");
         }
         if holders.has_ended
             || matches!(&entry.body, Some(Body::Cutoff(cutoff)) if cutoff.closing < dates.open)
@@ -240,11 +249,7 @@ impl Judge {
         let has_ended = has_expired(hold, dates)
             || fate.is_some_and(|fate| fate != State::Open)
             || holders.linked(entry, Kind::Void).next().is_some();
-        let posts: Vec<String> = holders
-            .linked(entry, Kind::Post)
-            .map(|post| format!("{} ({})", quote(&post.key), amount(post)))
-            .collect();
-        let (posts, name) = (posts.join(", "), quote(&link.key));
+        let (posts, name) = (holders.describe_posts(entry), quote(&link.key));
         if entry.kind() == Kind::Void {
             return match (posts.is_empty() && fate != Some(State::Posted), has_ended) {
                 (true, true) => verdict.moot("its hold has ended already"),
@@ -274,9 +279,10 @@ impl Judge {
                 payment,
             )
         } else {
-            let why = format!(
-                "its hold {name} has been voided or has expired, so it can only be booked as a PAYMENT"
-            );
+            let has_timed_out =
+                stored.and_then(|stored| stored.fate.as_ref()).is_some_and(|fate| fate.timed_out);
+            let end = if has_timed_out { "has timed out" } else { "has been voided or has expired" };
+            let why = format!("its hold {name} {end}, so it can only be booked as a PAYMENT");
             Verdict { why: Some(why), ..Verdict::of(Now::Conflict, old, holders.own.as_ref(), payment) }
         }
     }

@@ -174,3 +174,97 @@ fn another_session_is_a_conflict_only_if_one_of_the_two_has_instructions() {
         );
     }
 }
+
+fn hold() -> v1::Entry {
+    v1::Entry { kind: Kind::Hold.into(), ..pay("hold", "M", 5) }
+}
+
+fn of_hold(kind: Kind, relation: Relation, entry: v1::Entry) -> v1::Entry {
+    let link =
+        v1::Link { relation: relation.into(), key: hold().key, content_hash: content_hash(&hold()).unwrap() };
+    v1::Entry { kind: kind.into(), link: Some(Box::new(link)), ..entry }
+}
+
+/// The verdicts on consecutive lost entries.
+fn judged(then: &[&v1::Entry], holders: impl Fn(&v1::Entry) -> Holders) -> Vec<Option<Verdict>> {
+    let (mut judge, dates) = (Judge::default(), Dates { open: TODAY.into(), ..Dates::default() });
+    let mut lost: Vec<Old> = then.iter().map(|entry| old(&booked((*entry).clone()))).collect();
+    for (seq, old) in (1..).zip(&mut lost) {
+        old.salvaged.seq = Some(seq);
+        judge.foresee(old);
+    }
+    lost.iter().map(|old| judge.decide(old, Some(&dates), &holders(&old.entry))).collect()
+}
+
+#[test]
+fn a_time_out_is_repeated_only_if_its_hold_could_block_the_salvage() {
+    let key = tercet_ledger::records::timeout_key(&content_hash(&hold()).unwrap());
+    let void = of_hold(Kind::Void, Relation::Voids, v1::Entry { postings: Vec::new(), ..pay(&key, "M", 1) });
+    let (held, part, payment) =
+        (hold(), of_hold(Kind::Post, Relation::Posts, pay("part", "M", 2)), pay("p", "N", 5));
+    // The lost entries, the hold's state now, whether its time is running, and what becomes of each entry.
+    for (then, state, is_target_timing_out, expected) in [
+        (vec![&held, &void, &payment], None, false, "moot skipped new"),
+        (vec![&held, &part, &void], None, false, "new new new"),
+        (vec![&payment, &void], Some(State::Open), false, "new skipped"),
+        (vec![&void, &payment], Some(State::Open), false, "new new"),
+        (vec![&void, &payment], Some(State::Open), true, "skipped new"),
+        (vec![&part, &void, &payment], Some(State::Voided), false, "conflict skipped new"),
+        (vec![&void], Some(State::Posted), false, "conflict"),
+    ] {
+        let verdicts = judged(&then, |entry| {
+            let fate = entry
+                .link
+                .as_ref()
+                .and(state)
+                .map(|state| v1::Fate { state: state.into(), ..Default::default() });
+            let target = fate.map(|fate| v1::StoredEntry { fate: Some(fate), ..booked(hold()) });
+            Holders { target, is_target_timing_out, ..Holders::default() }
+        });
+        let words = verdicts.into_iter().map(|verdict| match verdict {
+            None => "skipped".to_owned(),
+            Some(verdict) if verdict.is_moot => "moot".to_owned(),
+            Some(verdict) => format!("{:?}", verdict.now).to_lowercase(),
+        });
+        assert_eq!(words.collect::<Vec<_>>().join(" "), expected, "{state:?}");
+    }
+}
+
+#[test]
+fn a_lost_amendment_releases_no_holds_and_overrides_no_newer_time_out() {
+    let amend = |hold_timeout_seconds, release_inherited_holds, session_caps| {
+        let amendment = v1::Amendment {
+            hold_timeout_seconds,
+            release_inherited_holds,
+            session_caps,
+            ..Default::default()
+        };
+        v1::Entry {
+            key: "rule".into(),
+            kind: Kind::Amendment.into(),
+            business_date: TODAY.into(),
+            body: Some(Body::Amendment(Box::new(amendment))),
+            ..Default::default()
+        }
+    };
+    for (lost, has_newer, expected) in [
+        (amend(Some(5), false, false), false, Some(amend(Some(5), false, false))),
+        (amend(Some(0), false, false), true, None),
+        (amend(None, true, false), false, None),
+        (amend(Some(5), true, false), false, Some(amend(Some(5), false, false))),
+        (amend(Some(5), true, true), true, Some(amend(None, false, true))),
+    ] {
+        let judge = |own: Option<v1::Entry>| {
+            let others = Vec::from_iter(has_newer.then(|| booked(amend(Some(9), false, false))));
+            let verdicts = judged(&[&lost], |_| Holders {
+                own: own.clone().map(booked),
+                others: others.clone(),
+                ..Holders::default()
+            });
+            verdicts.into_iter().flatten().next().unwrap()
+        };
+        assert_eq!(judge(None).offer(&old(&booked(lost.clone()))), expected);
+        let again = judge(expected);
+        assert!(again.is_moot || again.now == Now::Present, "{again:?}");
+    }
+}

@@ -1,0 +1,133 @@
+//! Judges the lost entries that concern the time-out of holds: the store's own VOIDs, the holds that they ended, and amendments.
+//!
+//! The store's VOIDs are skipped, because the new history times its holds out itself. But it does not do so for inherited and salvaged
+//! holds until the salvage is finished, so a VOID is repeated where its hold could block later lost entries.
+//!
+//! Invariants: a hold of which anything was posted is never dropped; a hold whose time is running in the new history is never voided; no
+//! flag books a lost release of inherited holds, or a time-out that has been set anew.
+
+use std::collections::{HashMap, HashSet};
+
+use tercet_ledger::records;
+use tercet_proto::text::quote;
+use tercet_proto::v1;
+use tercet_proto::v1::entry::{Body, Kind};
+use tercet_proto::v1::fate::State;
+use tercet_replica::succession::salvage::Evidence;
+
+use super::{Holders, Old, Verdict};
+use crate::common::salvaged::Recorded;
+use crate::common::salvaged::now::Now;
+use crate::recovery::salvage::forecast::accounts_of;
+
+/// Whether an entry is the VOID with which the store has ended a hold.
+pub(in crate::recovery::salvage) fn is_timeout(entry: &v1::Entry) -> bool {
+    entry.kind() == Kind::Void
+        && entry.link.as_ref().is_some_and(|link| records::is_timeout(&entry.key, &link.content_hash))
+}
+
+/// Whether an entry sets the time-out of holds, or turns it off.
+pub(in crate::recovery::salvage) fn sets_timeout(entry: &v1::Entry) -> bool {
+    matches!(&entry.body, Some(Body::Amendment(amendment)) if amendment.hold_timeout_seconds.is_some())
+}
+
+/// The accounts and the UETR of an entry. An open hold can block another entry only if they share one of these.
+fn resources(entry: &v1::Entry) -> impl Iterator<Item = String> {
+    let uetr = entry.references.iter().map(|ids| ids.uetr.to_ascii_lowercase());
+    accounts_of(entry).cloned().chain(uetr.filter(|uetr| !uetr.is_empty()))
+}
+
+/// What the lost history has done with the holds of one journal. The sets contain the keys of holds.
+#[derive(Debug, Default)]
+pub(super) struct LostHolds {
+    booked: HashSet<String>,
+    posted: HashSet<String>,
+    timed_out: HashSet<String>,
+    /// The holds that are not booked again.
+    dropped: HashSet<String>,
+    /// The old seq of the last entry that needed each of the [`resources`].
+    last_use: HashMap<String, u64>,
+}
+
+impl LostHolds {
+    /// Notes an entry that the lost history has not refused.
+    pub(super) fn foresee(&mut self, Old { entry, salvaged, then, .. }: &Old) {
+        let target = entry.link.as_ref().map(|link| link.key.clone());
+        let has_taken_effect = *then != Recorded::Unknown && salvaged.evidence != Evidence::NotAcknowledged;
+        match entry.kind() {
+            Kind::Post => self.posted.extend(target),
+            Kind::Void => self.timed_out.extend(target.filter(|_| has_taken_effect && is_timeout(entry))),
+            kind => {
+                self.booked.extend((kind == Kind::Hold).then(|| entry.key.clone()));
+                self.last_use.extend(resources(entry).map(|name| (name, salvaged.seq.unwrap_or(u64::MAX))));
+            }
+        }
+    }
+
+    /// Drops a missing hold if it has timed out with nothing posted. Returns whether it has.
+    pub(super) fn drop_if_timed_out(&mut self, key: &str) -> bool {
+        let is_dropped = self.timed_out.contains(key) && !self.posted.contains(key);
+        self.dropped.extend(is_dropped.then(|| key.to_owned()));
+        is_dropped
+    }
+
+    /// Reviews the verdict that a time-out would get as an ordinary VOID. None: it is skipped.
+    pub(super) fn review_timeout(&self, old: &Old, holders: &Holders, verdict: Verdict) -> Option<Verdict> {
+        let key = &old.entry.link.as_ref().filter(|link| !self.dropped.contains(&link.key))?.key;
+        let state = holders.target.as_ref().and_then(|hold| hold.fate.as_ref()).map(v1::Fate::state);
+        let (posts, was_booked) = (holders.describe_posts(&old.entry), old.then != Recorded::Unknown);
+        if !posts.is_empty() || was_booked && state == Some(State::Posted) {
+            let why = format!(
+                "the hold {} had timed out, and has been paid since: {posts}. Its payer may have been told that the payment failed. \
+                 Tell the payer, or undo the payment with `tercet reverse`",
+                quote(key)
+            );
+            return Some(Verdict::conflict(old, why, None));
+        }
+        let hold = holders.target.as_ref().and_then(|hold| hold.entry.as_ref());
+        let is_used_later = |name: String| self.last_use.get(&name).copied() > old.salvaged.seq;
+        let may_block = self.booked.contains(key) || hold.into_iter().flat_map(resources).any(is_used_later);
+        let stays_open = state.is_none_or(|state| state == State::Open) && !holders.is_target_timing_out;
+        let is_listed = verdict.now == Now::Present || stays_open && !verdict.is_moot;
+        (was_booked && may_block && is_listed).then_some(verdict)
+    }
+}
+
+/// An amendment without its release of inherited holds, and perhaps without its time-out.
+fn reduced(lost: &v1::Amendment, keeps_timeout: bool) -> v1::Amendment {
+    let hold_timeout_seconds = lost.hold_timeout_seconds.filter(|_| keeps_timeout);
+    v1::Amendment { hold_timeout_seconds, release_inherited_holds: false, ..lost.clone() }
+}
+
+/// Whether `booked` is what [`review_amendment`] leaves of `lost`.
+pub(super) fn is_reduced(lost: &v1::Entry, booked: &v1::Entry) -> bool {
+    let (Some(Body::Amendment(lost)), Some(Body::Amendment(booked))) = (&lost.body, &booked.body) else {
+        return false;
+    };
+    reduced(lost, booked.hold_timeout_seconds.is_some()) == **booked
+}
+
+/// Takes out of a lost amendment what must not be booked again. Other verdicts stay as they are.
+pub(super) fn review_amendment(old: &Old, holders: &Holders, verdict: Verdict) -> Verdict {
+    let Some(Body::Amendment(lost)) = &old.entry.body else { return verdict };
+    let mut others = holders.others.iter().filter_map(|other| other.entry.as_ref());
+    let newer = others.rfind(|other| sets_timeout(other));
+    let rest = reduced(lost, newer.is_none());
+    if verdict.now == Now::Present || rest == **lost {
+        return verdict;
+    }
+    let why = match newer {
+        Some(newer) => format!("{} has set the time-out of holds since", quote(&newer.key)),
+        None => "its release of inherited holds was meant for an earlier recovery".to_owned(),
+    };
+    if rest == v1::Amendment::default() {
+        return verdict.moot(&why);
+    }
+    let why = format!("{why}, so only its other changes can be booked");
+    let offer =
+        verdict.offer(old).map(|entry| v1::Entry { body: Some(Body::Amendment(Box::new(rest))), ..entry });
+    match verdict.why {
+        Some(doubt) => Verdict::doubt(old, format!("{why}; {doubt}"), offer),
+        None => Verdict::conflict(old, why, offer),
+    }
+}
