@@ -367,7 +367,7 @@ async fn happen(cluster: &Arc<Cluster>, plan: &Plan, archive: &ArchivePlan) -> R
     for (group, ((auditor, reader), carried_on)) in (0..).zip(auditors.iter().zip(carried_on)) {
         let logs = cluster.settled(group, &voters, SETTLE).await?;
         if let Some(log) = logs.first() {
-            auditor.judge(log, carried_on)?;
+            auditor.judge(log, carried_on, level)?;
             if carried_on.is_none() {
                 reader.reaches(log.entries.len() as u64, SETTLE).await?;
             }

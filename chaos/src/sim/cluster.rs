@@ -275,7 +275,7 @@ impl Cluster {
     }
 
     /// Proposes a command of group 0. Returns whether it is carried out.
-    async fn propose(&self, command: &Command) -> bool {
+    pub(super) async fn propose(&self, command: &Command) -> bool {
         let (Some(target), Ok(command)) = (self.leading(0), PreparedCommand::new(command)) else {
             return false;
         };

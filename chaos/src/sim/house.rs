@@ -1,11 +1,12 @@
 //! A clearing house on the simulated cluster. Importers, programs, two operators and two deliverers run the code of `tercet-clearing`. They
-//! are killed at any call while leaders come and go, and a writer appends under the commands' own keys.
+//! are killed at any call while leaders come and go, clocks jump, and a writer appends under the commands' own keys.
 //!
 //! | module | purpose |
 //! |---|---|
 //! | `script` | what a seed decides: banks, payments, channels and defaults |
 //! | `connection` | a program's calls to the cluster, and its death |
 //! | `opening`, `paying`, `settling`, `delivering` | what the house and its programs do |
+//! | `holding` | payments in two phases, and what the banks expect of their holds |
 //! | `intruder` | what the writer tries |
 //! | `banks`, `central_bank` | the oracle |
 //!
@@ -15,6 +16,7 @@ mod banks;
 mod central_bank;
 mod connection;
 mod delivering;
+mod holding;
 mod intruder;
 mod opening;
 mod paying;
@@ -36,6 +38,7 @@ use tokio::time::{sleep, timeout};
 use self::banks::Banks;
 use self::central_bank::CentralBank;
 use self::delivering::Machine;
+use self::holding::Hold;
 use self::script::Script;
 use super::archive_plan::ArchivePlan;
 use super::cluster::{Cluster, Unmet};
@@ -45,7 +48,7 @@ use super::{Outcome, Tallied, panics, simulate};
 
 /// The mutants that only this simulation can find.
 #[cfg_attr(not(feature = "mutants"), expect(dead_code))]
-pub(super) const MUTANTS: [Mutant; 9] = [
+pub(super) const MUTANTS: [Mutant; 11] = [
     Mutant::RecordsTrusted,
     Mutant::ProgramsUnseen,
     Mutant::ReferencesUnclaimed,
@@ -55,6 +58,8 @@ pub(super) const MUTANTS: [Mutant; 9] = [
     Mutant::RepaidTwice,
     Mutant::PlansUnread,
     Mutant::LostFilesIgnored,
+    Mutant::TimeoutEarly,
+    Mutant::InheritedHoldsTimeOut,
 ];
 
 const JOURNAL: &str = "house";
@@ -75,6 +80,8 @@ struct House<'a> {
     rng: RefCell<SmallRng>,
     banks: RefCell<Banks>,
     central_bank: RefCell<CentralBank>,
+    /// The holds that their banks have finished with.
+    holds: RefCell<Vec<Hold>>,
     seen: RefCell<Seen>,
 }
 
@@ -99,21 +106,36 @@ impl House<'_> {
     async fn day(&self, takeover: Option<&TakeoverPlan>) -> Result<(), Unmet> {
         let (mut machines, is_over) = (Machine::pair(), Cell::new(false));
         let clear = async { Box::pin(self.clear(&mut machines)).await.map(|()| is_over.set(true)) };
-        futures::try_join!(clear, Box::pin(self.hold_elections(&is_over)))?;
+        futures::try_join!(
+            clear,
+            Box::pin(self.hold_elections(&is_over)),
+            Box::pin(self.move_clocks(&is_over))
+        )?;
         let mut left = match takeover {
             Some(plan) => vec![Box::pin(self.lose_city(plan, machines)).await?],
             None => Vec::from(machines),
         };
         futures::future::try_join_all(left.iter_mut().map(|machine| self.deliver_the_rest(machine))).await?;
+        Box::pin(self.wait_for_ends(&self.holds.take())).await?;
         self.banks.borrow().check_credits()
     }
 
     async fn clear(&self, machines: &mut [Machine]) -> Result<(), Unmet> {
         self.open().await?;
-        let work = async {
+        let pay = async {
             for session in &self.script.sessions {
                 Box::pin(self.pay_and_close(session)).await?;
             }
+            Ok(())
+        };
+        let abandon = async |payment| {
+            self.pause(2_000).await;
+            self.abandon(payment).await
+        };
+        let work = async {
+            let abandoned = futures::future::try_join_all(self.script.abandoned.iter().map(&abandon));
+            let ((), abandoned) = futures::future::try_join(pay, abandoned).await?;
+            self.holds.borrow_mut().extend(abandoned);
             Box::pin(self.settle()).await
         };
         tokio::select! {
@@ -122,6 +144,26 @@ impl House<'_> {
             failed = futures::future::try_join_all(machines.iter_mut().map(|machine| self.keep_delivering(machine))) => failed.map(drop),
             never = Box::pin(self.intrude()) => match never {},
         }
+    }
+
+    /// An error of a wall clock in microseconds, in either direction.
+    fn draw_clock_error(&self) -> i64 {
+        let most = self.script.clock_error_ms;
+        self.rng.borrow_mut().random_range(-most..=most) * 1_000
+    }
+
+    /// Sets the leader's wall clock wrong and right again, until the day's clearing is over.
+    async fn move_clocks(&self, is_over: &Cell<bool>) -> Result<(), Unmet> {
+        while !is_over.get() {
+            self.pause(1_000).await;
+            let Some(leader) = self.cluster.leader(0).and_then(|id| self.cluster.node(id)) else { continue };
+            let error_us = self.draw_clock_error();
+            self.count("wrong clocks");
+            leader.skew(error_us);
+            self.pause(1_000).await;
+            leader.skew(-error_us);
+        }
+        Ok(())
     }
 
     /// Takes the leadership from one node after another, until the day's clearing is over.
@@ -175,6 +217,7 @@ pub(super) fn run(seed: u64, trace_file: Option<&Path>) -> anyhow::Result<Tallie
             rng: RefCell::new(rng),
             banks: RefCell::default(),
             central_bank: RefCell::new(CentralBank::new(&script)),
+            holds: RefCell::default(),
             seen: RefCell::default(),
             script,
         };

@@ -105,9 +105,13 @@ impl House<'_> {
         plan: &TakeoverPlan,
         [mut city, mut standby]: [Machine; 2],
     ) -> Result<Machine, Unmet> {
+        self.lift_freezes().await?;
         // With later payments, a file number that is used again has other content.
         let (before, after) = self.script.last_payments.split_at(self.script.last_payments.len().div_ceil(2));
         try_join_all(before.iter().map(|payment| self.send(payment))).await?;
+        let [paid, unpaid, fresh] = ["T-paid", "T-unpaid", "T-fresh"]
+            .map(|id| self.script.draw_payment(&mut self.rng.borrow_mut(), id.into()));
+        let inherited = try_join_all([&paid, &unpaid].map(|payment| self.reserve(payment))).await?;
         let barrier = self.command(WRITER, async |context| {
             Ok(once::append_as(
                 context.journals,
@@ -124,18 +128,35 @@ impl House<'_> {
         self.collect(&standby)?;
         city.includes_city = self.draw(2) == 0;
         let last_run = async {
+            // If the remote site lags, this POST is acknowledged and then lost.
+            self.post(&paid, &inherited[0]).await?;
             self.pause(300).await;
             // Whatever it says is lost with its machine.
             drop(self.deliver(&mut city, false).await);
-            std::future::pending().await
+            std::future::pending::<Result<(), Unmet>>().await
         };
+        for node in takeover::sites(self.cluster).0.into_iter().filter_map(|id| self.cluster.node(id)) {
+            node.skew(self.draw_clock_error());
+        }
         tokio::select! {
             biased;
             taken = Box::pin(takeover::take_over(self.cluster, plan, || {})) => drop(taken?),
-            () = Box::pin(last_run) => {}
+            failed = Box::pin(last_run) => failed?,
         }
         self.count("takeovers");
-        try_join_all(after.iter().map(|payment| self.send(payment))).await?;
+        let (_, fresh) = futures::try_join!(
+            try_join_all(after.iter().map(|payment| self.send(payment))),
+            Box::pin(self.abandon(&fresh))
+        )?;
+        self.script
+            .last_payments
+            .iter()
+            .try_for_each(|payment| self.banks.borrow().check_accepted(payment))?;
+        // Once a new hold has timed out, the inherited ones are overdue by every clock.
+        self.wait_for_ends(&[fresh]).await?;
+        self.post(&paid, &inherited[0]).await?;
+        self.finish_recovery().await?;
+        self.holds.borrow_mut().extend(inherited);
         if self.draw(3) > 0 {
             self.collect(&city)?;
         }

@@ -77,6 +77,7 @@ impl House<'_> {
         };
         let amendment = v1::Amendment {
             session_caps: true,
+            hold_timeout_seconds: Some(script.hold_timeout_seconds),
             unique_references: script.has_unique_references,
             settle_by_account: script.settles_by_account,
             ..Default::default()
@@ -101,6 +102,20 @@ impl House<'_> {
             Ok(context.journals.append(declarations.clone()).await?)
         });
         opened.await.map(drop).map_err(blocked("opening the journal"))
+    }
+
+    /// Lets the defaulters pay again.
+    pub(super) async fn lift_freezes(&self) -> Result<(), Unmet> {
+        let reopen = |account: String| {
+            let key = format!("reopen-{account}");
+            let rule = v1::AccountRule { account, status: Status::Open.into(), ..Default::default() };
+            v1::Entry { body: Some(Body::Account(Box::new(rule))), ..entry(key, Kind::Account) }
+        };
+        let changes =
+            request(BANKS.into_iter().flat_map(|bank| self.script.accounts_of(bank)).map(reopen).collect());
+        let lifted =
+            self.command(OPERATORS[0], async |context| Ok(context.journals.append(changes.clone()).await?));
+        lifted.await.map(drop).map_err(blocked("lifting the freezes"))
     }
 
     fn accounts(&self) -> Vec<v1::AccountRule> {

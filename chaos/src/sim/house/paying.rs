@@ -9,8 +9,9 @@ use tercet_proto::v1;
 use tercet_proto::v1::entry::Kind;
 
 use super::connection::{OPERATORS, WRITER};
+use super::holding::HOLD;
 use super::opening::{blocked, entry, postings};
-use super::script::{Payment, Session, alias_of};
+use super::script::{Payment, Phases, Session, alias_of};
 use super::{DATE, House, JOURNAL, banks};
 use crate::sim::cluster::Unmet;
 
@@ -78,7 +79,8 @@ impl House<'_> {
             let Some(payment) = payments.iter().find(|payment| line["message_id"] == *payment.id) else {
                 continue;
             };
-            let key = line["key"].as_str().filter(|_| line["status"] == "ACSP");
+            // A hold has paid nothing yet. Its program hears what becomes of it.
+            let key = line["key"].as_str().filter(|key| line["status"] == "ACSP" && !key.starts_with(HOLD));
             let why = || format!("{} {}: {}", line["status"], line["reason"], line["why"]);
             self.banks.borrow_mut().hear(payment, key.map(str::to_owned).ok_or_else(why));
         }
@@ -88,6 +90,9 @@ impl House<'_> {
     /// A program books a payment. If the payer's other name is refused, it uses one of the payer's accounts.
     pub(super) async fn send(&self, payment: &Payment) -> Result<(), Unmet> {
         self.pause(100).await;
+        if payment.phases != Phases::One {
+            return Box::pin(self.pay_in_two_phases(payment)).await;
+        }
         let own = self.entry_of(payment).await?;
         let mut aliased = own.clone();
         aliased.postings[0].account = alias_of(payment.from);
@@ -111,7 +116,7 @@ impl House<'_> {
         Ok(())
     }
 
-    async fn entry_of(&self, payment: &Payment) -> Result<v1::Entry, Unmet> {
+    pub(super) async fn entry_of(&self, payment: &Payment) -> Result<v1::Entry, Unmet> {
         let account = |bank| {
             let mut accounts = self.script.accounts_of(bank);
             accounts.swap_remove(usize::try_from(self.draw(accounts.len() as u64)).unwrap_or_default())

@@ -31,6 +31,17 @@ impl Channel {
     }
 }
 
+/// Whether a program books a payment as one entry, or as a HOLD and a POST.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Phases {
+    One,
+    PostedAtOnce,
+    /// The POST races with the time-out.
+    PostedLate,
+    /// The hold is larger than the payment, and its rest times out.
+    PostedInPart,
+}
+
 /// A true payment, or a true return.
 #[derive(Debug, Clone)]
 pub(super) struct Payment {
@@ -43,6 +54,7 @@ pub(super) struct Payment {
     pub(super) currency: &'static str,
     pub(super) amount: i64,
     pub(super) channel: Channel,
+    pub(super) phases: Phases,
     /// Whether the payer goes by its other name.
     pub(super) uses_alias: bool,
     /// A third bank that gets a fee on top of the amount, and that fee. Only programs book one.
@@ -93,6 +105,11 @@ pub(super) struct Script {
     pub(super) sessions: Vec<Session>,
     /// The payments that come after the settlement, just before the city is lost. Empty: it is not lost.
     pub(super) last_payments: Vec<Payment>,
+    pub(super) hold_timeout_seconds: u32,
+    /// The largest error of a wall clock.
+    pub(super) clock_error_ms: i64,
+    /// The payments that are reserved during the day, and never posted.
+    pub(super) abandoned: Vec<Payment>,
 }
 
 fn pick<T: Copy, const N: usize>(rng: &mut SmallRng, choices: [T; N]) -> T {
@@ -114,6 +131,10 @@ impl Script {
             fund: pick(rng, [0, 3_000, 3_000, 1_000_000]),
             sessions: Vec::new(),
             last_payments: Vec::new(),
+            hold_timeout_seconds: pick(rng, [1, 1, 2]),
+            // Large errors are rare, because they delay time-outs by a minute, which is expensive to simulate.
+            clock_error_ms: if rng.random_ratio(1, 25) { 3_600_000 } else { pick(rng, [200, 1_500]) },
+            abandoned: Vec::new(),
         };
         for number in 1..=2 {
             let session = script.draw_session(rng, number);
@@ -123,6 +144,7 @@ impl Script {
             let payment = script.draw_payment(rng, format!("P3-{at}"));
             script.last_payments.push(Payment { channel: Channel::Program, ..payment });
         }
+        script.abandoned = (0..3).map(|at| script.draw_payment(rng, format!("A-{at}"))).collect();
         script
     }
 
@@ -172,6 +194,7 @@ impl Script {
                     to: original.from,
                     amount: original.amount / 3,
                     channel: self.draw_channel(rng),
+                    phases: Phases::One,
                     uses_alias: false,
                     fee: None,
                     returns: Some(original.id.clone()),
@@ -195,7 +218,7 @@ impl Script {
         [Program, File, ProgramThenFile, FileThenProgram, BothAtOnce][rng.random_range(0..safe)]
     }
 
-    fn draw_payment(&self, rng: &mut SmallRng, id: String) -> Payment {
+    pub(super) fn draw_payment(&self, rng: &mut SmallRng, id: String) -> Payment {
         let from = rng.random_range(0..BANKS.len());
         Payment {
             tx_id: id.clone(),
@@ -206,6 +229,12 @@ impl Script {
             currency: self.currencies[rng.random_range(0..self.currencies.len())],
             amount: rng.random_range(100..20_000),
             channel: self.draw_channel(rng),
+            phases: match rng.random_range(0..10) {
+                0..3 => Phases::PostedAtOnce,
+                3 => Phases::PostedLate,
+                4 => Phases::PostedInPart,
+                _ => Phases::One,
+            },
             uses_alias: rng.random_ratio(1, 4),
             fee: None,
             returns: None,
