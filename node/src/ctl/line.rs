@@ -27,7 +27,7 @@ const LEADING: [(&str, &str, &str); 5] = [
 const CONTEXT_HELP: &str = "The context that names the cluster: see `tercet context` [env: TERCET_CONTEXT=]";
 
 /// The subcommands that change nothing in a cluster, and write no file. All others say which context they use.
-const READ_ONLY: &str = "health,status,console,journal list,journal show,read,tail,balance,account list,account show,hold list,session list,\
+const READ_ONLY: &str = "health,status,console,journal list,journal show,read,tail,balance,account list,account show,hold list,hold show,session list,\
     day show,positions,reconcile,find,entry,access show,audit export,audit verify,audit anchor,certs show,certs check,member list,level show,\
     policy show,certificate show,certificate verify,drill check,drill verify,verify,archive show,backup verify,recovery status";
 
