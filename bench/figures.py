@@ -48,8 +48,8 @@ COMMANDS = {
     ),
     "age": ("age", "age --payments 2000,4000 --days 2,4"),
     "overload": ("overload --callers 64 --batch 8000 --seconds 60", f"overload --callers 2 --batch 20 {BRIEF}"),
-    "switch": ("switch --rounds 5", f"switch --rounds 1 --callers 4 {BRIEF}"),
-    "security": ("switch --parts security --rounds 5", f"switch --parts security --rounds 1 --callers 4 {BRIEF}"),
+    "switch": ("switch --rounds 5", "switch --rounds 1 --callers 4 --seconds 3 --floor-seconds 0.1"),
+    "security": ("switch --parts security --rounds 5", "switch --parts security --rounds 1 --callers 4 --seconds 3 --floor-seconds 0.1"),
     "large-day": (
         "switch --parts lookups,seal,timeouts --rounds 1",
         "switch --parts lookups,seal,timeouts --rounds 1 --day 100 --holds 100 --due-after 3 --floor-seconds 0.1",
@@ -162,7 +162,7 @@ class Measurements:
         """The machine and build of a measurement that was made apart from the others."""
         model = re.search(r"^model name\s*: (.+)$", Path("/proc/cpuinfo").read_text(), re.MULTILINE)
         cores = f"{len(os.sched_getaffinity(0))} cores of {model[1] if model else platform.machine()}"
-        stolen = "".join(f" The hypervisor took {share} % of the CPU." for share in STOLEN.findall("; ".join(self.results[name]["warnings"])))
+        stolen = "".join(f" The hypervisor took {found[1]} % of the CPU." for found in map(STOLEN.fullmatch, self.results[name]["warnings"]) if found)
         return f"This table is from a separate run, on {self.results[name]['date']} with {self.version}, on {cores}.{stolen}"
 
 
