@@ -41,6 +41,17 @@ async fn only_receipts_mean_booked(client: &Client) {
     client.append(booked.clone()).await.expect("the shared key is still free");
     let settled = client.settle_outcome(&booked, Some("booked")).await.expect("settled").expect("booked");
     assert!(settled.receipts.iter().all(|receipt| receipt.replayed));
+    let mut half = pair("half", "other half");
+    half.entries[1].business_date = "2026-01-02".into();
+    let with = |mode: OnRefusal, request: &v1::AppendRequest| v1::AppendRequest {
+        on_refusal: mode.into(),
+        ..request.clone()
+    };
+    client.append(with(OnRefusal::Record, &half)).await.expect("one leg is booked");
+    for changed in [with(OnRefusal::RefuseAll, &booked), with(OnRefusal::Record, &booked), half] {
+        let unsettled = client.settle_outcome(&changed, Some(&changed.entries[1].key)).await;
+        assert!(matches!(unsettled, Err(ClientError::Unknown { .. })), "{changed:?}: {unsettled:?}");
+    }
     let refused = on_condition("booked", pair("shared", "refused"));
     for key in [None, Some("absent"), Some("shared")] {
         let unsettled = client.settle_outcome(&refused, key).await;

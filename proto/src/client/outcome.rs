@@ -39,7 +39,7 @@ impl Client {
             self.give_up(request, entry).await
         };
         match settled {
-            Err(ClientError::Refused(refusal)) if is_permanent(&refusal) => Ok(None),
+            Err(ClientError::Refused(refusal)) if rules_out_every_entry(&refusal, request) => Ok(None),
             Ok(_) | Err(ClientError::Unknown { .. }) => settled,
             Err(error) => Err(still_unknown(&error)),
         }
@@ -50,14 +50,19 @@ impl Client {
         request: &v1::AppendRequest,
         entry: &v1::Entry,
     ) -> Result<Option<v1::AppendResponse>, ClientError> {
-        match self.append(notes(request, &[entry])).await {
+        let is_invalid = match self.append(notes(request, &[entry])).await {
             Ok(noted) if noted.receipts.iter().all(|receipt| receipt.seq != 0) => return Ok(None),
-            // Another entry has the key, or the key or the date is invalid. The request's own answer tells what that means.
-            Ok(_) => {}
-            Err(ClientError::Refused(refusal)) if is_permanent(&refusal) => {}
-            Err(error) => return Err(error),
+            Ok(_) => false,
+            Err(ClientError::Refused(refusal)) if refusal.settles_earlier_attempts() => true,
+            Err(error) => return Err(still_unknown(&error)),
+        };
+        // Another entry has the key, or the key or the date is invalid. The request's own answer tells what that means.
+        match self.append(request.clone()).await {
+            Err(ClientError::Refused(refusal)) if is_invalid && refusal.settles_earlier_attempts() => {
+                Ok(None)
+            }
+            answer => answer.map(Some),
         }
-        self.append(request.clone()).await.map(Some)
     }
 
     /// A duplicate reference uses up no key, and becomes free again if its hold is voided. So NOTEs take the keys of duplicates.
@@ -116,9 +121,12 @@ fn notes(request: &v1::AppendRequest, entries: &[&v1::Entry]) -> v1::AppendReque
     }
 }
 
-/// Whether every attempt of the same request is refused, whenever it arrives.
-fn is_permanent(refusal: &Refusal) -> bool {
-    refusal.settles_earlier_attempts() || refusal.reason == Reason::EntryRefused
+/// Whether each key is used up by a refused or a different entry. After any other refusal, another form of the request may have booked some.
+fn rules_out_every_entry(refusal: &Refusal, request: &v1::AppendRequest) -> bool {
+    let count = refusal.metadata.get("conflict_count").map_or("1", String::as_str);
+    matches!(refusal.reason, Reason::KeyConflict | Reason::EntryRefused)
+        && !refusal.metadata.contains_key("duplicate_of")
+        && count == request.entries.len().to_string()
 }
 
 fn still_unknown(error: &ClientError) -> ClientError {

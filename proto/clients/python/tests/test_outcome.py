@@ -41,8 +41,10 @@ class Outcomes(unittest.TestCase):
         for result, *answers in (
             (None, NOTED),
             (BOOKED, TAKEN, BOOKED),
-            (None, TAKEN, refused("KEY_CONFLICT")),
-            (None, TAKEN, refused("ENTRY_REFUSED")),
+            (None, TAKEN, refused("KEY_CONFLICT", conflict_count="2")),
+            ("unknown", TAKEN, refused("KEY_CONFLICT", conflict_count="1")),
+            ("unknown", TAKEN, refused("ENTRY_REFUSED")),
+            ("unknown", TAKEN, refused("REQUEST_MALFORMED")),
             (None, refused("KEY_INVALID"), refused("KEY_INVALID")),
             ("unknown", TAKEN, refused("KEY_CONFLICT", duplicate_of="")),
             ("unknown", TAKEN, refused("CONDITION_FAILED")),
@@ -62,6 +64,7 @@ class Outcomes(unittest.TestCase):
         request = v1.AppendRequest(journal="j", entries=LEGS, on_refusal=v1.AppendRequest.RECORD)
         duplicate = v1.AppendResponse(receipts=[v1.Receipt(seq=1), v1.Receipt(refused=v1.Refusal(metadata={"duplicate_of": "h"}))])
         self.assertEqual(self.settle(request, None, BOOKED), BOOKED)
+        self.assertEqual(self.settle(request, None, refused("REQUEST_MALFORMED")), "unknown")
         self.assertEqual(self.settle(request, None, duplicate, refused("REQUEST_TOO_LARGE")), "unknown")
         self.assertEqual(self.settle(request, None, duplicate, TAKEN, BOOKED), BOOKED)
         self.assertEqual([entry.key for entry in self.sent[1].entries], ["own"])

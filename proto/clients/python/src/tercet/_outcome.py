@@ -25,11 +25,10 @@ def settle(append: Append, request: v1.AppendRequest, own_key: str | None) -> v1
     try:
         if request.on_refusal == v1.AppendRequest.RECORD:
             return _settle_each_entry(append, request)
-        noted = _unless_refused_for_good(append, _notes(request, [_own_entry(request, own_key)]))
-        if noted is not None and noted.receipts[0].seq:
-            return None
-        # Another entry has the key, or the key or the date is invalid. The request's own answer tells what that means.
-        return _unless_refused_for_good(append, request)
+        noted = _unless_refused(append, _notes(request, [_own_entry(request, own_key)]), settles_earlier_attempts)
+        if noted is None:  # The key or the date is invalid.
+            return _unless_refused(append, request, settles_earlier_attempts)
+        return None if noted.receipts[0].seq else _resend(append, request)
     except TercetError as error:
         refusal = error if isinstance(error, Refused) else getattr(error, "last_refusal", None)
         unknown = OutcomeUnknown(f"the request is not settled: {error}", refusal)
@@ -39,7 +38,7 @@ def settle(append: Append, request: v1.AppendRequest, own_key: str | None) -> v1
 
 def _settle_each_entry(append: Append, request: v1.AppendRequest) -> v1.AppendResponse | None:
     """A duplicate reference uses up no key, and becomes free again if its hold is voided. So NOTEs take the keys of duplicates."""
-    answer = _unless_refused_for_good(append, request)
+    answer = _resend(append, request)
     if answer is None:
         return None
     duplicates = [entry for entry, receipt in zip(request.entries, answer.receipts) if "duplicate_of" in receipt.refused.metadata]
@@ -49,11 +48,21 @@ def _settle_each_entry(append: Append, request: v1.AppendRequest) -> v1.AppendRe
     return append(request)
 
 
-def _unless_refused_for_good(append: Append, request: v1.AppendRequest) -> v1.AppendResponse | None:
+def _resend(append: Append, request: v1.AppendRequest) -> v1.AppendResponse | None:
+    """None if each key is used up by a refused or a different entry. After any other refusal, another form of the request may have booked some."""
+
+    def rules_out_every_entry(refusal: Refused) -> bool:
+        is_used_up = refusal.reason in (Reason.KEY_CONFLICT, Reason.ENTRY_REFUSED) and "duplicate_of" not in refusal.metadata
+        return is_used_up and refusal.metadata.get("conflict_count", "1") == str(len(request.entries))
+
+    return _unless_refused(append, request, rules_out_every_entry)
+
+
+def _unless_refused(append: Append, request: v1.AppendRequest, is_final: Callable[[Refused], bool]) -> v1.AppendResponse | None:
     try:
         return append(request)
     except Refused as refusal:
-        if settles_earlier_attempts(refusal) or refusal.reason is Reason.ENTRY_REFUSED:
+        if is_final(refusal):
             return None
         raise
 

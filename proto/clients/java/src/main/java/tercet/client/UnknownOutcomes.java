@@ -5,6 +5,7 @@ import java.util.ArrayList;
 import java.util.Collections;
 import java.util.List;
 import java.util.Optional;
+import java.util.function.Predicate;
 import java.util.stream.Collectors;
 import tercet.v1.LedgerOuterClass.AppendRequest;
 import tercet.v1.LedgerOuterClass.AppendResponse;
@@ -31,12 +32,12 @@ final class UnknownOutcomes {
       if (request.getOnRefusal() == AppendRequest.OnRefusal.RECORD) {
         return settleEachEntry(journal, request);
       }
-      Optional<AppendResponse> noted = unlessRefusedForGood(journal, notes(request, Collections.singletonList(ownEntry(request, ownKey))));
-      if (noted.isPresent() && noted.get().getReceipts(0).getSeq() != 0) {
-        return Optional.empty();
+      AppendRequest note = notes(request, Collections.singletonList(ownEntry(request, ownKey)));
+      Optional<AppendResponse> noted = unlessRefused(journal, note, Refused::settlesEarlierAttempts);
+      if (!noted.isPresent()) { // The key or the date is invalid.
+        return unlessRefused(journal, request, Refused::settlesEarlierAttempts);
       }
-      // Another entry has the key, or the key or the date is invalid. The request's own answer tells what that means.
-      return unlessRefusedForGood(journal, request);
+      return noted.get().getReceipts(0).getSeq() != 0 ? Optional.empty() : resend(journal, request);
     } catch (OutcomeUnknown unknown) {
       throw unknown;
     } catch (TercetException error) {
@@ -46,7 +47,7 @@ final class UnknownOutcomes {
 
   /** A duplicate reference uses up no key, and becomes free again if its hold is voided. So NOTEs take the keys of duplicates. */
   private static Optional<AppendResponse> settleEachEntry(Journal journal, AppendRequest request) throws TercetException {
-    Optional<AppendResponse> answer = unlessRefusedForGood(journal, request);
+    Optional<AppendResponse> answer = resend(journal, request);
     List<Entry> duplicates = new ArrayList<>();
     for (int at = 0; answer.isPresent() && at < request.getEntriesCount(); at++) {
       if (answer.get().getReceipts(at).getRefused().containsMetadata("duplicate_of")) {
@@ -60,11 +61,18 @@ final class UnknownOutcomes {
     return Optional.of(journal.append(request));
   }
 
-  private static Optional<AppendResponse> unlessRefusedForGood(Journal journal, AppendRequest request) throws TercetException {
+  /** Empty if each key is used up by a refused or a different entry. After any other refusal, another form of the request may have booked some. */
+  private static Optional<AppendResponse> resend(Journal journal, AppendRequest request) throws TercetException {
+    return unlessRefused(journal, request, refusal -> (refusal.reason() == Reason.KEY_CONFLICT || refusal.reason() == Reason.ENTRY_REFUSED)
+        && !refusal.metadata().containsKey("duplicate_of")
+        && refusal.metadata().getOrDefault("conflict_count", "1").equals(String.valueOf(request.getEntriesCount())));
+  }
+
+  private static Optional<AppendResponse> unlessRefused(Journal journal, AppendRequest request, Predicate<Refused> isFinal) throws TercetException {
     try {
       return Optional.of(journal.append(request));
     } catch (Refused refusal) {
-      if (refusal.settlesEarlierAttempts() || refusal.reason() == Reason.ENTRY_REFUSED) {
+      if (isFinal.test(refusal)) {
         return Optional.empty();
       }
       throw refusal;

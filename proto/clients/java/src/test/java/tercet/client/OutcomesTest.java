@@ -46,7 +46,10 @@ class OutcomesTest {
   @Test
   void onlyReceiptsAndPermanentRefusalsSettle() {
     assertEquals("given up", settle(REQUEST, "own", receipts(7)));
-    assertEquals("given up", settle(REQUEST, "own", receipts(0), Reason.KEY_CONFLICT));
+    assertEquals("given up", settle(REQUEST.toBuilder().removeEntries(0).build(), "own", receipts(0), Reason.KEY_CONFLICT));
+    for (Reason reason : new Reason[] {Reason.KEY_CONFLICT, Reason.ENTRY_REFUSED, Reason.REQUEST_MALFORMED}) {
+      assertEquals("unknown", settle(REQUEST, "own", receipts(0), reason));
+    }
     assertEquals("unknown", settle(REQUEST, "own", receipts(0), Reason.LIMIT_EXCEEDED));
     assertEquals("unknown", settle(REQUEST, "own", Reason.JOURNAL_NOT_FOUND));
     assertEquals("receipts", settle(REQUEST, "own", receipts(0), receipts(1, 2)));
