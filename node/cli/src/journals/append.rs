@@ -119,12 +119,14 @@ pub(crate) struct AppendArgs {
 #[derive(Debug, Default)]
 struct Acknowledged {
     /// The journal's head when the command began. A replay above it counts as appended only if its batch was sent again after a
-    /// lost answer. Otherwise another caller, or an earlier line, has booked it.
+    /// lost answer. Otherwise it counts as known.
     head_before: u64,
     appended: u64,
     /// Those of the appended entries whose receipt was a replay: another caller may have sent them meanwhile.
     replayed: u64,
     known: u64,
+    /// Those of the known entries that were booked during this run: by another caller, or by a node's own retry of this run's request.
+    known_meanwhile: u64,
     /// Entries without effect: recorded as refused, now or before, or whose key another entry has.
     refused: u64,
     /// Appended or known entries that came after the cut-off of their date, and are booked in this one.
@@ -137,8 +139,9 @@ impl Acknowledged {
         if receipt.refused.is_none() && !["", business_date].contains(&&*receipt.accounting_date) {
             *self.rolled.entry(receipt.accounting_date.clone()).or_default() += 1;
         }
-        let was_there =
-            receipt.replayed && (!was_resent || receipt.seq <= self.head_before.max(self.last_seq));
+        let is_new = receipt.seq > self.head_before.max(self.last_seq);
+        let was_there = receipt.replayed && !(was_resent && is_new);
+        self.known_meanwhile += u64::from(was_there && is_new && receipt.refused.is_none());
         self.replayed += u64::from(receipt.replayed && !was_there && receipt.refused.is_none());
         let count = match receipt.refused {
             Some(_) => &mut self.refused,
@@ -237,6 +240,13 @@ pub(crate) async fn append(args: AppendArgs) -> Result<(), Failure> {
         warn(&format!(
             "an answer was lost, and the retry found {} of the appended entries booked: each is in the journal once, but another caller with the same keys may have booked it",
             format_count(replayed)
+        ));
+    }
+    let meanwhile: u64 = progress.0.values().map(|seen| seen.known_meanwhile).sum();
+    if meanwhile > 0 {
+        warn(&format!(
+            "{} of the known entries reached the journal during this run: another caller sent the same keys, or a node retried this run's request. Each is in the journal once",
+            format_count(meanwhile)
         ));
     }
     match result {
@@ -525,6 +535,10 @@ mod tests {
             seen.count(&v1::Receipt { seq, replayed, ..v1::Receipt::default() }, "", true);
         }
         assert_eq!((seen.known, seen.appended, seen.replayed, seen.last_seq), (1, 2, 1, 12));
+        for seq in [9, 12, 13] {
+            seen.count(&v1::Receipt { seq, replayed: true, ..v1::Receipt::default() }, "", false);
+        }
+        assert_eq!((seen.known, seen.known_meanwhile), (4, 1));
     }
 
     #[test]

@@ -10,6 +10,7 @@ use tercet_proto::v1::append_request::OnRefusal;
 use tercet_proto::v1::entry::Kind;
 
 use crate::common::exit::Failure;
+use crate::common::output::warn;
 
 /// Books a NOTE for each hold among `entries` that could time out. Call it just before they are appended, because a salvaged amendment
 /// may have set the time-out a moment ago.
@@ -30,6 +31,9 @@ pub(crate) async fn mark_holds<'a>(
         Err(ClientError::Refused(refusal))
             if matches!(refusal.reason, Reason::PermissionDenied | Reason::JournalNotFound) =>
         {
+            warn(&format!(
+                "{journal} cannot be read, so its salvaged holds are not marked. If it has a hold time-out, they may time out before their POSTs are salvaged: append the list as a clearing-operator who may read it"
+            ));
             return Ok(());
         }
         Err(error) => return Err(error.into()),
