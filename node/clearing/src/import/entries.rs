@@ -80,6 +80,8 @@ pub(super) struct Draft<'a> {
     pub(super) sent_on: BusinessDate,
     /// The seq of a program's entry that may be the same transaction.
     pub(super) similar: Option<u64>,
+    /// The seqs of the returns that it was compared with as a whole. Comparing its first share with them would mislead.
+    pub(super) compared: Vec<u64>,
     /// In a journal with unique references: the payments of the other message type that have its UETR.
     pub(super) repeats: Vec<u64>,
     /// The `instruction_id` of the payment that it returns.
@@ -204,6 +206,7 @@ impl<'a> Draft<'a> {
             is_confirmed: false,
             sent_on: date,
             similar: None,
+            compared: Vec::new(),
             repeats: Vec::new(),
             returned_instruction_id: String::new(),
             date,
@@ -227,7 +230,7 @@ impl<'a> Draft<'a> {
     /// Adds the further shares of a return. Delivery finds a withheld text by its amount, which no share has.
     pub(super) fn add_shares(&mut self, shares: impl Iterator<Item = Self>, payload: Option<Payload>) {
         self.further.extend(shares.map(|share| share.entry));
-        let is_withheld = payload.is_some_and(|kept| kept != Payload::Full)
+        let is_withheld = payload.is_some_and(|kept| kept != Payload::Full && !self.text.is_empty())
             || matches!(Kept::of(transaction_xml(&self.entry)), Kept::Withheld { .. });
         if self.further.len() >= MAX_SHARES || is_withheld && !self.further.is_empty() {
             self.bar.get_or_insert(Cause::NotDivisible);
@@ -290,6 +293,7 @@ pub(super) fn example_draft<'a>(kind: MessageType, message_id: &str, payment: Tr
 
 #[cfg(test)]
 mod tests {
+    use super::super::held::Division;
     use super::super::input::example;
     use super::*;
     use crate::participants::example_banks;
@@ -343,12 +347,12 @@ mod tests {
 
     #[test]
     fn the_keys_of_a_group_return_do_not_depend_on_the_order_of_its_payments() {
-        let paid = Paid::default();
+        let (paid, division) = (Paid::default(), Division::default());
         let key = |position, returned| {
             let back = Instruction { returned, ..Instruction::plain(Transaction { position, ..example() }) };
             Draft::of_return("M", &back, example_terms(&back), &paid, &example_banks()).key
         };
-        assert_eq!(key(1, Some(&paid)), key(2, Some(&paid)));
+        assert_eq!(key(1, Some(&division)), key(2, Some(&division)));
         assert_ne!(key(1, None), key(2, None));
     }
 }

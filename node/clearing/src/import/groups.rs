@@ -2,10 +2,10 @@
 //!
 //! Invariant: a group return gives back all that its bank has received by one message, or nothing.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use futures::{StreamExt, TryStreamExt, stream};
-use tercet_iso20022::message::{Amount, GroupReturn, minor_units};
+use tercet_iso20022::message::{Amount, GroupReturn, Transaction, minor_units};
 use tercet_proto::canonical::{BusinessDate, CurrencySpec};
 use tercet_proto::client::ClientError;
 use tercet_proto::v1;
@@ -13,7 +13,7 @@ use tercet_proto::v1::entry::Kind;
 use tercet_proto::v1::posting::Side;
 
 use super::books::{Books, LOOKUPS_IN_FLIGHT};
-use super::held;
+use super::held::{self, Payment};
 use super::input::Group;
 use super::input::Instruction;
 use super::originals::Paid;
@@ -24,7 +24,7 @@ use super::verdict::Detail;
 /// Looks in the 30 business dates up to the return's own.
 pub(super) async fn find(
     books: &Books<'_>,
-    back: &Instruction<'_>,
+    (message_id, back): (&str, &Instruction<'_>),
     group: &GroupReturn<'_>,
 ) -> Result<Group, ClientError> {
     let (bank, side) = match (back.debited_agent, back.credited_agent) {
@@ -72,11 +72,43 @@ pub(super) async fn find(
     if payments.windows(2).any(|pair| pair[0].seq == pair[1].seq) {
         return Ok(Err(Cause::SeveralPayments));
     }
-    Ok(of_one_message(payments, group, &books.currencies))
+    // The payments of a group return have no positions in it.
+    let back = (message_id, &Transaction { position: 0, ..back.transaction.clone() });
+    let mut wholes = BTreeMap::new();
+    for (whole, parts) in by_payment(payments, |paid| paid) {
+        let mut payment = Payment::read(books, parts).await?;
+        payment.drop_posts_after(back);
+        wholes.insert(whole, payment);
+    }
+    let parts = wholes.values().flat_map(|payment| payment.parts.clone()).collect();
+    Ok(of_one_message(parts, group, &books.currencies).and_then(|parts| {
+        let divided = by_payment(parts, |(paid, _)| paid).into_iter().map(|(whole, parts)| {
+            let named = Vec::from_iter(parts.iter().map(|(paid, _)| paid));
+            let sum = named.iter().try_fold(0_i64, |sum, paid| sum.checked_add(paid.minor_units));
+            let minor_units = sum.ok_or(Cause::NotDivisible)?;
+            Ok((wholes[&whole].divide(back, minor_units, &named), Amount { minor_units, ..parts[0].1 }))
+        });
+        divided.collect()
+    }))
+}
+
+/// Collects the parts of each payment, in the order of the payments' first entries.
+fn by_payment<T>(parts: Vec<T>, paid: fn(&T) -> &Paid) -> Vec<([String; 5], Vec<T>)> {
+    let mut payments = BTreeMap::<_, Vec<T>>::new();
+    for part in parts {
+        payments.entry(paid(&part).whole().map(str::to_owned)).or_default().push(part);
+    }
+    let mut payments = Vec::from_iter(payments);
+    payments.sort_by_key(|(_, parts)| paid(&parts[0]).seq);
+    payments
 }
 
 /// Banks use MsgIds again on other days, and those of each other. `OrgnlCreDtTm` tells days apart, and the count and sums must fit.
-fn of_one_message(mut payments: Vec<Paid>, group: &GroupReturn<'_>, currencies: &[CurrencySpec]) -> Group {
+fn of_one_message(
+    mut payments: Vec<Paid>,
+    group: &GroupReturn<'_>,
+    currencies: &[CurrencySpec],
+) -> Result<Vec<(Paid, Amount)>, Cause> {
     let date_of = |paid: &Paid| paid.held.as_ref().map_or(paid.dates[0], |held| held.date);
     let messages = |payments: &[Paid]| {
         payments.iter().map(|it| (&it.debited, date_of(it))).collect::<BTreeSet<_>>().len()

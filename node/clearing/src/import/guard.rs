@@ -144,11 +144,16 @@ impl<'b> Guard<'b> {
             let Slot::Waiting(draft) = slot else { continue };
             let is_imported =
                 |stored: &&v1::StoredEntry| stored.entry.iter().any(|entry| Key::parse(&entry.key).is_some());
+            let matters = |stored: &&v1::StoredEntry| {
+                let key = stored.entry.as_ref().and_then(|entry| Key::parse(&entry.key));
+                !draft.compared.contains(&stored.seq) || key.is_some_and(|(key, _)| key == draft.key)
+            };
             let (imported, others): (Vec<_>, Vec<_>) =
-                seqs.iter().filter_map(|seq| entries.get(seq)).partition(is_imported);
+                seqs.iter().filter_map(|seq| entries.get(seq)).filter(matters).partition(is_imported);
             let likest =
                 others.iter().map(|stored| (compare(draft, stored, &self.books.banks), stored.seq)).max();
-            draft.similar = likest.filter(|(likeness, _)| *likeness == Likeness::Similar).map(|(_, seq)| seq);
+            let similar = likest.filter(|(likeness, _)| *likeness == Likeness::Similar);
+            draft.similar = similar.map(|(_, seq)| seq).or(draft.similar);
             let is_repeated = matches!(likest, Some((Likeness::Same, _)))
                 && !(draft.is_confirmed && draft.as_duplicate().doubt().is_some());
             let finding = match judge(draft, &imported, &self.books.banks) {

@@ -1,7 +1,7 @@
 //! Returns of held payments. A REVERSAL links to one POST, so a return of a payment with several POSTs is divided among them.
 //!
-//! Invariants: a return that the journal has recorded is divided as it was then; a new one begins at the oldest POST of which anything is
-//! left, so two imports that can both book it give it the same key.
+//! Invariants: a return's key follows from the payment's first POST, whichever POSTs it gives back, so the journal books it only once;
+//! whole returns are compared, never their shares; a return that the journal has recorded is divided as it was then.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -10,16 +10,30 @@ use tercet_iso20022::message::Transaction;
 use tercet_proto::client::ClientError;
 use tercet_proto::v1;
 use tercet_proto::v1::entry::Kind;
+use tercet_proto::v1::link::Relation;
 use tercet_proto::v1::posting::Side;
 
 use super::books::{Books, LOOKUPS_IN_FLIGHT};
 use super::keys::{Key, is_given};
 use super::originals::{Held, Paid, asked_date};
 use super::verdict::Cause;
-use crate::holds::{booked_as, fill, linked_key};
+use crate::holds::{booked_as, fill, linked_key, linking_to};
 
 /// How much a return gives back of each entry of its payment, in minor units. The first share gets the return's own key.
-pub(super) type Shares = Vec<(Paid, i64)>;
+type Shares = Vec<(Paid, i64)>;
+
+/// How a return is booked, and what the earlier returns of a payment with several POSTs mean for it.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) struct Division {
+    pub(super) shares: Shares,
+    /// None: the payment is one entry, whose key gives that of the return.
+    pub(super) key: Option<Key>,
+    /// The seqs of the earlier returns that it was compared with.
+    pub(super) compared: Vec<u64>,
+    pub(super) duplicate: Option<Cause>,
+    /// The seq of a program's return that may be the same one.
+    pub(super) similar: Option<u64>,
+}
 
 fn total(entry: &v1::Entry, side: Side, paid: &Paid) -> i128 {
     let postings = entry
@@ -72,76 +86,127 @@ pub(super) async fn payments(
 }
 
 /// A recorded REVERSAL of one POST.
-struct Reversal<'a> {
-    post: &'a Paid,
-    key: &'a str,
+struct Reversal {
+    seq: u64,
+    post: Paid,
+    key: String,
     references: v1::References,
     amount: i64,
     is_booked: bool,
+    is_return: bool,
 }
 
-/// The reversals and returns of one payment's POSTs.
-pub(super) struct Reversals<'a>(Vec<Reversal<'a>>);
-
-impl<'a> Reversals<'a> {
-    /// `linking` has the entries that link to the POSTs.
-    pub(super) fn of(posts: &[&'a Paid], linking: &'a [v1::StoredEntry]) -> Self {
-        let reversal = |stored: &'a v1::StoredEntry| {
-            let entry = stored.entry.as_ref().filter(|entry| entry.kind() == Kind::Reversal)?;
-            let post = *posts.iter().find(|post| linked_key(stored) == Some(post.key.as_str()))?;
-            let amount = total(entry, Side::Debit, post).try_into().ok()?;
-            let references = entry.references.clone().unwrap_or_default();
-            Some(Reversal { post, key: &entry.key, references, amount, is_booked: stored.refused.is_none() })
-        };
-        Self(linking.iter().filter_map(reversal).collect())
+impl Reversal {
+    /// None: a program has made it.
+    fn imported_key(&self) -> Option<Key> {
+        Key::parse(&self.key).map(|(key, _)| key)
     }
 
-    /// Divides a return of `amount`. `named` are the POSTs that it may mean, by seq; there is at least one.
-    pub(super) fn divide(
-        &self,
-        (message_id, back): (&str, &Transaction<'_>),
-        amount: i64,
-        named: &[&Paid],
-    ) -> Result<Shares, Cause> {
-        let has_amount = |first: &Reversal<'_>| {
-            self.shares_of(first).iter().map(|(_, share)| i128::from(*share)).sum::<i128>() == amount.into()
+    /// Its RtrId. A program's return that has copied its payment's references has none.
+    fn id(&self) -> Option<&str> {
+        let id = self.references.instruction_id.as_str();
+        let is_copied = self.imported_key().is_none() && id == self.post.references.instruction_id;
+        (is_given(id) && !is_copied).then_some(id)
+    }
+
+    fn is_further_share_of(&self, first: &Self) -> bool {
+        self.imported_key() == Some(Key::of_share(&first.key, &self.post.key))
+    }
+}
+
+/// A return, and the id of its message.
+type Return<'a> = (&'a str, &'a Transaction<'a>);
+
+/// The entries of one payment by seq and, if there are several, their reversals and returns.
+pub(super) struct Payment {
+    pub(super) parts: Vec<Paid>,
+    reversals: Vec<Reversal>,
+}
+
+impl Payment {
+    pub(super) async fn read(books: &Books<'_>, parts: Vec<Paid>) -> Result<Self, ClientError> {
+        if parts.len() < 2 {
+            return Ok(Self { parts, reversals: Vec::new() });
+        }
+        let keys = parts.iter().map(|paid| paid.key.clone()).collect();
+        let from = parts.iter().filter_map(|paid| paid.dates[1]).min().map(|date| date.to_string());
+        let linking =
+            linking_to(books.client, &books.journal, &keys, (&from.unwrap_or_default(), "")).await?;
+        let reversal = |stored: &v1::StoredEntry| {
+            let entry = stored.entry.as_ref().filter(|entry| entry.kind() == Kind::Reversal)?;
+            let link = entry.link.as_ref()?;
+            let post = parts.iter().find(|post| post.key == link.key)?;
+            Some(Reversal {
+                seq: stored.seq,
+                post: post.clone(),
+                key: entry.key.clone(),
+                references: entry.references.clone().unwrap_or_default(),
+                amount: total(entry, Side::Debit, post).try_into().ok()?,
+                is_booked: stored.refused.is_none(),
+                is_return: link.relation() == Relation::Returns,
+            })
         };
-        let is_own = |it: &&Reversal<'_>| {
-            it.references.message_id == message_id
-                && Key::parse(it.key)
-                    .is_some_and(|(key, _)| key == Key::of_return(&it.post.key, message_id, back))
-        };
-        let is_repeated = |it: &&Reversal<'_>| match back.return_id {
-            _ if !it.is_booked => false,
-            id if is_given(id) => {
-                id == it.references.instruction_id && id != it.post.references.instruction_id
-            }
-            _ => has_amount(it) && named.contains(&it.post),
-        };
-        // The usual checks of the first share then find the return known, or a duplicate.
-        let earlier: Vec<_> = self.0.iter().filter(is_own).chain(self.0.iter().filter(is_repeated)).collect();
-        match earlier.iter().find(|first| has_amount(first) && !self.is_further_share(first)) {
-            Some(first) => Ok(self.shares_of(first)),
-            None if earlier.iter().any(|it| is_own(it) || is_given(back.return_id)) => Err(Cause::KeyTaken),
-            None => Ok(self.oldest_first(amount, named)),
+        let reversals = linking.iter().filter_map(reversal).collect();
+        Ok(Self { parts, reversals })
+    }
+
+    /// The first share that this very message has left. Up to 0.3.0, its key followed from the POST that it links to.
+    fn recorded(&self, (message_id, back): Return<'_>) -> Option<&Reversal> {
+        let keys = Vec::from_iter(self.parts.iter().map(|post| Key::of_return(&post.key, message_id, back)));
+        self.reversals.iter().find(|it| {
+            it.references.message_id == message_id && it.imported_key().is_some_and(|key| keys.contains(&key))
+        })
+    }
+
+    /// Leaves out what was posted after this return had been recorded.
+    pub(super) fn drop_posts_after(&mut self, back: Return<'_>) {
+        if let Some(seq) = self.recorded(back).map(|first| first.seq) {
+            self.parts.retain(|post| post.seq < seq);
         }
     }
 
-    fn is_further_share(&self, it: &Reversal<'_>) -> bool {
-        self.0.iter().any(|first| it.key == Key::of_share(first.key, &it.post.key).text(1))
+    /// Divides a return of `amount`. `named` are the entries that it may mean, by seq; there is at least one.
+    pub(super) fn divide(&self, (message_id, back): Return<'_>, amount: i64, named: &[&Paid]) -> Division {
+        let shares = self.oldest_first(amount, named);
+        let [first_post, _, ..] = &self.parts[..] else { return Division { shares, ..Division::default() } };
+        let has_amount = |first: &Reversal| {
+            self.shares_of(first).iter().map(|(_, share)| i128::from(*share)).sum::<i128>() == amount.into()
+        };
+        let booked = self.reversals.iter().filter(|it| it.is_booked && it.is_return);
+        let mut alike = booked
+            .clone()
+            .filter(|it| has_amount(it) && !self.reversals.iter().any(|first| it.is_further_share_of(first)));
+        let mut division = Division {
+            shares,
+            key: Some(Key::of_return(&first_post.key, message_id, back)),
+            compared: booked.clone().map(|it| it.seq).collect(),
+            ..Division::default()
+        };
+        if let Some(first) = self.recorded((message_id, back)) {
+            // The usual checks of the first share find it known.
+            (division.key, division.shares) = (first.imported_key(), self.shares_of(first));
+            division.duplicate = (!has_amount(first)).then_some(Cause::KeyTaken);
+        } else if is_given(back.return_id) {
+            let same = booked.clone().find(|it| it.id() == Some(back.return_id));
+            division.duplicate =
+                same.map(|it| it.imported_key().map_or(Cause::ReturnedById, |_| Cause::KeyTaken));
+            division.similar =
+                alike.find(|it| it.imported_key().is_none() && it.id().is_none()).map(|it| it.seq);
+        } else {
+            division.duplicate = alike.next().map(|_| Cause::ReturnedAlike);
+        }
+        division
     }
 
-    fn shares_of(&self, first: &Reversal<'_>) -> Shares {
-        let belongs = |it: &&Reversal<'_>| {
-            it.key == first.key || it.key == Key::of_share(first.key, &it.post.key).text(1)
-        };
-        self.0.iter().filter(belongs).map(|it| (it.post.clone(), it.amount)).collect()
+    fn shares_of(&self, first: &Reversal) -> Shares {
+        let shares = self.reversals.iter().filter(|it| it.key == first.key || it.is_further_share_of(first));
+        shares.map(|it| (it.post.clone(), it.amount)).collect()
     }
 
     fn oldest_first(&self, amount: i64, posts: &[&Paid]) -> Shares {
         let (mut shares, mut rest) = (Shares::new(), amount);
         for post in posts {
-            let undone = self.0.iter().filter(|it| it.is_booked && it.post.key == post.key);
+            let undone = self.reversals.iter().filter(|it| it.is_booked && it.post.key == post.key);
             let share = undone.fold(post.minor_units, |left, it| left.saturating_sub(it.amount)).min(rest);
             if share > 0 {
                 shares.push(((*post).clone(), share));
@@ -175,30 +240,39 @@ mod tests {
         let second = Key::of_share(&first, "b").text(1);
         let references =
             v1::References { message_id: "M".into(), instruction_id: "R1".into(), ..Default::default() };
-        let booked = |post, key, amount| Reversal {
-            post,
+        let booked = |post: &Paid, key, amount| Reversal {
+            seq: 0,
+            post: post.clone(),
             key,
             references: references.clone(),
             amount,
             is_booked: true,
+            is_return: true,
         };
-        let reversals =
-            Reversals(vec![booked(&posts[0], first.as_str(), 60), booked(&posts[1], second.as_str(), 10)]);
+        let reversals = vec![booked(&posts[0], first, 60), booked(&posts[1], second, 10)];
+        let payment = Payment { parts: posts.to_vec(), reversals };
         for (message_id, return_id, amount, expected) in [
             ("M", "R1", 70, Ok("a60 b10")),
-            ("N", "R1", 70, Ok("a60 b10")),
-            ("N", "", 70, Ok("a60 b10")),
+            ("N", "R1", 70, Err(Cause::KeyTaken)),
+            ("N", "", 70, Err(Cause::ReturnedAlike)),
+            ("N", "", 10, Ok("b10")),
+            ("N", "", 60, Ok("b30 c30")),
             ("M", "R1", 60, Err(Cause::KeyTaken)),
             ("N", "R1", 10, Err(Cause::KeyTaken)),
             ("N", "R2", 30, Ok("b30")),
             ("N", "R2", 130, Ok("b30 c100")),
             ("N", "R2", 131, Ok("b131")),
         ] {
-            let shares = reversals.divide((message_id, &back(return_id)), amount, &posts.each_ref());
-            let text = |shares: Shares| {
-                Vec::from_iter(shares.iter().map(|(post, share)| format!("{}{share}", post.key))).join(" ")
-            };
-            assert_eq!(shares.map(text), expected.map(str::to_owned), "{message_id} {return_id} {amount}");
+            let division = payment.divide((message_id, &back(return_id)), amount, &posts.each_ref());
+            let text =
+                Vec::from_iter(division.shares.iter().map(|(post, share)| format!("{}{share}", post.key)))
+                    .join(" ");
+            assert_eq!(
+                division.duplicate.map_or(Ok(text.as_str()), Err),
+                expected,
+                "{message_id} {return_id} {amount}"
+            );
+            assert_eq!(division.key, Some(Key::of_return("a", message_id, &back(return_id))));
         }
     }
 }

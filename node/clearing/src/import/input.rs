@@ -18,7 +18,7 @@ use super::books::Books;
 use super::complete;
 use super::confirmed::Confirmed;
 use super::files::InputFile;
-use super::originals::Paid;
+use super::held::Division;
 use super::payload::Payload;
 use super::route::{self, Objection};
 use super::verdict;
@@ -76,7 +76,7 @@ pub(super) struct Instruction<'a> {
     /// Why it is not booked, although it has no fault.
     pub(super) objection: Option<verdict::Cause>,
     /// Its payment, if it is one of a group return.
-    pub(super) returned: Option<&'a Paid>,
+    pub(super) returned: Option<&'a Division>,
 }
 
 impl<'a> Instruction<'a> {
@@ -351,11 +351,12 @@ impl Part<'_> {
         };
         match &self.group {
             Some(Ok(payments)) => {
-                let (paid, amount) = payments.get(index)?;
+                let (division, amount) = payments.get(index)?;
+                let (paid, _) = division.shares.first()?;
                 let (ids, one) = (&paid.references, &mut it.transaction);
                 (one.instruction_id, one.end_to_end_id) = (&ids.instruction_id, &ids.end_to_end_id);
                 (one.tx_id, one.uetr) = (&ids.transaction_id, &ids.uetr);
-                (one.position, one.amount, it.returned) = (index + 1, Some(*amount), Some(paid));
+                (one.position, one.amount, it.returned) = (index + 1, Some(*amount), Some(division));
             }
             Some(Err(cause)) => it.objection = it.objection.or(Some(*cause)),
             None => {}
@@ -408,7 +409,7 @@ pub(super) fn transaction_of(row: Payment<'_>, position: usize) -> Transaction<'
 }
 
 /// The payments of a group return, or why it has none.
-pub(super) type Group = Result<Vec<(Paid, tercet_iso20022::message::Amount)>, verdict::Cause>;
+pub(super) type Group = Result<Vec<(Division, tercet_iso20022::message::Amount)>, verdict::Cause>;
 
 /// The payment `T1` of 1.00 CNY from `AAAACNBJ` to `BBBBCNSH` on 2026-01-05.
 #[cfg(test)]

@@ -115,15 +115,25 @@ impl Paid {
         }
     }
 
-    /// Whether both are POSTs of one hold between the same accounts, or the same payment.
+    /// Whether both are POSTs of one held payment, or the same payment.
     pub(super) fn is_part_of_same(&self, other: &Self) -> bool {
         self.whole() == other.whole()
     }
 
-    /// What the parts of one payment have in common.
-    pub(super) fn whole(&self) -> [&str; 4] {
+    /// Its UETR, or else its TxId, or else its end-to-end id.
+    pub(super) fn strongest_reference(&self) -> &str {
+        let ids = &self.references;
+        [&*ids.uetr, &ids.transaction_id, &ids.end_to_end_id]
+            .into_iter()
+            .find(|id| is_given(id))
+            .unwrap_or_default()
+    }
+
+    /// What the parts of one payment have in common. One hold may also fund several payments, each with its own references.
+    pub(super) fn whole(&self) -> [&str; 5] {
         [
             self.held.as_ref().map_or(&self.key, |held| &held.key),
+            self.strongest_reference(),
             &self.debited,
             &self.credited,
             &self.currency,

@@ -14,12 +14,12 @@ use tercet_proto::v1;
 use tercet_proto::v1::entry::Kind;
 
 use super::books::{Books, LOOKUPS_IN_FLIGHT};
-use super::held::{self, Reversals, Shares};
+use super::held::{self, Division, Payment};
 use super::input::Instruction;
 use super::keys::{Key, LAST_ATTEMPT, is_given};
 use super::originals::Paid;
 use super::verdict::Cause;
-use crate::holds::{booked_as, linking_to};
+use crate::holds::{booked_as, linked_key, linking_to};
 use crate::participants::Banks;
 
 /// The most returns of one call of [`find`]. Each is searched by two references at most.
@@ -33,6 +33,16 @@ struct Searched {
     without_legs: BTreeSet<String>,
 }
 
+impl Searched {
+    /// All POSTs of the payment that this one belongs to, by seq.
+    fn parts_of(&self, paid: &Paid) -> Option<Vec<Paid>> {
+        let legs = self.legs.get(paid.strongest_reference()).filter(|_| paid.held.is_some())?;
+        let mut parts = Vec::from_iter(legs.iter().filter(|it| it.is_part_of_same(paid)).cloned());
+        parts.dedup_by_key(|it| it.seq);
+        Some(parts)
+    }
+}
+
 fn leg_of(paid: &Paid) -> [&str; 4] {
     [&paid.key, &paid.debited, &paid.credited, &paid.currency]
 }
@@ -43,7 +53,7 @@ fn leg_of(paid: &Paid) -> [&str; 4] {
 pub(super) async fn find(
     books: &Books<'_>,
     returns: &[(&str, &Instruction<'_>)],
-) -> Result<Vec<Result<Shares, Cause>>, ClientError> {
+) -> Result<Vec<Result<Division, Cause>>, ClientError> {
     let keyed = stream::iter(returns).map(|(_, back)| by_key(books, back)).buffered(LOOKUPS_IN_FLIGHT);
     let keyed: Vec<Vec<Paid>> = keyed.try_collect().await?;
     let is_found = |back: &Instruction<'_>, keyed: &[Paid]| {
@@ -68,13 +78,14 @@ pub(super) async fn find(
         payments.push(match fitting(back, candidates.into_values(), &books.banks) {
             Ok(mut fitting) => {
                 fitting.sort_by_key(|paid| paid.held.is_some().then_some(paid.seq));
-                match one_of(books, message_id, back, fitting.clone()).await? {
+                match one_of(books, message_id, back, fitting).await? {
                     Ok(named) => {
-                        fitting.retain(|paid| paid.is_part_of_same(named[0]));
-                        if fitting.len() > 1 && !divided.insert(named[0].whole()) {
+                        let parts = searched.as_ref().and_then(|it| it.parts_of(named[0]));
+                        let parts = parts.unwrap_or_else(|| vec![named[0].clone()]);
+                        if parts.len() > 1 && !divided.insert(named[0].whole()) {
                             break;
                         }
-                        shares(books, (message_id, back), &fitting, named).await?
+                        divide(&Payment::read(books, parts).await?, (message_id, back), named)
                     }
                     Err(cause) => Err(cause),
                 }
@@ -94,23 +105,16 @@ pub(super) async fn find(
 }
 
 /// Divides a return among the entries of its payment. It agrees with those that are `named`.
-async fn shares(
-    books: &Books<'_>,
+fn divide(
+    payment: &Payment,
     (message_id, back): (&str, &Transaction<'_>),
-    parts: &[&Paid],
     mut named: Vec<&Paid>,
-) -> Result<Result<Shares, Cause>, ClientError> {
-    let Some(amount) = back.amount.map(|amount| amount.minor_units) else { return Ok(Err(Cause::Fault)) };
-    if let [only] = parts {
-        return Ok(Ok(vec![((*only).clone(), amount)]));
-    }
+) -> Result<Division, Cause> {
+    let amount = back.amount.ok_or(Cause::Fault)?.minor_units;
     if let Some(one) = named.iter().find(|paid| paid.seq.to_string() == back.clearing_system_reference) {
         named = vec![*one];
     }
-    let keys = parts.iter().map(|paid| paid.key.clone()).collect();
-    let from = parts.iter().filter_map(|paid| paid.dates[1]).min().map(|date| date.to_string());
-    let linking = linking_to(books.client, &books.journal, &keys, (&from.unwrap_or_default(), "")).await?;
-    Ok(Reversals::of(parts, &linking).divide((message_id, back), amount, &named))
+    Ok(payment.divide((message_id, back), amount, &named))
 }
 
 /// The booked payments under the keys that an import would have given the payment.
@@ -175,8 +179,11 @@ async fn search(books: &Books<'_>, returns: &[&Transaction<'_>]) -> Result<Optio
             }
         }
     }
-    let holds =
-        entries.iter().filter_map(|stored| Some(booked_as(stored, Kind::Hold)?.key.clone())).collect();
+    let hold_key = |stored: &v1::StoredEntry| match booked_as(stored, Kind::Hold) {
+        Some(hold) => Some(hold.key.clone()),
+        None => booked_as(stored, Kind::Post).and(linked_key(stored)).map(str::to_owned),
+    };
+    let holds = entries.iter().filter_map(hold_key).collect();
     entries.extend(linking_to(books.client, &books.journal, &holds, (&from_date, "")).await?);
     let mut searched = Searched::default();
     for (v1::References { uetr, transaction_id, end_to_end_id, .. }, legs) in

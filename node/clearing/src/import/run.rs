@@ -13,7 +13,7 @@ use super::answers::Answers;
 use super::books::Books;
 use super::entries::{Draft, Terms, withhold};
 use super::files::InputFile;
-use super::held::Shares;
+use super::held::Division;
 use super::input::{Instruction, Part, Reader};
 use super::keys::Key;
 use super::report::Report;
@@ -102,7 +102,7 @@ impl Run<'_, '_> {
                     if let Some((whole, back)) =
                         whole.zip(part.transaction(0).filter(|it| it.fault.is_none()))
                     {
-                        part.group = Some(groups::find(self.books, &back, &whole).await?);
+                        part.group = Some(groups::find(self.books, (part.id(), &back), &whole).await?);
                     }
                     count += part.len();
                     group.push(part);
@@ -251,11 +251,11 @@ impl Run<'_, '_> {
                 Ok(terms) => terms,
                 Err(cause) => return Some(Err(cause)),
             };
-            let shares = match back.returned {
-                Some(paid) => Ok(vec![(paid.clone(), terms.amount.minor_units)]),
+            let division = match back.returned {
+                Some(division) => Ok(division.clone()),
                 None => payments.next()?.map_err(|cause| back.objection.unwrap_or(cause)),
             };
-            Some(shares.and_then(|shares| return_draft(books, part, back, terms, &shares)))
+            Some(division.and_then(|division| return_draft(books, part, back, terms, division)))
         });
         Ok(drafts.collect())
     }
@@ -266,7 +266,7 @@ fn return_draft<'a>(
     part: &Part<'_>,
     back: &Instruction<'a>,
     terms: Terms,
-    shares: &Shares,
+    Division { shares, key, compared, duplicate, similar }: Division,
 ) -> Result<Draft<'a>, Cause> {
     let mut drafts = shares.iter().map(|(paid, share)| {
         let amount = Amount { minor_units: *share, ..terms.amount };
@@ -278,6 +278,15 @@ fn return_draft<'a>(
     }
     let disagreement = paid.disagreement((back, &back.particulars), &books.banks, &books.currencies);
     draft.bar = draft.bar.or(disagreement.map(Cause::Disagrees));
+    let is_confirmed =
+        |cause: &Cause| cause.doubt().is_some() && part.rules.confirmed.has(part.file, part.id(), back);
+    if let Some(cause) = duplicate.filter(|cause| !is_confirmed(cause)) {
+        return Err(back.objection.unwrap_or(cause));
+    }
+    if let Some(key) = key {
+        (draft.key, draft.entry.key) = (key, key.text(1));
+    }
+    (draft.compared, draft.similar) = (compared, similar);
     draft.add_shares(drafts, part.rules.payload);
     Ok(draft)
 }

@@ -135,9 +135,10 @@ impl Cause {
             Self::NotReturnable => {
                 ("NARR", "the payment is not from bank to bank in one currency: its program has to return it")
             }
-            Self::NotDivisible => {
-                ("NARR", "the payment was posted in parts: return each part, with its seq as OrgnlClrSysRef")
-            }
+            Self::NotDivisible => (
+                "NARR",
+                "the payment was posted in parts: return each with its own RtrId, and its seq as OrgnlClrSysRef",
+            ),
             Self::NoSearch => {
                 ("NARR", "the payment has another key, and a search for it needs `tercet level raise`")
             }

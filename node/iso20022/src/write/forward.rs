@@ -22,7 +22,7 @@ use self::tree::{Element, Texts};
 use super::pacs002::NOT_PROVIDED;
 use super::xml::{Definition, Heading, MAX_AMOUNT, Xml, member_id, passes_for_bic};
 use super::{WriteError, decimal, derived_id};
-use crate::message::MessageType;
+use crate::message::{MessageType, minor_units};
 
 /// What the payment's element tells the bank that gets it back.
 const PARTIES: [&str; 6] = ["Dbtr", "DbtrAcct", "DbtrAgt", "CdtrAgt", "Cdtr", "CdtrAcct"];
@@ -142,8 +142,7 @@ impl<'a> Booked<'a> {
     }
 
     /// Addresses a transaction, and writes it. None: a required element cannot be written.
-    fn written(&self, kind: MessageType, mut element: Element<'a>) -> Option<String> {
-        let mut removed = Texts::new();
+    fn written(&self, kind: MessageType, mut element: Element<'a>, mut removed: Texts) -> Option<String> {
         self.address(&mut element, &mut removed);
         self.complete(kind, &mut element, &mut removed);
         let (text, is_whole) = self.valid_text(kind, &element)?;
@@ -237,7 +236,7 @@ pub fn payment(booked: &Booked<'_>, kind: impl FnOnce() -> MessageType) -> Optio
         ids.set(Element::leaf("UETR", booked.references.uetr.as_str()));
     }
     ids.set(Element::leaf("ClrSysRef", booked.seq.to_string()));
-    Some((kind, booked.written(kind, element)?))
+    Some((kind, booked.written(kind, element, Texts::new())?))
 }
 
 /// The transaction that gives back a payment, which it names as the paying bank has sent it. `why` is the reason if there is no original.
@@ -255,6 +254,7 @@ pub fn payment_return<'a>(
     } else {
         Element::parse(back.original).filter(|it| it.name == "TxInf")?
     };
+    let removed = take_whole_amounts(&mut element, back);
     let ids = paid.references;
     // The journal does not keep a payment's version. The return may name it.
     let is_named =
@@ -289,7 +289,21 @@ pub fn payment_return<'a>(
     for party in parties.into_iter().filter(|it| PARTIES.contains(&it.name) && it.texts() > 0) {
         element.child_mut("OrgnlTxRef").set(party);
     }
-    back.written(MessageType::Pacs004, element)
+    back.written(MessageType::Pacs004, element, removed)
+}
+
+/// If an entry is only a share of its return, takes out the amounts of the whole, which a bank would otherwise book once for each share.
+fn take_whole_amounts(element: &mut Element<'_>, back: &Booked<'_>) -> Texts {
+    let digits = back.digits.try_into().ok();
+    let stated =
+        digits.and_then(|digits| minor_units(element.text_of("RtrdIntrBkSttlmAmt").trim(), digits).ok());
+    let mut removed = Texts::new();
+    if stated.is_some_and(|whole| whole > back.amount) {
+        for name in ["RtrdIntrBkSttlmAmt", "RtrdInstdAmt", "CompstnAmt", "ChrgsInf"] {
+            element.take(name, &mut removed);
+        }
+    }
+    removed.into_iter().map(|(place, text)| (format!("whole return, {place}"), text)).collect()
 }
 
 /// Transactions of one type, session and currency.

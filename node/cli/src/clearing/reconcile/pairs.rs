@@ -79,7 +79,9 @@ impl Link {
             Self::PostPlace => one(&item.place),
             Self::HoldKey if side == Side::File => one(&item.key).or(one(&item.other_reference)),
             Self::HoldKey => one(item.hold_key()?),
-            Self::UnnamedPost => (is_bare || side == Side::Journal).then_some([""; 4]),
+            Self::UnnamedPost => {
+                (is_bare && item.other_reference.is_empty() || side == Side::Journal).then_some([""; 4])
+            }
             Self::All => Some([&*ids.uetr, &ids.transaction_id, &ids.end_to_end_id, &item.key]),
             Self::UetrAndTransactionId => one(&ids.uetr).map(|_| [&*ids.uetr, &ids.transaction_id, "", ""]),
             Self::UetrAndEndToEndId => one(&ids.uetr).map(|_| [&*ids.uetr, &ids.end_to_end_id, "", ""]),

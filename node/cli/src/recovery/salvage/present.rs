@@ -91,8 +91,12 @@ impl Journal {
 
     /// The old seq of the lost entry that a booked one stands for. None: only the new history has it.
     fn old_seq(&self, stored: &v1::StoredEntry) -> Option<u64> {
-        let (seq, lost) = self.lost.get(&transaction_of(&stored.entry.as_ref()?.key))?;
-        (is_imported(&lost.key) || stands_for(lost, stored)).then(|| seq.unwrap_or(0))
+        let entry = stored.entry.as_ref()?;
+        let (seq, lost) = self.lost.get(&transaction_of(&entry.key))?;
+        // The return of a held payment keeps its key when it is divided among the POSTs in another way.
+        let is_other_share = lost.link.as_ref().is_some_and(|link| !is_imported(&link.key))
+            && (&lost.link, &lost.postings) != (&entry.link, &entry.postings);
+        (is_imported(&lost.key) && !is_other_share || stands_for(lost, stored)).then(|| seq.unwrap_or(0))
     }
 
     fn note(&mut self, stored: &v1::StoredEntry) {

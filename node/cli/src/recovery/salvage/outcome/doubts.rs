@@ -66,6 +66,29 @@ impl Holders {
         posts.collect::<Vec<_>>().join(", ")
     }
 
+    /// An entry of the new history that may belong to the same return of a held payment. An import divides a return among the POSTs
+    /// by what is left of each, so the two histories may have other targets and amounts for it.
+    fn other_share(&self, entry: &v1::Entry) -> Option<&v1::Entry> {
+        let (own, link) = (entry.references.as_ref()?, entry.link.as_ref()?);
+        let target = self.target.as_ref().and_then(|target| target.entry.as_ref());
+        if entry.kind() != Kind::Reversal
+            || is_imported(&link.key)
+            || target.is_some_and(|it| it.kind() != Kind::Post)
+        {
+            return None;
+        }
+        let has_id = !matches!(own.instruction_id.as_str(), "" | "NOTPROVIDED");
+        let is_same = |ids: &v1::References| {
+            ids.instruction_id == own.instruction_id && (has_id || ids.message_id == own.message_id)
+        };
+        self.others.iter().filter_map(|other| other.entry.as_ref()).find(|other| {
+            other.kind() == Kind::Reversal
+                && (is_imported(&entry.key) || is_imported(&other.key))
+                && other.references.as_ref().is_some_and(is_same)
+                && debits(entry).any(|debit| debits(other).any(|it| it.account == debit.account))
+        })
+    }
+
     /// An entry of the new history that may be the same payment or return under another key, and whether the two share a reference that
     /// a journal can keep unique.
     fn duplicate_of(&self, entry: &v1::Entry) -> Option<(&v1::Entry, bool)> {
@@ -171,6 +194,13 @@ impl Judge {
                 Some(_) => return verdict.moot("it has been imported again"),
                 None => {}
             }
+        }
+        if let Some(other) = holders.other_share(entry) {
+            let why = format!(
+                "{} may be the same return, divided among the payment's POSTs in another way. Compare the sums with `tercet find`",
+                quote(&other.key)
+            );
+            return Verdict::doubt(old, why, verdict.offer(old));
         }
         if let Some(booked) = holders.booked() {
             return of_used_key(old, dates, booked, verdict);

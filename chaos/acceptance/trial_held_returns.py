@@ -1,0 +1,133 @@
+"""A return belongs to the whole of a held payment, whichever of its POSTs it gives back.
+
+    python trial_held_returns.py --only files      or takeover
+"""
+
+import argparse
+import json
+from contextlib import ExitStack
+
+from harness import Cluster, cases, run
+from trial_delivery import A, B, agent, wrap
+from trial_held_payments import UETRS, Switch
+from trial_salvage_decisions import Clerk
+from trial_settlement import DAY, NEXT_DAY, pay
+
+BY_UETR = wrap("OrgnlUETR", UETRS["parts"])
+
+
+class Payment(Switch):
+    def posted(self, *amounts):
+        self.hold("parts")
+        self.post(*(("parts", amount) for amount in amounts))
+
+    def back(self, name, id, amount, original=BY_UETR, more=""):
+        body = (id and wrap("RtrId", id)) + original + wrap("RtrdIntrBkSttlmAmt Ccy='CNY'", amount) + more + agent("InstgAgt", B) + agent("InstdAgt", A)
+        return self.message(name, "PmtRtr", wrap("TxInf", body), date=wrap("IntrBkSttlmDt", self.date))
+
+    def group(self):
+        header = "<MsgId>G</MsgId><NbOfTxs>1</NbOfTxs><GrpRtr>true</GrpRtr>" + wrap("IntrBkSttlmDt", DAY) + agent("InstgAgt", B)
+        original = wrap("OrgnlMsgId", "M-parts") + wrap("OrgnlMsgNmId", "pacs.008.001.08")
+        return self.save("group.xml", wrap("Document/PmtRtr", wrap("GrpHdr", header) + wrap("OrgnlGrpInf", original)))
+
+    def imports(self, *words, leaves, rejected=""):
+        said = self.tercet("import", *words, code=6 if rejected else 0)[1]
+        assert rejected in said and self.paid() == leaves, (self.name, said, self.paid())
+        return said
+
+
+def other_date(j):
+    j.posted(60)
+    j.cut()
+    j.post(("parts", 40))
+    by_id = wrap("OrgnlTxId", "T-parts")
+    later = by_id + wrap("OrgnlIntrBkSttlmDt", NEXT_DAY)
+    j.imports(j.back("m", "R1", 30, by_id), leaves=70)
+    j.imports(j.back("n", "R1", 30, later), leaves=70, rejected="AM05")
+    for _ in range(2):
+        j.imports(j.back("o", "R2", 30, later), leaves=40)
+
+
+def id_of_the_payment(j):
+    j.append(pay(A, B, 100_00, key="parts", kind="HOLD", references={"uetr": UETRS["parts"], "instructionId": "1"}))
+    j.post(("parts", 50), ("parts", 50))
+    j.imports(j.back("m", "1", 50), j.back("n", "1", 50), leaves=50, rejected="AM05")
+
+
+def group_again(j):
+    j.posted(40, 20)
+    j.imports(j.group(), "--answers", "answers", leaves=0)
+    j.post(("parts", 40))
+    j.imports(j.group(), "--answers", "answers", leaves=40)
+    assert len(j.files("answers")) == 1
+
+
+def group_after_a_part(j):
+    j.posted(60, 40)
+    j.imports(j.back("m", "R1", 10), leaves=90)
+    j.imports(j.group(), leaves=90, rejected="AM09")
+
+
+def without_id(j):
+    j.posted(30, 70)
+    j.imports(j.back("m", "", 15), j.back("n", "", 30), leaves=55)
+    second = j.back("o", "", 30)
+    j.imports(second, leaves=55, rejected="AM05")
+    j.imports(second, "--not-repeated", second, leaves=25)
+    j.imports("inbox", leaves=25)
+
+
+def after_a_program(j):
+    j.posted(20, 80)
+    post = next(one for one in map(json.loads, j.tercet("read")[0].splitlines()) if one["entry"]["kind"] == "POST")
+    j.append(pay(B, A, 20_00, kind="REVERSAL", link={"relation": "RETURNS", "key": post["entry"]["key"], "contentHash": post["contentHash"]}))
+    assert "may be the same transaction" in j.imports(j.back("m", "R1", 20), leaves=60)
+
+
+def delivered(j):
+    j.posted(60, 40)
+    for reference, code in (("T-parts", 0), ("T-other", 5)):
+        rows = "".join(f"{DAY},{reference},CNY,,{amount}\n" for amount in (60, 40))
+        j.tercet("reconcile", B, j.save("books.csv", "date,reference,currency,debit,credit\n" + rows), code=code)
+    j.imports(j.back("m", "R1", 100, more=wrap("RtrdInstdAmt Ccy='CNY'", 97) + wrap("CompstnAmt Ccy='CNY'", 3)), leaves=0)
+    j.tercet("deliver", "--out", "out")
+    (text,) = (path.read_text() for path in (j.dir / "out" / A).glob("*.pacs004.xml"))
+    assert "<CompstnAmt" not in text and "<RtrdInstdAmt" not in text and "whole return, CompstnAmt: 3 CNY" in text, text
+
+
+def files(dir):
+    with Cluster(dir / "cluster") as cluster:
+        for story in (other_date, id_of_the_payment, group_again, group_after_a_part, without_id, after_a_program, delivered):
+            story(Payment(cluster["a1"], dir, story.__name__.replace("_", "-")))
+
+
+def takeover(dir):
+    """Lost returns are imported again in the opposite order, so each lands on other POSTs."""
+    with ExitStack() as stack:
+        clerk = Clerk(dir, stack)
+        clerk.begin()
+        clerk.backup("run", "--once")
+        j = Payment(clerk.cluster["a1"], dir, "held")
+        j.posted(30, 70)
+        returns = [j.back("m", "R1", 5), j.back("n", "R2", 20), j.back("o", "R3", 15)]
+        clerk.cut_off_remote()
+        j.imports(*returns, leaves=60)
+        clerk.lose_the_city()
+        for file in reversed(returns):
+            j.tercet("import", file)
+        lines = clerk.salvage("--book").values()
+        assert j.paid() == 60 and any("may be the same return" in line["why"] for line in lines), lines
+
+
+CASES = {case.__name__: case for case in (files, takeover)}
+
+
+@cases(*CASES, long=CASES, flag="--only")
+def trial(dir):
+    parser = argparse.ArgumentParser()
+    parser.add_argument("--only", choices=CASES, default="files")
+    CASES[parser.parse_args().only](dir)
+
+
+if __name__ == "__main__":
+    run(trial)
