@@ -142,7 +142,7 @@ impl Ledger {
             marks.extend(journal.marks.freeze().map(|frozen| (journal.id, frozen)));
             if !has_facts && !self.keeps_fates.load(Ordering::Relaxed) {
                 journal.fates = Kept::default();
-            } else if !has_details {
+            } else if !has_details && !journal.options.timeouts.is_used() {
                 journal.fates.map_new(|fate| fate.without_details());
             }
             let closed = journal.days.closed.freeze();

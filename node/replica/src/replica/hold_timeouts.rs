@@ -1,15 +1,19 @@
 //! Voids the holds whose time-out has passed. Every replica measures their age, and the leader appends an ordinary VOID for each.
 //!
 //! Invariants: a hold is voided only after it was placed for its whole time-out on this node's monotonic clock, so a wrong wall clock can
-//! make it end late, but never early; each VOID is a request of its own, so a POST that comes first refuses no other VOID.
+//! make it end late, but never early; each VOID is a request of its own, so a POST that comes first refuses no other VOID; a
+//! journal that waits for a site or a store holds up no other.
 
 mod ages;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use futures::StreamExt;
 use futures::future::join_all;
+use futures::stream::FuturesUnordered;
 use tercet_ledger::records::timeout_key;
 use tercet_proto::canonical::sha256;
 use tercet_proto::refusal::Refusal;
@@ -17,22 +21,23 @@ use tercet_proto::tls::Who;
 use tercet_proto::v1;
 use tercet_proto::v1::abandoned_history::State;
 use tercet_storage::mutants::Mutant;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
 use self::ages::Ages;
 use super::Replica;
-use super::cursor::{Cursor, internal, ranges_of};
+use super::cursor::{Cursor, internal, mark, ranges_of};
 use crate::ledger::{DueHolds, PreparedCommand, Unhashed};
+use crate::placement::Cost;
 use crate::raft::group::Group;
 use crate::raft::runtime::run_blocking;
 
-/// The pause between two rounds, and that in a group without any time-out.
+/// The pause between two rounds, and that after a failure or in a group without any time-out.
 const ROUND_PAUSE: Duration = Duration::from_millis(100);
 const IDLE_PAUSE: Duration = Duration::from_secs(1);
 /// How much longer a hold waits for the wall clock. A former leader may have recorded a time that is this far ahead.
 const WALL_CLOCK_GRACE: Duration = Duration::from_secs(60);
-/// How long a round waits for its VOIDs to be placed. A journal that needs a slow site holds up the others no longer than this.
-const PLACEMENT_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a sweep waits for its VOIDs to be placed.
+const PLACEMENT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The VOIDs that are proposed together end at this size, so that payments do not wait long behind them.
 const PROPOSED_BYTES: usize = 256 << 10;
 
@@ -60,19 +65,28 @@ struct Clocks {
 
 /// Never completes.
 pub(super) async fn run(replica: Arc<Replica>, group: u32) {
-    let mut clocks = Clocks::default();
+    let (mut clocks, mut running, mut busy) = (Clocks::default(), FuturesUnordered::new(), BTreeSet::new());
     loop {
-        sleep(if clocks.ages.is_empty() { IDLE_PAUSE } else { ROUND_PAUSE }).await;
+        let round_end = Instant::now() + if clocks.ages.is_empty() { IDLE_PAUSE } else { ROUND_PAUSE };
+        while let Ok(Some(period)) = timeout_at(round_end, running.next()).await {
+            busy.remove(&period);
+        }
+        sleep_until(round_end).await;
         let Ok(group) = replica.group(group) else { continue };
         let sweeps = clocks.advance(&replica, &group);
         let Some(term) = group.leading_term() else { continue };
-        for refusal in join_all(sweeps.into_iter().map(|sweep| sweep.run(term)))
-            .await
-            .into_iter()
-            .filter_map(Result::err)
-        {
-            // The alarm `hold_overdue` tells operators if this lasts.
-            tracing::debug!(group = group.id(), %refusal, "holds cannot time out now");
+        for sweep in sweeps {
+            let period = (sweep.journal.clone(), sweep.after);
+            if busy.insert(period.clone()) {
+                running.push(async move {
+                    if let Err(refusal) = sweep.run(term).await {
+                        // The alarm `hold_overdue` tells operators if this lasts.
+                        tracing::debug!(journal = &*period.0, %refusal, "holds cannot time out now");
+                        sleep(IDLE_PAUSE).await;
+                    }
+                    period
+                });
+            }
         }
     }
 }
@@ -108,6 +122,7 @@ impl Clocks {
                     journal: name.clone(),
                     after,
                     due,
+                    unreadable: None,
                 });
             }
             self.ages.insert((name, after), ages);
@@ -124,6 +139,8 @@ struct Sweep {
     /// The holds through this seq were looked at.
     after: u64,
     due: DueHolds,
+    /// Why some of them were passed over.
+    unreadable: Option<Refusal>,
 }
 
 impl Sweep {
@@ -135,7 +152,7 @@ impl Sweep {
             let proposed = self.group.propose_together(term, voids?);
             timeout(PLACEMENT_TIMEOUT, join_all(proposed)).await.map_err(internal)?;
         }
-        Ok(())
+        self.unreadable.map_or(Ok(()), Err)
     }
 
     fn next_voids(&mut self) -> Result<Vec<Arc<PreparedCommand>>, Refusal> {
@@ -153,11 +170,23 @@ impl Sweep {
             voids.push(void);
             bytes < PROPOSED_BYTES
         });
-        if let Some(next) = unread.front() {
-            // A hold whose entry is damaged here must not keep the later ones open.
-            self.after = next.start() - u64::from(read.is_ok());
+        if let Some(&next) = unread.front().map(RangeInclusive::start) {
+            self.after = next - 1;
+            // A proposal that is damaged here must not keep the holds of later ones open.
+            if let Err(refusal) = read {
+                self.unreadable = Some(refusal);
+                self.after = mark(&self.group, &self.journal, next)?.last_seq();
+            }
         }
-        voids.into_iter().collect()
+        let mut voids = voids.into_iter().collect::<Result<Vec<_>, _>>()?;
+        // Entries that wait for a lost site beyond the budget would keep the degraded regime from beginning.
+        let class = self.group.class_of_journal(&self.journal);
+        let cost = |count: usize| Cost { entries: count as u64, ..Cost::default() };
+        while !voids.is_empty() && self.group.ensure_affordable(class, || cost(voids.len())).is_err() {
+            voids.truncate(voids.len() / 2);
+            self.after = self.due.through;
+        }
+        Ok(voids)
     }
 
     /// The VOID of a hold, if the leader may propose it now.
@@ -197,7 +226,6 @@ impl Sweep {
         let void = PreparedCommand::append_by(&request, &Who::Node(self.replica.id()).to_string())?
             .with_witnesses(&[(0, content)])?;
         self.group.ensure_appendable(&void)?;
-        self.group.ensure_affordable(self.group.class_of(&void), || void.cost(|_| true))?;
         Ok(Arc::new(void))
     }
 }
