@@ -31,6 +31,14 @@ impl<'a> HashedEntry<'a> {
     /// Hashes the contents of entries. They keep their order.
     #[must_use]
     pub fn all(views: &[EntryView<'a>]) -> Vec<Self> {
+        let mut entries = Vec::with_capacity(views.len());
+        Self::add_all(views, &mut entries);
+        entries
+    }
+
+    /// Like [`HashedEntry::all`], at the end of a list. An entry is large enough for a second copy to show.
+    #[doc(hidden)]
+    pub fn add_all(views: &[EntryView<'a>], list: &mut Vec<Self>) {
         // The library compares the prefixes of all messages. An empty one must point into memory, too: at the address of `&[]`, glibc's
         // memcmp for AVX-512 takes as long as hashing a block.
         let whole = |payload: &'a [u8]| Message::prefixed(&payload[..0], payload);
@@ -41,11 +49,12 @@ impl<'a> HashedEntry<'a> {
             let payload_hash = if view.payload().is_empty() { None } else { payload_hashes.next() };
             Self { view: *view, content_hash: NO_HASH, payload_hash }
         };
-        let mut entries: Vec<Self> = views.iter().map(with_payload_hash).collect();
+        let before = list.len();
+        list.extend(views.iter().map(with_payload_hash));
+        let entries = &mut list[before..];
         let contents: Vec<_> = entries.iter().map(|entry| entry.content_and(&[])).collect();
         let content_hashes = sha256_each(&contents);
         entries.iter_mut().zip(content_hashes).for_each(|(entry, hash)| entry.content_hash = hash);
-        entries
     }
 
     /// SHA-256(content || store part) of each entry, in their order.

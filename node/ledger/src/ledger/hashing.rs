@@ -40,13 +40,13 @@ pub(super) fn read_entries<'p>(proposal: &ProposalView<'p>) -> Result<Vec<Hashed
             for entry in append.entries() {
                 views.push(entry?);
                 if views.len() == TOGETHER {
-                    entries.extend(HashedEntry::all(&views));
+                    HashedEntry::add_all(&views, &mut entries);
                     views.clear();
                 }
             }
         }
     }
-    entries.extend(HashedEntry::all(&views));
+    HashedEntry::add_all(&views, &mut entries);
     Ok(entries)
 }
 

@@ -84,6 +84,7 @@ impl Gathering {
             let of = piece.of;
             return Err(format!("a piece of {count} bytes at {from} of {of} where {has} of {all} have come"));
         }
+        self.bytes.reserve(self.all as usize - from);
         self.bytes.extend_from_slice(&piece.bytes);
         let is_whole = self.bytes.len() == self.all as usize;
         Ok(is_whole.then(|| std::mem::take(self).bytes.freeze()))
