@@ -48,7 +48,9 @@ async fn only_receipts_mean_booked(client: &Client) {
         ..request.clone()
     };
     client.append(with(OnRefusal::Record, &half)).await.expect("one leg is booked");
-    for changed in [with(OnRefusal::RefuseAll, &booked), with(OnRefusal::Record, &booked), half] {
+    let mut redated = pair("shared", "booked");
+    redated.entries.iter_mut().for_each(|entry| entry.business_date = "2026-02-02".into());
+    for changed in [with(OnRefusal::RefuseAll, &booked), with(OnRefusal::Record, &booked), half, redated] {
         let unsettled = client.settle_outcome(&changed, Some(&changed.entries[1].key)).await;
         assert!(matches!(unsettled, Err(ClientError::Unknown { .. })), "{changed:?}: {unsettled:?}");
     }

@@ -121,12 +121,10 @@ fn notes(request: &v1::AppendRequest, entries: &[&v1::Entry]) -> v1::AppendReque
     }
 }
 
-/// Whether each key is used up by a refused or a different entry. After any other refusal, another form of the request may have booked some.
+/// Whether the request's only entry is recorded as refused. After any other refusal, KEY_CONFLICT included, another form of the request
+/// may have booked something.
 fn rules_out_every_entry(refusal: &Refusal, request: &v1::AppendRequest) -> bool {
-    let count = refusal.metadata.get("conflict_count").map_or("1", String::as_str);
-    matches!(refusal.reason, Reason::KeyConflict | Reason::EntryRefused)
-        && !refusal.metadata.contains_key("duplicate_of")
-        && count == request.entries.len().to_string()
+    refusal.reason == Reason::EntryRefused && request.entries.len() == 1
 }
 
 fn still_unknown(error: &ClientError) -> ClientError {

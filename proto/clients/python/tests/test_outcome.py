@@ -41,7 +41,7 @@ class Outcomes(unittest.TestCase):
         for result, *answers in (
             (None, NOTED),
             (BOOKED, TAKEN, BOOKED),
-            (None, TAKEN, refused("KEY_CONFLICT", conflict_count="2")),
+            ("unknown", TAKEN, refused("KEY_CONFLICT", conflict_count="2")),
             ("unknown", TAKEN, refused("KEY_CONFLICT", conflict_count="1")),
             ("unknown", TAKEN, refused("ENTRY_REFUSED")),
             ("unknown", TAKEN, refused("REQUEST_MALFORMED")),

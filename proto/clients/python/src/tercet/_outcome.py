@@ -49,13 +49,8 @@ def _settle_each_entry(append: Append, request: v1.AppendRequest) -> v1.AppendRe
 
 
 def _resend(append: Append, request: v1.AppendRequest) -> v1.AppendResponse | None:
-    """None if each key is used up by a refused or a different entry. After any other refusal, another form of the request may have booked some."""
-
-    def rules_out_every_entry(refusal: Refused) -> bool:
-        is_used_up = refusal.reason in (Reason.KEY_CONFLICT, Reason.ENTRY_REFUSED) and "duplicate_of" not in refusal.metadata
-        return is_used_up and refusal.metadata.get("conflict_count", "1") == str(len(request.entries))
-
-    return _unless_refused(append, request, rules_out_every_entry)
+    """None if its only entry is recorded as refused. After any other refusal, another form of the request may have booked something."""
+    return _unless_refused(append, request, lambda refusal: refusal.reason == Reason.ENTRY_REFUSED and len(request.entries) == 1)
 
 
 def _unless_refused(append: Append, request: v1.AppendRequest, is_final: Callable[[Refused], bool]) -> v1.AppendResponse | None:

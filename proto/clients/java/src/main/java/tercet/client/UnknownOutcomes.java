@@ -61,11 +61,9 @@ final class UnknownOutcomes {
     return Optional.of(journal.append(request));
   }
 
-  /** Empty if each key is used up by a refused or a different entry. After any other refusal, another form of the request may have booked some. */
+  /** Empty if its only entry is recorded as refused. After any other refusal, another form of the request may have booked something. */
   private static Optional<AppendResponse> resend(Journal journal, AppendRequest request) throws TercetException {
-    return unlessRefused(journal, request, refusal -> (refusal.reason() == Reason.KEY_CONFLICT || refusal.reason() == Reason.ENTRY_REFUSED)
-        && !refusal.metadata().containsKey("duplicate_of")
-        && refusal.metadata().getOrDefault("conflict_count", "1").equals(String.valueOf(request.getEntriesCount())));
+    return unlessRefused(journal, request, refusal -> refusal.reason() == Reason.ENTRY_REFUSED && request.getEntriesCount() == 1);
   }
 
   private static Optional<AppendResponse> unlessRefused(Journal journal, AppendRequest request, Predicate<Refused> isFinal) throws TercetException {

@@ -46,7 +46,8 @@ class OutcomesTest {
   @Test
   void onlyReceiptsAndPermanentRefusalsSettle() {
     assertEquals("given up", settle(REQUEST, "own", receipts(7)));
-    assertEquals("given up", settle(REQUEST.toBuilder().removeEntries(0).build(), "own", receipts(0), Reason.KEY_CONFLICT));
+    assertEquals("given up", settle(REQUEST.toBuilder().removeEntries(0).build(), "own", receipts(0), Reason.ENTRY_REFUSED));
+    assertEquals("unknown", settle(REQUEST.toBuilder().removeEntries(0).build(), "own", receipts(0), Reason.KEY_CONFLICT));
     for (Reason reason : new Reason[] {Reason.KEY_CONFLICT, Reason.ENTRY_REFUSED, Reason.REQUEST_MALFORMED}) {
       assertEquals("unknown", settle(REQUEST, "own", receipts(0), reason));
     }
