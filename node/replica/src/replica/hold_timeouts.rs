@@ -21,6 +21,7 @@ use tercet_proto::tls::Who;
 use tercet_proto::v1;
 use tercet_proto::v1::abandoned_history::State;
 use tercet_storage::mutants::Mutant;
+use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
 use self::ages::Ages;
@@ -38,8 +39,10 @@ const IDLE_PAUSE: Duration = Duration::from_secs(1);
 const WALL_CLOCK_GRACE: Duration = Duration::from_secs(60);
 /// How long a sweep waits for its VOIDs to be placed.
 const PLACEMENT_TIMEOUT: Duration = Duration::from_secs(5);
-/// The VOIDs that are proposed together end at this size, so that payments do not wait long behind them.
-const PROPOSED_BYTES: usize = 256 << 10;
+/// The VOIDs that are prepared together end at this size.
+const PREPARED_BYTES: usize = 256 << 10;
+/// Maximum number of VOIDs in one proposal. Each reads its hold's key from a table, and probes and payments wait while they are applied.
+const PROPOSED_AT_ONCE: usize = 128;
 
 impl Replica {
     /// Whether a takeover or a restore may have lost entries that are neither salvaged nor written off. True while this node cannot tell.
@@ -65,6 +68,7 @@ struct Clocks {
 
 /// Never completes.
 pub(super) async fn run(replica: Arc<Replica>, group: u32) {
+    let turn = &Mutex::new(());
     let (mut clocks, mut running, mut busy) = (Clocks::default(), FuturesUnordered::new(), BTreeSet::new());
     loop {
         let round_end = Instant::now() + if clocks.ages.is_empty() { IDLE_PAUSE } else { ROUND_PAUSE };
@@ -79,7 +83,7 @@ pub(super) async fn run(replica: Arc<Replica>, group: u32) {
             let period = (sweep.journal.clone(), sweep.after);
             if busy.insert(period.clone()) {
                 running.push(async move {
-                    if let Err(refusal) = sweep.run(term).await {
+                    if let Err(refusal) = sweep.run(term, turn).await {
                         // The alarm `hold_overdue` tells operators if this lasts.
                         tracing::debug!(journal = &*period.0, %refusal, "holds cannot time out now");
                         sleep(IDLE_PAUSE).await;
@@ -145,11 +149,17 @@ struct Sweep {
 
 impl Sweep {
     /// The outcomes do not matter: a hold that stays open, for example because a cut-off has changed the date, is found by the next pass.
-    async fn run(mut self, term: u64) -> Result<(), Refusal> {
+    async fn run(mut self, term: u64, turn: &Mutex<()>) -> Result<(), Refusal> {
         while self.after < self.due.through && self.group.leading_term() == Some(term) {
             let voids;
             (voids, self) = run_blocking(move || (self.next_voids(), self)).await.map_err(internal)?;
-            let proposed = self.group.propose_together(term, voids?);
+            let mut proposed = Vec::new();
+            for voids in voids?.chunks(PROPOSED_AT_ONCE) {
+                // The group's sweeps take turns, or the proposer would join their VOIDs. A turn does not wait for the remote site.
+                let (_turn, mut applied) = (turn.lock().await, self.group.state().applied());
+                proposed.extend(self.group.propose_together(term, voids.to_vec()));
+                drop(timeout(ROUND_PAUSE, applied.changed()).await);
+            }
             timeout(PLACEMENT_TIMEOUT, join_all(proposed)).await.map_err(internal)?;
         }
         self.unreadable.map_or(Ok(()), Err)
@@ -166,9 +176,9 @@ impl Sweep {
         let (mut unread, mut voids, mut bytes) = (ranges_of(due), Vec::new(), 0);
         let read = Cursor::new(&self.group, &self.journal).each_of(&mut unread, |hold| {
             let void = self.void_of(hold);
-            bytes += void.as_ref().map_or(PROPOSED_BYTES, |void| void.len_bytes());
+            bytes += void.as_ref().map_or(PREPARED_BYTES, |void| void.len_bytes());
             voids.push(void);
-            bytes < PROPOSED_BYTES
+            bytes < PREPARED_BYTES
         });
         if let Some(&next) = unread.front().map(RangeInclusive::start) {
             self.after = next - 1;
