@@ -32,6 +32,7 @@ use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use rustix::fs::Mode;
 use tercet_cli::exit::{EXIT_CODES_HELP, Exit, Failure};
 use tercet_cli::{HEALTH_UNKNOWN, output};
+use tercet_replica::raft::QUIET_MODULES;
 use tercet_replica::{level, log_filter};
 
 use self::contexts::{Chosen, Environment};
@@ -41,10 +42,6 @@ use self::line::{Line, Refused};
 const LOG_VARIABLE: &str = "TERCET_LOG";
 /// The one with its format.
 const FORMAT_VARIABLE: &str = "TERCET_LOG_FORMAT";
-
-/// These modules of openraft log an error for each call or heartbeat that meets a stopped group, as some do at every clean stop. Calls
-/// also return their error, and other modules log why a group has failed. A filter that names openraft turns them on again.
-const QUIET_MODULES: [&str; 2] = ["openraft::raft=off", "openraft::core::heartbeat=off"];
 
 static VERSION: LazyLock<String> = LazyLock::new(|| {
     format!("{} (commit {}, level {})", env!("CARGO_PKG_VERSION"), env!("TERCET_BUILT_FROM"), level::SPOKEN)

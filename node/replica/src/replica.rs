@@ -20,7 +20,7 @@
 //! | `days`, `build_days` | the frozen business dates that this node has computed; computes them |
 //! | `search`, `build_search` | the index of references and accounts; keeps it up to date |
 //! | `pace` | lets the building of both yield to appends |
-//! | `hold_timeouts` | voids the holds whose time-out has passed |
+//! | `hold_timeouts`, `burst` | voids the holds whose time-out has passed; tells whether very many have |
 //! | `epochs` | the node's state in its epoch |
 //! | `original` | recognises the part of a restored log that another cluster has written |
 //!
@@ -31,6 +31,7 @@ pub mod archive;
 mod background;
 mod build_days;
 mod build_search;
+mod burst;
 pub mod compare;
 pub mod copy;
 pub(crate) mod cursor;
@@ -159,6 +160,7 @@ pub struct Replica {
     pub(crate) search: search::Indexes,
     copies: copy::Copies,
     probes: probes::Probes,
+    timeout_burst: parking_lot::Mutex<burst::Burst>,
     keep_local_days: OnceLock<u32>,
     access: OnceLock<watch::Receiver<Option<Arc<Table>>>>,
     expects_raise: AtomicBool,
@@ -236,6 +238,7 @@ impl Replica {
             search: search::Indexes::default(),
             copies: copy::Copies::default(),
             probes: probes::Probes::default(),
+            timeout_burst: parking_lot::Mutex::default(),
             keep_local_days: OnceLock::new(),
             access: OnceLock::new(),
             expects_raise,

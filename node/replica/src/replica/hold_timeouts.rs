@@ -42,7 +42,7 @@ const PLACEMENT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The VOIDs that are prepared together end at this size.
 const PREPARED_BYTES: usize = 256 << 10;
 /// Maximum number of VOIDs in one proposal. Each reads its hold's key from a table, and probes and payments wait while they are applied.
-const PROPOSED_AT_ONCE: usize = 128;
+const PROPOSED_AT_ONCE: usize = 256;
 
 impl Replica {
     /// Whether a takeover or a restore may have lost entries that are neither salvaged nor written off. True while this node cannot tell.
@@ -153,8 +153,11 @@ impl Sweep {
         while self.after < self.due.through && self.group.leading_term() == Some(term) {
             let voids;
             (voids, self) = run_blocking(move || (self.next_voids(), self)).await.map_err(internal)?;
-            let mut proposed = Vec::new();
-            for voids in voids?.chunks(PROPOSED_AT_ONCE) {
+            let (voids, mut proposed) = (voids?, Vec::new());
+            if voids.len() > PROPOSED_AT_ONCE {
+                self.replica.timeout_burst.lock().note(Instant::now());
+            }
+            for voids in voids.chunks(PROPOSED_AT_ONCE) {
                 // The group's sweeps take turns, or the proposer would join their VOIDs. A turn does not wait for the remote site.
                 let (_turn, mut applied) = (turn.lock().await, self.group.state().applied());
                 proposed.extend(self.group.propose_together(term, voids.to_vec()));

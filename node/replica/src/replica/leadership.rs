@@ -128,7 +128,10 @@ impl Keeper {
         }
         let own = replica.id();
         let mut candidates = self.candidates(group);
-        let verdict = replica.probes.verdict(own, &candidates.iter().map(|one| one.node_id).collect());
+        let mut verdict = replica.probes.verdict(own, &candidates.iter().map(|one| one.node_id).collect());
+        if replica.timeout_burst.lock().excuses(Instant::now()) {
+            verdict.slow.remove(&own);
+        }
         self.report_slow(group, &verdict.slow);
         if let Some(to) = self.flight.look(self.origin.elapsed(), own, &refuges(own, &candidates, &verdict)) {
             return self.step_down(group, to).await;
