@@ -194,6 +194,7 @@ def settle(desk, session):
 def alarms(desk):
     desk.alarms("live", "off_calendar")
     assert desk.pay("live", [("A", day(-1), "79.00")], "--init") == ["ACSP"]
+    desk("journal", "amend", "--journal", "live", "--hold-timeout", "30s")
     desk("account", "limit", "AAAACNBJ", "--journal", "live", "--currency", "CNY", "--floor=-100.00")
     desk.alarms("live", "cut_off_missed")
     wait_for("the cap is seen", lambda: desk.gauges().get(("live", "cap_used_permille")) == 790)
