@@ -214,7 +214,7 @@ def trial(dir):
         prometheus.fires("TercetPaymentsRefused", "class", [])
 
         cluster.transfer("a1")
-        changes = lambda: prometheus.query('tercet_leader_changes_total{node="b1"}')[0][1]
+        changes = lambda: wait_for("b1 is scraped", lambda: prometheus.query('tercet_leader_changes_total{node="b1"}') or None, pause=0.2)[0][1]
         before = changes()
         for name in ("a1", "a2"):
             cluster[name].kill()
