@@ -17,6 +17,7 @@ use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, Range, RangeBounds, RangeInclusive};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures::{Stream, TryStreamExt as _, stream};
@@ -70,13 +71,19 @@ struct Progress {
     /// How many appends the log has completed.
     answered: watch::Sender<u64>,
     stopping: watch::Sender<bool>,
+    durable_term: AtomicU64,
 }
 
 impl LogStore {
     /// The log of `group`. `on_flush` receives the highest flushed index that the log still contains.
     #[must_use]
     pub fn new(log: SegmentLog, group: GroupId, on_flush: FlushObserver) -> Self {
-        let progress = Progress { answered: watch::Sender::new(0), stopping: watch::Sender::new(false) };
+        let vote = log.state(group).vote.and_then(|bytes| decode_vote(&bytes).ok());
+        let progress = Progress {
+            answered: watch::Sender::new(0),
+            stopping: watch::Sender::new(false),
+            durable_term: AtomicU64::new(vote.map_or(0, |vote| vote.leader_id.term)),
+        };
         Self { log, group, on_flush, progress: Arc::new(progress), read_ahead: None }
     }
 
@@ -88,6 +95,11 @@ impl LogStore {
     /// Reads the first entries of a range. Waits for as long as their unit cannot be read.
     pub(super) async fn read_piece(&self, range: Range<u64>) -> io::Result<Vec<Entry>> {
         self.read_range(range, READ_BYTES_MAX, BadUnit::Waits).await
+    }
+
+    /// The term of the newest vote that survives a power cut.
+    pub(super) fn durable_term(&self) -> u64 {
+        self.progress.durable_term.load(Ordering::Acquire)
     }
 
     /// Stops waiting for a full disk: waiting operations fail. Call this before Raft is shut down.
@@ -334,7 +346,9 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let term = vote.leader_id.term;
         assert!(given <= term, "group {}: a vote in term {term} after one in term {given}", self.group);
         let bytes = encode_vote(vote);
-        self.durable(|done| self.log.save_vote(self.group, bytes.clone(), done)).await
+        self.durable(|done| self.log.save_vote(self.group, bytes.clone(), done)).await?;
+        self.progress.durable_term.store(term, Ordering::Release);
+        Ok(())
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), io::Error> {

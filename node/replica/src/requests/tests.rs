@@ -219,6 +219,7 @@ struct Bed {
     group: Arc<Group>,
     others: Arc<Others>,
     forwards: Forwards,
+    disk: SimDisk,
 }
 
 impl Bed {
@@ -231,7 +232,8 @@ impl Bed {
         topology.cluster.groups = groups;
         topology.durability.geo_regime = GeoRegime::Adaptive;
         topology.durability.degrade_after_ms = u64::try_from(degrade_after.as_millis()).expect("it is short");
-        let (log, _) = SegmentLog::open(Box::new(SimDisk::new(1)), LogOptions::default()).expect("a log");
+        let disk = SimDisk::new(1);
+        let (log, _) = SegmentLog::open(Box::new(disk.clone()), LogOptions::default()).expect("a log");
         let others = Arc::new(Others::default());
         let replica = Replica::start(Parts {
             node_id: 1,
@@ -250,7 +252,7 @@ impl Bed {
         });
         let replica = replica.await.expect("the node starts");
         let group = replica.group_zero().expect("its group runs");
-        Self { replica, group, others, forwards: Forwards(watch::Sender::default()) }
+        Self { replica, group, others, forwards: Forwards(watch::Sender::default()), disk }
     }
 
     /// The node leads, and has journal `j`.
@@ -599,4 +601,19 @@ async fn brief_receipts_leave_out_only_what_the_last_new_one_covers() {
     assert_eq!(receipts[0], v1::Receipt { seq: 3, ..Default::default() });
     let again = bed.append_keys(&["c"], city).await.expect("a receipt").receipts;
     assert_eq!((receipts[4].key.as_str(), &receipts[4].chain_hash), ("c", &again[0].chain_hash));
+}
+
+/// The term in a node's status does not fall after a power cut.
+#[tokio::test]
+async fn a_term_that_the_disk_has_not_taken_is_not_reported() {
+    let bed = Bed::new(PATIENCE).await;
+    bed.hears_leader(2, 5).await;
+    assert_eq!(bed.group.status().term, 5);
+    bed.disk.stop_at(bed.disk.events());
+    let vote = v1::PeerVote { term: 6, voted_for: Some(3), committed: true };
+    let message = v1::PeerAppendRequest { vote: Some(vote), ..Default::default() };
+    assert!(bed.group.handle_append(Box::new(message)).await.is_err());
+    let status = bed.group.status();
+    assert_eq!(status.term, 5);
+    assert_ne!(status.leader_id, 3);
 }

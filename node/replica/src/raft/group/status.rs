@@ -5,7 +5,7 @@ use openraft::async_runtime::watch::WatchReceiver;
 use tercet_proto::v1;
 
 use super::Group;
-use crate::raft::codec::{decode_vote, from_point};
+use crate::raft::codec::from_point;
 use crate::raft::types::LogId;
 
 impl Group {
@@ -19,12 +19,11 @@ impl Group {
             Ok(()) => (role_name(metrics.state), self.half_way().unwrap_or_default()),
             Err(fatal) => ("stopped", fatal.to_string()),
         };
-        // Right after the start openraft's metrics do not know the vote yet.
-        let voted = log.vote.as_ref().and_then(|bytes| decode_vote(bytes).ok());
-        let voted = voted.map_or(0, |vote| vote.leader_id.term);
-        // Later they may lag behind it: the leader of the term in the metrics does not lead the newer term of this node's vote.
-        let deposed = voted > metrics.current_term;
-        let role = if deposed && role == "leader" { "follower" } else { role };
+        // A reported term never falls, so it has to be durable. openraft's metrics may be ahead of it or behind it, and the leader
+        // that they name is then that of another term.
+        let term = self.store.durable_term();
+        let is_changing = term != metrics.current_term;
+        let role = if is_changing && role == "leader" { "follower" } else { role };
         let role = if self.is_removed() && !self.is_joining() { "removed" } else { role };
         let without_quorum = self.without_quorum();
         // A leader that has been silent for long is not reported as the leader.
@@ -49,8 +48,8 @@ impl Group {
             geo_regime: self.gate.policy().as_str().into(),
             group: self.params.group,
             role: role.into(),
-            term: metrics.current_term.max(voted),
-            leader_id: metrics.current_leader.filter(|_| !deposed && is_led).unwrap_or(0),
+            term,
+            leader_id: metrics.current_leader.filter(|_| !is_changing && is_led).unwrap_or(0),
             alone: self.params.is_alone && ledger.is_alone(),
             without_quorum_ms: u64::try_from(without_quorum.as_millis()).unwrap_or(u64::MAX),
             leader: String::new(),
