@@ -298,6 +298,7 @@ impl EntryView<'_> {
             references: self.references_to_proto(),
             link: extras.link.map(|link| link.to_proto()),
             settlement,
+            hold_unread: false,
         })
     }
 }

@@ -47,13 +47,19 @@ pub(super) async fn find(
         for account in books.banks.accounts_of(bank) {
             let (journal, account, to_date) = (books.journal.clone(), account.to_owned(), date.clone());
             let request = v1::GetStatementRequest { journal, account, to_date, ..Default::default() };
-            let lines = books.client.statement(&request, &|| {}).await?.lines.into_iter();
+            let mut lines = books.client.statement(&request, &|| {}).await?.lines;
+            // The MsgId of a POST may stand only in its hold. Leaving the POST out would return a part of the group.
+            for line in lines.iter_mut().filter(|line| line.hold_unread && line.side() == side) {
+                let Some(link) = &line.link else { continue };
+                let held = books.entry(link.key.clone()).await?.and_then(|hold| hold.entry?.references);
+                line.references.get_or_insert_default().fill_from(held.unwrap_or_default());
+            }
             let is_of_message = |line: &v1::StatementLine| {
                 matches!(line.kind(), Kind::Payment | Kind::Post)
                     && line.side() == side
                     && line.references.iter().any(|ids| ids.message_id == back.original.message_id)
             };
-            keys.extend(lines.filter(is_of_message).map(|line| line.key));
+            keys.extend(lines.into_iter().filter(is_of_message).map(|line| line.key));
         }
     }
     // An entry with several postings to the bank has a line for each.

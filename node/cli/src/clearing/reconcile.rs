@@ -40,7 +40,7 @@ use crate::clearing::table_args::TableArgs;
 use crate::common::books::minor_units;
 use crate::common::connect::EndpointArgs;
 use crate::common::exit::{Exit, Failure};
-use crate::common::frozen::{check_period, progress};
+use crate::common::frozen::{check_period, progress, warn_of_unread_holds};
 use crate::common::once::parse_date;
 use crate::common::output::{counted, even_unread, print, printable, warn, warn_if_odd};
 use tercet_clearing::house::house_name;
@@ -259,6 +259,7 @@ impl Fetch<'_> {
             statement.lines.clear();
             statement.balances.iter_mut().for_each(|row| row.opening.clone_from(&row.closing));
         }
+        warn_of_unread_holds(&statement.lines);
         let period = statement.period;
         let answered = BusinessDate::parse(&period.from_date).zip(BusinessDate::parse(&period.to_date));
         let mut books = Books { period: dates.or(answered), ..Books::default() };

@@ -33,7 +33,7 @@ use crate::common::books::{digits_of, ensure_level_four};
 use crate::common::connect::EndpointArgs;
 use crate::common::exit::Failure;
 use crate::common::frozen::{
-    check_period, describe_period, json_array, json_of, of_read, progress, write_out,
+    check_period, describe_period, json_array, json_of, of_read, progress, warn_of_unread_holds, write_out,
 };
 use crate::common::once::parse_date;
 use crate::common::output::{Column, printable, table, utc, warn, warn_if_odd};
@@ -140,6 +140,7 @@ pub(crate) async fn statement(args: StatementArgs) -> Result<(), Failure> {
     if statement.balances.is_empty() {
         statement.balances = zero_balances(&client, &journal, &request).await?;
     }
+    warn_of_unread_holds(&statement.lines);
     let period = &statement.period;
     if !period.frozen {
         let (last, seq) = (printable(&period.to_date), period.as_of_seq);
@@ -166,6 +167,9 @@ pub(crate) async fn statement(args: StatementArgs) -> Result<(), Failure> {
             let mut parts = vec![chain.as_slice()];
             let texts = [&request.account, &request.currency, &period.from_date, &period.to_date, &last_seq];
             parts.extend(texts.map(String::as_bytes));
+            if statement.lines.iter().any(|line| line.hold_unread) {
+                parts.push(b"without the references of some holds");
+            }
             let owner = sections.iter().map(|section| section.account.owner).find(|owner| !owner.is_empty());
             let heading = Heading {
                 id: &derived_id(&parts),

@@ -19,7 +19,7 @@ use tercet_proto::v1;
 use tercet_replica::data_dir::unhex;
 
 use crate::common::exit::Failure;
-use crate::common::output::{hex, notice, print, printable};
+use crate::common::output::{hex, notice, print, printable, warn};
 
 /// The least time between two lines of progress.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
@@ -41,6 +41,16 @@ pub(crate) fn progress(is_json: bool) -> impl Fn(&Refusal) + Sync {
             let share = percent_read(refusal).map(|percent| format!(" ({percent}%)")).unwrap_or_default();
             format!("tercet: waiting for the day file of {date}: the node is at seq {seq} of {head}{share}")
         });
+    }
+}
+
+/// Warns if POSTs of a statement lack the references of their holds.
+pub(crate) fn warn_of_unread_holds(lines: &[v1::StatementLine]) {
+    if let Some(first) = lines.iter().find(|line| line.hold_unread) {
+        warn(&format!(
+            "from seq {} on, POSTs may lack the references of their holds, which are offloaded and cannot be read; the amounts are complete. See `tercet archive show`, and try again when a store is back",
+            first.seq
+        ));
     }
 }
 

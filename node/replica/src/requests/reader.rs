@@ -342,6 +342,12 @@ impl<'a> Reader<'a> {
         cursor::each_fetched(self.journal, &mut ranges, |seq| self.proposal(seq), take)
     }
 
+    /// Whether the entry with this key has to be read from an offload store.
+    pub(super) fn is_offloaded(&self, key: &str) -> Result<bool, Refusal> {
+        let Some(seq) = self.group.state().ledger().locate_key(self.journal, key)? else { return Ok(false) };
+        Ok(self.group.is_offloaded(cursor::mark(self.group, self.journal, seq)?.log_index))
+    }
+
     /// Adds what has become of a booked HOLD as of the log index `shown`. Other entries stay as they are.
     pub(super) fn add_fate(&self, stored: &mut v1::StoredEntry, shown: u64) -> Result<(), Refusal> {
         let booked = stored.entry.as_ref().filter(|_| stored.refused.is_none());

@@ -39,6 +39,8 @@ struct Statement {
     has_begun: bool,
     rows: BTreeMap<[u8; 3], DayRow>,
     page: Page,
+    /// Set when a hold could not be read, so that a store that hangs is waited for only once.
+    skips_offloaded_holds: bool,
 }
 
 #[derive(Default)]
@@ -102,6 +104,7 @@ async fn begin(
         has_begun: false,
         rows: BTreeMap::new(),
         page: Page { room, ..Page::default() },
+        skips_offloaded_holds: false,
     };
     match bookmark {
         Some(bookmark) => statement.resume(bookmark).map(|()| statement),
@@ -133,6 +136,18 @@ fn blank_row(source: &Source, request: &v1::GetStatementRequest) -> Result<DayRo
 /// The key of the hold that a line posts.
 fn hold_of(line: &v1::StatementLine) -> Option<&str> {
     line.link.as_ref().filter(|_| line.kind() == v1::entry::Kind::Post).map(|link| &*link.key)
+}
+
+/// Fills in the references of the POSTs that are not marked `hold_unread`.
+fn read_holds(reader: &Reader<'_>, lines: &mut [v1::StatementLine]) -> Result<(), Refusal> {
+    let wanted = |line: &v1::StatementLine| hold_of(line).filter(|_| !line.hold_unread).map(str::to_owned);
+    let holds: Vec<_> = lines.iter().map(wanted).collect();
+    reader.each_target(&holds, |at, hold| {
+        if let Some(held) = hold.entry.to_proto().references {
+            lines[at].references.get_or_insert_default().fill_from(held);
+        }
+        true
+    })
 }
 
 impl Statement {
@@ -198,14 +213,17 @@ impl Statement {
         Ok((message, is_last))
     }
 
-    fn add_references_of_holds(&self, lines: &mut [v1::StatementLine]) -> Result<(), Refusal> {
-        let holds: Vec<_> = lines.iter().map(|line| hold_of(line).map(str::to_owned)).collect();
-        Reader::new(&self.scan.source.group, &self.scan.source.journal).each_target(&holds, |at, hold| {
-            if let Some(held) = hold.entry.to_proto().references {
-                lines[at].references.get_or_insert_default().fill_from(held);
-            }
-            true
-        })
+    /// A hold may be much older than the period. If its store is unreachable, the line is marked and the statement goes on.
+    fn add_references_of_holds(&mut self, lines: &mut [v1::StatementLine]) -> Result<(), Refusal> {
+        let reader = Reader::new(&self.scan.source.group, &self.scan.source.journal);
+        if !self.skips_offloaded_holds && read_holds(&reader, lines).is_ok() {
+            return Ok(());
+        }
+        for line in lines.iter_mut() {
+            line.hold_unread = hold_of(line).map_or(Ok(false), |key| reader.is_offloaded(key))?;
+            self.skips_offloaded_holds |= line.hold_unread;
+        }
+        read_holds(&reader, lines)
     }
 
     fn lines(&mut self, date: BusinessDate) -> Result<Vec<v1::StatementLine>, Refusal> {

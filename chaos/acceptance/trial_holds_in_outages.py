@@ -1,0 +1,125 @@
+"""Holds do not spread an outage: a lost offload store or remote site stops only the work that needs it.
+
+    python trial_holds_in_outages.py --only store      or site
+"""
+
+import argparse
+import errno
+import os
+
+from harness import Cluster, cases, eventually, run, wait_for
+from trial_offload import Bank
+from trial_recovery import AMENDMENT, HOLD, POST, append, entry
+
+DATE, NEXT_DATE = "2026-01-05", "2026-01-06"
+
+
+def call(node, method, journal, **fields):
+    return eventually(lambda: node.client.call(method, node.client.type(f"{method}Request")(journal=journal, **fields)))
+
+
+def hold(key, **more):
+    return entry(key, HOLD, "X", "Y", 100, references={"end_to_end_id": f"e-{key}"}, **more)
+
+
+def journal_with_timeout(node, name, seconds, *durability):
+    eventually(lambda: node.client.create_journal(name, *durability))
+    append(node, name, entry("rule", AMENDMENT, amendment={"hold_timeout_seconds": seconds}))
+
+
+def open_holds(node, journal):
+    return call(node, "ListHolds", journal).holds
+
+
+def a_hold_times_out(node, journal):
+    append(node, journal, hold("probe"))
+    wait_for(f"the hold of {journal} times out", lambda: not open_holds(node, journal))
+
+
+def writing_end(pipe):
+    """None until somebody has begun to read the pipe."""
+    try:
+        return os.open(pipe, os.O_WRONLY | os.O_NONBLOCK)
+    except OSError as error:
+        if error.errno != errno.ENXIO:
+            raise
+        return None
+
+
+def store(dir):
+    with Bank(dir) as bank:
+        node = bank["a1"]
+        journal_with_timeout(node, "old", 25)
+        journal_with_timeout(node, "other", 1)
+        (old,) = append(node, "j", hold("old"))
+        # Each lies in a proposal of its own, so each waits for the store anew.
+        for number in range(40):
+            append(node, "old", hold(f"h{number}"))
+        bank.add_units(1)
+        append(node, "j", {"key": "cut", "kind": "CUTOFF", "business_date": DATE, "cutoff": {"closing": DATE, "next": NEXT_DATE}})
+        (new,) = append(node, "j", hold("new", business_date=NEXT_DATE))
+        append(node, "j", *(entry(f"post-{one.key}", POST, "X", "Y", 100, one, business_date=NEXT_DATE) for one in (old, new)))
+
+        def statement():
+            parts = call(node, "GetStatement", "j", account="Y")
+            return [(line.references.end_to_end_id, line.hold_unread, line.balance) for part in parts for line in part.lines]
+
+        whole = [("e-old", False, "100"), ("e-new", False, "200")]
+        assert statement() == whole
+        for one in bank.stores:
+            bank.back_up(one)
+        bank.restart(node, *bank.flags)
+        bank.until_offloaded([node])
+        bank.unmount()
+        bank.restart(node, *bank.flags)
+        bank.transfer("a1")
+        assert statement() == [("", True, "100"), whole[1]]
+        done, said = node.command("statement", "Y", "--journal", "j")
+        assert done and "may lack the references" in said, said
+
+        # A pipe without a writer hangs like a mount whose server is gone.
+        pipes = [bank.object(one.with_suffix(".away"), 0) for one in bank.stores]
+        contents = [path.read_bytes() for path in pipes]
+        for path in pipes:
+            path.unlink()
+            os.mkfifo(path)
+        bank.mount()
+        writer = wait_for("the leader reads the holds that are due", lambda: writing_end(bank.object(bank.stores[0], 0)), 60)
+        a_hold_times_out(node, "other")
+        assert len(open_holds(node, "old")) == 40
+
+        for one, content in zip(bank.stores, contents, strict=True):
+            (one / "whole").write_bytes(content)
+            (one / "whole").rename(bank.object(one, 0))
+        os.close(writer)
+        wait_for("the old holds time out", lambda: not open_holds(node, "old"))
+        assert statement() == whole
+
+
+def site(dir):
+    """More holds of class geo are due than the budget of the degraded regime allows."""
+    regime = '[durability]\ngeo_regime = "adaptive"\ndegrade_after_ms = 6000\nbudget = { entries = 10, seconds = 3600 }'
+    with Cluster(dir, tail=regime) as cluster:
+        node = cluster["a1"]
+        journal_with_timeout(node, "geo", 3, "GEO")
+        journal_with_timeout(node, "city", 4)
+        append(node, "geo", *(hold(f"h{number}") for number in range(30)))
+        cluster["c1"].kill()
+        a_hold_times_out(node, "city")
+        wait_for("the degraded regime begins, and voids what its budget allows", lambda: len(open_holds(node, "geo")) == 20)
+        cluster["c1"].start()
+        wait_for("the other holds time out", lambda: not open_holds(node, "geo"))
+
+
+CASES = {case.__name__: case for case in (store, site)}
+
+
+@cases(*CASES, long=CASES, flag="--only")
+def trial(dir):
+    parser = argparse.ArgumentParser()
+    parser.add_argument("--only", choices=CASES, default="store")
+    CASES[parser.parse_args().only](dir)
+
+
+if __name__ == "__main__":
+    run(trial)
