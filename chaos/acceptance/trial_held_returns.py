@@ -5,6 +5,7 @@
 
 import argparse
 import json
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 
 from harness import Cluster, cases, run
@@ -77,6 +78,19 @@ def without_id(j):
     j.imports("inbox", leaves=25)
 
 
+def at_once(j):
+    """Equal returns without RtrId are booked once, also if they name different POSTs and their imports run together."""
+    j.posted(50, 50)
+    posts = [one["seq"] for one in map(json.loads, j.tercet("read")[0].splitlines()) if one["entry"]["kind"] == "POST"]
+    left = 100
+    with ThreadPoolExecutor() as pool:
+        for amount in range(1, 9):
+            files = [j.back(f"m{amount}-{seq}", "", amount, BY_UETR + wrap("OrgnlClrSysRef", seq)) for seq in posts]
+            said = list(pool.map(lambda file: j.tercet("import", file, code=(0, 6))[1], files))
+            left -= amount
+            assert j.paid() == left and sum("AM05" in text for text in said) == 1, said
+
+
 def after_a_program(j):
     j.posted(20, 80)
     post = next(one for one in map(json.loads, j.tercet("read")[0].splitlines()) if one["entry"]["kind"] == "POST")
@@ -97,7 +111,7 @@ def delivered(j):
 
 def files(dir):
     with Cluster(dir / "cluster") as cluster:
-        for story in (other_date, id_of_the_payment, group_again, group_after_a_part, without_id, after_a_program, delivered):
+        for story in (other_date, id_of_the_payment, group_again, group_after_a_part, without_id, at_once, after_a_program, delivered):
             story(Payment(cluster["a1"], dir, story.__name__.replace("_", "-")))
 
 

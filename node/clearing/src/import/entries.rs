@@ -13,6 +13,7 @@ use tercet_proto::v1::link::Relation;
 use tercet_proto::v1::posting::Side;
 
 use super::calendar::Calendar;
+use super::held::Unnamed;
 use super::input::Instruction;
 use super::keys::{Key, Mark};
 use super::originals::{ASKED_DATE, Paid, asked_date, transaction_xml};
@@ -82,6 +83,7 @@ pub(super) struct Draft<'a> {
     pub(super) similar: Option<u64>,
     /// The seqs of the returns that it was compared with as a whole. Comparing its first share with them would mislead.
     pub(super) compared: Vec<u64>,
+    pub(super) unnamed: Option<Unnamed>,
     /// In a journal with unique references: the payments of the other message type that have its UETR.
     pub(super) repeats: Vec<u64>,
     /// The `instruction_id` of the payment that it returns.
@@ -207,6 +209,7 @@ impl<'a> Draft<'a> {
             sent_on: date,
             similar: None,
             compared: Vec::new(),
+            unnamed: None,
             repeats: Vec::new(),
             returned_instruction_id: String::new(),
             date,

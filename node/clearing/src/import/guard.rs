@@ -19,6 +19,7 @@ use super::books::{Books, LOOKUPS_IN_FLIGHT, detached};
 use super::calendar::plus_days;
 use super::claims;
 use super::entries::Draft;
+use super::held::Unnamed;
 use super::history::History;
 use super::keys::{Key, LAST_ATTEMPT};
 use super::programs::{Likeness, compare, mark_of_return};
@@ -228,6 +229,7 @@ impl<'b> Guard<'b> {
             let to_seq = match self.claim(slots).await? {
                 Some(seq) => Some(seq),
                 None => {
+                    self.compare_unnamed_returns(slots).await?;
                     let rivals = self.history.claims.rivals(drafts(slots));
                     if rivals.is_empty() {
                         return Ok(());
@@ -243,6 +245,22 @@ impl<'b> Guard<'b> {
                 self.judge(slots).await?;
             }
         }
+    }
+
+    /// Decides the returns that another import has booked meanwhile on other POSTs. The history has only the marks of their shares.
+    async fn compare_unnamed_returns(&mut self, slots: &mut [Slot<'_>]) -> Result<(), ClientError> {
+        let returns = Vec::from_iter(drafts(slots).filter_map(|draft| draft.unnamed.as_ref()));
+        let mut payments = Unnamed::payments(self.books, &returns).await?.into_iter();
+        for slot in slots {
+            let Slot::Waiting(draft) = slot else { continue };
+            let Some(unnamed) = &draft.unnamed else { continue };
+            let Some(payment) = payments.next() else { break };
+            payment.taken_keys().for_each(|claimed| self.history.claims.close(claimed));
+            if !draft.is_confirmed && payment.has_other_return(draft.key, unnamed.amount) {
+                *slot = Slot::Decided(Cause::ReturnedAlike.into());
+            }
+        }
+        Ok(())
     }
 
     /// Gives each draft a claim that needs one. Returns the seq of a new note.

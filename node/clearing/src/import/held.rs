@@ -14,7 +14,8 @@ use tercet_proto::v1::link::Relation;
 use tercet_proto::v1::posting::Side;
 
 use super::books::{Books, LOOKUPS_IN_FLIGHT};
-use super::keys::{Key, is_given};
+use super::claims::Claimed;
+use super::keys::{Key, Mark, is_given};
 use super::originals::{Held, Paid, asked_date};
 use super::verdict::Cause;
 use crate::holds::{booked_as, fill, linked_key, linking_to};
@@ -33,6 +34,39 @@ pub(super) struct Division {
     pub(super) duplicate: Option<Cause>,
     /// The seq of a program's return that may be the same one.
     pub(super) similar: Option<u64>,
+    pub(super) unnamed: Option<Unnamed>,
+}
+
+/// A return without RtrId of a held payment. A concurrent import may book an equal one on other POSTs, so the payment is read again once
+/// this return has its claim.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Unnamed {
+    first_post: Paid,
+    pub(super) amount: i64,
+}
+
+impl Unnamed {
+    /// The mark that all such returns of this payment and amount claim.
+    pub(super) fn mark(&self) -> Mark {
+        Mark::of(&[&["unnamed return", &self.amount.to_string()], &self.first_post.whole()[..]].concat())
+    }
+
+    /// The payment of each return as it is now, including POSTs that were booked meanwhile.
+    pub(super) async fn payments(books: &Books<'_>, returns: &[&Self]) -> Result<Vec<Payment>, ClientError> {
+        let first_posts = || returns.iter().map(|it| &it.first_post);
+        let holds = first_posts().filter_map(|post| Some(post.held.as_ref()?.key.clone())).collect();
+        let linking =
+            linking_to(books.client, &books.journal, &holds, (&first_date(first_posts()), "")).await?;
+        let posts = Vec::from_iter(payments(books, linking).await?.into_iter().flat_map(|(_, legs)| legs));
+        let parts_of = |first| posts.iter().filter(|post| post.is_part_of_same(first)).cloned().collect();
+        let reads = Vec::from_iter(first_posts().map(|first| Payment::read(books, parts_of(first))));
+        stream::iter(reads).buffered(LOOKUPS_IN_FLIGHT).try_collect().await
+    }
+}
+
+/// The first date in which one of these entries is booked, as a search wants it.
+fn first_date<'p>(entries: impl Iterator<Item = &'p Paid>) -> String {
+    entries.filter_map(|paid| paid.dates[1]).min().map(|date| date.to_string()).unwrap_or_default()
 }
 
 fn total(entry: &v1::Entry, side: Side, paid: &Paid) -> i128 {
@@ -129,9 +163,8 @@ impl Payment {
             return Ok(Self { parts, reversals: Vec::new() });
         }
         let keys = parts.iter().map(|paid| paid.key.clone()).collect();
-        let from = parts.iter().filter_map(|paid| paid.dates[1]).min().map(|date| date.to_string());
         let linking =
-            linking_to(books.client, &books.journal, &keys, (&from.unwrap_or_default(), "")).await?;
+            linking_to(books.client, &books.journal, &keys, (&first_date(parts.iter()), "")).await?;
         let reversal = |stored: &v1::StoredEntry| {
             let entry = stored.entry.as_ref().filter(|entry| entry.kind() == Kind::Reversal)?;
             let link = entry.link.as_ref()?;
@@ -168,14 +201,12 @@ impl Payment {
     /// Divides a return of `amount`. `named` are the entries that it may mean, by seq; there is at least one.
     pub(super) fn divide(&self, (message_id, back): Return<'_>, amount: i64, named: &[&Paid]) -> Division {
         let shares = self.oldest_first(amount, named);
-        let [first_post, _, ..] = &self.parts[..] else { return Division { shares, ..Division::default() } };
-        let has_amount = |first: &Reversal| {
-            self.shares_of(first).iter().map(|(_, share)| i128::from(*share)).sum::<i128>() == amount.into()
+        let unnamed = self.parts.first().filter(|first| first.held.is_some() && !is_given(back.return_id));
+        let unnamed = unnamed.map(|first| Unnamed { first_post: first.clone(), amount });
+        let [first_post, _, ..] = &self.parts[..] else {
+            return Division { shares, unnamed, ..Division::default() };
         };
-        let booked = self.reversals.iter().filter(|it| it.is_booked && it.is_return);
-        let mut alike = booked
-            .clone()
-            .filter(|it| has_amount(it) && !self.reversals.iter().any(|first| it.is_further_share_of(first)));
+        let (booked, mut alike) = (self.booked_returns(), self.returns_of(amount));
         let mut division = Division {
             shares,
             key: Some(Key::of_return(&first_post.key, message_id, back)),
@@ -185,7 +216,7 @@ impl Payment {
         if let Some(first) = self.recorded((message_id, back)) {
             // The usual checks of the first share find it known.
             (division.key, division.shares) = (first.imported_key(), self.shares_of(first));
-            division.duplicate = (!has_amount(first)).then_some(Cause::KeyTaken);
+            division.duplicate = (!self.has_amount(first, amount)).then_some(Cause::KeyTaken);
         } else if is_given(back.return_id) {
             let same = booked.clone().find(|it| it.id() == Some(back.return_id));
             division.duplicate =
@@ -194,8 +225,34 @@ impl Payment {
                 alike.find(|it| it.imported_key().is_none() && it.id().is_none()).map(|it| it.seq);
         } else {
             division.duplicate = alike.next().map(|_| Cause::ReturnedAlike);
+            division.unnamed = unnamed;
         }
         division
+    }
+
+    /// The keys of the entries that imports have made for its returns.
+    pub(super) fn taken_keys(&self) -> impl Iterator<Item = Claimed> {
+        self.reversals.iter().filter_map(|it| Key::parse(&it.key))
+    }
+
+    /// Whether another return of this amount is booked, and the one with this key is not recorded.
+    pub(super) fn has_other_return(&self, key: Key, amount: i64) -> bool {
+        self.returns_of(amount).next().is_some() && self.taken_keys().all(|(taken, _)| taken != key)
+    }
+
+    fn booked_returns(&self) -> impl Iterator<Item = &Reversal> + Clone {
+        self.reversals.iter().filter(|it| it.is_booked && it.is_return)
+    }
+
+    /// The first shares of the booked returns that have given back `amount` in all.
+    fn returns_of(&self, amount: i64) -> impl Iterator<Item = &Reversal> {
+        self.booked_returns().filter(move |it| {
+            self.has_amount(it, amount) && !self.reversals.iter().any(|first| it.is_further_share_of(first))
+        })
+    }
+
+    fn has_amount(&self, first: &Reversal, amount: i64) -> bool {
+        self.shares_of(first).iter().map(|(_, share)| i128::from(*share)).sum::<i128>() == amount.into()
     }
 
     fn shares_of(&self, first: &Reversal) -> Shares {

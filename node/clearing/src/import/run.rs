@@ -13,7 +13,7 @@ use super::answers::Answers;
 use super::books::Books;
 use super::entries::{Draft, Terms, withhold};
 use super::files::InputFile;
-use super::held::Division;
+use super::held::{Division, Unnamed};
 use super::input::{Instruction, Part, Reader};
 use super::keys::Key;
 use super::report::Report;
@@ -266,7 +266,7 @@ fn return_draft<'a>(
     part: &Part<'_>,
     back: &Instruction<'a>,
     terms: Terms,
-    Division { shares, key, compared, duplicate, similar }: Division,
+    Division { shares, key, compared, duplicate, similar, unnamed }: Division,
 ) -> Result<Draft<'a>, Cause> {
     let mut drafts = shares.iter().map(|(paid, share)| {
         let amount = Amount { minor_units: *share, ..terms.amount };
@@ -286,7 +286,8 @@ fn return_draft<'a>(
     if let Some(key) = key {
         (draft.key, draft.entry.key) = (key, key.text(1));
     }
-    (draft.compared, draft.similar) = (compared, similar);
+    draft.marks[1] = unnamed.as_ref().map(Unnamed::mark);
+    (draft.compared, draft.similar, draft.unnamed) = (compared, similar, unnamed);
     draft.add_shares(drafts, part.rules.payload);
     Ok(draft)
 }
