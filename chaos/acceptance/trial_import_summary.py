@@ -34,7 +34,7 @@ def trial(dir):
         rows(j, *(f"payment-{number:06}" for number in range(25_000)))
         assert listed(j) == stalled
 
-        # The first twin finds the claim through the summary. The second one searches, because many entries follow that.
+        # A twin finds the claim through the summary, however many entries follow that.
         for id, uetr, between in (("first", UETRS[0], 1), ("second", UETRS[1], 5_001)):
             j.append(*[pay(B, A, 1)] * between)
             j.tercet("import", j.payment(id, wrap("TxId", id) + wrap("UETR", uetr), amount=1))

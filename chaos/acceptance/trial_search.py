@@ -58,7 +58,12 @@ class Journal:
         wanted = {f"e{self.dice.randrange(20_000)}" for _ in range(40)} | {self.paid[-1][3], self.dice.choice(self.paid)[2]}
         parts = self.call(node, "FindEntries", references=wanted)
         assert list(parts[0].period.dates) == DATES[: self.day + 1]
-        assert [one.seq for part in parts for one in part.entries] == [one[1] for one in sorted(self.paid) if wanted & {one[2], one[3]}]
+        seqs = [one[1] for one in sorted(self.paid) if wanted & {one[2], one[3]}]
+        assert [one.seq for part in parts for one in part.entries] == seqs
+        middle = seqs[len(seqs) // 2]
+        for first in (middle, middle + 1, 2**64 - 1):
+            parts = self.call(node, "FindEntries", references=wanted, from_seq=first)
+            assert [one.seq for part in parts for one in part.entries] == [seq for seq in seqs if seq >= first]
         for since in {DATES[0], DATES[self.day]}:
             assert shown(self.call(node, "GetStatement", account="rare", from_date=since)) == self.expected_lines(since), since
 

@@ -119,6 +119,16 @@ impl<'a> Books<'a> {
     pub(super) async fn find(
         &self,
         references: impl Iterator<Item = &str>,
+        dates: (Option<BusinessDate>, Option<BusinessDate>),
+    ) -> Result<Option<Found>, ClientError> {
+        self.find_from(0, references, dates).await
+    }
+
+    /// The same, but the node may leave out the entries before `from_seq`.
+    pub(super) async fn find_from(
+        &self,
+        from_seq: u64,
+        references: impl Iterator<Item = &str>,
         (from, to): (Option<BusinessDate>, Option<BusinessDate>),
     ) -> Result<Option<Found>, ClientError> {
         let text = |date: Option<BusinessDate>| date.map(|date| date.to_string()).unwrap_or_default();
@@ -127,6 +137,7 @@ impl<'a> Books<'a> {
             references: references.map(str::to_owned).collect(),
             from_date: text(from),
             to_date: text(to),
+            from_seq,
             ..Default::default()
         };
         if request.references.is_empty() {

@@ -1,7 +1,7 @@
 //! Finds the claims of earlier imports without fetching all those of a date, which take 27 bytes for each imported payment. Level 4.
 //!
 //! On a busy date, an import ends with a *summary*: a NOTE that lists those claim notes up to some seq which may still have an open claim.
-//! The next import reads the listed notes and the entries after that seq. If those are many, it searches for all claim notes instead.
+//! The next import reads the listed notes, and searches for the claim notes after that seq.
 //!
 //! Invariants: a summary leaves a note out only if each of its keys was seen to be taken; a summary counts only in the history in which it
 //! was made.
@@ -27,8 +27,6 @@ const MIN_CLAIMS: usize = 25_000;
 const CLAIMS_PER_NOTE: usize = 10;
 /// A summary is renewed when this many entries follow it.
 const RENEWAL_ENTRIES: u64 = 1_000;
-/// Maximum number of entries that are read after a summary.
-const MAX_TAIL_ENTRIES: u64 = 5_000;
 /// Maximum number of notes that a summary lists, and that are read one by one.
 const MAX_LISTED: usize = 8_000;
 const MAX_READ_SINGLY: usize = 64;
@@ -72,6 +70,12 @@ impl Summary {
         is_valid.then_some(Self { through_seq, chain_hash: *chain_hash, listed })
     }
 
+    /// The listed notes to read one by one, and the seq from which a search finds all others.
+    fn reads(&self) -> (Vec<u64>, u64) {
+        let mut listed = self.listed.iter().copied().take_while(|seq| *seq <= self.through_seq);
+        (listed.by_ref().take(MAX_READ_SINGLY).collect(), listed.next().unwrap_or(self.through_seq + 1))
+    }
+
     /// The newest one of a date from before the import began.
     async fn find(books: &Books<'_>, date: BusinessDate) -> Result<Option<Self>, ClientError> {
         let found = books.find([reference(date).as_str()].into_iter(), (Some(date), None)).await?;
@@ -106,33 +110,16 @@ impl EarlierClaims {
         let dates = [books.calendar.previous, books.calendar.today];
         let references: Vec<String> = dates.into_iter().flatten().map(claims::reference).collect();
         let summary = Summary::find(books, date).await?;
-        let is_recent = |it: &&Summary| {
-            books.head_seq - it.through_seq <= MAX_TAIL_ENTRIES && it.listed.len() <= MAX_READ_SINGLY
-        };
-        let mut notes = Vec::new();
-        if let Some(summary) = summary.as_ref().filter(is_recent) {
-            let listed =
-                summary.listed.iter().map(|seq| once::get(books.client, &books.journal, By::Seq(*seq)));
-            notes = stream::iter(Vec::from_iter(listed)).buffered(LOOKUPS_IN_FLIGHT).try_collect().await?;
-            let mut tail = books.read(summary.through_seq + 1, books.head_seq);
-            while let Some(stored) = tail.try_next().await? {
-                if stored
-                    .entry
-                    .iter()
-                    .flat_map(|it| &it.references)
-                    .any(|ids| references.contains(&ids.transaction_id))
-                {
-                    notes.push(stored);
-                }
-            }
-        } else if let Some(found) =
-            books.find(references.iter().map(String::as_str), (Some(date), Some(date))).await?
-        {
-            let may_be_open = |seq| summary.iter().all(|it| seq > it.through_seq || it.listed.contains(&seq));
-            notes.extend(
-                found.entries.into_iter().filter(|it| it.seq <= books.head_seq && may_be_open(it.seq)),
-            );
-        }
+        let (listed, from_seq) = summary.as_ref().map(Summary::reads).unwrap_or_default();
+        let listed = listed.into_iter().map(|seq| once::get(books.client, &books.journal, By::Seq(seq)));
+        let mut notes: Vec<_> =
+            stream::iter(Vec::from_iter(listed)).buffered(LOOKUPS_IN_FLIGHT).try_collect().await?;
+        let found = books
+            .find_from(from_seq, references.iter().map(String::as_str), (Some(date), Some(date)))
+            .await?;
+        let may_be_open = |seq| summary.iter().all(|it| seq > it.through_seq || it.listed.contains(&seq));
+        let found = found.unwrap_or_default().entries.into_iter();
+        notes.extend(found.filter(|it| (from_seq..=books.head_seq).contains(&it.seq) && may_be_open(it.seq)));
         Ok(Self { date, summarised_through: summary.map(|it| it.through_seq), notes })
     }
 

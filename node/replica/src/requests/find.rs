@@ -69,13 +69,13 @@ pub async fn find_entries<W: Forward>(
     let index = replica.search.for_search(&source.journal, &source.dates);
     let (mut days, first, period) =
         source.period(&asker, &index, asked, Some(DEFAULT_FIND_DATES)).await.map_err(refuse)?;
-    let (days, follows_holds) = (days.split_off(first), request.follow_holds);
+    let (days, follows_holds, from_seq) = (days.split_off(first), request.follow_holds, request.from_seq);
     let begin = move || {
         let matching =
             Matching { keyed: seqs_of_keys(&source, &references)?, references, holds: HashSet::new() };
         let second_scan = follows_holds.then(|| (index.clone(), days.clone()));
-        let scan = Scan::new(source, index, matching.wanted(), days);
-        Ok(Search { scan, matching, follows_holds, second_scan, period: Some(period) })
+        let scan = Scan::new(source, index, matching.wanted(), days).beginning_at(from_seq);
+        Ok(Search { scan, matching, from_seq, follows_holds, second_scan, period: Some(period) })
     };
     let mut search = asker.work(begin).await.map_err(refuse)?;
     Ok(Steps::new(asker, move || search.step()))
@@ -106,6 +106,7 @@ impl Matching {
 struct Search {
     scan: Scan,
     matching: Matching,
+    from_seq: u64,
     follows_holds: bool,
     /// While there is one, `scan` only collects the holds to follow. The answer is in the order of the journal, so it has to wait for all.
     second_scan: Option<(Arc<Index>, Vec<Day>)>,
@@ -141,7 +142,8 @@ impl Search {
             return Err(Refusal::new(Reason::RequestTooLarge, "follow_holds", why));
         }
         if let Some((index, days)) = self.second_scan.take_if(|_| scan.date().is_none()) {
-            *scan = Scan::new(scan.source.clone(), index, matching.wanted(), days);
+            *scan =
+                Scan::new(scan.source.clone(), index, matching.wanted(), days).beginning_at(self.from_seq);
         }
         Ok(())
     }

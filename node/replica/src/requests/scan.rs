@@ -255,7 +255,8 @@ pub(super) struct Scan {
     ranges: Ranges,
     /// The seq from which that date's further entries are still to be chosen.
     chosen_before: u64,
-    /// No later entry is looked at.
+    /// Only the entries from the first through the last are looked at.
+    first_seq: u64,
     last_seq: u64,
 }
 
@@ -268,8 +269,14 @@ impl Scan {
             days: days.into(),
             ranges: Ranges::new(),
             chosen_before: 0,
+            first_seq: 0,
             last_seq: u64::MAX,
         }
+    }
+
+    /// Leaves out the entries of all dates that lie before `first_seq`.
+    pub(super) fn beginning_at(self, first_seq: u64) -> Self {
+        Self { first_seq, ..self }
     }
 
     /// Makes a new scan begin at the entry `seq` of `date`, and leave out all entries behind `last_seq`.
@@ -286,7 +293,7 @@ impl Scan {
     /// Chooses the next entries of a date to read. False: the date is finished.
     fn choose(&mut self, day: &Day) -> Result<bool, Refusal> {
         let (Self { source, index, wanted, .. }, seqs) = (&*self, day.seqs());
-        let rest = self.chosen_before.max(*seqs.start())..=self.last_seq.min(*seqs.end());
+        let rest = self.chosen_before.max(self.first_seq).max(*seqs.start())..=self.last_seq.min(*seqs.end());
         if rest.is_empty() {
             return Ok(false);
         }
