@@ -19,6 +19,7 @@ use super::archive_plan::ArchivePlan;
 use super::clearing::Tally;
 use super::counts::Counts;
 use super::plan::Plan;
+use super::variation::Variation;
 use super::{Outcome, Tallied, house, outputs, run_tallied};
 use crate::output::{notice, print};
 use crate::report::Verdict;
@@ -308,6 +309,9 @@ fn each_seed(
     take: impl FnMut(Result<Tallied>) -> Result<bool>,
 ) -> Result<()> {
     let run = move |seed| {
+        if mutant.is_some_and(|mutant| !Variation::of(seed).is_tried_for(mutant)) {
+            return Ok(Outcome { seed, ..Outcome::default() }.into());
+        }
         mutants::plant(mutant);
         run_guarded(simulation, seed)
     };

@@ -5,6 +5,7 @@
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
+use tercet_storage::mutants::Mutant;
 
 /// A short story on a sound cluster. `episodes` runs it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -32,6 +33,19 @@ impl Episode {
         Self::RestartWithoutRemote,
         Self::Neighbours,
     ];
+
+    /// The episode that is made to find a mutant.
+    const fn aimed_at(mutant: Mutant) -> Option<Self> {
+        match mutant {
+            Mutant::VoteDeadlineFixed => Some(Self::SlowFailover),
+            Mutant::LinksIgnored => Some(Self::Forecast),
+            Mutant::GeoKeepsTurn => Some(Self::ThinLine),
+            Mutant::OldAnswersConfirm | Mutant::HeartbeatVoteUnchecked => Some(Self::DeposedReader),
+            Mutant::WatermarkUnrecorded => Some(Self::RestartWithoutRemote),
+            Mutant::FiltersMismatched => Some(Self::Neighbours),
+            _ => None,
+        }
+    }
 }
 
 /// See the module.
@@ -60,5 +74,10 @@ impl Variation {
             remote_bytes_per_s: *[None, Some(12_500_000), Some(1_250_000)].choose(&mut rng).unwrap_or(&None),
             episode: *Episode::ALL.choose(&mut rng).unwrap_or(&Episode::SlowFailover),
         }
+    }
+
+    /// Whether a search for this mutant runs the seed. If an episode is made for the mutant, the seeds of the others are skipped.
+    pub(super) fn is_tried_for(self, mutant: Mutant) -> bool {
+        Episode::aimed_at(mutant).is_none_or(|episode| episode == self.episode)
     }
 }

@@ -121,10 +121,13 @@ pub(super) async fn forecast(prober: &Prober, rng: &mut SmallRng) -> Result<(), 
             "forecast: {story}, health does not say that {lost:?} can be spared: {safety:?}"
         ));
     }
-    // The boldest claims are those that need an election.
+    // The boldest claims are those that need an election, by few nodes with many dead links between them.
     let spared: Vec<&BTreeSet<u64>> = losses.iter().filter(is_spared).collect();
-    let boldness =
-        |lost: &BTreeSet<u64>| (cluster.leader(0).is_some_and(|id| lost.contains(&id)), lost.len());
+    let boldness = |lost: &BTreeSet<u64>| {
+        let remaining = |side: &[u64]| side.iter().filter(|id| up.contains(id) && !lost.contains(id)).count();
+        let dead_links: usize = cuts.iter().map(|(left, right)| remaining(left) * remaining(right)).sum();
+        (cluster.leader(0).is_some_and(|id| lost.contains(&id)), lost.len(), dead_links)
+    };
     let boldest = spared.iter().map(|lost| boldness(lost)).max();
     let spared: Vec<_> = spared.into_iter().filter(|lost| Some(boldness(lost)) == boldest).collect();
     if let Some(lost) = spared.choose(rng) {

@@ -21,13 +21,10 @@ const NEEDING_A_LEVEL: &[(u16, &str, Upgrade)] = &[
     (level::NET_LIMITS, "net limits", |request| request.net_limits = true),
     (level::SETTLEMENT, "an amendment", |request| {
         let currencies = vec![v1::Currency { code: "CHF".into(), digits: Some(2) }];
-        let body = v1::entry::Body::Amendment(Box::new(v1::Amendment {
-            add_currencies: currencies,
-            ..Default::default()
-        }));
-        let entry = &mut request.entries[0];
-        (entry.kind, entry.postings, entry.body) =
-            (v1::entry::Kind::Amendment.into(), Vec::new(), Some(body));
+        amend(request, v1::Amendment { add_currencies: currencies, ..Default::default() });
+    }),
+    (level::HOLD_DETAILS, "a hold time-out", |request| {
+        amend(request, v1::Amendment { hold_timeout_seconds: Some(30), ..Default::default() });
     }),
     (level::CLEARING_RULES, "a condition", |request| {
         request.conditions =
@@ -36,6 +33,11 @@ const NEEDING_A_LEVEL: &[(u16, &str, Upgrade)] = &[
     }),
     (level::CLEARING_RULES, "repeated references", |request| request.repeats_references_of = vec![1]),
 ];
+
+fn amend(request: &mut v1::AppendRequest, amendment: v1::Amendment) {
+    let (entry, body) = (&mut request.entries[0], v1::entry::Body::Amendment(Box::new(amendment)));
+    (entry.kind, entry.postings, entry.body) = (v1::entry::Kind::Amendment.into(), Vec::new(), Some(body));
+}
 
 /// A request that needs a level is refused below it: at every place in a message and in a stream, at the leader and at a follower.
 pub(super) async fn levels(prober: &Prober, present: u16) -> Result<(), Unmet> {
