@@ -8,7 +8,7 @@
 //! them held when they were heard together.
 //!
 //! If no answering node knows the cluster's id, none of them has heard of any registration, and the cluster is being formed. That
-//! takes a majority of the first voters, including this node, and must not wait for more.
+//! takes an answer from each of the first voters, because a missing one may know of a cluster.
 
 use std::collections::BTreeMap;
 
