@@ -612,7 +612,8 @@ async fn a_term_that_the_disk_has_not_taken_is_not_reported() {
     bed.disk.stop_at(bed.disk.events());
     let vote = v1::PeerVote { term: 6, voted_for: Some(3), committed: true };
     let message = v1::PeerAppendRequest { vote: Some(vote), ..Default::default() };
-    assert!(bed.group.handle_append(Box::new(message)).await.is_err());
+    let answer = bed.group.handle_append(Box::new(message)).await.expect("an answer");
+    assert!(matches!(answer.result, Some(v1::peer_append_response::Result::Fatal(_))), "{answer:?}");
     let status = bed.group.status();
     assert_eq!(status.term, 5);
     assert_ne!(status.leader_id, 3);
