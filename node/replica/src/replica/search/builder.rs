@@ -1,7 +1,7 @@
 //! Writes, merges and removes the runs of one journal, in short steps. Call it on a blocking thread.
 //!
-//! Invariants: a file of an earlier process is used only if it ends in this node's history; the newest entries are indexed first; only the
-//! business dates that a search covers by default are kept.
+//! Invariants: a file of an earlier process is used only if it ends in this node's history; the newest entries are indexed first, and do
+//! not wait for a merge; only the business dates that a search covers by default are kept.
 
 use std::collections::VecDeque;
 use std::io;
@@ -38,11 +38,13 @@ pub(crate) struct Builder {
     merge: Option<Merge>,
     /// The entries before this one are not indexed for now, because some of them cannot be read.
     readable_from: u64,
+    /// Where the new entries began when the index last had all of them. Later entries stay urgent, however far the head has gone on.
+    followed_from: Option<u64>,
 }
 
 impl Builder {
     pub(crate) fn new(index: Arc<Index>, folder: Arc<dyn Folder>, dir: String) -> Self {
-        Self { index, folder, dir, unloaded: None, merge: None, readable_from: 0 }
+        Self { index, folder, dir, unloaded: None, merge: None, readable_from: 0, followed_from: None }
     }
 
     /// Tries again to index what could not be read.
@@ -58,14 +60,23 @@ impl Builder {
     /// Does the next piece of work. Without `has_room`, it writes nothing.
     pub(crate) fn step(&mut self, history: &impl History, has_room: bool) -> io::Result<Progress> {
         let has_loaded = self.load(history)?;
-        let progress = match self.merge.take() {
+        let followed_from = *self.followed_from.get_or_insert(history.new_from());
+        let urgent = self.next_gap(history).filter(|chunk| chunk.first >= followed_from);
+        if urgent.is_none() {
+            self.followed_from = Some(history.new_from());
+        }
+        let progress = match (self.merge.take(), urgent) {
             // A merge that is given up leaves a file to remove.
-            merge if !has_room => Ok(merge.map_or(Progress::Nothing, |_| Progress::Followed)),
-            Some(merge) => merge.step(&self.index).map(|rest| {
+            (merge, _) if !has_room => Ok(merge.map_or(Progress::Nothing, |_| Progress::Followed)),
+            (merge, Some(chunk)) => self.index_chunk(history, chunk).map(|()| {
+                self.merge = merge;
+                Progress::Followed
+            }),
+            (Some(merge), None) => merge.step(&self.index).map(|rest| {
                 self.merge = rest;
                 Progress::Followed
             }),
-            None => self.begin_next(history),
+            (None, None) => self.begin_next(history),
         };
         if self.merge.is_none() && (has_loaded || !matches!(progress, Ok(Progress::Nothing))) {
             self.remove_unused()?;
@@ -123,22 +134,30 @@ impl Builder {
             self.merge = Some(Merge { inputs: children.iter().map(input).collect(), writer });
             return Ok(Progress::Followed);
         }
+        let Some(chunk) = self.next_gap(history) else { return Ok(Progress::Nothing) };
+        self.index_chunk(history, chunk).map(|()| Progress::CaughtUp)
+    }
+
+    fn next_gap(&self, history: &impl History) -> Option<Span> {
+        let runs = self.index.runs();
         let from = kept_from(&runs).max(self.readable_from);
-        let Some(chunk) = newest_gap(&runs, history.head()).filter(|chunk| chunk.last() >= from) else {
-            return Ok(Progress::Nothing);
-        };
+        newest_gap(&runs, history.head()).filter(|chunk| chunk.last() >= from)
+    }
+
+    /// Writes the run of a chunk, or notes that its entries cannot be read.
+    fn index_chunk(&mut self, history: &impl History, chunk: Span) -> io::Result<()> {
         // Damage to the log is reported and repaired elsewhere.
         let rows = history.is_local(*chunk.seqs().start()).then(|| self.index.take_rows(history, chunk));
         let Some(Ok(mut rows)) = rows else {
             self.readable_from = chunk.last() + 1;
-            return Ok(Progress::Nothing);
+            return Ok(());
         };
         rows.rows.sort_unstable();
         rows.rows.dedup();
         let mut writer = RunWriter::create(self.run_of(history, chunk)?, rows.closings)?;
         writer.add(&rows.rows)?;
         self.index.insert(writer.finish()?);
-        Ok(if chunk.first >= history.new_from() { Progress::Followed } else { Progress::CaughtUp })
+        Ok(())
     }
 }
 

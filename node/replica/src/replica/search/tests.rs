@@ -194,3 +194,26 @@ fn a_date_with_sessions_is_frozen_by_the_end_of_its_late_session_or_by_the_next_
     assert_eq!(seqs(true), [3..=14, 11..=30]);
     assert_eq!(seqs(false), [3..=10, 11..=20, 21..=30]);
 }
+
+/// Under a steady load, no look-up has to scan: neither a merge nor a burst leaves entries to the work that yields to appends.
+#[test]
+fn new_entries_are_indexed_before_merges_and_without_pauses() {
+    let (mut journal, mut builder) = (Journal::new(1, 100), open(&Arc::new(SimFolder::new(1))));
+    for round in 0..9 {
+        // This step begins a merge or goes on with it.
+        builder.step(&journal, true).unwrap();
+        journal.head += 9 * CHUNK_ENTRIES;
+        for _ in 0..9 {
+            assert_eq!(builder.step(&journal, true).unwrap(), Progress::Followed, "round {round}");
+        }
+        assert_eq!(
+            journal.compare(&builder.index, &journal.terms[..1], 1..=journal.head),
+            0,
+            "round {round}"
+        );
+    }
+    build(&mut builder, &journal);
+    // 81 chunks are one run of 64, two of 8, and a single one.
+    assert_eq!(builder.index.runs().len(), 4);
+    assert_eq!(journal.compare(&builder.index, &journal.terms[..1], 1..=journal.head), 0);
+}
