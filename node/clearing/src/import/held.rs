@@ -14,7 +14,6 @@ use tercet_proto::v1::link::Relation;
 use tercet_proto::v1::posting::Side;
 
 use super::books::{Books, LOOKUPS_IN_FLIGHT};
-use super::claims::Claimed;
 use super::keys::{Key, Mark, is_given};
 use super::originals::{Held, Paid, asked_date};
 use super::verdict::Cause;
@@ -230,8 +229,8 @@ impl Payment {
         division
     }
 
-    /// The keys of the entries that imports have made for its returns.
-    pub(super) fn taken_keys(&self) -> impl Iterator<Item = Claimed> {
+    /// The keys and attempts of the entries that imports have made for its returns.
+    pub(super) fn taken_keys(&self) -> impl Iterator<Item = (Key, u8)> {
         self.reversals.iter().filter_map(|it| Key::parse(&it.key))
     }
 
