@@ -26,7 +26,7 @@ use super::net::{Net, Target};
 use super::node::{FIRST_INCARNATION, SimNode};
 use super::plan::{GROUPS_MAX, Plan};
 use super::trace::Trace;
-use super::variation::{Episode, Variation};
+use super::variation::Variation;
 use crate::history::{
     BalanceRow, FORMAT, FinalEntry, FinalLog, Header, HexBytes, Place, PositionRow, Recorder,
 };
@@ -96,11 +96,7 @@ impl Cluster {
         let variation = Variation::of(plan.seed);
         let log_options = LogOptions {
             // A segment has to hold the largest proposal.
-            segment_bytes: if variation.episode == Episode::ThinLine {
-                16 * SEGMENT_BYTES
-            } else {
-                SEGMENT_BYTES
-            },
+            segment_bytes: if variation.has_large_proposals() { 16 * SEGMENT_BYTES } else { SEGMENT_BYTES },
             batch_limit_bytes: 64 << 10,
             cache_bytes: 1 << 20,
             ..LogOptions::default()

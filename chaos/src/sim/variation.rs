@@ -7,6 +7,8 @@ use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
 use tercet_storage::mutants::Mutant;
 
+const LARGE_PAYLOAD_BYTES: usize = 9_000;
+
 /// A short story on a sound cluster. `episodes` runs it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Episode {
@@ -67,13 +69,18 @@ impl Variation {
         Self {
             defer_percent: *[0, 2, 10, 30].choose(&mut rng).unwrap_or(&0),
             payload_bytes: match rng.random_range(0..20) {
-                0 => 9_000,
+                0 => LARGE_PAYLOAD_BYTES,
                 1..4 => 600,
                 _ => 32,
             },
             remote_bytes_per_s: *[None, Some(12_500_000), Some(1_250_000)].choose(&mut rng).unwrap_or(&None),
             episode: *Episode::ALL.choose(&mut rng).unwrap_or(&Episode::SlowFailover),
         }
+    }
+
+    /// Whether requests can fill a proposal to the node's limit.
+    pub(super) fn has_large_proposals(self) -> bool {
+        self.episode == Episode::ThinLine || self.payload_bytes == LARGE_PAYLOAD_BYTES
     }
 
     /// Whether a search for this mutant runs the seed. If an episode is made for the mutant, the seeds of the others are skipped.
