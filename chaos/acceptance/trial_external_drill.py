@@ -200,6 +200,15 @@ def names_the_people(report, page):
         assert words in page, words
 
 
+def wait_for_a_geo_receipt(remote):
+    """Every 14th entry of the probe has class geo. The remote node hears of its placement after the caller does."""
+    entries = lambda: sum(group.entries for group in remote.status().groups)
+    enough = entries() + 28
+    wait_for("the probe appends", lambda: entries() >= enough)
+    ends = {group.group: group.applied_index for group in remote.status().groups}
+    wait_for("its entries are placed", lambda: all(group.geo_watermark >= ends[group.group] for group in remote.status().groups))
+
+
 def yearly(dir):
     """The plan that comes with Tercet, and the runbook. The remote site lags, so that the takeover does lose entries."""
     with Cluster(dir, tls=True, groups=2, lines=[(name, "c1") for name in CITY]) as cluster:
@@ -221,6 +230,7 @@ def yearly(dir):
         for line in cluster.line.values():
             line.delay = 0.2
         drill = Drill(cluster, file, "--certs", cluster.pki.dir / "human-li.wei", *approved("a1", "drill", "run", str(file)))
+        wait_for_a_geo_receipt(remote)
         each(cluster, CITY, "kill")
         cut(cluster.line.values(), True)
         drill.says("take over now")
