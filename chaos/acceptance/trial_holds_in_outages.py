@@ -1,6 +1,6 @@
 """Holds do not spread an outage: a lost offload store or remote site stops only the work that needs it.
 
-    python trial_holds_in_outages.py --only store      or site
+    python trial_holds_in_outages.py --only store      or group, site
 """
 
 import argparse
@@ -8,10 +8,12 @@ import errno
 import os
 
 from harness import Cluster, cases, eventually, run, wait_for
+from trial_delivery import A, B, agent, wrap
 from trial_offload import Bank
-from trial_recovery import AMENDMENT, HOLD, POST, append, entry
+from trial_recovery import AMENDMENT, HOLD, PAYMENT, POST, append, entry
 
 DATE, NEXT_DATE = "2026-01-05", "2026-01-06"
+CUTOFF = {"key": "cut", "kind": "CUTOFF", "business_date": DATE, "cutoff": {"closing": DATE, "next": NEXT_DATE}}
 
 
 def call(node, method, journal, **fields):
@@ -46,6 +48,18 @@ def writing_end(pipe):
         return None
 
 
+def offload_and_lose_stores(bank, nodes):
+    for one in bank.stores:
+        bank.back_up(one)
+    for node in nodes:
+        bank.restart(node, *bank.flags)
+    bank.until_offloaded(nodes)
+    bank.unmount()
+    for node in nodes:
+        bank.restart(node, *bank.flags)
+    bank.transfer("a1")
+
+
 def store(dir):
     with Bank(dir) as bank:
         node = bank["a1"]
@@ -56,7 +70,7 @@ def store(dir):
         for number in range(40):
             append(node, "old", hold(f"h{number}"))
         bank.add_units(1)
-        append(node, "j", {"key": "cut", "kind": "CUTOFF", "business_date": DATE, "cutoff": {"closing": DATE, "next": NEXT_DATE}})
+        append(node, "j", CUTOFF)
         (new,) = append(node, "j", hold("new", business_date=NEXT_DATE))
         append(node, "j", *(entry(f"post-{one.key}", POST, "X", "Y", 100, one, business_date=NEXT_DATE) for one in (old, new)))
 
@@ -66,13 +80,7 @@ def store(dir):
 
         whole = [("e-old", False, "100"), ("e-new", False, "200")]
         assert statement() == whole
-        for one in bank.stores:
-            bank.back_up(one)
-        bank.restart(node, *bank.flags)
-        bank.until_offloaded([node])
-        bank.unmount()
-        bank.restart(node, *bank.flags)
-        bank.transfer("a1")
+        offload_and_lose_stores(bank, [node])
         assert statement() == [("", True, "100"), whole[1]]
         done, said = node.command("statement", "Y", "--journal", "j")
         assert done and "may lack the references" in said, said
@@ -96,6 +104,42 @@ def store(dir):
         assert statement() == whole
 
 
+def group(dir):
+    """A group return gives back all or nothing, and waits only for holds that can belong to it."""
+    header = "<MsgId>G</MsgId><NbOfTxs>0</NbOfTxs><GrpRtr>true</GrpRtr>" + wrap("IntrBkSttlmDt", NEXT_DATE) + agent("InstgAgt", B)
+    original = wrap("OrgnlMsgId", "M") + wrap("OrgnlMsgNmId", "pacs.008.001.08")
+    file = dir / "group.xml"
+    file.write_text(wrap("Document/PmtRtr", wrap("GrpHdr", header) + wrap("OrgnlGrpInf", original)))
+    with Bank(dir) as bank:
+        node = bank["a1"]
+
+        def received(journal):
+            return [line.balance for part in call(node, "GetStatement", journal, account=B) for line in part.lines][-1]
+
+        accounts = [{"account": name, "participant": name, "role": "POSITION"} for name in (A, B)]
+        post_ids, holds = {"inherits": "", "unrelated": "N"}, {}
+        for journal, id in post_ids.items():
+            eventually(lambda journal=journal: node.client.create_journal(journal))
+            append(node, journal, *(entry(rule["account"], "ACCOUNT", account=rule) for rule in accounts))
+            (holds[journal],) = append(node, journal, entry("hold", HOLD, A, B, 100, references={"message_id": id or "M"}))
+        bank.add_units(1)
+        for journal, id in post_ids.items():
+            append(node, journal, entry("paid", PAYMENT, A, B, 7, references={"message_id": "M"}))
+            append(node, journal, CUTOFF)
+            append(node, journal, entry("post", POST, A, B, 100, holds[journal], references={"message_id": id}, business_date=NEXT_DATE))
+            assert received(journal) == "107"
+        # An import would ask any node that still has the hold.
+        offload_and_lose_stores(bank, list(bank))
+
+        done, said = node.command("import", file, "--journal", "unrelated")
+        assert done and received("unrelated") == "100", said
+        done, said = node.command("import", file, "--journal", "inherits")
+        assert not done and received("inherits") == "107", said
+        bank.mount()
+        done, said = node.command("import", file, "--journal", "inherits")
+        assert done and received("inherits") == "0", said
+
+
 def site(dir):
     """More holds of class geo are due than the budget of the degraded regime allows."""
     regime = '[durability]\ngeo_regime = "adaptive"\ndegrade_after_ms = 6000\nbudget = { entries = 10, seconds = 3600 }'
@@ -111,7 +155,7 @@ def site(dir):
         wait_for("the other holds time out", lambda: not open_holds(node, "geo"))
 
 
-CASES = {case.__name__: case for case in (store, site)}
+CASES = {case.__name__: case for case in (store, group, site)}
 
 
 @cases(*CASES, long=CASES, flag="--only")

@@ -49,7 +49,12 @@ pub(super) async fn find(
             let request = v1::GetStatementRequest { journal, account, to_date, ..Default::default() };
             let mut lines = books.client.statement(&request, &|| {}).await?.lines;
             // The MsgId of a POST may stand only in its hold. Leaving the POST out would return a part of the group.
-            for line in lines.iter_mut().filter(|line| line.hold_unread && line.side() == side) {
+            let needs_hold = |line: &v1::StatementLine| {
+                line.hold_unread
+                    && line.side() == side
+                    && line.references.iter().all(|ids| ids.message_id.is_empty())
+            };
+            for line in lines.iter_mut().filter(|line| needs_hold(line)) {
                 let Some(link) = &line.link else { continue };
                 let held = books.entry(link.key.clone()).await?.and_then(|hold| hold.entry?.references);
                 line.references.get_or_insert_default().fill_from(held.unwrap_or_default());
