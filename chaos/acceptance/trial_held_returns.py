@@ -36,6 +36,19 @@ class Payment(Switch):
         assert rejected in said and self.paid() == leaves, (self.name, said, self.paid())
         return said
 
+    def refuse_return(self, id):
+        """Message m returns 30 of a payment with two POSTs, at a moment when B lacks the funds."""
+        self.posted(70, 30)
+        self.append({"kind": "ACCOUNT", "account": {"account": B, "limits": [{"currency": "CNY", "floor": "0"}]}})
+        self.append(pay(B, A, 100_00))
+        self.imports(self.back("m", id, 30), leaves=0, rejected="AM04")
+        self.append(pay(A, B, 100_00))
+
+    def return_by_program(self, amount, **more):
+        post = next(one for one in map(json.loads, self.tercet("read")[0].splitlines()) if one["entry"]["kind"] == "POST")
+        link = {"relation": "RETURNS", "key": post["entry"]["key"], "contentHash": post["contentHash"]}
+        self.append(pay(B, A, 100 * amount, kind="REVERSAL", link=link, **more))
+
 
 def other_date(j):
     j.posted(60)
@@ -91,10 +104,42 @@ def at_once(j):
             assert j.paid() == left and sum("AM05" in text for text in said) == 1, said
 
 
+def different_at_once(j):
+    """Different returns are all booked in the end, although concurrent imports choose the same POST."""
+    j.posted(*[10] * 10)
+    with ThreadPoolExecutor() as pool:
+        for left in range(80, -1, -20):
+            files = [j.back(f"{name}{left}", f"{name}{left}", 10) for name in "mn"]
+            list(pool.map(lambda file: j.tercet("import", file, code=(0, 6)), files))
+            j.imports(*files, leaves=left)
+
+
+def refused_and_replaced(j):
+    """A refused return that comes again with a new date is compared with the returns that were booked since."""
+    j.refuse_return("")
+    j.imports(j.back("n", "", 30), leaves=70)
+    j.imports(j.back("m", "", 30), leaves=70, rejected="AM04")
+    j.cut()
+    j.imports(j.back("m", "", 30), leaves=70, rejected="AM05")
+
+
+def refused_and_made_by_a_program(j):
+    j.refuse_return("R1")
+    j.return_by_program(30, references={"instructionId": "R1", "uetr": UETRS["parts"]})
+    j.cut()
+    j.imports(j.back("m", "R1", 30), leaves=70, rejected="AM05")
+
+
+def refused_and_corrected(j):
+    j.refuse_return("R1")
+    j.cut()
+    for _ in range(2):
+        j.imports(j.back("m", "R1", 80), leaves=20)
+
+
 def after_a_program(j):
     j.posted(20, 80)
-    post = next(one for one in map(json.loads, j.tercet("read")[0].splitlines()) if one["entry"]["kind"] == "POST")
-    j.append(pay(B, A, 20_00, kind="REVERSAL", link={"relation": "RETURNS", "key": post["entry"]["key"], "contentHash": post["contentHash"]}))
+    j.return_by_program(20)
     assert "may be the same transaction" in j.imports(j.back("m", "R1", 20), leaves=60)
 
 
@@ -109,9 +154,15 @@ def delivered(j):
     assert "<CompstnAmt" not in text and "<RtrdInstdAmt" not in text and "whole return, CompstnAmt: 3 CNY" in text, text
 
 
+STORIES = (
+    other_date, id_of_the_payment, group_again, group_after_a_part, without_id, at_once, different_at_once,
+    refused_and_replaced, refused_and_made_by_a_program, refused_and_corrected, after_a_program, delivered,
+)
+
+
 def files(dir):
     with Cluster(dir / "cluster") as cluster:
-        for story in (other_date, id_of_the_payment, group_again, group_after_a_part, without_id, at_once, after_a_program, delivered):
+        for story in STORIES:
             story(Payment(cluster["a1"], dir, story.__name__.replace("_", "-")))
 
 

@@ -84,6 +84,8 @@ pub(super) struct Draft<'a> {
     /// The seqs of the returns that it was compared with as a whole. Comparing its first share with them would mislead.
     pub(super) compared: Vec<u64>,
     pub(super) unnamed: Option<Unnamed>,
+    /// Whether it is a return that might fit other POSTs of its payment, if the journal finds too little left of these.
+    pub(super) has_chosen_posts: bool,
     /// In a journal with unique references: the payments of the other message type that have its UETR.
     pub(super) repeats: Vec<u64>,
     /// The `instruction_id` of the payment that it returns.
@@ -210,6 +212,7 @@ impl<'a> Draft<'a> {
             similar: None,
             compared: Vec::new(),
             unnamed: None,
+            has_chosen_posts: false,
             repeats: Vec::new(),
             returned_instruction_id: String::new(),
             date,

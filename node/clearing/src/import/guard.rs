@@ -256,7 +256,7 @@ impl<'b> Guard<'b> {
             let Some(unnamed) = &draft.unnamed else { continue };
             let Some(payment) = payments.next() else { break };
             payment.taken_keys().for_each(|claimed| self.history.claims.close(claimed));
-            if !draft.is_confirmed && payment.has_other_return(draft.key, unnamed.amount) {
+            if !draft.is_confirmed && payment.has_other_return(draft.key, draft.date, unnamed.amount) {
                 *slot = Slot::Decided(Cause::ReturnedAlike.into());
             }
         }

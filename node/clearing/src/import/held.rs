@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, HashMap};
 
 use futures::{StreamExt, TryStreamExt, stream};
 use tercet_iso20022::message::Transaction;
+use tercet_proto::canonical::BusinessDate;
 use tercet_proto::client::ClientError;
 use tercet_proto::v1;
 use tercet_proto::v1::entry::Kind;
@@ -26,6 +27,8 @@ type Shares = Vec<(Paid, i64)>;
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Division {
     pub(super) shares: Shares,
+    /// Whether the shares were chosen among several POSTs that had enough left. A concurrent return can outdate that choice.
+    pub(super) has_chosen_posts: bool,
     /// None: the payment is one entry, whose key gives that of the return.
     pub(super) key: Option<Key>,
     /// The seqs of the earlier returns that it was compared with.
@@ -125,6 +128,8 @@ struct Reversal {
     key: String,
     references: v1::References,
     amount: i64,
+    /// The date that it asked for.
+    date: Option<BusinessDate>,
     is_booked: bool,
     is_return: bool,
 }
@@ -133,6 +138,11 @@ impl Reversal {
     /// None: a program has made it.
     fn imported_key(&self) -> Option<Key> {
         Key::parse(&self.key).map(|(key, _)| key)
+    }
+
+    /// Whether it decides a repetition of its return that asks for `date`. A refused return gets a new attempt with another date.
+    fn is_final_for(&self, date: Option<BusinessDate>) -> bool {
+        self.is_booked || self.date == date
     }
 
     /// Its RtrId. A program's return that has copied its payment's references has none.
@@ -174,6 +184,7 @@ impl Payment {
                 key: entry.key.clone(),
                 references: entry.references.clone().unwrap_or_default(),
                 amount: total(entry, Side::Debit, post).try_into().ok()?,
+                date: asked_date(entry),
                 is_booked: stored.refused.is_none(),
                 is_return: link.relation() == Relation::Returns,
             })
@@ -186,7 +197,9 @@ impl Payment {
     fn recorded(&self, (message_id, back): Return<'_>) -> Option<&Reversal> {
         let keys = Vec::from_iter(self.parts.iter().map(|post| Key::of_return(&post.key, message_id, back)));
         self.reversals.iter().find(|it| {
-            it.references.message_id == message_id && it.imported_key().is_some_and(|key| keys.contains(&key))
+            it.references.message_id == message_id
+                && it.is_final_for(back.date)
+                && it.imported_key().is_some_and(|key| keys.contains(&key))
         })
     }
 
@@ -199,7 +212,7 @@ impl Payment {
 
     /// Divides a return of `amount`. `named` are the entries that it may mean, by seq; there is at least one.
     pub(super) fn divide(&self, (message_id, back): Return<'_>, amount: i64, named: &[&Paid]) -> Division {
-        let shares = self.oldest_first(amount, named);
+        let (shares, has_room) = self.oldest_first(amount, named);
         let unnamed = self.parts.first().filter(|first| first.held.is_some() && !is_given(back.return_id));
         let unnamed = unnamed.map(|first| Unnamed { first_post: first.clone(), amount });
         let [first_post, _, ..] = &self.parts[..] else {
@@ -208,6 +221,7 @@ impl Payment {
         let (booked, mut alike) = (self.booked_returns(), self.returns_of(amount));
         let mut division = Division {
             shares,
+            has_chosen_posts: has_room && named.len() > 1,
             key: Some(Key::of_return(&first_post.key, message_id, back)),
             compared: booked.clone().map(|it| it.seq).collect(),
             ..Division::default()
@@ -234,9 +248,10 @@ impl Payment {
         self.reversals.iter().filter_map(|it| Key::parse(&it.key))
     }
 
-    /// Whether another return of this amount is booked, and the one with this key is not recorded.
-    pub(super) fn has_other_return(&self, key: Key, amount: i64) -> bool {
-        self.returns_of(amount).next().is_some() && self.taken_keys().all(|(taken, _)| taken != key)
+    /// Whether another return of this amount is booked, and the one with this key and date is not recorded.
+    pub(super) fn has_other_return(&self, key: Key, date: BusinessDate, amount: i64) -> bool {
+        let is_own = |it: &Reversal| it.imported_key() == Some(key) && it.is_final_for(Some(date));
+        self.returns_of(amount).next().is_some() && !self.reversals.iter().any(is_own)
     }
 
     fn booked_returns(&self) -> impl Iterator<Item = &Reversal> + Clone {
@@ -259,7 +274,8 @@ impl Payment {
         shares.map(|it| (it.post.clone(), it.amount)).collect()
     }
 
-    fn oldest_first(&self, amount: i64, posts: &[&Paid]) -> Shares {
+    /// The shares of a new return, and whether the POSTs have enough left for it.
+    fn oldest_first(&self, amount: i64, posts: &[&Paid]) -> (Shares, bool) {
         let (mut shares, mut rest) = (Shares::new(), amount);
         for post in posts {
             let undone = self.reversals.iter().filter(|it| it.is_booked && it.post.key == post.key);
@@ -270,11 +286,11 @@ impl Payment {
             }
         }
         if rest == 0 {
-            return shares;
+            return (shares, true);
         }
         // Too little is left. The journal refuses the whole amount, and records that.
         let first = shares.first().map(|(post, _)| post).or(posts.first().copied());
-        Vec::from_iter(first.map(|post| (post.clone(), amount)))
+        (Vec::from_iter(first.map(|post| (post.clone(), amount))), false)
     }
 }
 
@@ -302,6 +318,7 @@ mod tests {
             key,
             references: references.clone(),
             amount,
+            date: example().date,
             is_booked: true,
             is_return: true,
         };

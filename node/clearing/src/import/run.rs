@@ -266,7 +266,7 @@ fn return_draft<'a>(
     part: &Part<'_>,
     back: &Instruction<'a>,
     terms: Terms,
-    Division { shares, key, compared, duplicate, similar, unnamed }: Division,
+    Division { shares, has_chosen_posts, key, compared, duplicate, similar, unnamed }: Division,
 ) -> Result<Draft<'a>, Cause> {
     let mut drafts = shares.iter().map(|(paid, share)| {
         let amount = Amount { minor_units: *share, ..terms.amount };
@@ -288,6 +288,7 @@ fn return_draft<'a>(
     }
     draft.marks[1] = unnamed.as_ref().map(Unnamed::mark);
     (draft.compared, draft.similar, draft.unnamed) = (compared, similar, unnamed);
+    draft.has_chosen_posts = has_chosen_posts;
     draft.add_shares(drafts, part.rules.payload);
     Ok(draft)
 }

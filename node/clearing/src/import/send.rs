@@ -64,12 +64,13 @@ fn distinct(slots: &[Slot<'_>], may_share_ids: bool) -> usize {
         let [by_id, by_uetr] = draft.marks;
         let may_share = may_share_ids && by_uetr.is_some() && differs(draft);
         draft.further.is_empty()
+            && !draft.has_chosen_posts
             && keys.insert(draft.key)
             && by_id
                 .is_none_or(|mark| marks.insert(mark, may_share).is_none_or(|may_too| may_too && may_share))
             && by_uetr.is_none_or(|mark| marks.insert(mark, false).is_none())
     };
-    // The first draft goes in any case. So one with further entries goes alone.
+    // The first draft goes in any case. So one with further entries or chosen POSTs goes alone.
     let first = slots.iter().position(|slot| slot.draft().is_some()).map_or(0, |at| at + 1);
     slots.iter().take_while(|slot| slot.draft().is_none_or(&mut is_new)).count().max(first)
 }
@@ -129,6 +130,7 @@ impl<'b> Sender<'b> {
                 slots.iter().filter_map(Slot::draft).flat_map(Draft::entries).collect();
             // With RECORD, only some shares of a return might be booked.
             let is_divided = slots.iter().filter_map(Slot::draft).any(|it| !it.further.is_empty());
+            let has_chosen_posts = slots.iter().filter_map(Slot::draft).any(|it| it.has_chosen_posts);
             if entries.is_empty() {
                 return Ok(());
             }
@@ -151,6 +153,18 @@ impl<'b> Sender<'b> {
                 }
                 Err(ClientError::Refused(refusal)) if refusal.reason == Reason::KeyConflict => {
                     self.resolve_conflicts(slots, &refusal).await?
+                }
+                // A recorded refusal would be final, although other POSTs may have enough left.
+                Err(ClientError::Refused(refusal))
+                    if has_chosen_posts
+                        && matches!(refusal.reason, Reason::ReversedAlready | Reason::ReversalExceeds) =>
+                {
+                    let slot = slots.iter_mut().find(|slot| slot.draft().is_some());
+                    let Some(slot) = slot.filter(|_| !self.is_in_doubt) else {
+                        return Err(Failure::refused(refusal));
+                    };
+                    *slot = Slot::Decided(Cause::ReturnedMeanwhile.into());
+                    true
                 }
                 Err(ClientError::Refused(refusal))
                     if asked == OnRefusal::RefuseAll && is_recordable(refusal.reason) && !is_divided =>

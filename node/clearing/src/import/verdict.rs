@@ -65,6 +65,8 @@ pub(super) enum Cause {
     CreditLimit,
     /// The journal has refused it for good.
     Refused(Reason),
+    /// A concurrent return has used the POSTs that this one had chosen.
+    ReturnedMeanwhile,
     /// The journal has refused it without recording that.
     NotTaken(Reason),
 }
@@ -81,6 +83,7 @@ impl Cause {
             | Self::Disagrees(_)
             | Self::NoSearch
             | Self::SeveralPayments
+            | Self::ReturnedMeanwhile
             | Self::NotTaken(_) => Status::Pending,
             _ => Status::Rejected,
         }
@@ -144,6 +147,10 @@ impl Cause {
             }
             Self::SeveralPayments => ("NARR", "several booked payments have the references of this return"),
             Self::NotPaid => ("AGNT", "the returning bank did not receive the payment"),
+            Self::ReturnedMeanwhile => (
+                "NARR",
+                "another return of its payment was booked at the same time; the next import decides this one",
+            ),
             Self::CreditLimit => ("AM23", "it exceeds the receiving bank's limit"),
             Self::Refused(Reason::LimitExceeded) => ("AM04", "it exceeds the paying bank's limit"),
             Self::Refused(Reason::ReversedAlready) => {
