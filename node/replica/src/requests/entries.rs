@@ -32,6 +32,8 @@ use crate::replica::Replica;
 const TAIL_ISOLATED: Duration = Duration::from_secs(5);
 /// How long a safe read waits for the journal's head to reach every site.
 const SITES_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long it then waits for the log to record that. An idle leader of version 0.3.0, or one with a full disk, never does.
+const RECORD_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A message of entries, with its reserved memory.
 pub type Entries = (v1::ReadResponse, Option<Held>);
@@ -253,7 +255,28 @@ async fn safe_read_head(
         let (group, journal) = (group.clone(), journal.clone());
         asker.work(move || ensure_end_is_known(&group, &journal, safe)).await?;
     }
+    if request.consistency() == v1::Consistency::Linearizable {
+        let recorded =
+            tokio::time::timeout(RECORD_TIMEOUT, wait_recorded(group, asker, journal, safe.min(awaited)));
+        recorded.await.unwrap_or(Ok(()))?;
+    }
     Ok(safe)
+}
+
+/// Waits until the log says that every site holds entry `seq`. Before that, a restart could make the next read end earlier than this one.
+async fn wait_recorded(group: &Arc<Group>, asker: &Asker, journal: &str, seq: u64) -> Result<(), Refusal> {
+    let mut applied = group.state().applied();
+    loop {
+        applied.borrow_and_update();
+        let (group, journal) = (group.clone(), journal.to_owned());
+        let recorded = move || {
+            let ledger = group.state().ledger();
+            Ok(ledger.head_at(&journal, ledger.geo_watermark())?.map_or(0, |head| head.seq))
+        };
+        if asker.work(recorded).await? >= seq || applied.changed().await.is_err() {
+            return Ok(());
+        }
+    }
 }
 
 /// Refuses to present entry `safe` as the last one in every site if a later one may have been acknowledged as class `geo`.

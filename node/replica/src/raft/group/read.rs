@@ -172,16 +172,19 @@ impl Group {
     }
 
     /// The newest log index that a former leader may have acknowledged as class `geo`, although this node does not know that every site
-    /// holds it. While the regime is degraded, the entries that wait were acknowledged as `city`.
+    /// holds it. A leader that degrades the regime knows that its own waiting entries got no such receipt, and later ones count as `city`.
     pub(crate) fn doubtful_geo_index(&self) -> Option<u64> {
         let (known, term) = (self.gate.placed().known.geo, self.term());
-        let is_inherited = |index: &u64| {
-            self.params.log.point(self.params.group, *index).is_none_or(|point| point.term < term)
-        };
+        let term_at = |index| self.params.log.point(self.params.group, index).map(|point| point.term);
         let ledger = self.state.ledger();
-        let regime =
-            Some(ledger.regime()).filter(|regime| regime.degraded().is_none() && !ledger.is_alone())?;
-        regime.waiting_indexes().take_while(|index| *index > known).find(is_inherited)
+        let regime = Some(ledger.regime()).filter(|_| !ledger.is_alone())?;
+        let degraded_at = regime.degraded().map(|degraded| degraded.since_index);
+        let certain_term = degraded_at.and_then(term_at).unwrap_or(term);
+        regime
+            .waiting_indexes()
+            .skip_while(|index| degraded_at.is_some_and(|at| *index > at))
+            .take_while(|index| *index > known)
+            .find(|index| term_at(*index).is_none_or(|term| term < certain_term))
     }
 
     /// Waits until an index above `index` is visible here for `class`.
