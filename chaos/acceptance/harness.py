@@ -90,7 +90,8 @@ class Line:
 
     `rate` is in bytes per second (None: no limit), `delay` in seconds one way. `queue`: so many bytes of all connections together stand
     in line, as before a router; without it the connections take turns. `sent` counts bytes by direction ("to", "from"), `came` also those
-    that are still held. With `hides_ends`, nobody learns that the other side has gone, as after a power cut.
+    that are still held. With `hides_ends`, nobody learns that the other side has gone, as after a power cut. A piece of more than
+    `largest` bytes stalls its connection, like a packet above the path's MTU.
     """
 
     CHUNK = 4096
@@ -101,6 +102,7 @@ class Line:
         self.sent = {"to": 0, "from": 0}
         self.came = {"to": 0, "from": 0}
         self.hides_ends = False
+        self.largest = self.CHUNK
         self.connections = 0
         self._pace = {"to": threading.Lock(), "from": threading.Lock()}
         self._next = {"to": 0.0, "from": 0.0}
@@ -160,7 +162,7 @@ class Line:
                     due, data = held.pop(0)
                     changed.notify_all()
                 time.sleep(max(0.0, due - time.monotonic()))
-                while self.cut[way] and not self._closed:
+                while (self.cut[way] or len(data) > self.largest) and not self._closed:
                     time.sleep(0.01)
                 try:
                     if not data:

@@ -20,6 +20,26 @@ def trial(dir):
         assert command("health", "--without", "b1")[0]
         assert "does not reach" in command("status")[1]
 
+        # Restarted nodes know nothing of their links yet.
+        for name in ("b1", "b2", "c1"):
+            cluster[name].kill()
+            cluster[name].start()
+
+        def is_dead_again():
+            is_spared, said = command("health", "--without", "a")
+            assert not is_spared, said
+            return "do not reach each other" in said
+
+        wait_for("the restarted nodes find the link dead", is_dead_again)
+
+        for line in cluster.line.values():
+            line.cut = {"to": False, "from": False}
+        cluster.transfer("a1")
+        wait_for("zone a can be spared again", lambda: command("health", "--without", "a")[0])
+        for line in cluster.line.values():
+            line.largest = 1400
+        wait_for("a link for small packets only is not counted on", lambda: "do not reach each other" in command("health", "--without", "a")[1])
+
 
 if __name__ == "__main__":
     run(trial)

@@ -3,14 +3,15 @@
 //! One look does not do for a decision. A node that has just died is still in contact, a busy follower is always a little behind, and an
 //! election looks like an outage.
 //!
-//! Invariant: a member counts only if it has answered its leader since the first look, and holds what was committed then.
+//! Invariants: a member counts only if it has answered its leader since the first look, and holds what was committed then; a link between
+//! followers is waited for until its probes have a result.
 
 use std::time::Duration;
 
-use tercet_proto::views::NodeView;
+use tercet_proto::views::{self, NodeView};
 use tokio::time::{Instant, sleep};
 
-use crate::{Class, Earlier, Safety, Service, Trouble};
+use crate::{Class, Earlier, Group, Safety, Service, Trouble};
 
 const PAUSE: Duration = Duration::from_millis(150);
 /// How much longer than twice the contact time-out an election or a follower may take.
@@ -31,10 +32,30 @@ pub async fn confirm<Look: Future<Output = Vec<NodeView>>>(
         let age_ms = u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX);
         let views = look().await;
         let safety = Safety::of(&views, Some(&first.clone().aged(age_ms)));
-        if is_good(&safety) || age_ms >= safety.settles_within_ms() || began.elapsed() >= limit {
+        let is_settled = (is_good(&safety) || age_ms >= safety.settles_within_ms())
+            && !safety.groups.iter().any(|group| has_undecided_link(group, &views));
+        if is_settled || began.elapsed() >= limit {
             return (safety, views);
         }
     }
+}
+
+/// Whether a link between two followers counts as working only because it has not been probed for long enough, as after their restart.
+fn has_undecided_link(group: &Group, views: &[NodeView]) -> bool {
+    let status = |id| views.iter().find(|view| view.info.id == id)?.status.as_ref().ok();
+    let link = |from, to| status(from)?.links.iter().find(|link| link.node_id == to);
+    // Whether a node reports links depends on its version, and on the level, which all nodes share.
+    let reporters = || views.iter().flat_map(|view| &view.status).filter(|status| !status.links.is_empty());
+    let will_report =
+        |id| status(id).is_some_and(|own| reporters().any(|other| other.version == own.version));
+    let is_undecided = |from, to| match link(from, to).or_else(|| link(to, from)) {
+        Some(link) => link.silent_ms > 0 && views::reaches(views, from, to),
+        None => from != to && will_report(from),
+    };
+    let followers = || {
+        group.members.iter().filter(|one| group.counts_on(one.id) && Some(&one.name) != group.leader.as_ref())
+    };
+    followers().any(|from| followers().any(|to| is_undecided(from.id, to.id)))
 }
 
 impl Safety {

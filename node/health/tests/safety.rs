@@ -348,3 +348,12 @@ fn no_forecast_is_made_while_the_halves_of_a_change_are_not_known() {
     let safety = Safety::of(&views, None);
     assert_eq!((safety.verdict(), safety.spares(&ids(0b10))), (Verdict::Degraded, None));
 }
+
+#[test]
+fn a_stalled_disk_is_not_taken_for_a_network_fault() {
+    for (stalled_ms, trouble) in [(0, Trouble::CutOff), (5_000, Trouble::TakesNoEntries)] {
+        let mut views = FIVE.views(&[Well, CutOff, Well, Well, Well]);
+        node(&mut views, 1).disk_stalled_ms = stalled_ms;
+        assert_eq!(Safety::of(&views, None).findings[0].trouble, trouble);
+    }
+}

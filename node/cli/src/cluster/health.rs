@@ -37,7 +37,7 @@ Asks every node, and changes nothing. Name an endpoint in each zone. It waits a 
 
 Exit codes:
   0   safe: every class of payments is accepted, every voter has caught up, and class city survives the loss of any one zone
-  1   degraded: payments are accepted, but a voter is missing, or class geo goes without the remote site
+  1   degraded: payments are accepted, but a voter is missing, the loss of one zone would stop them, or class geo goes without the remote site
   2   refused: some class of payments is not accepted
   3   unknown: no node answers, or the leader does not, or the command line is wrong
 

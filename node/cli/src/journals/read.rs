@@ -44,7 +44,7 @@ pub(crate) struct ReadArgs {
     /// chainHash of the entry before --from, as a line of `tercet read` has it: refused if another entry stands there now
     #[arg(long, value_name = "HASH", value_parser = chain_hash, requires = "from")]
     after: Option<Bytes>,
-    /// Shows what the asked node has: it may lag, and no leader is needed
+    /// Shows what the asked node has, which may lag. It needs no leader once the node has caught up after its start
     #[arg(long)]
     local: bool,
     #[command(flatten)]

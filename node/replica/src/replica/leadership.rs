@@ -202,7 +202,9 @@ impl Keeper {
         let name = self.replica.name_of(to);
         let why = format!("no write of this node's disk has finished for {} ms", still.as_millis());
         self.replica.event(group.id(), "leader_moving", format!("leadership goes to {name}: {why}"));
-        if let Err(refusal) = group.transfer_leader(to, TRANSFER_TIMEOUT).await {
+        if let Err(refusal) = group.transfer_leader(to, TRANSFER_TIMEOUT).await
+            && group.last_leader() != Some(to)
+        {
             self.replica.event(group.id(), "leader_not_moved", format!("{name} does not lead: {refusal}"));
         }
     }

@@ -143,8 +143,10 @@ async fn watch(replica: &Replica, peers: &Transport, node: u64) {
         }
         let mut all = replica.probes.lock();
         let known = all.entry(node).or_default();
+        // A link that passes only small packets carries no entries.
+        let is_silent = !matches!(probed, Probed::Answered(_));
         known.window.note(probed, allowance);
-        known.silent_since = known.silent_since.or(Some(began)).filter(|_| answer.is_none());
+        known.silent_since = known.silent_since.or(Some(began)).filter(|_| is_silent);
         if let Some(answer) = answer {
             let report = answer.lines.iter().map(|line| (line.node, line.late)).collect();
             known.report = Some((Instant::now(), report));
