@@ -36,7 +36,13 @@ def first_backup(cluster, backup, store, mib):
     assert all(group["last_index"] >= applied[group["group"]] for group in first["point"]["groups"]), first
     assert all(node.status().backup.url == str(store) for node in cluster)
     assert tercet("status", *endpoint(a1))["backup"]["url"] == str(store)
-    assert backup("run", "--once", warnings=warned)["written"] == {"units": 0, "tails": 0, "bytes": 0}
+    # An idle leader adds a record, so the log may grow between two backups.
+    for _ in range(5):
+        again = backup("run", "--once", warnings=warned)
+        if all(old["last_index"] == new["last_index"] for old, new in zip(first["point"]["groups"], again["point"]["groups"], strict=True)):
+            break
+        first = again
+    assert again["written"] == {"units": 0, "tails": 0, "bytes": 0}
     assert [sum(words in warning for warning in warned) for words in ("a new backup begins", "only the key")] == [1, 1], warned
     assert not any(secret in content for content in files(store).values() for secret in (PLANTED, "工商银行".encode(), b"BANK-B"))
 
