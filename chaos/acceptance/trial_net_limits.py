@@ -104,14 +104,17 @@ def trial(dir):
         append(cluster, [payment("r4-B", "X", "Y", 1, NEXT_DATE)])
         position = dir / "position.json"
         position.write_text(remote.command("certificate", "show", "--json")[1])
-        done = tercet(cluster, "salvage", *[cluster[name].dir for name in CITY], "--certificate", position)
+        done = tercet(cluster, "salvage", *[cluster[name].dir for name in CITY], "--certificate", position, code=6)
         salvaged = [json.loads(line) for line in done.stdout.splitlines()]
         assert [line["salvage"].get("net_request", {}).get("entries") for line in salvaged] == [3] * 6 + [None], salvaged
+        assert [line["salvage"]["now"] for line in salvaged] == ["new"] * 3 + ["conflict"] * 3 + ["new"], salvaged
 
         assert "keep all of them, or none" in append(cluster, salvaged[1:], code=2)
-        for appended in (4, 0):
-            said = append(cluster, salvaged, "--batch", 2)
-            assert f"j: {appended} appended" in said and "1 conflict, 2 of_the_same_net_request" in said, said
+        # A list of version 0.3.0 marks only the entry whose key is taken.
+        older = [line if line["entry"]["key"] == "r4-B" else line | {"salvage": line["salvage"] | {"now": "new"}} for line in salvaged]
+        for listed, appended, skipped in ((salvaged, 4, "3 conflict"), (older, 0, "1 conflict, 2 of_the_same_net_request")):
+            said = append(cluster, listed, "--batch", 2)
+            assert f"j: {appended} appended" in said and skipped in said, said
         assert payments(cluster) == [*before, "r4-B", "r3-A", "r3-B", "r3-C"]
         return "a gridlock was booked once, verified, and salvaged whole"
 

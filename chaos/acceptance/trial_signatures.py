@@ -76,7 +76,11 @@ def trial(dir):
             check(j, f"{name}-rtgs", *how)
             sent = j.files(f"{name}-rtgs")
             j.tercet("settle", "prepare", 1, "--out", f"{name}-rtgs", *flags)
-            assert j.files(f"{name}-rtgs") == sent and len(sent) == 8
+            again = j.files(f"{name}-rtgs")
+            assert again.keys() == sent.keys() and len(sent) == 8
+            # Tercet cannot check an SM2 signature, so it makes a new one.
+            assert all(again[file] == sent[file] for file in sent if not (name == "gm" and file.endswith(".sig")))
+            check(j, f"{name}-rtgs", *how)
         assert shell(j.dir, f"{sys.executable} {ROOT}/node/cli/verify_day.py key") == 0
 
         j.tercet("settle", "final", 1, "--reference", "R", "--expect", "key-rtgs", "--out", "notices", "--sign", "house")

@@ -129,7 +129,7 @@ def second_default(node: Any, dir: Path) -> None:
 
     repay = ["settle", "repay", 1, *folders, "--defaulter"]
     j.refused("owes only 1.00", *repay, "A", "--amount", "1.01", "--reference", "L1")
-    j.refused("still owes 0.25", *repay, "A", "--amount", "1.00", "--reference", "L1")
+    assert "0.25 CNY of its part goes to those who covered for it" in dry(j, *repay, "A", "--amount", "1.00", "--reference", "L1")
     for bank, amount, reference in (("B", 25, "L1"), ("A", 100, "L2")):
         central.pay_late(bank, amount)
         j.tercet(*repay, bank, "--amount", f"{amount / 100:.2f}", "--reference", reference)
