@@ -229,6 +229,7 @@ impl Payment {
         if let Some(first) = self.recorded((message_id, back)) {
             // The usual checks of the first share find it known.
             (division.key, division.shares) = (first.imported_key(), self.shares_of(first));
+            division.has_chosen_posts = false;
             division.duplicate = (!self.has_amount(first, amount)).then_some(Cause::KeyTaken);
         } else if is_given(back.return_id) {
             let same = booked.clone().find(|it| it.id() == Some(back.return_id));

@@ -258,7 +258,11 @@ async fn one_of<'p>(
             stored.entry.iter().flat_map(|entry| &entry.references).any(|it| it.message_id == message_id)
         };
         if let Some(at) = earlier.iter().position(|stored| stored.as_ref().is_some_and(is_ours)) {
-            return Ok(Ok(vec![payments[at]]));
+            // A refused return may come again with a new date and amount, which may need other POSTs of the same payment.
+            let (recorded, is_refused) = (payments[at], earlier[at].iter().any(|it| it.refused.is_some()));
+            payments
+                .retain(|paid| is_refused && paid.is_part_of_same(recorded) && disagreement(paid).is_none());
+            return Ok(Ok(if payments.is_empty() { vec![recorded] } else { payments }));
         }
     }
     payments.retain(|paid| disagreement(paid).is_none());
