@@ -6,6 +6,8 @@
 import argparse
 import errno
 import os
+from datetime import date, timedelta
+from itertools import pairwise
 
 from harness import Cluster, cases, eventually, run, wait_for
 from trial_delivery import A, B, agent, wrap
@@ -13,7 +15,10 @@ from trial_offload import Bank
 from trial_recovery import AMENDMENT, HOLD, PAYMENT, POST, append, entry
 
 DATE, NEXT_DATE = "2026-01-05", "2026-01-06"
-CUTOFF = {"key": "cut", "kind": "CUTOFF", "business_date": DATE, "cutoff": {"closing": DATE, "next": NEXT_DATE}}
+
+
+def cutoff(closing, next):
+    return {"key": f"cut-{closing}", "kind": "CUTOFF", "business_date": closing, "cutoff": {"closing": closing, "next": next}}
 
 
 def call(node, method, journal, **fields):
@@ -70,7 +75,7 @@ def store(dir):
         for number in range(40):
             append(node, "old", hold(f"h{number}"))
         bank.add_units(1)
-        append(node, "j", CUTOFF)
+        append(node, "j", cutoff(DATE, NEXT_DATE))
         (new,) = append(node, "j", hold("new", business_date=NEXT_DATE))
         append(node, "j", *(entry(f"post-{one.key}", POST, "X", "Y", 100, one, business_date=NEXT_DATE) for one in (old, new)))
 
@@ -106,7 +111,9 @@ def store(dir):
 
 def group(dir):
     """A group return gives back all or nothing, and waits only for holds that can belong to it."""
-    header = "<MsgId>G</MsgId><NbOfTxs>0</NbOfTxs><GrpRtr>true</GrpRtr>" + wrap("IntrBkSttlmDt", NEXT_DATE) + agent("InstgAgt", B)
+    # The holds are older than the 30 dates whose statements a group return reads.
+    dates = [str(date.fromisoformat(DATE) + timedelta(days)) for days in range(35)]
+    header = "<MsgId>G</MsgId><NbOfTxs>0</NbOfTxs><GrpRtr>true</GrpRtr>" + wrap("IntrBkSttlmDt", dates[-1]) + agent("InstgAgt", B)
     original = wrap("OrgnlMsgId", "M") + wrap("OrgnlMsgNmId", "pacs.008.001.08")
     file = dir / "group.xml"
     file.write_text(wrap("Document/PmtRtr", wrap("GrpHdr", header) + wrap("OrgnlGrpInf", original)))
@@ -124,9 +131,10 @@ def group(dir):
             (holds[journal],) = append(node, journal, entry("hold", HOLD, A, B, 100, references={"message_id": id or "M"}))
         bank.add_units(1)
         for journal, id in post_ids.items():
-            append(node, journal, entry("paid", PAYMENT, A, B, 7, references={"message_id": "M"}))
-            append(node, journal, CUTOFF)
-            append(node, journal, entry("post", POST, A, B, 100, holds[journal], references={"message_id": id}, business_date=NEXT_DATE))
+            for pair in pairwise(dates):
+                append(node, journal, cutoff(*pair))
+            append(node, journal, entry("paid", PAYMENT, A, B, 7, references={"message_id": "M" if id else "N"}, business_date=dates[-1]))
+            append(node, journal, entry("post", POST, A, B, 100, holds[journal], references={"message_id": id}, business_date=dates[-1]))
             assert received(journal) == "107"
         # An import would ask any node that still has the hold.
         offload_and_lose_stores(bank, list(bank))
@@ -134,10 +142,10 @@ def group(dir):
         done, said = node.command("import", file, "--journal", "unrelated")
         assert done and received("unrelated") == "100", said
         done, said = node.command("import", file, "--journal", "inherits")
-        assert not done and received("inherits") == "107", said
+        assert not done and "offloaded" in said and received("inherits") == "107", said
         bank.mount()
         done, said = node.command("import", file, "--journal", "inherits")
-        assert done and received("inherits") == "0", said
+        assert done and received("inherits") == "7", said
 
 
 def site(dir):
