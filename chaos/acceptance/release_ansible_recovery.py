@@ -48,7 +48,7 @@ class Operators:
     def follow(self, advice, code=0):
         """Runs the commands below "Next:", and returns the last one's output."""
         signers = iter(("ops.2", "ops.3"))
-        commands = re.findall(r"^ +((?:tercet|ansible-playbook) .*)$", advice.split("Next:")[1], re.MULTILINE)
+        commands = re.findall(r"^ +((?:tercet|ansible-playbook) .*)$", advice.split("Next:")[1].split("Meanwhile")[0], re.MULTILINE)
         assert commands, advice[-3000:]
         return [self.type(one + (f" --certs certs/{next(signers)}" if " approval sign " in one else ""), code) for one in commands][-1]
 
@@ -138,10 +138,11 @@ def second_disaster(ops, nodes):
     people = Operators(ops)
     people.ask_and_act()
     power_returns(ops, nodes, CITY[:-1])
+    assert "salvage --key-file FILE --book" in people.type(STATUS, 6), "the copies of the first disaster are encrypted"
     said = people.ask_and_act(code=2)
     playbook = people.typed[-1]
     assert "NOT REACHED: b2" in said and len(voters(ops)) == 3, said[-3000:]
-    people.type(re.search(r"tercet salvage .*", said)[0], 6)
+    people.type(re.findall(r"tercet salvage .*", said)[-1], 6)
     assert booked(ops) == sorted(before + safe + lost), "salvage does not wait for the dead machine"
 
     power_returns(ops, nodes, ["b2"])

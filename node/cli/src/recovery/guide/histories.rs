@@ -38,6 +38,12 @@ impl Sources<'_> {
         (flags("--from", self.from), files + &flags("--key-command", &self.keys.key_command))
     }
 
+    fn has_encrypted_directory(&self) -> bool {
+        let mut dirs =
+            self.folders.iter().flat_map(|folder| data_dirs_in(folder)).chain(self.folders.iter().cloned());
+        dirs.any(|dir| dir.join("NODE").exists() && !tercet_replica::identity::key::is_plain(&dir))
+    }
+
     /// The old directories in the folders: each with its folder, its history and its name.
     fn directories(&self, all: &[Abandoned]) -> Vec<(&PathBuf, usize, String)> {
         let mut found = Vec::new();
@@ -66,6 +72,7 @@ pub(super) fn salvage(
     let directories = sources.directories(all);
     let folders = sources.folders.iter().filter(|folder| directories.iter().any(|(own, ..)| own == folder));
     let (from, keys) = sources.backup_flags();
+    let keys = if keys.is_empty() && sources.has_encrypted_directory() { " --key-file FILE" } else { &keys };
     let given =
         folders.map(|folder| format!(" {}", word(&folder.to_string_lossy()))).collect::<String>() + &from;
     let salvage = |more: &str| {
