@@ -148,6 +148,8 @@ suite() {
     "$chaos" clients --out "$scratch/suite/$name" "$@" > "$scratch/$name.suite" 2>&1 || code=$?
     printf '\n--- the suite: %s\n%s\n' "$name" "$(cat "$scratch/$name.suite")"
     [ "$code" = "$wanted" ] || fail "the suite has ended with $code for $name, not $wanted: $(tail -20 "$scratch/suite/$name/adapter.log")"
+    # The name of a released client ends with its commit.
+    [[ $name =~ -[0-9a-f]{7}$ ]] || ! grep -q '^warning ' "$scratch/$name.suite" || fail "the client for $name lacks a part of today's protocol"
 }
 
 # combines NAME...: these clients have sent appends together in their run of the suite.

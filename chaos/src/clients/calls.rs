@@ -2,6 +2,7 @@
 
 use anyhow::{Context, Result};
 use prost::Message;
+use serde_json::Value;
 use tercet_proto::reason::Reason;
 use tercet_proto::v1;
 use tercet_proto::v1::account_rule::Role;
@@ -12,6 +13,9 @@ use super::protocol::{Reply, encode};
 use super::reference;
 use super::stage::{DATE, PATIENT, Stage, payment, replied, request};
 use crate::workload::{JOURNAL, journal};
+
+/// The fields of these answers that version 0.3.0 did not have.
+const NEWER_FIELDS: [&str; 1] = ["availableToHold"];
 
 /// The entry that declares a participant's position, whose balance may not fall below `floor`.
 pub(super) fn position(account: &str, floor: Option<i64>) -> v1::Entry {
@@ -107,9 +111,24 @@ async fn same<M: Message + Default>(
         reply => return Err(Finding(format!("{method} gave {reply}")).into()),
     };
     let request = encode(request, &format!("{method}Request"))?;
-    let wanted = reference::call(stage.cluster.observer(), method, &request).await?;
+    let mut wanted = reference::call(stage.cluster.observer(), method, &request).await?;
+    for field in NEWER_FIELDS {
+        if !remove_field(&mut got.clone(), field) && remove_field(&mut wanted, field) {
+            super::warn_of_older_client(field)?;
+        }
+    }
     for (field, value) in wanted.as_object().context("an answer is no object")? {
         require!(got[field] == *value, "{method} gave {field} {} instead of {value}", got[field]);
     }
     Ok(())
+}
+
+/// Removes a field at every depth. Returns whether there was one.
+fn remove_field(value: &mut Value, name: &str) -> bool {
+    let (found, children) = match value {
+        Value::Object(fields) => (fields.remove(name).is_some(), fields.values_mut().collect()),
+        Value::Array(items) => (false, items.iter_mut().collect()),
+        _ => (false, Vec::new()),
+    };
+    children.into_iter().fold(found, |found, child| found | remove_field(child, name))
 }
