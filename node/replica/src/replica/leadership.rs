@@ -203,7 +203,7 @@ impl Keeper {
         let why = format!("no write of this node's disk has finished for {} ms", still.as_millis());
         self.replica.event(group.id(), "leader_moving", format!("leadership goes to {name}: {why}"));
         if let Err(refusal) = group.transfer_leader(to, TRANSFER_TIMEOUT).await
-            && group.last_leader() != Some(to)
+            && group.is_leader()
         {
             self.replica.event(group.id(), "leader_not_moved", format!("{name} does not lead: {refusal}"));
         }
