@@ -20,7 +20,7 @@ use super::archive_plan::ArchivePlan;
 use super::client::{Contacts, SimLedger};
 use super::common::Common;
 use super::epochs::CLUSTER;
-use super::fault::{FaultKind, NODES};
+use super::fault::NODES;
 use super::folder::Directory;
 use super::net::{Net, Target};
 use super::node::{FIRST_INCARNATION, SimNode};
@@ -89,10 +89,9 @@ impl Cluster {
             NODES.iter().zip(1..).map(|((_, zone), id)| (id, (*zone).to_owned())).collect();
         let known = places(&topology);
         let vote: Vec<u64> = topology.voters().map(|voter| voter.id).collect();
-        let clocks_agree = plan.faults.iter().all(|fault| fault.kind != FaultKind::Skew);
         let voting = vote.iter().copied().collect();
         let groups = topology.cluster.groups;
-        let witness = Arc::new(Witness::new(groups, &known, &voting, clocks_agree, trace.clone()));
+        let witness = Arc::new(Witness::new(groups, &known, &voting, true, trace.clone()));
         let variation = Variation::of(plan.seed);
         let log_options = LogOptions {
             // A segment has to hold the largest proposal.

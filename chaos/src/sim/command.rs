@@ -423,6 +423,12 @@ pub fn mutants(args: &MutantsArgs) -> Result<Verdict> {
     let mut survivors = 0;
     for mutant in chosen {
         let (name, what) = (mutant.name(), mutant.what());
+        if mutant == Mutant::LeaderRestored {
+            print(format!(
+                "{name}: cannot be planted ({what}): openraft always begins a new term after a restart"
+            ))?;
+            continue;
+        }
         let mut killed = None;
         let simulation = if house::MUTANTS.contains(&mutant) { run_house } else { run_plan };
         each_seed(0..args.limit, args.jobs, (simulation, Some(mutant)), |outcome| {

@@ -37,7 +37,10 @@ impl Episode {
             Self::SlowFailover => availability::slow_failover(prober, rng).await?,
             Self::Forecast => availability::forecast(prober, rng).await?,
             Self::ThinLine => availability::thin_line(prober, rng).await?,
-            Self::DeposedReader => reads::deposed_reader(prober, rng).await?,
+            Self::DeposedReader => {
+                reads::deposed_reader(prober, rng).await?;
+                availability::leader_with_remote(prober, rng).await?;
+            }
             Self::RestartWithoutRemote => reads::restart_without_remote(prober, rng).await?,
             Self::Neighbours => bundles::neighbours(prober, rng).await?,
         }

@@ -38,6 +38,7 @@ mod votes;
 mod watermarks;
 
 use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tercet_ledger::ledger::Ledger;
@@ -67,8 +68,8 @@ pub struct Witness {
     epochs: Mutex<epochs::Epochs>,
     violations: Mutex<Vec<String>>,
     counts: Mutex<Counts>,
-    /// No node's wall clock is ever skewed.
-    clocks_agree: bool,
+    /// No node's wall clock has been skewed so far.
+    clocks_agree: AtomicBool,
     /// Set with the first violation.
     broken: watch::Sender<bool>,
     /// The nodes whose epoch state has changed, in the order of the changes.
@@ -125,7 +126,7 @@ impl Witness {
             epochs: Mutex::default(),
             violations: Mutex::default(),
             counts: Mutex::default(),
-            clocks_agree,
+            clocks_agree: clocks_agree.into(),
             broken: watch::Sender::new(false),
             changes: watch::Sender::new(Vec::new()),
         }
@@ -366,6 +367,11 @@ impl Witness {
         self.judge(judgement);
     }
 
+    /// A node's wall clock is set wrong, so the times in tuples prove nothing from now on.
+    pub(super) fn clock_skewed(&self) {
+        self.clocks_agree.store(false, Ordering::Relaxed);
+    }
+
     /// A node is about to acknowledge this many new entries degraded.
     pub fn degraded(&self, by: &Group, entries: u64) {
         let since = by.regime().borrow().degraded_since;
@@ -377,7 +383,7 @@ impl Witness {
             move |node| disks.get(&node).is_some_and(|disk| disk.durable(|held| held.knows_of(record)))
         };
         let in_time = since
-            .filter(|_| self.clocks_agree)
+            .filter(|_| self.clocks_agree.load(Ordering::Relaxed))
             .map_or(Ok(()), |record| watched.tuples.degraded(now_us, record, holds(record)));
         let within = watched.spent.acknowledged(since, entries, by.gate().policy().budget.entries);
         let judgement = within.and(in_time);

@@ -226,6 +226,7 @@ impl SimNode {
 
     /// Shifts the node's wall clock.
     pub fn skew(&self, by_us: i64) {
+        self.common.witness.clock_skewed();
         self.skew_us.fetch_add(by_us, Ordering::Relaxed);
     }
 

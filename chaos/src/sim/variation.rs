@@ -18,7 +18,7 @@ pub(super) enum Episode {
     Forecast,
     /// Batches of class `geo` cross a thin line.
     ThinLine,
-    /// A leader that was deposed without noticing is asked to read.
+    /// A leader that was deposed without noticing is asked to read. Another one still reaches the remote site.
     DeposedReader,
     /// The remote site is lost, and the city restarts.
     RestartWithoutRemote,
@@ -42,7 +42,9 @@ impl Episode {
             Mutant::VoteDeadlineFixed => Some(Self::SlowFailover),
             Mutant::LinksIgnored => Some(Self::Forecast),
             Mutant::GeoKeepsTurn => Some(Self::ThinLine),
-            Mutant::OldAnswersConfirm | Mutant::HeartbeatVoteUnchecked => Some(Self::DeposedReader),
+            Mutant::OldAnswersConfirm | Mutant::HeartbeatVoteUnchecked | Mutant::EchoAlone => {
+                Some(Self::DeposedReader)
+            }
             Mutant::WatermarkUnrecorded => Some(Self::RestartWithoutRemote),
             Mutant::FiltersMismatched => Some(Self::Neighbours),
             _ => None,

@@ -9,6 +9,7 @@ use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
 use tercet_health::Safety;
 use tercet_ledger::placement::Class;
+use tercet_proto::topology::GeoRegime;
 use tercet_proto::v1;
 use tercet_proto::views::NodeView;
 use tokio::time::{Instant, sleep};
@@ -169,4 +170,27 @@ pub(super) async fn thin_line(prober: &Prober, rng: &mut SmallRng) -> Result<(),
             answer.map(|receipt| receipt.seq)
         )),
     }
+}
+
+/// The leader is cut off together with the remote site, which goes on hearing from it, while a new leader degrades the regime. The
+/// invariants check that the site's proof does not rule that out.
+pub(super) async fn leader_with_remote(prober: &Prober, rng: &mut SmallRng) -> Result<(), Unmet> {
+    let cluster = &*prober.cluster;
+    let apart = [vec![leader(cluster)?], zone(cluster, "c")].concat();
+    let others = voters_but(cluster, &apart);
+    let is_adaptive = cluster.common.topology.durability.geo_regime == GeoRegime::Adaptive;
+    if !is_adaptive || (apart.len(), others.len()) != (2, 3) {
+        return Ok(());
+    }
+    cluster.part(&apart, &others, 1);
+    prober
+        .pay((0, v1::DurabilityClass::City), &others, AMPLE)
+        .await
+        .map_err(|why| format!("progress: {why}"))?;
+    sleep(Duration::from_millis(rng.random_range(0..1_000))).await;
+    let request =
+        v1::AppendRequest { durability_class: v1::DurabilityClass::Geo.into(), ..prober.payments(0, 1, 0) };
+    drop(prober.send(others[0], request).await);
+    cluster.part(&apart, &others, -1);
+    Ok(())
 }

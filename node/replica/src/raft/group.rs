@@ -35,7 +35,6 @@ use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
 use tercet_proto::topology::Timing;
 use tercet_storage::index::Index;
-use tercet_storage::mutants::Mutant;
 use tercet_storage::{LogError, LogPoint, SegmentLog};
 
 use agreement::Compared;
@@ -167,9 +166,8 @@ fn config(cluster_name: &str, timing: Timing) -> Config {
         // `standing` starts every election. openraft's fixed timer would interrupt those that wait for a slow disk.
         enable_elect: false,
         enable_pre_vote: Some(true),
-        // A restored leader could propose other content under log ids that followers already hold: openraft commits on the
-        // followers' acknowledgements while the leader is still flushing.
-        enable_leader_restore: Some(Mutant::LeaderRestored.is_planted()),
+        // A former leader that restarts waits for `standing`, too.
+        enable_leader_restore: Some(false),
         // `burden` decides that: openraft would silence a leader whose followers are busy for one lease.
         quorum_loss_probe_interval: None,
         // Backoff must stay short: a follower that comes back should catch up at once.
