@@ -51,10 +51,15 @@ pub(super) fn obstacle(statuses: &Statuses) -> Option<String> {
 /// A new leader reports class `geo` as reachable for a while, even if no other site has answered it.
 fn unheard_site(statuses: &Statuses) -> Option<String> {
     statuses.iter().flatten().find_map(|node| {
-        let is_near =
-            |id| statuses.iter().flatten().any(|other| other.node_id == id && other.site == node.site);
+        // A node whose status is missing is in the same site as the others of its zone.
+        let is_near = |replica: &v1::ReplicaStatus| {
+            let mut near = statuses.iter().flatten().filter(|other| other.site == node.site);
+            near.any(|other| {
+                other.node_id == replica.node_id || !other.zone.is_empty() && other.zone == replica.zone
+            })
+        };
         let hears_none = |group: &v1::GroupStatus| {
-            let mut far = group.replicas.iter().filter(|replica| !is_near(replica.node_id)).peekable();
+            let mut far = group.replicas.iter().filter(|replica| !is_near(replica)).peekable();
             far.peek().is_some() && far.all(|replica| replica.last_contact_ms.is_none())
         };
         let is_alone = node.groups.iter().filter(|group| group.role == "leader").any(hears_none);
@@ -158,7 +163,16 @@ mod tests {
         for (last_contact_ms, begins) in [(None, false), (Some(30), true)] {
             let mut statuses = leader("adaptive", |_| ());
             let remote = v1::ReplicaStatus { node_id: 5, last_contact_ms, ..Default::default() };
-            statuses[1].as_mut().unwrap().groups[1].replicas = vec![remote];
+            // The status of this neighbour is missing.
+            let near = v1::ReplicaStatus {
+                node_id: 9,
+                zone: "a".into(),
+                last_contact_ms: Some(1),
+                ..Default::default()
+            };
+            let status = statuses[1].as_mut().unwrap();
+            status.zone = "a".into();
+            status.groups[1].replicas = vec![near, remote];
             assert_eq!(obstacle(&statuses).is_none(), begins);
         }
     }
