@@ -183,6 +183,14 @@ class Server(Machine):
             # As a child of its systemd. A process that nobody outside reaps would keep the server from ending.
             subprocess.run([*self.enter, "setsid", "--fork", "journalctl", "--follow", "--lines=all"], env=self.env, stdout=log, check=True)
 
+    def sh(self, script, timeout=240):
+        """A failure also shows the failed units. NAME.log may not have their last lines yet."""
+        try:
+            return super().sh(script, timeout)
+        except AssertionError:
+            print(super().sh("journalctl --sync && systemctl status --failed --full --no-pager || true"))
+            raise
+
     def pid(self, unit):
         return int(self.sh(f"systemctl show --property=MainPID --value {unit}"))
 

@@ -18,6 +18,11 @@ use crate::repository::Repository;
 /// Maximum number of records in one read of a backup.
 const BATCH_RECORDS: usize = 16_384;
 
+/// Replicas of a record can differ in `leader`: a node that receives it in a later term does not know who led the record's term.
+fn is_same_record(one: &LogRecord, other: &LogRecord) -> bool {
+    (one.point(), one.tag, &one.payload) == (other.point(), other.tag, &other.payload)
+}
+
 /// A point of a backup, read like a cluster's log.
 struct StoredLog<'a> {
     repository: &'a Repository,
@@ -78,7 +83,7 @@ impl Repository {
                     read => read?.into_iter(),
                 };
             }
-            if others.next().as_ref() != Some(&own) {
+            if !others.next().is_some_and(|other| is_same_record(&own, &other)) {
                 return Ok(Some(own.index));
             }
         }

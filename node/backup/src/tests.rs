@@ -425,6 +425,25 @@ fn an_equal_last_record_does_not_hide_another_history() {
 }
 
 #[test]
+fn a_node_that_does_not_know_the_leaders_of_past_terms_has_the_same_history() {
+    let ((_, store), mut history) = (Memory::store(), History::new());
+    history.append(0, 3);
+    history.cut(0);
+    history.append(1, 3);
+    // A new leader's empty record ends the point, so a writer has to compare the records before it.
+    history.logs[1][3].tag = 0;
+    history.logs[1][3].payload.clear();
+    history.has_archived = false;
+    let point = round(&mut writer(&store), &mut history).unwrap().point;
+    history.logs.iter_mut().flatten().for_each(|record| record.leader = 0);
+    history.append(1, 1);
+    round(&mut writer(&store), &mut history).unwrap();
+    for group in 0..2 {
+        assert_eq!(open(&store).difference(&point, group, &mut history), Ok(None));
+    }
+}
+
+#[test]
 fn a_writer_that_needs_an_existing_backup_writes_nothing_into_an_empty_store() {
     let (memory, store) = Memory::store();
     let (mut history, mut running) = (fill(&store), writer(&store).needing_existing(true));
