@@ -270,6 +270,8 @@ def offloaded(dir):
         for count, payload in ((10, b""), (20, os.urandom(30_000))):
             cluster.book(node, f"unit-{count}", ["one"], count, payload)
             cut(node)
+        from_the_hole = ["verify", *endpoint(node), "--journal", "one", "--resume", dir / "early.json"]
+        said(*from_the_hole)
         cluster.book(node, "later", ["one"], 1000)
         verify = ["verify", *endpoint(node), "--journal", "one", "--resume", dir / "one.json"]
         said(*verify)
@@ -288,6 +290,7 @@ def offloaded(dir):
             assert unit.name in damage["object"]
         assert heads_of(Restore(backup, Named(dir, "restored")).plan("--partial")) == cluster.heads()
         assert "not verified" in said(*verify, "--wait", "1", code=1)
+        assert "not verified" in said(*from_the_hole, "--wait", "1", "--timeout", "5", code=1)
         unit.write_bytes(intact)
         backup("run", "--once")
 

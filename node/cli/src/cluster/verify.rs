@@ -23,7 +23,7 @@ use crate::common::exit::{Exit, Failure};
 use crate::common::frozen::{day_of, of_read, parse_hash, progress};
 use crate::common::output::{hex, print, printable, warn};
 use crate::common::replicas::chain::Recomputed;
-use crate::common::replicas::{Finding, Scope, entry_at, to_value, verify_each};
+use crate::common::replicas::{Finding, Scope, entry_at, is_damage, to_value, verify_each};
 pub use crate::common::replicas::{Verdict, conclude, describe, verify_all};
 use crate::common::views::{NodeView, gather};
 
@@ -123,6 +123,7 @@ async fn resume(args: &VerifyArgs, client: &Client, path: &Path) -> Result<(), F
     let (cluster_id, _) = present_epoch(client).await?;
     let whole = Scope { at_head: Some(Arc::default()), ..Scope::default() };
     let (mut whole, mut rest, mut basis) = (whole.clone(), whole, None);
+    let mut known = last.as_ref().map(|last| last.replicas.clone()).unwrap_or_default();
     if let Some(last) = &last {
         let seq = last.recomputed.seq;
         let stands = match seq {
@@ -131,7 +132,19 @@ async fn resume(args: &VerifyArgs, client: &Client, path: &Path) -> Result<(), F
             _ if head.head.as_ref().is_some_and(|head| head.seq == seq) => {
                 head.head.clone().map(|head| head.chain_hash)
             }
-            _ => Some(entry_at(client, &args.journal, seq, Consistency::Linearizable).await?.chain_hash),
+            _ => match entry_at(client, &args.journal, seq, Consistency::Linearizable).await {
+                // Every replica is read from the start instead, which names the lost entries and compares the hash where it can.
+                Err(error) if is_damage(&error) => {
+                    known.clear();
+                    Some(
+                        parse_hash(&last.recomputed.chain_hash)
+                            .map_err(|_| last::malformed(path))?
+                            .to_vec()
+                            .into(),
+                    )
+                }
+                entry => Some(entry?.chain_hash),
+            },
         };
         if let Some(why) = last.discontinuity(&cluster_id, &head, stands.as_deref()) {
             return Err(last.forked(path, &why));
@@ -144,7 +157,6 @@ async fn resume(args: &VerifyArgs, client: &Client, path: &Path) -> Result<(), F
         let words = format!("going on from {}: seq {seq}, chain hash {chain_hash}", path.display());
         basis = Some((words, json!({ "seq": seq, "chain_hash": chain_hash })));
     }
-    let known = last.map(|last| last.replicas).unwrap_or_default();
     let scope_of = |view: &_| {
         if replica_of(view, head.group).is_some_and(|replica| known.contains(&replica)) {
             rest.clone()
