@@ -27,6 +27,8 @@ def refusals(cluster):
     # Released packs and exports have this text.
     assert "metadata `short_by` says by how many minor units" in tercet(cluster, "read", *J).stdout
     assert '"over" already belongs to a different entry, seq 2' in append(cluster, [payment("over", "A", "B", 1, DATE)], code=3)
+    assert "`tercet account limit`" in tercet(cluster, "account", "declare", "A", *J, "--currency", "CNY", "--floor=-200.00", code=3).stderr
+    assert "`tercet journal create --sessions`" in tercet(cluster, "positions", *J, code=3).stderr
 
 
 def another_run_books_meanwhile(cluster):
@@ -42,6 +44,20 @@ def another_run_books_meanwhile(cluster):
 def empty_range(cluster):
     done = tercet(cluster, "read", *J, "--from", 9)
     assert not done.stdout and "from seq 9: its last entry is seq 4" in done.stderr, done
+    assert "--to 2 is before --from 3" in tercet(cluster, "read", *J, "--from", 3, "--to", 2).stderr
+
+
+def unbooked_entries(cluster):
+    """A refused request does not pass its own entries off as booked."""
+    for kind, relation, follower, sides in (("PAYMENT", "REVERSES", "REVERSAL", "ED"), ("HOLD", "POSTS", "POST", "DE")):
+        receipt = json.loads(append(cluster, [payment(kind, "D", "E", 100, DATE) | {"kind": kind}], "--json"))
+        link = {"key": kind, "relation": relation, "contentHash": receipt["contentHash"]}
+        first, second = (payment(f"{follower}-{number}", *sides, 100, DATE) | {"kind": follower, "link": link} for number in (1, 2))
+        said = append(cluster, [first, second], code=3)
+        assert "earlier" in said and "by seq" not in said, said
+        assert "after this entry's earlier postings" in append(cluster, [first | {"postings": first["postings"] * 2}], code=3)
+        append(cluster, [first])
+        assert f"in full, by seq {int(receipt['seq']) + 1}" in append(cluster, [payment("other", "D", "E", 1, DATE), second], code=3)
 
 
 def reset_handshake(cluster):
@@ -72,7 +88,7 @@ def trial(dir):
         cluster.raised()
         os.environ["TERCET_CERTS"] = str(cluster.pki.dir / "svc-trial")
         tercet(cluster, "journal", "create", "j", "--currency", "CNY", "--business-date", DATE)
-        for check in (refusals, another_run_books_meanwhile, empty_range, reset_handshake, clean_stop):
+        for check in (refusals, another_run_books_meanwhile, empty_range, unbooked_entries, reset_handshake, clean_stop):
             check(cluster)
 
 

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use tercet_proto::client::ClientError;
-use tercet_proto::reason::Outcome;
+use tercet_proto::reason::{Outcome, Reason};
 use tercet_proto::refusal::Refusal;
 
 /// What a failure means for the caller.
@@ -91,6 +91,18 @@ impl From<ClientError> for Failure {
     }
 }
 
+/// What to do at the command line, for reasons whose messages do not say so.
+fn advice_for(refusal: &Refusal) -> Option<&'static str> {
+    Some(match refusal.reason {
+        Reason::JournalNotFound => "`tercet journal list` shows the journals",
+        Reason::JournalExists => "choose another name, or see what `tercet journal amend` can change",
+        Reason::SessionsUnused if refusal.message == refusal.reason.describe() => {
+            "positions and settlement need a journal made with `tercet journal create --sessions`"
+        }
+        _ => return None,
+    })
+}
+
 /// `REASON: field: message (seq 7, key x)`
 pub fn describe_refusal(refusal: &Refusal) -> String {
     let mut text = format!("{}: {refusal}", refusal.reason.as_str());
@@ -98,6 +110,9 @@ pub fn describe_refusal(refusal: &Refusal) -> String {
         let facts: Vec<String> =
             refusal.metadata.iter().map(|(key, value)| format!("{key} {value}")).collect();
         text.push_str(&format!(" ({})", facts.join(", ")));
+    }
+    if let Some(advice) = advice_for(refusal) {
+        text = format!("{}; {advice}", text.trim_end_matches('.'));
     }
     // The names in it were chosen by other people, so hidden characters are escaped.
     tercet_proto::text::shown(&text).into_owned()

@@ -27,7 +27,7 @@ const VARIABLES: [(&str, Option<&str>, &str); 5] = [
 /// Those of the subcommands that use an object store.
 const STORE_VARIABLES: (&str, &str) = (
     "AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION, AWS_ENDPOINT_URL",
-    "The credentials and the address of an S3 store. backup.md in the manual lists further variables.",
+    "The credentials and the address of an S3 store. stores.md in the manual lists further variables.",
 );
 
 /// How clap completes file names in bash, which splits them at spaces.
@@ -114,6 +114,10 @@ fn lay_out(page: &str) -> String {
 fn variables(command: &Command) -> BTreeMap<String, String> {
     let has = |flag: &str| command.get_arguments().any(|arg| arg.get_long() == Some(flag));
     let mut found: BTreeMap<_, _> = command.get_subcommands().flat_map(variables).collect();
+    // The subcommands have different flags for it.
+    if let Some(meaning) = found.get_mut("TERCET_BACKUP_URL") {
+        "The backup's store, if the command line names none.".clone_into(meaning);
+    }
     for arg in command.get_arguments() {
         if let Some((name, flag)) = arg.get_env().zip(arg.get_long()) {
             found.insert(

@@ -147,7 +147,7 @@ impl Folder {
             return Err(damaged(&"another version of tercet has written it"));
         } else if state.origin != hex(&origin) {
             let why = format!(
-                "--out {}: it has the deliveries of another journal, {}",
+                "--out {}: it has the deliveries of another journal, which was created separately under the name {}; give this journal a new folder",
                 root.display(),
                 state.journal
             );

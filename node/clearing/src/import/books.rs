@@ -52,7 +52,7 @@ impl<'a> Books<'a> {
             Ok(found) => Self::of(context, journal, Some(&found), system).await,
             Err(error) if is_refused_as(&error, Reason::JournalNotFound) => {
                 let mut failure = Failure::from(error);
-                failure.message.push_str("; --init makes it");
+                failure.message.push_str("; --init creates this journal");
                 Err(failure)
             }
             Err(error) => Err(error.into()),

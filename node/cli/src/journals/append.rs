@@ -125,8 +125,8 @@ struct Acknowledged {
     /// Those of the appended entries whose receipt was a replay: another caller may have sent them meanwhile.
     replayed: u64,
     known: u64,
-    /// Those of the known entries that were booked during this run: by another caller, or by a node's own retry of this run's request.
-    known_meanwhile: u64,
+    /// Whether a known entry was booked during this run: by another caller, or by a node's own retry of this run's request.
+    has_known_meanwhile: bool,
     /// Entries without effect: recorded as refused, now or before, or whose key another entry has.
     refused: u64,
     /// Appended or known entries that came after the cut-off of their date, and are booked in this one.
@@ -141,7 +141,7 @@ impl Acknowledged {
         }
         let is_new = receipt.seq > self.head_before.max(self.last_seq);
         let was_there = receipt.replayed && !(was_resent && is_new);
-        self.known_meanwhile += u64::from(was_there && is_new && receipt.refused.is_none());
+        self.has_known_meanwhile |= was_there && is_new && receipt.refused.is_none();
         self.replayed += u64::from(receipt.replayed && !was_there && receipt.refused.is_none());
         let count = match receipt.refused {
             Some(_) => &mut self.refused,
@@ -242,12 +242,10 @@ pub(crate) async fn append(args: AppendArgs) -> Result<(), Failure> {
             format_count(replayed)
         ));
     }
-    let meanwhile: u64 = progress.0.values().map(|seen| seen.known_meanwhile).sum();
-    if meanwhile > 0 {
-        warn(&format!(
-            "{} of the known entries reached the journal during this run: another caller sent the same keys, or a node retried this run's request. Each is in the journal once",
-            format_count(meanwhile)
-        ));
+    if progress.0.values().any(|seen| seen.has_known_meanwhile) {
+        warn(
+            "some of the known entries reached the journal during this run: another caller sent the same keys, or a node retried this run's request. Each is in the journal once",
+        );
     }
     match result {
         Ok(()) => {
@@ -538,7 +536,7 @@ mod tests {
         for seq in [9, 12, 13] {
             seen.count(&v1::Receipt { seq, replayed: true, ..v1::Receipt::default() }, "", false);
         }
-        assert_eq!((seen.known, seen.known_meanwhile), (4, 1));
+        assert_eq!((seen.known, seen.has_known_meanwhile), (4, true));
     }
 
     #[test]

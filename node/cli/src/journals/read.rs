@@ -104,7 +104,9 @@ pub(crate) async fn read(args: ReadArgs) -> Result<(), Failure> {
             never = watch_sites(&client, &args.journal, to) => match never {},
         },
     }?;
-    if last.is_none() {
+    if let Some(to) = args.to.filter(|to| (1..args.from).contains(to)) {
+        warn(&format!("there are no entries to show: --to {to} is before --from {}", args.from));
+    } else if last.is_none() {
         // The read has succeeded, so a head that cannot be fetched only makes the message shorter.
         let journal = client.get_journal(&args.journal, consistency(args.local)).await;
         let end = match journal.ok().and_then(|journal| journal.head).map(|head| head.seq) {

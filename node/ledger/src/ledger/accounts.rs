@@ -216,8 +216,10 @@ impl Accounts {
         };
         let participant = &**self.participant(known.participant);
         if rule.role != Role::Unspecified {
-            let why =
-                format!("entry {} has declared it; without a role, this changes it", known.declared_seq);
+            let why = format!(
+                "the account is already declared, by seq {}; change its limits with `tercet account limit`, which sends an ACCOUNT entry without a role",
+                known.declared_seq
+            );
             return Some(("role", why));
         }
         if rule.normal_side != Side::Unspecified && rule.normal_side != known.normal_side {

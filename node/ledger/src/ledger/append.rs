@@ -21,7 +21,7 @@ use super::keys::{JournalKey, Keys, READ_AHEAD};
 use super::references::{self, Claims};
 use super::runs::{CONTENT_BYTES, KeyRecord};
 use super::store::LedgerError;
-use super::wording::RefusedEntry;
+use super::wording::{RefusedEntry, after_earlier_entries};
 
 /// Only a mutant uses it.
 const DAY_US: i64 = 86_400_000_000;
@@ -367,6 +367,7 @@ impl<'a, 'p> Attempt<'a, 'p> {
             }
             None => {
                 let refusal = self.journal.explain(refused, entry).within(&format!("entries[{number}]"));
+                let refusal = after_earlier_entries(refusal, refused, self.journal.head.seq + 1..self.seq);
                 self.declined = Some(Declined::Refused(refusal));
                 Ok((open, EntryResult::BOOKED))
             }

@@ -3,6 +3,8 @@
 //! Invariants: a text is made only of the entry and its result, because a caller who may append need not be allowed to read balances; it
 //! never becomes the message of a recorded refusal, which stands in packs and exports and must not change.
 
+use std::ops::Range;
+
 use tercet_proto::canonical::{BodyView, CurrencySpec, EntryView, PostingView, Refused};
 use tercet_proto::money::format_amount;
 use tercet_proto::reason::Reason;
@@ -26,6 +28,24 @@ pub(super) fn refusal_of(refused: Refused, entry: &EntryView<'_>, currencies: &[
     refusal
 }
 
+/// Says that a refusal counts the earlier entries of its own request, which would have had the seqs `unbooked`. Otherwise the caller could take a
+/// hold for paid, or a payment for reversed, by an entry that is not booked either.
+pub(super) fn after_earlier_entries(refusal: Refusal, refused: Refused, unbooked: Range<u64>) -> Refusal {
+    let message = match refused.reason {
+        _ if unbooked.is_empty() => return refusal,
+        Reason::ReversedAlready if unbooked.contains(&refused.detail) => {
+            "an earlier entry of this request would leave nothing for this one to reverse. Neither is booked; send the request without this entry"
+                .to_owned()
+        }
+        Reason::LimitExceeded | Reason::ReversalExceeds | Reason::HoldExceeded | Reason::HoldResolved => format!(
+            "{}. This counts the request's earlier new entries, which are not booked either",
+            refusal.message.trim_end_matches('.')
+        ),
+        _ => return refusal,
+    };
+    Refusal { message, ..refusal }.with("earlier_entries", (unbooked.end - unbooked.start).to_string())
+}
+
 /// The parts of a refused entry that a message names.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct RefusedEntry<'a> {
@@ -41,6 +61,10 @@ pub struct RefusedEntry<'a> {
     pub currencies: &'a [CurrencySpec],
 }
 
+const fn place_of<'a>(posting: &PostingView<'a>) -> (&'a str, [u8; 3], Side) {
+    (posting.account, posting.currency, posting.side)
+}
+
 impl RefusedEntry<'_> {
     /// The message for a refusal. None: the entry adds nothing to the reason's own description.
     #[must_use]
@@ -50,6 +74,10 @@ impl RefusedEntry<'_> {
         let amount = posting.map(|posting| self.amount(refused.detail, posting.currency));
         let side = posting.map(|posting| if posting.side == Side::Debit { "debit" } else { "credit" });
         let target = self.target.map(quote);
+        let earlier = self.postings.iter().take(refused.posting.map_or(0, usize::from));
+        let is_repeated =
+            posting.is_some_and(|posting| earlier.map(place_of).any(|place| place == place_of(posting)));
+        let after = if is_repeated { " after this entry's earlier postings" } else { "" };
         Some(match refused.reason {
             Reason::LimitExceeded => {
                 let (limit, advice) = self.limit_of(posting?);
@@ -89,11 +117,11 @@ impl RefusedEntry<'_> {
                 )
             }
             Reason::ReversalExceeds => format!(
-                "{} has {} left to {} back to {}; a reversal must have exactly that amount, and a return at most that",
+                "{} has {} left to {} back to {}{after}; a reversal must have exactly that amount, and a return at most that",
                 target?, amount?, side?, account?
             ),
             Reason::HoldExceeded => format!(
-                "the hold {} has only {} left to {} to {}; post at most that amount",
+                "the hold {} has only {} left to {} to {}{after}; post at most that amount",
                 target?, amount?, side?, account?
             ),
             Reason::SessionClosed => {
@@ -107,19 +135,21 @@ impl RefusedEntry<'_> {
     fn limit_of(&self, posting: &PostingView<'_>) -> (&'static str, &'static str) {
         let sum = |side: Side| -> u128 {
             let place = (posting.account, posting.currency, side);
-            let same =
-                self.postings.iter().filter(|other| (other.account, other.currency, other.side) == place);
+            let same = self.postings.iter().filter(|other| place_of(other) == place);
             same.map(|other| u128::from(other.amount)).sum()
         };
         let (debits, credits) = (sum(Side::Debit), sum(Side::Credit));
         if self.is_hold && debits > 0 && credits > 0 {
             ("limit", "hold less, or change the limit with `tercet account limit`")
         } else if debits > credits {
-            ("debit cap", "wait for incoming funds, or change the cap with `tercet account limit --floor`")
+            (
+                "debit cap",
+                "wait for incoming funds, or change the cap with `tercet account limit ACCOUNT --currency CODE --floor=-AMOUNT`",
+            )
         } else {
             (
                 "ceiling",
-                "pay out of the account first, or change the limit with `tercet account limit --ceiling`",
+                "pay out of the account first, or change the limit with `tercet account limit ACCOUNT --currency CODE --ceiling AMOUNT`",
             )
         }
     }

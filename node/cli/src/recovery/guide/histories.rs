@@ -41,7 +41,7 @@ impl Sources<'_> {
     fn has_encrypted_directory(&self) -> bool {
         let mut dirs =
             self.folders.iter().flat_map(|folder| data_dirs_in(folder)).chain(self.folders.iter().cloned());
-        dirs.any(|dir| dir.join("NODE").exists() && !tercet_replica::identity::key::is_plain(&dir))
+        dirs.any(|dir| dir.join("KEY").exists())
     }
 
     /// The old directories in the folders: each with its folder, its history and its name.
