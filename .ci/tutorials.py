@@ -86,6 +86,9 @@ def check(page: Path, tercet: Path, base_port: int, update: bool) -> bool:
     if count == 0:
         print(f"{page} has no commands in a console block")
         return False
+    if "```console" in BLOCK.sub("", shown):
+        print(f"{page} has a console block that would not be run: its fences must stand alone on their lines, without spaces")
+        return False
     with tempfile.TemporaryDirectory() as folder:
         actual = BLOCK.sub(Terminal(Path(folder), tercet, base_port).follow, shown)
     difference = list(difflib.unified_diff(comparable(shown), comparable(actual), str(page), "the actual output", lineterm=""))

@@ -55,16 +55,19 @@ LINE = re.compile(r"\btercet ([a-z](?:(?!tercet |, |  )[^`\n;|#])*)")
 
 
 @functools.cache
-def commands():
-    """The flags of each subcommand and of those below it, from the script that completes them in bash."""
+def own_flags():
+    """The flags of each subcommand, from the script that completes them in bash."""
     script = subprocess.run([TERCET, "completions", "bash"], capture_output=True, text=True, check=True).stdout
-    paths, flags = {"": ()}, {}
+    paths = {"": ()}
     for parent, word, child in sorted(re.findall(r'tercet(\S*),(\S+)\)\n\s*cmd="tercet(\S+)"', script), key=lambda found: len(found[0])):
         paths[child] = (*paths[parent], word)
-    for name, words in re.findall(r'tercet(\S+)\)\n\s*opts="(.*)"', script):
-        for depth in range(len(paths[name])):
-            flags.setdefault(" ".join(paths[name][: depth + 1]), set()).update(FLAG.findall(words))
-    return flags
+    return {" ".join(paths[name]): set(FLAG.findall(words)) for name, words in re.findall(r'tercet(\S+)\)\n\s*opts="(.*)"', script)}
+
+
+@functools.cache
+def commands():
+    """The flags of each subcommand and of those below it."""
+    return {name: {flag for other, flags in own_flags().items() if f"{other} ".startswith(f"{name} ") for flag in flags} for name in own_flags()}
 
 
 def command_at(words):
@@ -88,9 +91,9 @@ def advice(path, source):
         text = token[0] if is_comment else token["raw"] or re.sub(r"\\\n\s*", "", token["text"] or "").replace("\\n", "\n")
         named = list(listed(ASSEMBLES, path))
         for line in LINE.findall(text):
-            if name := command_at(line.split()):
+            if name := command_at(line.replace("{", " {").split()):
                 named.append(name)
-                yield from ((flag, flag in commands()[name], line) for flag in FLAG.findall(line))
+            yield from ((flag, flag in own_flags().get(name, ()), line) for flag in FLAG.findall(line))
         for flag in [] if is_comment else FLAG.findall(LINE.sub("", text)):
             own = [flag in commands()[name] for name in printers(path)]
             yield flag, (bool(own) and all(own)) or any(flag in commands()[name] for name in named), text
@@ -108,3 +111,8 @@ def test_every_advised_flag_exists_on_its_command():
 def test_a_flag_of_another_command_is_noticed():
     source = 'f("give --value-date or --once"); f("run `tercet day cut --close-late`"); f("run `tercet day seal --close-late`");'
     assert [exists for _, exists, _ in advice("node/src/ctl/dev/day.rs", source)] == [False, True, False, True]
+
+
+def test_a_misspelt_or_incomplete_command_is_noticed():
+    source = 'f("`tercet acount limit --floor`, `tercet day sael --close-late`, `tercet account --floor`");'
+    assert [exists for _, exists, _ in advice("node/src/ctl/dev/day.rs", source)] == [False] * 3
