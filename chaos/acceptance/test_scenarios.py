@@ -13,14 +13,10 @@ MAIN = {
     "stale-leader",  # G2, G10
     "power-loss",  # G1
     "zone-kill",  # G3, G5, G12
-    "zone-loss",  # G5
-    "packets-vanish",  # G5
     "slow-flush",  # G5
     "city-lost",  # G6
-    "geo-remote-lost",  # G6
     "whole-story",  # G7, with TLS
     "disk-full",  # G9
-    "replace-wiped",
 }
 SCENARIOS = {path.stem: path for path in sorted((ROOT / "chaos/scenarios").glob("*.toml"))}
 assert MAIN <= SCENARIOS.keys()

@@ -225,6 +225,7 @@ def hole_is_filled(cluster: Cluster, file: str) -> None:
 
 
 @pytest.mark.patient
+@pytest.mark.long
 def trial(dir: Path) -> str:
     with Cluster(dir, groups=2, storage="scrub_mib_per_second = 64", tls=False) as cluster:
         client = cluster["a1"].client

@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import Any
 
 import grpc
+import pytest
 from google.protobuf.descriptor_pool import DescriptorPool
 from google.protobuf.message_factory import GetMessageClass
 from grpc_reflection.v1alpha.proto_reflection_descriptor_database import (
@@ -219,6 +220,7 @@ def cut_line(node: Node) -> float:
     return time.monotonic() - began
 
 
+@pytest.mark.long
 def trial(dir: Path) -> str:
     with Cluster(dir, tls=False) as cluster, ThreadPoolExecutor() as threads:
         node = cluster["b2"]

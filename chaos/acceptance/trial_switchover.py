@@ -32,6 +32,7 @@ def all_led_from(cluster, zone):
 
 
 @pytest.mark.quiet
+@pytest.mark.long
 def trial(dir, clients=64, rounds=3):
     with Cluster(dir, groups=2) as cluster:
         remote = cluster["c1"].client
