@@ -59,7 +59,7 @@ def runs(machine, unit):
 def trial(dir):
     deb = package(dir)
     ops, nodes = boot(dir)
-    install_by_hand(ops, nodes, os.environ["TERCET_RELEASED_DEB"], has_timers=False)
+    install_by_hand(ops, nodes, os.environ["TERCET_RELEASED_DEB"], is_level_two=True)
     old = ops.sh("cp /usr/bin/tercet released; mkdir old; mv tercet_*.deb old; tercet --version")
     shutil.copy(deb, ops.home)
     new = ops.sh("dpkg -i tercet_*.deb > /dev/null; cp -n /usr/share/tercet/ansible/example/* .; tercet --version")
