@@ -307,9 +307,19 @@ def age(measured: Measurements) -> str:
     return table(["history", "start after a clean stop", "a follower's peak memory"], rows)
 
 
+def missed_target(row: Any) -> str:
+    if row["at_least"] is not None and row["seen"] < row["at_least"]:
+        return f" (misses the target of at least {row['at_least']:,g})"
+    if row["at_most"] is not None and row["seen"] > row["at_most"]:
+        return f" (misses the target of at most {row['at_most']:,g})"
+    return ""
+
+
 def results(name: str, measured: Measurements) -> str:
-    rows = [[row["what"], f"{row['seen']:,.{2 if row['seen'] < 100 and row['seen'] % 1 else 0}f}"] for row in measured[name]["rows"]]
-    return table(["measurement", "result"], rows)
+    def figure(seen: float) -> str:
+        return f"{seen:,.{2 if seen < 100 and seen % 1 else 0}f}"
+
+    return table(["measurement", "result"], ([row["what"], figure(row["seen"]) + missed_target(row)] for row in measured[name]["rows"]))
 
 
 def costs(script: str, measured: Measurements) -> str:
