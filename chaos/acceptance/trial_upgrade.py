@@ -6,7 +6,7 @@ TERCET_NEXT_BIN is that version (`cargo build -p tercet-node --features next-lev
 import os
 
 import pytest
-from harness import TERCET, Cluster, Load, run, wait_for
+from harness import TERCET, Cluster, Load, on_a_steady_disk, run, wait_for
 from surroundings import skip
 from versions import speaks
 
@@ -37,6 +37,7 @@ def refused_raise(node):
 
 @pytest.mark.long
 @pytest.mark.stage("next-level")
+@on_a_steady_disk
 def trial(dir):
     with Cluster(dir) as cluster:
         nodes = list(cluster)
