@@ -5,6 +5,8 @@
 mixed     Three encrypted nodes and two plain ones: refusals, rewrapping, rot and tampering, repair, and replacing nodes both ways.
 city      The encrypted city is lost: salvage, rejoin, and a takeover that gives up the end of an encrypted log.
 level     An encrypted node joins only when the cluster is raised. If TERCET_RELEASED_BIN is of level 1, it refuses its directory.
+late      A new encrypted cluster raises itself even if it has formed before one of its nodes could take part.
+waiting   An encrypted node that waits for `level raise` does not prevent the raise, and then joins without a restart.
 """
 
 import argparse
@@ -71,10 +73,10 @@ def tamper(path: Path) -> None:
 class Bank(Cluster):
     """Remembers each node's key, and every receipt."""
 
-    def __init__(self, dir: Path, encrypted: list[str]) -> None:
+    def __init__(self, dir: Path, encrypted: list[str], lines: tuple[tuple[str, str], ...] = ()) -> None:
         # Long round trips make long time-outs, so that a busy machine keeps its leader.
         rtt_ms = {"a-b": 1.0, "a-c": 150.0, "b-c": 150.0}
-        super().__init__(dir, rtt_ms=rtt_ms, storage="scrub_mib_per_second = 64", start=False, tls=False)
+        super().__init__(dir, lines=lines, rtt_ms=rtt_ms, storage="scrub_mib_per_second = 64", start=False, tls=False)
         self.key = self.new_key("first")
         self.flags: dict[str, list[Any]] = {name: ["--key-file", self.key] for name in encrypted}
         self.receipts: dict[str, tuple[int, bytes]] = {}
@@ -348,31 +350,71 @@ def city(dir: Path, entries: int) -> None:
         cluster.hides()
 
 
+def replace_at_level_one(cluster: Bank, node: Node) -> None:
+    """Forms a plain cluster of level 1, and prepares an encrypted replacement of the node."""
+    cluster.launch(*cluster, more=("--form-level", 1))
+    cluster.whole()
+    node.kill()
+    shutil.rmtree(node.dir)
+    cluster.do("member", "replace", node.name)
+    cluster.flags[node.name] = ["--key-file", cluster.key]
+
+
+def takes_part(node: Node) -> None:
+    wait_for(f"{node.name} has a leader", lambda: not node.is_running() or ((group := node.group()) and group.leader_id != 0))
+    assert node.is_running(), node.said()[-2000:]
+
+
+def books_everywhere(cluster: Bank, entries: int) -> None:
+    eventually(partial(cluster["a1"].client.create_journal, JOURNAL))
+    cluster.append("first", entries)
+    cluster.agree()
+    cluster.hides()
+
+
 def level(dir: Path, entries: int) -> None:
     with Bank(dir, []) as cluster:
         node = cluster["b2"]
         assert node.start("--form-level", "1", "--key-file", str(cluster.key)).wait_exit() == 2 and not node.dir.exists()
-        cluster.launch(*cluster, more=("--form-level", 1))
-        cluster.whole()
-        node.kill()
-        shutil.rmtree(node.dir)
-        cluster.do("member", "replace", "b2")
-        cluster.flags["b2"] = ["--key-file", cluster.key]
+        replace_at_level_one(cluster, node)
         assert node.start("--join", "--key-file", str(cluster.key)).wait_exit() == LOCKED and "level raise" in node.said(), node.said()
         if (released := os.environ.get("TERCET_RELEASED_BIN")) and speaks(released) == 1:
             cluster.refuses(node, "unknown field `key`", program=Path(released))
         cluster.do("level", "raise")
         cluster.launch(node, more=("--join",))
-        eventually(partial(cluster["a1"].client.create_journal, JOURNAL))
-        cluster.append("first", entries)
-        cluster.agree()
-        cluster.hides()
+        books_everywhere(cluster, entries)
+
+
+def late(dir: Path, entries: int) -> None:
+    with Bank(dir, [*CITY, "c1"], lines=(("b2", "c1"),)) as cluster:
+        # b2 answers everybody but cannot ask c1, so it is admitted only once the others have formed the cluster.
+        node, line = cluster["b2"], cluster.line["b2", "c1"]
+        line.cut["to"] = True
+        # This need not be its first start.
+        cluster.launch(node)
+        node.kill()
+        cluster.launch(*cluster)
+        takes_part(node)
+        line.cut["to"] = False
+        cluster.raised()
+        books_everywhere(cluster, entries)
+
+
+def waiting(dir: Path, entries: int) -> None:
+    with Bank(dir, []) as cluster:
+        node = cluster["b2"]
+        replace_at_level_one(cluster, node)
+        cluster.launch(node, more=("--join",))
+        wait_for("b2 is registered", lambda: all(other.speaks for other in cluster.leader().levels().nodes))
+        cluster.do("level", "raise")
+        takes_part(node)
+        books_everywhere(cluster, entries)
 
 
 @pytest.mark.long
-@cases("mixed", "city", "level")
+@cases("mixed", "city", "level", "late", "waiting")
 def trial(dir: Path) -> str:
-    stories = {story.__name__: story for story in (mixed, city, level)}
+    stories = {story.__name__: story for story in (mixed, city, level, late, waiting)}
     parser = argparse.ArgumentParser()
     parser.add_argument("--entries", type=int, default=400)
     parser.add_argument("stories", nargs="*", default=list(stories))

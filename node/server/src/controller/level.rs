@@ -10,7 +10,7 @@ use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
 use tercet_proto::v1;
 
-use super::alone;
+use super::{all_processes, alone};
 use crate::ledger::{Command, Outcome, PreparedCommand};
 use crate::node::Node;
 use crate::raft::group::Group;
@@ -50,7 +50,7 @@ pub async fn raise(node: &Node, level: u32) -> Result<u16, Refusal> {
             return Err(refused(if less.is_empty() { unregistered } else { less }));
         }
     };
-    ensure_starts_registered(node, asked, &outside)?;
+    Box::pin(ensure_levels_known(node, asked, &outside)).await?;
     let prepared = PreparedCommand::new(&Command::RaiseLevel { level: asked, outside })?;
     match zero.propose(Arc::new(prepared)).await {
         Proposed::Done { outcome: Outcome::LevelRaised { level }, .. } => Ok(level),
@@ -124,25 +124,48 @@ async fn raise_at_leader(node: &Node, zero: &Group, level: u32) -> Option<()> {
 
 /// The registry learns of a start some moments after the node takes part. Until then it shows the level of the process before, and a node
 /// that has gone back to the old version would be stopped by the raise.
-fn ensure_starts_registered(node: &Node, level: u16, outside: &[u64]) -> Result<(), Refusal> {
+///
+/// A process that does not take part yet is asked for its level instead. An encrypted node takes part only after the raise, so waiting
+/// for its registration would never end.
+async fn ensure_levels_known(node: &Node, level: u16, outside: &[u64]) -> Result<(), Refusal> {
+    if unregistered_starts(node, level, outside)?.is_empty() {
+        return Ok(());
+    }
+    let answers = all_processes(node).await;
+    let processes = node.identity.processes();
+    let is_ready = |id| {
+        answers.get(&id).is_some_and(|answer| {
+            let process = alone::registered(*answer);
+            let is_waiting = processes.is_beginning(id, process) && !processes.has_restarted(id, process);
+            is_waiting && answer.level >= level
+        })
+    };
+    // Nodes may have started, or been registered, while the answers were awaited.
+    match unregistered_starts(node, level, outside)?.into_iter().find(|id| !is_ready(*id)) {
+        Some(id) => {
+            let name = node.name_of(id);
+            let why = format!("{name} has just started, and its level is not known yet: try again");
+            Err(Refusal::new(Reason::LevelRefused, "level", why))
+        }
+        None => Ok(()),
+    }
+}
+
+/// The members whose latest start is not registered, if nothing else prevents a raise to `level`.
+fn unregistered_starts(node: &Node, level: u16, outside: &[u64]) -> Result<Vec<u64>, Refusal> {
     let zero = node.group_zero()?;
     let ledger = zero.state().ledger();
     let is_raise = ledger.cluster().is_some_and(|cluster| level > cluster.level);
     if !is_raise || !ledger.speaking_less(level, outside).is_empty() {
         // Applying changes nothing, and gives the better answer.
-        return Ok(());
+        return Ok(Vec::new());
     }
     let has_restarted = |id| {
         let known = ledger.registered(id).map(alone::registered);
         known.is_some_and(|known| node.identity.processes().has_restarted(id, known))
     };
-    match node.topology.nodes.iter().find(|entry| !outside.contains(&entry.id) && has_restarted(entry.id)) {
-        Some(entry) => {
-            let why = format!("{} has just started, and its level is not known yet: try again", entry.name);
-            Err(Refusal::new(Reason::LevelRefused, "level", why))
-        }
-        None => Ok(()),
-    }
+    let ids = node.topology.nodes.iter().map(|entry| entry.id);
+    Ok(ids.filter(|id| !outside.contains(id) && has_restarted(*id)).collect())
 }
 
 /// The nodes of the topology that belong to no group.
