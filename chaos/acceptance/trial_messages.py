@@ -66,7 +66,7 @@ def reset_handshake(cluster):
         line.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
         line.sendall(b"\x16\x03\x01")
     assert refused(node.client_port)
-    told = wait_for("the refusal", lambda: [line for line in node.said().splitlines() if "certificate is not accepted" in line])
+    told = wait_for("the refusal", lambda: [line for line in node.said().splitlines() if "certificate is not accepted" in line] or None)
     assert "no certificates" in told[0] and metric(cluster, node, "refused_tls") == 1, told
 
 

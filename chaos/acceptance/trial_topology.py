@@ -69,8 +69,7 @@ def trial(dir):
         # What may differ is ignored, and said.
         b2 = cluster["b2"]
         restart(b2, rtt_ms={"a-b": 2.0, "a-c": 40.0, "b-c": 40.0})
-        warnings = wait_for("b2 warns", lambda: (s := b2.status()) and list(s.warnings))
-        assert any("rtt" in warning and "in force" in warning for warning in warnings), warnings
+        wait_for("b2 warns of its round trips", lambda: (s := b2.status()) and any("rtt" in w and "in force" in w for w in s.warnings))
         return "groups and sites refused, round trips ignored with a warning"
 
 
