@@ -148,6 +148,16 @@ usage() {
     list_stages
 }
 
+# Whoever keeps only the end of a long log still sees why a stage has failed.
+repeat_failures() {
+    local name
+    for name in "${selected[@]}"; do
+        grep -q ' FAILED$' "$temporary/$name.summary" || continue
+        printf '\n=== the end of the failed stage %s\n' "$name"
+        tail -n 80 "$temporary/$name.out" | cut -c -400
+    done
+}
+
 # Prints the summary, and fails unless every stage has passed.
 summarize() {
     local name passed=0
@@ -206,5 +216,6 @@ main() {
         echo
         cat "$temporary/$name.summary"
     done
+    [ ${#selected[@]} = 1 ] || repeat_failures
     summarize
 }
