@@ -102,6 +102,13 @@ impl Heard {
         let first = before.filter(|before| before.process == process).map_or(at, |before| before.first);
         Self { process, first, at }
     }
+
+    /// Whether this is a later start of the same directory, and was heard lately.
+    fn is_restart_of(&self, earlier: Process) -> bool {
+        self.process.incarnation == earlier.incarnation
+            && self.process.start > earlier.start
+            && self.at.elapsed() <= LATELY
+    }
 }
 
 /// The known processes of one node id.
@@ -110,6 +117,17 @@ struct Known {
     taken: Option<Heard>,
     /// The last process that sent a greeting or was refused.
     other: Option<Heard>,
+    /// Like `other`, but a late message of an earlier start does not replace it.
+    newest: Option<Heard>,
+}
+
+impl Known {
+    fn hear_other(&mut self, process: Process, at: Instant) {
+        self.other = Some(Heard::now(process, self.other, at));
+        if !self.newest.is_some_and(|newest| newest.is_restart_of(process)) {
+            self.newest = self.other;
+        }
+    }
 }
 
 /// The known processes of all other nodes.
@@ -148,7 +166,7 @@ impl Processes {
         let met = meet(taken, process, self.lease);
         match met {
             Ok(()) => known.taken = Some(Heard::now(process, known.taken, at)),
-            Err(_) => known.other = Some(Heard::now(process, known.other, at)),
+            Err(_) => known.hear_other(process, at),
         }
         met
     }
@@ -160,7 +178,7 @@ impl Processes {
         let known = by_node.entry(node).or_default();
         match &mut known.taken {
             Some(taken) if taken.process == process => taken.at = at,
-            _ => known.other = Some(Heard::now(process, known.other, at)),
+            _ => known.hear_other(process, at),
         }
     }
 
@@ -185,10 +203,8 @@ impl Processes {
     #[must_use]
     pub fn has_restarted(&self, node: u64, known: Process) -> bool {
         let by_node = self.lock();
-        let mut heard = by_node.get(&node).into_iter().flat_map(|all| [all.taken, all.other]).flatten();
-        heard.any(|Heard { process, at, .. }| {
-            process.incarnation == known.incarnation && process.start > known.start && at.elapsed() <= LATELY
-        })
+        let heard = by_node.get(&node).into_iter().flat_map(|all| [all.taken, all.other, all.newest]);
+        heard.flatten().any(|heard| heard.is_restart_of(known))
     }
 
     /// Whether a greeting with the end of a process' logs is still current. A process sends it before it takes part, but it may
@@ -303,6 +319,21 @@ mod tests {
         processes.greeted(2, process(5, 1));
         assert!(processes.has_restarted(2, known));
         assert!(!processes.has_restarted(2, process(5, 1)) && !processes.has_restarted(3, known));
+    }
+
+    #[test]
+    fn a_late_message_of_an_earlier_start_does_not_hide_a_restart() {
+        for is_greeting in [true, false] {
+            let (processes, dead) = (Processes::new(Duration::from_secs(60)), process(5, 1));
+            processes.met(2, process(4, 50)).unwrap();
+            processes.greeted(2, process(6, 1));
+            if is_greeting {
+                processes.greeted(2, dead);
+            } else {
+                processes.met(2, dead).unwrap_err();
+            }
+            assert!(processes.has_restarted(2, dead));
+        }
     }
 
     #[test]

@@ -50,7 +50,7 @@ pub async fn raise(node: &Node, level: u32) -> Result<u16, Refusal> {
             return Err(refused(if less.is_empty() { unregistered } else { less }));
         }
     };
-    Box::pin(ensure_levels_known(node, asked, &outside)).await?;
+    let outside = Box::pin(ensure_levels_known(node, asked)).await?;
     let prepared = PreparedCommand::new(&Command::RaiseLevel { level: asked, outside })?;
     match zero.propose(Arc::new(prepared)).await {
         Proposed::Done { outcome: Outcome::LevelRaised { level }, .. } => Ok(level),
@@ -127,9 +127,12 @@ async fn raise_at_leader(node: &Node, zero: &Group, level: u32) -> Option<()> {
 ///
 /// A process that does not take part yet is asked for its level instead. An encrypted node takes part only after the raise, so waiting
 /// for its registration would never end.
-async fn ensure_levels_known(node: &Node, level: u16, outside: &[u64]) -> Result<(), Refusal> {
-    if unregistered_starts(node, level, outside)?.is_empty() {
-        return Ok(());
+///
+/// Returns the nodes that were not checked, because they are no members.
+async fn ensure_levels_known(node: &Node, level: u16) -> Result<Vec<u64>, Refusal> {
+    let unchecked = outside(node)?;
+    if unregistered_starts(node, level, &unchecked)?.is_empty() {
+        return Ok(unchecked);
     }
     let answers = all_processes(node).await;
     let processes = node.identity.processes();
@@ -140,14 +143,15 @@ async fn ensure_levels_known(node: &Node, level: u16, outside: &[u64]) -> Result
             is_waiting && answer.level >= level
         })
     };
-    // Nodes may have started, or been registered, while the answers were awaited.
-    match unregistered_starts(node, level, outside)?.into_iter().find(|id| !is_ready(*id)) {
+    // Nodes may have started, joined, or been registered while the answers were awaited.
+    let unchecked = outside(node)?;
+    match unregistered_starts(node, level, &unchecked)?.into_iter().find(|id| !is_ready(*id)) {
         Some(id) => {
             let name = node.name_of(id);
             let why = format!("{name} has just started, and its level is not known yet: try again");
             Err(Refusal::new(Reason::LevelRefused, "level", why))
         }
-        None => Ok(()),
+        None => Ok(unchecked),
     }
 }
 
