@@ -196,10 +196,8 @@ impl ProcessCluster {
         };
         let real = real_addresses(&members)?;
         let nodes = make_nodes(&members, (plan, flush_delay), &options, &mut network, &real).await?;
-        let make =
-            |node: &Node| Pki::make(&options.tercet, &node.topology_file, &options.data_dir.join("certs"));
-        let pki = nodes.first().filter(|_| plan.tls).map(make).transpose();
-        let pki = pki.map_err(|error| ClusterError::io("certificates", &error))?;
+        let pki = plan.tls.then(|| make_certificates(&members, plan, &options, &network, real.clone()));
+        let pki = pki.transpose()?;
         let cluster = Self {
             nodes,
             nursery: Nursery::new(options.launcher)
@@ -479,6 +477,26 @@ async fn make_nodes(
         });
     }
     Ok(nodes)
+}
+
+/// Clients may check a node's certificate against the address that they dial, which is that of its proxy.
+fn make_certificates(
+    members: &Members,
+    plan: &ClusterPlan,
+    options: &ClusterOptions,
+    network: &Network,
+    mut addresses: BTreeMap<u64, Addresses>,
+) -> Result<Pki, ClusterError> {
+    for (from, to, proxy) in network.addresses() {
+        if let (Endpoint::Clients, Endpoint::Node(id)) = (from, to) {
+            addresses.entry(id).and_modify(|node| node.client = proxy);
+        }
+    }
+    let dir = options.data_dir.join("certs");
+    std::fs::create_dir_all(&dir).map_err(|error| ClusterError::io(dir.display(), &error))?;
+    let file = dir.join("topology.toml");
+    write_topology(&file, &topology::render(members, plan, &addresses, false)?)?;
+    Pki::make(&options.tercet, &file, &dir).map_err(|error| ClusterError::io("certificates", &error))
 }
 
 /// The address that a proxy needs so that its packets can be identified.
