@@ -14,7 +14,7 @@ use super::stage::{Limits, PATIENT, Stage, payment, request};
 
 /// For calls that are meant to run out of time.
 const HASTY: Limits = Limits::of_ms(1_000, 400);
-/// How often a call is made that a busy machine ends before its attempts have arrived.
+/// How often a call is made whose attempts a busy machine may delay or lose.
 pub(super) const TRIES: usize = 10;
 
 /// Requires that no attempt differs from the request.

@@ -9,6 +9,7 @@ use tercet_proto::v1::account_rule::Role;
 use tercet_proto::v1::entry::{Body, Kind};
 
 use super::adapter::{Finding, require};
+use super::answers::TRIES;
 use super::protocol::{Reply, encode};
 use super::reference;
 use super::stage::{DATE, PATIENT, Stage, payment, replied, request};
@@ -59,13 +60,32 @@ pub(super) async fn calls(stage: &Stage<'_>) -> Result<()> {
     }
     let last = stage.next().await?;
     require!(last == Reply::End, "behind the head, a read gave {last}");
+    every_node_answers(stage).await
+}
+
+/// The faults of a node that the client cannot reach would test nothing.
+async fn every_node_answers(stage: &Stage<'_>) -> Result<()> {
+    let asked = v1::GetJournalRequest { name: JOURNAL.to_owned(), ..Default::default() };
+    for node in stage.nodes() {
+        let (id, certs) = (node.id, stage.cluster.certs().map(|certs| certs.dir().to_owned()));
+        stage.connect_with(PATIENT.settings(vec![node], certs)).await?;
+        let reply = stage.call("GetJournal", &asked).await?;
+        require!(matches!(reply, Reply::Ok { .. }), "a client of node {id} alone gave {reply}");
+    }
     Ok(())
 }
 
 /// A refusal comes with its reason, its field and its metadata.
 async fn refusals(stage: &Stage<'_>) -> Result<()> {
-    let beyond = request(vec![payment("beyond".to_owned(), "ICBK", "清算", 305)]);
-    let reply = stage.append(&beyond).await?;
+    // On a busy machine, an election may lose an attempt, and then this refusal settles nothing.
+    let mut reply = Reply::End;
+    for number in 0..TRIES {
+        let beyond = request(vec![payment(format!("beyond-{number}"), "ICBK", "清算", 305)]);
+        reply = stage.append(&beyond).await?;
+        if !matches!(reply, Reply::Unknown { .. }) {
+            break;
+        }
+    }
     require!(reply.is_refusal(Reason::LimitExceeded), "a payment beyond a limit gave {reply}");
     let is_whole = matches!(&reply, Reply::Refused { field, metadata, .. }
         if field.starts_with("entries[0]") && metadata.get("short_by").is_some_and(|by| by == "5"));

@@ -11,6 +11,7 @@ use tercet_testbed::proxy::Endpoint::Clients;
 use tercet_testbed::proxy::LinkFault;
 
 use super::adapter::require;
+use super::answers::TRIES;
 use super::calls::position;
 use super::gateway::{Action, Code, Many};
 use super::links::reset;
@@ -86,8 +87,11 @@ impl Round {
     }
 
     async fn run(&self, stage: &Stage<'_>, when: &str) -> Result<()> {
-        let replies = stage.append_all(&self.requests, None).await?;
-        for ((request, expected), reply) in self.requests.iter().zip(&self.expected).zip(&replies) {
+        self.judge(&stage.append_all(&self.requests, None).await?, when)
+    }
+
+    fn judge(&self, replies: &[Reply], when: &str) -> Result<()> {
+        for ((request, expected), reply) in self.requests.iter().zip(&self.expected).zip(replies) {
             let entry = &request.entries[0];
             require!(
                 expected.is_met_by(entry, reply)?,
@@ -147,6 +151,21 @@ pub(super) async fn exchanged_answers(stage: &Stage<'_>) -> Result<()> {
     through_gateway(stage, Many::RotateAnswers, &[(Expected::Receipt, passed)]).await
 }
 
+/// Requires a round in which every refusal is definite. On a busy machine, an election may lose attempts of the rounds before it.
+async fn undisturbed(stage: &Stage<'_>) -> Result<()> {
+    const WHEN: &str = "without a fault";
+    let round_with = |refused| Round::of(stage, &[Expected::Receipt, refused, Expected::Conflict]);
+    for _ in 1..TRIES {
+        let round = round_with(Expected::NoCoverOrUnknown);
+        let replies = stage.append_all(&round.requests, None).await?;
+        round.judge(&replies, WHEN)?;
+        if !replies.iter().any(|reply| matches!(reply, Reply::Unknown { .. })) {
+            return Ok(());
+        }
+    }
+    round_with(Expected::NoCover).run(stage, WHEN).await
+}
+
 /// A round whose answers are slow. `fault` strikes when its first entry is booked, so that most answers are still on their way.
 async fn interrupted(stage: &Stage<'_>, when: &str, fault: impl Future<Output = Result<()>>) -> Result<()> {
     let delay = Duration::from_millis(100);
@@ -171,8 +190,7 @@ pub(super) async fn links(stage: &Stage<'_>) -> Result<()> {
     let certs = stage.cluster.certs().map(|certs| certs.dir().to_owned());
     stage.connect_with(PATIENT.settings(followers_first, certs)).await?;
     stage.book(vec![stage.next_payment()], "without a fault").await?;
-    let without_losses = [Expected::Receipt, Expected::NoCover, Expected::Conflict];
-    Round::of(stage, &without_losses).run(stage, "without a fault").await?;
+    Box::pin(undisturbed(stage)).await?;
 
     let breaking = async {
         reset(stage).await;

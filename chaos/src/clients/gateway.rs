@@ -30,6 +30,8 @@ use tonic::Status;
 use tonic::body::Body;
 use tonic_types::{ErrorDetails, StatusExt};
 
+use super::answers::TRIES;
+
 /// The flag and the length before a gRPC message.
 const PREFIX: usize = 5;
 /// How long an attempt among concurrent ones takes at least, so that a client has reason to combine the others.
@@ -184,6 +186,18 @@ impl Shared {
         self.script.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// The client must see only the losses of the script, and not those of an election or a slow disk behind the gateway. Asking again
+    /// is safe, because no case lifts the cause of a refusal while its request is under way.
+    async fn forward(&self, request: v1::AppendRequest) -> Result<v1::AppendResponse, ClientError> {
+        for _ in 1..TRIES {
+            match self.upstream.append(request.clone()).await {
+                Err(ClientError::Unknown { .. }) => {}
+                answered => return answered,
+            }
+        }
+        self.upstream.append(request).await
+    }
+
     /// With the time for which the attempt is held back.
     fn action_for(&self, attempt: Attempt) -> (Action, Duration) {
         let mut script = self.script();
@@ -308,7 +322,7 @@ async fn append(attempt: Attempt, shared: &Shared, close: &Notify) -> Result<Ans
         Action::AnswerKept => return Ok((shared.script().kept.clone(), None)),
         _ => {}
     }
-    let answered = match shared.upstream.append(request).await {
+    let answered = match shared.forward(request).await {
         Ok(response) => Ok((response, None)),
         Err(ClientError::Refused(refusal)) => Err(refusal.into_status()),
         Err(error) => Err(Status::unavailable(error.to_string())),
