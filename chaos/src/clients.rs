@@ -34,6 +34,8 @@ use stage::Stage;
 
 /// How long the cluster may take to recover from a case.
 const RECOVERY: Duration = Duration::from_secs(60);
+/// How often a call is made whose attempts a busy machine may delay or lose.
+const TRIES: usize = 10;
 
 /// The cases, in the order in which they run. The takeover is the last, because it leaves one node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]

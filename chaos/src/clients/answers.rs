@@ -6,6 +6,7 @@ use tercet_proto::reason::{Outcome, Reason, Retry};
 use tercet_proto::refusal::DOMAIN;
 use tercet_proto::v1;
 
+use super::TRIES;
 use super::adapter::{Finding, require};
 use super::calls::position;
 use super::gateway::{Action, Code};
@@ -14,8 +15,6 @@ use super::stage::{Limits, PATIENT, Stage, payment, request};
 
 /// For calls that are meant to run out of time.
 const HASTY: Limits = Limits::of_ms(1_000, 400);
-/// How often a call is made whose attempts a busy machine may delay or lose.
-pub(super) const TRIES: usize = 10;
 
 /// Requires that no attempt differs from the request.
 fn unchanged(stage: &Stage<'_>, request: &v1::AppendRequest) -> Result<()> {

@@ -8,8 +8,8 @@ use tercet_proto::v1;
 use tercet_proto::v1::account_rule::Role;
 use tercet_proto::v1::entry::{Body, Kind};
 
+use super::TRIES;
 use super::adapter::{Finding, require};
-use super::answers::TRIES;
 use super::protocol::{Reply, encode};
 use super::reference;
 use super::stage::{DATE, PATIENT, Stage, payment, replied, request};

@@ -10,8 +10,8 @@ use tercet_proto::v1;
 use tercet_testbed::proxy::Endpoint::Clients;
 use tercet_testbed::proxy::LinkFault;
 
+use super::TRIES;
 use super::adapter::require;
-use super::answers::TRIES;
 use super::calls::position;
 use super::gateway::{Action, Code, Many};
 use super::links::reset;

@@ -30,7 +30,7 @@ use tonic::Status;
 use tonic::body::Body;
 use tonic_types::{ErrorDetails, StatusExt};
 
-use super::answers::TRIES;
+use super::TRIES;
 
 /// The flag and the length before a gRPC message.
 const PREFIX: usize = 5;

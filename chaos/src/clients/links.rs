@@ -10,8 +10,8 @@ use tercet_proto::v1;
 use tercet_testbed::proxy::Endpoint::{self, Clients};
 use tercet_testbed::proxy::LinkFault::{self, Blackhole, Reset};
 
+use super::TRIES;
 use super::adapter::require;
-use super::answers::TRIES;
 use super::protocol::Reply;
 use super::stage::{Limits, PATIENT, Stage, request};
 use crate::history::{Call, EntrySeen, Outcome, Takeover};
