@@ -2,10 +2,10 @@
 //!
 //! Invariant: doing it again adds nothing.
 
-use tercet_cli::exit::Failure;
+use tercet_cli::exit::{Exit, Failure};
 use tercet_cli::money::format_amount;
 use tercet_cli::sample::{self, BUSINESS_DATE, CURRENCY, CURRENCY_DIGITS, JOURNAL, Order, SENDER};
-use tercet_cli::settle::{finalise_session, prepare_session_for};
+use tercet_cli::settle::{finalise_session, prepare_session, prepare_session_for};
 use tercet_proto::client::Client;
 use tercet_proto::v1;
 use tercet_proto::v1::account_rule::Role;
@@ -36,6 +36,16 @@ fn declaration() -> v1::Entry {
     }
 }
 
+/// Prepares the first day for settlement on the next. Below level 3 a value date is refused, and the session's own date is used.
+async fn prepare(client: &Client) -> Result<(), Failure> {
+    match prepare_session_for(client, JOURNAL, SESSION, NEXT_DATE).await {
+        Err(failure) if failure.exit == Exit::Refused => {
+            prepare_session(client, JOURNAL, SESSION, false).await.map(drop)
+        }
+        prepared => prepared.map(drop),
+    }
+}
+
 /// Settles the first day, books the second, and describes both.
 ///
 /// # Errors
@@ -43,7 +53,7 @@ fn declaration() -> v1::Entry {
 pub(super) async fn run(client: &Client, orders: &[Order]) -> Result<String, Failure> {
     append(client, vec![declaration()]).await?;
     if client.session(JOURNAL, SESSION).await?.settlements.is_empty() {
-        prepare_session_for(client, JOURNAL, SESSION, NEXT_DATE).await?;
+        prepare(client).await?;
     }
     let settled = finalise_session(client, JOURNAL, SESSION, REFERENCE).await?.pop();
     let settled = settled.ok_or_else(|| Failure::failed("the first day has nothing to settle"))?;
