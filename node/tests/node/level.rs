@@ -1,5 +1,7 @@
 //! A new cluster raises itself to the level that its nodes speak. One that exists is raised only on request.
 
+use std::time::{Duration, Instant};
+
 use futures::future::join_all;
 use tercet_node::level::{FIRST, SPOKEN};
 use tercet_node::server::Server;
@@ -33,6 +35,23 @@ async fn a_new_cluster_raises_itself() {
     let cluster = Cluster::start().await;
     until_all_know(&cluster, SPOKEN).await;
     assert!(!advises_a_raise(&cluster).await);
+    cluster.stop().await;
+}
+
+/// A script that begins as the nodes start finds the final level once it has its journal, so nobody advises it to upgrade.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_new_cluster_has_raised_itself_when_it_confirms_its_first_journal() {
+    /// After this time the node answers anyway, as it may on an overloaded machine.
+    const DOCUMENTED_WAIT: Duration = Duration::from_secs(3);
+    let mut cluster = Cluster::not_started(topology());
+    for name in ["c1", "b2", "b1", "a2", "a1"] {
+        cluster.start_node(name).await;
+    }
+    let (client, asked_at) = (cluster.client_of("a1"), Instant::now());
+    create_journal(&client).await;
+    let waited = asked_at.elapsed();
+    let level = client.topology().await.expect("the topology").level;
+    assert!(level == u32::from(SPOKEN) || waited >= DOCUMENTED_WAIT, "level {level} after {waited:?}");
     cluster.stop().await;
 }
 

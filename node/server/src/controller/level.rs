@@ -20,6 +20,8 @@ use crate::requests::forward::forwarded;
 /// For how long after its forming a cluster is new. Later its operators may rely on its level.
 const NEW_FOR: Duration = Duration::from_secs(60);
 const NEW_POLL: Duration = Duration::from_millis(50);
+/// How long an answer is held back for a new cluster's raise. It is shorter than the time that clients give one attempt by default.
+const RAISE_WAIT: Duration = Duration::from_secs(3);
 const FORWARD_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Stops this node if the cluster's level is too high for it. This happens when an old version starts on a directory that was
@@ -96,7 +98,7 @@ pub(super) async fn raise_new(node: Arc<Node>, cluster_id: [u8; 16], form_level:
 /// judges by what it sees.
 pub(super) async fn expect_raise(node: Arc<Node>, form_level: u16) {
     let mut formed_at = None;
-    while node.expects_raise() && node.topology.level() < form_level {
+    while node.expects_raise() && node.identity.level() < u32::from(form_level) {
         if let Ok(zero) = node.group_zero() {
             let ledger = zero.state().ledger();
             let is_old = |id| ledger.registered(id).is_some_and(|known| known.level <= crate::level::FIRST);
@@ -110,6 +112,15 @@ pub(super) async fn expect_raise(node: Arc<Node>, form_level: u16) {
         tokio::time::sleep(NEW_POLL).await;
     }
     node.stop_expecting_raise();
+}
+
+/// Waits until a new cluster has raised itself, but for [`RAISE_WAIT`] at most: a voter that stops right after the forming delays the raise.
+pub(crate) async fn wait_for_first_raise(node: &Node) {
+    let is_pending = || node.expects_raise() && node.identity.level() <= u32::from(crate::level::FIRST);
+    let began = Instant::now();
+    while is_pending() && began.elapsed() < RAISE_WAIT {
+        tokio::time::sleep(NEW_POLL).await;
+    }
 }
 
 /// Leadership often moves right after the forming, to a preferred zone. None: the level may not be raised yet.
