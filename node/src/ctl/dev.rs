@@ -122,7 +122,7 @@ pub(crate) async fn dev(args: DevArgs) -> Result<(), Failure> {
         notice(&format!("tercet: {line}"));
     }
     let shown = tokio::select! {
-        shown = Box::pin(show(&cluster, pki.as_ref(), is_migrated, args.forming.form_level)) => shown,
+        shown = Box::pin(show(&cluster, pki.as_ref(), is_migrated)) => shown,
         signal = stop.wait() => Err(Failure::failed(format!("{signal} before everything was shown and verified"))),
         failed = cluster.failed() => Err(storage_failed(failed)),
     };
@@ -183,12 +183,7 @@ fn say_disk(topology: &Topology) {
 }
 
 /// Loads the sample and shows everything, through the endpoints of the cluster.
-async fn show(
-    cluster: &DevCluster,
-    pki: Option<&Pki>,
-    is_migrated: bool,
-    form_level: u16,
-) -> Result<(), Failure> {
+async fn show(cluster: &DevCluster, pki: Option<&Pki>, is_migrated: bool) -> Result<(), Failure> {
     let certs = pki.map(Pki::client).transpose()?;
     let options = ClientOptions { deadline: DEADLINE, certs, ..ClientOptions::default() };
     let client = Client::connect(cluster.endpoints(), options)?;
@@ -214,8 +209,8 @@ async fn show(
     if let (Some(from), Some(to)) = (names.next(), names.next()) {
         section("End of the day, and net positions", &day::end(&client, (from, to)).await?).await?;
     }
-    // A cluster from an earlier start may be at level 1, and its user may have done anything to the journal.
-    let may_refuse = loaded.known > 0 || form_level < level::SETTLEMENT;
+    // After an earlier start, the user may have done anything to the journal. A start that was interrupted early leaves level 1.
+    let may_refuse = loaded.known > 0 || client.topology().await?.level < u32::from(level::SETTLEMENT);
     match second_day::run(&client, &orders).await {
         Err(failure) if may_refuse && failure.exit == Exit::Refused => {
             notice(&format!("tercet: the settlement and the second day are left out: {failure}"));
