@@ -115,7 +115,11 @@ pub(super) async fn expect_raise(node: Arc<Node>, form_level: u16) {
 }
 
 /// Waits until a new cluster has raised itself, but for [`RAISE_WAIT`] at most: a voter that stops right after the forming delays the raise.
+/// A node that joins has an empty log, too, but its cluster is not new.
 pub(crate) async fn wait_for_first_raise(node: &Node) {
+    if node.joins {
+        return;
+    }
     let is_pending = || node.expects_raise() && node.identity.level() <= u32::from(crate::level::FIRST);
     let began = Instant::now();
     while is_pending() && began.elapsed() < RAISE_WAIT {
