@@ -55,6 +55,23 @@ async fn a_new_cluster_has_raised_itself_when_it_confirms_its_first_journal() {
     cluster.stop().await;
 }
 
+/// A cluster that waits for its other voters lacks a leader, and no upgrade would help.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_cluster_that_has_not_formed_is_not_taken_for_an_old_one() {
+    let mut cluster = Cluster::not_started(topology());
+    cluster.start_node("a1").await;
+    let created = tokio::process::Command::new(env!("CARGO_BIN_EXE_tercet"))
+        .args(["journal", "create", "j", "--currency", "CNY", "--unique-references", "--timeout", "2s"])
+        .args(["--business-date", "2026-01-05", "--endpoint", &cluster.endpoint("a1")])
+        .output()
+        .await
+        .expect("tercet runs");
+    let message = String::from_utf8_lossy(&created.stderr);
+    assert!(matches!(created.status.code(), Some(1 | 3)), "{created:?}");
+    assert!(!message.contains("upgrade"), "{message}");
+    cluster.stop().await;
+}
+
 /// The node that forms the cluster need not be the one that leads when all are registered.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_new_cluster_raises_itself_although_leadership_moves_at_once() {

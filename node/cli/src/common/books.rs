@@ -74,13 +74,25 @@ const fn late_number(open: &v1::Session) -> u32 {
     }
 }
 
+/// Waits until a new cluster has a leader, within the client's deadline. Until then its nodes report level 1, whatever their version.
+async fn wait_until_formed(client: &Client) -> Result<(), ClientError> {
+    if client.topology().await?.nodes.iter().any(|node| node.speaks > 0) {
+        return Ok(());
+    }
+    match client.list_journals(Consistency::Linearizable).await {
+        Err(ClientError::Refused(refusal)) if refusal.reason == Reason::PermissionDenied => Ok(()),
+        listed => listed.map(drop),
+    }
+}
+
 /// Refuses a rule of level 4 below that level, at which a node may be running that would ignore the rule.
 ///
 /// # Errors
 /// LEVEL_REFUSED, or why the cluster cannot be reached.
 pub(crate) async fn ensure_level_four(client: &Client) -> Result<(), Failure> {
-    /// How long a new cluster is given to raise its level.
+    /// How long a new cluster is given to raise its level, once it has formed.
     const RAISE_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(3);
+    wait_until_formed(client).await?;
     let (needed, deadline) =
         (tercet_ledger::level::CLEARING_RULES, tokio::time::Instant::now() + RAISE_TIMEOUT);
     loop {
