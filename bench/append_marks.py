@@ -21,7 +21,7 @@ from typing import Any, NamedTuple
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "chaos/acceptance"))
 
-from harness import TERCET, Cluster, run
+from kit import TERCET, Cluster, run
 
 # The journal that tercet-bench makes and writes into.
 JOURNAL = "bench-1"

@@ -19,9 +19,9 @@ from typing import Any
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "chaos/acceptance"))
 
-from backups import cut
 from day_marks import MIB, Cost, median
-from harness import TERCET, Cluster, run, wait_for
+from kit import TERCET, Cluster, run, wait_for
+from kit.backups import cut
 
 BENCH = Path(f"{TERCET}-bench")
 JOURNAL = "bench-1"

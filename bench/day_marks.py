@@ -23,7 +23,7 @@ from typing import Any, NamedTuple
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "chaos/acceptance"))
 
-from harness import TERCET, Cluster, run
+from kit import TERCET, Cluster, run
 
 DAY, NEXT_DAY = "2026-01-05", "2026-01-06"
 BANKS = [f"BK{first}{second}CNBJ" for first in ascii_uppercase for second in ascii_uppercase][:500]

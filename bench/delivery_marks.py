@@ -15,10 +15,10 @@ from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "chaos/acceptance"))
 
-from backups import PATIENT
 from day_marks import Bench, Cost, median
-from harness import Cluster, run
 from import_marks import write_inboxes
+from kit import Cluster, run
+from kit.backups import PATIENT
 
 
 def measure(dir: Path, options: argparse.Namespace) -> str:

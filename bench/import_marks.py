@@ -17,9 +17,9 @@ from typing import NamedTuple
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "chaos/acceptance"))
 
-from backups import PATIENT
 from day_marks import DAY, FILE_ENTRIES, MIB, Bench, Cost, median, write_message
-from harness import Cluster, run
+from kit import Cluster, run
+from kit.backups import PATIENT
 
 # Of the second program's rate to the first one's, for the day.
 LEAST_RATIO = 0.7

@@ -20,8 +20,8 @@ from typing import Any
 sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "chaos/acceptance"))
 
 from backup_marks import JOURNAL, endpoint, entries_of, fill
-from backups import PATIENT, cut
-from harness import Cluster, run, wait_for
+from kit import Cluster, run, wait_for
+from kit.backups import PATIENT, cut
 
 
 def prepare(cluster: Any, program: Path, options: argparse.Namespace) -> None:

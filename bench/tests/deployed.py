@@ -11,9 +11,9 @@ import sys
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "chaos/acceptance"))
-import harness
+from kit import LONG_RTT_MS, PATIENCE, TERCET, Cluster, eventually, run, wait_for
 
-BENCH = Path(os.environ.get("TERCET_BENCH", harness.TERCET.with_name("tercet-bench"))).resolve()
+BENCH = Path(os.environ.get("TERCET_BENCH", TERCET.with_name("tercet-bench"))).resolve()
 # One way, in seconds.
 DELAYS = {"b1": 0.040, "b2": 0.040, "c1": 0.075}
 
@@ -35,7 +35,7 @@ def report(cluster, out):
 
 def journals(cluster):
     client = cluster.leader().client
-    listed = harness.eventually(lambda: client.call("ListJournals", client.type("ListJournalsRequest")()))
+    listed = eventually(lambda: client.call("ListJournals", client.type("ListJournalsRequest")()))
     return {journal.name: journal.head.seq for journal in listed.journals if not journal.name.startswith("_")}
 
 
@@ -106,7 +106,7 @@ def a_context_serves_without_any_file(cluster):
 def events_are_told(cluster):
     """The remote site is down from the start. During the run a node restarts, the leader changes, and then the run is interrupted."""
     cluster["c1"].kill()
-    harness.wait_for("class geo is out of reach", lambda: any(one.unreachable for one in cluster["a1"].group().classes))
+    wait_for("class geo is out of reach", lambda: any(one.unreachable for one in cluster["a1"].group().classes))
     arguments = nvme(cluster, "third", "--topology", cluster["a1"].topology, "--p99-limit-ms", 60000, "--max-rate", 1e6)
     running = subprocess.Popen([BENCH, *map(str, arguments)], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
     cluster.extra.append(running)
@@ -115,18 +115,18 @@ def events_are_told(cluster):
         assert running.poll() is None, "the run has ended"
         return report(cluster, "third")[0]["measurements"] if (cluster.dir / "third/report.html").exists() else []
 
-    harness.wait_for("a first case", lambda: bool(cases()))
+    wait_for("a first case", lambda: bool(cases()))
     # Held, so that its rates do not run ahead on a slow machine.
     running.send_signal(signal.SIGSTOP)
     cluster["b2"].kill()
     cluster["b2"].start()
-    harness.wait_for("b2 follows", lambda: bool((group := cluster["b2"].group()) and group.leader_id))
+    wait_for("b2 follows", lambda: bool((group := cluster["b2"].group()) and group.leader_id))
     cluster.transfer("a2")
     running.send_signal(signal.SIGCONT)
     expected = [{"kind": "leader_changed"}, {"kind": "restarted", "node": "b2"}]
-    harness.wait_for("the events", lambda: all(any(event in case["events"] for case in cases()) for event in expected))
+    wait_for("the events", lambda: all(any(event in case["events"] for case in cases()) for event in expected))
     running.terminate()
-    assert running.wait(harness.PATIENCE) == 1
+    assert running.wait(PATIENCE) == 1
     run, page = report(cluster, "third")
     assert run["state"] == "interrupted" and {case["class"] for case in run["measurements"]} == {"city"}
     for words in ("b2 was started again", "a leader was elected", "The leader had no answers from c1", "Class geo was not measured"):
@@ -135,7 +135,7 @@ def events_are_told(cluster):
 
 def trial(dir):
     lines = [(near, far) for near in ("a1", "a2") for far in DELAYS]
-    with harness.Cluster(dir, lines=lines, rtt_ms=harness.LONG_RTT_MS, tls=True, start=False) as cluster:
+    with Cluster(dir, lines=lines, rtt_ms=LONG_RTT_MS, tls=True, start=False) as cluster:
         for (_, far), line in cluster.line.items():
             line.delay = DELAYS[far]
         cluster.start()
@@ -147,4 +147,4 @@ def trial(dir):
 
 
 if __name__ == "__main__":
-    harness.run(trial)
+    run(trial)

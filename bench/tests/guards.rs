@@ -1,5 +1,5 @@
 //! What `tercet-bench` refuses before it starts a node, and what `diff` says of recorded runs. No test here starts a node;
-//! chaos/acceptance/test_bench_guards.py has those that do.
+//! chaos/acceptance/harness/test_bench_guards.py has those that do.
 
 use std::fs;
 use std::path::Path;

@@ -14,13 +14,10 @@ from pathlib import Path
 import pytest
 
 HERE = Path(__file__).parent
-pytest.register_assert_rewrite(*(path.stem for path in HERE.glob("*.py") if path.stem != "conftest"))
+pytest.register_assert_rewrite("kit")
 
-import harness
-import isolation
-import processes
-import subcommands
-import surroundings
+from kit import isolation, processes, subcommands, surroundings
+from kit.ports import release_ports
 
 HAS_FAILED = pytest.StashKey[bool]()
 
@@ -109,7 +106,7 @@ def machine(request):
 
 @pytest.fixture(autouse=True)
 def arguments(request, monkeypatch):
-    """The command line that the trial sees: none, or that of its case (`harness.cases`)."""
+    """The command line that the trial sees: none, or that of its case (`kit.cases`)."""
     monkeypatch.setattr(sys, "argv", [str(request.path), *getattr(request, "param", ())])
     if request.node.get_closest_marker("patient"):
         monkeypatch.setenv("TERCET_TRIAL_PATIENT", "1")
@@ -117,9 +114,9 @@ def arguments(request, monkeypatch):
 
 @pytest.fixture(autouse=True)
 def ports(machine):
-    """The ports of `harness.free_port` belong to the trial until its processes have ended."""
+    """The ports of `kit.free_port` belong to the trial until its processes have ended."""
     yield
-    harness.release_ports()
+    release_ports()
 
 
 @pytest.fixture(autouse=True)

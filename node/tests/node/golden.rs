@@ -1,7 +1,7 @@
 //! A backup holds only the log, so every release must read old backups and replay them to the same tallies and chain hashes.
 //!
 //! `fixtures/golden/backup` is a real cluster's: with sessions, holds, a reversal, a settlement and a seal, a restore and a takeover. Its points
-//! hold the tallies of the nodes that ran it, and `heads.json` their heads. `chaos/acceptance/trial_restore.py --golden DIR` records one.
+//! hold the tallies of the nodes that ran it, and `heads.json` their heads. `python chaos/acceptance trial_restore --golden DIR` records one.
 //!
 //! Invariant: these files are never recorded anew. A new level adds a history beside them.
 

@@ -1,4 +1,4 @@
-//! What is in a directory after a write, and whose it is. `chaos/acceptance/trial_durable.py` looks at the syncs.
+//! What is in a directory after a write, and whose it is. `chaos/acceptance/storage/trial_durable.py` looks at the syncs.
 
 use std::fs::{self, Permissions};
 use std::io::{ErrorKind, Read as _, Write as _};

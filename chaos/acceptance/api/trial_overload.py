@@ -1,0 +1,74 @@
+"""More large appends than a node keeps, by calls, streams and gzip, through the leader and a follower.
+
+What is refused is not in the journal, what has a receipt is, a stream keeps its order, and single payments are never refused.
+"""
+
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from typing import Any
+
+import grpc
+import pytest
+from kit import LONG_RTT_MS, Client, Cluster, Refused, eventually, run
+
+CALLERS, ENTRIES, PAYLOAD = 18, 16, b"x" * 60_000
+SHED = "wait for their turn"
+
+
+def large(client: Any, name: str) -> Any:
+    return client.entries("j", [f"{name}-{at}" for at in range(ENTRIES)], payload=PAYLOAD)
+
+
+def caller(node: Any, number: int) -> list[tuple[str, int | str]]:
+    """Sends each request once. Returns its first key, with its seq or the text of its refusal."""
+    client = Client(node.client_port)
+    requests = [large(client, f"{node.name}-{number}-a")]
+    if number % 3 == 0:
+        requests += [client.entries("j", [f"{node.name}-{number}-small"]), large(client, f"{node.name}-{number}-b")]
+        answers = client.call("AppendStream", iter(requests), timeout=120)
+        assert all(one.refused.reason in ("", "OVERLOADED") for one in answers), answers
+        said = [one.refused.message or one.appended.receipts[0].seq for one in answers]
+        seqs = [one for one in said if isinstance(one, int)]
+        assert seqs == sorted(seqs) and isinstance(said[1], int), said
+    else:
+        try:
+            compression = grpc.Compression.Gzip if number % 3 == 1 else None
+            said = [client.stub("Ledger", "Append")(requests[0], timeout=120, compression=compression).receipts[0].seq]
+        except grpc.RpcError as error:
+            assert Refused(error).reason == "OVERLOADED", error
+            said = [error.details()]
+    client.close()
+    return [(request.entries[0].key, one) for request, one in zip(requests, said, strict=True)]
+
+
+@pytest.mark.long
+def trial(dir: Path) -> str:
+    with Cluster(dir, tail=f"[limits]\ninflight_bytes = {10 << 20}", rtt_ms=LONG_RTT_MS) as cluster:
+        leader = cluster.leader()
+        eventually(lambda: leader.client.create_journal("j"))
+        results: list[tuple[str, int | str]] = []
+        for node in (leader, cluster.followers()[0]):
+            with ThreadPoolExecutor(CALLERS) as pool:
+                running = [pool.submit(caller, node, number) for number in range(CALLERS)]
+                while not all(one.done() for one in running):
+                    key = f"single-{len(results)}"
+                    results.append((key, node.client.append("j", [key], timeout=120)[0].seq))
+                results += [result for one in running for result in one.result()]
+        stored = {one.entry.key: one.seq for one in leader.client.read("j", timeout=120)}
+        for key, said in results:
+            assert stored.get(key) == (said if isinstance(said, int) else None), (key, said, stored.get(key))
+        shed = sum(SHED in str(said) for _, said in results)
+        assert shed, f"nothing was shed: {results}"
+        broken = large(leader.client, "broken").SerializeToString()[:-1]
+        try:
+            leader.client.call("Append", broken)
+            raise AssertionError("a broken message was taken")
+        except Refused as refused:
+            assert refused.reason == "REQUEST_MALFORMED", refused
+        answers = leader.client.stub("Ledger", "AppendStream")(iter([large(leader.client, "whole"), broken]), timeout=120)
+        assert [next(answers).refused.reason for _ in range(2)] == ["", "REQUEST_MALFORMED"]
+        return f"{len(results)} requests, {shed} shed"
+
+
+if __name__ == "__main__":
+    run(trial)

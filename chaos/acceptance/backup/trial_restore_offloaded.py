@@ -1,0 +1,116 @@
+"""Encrypted nodes offload their old units and are all destroyed. Encrypted nodes that are restored from the backup have the same books.
+
+Then the restored cluster offloads to a backup of its own in the same store, and still knows its oldest entry.
+"""
+
+import shutil
+from functools import partial
+
+import pytest
+from kit import Cluster, eventually, run, wait_for
+from kit.backups import PLANTED, Backup, cut, tercet
+from kit.sealed_days import BANKS, DAYS, Journal, payment, two_days
+
+JOURNAL, OLD = "interbank", "old-entries"
+# Long time-outs, so that a busy machine keeps its leader.
+TIMING = "[timing]\nheartbeat_ms = 200\nelection_min_ms = 1500\nelection_max_ms = 2500"
+
+
+class Bank(Cluster):
+    """Encrypted nodes that offload every unit that the store has. Not started."""
+
+    def __init__(self, dir, name):
+        self.name = name
+        super().__init__(dir / name, start=False, tls=False)
+        self.node_key = self.dir / "node.key"
+        tercet("keys", "new", self.node_key)
+        self.backup = Backup(self, str(dir / "store"), self["a1"])
+        self.backup.key = dir / "backup.key"
+
+    def toml(self, *arguments, **named):
+        return super().toml(*arguments, **named).replace('"outside"', f'"{self.name}"').replace("[timing]", TIMING)
+
+    def serve(self):
+        offload = ["--offload", self.backup.url, "--single-store", "--offload-key-file", str(self.backup.key), "--keep-local-days", "0"]
+        for node in self:
+            node.start("--key-file", str(self.node_key), *offload)
+        for node in self:
+            wait_for(f"{node.name} knows a leader", lambda node=node: (group := node.group()) and group.leader_id > 0)
+        # A new cluster raises itself, and a restored one keeps its level.
+        wait_for("every node is at level 2 or above", lambda: all(node.levels().level >= 2 for node in self))
+
+    def offload(self):
+        """Ends the unit, backs it up, and waits until no node has any."""
+        cut(self["a1"])
+        self.backup("run", "--once")
+
+        def has_only_heads(node):
+            return any(node.dir.glob("archive/*/*.head")) and not any(node.dir.glob("archive/*/*.unit"))
+
+        for node in self:
+            wait_for(f"{node.name} offloads every unit", partial(has_only_heads, node), pause=0.2)
+
+    def append(self, key):
+        (receipt,) = eventually(lambda: self["b1"].client.append(OLD, [key], payload=PLANTED))
+        return receipt
+
+    def books(self):
+        journal = Journal(self["a1"], JOURNAL)
+        views = [("balance",), ("hold", "list"), ("session", "list"), ("day", "show", DAYS[0], "--balances")]
+        return [journal.read(), Journal(self["c1"], OLD).read(), *(journal.json(*view) for view in views)]
+
+
+def assert_hidden(dir):
+    files = [path for path in dir.rglob("*") if path.is_file()]
+    assert files
+    for path in files:
+        assert PLANTED not in path.read_bytes(), f"{path} shows a payload"
+
+
+def assert_duplicate(cluster, first):
+    again = cluster.append(first.key)
+    assert again.replayed and (again.seq, again.chain_hash) == (1, first.chain_hash), again
+
+
+@pytest.mark.patient
+def trial(dir):
+    tercet("keys", "new", dir / "backup.key")
+    with Bank(dir, "original") as original:
+        original.serve()
+        eventually(lambda: original["a1"].client.create_journal(OLD))
+        oldest = original.append("oldest")
+        journal = Journal(original["a1"], JOURNAL)
+        two_days(journal, dir)
+        journal.run("day", "seal", DAYS[0])
+        original.offload()
+        # These are in no unit, only in the backup's tail.
+        journal.append(payment("reserved", 2, BANKS[1], BANKS[0], 23, kind="HOLD"))
+        original.append("newest")
+        before = original.books()
+        assert len(before[0]) > 1100 and [one["entry"]["key"] for one in before[1]] == ["oldest", "newest"]
+        original.backup("run", "--once")
+    shutil.rmtree(original.dir)
+
+    with Bank(dir, "restored") as restored:
+        key, plan = ["--key-file", restored.backup.key], dir / "plan.json"
+        tercet("restore", "plan", "--from", restored.backup.url, *key, "--topology", restored["a1"].topology, "--out", plan)
+        for node in restored:
+            tercet("restore", "run", plan, "--node", node.name, "--data-dir", node.dir, *key, "--node-key-file", restored.node_key)
+        assert restored["a1"].start().wait_exit() == 78, "a restored node starts without its key"
+        restored.serve()
+        assert restored.books() == before
+        assert_duplicate(restored, oldest)
+        Journal(restored["a1"], JOURNAL).run("verify")
+
+        restored.offload()
+        assert restored.books() == before
+        assert_duplicate(restored, oldest)
+        new = restored.append("new")
+        assert (new.seq, new.replayed) == (3, False), new
+    assert_hidden(restored.dir)
+    assert_hidden(dir / "store")
+    return f"{len(before[0]) + len(before[1])} entries are equal"
+
+
+if __name__ == "__main__":
+    run(trial)

@@ -1,0 +1,81 @@
+"""Measures what unique references cost: the batch rate beside a journal without the rule, and a node's start as the journal grows.
+
+    TERCET_BIN=target/release/tercet python chaos/acceptance measure_references [ROUNDS [BATCHES]]
+
+Both journals get the same payments, each with a UETR, in alternating rounds of BATCHES batches of 1,000 from four clients.
+"""
+
+import os
+import statistics
+import sys
+import time
+import uuid
+from concurrent.futures import ThreadPoolExecutor
+
+from kit import Cluster, eventually, run
+
+DATE = "2026-01-05"
+BANKS = [f"BK{chr(65 + number // 26)}{chr(65 + number % 26)}CNBJ" for number in range(100)]
+BATCH = 1000
+
+
+def open_journal(cluster, name, *flags):
+    good, said = cluster["a1"].command("journal", "create", name, "--currency", "CNY", "--business-date", DATE, "--declared-accounts", *flags)
+    assert good, said
+    client = cluster["a1"].client
+    rules = [{"account": bank, "participant": bank, "role": "POSITION"} for bank in BANKS]
+    entries = [{"key": rule["account"], "kind": "ACCOUNT", "business_date": DATE, "account": rule} for rule in rules]
+    client.call("Append", client.type("AppendRequest")(journal=name, entries=entries))
+
+
+def batches(client, count):
+    """Encoded requests without a journal, so that the client does next to nothing while the time is taken."""
+    key, uetr = "K" * 32, "U" * 36
+    templates = []
+    for number in range(len(BANKS)):
+        sides = [(BANKS[number], "DEBIT"), (BANKS[number - 1], "CREDIT")]
+        postings = [{"account": account, "side": side, "amount": 100, "currency": "CNY"} for account, side in sides]
+        entry = {"key": key, "kind": "PAYMENT", "business_date": DATE, "postings": postings, "references": {"uetr": uetr}, "payload": bytes(256)}
+        templates.append(client.type("AppendRequest")(entries=[entry], brief_receipts=True).SerializeToString())
+
+    def payment(number):
+        return templates[number % len(BANKS)].replace(key.encode(), os.urandom(16).hex().encode()).replace(uetr.encode(), str(uuid.uuid4()).encode())
+
+    return [b"".join(map(payment, range(BATCH))) for _ in range(count)]
+
+
+def rate(client, journal, requests):
+    append, named = client.channel.unary_unary("/tercet.v1.Ledger/Append"), client.type("AppendRequest")(journal=journal).SerializeToString()
+    began = time.monotonic()
+    with ThreadPoolExecutor(4) as pool:
+        list(pool.map(lambda request: append(named + request, timeout=60), requests))
+    return len(requests) * BATCH / (time.monotonic() - began)
+
+
+def start_after_kill(node):
+    node.kill()
+    began = time.monotonic()
+    node.start()
+    eventually(lambda: node.client.call("GetJournal", node.client.type("GetJournalRequest")(name="unique", consistency="LOCAL")))
+    return time.monotonic() - began
+
+
+def trial(dir):
+    rounds, count = (*map(int, sys.argv[1:]), *(6, 100)[len(sys.argv) - 1 :])
+    with Cluster(dir) as cluster:
+        open_journal(cluster, "plain")
+        open_journal(cluster, "unique", "--unique-references")
+        ratios = []
+        for number in range(rounds):
+            client = cluster.leader().client
+            requests = batches(client, count)
+            rates = {name: rate(client, name, requests) for name in (("plain", "unique") if number % 2 else ("unique", "plain"))}
+            ratios.append(rates["unique"] / rates["plain"])
+            start = start_after_kill(cluster["c1"])
+            cluster.whole()
+            print(f"{(number + 1) * count * BATCH:>10,} entries each: {rates['plain']:,.0f} and {rates['unique']:,.0f} a second; start in {start:.2f} s", flush=True)
+        return f"unique references keep {statistics.median(ratios):.2f} of the rate ({min(ratios):.2f} to {max(ratios):.2f})"
+
+
+if __name__ == "__main__":
+    run(trial)

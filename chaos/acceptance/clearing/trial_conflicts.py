@@ -1,0 +1,111 @@
+"""After a takeover the inbox is imported again, and caps decide otherwise than in the lost city. The runbook's commands make it good.
+
+In the end every payment is booked as often as the city told its bank, however often the inbox is imported and salvage is run.
+"""
+
+import json
+
+import pytest
+from kit import Cluster, run, wait_for
+from kit.importing import A, B, C, D, back, message, said
+from kit.importing import pay as transfer
+from kit.settlement import Journal, named, pay
+from kit.takeover import CITY, take_over
+
+
+def cap(j, bank, yuan):
+    j.tercet("account", "limit", bank, "--currency", "CNY", f"--floor=-{yuan}.00")
+
+
+def imported(j, *files):
+    return said(map(json.loads, j.tercet("import", *files, "--json", code=(0, 6))[0].splitlines()))
+
+
+def salvage(j, cluster, code):
+    """Writes salvaged.ndjson. Returns its lines by transaction id or key, and what was said."""
+    written, words = j.tercet("salvage", *(cluster[name].dir for name in CITY), "--certificate", "position.json", own=False, code=code)
+    (j.dir / "salvaged.ndjson").write_text(written)
+    lines = [json.loads(line) for line in written.splitlines()]
+    ids = [line["entry"].get("references", {}) for line in lines]
+    return {one.get("instructionId") or one.get("transactionId") or line["entry"]["key"]: line for one, line in zip(ids, lines)}, words
+
+
+def labels(lines):
+    """What an append would find of each line that has postings. The post of the hold is called `post`."""
+    return {"post" if line["entry"]["kind"] == "POST" else name: line["salvage"]["now"] for name, line in lines.items() if "postings" in line["entry"]}
+
+
+def in_the_city(j):
+    """A may pay 100, and pays 150 because C has paid it first. D may pay 100, and is refused 80 because it has paid 30 before."""
+    inbox = {"1": message("M1", transfer("T1", A, B, 150), transfer("T2", D, B, 80), transfer("T3", B, C, 5))}
+    inbox["2"] = message("M2", back("R1", "T1", B, A, 20))
+    (j.dir / "inbox").mkdir()
+    for name, text in inbox.items():
+        (j.dir / f"inbox/{name}.xml").write_text(text)
+    j.append(pay(C, A, 9000, key="cover"), pay(D, C, 3000, key="before"))
+    assert imported(j, "inbox") == ["ACSP", "RJCT AM04", "ACSP", "ACSP"]
+    j.append(pay(B, C, 15000, key="hold", kind="HOLD"))
+    j.tercet("hold", "post", "hold")
+    j.append(pay(C, D, 700, key="last"))
+
+
+@pytest.mark.patient
+def trial(dir):
+    with Cluster(dir / "cluster") as cluster:
+        remote, j = cluster["c1"], Journal(cluster["a1"], dir, "interbank", named(A, B, C, D), cap=10000)
+        wait_for("c1 has the accounts", lambda: (group := remote.group()) and group.entries == cluster.leader().group().entries)
+        remote.kill()
+        in_the_city(j)
+        promised = j.balances()
+        for name in CITY:
+            cluster[name].kill()
+        j.node = remote.start()
+        wait_for("c1 answers", remote.status)
+        take_over(remote)
+        (j.dir / "position.json").write_text(j.tercet("certificate", "show", "--json", own=False)[0])
+        early, _ = salvage(j, cluster, 0)
+        assert set(labels(early).values()) == {"new"} and "T2" not in early, early
+        stale = (j.dir / "salvaged.ndjson").read_text()
+
+        # The hold comes before the money that it needs, and the inbox without the payments that came before it.
+        hold = json.dumps({"businessDate": j.date, **pay(B, C, 15000, key="hold", kind="HOLD")})
+        j.tercet("append", "--file", "-", "--record-refusals", stdin=hold, code=6)
+        assert imported(j, "inbox") == ["RJCT AM04", "ACSP", "ACSP", "PDNG NARR"]
+        lines, words = salvage(j, cluster, 6)
+        conflicts = dict.fromkeys(["T1", "T2", "hold"], "conflict")
+        assert labels(lines) == conflicts | {"post": "conflict", "cover": "new", "before": "new", "T3": "present", "R1": "import_again", "last": "new"}, labels(lines)
+        results = {name: [one["result"] for one in lines[name]["salvage"]["outcomes"].values()] for name in conflicts}
+        assert results == {"T1": ["booked", "refused"], "T2": ["refused", "booked"], "hold": ["booked", "refused"]}, results
+        assert words.count("CONFLICT") == 4 and "4 conflicts" in words and "now refused as LIMIT_EXCEEDED" in words, words
+
+        j.tercet("reverse", "--key", lines["T2"]["salvage"]["outcomes"]["now"]["key"])
+        out, words = j.tercet("append", "--file", "salvaged.ndjson")
+        # The three that are new, and the note by which import has claimed the return.
+        assert "4 appended" in out and "3 conflict" in words, (out, words)
+        # Lines that were written before the refusals do not stop at them either.
+        out, words = j.tercet("append", "--file", "-", stdin=stale, code=6)
+        assert " 0 appended" in out and "4 REFUSED" in out and "run `tercet salvage` again" in words, (out, words)
+
+        # Rebooking does not pass a cap, and a refusal uses up no key.
+        cap(j, A, 10)
+        assert "LIMIT_EXCEEDED" in j.tercet("append", "--file", "salvaged.ndjson", "--rebook", code=3)[1]
+        cap(j, A, 100)
+        for turn in range(2):
+            out, _ = j.tercet("append", "--file", "salvaged.ndjson", "--rebook", "--receipts", "receipts.ndjson")
+            assert f"{0 if turn else 3} appended" in out, out
+            receipts = {one["key"]: one for one in map(json.loads, (j.dir / "receipts.ndjson").read_text().splitlines())}
+            receipt = receipts[lines["T1"]["entry"]["key"]]
+            assert (receipt["old"]["seq"], receipt["new"]["key"]) == (lines["T1"]["salvage"]["seq"], receipt["key"] + ":2"), receipt
+            assert imported(j, "inbox")[2:] == ["ACSP", "ACSP"]
+            assert j.balances() == promised
+            again, words = salvage(j, cluster, 0)
+            assert "conflict" not in words.lower() and again["T1"]["salvage"]["now"] == "present", words
+        # Its bank has read the rejection, and sends the payment in a new message.
+        (j.dir / "again.xml").write_text(message("M3", transfer("T1", A, B, 150)))
+        cap(j, A, 1000)
+        imported(j, "again.xml")
+        assert j.balances() == promised
+
+
+if __name__ == "__main__":
+    run(trial)

@@ -1,0 +1,107 @@
+"""A gridlock is booked with net limits, every verifier accepts it, and a salvage brings such a request back whole or not at all.
+
+A pays B, B pays C and C pays A 100 each, with caps of 10.
+"""
+
+import json
+import subprocess
+
+import pytest
+from google.protobuf.json_format import ParseDict
+from kit import TERCET, Cluster, run, wait_for
+from kit.line import cut_lines
+from kit.net_limits import DATE, NEXT_DATE, J, append, payment
+from kit.reading import keys, tercet
+from kit.takeover import CITY, take_over
+
+
+def ring(name, amounts=(100, 100, 100), date=DATE):
+    return [payment(f"{name}-{payer}", payer, payee, amount, date) for payer, payee, amount in zip("ABC", "BCA", amounts)]
+
+
+def payments(cluster):
+    return [key for key in keys(tercet(cluster, "read", *J).stdout) if key[-2:] in ("-A", "-B", "-C") and key[0] == "r"]
+
+
+def gridlock(cluster):
+    for node in cluster:
+        node.start("--form-level", "2")
+    cluster.whole()
+    wait_for("level 2", lambda: all(node.levels().level == 2 for node in cluster))
+    tercet(cluster, "journal", "create", "j", "--currency", "CNY", "--business-date", DATE, "--sessions")
+    for bank in "ABC":
+        tercet(cluster, "account", "declare", bank, *J, "--role", "position", "--participant", bank, "--currency", "CNY", "--floor=-0.10")
+    assert "LIMIT_EXCEEDED" in append(cluster, ring("r1"), code=3)
+    assert "tercet level raise" in append(cluster, ring("r1"), "--net-limits", code=3)
+    wait_for("the raise", lambda: cluster["a1"].command("level", "raise")[0])
+    cluster.raised()
+    said = append(cluster, ring("r1", (100, 100, 111)), "--net-limits", code=3)
+    assert "in.ndjson:2: LIMIT_EXCEEDED" in said and "account C" in said and "short_by 1" in said, said
+    assert "3 appended, 0 known" in append(cluster, ring("r1"), "--net-limits")
+    assert "0 appended, 3 known" in append(cluster, ring("r1"), "--net-limits")
+
+
+def together(cluster):
+    """Through a follower, between ordinary requests: each has its own rule and its own echo."""
+    client = cluster.followers()[0].client
+    requests = [(ring("r0"), False), (ring("r2"), True), (ring("r0"), False), ([payment("plain", "X", "Y", 1, DATE)], False)]
+    many = {"requests": [{"journal": "j", "entries": entries, "netLimits": net} for entries, net in requests]}
+    answers = client.call("AppendMany", ParseDict(many, client.type("AppendManyRequest")())).answers
+    told = [(one.refused.reason, len(one.appended.receipts), one.appended.net_limits) for one in answers]
+    assert told == [("LIMIT_EXCEEDED", 0, False), ("", 3, True), ("LIMIT_EXCEEDED", 0, False), ("", 1, False)], told
+
+
+def verifiers(cluster):
+    tercet(cluster, "day", "cut", "--closing", DATE, *J, "--next", NEXT_DATE)
+    tercet(cluster, "day", "seal", DATE, *J, "--close-late")
+    tercet(cluster, "pack", "make", DATE, *J, "--out", cluster.dir / "pack")
+    assert cluster["a1"].command("verify", *J)[0]
+    offline("pack", "verify", cluster.dir / "pack")
+
+
+def offline(*arguments):
+    done = subprocess.run([str(TERCET), *map(str, arguments)], capture_output=True, text=True, timeout=120, check=False)
+    assert done.returncode == 0, done
+    return done.stdout
+
+
+@pytest.mark.long
+def trial(dir):
+    lines = [(name, "c1") for name in CITY] + [("c1", name) for name in CITY]
+    with Cluster(dir, lines=lines, start=False) as cluster:
+        remote = cluster["c1"]
+        gridlock(cluster)
+        together(cluster)
+        verifiers(cluster)
+        append(cluster, [payment("everywhere", "X", "Y", 1, NEXT_DATE)], "--class", "geo")
+        before = payments(cluster)
+
+        cut_lines(cluster, True)
+        for name in ("r3", "r4"):
+            append(cluster, ring(name, date=NEXT_DATE), "--net-limits")
+        append(cluster, [payment("lone", "X", "Y", 1, NEXT_DATE)])
+        for name in CITY:
+            cluster[name].kill()
+        assert "(1 with net limits)" in offline("inspect", cluster["a1"].dir)
+        take_over(remote)
+        # Somebody takes a key of the second ring for another payment.
+        append(cluster, [payment("r4-B", "X", "Y", 1, NEXT_DATE)])
+        position = dir / "position.json"
+        position.write_text(remote.command("certificate", "show", "--json")[1])
+        done = tercet(cluster, "salvage", *[cluster[name].dir for name in CITY], "--certificate", position, code=6)
+        salvaged = [json.loads(line) for line in done.stdout.splitlines()]
+        assert [line["salvage"].get("net_request", {}).get("entries") for line in salvaged] == [3] * 6 + [None], salvaged
+        assert [line["salvage"]["now"] for line in salvaged] == ["new"] * 3 + ["conflict"] * 3 + ["new"], salvaged
+
+        assert "keep all of them, or none" in append(cluster, salvaged[1:], code=2)
+        # A list of version 0.3.0 marks only the entry whose key is taken.
+        older = [line if line["entry"]["key"] == "r4-B" else line | {"salvage": line["salvage"] | {"now": "new"}} for line in salvaged]
+        for listed, appended, skipped in ((salvaged, 4, "3 conflict"), (older, 0, "1 conflict, 2 of_the_same_net_request")):
+            said = append(cluster, listed, "--batch", 2)
+            assert f"j: {appended} appended" in said and skipped in said, said
+        assert payments(cluster) == [*before, "r4-B", "r3-A", "r3-B", "r3-C"]
+        return "a gridlock was booked once, verified, and salvaged whole"
+
+
+if __name__ == "__main__":
+    run(trial)

@@ -1,0 +1,107 @@
+"""`tercet reconcile` on the made day: Tercet's own files agree, and each planted difference is listed once."""
+
+import json
+import re
+import subprocess
+from pathlib import Path
+
+import pytest
+from kit import ROOT, TERCET, Cluster, run
+
+DAY, NEXT_DAY = "2026-01-05", "2026-01-06"
+BANK = "AAAACNBJ"
+PAYMENTS = f"""id,date,from,to,amount,currency
+P1,{NEXT_DAY},{BANK}XXX,BBBBCNSH,10.00,CNY
+P2,{NEXT_DAY},CCCCCNGZ,{BANK},20.50,CNY
+P3,{NEXT_DAY},CCCCCNGZ,BBBBCNSH,30.00,CNY
+"""
+
+
+class Desk:
+    """The command line, in a directory and for one journal."""
+
+    def __init__(self, port: int, dir: Path):
+        self.port, self.dir = port, dir
+
+    def tercet(self, *words: object, codes: tuple[int, ...] = (0,)) -> subprocess.CompletedProcess[str]:
+        command = [str(TERCET), *map(str, words), "--endpoint", f"127.0.0.1:{self.port}", "--journal", "interbank"]
+        done = subprocess.run(command, capture_output=True, encoding="utf-8", timeout=120, cwd=self.dir, check=False)
+        assert done.returncode in codes, (words, done.returncode, done.stdout, done.stderr)
+        return done
+
+    def expect(self, kinds: str, text: str, *flags: str, account: str = BANK) -> list[str]:
+        """A file with this text has these differences. Returns what was not compared."""
+        (self.dir / "theirs").write_text(text, encoding="utf-8")
+        done = self.tercet("reconcile", account, "theirs", "--json", *flags, codes=(5 if kinds else 0,))
+        assert [one["kind"] for one in json.loads(done.stdout)["differences"]] == kinds.split(), (kinds, done.stdout)
+        return [one["what"] for one in json.loads(done.stdout)["not_compared"]]
+
+
+def planted(desk: Desk, text: str, date: str) -> None:
+    """Changes the line with TX-102 in a statement that has one line for each entry."""
+    [line] = [line for line in text.splitlines(keepends=True) if "TX-102" in line]
+    other = line.replace("102", "999")
+    for kinds, lines in (
+        ("", line),
+        ("missing_in_file", ""),
+        ("twice_in_file", line + line),
+        ("missing_in_journal", line + other),
+        ("amount", line.replace("2500.50", "2500.51")),
+        ("date", line.replace(date, date.replace(DAY, NEXT_DAY))),
+    ):
+        desk.expect(kinds, text.replace(line, lines))
+    desk.expect("", text.replace(line, ""), "--partial")
+    desk.expect("closing_balance", "388.98".join(text.rsplit("388.99", 1)))
+
+
+@pytest.mark.patient
+def trial(dir: Path) -> None:
+    with Cluster(dir / "cluster") as cluster:
+        desk = Desk(cluster["a1"].client_port, dir)
+        desk.tercet("import", *sorted((ROOT / "node/iso20022/tests/data").glob("made-day-*")), "--init", codes=(6,))
+        desk.tercet("day", "cut", "--closing", DAY, "--next", NEXT_DAY)
+        (dir / "payments.csv").write_text(PAYMENTS)
+        desk.tercet("import", "payments.csv")
+        desk.tercet("settle", "prepare", 1, "--out", "rtgs")
+        desk.tercet("settle", "final", 1, "--reference", "R1", "--out", "notices")
+
+        def statement(form: str, last: str = DAY, account: str = BANK) -> str:
+            return desk.tercet("statement", account, "--from", DAY, "--to", last, "--format", form).stdout
+
+        camt = statement("camt053")
+        planted(desk, camt, f"<BookgDt><Dt>{DAY}")
+        planted(desk, statement("csv"), f",{DAY},")
+        desk.expect("", re.sub("<(UETR|AcctSvcrRef)>[^<]*</\\1>", "", camt))
+        desk.expect("", statement("camt053", account="BBBBCNSH") + camt)
+        for form in ("camt053", "csv"):
+            assert desk.expect("", statement(form, NEXT_DAY)) == []
+            desk.expect("counterparty", statement(form).replace("BBBBCNSH", "CCCCCNGZ", 1))
+            desk.expect("", statement(form, NEXT_DAY), "--from", NEXT_DAY)
+        desk.expect("missing_in_file " * 3, camt, "--to", NEXT_DAY)
+
+        [notice] = (dir / "notices").glob(f"*{BANK}*")
+        desk.expect("", notice.read_text())
+        desk.expect("amount", notice.read_text().replace("388.99", "388.98"))
+
+        assert desk.expect("", PAYMENTS) == ["other entries of the journal"]
+        desk.expect("counterparty", PAYMENTS.replace("BBBBCNSH,10", "CCCCCNGZ,10"))
+        books = f"交易日期,流水号,借方发生额,贷方发生额,币种,备注\n{NEXT_DAY},P1,10.00,,人民币,x\n{NEXT_DAY},P2,,20.50,人民币,\n"
+        assert "column 备注" in desk.expect("", books, "--partial")
+        desk.expect("", PAYMENTS.replace(",", ";").replace(".", ","), account="CCCCCNGZ")
+        desk.expect("missing_in_file", re.sub("P2.*\n", "", PAYMENTS))
+        desk.expect("date", re.sub("P[23].*\n", "", PAYMENTS).replace(NEXT_DAY, "2026-01-02"))
+        desk.expect("date date", PAYMENTS.replace(NEXT_DAY, "2026-01-07"))
+        desk.expect("missing_in_journal " * 2, PAYMENTS.replace(NEXT_DAY, "2027-01-02"))
+        (dir / "theirs").write_text(PAYMENTS.replace("20.50", "20.05"))
+        said = desk.tercet("reconcile", BANK, "theirs", codes=(5,)).stdout
+        assert "line 3: 20.05 CNY" in said and "20.50 CNY" in said and "P2" in said and said.endswith("; 1 difference\n"), said
+
+        desk.tercet("reconcile", "AAAACNBX", "payments.csv", codes=(3,))
+        for text in (camt[:-50], camt.replace("2500.50", "25OO"), PAYMENTS.replace("20.50", "x"), "no table"):
+            (dir / "theirs").write_text(text, encoding="utf-8")
+            said = desk.tercet("reconcile", BANK, "theirs", codes=(2,)).stderr
+            assert "theirs: line " in said, said
+
+
+if __name__ == "__main__":
+    run(trial)

@@ -1,0 +1,180 @@
+"""Net settlement with the commands of docs/clearing/settlement.md: caps, repeats, files, amendments, fates of holds, and a takeover.
+
+Where ../shared has the schemas, every file is validated against them.
+"""
+
+import json
+from itertools import pairwise
+from pathlib import Path
+from typing import Any
+
+import pytest
+from kit import Cluster, run, wait_for
+from kit.settlement import DAY, Journal, named, pay
+from kit.takeover import CITY, take_over
+from pyiso20022.camt.camt_054_001_08 import Document as Notice
+from pyiso20022.pacs.pacs_009_001_08 import Document as Instructions
+from xsdata.formats.dataclass.parsers import XmlParser
+
+
+def second_day(node: Any, dir: Path) -> None:
+    """A settlement frees the cap and counts in no later position. Both commands can be repeated."""
+    j = Journal(node, dir, "second", named("AAAACNBJ", "B"), cap=700)
+    j.append(pay("AAAACNBJ", "B", 700))
+    assert "LIMIT_EXCEEDED" in j.append(pay("AAAACNBJ", "B", 300), code=3)
+    j.refused("SESSION_OPEN", "settle", "prepare", 1, "--out", "rtgs")
+    j.cut()
+    j.refused("NOT_PREPARED", "settle", "final", 1, "--reference", "R")
+    assert "may have moved" not in j.tercet("settle", "prepare", 1, "--out", "rtgs")[1]
+    assert "may have moved" in j.tercet("settle", "prepare", 1, "--out", "again")[1]
+    assert j.files("rtgs") == j.files("again") and j.instructed("rtgs") == {"AAAACNBJ": -700, "B": 700}
+    for name, content in j.files("rtgs").items():
+        read = XmlParser().from_bytes(content, Instructions).ficdt_trf
+        assert [one.intr_bk_sttlm_amt.value for one in read.cdt_trf_tx_inf] == [read.grp_hdr.ctrl_sum] == [7]
+        (j.dir / "again" / name).write_bytes(content.replace(b"7.00", b"7.01"))
+    j.refused("SETTLEMENT_MISMATCH", "settle", "final", 1, "--reference", "R", "--expect", "again")
+
+    (first,) = j.rows("settle", "final", 1, "--reference", "R", "--out", "notices", "--expect", "rtgs")
+    (second,) = j.rows("settle", "final", 1, "--reference", "R", "--out", "notices-again")
+    assert (first["replayed"], second["replayed"], second["seq"]) == (False, True, first["seq"]) and j.head() == first["seq"]
+    assert j.files("notices") == j.files("notices-again") and j.notified("notices") == {"AAAACNBJ": 700, "B": -700}
+    for content in j.files("notices").values():
+        assert XmlParser().from_bytes(content, Notice).bk_to_cstmr_dbt_cdt_ntfctn.ntfctn[0].ntry[0].amt.value == 7
+    j.refused("SETTLED_ALREADY", "settle", "final", 1, "--reference", "other")
+    j.refused("SETTLED_ALREADY", "settle", "prepare", 1, "--out", "rtgs")
+    assert "CNY settled as R" in j.tercet("session", "list")[0] and not j.balances()
+    j.append(pay("AAAACNBJ", "B", 300))
+    assert {row["participant"]: row["position"] for row in j.rows("positions")} == {"AAAACNBJ": "-300", "B": "300"}
+    j.close(3)
+    j.settle(3)
+    assert not j.files("rtgs3") and not j.files("notices3"), "the late session is empty"
+
+
+def what_needs_anyway(node: Any, dir: Path) -> None:
+    """A payout that was spent, and a settlement by hand. Session caps keep a bank from spending it."""
+    j = Journal(node, dir, "spent", named("A", "B", "C"), cap=100, house=False)
+    j.append(pay("A", "B", 100))
+    j.close(1)
+    j.append(pay("B", "C", 200))
+    j.refused("no SETTLEMENT account", "settle", "prepare", 1, "--out", "rtgs", "--anyway")
+    j.tercet("account", "declare", "HOUSE", "--role", "settlement")
+    j.refused('"B" 1.00 CNY beyond its cap', "settle", "prepare", 1, "--out", "rtgs")
+    j.settle(1, "--anyway")
+    assert j.balances() == {"B": -200, "C": 200}
+    j.append(pay("HOUSE", "B", 200), pay("C", "HOUSE", 200))
+    j.close(2)
+    j.refused("by hand", "settle", "prepare", 2, "--out", "rtgs")
+    j.settle(2, "--anyway")
+    j.tercet("journal", "amend", "--session-caps")
+    j.append(pay("A", "B", 100))
+    j.close(3)
+    assert "LIMIT_EXCEEDED" in j.append(pay("B", "C", 101), code=3)
+    j.append(pay("B", "C", 100))
+    j.settle(3)
+
+
+def payouts_add_up(node: Any, dir: Path) -> None:
+    """A prepared payout counts against the cap, although a later session is settled already."""
+    j = Journal(node, dir, "waiting", named("A", "B", "C", "D"), cap=100)
+    for session, payment in enumerate([pay("A", "B", 100), pay("D", "C", 1), pay("C", "B", 100)], 1):
+        j.append(payment)
+        j.close(session)
+    j.tercet("settle", "prepare", 1, "--out", "rtgs")
+    j.settle(2)
+    j.append(pay("B", "D", 200))
+    j.refused('"B" 1.00 CNY beyond its cap', "settle", "prepare", 3, "--out", "rtgs")
+
+
+def many_and_odd(node: Any, dir: Path) -> None:
+    """500 banks, names that look like markup or paths, a bank with two accounts, and a position above 2^63."""
+    odd = ["=1+1", "<b>&", "../x", "..", "bank", "BANK", "工商银行"]
+    banks = named(*(f"B{number:03}" for number in range(500)), *odd) | {"two-" + "x" * 60: "TWO", "two-b": "TWO"}
+    j, accounts = Journal(node, dir, "many", banks), list(banks)
+    j.append(*(pay(debtor, creditor, 1 + at * at) for at, (debtor, creditor) in enumerate(pairwise(accounts))))
+    j.append(*[pay("B001", "B002", 2**63 - 1)] * 3, pay("two-b", "outside", 5), {**pay("two-b", "B001", 9), "kind": "HOLD"})
+    owed = j.balances()
+    j.cut()
+    j.append(pay("two-b", "B000", 7), {**pay("B000", "two-b", 11), "kind": "ADJUSTMENT", "businessDate": DAY})
+    j.settle(1, "--envelope")
+    positions = {row["participant"]: int(row["position"]) for row in j.rows("positions", "--session", 1) if row.get("participant")}
+    assert j.instructed("rtgs1") == positions | {"HOUSCNBJ": 5}
+    assert j.notified("notices1") == {account: -net for account, net in owed.items() if account != "outside"}
+    assert len({name.lower() for name in j.files("notices1")}) == len(positions)
+    for session in (3, 2):
+        j.close(session)
+        j.settle(session)
+    assert j.balances() == {"outside": 5, "HOUSE": -5}
+
+
+def amendments_and_fates(node: Any, dir: Path) -> None:
+    """A new currency is paid, settled by itself, and verified. An ended hold tells its fate."""
+    j = Journal(node, dir, "amended", named("A", "B"))
+    j.tercet("journal", "amend", "--add-currency", "USD")
+    j.refused("CURRENCY_CONFLICT", "journal", "amend", "--add-currency", "USD:3")
+    holds = [{**pay("A", "B", 5, key=key, expiresOn=DAY), "kind": "HOLD"} for key in ("posted", "voided", "expired")]
+    j.append(pay("A", "B", 1), pay("B", "A", 2, "USD"), *holds)
+    first = [j.rows("hold", verb, key)[0]["seq"] for verb, key in (("post", "posted"), ("void", "voided"))]
+    j.cut()
+    before = j.head()
+    j.tercet("journal", "amend", "--add-currency", "USD")
+    assert first == [j.rows("hold", verb, key)[0]["seq"] for verb, key in (("post", "posted"), ("void", "voided"))] and j.head() == before
+    for verb, key in (("void", "posted"), ("post", "voided"), ("post", "expired")):
+        j.refused(f"it {'has' if key == 'expired' else 'was'} {key}", "hold", verb, key)
+    assert [row["currency"] for row in j.rows("settle", "prepare", 1, "--out", "rtgs")] == ["CNY", "USD"]
+    j.tercet("settle", "final", 1, "--reference", "R", "--currency", "CNY")
+    assert [row["replayed"] for row in j.rows("settle", "final", 1, "--reference", "R", "--expect", "rtgs")] == [True, False]
+    assert not j.balances()
+    j.tercet("verify")
+
+
+def takeover(cluster: Any, dir: Path) -> None:
+    """The remote site misses FINAL of one session, and all of the next. Salvage names the commands, and they bring both back."""
+    remote, j = cluster["c1"], Journal(cluster["a1"], dir, "lost", named("A", "B"), cap=100)
+    j.append(pay("A", "B", 100))
+    j.close(1)
+    j.tercet("settle", "prepare", 1, "--out", "rtgs1")
+    remote.kill()
+    j.tercet("settle", "final", 1, "--reference", "R1")
+    j.tercet("journal", "amend", "--add-currency", "USD")
+    j.append(pay("A", "B", 60), pay("B", "A", 1250, "USD"))
+    j.close(2)
+    assert "--anyway" in j.tercet("settle", "prepare", 2, "--out", "rtgs2", "--timeout", 2, code=(3, 4))[1]
+    assert not j.files("rtgs2")
+    j.settle(2, "--anyway")
+    j.append(pay("B", "A", 1, key="iso:0123:2"))
+    for name in CITY:
+        cluster[name].kill()
+    j.node = remote.start()
+    wait_for("the remote node answers", remote.status)
+    take_over(remote)
+
+    (j.dir / "position.json").write_text(j.tercet("certificate", "show", "--json", own=False)[0])
+    lines, said = j.tercet("salvage", *(cluster[name].dir for name in CITY), "--certificate", "position.json", own=False)
+    own = [line for line in map(json.loads, lines.splitlines()) if line["salvage"]["journal"] == j.name]
+    assert [line["entry"]["kind"] for line in own] == ["AMENDMENT", "PAYMENT", "PAYMENT", "SESSION", "PAYMENT"], own
+    assert "tercet settle final 1 --journal lost --currency CNY --reference R1 --expect DIR" in said, said
+    assert "session 2 before closing it" in said and "settle prepare 1" not in said and "12.50 USD" in said, said
+    j.tercet("settle", "final", 1, "--reference", "R1", "--expect", "rtgs1")
+    assert "1 import_again" in j.tercet("append", "--file", "-", stdin=lines)[1]
+    sent = j.instructed("rtgs2")
+    pay_in = j.dir / "rtgs2/lost-2-CNY-pay-in.pacs009.xml"
+    kept = pay_in.read_bytes()
+    pay_in.write_bytes(kept.replace(b">0.60<", b">0.61<"))
+    j.refused("other instructions", "settle", "prepare", 2, "--out", "rtgs2")
+    pay_in.write_bytes(kept)
+    j.settle(2)
+    assert j.instructed("rtgs2") == sent
+    assert not j.balances()
+
+
+@pytest.mark.patient
+@pytest.mark.covers("settle prepare", "settle final", "hold post", "hold void")
+def trial(dir: Path) -> None:
+    with Cluster(dir / "cluster", rtt_ms={"a-b": 1.0, "a-c": 10.0, "b-c": 10.0}) as cluster:
+        for story in (second_day, what_needs_anyway, payouts_add_up, many_and_odd, amendments_and_fates):
+            story(cluster["a1"], dir)
+        takeover(cluster, dir)
+
+
+if __name__ == "__main__":
+    run(trial)

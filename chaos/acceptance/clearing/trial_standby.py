@@ -1,0 +1,205 @@
+"""A standby continues a delivery with the same files, and folders that are shared or mounted get theirs: docs/clearing/delivery.md."""
+
+import json
+import os
+import shutil
+import struct
+import subprocess
+import tempfile
+from pathlib import Path
+
+import pytest
+from kit import ROOT, TERCET, Cluster, run, wait_for
+from kit.delivery import BANKS, A, B, C, House
+from kit.receiving_banks import Banks
+from kit.restores import Backups, Named
+from kit.settlement import DAY, pay
+from kit.surroundings import skip_part
+
+DELIVERER, WRITER, OPERATOR, OFFICER = "svc/deliver", "svc/gateway-1", "human/clearing.li", "human/sec.wu"
+
+
+def files(out):
+    return {str(path.relative_to(out)): path.read_bytes() for path in out.glob("[!.]*/[!.]*")}
+
+
+def last_files(banks):
+    return ",".join(f"{bank}={banks[bank].files if bank in banks else 0}" for bank in BANKS)
+
+
+def hand_over(banks, out):
+    """The banks collect from another outbox from now on."""
+    banks.out = out
+    for name, bank in banks.items():
+        bank.folder = out / name
+        bank.folder.mkdir(parents=True, exist_ok=True)
+
+
+def standby(node, dir):
+    """A mistyped folder gets no history and costs the true one nothing. A standby writes what the banks lack, byte for byte."""
+    j = House(node, dir, "standby")
+    j.tercet("import", *j.traffic(), "--payload", "full")
+    j.deliver("--envelope")
+    head = j.head()
+    assert "is new" in j.tercet("deliver", "--out", "typo")[1] and not files(j.dir / "typo")
+    assert j.rows("deliver", "--out", "out")[0]["files"] == 0 and j.head() == head, "a plan causes no further plan"
+    j.tercet("import", *j.traffic(), "--payload", "hash")
+    j.tercet("deliver", "--out", "typo", "--originals", "inbox")
+    assert "same --originals" in j.deliver(code=6)
+    j.tercet("deliver", "--out", "out", "--originals", "inbox")
+    assert files(j.dir / "out") == files(j.dir / "typo") != {}
+
+    j.banks[A].collect()
+    uncollected = files(j.dir / "out")
+    shutil.rmtree(j.dir / "out")
+    for _ in range(2):
+        j.tercet("deliver", "--out", "spare", "--originals", "inbox", "--last-file", last_files(j.banks))
+        assert files(j.dir / "spare") == uncollected
+    hand_over(j.banks, j.dir / "spare")
+    j.check()
+    assert "no participant" in j.tercet("deliver", "--out", "spare", "--last-file", "NOBODY=1", code=2)[1]
+
+    # Files whose originals are lost are taken back, and come again without their customers.
+    first = j.head() - 1
+    j.tercet("import", j.message("FIToFICstmrCdtTrf", [j.payment(A, B)]), "--payload", "hash")
+    j.tercet("deliver", "--out", "spare", "--originals", "inbox")
+    asked = ["deliver", "--out", "third", "--last-file", last_files(j.banks), "--without-originals"]
+    said = j.tercet(*asked, code=6)[1]
+    seq = int(said.partition("--void-from ")[2].partition("`")[0])
+    assert seq <= first, said
+    for _ in range(2):
+        j.tercet(*asked, "--void-from", seq)
+    hand_over(j.banks, j.dir / "third")
+    assert sum(j.banks.collect().accounts().values()) == sum(j.due.values())
+
+
+def older_outbox(node, dir):
+    """An outbox whose progress was its own goes on without a gap, and one that contradicts the journal waits for a decision."""
+    j = House(node, dir, "older")
+    j.tercet("import", *j.traffic(), "--payload", "full")
+    j.deliver("--local")
+    j.tercet("import", *j.traffic(), "--payload", "full")
+    j.tercet("deliver", "--out", "typo")
+    assert "--adopt" in j.deliver(code=3)
+    j.deliver("--adopt")
+    j.check()
+    assert "put it aside" in j.tercet("deliver", "--out", "typo", code=3)[1]
+    nothing = ",".join(f"{bank}=0" for bank in BANKS)
+    assert "--void-from 1`" in j.tercet("deliver", "--out", "late", "--last-file", nothing, code=6)[1] and not files(j.dir / "late")
+    j.tercet("import", *j.traffic(), "--payload", "full")
+    j.tercet("deliver", "--out", "spare")
+    hand_over(j.banks, j.dir / "spare")
+    j.check()
+
+
+def folders(node, dir):
+    """A folder on another mount, one with a default access control list, and one that is broken."""
+    j = House(node, dir, "folders")
+    out, reader, everything, nobody = j.dir / "out", 4321, 7, 0xFFFFFFFF
+    (out / B).mkdir(parents=True)
+    rules = [(1, everything, nobody), (2, 4, reader), (4, 0, nobody), (16, everything, nobody), (32, 0, nobody)]
+    os.setxattr(out / B, "system.posix_acl_default", struct.pack("<I", 2) + b"".join(struct.pack("<HHI", *rule) for rule in rules))
+    (out / A).touch()
+    with tempfile.TemporaryDirectory(dir="/dev/shm") as mounted:
+        assert Path(mounted).stat().st_dev != out.stat().st_dev
+        (out / C).symlink_to(mounted)
+        for count in (1, 2):
+            j.tercet("import", *j.traffic(), "--payload", "full")
+            assert A in j.tercet("deliver", "--out", "out", code=1)[1]
+            assert len(os.listdir(mounted)) == count
+        for path in (out / B).iterdir():
+            assert struct.pack("<HHI", 2, 4, reader) in os.getxattr(path, "system.posix_acl_access"), path
+        (out / A).unlink()
+        j.deliver()
+        j.check()
+
+
+def failed_close(node, dir):
+    """An error that comes only when a file is closed is reported, and the next run delivers that file."""
+    j = House(node, dir, "close")
+    j.tercet("import", j.table((A, B)), "--payload", "full")
+    staged = j.dir / f"out/.deliver/batch-1/{B}+00000001-session-1-CNY.credits.csv"
+    tracer = ["strace", "-f", "-qq", "-o", "/dev/null", "-P", staged, "-e", "trace=close", "-e", "inject=close:error=EDQUOT"]
+    done = subprocess.run([*tracer, *j.command("out")], capture_output=True, text=True, timeout=120, check=False)
+    assert done.returncode == 1 and "quota" in done.stderr and not files(j.dir / "out"), done
+    j.deliver()
+    j.check()
+
+
+def restored(dir):
+    """An outbox that was behind another at a restore uses no number that the other has given out."""
+    voters, backups = [("a1", 1, "a"), ("b1", 3, "b"), ("c1", 5, "c")], Backups(dir / "backups")
+    with Named(dir, "original", voters) as original:
+        original.run_voters()
+        original.raised()
+        j = House(original["a1"], dir, "restored")
+        j.tercet("import", j.table((A, B)), "--payload", "full")
+        j.deliver()
+        j.tercet("deliver", "--out", "spare")
+        backups.take(original, original["a1"])
+        lost = j.table((A, B))
+        j.tercet("import", lost, "--payload", "full")
+        j.deliver()
+        j.check()
+    with Named(dir, "again", voters) as again:
+        backups.restore(backups.plan(original, again, "plan"), *again.voters)
+        again.run_voters()
+        again.raised()
+        j.node = again["a1"]
+        j.tercet("import", j.table((A, B)), lost, "--payload", "full")
+        assert "--last-file" in j.tercet("deliver", "--out", "spare", code=3)[1]
+        asked = ["deliver", "--out", "spare", "--last-file", last_files(j.banks)]
+        j.tercet(*asked, "--void-from", j.tercet(*asked, code=3)[1].partition("--void-from ")[2].partition("`")[0])
+        hand_over(j.banks, j.dir / "spare")
+        j.check()
+
+
+def roles(dir):
+    """With the shipped access table, only a deliverer records progress, and it can append nothing else."""
+    (dir / "tls").mkdir()
+    with Cluster(dir / "tls", tls=True) as cluster:
+        for who in (DELIVERER, WRITER, OPERATOR, OFFICER):
+            cluster.pki.client(who)
+
+        def tercet(who, *words, code=0, stdin=""):
+            where = ["--endpoint", f"127.0.0.1:{cluster['b1'].client_port}", "--certs", cluster.pki.dir / who.replace("/", "-")]
+            command = [TERCET, *words, *where, *["--journal", "roles"] * (words[0] != "access")]
+            done = subprocess.run(command, capture_output=True, text=True, timeout=120, input=stdin, cwd=dir, check=False)
+            assert code is None or done.returncode == code, done
+            return done
+
+        def append(who, key, entry):
+            return tercet(who, "append", "--file", "-", stdin=json.dumps({"key": key, "businessDate": DAY, **entry}), code=None).stderr
+
+        (dir / "rows.csv").write_text(f"id,date,from,to,amount,currency\n1,{DAY},{A},{B},5,CNY\n")
+        tercet(OPERATOR, "import", "rows.csv", "--init")
+        tercet(OFFICER, "access", "apply", ROOT / "node/deploy/ansible/example/access.toml")
+        wait_for("the table is in force", lambda: tercet(WRITER, "access", "show", code=None).returncode != 0)
+        for who, key, entry in [
+            (WRITER, "deliver-plan-1", {"kind": "NOTE"}),
+            (WRITER, "deliver-plan-1-offered", {"kind": "NOTE"}),
+            (DELIVERER, "deliver-plan-1", pay(A, B, 1)),
+            (DELIVERER, "payment", pay(A, B, 1)),
+            (DELIVERER, "settle-1-CNY-step-1", {"kind": "NOTE"}),
+        ]:
+            assert "PERMISSION_DENIED" in append(who, key, entry), (who, key)
+        as_reader, as_deliverer = (tercet(who, "deliver", "--out", "roles-out", "--json") for who in (WRITER, DELIVERER))
+        assert "role deliverer" in as_reader.stderr and not as_deliverer.stderr
+        assert [(told["recorded"], told["files"]) for told in (json.loads(as_reader.stdout), json.loads(as_deliverer.stdout))] == [(False, 1), (True, 0)]
+        assert json.loads(tercet(DELIVERER, "deliver", "--out", "roles-spare", "--json").stdout)["files"] == 0
+        assert sum(Banks(dir / "roles-out").collect().accounts().values()) == 5
+
+
+@pytest.mark.covers("deliver")
+def trial(dir):
+    with Cluster(dir / "cluster") as cluster:
+        for story in (standby, older_outbox, folders, *[failed_close] * bool(shutil.which("strace"))):
+            story(cluster["a1"], dir)
+    restored(dir)
+    roles(dir)
+    if not shutil.which("strace"):
+        skip_part("the error at close: strace is missing")
+
+
+if __name__ == "__main__":
+    run(trial)

@@ -1,0 +1,171 @@
+"""With TLS and approvals, at most 15 commands lead from a dead city to a finished recovery. Each is one that Tercet has printed.
+
+The city's nodes are encrypted, and have acknowledged payments that neither c1 nor the backup holds. In a second disaster one machine
+stays dead at first, and comes back later.
+
+Invariant: after each recovery, the journal has every acknowledged payment exactly once.
+"""
+
+import json
+import re
+
+import pytest
+from kit import run, wait_for
+from kit.installation import package, payment
+from kit.machines import blocks_of, isolate
+from kit.playbooks import PEOPLE, changed, pids, play, set_up, tercet, voters, wait_until_safe
+
+COMMANDS_MAX = 15
+CITY = ("a1", "a2", "b1", "b2")
+STATUS = "tercet recovery status"
+KEYS = """
+zone_a:
+  vars: {tercet_options: --key-file /etc/city.key}
+zone_b:
+  vars: {tercet_options: --key-command "cat /etc/city.key"}
+"""
+JOURNAL = """
+for who in human/clearing.1 svc/gateway-1; do tercet certs client --ca safe/ca --out certs/${who#*/} $who; done
+. ./env; tercet journal create interbank --class city --currency CNY --business-date 2026-01-05 --certs certs/clearing.1
+"""
+
+
+class Operators:
+    """The people at ops, whose shell has read the file env. `typed` has all their commands."""
+
+    def __init__(self, ops):
+        self.ops, self.typed = ops, []
+
+    def type(self, command, code=0):
+        self.typed.append(command)
+        print(f"{len(self.typed):2} {command}", flush=True)
+        said = self.ops.sh(f". ./env; set +e; {command} 2>&1; echo $?", timeout=1800)
+        assert said.splitlines()[-1] == str(code), said[-5000:]
+        return said
+
+    def follow(self, advice, code=0):
+        """Runs the commands below "Next:", and returns the last one's output."""
+        signers = iter(("ops.2", "ops.3"))
+        commands = re.findall(r"^ +((?:tercet|ansible-playbook) .*)$", advice.split("Next:")[1].split("Meanwhile")[0], re.MULTILINE)
+        assert commands, advice[-3000:]
+        return [self.type(one + (f" --certs certs/{next(signers)}" if " approval sign " in one else ""), code) for one in commands][-1]
+
+    def ask_and_act(self, code=0):
+        """The first advice obtains an approval, and the second uses it."""
+        self.follow(self.type(STATUS, 6))
+        return self.follow(self.type(STATUS, 6), code)
+
+
+def install(ops, nodes):
+    for name in CITY:
+        nodes[name].sh("head -c 32 /dev/urandom | base64 > /etc/city.key")
+    ops.sh(f"mount safe; echo '{KEYS}' >> hosts.yml")
+    play(ops, "deploy.yml")
+    ops.sh(blocks_of("Install a cluster")[1] + PEOPLE + JOURNAL + "umount safe")
+
+
+def pay(ops, prefix):
+    keys = [f"{prefix}-{number}" for number in range(10)]
+    (ops.home / "payments").write_text("\n".join(map(payment, keys)))
+    tercet(ops, "append --journal interbank --file payments --certs certs/gateway-1")
+    return keys
+
+
+def booked(ops):
+    lines = map(json.loads, tercet(ops, "read --journal interbank --certs certs/audit.1 --endpoint c1:7201").splitlines())
+    return sorted(line["entry"]["key"] for line in lines if not line.get("refused"))
+
+
+def statuses(ops):
+    return [node["status"] for node in json.loads(tercet(ops, "status --json --endpoint c1:7201"))["nodes"] if node.get("status")]
+
+
+def lose_city(ops, nodes, name):
+    """Returns the keys that the city has acknowledged before it lost its link, and after."""
+    wait_for("the city leads", lambda: any(own["groups"][0]["role"] == "leader" for own in statuses(ops) if own["node"] in CITY), pause=1)
+    safe = pay(ops, f"{name}-safe")
+    wait_for("c1 has them", lambda: safe[-1] in tercet(ops, "read --journal interbank --local --certs certs/audit.1 --endpoint c1:7201"), pause=1)
+    ops.sh("systemctl stop tercet-backup")
+    for node in CITY:
+        nodes[node].sh(f"ip route add blackhole {nodes['c1'].address}")
+    lost = pay(ops, f"{name}-lost")
+    for node in CITY:
+        nodes[node].switch_off()
+    ops.sh("systemctl start tercet-backup")
+    wait_for("c1 has noticed", lambda: "can take over" in tercet(ops, "recovery status || true"), patience=120, pause=2)
+    return safe, lost
+
+
+def power_returns(ops, nodes, names):
+    def fenced():
+        return {own["node"] for own in statuses(ops) if own["standing"] == "fenced"}
+
+    for name in names:
+        nodes[name].switch_on()
+    wait_for(f"{names} are fenced", lambda: fenced() == set(names), patience=120, pause=2)
+
+
+def first_disaster(ops, nodes):
+    safe, lost = lose_city(ops, nodes, "first")
+    people = Operators(ops)
+    people.ask_and_act()
+    assert booked(ops) == safe
+    power_returns(ops, nodes, CITY)
+    people.type("mount safe")
+    people.follow(people.ask_and_act())
+    people.type(STATUS)
+    assert len(people.typed) <= COMMANDS_MAX
+    assert booked(ops) == sorted(safe + lost) and voters(ops) == set(nodes)
+    return len(people.typed)
+
+
+def repeat(ops, nodes):
+    running = pids(nodes)
+    said = play(ops, "recover.yml -e site=east")
+    assert not changed(said) and "every acknowledged entry is booked" in said and pids(nodes) == running
+    play(ops, "recover.yml -e site=east --limit ops", refusal="name a site")
+    for name in CITY:
+        key = nodes[name].sh(f"test -f /var/lib/tercet/{name}/KEY; cat /etc/city.key").strip()
+        assert not ops.sh(f"grep -rlF '{key}' /root /tmp || true"), "a node's key stays on the node"
+
+
+def second_disaster(ops, nodes):
+    wait_until_safe(ops)
+    before = booked(ops)
+    safe, lost = lose_city(ops, nodes, "second")
+    people = Operators(ops)
+    people.ask_and_act()
+    power_returns(ops, nodes, CITY[:-1])
+    assert "salvage --key-file FILE --book" in people.type(STATUS, 6), "the copies of the first disaster are encrypted"
+    said = people.ask_and_act(code=2)
+    playbook = people.typed[-1]
+    assert "NOT REACHED: b2" in said and len(voters(ops)) == 3, said[-3000:]
+    people.type(re.findall(r"tercet salvage .*", said)[-1], 6)
+    assert booked(ops) == sorted(before + safe + lost), "salvage does not wait for the dead machine"
+
+    power_returns(ops, nodes, ["b2"])
+    people.follow(people.type(playbook))
+    people.type(STATUS)
+    assert booked(ops) == sorted(before + safe + lost) and voters(ops) == set(nodes)
+    assert len(list(ops.home.glob("salvage/*/NODE"))) == 8
+
+
+@pytest.mark.long
+@pytest.mark.root
+@pytest.mark.patient
+@pytest.mark.stage("recovery")
+def trial(dir):
+    ops, nodes = set_up(dir, package(dir))
+    install(ops, nodes)
+    commands = first_disaster(ops, nodes)
+    repeat(ops, nodes)
+    second_disaster(ops, nodes)
+    return f"{commands} commands from the dead city to a finished recovery, and a second disaster"
+
+
+def setup_module():
+    isolate(servers=True)
+
+
+if __name__ == "__main__":
+    run(trial)

@@ -1,0 +1,25 @@
+"""What the trials share. It sees five real nodes from outside: processes, sockets, and a gRPC client that is not ours.
+
+Each module has one job. The names that most trials need can be imported from the package itself.
+
+Invariants: nothing of Tercet's own code is used but the `tercet` binary (TERCET_BIN, default target/release/tercet); every
+address is on loopback and this trial's own; everything that was started is ended by its own pid, whatever happens; nothing sleeps to
+synchronise, everything waits for a condition with a deadline.
+"""
+
+import os
+
+# Nodes are started while channels are open: gRPC's handlers around fork would end some of the children.
+os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "0")
+
+from kit.client import Client, Refused, eventually
+from kit.cluster import ALONE, LONG_RTT_MS, NODES, SITES, Cluster
+from kit.line import Line
+from kit.load import Load
+from kit.node import Node
+from kit.pki import Pki
+from kit.ports import free_port
+from kit.running import cases, run
+from kit.steady_disk import on_a_steady_disk
+from kit.surroundings import ROOT, TERCET
+from kit.waiting import PATIENCE, wait_for

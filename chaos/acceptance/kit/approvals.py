@@ -1,0 +1,55 @@
+"""Several operators under an access table that demands approvals."""
+import subprocess
+
+from kit import TERCET
+
+TABLE = """
+grants = [
+    { who = "human/li.wei", roles = ["operator"] },
+    { who = "human/wang.fang", roles = ["operator"] },
+    { who = "human/wang.fang-tablet", roles = ["operator"], person = "human/wang.fang" },
+    { who = "human/zhao.min", roles = ["operator"] },
+    { who = "human/sun", roles = ["security-admin"] },
+    { who = "human/qian", roles = ["security-admin"] },
+    { who = "human/auditor", roles = ["auditor"] },
+    { who = "svc/trial", roles = ["clearing-operator"], journals = ["*"] },
+    { who = "svc/robot", roles = ["operator"] },
+]
+"""
+PEOPLE = ["li.wei", "wang.fang", "wang.fang-tablet", "zhao.min", "sun", "qian", "auditor"]
+
+
+class People:
+    """What each of them does with the `tercet` command."""
+
+    def __init__(self, cluster, dir):
+        self.cluster, self.dir, self.files = cluster, dir, 0
+        for name in PEOPLE:
+            cluster.pki.client(f"human/{name}")
+
+    def may(self, node, who, *command):
+        return self.cluster[node].command(*command, certs=f"human-{who}")
+
+    def asks(self, node, who, *command):
+        """The file with what would be done; nothing is."""
+        self.files += 1
+        file = self.dir / f"asked-{self.files}"
+        done, said = self.may(node, who, *command, "--ask", str(file), "--reason", "the disk has died, ticket 4711")
+        assert done and "nothing was done" in said, said
+        return file
+
+    def signs(self, file, who, *how):
+        certs = self.cluster.pki.dir / f"human-{who}"
+        command = [str(TERCET), "approval", "sign", str(file), "--certs", str(certs), *how]
+        done = subprocess.run(command, capture_output=True, text=True, timeout=30, check=False)
+        assert done.returncode == 0 and "ticket 4711" in done.stderr, done.stderr
+        return done.stdout.strip()
+
+    def does(self, node, who, file, signatures, *command):
+        with_signatures = [part for signature in signatures for part in ("--sig", signature)]
+        return self.may(node, who, *command, "--approved", str(file), *with_signatures)
+
+
+def refused(outcome, why):
+    done, said = outcome
+    assert not done and "APPROVAL_NEEDED" in said and why in said, (why, said)

@@ -1,0 +1,57 @@
+"""Starts `tercet console`, and books what it shows."""
+import http.client
+import subprocess
+from typing import Any
+from urllib.parse import urlsplit
+
+from google.protobuf.json_format import ParseDict
+
+from kit import TERCET, Client, Cluster, eventually
+
+DAY, NEXT_DAY = "2026-01-05", "2026-01-06"
+UETR = "eb6305c9-1f7f-49de-aed0-16487c27b42d"
+Json = dict[str, Any]
+
+
+def tercet(cluster: Cluster, *arguments: str, certs: str = "svc-trial") -> None:
+    done, said = cluster["a1"].command(*arguments, certs=certs)
+    assert done, f"{arguments}: {said}"
+
+
+def append(client: Client, journal: str, entries: list[Json], day: str = DAY) -> Any:
+    """Returns the receipts. An entry that the journal refuses is recorded as that."""
+    whole = {"journal": journal, "on_refusal": "RECORD", "entries": [{"business_date": day, **entry} for entry in entries]}
+    request = ParseDict(whole, client.type("AppendRequest")())
+    return eventually(lambda: client.call("Append", request, timeout=60)).receipts
+
+
+def payment(key: str, payer: str, payee: str, amount: int, **more: Any) -> Json:
+    postings = [{"account": name, "side": side, "amount": amount, "currency": "CNY"} for name, side in [(payer, "DEBIT"), (payee, "CREDIT")]]
+    return {"key": key, "kind": "PAYMENT", "postings": postings, **more}
+
+
+def declaration(name: str, cap: int) -> Json:
+    rule = {"account": name, "role": "POSITION", "participant": name, "limits": [{"currency": "CNY", "floor": -cap}]}
+    return {"key": f"open-{name}", "kind": "ACCOUNT", "account": rule}
+
+
+def start_console(cluster: Cluster, *arguments: str) -> str:
+    """Returns its address. The cluster ends it."""
+    endpoints = ",".join(f"127.0.0.1:{node.client_port}" for node in cluster)
+    process = subprocess.Popen([str(TERCET), "console", "--endpoint", endpoints, *arguments], stdout=subprocess.PIPE, text=True)
+    cluster.extra.append(process)
+    assert process.stdout
+    url: str = process.stdout.readline().strip()
+    assert url.startswith("http://127.0.0.1:"), f"the console has printed {url!r}"
+    return url
+
+
+def get(url: str, method: str = "GET", headers: dict[str, str] | None = None) -> tuple[http.client.HTTPResponse, str]:
+    parts = urlsplit(url)
+    connection = http.client.HTTPConnection(parts.netloc, timeout=30)
+    try:
+        connection.request(method, f"{parts.path}?{parts.query}", headers=headers or {})
+        answer = connection.getresponse()
+        return answer, answer.read().decode()
+    finally:
+        connection.close()

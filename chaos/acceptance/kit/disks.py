@@ -1,0 +1,36 @@
+"""Small file systems that can be filled."""
+import ctypes
+import os
+
+from kit import Refused
+
+# Two segments, the ballast, and what has to be free for that.
+DISK_MIB = 160
+
+
+def mount(at):
+    at.mkdir(parents=True, exist_ok=True)
+    libc = ctypes.CDLL(None, use_errno=True)
+    if libc.mount(b"none", str(at).encode(), b"tmpfs", 0, f"size={DISK_MIB}m".encode()) != 0:
+        raise OSError(ctypes.get_errno(), f"mount {at}")
+
+
+def fill(disk):
+    """Takes the last byte."""
+    with (disk / "filling").open("wb", buffering=0) as filling:
+        for size in (1 << 20, 4096):
+            try:
+                while filling.write(b"\x5a" * size) == size:
+                    pass
+            except OSError:
+                continue
+    free = os.statvfs(disk)
+    assert free.f_bavail * free.f_frsize < 4096, free
+
+
+def refusal(call):
+    try:
+        call()
+        return None
+    except Refused as refused:
+        return refused.reason

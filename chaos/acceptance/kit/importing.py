@@ -1,0 +1,108 @@
+"""A journal into which messages are imported, and the messages for it."""
+import json
+import subprocess
+from collections.abc import Iterable
+from decimal import Decimal
+from pathlib import Path
+from typing import Any
+
+from lxml import etree
+from pyiso20022.pacs.pacs_002_001_10 import Document
+from xsdata.formats.dataclass.parsers import XmlParser
+
+from kit import TERCET
+from kit.surroundings import SCHEMAS, has_data
+
+DAY, NEXT = "2026-01-05", "2026-01-06"
+A, B, C, D = "AAAACNBJ", "BBBBCNSH", "CCCCCNGZ", "DDDDCNCD"
+Row = dict[str, Any]
+
+
+def agent(name: str, bank: str) -> str:
+    return f"<{name}><FinInstnId><BICFI>{bank}</BICFI></FinInstnId></{name}>" if bank else ""
+
+
+def pay(tx_id: str, payer: str, payee: str, amount: int, date: str = DAY, currency: str = "CNY", uetr: str = "") -> str:
+    ids = f"<EndToEndId>E{tx_id}</EndToEndId><TxId>{tx_id}</TxId>" + (uetr and f"<UETR>{uetr}</UETR>")
+    terms = f'<IntrBkSttlmAmt Ccy="{currency}">{amount}</IntrBkSttlmAmt><IntrBkSttlmDt>{date}</IntrBkSttlmDt>'
+    return f"<CdtTrfTxInf><PmtId>{ids}</PmtId>{terms}{agent('DbtrAgt', payer)}{agent('CdtrAgt', payee)}</CdtTrfTxInf>"
+
+
+def back(return_id: str, tx_id: str, sender: str, receiver: str, amount: int, date: str = DAY, more: str = "") -> str:
+    terms = f'<RtrdIntrBkSttlmAmt Ccy="CNY">{amount}</RtrdIntrBkSttlmAmt><IntrBkSttlmDt>{date}</IntrBkSttlmDt>'
+    banks = agent("InstgAgt", sender) + agent("InstdAgt", receiver)
+    return f"<TxInf><RtrId>{return_id}</RtrId><OrgnlTxId>{tx_id}</OrgnlTxId>{more}{terms}{banks}</TxInf>"
+
+
+def message(message_id: str, *transactions: str, root: str = "FIToFICstmrCdtTrf") -> str:
+    root = "PmtRtr" if transactions[0].startswith("<TxInf>") else root
+    header = f"<GrpHdr><MsgId>{message_id}</MsgId><NbOfTxs>{len(transactions)}</NbOfTxs></GrpHdr>"
+    return f"<Document><{root}>{header}" + "\n".join(transactions) + f"</{root}></Document>"
+
+
+def said(rows: Iterable[Row]) -> list[str]:
+    return [f"{row['status']} {row['reason']}".strip() for row in rows]
+
+
+class Journal:
+    """A journal, with a folder for its files and one for its answers."""
+
+    def __init__(self, cluster: Any, name: str) -> None:
+        self.name, self.dir = name, cluster.dir / f"journal-{name}"
+        self.answers = self.dir / "answers"
+        self.endpoint = ["--endpoint", ",".join(f"127.0.0.1:{node.client_port}" for node in cluster)]
+        self.dir.mkdir()
+        self.inboxes = 0
+        self.stderr = ""
+
+    def command(self, *words: object) -> list[str]:
+        named = [self.name] if words[0] == "journal" else ["--journal", self.name]
+        return [str(TERCET), *map(str, words), *named, *self.endpoint, "--json"]
+
+    def run(self, *words: object, code: int = 0) -> list[Row]:
+        done = subprocess.run(self.command(*words), capture_output=True, text=True, timeout=300, check=False)
+        self.stderr = done.stderr
+        assert done.returncode == code, (words, done.returncode, done.stderr[-2000:], done.stdout[-2000:])
+        return [json.loads(line) for line in done.stdout.splitlines()]
+
+    def inbox(self, *texts: str) -> Path:
+        self.inboxes += 1
+        inbox: Path = self.dir / f"inbox-{self.inboxes}"
+        inbox.mkdir()
+        for number, text in enumerate(texts):
+            (inbox / f"{number:03}.txt").write_text(text)
+        return inbox
+
+    def expect(self, texts: list[str], expected: list[str], *flags: str) -> list[Row]:
+        """Imports the files twice: the second time books nothing, and says the same."""
+        words = ("import", self.inbox(*texts), "--answers", self.answers, *flags)
+        code = 0 if set(expected) <= {"ACSP", "ACWC"} else 6
+        rows = self.run(*words, code=code)
+        assert said(rows) == expected, said(rows)
+        head, written = self.head(), self.written()
+        assert said(self.run(*words, code=code)) == expected
+        assert (self.head(), self.written()) == (head, written)
+        return rows
+
+    def head(self) -> int:
+        return int(self.run("journal", "show")[0]["head"].get("seq", 0))
+
+    def written(self) -> dict[str, bytes]:
+        return {path.name: path.read_bytes() for path in self.answers.glob("[!.]*")}
+
+    def balances(self) -> dict[str, Decimal]:
+        return {row["account"]: Decimal(row["balance"]) / 100 for row in self.run("balance") if row["currency"] == "CNY"}
+
+    def reports(self) -> list[Any]:
+        """The pacs.002 as another program reads them. With the schema at hand, each is validated."""
+        paths = sorted(self.answers.glob("*.xml"))
+        if has_data(SCHEMAS):
+            schema = etree.XMLSchema(etree.parse(SCHEMAS / "pacs.002.001.10.xsd"))
+            for path in paths:
+                schema.assertValid(etree.parse(path))
+        return [XmlParser().parse(str(path), Document).fito_fipmt_sts_rpt for path in paths]
+
+
+def check(*paths: Path) -> tuple[int, list[Row]]:
+    done = subprocess.run([TERCET, "import", "--check", "--json", *paths], capture_output=True, timeout=120, check=False)
+    return done.returncode, [json.loads(line) for line in done.stdout.splitlines()]

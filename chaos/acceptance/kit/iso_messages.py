@@ -1,0 +1,22 @@
+"""Reads and writes ISO 20022 messages."""
+from typing import Any
+
+from lxml import etree
+
+from kit.iso_rules import broken_rules
+from kit.surroundings import SCHEMAS, has_data
+
+_schemas: dict[str, Any] = {}
+
+
+def document(content: bytes, definition: str) -> Any:
+    """The Document of a file, after it and its header have been validated, and it has been held to the rules between its elements."""
+    root = etree.fromstring(content)
+    header, found = (None, root) if root.tag.endswith("}Document") else root
+    for element, name in ((header, "head.001.001.02"), (found, definition)):
+        if element is not None and has_data(SCHEMAS):
+            if name not in _schemas:
+                _schemas[name] = etree.XMLSchema(etree.parse(SCHEMAS / f"{name}.xsd"))
+            _schemas[name].assertValid(element)
+    assert not broken_rules(found), (broken_rules(found), content[:2000])
+    return found

@@ -1,0 +1,135 @@
+"""A cluster whose old units leave the nodes for a backup."""
+import os
+import random
+import shutil
+import subprocess
+import time
+
+from kit import TERCET, Cluster, Refused, eventually, wait_for
+
+LOCAL, REVERSAL, REVERSES = 1, 4, 1
+# What a caller may have to wait for a refusal, on a slow machine.
+BOUND_SECONDS = 15
+PATIENT = "[timing]\nheartbeat_ms = 100\nelection_min_ms = 800\nelection_max_ms = 1400"
+
+
+def tercet(*arguments):
+    return subprocess.run([TERCET, *map(str, arguments)], check=False, capture_output=True, text=True, timeout=120)
+
+
+def files(node, kind):
+    return sorted(node.dir.glob(f"archive/*/*.{kind}"))
+
+
+def offloaded(node):
+    group = node.group()
+    return group.archive.offloaded_units if group else None
+
+
+def warnings(node):
+    status = node.status()
+    return " | ".join(status.warnings) if status else ""
+
+
+def history(node):
+    """The chain hashes that a node reads by itself, or None."""
+    try:
+        return [one.chain_hash for one in node.client.read("j", consistency=LOCAL)]
+    except Refused as refused:
+        assert refused.reason != "INTERNAL", refused
+        return None
+
+
+def refusal(call, cause):
+    """The reason with which a call ends, once it names this cause."""
+
+    def tried():
+        began = time.monotonic()
+        try:
+            answer = call()
+        except Refused as refused:
+            assert time.monotonic() - began < BOUND_SECONDS, refused
+            return refused.reason if "offloaded" in refused.details and cause in refused.details else None
+        raise AssertionError(f"it is answered without a store: {answer}")
+
+    return wait_for("a refusal that names the cause", tried)
+
+
+class Bank(Cluster):
+    def __init__(self, dir):
+        super().__init__(dir)
+        self.key, self.stores = dir / "backup.key", [dir / "north", dir / "south"]
+        self.key.write_text(os.urandom(32).hex())
+        self.urls = ["--offload", str(self.stores[0]), "--offload", f"file://{self.stores[1]}"]
+        self.flags = [*self.urls, "--key-file", str(self.key), "--keep-local-days", "0"]
+        self.receipts, self.units = {}, 0
+        eventually(lambda: self["a1"].client.create_journal("j"))
+
+    def toml(self, *arguments, **how):
+        return super().toml(*arguments, **how).replace("[timing]", PATIENT)
+
+    def append(self, key, through=None):
+        payload = random.Random(key).randbytes(20_000) * 2
+        return (through or self.leader()).client.append("j", [key], payload=payload)[0]
+
+    def add_units(self, count):
+        for _ in range(count):
+            self.units += 1
+            for key in (f"{self.units}-{n}" for n in range(5)):
+                self.receipts[key] = eventually(lambda key=key: self.append(key))
+            wait_for("a cut", lambda: self.leader().command("archive", "cut")[0])
+
+    def back_up(self, store, *how):
+        endpoint = f"127.0.0.1:{self.leader().client_port}"
+        done = tercet("backup", "run", "--once", "--to", store, "--key-file", self.key, "--endpoint", endpoint, *how)
+        assert done.returncode == 0, done.stderr
+
+    def object(self, store, number):
+        return sorted(store.glob("*/units/0/*"), key=lambda path: int(path.name.split("-")[0]))[number]
+
+    def restart(self, node, *flags):
+        """Kills a node, so that it has no cache and no fresh checkpoint."""
+        if node.is_running():
+            node.kill()
+        node.start(*flags)
+        wait_for(f"{node.name} runs its group: {node.said()[-400:]}", lambda: (g := node.group()) and g.leader_id > 0)
+        return node
+
+    def offloading(self):
+        return [node for node in self if node.name != "b1" and node.is_running()]
+
+    def until_offloaded(self, nodes=None):
+        for node in nodes or self.offloading():
+            wait_for(f"{node.name} offloads all", lambda node=node: offloaded(node) == self.units and not files(node, "unit"))
+
+    def entry(self, node, key):
+        return node.client.call("GetEntry", node.client.type("GetEntryRequest")(journal="j", key=key, consistency=LOCAL))
+
+    def reverse(self, key):
+        client = self.leader().client
+        request = client.entries("j", [f"undo-{key}"])
+        entry = request.entries[0]
+        entry.kind, entry.postings[0].side, entry.postings[1].side = REVERSAL, 2, 1
+        entry.link.relation, entry.link.key = REVERSES, key
+        entry.link.content_hash = self.receipts[key].content_hash
+        return client.call("Append", request).receipts[0]
+
+    def assert_reads_all(self, node):
+        expected = [receipt.chain_hash for receipt in self.receipts.values()]
+        wait_for(f"{node.name} reads every entry", lambda: set(expected) <= set(history(node) or []))
+
+    def unmount(self):
+        for store in self.stores:
+            store.rename(store.with_suffix(".away"))
+
+    def mount(self):
+        for store in self.stores:
+            store.with_suffix(".away").rename(store)
+
+    def replace(self, node, *flags):
+        node.kill()
+        shutil.rmtree(node.dir)
+        wait_for(f"{node.name} is replaced", lambda: self.leader().command("member", "replace", node.name)[0])
+        node.start("--join", *flags)
+        wait_for(f"{node.name} is added", lambda: self.leader().command("member", "add", node.name, "--wait")[0])
+        wait_for(f"{node.name} votes", lambda: self.leader().command("member", "promote", node.name)[0])

@@ -1,0 +1,210 @@
+"""Imports files into a journal, and judges the outcome by the true payments and import's own answers alone.
+
+What a user can demand, whatever the files are:
+- The journal holds the payments that were answered as accepted, each once, between the right banks, and nothing else.
+- What is no true payment is never accepted, and no payment is accepted on two different terms.
+- A payment that was delivered cleanly is accepted.
+- Exit code 0 means that no order of the files was left out, and it is given if all were accepted.
+"""
+
+import csv
+import json
+import subprocess
+from collections import Counter
+from dataclasses import dataclass
+from pathlib import Path
+from xml.etree import ElementTree
+
+from kit import TERCET
+from kit.payment_forms import BANKS, HOUSE, MEMBER_IDS, decimal
+
+ACCEPTED = {"ACSP", "ACWC"}
+EXIT_UNKNOWN = 4
+FIRST_DAY = "2026-01-05"
+
+
+class Wrong(AssertionError):
+    """What import did is not what its user can demand."""
+
+
+def demand(holds, otherwise):
+    if not holds:
+        raise Wrong(otherwise)
+
+
+def answered(file, name, folder):
+    """Each line of a file that has an answer in this folder, with its status."""
+    for path in folder.glob(f"{name}.*.answer.csv"):
+        for row in csv.DictReader(path.read_text(encoding="utf-8-sig").splitlines()):
+            yield file.rows[int(row["line"]), row["id"]], row["status"]
+    messages = {message.id: message for message in file.messages}
+    for path in folder.glob(f"{name}.*.pacs002.xml"):
+        report = ElementTree.parse(path)
+        whole = report.findtext(".//{*}GrpSts")
+        each = {int(one.findtext("{*}StsId")): one.findtext("{*}TxSts") for one in report.iterfind(".//{*}TxInfAndSts")}
+        message = messages.get(report.findtext(".//{*}OrgnlGrpInfAndSts/{*}OrgnlMsgId"))
+        if message is None:
+            demand(not ACCEPTED & {whole, *each.values()}, f"{path} accepts a message that holds no payment")
+            continue
+        for position, line in enumerate(message.lines, 1):
+            yield line, whole if message.is_whole else each.get(position, whole)
+
+
+@dataclass
+class Run:
+    """One `tercet import` of an inbox."""
+
+    inbox: Path
+    files: list
+    command: list[str]
+    code: int | None = None
+
+    @property
+    def said(self):
+        return self.inbox.with_suffix(".said")
+
+    def start(self, stdout=subprocess.DEVNULL, **how):
+        with self.said.open("w") as said:
+            print(*self.command, file=said, flush=True)
+            return subprocess.Popen(self.command, stdout=stdout, stderr=said, **how)
+
+    def statuses(self):
+        return [pair for at, file in enumerate(self.files) for pair in answered(file, f"{at:03}", self.inbox.with_suffix(".answers"))]
+
+
+class Journal:
+    """A journal, and what its banks have been told. The inboxes, the answers and import's words stay in `dir`."""
+
+    def __init__(self, cluster, name, program=TERCET):
+        self.cluster, self.name, self.program = cluster, name, program
+        self.dir = cluster.dir / f"journal-{name}"
+        self.dir.mkdir()
+        self.port = cluster.leader().client_port
+        self.runs = []
+        # For each accepted payment, the deliveries of which one was booked: those accepted before the next audit.
+        self.accepted = {}
+        self._audited = set()
+        self._due = {}
+        self._unjudged = []
+        self._booked, self._next_seq = Counter(), 1
+
+    def command(self, *words, port=None):
+        named = [self.name] if words[:2] == ("journal", "create") else ["--journal", self.name]
+        as_json = [] if words[0] == "read" else ["--json"]
+        where = ["--endpoint", f"127.0.0.1:{port or self.port}", "--timeout", "120"]
+        return [str(self.program), *map(str, words), *named, *where, *as_json]
+
+    def ask(self, *words, stdin=""):
+        done = subprocess.run(self.command(*words), input=stdin, capture_output=True, text=True, timeout=300, check=False)
+        assert done.returncode == 0, (words, done.returncode, done.stderr[-2000:])
+        return [json.loads(line) for line in done.stdout.splitlines()]
+
+    def create(self, *flags):
+        self.ask("journal", "create", "--currency", "CNY", "--business-date", FIRST_DAY, "--sessions", "--declared-accounts", *flags)
+        rules = [{"account": bank, "participant": bank, "role": "SETTLEMENT" if bank == HOUSE else "POSITION"} for bank in [*BANKS, HOUSE]]
+        entries = [{"key": rule["account"], "kind": "ACCOUNT", "businessDate": FIRST_DAY, "account": rule} for rule in rules]
+        self.ask("append", "--file", "-", stdin=json.dumps(entries))
+
+    def declare_member_ids(self):
+        for bank, member_id in MEMBER_IDS.items():
+            self.ask("account", "alias", member_id, "--participant", bank)
+
+    def prepare(self, files, *flags, port=None):
+        inbox = self.dir / f"{len(self.runs):03}"
+        inbox.mkdir()
+        for at, file in enumerate(files):
+            (inbox / f"{at:03}{file.suffix}").write_bytes(file.data)
+        run = Run(inbox, files, self.command("import", inbox, "--answers", inbox.with_suffix(".answers"), *flags, port=port))
+        self.runs.append(run)
+        self._unjudged.append(run)
+        return run
+
+    def finish(self, run, process):
+        """Waits for an import. An unknown outcome is imported again, as the manual says."""
+        try:
+            run.code = process.wait(300)
+        finally:
+            process.kill()
+        if run.code == EXIT_UNKNOWN:
+            run.code = subprocess.run(run.command, capture_output=True, timeout=300, check=False).returncode
+
+    def expect(self, lines):
+        """These lines were delivered cleanly."""
+        self._due |= {line.truth: line for line in lines if line.truth is not None}
+
+    def send(self, files, *flags, is_clean=True):
+        """Imports the files, and leaves the verdict to the next audit."""
+        run = self.prepare(files, *flags)
+        self.finish(run, run.start())
+        self.expect(line for file in files for line in file.lines if is_clean)
+        return run
+
+    def deliver(self, files, *flags, is_clean=True):
+        run = self.send(files, *flags, is_clean=is_clean)
+        self.audit()
+        return run
+
+    def has_accepted(self, line):
+        return line.truth in self.accepted and self.accepted[line.truth][0].money == line.money
+
+    def _note(self, run, statuses):
+        for line, status in statuses:
+            if status in ACCEPTED:
+                demand(line.truth is not None, f"{run.inbox}: accepted, but no true payment: {line}")
+                copies = self.accepted.setdefault(line.truth, [])
+                demand(all(copy.money == line.money for copy in copies), f"{run.inbox}: accepted as {line}, and before as {copies[:1]}")
+                if line.truth not in self._audited:
+                    copies.append(line)
+
+    def _judge_exit_code(self, run, statuses):
+        lines = [line for file in run.files for line in file.lines]
+        has_foreign = any(file.has_foreign_orders for file in run.files)
+        demand(run.code in (0, 2, 6), f"{run.inbox}: exit code {run.code}")
+        if run.code == 0:
+            left_out = [line for line in lines if line.is_order and not self.has_accepted(line)]
+            demand(not has_foreign, f"{run.inbox}: exit code 0, though a message was not handled")
+            demand(not left_out, f"{run.inbox}: exit code 0, though {len(left_out)} were left out, such as {left_out[:1]}")
+        else:
+            is_complete = sum(status in ACCEPTED for _, status in statuses) == len(lines)
+            demand(has_foreign or not is_complete, f"{run.inbox}: exit code {run.code}, though all was accepted")
+
+    def _read_on(self):
+        for stored in self.ask("read", "--from", self._next_seq):
+            self._next_seq = int(stored["seq"]) + 1
+            postings = {posting["side"]: posting for posting in stored["entry"].get("postings", [])}
+            if postings and "refused" not in stored:
+                self._booked[postings["DEBIT"]["account"], postings["CREDIT"]["account"], int(postings["DEBIT"]["amount"])] += 1
+
+    def audit(self):
+        """Judges the imports since the last audit. None may be running, and a killed one must have been repeated."""
+        runs, self._unjudged = [(run, run.statuses()) for run in self._unjudged], []
+        where = ", ".join(str(run.inbox) for run, _ in runs)
+        for run, statuses in runs:
+            self._note(run, statuses)
+        self._audited = set(self.accepted)
+        self._read_on()
+        told = Counter(copies[0].money for copies in self.accepted.values())
+        for what, moneys in (("booked more often than accepted", self._booked - told), ("accepted, but not booked", told - self._booked)):
+            some = [f"{payer} pays {payee} {decimal(cents)}" for payer, payee, cents in list(moneys)[:3]]
+            demand(not moneys, f"{where}: {moneys.total()} {what}: {some}")
+        missing = [line for truth, line in self._due.items() if truth not in self.accepted]
+        demand(not missing, f"{where}: {len(missing)} delivered cleanly, but not accepted, such as {missing[:1]}")
+        for run, statuses in runs:
+            if run.code is not None:
+                self._judge_exit_code(run, statuses)
+
+    def count_unanswered(self):
+        """How many more entries are booked than had been accepted at the last audit."""
+        self._read_on()
+        return self._booked.total() - len(self.accepted)
+
+    def true_balances(self):
+        balances = Counter()
+        for line, *_ in self.accepted.values():
+            balances[line.payer] -= line.cents
+            balances[line.payee] += line.cents
+        return balances
+
+    def audit_balances(self):
+        shown = Counter({row["account"]: int(row["balance"]) for row in self.ask("balance")})
+        demand(shown == self.true_balances(), f"the balances are {shown}, and the accepted payments give {self.true_balances()}")

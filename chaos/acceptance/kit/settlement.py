@@ -1,0 +1,96 @@
+"""A clearing journal that is settled through the command line."""
+import json
+import subprocess
+from decimal import Decimal
+from pathlib import Path
+from typing import Any
+from urllib.parse import unquote
+
+from kit import TERCET
+from kit.iso_messages import document
+
+DAY, NEXT_DAY = "2026-01-05", "2026-01-06"
+
+
+class Journal:
+    """A journal with sessions, used through the command line. Amounts are minor units."""
+
+    def __init__(self, node: Any, dir: Path, name: str, banks: dict[str, str], cap: int | None = None, house: bool = True):
+        self.node, self.dir, self.name, self.count, self.date = node, dir / name, name, 0, DAY
+        self.dir.mkdir()
+        self.tercet("journal", "create", name, "--currency", "CNY", "--business-date", DAY, "--sessions", own=False)
+        limits = [] if cap is None else [{"currency": "CNY", "floor": str(-cap)}]
+        rules = [{"account": account, "participant": bank, "role": "POSITION", "limits": limits} for account, bank in banks.items()]
+        rules += [{"account": "HOUSE", "participant": "HOUSCNBJ", "role": "SETTLEMENT"}] * house
+        self.append(*({"kind": "ACCOUNT", "account": rule} for rule in rules))
+
+    def tercet(self, *words: object, code: int | tuple[int, ...] = 0, own: bool = True, stdin: str = "") -> tuple[str, str]:
+        command = [str(TERCET), *map(str, words), "--endpoint", f"127.0.0.1:{self.node.client_port}", *["--journal", self.name] * own]
+        done = subprocess.run(command, capture_output=True, text=True, timeout=120, input=stdin, cwd=self.dir, check=False)
+        assert done.returncode in (code if isinstance(code, tuple) else (code,)), (words, done.returncode, done.stdout, done.stderr)
+        return done.stdout, done.stderr
+
+    def rows(self, *words: object) -> list[Any]:
+        return [json.loads(line) for line in self.tercet(*words, "--json")[0].splitlines()]
+
+    def refused(self, why: str, *words: object) -> None:
+        """The command is refused, and appends nothing."""
+        before = self.head()
+        said = self.tercet(*words, code=3)[1]
+        assert why in said and self.head() == before, said
+
+    def head(self) -> int:
+        return int(json.loads(self.tercet("journal", "show", self.name, "--json", own=False)[0])["head"]["seq"])
+
+    def append(self, *entries: dict[str, Any], code: int = 0) -> str:
+        lines = [json.dumps({"key": f"k{self.count + at}", "businessDate": self.date, **entry}) for at, entry in enumerate(entries)]
+        self.count += len(lines)
+        return self.tercet("append", "--file", "-", stdin="\n".join(lines), code=code)[1]
+
+    def close(self, session: int) -> None:
+        self.tercet("session", "close", session)
+
+    def cut(self) -> None:
+        self.tercet("day", "cut", "--closing", DAY, "--next", NEXT_DAY)
+        self.date = NEXT_DAY
+
+    def settle(self, session: int, *flags: str) -> None:
+        self.tercet("settle", "prepare", session, "--out", f"rtgs{session}", *flags)
+        self.tercet("settle", "final", session, "--reference", f"R{session}", "--out", f"notices{session}", "--expect", f"rtgs{session}")
+
+    def balances(self) -> dict[str, int]:
+        """Those that are not zero."""
+        return {row["account"]: int(row["balance"]) for row in self.rows("balance") if row["balance"] != "0"}
+
+    def files(self, folder: str) -> dict[str, bytes]:
+        return {path.name: path.read_bytes() for path in (self.dir / folder).iterdir()}
+
+    def instructed(self, folder: str) -> dict[str, int]:
+        """What each bank is paid by the pacs.009 files of a folder."""
+        nets: dict[str, int] = {}
+        for content in self.files(folder).values():
+            for one in document(content, "pacs.009.001.08").iterfind(".//{*}CdtTrfTxInf"):
+                for side, sign in (("Dbtr", -1), ("Cdtr", 1)):
+                    bank = one.findtext(f"{{*}}{side}//{{*}}BICFI") or one.findtext(f"{{*}}{side}//{{*}}MmbId")
+                    nets[bank] = nets.get(bank, 0) + sign * int(Decimal(one.findtext("{*}IntrBkSttlmAmt")) * 100)
+        return {bank: net for bank, net in nets.items() if net}
+
+    def notified(self, folder: str) -> dict[str, int]:
+        """What the camt.054 files of a folder credit to each account."""
+        credits = {}
+        for name, content in self.files(folder).items():
+            for one in document(content, "camt.054.001.08").iterfind(".//{*}Ntfctn"):
+                assert unquote(name).endswith(f"-{one.findtext('{*}Acct/{*}Ownr/{*}Nm')}.camt054.xml"), name
+                lines = [(line.findtext("{*}CdtDbtInd"), Decimal(line.findtext("{*}Amt"))) for line in one.iterfind("{*}Ntry")]
+                credits[one.findtext("{*}Acct/{*}Nm")] = sum(int(amount * 100) * (1 if side == "CRDT" else -1) for side, amount in lines)
+        return credits
+
+
+def pay(debtor: str, creditor: str, amount: int, currency: str = "CNY", **more: str) -> dict[str, Any]:
+    sides = ((debtor, "DEBIT"), (creditor, "CREDIT"))
+    postings = [{"account": account, "side": side, "amount": str(amount), "currency": currency} for account, side in sides]
+    return {"kind": "PAYMENT", "postings": postings, **more}
+
+
+def named(*banks: str) -> dict[str, str]:
+    return {bank: bank for bank in banks}

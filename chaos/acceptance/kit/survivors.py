@@ -1,0 +1,67 @@
+"""Kills and starts nodes, and follows the runbook with those that are left."""
+import re
+from collections.abc import Iterable
+
+from kit import Cluster, Node, eventually, wait_for
+
+GEO = 2
+NEAR = {"a-b": 1.0, "a-c": 10.0, "b-c": 10.0}
+
+
+def says(node: Node, *arguments: str) -> str:
+    done, said = node.command(*arguments)
+    assert done, f"{arguments} at {node.name}: {said}"
+    return str(said)
+
+
+def refuses(node: Node, *arguments: str) -> str:
+    done, said = node.command(*arguments)
+    assert not done, f"{arguments} at {node.name}: {said}"
+    return str(said)
+
+
+def append(node: Node, *keys: str, durability_class: int = 0) -> None:
+    eventually(lambda: node.client.append("j", keys, durability_class=durability_class))
+
+
+def begin(cluster: Cluster) -> None:
+    eventually(lambda: cluster["a1"].client.create_journal("j"))
+    append(cluster["a1"], "geo", durability_class=GEO)
+    holds(cluster, cluster.nodes, ["geo"])
+
+
+def holds(cluster: Cluster, names: Iterable[str], keys: list[str]) -> None:
+    """Waits until these nodes have applied so many entries."""
+    for node in (cluster[name] for name in names):
+        wait_for(f"{node.name} holds {keys}", lambda node=node: (group := node.group()) and group.entries >= len(keys))
+
+
+def kill(cluster: Cluster, *names: str) -> None:
+    for name in names:
+        cluster[name].kill()
+
+
+def start(cluster: Cluster, *names: str) -> None:
+    for name in names:
+        cluster[name].start()
+    for name in names:
+        wait_for(f"{name} answers", cluster[name].status)
+
+
+def fenced(cluster: Cluster, *names: str) -> None:
+    for node in (cluster[name] for name in names):
+        wait_for(f"{node.name} is fenced", lambda node=node: (status := node.status()) and status.standing == "fenced")
+
+
+def take_over(node: Node) -> str:
+    """Reads the plan until nothing speaks against it, and runs its last line. Returns the plan."""
+
+    def quiet() -> str | None:
+        done, said = node.command("takeover", "--plan")
+        return said if done and "NOT LOST" not in said else None
+
+    plan: str = wait_for(f"a plan at {node.name}", quiet)
+    confirm = re.search(r"to take over: tercet (takeover .*)", plan)
+    assert confirm, plan
+    assert "has begun" in says(node, *confirm.group(1).split())
+    return plan

@@ -1,0 +1,84 @@
+"""Loses the city, and takes over at the remote site."""
+import json
+import re
+import subprocess
+import threading
+
+from kit import TERCET, Client, Refused, wait_for
+
+GEO = 2
+CITY = ["a1", "a2", "b1", "b2"]
+# Without the remote site, class geo is soon acknowledged as city.
+ADAPTIVE = """
+[durability]
+geo_regime = "adaptive"
+degrade_after_ms = 500
+budget = { entries = 100000, seconds = 600 }
+"""
+
+
+def plan_of(node):
+    done, said = node.command("takeover", "--plan", "--json")
+    assert done, said
+    return json.loads(said)
+
+
+def take_over(node, *how):
+    """Confirms until nothing speaks against it: right after the loss the city is not known to be silent yet."""
+    plan = plan_of(node)["plan_hash"]
+    refused = []
+
+    def attempt():
+        done, said = node.command("takeover", "--confirm", plan, *how)
+        refused.append(said)
+        return done or None
+
+    wait_for(f"the takeover: {refused[-1:]}", attempt)
+
+
+def refused_takeover(node, *arguments):
+    done, said = node.command("takeover", *arguments)
+    assert not done, said
+    return said
+
+
+def accept(node, last):
+    """Confirms that everything after this entry is given up."""
+    accepted = ["--accept-loss", f"0:{last}"]
+    done, said = node.command("takeover", "--plan", *accepted)
+    assert done, said
+    confirm = re.search(r"tercet takeover (--confirm .*)", said).group(1).split()
+    assert confirm[2:] == accepted, said
+    wait_for("the city is silent for long enough", lambda: "restart it" in refused_takeover(node, *confirm) or None)
+
+
+def rejoin(node, endpoint):
+    arguments = ["rejoin", "--data-dir", str(node.dir), "--endpoint", endpoint]
+    return subprocess.run([str(TERCET), *arguments], capture_output=True, text=True, timeout=60, check=False)
+
+
+class Writers:
+    """Clients that append one entry after the other until the city is gone, and remember what they were promised."""
+
+    def __init__(self, cluster, journal, clients=8):
+        self.geo, self.city, self._stop = {}, {}, False
+        self._threads = [threading.Thread(target=self._run, args=(cluster, journal, n), daemon=True) for n in range(clients)]
+        for thread in self._threads:
+            thread.start()
+
+    def _run(self, cluster, journal, n):
+        client, count, own = Client(cluster["a1"].client_port), 0, self.geo if n % 2 else self.city
+        while not self._stop:
+            count += 1
+            try:
+                receipt = client.append(journal, [f"{n}-{count}"], durability_class=GEO if n % 2 else 0, timeout=5.0)[0]
+            except Refused:
+                continue
+            if own is self.city or not receipt.attestation.degraded:
+                own[receipt.key] = (receipt.seq, receipt.chain_hash)
+        client.close()
+
+    def stop(self):
+        self._stop = True
+        for thread in self._threads:
+            thread.join(30)

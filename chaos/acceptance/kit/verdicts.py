@@ -1,0 +1,36 @@
+"""Compares the verdict of `tercet health` with what is expected."""
+import json
+import subprocess
+
+from kit import TERCET, wait_for
+
+SAFE, DEGRADED, REFUSED, UNKNOWN = range(4)
+CLASSES = {"city": 1, "geo": 2}
+
+
+def command(cluster, *arguments):
+    endpoints = ",".join(f"127.0.0.1:{node.client_port}" for node in cluster)
+    return subprocess.run([TERCET, *arguments, "--endpoint", endpoints], capture_output=True, text=True, timeout=60, check=False)
+
+
+def health(cluster, *arguments):
+    done = command(cluster, "health", "--output", "json", *arguments)
+    answer = json.loads(done.stdout)
+    assert answer["exit_code"] == done.returncode == ["safe", "degraded", "refused", "unknown"].index(answer["verdict"]), done
+    return answer
+
+
+def becomes(cluster, code, *arguments, geo=None):
+    """Waits for an exit code, and for a state of class geo."""
+    seen = []
+
+    def has_come():
+        seen[:] = [health(cluster, *arguments)]
+        return seen[0]["exit_code"] == code and geo in (None, seen[0]["classes"]["geo"]["state"])
+
+    try:
+        wait_for(f"health {arguments} exits with {code}", has_come)
+    except AssertionError:
+        print(seen)
+        raise
+    return seen[0]

@@ -1,0 +1,162 @@
+"""A drill: its report is what another client has seen, its faults end by themselves, and what stands against it is said."""
+
+import json
+import subprocess
+import time
+
+import pytest
+from kit import TERCET, Cluster, Load, Refused, run, wait_for
+
+# The report and another client see the same gap, each at its own appends: 15 ms apart on two idle cores. The machine may be busy.
+APART = 0.1
+ATTEMPTS = 4
+CUT = '{ do = "fault", kind = "cut", zone = "a", for = "%s" }'
+
+
+class Drill:
+    def __init__(self, cluster, dir, steps, more=""):
+        self.out = dir / f"report-{time.monotonic_ns()}"
+        file = dir / "drill.toml"
+        file.write_text(f'name = "trial"\nmode = "live"\ntargets = {{ rto = "10s" }}\nmax_gap = "20s"\n{more}\nsteps = [{", ".join(steps)}]\n')
+        self.endpoints = ",".join(f"127.0.0.1:{cluster[name].client_port}" for name in ("c1", "b1", "b2"))
+        self.process = self.tercet("run", str(file), "--out", str(self.out))
+
+    def tercet(self, *arguments):
+        command = [str(TERCET), "drill", *arguments, "--endpoint", self.endpoints]
+        return subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
+
+    def finish(self):
+        """The exit code, the report, and what was printed."""
+        said, _ = self.process.communicate(timeout=120)
+        report = self.out / "report.json"
+        return self.process.returncode, json.loads(report.read_text()) if report.exists() else None, said
+
+    def verify(self):
+        process = self.tercet("verify", str(self.out / "report.json"))
+        said, _ = process.communicate(timeout=60)
+        return process.returncode, said
+
+
+def is_cut(cluster):
+    return [node.name for node in cluster if (s := node.status()) and s.fault]
+
+
+def begun(cluster, dir, steps):
+    """A drill whose fault is in force. While the cluster settles after a node's return, it is refused, and asked for again."""
+
+    def attempt():
+        drill = Drill(cluster, dir, steps)
+        wait_for("the fault or a refusal", lambda: len(is_cut(cluster)) == 5 or drill.process.poll() is not None)
+        if drill.process.poll() is None:
+            return drill
+        code, _, said = drill.finish()
+        assert code == 3, said
+        print(said)
+        return None
+
+    return wait_for("a drill that is not refused", attempt)
+
+
+def a_report_is_true(cluster, dir):
+    """A cut and a switchover under load. The measure is repeated: on a busy machine either client may be late."""
+    apart = []
+    for _ in range(ATTEMPTS):
+        wait_for("zone a leads", lambda: cluster.leader().zone == "a")
+        load = Load(cluster, "j", clients=12, through="c1")
+        wait_for("load", lambda: load.acknowledged > 100)
+        began = time.monotonic()
+        drill = Drill(cluster, dir, [CUT % "4s", '{ do = "switchover", to = "b" }'])
+        code, report, said = drill.finish()
+        assert code == 0 and report["verdict"] == "passed" and report["probed"]["missing"] == 0, said
+        load.stop()
+        apart.append(abs(load.longest_gap(began) - report["rto_ms"] / 1000))
+        print(f"another client: {load.longest_gap(began) * 1000:.0f} ms, the report: {report['rto_ms']:.0f} ms")
+        cluster.whole()
+        if apart[-1] <= APART:
+            break
+    assert min(apart) <= APART, f"another client has seen other gaps: {apart}"
+    steps = [{mark["what"] for mark in step["marks"]} for step in report["steps"]]
+    assert {"a leader is elected", "its first entry is placed", "the fault is in force"} <= steps[0], report["steps"]
+    page = (drill.out / "report.html").read_text()
+    assert page.count("<svg") == 2 and "http" not in page, "a page that needs nothing else"
+
+    code, said = drill.verify()
+    assert code == 0 and "entry" in said, said
+    file = drill.out / "report.json"
+    file.write_text(file.read_text().replace('"verdict": "passed"', '"verdict": "passed" '))
+    code, said = drill.verify()
+    assert code == 5 and "SHA-256" in said, said
+    return min(apart), report["rto_ms"]
+
+
+def what_is_against_it_is_said(cluster, dir):
+    code, report, said = Drill(cluster, dir, [CUT % "2s"], 'blocked = ["Mon-Sun 00:00-24:00 UTC"]').finish()
+    assert code == 3 and report["verdict"].startswith("refused") and "blocked: Mon-Sun" in said, said
+
+    first = begun(cluster, dir, [CUT % "60s"])
+    code, _, said = Drill(cluster, dir, [CUT % "2s"]).finish()
+    assert code == 3 and "drill trial sha256:" in said and "a drill has made the lines" in said, said
+    cluster["c1"].kill()
+    code, report, said = first.finish()
+    assert code == 5 and "a fault that is not the drill's: c1" in report["verdict"], said
+    wait_for("no fault is left", lambda: not is_cut(cluster))
+
+    code, _, said = Drill(cluster, dir, [CUT % "2s"]).finish()
+    assert code == 3 and "c1" in said, said
+    cluster["c1"].start()
+    cluster.whole()
+
+    code, _, said = Drill(cluster, dir, [CUT % "2s"], 'probe = "j"').finish()
+    assert code == 3 and "holds payments" in said and not is_cut(cluster), said
+    drill = begun(cluster, dir, [CUT % "60s"])
+    healed = drill.tercet("heal")
+    said, _ = healed.communicate(timeout=60)
+    assert healed.returncode == 0 and said.count("have ended") == 5, said
+    code, report, said = drill.finish()
+    assert code == 5 and "an operator has ended the drill" in report["verdict"] and not is_cut(cluster), said
+
+
+def nobody_reads_it(cluster, dir):
+    """Regression: a drill whose reader had gone ended with code 0 in any case, and without its digest in the cluster."""
+    drill = begun(cluster, dir, [CUT % "4s"])
+    drill.process.stdout.close()
+    assert drill.process.wait(timeout=120) == 0
+    code, said = drill.verify()
+    assert code == 0, said
+
+
+def a_dead_drill_leaves_nothing(cluster, dir):
+    drill = begun(cluster, dir, [CUT % "60s"])
+    drill.process.kill()
+    killed = time.monotonic()
+    wait_for("the nodes end it", lambda: not is_cut(cluster))
+    return time.monotonic() - killed
+
+
+def nobody_else_may(cluster):
+    """Neither without a drill under way, nor at a node whose own file does not allow it."""
+    node = cluster["a1"]
+    request = node.client.type("InjectFaultRequest")(operation=7, nodes=["b1"], lasts_ms=1000)
+    try:
+        node.client.call("InjectFault", request, service="Admin")
+    except Refused as refused:
+        assert refused.reason == "DRILL_REFUSED", refused
+        return
+    raise AssertionError("a fault without a drill")
+
+
+@pytest.mark.long
+def trial(dir):
+    with Cluster(dir / "cluster", tail="[drills]\nallow = true") as cluster:
+        cluster.leader().client.create_journal("j")
+        nobody_else_may(cluster)
+        apart, rto_ms = a_report_is_true(cluster, dir)
+        what_is_against_it_is_said(cluster, dir)
+        nobody_reads_it(cluster, dir)
+        left = a_dead_drill_leaves_nothing(cluster, dir)
+        assert left < 10, f"the faults of a dead drill lasted for {left:.1f} s"
+        return f"RTO {rto_ms:.0f} ms, {apart * 1000:.0f} ms from another client's; a dead drill's faults ended after {left:.1f} s"
+
+
+if __name__ == "__main__":
+    run(trial)

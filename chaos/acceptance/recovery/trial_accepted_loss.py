@@ -1,0 +1,77 @@
+"""The city is lost, and the log of the only node that is left is damaged: what follows the damage is given up, but only by name.
+
+Was: the disk lost more before the restart, and the node gave up more than anybody had accepted.
+"""
+
+import json
+import re
+
+from kit import Cluster, run, wait_for
+from kit.damage import flip_a_bit
+from kit.takeover import CITY, accept, plan_of, refused_takeover
+
+ENTRIES = 300
+DAMAGED, DAMAGED_LATER = "before-200", "before-100"
+
+
+def trial(dir):
+    with Cluster(dir / "loss", rtt_ms={"a-b": 1.0, "a-c": 10.0, "b-c": 10.0}) as cluster:
+        remote, leader = cluster["c1"], cluster.leader()
+        leader.client.create_journal("j")
+        for n in range(ENTRIES):
+            leader.client.append("j", [f"before-{n}"])
+        wait_for("c1 has all", lambda: (g := remote.group()) and g.entries == ENTRIES)
+        for name in [*CITY, "c1"]:
+            cluster[name].kill()
+        flip_a_bit(remote.dir, DAMAGED)
+        remote.start()
+        wait_for("c1 answers", remote.status)
+
+        plan = plan_of(remote)
+        last = plan["groups"][0]["intact_index"]
+        assert last and "entry" in plan["groups"][0]["damaged"], plan
+        # Nothing is given up unless somebody says so, and nobody can say more than is necessary.
+        assert f"--accept-loss 0:{last}" in refused_takeover(remote, "--confirm", plan["plan_hash"])
+        assert f"--accept-loss 0:{last}" in refused_takeover(remote, "--plan", "--accept-loss", f"0:{last - 10}")
+        assert remote.status().standing == "member"
+        accept(remote, last)
+        assert "given up for this takeover" in refused_takeover(remote, "--abort")
+
+        remote.terminate()
+        remote.wait_exit()
+        flip_a_bit(remote.dir, DAMAGED_LATER)
+        remote.start()
+        wait_for("c1 answers", remote.status)
+        said = refused_takeover(remote, "--resume")
+        last = int(re.search(r"--accept-loss 0:(\d+)", said).group(1))
+        assert not list(remote.dir.glob("given-up-*")), "entries are given up that nobody has named"
+        accept(remote, last)
+
+        remote.terminate()
+        remote.wait_exit()
+        for _ in range(2):  # a second start finds it done
+            remote.start()
+            wait_for("c1 answers", remote.status)
+            remote.kill()
+        remote.start()
+        wait_for("c1 answers", remote.status)
+        done, said = remote.command("takeover", "--resume")
+        assert done, said
+        keys = [record.entry.key for record in remote.client.read("j")]
+        assert keys == [f"before-{n}" for n in range(100)], (len(keys), keys[-1:])
+        remote.client.append("j", [DAMAGED], timeout=20)
+        assert list((remote.dir / "given-up-2" / "log").glob("*.seg")), "the old log is kept"
+        done, said = remote.command("certificate", "show", "--json")
+        assert done, said
+        unknown = [one["what"] for one in json.loads(said)["statements"] if one["certainty"] == "unknown"]
+        assert f"receipts of any class after entry {last} of the log" in unknown, unknown
+        remote.terminate()
+        remote.wait_exit()
+        remote.start()
+        wait_for("it leads again", lambda: (g := remote.group()) and g.role == "leader")
+        assert len(remote.client.read("j")) == 101
+        return f"200 of {ENTRIES} entries were given up by name, and {last} log entries are kept"
+
+
+if __name__ == "__main__":
+    run(trial)

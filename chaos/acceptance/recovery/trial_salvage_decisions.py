@@ -1,0 +1,256 @@
+"""What salvage must not book unasked, and that decisions last.
+
+    python chaos/acceptance trial_salvage_decisions --only doubts      or another of CASES
+
+Each journal has one situation. In all of them X pays Y, so Y's balance shows what was paid.
+"""
+
+import argparse
+import json
+import shutil
+from contextlib import ExitStack
+from functools import partial
+
+from kit import cases, eventually, run, wait_for
+from kit.importing import A, B, message
+from kit.importing import pay as transfer
+from kit.recovery import HOLD, PAYMENT, POST, REVERSAL, VOID, Clerk, append, entry, limit, payment
+from kit.settlement import Journal, named, pay
+from kit.takeover import CITY
+
+
+def doubts(clerk, send):
+    holds = ["voided", "posted", "repaid", "expired"]
+    journals = [*holds, "duplicate", "order", "shifted", "half", "capped", "returned", "dated"]
+    for journal in journals:
+        eventually(partial(clerk.cluster["a1"].client.create_journal, journal))
+    held = {journal: send(journal, payment("hold", kind=HOLD, uetr=1, expires_on="2026-01-05"))[0] for journal in holds}
+    (paid,) = send("returned", payment("pay"))
+    for journal in ("order", "capped"):
+        send(journal, limit("declare", -100, role=4))
+    clerk.cut_off_remote()
+    for journal in holds:
+        send(journal, payment("post", 60, POST, target=held[journal]))
+    for journal in ("duplicate", "capped", "dated"):
+        send(journal, payment("pay", uetr=1))
+    send("returned", entry("back", REVERSAL, "Y", "X", 70, paid))
+    send("order", limit("raise", -1000))
+    send("order", limit("lower", -10))
+    send("shifted", payment("one", 7, uetr=1))
+    send("shifted", payment("two", uetr=2))
+    send("half", payment("leg-1"), payment("leg-2", 5))
+    eventually(partial(clerk.cluster["a1"].client.create_journal, "lost"))
+    send("lost", payment("pay"))
+    clerk.lose_the_city()
+
+    send("voided", entry("void", VOID, target=held["voided"]))
+    send("posted", payment("other", 30, POST, target=held["posted"]))
+    send("repaid", payment("other", 60, uetr=1))
+    send("duplicate", payment("other", uetr=1))
+    send("capped", payment("other", 1))
+    send("returned", entry("other", REVERSAL, "Y", "X", 50, paid))
+    send("order", limit("lower", -10))
+    send("shifted", payment("one", uetr=2))
+    send("half", payment("leg-1", 1))
+    for journal in ("expired", "dated"):
+        clerk.ask("day", "cut", "--closing", "2026-01-05", "--next", "2026-01-06", "--journal", journal)
+    before, listed = clerk.paid(*journals), clerk.salvage()
+    assert {listed[name]["now"] for name in ("voided:post", "posted:post", "expired:post", "capped:pay", "returned:back")} == {"conflict"}
+    assert "60 minor" in listed["posted:post"]["why"] and "30 minor" in listed["posted:post"]["why"]
+    assert all("why" in line for line in listed.values() if line["now"] == "new")
+
+    clerk.salvage("--book", "--rebook", "--leave", "voided:mistyped", "--reason", "none", code=2)
+    clerk.salvage("--book")
+    assert clerk.paid(*journals, "lost") == before | {"lost": 100}
+    doubtful = ["posted:post", "repaid:post", "duplicate:pay", "order:raise", "shifted:one", "shifted:two", "half:leg-1"]
+    changed = ["voided:post", "expired:post", "dated:pay"]
+    assert clerk.undecided() == dict.fromkeys(doubtful, "--accept") | dict.fromkeys(changed, "--rebook") | {"capped:pay": "", "returned:back": ""}
+    clerk.ask("recovery", "write-off", clerk.status()["histories"][0]["id"], "--reason", "too many questions", code=3)
+
+    clerk.salvage()
+    lines = (clerk.dir / "list.ndjson").read_text().splitlines(keepends=True)
+    (clerk.dir / "one.ndjson").write_text("".join(line for line in lines if '"journal":"voided"' in line))
+    clerk.ask("append", "--file", "one.ndjson", "--rebook")
+    assert clerk.paid("voided") == {"voided": 60}
+
+    left = ["repaid:post", "duplicate:pay", "order:raise", "shifted:*", "returned:back"]
+    clerk.salvage("--book", "--rebook", *(f"--leave={name}" for name in left), "--reason", "done again")
+    send("capped", limit("more", -101))
+    (clerk.dir / "salvage/bank-0/b2.epoch-1/log").rename(clerk.dir / "log")
+    clerk.salvage("--book", "--from", clerk.backup.url, "--key-file", clerk.backup.key)
+    assert clerk.status()["stage"] == "decide"
+    clerk.salvage("--book", "--accept=posted:post", "--accept=shifted:one", "--accept=half:leg-1", code=0)
+    expected = before | {"voided": 60, "posted": 90, "expired": 60, "dated": 100, "capped": 101, "shifted": 107, "half": 106}
+    assert clerk.paid(*journals) == expected and clerk.status()["finished"]
+
+    # The list that gives clients their receipts books nothing, not even what was left out.
+    clerk.salvage(code=0)
+    clerk.ask("append", "--file", "list.ndjson", "--rebook", "--receipts", "receipts.ndjson")
+    assert clerk.paid(*journals) == expected
+
+
+def sessions(clerk, _):
+    """The instructions of each journal's first session have gone out."""
+    joined, moved, capped = journals = [Journal(clerk.cluster["a1"], clerk.dir, name, named(A, B), cap=100000) for name in ("joined", "moved", "capped")]
+    for name in ("M1", "M2"):
+        (moved.dir / f"{name}.xml").write_text(message(name, transfer("T1", A, B, 5)))
+    moved.append(pay(A, B, 1000))
+    clerk.cut_off_remote()
+    moved.tercet("import", "M1.xml")
+    for journal in (joined, capped):
+        journal.append(pay(A, B, 500, key="pay"))
+    for journal in journals:
+        journal.close(1)
+        journal.tercet("settle", "prepare", 1, "--out", "sent", "--anyway")
+    clerk.lose_the_city()
+    joined.append(pay(A, B, 77))
+    moved.close(1)
+    moved.tercet("import", "M2.xml")
+    capped.tercet("account", "limit", A, "--currency", "CNY", "--floor=-1.00")
+
+    clerk.salvage("--book")
+    assert [name for name in clerk.undecided() if name.startswith("capped:")] == ["capped:pay"]
+    capped.tercet("account", "limit", A, "--currency", "CNY", "--floor=-1000.00")
+    clerk.salvage("--book")
+    for journal in journals:
+        journal.tercet("settle", "prepare", 1, "--out", "again")
+    clerk.salvage("--book")
+    differing = {journal.name for journal in journals if journal.instructed("sent") != journal.instructed("again")}
+    assert {name.split(":")[0] for name in clerk.undecided()} == differing == {"joined", "moved"}
+
+
+def target(clerk, send):
+    """A restore undoes a wrong payment, and a salvage with its decisions."""
+    clerk.cut_off_remote()
+    send("unique", payment("left", 1000))
+    send("unique", payment("mistake", 7))
+    clerk.lose_the_city()
+    (hold,) = send("plain", payment("hold", kind=HOLD))
+    clerk.salvage("--book", "--leave", "unique:left", "--reason", "paid by wire", code=0)
+    send("plain", payment("post", kind=POST, target=hold))
+    send("plain", payment("wrong", 5))
+    clerk.backup("run", "--once")
+    for node in clerk.cluster:
+        node.kill()
+    plan, restore = clerk.status()["next"]
+    clerk.cluster = clerk.new_cluster()
+    shutil.copy(clerk.cluster["a1"].topology, clerk.dir / "new.toml")
+    clerk.run({"command": f"{plan['command']} --through plain:{hold.seq}"})
+    clerk.take(restore)
+    send("plain", entry("void", VOID, target=hold))
+    (step,) = clerk.follow("decide")["next"]
+    assert clerk.paid("unique", "plain") == {"unique": 0, "plain": 0}
+
+    clerk.run({"command": step["command"].replace("'JOURNAL:WRONG-KEYS*'", "plain:wrong --leave unique:mistake")}, (6,))
+    clerk.take(clerk.status()["next"][0])
+    (step,) = clerk.status()["next"]
+    assert "--accept=unique:mistake" in step["command"]
+    clerk.run(step["otherwise"][0], (6,))
+    assert clerk.follow()["finished"] and clerk.paid("unique", "plain") == {"unique": 0, "plain": 100}
+
+
+def gap(clerk, send):
+    """The old disks lose a unit and their checkpoints, so nothing shows which payment was refused."""
+    clerk.cut_off_remote()
+    send("plain", payment("booked"))
+    assert send("plain", entry("refused", PAYMENT, "POOR", "Y", 5), on_refusal=1)[0].refused.reason
+    clerk.lose_the_city()
+    send("plain", entry("funds", PAYMENT, "X", "POOR", 5))
+    for disk in clerk.dir.glob("salvage/*/*"):
+        shutil.rmtree(disk / "index")
+        for unit in disk.glob("archive/*/0-*"):
+            unit.unlink()
+    assert {name: line["now"] for name, line in clerk.salvage().items()} == {"plain:booked": "conflict", "plain:refused": "conflict"}
+    clerk.ask("append", "--file", "list.ndjson", "--rebook")
+    clerk.salvage("--book", "--rebook")
+    assert clerk.paid("plain") == {"plain": 0}
+    clerk.salvage("--book", "--accept", "plain:booked")
+    assert clerk.paid("plain") == {"plain": 100}
+
+
+def gone(clerk, send):
+    """b2 never returns, and no machine takes its place."""
+    clerk.cut_off_remote()
+    send("plain", payment("pay"))
+    assert clerk.status()["stage"] == "silent"
+    for name in CITY:
+        clerk.cluster[name].kill()
+    wait_for("c1 answers", clerk.cluster["c1"].start().status)
+    take = clerk.take
+
+    def take_without_b2(step):
+        if step["node"] != "b2":
+            take(step)
+        elif step["otherwise"]:
+            clerk.run(step["otherwise"][-1])
+
+    clerk.take = take_without_b2
+    assert clerk.follow()["finished"] and clerk.paid("plain") == {"plain": 100}
+
+
+def latest(clerk, send):
+    """The newest certificate lists what an earlier takeover has lost, and a restore does not end that."""
+    clerk.cut_off_remote()
+    send("plain", payment("first"))
+    clerk.backup("run", "--once")
+    clerk.lose_the_city()
+    clerk.backup("run", "--once")
+    clerk.cut_off_remote()
+    send("plain", payment("second", 20))
+    clerk.lose_the_city()
+    (clerk.dir / "position.json").write_text(clerk.ask("certificate", "show", "--json").stdout)
+    listed = clerk.ask("salvage", "--from", clerk.backup.url, "--key-file", clerk.backup.key, "--certificate", "position.json").stdout
+    assert [json.loads(line)["entry"]["key"] for line in listed.splitlines()] == ["first"]
+
+    # The backup has not seen the second takeover, so only the old directories tell of the epoch after it.
+    send("plain", payment("third", 3))
+    for node in clerk.cluster:
+        node.kill()
+    assert clerk.follow("gather")["stage"] == "gather" and clerk.paid("plain") == {"plain": 120}
+    assert clerk.follow()["finished"] and clerk.paid("plain") == {"plain": 123}
+
+
+def fenced(clerk, send):
+    """c1 is lost after its takeover, and the fenced city takes over in turn."""
+    clerk.cut_off_remote()
+    send("plain", payment("city"))
+    for name in CITY:
+        clerk.cluster[name].kill()
+    wait_for("c1 answers", clerk.cluster["c1"].start().status)
+    clerk.follow("rejoin")
+    append(clerk.cluster["c1"], "plain", payment("alone", 20))
+    clerk.cluster["c1"].kill()
+    assert clerk.follow()["finished"] and clerk.paid("plain") == {"plain": 120}
+
+
+def early(clerk, send):
+    """The city runs once more after its disks were copied, so those copies close nothing."""
+    clerk.cut_off_remote()
+    send("plain", payment("before"))
+    for name in CITY:
+        clerk.cluster[name].kill()
+        shutil.copytree(clerk.cluster[name].dir, clerk.dir / "early" / name)
+        wait_for(f"{name} answers", clerk.cluster[name].start().status)
+    send("plain", payment("after", 20))
+    clerk.lose_the_city()
+    assert "NOT FINAL" in clerk.ask("salvage", "early", "--book", code=6).stderr
+    assert "--final" not in clerk.status()["next"][0]["command"]
+    assert clerk.follow()["finished"] and clerk.paid("plain") == {"plain": 120}
+
+
+CASES = {case.__name__: case for case in (doubts, sessions, target, gap, gone, latest, fenced, early)}
+
+
+@cases(*CASES, long=CASES, flag="--only")
+def trial(dir):
+    parser = argparse.ArgumentParser()
+    parser.add_argument("--only", choices=CASES, default="doubts")
+    with ExitStack() as stack:
+        clerk = Clerk(dir, stack)
+        clerk.begin()
+        clerk.backup("run", "--once")
+        CASES[parser.parse_args().only](clerk, lambda journal, *entries, **how: append(clerk.cluster["a1"], journal, *entries, **how))
+
+
+if __name__ == "__main__":
+    run(trial)

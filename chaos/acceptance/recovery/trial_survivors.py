@@ -1,0 +1,221 @@
+"""Whatever is left can go on, and is told the truth: each line of the runbook's table "What is left, and what to run".
+
+    python chaos/acceptance trial_survivors [STORY...]
+"""
+
+import json
+import re
+import shutil
+import subprocess
+import sys
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+from kit import TERCET, Cluster, Node, cases, eventually, run, wait_for
+from kit.approvals import TABLE, People
+from kit.survivors import GEO, NEAR, append, begin, fenced, holds, kill, refuses, says, start, take_over
+from kit.takeover import CITY
+
+
+def keys_at(node: Node) -> list[str]:
+    return [record.entry.key for record in eventually(lambda: node.client.read("j"))]
+
+
+def certificate(node: Node) -> dict[str, Any]:
+    file = node.cluster.dir / "position.json"
+    file.write_text(says(node, "certificate", "show", "--json"))
+    assert "as certified" in says(node, "certificate", "verify", str(file))
+    return dict(json.loads(file.read_text()))
+
+
+def geo_is_proven(node: Node) -> bool:
+    return any(one["certainty"] == "proven" and "geo" in one["what"] for one in certificate(node)["statements"])
+
+
+def rejoin(cluster: Cluster, at: Node, *names: str) -> None:
+    for node in (cluster[name] for name in names):
+        if node.is_running():
+            node.kill()
+        says(at, "rejoin", "--data-dir", str(node.dir))
+
+
+def fail_back(cluster: Cluster, at: Node, *names: str) -> None:
+    """The lost nodes return, are fenced, rejoin and vote. Afterwards no warning is left."""
+    start(cluster, *(name for name in names if not cluster[name].is_running()))
+    fenced(cluster, *names)
+    rejoin(cluster, at, *names)
+    for name in names:
+        cluster[name].start("--join")
+    says(at, "failback")
+    cluster.whole()
+    assert not eventually(lambda: at.client.append("j", ["whole again"], durability_class=GEO))[0].attestation.degraded
+
+
+def salvaged(at: Node, *dirs: Path) -> list[str]:
+    """The keys that only these directories hold."""
+    command = [str(TERCET), "salvage", *map(str, dirs), "--certificate", str(at.cluster.dir / "position.json")]
+    done = subprocess.run([*command, "--endpoint", f"127.0.0.1:{at.client_port}"], capture_output=True, text=True, timeout=60, check=False)
+    assert done.returncode == 0, done.stderr
+    lines = [json.loads(line) for line in done.stdout.splitlines()]
+    return [line["entry"]["key"] for line in lines if line["salvage"]["now"] == "new"]
+
+
+def one_zone(cluster: Cluster) -> None:
+    """A majority needs no takeover. Two nodes of five are no majority, whichever site they are in."""
+    kill(cluster, "a1", "a2")
+    assert "goes on by itself" in refuses(cluster["b1"], "takeover", "--plan")
+    kill(cluster, "c1")
+    plan = take_over(cluster["b1"])
+    assert "b1, b2 go on together" in plan and "nothing is missing" not in plan, plan
+    assert not geo_is_proven(cluster["b2"])
+    append(cluster["b2"], "after")
+    assert keys_at(cluster["b1"]) == ["geo", "after"]
+    fail_back(cluster, cluster["b1"], "a1", "a2", "c1")
+
+
+def both_sites(cluster: Cluster) -> None:
+    """What only b2 holds is carried on."""
+    for line in cluster.line.values():
+        line.cut = {"to": True, "from": True}
+    append(cluster["a1"], "city")
+    holds(cluster, ["b2"], ["geo", "city"])
+    kill(cluster, "a1", "a2", "b1", "b2")
+    for (a, b), line in cluster.line.items():
+        if {a, b} == {"b2", "c1"}:
+            line.cut = {"to": False, "from": False}
+    start(cluster, "b2")
+    remote = cluster["c1"]
+    wait_for("c1 reaches b2", lambda: "b2 holds more than c1" in remote.command("takeover", "--plan")[1])
+    assert "that is given up" in says(remote, "takeover", "--plan", "--without", "b2")
+    plan = take_over(remote)
+    assert "b2, c1 go on together" in plan and "class geo: nothing is missing" in plan, plan
+    assert keys_at(remote) == ["geo", "city"] and geo_is_proven(remote)
+
+
+def learners(cluster: Cluster) -> None:
+    """The remote site is lost after the city has copied its log, and before the failback."""
+    remote = cluster["c1"]
+    kill(cluster, *CITY)
+    take_over(remote)
+    append(remote, "alone")
+    start(cluster, "b2")
+    fenced(cluster, "b2")
+    rejoin(cluster, remote, *CITY[:3])
+    start(cluster, *CITY[:3])
+    holds(cluster, CITY[:3], ["geo", "alone"])
+    assert "goes on by itself" in refuses(cluster["a1"], "takeover", "--plan")
+    kill(cluster, *CITY[:3])
+    append(remote, "only on c1")
+    remote.kill()
+    start(cluster, *CITY[:3])
+    assert "holds the later history" in refuses(cluster["b2"], "takeover", "--plan")
+    plan = take_over(cluster["a2"])
+    assert "a1, a2, b1 go on together" in plan and "may be missing" in plan, plan
+    assert keys_at(cluster["b1"]) == ["geo", "alone"] and not geo_is_proven(cluster["b1"])
+    assert salvaged(cluster["a1"], remote.dir) == ["only on c1"]
+    fail_back(cluster, cluster["a1"], "b2", "c1")
+
+
+def fenced_nodes(cluster: Cluster) -> None:
+    """The remote site is lost before the city has copied anything. One node was emptied already, and gets its old directory back."""
+    remote, emptied = cluster["c1"], cluster["b2"]
+    remote.kill()
+    append(cluster["a1"], "city")
+    kill(cluster, *CITY)
+    start(cluster, "c1")
+    take_over(remote)
+    append(remote, "alone")
+    start(cluster, *CITY)
+    fenced(cluster, *CITY)
+    assert re.search(r"a1 +a +fenced .* fenced", says(remote, "status"))
+    assert "holds the later history" in refuses(cluster["a1"], "takeover", "--plan")
+    rejoin(cluster, remote, "b2")
+    remote.kill()
+    emptied.dir.rmdir()
+    emptied.dir.with_name("b2.epoch-1").rename(emptied.dir)
+    start(cluster, "b2")
+    plan = take_over(cluster["b1"])
+    assert "a1, a2, b1, b2 go on together" in plan and "since epoch 2 began" in plan, plan
+    assert keys_at(emptied) == ["geo", "city"]
+    assert any("epoch 2: all of it is missing" in one["what"] for one in certificate(emptied)["statements"])
+    assert salvaged(cluster["a1"], remote.dir) == ["alone"]
+    fail_back(cluster, cluster["a1"], "c1")
+
+
+def older_copy(cluster: Cluster) -> None:
+    """c1 is put back to an earlier state, which nothing on its disk shows."""
+    remote, copy = cluster["c1"], cluster.dir / "copy"
+    wait_for("c1 has a proof", lambda: "class geo: nothing is missing" in says(remote, "takeover", "--plan"))
+    remote.kill()
+    shutil.copytree(remote.dir, copy)
+    start(cluster, "c1")
+    append(cluster["a1"], "gone", durability_class=GEO)
+    kill(cluster, *cluster.nodes)
+    shutil.rmtree(remote.dir)
+    copy.rename(remote.dir)
+    start(cluster, "c1")
+    plan = take_over(remote)
+    assert "UNEXPLAINED" in plan and "last contact with a leader was at 20" in plan and "nothing is missing" not in plan, plan
+    assert keys_at(remote) == ["geo"] and not geo_is_proven(remote)
+    assert "UNEXPLAINED" in says(remote, "certificate", "show")
+
+
+def fork(cluster: Cluster) -> None:
+    """Two zones take over without knowing of each other. The later takeover prevails, and the other zone's entries can be salvaged."""
+    kill(cluster, "b1", "b2", "c1")
+    first = take_over(cluster["a1"])
+    append(cluster["a1"], "in a")
+    kill(cluster, "a1", "a2")
+    start(cluster, "b1", "b2")
+    assert take_over(cluster["b1"]).split()[1] == first.split()[1], "the same number"
+    start(cluster, "a1", "a2")
+    fenced(cluster, "a1", "a2")
+    assert keys_at(cluster["b1"]) == ["geo"]
+    kill(cluster, "a1", "a2")
+    certificate(cluster["b1"])
+    assert salvaged(cluster["b1"], cluster["a1"].dir, cluster["a2"].dir) == ["in a"]
+
+
+def approved(cluster: Cluster) -> None:
+    """With an access table, fenced nodes take over like any others: when two more people have signed."""
+    people = People(cluster, cluster.dir)
+    table = cluster.dir / "access.toml"
+    table.write_text(TABLE)
+    assert people.may("a1", "sun", "access", "apply", str(table))[0]
+    for name in cluster.nodes:
+        wait_for(f"{name} has the table", lambda name=name: not people.may(name, "sun", "read", "--journal", "j")[0])
+
+    def take_over_at(name: str) -> None:
+        plan = wait_for("a plan", lambda: (said := people.may(name, "li.wei", "takeover", "--plan", "--json"))[0] and said[1])
+        confirm = ("takeover", "--confirm", json.loads(plan)["plan_hash"])
+        wait_for("it needs an approval", lambda: "APPROVAL_NEEDED" in people.may(name, "li.wei", *confirm)[1])
+        file = people.asks(name, "li.wei", *confirm)
+        signatures = [people.signs(file, who) for who in ("wang.fang", "zhao.min")]
+        wait_for(f"{name} takes over", lambda: people.does(name, "li.wei", file, signatures, *confirm)[0])
+
+    kill(cluster, *CITY)
+    take_over_at("c1")
+    start(cluster, *CITY)
+    fenced(cluster, *CITY)
+    kill(cluster, "c1")
+    take_over_at("b1")
+    assert keys_at(cluster["a2"]) == ["geo"]
+
+
+STORIES: list[Callable[[Cluster], None]] = [one_zone, both_sites, learners, fenced_nodes, older_copy, fork, approved]
+
+
+@cases(*(story.__name__ for story in STORIES))
+def trial(dir: Path) -> str:
+    stories = [story for story in STORIES if story.__name__ in sys.argv[1:]] or STORIES
+    for story in stories:
+        lines = [pair for name in CITY for pair in [(name, "c1"), ("c1", name)]] if story is both_sites else []
+        with Cluster(dir / story.__name__, lines=lines, rtt_ms=NEAR, tls=story is approved) as cluster:
+            begin(cluster)
+            story(cluster)
+    return ", ".join(story.__name__ for story in stories)
+
+
+if __name__ == "__main__":
+    run(trial)

@@ -1,0 +1,95 @@
+"""While the remote site is silent, readers of a `geo` journal are shown what is placed there, and nothing else.
+
+Payments and holds are proposed that the remote site cannot acknowledge. Every node of the city goes on showing the balances of the entries that
+it shows. Once the site is back, all of them are there.
+"""
+
+import collections
+import threading
+
+from kit import Cluster, Refused, eventually, run, wait_for
+
+GEO, LOCAL = 2, 1
+PAYMENT, HOLD, CUTOFF = 1, 6, 5
+DEBIT, CREDIT = 1, 2
+DAY, NEXT = "2026-01-05", "2026-01-06"
+
+
+def request(client, key, kind, amount=0, **more):
+    request = client.type("AppendRequest")(journal="far")
+    entry = request.entries.add(key=key, kind=kind, business_date=DAY, **more)
+    if amount:
+        entry.postings.add(account="A", side=DEBIT, amount=amount, currency="CNY")
+        entry.postings.add(account="B", side=CREDIT, amount=amount, currency="CNY")
+    return request
+
+
+def replay(stored):
+    """Balance and held debits or credits by account."""
+    sums, date = collections.defaultdict(lambda: [0, 0, 0]), DAY
+    for one in stored:
+        date = one.entry.cutoff.next if one.entry.kind == CUTOFF else date
+    for one in stored:
+        for posting in one.entry.postings:
+            side = posting.side == CREDIT
+            if one.entry.kind == PAYMENT:
+                sums[posting.account][0] += posting.amount if side else -posting.amount
+            elif one.entry.kind == HOLD and one.entry.expires_on >= date:
+                sums[posting.account][1 + side] += posting.amount
+    return dict(sums)
+
+
+def shown(node):
+    """What a node tells by itself: the newest entry's number and the balances, which must be those of the entries before it."""
+    client = node.client
+    answer = client.call("GetBalances", client.type("GetBalancesRequest")(journal="far", consistency=LOCAL))
+    told = {row.account: [int(row.balance), int(row.held_debits), int(row.held_credits)] for row in answer.balances}
+    stored = [one for one in client.read("far", consistency=LOCAL) if one.seq <= answer.as_of_seq]
+    assert len(stored) == answer.as_of_seq and told == replay(stored), (node.name, answer, replay(stored))
+    return answer.as_of_seq
+
+
+def trial(dir):
+    with Cluster(dir) as cluster:
+        client = cluster.leader().client
+        client.create_journal("far", durability_class=GEO)
+        client.call("Append", request(client, "p0", PAYMENT, 100))
+        client.call("Append", request(client, "h0", HOLD, 30, expires_on=DAY))
+        client.call("Append", request(client, "h1", HOLD, 7, expires_on=NEXT))
+        city = [node for node in cluster if node.zone != "c"]
+        for node in city:
+            wait_for(f"{node.name} shows the three entries", lambda: shown(node) == 3)
+        cluster["c1"].pause()
+        told = []
+
+        def append(number):
+            kinds = [
+                lambda: request(client, f"p{number}", PAYMENT, number),
+                lambda: request(client, f"h{number}", HOLD, number, expires_on=NEXT),
+            ]
+            try:
+                client.call("Append", kinds[number % 2](), 3)
+                told.append("booked")
+            except Refused as refusal:
+                told.append(refusal.reason or refusal.code.name)
+
+        cutoff = request(client, "cut", CUTOFF, cutoff=dict(closing=DAY, next=NEXT))
+        cut = lambda: eventually(lambda: client.call("Append", cutoff, 5))
+        waiting = [threading.Thread(target=append, args=(number,)) for number in range(1, 11)]
+        waiting.append(threading.Thread(target=cut))
+        for thread in waiting:
+            thread.start()
+        while any(thread.is_alive() for thread in waiting[:10]):
+            for node in city:
+                assert shown(node) == 3, node.name
+        assert "booked" not in told, told
+        cluster["c1"].resume()
+        waiting[-1].join()
+        for node in cluster:
+            wait_for(f"{node.name} shows the cut-off", lambda: shown(node) > 3)
+        assert {shown(node) for node in cluster} == {shown(cluster["a1"])}
+        return f"{collections.Counter(told)} while the remote site was silent; then {shown(cluster['a1'])} entries"
+
+
+if __name__ == "__main__":
+    run(trial)

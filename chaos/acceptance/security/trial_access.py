@@ -1,0 +1,305 @@
+"""Roles: every method for every role, journals by pattern, and a role that is taken away ends open streams."""
+
+import time
+from concurrent.futures import ThreadPoolExecutor
+
+import grpc
+import pytest
+from kit import ALONE, Client, Cluster, Pki, Refused, run, wait_for
+
+TABLE = """
+[[grants]]
+who = "svc/reader"
+roles = ["reader"]
+journals = ["pay-*"]
+
+[[grants]]
+who = "svc/writer"
+roles = ["writer"]
+journals = ["pay-*"]
+
+[[grants]]
+who = "human/clearing"
+roles = ["clearing-operator"]
+journals = ["pay-*"]
+
+[[grants]]
+who = "human/operator"
+roles = ["operator"]
+
+[[grants]]
+who = "human/security"
+roles = ["security-admin"]
+
+[[grants]]
+who = "human/auditor"
+roles = ["auditor"]
+
+[[grants]]
+who = "svc/monitor"
+roles = ["monitor"]
+
+[[grants]]
+who = "svc/backup"
+roles = ["backup"]
+
+[[grants]]
+who = "svc/limited"
+roles = ["writer"]
+journals = ["pay-*"]
+requests_per_second = 20
+""" + ALONE
+HOLDERS = ["svc/reader", "svc/writer", "human/clearing", "human/operator", "human/security", "human/auditor", "svc/monitor", "svc/nobody", "svc/backup"]
+LIMITED = "svc/limited"
+READS = "GetJournal ListJournals GetEntry Read Tail GetBalances GetAccount ListAccounts ListHolds GetSession GetPositions StreamBalances GetDay GetStatement FindEntries ListSessions PlanSettlement".split()
+OBSERVES = "WatchEvents ListEvents GetPolicy PlanTakeover GetCertificate GetAccess ListUnits GetRecovery".split()
+ALL_BUT_CLIENTS = {"human/clearing", "human/operator", "human/security", "human/auditor", "svc/monitor", "svc/backup"}
+# Who may call what; every other cell must be refused. A method that is in none of these fails the trial.
+ALLOWED = {
+    **dict.fromkeys(["GetStatus", "GetTopology"], set(HOLDERS) - {"svc/nobody"}),
+    **dict.fromkeys(READS, {"svc/reader", "human/clearing", "human/auditor"}),
+    **dict.fromkeys(["Append", "AppendStream", "AppendMany"], {"svc/writer", "human/clearing"}),
+    "CreateJournal": {"human/clearing"},
+    **dict.fromkeys(OBSERVES, ALL_BUT_CLIENTS),
+    **dict.fromkeys(["ReadLog", "ReadCheckpoint", "ReportBackup"], {"svc/backup"}),
+    # It takes a clearing-operator of every journal, and this table has none.
+    "RecordSalvage": set(),
+    "SetAccess": {"human/security"},
+    "UseApproval": ALL_BUT_CLIENTS,
+}
+OPERATES = "TransferLeader SetOperation ChangeMember ApplyTopology RaiseLevel SetPolicy Takeover AbortTakeover InjectFault HealFaults RecordDrill ReloadCertificates CutArchive WriteOffHistory"
+ALLOWED |= dict.fromkeys(OPERATES.split(), {"human/operator"})
+
+
+def outcome(client, service, method, journal):
+    """The reason of a refusal, or "" if the caller was let through: an empty request is refused for what it lacks, and that is enough."""
+    request = client.type(method.input_type.name)()
+    for field in ("journal", "name"):
+        if field in request.DESCRIPTOR.fields_by_name:
+            setattr(request, field, journal)
+    if method.name == "AppendMany":
+        request.requests.add(journal=journal)
+    message = iter([request]) if method.client_streaming else request
+    try:
+        answer = client.stub(service, method.name)(message, timeout=2)
+        if method.server_streaming:
+            for said in answer:
+                return said.refused.reason if method.name == "AppendStream" else ""
+        return answer.answers[0].refused.reason if method.name == "AppendMany" else ""
+    except grpc.RpcError as error:
+        return Refused(error).reason
+
+
+def matrix(cluster, clients):
+    """Every method of the client port for every holder, taken from the descriptors that the node itself gives."""
+    admin = clients["human/operator"]
+    cells = 0
+    for service in ("Ledger", "Admin"):
+        for name, method in admin.pool.FindServiceByName(f"tercet.v1.{service}").methods_by_name.items():
+            assert name in ALLOWED, f"{name}: who may call it?"
+            for who, client in clients.items():
+                said = outcome(client, service, method, "pay-1")
+                assert (said != "PERMISSION_DENIED") == (who in ALLOWED[name]), f"{who} calls {name}: {said or 'let through'}"
+                cells += 1
+    return cells
+
+
+def declare(client):
+    request = client.type("AppendRequest")(journal="pay-1")
+    request.entries.add(key="cap", kind=9, business_date="2026-01-05", account=dict(account="BANK-B"))
+    return client.call("Append", request)
+
+
+def journals_are_hidden(clients):
+    """What is not granted is not there."""
+    reader, writer = clients["svc/reader"], clients["svc/writer"]
+    writer.append("pay-1", ["by-writer"])
+    authors = {stored.entry.key: stored.author for stored in reader.read("pay-1")}
+    assert authors == {"first": "svc/nobody", "by-writer": "svc/writer"}, authors
+    names = lambda client: [journal.name for journal in client.call("ListJournals", client.type("ListJournalsRequest")()).journals]
+    assert names(reader) == ["pay-1"], names(reader)
+    # Nor is it in what says where the next page begins.
+    request = reader.type("ListJournalsRequest")(page_size=1)
+    page = reader.call("ListJournals", request)
+    assert [journal.name for journal in page.journals] == ["pay-1"] and not page.next_page_token, page
+    # The system's journals, too: the table's own change is in the record.
+    assert names(clients["human/auditor"]) == ["_audit", "pay-1", "salaries"], names(clients["human/auditor"])
+    many = writer.type("AppendManyRequest")(requests=[writer.entries(name, ["by-writer"]) for name in ("salaries", "pay-1")])
+    said = [answer.refused.reason for answer in writer.call("AppendMany", many).answers]
+    assert said == ["PERMISSION_DENIED", ""], f"each request of a message needs its own right: {said}"
+    for client, call, reason in [
+        (reader, lambda: reader.read("salaries"), "JOURNAL_NOT_FOUND"),
+        (writer, lambda: writer.append("salaries", ["k"]), "PERMISSION_DENIED"),
+        # Who pays does not set the debit caps.
+        (writer, lambda: declare(writer), "PERMISSION_DENIED"),
+        (clients["human/clearing"], lambda: clients["human/clearing"].create_journal("other"), "PERMISSION_DENIED"),
+    ]:
+        try:
+            call()
+        except Refused as refused:
+            assert refused.reason == reason, refused
+        else:
+            raise AssertionError(f"{reason} expected")
+
+
+def a_limit_for_one(limited):
+    """A caller with a limit is told so, and gets as many answers as it may."""
+    began = time.monotonic()
+
+    def ask(caller):
+        done = refused = 0
+        while time.monotonic() < began + 3:
+            try:
+                limited.append("pay-1", [f"limited-{caller}-{done}"])
+                done += 1
+            except Refused as refusal:
+                assert refusal.reason == "RATE_LIMITED", refusal
+                refused += 1
+        return done, refused
+
+    # Several at once: on a slow disk, one caller that waits for each receipt stays below the limit.
+    with ThreadPoolExecutor(8) as callers:
+        done, refused = map(sum, zip(*callers.map(ask, range(8))))
+    assert refused and 60 <= done <= 85, f"{done} in 3 s at 20 a second, and {refused} refused"
+    # Was: everything that names no journal could be asked without end.
+    try:
+        for _ in range(1000):
+            limited.status()
+    except Refused as refusal:
+        assert refusal.reason == "RATE_LIMITED", refusal
+    else:
+        raise AssertionError("the status has no limit")
+
+
+def a_role_that_ends(cluster, clients, apply):
+    """The reader's open tail ends within a second of the new table, through a follower, too."""
+    reader = clients["svc/reader"]
+    tail = reader.stub("Ledger", "Tail")(reader.type("TailRequest")(journal="pay-1", from_seq=1), timeout=60)
+    next(tail)
+    began = time.monotonic()
+    apply(TABLE.replace('who = "svc/reader"', 'who = "svc/another"'))
+    try:
+        for _ in tail:
+            pass
+    except grpc.RpcError:
+        pass
+    took = time.monotonic() - began
+    assert took < 2, f"the tail went on for {took:.1f} s"
+
+    def read():
+        # The node may cut the connection just when the call comes. Clients repeat it then.
+        try:
+            reader.read("pay-1")
+        except Refused as refusal:
+            return refusal if refusal.code.name != "UNAVAILABLE" else None
+        raise AssertionError("it still reads")
+
+    refusal = wait_for("the refusal", read)
+    assert refusal.reason == "PERMISSION_DENIED", refusal
+    return took
+
+
+@pytest.mark.patient
+def trial(dir):
+    with Cluster(dir, tls=True) as cluster:
+        credentials = {who: Pki.credentials(cluster.pki.client(who)) for who in HOLDERS}
+        # Half of them through followers, which forward.
+        ports = [cluster[name].client_port for name in ("c1", "b1", "a1", "a2")]
+        clients = {who: Client(ports[at % 4], credentials=credentials[who]) for at, who in enumerate(HOLDERS)}
+        first = clients["svc/nobody"]
+        for name in ("pay-1", "salaries"):
+            first.create_journal(name)
+        first.append("pay-1", ["first"])
+
+        def apply(toml, who="human/security"):
+            file = dir / "access.toml"
+            file.write_text(toml)
+            return cluster["b1"].command("access", "apply", str(file), certs=who.replace("/", "-"))
+
+        good, said = apply("grants = []")
+        assert not good and "nobody is security-admin" in said, said
+        good, said = apply(TABLE)
+        assert good, said
+        def refused():
+            try:
+                return not clients["svc/nobody"].status()
+            except Refused as error:
+                return error.reason == "PERMISSION_DENIED"
+
+        wait_for("the table is in force everywhere", lambda: refused() and all(
+            "PERMISSION_DENIED" == denied(Client(node.client_port, credentials=credentials["svc/nobody"])) for node in cluster))
+        good, said = apply(TABLE, who="human/operator")
+        assert not good and "PERMISSION_DENIED" in said, said
+        cells = matrix(cluster, clients)
+        journals_are_hidden(clients)
+        a_limit_for_one(Client(cluster["a2"].client_port, credentials=Pki.credentials(cluster.pki.client(LIMITED))))
+        took = a_role_that_ends(cluster, clients, apply)
+        a_stolen_node_is_shut_out(cluster, apply, clients["human/operator"])
+        operators_come_in_without_the_city(cluster)
+        return f"{cells} cells of the matrix; an open tail ended {took * 1000:.0f} ms after its role"
+
+
+def a_stolen_node_is_shut_out(cluster, apply, known):
+    """Was: at the peer port, a denied node could still replace the access table, as if it forwarded somebody's call; and the others went on to
+    ask it, so that its answers counted."""
+    target = cluster["b1"]
+    good, said = apply(TABLE + '\n[[denied]]\nwho = "node/2"\n')
+    assert good, said
+    thief = Client(target.peer, credentials=Pki.credentials(cluster.pki.dir / "a2"))
+    calls = {
+        "SetAccess": known.type("SetAccessRequest")(toml="grants = []"),
+        "ChangeMember": known.type("ChangeMemberRequest")(node="c1", change=3),
+        "GetStatus": known.type("GetStatusRequest")(),
+    }
+
+    def refused(method):
+        try:
+            thief.call(method, calls[method], service="Admin")
+        except Refused as refusal:
+            # The connection is cut once, when the table changes.
+            return refusal.reason == "PERMISSION_DENIED"
+        return False
+
+    for method in calls:
+        wait_for(f"{method} is refused", lambda: refused(method))
+    thief.close()
+
+    operator = Pki.credentials(cluster.pki.dir / "human-operator")
+    others = [Client(node.client_port, credentials=operator) for node in cluster if node.name != "a2"]
+
+    def is_lost():
+        leading = [group for other in others for group in other.status().groups if group.role == "leader"]
+        heard = [replica for group in leading for replica in group.replicas if replica.node == "a2"]
+        return heard and all(not replica.HasField("last_contact_ms") or replica.last_contact_ms > 3000 for replica in heard)
+
+    wait_for("nobody hears a2", is_lost)
+
+
+def operators_come_in_without_the_city(cluster):
+    """Was: a node that started without a leader never knew the table, and let nobody take over."""
+    for name in ("a1", "a2", "b1", "b2"):
+        cluster[name].kill()
+    node = cluster["c1"]
+    node.kill()
+    node.start()
+
+    def plans(who):
+        good, said = node.command("takeover", "--plan", certs=who)
+        return said if good else None
+
+    assert "tercet takeover --confirm" in wait_for("the plan", lambda: plans("human-operator"), 40)
+    assert not plans("svc-reader"), "the table is in force"
+
+
+def denied(client):
+    try:
+        client.status(timeout=5)
+        return ""
+    except Refused as refused:
+        return refused.reason
+    finally:
+        client.close()
+
+
+if __name__ == "__main__":
+    run(trial)

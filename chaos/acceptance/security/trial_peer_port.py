@@ -1,0 +1,84 @@
+"""The peer port towards callers that are no nodes of the cluster: what repair and snapshots give, take and hold.
+
+FetchRecords answers 64 wanted entries at most, and only to a node of the cluster, from the directory that the cluster knows: it shows
+entries that are not placed yet. AppendEntries gathers a request in pieces only where there is room for all of it. InstallSnapshot looks at who sends it, and what it says of itself, before it gathers anything.
+"""
+
+import re
+
+import pytest
+from kit import ROOT, Client, Cluster, Refused, run
+
+LEVEL = int(re.search(r"FIRST: u16 = (\d+)", (ROOT / "node/ledger/src/level.rs").read_text()).group(1))
+MIB = 1 << 20
+
+
+def refused(call, *reasons):
+    try:
+        call()
+    except Refused as refusal:
+        assert refusal.reason in reasons, refusal
+        return refusal
+    raise AssertionError(f"it was answered, not refused as {reasons}")
+
+
+@pytest.mark.patient
+def trial(dir):
+    with Cluster(dir) as cluster:
+        leader = cluster.leader()
+        leader.client.create_journal("j")
+        leader.client.append("j", ["one"])
+        asker = cluster["a1"] if leader.name != "a1" else cluster["b1"]
+        known, peer = asker.status(), Client(leader.peer)
+
+        def header(**other):
+            right = dict(protocol_version=LEVEL, cluster_id=known.cluster_id.encode(), cluster_name="outside")
+            right |= dict(from_node=known.node_id, to_node=leader.id, incarnation=known.incarnation, group=0, epoch=known.epoch)
+            return peer.type("Header")(**(right | other))
+
+        def fetch(count, **other):
+            request = peer.type("FetchRecordsRequest")(header=header(**other))
+            for index in range(1, count + 1):
+                request.wanted.add(index=index)
+            pieces = peer.call("FetchRecords", request, service="Peer")
+            return peer.type("FetchRecordsResponse").FromString(b"".join(piece.bytes for piece in pieces))
+
+        assert len(fetch(64).records) == 64
+        refused(lambda: fetch(65), "REQUEST_MALFORMED")
+        refused(lambda: fetch(100_000), "REQUEST_MALFORMED")
+        refused(lambda: fetch(1, from_node=99), "WRONG_CLUSTER")
+        refused(lambda: fetch(1, incarnation=known.incarnation + 1), "WRONG_CLUSTER")
+
+        # A request in pieces: what it announces has to find room, and its pieces have to follow each other.
+        greeting = peer.type("HelloRequest")(
+            header=header(from_node=leader.id, to_node=known.node_id, incarnation=leader.status().incarnation)
+        )
+        process = Client(asker.peer).call("Hello", greeting, service="Peer").header
+        own = header(start=process.start, nonce=process.nonce)
+        piece = lambda **what: peer.type("PeerAppendRequest")(header=own, piece=b"x" * 1000, **what)
+        append = lambda *pieces: peer.call("AppendEntries", iter(pieces), service="Peer")
+        refused(lambda: append(piece(piece_of=2**32 - 1)), "OVERLOADED")
+        refused(lambda: append(piece(piece_of=5000), piece(piece_from=3000, piece_of=5000)), "INTERNAL")
+        assert [answer.received for answer in append(piece(piece_of=5000), piece(piece_from=1000, piece_of=5000))] == [True] * 2
+
+        taken = []
+
+        def chunks(first):
+            yield first
+            for _ in range(1_000):
+                taken.append(1)
+                yield peer.type("PeerSnapshotChunk")(data=bytes(MIB))
+
+        before = leader.rss_bytes()
+        chunk = peer.type("PeerSnapshotChunk")
+        for first in (chunk(data=b"x"), chunk(header=header(cluster_name="another")), chunk(header=header(), meta=b"none")):
+            taken.clear()
+            refused(lambda: peer.call("InstallSnapshot", chunks(first), service="Peer"), "WRONG_CLUSTER", "INTERNAL")
+            assert len(taken) < 100, f"{len(taken)} MiB were sent before the header was looked at"
+        assert leader.rss_bytes() - before < 64 * MIB
+        assert leader.is_running() and leader.client.append("j", ["two"])[0].seq == 2
+        return "64 entries at most, strangers get nothing, a snapshot's header first"
+
+
+if __name__ == "__main__":
+    run(trial)

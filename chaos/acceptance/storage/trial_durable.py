@@ -1,0 +1,217 @@
+"""Every command that writes files has synced them and their directories when it ends, and what root writes in a user's tree is that user's.
+
+Each command runs under strace, in a tree that belongs to another user if the trial runs as root. All faults are listed at the end.
+"""
+
+import json
+import os
+import shutil
+import stat
+import subprocess
+
+import pytest
+from kit import ROOT, TERCET, Cluster, run, wait_for
+from kit.backups import cut
+from kit.surroundings import skip, skip_part
+from kit.syscalls import STRACE, fault_of, follow
+from kit.takeover import CITY, take_over
+
+SERVICE = 4321
+IS_ROOT = os.geteuid() == 0
+DAY = "2026-01-05"
+# Long election time-outs, so that a busy machine keeps its leaders.
+PATIENT = {"a-b": 1.0, "a-c": 400.0, "b-c": 400.0}
+KEY = ("--key-file", "first.key")
+SALVAGED = {"journal": "j", "seq": 9, "entry_hash": "00" * 32, "content_hash": "00" * 32, "recorded_at": "", "class": "city", "evidence": "acknowledged", "now": "new"}
+# Whoever has them can be anybody, so root gives them to nobody.
+KEPT_BY_ROOT = {"ca/node-ca.key", "ca/client-ca.key"}
+
+
+class Home:
+    """The tree in which the commands run."""
+
+    def __init__(self, dir):
+        self.dir, self.trace = (dir / "home").resolve(), dir / "trace"
+        self.dir.mkdir()
+        self.env, self.faults, self.commands, self.files = {}, [], 0, 0
+
+    def listing(self):
+        found = {str(path): path.lstat() for path in [self.dir, *self.dir.rglob("*")]}
+        return {path: (one.st_ino, one.st_mtime_ns if stat.S_ISREG(one.st_mode) else 0) for path, one in found.items()}
+
+    def __call__(self, *words, writes=True, private=False, code=0, tamper=()):
+        """Runs a command, judges what it has written, and returns its output. `tamper`: more arguments of strace."""
+        before = self.listing()
+        for path in before if IS_ROOT else []:
+            os.lchown(path, SERVICE, SERVICE)
+        words = [str(word) for word in words]
+        command = [*STRACE, *tamper, "-o", self.trace, TERCET, *words]
+        done = subprocess.run(command, cwd=self.dir, env={**os.environ, **self.env}, umask=0o022, capture_output=True, text=True, timeout=240, check=False)
+        faults = [] if done.returncode == code else [f"exit code {done.returncode}: {done.stderr[-600:]}"]
+        after, traced = self.listing(), follow(self.trace.read_text(), str(self.dir), before)
+        # What has only moved is not written.
+        changed = {path for path, one in after.items() if one not in before.values()}
+        written = sorted((changed | set(traced)) & set(after))
+        if writes and not written:
+            faults.append("it has written nothing")
+        for path in written:
+            name, found = os.path.relpath(path, self.dir), os.lstat(path)
+            owner = 0 if name in KEPT_BY_ROOT else SERVICE
+            why = [fault_of(traced[path]) if path in traced else "was written unseen"]
+            why.append(IS_ROOT and (found.st_uid, found.st_gid) != (owner, owner) and f"belongs to {found.st_uid}:{found.st_gid}")
+            is_secret = private or name.endswith((".key", "key.pem"))
+            why.append(is_secret and found.st_mode & 0o077 and f"has the mode {found.st_mode & 0o777:o}")
+            why.append(name.endswith((".part", ".tmp", ".new")) and "is left over")
+            faults += [f"{name} {one}" for one in why if one]
+        self.commands, self.files = self.commands + 1, self.files + len(written)
+        if faults:
+            self.faults.append(f"tercet {' '.join(words)}: {len(faults)} faults: {'; '.join(faults[:4])}")
+        return done.stdout
+
+    def expect(self, holds, what):
+        if not holds:
+            self.faults.append(f"it is not so that {what}")
+
+
+def without_a_cluster(home, topology):
+    home("man", "share/man/man1")
+    home("keys", "new", "first.key")
+    home("keys", "new", "second.key")
+    home("certs", "init", "--ca", "ca", "--cluster", "outside")
+    for _ in ("new", "renewed"):
+        home("certs", "node", "--ca", "ca", "--topology", topology, "--out", "etc/certs", "a1")
+    home("certs", "client", "--ca", "ca", "--out", "etc/gateway", "svc/gateway")
+    home("certs", "csr", "--out", "etc/asked", "--cluster", "outside-0a1b2c3d", "svc/other")
+    subprocess.run(["tar", "-xf", ROOT / "node/tests/fixtures/0160162/cluster.tar.zst", "-C", home.dir.parent], check=True)
+    home("migrate", home.dir.parent / "old", "lib/migrated")
+
+
+def clearing_day(home):
+    journal = ("--journal", "cnaps")
+    (home.dir.parent / "table.csv").write_text(f"id,date,from,to,amount,currency\nrow-1,{DAY},AAAACNBJ,BBBBCNSH,1.00,CNY\n")
+    inbox = [*sorted((ROOT / "node/iso20022/tests/data").glob("made-day-[1-4]*")), home.dir.parent / "table.csv"]
+    home("import", *inbox, *journal, "--init", "--answers", "out/answers")
+    home("session", "close", "1", *journal, writes=False)
+    home("settle", "prepare", "1", *journal, "--out", "out/rtgs/1")
+    home("settle", "final", "1", *journal, "--reference", "RTGS-1", "--out", "out/notices")
+    home("day", "cut", *journal, "--closing", DAY, "--next", "2026-01-06", writes=False)
+    home("day", "seal", DAY, *journal, "--close-late", writes=False)
+    home("reconcile", "AAAACNBJ", home.dir.parent / "table.csv", *journal, "--from", DAY, "--to", DAY, writes=False, code=5)
+    home("export", *journal, "--out", "out/lake")
+
+    statement = ("statement", "AAAACNBJ", *journal, "--from", DAY, "--to", DAY, "--csv")
+    home(*statement, "--out", "out/banks/statement.csv")
+    file = home.dir / "out/banks/statement.csv"
+    home.expect(file.stat().st_mode & 0o777 == 0o644, "an output follows the umask")
+    home.expect(home(*statement, "--out", "/dev/stdout", writes=False) == file.read_text(), "/dev/stdout is an output")
+    file.chmod(0o600)
+    home(*statement, "--out", file, private=True)
+    (home.dir / "latest.csv").symlink_to(file)
+    home(*statement, "--out", "latest.csv", private=True)
+    home.expect((home.dir / "latest.csv").is_symlink(), "a link stays one")
+
+    entries = [json.loads(line)["entry"] for line in home("read", *journal, writes=False).splitlines()]
+    home("prove", next(entry["key"] for entry in entries if entry.get("postings")), *journal, "--out", "out/proof.json")
+
+
+def packs(home):
+    make = ("pack", "make", DAY, "--journal", "cnaps", "--out")
+    home(*make, "out/packs/day")
+    home(*make, "out/packs/day")
+    # As on NFS.
+    home(*make, "out/packs/day", tamper=("-e", "inject=renameat2:error=EINVAL"))
+    home("pack", "verify", "out/packs/day", writes=False)
+
+    # Killed at each rename, and when the old pack is being removed.
+    pack = shutil.copytree(home.dir / "out/packs/day", home.dir.parent / "pack")
+    for call, number in [("unlinkat", 1), ("renameat2", 1), ("?rename,?renameat", 1), ("?rename,?renameat", 2)]:
+        command = ["strace", "-f", "-o", home.trace, "-e", f"inject={call}:signal=KILL:when={number}", TERCET, *make, pack]
+        subprocess.run(command, env={**os.environ, **home.env}, capture_output=True, timeout=240, check=False)
+        home("pack", "verify", pack, writes=False)
+        shutil.rmtree(pack.with_name(".pack.part"), ignore_errors=True)
+
+
+def operation(home, cluster):
+    home("member", "remove", "b2", "--ask", "asked", "--reason", "a trial", "--certs", cluster.pki.client("human/first"))
+    home("approval", "sign", "asked", "--certs", cluster.pki.client("human/second"))
+    (home.dir / "drill.toml").write_text('name = "trial"\ntargets = { rto = "1m" }\nsteps = [{ do = "switchover", to = "b" }]\n')
+    home("drill", "run", "drill.toml", "--out", "reports/drill")
+    home("audit", "export", writes=False)
+
+
+def backup_and_restore(home, cluster):
+    store = home.dir / "backups/ledger"
+    home("backup", "run", "--to", store, *KEY, "--once", private=True)
+    home("keys", "rewrap", "--backup", store, *KEY, "--new-key-file", "first.key", "--new-key-file", "second.key", private=True)
+    home("restore", "drill", "--from", store, *KEY, "--out", "reports/restore", "--scratch", "scratch")
+    (home.dir / "new.toml").write_text(cluster.toml("a1").replace('"outside"', '"restored"'))
+    home("restore", "plan", "--from", store, *KEY, "--topology", "new.toml", "--out", "plan.json")
+    restore = ("restore", "run", "plan.json", *KEY, "--node-key-file", "first.key")
+    home(*restore, "--node", "a1", "--data-dir", "lib/restored/a1", private=True)
+    (home.dir / "lib/empty").mkdir(0o700)
+    home(*restore, "--node", "a2", "--data-dir", "lib/empty", private=True)
+    (home.dir / "lib/mounted/lost+found").mkdir(0o700, parents=True)
+    home(*restore, "--node", "b1", "--data-dir", "lib/mounted", private=True)
+    home("keys", "rewrap", "--data-dir", "lib/restored/a1", *KEY, "--new-key-file", "second.key", private=True)
+
+
+def lost_city(home, cluster):
+    for name in CITY:
+        cluster[name].kill()
+    dir = cluster["a1"].dir.rename(home.dir / "lib/a1")
+    for unit in dir.glob("archive/0/*.unit"):
+        unit.write_bytes(unit.read_bytes()[:-1])
+    home("archive", "repair", "--data-dir", dir, "--from", cluster["a2"].dir, private=True)
+    for name in ("EPOCH", "EPOCH.old"):
+        (dir / name).unlink()
+    home("epoch", "restore", dir, private=True)
+    home("archive", "verify", dir, "--scratch", "scratch", writes=False)
+    home("inspect", dir, writes=False)
+
+    take_over(cluster["c1"])
+    (home.dir / "position.json").write_text(home("certificate", "show", "--json", writes=False))
+    home("salvage", dir, *(cluster[name].dir for name in CITY[1:]), "--certificate", "position.json", "--scratch", "scratch", writes=False)
+    postings = [{"account": account, "side": side, "amount": "1", "currency": "CNY"} for account, side in [("A", "DEBIT"), ("B", "CREDIT")]]
+    entry = {"key": "lost", "kind": "PAYMENT", "business_date": DAY, "postings": postings}
+    line = {"entry": entry, "salvage": SALVAGED}
+    (home.dir / "salvaged.ndjson").write_text(json.dumps(line) + "\n")
+    home("append", "--file", "salvaged.ndjson", "--receipts", "receipts.ndjson")
+    # The receipts of the entries before a wrong line count, too.
+    (home.dir / "salvaged.ndjson").write_text(json.dumps(line) + "\n{\n")
+    home("append", "--file", "salvaged.ndjson", "--batch", "1", "--receipts", "some.ndjson", code=2)
+    home.expect(all('"lost"' in (home.dir / name).read_text() for name in ("receipts.ndjson", "some.ndjson")), "the receipts are written")
+    home("rejoin", "--data-dir", dir, private=True)
+
+
+@pytest.mark.patient
+@pytest.mark.covers("migrate", "epoch restore", "archive repair", "backup run", "restore plan", "restore run", "restore drill")
+def trial(dir):
+    home = Home(dir)
+    try:
+        with Cluster(dir / "cluster", rtt_ms=PATIENT, tls=True) as cluster:
+            remote = cluster["c1"]
+            home.env["TERCET_ENDPOINT"] = f"127.0.0.1:{remote.client_port}"
+            without_a_cluster(home, remote.topology)
+            home("journal", "create", "j", "--currency", "CNY", "--business-date", DAY, writes=False)
+            clearing_day(home)
+            packs(home)
+            operation(home, cluster)
+            cut(cluster["a1"])
+            wait_for("a2 has the unit, too", lambda: any(cluster["a2"].dir.glob("archive/0/*.unit")))
+            backup_and_restore(home, cluster)
+            lost_city(home, cluster)
+    finally:
+        print(*home.faults, sep="\n", end="\n" if home.faults else "")
+    assert not home.faults, f"{len(home.faults)} of {home.commands} commands are at fault"
+    if not IS_ROOT:
+        skip_part("the owners: that needs root")
+    return f"{home.commands} commands, {home.files} files and directories"
+
+
+def setup_module():
+    if not shutil.which("strace") or subprocess.run([*STRACE, "true"], capture_output=True, check=False).returncode:
+        skip("strace is not installed, or may not trace here")
+
+
+if __name__ == "__main__":
+    run(trial)

@@ -1,0 +1,78 @@
+"""All disks full at once: appends are refused, everything else goes on: reads, elections, restarts.
+
+Each node's directory is a small file system of its own, in a namespace of the trial's own; where none can be made it is skipped.
+"""
+
+from pathlib import Path
+
+from kit import Cluster, run, wait_for
+from kit.disks import fill, mount, refusal
+from kit.surroundings import enter_namespace, skip
+
+
+def trial(dir):
+    cluster = Cluster(dir, start=False)
+    disks = {node.name: Path(dir) / f"disk-{node.name}" for node in cluster}
+    for node in cluster:
+        mount(disks[node.name])
+        node.dir = disks[node.name] / "data"
+    with cluster:
+        cluster.start()
+        follower = cluster.followers()[0]
+        follower.client.create_journal("j")
+        follower.client.append("j", [f"k{n}" for n in range(50)])
+        for node in cluster:
+            wait_for(f"{node.name} has its ballast", lambda node=node: (node.dir / "BALLAST").exists())
+
+        for disk in disks.values():
+            fill(disk)
+        wait_for(
+            "appends are refused for want of room",
+            lambda: refusal(lambda: cluster.leader().client.append("j", ["full"])) == "DISK_FULL",
+        )
+
+        # A change of the topology is taken, though no node can write its copy.
+        changed = Path(dir) / "changed.toml"
+        changed.write_text(cluster.toml("a1").replace("leader_preference = 3", "leader_preference = 9"))
+        done, said = cluster.leader().command("topology", "apply", str(changed))
+        assert done, said
+        for node in cluster:
+            not_kept = f"{node.name} says that it cannot keep the topology"
+            wait_for(not_kept, lambda node=node: any("TOPOLOGY" in warning for warning in node.status().warnings))
+
+        # A new leader's first entry finds room on full disks, so that reads go on.
+        old = cluster.leader()
+        old.kill()
+        rest = [node for node in cluster if node is not old]
+        for node in rest:
+            wait_for(f"{node.name} reads", lambda node=node: refusal(lambda: node.client.read("j")) is None)
+            assert len(node.client.read("j")) == 50
+            assert refusal(lambda node=node: node.client.append("j", ["full"])) == "DISK_FULL"
+
+        # Every node starts without a byte free, one after the other, and once more.
+        for node in [old, *rest] * 2:
+            node.kill()
+            node.start()
+            wait_for(f"{node.name} serves", lambda node=node: node.status() is not None or not node.is_running())
+            assert node.is_running(), f"{node.name}, exit code {node.process.returncode}: {node.said()[-2000:]}"
+            wait_for(f"{node.name} reads", lambda node=node: refusal(lambda: node.client.read("j")) is None)
+        assert refusal(lambda: cluster.leader().client.append("j", ["full"])) == "DISK_FULL"
+
+        for disk in disks.values():
+            (disk / "filling").unlink()
+        for node in cluster:
+            kept = f"{node.name} has kept the topology"
+            wait_for(kept, lambda node=node: not any("TOPOLOGY" in warning for warning in node.status().warnings))
+        wait_for("appends are taken again", lambda: refusal(lambda: cluster.leader().client.append("j", ["room"])) is None)
+        for node in cluster:
+            keys = [entry.entry.key for entry in node.client.read("j")]
+            assert keys == [f"k{n}" for n in range(50)] + ["room"], keys
+
+
+def setup_module():
+    if not enter_namespace():
+        skip("no namespace for small file systems here")
+
+
+if __name__ == "__main__":
+    run(trial)

@@ -1,0 +1,150 @@
+"""The released `tercet import` and today's share a journal, before and after an upgrade. Neither books the other's payments again.
+
+    TERCET_RELEASED_BIN=... python chaos/acceptance release_import_upgrade
+
+TERCET_RELEASED_BIN is a released `tercet` that has `import`, and TERCET_BIN this build. payment_oracle.py judges each import.
+"""
+
+import os
+import random
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+from kit import TERCET, Cluster, run
+from kit.backups import PATIENT
+from kit.payment_banks import Banks, days_after, has_ids
+from kit.payment_forms import BANKS, CUSTOMER, MEMBER_IDS, RETURN, Sheet, xml_file
+from kit.payment_oracle import ACCEPTED, Journal, demand
+from kit.versions import speaks
+
+RELEASED = Path(os.environ.get("TERCET_RELEASED_BIN", ""))
+# The forms that the released import books rightly.
+RELEASED_KINDS = {"rows", "xlsx", "bulk", "spelling"}
+
+
+class ReturningBanks(Banks):
+    """They return parts of one payment day after day. Without RtrId, MsgId and position tell those apart, so these MsgIds are not reused."""
+
+    def message_id(self, line):
+        # A bank does not reuse a MsgId under its other name.
+        if line.payer == MEMBER_IDS[BANKS[0]] and line.kind != RETURN:
+            return self.next_id("MN", line.payer)
+        return self.next_id("MR", line.payer) if line.kind == RETURN else super().message_id(line)
+
+
+class Upgrade:
+    def __init__(self, cluster):
+        self.journal = Journal(cluster, "shared", RELEASED)
+        self.banks = ReturningBanks(random.Random(1), set(), self.journal.accepted)
+        self.has_aliases = False
+        # The released import's runs, and the payments that they have booked.
+        self.released_runs, self.released_truths = [], set()
+        self.journal.create()
+
+    def use(self, program):
+        self.journal.program = program
+        self.banks.kinds.clear()
+        self.banks.kinds |= RELEASED_KINDS | (set() if program == RELEASED else {"house", "intermediary"})
+        self.banks.forms.has_member_ids = self.has_aliases and program != RELEASED
+
+    def misread(self):
+        """Messages that today's import reads otherwise. Their lines say what release 0.2.0 books: it pays the creditor's bank."""
+        if speaks(RELEASED) > 2:
+            return []
+        announced = self.banks.message(self.banks.batch(kind=CUSTOMER), route="direct", method="COVE")
+        routed = self.banks.message(self.banks.batch(kind=CUSTOMER, payer=BANKS[0], payee=BANKS[1]), route="direct")
+        xml = routed.xml.replace("<Dbtr>", self.banks.forms.agent("IntrmyAgt1", BANKS[2]) + "<Dbtr>")
+        return [xml_file(announced), xml_file(replace(routed, xml=xml))]
+
+    def released_books(self):
+        """Payments in all forms, some after a rejection, and returns. It need not find every return's payment."""
+        journal, banks = self.journal, self.banks
+        self.use(RELEASED)
+        first, known = len(journal.runs), set(journal.accepted)
+        frozen = banks.batch(payer=BANKS[3])
+        journal.ask("account", "freeze", BANKS[3])
+        journal.deliver(banks.files(frozen, as_rows=0), is_clean=False)
+        journal.ask("account", "open", BANKS[3])
+        tables = [banks.forms.csv(banks.rows()), banks.forms.workbook(Sheet("Payments", banks.rows()))]
+        journal.deliver([*banks.files(frozen, as_rows=0), *banks.files(banks.payments(30, 30)), *tables, *self.misread()])
+        self.released_truths |= set(journal.accepted) - known
+        journal.deliver(banks.files(self.returns(10, says_all=True)), is_clean=False)
+        self.released_runs += [(done.files, done.statuses()) for done in journal.runs[first:]]
+
+    def returns(self, count, **how):
+        payments = self.banks.sample(count, lambda line: line.truth in self.released_truths)
+        return list(filter(None, [self.banks.true_return(copies, **how) for copies in payments]))
+
+    def today_knows_them(self):
+        """The same files are accepted as before. The same payments and returns in other files are not booked. All can be returned."""
+        journal, banks = self.journal, self.banks
+        self.use(TERCET)
+        again = journal.deliver([file for files, _ in self.released_runs for file in files], is_clean=False)
+        before = {line for _, statuses in self.released_runs for line, status in statuses if status in ACCEPTED}
+        forgotten = before - {line for line, status in again.statuses() if status in ACCEPTED}
+        demand(not forgotten, f"{again.inbox}: {len(forgotten)} are accepted no more, such as {list(forgotten)[:1]}")
+        repeats = sorted((line for line in before if has_ids(line) or line.kind == RETURN), key=lambda line: line.truth)
+        journal.deliver(banks.files(list(map(banks.varied, repeats))))
+        return self.today_books(self.returns(len(self.released_truths)))
+
+    def today_books(self, lines):
+        files = self.banks.files(lines)
+        self.journal.deliver(files)
+        return files
+
+    def declare_aliases(self):
+        """The released import has made a bank of a member id. What that has paid is not paid again under the BIC of which it is an alias."""
+        journal, banks, member_id = self.journal, self.banks, MEMBER_IDS[BANKS[0]]
+        self.use(RELEASED)
+        lines = banks.payments(6, 6, payer=member_id, payee=BANKS[1], kind=CUSTOMER, anchor="tx_id")
+        lines = [replace(line, tx_id=f"N{line.truth}", uetr=banks.new_uetr()) for line in lines]
+        done = journal.deliver(banks.files(lines), "--init")
+        self.released_runs.append((done.files, done.statuses()))
+        self.released_truths |= {line.truth for line in lines}
+        self.use(TERCET)
+        journal.declare_member_ids()
+        self.has_aliases = True
+        table = banks.forms.csv(list(map(banks.varied, lines)))
+        journal.deliver([replace(table, data=table.data.replace(member_id.encode(), BANKS[0].encode()))])
+
+    def day(self):
+        self.released_books()
+        files = self.today_knows_them() + self.today_books(self.banks.payments(30, 30))
+        self.use(RELEASED)
+        self.journal.deliver(files)
+        self.journal.audit_balances()
+        closing, self.banks.date = self.banks.date, days_after(self.banks.date, 1)
+        self.journal.ask("day", "cut", "--closing", closing, "--next", self.banks.date)
+
+
+@pytest.mark.long
+@pytest.mark.stage("upgrade")
+def trial(dir):
+    with Cluster(dir, rtt_ms=PATIENT, start=False) as cluster:
+        cluster.start(program=RELEASED)
+        upgrade, level = Upgrade(cluster), cluster["a1"].levels().level
+        upgrade.day()
+        for node in cluster:
+            node.terminate()
+        for node in cluster:
+            node.wait_exit()
+        cluster.start()
+        upgrade.day()
+        assert cluster.leader().levels().level == level
+        has_raised, said = cluster.leader().command("level", "raise")
+        assert has_raised, said
+        cluster.raised()
+        upgrade.day()
+        upgrade.declare_aliases()
+        upgrade.day()
+        levels = f"levels {level} and {cluster.leader().levels().level}"
+    return f"{len(upgrade.journal.accepted)} payments and returns, each booked once at {levels}"
+
+
+def setup_module():
+    assert RELEASED.is_file(), "TERCET_RELEASED_BIN must name the released tercet"
+
+
+if __name__ == "__main__":
+    run(trial)
