@@ -12,7 +12,7 @@ import sys
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from kit import ROOT, Cluster, Pki, run
+from kit import ROOT, Cluster, Pki
 
 ADAPTERS = [[sys.executable, ROOT / "proto/clients/python/adapter.py"], [ROOT / "proto/clients/go/target/bin/adapter"]]
 # Without OpenSSL, as in the Flink source, it has the JDK's TLS.
@@ -75,7 +75,3 @@ def trial(dir):
     os.environ.pop("TERCET_CERTS", None)
     with Cluster(dir / "plain", tls=False) as cluster:
         check([(f"127.0.0.1:{cluster.leader().client_port}", own, "does not speak TLS")])
-
-
-if __name__ == "__main__":
-    run(trial)

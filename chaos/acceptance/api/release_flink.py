@@ -15,7 +15,7 @@ from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from kit import ALONE, LONG_RTT_MS, TERCET, Cluster, Refused, eventually, run, wait_for
+from kit import ALONE, LONG_RTT_MS, TERCET, Cluster, Refused, eventually, wait_for
 from kit.flink import Flink
 from kit.takeover import CITY, take_over
 
@@ -230,7 +230,3 @@ def trial(dir):
         check_mistakes(flink, job, dir)
         check_missing_grant(flink, job, remote, dir)
         return said
-
-
-if __name__ == "__main__":
-    run(trial)

@@ -15,7 +15,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
-from kit import Cluster, eventually, run, wait_for
+from kit import Cluster, eventually, wait_for
 
 SERVERS = {
     "preload": ["--preload", "--threads", "4"],
@@ -106,7 +106,3 @@ def trial(dir):
             else:
                 assert said["outcome"] == "OutcomeUnknown" or key not in journal, (key, said)
         return f"{len(reported)} payments, of which {len(journal)} are booked"
-
-
-if __name__ == "__main__":
-    run(trial)

@@ -6,7 +6,7 @@ Messages stay below 4 MiB, whatever was appended; refusals below 8 KiB of header
 import subprocess
 
 import pytest
-from kit import TERCET, Client, Cluster, Refused, run, wait_for
+from kit import TERCET, Client, Cluster, Refused, wait_for
 
 LONG = "北京市商业银行股份有限公司清算中心" * 400
 MAX_REQUEST = 4 << 20
@@ -158,7 +158,3 @@ def trial(dir):
         pages(client)
         operators(cluster)
         return f"the largest message of a read was {largest:,} bytes"
-
-
-if __name__ == "__main__":
-    run(trial)

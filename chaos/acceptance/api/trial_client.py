@@ -1,6 +1,6 @@
 """The harness' own trial: a journal is made, written through a follower, survives the leader's kill -9, and is read everywhere."""
 
-from kit import Cluster, Refused, run, wait_for
+from kit import Cluster, Refused, wait_for
 
 
 def trial(dir):
@@ -23,7 +23,3 @@ def trial(dir):
         cluster.whole()
         for node in cluster:
             assert [e.entry.key for e in node.client.read("j")] == ["k1", "k2", "k3"], node.name
-
-
-if __name__ == "__main__":
-    run(trial)

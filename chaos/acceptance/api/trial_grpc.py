@@ -23,7 +23,7 @@ from grpc_reflection.v1alpha.proto_reflection_descriptor_database import (
 )
 from h2.connection import H2Connection
 from h2.events import ResponseReceived
-from kit import PATIENCE, ROOT, Client, Cluster, Line, Node, Refused, eventually, run, wait_for
+from kit import PATIENCE, ROOT, Client, Cluster, Line, Node, Refused, eventually, wait_for
 
 GEO = 2
 SERVING, SERVICE_UNKNOWN = 1, 3
@@ -225,7 +225,3 @@ def trial(dir: Path) -> str:
         noticed = noticing.result()
         assert noticed < 25, f"a cut line was noticed after {noticed:.0f} s"
         return f"{crash}; a cut line was noticed after {noticed:.0f} s"
-
-
-if __name__ == "__main__":
-    run(trial)

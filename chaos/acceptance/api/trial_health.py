@@ -8,7 +8,7 @@ import threading
 import grpc
 import pytest
 from google.protobuf.message_factory import GetMessageClass
-from kit import Client, Cluster, run, wait_for
+from kit import Client, Cluster, wait_for
 
 LEDGER, ADMIN, WHOLE = "tercet.v1.Ledger", "tercet.v1.Admin", ""
 SERVING, NOT_SERVING = 1, 2
@@ -75,7 +75,3 @@ def trial(dir):
         wait_for("the watch tells that it is back", lambda: seen[-1] == SERVING)
         assert cluster["b2"].client.append("j", ["back"])[0].seq == 1
         return f"the watch on b2 saw {seen}"
-
-
-if __name__ == "__main__":
-    run(trial)

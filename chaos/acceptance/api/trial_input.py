@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from kit import TERCET, Cluster, Refused, eventually, run, wait_for
+from kit import TERCET, Cluster, Refused, eventually, wait_for
 
 DAY = "2026-01-05"
 HOLD, ACCOUNT, INTERNAL = 6, 9, 4
@@ -142,7 +142,3 @@ def trial(dir: Path) -> None:
         across_a_failover(cluster)
         in_one_stream(cluster)
         listings(cluster.leader())
-
-
-if __name__ == "__main__":
-    run(trial)

@@ -9,7 +9,7 @@ from typing import Any
 
 import grpc
 import pytest
-from kit import LONG_RTT_MS, Client, Cluster, Refused, eventually, run
+from kit import LONG_RTT_MS, Client, Cluster, Refused, eventually
 
 CALLERS, ENTRIES, PAYLOAD = 18, 16, b"x" * 60_000
 SHED = "wait for their turn"
@@ -68,7 +68,3 @@ def trial(dir: Path) -> str:
         answers = leader.client.stub("Ledger", "AppendStream")(iter([large(leader.client, "whole"), broken]), timeout=120)
         assert [next(answers).refused.reason for _ in range(2)] == ["", "REQUEST_MALFORMED"]
         return f"{len(results)} requests, {shed} shed"
-
-
-if __name__ == "__main__":
-    run(trial)

@@ -11,7 +11,7 @@ import time
 
 import grpc
 import pytest
-from kit import Client, Cluster, Refused, run, wait_for
+from kit import Client, Cluster, Refused, wait_for
 from kit.http2 import Http2
 
 READERS, TAILS, ADMITTED = 40, 512, 256
@@ -123,7 +123,3 @@ def trial(dir):
         untaken_answers(cluster, leader)
         assert cluster.leader() is leader
         return f"{READERS} slow readers had {ENTRIES} entries each in {took:.0f} s"
-
-
-if __name__ == "__main__":
-    run(trial)

@@ -7,7 +7,7 @@ another language may get wrong: a cut message, one in an unknown encoding, none 
 
 import grpc
 import pytest
-from kit import Client, Cluster, Refused, run
+from kit import Client, Cluster, Refused
 
 GBK = "工商银行".encode("gbk")
 COUNT = 50
@@ -154,7 +154,3 @@ def trial(dir):
         keys = [entry.entry.key for entry in node.client.read("j")]
         assert len(keys) == len(set(keys)) and "bad" not in keys, keys
         return f"a stopped node's stream ended with {stopping_node(cluster)}"
-
-
-if __name__ == "__main__":
-    run(trial)

@@ -2,7 +2,7 @@
 
 import grpc
 import pytest
-from kit import Cluster, Refused, eventually, on_a_steady_disk, run
+from kit import Cluster, Refused, eventually, on_a_steady_disk
 
 COUNT = 200
 GEO = 2
@@ -104,7 +104,3 @@ def trial(dir):
         bad_input(cluster["c1"].client)
         repeated_call(cluster["b1"].client)
         without_a_majority(cluster)
-
-
-if __name__ == "__main__":
-    run(trial)

@@ -7,7 +7,7 @@ import os
 import shutil
 
 import pytest
-from kit import Cluster, Load, eventually, run, wait_for
+from kit import Cluster, Load, eventually, wait_for
 from kit.backups import JOURNAL, PATIENT, PLANTED, Backup, append, cut
 from kit.stores import BUCKET, FaultyStore, InstanceMetadata, SeaweedFs, environment
 
@@ -90,7 +90,3 @@ def trial(dir):
         entries = through_faults(cluster, backup, proxy)
         damage_is_named_and_mended(backup, store)
     return f"{entries} entries; the proxy saw {dict(proxy.seen)}"
-
-
-if __name__ == "__main__":
-    run(trial)

@@ -6,13 +6,12 @@ Invariants: `--once` holds everything that was acknowledged; every damaged objec
 nothing; after a prune the backup is at most 1.1 times the nodes' compressed units.
 """
 
-import argparse
 import json
 import os
 import shutil
 
 import pytest
-from kit import Cluster, Load, eventually, run, wait_for
+from kit import Cluster, Load, eventually, wait_for
 from kit.backups import JOURNAL, PATIENT, PLANTED, Backup, append, cut, endpoint, tercet
 
 
@@ -187,13 +186,11 @@ def takeover(cluster, backup):
 
 
 @pytest.mark.long
-def trial(dir):
-    parser = argparse.ArgumentParser()
-    parser.add_argument("--mib", type=int, default=3)
+def trial(dir, mib=3):
     with Cluster(dir, groups=2, rtt_ms=PATIENT) as cluster:
         store = dir / "store" / "ledger"
         backup = Backup(cluster, store, cluster["c1"])
-        first_backup(cluster, backup, store, parser.parse_args().mib)
+        first_backup(cluster, backup, store, mib)
         wrong_keys_change_nothing(cluster, backup, store)
         entries = kills_and_company(cluster, backup)
         ratio = size_after_a_prune(cluster, backup, store)
@@ -202,7 +199,3 @@ def trial(dir):
         a_node_is_repaired_from_the_backup(cluster, backup)
         takeover(cluster, backup)
     return f"{entries} entries through twenty kills; {ratio:.3f} times the compressed units"
-
-
-if __name__ == "__main__":
-    run(trial)

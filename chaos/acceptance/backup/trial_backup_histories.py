@@ -14,7 +14,7 @@ import urllib.request
 from functools import partial
 
 import pytest
-from kit import ALONE, TERCET, Client, Pki, Refused, cases, eventually, run, wait_for
+from kit import ALONE, TERCET, Client, Pki, Refused, cases, eventually, wait_for
 from kit.backups import Backup, cut, endpoint, tercet
 from kit.checkpoints import ACCESS, Named, Restore, checkpoint, heads_of
 from kit.damage import flip_object
@@ -307,7 +307,3 @@ def trial(dir):
     for name in [only] if only else STORIES:
         (dir / name).mkdir()
         STORIES[name](dir / name)
-
-
-if __name__ == "__main__":
-    run(trial)

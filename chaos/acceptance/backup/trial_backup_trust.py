@@ -8,7 +8,7 @@ import time
 from datetime import datetime
 
 import pytest
-from kit import Cluster, eventually, run
+from kit import Cluster, eventually
 from kit.backups import JOURNAL, PATIENT, Backup, append, endpoint, tercet
 
 YEAR = 365 * 86_400
@@ -75,7 +75,3 @@ def trial(dir):
         a_clock_that_is_ahead(cluster, backup)
         one_of_two_stores_is_set_back(cluster, backup)
     return "both keys open every point, the nodes' clocks date them, and each store is judged alone"
-
-
-if __name__ == "__main__":
-    run(trial)

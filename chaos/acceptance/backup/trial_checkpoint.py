@@ -14,7 +14,7 @@ import shutil
 from functools import partial
 
 import pytest
-from kit import ALONE, Refused, cases, eventually, run, wait_for
+from kit import ALONE, Refused, cases, eventually, wait_for
 from kit.backups import Backup, cut, tercet
 from kit.checkpoints import ACCESS, JOURNALS, Named, Restore, assert_known, checkpoint, heads_of, starts
 from kit.damage import flip_object
@@ -241,7 +241,3 @@ def trial(dir):
             part(dir)
     if args.only in (None, "story"):
         story(dir, str(dir / "store"), dict(os.environ))
-
-
-if __name__ == "__main__":
-    run(trial)

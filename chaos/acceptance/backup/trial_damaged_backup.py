@@ -10,7 +10,7 @@ import shutil
 import subprocess
 
 import pytest
-from kit import TERCET, Cluster, eventually, run
+from kit import TERCET, Cluster, eventually
 from kit.backups import Backup, cut, endpoint, tercet
 from kit.damage import flip_object
 from kit.takeover import CITY, take_over
@@ -170,7 +170,3 @@ def trial(dir):
                 break
             shutil.rmtree(second.url)
         salvage(cluster, first, damage(cluster, first, second))
-
-
-if __name__ == "__main__":
-    run(trial)

@@ -3,7 +3,7 @@
 import json
 
 import pytest
-from kit import ALONE, Client, Cluster, Pki, Refused, eventually, run, wait_for
+from kit import ALONE, Client, Cluster, Pki, Refused, eventually, wait_for
 
 TABLE = """
 [[grants]]
@@ -130,7 +130,3 @@ def trial(dir):
         a1.start()
         wait_for("a1 is fenced", lambda: refusal(lambda: admin(backup["a1"], "ReadLog")) == "FENCED", pause=0.3)
         return f"{len(log)} records"
-
-
-if __name__ == "__main__":
-    run(trial)

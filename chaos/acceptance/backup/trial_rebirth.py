@@ -9,13 +9,12 @@ access  With TLS, the original's access table denies the id of the new leader. A
 
 import json
 import shutil
-import sys
 from pathlib import Path
 from typing import Any
 
 import grpc
 import pytest
-from kit import ALONE, TERCET, Client, Node, Pki, Refused, cases, eventually, run, wait_for
+from kit import ALONE, TERCET, Client, Node, Pki, Refused, cases, eventually, named_stories, wait_for
 from kit.restores import Backups, Named, ask, insist
 from kit.takeover import GEO, take_over
 from kit.versions import speaks
@@ -293,10 +292,5 @@ def access(dir: Path) -> None:
 @pytest.mark.long
 @cases("beside", "access")
 def trial(dir: Path) -> None:
-    for story in (beside, access):
-        if story.__name__ in sys.argv[1:] or not sys.argv[1:]:
-            story(dir / story.__name__)
-
-
-if __name__ == "__main__":
-    run(trial)
+    for story in named_stories(beside, access):
+        story(dir / story.__name__)

@@ -25,7 +25,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from kit import ROOT, TERCET, Client, Cluster, Refused, eventually, run, wait_for
+from kit import ROOT, TERCET, Client, Cluster, Refused, eventually, wait_for
 from kit.sealed_days import BANKS, DAYS, Journal, payment, two_days
 from kit.takeover import CITY, take_over
 
@@ -440,7 +440,3 @@ def trial(dir: Path) -> str:
         second_disaster(operator, restored, topology, arguments.golden)
     assert not list(operator.scratch.iterdir())
     return f"{len(writers.receipts)} receipts under load, {KILLS} kills"
-
-
-if __name__ == "__main__":
-    run(trial)

@@ -7,7 +7,7 @@ import shutil
 from functools import partial
 
 import pytest
-from kit import Cluster, eventually, run, wait_for
+from kit import Cluster, eventually, wait_for
 from kit.backups import PLANTED, Backup, cut, tercet
 from kit.sealed_days import BANKS, DAYS, Journal, payment, two_days
 
@@ -110,7 +110,3 @@ def trial(dir):
     assert_hidden(restored.dir)
     assert_hidden(dir / "store")
     return f"{len(before[0]) + len(before[1])} entries are equal"
-
-
-if __name__ == "__main__":
-    run(trial)

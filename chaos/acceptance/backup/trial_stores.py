@@ -12,7 +12,7 @@ from email.utils import formatdate
 from urllib.parse import unquote, urlsplit
 
 import pytest
-from kit import TERCET, Cluster, eventually, run, wait_for
+from kit import TERCET, Cluster, eventually, wait_for
 from kit.bucket import Bucket
 from kit.offload import PATIENT, files, warnings
 from kit.stores import BUCKET, Server, environment, reply
@@ -126,7 +126,3 @@ def trial(dir):
     named = json.loads(tercet(*rewrap, "--json", env=env))["deleted_objects"]
     assert named == [f"s3://{BUCKET}/{path.relative_to(bucket.root)}" for path in before]
     assert "not revoked" in tercet(*rewrap, env=env)
-
-
-if __name__ == "__main__":
-    run(trial)

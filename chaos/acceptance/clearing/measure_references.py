@@ -12,7 +12,7 @@ import time
 import uuid
 from concurrent.futures import ThreadPoolExecutor
 
-from kit import Cluster, eventually, run
+from kit import Cluster, eventually
 
 DATE = "2026-01-05"
 BANKS = [f"BK{chr(65 + number // 26)}{chr(65 + number % 26)}CNBJ" for number in range(100)]
@@ -75,7 +75,3 @@ def trial(dir):
             cluster.whole()
             print(f"{(number + 1) * count * BATCH:>10,} entries each: {rates['plain']:,.0f} and {rates['unique']:,.0f} a second; start in {start:.2f} s", flush=True)
         return f"unique references keep {statistics.median(ratios):.2f} of the rate ({min(ratios):.2f} to {max(ratios):.2f})"
-
-
-if __name__ == "__main__":
-    run(trial)

@@ -13,7 +13,7 @@ from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime, timedelta
 
 import pytest
-from kit import ALONE, ROOT, TERCET, Cluster, run, wait_for
+from kit import ALONE, ROOT, TERCET, Cluster, wait_for
 from kit.surroundings import skip_part
 from kit.takeover import CITY, take_over
 
@@ -276,7 +276,3 @@ def trial(dir):
             part(desk)
     roles_and_a_takeover(dir / "roles")
     return f"{len(BUSINESS_DAYS)} business days in 18, three machines at once, and the alarms"
-
-
-if __name__ == "__main__":
-    run(trial)

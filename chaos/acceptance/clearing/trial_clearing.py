@@ -6,7 +6,6 @@ Four writers pay while business dates are cut and leaders are killed: every entr
 same, and in every session the positions sum to zero.
 """
 
-import argparse
 import collections
 import hashlib
 import threading
@@ -15,7 +14,7 @@ from concurrent.futures import ThreadPoolExecutor
 from datetime import date, timedelta
 
 import pytest
-from kit import Cluster, Refused, eventually, run
+from kit import Cluster, Refused, eventually
 
 PAYMENT, ADJUSTMENT, REVERSAL, CUTOFF, HOLD, POST, VOID, ACCOUNT, SESSION = 1, 2, 4, 5, 6, 7, 8, 9, 10
 DEBIT, CREDIT = 1, 2
@@ -287,11 +286,3 @@ def trial(dir, cuts=12, kills=2):
         good, said = cluster["b2"].command("verify", "--journal", "interbank")
         assert good, said
         return f"{entries} entries in {sessions} sessions over {cuts} cut-offs and {kills} killed leaders, {dict(done)} while they ran"
-
-
-if __name__ == "__main__":
-    parser = argparse.ArgumentParser()
-    parser.add_argument("--cuts", type=int, default=12)
-    parser.add_argument("--kills", type=int, default=2)
-    chosen = parser.parse_args()
-    run(lambda dir: trial(dir, chosen.cuts, chosen.kills))

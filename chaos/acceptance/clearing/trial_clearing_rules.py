@@ -7,7 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 from xml.etree import ElementTree
 
 import pytest
-from kit import ROOT, TERCET, Client, Cluster, Pki, Refused, run, wait_for
+from kit import ROOT, TERCET, Client, Cluster, Pki, Refused, wait_for
 
 A, B, C, D = (letter * 4 + "CNBJ" for letter in "ABCD")
 OPERATOR, WRITER = "human/clearing.li", "svc/gateway-1"
@@ -331,7 +331,3 @@ def trial(dir):
         check_forgery()
         for number, story in enumerate(STORIES):
             story(House(cluster, clients, f"house{number}"))
-
-
-if __name__ == "__main__":
-    run(trial)

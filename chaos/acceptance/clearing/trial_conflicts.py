@@ -6,7 +6,7 @@ In the end every payment is booked as often as the city told its bank, however o
 import json
 
 import pytest
-from kit import Cluster, run, wait_for
+from kit import Cluster, wait_for
 from kit.importing import A, B, C, D, back, message, said
 from kit.importing import pay as transfer
 from kit.settlement import Journal, named, pay
@@ -105,7 +105,3 @@ def trial(dir):
         cap(j, A, 1000)
         imported(j, "again.xml")
         assert j.balances() == promised
-
-
-if __name__ == "__main__":
-    run(trial)

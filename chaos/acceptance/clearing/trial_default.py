@@ -7,7 +7,7 @@ import subprocess
 from pathlib import Path
 
 import pytest
-from kit import ROOT, TERCET, Cluster, run
+from kit import ROOT, TERCET, Cluster
 from kit.settlement_models import CentralBank, Readers, agree
 
 A, B, C, D = (letter * 4 + "CNBJ" for letter in "ABCD")
@@ -58,7 +58,3 @@ def trial(dir: Path) -> None:
         central.pay_late(A, 450_00)
         shell(rest)
         assert books(**{A: -1000_00}) == DEPOSITS | {"deposits": -500_00}
-
-
-if __name__ == "__main__":
-    run(trial)

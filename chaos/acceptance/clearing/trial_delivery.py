@@ -12,7 +12,7 @@ import subprocess
 from decimal import Decimal
 
 import pytest
-from kit import Cluster, run, wait_for
+from kit import Cluster, wait_for
 from kit.delivery import A, B, C, House, wrap
 from kit.receiving_banks import UNKNOWN, Banks, text
 from kit.restores import Backups, Named, insist
@@ -199,7 +199,3 @@ def trial(dir):
     if not killed:
         skip_part("the kills: strace is missing")
     return f"{killed} kills"
-
-
-if __name__ == "__main__":
-    run(trial)

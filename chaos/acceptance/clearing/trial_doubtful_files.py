@@ -5,7 +5,7 @@ import json
 import re
 
 import pytest
-from kit import Cluster, run
+from kit import Cluster
 from kit.delivery import UETRS, A, B, C, Inbox, wrap
 from kit.iso_messages import document
 from kit.receiving_banks import Banks
@@ -117,7 +117,3 @@ def trial(dir):
     with Cluster(dir / "cluster") as cluster:
         for story in (uploads, other_customers, likely_repetitions, true_payments, programs_payments, settlement):
             story(cluster["a1"], dir)
-
-
-if __name__ == "__main__":
-    run(trial)

@@ -8,7 +8,7 @@ import json
 import random
 
 import pytest
-from kit import Cluster, run
+from kit import Cluster
 from kit.receiving_banks import DEFINITIONS, Banks
 from kit.settlement import Journal, named, pay
 from kit.surroundings import NO_DATA, SAMPLES, SCHEMAS, has_data, skip
@@ -116,7 +116,3 @@ def trial(dir):
     with Cluster(dir / "cluster") as cluster:
         every_element(cluster["a1"], dir)
         return f"{other_peoples_messages(cluster['a1'], dir) if has_data(SAMPLES) else 0} payments of other people's messages"
-
-
-if __name__ == "__main__":
-    run(trial)

@@ -6,7 +6,7 @@ import sys
 from decimal import Decimal
 
 import pytest
-from kit import TERCET, Cluster, run, wait_for
+from kit import TERCET, Cluster, wait_for
 from kit.delivery import A, B, wrap
 from kit.exports import PAYMENTS, in_duckdb
 from kit.held_payments import KEYS, UETRS, Switch
@@ -109,7 +109,3 @@ def trial(dir):
         j = Switch(cluster["a1"], dir, "switch")
         for story in (first_day, second_day, time_outs, packs):
             story(j)
-
-
-if __name__ == "__main__":
-    run(trial)

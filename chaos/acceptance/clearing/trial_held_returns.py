@@ -3,12 +3,11 @@
     python chaos/acceptance trial_held_returns --only files      or takeover
 """
 
-import argparse
 import json
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 
-from kit import Cluster, cases, run
+from kit import Cluster, cases, only_story
 from kit.delivery import A, B, agent, wrap
 from kit.held_payments import UETRS, Switch
 from kit.recovery import Clerk
@@ -189,10 +188,4 @@ CASES = {case.__name__: case for case in (files, takeover)}
 
 @cases(*CASES, long=CASES, flag="--only")
 def trial(dir):
-    parser = argparse.ArgumentParser()
-    parser.add_argument("--only", choices=CASES, default="files")
-    CASES[parser.parse_args().only](dir)
-
-
-if __name__ == "__main__":
-    run(trial)
+    only_story(CASES)(dir)

@@ -3,7 +3,7 @@
 import time
 
 import pytest
-from kit import Cluster, Refused, eventually, run, wait_for
+from kit import Cluster, Refused, eventually, wait_for
 
 DATE, NEXT_DATE, SECONDS = "2026-01-05", "2026-01-06", 5
 
@@ -76,7 +76,3 @@ def trial(dir):
         lines = [line for answer in call("GetStatement", account="B", from_date=DATE) for line in answer.lines]
         assert [(line.references.end_to_end_id, line.amount) for line in lines] == [("e-dated", 100), ("e-paid", 100), ("e-part", 30)]
         assert [(one.balance, one.held_debits) for one in call("GetBalances", account="A").balances] == [("-230", "200")]
-
-
-if __name__ == "__main__":
-    run(trial)

@@ -3,13 +3,12 @@
     python chaos/acceptance trial_holds_in_outages --only store      or group, site
 """
 
-import argparse
 import errno
 import os
 from datetime import date, timedelta
 from itertools import pairwise
 
-from kit import Cluster, cases, eventually, run, wait_for
+from kit import Cluster, cases, eventually, only_story, wait_for
 from kit.delivery import A, B, agent, wrap
 from kit.offload import Bank
 from kit.recovery import AMENDMENT, HOLD, PAYMENT, POST, append, entry
@@ -168,10 +167,4 @@ CASES = {case.__name__: case for case in (store, group, site)}
 
 @cases(*CASES, long=CASES, flag="--only")
 def trial(dir):
-    parser = argparse.ArgumentParser()
-    parser.add_argument("--only", choices=CASES, default="store")
-    CASES[parser.parse_args().only](dir)
-
-
-if __name__ == "__main__":
-    run(trial)
+    only_story(CASES)(dir)

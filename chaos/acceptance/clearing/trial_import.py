@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from kit import TERCET, Cluster, run
+from kit import TERCET, Cluster
 from kit.importing import DAY, NEXT, A, B, C, D, Journal, back, check, message, pay, said
 from kit.surroundings import SAMPLES, has_data
 
@@ -217,7 +217,3 @@ def trial(dir: Path) -> None:
         look_alike(cluster, returns_and_late_payments(cluster))
         tables_and_bad_files(cluster)
         killed_and_repeated(cluster)
-
-
-if __name__ == "__main__":
-    run(trial)

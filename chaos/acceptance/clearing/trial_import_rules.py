@@ -6,7 +6,7 @@ from itertools import pairwise
 from pathlib import Path
 
 import pytest
-from kit import Cluster, run
+from kit import Cluster
 from kit.importing import DAY, NEXT, A, B, C, D, Journal, agent, back, check, message, pay, said
 
 HOUSE, MEMBER = "HOUSCNBJ", "102100099996"
@@ -236,7 +236,3 @@ def trial(dir: Path) -> None:
             part(cluster)
         for part in (after_a_kill, new_banks_and_dates, senders, returns, many_returns):
             part(cluster)
-
-
-if __name__ == "__main__":
-    run(trial)

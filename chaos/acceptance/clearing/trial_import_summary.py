@@ -4,7 +4,7 @@ import base64
 import struct
 
 import pytest
-from kit import Cluster, run
+from kit import Cluster
 from kit.delivery import UETRS, A, B, Inbox, wrap
 from kit.settlement import DAY, pay
 
@@ -40,7 +40,3 @@ def trial(dir):
             key = other.rows("find", id)[0]["entries"][0]["entry"]["key"]
             assert j.rows("entry", key)[0]["entry"]["kind"] == "NOTE", "the stalled import can no longer book it"
         assert listed(j) == []
-
-
-if __name__ == "__main__":
-    run(trial)

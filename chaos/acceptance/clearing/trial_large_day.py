@@ -6,14 +6,13 @@ No prefix of the journal breaches a cap, every answer is the one that the replay
 measures how long appends stand still at the cut-off, when the holds expire; that figure is only printed.
 """
 
-import argparse
 import collections
 import random
 import threading
 import time
 
 import pytest
-from kit import Cluster, eventually, run
+from kit import Cluster, eventually
 
 PAYMENT, CUTOFF, HOLD, ACCOUNT = 1, 5, 6, 9
 DEBIT, CREDIT = 1, 2
@@ -180,13 +179,3 @@ def trial(dir, entries=30_000, participants=500, accounts=20_000, holds=5_000):
             f"{seen} entries in {took:.0f} s, {refused} refused as planned; {accounts} accounts and {holds} holds at the cut-off: "
             f"longest gap {there:.0f} ms, usually {usual:.1f} ms; {terms} elections"
         )
-
-
-if __name__ == "__main__":
-    parser = argparse.ArgumentParser()
-    parser.add_argument("--entries", type=int, default=30_000)
-    parser.add_argument("--participants", type=int, default=500)
-    parser.add_argument("--accounts", type=int, default=20_000)
-    parser.add_argument("--holds", type=int, default=5_000)
-    chosen = parser.parse_args()
-    run(lambda dir: trial(dir, chosen.entries, chosen.participants, chosen.accounts, chosen.holds))

@@ -10,7 +10,7 @@ Invariant: no answer of Tercet reaches `Replay` or `Banks`. So the seed alone de
 from pathlib import Path
 
 import pytest
-from kit import Cluster, run
+from kit import Cluster
 from kit.month import DAYS, KILLS, SEED, Month
 from kit.survivors import NEAR
 
@@ -32,7 +32,3 @@ def trial(dir: Path) -> str:
     assert tercet.kills == KILLS and (tercet.interrupted or not KILLS), (tercet.kills, tercet.interrupted)
     counts = ", ".join(f"{count} {what}" for what, count in sorted(seen.items()))
     return f"{DAYS} days, {tercet.kills} leaders killed ({tercet.interrupted} during a command), one takeover; {counts}"
-
-
-if __name__ == "__main__":
-    run(trial)

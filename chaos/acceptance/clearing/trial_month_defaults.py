@@ -15,7 +15,7 @@ for name, value in {"DAYS": "5", "PAYMENTS": "60", "BANKS": "12", "KILLS": "0"}.
     os.environ.setdefault(f"TERCET_MONTH_{name}", value)
 
 import pytest
-from kit import ROOT, TERCET, Cluster, run
+from kit import ROOT, TERCET, Cluster
 from kit.month import BANKS, DATES, DAYS, EXIT_REFUSED, HOUSE, SEED, Line, Month, Session, decimal, expect, statement_in_csv
 from kit.settlement_models import CentralBank, Readers, agree
 from kit.survivors import NEAR, take_over
@@ -193,7 +193,3 @@ def trial(dir: Path) -> str:
         month.audit()
     assert not month.mishaps and month.seen["late payment"] == 2, f"this seed and size leave something out: {month.seen}"
     return f"{DAYS} days, {month.tercet.kills} leaders killed, {len(month.central.orders)} transfers, {len(month.readers.seen)} notices"
-
-
-if __name__ == "__main__":
-    run(trial)

@@ -8,7 +8,7 @@ import subprocess
 
 import pytest
 from google.protobuf.json_format import ParseDict
-from kit import TERCET, Cluster, run, wait_for
+from kit import TERCET, Cluster, wait_for
 from kit.line import cut_lines
 from kit.net_limits import DATE, NEXT_DATE, J, append, payment
 from kit.reading import keys, tercet
@@ -101,7 +101,3 @@ def trial(dir):
             assert f"j: {appended} appended" in said and skipped in said, said
         assert payments(cluster) == [*before, "r4-B", "r3-A", "r3-B", "r3-C"]
         return "a gridlock was booked once, verified, and salvaged whole"
-
-
-if __name__ == "__main__":
-    run(trial)

@@ -6,7 +6,7 @@ import subprocess
 from pathlib import Path
 
 import pytest
-from kit import ROOT, TERCET, Cluster, run
+from kit import ROOT, TERCET, Cluster
 
 DAY, NEXT_DAY = "2026-01-05", "2026-01-06"
 BANK = "AAAACNBJ"
@@ -101,7 +101,3 @@ def trial(dir: Path) -> None:
             (dir / "theirs").write_text(text, encoding="utf-8")
             said = desk.tercet("reconcile", BANK, "theirs", codes=(2,)).stderr
             assert "theirs: line " in said, said
-
-
-if __name__ == "__main__":
-    run(trial)

@@ -4,7 +4,7 @@ By raw gRPC and through followers. A repeated request gets the same words from e
 """
 
 import pytest
-from kit import Cluster, Refused, run, wait_for
+from kit import Cluster, Refused, wait_for
 
 RECORD = 1
 
@@ -71,7 +71,3 @@ def answers(node):
         return bool(node.client.append("j", ["known"], timeout=5))
     except Refused:
         return False
-
-
-if __name__ == "__main__":
-    run(trial)

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from kit import Cluster, run, wait_for
+from kit import Cluster, wait_for
 from kit.settlement import DAY, Journal, named, pay
 from kit.takeover import CITY, take_over
 from pyiso20022.camt.camt_054_001_08 import Document as Notice
@@ -174,7 +174,3 @@ def trial(dir: Path) -> None:
         for story in (second_day, what_needs_anyway, payouts_add_up, many_and_odd, amendments_and_fates):
             story(cluster["a1"], dir)
         takeover(cluster, dir)
-
-
-if __name__ == "__main__":
-    run(trial)

@@ -7,7 +7,6 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from kit import run
 from kit.iso_messages import document
 from kit.restores import Backups, Named, insist
 from kit.settlement import DAY, NEXT_DAY, Journal, named, pay
@@ -283,7 +282,3 @@ def trial(dir: Path) -> None:
         for story in (value_dates, wrong_finals, second_default, failing_fund, mistyped_cover):
             story(original["a1"], dir)
         restore(original, dir)
-
-
-if __name__ == "__main__":
-    run(trial)

@@ -14,7 +14,7 @@ from typing import Any
 
 import openpyxl
 import pytest
-from kit import TERCET, run
+from kit import TERCET
 from kit.surroundings import DATA, has_data
 from openpyxl.utils.datetime import CALENDAR_MAC_1904
 
@@ -185,7 +185,3 @@ def trial(dir: Path) -> None:
     workbooks(dir)
     unseen(dir)
     limits(dir)
-
-
-if __name__ == "__main__":
-    run(trial)

@@ -9,7 +9,7 @@ import tempfile
 from pathlib import Path
 
 import pytest
-from kit import ROOT, TERCET, Cluster, run, wait_for
+from kit import ROOT, TERCET, Cluster, wait_for
 from kit.delivery import BANKS, A, B, C, House
 from kit.receiving_banks import Banks
 from kit.restores import Backups, Named
@@ -199,7 +199,3 @@ def trial(dir):
     roles(dir)
     if not shutil.which("strace"):
         skip_part("the error at close: strace is missing")
-
-
-if __name__ == "__main__":
-    run(trial)

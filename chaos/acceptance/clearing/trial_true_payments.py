@@ -356,7 +356,7 @@ def seed_range(text):
     raise ValueError(text)
 
 
-if __name__ == "__main__":
+def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--seeds", type=seed_range, default=SEEDS, metavar="A..B", help="from A to before B, or one seed")
     parser.add_argument("--kinds", type=lambda text: text.split(","), default=list(KINDS), help="some of: " + ", ".join(KINDS))

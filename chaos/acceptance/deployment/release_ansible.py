@@ -10,7 +10,7 @@ import re
 import shutil
 
 import pytest
-from kit import ROOT, run, wait_for
+from kit import ROOT, wait_for
 from kit.installation import EDIT, boot, check_timers, package
 from kit.machines import Server, blocks_of, introduce, isolate
 from kit.playbooks import PAUSE_GEO, PEOPLE, changed, kill_after, pids, play, play_twice, query, tercet, voters
@@ -235,7 +235,3 @@ def trial(dir):
 
 def setup_module():
     isolate(servers=True)
-
-
-if __name__ == "__main__":
-    run(trial)

@@ -6,7 +6,7 @@ Disks are missing after a reboot, settings are mistyped, --limit hides the nodes
 import json
 
 import pytest
-from kit import run, wait_for
+from kit import wait_for
 from kit.installation import package
 from kit.machines import Server, blocks_of, introduce, isolate
 from kit.playbooks import PAUSE_GEO, STORE, changed, equip, pids, play, query, set_up, tercet, wait_until_safe
@@ -111,7 +111,3 @@ def trial(dir):
 
 def setup_module():
     isolate(servers=True)
-
-
-if __name__ == "__main__":
-    run(trial)

@@ -10,7 +10,7 @@ import json
 import re
 
 import pytest
-from kit import run, wait_for
+from kit import wait_for
 from kit.installation import package, payment
 from kit.machines import blocks_of, isolate
 from kit.playbooks import PEOPLE, changed, pids, play, set_up, tercet, voters, wait_until_safe
@@ -165,7 +165,3 @@ def trial(dir):
 
 def setup_module():
     isolate(servers=True)
-
-
-if __name__ == "__main__":
-    run(trial)

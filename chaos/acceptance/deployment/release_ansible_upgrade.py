@@ -12,7 +12,6 @@ import threading
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from kit import run
 from kit.installation import ENV, boot, install_by_hand, package, payment
 from kit.machines import blocks_of, isolate
 from kit.playbooks import PAUSE_GEO, kill_after, pids, play, play_twice
@@ -95,7 +94,3 @@ def trial(dir):
 
 def setup_module():
     isolate(servers=True)
-
-
-if __name__ == "__main__":
-    run(trial)

@@ -5,7 +5,7 @@ Afterwards the package is installed again and removed, a node is killed, and a r
 
 
 import pytest
-from kit import run, wait_for
+from kit import wait_for
 from kit.installation import ENV, boot, check_timers, install_by_hand, package, payment
 from kit.machines import isolate
 
@@ -69,7 +69,3 @@ def trial(dir):
 
 def setup_module():
     isolate(servers=True)
-
-
-if __name__ == "__main__":
-    run(trial)

@@ -12,7 +12,7 @@ import subprocess
 import urllib.request
 
 import pytest
-from kit import NODES, ROOT, TERCET, run, wait_for
+from kit import NODES, ROOT, TERCET, wait_for
 from kit.machines import PATH, Machine, blocks_of, isolate, sh
 
 API_SERVER = """
@@ -144,7 +144,3 @@ def trial(dir):
 
 def setup_module():
     isolate()
-
-
-if __name__ == "__main__":
-    run(trial)

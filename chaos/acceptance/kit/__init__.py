@@ -19,7 +19,7 @@ from kit.load import Load
 from kit.node import Node
 from kit.pki import Pki
 from kit.ports import free_port
-from kit.running import cases, run
+from kit.running import cases, named_stories, only_story, run
 from kit.steady_disk import on_a_steady_disk
 from kit.surroundings import ROOT, TERCET
 from kit.waiting import PATIENCE, wait_for

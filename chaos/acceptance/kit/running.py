@@ -1,4 +1,5 @@
 """Gives a trial its cases under pytest, and runs it as a program."""
+import argparse
 import os
 import sys
 import time
@@ -22,12 +23,26 @@ def cases(*names, long=(), flag=None, covers=None):
     return pytest.mark.parametrize("arguments", each, indirect=True)
 
 
-def run(trial):
+def only_story(stories):
+    """The story that `--only NAME` chooses from this dictionary, or else the first."""
+    parser = argparse.ArgumentParser()
+    parser.add_argument("--only", choices=stories, default=next(iter(stories)))
+    return stories[parser.parse_args().only]
+
+
+def named_stories(*stories):
+    """Those of these functions that the command line names, or else all."""
+    if unknown := set(sys.argv[1:]) - {story.__name__ for story in stories}:
+        sys.exit(f"there is no story {', '.join(sorted(unknown))}")
+    return [story for story in stories if story.__name__ in sys.argv[1:]] or list(stories)
+
+
+def run(trial, set_up=None):
     """Runs a trial without pytest, in a directory of its own, and ends the process: 0 if it passed."""
     began, name, dir, code = time.monotonic(), Path(sys.argv[0]).stem, None, 0
     try:
-        # What pytest calls before a file's tests.
-        getattr(sys.modules["__main__"], "setup_module", lambda: None)()
+        if set_up:
+            set_up()
         processes.interrupt_on_sigterm()
         dir = new_folder()
         said = trial(dir)

@@ -13,7 +13,7 @@ import sys
 from pathlib import Path
 
 import pytest
-from kit import ALONE, TERCET, Cluster, Pki, run
+from kit import ALONE, TERCET, Cluster, Pki
 from kit.console import DAY, NEXT_DAY, UETR, Json, append, declaration, get, payment, start_console, tercet
 
 BANKS = ["ICBKCNBJ", "ABOCCNBJ", "BKCHCNBJ", "PCBCCNBJ", "COMMCNSH", "CMBCCNBS", "SPDBCNSH", "CIBKCNBJ"]
@@ -94,7 +94,3 @@ def trial(dir: Path) -> str:
         cluster.extra[0].send_signal(signal.SIGINT)
         assert [process.wait(60) for process in cluster.extra] == [0, 0], "a console ends cleanly on SIGINT and on SIGTERM"
     return "five screens and a node's page in two languages and widths, with all nodes, without a zone, with only c1, and with none"
-
-
-if __name__ == "__main__":
-    run(trial)

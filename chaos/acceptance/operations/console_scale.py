@@ -11,7 +11,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
-from kit import Client, Cluster, eventually, run, wait_for
+from kit import Client, Cluster, eventually, wait_for
 from kit.console import DAY, UETR, append, declaration, get, payment, start_console, tercet
 
 JOURNALS, ACCOUNTS, BATCH = 1_000, 1_000_000, 5_000
@@ -99,7 +99,3 @@ def trial(dir: Path) -> str:
     said = f"seconds a screen: {took}; five consoles use {share:.1%} of the processors; a killed zone shows within {noticed:.1f} s"
     assert max(took.values()) < 1 and share < 0.03 and noticed < 3, said
     return said
-
-
-if __name__ == "__main__":
-    run(trial)

@@ -11,7 +11,7 @@ import threading
 from pathlib import Path
 
 import pytest
-from kit import TERCET, Cluster, run, wait_for
+from kit import TERCET, Cluster, wait_for
 
 INSIDE = "127.0.0.2"
 EXIT_INPUT = 2
@@ -74,7 +74,3 @@ def trial(dir: Path) -> None:
         assert "0.0.0.0" not in str(call.initial_metadata()), call.initial_metadata()
         for line in ("member list", "verify --journal j", "switchover --to b"):
             wait_for(line, lambda line=line: a1.command(*line.split())[0], pause=0.5)
-
-
-if __name__ == "__main__":
-    run(trial)

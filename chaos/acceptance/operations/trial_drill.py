@@ -5,7 +5,7 @@ import subprocess
 import time
 
 import pytest
-from kit import TERCET, Cluster, Load, Refused, run, wait_for
+from kit import TERCET, Cluster, Load, Refused, wait_for
 
 # The report and another client see the same gap, each at its own appends: 15 ms apart on two idle cores. The machine may be busy.
 APART = 0.1
@@ -156,7 +156,3 @@ def trial(dir):
         left = a_dead_drill_leaves_nothing(cluster, dir)
         assert left < 10, f"the faults of a dead drill lasted for {left:.1f} s"
         return f"RTO {rto_ms:.0f} ms, {apart * 1000:.0f} ms from another client's; a dead drill's faults ended after {left:.1f} s"
-
-
-if __name__ == "__main__":
-    run(trial)

@@ -13,7 +13,7 @@ import sys
 import time
 
 import pytest
-from kit import NODES, ROOT, TERCET, Cluster, Line, run, wait_for
+from kit import NODES, ROOT, TERCET, Cluster, Line, wait_for
 from kit.approvals import TABLE, People
 from kit.takeover import CITY
 
@@ -306,7 +306,3 @@ def trial(dir):
                 cluster.whole()
     said += [story(dir / story.__name__) for story in (its_own_network, yearly) if is_wanted(story)]
     return "; ".join(filter(None, said))
-
-
-if __name__ == "__main__":
-    run(trial)

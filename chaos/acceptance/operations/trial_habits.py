@@ -8,7 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
-from kit import TERCET, Cluster, run, wait_for
+from kit import TERCET, Cluster, wait_for
 
 DAY = "2026-01-05"
 
@@ -86,7 +86,3 @@ def trial(dir: Path) -> None:
         retries(tercet, dead)
         tercet("journal show nowhere", code=3)
         wait_for("a node logs a refusal", lambda: any("DEBUG" in node.said() for node in cluster))
-
-
-if __name__ == "__main__":
-    run(trial)

@@ -7,7 +7,7 @@ import struct
 import subprocess
 
 import pytest
-from kit import TERCET, Cluster, Load, run, wait_for
+from kit import TERCET, Cluster, Load, wait_for
 from kit.doors import refused
 from kit.metrics import metric
 from kit.net_limits import DATE, J, append, payment
@@ -102,7 +102,3 @@ def test_manual_pages_have_variables_and_whole_examples(dir):
     assert "\n.nh\n" in page and "\n.nf\n  tercet read" in page
     assert all(f"TERCET_{name}" in variables for name in ("ENDPOINT", "CERTS", "JOURNAL", "LOG")) and "BACKUP_URL" not in variables
     assert "TERCET_BACKUP_URL" in (dir / "tercet.1").read_text()
-
-
-if __name__ == "__main__":
-    run(trial)

@@ -13,7 +13,7 @@ import subprocess
 import time
 
 import pytest
-from kit import PATIENCE, ROOT, TERCET, Cluster, eventually, run, wait_for
+from kit import PATIENCE, ROOT, TERCET, Cluster, eventually, wait_for
 from kit.disks import fill, mount, refusal
 from kit.prometheus import FILES, Prometheus, needs_prometheus
 from kit.surroundings import INSIDE, skip_part
@@ -164,7 +164,3 @@ def trial(dir):
 
 
 setup_module = needs_prometheus
-
-
-if __name__ == "__main__":
-    run(trial)

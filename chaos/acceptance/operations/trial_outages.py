@@ -7,7 +7,7 @@ import os
 import uuid
 
 import pytest
-from kit import PATIENCE, Cluster, eventually, run, wait_for
+from kit import PATIENCE, Cluster, eventually, wait_for
 from kit.disks import fill, mount, refusal
 from kit.prometheus import Prometheus, needs_prometheus
 from kit.surroundings import INSIDE, skip_part
@@ -122,6 +122,3 @@ def trial(dir):
 
 
 setup_module = needs_prometheus
-
-if __name__ == "__main__":
-    run(trial)

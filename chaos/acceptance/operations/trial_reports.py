@@ -7,12 +7,11 @@ import json
 import re
 import ssl
 import subprocess
-import sys
 from contextlib import closing
 from http.client import HTTPSConnection
 
 import pytest
-from kit import TERCET, Cluster, cases, run, wait_for
+from kit import TERCET, Cluster, cases, named_stories, wait_for
 from kit.approvals import TABLE, People, refused
 from kit.takeover import CITY
 
@@ -145,10 +144,5 @@ def takeover(dir):
 @pytest.mark.patient
 @cases("reports", "takeover", long=["takeover"])
 def trial(dir):
-    for story in (reports, takeover):
-        if story.__name__ in sys.argv[1:] or not sys.argv[1:]:
-            story(dir / story.__name__)
-
-
-if __name__ == "__main__":
-    run(trial)
+    for story in named_stories(reports, takeover):
+        story(dir / story.__name__)

@@ -7,13 +7,12 @@ With TERCET_NODE_BIN, the nodes are those of an earlier release, and only the co
 
 import os
 import shutil
-import sys
 import urllib.error
 import urllib.request
 import uuid
 
 import pytest
-from kit import ALONE, TERCET, Cluster, cases, eventually, free_port, run, wait_for
+from kit import ALONE, TERCET, Cluster, cases, eventually, free_port, named_stories, wait_for
 from kit.disks import refusal
 from kit.survivors import fenced, kill, refuses, take_over
 from kit.takeover import CITY
@@ -210,13 +209,9 @@ def takeover(dir):
 @pytest.mark.long
 @cases("losses", "behind", "unpaid", "takeover")
 def trial(dir):
-    stories = [story for story in (losses, behind, unpaid, takeover) if story.__name__ in sys.argv[1:] or not sys.argv[1:]]
+    stories = named_stories(losses, behind, unpaid, takeover)
     for story in stories:
         # A cluster with TLS leaves it behind.
         os.environ.pop("TERCET_CERTS", None)
         story(dir / story.__name__)
     return ", ".join(story.__name__ for story in stories)
-
-
-if __name__ == "__main__":
-    run(trial)

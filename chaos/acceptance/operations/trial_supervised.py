@@ -11,7 +11,7 @@ import subprocess
 from pathlib import Path
 
 import pytest
-from kit import TERCET, Cluster, free_port, run, wait_for
+from kit import TERCET, Cluster, free_port, wait_for
 from kit.surroundings import skip_part
 
 JSON = {"TERCET_LOG_FORMAT": "json"}
@@ -141,7 +141,3 @@ def trial(dir):
         assert not [line for lines in said.values() for line in lines if "panic" in line["fields"]]
         assert any(line["fields"].get("kind") == "leader_changed" and "leader is" in line["message"] for line in said["a1"]), said["a1"]
     return f"{sum(map(len, said.values()))} lines of JSON, {manuals(dir)} manual pages"
-
-
-if __name__ == "__main__":
-    run(trial)

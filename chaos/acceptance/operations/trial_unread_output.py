@@ -8,7 +8,7 @@ import os
 import time
 
 import pytest
-from kit import Cluster, run
+from kit import Cluster
 
 F_SETPIPE_SZ = 1031
 MOVES = 12
@@ -50,7 +50,3 @@ def trial(dir):
         cluster.stop()
         for reading in pipes:
             os.close(reading)
-
-
-if __name__ == "__main__":
-    run(trial)

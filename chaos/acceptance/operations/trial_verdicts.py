@@ -5,7 +5,7 @@ import subprocess
 from pathlib import Path
 
 import pytest
-from kit import TERCET, Cluster, run, wait_for
+from kit import TERCET, Cluster, wait_for
 
 EXIT_INPUT, EXIT_REFUSED = 2, 3
 DRILL = 'name = "trial"\nmode = "live"\ntargets = { rto = "15s" }\nsteps = [%s]\n'
@@ -94,7 +94,3 @@ def trial(dir: Path) -> None:
         signals_stop_nothing(cluster)
         said = done(cluster, "member remove c1 --force")
         assert "class geo is refused" in said and "the loss of zone a or of zone b would stop" in said, said
-
-
-if __name__ == "__main__":
-    run(trial)

@@ -6,7 +6,7 @@ Was: the disk lost more before the restart, and the node gave up more than anybo
 import json
 import re
 
-from kit import Cluster, run, wait_for
+from kit import Cluster, wait_for
 from kit.damage import flip_a_bit
 from kit.takeover import CITY, accept, plan_of, refused_takeover
 
@@ -71,7 +71,3 @@ def trial(dir):
         wait_for("it leads again", lambda: (g := remote.group()) and g.role == "leader")
         assert len(remote.client.read("j")) == 101
         return f"200 of {ENTRIES} entries were given up by name, and {last} log entries are kept"
-
-
-if __name__ == "__main__":
-    run(trial)

@@ -19,7 +19,7 @@ import subprocess
 import sys
 
 import pytest
-from kit import TERCET, Cluster, Refused, cases, eventually, run, wait_for
+from kit import TERCET, Cluster, Refused, cases, eventually, wait_for
 from kit.damage import flip_a_bit
 from kit.disks import fill, refusal
 from kit.salvage import by_key, files, salvage
@@ -390,7 +390,3 @@ def trial(dir):
 
 def setup_module():
     enter_namespace()
-
-
-if __name__ == "__main__":
-    run(trial)

@@ -6,12 +6,11 @@
 import os
 import re
 import shutil
-import sys
 import urllib.request
 from collections.abc import Callable
 from pathlib import Path
 
-from kit import ALONE, Client, Cluster, Node, Pki, cases, free_port, run, wait_for
+from kit import ALONE, Client, Cluster, Node, Pki, cases, free_port, named_stories, wait_for
 from kit.survivors import NEAR, append, begin, fenced, kill, refuses, says, start, take_over
 from kit.takeover import CITY
 
@@ -124,7 +123,7 @@ STORIES: list[Callable[[Cluster], None]] = [denied, denied_and_moved, new_author
 
 @cases(*(story.__name__ for story in STORIES))
 def trial(dir: Path) -> str:
-    stories = [story for story in STORIES if story.__name__ in sys.argv[1:]] or STORIES
+    stories = named_stories(*STORIES)
     for story in stories:
         # A cluster with TLS leaves it behind.
         os.environ.pop("TERCET_CERTS", None)
@@ -137,7 +136,3 @@ def trial(dir: Path) -> str:
             fenced(cluster, *CITY)
             alarm_is(cluster["c1"], [])
     return ", ".join(story.__name__ for story in stories)
-
-
-if __name__ == "__main__":
-    run(trial)

@@ -13,7 +13,7 @@ import uuid
 from collections import Counter
 from contextlib import ExitStack, suppress
 
-from kit import Refused, cases, run, wait_for
+from kit import Refused, cases, wait_for
 from kit.checkpoints import checkpoint
 from kit.recovery import ACCOUNT, HOLD, JOURNALS, PAYMENT, POST, REVERSAL, VOID, Operator, append, entry
 from kit.takeover import CITY
@@ -158,7 +158,3 @@ def trial(dir):
     seeds = parser.parse_args().seeds
     for seed in [seeds] if seeds in PLAYS else range(*map(int, seeds.split(".."))):
         play(dir / str(seed), seed)
-
-
-if __name__ == "__main__":
-    run(trial)

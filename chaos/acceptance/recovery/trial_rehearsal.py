@@ -6,7 +6,7 @@ import subprocess
 from collections import defaultdict
 
 import pytest
-from kit import ROOT, TERCET, free_port, run
+from kit import ROOT, TERCET, free_port
 
 
 @pytest.mark.long
@@ -23,7 +23,3 @@ def trial(dir):
     script = re.sub(r"^(.*)# exit code (\d)$", r"code=0; \1 || code=$?; test $code = \2", script, flags=re.MULTILINE)
     assert "salvage" in script
     subprocess.run(["bash", "-evc", script], cwd=dir, env={**os.environ, "PATH": f"{dir}/bin:{os.environ['PATH']}"}, timeout=600, check=True)
-
-
-if __name__ == "__main__":
-    run(trial)

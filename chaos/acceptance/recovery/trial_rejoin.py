@@ -8,7 +8,7 @@ import subprocess
 import time
 
 import pytest
-from kit import TERCET, Cluster, Load, run, wait_for
+from kit import TERCET, Cluster, Load, wait_for
 from kit.line import cut_lines
 from kit.takeover import CITY, rejoin, take_over
 
@@ -99,7 +99,3 @@ def trial(dir):
         assert receipt.seq == ENTRIES + load.acknowledged + 1, (receipt.seq, load.acknowledged)
         assert (cluster["a1"].dir.parent / "a1.epoch-1" / "NODE").exists()
         return f"{load.acknowledged} appends meanwhile, longest pause {load.longest_gap():.2f} s, errors {load.errors}; failback died {len(steps)} times"
-
-
-if __name__ == "__main__":
-    run(trial)

@@ -7,7 +7,7 @@ import json
 import subprocess
 
 import pytest
-from kit import Cluster, Refused, eventually, run, wait_for
+from kit import Cluster, Refused, eventually, wait_for
 from kit.line import cut_lines
 from kit.reading import command, keys, tercet
 from kit.takeover import ADAPTIVE, CITY, GEO, rejoin, take_over
@@ -136,7 +136,3 @@ def trial(dir):
         from_now.shows(["alone", "back"])
         wait_for("the export goes on without --after-takeover", lambda: export(cluster)[0] == 4)
         return "safe tails showed none of 5 lost entries, and went on after the failback"
-
-
-if __name__ == "__main__":
-    run(trial)

@@ -9,7 +9,7 @@ import shutil
 from collections import Counter
 
 import pytest
-from kit import Cluster, Refused, run, wait_for
+from kit import Cluster, Refused, wait_for
 from kit.salvage import by_key, files, salvage
 from kit.takeover import ADAPTIVE, CITY, GEO, Writers, take_over
 
@@ -147,7 +147,3 @@ def trial(dir):
                 one = replaced[journal, key]
                 assert (one["old"]["seq"], one["new"]["seq"]) == (known["seq"], heads[0][journal][key][0]), one
         return f"{missing} receipts of the city were found on its disks ({dict(evidence)}), and appended once"
-
-
-if __name__ == "__main__":
-    run(trial)

@@ -5,13 +5,12 @@
 Each journal has one situation. In all of them X pays Y, so Y's balance shows what was paid.
 """
 
-import argparse
 import json
 import shutil
 from contextlib import ExitStack
 from functools import partial
 
-from kit import cases, eventually, run, wait_for
+from kit import cases, eventually, only_story, wait_for
 from kit.importing import A, B, message
 from kit.importing import pay as transfer
 from kit.recovery import HOLD, PAYMENT, POST, REVERSAL, VOID, Clerk, append, entry, limit, payment
@@ -243,14 +242,8 @@ CASES = {case.__name__: case for case in (doubts, sessions, target, gap, gone, l
 
 @cases(*CASES, long=CASES, flag="--only")
 def trial(dir):
-    parser = argparse.ArgumentParser()
-    parser.add_argument("--only", choices=CASES, default="doubts")
     with ExitStack() as stack:
         clerk = Clerk(dir, stack)
         clerk.begin()
         clerk.backup("run", "--once")
-        CASES[parser.parse_args().only](clerk, lambda journal, *entries, **how: append(clerk.cluster["a1"], journal, *entries, **how))
-
-
-if __name__ == "__main__":
-    run(trial)
+        only_story(CASES)(clerk, lambda journal, *entries, **how: append(clerk.cluster["a1"], journal, *entries, **how))

@@ -5,11 +5,10 @@
 X pays Y under a cap of 1,000, so Y's balance shows what was paid.
 """
 
-import argparse
 from contextlib import ExitStack
 from functools import partial
 
-from kit import cases, eventually, run, wait_for
+from kit import cases, eventually, only_story, wait_for
 from kit.recovery import AMENDMENT, HOLD, POST, Clerk, append, entry, limit, payment
 
 JOURNAL = "unique"
@@ -103,17 +102,11 @@ CASES = {case.__name__: case for case in (takeover, restore)}
 
 @cases(*CASES, long=CASES, flag="--only")
 def trial(dir):
-    parser = argparse.ArgumentParser()
-    parser.add_argument("--only", choices=CASES, default="takeover")
     with ExitStack() as stack:
         switch = Switch(dir, stack)
         switch.begin()
         switch.backup("run", "--once")
-        CASES[parser.parse_args().only](switch)
+        only_story(CASES)(switch)
         switch.wait_for_all_time_outs()
         assert switch.paid(JOURNAL) == {JOURNAL: ACKNOWLEDGED} and switch.status()["finished"]
         assert all(line["now"] != "new" for line in switch.salvage(code=0).values())
-
-
-if __name__ == "__main__":
-    run(trial)

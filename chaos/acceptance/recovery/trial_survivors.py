@@ -7,12 +7,11 @@ import json
 import re
 import shutil
 import subprocess
-import sys
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from kit import TERCET, Cluster, Node, cases, eventually, run, wait_for
+from kit import TERCET, Cluster, Node, cases, eventually, named_stories, wait_for
 from kit.approvals import TABLE, People
 from kit.survivors import GEO, NEAR, append, begin, fenced, holds, kill, refuses, says, start, take_over
 from kit.takeover import CITY
@@ -208,14 +207,10 @@ STORIES: list[Callable[[Cluster], None]] = [one_zone, both_sites, learners, fenc
 
 @cases(*(story.__name__ for story in STORIES))
 def trial(dir: Path) -> str:
-    stories = [story for story in STORIES if story.__name__ in sys.argv[1:]] or STORIES
+    stories = named_stories(*STORIES)
     for story in stories:
         lines = [pair for name in CITY for pair in [(name, "c1"), ("c1", name)]] if story is both_sites else []
         with Cluster(dir / story.__name__, lines=lines, rtt_ms=NEAR, tls=story is approved) as cluster:
             begin(cluster)
             story(cluster)
     return ", ".join(story.__name__ for story in stories)
-
-
-if __name__ == "__main__":
-    run(trial)

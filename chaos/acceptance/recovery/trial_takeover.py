@@ -7,7 +7,6 @@
 2. The city is only cut off and goes on. c1 takes over all the same; when the lines heal, the city is fenced, and there is one history.
 """
 
-import argparse
 import json
 import re
 import shutil
@@ -18,7 +17,7 @@ import time
 import grpc
 import pytest
 from grpc_health.v1 import health_pb2, health_pb2_grpc
-from kit import ROOT, TERCET, Client, Cluster, Refused, run, wait_for
+from kit import ROOT, TERCET, Client, Cluster, Refused, wait_for
 from kit.takeover import CITY, Writers, plan_of, take_over
 
 # Milliseconds after the confirmation at which c1 is killed: together they meet every step.
@@ -208,10 +207,3 @@ def cut_off(dir):
 def trial(dir, entries=0):
     said = lost(dir, entries)
     return said if entries else f"{said}; {cut_off(dir)}"
-
-
-if __name__ == "__main__":
-    parser = argparse.ArgumentParser()
-    parser.add_argument("--entries", type=int, default=0)
-    options = parser.parse_args()
-    run(lambda dir: trial(dir, options.entries))

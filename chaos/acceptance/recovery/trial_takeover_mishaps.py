@@ -9,7 +9,7 @@ import re
 import shutil
 
 import pytest
-from kit import Cluster, free_port, run, wait_for
+from kit import Cluster, free_port, wait_for
 from kit.disks import fill, mount, refusal
 from kit.surroundings import INSIDE, enter_namespace, skip_part
 from kit.takeover import CITY, take_over
@@ -99,7 +99,3 @@ def trial(dir):
 
 def setup_module():
     enter_namespace()
-
-
-if __name__ == "__main__":
-    run(trial)

@@ -1,7 +1,7 @@
 """`health` and `status` see a dead link between followers, and spare no nodes whose loss would need that link."""
 
 import pytest
-from kit import Cluster, run, wait_for
+from kit import Cluster, wait_for
 
 LINKS = [pair for node in ("b1", "b2") for pair in ((node, "c1"), ("c1", node))]
 
@@ -39,7 +39,3 @@ def trial(dir):
         for line in cluster.line.values():
             line.largest = 1400
         wait_for("a link for small packets only is not counted on", lambda: "do not reach each other" in command("health", "--without", "a")[1])
-
-
-if __name__ == "__main__":
-    run(trial)

@@ -3,9 +3,8 @@
     python chaos/acceptance trial_geo_reads --only shown      or degraded
 """
 
-import argparse
 
-from kit import Cluster, Refused, cases, eventually, run
+from kit import Cluster, Refused, cases, eventually, only_story
 
 CITY, GEO = 1, 2
 KEYS = list("12345")
@@ -66,10 +65,4 @@ CASES = {case.__name__: case for case in (shown, degraded)}
 
 @cases(*CASES, long=CASES, flag="--only")
 def trial(dir):
-    parser = argparse.ArgumentParser()
-    parser.add_argument("--only", choices=CASES, default="shown")
-    CASES[parser.parse_args().only](dir)
-
-
-if __name__ == "__main__":
-    run(trial)
+    only_story(CASES)(dir)

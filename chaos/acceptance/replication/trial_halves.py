@@ -7,7 +7,7 @@ did not see each other. Both acknowledged, and after healing all was "up" with l
 import shutil
 
 import pytest
-from kit import Cluster, Line, Node, Refused, run, wait_for
+from kit import Cluster, Line, Node, Refused, wait_for
 
 NEAR, FAR = ["a1", "a2"], ["b2", "c1"]
 STOPPED = 70
@@ -121,7 +121,3 @@ def read(nodes):
         except Refused:
             pass
     return None
-
-
-if __name__ == "__main__":
-    run(trial)

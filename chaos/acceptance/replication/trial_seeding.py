@@ -21,7 +21,7 @@ import sys
 from pathlib import Path
 
 import pytest
-from kit import TERCET, Client, Cluster, Load, Node, Refused, eventually, run, wait_for
+from kit import TERCET, Client, Cluster, Load, Node, Refused, eventually, wait_for
 
 GROUPS = 2
 OTHERS = ["a1", "a2", "b1", "c1"]
@@ -369,7 +369,3 @@ STORIES = {"empty": empty, "behind": behind, "index": index, "reuse": reuse, "ne
 def trial(dir):
     with Bank(dir) as bank:
         return "; ".join(f"{name}: {STORIES[name](bank)}" for name in sys.argv[1:] or STORIES)
-
-
-if __name__ == "__main__":
-    run(trial)

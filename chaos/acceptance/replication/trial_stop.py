@@ -10,7 +10,7 @@ import threading
 import time
 
 import pytest
-from kit import Client, Cluster, Load, run, wait_for
+from kit import Client, Cluster, Load, wait_for
 
 # Promised are 2 s and 100 ms; the machine may be busy.
 EXIT_MAX = 3.0
@@ -76,7 +76,3 @@ def trial(dir):
         requests.put(None)
         idle.close()
         return said
-
-
-if __name__ == "__main__":
-    run(trial)

@@ -4,14 +4,13 @@ nothing. A target that stops while it is to take over costs no more than any oth
     python chaos/acceptance trial_switchover [--clients N] [--rounds N]
 """
 
-import argparse
 import contextlib
 import json
 import subprocess
 import time
 
 import pytest
-from kit import TERCET, Cluster, Load, Refused, run, wait_for
+from kit import TERCET, Cluster, Load, Refused, wait_for
 
 # Promised for a move; the machine may be busy.
 GAP_MAX = 0.5
@@ -87,11 +86,3 @@ def trial(dir, clients=64, rounds=3):
             entries = remote.read(load.journal)
             assert len({entry.entry.key for entry in entries}) == len(entries) >= load.acknowledged
         return f"longest gap {gap * 1000:.0f} ms in {2 * rounds + 1} moves under {clients} clients, {loss_gap * 1000:.0f} ms with the target killed"
-
-
-if __name__ == "__main__":
-    parser = argparse.ArgumentParser()
-    parser.add_argument("--clients", type=int, default=64)
-    parser.add_argument("--rounds", type=int, default=3)
-    chosen = parser.parse_args()
-    run(lambda dir: trial(dir, chosen.clients, chosen.rounds))

@@ -10,7 +10,7 @@ import time
 from contextlib import contextmanager
 
 import pytest
-from kit import Cluster, Load, on_a_steady_disk, run, wait_for
+from kit import Cluster, Load, on_a_steady_disk, wait_for
 
 CITY, GEO = 1, 2
 KIB = 1 << 10
@@ -136,7 +136,3 @@ def trial(dir):
     with cluster_with_journal(dir / "far", 64_000, 0.15, rtt_ms=declared) as cluster:
         said += [thinnest(cluster), restarted(cluster)]
     return "; ".join(said)
-
-
-if __name__ == "__main__":
-    run(trial)

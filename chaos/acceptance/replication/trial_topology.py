@@ -4,7 +4,7 @@
 second time. With the sites of two zones exchanged in one node's file, that node as the leader acknowledged class geo from one city.
 """
 
-from kit import Cluster, Refused, run, wait_for
+from kit import Cluster, Refused, wait_for
 
 EXCHANGED = {"a": "west", "b": "east", "c": "east"}
 EXIT_INPUT = 2
@@ -78,7 +78,3 @@ def read(cluster, journal):
         return cluster["a1"].client.read(journal)
     except Refused:
         return None
-
-
-if __name__ == "__main__":
-    run(trial)

@@ -7,7 +7,7 @@ it shows. Once the site is back, all of them are there.
 import collections
 import threading
 
-from kit import Cluster, Refused, eventually, run, wait_for
+from kit import Cluster, Refused, eventually, wait_for
 
 GEO, LOCAL = 2, 1
 PAYMENT, HOLD, CUTOFF = 1, 6, 5
@@ -89,7 +89,3 @@ def trial(dir):
             wait_for(f"{node.name} shows the cut-off", lambda: shown(node) > 3)
         assert {shown(node) for node in cluster} == {shown(cluster["a1"])}
         return f"{collections.Counter(told)} while the remote site was silent; then {shown(cluster['a1'])} entries"
-
-
-if __name__ == "__main__":
-    run(trial)

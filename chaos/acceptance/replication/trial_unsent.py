@@ -2,7 +2,7 @@
 
 import time
 
-from kit import Client, Cluster, Refused, run, wait_for
+from kit import Client, Cluster, Refused, wait_for
 
 
 def refused(call):
@@ -53,7 +53,3 @@ def trial(dir):
         keys = [entry.entry.key for entry in client.read("j")]
         assert keys.count("before") == 1 and not {f"never-{n}" for n in range(1, 5)} & set(keys), keys
         return f"named for {forgotten:.1f} s after its death; refusals took at most {slowest * 1000:.0f} ms"
-
-
-if __name__ == "__main__":
-    run(trial)

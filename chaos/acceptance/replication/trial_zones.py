@@ -9,7 +9,7 @@ import subprocess
 from pathlib import Path
 
 import pytest
-from kit import TERCET, Cluster, Load, Node, eventually, run, wait_for
+from kit import TERCET, Cluster, Load, Node, eventually, wait_for
 from kit.takeover import rejoin, take_over
 
 GEO = 2
@@ -152,7 +152,3 @@ def trial(dir: Path) -> str:
             assert "d" in receipt.attestation.zones and not receipt.attestation.alone, receipt
             operator.do("verify", "--journal", journal)
         return f"errors of class geo while c1 was removed: {[load.errors for load in loads]}"
-
-
-if __name__ == "__main__":
-    run(trial)

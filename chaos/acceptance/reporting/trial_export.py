@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from kit import TERCET, Cluster, run, wait_for
+from kit import TERCET, Cluster, wait_for
 from kit.exports import BALANCES, FLOWS, REFUSALS, SPARK_VIEWS, Query, engine, in_duckdb
 from kit.settlement import DAY, NEXT_DAY, Journal
 from kit.takeover import CITY, take_over
@@ -180,7 +180,3 @@ def trial(dir: Path) -> None:
         kills(cluster.leader(), dir / "lake")
         interleaved_dates(cluster.leader(), dir / "lake")
         takeover(cluster, dir / "lake")
-
-
-if __name__ == "__main__":
-    run(trial)

@@ -306,7 +306,7 @@ def trial(dir, seed=1, share=0.1):
     return f"{count} forgeries"
 
 
-if __name__ == "__main__":
+def main():
     parser = argparse.ArgumentParser()
     parser.add_argument("--seed", type=int, default=1)
     parser.add_argument("--all", action="store_true")

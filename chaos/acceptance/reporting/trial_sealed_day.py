@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from kit import TERCET, Cluster, run, wait_for
+from kit import TERCET, Cluster, wait_for
 from kit.sealed_days import BANKS, DAYS, LONG, SCRIPT, UETR, Journal, changed, files_of, finished, payment, two_days, verified
 from kit.surroundings import SCHEMAS, has_data
 
@@ -222,7 +222,3 @@ def trial(dir: Path) -> str:
         damaged_day_file(cluster["b1"], journal, dir)
         without_sessions(cluster, dir)
     return schemas(dir)
-
-
-if __name__ == "__main__":
-    run(trial)

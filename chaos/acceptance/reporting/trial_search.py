@@ -5,7 +5,7 @@ import shutil
 import sys
 
 import pytest
-from kit import Cluster, Refused, cases, eventually, run, wait_for
+from kit import Cluster, Refused, cases, eventually, wait_for
 
 DATES = ["2026-01-05", "2026-01-06", "2026-01-07", "2026-01-08"]
 CHUNK = 16_384
@@ -137,7 +137,3 @@ def trial(dir):
         pages(journal, others)
         asked.start()
         damage(journal, others[1])
-
-
-if __name__ == "__main__":
-    run(trial)

@@ -6,7 +6,7 @@ import subprocess
 import sys
 
 import pytest
-from kit import ROOT, TERCET, Cluster, run
+from kit import ROOT, TERCET, Cluster
 from kit.settlement import DAY, Journal, named, pay
 
 SM2 = "openssl dgst -sm3 -sigopt distid:1234567812345678"
@@ -99,7 +99,3 @@ def trial(dir):
         for flags, code in ((["--sign-command", "false"], 1), (["--sign-command", "cat > /dev/null"], 1), ([*hsm, "--signer", "stranger/cert.pem"], 2)):
             j.tercet(*make, "never", *flags, code=code)
             assert not list(j.dir.glob("*never*"))
-
-
-if __name__ == "__main__":
-    run(trial)

@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from kit import Cluster, run, wait_for
+from kit import Cluster, wait_for
 from kit.sealed_days import BANKS, DAYS, Journal, payment
 
 
@@ -88,7 +88,3 @@ def trial(dir: Path) -> str:
         assert "another entry" in journal.run("verify", "--resume", file, code=3).stderr
         assert file.read_bytes() == before
     return "resumed, from a day, and forked"
-
-
-if __name__ == "__main__":
-    run(trial)

@@ -5,7 +5,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import grpc
 import pytest
-from kit import ALONE, Client, Cluster, Pki, Refused, run, wait_for
+from kit import ALONE, Client, Cluster, Pki, Refused, wait_for
 
 TABLE = """
 [[grants]]
@@ -299,7 +299,3 @@ def denied(client):
         return refused.reason
     finally:
         client.close()
-
-
-if __name__ == "__main__":
-    run(trial)

@@ -9,7 +9,7 @@ import shutil
 
 import grpc
 import pytest
-from kit import Client, Cluster, Pki, Refused, run, wait_for
+from kit import Client, Cluster, Pki, Refused, wait_for
 from kit.approvals import TABLE, People, refused
 from kit.takeover import CITY
 
@@ -147,7 +147,3 @@ def trial(dir):
         done, said = people.may("c1", "auditor", "audit", "verify", "--allow-unreachable", "--wait", "1")
         assert done and "nothing is missing" in said, said
         return "a member, the access table and a takeover needed 1, 1 and 2 other people; replays and forgeries changed nothing"
-
-
-if __name__ == "__main__":
-    run(trial)

@@ -372,7 +372,7 @@ def setup_module():
     resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
 
 
-if __name__ == "__main__":
+def main():
     parser = argparse.ArgumentParser()
     parser.add_argument("--only", action="append", choices=MEASURES + ATTACKS)
     parser.add_argument("--seconds", type=float, default=8.0)

@@ -218,7 +218,7 @@ def trial(dir, seconds=12.0):
         return f"{flooded}; the operation of a killed node reads unknown"
 
 
-if __name__ == "__main__":
+def main():
     parser = argparse.ArgumentParser()
     parser.add_argument("--seconds", type=float, default=12.0)
     parser.add_argument("--shout")

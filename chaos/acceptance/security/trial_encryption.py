@@ -25,7 +25,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from kit import TERCET, Cluster, Node, Refused, cases, eventually, run, wait_for
+from kit import TERCET, Cluster, Node, Refused, cases, eventually, wait_for
 from kit.commands import finished
 from kit.damage import flip
 from kit.metrics import gauge
@@ -425,7 +425,3 @@ def trial(dir: Path) -> str:
         stories[name](dir / name, arguments.entries)
         shutil.rmtree(dir / name)
     return ", ".join(arguments.stories)
-
-
-if __name__ == "__main__":
-    run(trial)

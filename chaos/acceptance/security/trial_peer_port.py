@@ -7,7 +7,7 @@ entries that are not placed yet. AppendEntries gathers a request in pieces only 
 import re
 
 import pytest
-from kit import ROOT, Client, Cluster, Refused, run
+from kit import ROOT, Client, Cluster, Refused
 
 LEVEL = int(re.search(r"FIRST: u16 = (\d+)", (ROOT / "node/ledger/src/level.rs").read_text()).group(1))
 MIB = 1 << 20
@@ -78,7 +78,3 @@ def trial(dir):
         assert leader.rss_bytes() - before < 64 * MIB
         assert leader.is_running() and leader.client.append("j", ["two"])[0].seq == 2
         return "64 entries at most, strangers get nothing, a snapshot's header first"
-
-
-if __name__ == "__main__":
-    run(trial)

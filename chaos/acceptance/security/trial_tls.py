@@ -5,7 +5,6 @@
 Certificates live for a minute here, and are replaced every twenty seconds under load. At the end new authorities take over.
 """
 
-import argparse
 import shutil
 import socket
 import threading
@@ -13,7 +12,7 @@ import time
 
 import grpc
 import pytest
-from kit import Client, Cluster, Load, Pki, Refused, run, wait_for
+from kit import Client, Cluster, Load, Pki, Refused, wait_for
 from kit.doors import knock, refused
 from kit.metrics import metric
 
@@ -164,7 +163,7 @@ def all_expired(cluster, old):
 
 
 @pytest.mark.long
-def trial(dir, seconds=60.0):
+def trial(dir, minutes=1.0):
     with Cluster(dir, tls=True) as cluster:
         client = cluster.leader().client
         client.create_journal("j")
@@ -172,7 +171,7 @@ def trial(dir, seconds=60.0):
         count = strangers_get_nothing(cluster)
         nobody_speaks_for_another(cluster)
         an_authority_that_is_needed(cluster)
-        load, took = rotate(cluster, max(seconds, 61), dir / "first")
+        load, took = rotate(cluster, max(60 * minutes, 61), dir / "first")
         cluster.pki.nodes()
         garbage_changes_nothing(cluster)
         all_expired(cluster, dir / "first")
@@ -184,10 +183,3 @@ def trial(dir, seconds=60.0):
         new_authorities(cluster)
         gap = load.longest_gap() * 1000
         return f"{count} strangers refused; new certificates after {took:.0f} s; {load.acknowledged} appends during rotation, longest gap {gap:.0f} ms"
-
-
-if __name__ == "__main__":
-    parser = argparse.ArgumentParser()
-    parser.add_argument("--minutes", type=float, default=1.0)
-    options = parser.parse_args()
-    run(lambda dir: trial(dir, 60 * options.minutes))

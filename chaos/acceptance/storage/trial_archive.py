@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from kit import ROOT, TERCET, Cluster, Node, Refused, eventually, run, wait_for
+from kit import ROOT, TERCET, Cluster, Node, Refused, eventually, wait_for
 from kit.commands import finished
 from kit.damage import flip
 from kit.metrics import gauge
@@ -226,7 +226,3 @@ def trial(dir: Path) -> str:
         operator_repairs(cluster, small)
         hole_is_filled(cluster, small[0])
         return f"{len(units)} units; a log had at most {most} files"
-
-
-if __name__ == "__main__":
-    run(trial)

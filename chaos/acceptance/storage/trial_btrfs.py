@@ -10,7 +10,7 @@ import subprocess
 from pathlib import Path
 
 import pytest
-from kit import Cluster, Node, run, wait_for
+from kit import Cluster, Node, wait_for
 from kit.disks import refusal
 from kit.surroundings import enter_namespace, skip
 
@@ -91,7 +91,3 @@ def trial(dir: Path) -> str:
 def setup_module():
     if not shutil.which("mkfs.btrfs") or not enter_namespace("-m"):
         skip("it needs root and mkfs.btrfs")
-
-
-if __name__ == "__main__":
-    run(trial)

@@ -8,7 +8,7 @@ import resource
 from pathlib import Path
 
 import pytest
-from kit import Cluster, Refused, run, wait_for
+from kit import Cluster, Refused, wait_for
 
 STORAGE = "scrub_mib_per_second = 0"
 LOW_LIMIT = 160
@@ -149,7 +149,3 @@ def shortages(dir):
         open_to_others = [path for path in node.dir.glob("**/*") if path.is_file() and path.stat().st_mode & 0o077]
         assert not open_to_others, open_to_others
         return f"{segments(leader)} segments, {grown} descriptors more"
-
-
-if __name__ == "__main__":
-    run(trial)

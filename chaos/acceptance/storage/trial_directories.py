@@ -9,7 +9,7 @@ import os
 from pathlib import Path
 
 import pytest
-from kit import TERCET, Cluster, Refused, run, wait_for
+from kit import TERCET, Cluster, Refused, wait_for
 from kit.surroundings import skip_part
 
 STOPPED = 70
@@ -143,7 +143,3 @@ def trial(dir):
         owner_changed(dir)
     else:
         skip_part("the changed owner: that needs root")
-
-
-if __name__ == "__main__":
-    run(trial)

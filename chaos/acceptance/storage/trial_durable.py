@@ -10,7 +10,7 @@ import stat
 import subprocess
 
 import pytest
-from kit import ROOT, TERCET, Cluster, run, wait_for
+from kit import ROOT, TERCET, Cluster, wait_for
 from kit.backups import cut
 from kit.surroundings import skip, skip_part
 from kit.syscalls import STRACE, fault_of, follow
@@ -211,7 +211,3 @@ def trial(dir):
 def setup_module():
     if not shutil.which("strace") or subprocess.run([*STRACE, "true"], capture_output=True, check=False).returncode:
         skip("strace is not installed, or may not trace here")
-
-
-if __name__ == "__main__":
-    run(trial)

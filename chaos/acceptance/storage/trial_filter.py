@@ -10,7 +10,7 @@ import struct
 import subprocess
 
 import pytest
-from kit import TERCET, Cluster, run
+from kit import TERCET, Cluster
 from kit.surroundings import skip
 
 IO_URING_SETUP, IO_URING_ENTER = 425, 426
@@ -48,7 +48,3 @@ def trial(dir):
             assert serve.returncode == 1, (serve.returncode, said)
             assert words in said and 'disk = "portable"' in said, said
             assert "Operation not permitted" in said, said
-
-
-if __name__ == "__main__":
-    run(trial)

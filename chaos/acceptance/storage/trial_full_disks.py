@@ -5,7 +5,7 @@ Each node's directory is a small file system of its own, in a namespace of the t
 
 from pathlib import Path
 
-from kit import Cluster, run, wait_for
+from kit import Cluster, wait_for
 from kit.disks import fill, mount, refusal
 from kit.surroundings import enter_namespace, skip
 
@@ -72,7 +72,3 @@ def trial(dir):
 def setup_module():
     if not enter_namespace():
         skip("no namespace for small file systems here")
-
-
-if __name__ == "__main__":
-    run(trial)

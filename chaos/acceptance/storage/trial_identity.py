@@ -8,7 +8,7 @@ import shutil
 import time
 
 import pytest
-from kit import NODES, Cluster, Refused, run, wait_for
+from kit import NODES, Cluster, Refused, wait_for
 
 DIRECTORY, STOPPED = 78, 70
 
@@ -144,7 +144,3 @@ def trial(dir):
         entries = cluster.leader().client.read("j")
         assert len(entries) == 5 + 5 + 20 + 1, len(entries)
     late_words_of_the_dead(dir / "late")
-
-
-if __name__ == "__main__":
-    run(trial)

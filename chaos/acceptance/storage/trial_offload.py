@@ -20,7 +20,7 @@ import time
 import urllib.request
 
 import pytest
-from kit import eventually, run, wait_for
+from kit import eventually, wait_for
 from kit.offload import Bank, files, offloaded, refusal, tercet, warnings
 from kit.takeover import CITY, take_over
 
@@ -248,7 +248,3 @@ def trial(dir):
                 began = time.monotonic()
                 story(bank, asked.units)
                 print(f"{story.__name__}: {time.monotonic() - began:.1f} s", flush=True)
-
-
-if __name__ == "__main__":
-    run(trial)

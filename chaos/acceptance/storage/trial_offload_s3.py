@@ -5,14 +5,13 @@
 The backup is a directory, which a small server offers to the nodes as a bucket that can only be read. It counts their requests.
 """
 
-import argparse
 import os
 import random
 import shutil
 import time
 
 import pytest
-from kit import Cluster, Load, eventually, run, wait_for
+from kit import Cluster, Load, eventually, wait_for
 from kit.bucket import Bucket
 from kit.offload import LOCAL, PATIENT, files, history, refusal, tercet, warnings
 from kit.stores import BUCKET, environment
@@ -135,10 +134,9 @@ def restored(bank, expected):
 
 
 @pytest.mark.long
-def trial(dir):
-    parser = argparse.ArgumentParser()
-    parser.add_argument("--entries", type=int, default=100, help="of 32 kB each")
-    entries, key = parser.parse_args().entries, dir / "backup.key"
+def trial(dir, entries=100):
+    """Each entry has 32 kB."""
+    key = dir / "backup.key"
     key.write_text(os.urandom(32).hex())
     with Bank(dir, Bucket(dir / "bucket"), key) as bank:
         for node in bank:
@@ -156,7 +154,3 @@ def trial(dir):
             story(bank, given)
             print(f"{story.__name__}: {time.monotonic() - began:.1f} s", flush=True)
         assert bank.bucket.methods <= {"GET", "HEAD"}, bank.bucket.methods
-
-
-if __name__ == "__main__":
-    run(trial)

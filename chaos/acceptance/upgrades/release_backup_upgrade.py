@@ -12,7 +12,7 @@ from functools import partial
 from pathlib import Path
 
 import pytest
-from kit import eventually, run
+from kit import eventually
 from kit.backups import Backup, cut, endpoint
 from kit.checkpoints import JOURNALS, Named, Restore, assert_known, checkpoint, heads_of, starts
 
@@ -77,7 +77,3 @@ def trial(dir):
 
 def setup_module():
     assert RELEASED.is_file(), "TERCET_RELEASED_BIN must name the released tercet"
-
-
-if __name__ == "__main__":
-    run(trial)

@@ -11,7 +11,7 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from kit import TERCET, Cluster, run
+from kit import TERCET, Cluster
 from kit.backups import PATIENT
 from kit.payment_banks import Banks, days_after, has_ids
 from kit.payment_forms import BANKS, CUSTOMER, MEMBER_IDS, RETURN, Sheet, xml_file
@@ -144,7 +144,3 @@ def trial(dir):
 
 def setup_module():
     assert RELEASED.is_file(), "TERCET_RELEASED_BIN must name the released tercet"
-
-
-if __name__ == "__main__":
-    run(trial)

@@ -21,7 +21,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 import pytest
-from kit import TERCET, Client, Cluster, Node, eventually, run, wait_for
+from kit import TERCET, Client, Cluster, Node, eventually, wait_for
 from kit.versions import speaks
 
 
@@ -559,7 +559,3 @@ def trial(dir: Path) -> str:
 
 def setup_module():
     assert RELEASED.is_file(), "TERCET_RELEASED_BIN must name the released tercet"
-
-
-if __name__ == "__main__":
-    run(trial)

@@ -11,7 +11,7 @@ from functools import partial
 from pathlib import Path
 
 import pytest
-from kit import Cluster, Load, Node, eventually, on_a_steady_disk, run, wait_for
+from kit import Cluster, Load, Node, eventually, on_a_steady_disk, wait_for
 
 JOURNAL = "old"
 # A node that stops writes its newest keys as one run, and a run is one portion of the conversion.
@@ -145,7 +145,3 @@ def trial(dir: Path) -> str:
         is_verified, said = cluster["c1"].command("verify", "--journal", JOURNAL)
         assert is_verified, said
         return f"{len(first)} old keys, {load.acknowledged} appends meanwhile, {sum(kills)} kills during a conversion"
-
-
-if __name__ == "__main__":
-    run(trial)

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from kit import TERCET, Cluster, Load, Node, Refused, eventually, on_a_steady_disk, run, wait_for
+from kit import TERCET, Cluster, Load, Node, Refused, eventually, on_a_steady_disk, wait_for
 
 JOURNAL, COUNT = "instant", 500
 PAYMENT, REVERSAL, HOLD, POST = 1, 4, 6, 7
@@ -178,7 +178,3 @@ def trial(dir: Path) -> str:
         is_verified, said = late.command("verify", "--journal", JOURNAL)
         assert is_verified, said
         return f"{2 * COUNT} facts converted, {load.acknowledged} appends meanwhile, c1 killed {'during' if was_converting else 'after'} that"
-
-
-if __name__ == "__main__":
-    run(trial)

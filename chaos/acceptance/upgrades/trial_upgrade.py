@@ -6,7 +6,7 @@ TERCET_NEXT_BIN is that version (`cargo build -p tercet-node --features next-lev
 import os
 
 import pytest
-from kit import TERCET, Cluster, Load, on_a_steady_disk, run, wait_for
+from kit import TERCET, Cluster, Load, on_a_steady_disk, wait_for
 from kit.surroundings import skip
 from kit.versions import speaks
 
@@ -90,7 +90,3 @@ def trial(dir):
 def setup_module():
     if not NEXT:
         skip("TERCET_NEXT_BIN names no binary")
-
-
-if __name__ == "__main__":
-    run(trial)
