@@ -17,12 +17,11 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "chaos/acceptance")
 
 from day_marks import Bench, Cost, median
 from import_marks import write_inboxes
-from kit import Cluster, run
-from kit.backups import PATIENT
+from kit import LONG_RTT_MS, Cluster, run
 
 
 def measure(dir: Path, options: argparse.Namespace) -> str:
-    with Cluster(dir / "cluster", rtt_ms=PATIENT) as cluster:
+    with Cluster(dir / "cluster", rtt_ms=LONG_RTT_MS) as cluster:
         bench, out, first_peak = Bench(cluster, dir, 0, 0), dir / "outbox", 0.0
         for payments in options.payments:
             (inbox,) = write_inboxes(dir, [(0, payments)])

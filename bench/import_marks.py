@@ -18,8 +18,7 @@ from typing import NamedTuple
 sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "chaos/acceptance"))
 
 from day_marks import DAY, FILE_ENTRIES, MIB, Bench, Cost, median, write_message
-from kit import Cluster, run
-from kit.backups import PATIENT
+from kit import LONG_RTT_MS, Cluster, run
 
 # Of the second program's rate to the first one's, for the day.
 LEAST_RATIO = 0.7
@@ -51,7 +50,7 @@ def write_inboxes(dir: Path, counts: list[tuple[int, int]]) -> list[Inbox]:
 
 def take_turn(dir: Path, program: Path, level: int | None, history: list[Inbox], works: dict[str, Inbox]) -> list[Cost]:
     """The cost of each work. The journal must grow by exactly the payments that it has not seen."""
-    with Cluster(dir, rtt_ms=PATIENT, start=False) as cluster:
+    with Cluster(dir, rtt_ms=LONG_RTT_MS, start=False) as cluster:
         for node in cluster:
             node.start(*(("--form-level", str(level)) if level else ()), program=program)
         cluster.whole()

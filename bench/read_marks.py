@@ -20,8 +20,8 @@ from typing import Any
 sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "chaos/acceptance"))
 
 from backup_marks import JOURNAL, endpoint, entries_of, fill
-from kit import Cluster, run, wait_for
-from kit.backups import PATIENT, cut
+from kit import LONG_RTT_MS, Cluster, run, wait_for
+from kit.backups import cut
 
 
 def prepare(cluster: Any, program: Path, options: argparse.Namespace) -> None:
@@ -52,7 +52,7 @@ def compare(dir: Path, options: argparse.Namespace) -> str:
     with ExitStack() as stack:
         sides = []
         for number, program in enumerate(options.programs):
-            sides.append((stack.enter_context(Cluster(dir / str(number), rtt_ms=PATIENT, start=False)), program.resolve()))
+            sides.append((stack.enter_context(Cluster(dir / str(number), rtt_ms=LONG_RTT_MS, start=False)), program.resolve()))
             prepare(*sides[-1], options)
         print(f"{'entries/s':<10}{'first':>10}{'second':>10}  ratio")
         for verb in ("read", "export", "verify"):

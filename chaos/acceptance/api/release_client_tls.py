@@ -46,7 +46,7 @@ def trial(dir):
     with Cluster(dir / "tls", tls=True) as cluster:
         leader = cluster.leader()
         leader.client.create_journal("j")
-        endpoint, own = f"127.0.0.1:{leader.client_port}", cluster.pki.dir / "svc-trial"
+        endpoint, own = leader.endpoint, cluster.pki.dir / "svc-trial"
         foreign = Pki(dir / "foreign", leader.topology).dir / "svc-trial"
         stranger = shutil.copytree(foreign, dir / "stranger")
         shutil.copy(own / "node-ca.pem", stranger)
@@ -74,4 +74,4 @@ def trial(dir):
     # The cluster with TLS has set it.
     os.environ.pop("TERCET_CERTS", None)
     with Cluster(dir / "plain", tls=False) as cluster:
-        check([(f"127.0.0.1:{cluster.leader().client_port}", own, "does not speak TLS")])
+        check([(cluster.leader().endpoint, own, "does not speak TLS")])

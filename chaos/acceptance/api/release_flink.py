@@ -15,9 +15,9 @@ from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from kit import ALONE, LONG_RTT_MS, TERCET, Cluster, Refused, eventually, wait_for
+from kit import ALONE, CITY, LONG_RTT_MS, TERCET, Cluster, Refused, eventually, wait_for
 from kit.flink import Flink
-from kit.takeover import CITY, take_over
+from kit.takeover import take_over
 
 JOURNALS = ("large", "retail")
 BANKS = ("工商银行", "BKCH", "A, \"B\"", "PCBC")
@@ -90,7 +90,7 @@ def await_watermark(flink, job):
 
 
 def fail_back(cluster):
-    endpoint = f"127.0.0.1:{cluster['c1'].client_port}"
+    endpoint = cluster["c1"].endpoint
     for name in CITY:
         subprocess.run([TERCET, "rejoin", "--data-dir", cluster[name].dir, "--endpoint", endpoint], capture_output=True, timeout=60, check=True)
         cluster[name].start("--join")
@@ -106,8 +106,7 @@ def check_sums(node, out):
         by_minute[minute, bank] += int(amount)
         by_bank[bank, currency] += int(amount)
     for name in JOURNALS:
-        done, said = node.command("balance", "--journal", name, "--json")
-        assert done, said
+        said = node.says("balance", "--journal", name, "--json")
         for balance in map(json.loads, said.splitlines()):
             balances[balance["account"], balance["currency"]] += int(balance["debits"])
         for one in stored[name]:
@@ -143,8 +142,7 @@ def check_missing_grant(flink, job, node, dir):
             '[[grants]]\nwho = "svc/trial"\nroles = ["reader", "writer", "monitor"]\njournals = ["*"]\n'
             f'[[grants]]\nwho = "svc/job"\nroles = ["reader"]\njournals = ["{journals}"]\n{ALONE}'
         )
-        done, said = node.command("access", "apply", str(table), certs="human-security")
-        assert done, said
+        node.says("access", "apply", str(table), certs="human-security")
 
     pki.client("human/security")
     let_job_read("*")
@@ -163,7 +161,7 @@ def check_missing_grant(flink, job, node, dir):
 def trial(dir):
     with Cluster(dir / "nodes", rtt_ms=LONG_RTT_MS, tls=True) as cluster, Flink(dir / "flink") as flink, ThreadPoolExecutor(1) as thread:
         remote, out, enough = cluster["c1"], dir / "safe", threading.Event()
-        job = [os.environ["FLINK_JOB"], "--nodes", ",".join(f"127.0.0.1:{node.client_port}" for node in cluster)]
+        job = [os.environ["FLINK_JOB"], "--nodes", cluster.endpoints]
         job += ["--certs", cluster.pki.dir / "svc-trial", "--journals", ",".join(JOURNALS)]
         savepoints = ["--savepointPath", (dir / "savepoints").as_uri()]
         for name in JOURNALS:
@@ -187,10 +185,8 @@ def trial(dir):
             leader = cluster.leader()
             eventually(lambda: leader.client.append(JOURNALS[0], ["given up"]))
             await_counted(flink, city, dir / "city", heads(leader))
-            for name in CITY:
-                cluster[name].kill()
-            remote.start()
-            wait_for("c1 answers", remote.status)
+            cluster.kill(*CITY)
+            remote.start().wait_status()
             take_over(remote)
             flink.wait_for("the fork stops the job that reads class city", lambda: flink.state(city) == "FAILED")
             said = flink.failures(city)[0]

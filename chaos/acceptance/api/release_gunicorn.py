@@ -82,7 +82,7 @@ def trial(dir):
         client.create_journal("j")
         client.append("j", ["first"])
         date = client.read("j")[0].entry.business_date
-        env = {**os.environ, "DATE": date, "NODES": ",".join(f"127.0.0.1:{node.client_port}" for node in cluster)}
+        env = {**os.environ, "DATE": date, "NODES": cluster.endpoints}
         # The harness sets it, and an application does not.
         del env["GRPC_ENABLE_FORK_SUPPORT"]
         reported = {}

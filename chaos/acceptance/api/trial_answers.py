@@ -56,7 +56,7 @@ def large_messages(client):
     assert [r.seq for r in receipts] == list(range(1, 8_193))
     again = settled(client, request)
     assert all(r.replayed for r in again) and again[-1].chain_hash == receipts[-1].chain_hash
-    answers = client.call("Read", client.type("ReadRequest")(journal="large"), timeout=60)
+    answers = client.ask("Read", journal="large", timeout=60)
     sizes = [answer.ByteSize() for answer in answers]
     assert max(sizes) < 1.1 * (1 << 20) and len(sizes) > 3, sizes
     assert [e.seq for answer in answers for e in answer.entries] == list(range(1, 8_193))
@@ -139,11 +139,11 @@ def operators(cluster):
     assert sorted(members.voters) == sorted(cluster.nodes), members
     refused = refusal(asked.client, "ChangeMember", change(node="b1", change=4), service="Admin")
     assert refused.reason == "MEMBER_REFUSED", refused
-    command = [str(TERCET), "member", "promote", "b1", "--endpoint", f"127.0.0.1:{asked.client_port}"]
+    command = [str(TERCET), "member", "promote", "b1", "--endpoint", asked.endpoint]
     said = subprocess.run(command, capture_output=True, text=True, timeout=60)
     assert said.returncode == 0 and "voters" in said.stdout, said
     target = next(node for node in cluster.followers() if node is not asked and node.zone == leader.zone)
-    asked.client.call("TransferLeader", asked.client.type("TransferLeaderRequest")(to=target.name), service="Admin")
+    asked.client.admin("TransferLeader", to=target.name)
     assert cluster.leader() is target
 
 

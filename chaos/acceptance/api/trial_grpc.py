@@ -133,8 +133,7 @@ def lost_receipt(cluster: Cluster) -> None:
     line.cut["from"] = True
     call = client.stub("Ledger", "Append").future(client.entries("j", ["lost"]), timeout=2 * PATIENCE)
     wait_for("it is booked", lambda: any(e.entry.key == "lost" for e in eventually(lambda: node.client.read("j"))))
-    for name in ("a1", "a2", "b1"):
-        cluster[name].kill()
+    cluster.kill("a1", "a2", "b1")
     direct, other = node.client.stub("Ledger", "Append"), client.entries("j", ["other"])
     wait_for("there is no leader", lambda: refusal(direct, other).reason == "NO_LEADER")
     # The keepalive gives the connection up, and the library dials again.

@@ -54,8 +54,7 @@ def trial(dir):
         health["b2"].watch(LEDGER, seen)
         wait_for("the watch begins", lambda: seen == [SERVING])
         dead = ["a1", "a2", "b1"]
-        for name in dead:
-            cluster[name].kill()
+        cluster.kill(*dead)
         for node in left:
             wait_for(f"{node.name} serves no ledger", lambda: health[node.name].check(LEDGER) == NOT_SERVING)
             wait_for(f"{node.name} as a whole", lambda: health[node.name].check(WHOLE) == NOT_SERVING)

@@ -60,8 +60,7 @@ def across_a_failover(cluster: Any) -> None:
 def while_forming(cluster: Any) -> None:
     """Until the last voter runs, a new cluster is at level 1, and every node says to try again."""
     last, *others = reversed(list(cluster))
-    for node in others:
-        node.start()
+    cluster.revive(*others)
 
     def create(node: Any) -> Any:
         request = node.client.type("CreateJournalRequest")(name="strict", business_date=DAY, plain_names=True)
@@ -96,7 +95,7 @@ def listings(node: Any) -> None:
     verbs = [["balance"], ["account", "list"], ["hold", "list"]]
 
     def listed(*verb: str) -> subprocess.CompletedProcess[str]:
-        line = [str(TERCET), *verb, "--journal", "many", "--endpoint", f"127.0.0.1:{node.client_port}"]
+        line = [str(TERCET), *verb, "--journal", "many", "--endpoint", node.endpoint]
         return subprocess.run(line, capture_output=True, text=True, timeout=60, check=True)
 
     for verb in verbs:

@@ -80,13 +80,11 @@ def without_a_majority(cluster):
     """What the leader has proposed and cannot commit is unknown. It is never refused, and never acknowledged."""
     group = cluster["a1"].client.create_journal("j").group
     leader = cluster.leader(group)
-    for node in cluster.followers(group):
-        node.pause()
+    cluster.pause(*cluster.followers(group))
     requests = [leader.client.entries("j", [f"stuck-{number}"]) for number in range(10)]
     first = send(leader.client, requests)
     assert all(reasons(first)), first
-    for node in cluster:
-        node.resume()
+    cluster.resume(*cluster)
     eventually(lambda: leader.client.append("j", ["after"]))
     booked = {stored.entry.key for stored in eventually(lambda: leader.client.read("j"))}
     for number, reason in enumerate(reasons(first)):

@@ -7,8 +7,8 @@ import os
 import shutil
 
 import pytest
-from kit import Cluster, Load, eventually, wait_for
-from kit.backups import JOURNAL, PATIENT, PLANTED, Backup, append, cut
+from kit import LONG_RTT_MS, Cluster, Load, eventually, wait_for
+from kit.backups import JOURNAL, PLANTED, Backup, append, cut
 from kit.stores import BUCKET, FaultyStore, InstanceMetadata, SeaweedFs, environment
 
 PREFIX = "city/ledger"
@@ -80,7 +80,7 @@ def damage_is_named_and_mended(backup, store):
 
 @pytest.mark.stage("store")
 def trial(dir):
-    with SeaweedFs(shutil.which("weed"), dir / "weed") as store, Cluster(dir, rtt_ms=PATIENT) as cluster:
+    with SeaweedFs(shutil.which("weed"), dir / "weed") as store, Cluster(dir, rtt_ms=LONG_RTT_MS) as cluster:
         a1, proxy = cluster["a1"], FaultyStore(store)
         eventually(lambda: a1.client.create_journal(JOURNAL))
         append(a1, "large", 16, os.urandom(30_000))

@@ -11,8 +11,8 @@ import os
 import shutil
 
 import pytest
-from kit import Cluster, Load, eventually, wait_for
-from kit.backups import JOURNAL, PATIENT, PLANTED, Backup, append, cut, endpoint, tercet
+from kit import LONG_RTT_MS, Cluster, Load, eventually, wait_for
+from kit.backups import JOURNAL, PLANTED, Backup, append, cut, endpoint, tercet
 
 
 def files(dir):
@@ -129,8 +129,7 @@ def a_store_that_is_set_back(cluster, backup, store):
 def a_node_is_repaired_from_the_backup(cluster, backup):
     node = cluster["b2"]
     wait_for("b2 has units", lambda: node.group(0).archive.purged_records == backup.node.group(0).archive.purged_records)
-    node.terminate()
-    node.wait_exit()
+    node.stop()
     units = sorted(node.dir.glob("archive/0/*.unit"))
     units[0].write_bytes(units[0].read_bytes()[:200])
     repair = ["archive", "repair", "--data-dir", node.dir, "--from", backup.url]
@@ -148,8 +147,7 @@ def takeover(cluster, backup):
     backup.node = cluster["a2"]
     writer = backup.start()
     backup.wait_for_points(1, writer)
-    for node in city:
-        node.kill()
+    cluster.kill(*city)
     backup.node = c1
     assert "no leader" in backup("run", "--once", "--timeout", "3", code=1)
 
@@ -178,8 +176,7 @@ def takeover(cluster, backup):
     backup("verify", "--deep")
     # The old city goes on by itself, and must not be taken for the cluster.
     c1.kill()
-    for node in city:
-        node.start()
+    cluster.revive(*city)
     append(city[0], "old-epoch")
     backup.node = city[0]
     assert "has seen a takeover" in backup("run", "--once", "--timeout", "3", code=1)
@@ -187,7 +184,7 @@ def takeover(cluster, backup):
 
 @pytest.mark.long
 def trial(dir, mib=3):
-    with Cluster(dir, groups=2, rtt_ms=PATIENT) as cluster:
+    with Cluster(dir, groups=2, rtt_ms=LONG_RTT_MS) as cluster:
         store = dir / "store" / "ledger"
         backup = Backup(cluster, store, cluster["c1"])
         first_backup(cluster, backup, store, mib)

@@ -14,11 +14,11 @@ import urllib.request
 from functools import partial
 
 import pytest
-from kit import ALONE, TERCET, Client, Pki, Refused, cases, eventually, wait_for
+from kit import ALONE, CITY, TERCET, Client, Pki, Refused, cases, eventually, stop, wait_for
 from kit.backups import Backup, cut, endpoint, tercet
 from kit.checkpoints import ACCESS, Named, Restore, checkpoint, heads_of
 from kit.damage import flip_object
-from kit.takeover import CITY, take_over
+from kit.takeover import take_over
 
 
 def said(*arguments, code=0):
@@ -53,11 +53,10 @@ def drill(backup, code=0):
 
 
 def lose_the_city(cluster):
-    for name in CITY:
-        cluster[name].kill()
+    cluster.kill(*CITY)
     remote = cluster["c1"]
     if not remote.is_running():
-        wait_for("c1 answers", remote.start().status)
+        remote.start().wait_status()
     take_over(remote)
     return remote
 
@@ -278,9 +277,7 @@ def offloaded(dir):
         backup("run", "--once", "--checkpoint", "never")
         wait_for("every node offloads", lambda: len(list(cluster.dir.glob("*/archive/0/*.head"))) == 10)
         # A restart empties the nodes' caches, from which the backup would repair the unit.
-        for one in cluster:
-            one.terminate()
-        assert [one.wait_exit() for one in cluster] == [0] * 5
+        stop(*cluster)
         unit = max(backup.url.glob("*/units/0/*"))
         intact = unit.read_bytes()
         flip_object(unit, len(intact) // 2)

@@ -8,8 +8,8 @@ import time
 from datetime import datetime
 
 import pytest
-from kit import Cluster, eventually
-from kit.backups import JOURNAL, PATIENT, Backup, append, endpoint, tercet
+from kit import LONG_RTT_MS, Cluster, eventually
+from kit.backups import JOURNAL, Backup, append, endpoint, tercet
 
 YEAR = 365 * 86_400
 
@@ -65,7 +65,7 @@ def one_of_two_stores_is_set_back(cluster, north):
 @pytest.mark.patient
 @pytest.mark.covers("backup verify", "backup prune")
 def trial(dir):
-    with Cluster(dir, rtt_ms=PATIENT, start=False) as cluster:
+    with Cluster(dir, rtt_ms=LONG_RTT_MS, start=False) as cluster:
         cluster.start(env={"TERCET_TEST_CLOCK_SKEW_MS": str(-1_000 * YEAR)})
         backup, safe = Backup(cluster, dir / "north", cluster["a1"]), dir / "safe.key"
         tercet("keys", "new", safe)

@@ -14,12 +14,12 @@ import shutil
 from functools import partial
 
 import pytest
-from kit import ALONE, Refused, cases, eventually, wait_for
+from kit import ALONE, CITY, Refused, cases, eventually, stop, wait_for
 from kit.backups import Backup, cut, tercet
 from kit.checkpoints import ACCESS, JOURNALS, Named, Restore, assert_known, checkpoint, heads_of, starts
 from kit.damage import flip_object
 from kit.stores import BUCKET, SeaweedFs, environment
-from kit.takeover import CITY, take_over
+from kit.takeover import take_over
 
 
 def story(dir, url, env):
@@ -31,15 +31,14 @@ def story(dir, url, env):
         node, certs = original["a1"], original.pki.client("svc/backup")
         original.pki.client("human/security")
         (dir / "access.toml").write_text(ACCESS + ALONE)
-        done, said = node.command("access", "apply", str(dir / "access.toml"), certs="human-security")
-        assert done, said
+        node.says("access", "apply", str(dir / "access.toml"), certs="human-security")
         backup = Backup(original, url, node, {**env, "TERCET_CERTS": str(certs)})
         backup.key = shutil.copy(backup.key, dir)
         for journal in JOURNALS:
             eventually(partial(node.client.create_journal, journal, 2))
         original.book(node, "oldest", JOURNALS)
         try:
-            node.client.call("ReadCheckpoint", node.client.type("ReadCheckpointRequest")(), service="Admin")
+            node.client.admin("ReadCheckpoint")
             raise AssertionError("a caller without the role backup reads a checkpoint")
         except Refused as refusal:
             assert refusal.reason == "PERMISSION_DENIED", refusal
@@ -53,8 +52,7 @@ def story(dir, url, env):
         second = checkpoint(backup)
 
         # The checkpoints of the former epoch serve until the new one has its own.
-        for name in CITY:
-            original[name].kill()
+        original.kill(*CITY)
         node = backup.node = original["c1"]
         take_over(node)
         original.book(node, "alone")
@@ -201,9 +199,7 @@ def hole(dir):
         for one in cluster:
             wait_for(f"{one.name} has compressed", lambda one=one: (group := one.group()) and group.archive.purged_records and not group.archive.uncompressed_units)
         # A clean stop writes a checkpoint, so the next start reads no unit.
-        for one in cluster:
-            one.terminate()
-        assert [one.wait_exit() for one in cluster] == [0] * 5
+        stop(*cluster)
         for unit in [*cluster.dir.glob("*/archive/0/0-*.unit"), *(dir / "old-store").glob("*/units/0/0-*")]:
             flip_object(unit, unit.stat().st_size // 2)
         cluster.serve()

@@ -10,10 +10,10 @@ import shutil
 import subprocess
 
 import pytest
-from kit import TERCET, Cluster, eventually
+from kit import CITY, REMOTE_LINES, TERCET, Cluster, eventually
 from kit.backups import Backup, cut, endpoint, tercet
 from kit.damage import flip_object
-from kit.takeover import CITY, take_over
+from kit.takeover import take_over
 
 JOURNALS = ["one", "two"]
 
@@ -64,7 +64,7 @@ def damage(cluster, first, second):
     node, restores = cluster["a1"], Restores(cluster, first.key)
     history = {journal: [(one.seq, one.chain_hash.hex()) for one in node.client.read(journal)] for journal in JOURNALS}
     whole = {journal: entries[-1] for journal, entries in history.items()}
-    group = node.client.call("GetJournal", node.client.type("GetJournalRequest")(name="two")).group
+    group = node.client.ask("GetJournal", name="two").group
 
     # The only point is damaged, and then missing.
     store = restores.copy(second.url)
@@ -105,8 +105,7 @@ def damage(cluster, first, second):
 def salvage(cluster, backup, restores):
     """The city's disks are gone, and only the backup has its last entries."""
     remote = cluster["c1"]
-    for line in cluster.line.values():
-        line.cut = {"to": True, "from": True}
+    cluster.cut_lines(True)
     book(cluster["a1"], "late", 5)
     backup("run", "--once")
     for name in CITY:
@@ -142,15 +141,13 @@ def salvage(cluster, backup, restores):
     flip_object(newest(store, "*/tails/1-*/0/*"), 80)
     listed("--from", store, code=6)
     (cluster.dir / "salvaged.ndjson").write_text(lines)
-    done, said = remote.command("append", "--file", str(cluster.dir / "salvaged.ndjson"))
-    assert done, said
+    remote.says("append", "--file", str(cluster.dir / "salvaged.ndjson"))
     assert states(listed(backup.url)) == late("present")
 
 
 @pytest.mark.patient
 def trial(dir):
-    lines = [(name, "c1") for name in CITY] + [("c1", name) for name in CITY]
-    with Cluster(dir / "city", groups=2, lines=lines) as cluster:
+    with Cluster(dir / "city", groups=2, lines=REMOTE_LINES) as cluster:
         node = cluster["a1"]
         for journal in JOURNALS:
             eventually(lambda journal=journal: node.client.create_journal(journal))

@@ -25,10 +25,6 @@ roles = ["security-admin"]
 """ + ALONE
 
 
-def admin(client, method, **fields):
-    return client.call(method, client.type(f"{method}Request")(**fields), service="Admin")
-
-
 def refusal(call):
     try:
         call()
@@ -40,7 +36,7 @@ def refusal(call):
 def whole_log(client, last, max_bytes):
     records = []
     while len(records) <= last:
-        answer = eventually(lambda done=records: admin(client, "ReadLog", from_index=len(done), last_index=last, max_bytes=max_bytes))
+        answer = eventually(lambda done=records: client.admin("ReadLog", from_index=len(done), last_index=last, max_bytes=max_bytes))
         assert sum(len(record.payload) for record in answer.records[:-1]) < max_bytes
         assert all(record.index <= answer.applied_index for record in answer.records)
         assert not answer.records or answer.previous_term == (records[-1].term if records else 0)
@@ -52,9 +48,7 @@ def whole_log(client, last, max_bytes):
 @pytest.mark.long
 def trial(dir):
     with Cluster(dir, tls=True, start=False) as cluster:
-        for node in cluster:
-            node.start("--form-level", "1")
-        cluster.whole()
+        cluster.start_all("--form-level", "1").whole()
         a1, c1 = cluster["a1"], cluster["c1"]
         credentials = {who: Pki.credentials(cluster.pki.client(who)) for who in ("svc/backup", "human/auditor", "human/security")}
         backup = {node.name: Client(node.client_port, credentials=credentials["svc/backup"]) for node in cluster}
@@ -63,12 +57,12 @@ def trial(dir):
 
         is_done, said = apply()
         assert not is_done and "LEVEL_REFUSED" in said and "role backup" in said, said
-        assert refusal(lambda: admin(backup["c1"], "ReadLog")) == "LEVEL_REFUSED"
+        assert refusal(lambda: backup["c1"].admin("ReadLog")) == "LEVEL_REFUSED"
         wait_for("the raise", lambda: a1.command("level", "raise")[0])
         cluster.raised()
         is_done, said = apply()
         assert is_done, said
-        wait_for("the table is in force", lambda: all(refusal(lambda n=n: admin(n.client, "ReadLog")) == "PERMISSION_DENIED" for n in cluster))
+        wait_for("the table is in force", lambda: all(refusal(lambda n=n: n.client.admin("ReadLog")) == "PERMISSION_DENIED" for n in cluster))
 
         # Two units, and records after them.
         eventually(lambda: a1.client.create_journal("j"))
@@ -76,19 +70,19 @@ def trial(dir):
             for number in range(8):
                 eventually(lambda key=f"{part}-{number}": a1.client.append("j", [key], payload=key.encode() * 2_000))
             if part < 2:
-                cut = eventually(lambda: admin(a1.client, "CutArchive")).index
+                cut = eventually(lambda: a1.client.admin("CutArchive")).index
         last = a1.group().applied_index
         wait_for("c1 has purged", lambda: (group := c1.group()).archive.purged_records > cut and group.applied_index >= last)
         log = whole_log(backup["c1"], last, 20_000)
         assert log == whole_log(backup["a1"], last, 1 << 22) and sum(b"1-7" * 2_000 in payload for _, _, payload in log) == 1
-        head = admin(backup["c1"], "ReadLog", from_index=2**64 - 1)
+        head = backup["c1"].admin("ReadLog", from_index=2**64 - 1)
         assert not head.records and not head.units and head.newest_unit.last_index == cut and head.cluster_id.hex() == c1.status().cluster_id
-        assert list(admin(backup["c1"], "ReadLog").units) == list(admin(c1.client, "ListUnits").units)
-        tallies = lambda: {(h.applied_index, h.tally) for h in (admin(one, "ReadLog", from_index=last + 99) for one in backup.values())}
+        assert list(backup["c1"].admin("ReadLog").units) == list(c1.client.admin("ListUnits").units)
+        tallies = lambda: {(h.applied_index, h.tally) for h in (one.admin("ReadLog", from_index=last + 99) for one in backup.values())}
         wait_for("all nodes name one tally", lambda: len(eventually(tallies)) == 1)
-        assert refusal(lambda: admin(backup["c1"], "ReadLog", group=1)) == "GROUP_NOT_FOUND"
+        assert refusal(lambda: backup["c1"].admin("ReadLog", group=1)) == "GROUP_NOT_FOUND"
         peer = Client(c1.peer, credentials=Pki.credentials(cluster.pki.dir / "a2"))
-        assert refusal(lambda: admin(peer, "ReadLog")) == "PERMISSION_DENIED"
+        assert refusal(lambda: peer.admin("ReadLog")) == "PERMISSION_DENIED"
 
         # Each node tells of a new reader once, however often it polls.
         auditor = Client(a1.client_port, credentials=credentials["human/auditor"])
@@ -105,28 +99,26 @@ def trial(dir):
         assert status()["backup"] is None and "backup" not in c1.command("status")[1]
         point = {"cluster_id": head.cluster_id, "epoch": head.epoch, "epoch_id": head.epoch_id, "interval_ms": 3_600_000}
         for other in ({"cluster_id": bytes(16)}, {"epoch": 2}):
-            assert refusal(lambda other=other: admin(backup["c1"], "ReportBackup", **point | other)) == "REQUEST_MALFORMED"
-        assert admin(backup["c1"], "ReportBackup", age_ms=9_000_000, **point).stale
-        c1.kill()
-        c1.start()
+            assert refusal(lambda other=other: backup["c1"].admin("ReportBackup", **point | other)) == "REQUEST_MALFORMED"
+        assert backup["c1"].admin("ReportBackup", age_ms=9_000_000, **point).stale
+        c1.restart()
         kept = wait_for("c1 answers", c1.status)
         assert kept.backup.age_seconds >= 9_000 and any("backup is stale" in warning for warning in kept.warnings), kept
         assert "backup: STALE" in c1.command("status")[1]
-        assert not eventually(lambda: admin(backup["c1"], "ReportBackup", age_ms=5_000, **point)).stale
+        assert not eventually(lambda: backup["c1"].admin("ReportBackup", age_ms=5_000, **point)).stale
         assert status()["backup"]["stale"] is False and not any("backup" in warning for warning in status()["warnings"])
 
         # A takeover leaves a1 out. Fenced, it serves no log.
-        for node in list(cluster)[:4]:
-            node.kill()
+        cluster.kill(*list(cluster)[:4])
 
         def take_over():
             is_done, said = c1.command("takeover", "--plan")
             return is_done and c1.command("takeover", "--confirm", said.split("--confirm")[1].split()[0])[0]
 
         wait_for("the takeover", take_over, pause=0.5)
-        after = eventually(lambda: admin(backup["c1"], "ReadLog"))
+        after = eventually(lambda: backup["c1"].admin("ReadLog"))
         assert after.epoch == 2 and any(after.epoch_id) and whole_log(backup["c1"], last, 1 << 20) == log
-        assert refusal(lambda: admin(backup["c1"], "ReportBackup", **point)) == "REQUEST_MALFORMED"
+        assert refusal(lambda: backup["c1"].admin("ReportBackup", **point)) == "REQUEST_MALFORMED"
         a1.start()
-        wait_for("a1 is fenced", lambda: refusal(lambda: admin(backup["a1"], "ReadLog")) == "FENCED", pause=0.3)
+        wait_for("a1 is fenced", lambda: refusal(lambda: backup["a1"].admin("ReadLog")) == "FENCED", pause=0.3)
         return f"{len(log)} records"

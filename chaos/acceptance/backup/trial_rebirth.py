@@ -15,7 +15,7 @@ from typing import Any
 import grpc
 import pytest
 from kit import ALONE, TERCET, Client, Node, Pki, Refused, cases, eventually, named_stories, wait_for
-from kit.restores import Backups, Named, ask, insist
+from kit.restores import Backups, Named, ask
 from kit.takeover import GEO, take_over
 from kit.versions import speaks
 
@@ -74,23 +74,23 @@ def history(original: Named) -> Any:
     for name, default_class in [("j", 0), ("far", GEO), ("days", 0)]:
         eventually(lambda name=name, default_class=default_class: a1.client.create_journal(name, default_class))
     append(a1, "j", ["at level 1"])
-    insist(a1, "level", "raise")
-    insist(a1, "policy", "set", "--geo", "adaptive", "--degrade-after-ms", "60000", "--budget-seconds", "600")
+    a1.insist("level", "raise")
+    a1.insist("policy", "set", "--geo", "adaptive", "--degrade-after-ms", "60000", "--budget-seconds", "600")
     append(a1, "days", ["paid"])
     hold = a1.client.entries("days", ["held"])
     hold.entries[0].kind = 6
     eventually(lambda: a1.client.call("Append", hold))
-    insist(a1, "day", "cut", "--journal", "days", "--closing", DAY, "--next", NEXT_DAY)
-    insist(a1, "day", "seal", DAY, "--journal", "days")
+    a1.insist("day", "cut", "--journal", "days", "--closing", DAY, "--next", NEXT_DAY)
+    a1.insist("day", "seal", DAY, "--journal", "days")
     append(a1, "far", ["in both sites"])
-    insist(a1, "archive", "cut")
+    a1.insist("archive", "cut")
     caught_up(c1, a1)
     a1.kill()
     original["b1"].kill()
     take_over(c1)
     append(c1, "far", ["alone"])
     last = fill(c1)[-1]
-    insist(c1, "archive", "cut")
+    c1.insist("archive", "cut")
     return last
 
 
@@ -99,8 +99,7 @@ def admission(copy: Named, backups: Backups, plan: Path, other_plan: Path) -> No
     first, second, last = copy.voters
     backups.restore(plan, first, second)
     backups.restore(other_plan, last)
-    for node in copy.voters:
-        node.start()
+    copy.revive(*copy.voters)
     for node in copy.voters:
         wait_for(f"{node.name} says why it waits", lambda node=node: any("is from cluster" in said for said in status(node).warnings))
     assert not any(group.leader_id for node in copy.voters for group in status(node).groups)
@@ -116,24 +115,22 @@ def admission(copy: Named, backups: Backups, plan: Path, other_plan: Path) -> No
 def joins_by_replay(copy: Named, joining: Node, original_id: str) -> None:
     """It is killed while its ledger is in the original's epoch 2, whose only voter had its id, and starts again without any peer."""
     leader = copy.leader()
-    copy.slow_down(SLOW_BYTES_PER_SECOND)
+    copy.shape_lines(rate=SLOW_BYTES_PER_SECOND)
     joining.start("--join")
-    insist(leader, "member", "add", joining.name)
+    leader.insist("member", "add", joining.name)
     wait_for("a part of the bulk", lambda: status(joining).groups[0].entries > 50)
-    copy.cut(True)
+    copy.cut_lines(True)
     assert status(joining).groups[0].entries < BULK, "the replay was to be interrupted"
     assert status(joining).cluster_id == status(leader).cluster_id
     assert "no takeover" in ask(joining, "certificate", "show", code=3)
     joining.kill()
-    for node in copy.voters:
-        node.pause()
+    copy.pause(*copy.voters)
     joining.start("--join")
     seen = status(joining)
-    for node in copy.voters:
-        node.resume()
+    copy.resume(*copy.voters)
     assert seen.epoch == 1 and not any(original_id in (joining.dir / name).read_text() for name in ("NODE", "TOPOLOGY"))
-    copy.slow_down(None)
-    copy.cut(False)
+    copy.shape_lines(rate=None)
+    copy.cut_lines(False)
     caught_up(joining, leader)
     wait_for("the same units", lambda: unit_ids(joining) == unit_ids(leader))
 
@@ -142,11 +139,11 @@ def joins_by_copy(copy: Named, joining: Node) -> None:
     leader = copy.voters[0]
     for number in range(8):
         append(leader, "j", [f"unit-{number}"])
-        insist(leader, "archive", "cut")
+        leader.insist("archive", "cut")
     wait_for("the units are written", lambda: all(len(unit_ids(node)) > 10 for node in copy.voters))
     joining.kill()
     shutil.rmtree(joining.dir)
-    insist(leader, "member", "replace", joining.name)
+    leader.insist("member", "replace", joining.name)
     joining.start("--join")
     caught_up(joining, leader)
     assert "has copied its files" in joining.said(), joining.said()[-2000:]
@@ -267,7 +264,7 @@ def access(dir: Path) -> None:
         original.run_voters()
         a1, pki = original["a1"], original.pki
         eventually(lambda: a1.client.create_journal("j"))
-        insist(a1, "level", "raise")
+        a1.insist("level", "raise")
         ask(a1, "access", "apply", table(original.dir, '[[denied]]\nwho = "node/2"\n'), "--certs", pki.client("human/security"))
         a1._client = Client(a1.client_port, credentials=Pki.credentials(pki.client("svc/clearing")))
         fill(a1)
@@ -280,9 +277,9 @@ def access(dir: Path) -> None:
         assert "denied" not in ask(leader, "access", "show")
         for group in (0, 1):
             copy.transfer(leader.name, group)
-        copy.slow_down(3 * SLOW_BYTES_PER_SECOND)
+        copy.shape_lines(rate=3 * SLOW_BYTES_PER_SECOND)
         joining.start("--join")
-        insist(leader, "member", "add", joining.name)
+        leader.insist("member", "add", joining.name)
         caught_up(joining, leader)
         assert joining.said().count("access table is version") == 1, joining.said()
         # The audit goes on in the same chain.

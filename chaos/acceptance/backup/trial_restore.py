@@ -25,9 +25,9 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from kit import ROOT, TERCET, Client, Cluster, Refused, eventually, wait_for
+from kit import CITY, NEAR_RTT_MS, ROOT, TERCET, Client, Cluster, Refused, eventually, wait_for
 from kit.sealed_days import BANKS, DAYS, Journal, payment, two_days
-from kit.takeover import CITY, take_over
+from kit.takeover import take_over
 
 PAGE = (ROOT / "docs/backup.md").read_text()
 KILLS = 20
@@ -40,16 +40,9 @@ class Named(Cluster):
     """A cluster of two groups that is not started."""
 
     def __init__(self, dir: Path, name: str) -> None:
-        self.name = name
-        super().__init__(dir / name, groups=2, start=False, tls=False, rtt_ms={"a-b": 1.0, "a-c": 10.0, "b-c": 10.0})
-
-    def toml(self, *arguments: Any, **named: Any) -> str:
         # Ten nodes and a replay share the machine.
-        timing = "[timing]\nheartbeat_ms = 250\nelection_min_ms = 2000\nelection_max_ms = 4000"
-        return str(super().toml(*arguments, **named)).replace('"outside"', f'"{self.name}"').replace("[timing]", timing)
-
-    def endpoint(self, *names: str) -> str:
-        return ",".join(f"127.0.0.1:{node.client_port}" for node in self if not names or node.name in names)
+        timing = "heartbeat_ms = 250\nelection_min_ms = 2000\nelection_max_ms = 4000"
+        super().__init__(dir / name, groups=2, start=False, tls=False, rtt_ms=NEAR_RTT_MS, name=name, timing=timing)
 
 
 class Operator:
@@ -101,7 +94,7 @@ class Operator:
                 else:
                     self.run(*words)
         cluster.whole()
-        self.env["TERCET_ENDPOINT"] = cluster.endpoint()
+        self.env["TERCET_ENDPOINT"] = cluster.endpoints
 
 
 class Writers:
@@ -237,11 +230,11 @@ def wrong_batch(operator: Operator, original: Named, writers: Writers) -> None:
         wait_for("the original takes appends", lambda: len(writers.receipts) > count)
         assert journal.read()[good]["entry"]["postings"][0]["amount"] == "1000"
     shutil.rmtree(corrected.dir)
-    operator.env["TERCET_ENDPOINT"] = original.endpoint()
+    operator.env["TERCET_ENDPOINT"] = original.endpoints
 
 
 def drill(operator: Operator, original: Named) -> None:
-    names = {"a1:7201": original.endpoint(), "$out": "reports/restore"}
+    names = {"a1:7201": original.endpoints, "$out": "reports/restore"}
     said = [operator.run(*words) for heading in ("Rehearse a restore", "Look after it") for words in operator.page(heading, **names)]
     (file,) = (operator.dir / "reports").glob("*/report.json")
     report = json.loads(file.read_text())
@@ -340,11 +333,10 @@ def second_disaster(operator: Operator, restored: Named, topology: Path, golden:
     eventually(lambda: restored["a1"].client.append("load", ["only-in-the-city"]))
     moment = datetime.now(UTC).isoformat()
     operator.run(*back_up)
-    for name in CITY:
-        restored[name].kill()
-    wait_for("c1 answers", remote.start().status)
+    restored.kill(*CITY)
+    remote.start().wait_status()
     take_over(remote)
-    operator.env["TERCET_ENDPOINT"] = restored.endpoint("c1")
+    operator.env["TERCET_ENDPOINT"] = remote.endpoint
     for key in ("alone-1", "alone-2"):
         eventually(partial(remote.client.append, "load", [key]))
         operator.run(*back_up)
@@ -399,7 +391,7 @@ def damage(operator: Operator, topology: Path, own: list[str]) -> None:
 def record(operator: Operator, node: Any, golden: Path) -> None:
     """A backup of a history with a restore and a takeover, and what the running node says of it."""
     operator.run("backup", "run", "--once", "--to", golden / "backup", "--key-command", GOLDEN_KEY)
-    journals = node.client.call("ListJournals", node.client.type("ListJournalsRequest")()).journals
+    journals = node.client.ask("ListJournals").journals
     heads = {journal.name: [journal.head.seq, journal.head.chain_hash.hex()] for journal in journals}
     (golden / "heads.json").write_text(json.dumps(heads, indent=2) + "\n")
 
@@ -414,7 +406,7 @@ def trial(dir: Path) -> str:
     operator = Operator(dir)
     with Named(dir, "original") as original:
         original.start()
-        operator.env["TERCET_ENDPOINT"] = original.endpoint()
+        operator.env["TERCET_ENDPOINT"] = original.endpoints
         fill(operator, original, arguments.entries)
         *set_up, continuous = operator.page("Set up a backup")
         assert len(set_up) == 4

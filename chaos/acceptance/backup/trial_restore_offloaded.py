@@ -13,22 +13,18 @@ from kit.sealed_days import BANKS, DAYS, Journal, payment, two_days
 
 JOURNAL, OLD = "interbank", "old-entries"
 # Long time-outs, so that a busy machine keeps its leader.
-TIMING = "[timing]\nheartbeat_ms = 200\nelection_min_ms = 1500\nelection_max_ms = 2500"
+TIMING = "heartbeat_ms = 200\nelection_min_ms = 1500\nelection_max_ms = 2500"
 
 
 class Bank(Cluster):
     """Encrypted nodes that offload every unit that the store has. Not started."""
 
     def __init__(self, dir, name):
-        self.name = name
-        super().__init__(dir / name, start=False, tls=False)
+        super().__init__(dir / name, start=False, tls=False, name=name, timing=TIMING)
         self.node_key = self.dir / "node.key"
         tercet("keys", "new", self.node_key)
         self.backup = Backup(self, str(dir / "store"), self["a1"])
         self.backup.key = dir / "backup.key"
-
-    def toml(self, *arguments, **named):
-        return super().toml(*arguments, **named).replace('"outside"', f'"{self.name}"').replace("[timing]", TIMING)
 
     def serve(self):
         offload = ["--offload", self.backup.url, "--single-store", "--offload-key-file", str(self.backup.key), "--keep-local-days", "0"]

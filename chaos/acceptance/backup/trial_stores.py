@@ -47,11 +47,6 @@ class Picky(Bucket):
         return reply(handler, 200, [("etag", '"1"')], b"")
 
 
-class Bank(Cluster):
-    def toml(self, *arguments, **how):
-        return super().toml(*arguments, **how).replace("[timing]", PATIENT)
-
-
 def tercet(*words, env=None, code=0):
     done = subprocess.run([TERCET, *map(str, words)], env=env, capture_output=True, text=True, timeout=120, check=False)
     assert done.returncode == code, done
@@ -83,11 +78,9 @@ def trial(dir):
     for path in (key, new):
         path.write_text(os.urandom(32).hex())
     url, env = f"s3://{BUCKET}/t", environment(bucket.port, SSL_CERT_FILE=os.devnull, SSL_CERT_DIR=str(dir / "none"))
-    with Bank(dir, groups=1, start=False) as bank:
+    with Cluster(dir, start=False, timing=PATIENT) as bank:
         a_late_vault_is_retried(bank["a1"], dir)
-        for node in bank:
-            node.start()
-        bank.whole()
+        bank.start_all().whole()
         bank.raised()
         eventually(lambda: bank["a1"].client.create_journal("j"))
         for number in range(100):
@@ -96,7 +89,7 @@ def trial(dir):
         shared.mkdir()
         shared.chmod(0o750)
         for to in (url, shared):
-            tercet("backup", "run", "--once", "--to", to, "--key-file", key, "--endpoint", f"127.0.0.1:{bank['a1'].client_port}", env=env)
+            tercet("backup", "run", "--once", "--to", to, "--key-file", key, "--endpoint", bank["a1"].endpoint, env=env)
         assert all(path.stat().st_mode & 0o047 == 0o040 for path in shared.rglob("*")), "the group reads, and nobody else"
         a_private_authority(dir, bucket, key, env)
 
@@ -104,8 +97,7 @@ def trial(dir):
             node = bank[name]
             node.kill()
             flags = [word for store in stores for word in ("--offload", str(store))]
-            node.start(*flags, "--keep-local-days", "0", "--offload-key-file", str(key), env=env)
-            wait_for("it answers", node.status)
+            node.start(*flags, "--keep-local-days", "0", "--offload-key-file", str(key), env=env).wait_status()
             return node
 
         shutil.copytree(shared, dir / "links", copy_function=os.link)

@@ -20,12 +20,11 @@ BATCH = 1000
 
 
 def open_journal(cluster, name, *flags):
-    good, said = cluster["a1"].command("journal", "create", name, "--currency", "CNY", "--business-date", DATE, "--declared-accounts", *flags)
-    assert good, said
+    cluster["a1"].says("journal", "create", name, "--currency", "CNY", "--business-date", DATE, "--declared-accounts", *flags)
     client = cluster["a1"].client
     rules = [{"account": bank, "participant": bank, "role": "POSITION"} for bank in BANKS]
     entries = [{"key": rule["account"], "kind": "ACCOUNT", "business_date": DATE, "account": rule} for rule in rules]
-    client.call("Append", client.type("AppendRequest")(journal=name, entries=entries))
+    client.ask("Append", journal=name, entries=entries)
 
 
 def batches(client, count):
@@ -56,7 +55,7 @@ def start_after_kill(node):
     node.kill()
     began = time.monotonic()
     node.start()
-    eventually(lambda: node.client.call("GetJournal", node.client.type("GetJournalRequest")(name="unique", consistency="LOCAL")))
+    eventually(lambda: node.client.ask("GetJournal", name="unique", consistency="LOCAL"))
     return time.monotonic() - began
 
 

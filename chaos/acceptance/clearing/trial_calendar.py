@@ -13,9 +13,9 @@ from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime, timedelta
 
 import pytest
-from kit import ALONE, ROOT, TERCET, Cluster, wait_for
+from kit import ALONE, CITY, ROOT, TERCET, Cluster, wait_for
 from kit.surroundings import skip_part
-from kit.takeover import CITY, take_over
+from kit.takeover import take_over
 
 HOLIDAY_WEEK = """journals = ["week"]
 time_zone = "Asia/Shanghai"
@@ -50,7 +50,7 @@ class Desk:
         self.cluster, self.dir = cluster, cluster.dir
 
     def __call__(self, *words, code=0, node="b1", before=()):
-        command = [*before, str(TERCET), *map(str, words), "--endpoint", f"127.0.0.1:{self.cluster[node].client_port}"]
+        command = [*before, str(TERCET), *map(str, words), "--endpoint", self.cluster[node].endpoint]
         done = subprocess.run(command, capture_output=True, text=True, timeout=120, cwd=self.dir, check=False)
         assert done.returncode == code, (words, done.returncode, done.stdout, done.stderr)
         return done
@@ -210,7 +210,7 @@ def alarms(desk):
     for metric, what in re.findall(r'tercet_(journal|calendar)\{what="(\w+)"', (ROOT / "node/deploy/monitoring/alerts.yml").read_text()):
         assert ("live" if metric == "journal" else metric, what) in gauges, what
     assert "alarm: journal live: session 1 has ended" in desk("status").stdout
-    command = [TERCET, "console", "--endpoint", f"127.0.0.1:{desk.cluster['b1'].client_port}"]
+    command = [TERCET, "console", "--endpoint", desk.cluster["b1"].endpoint]
     desk.cluster.extra.append(console := subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True))
     url = console.stdout.readline().strip()
     wait_for("the console shows it", lambda: "A session is not settled" in FETCH.open(url, timeout=30).read().decode(), pause=0.3)
@@ -249,16 +249,13 @@ def roles_and_a_takeover(dir):
     with Cluster(dir, tls=True, start=False) as cluster:
         desk, (timer, bank) = Desk(cluster), (("--certs", cluster.pki.client(who)) for who in ("svc/timer", "svc/bank"))
         file = desk.write("nodes.toml", living("live"))
-        for node in cluster:
-            node.start("--calendar", str(dir / file))
-        cluster.whole().raised()
+        cluster.start_all("--calendar", str(dir / file)).whole().raised()
         desk.create("live", day(-1), "--sessions")
         desk("access", "apply", desk.write("access.toml", table + ALONE))
         desk.alarms("live", "cut_off_missed")
         assert "alarm: journal live" in desk("status", *timer).stdout and "journal live" not in desk("status", *bank).stdout
         wait_for("c1 has all", lambda: cluster["c1"].group().applied_index == cluster.leader().group().last_index)
-        for name in CITY:
-            cluster[name].kill()
+        cluster.kill(*CITY)
         take_over(cluster["c1"])
         assert desk.rows("calendar", "run", file, *timer, node="c1")[-1]["date"] == day(0)
 
@@ -269,9 +266,7 @@ def trial(dir):
     with Cluster(dir, groups=2, start=False) as cluster:
         desk = Desk(cluster)
         desk.write("nodes.toml", living("live"))
-        for node in cluster:
-            node.start("--calendar", str(cluster.dir / "nodes.toml"))
-        cluster.whole().raised()
+        cluster.start_all("--calendar", str(cluster.dir / "nodes.toml")).whole().raised()
         for part in (a_holiday_week, closed_days_without_the_journals_rule, downtime_and_several_machines, slips, alarms):
             part(desk)
     roles_and_a_takeover(dir / "roles")

@@ -12,9 +12,11 @@ import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 from datetime import date, timedelta
+from functools import partial
 
 import pytest
 from kit import Cluster, Refused, eventually
+from kit.threads import in_threads
 
 PAYMENT, ADJUSTMENT, REVERSAL, CUTOFF, HOLD, POST, VOID, ACCOUNT, SESSION = 1, 2, 4, 5, 6, 7, 8, 9, 10
 DEBIT, CREDIT = 1, 2
@@ -122,11 +124,7 @@ def reversals(cluster, journal):
         except Refused as refusal:
             told[number] = refusal
 
-    threads = [threading.Thread(target=reverse, args=(number,)) for number in range(16)]
-    for thread in threads:
-        thread.start()
-    for thread in threads:
-        thread.join()
+    in_threads(partial(reverse, number) for number in range(16))
     won = [answer for answer in told.values() if not isinstance(answer, Refused)]
     lost = [answer for answer in told.values() if isinstance(answer, Refused)]
     assert len(won) == 1 and {one.reason for one in lost} == {"REVERSED_ALREADY"}, told
@@ -257,8 +255,7 @@ def two_operators(node):
     journal.rule("B", key, role=POSITION, participant=BANKS[1])
 
     def change(limit):
-        good, said = node.command("account", "limit", "A", "--journal", "limits", "--currency", "CNY", limit)
-        assert good, said
+        node.says("account", "limit", "A", "--journal", "limits", "--currency", "CNY", limit)
 
     change("--floor=0")
     with ThreadPoolExecutor() as operators:
@@ -283,6 +280,5 @@ def trial(dir, cuts=12, kills=2):
         after_a_failover(cluster, journal)
         done = the_day(cluster, journal, cuts, kills)
         sessions, entries = check_sessions(cluster, journal)
-        good, said = cluster["b2"].command("verify", "--journal", "interbank")
-        assert good, said
+        cluster["b2"].says("verify", "--journal", "interbank")
         return f"{entries} entries in {sessions} sessions over {cuts} cut-offs and {kills} killed leaders, {dict(done)} while they ran"

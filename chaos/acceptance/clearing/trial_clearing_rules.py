@@ -7,7 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 from xml.etree import ElementTree
 
 import pytest
-from kit import ROOT, TERCET, Client, Cluster, Pki, Refused, wait_for
+from kit import NEAR_RTT_MS, ROOT, TERCET, Client, Cluster, Pki, Refused, wait_for
 
 A, B, C, D = (letter * 4 + "CNBJ" for letter in "ABCD")
 OPERATOR, WRITER = "human/clearing.li", "svc/gateway-1"
@@ -70,7 +70,7 @@ class House:
 
     def start(self, line, who=OPERATOR):
         env = {
-            "TERCET_ENDPOINT": f"127.0.0.1:{self.cluster['a1'].client_port}",
+            "TERCET_ENDPOINT": self.cluster["a1"].endpoint,
             "TERCET_CERTS": str(self.cluster.pki.dir / who.replace("/", "-")),
             "TERCET_JOURNAL": self.name,
         }
@@ -104,7 +104,7 @@ class House:
 
     def balances(self):
         client = self.clients[OPERATOR]
-        rows = client.call("GetBalances", client.type("GetBalancesRequest")(journal=self.name)).balances
+        rows = client.ask("GetBalances", journal=self.name).balances
         return {row.account: int(row.balance) for row in rows if row.balance != "0" and row.currency == "CNY"}
 
     def instructed(self, pattern):
@@ -247,11 +247,11 @@ def a_program_settles_account_by_account(house):
     client = house.clients[OPERATOR]
 
     def unsettled():
-        page = client.call("ListSessions", client.type("ListSessionsRequest")(journal=house.name))
+        page = client.ask("ListSessions", journal=house.name)
         return [(one.session.number, list(one.currencies)) for one in page.sessions]
 
     assert unsettled() == [(1, ["CNY"])]
-    plan = client.call("PlanSettlement", client.type("PlanSettlementRequest")(journal=house.name, session=1, reference="RTGS-1"))
+    plan = client.ask("PlanSettlement", journal=house.name, session=1, reference="RTGS-1")
     client.call("Append", plan.prepare)
     stage = {"session": 1, "currency": "CNY", "stage": "FINAL", "reference": "RTGS-1"}
     by_participant = {"key": "own-final", "kind": "SETTLEMENT", "settlement": stage, "postings": postings(A, B, 30_00)}
@@ -321,12 +321,11 @@ def is_shut_out(node, credentials):
 
 @pytest.mark.patient
 def trial(dir):
-    with Cluster(dir, tls=True, rtt_ms={"a-b": 1.0, "a-c": 10.0, "b-c": 10.0}) as cluster:
+    with Cluster(dir, tls=True, rtt_ms=NEAR_RTT_MS) as cluster:
         credentials = {who: Pki.credentials(cluster.pki.client(who)) for who in (OPERATOR, WRITER, "human/sec.wu", "svc/nobody")}
         clients = {who: Client(cluster[node].client_port, credentials=credentials[who]) for who, node in ((OPERATOR, "a1"), (WRITER, "b1"))}
         check_forgery = an_old_forgery_stops_the_operator(House(cluster, clients, "forged"))
-        good, said = cluster["a1"].command("access", "apply", str(ROOT / "node/deploy/ansible/example/access.toml"), certs="human-sec.wu")
-        assert good, said
+        cluster["a1"].says("access", "apply", str(ROOT / "node/deploy/ansible/example/access.toml"), certs="human-sec.wu")
         wait_for("the table is in force everywhere", lambda: all(is_shut_out(node, credentials["svc/nobody"]) for node in cluster))
         check_forgery()
         for number, story in enumerate(STORIES):

@@ -6,11 +6,11 @@ In the end every payment is booked as often as the city told its bank, however o
 import json
 
 import pytest
-from kit import Cluster, wait_for
+from kit import CITY, Cluster, wait_for
 from kit.importing import A, B, C, D, back, message, said
 from kit.importing import pay as transfer
 from kit.settlement import Journal, named, pay
-from kit.takeover import CITY, take_over
+from kit.takeover import take_over
 
 
 def cap(j, bank, yuan):
@@ -57,8 +57,7 @@ def trial(dir):
         remote.kill()
         in_the_city(j)
         promised = j.balances()
-        for name in CITY:
-            cluster[name].kill()
+        cluster.kill(*CITY)
         j.node = remote.start()
         wait_for("c1 answers", remote.status)
         take_over(remote)

@@ -7,7 +7,7 @@ import subprocess
 from pathlib import Path
 
 import pytest
-from kit import ROOT, TERCET, Cluster
+from kit import NEAR_RTT_MS, ROOT, TERCET, Cluster
 from kit.settlement_models import CentralBank, Readers, agree
 
 A, B, C, D = (letter * 4 + "CNBJ" for letter in "ABCD")
@@ -23,8 +23,8 @@ def trial(dir: Path) -> None:
     (desk / "bin").mkdir(parents=True)
     (desk / "bin/tercet").symlink_to(Path(TERCET).resolve())
     central, banks = CentralBank("TERCET", sum(DEPOSITS.values())), Readers()
-    with Cluster(dir / "cluster", rtt_ms={"a-b": 1.0, "a-c": 10.0, "b-c": 10.0}) as cluster:
-        env = os.environ | {"PATH": f"{desk / 'bin'}:{os.environ['PATH']}", "TERCET_ENDPOINT": f"127.0.0.1:{cluster['a1'].client_port}"}
+    with Cluster(dir / "cluster", rtt_ms=NEAR_RTT_MS) as cluster:
+        env = os.environ | {"PATH": f"{desk / 'bin'}:{os.environ['PATH']}", "TERCET_ENDPOINT": cluster["a1"].endpoint}
 
         def shell(commands: str) -> str:
             done = subprocess.run(["bash", "-ec", commands], cwd=desk, env=env, capture_output=True, text=True, timeout=120, check=False)

@@ -12,13 +12,13 @@ import subprocess
 from decimal import Decimal
 
 import pytest
-from kit import Cluster, wait_for
+from kit import CITY, NEAR_RTT_MS, Cluster, wait_for
 from kit.delivery import A, B, C, House, wrap
 from kit.receiving_banks import UNKNOWN, Banks, text
-from kit.restores import Backups, Named, insist
+from kit.restores import Backups, Named
 from kit.settlement import Journal, pay
 from kit.surroundings import skip_part
-from kit.takeover import CITY, take_over
+from kit.takeover import take_over
 
 
 def kills(node, dir):
@@ -138,8 +138,7 @@ def takeover(cluster, dir):
     hasty = Banks(j.dir / "hasty")
     j.tercet("deliver", "--out", "hasty", "--local", "--class", "city")
     j.check(hasty)
-    for name in CITY:
-        cluster[name].kill()
+    cluster.kill(*CITY)
     j.node = remote.start()
     wait_for("the remote node answers", remote.status)
     take_over(remote)
@@ -177,7 +176,7 @@ def restore(dir):
     with Named(dir, "restored", voters) as restored:
         backups.restore(backups.plan(original, restored, "plan"), *restored.voters)
         restored.run_voters()
-        insist(restored["a1"], "level", "raise")
+        restored["a1"].insist("level", "raise")
         restored.raised()
         j.node = restored["a1"]
         assert f"--void-from {fork}`" in j.deliver(code=3)
@@ -190,7 +189,7 @@ def restore(dir):
 
 @pytest.mark.covers("deliver", "reverse", "settle correct", "settle retract")
 def trial(dir):
-    with Cluster(dir / "cluster", rtt_ms={"a-b": 1.0, "a-c": 10.0, "b-c": 10.0}) as cluster:
+    with Cluster(dir / "cluster", rtt_ms=NEAR_RTT_MS) as cluster:
         a_day(cluster["a1"], dir)
         withheld(cluster["a1"], dir)
         killed = kills(cluster["a1"], dir) if shutil.which("strace") else 0

@@ -205,9 +205,7 @@ def killed_and_repeated(cluster: Any) -> None:
 @pytest.mark.covers("import")
 def trial(dir: Path) -> None:
     with Cluster(dir, start=False) as cluster:
-        for node in cluster:
-            node.start("--form-level", "1")
-        cluster.whole()
+        cluster.start_all("--form-level", "1").whole()
         at_level_1(cluster)
         if has_data(SAMPLES):
             samples_give_their_rows()

@@ -10,16 +10,15 @@ Invariant: no answer of Tercet reaches `Replay` or `Banks`. So the seed alone de
 from pathlib import Path
 
 import pytest
-from kit import Cluster
+from kit import NEAR_RTT_MS, Cluster
 from kit.month import DAYS, KILLS, SEED, Month
-from kit.survivors import NEAR
 
 
 @pytest.mark.long
 def trial(dir: Path) -> str:
     assert 3 <= DAYS <= 30, "the takeover needs a day on either side, and a return finds its payment within 30"
     print(f"seed {SEED}", flush=True)
-    with Cluster(dir / "cluster", rtt_ms=NEAR) as cluster:
+    with Cluster(dir / "cluster", rtt_ms=NEAR_RTT_MS) as cluster:
         month = Month(cluster, dir)
         month.open()
         month.live()

@@ -15,11 +15,10 @@ for name, value in {"DAYS": "5", "PAYMENTS": "60", "BANKS": "12", "KILLS": "0"}.
     os.environ.setdefault(f"TERCET_MONTH_{name}", value)
 
 import pytest
-from kit import ROOT, TERCET, Cluster
+from kit import CITY, NEAR_RTT_MS, ROOT, TERCET, Cluster
 from kit.month import BANKS, DATES, DAYS, EXIT_REFUSED, HOUSE, SEED, Line, Month, Session, decimal, expect, statement_in_csv
 from kit.settlement_models import CentralBank, Readers, agree
-from kit.survivors import NEAR, take_over
-from kit.takeover import CITY
+from kit.survivors import take_over
 
 COLLATERAL, FUND = 100_00, 1_000_00
 DEPOSITS = {f"collateral-{bank}": COLLATERAL for bank in BANKS} | {"fund": FUND}
@@ -145,8 +144,7 @@ class BadMonth(Month):
         expect([row for row in tercet.rows("positions") if row.get("participant")], before, "the positions of the open session")
 
         tercet.is_whole = False
-        for name in CITY:
-            self.cluster[name].kill()
+        self.cluster.kill(*CITY)
         take_over(self.cluster["c1"])
         assert tercet.rows(*cover)[0]["replayed"]
         self.book_final(session, f"RTGS-{number}", "--expect", rtgs)
@@ -186,7 +184,7 @@ class BadMonth(Month):
 @pytest.mark.long
 def trial(dir: Path) -> str:
     print(f"seed {SEED}", flush=True)
-    with Cluster(dir / "cluster", rtt_ms=NEAR) as cluster:
+    with Cluster(dir / "cluster", rtt_ms=NEAR_RTT_MS) as cluster:
         month = BadMonth(cluster, dir)
         month.open()
         month.live()

@@ -8,11 +8,10 @@ import subprocess
 
 import pytest
 from google.protobuf.json_format import ParseDict
-from kit import TERCET, Cluster, wait_for
-from kit.line import cut_lines
+from kit import CITY, REMOTE_LINES, TERCET, Cluster, wait_for
 from kit.net_limits import DATE, NEXT_DATE, J, append, payment
 from kit.reading import keys, tercet
-from kit.takeover import CITY, take_over
+from kit.takeover import take_over
 
 
 def ring(name, amounts=(100, 100, 100), date=DATE):
@@ -24,9 +23,7 @@ def payments(cluster):
 
 
 def gridlock(cluster):
-    for node in cluster:
-        node.start("--form-level", "2")
-    cluster.whole()
+    cluster.start_all("--form-level", "2").whole()
     wait_for("level 2", lambda: all(node.levels().level == 2 for node in cluster))
     tercet(cluster, "journal", "create", "j", "--currency", "CNY", "--business-date", DATE, "--sessions")
     for bank in "ABC":
@@ -67,8 +64,7 @@ def offline(*arguments):
 
 @pytest.mark.long
 def trial(dir):
-    lines = [(name, "c1") for name in CITY] + [("c1", name) for name in CITY]
-    with Cluster(dir, lines=lines, start=False) as cluster:
+    with Cluster(dir, lines=REMOTE_LINES, start=False) as cluster:
         remote = cluster["c1"]
         gridlock(cluster)
         together(cluster)
@@ -76,12 +72,11 @@ def trial(dir):
         append(cluster, [payment("everywhere", "X", "Y", 1, NEXT_DATE)], "--class", "geo")
         before = payments(cluster)
 
-        cut_lines(cluster, True)
+        cluster.cut_lines(True)
         for name in ("r3", "r4"):
             append(cluster, ring(name, date=NEXT_DATE), "--net-limits")
         append(cluster, [payment("lone", "X", "Y", 1, NEXT_DATE)])
-        for name in CITY:
-            cluster[name].kill()
+        cluster.kill(*CITY)
         assert "(1 with net limits)" in offline("inspect", cluster["a1"].dir)
         take_over(remote)
         # Somebody takes a key of the second ring for another payment.

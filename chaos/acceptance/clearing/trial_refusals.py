@@ -59,10 +59,9 @@ def trial(dir):
 
         stored = cluster["c1"].client.read("j")
         assert [(s.seq, s.refused.reason) for s in stored] == [(1, ""), (2, ""), (3, "BUSINESS_DATE_CLOSED"), (4, "")], stored
-        balances = client.call("GetBalances", client.type("GetBalancesRequest")(journal="j")).balances
+        balances = client.ask("GetBalances", journal="j").balances
         assert sum(int(b.debits) for b in balances) == 3 * 100, balances
-        good, said = cluster["b2"].command("verify", "--journal", "j")
-        assert good, said
+        cluster["b2"].says("verify", "--journal", "j")
         return "a refused payment among good ones is told in the same words by five nodes, before and after a failover"
 
 

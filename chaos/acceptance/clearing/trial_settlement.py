@@ -9,9 +9,9 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from kit import Cluster, wait_for
+from kit import CITY, NEAR_RTT_MS, Cluster, wait_for
 from kit.settlement import DAY, Journal, named, pay
-from kit.takeover import CITY, take_over
+from kit.takeover import take_over
 from pyiso20022.camt.camt_054_001_08 import Document as Notice
 from pyiso20022.pacs.pacs_009_001_08 import Document as Instructions
 from xsdata.formats.dataclass.parsers import XmlParser
@@ -142,8 +142,7 @@ def takeover(cluster: Any, dir: Path) -> None:
     assert not j.files("rtgs2")
     j.settle(2, "--anyway")
     j.append(pay("B", "A", 1, key="iso:0123:2"))
-    for name in CITY:
-        cluster[name].kill()
+    cluster.kill(*CITY)
     j.node = remote.start()
     wait_for("the remote node answers", remote.status)
     take_over(remote)
@@ -170,7 +169,7 @@ def takeover(cluster: Any, dir: Path) -> None:
 @pytest.mark.patient
 @pytest.mark.covers("settle prepare", "settle final", "hold post", "hold void")
 def trial(dir: Path) -> None:
-    with Cluster(dir / "cluster", rtt_ms={"a-b": 1.0, "a-c": 10.0, "b-c": 10.0}) as cluster:
+    with Cluster(dir / "cluster", rtt_ms=NEAR_RTT_MS) as cluster:
         for story in (second_day, what_needs_anyway, payouts_add_up, many_and_odd, amendments_and_fates):
             story(cluster["a1"], dir)
         takeover(cluster, dir)

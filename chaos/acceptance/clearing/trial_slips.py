@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 from kit.iso_messages import document
-from kit.restores import Backups, Named, insist
+from kit.restores import Backups, Named
 from kit.settlement import DAY, NEXT_DAY, Journal, named, pay
 from kit.settlement_models import CentralBank, Readers, agree
 
@@ -195,7 +195,7 @@ def restore(original: Named, dir: Path) -> None:
             (j.dir / "edited" / name).write_bytes(content.replace(b"499.51", b"499.52"))
         if j.node.levels().level < 3:
             j.refused("tercet level raise", *prepare, "again", "--sent", "rtgs1")
-            insist(j.node, "level", "raise")
+            j.node.insist("level", "raise")
             restored.raised()
         j.refused("two versions", *prepare, "again", "--sent", "rtgs1", "--sent", "edited")
         dry(j, *prepare, "again", "--sent", "rtgs1", "--last-sent", 2)

@@ -162,7 +162,7 @@ def roles(dir):
             cluster.pki.client(who)
 
         def tercet(who, *words, code=0, stdin=""):
-            where = ["--endpoint", f"127.0.0.1:{cluster['b1'].client_port}", "--certs", cluster.pki.dir / who.replace("/", "-")]
+            where = ["--endpoint", cluster["b1"].endpoint, "--certs", cluster.pki.dir / who.replace("/", "-")]
             command = [TERCET, *words, *where, *["--journal", "roles"] * (words[0] != "access")]
             done = subprocess.run(command, capture_output=True, text=True, timeout=120, input=stdin, cwd=dir, check=False)
             assert code is None or done.returncode == code, done

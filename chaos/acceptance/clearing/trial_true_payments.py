@@ -15,9 +15,8 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 
 import pytest
-from kit import Cluster, run
+from kit import LONG_RTT_MS, Cluster, run
 from kit import Line as SlowLink
-from kit.backups import PATIENT
 from kit.payment_banks import Banks, days_after, has_ids
 from kit.payment_forms import BANKS, CUSTOMER, FOREIGN, HOUSE, INSTITUTION, REPORT, RETURN, Sheet, decimal, saved_again, xml_file
 from kit.payment_oracle import Journal, Wrong, demand
@@ -341,7 +340,7 @@ SEEDS = range(4)
 
 @pytest.mark.patient
 def trial(dir, seeds=SEEDS, kinds=tuple(KINDS)):
-    with Cluster(dir, rtt_ms=PATIENT) as cluster, ThreadPoolExecutor(2) as pool:
+    with Cluster(dir, rtt_ms=LONG_RTT_MS) as cluster, ThreadPoolExecutor(2) as pool:
         seen = sum(pool.map(lambda seed: play_seed(cluster, seed, kinds), seeds), Counter())
     assert not seen["wrong"], f"{seen['wrong']} of {len(seeds)} seeds went wrong"
     assert "killed" not in kinds or seen["killed midway"], "no import was killed midway"

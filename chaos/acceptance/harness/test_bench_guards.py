@@ -30,7 +30,7 @@ def five_nodes(dir, **how):
 
 
 def start(cluster, line, cwd):
-    endpoints = ",".join(f"127.0.0.1:{node.client_port}" for node in cluster)
+    endpoints = cluster.endpoints
     command = [BENCH, *line.split(), "--endpoints", endpoints]
     process = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True, cwd=cwd)
     cluster.extra.append(process)
@@ -50,7 +50,7 @@ def bench(cluster, line, cwd, code=0):
 def appended(cluster):
     """The number of entries in each of the benchmark's journals."""
     client = cluster.leader().client
-    listed = eventually(lambda: client.call("ListJournals", client.type("ListJournalsRequest")()))
+    listed = eventually(lambda: client.ask("ListJournals"))
     return {journal.name: journal.head.seq for journal in listed.journals if journal.name.startswith("bench")}
 
 
@@ -76,8 +76,7 @@ def pay(cluster, key, **how):
 def test_failed_requests_make_the_exit_code_1(dir):
     with five_nodes(dir) as cluster:
         running = start_load(cluster, f"cluster --rate 20 --seconds 8 {BRIEF} --json", dir)
-        for name in ("b1", "b2", "c1"):
-            cluster[name].kill()
+        cluster.kill("b1", "b2", "c1")
         out, said = finish(running, code=1)
     report = json.loads(out)
     [case] = report["cases"]
@@ -90,8 +89,7 @@ def test_nvme_shows_no_round_trip_to_a_dead_node_and_warns_of_other_load(dir):
     with five_nodes(dir) as cluster:
         cluster.transfer("a1")
         wait_for("round trips are known", lambda: sum(one.HasField("clock") for one in cluster["a1"].group().replicas) >= 4)
-        for name in ("b2", "c1"):
-            cluster[name].kill()
+        cluster.kill("b2", "c1")
         # At once, while the leader still remembers its round trips to the dead nodes.
         with subprocess.Popen([sys.executable, "-c", "while True: pass"]) as neighbour:
             try:
@@ -111,8 +109,7 @@ def test_results_name_the_nodes_that_answered(dir):
         cluster.transfer("a1")
         out, _ = bench(cluster, f"cluster --rate 10 --seconds 1 {BRIEF}", dir)
         assert "cluster outside of 5 nodes elsewhere" in out
-        for name in ("b2", "c1"):
-            cluster[name].kill()
+        cluster.kill("b2", "c1")
         out, _ = bench(cluster, f"sweep --from 10 --to 10 --seconds 2 {BRIEF} {ANY_LATENCY}", dir)
         assert "of 3 nodes" in out and "b2, c1 did not" in out and "of 5 nodes" not in out
         report = json.loads(bench(cluster, f"cluster --rate 10 --seconds 2 {BRIEF} --json", dir)[0])

@@ -13,10 +13,10 @@ import os
 os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "0")
 
 from kit.client import Client, Refused, eventually
-from kit.cluster import ALONE, LONG_RTT_MS, NODES, SITES, Cluster
+from kit.cluster import ALONE, CITY, LONG_RTT_MS, NEAR_RTT_MS, NODES, REMOTE_LINES, SITES, Cluster
 from kit.line import Line
 from kit.load import Load
-from kit.node import Node
+from kit.node import Node, stop, terminate
 from kit.pki import Pki
 from kit.ports import free_port
 from kit.running import cases, named_stories, only_story, run

@@ -30,12 +30,14 @@ class People:
     def may(self, node, who, *command):
         return self.cluster[node].command(*command, certs=f"human-{who}")
 
+    def succeeds(self, node, who, *command):
+        return self.cluster[node].says(*command, certs=f"human-{who}")
+
     def asks(self, node, who, *command):
         """The file with what would be done; nothing is."""
         self.files += 1
         file = self.dir / f"asked-{self.files}"
-        done, said = self.may(node, who, *command, "--ask", str(file), "--reason", "the disk has died, ticket 4711")
-        assert done and "nothing was done" in said, said
+        assert "nothing was done" in self.succeeds(node, who, *command, "--ask", str(file), "--reason", "the disk has died, ticket 4711")
         return file
 
     def signs(self, file, who, *how):

@@ -6,11 +6,10 @@ import subprocess
 import time
 from functools import partial
 
-from kit import LONG_RTT_MS, TERCET, eventually, wait_for
+from kit import TERCET, eventually, wait_for
 
 JOURNAL = "ledger"
 PLANTED = b"a-planted-payload-that-no-object-may-show"
-PATIENT = LONG_RTT_MS
 
 
 def tercet(*arguments, code=0, env=None, warnings=None):
@@ -25,7 +24,7 @@ def tercet(*arguments, code=0, env=None, warnings=None):
 
 
 def endpoint(node):
-    return ["--endpoint", f"127.0.0.1:{node.client_port}"]
+    return ["--endpoint", node.endpoint]
 
 
 def append(node, name, count=5, payload=PLANTED):

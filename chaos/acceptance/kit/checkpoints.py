@@ -1,13 +1,12 @@
 """Writes checkpoints into a backup, and restores clusters from them."""
-import os
 import shutil
 from functools import partial
 
-from kit import Client, Cluster, Pki, eventually, wait_for
+from kit import NEAR_RTT_MS, Cluster, eventually, wait_for
 from kit.backups import tercet
 
 JOURNALS = ["one", "two", "idle"]
-TIMING = "[timing]\nheartbeat_ms = 200\nelection_min_ms = 2000\nelection_max_ms = 4000"
+TIMING = "heartbeat_ms = 200\nelection_min_ms = 2000\nelection_max_ms = 4000"
 ACCESS = """
 [[grants]]
 who = "svc/trial"
@@ -28,18 +27,8 @@ class Named(Cluster):
     """Not started."""
 
     def __init__(self, dir, name, groups=1, tls=False):
-        self.name, self.receipts = name, {journal: [] for journal in JOURNALS}
-        super().__init__(dir / name, groups=groups, start=False, tls=False, rtt_ms={"a-b": 1.0, "a-c": 10.0, "b-c": 10.0})
-        if tls:
-            self.secure()
-
-    def toml(self, *arguments, **named):
-        return super().toml(*arguments, **named).replace('"outside"', f'"{self.name}"').replace("[timing]", TIMING)
-
-    def secure(self):
-        self.pki = Pki(self.dir / "certs", self["a1"].topology, self.name)
-        Client.credentials = Pki.credentials(self.pki.dir / "svc-trial")
-        os.environ["TERCET_CERTS"] = str(self.pki.dir / "svc-trial")
+        self.receipts = {journal: [] for journal in JOURNALS}
+        super().__init__(dir / name, groups=groups, start=False, tls=tls, rtt_ms=NEAR_RTT_MS, name=name, timing=TIMING)
 
     def serve(self, *flags):
         for node in self:

@@ -92,6 +92,13 @@ class Client:
         except grpc.RpcError as error:
             raise Refused(error) from None
 
+    def ask(self, method, /, timeout=20.0, service="Ledger", **fields):
+        """A `call` whose request is the method's own message with these fields."""
+        return self.call(method, self.type(f"{method}Request")(**fields), timeout, service)
+
+    def admin(self, method, /, **fields):
+        return self.ask(method, service="Admin", **fields)
+
     def status(self, timeout=5.0):
         return self.call("GetStatus", self.type("GetStatusRequest")(), timeout, service="Admin")
 

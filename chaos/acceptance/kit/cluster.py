@@ -6,13 +6,18 @@ import signal
 from pathlib import Path
 
 from kit.client import Client, Refused
-from kit.line import Line
+from kit.line import Line, set_cut
 from kit.node import Node
 from kit.pki import Pki
 from kit.waiting import wait_for
 
 # Name, id, zone of the default topology, 2-2-1.
 NODES = [("a1", 1, "a"), ("a2", 2, "a"), ("b1", 3, "b"), ("b2", 4, "b"), ("c1", 5, "c")]
+CITY = ["a1", "a2", "b1", "b2"]
+# The `lines` between the city and the remote site, in both directions.
+REMOTE_LINES = [(name, "c1") for name in CITY] + [("c1", name) for name in CITY]
+# Round trips that make short election time-outs.
+NEAR_RTT_MS = {"a-b": 1.0, "a-c": 10.0, "b-c": 10.0}
 SITES = {"a": "east", "b": "east", "c": "west"}
 # Round trips that make long election time-outs, so that a busy machine keeps its leaders. TERCET_TRIAL_PATIENT=1 gives them to every cluster.
 LONG_RTT_MS = {"a-b": 1.0, "a-c": 150.0, "b-c": 150.0}
@@ -24,25 +29,25 @@ ALWAYS_TLS = bool(os.environ.get("TERCET_TRIAL_TLS"))
 class Cluster:
     """The default topology on loopback; `tail` is TOML after it, `storage` more of its table `[storage]`, `groups` the number of Raft groups.
 
-    With `tls`, or TERCET_TRIAL_TLS=1, everybody speaks TLS. `lines` names pairs like ("a1", "c1"): what a1 dials of c1's peer address goes through `cluster.line["a1", "c1"]`.
+    `timing` is more of the table `[timing]`. With `tls`, or TERCET_TRIAL_TLS=1, everybody speaks TLS. `lines` names pairs like ("a1", "c1"):
+    what a1 dials of c1's peer address goes through `cluster.line["a1", "c1"]`.
     """
 
-    def __init__(self, dir, groups=1, tail="", storage="", lines=(), rtt_ms=None, start=True, tls=ALWAYS_TLS):
+    def __init__(self, dir, groups=1, tail="", storage="", lines=(), rtt_ms=None, start=True, tls=ALWAYS_TLS, name="outside", timing=""):
+        self.name, self.timing = name, timing
         self.dir, self.groups, self.tail, self.storage = Path(dir), groups, tail, storage
         self.rtt_ms = rtt_ms or {"a-b": 1.0, "a-c": 30.0, "b-c": 30.0}
         if os.environ.get("TERCET_TRIAL_PATIENT"):
             self.rtt_ms = LONG_RTT_MS
-        self.nodes = {name: Node(self, name, number, zone) for name, number, zone in NODES}
+        self.nodes = {one[0]: Node(self, *one) for one in NODES}
         self.line = {(a, b): Line(self.nodes[b].peer) for a, b in lines}
         self.dir.mkdir(parents=True, exist_ok=True)
         for node in self.nodes.values():
             node.topology.write_text(self.toml(node.name))
         self.extra = []
-        self.pki = Pki(self.dir / "certs", self["a1"].topology) if tls else None
-        Client.credentials = Pki.credentials(self.pki.dir / "svc-trial") if tls else None
+        self.pki = Client.credentials = None
         if tls:
-            # For the verbs that a trial runs itself. A node is given its own.
-            os.environ["TERCET_CERTS"] = str(self.pki.dir / "svc-trial")
+            self.secure()
         if start:
             try:
                 self.start()
@@ -62,11 +67,22 @@ class Cluster:
     def __exit__(self, *_):
         self.stop()
 
+    @property
+    def endpoints(self):
+        return ",".join(node.endpoint for node in self)
+
+    def secure(self):
+        """Gives the cluster an authority of its own. Clients speak to this cluster from here on."""
+        self.pki = Pki(self.dir / "certs", next(iter(self)).topology, self.name)
+        Client.credentials = Pki.credentials(self.pki.dir / "svc-trial")
+        # For the verbs that a trial runs itself. A node is given its own.
+        os.environ["TERCET_CERTS"] = str(self.pki.dir / "svc-trial")
+
     def toml(self, seen_by, groups=None, sites=None, rtt_ms=None):
         """The topology as one node's file has it."""
         sites = sites or SITES
         rtt = ", ".join(f'"{pair}" = {ms}' for pair, ms in (rtt_ms or self.rtt_ms).items())
-        out = [f'[cluster]\nname = "outside"\ngroups = {groups or self.groups}', f"[timing]\nrtt_ms = {{ {rtt} }}"]
+        out = [f'[cluster]\nname = "{self.name}"\ngroups = {groups or self.groups}', f"[timing]\nrtt_ms = {{ {rtt} }}\n{self.timing}".strip()]
         disk = 'disk = "portable"' if os.environ.get("TERCET_DISK") == "portable" else ""
         # Small segments, because a node writes two whole ones at its start.
         out.append(f"[storage]\nsegment_mib = 16\n{disk}\n{self.storage}")
@@ -89,6 +105,40 @@ class Cluster:
         self.whole()
         if is_new:
             self.raised()
+
+    def start_all(self, *arguments, **how):
+        """Starts every node, and waits for nothing."""
+        for node in self:
+            node.start(*arguments, **how)
+        return self
+
+    def running(self):
+        return [node for node in self if node.is_running()]
+
+    def _each(self, action, nodes):
+        for node in nodes:
+            action(self[node] if isinstance(node, str) else node)
+
+    def kill(self, *nodes):
+        """Like the next three, it takes nodes or their names."""
+        self._each(Node.kill, nodes)
+
+    def revive(self, *nodes):
+        self._each(Node.start, nodes)
+
+    def pause(self, *nodes):
+        self._each(Node.pause, nodes)
+
+    def resume(self, *nodes):
+        self._each(Node.resume, nodes)
+
+    def cut_lines(self, is_cut):
+        set_cut(self.line.values(), is_cut)
+
+    def shape_lines(self, **settings):
+        """Sets attributes of every `Line`, such as `rate` and `delay`."""
+        for line in self.line.values():
+            vars(line).update(settings)
 
     def raised(self):
         """Waits until a new cluster is at the level that its nodes speak, and every node knows."""

@@ -13,11 +13,6 @@ UETR = "eb6305c9-1f7f-49de-aed0-16487c27b42d"
 Json = dict[str, Any]
 
 
-def tercet(cluster: Cluster, *arguments: str, certs: str = "svc-trial") -> None:
-    done, said = cluster["a1"].command(*arguments, certs=certs)
-    assert done, f"{arguments}: {said}"
-
-
 def append(client: Client, journal: str, entries: list[Json], day: str = DAY) -> Any:
     """Returns the receipts. An entry that the journal refuses is recorded as that."""
     whole = {"journal": journal, "on_refusal": "RECORD", "entries": [{"business_date": day, **entry} for entry in entries]}
@@ -37,7 +32,7 @@ def declaration(name: str, cap: int) -> Json:
 
 def start_console(cluster: Cluster, *arguments: str) -> str:
     """Returns its address. The cluster ends it."""
-    endpoints = ",".join(f"127.0.0.1:{node.client_port}" for node in cluster)
+    endpoints = cluster.endpoints
     process = subprocess.Popen([str(TERCET), "console", "--endpoint", endpoints, *arguments], stdout=subprocess.PIPE, text=True)
     cluster.extra.append(process)
     assert process.stdout

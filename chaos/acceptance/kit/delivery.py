@@ -87,7 +87,7 @@ class House(Journal):
         return said
 
     def command(self, out):
-        return [str(TERCET), "deliver", "--out", self.dir / out, "--journal", self.name, "--endpoint", f"127.0.0.1:{self.node.client_port}"]
+        return [str(TERCET), "deliver", "--out", self.dir / out, "--journal", self.name, "--endpoint", self.node.endpoint]
 
     def check(self, banks=None):
         got, due = (self.banks if banks is None else banks).collect().accounts(), {key: amount for key, amount in self.due.items() if amount}

@@ -50,7 +50,7 @@ class Journal:
     def __init__(self, cluster: Any, name: str) -> None:
         self.name, self.dir = name, cluster.dir / f"journal-{name}"
         self.answers = self.dir / "answers"
-        self.endpoint = ["--endpoint", ",".join(f"127.0.0.1:{node.client_port}" for node in cluster)]
+        self.endpoint = ["--endpoint", cluster.endpoints]
         self.dir.mkdir()
         self.inboxes = 0
         self.stderr = ""

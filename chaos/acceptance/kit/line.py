@@ -115,6 +115,7 @@ class Line:
                 end.close()
 
 
-def cut_lines(cluster, is_cut):
-    for line in cluster.line.values():
+def set_cut(lines, is_cut):
+    """Cuts or heals both directions of these lines."""
+    for line in lines:
         line.cut = {"to": is_cut, "from": is_cut}

@@ -16,9 +16,8 @@ from string import ascii_uppercase
 from typing import Any, NamedTuple
 from xml.etree import ElementTree
 
-from kit import ROOT, TERCET, wait_for
+from kit import CITY, ROOT, TERCET, wait_for
 from kit.survivors import take_over
-from kit.takeover import CITY
 
 
 def setting(name: str, default: int) -> int:
@@ -261,7 +260,7 @@ class Operator:
 
     def __init__(self, cluster: Any) -> None:
         self.cluster = cluster
-        self.endpoint = ["--endpoint", ",".join(f"127.0.0.1:{node.client_port}" for node in cluster)]
+        self.endpoint = ["--endpoint", cluster.endpoints]
         self.due: list[str] = []
         self.is_whole = True
         self.kills, self.interrupted = 0, 0
@@ -485,9 +484,8 @@ class Month:
         inbox = self.dir / "inbox-lost"
         transfers = self.banks.fill(inbox, with_resent=False)
         self.book(inbox, transfers)
-        for name in CITY:
-            self.cluster[name].kill()
-        wait_for("the remote node answers", remote.start().status)
+        self.cluster.kill(*CITY)
+        remote.start().wait_status()
         take_over(remote)
 
         listed = next(row for row in tercet.rows("session", "list") if row["number"] == session.number)

@@ -26,6 +26,10 @@ class Node:
         self._client = None
 
     @property
+    def endpoint(self):
+        return f"127.0.0.1:{self.client_port}"
+
+    @property
     def client(self):
         if self._client is None:
             self._client = Client(self.client_port)
@@ -75,6 +79,17 @@ class Node:
     def terminate(self):
         self.process.send_signal(signal.SIGTERM)
 
+    def stop(self, patience=PATIENCE):
+        """Asks it to end, and returns its exit code."""
+        self.terminate()
+        return self.wait_exit(patience)
+
+    def restart(self, *arguments, **how):
+        """Kills it if it runs, and starts it."""
+        if self.is_running():
+            self.kill()
+        return self.start(*arguments, **how)
+
     def pause(self):
         """Returns when it has stopped. Its other threads go on until the one that takes the signal gets a core."""
         self.process.send_signal(signal.SIGSTOP)
@@ -95,6 +110,30 @@ class Node:
         done = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
         return done.returncode == 0, done.stdout + done.stderr
 
+    def says(self, *arguments, **how):
+        """The output of a `command` that must succeed."""
+        done, said = self.command(*arguments, **how)
+        assert done, f"{arguments} at {self.name}: {said}"
+        return said
+
+    def refuses(self, *arguments, **how):
+        """The output of a `command` that must fail."""
+        done, said = self.command(*arguments, **how)
+        assert not done, f"{arguments} at {self.name}: {said}"
+        return said
+
+    def insist(self, *arguments):
+        """Repeats a `command` while the cluster is not ready for it."""
+        wait_for(f"tercet {' '.join(arguments)}", lambda: self.command(*arguments)[0], pause=0.3)
+
+    def wait_status(self):
+        return wait_for(f"{self.name} answers", self.status)
+
+    def assert_starts(self):
+        """Waits until it answers, and fails at once if it ends instead."""
+        wait_for(f"{self.name} answers", lambda: self.status() is not None or not self.is_running())
+        assert self.is_running(), f"{self.name}, exit code {self.process.returncode}: {self.said()[-2000:]}"
+
     def status(self):
         """NodeStatus, or None if it does not answer."""
         try:
@@ -104,7 +143,7 @@ class Node:
 
     def levels(self):
         """TopologyInfo: the cluster's `level`, and what each of `nodes` `speaks`, as far as this node knows."""
-        return eventually(lambda: self.client.call("GetTopology", self.client.type("GetTopologyRequest")(), service="Admin"))
+        return eventually(lambda: self.client.admin("GetTopology"))
 
     def group(self, number=0):
         status = self.status()
@@ -122,7 +161,13 @@ class Node:
         return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
 
 
-def stop(*nodes: Node) -> None:
+def terminate(*nodes):
+    """Asks all these nodes at once to end, and returns their exit codes."""
     for node in nodes:
         node.terminate()
-    assert [node.wait_exit() for node in nodes] == [0] * len(nodes)
+    return [node.wait_exit() for node in nodes]
+
+
+def stop(*nodes):
+    """Ends these nodes, and each must end cleanly."""
+    assert terminate(*nodes) == [0] * len(nodes)

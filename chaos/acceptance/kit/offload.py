@@ -10,7 +10,7 @@ from kit import TERCET, Cluster, Refused, eventually, wait_for
 LOCAL, REVERSAL, REVERSES = 1, 4, 1
 # What a caller may have to wait for a refusal, on a slow machine.
 BOUND_SECONDS = 15
-PATIENT = "[timing]\nheartbeat_ms = 100\nelection_min_ms = 800\nelection_max_ms = 1400"
+PATIENT = "heartbeat_ms = 100\nelection_min_ms = 800\nelection_max_ms = 1400"
 
 
 def tercet(*arguments):
@@ -57,16 +57,13 @@ def refusal(call, cause):
 
 class Bank(Cluster):
     def __init__(self, dir):
-        super().__init__(dir)
+        super().__init__(dir, timing=PATIENT)
         self.key, self.stores = dir / "backup.key", [dir / "north", dir / "south"]
         self.key.write_text(os.urandom(32).hex())
         self.urls = ["--offload", str(self.stores[0]), "--offload", f"file://{self.stores[1]}"]
         self.flags = [*self.urls, "--key-file", str(self.key), "--keep-local-days", "0"]
         self.receipts, self.units = {}, 0
         eventually(lambda: self["a1"].client.create_journal("j"))
-
-    def toml(self, *arguments, **how):
-        return super().toml(*arguments, **how).replace("[timing]", PATIENT)
 
     def append(self, key, through=None):
         payload = random.Random(key).randbytes(20_000) * 2
@@ -80,7 +77,7 @@ class Bank(Cluster):
             wait_for("a cut", lambda: self.leader().command("archive", "cut")[0])
 
     def back_up(self, store, *how):
-        endpoint = f"127.0.0.1:{self.leader().client_port}"
+        endpoint = self.leader().endpoint
         done = tercet("backup", "run", "--once", "--to", store, "--key-file", self.key, "--endpoint", endpoint, *how)
         assert done.returncode == 0, done.stderr
 
@@ -89,9 +86,7 @@ class Bank(Cluster):
 
     def restart(self, node, *flags):
         """Kills a node, so that it has no cache and no fresh checkpoint."""
-        if node.is_running():
-            node.kill()
-        node.start(*flags)
+        node.restart(*flags)
         wait_for(f"{node.name} runs its group: {node.said()[-400:]}", lambda: (g := node.group()) and g.leader_id > 0)
         return node
 
@@ -103,7 +98,7 @@ class Bank(Cluster):
             wait_for(f"{node.name} offloads all", lambda node=node: offloaded(node) == self.units and not files(node, "unit"))
 
     def entry(self, node, key):
-        return node.client.call("GetEntry", node.client.type("GetEntryRequest")(journal="j", key=key, consistency=LOCAL))
+        return node.client.ask("GetEntry", journal="j", key=key, consistency=LOCAL)
 
     def reverse(self, key):
         client = self.leader().client

@@ -6,7 +6,7 @@ from kit import TERCET
 
 
 def command(cluster, *arguments):
-    return [str(TERCET), *map(str, arguments), "--endpoint", ",".join(f"127.0.0.1:{node.client_port}" for node in cluster)]
+    return [str(TERCET), *map(str, arguments), "--endpoint", cluster.endpoints]
 
 
 def tercet(cluster, *arguments, code=0):

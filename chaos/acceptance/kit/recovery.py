@@ -6,10 +6,9 @@ import subprocess
 import uuid
 from functools import partial
 
-from kit import TERCET, eventually, wait_for
+from kit import CITY, TERCET, eventually, wait_for
 from kit.backups import Backup, cut
 from kit.checkpoints import Named
-from kit.takeover import CITY
 
 JOURNALS = ["unique", "plain"]
 PAYMENT, REVERSAL, HOLD, POST, VOID, ACCOUNT, AMENDMENT = 1, 4, 6, 7, 8, 9, 15
@@ -47,7 +46,7 @@ class Operator:
         return done
 
     def endpoint(self):
-        return ["--endpoint", ",".join(f"127.0.0.1:{node.client_port}" for node in self.cluster)]
+        return ["--endpoint", self.cluster.endpoints]
 
     def status(self):
         timeout = 30 if any(node.is_running() for node in self.cluster) else 1
@@ -160,8 +159,7 @@ class Clerk(Operator):
         return {one["entry"]: one["flag"] or one["command"] for one in self.status()["histories"][-1]["salvage"]["first_pending"]}
 
     def lose_the_city(self):
-        for name in CITY:
-            self.cluster[name].kill()
-        wait_for("c1 answers", self.cluster["c1"].start().status)
+        self.cluster.kill(*CITY)
+        self.cluster["c1"].start().wait_status()
         self.follow("salvage")
         assert self.gather()

@@ -1,11 +1,10 @@
 """Clusters with names of their own, and restores of one from the backup of another."""
-import os
 import shutil
 import subprocess
 from pathlib import Path
 from typing import Any
 
-from kit import TERCET, Client, Cluster, Line, Node, Pki, wait_for
+from kit import NEAR_RTT_MS, TERCET, Cluster, Line, Node
 
 
 def tercet(*arguments: Any, code: int = 0) -> str:
@@ -15,27 +14,22 @@ def tercet(*arguments: Any, code: int = 0) -> str:
 
 
 def ask(node: Node, *verb: Any, code: int = 0) -> str:
-    return tercet(*verb, "--endpoint", f"127.0.0.1:{node.client_port}", code=code)
-
-
-def insist(node: Node, *verb: str) -> None:
-    """Repeats a command while the cluster is not ready for it."""
-    wait_for(f"tercet {' '.join(verb)}", lambda: node.command(*verb)[0], pause=0.3)
+    return tercet(*verb, "--endpoint", node.endpoint, code=code)
 
 
 class Named(Cluster):
     """A cluster with a name and nodes of its own. What voters send to a learner goes through a line."""
 
     def __init__(self, dir: Path, name: str, voters: list[tuple[str, int, str]], learners: tuple[tuple[str, int, str], ...] = ()) -> None:
-        self.name, self.voters = name, []
-        super().__init__(dir / name, groups=2, rtt_ms={"a-b": 1.0, "a-c": 10.0, "b-c": 10.0}, start=False, tls=False)
+        self.voters = []
+        super().__init__(dir / name, groups=2, rtt_ms=NEAR_RTT_MS, start=False, tls=False, name=name)
         self.nodes = {one[0]: Node(self, *one) for one in [*voters, *learners]}
         self.voters = [self[one[0]] for one in voters]
         self.line = {(voter[0], learner[0]): Line(self[learner[0]].peer) for voter in voters for learner in learners}
         self.write()
 
     def toml(self, seen_by: str, *_: Any) -> str:
-        text = str(super().toml(seen_by)).replace('name = "outside"', f'name = "{self.name}"')
+        text = super().toml(seen_by)
         for node in self:
             if node not in self.voters:
                 text = text.replace(f'{node.metrics}"\nrole = "voter"', f'{node.metrics}"\nrole = "learner"')
@@ -45,28 +39,11 @@ class Named(Cluster):
         for node in self:
             node.topology.write_text(self.toml(node.name))
 
-    def secure(self) -> None:
-        """Gives it an authority of its own. Clients speak to this cluster from here on."""
-        self.pki = pki = Pki.__new__(Pki)
-        pki.dir, pki.ca, pki.topology = self.dir / "certs", self.dir / "certs/ca", self.voters[0].topology
-        pki.certs("init", "--ca", pki.ca, "--cluster", self.name)
-        pki.nodes()
-        Client.credentials = Pki.credentials(pki.client("svc/trial"))
-        os.environ["TERCET_CERTS"] = str(pki.dir / "svc-trial")
-
     def run_voters(self, *arguments: str) -> None:
         for node in self.voters:
             if not node.is_running():
                 node.start(*arguments)
         self.whole([node.name for node in self.voters])
-
-    def slow_down(self, rate: int | None) -> None:
-        for line in self.line.values():
-            line.rate = rate
-
-    def cut(self, is_cut: bool) -> None:
-        for line in self.line.values():
-            line.cut = {"to": is_cut, "from": is_cut}
 
 
 class Backups:

@@ -7,7 +7,7 @@ from kit import TERCET
 
 def salvage(remote, dirs, position):
     """Whether it succeeded, what it wrote, and what it said beside that."""
-    command = [TERCET, "salvage", *dirs, "--certificate", position, "--endpoint", f"127.0.0.1:{remote.client_port}"]
+    command = [TERCET, "salvage", *dirs, "--certificate", position, "--endpoint", remote.endpoint]
     done = subprocess.run([str(part) for part in command], capture_output=True, text=True, timeout=60, check=False)
     return done.returncode == 0, done.stdout, done.stderr
 

@@ -27,7 +27,7 @@ class Journal:
     """The verbs of `tercet` on one journal, through one node."""
 
     def __init__(self, node: Any, name: str) -> None:
-        self.name, self.endpoint = name, f"127.0.0.1:{node.client_port}"
+        self.name, self.endpoint = name, node.endpoint
 
     def run(self, *verb: Any, code: int = 0, stdin: str | None = None) -> subprocess.CompletedProcess[str]:
         return finished([TERCET, *verb, "--journal", self.name, "--endpoint", self.endpoint], code, stdin)

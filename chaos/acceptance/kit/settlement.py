@@ -25,7 +25,7 @@ class Journal:
         self.append(*({"kind": "ACCOUNT", "account": rule} for rule in rules))
 
     def tercet(self, *words: object, code: int | tuple[int, ...] = 0, own: bool = True, stdin: str = "") -> tuple[str, str]:
-        command = [str(TERCET), *map(str, words), "--endpoint", f"127.0.0.1:{self.node.client_port}", *["--journal", self.name] * own]
+        command = [str(TERCET), *map(str, words), "--endpoint", self.node.endpoint, *["--journal", self.name] * own]
         done = subprocess.run(command, capture_output=True, text=True, timeout=120, input=stdin, cwd=self.dir, check=False)
         assert done.returncode in (code if isinstance(code, tuple) else (code,)), (words, done.returncode, done.stdout, done.stderr)
         return done.stdout, done.stderr

@@ -5,19 +5,6 @@ from collections.abc import Iterable
 from kit import Cluster, Node, eventually, wait_for
 
 GEO = 2
-NEAR = {"a-b": 1.0, "a-c": 10.0, "b-c": 10.0}
-
-
-def says(node: Node, *arguments: str) -> str:
-    done, said = node.command(*arguments)
-    assert done, f"{arguments} at {node.name}: {said}"
-    return str(said)
-
-
-def refuses(node: Node, *arguments: str) -> str:
-    done, said = node.command(*arguments)
-    assert not done, f"{arguments} at {node.name}: {said}"
-    return str(said)
 
 
 def append(node: Node, *keys: str, durability_class: int = 0) -> None:
@@ -36,14 +23,8 @@ def holds(cluster: Cluster, names: Iterable[str], keys: list[str]) -> None:
         wait_for(f"{node.name} holds {keys}", lambda node=node: (group := node.group()) and group.entries >= len(keys))
 
 
-def kill(cluster: Cluster, *names: str) -> None:
-    for name in names:
-        cluster[name].kill()
-
-
 def start(cluster: Cluster, *names: str) -> None:
-    for name in names:
-        cluster[name].start()
+    cluster.revive(*names)
     for name in names:
         wait_for(f"{name} answers", cluster[name].status)
 
@@ -63,5 +44,5 @@ def take_over(node: Node) -> str:
     plan: str = wait_for(f"a plan at {node.name}", quiet)
     confirm = re.search(r"to take over: tercet (takeover .*)", plan)
     assert confirm, plan
-    assert "has begun" in says(node, *confirm.group(1).split())
+    assert "has begun" in node.says(*confirm.group(1).split())
     return plan

@@ -7,7 +7,6 @@ import threading
 from kit import TERCET, Client, Refused, wait_for
 
 GEO = 2
-CITY = ["a1", "a2", "b1", "b2"]
 # Without the remote site, class geo is soon acknowledged as city.
 ADAPTIVE = """
 [durability]
@@ -18,9 +17,7 @@ budget = { entries = 100000, seconds = 600 }
 
 
 def plan_of(node):
-    done, said = node.command("takeover", "--plan", "--json")
-    assert done, said
-    return json.loads(said)
+    return json.loads(node.says("takeover", "--plan", "--json"))
 
 
 def take_over(node, *how):
@@ -37,16 +34,13 @@ def take_over(node, *how):
 
 
 def refused_takeover(node, *arguments):
-    done, said = node.command("takeover", *arguments)
-    assert not done, said
-    return said
+    return node.refuses("takeover", *arguments)
 
 
 def accept(node, last):
     """Confirms that everything after this entry is given up."""
     accepted = ["--accept-loss", f"0:{last}"]
-    done, said = node.command("takeover", "--plan", *accepted)
-    assert done, said
+    said = node.says("takeover", "--plan", *accepted)
     confirm = re.search(r"tercet takeover (--confirm .*)", said).group(1).split()
     assert confirm[2:] == accepted, said
     wait_for("the city is silent for long enough", lambda: "restart it" in refused_takeover(node, *confirm) or None)

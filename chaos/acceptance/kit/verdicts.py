@@ -9,7 +9,7 @@ CLASSES = {"city": 1, "geo": 2}
 
 
 def command(cluster, *arguments):
-    endpoints = ",".join(f"127.0.0.1:{node.client_port}" for node in cluster)
+    endpoints = cluster.endpoints
     return subprocess.run([TERCET, *arguments, "--endpoint", endpoints], capture_output=True, text=True, timeout=60, check=False)
 
 

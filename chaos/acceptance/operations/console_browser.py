@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 from kit import ALONE, TERCET, Cluster, Pki
-from kit.console import DAY, NEXT_DAY, UETR, Json, append, declaration, get, payment, start_console, tercet
+from kit.console import DAY, NEXT_DAY, UETR, Json, append, declaration, get, payment, start_console
 
 BANKS = ["ICBKCNBJ", "ABOCCNBJ", "BKCHCNBJ", "PCBCCNBJ", "COMMCNSH", "CMBCCNBS", "SPDBCNSH", "CIBKCNBJ"]
 ROLES = {"svc/trial": "clearing-operator", "human/auditor": "auditor", "human/operator": "operator", "human/security": "security-admin"}
@@ -28,19 +28,19 @@ def payments(prefix: str, count: int) -> list[Json]:
 def clear_a_day(cluster: Cluster) -> None:
     """A settled and sealed day, and a second one with a refusal and a reversal."""
     client, journal = cluster["a1"].client, ("--journal", "cnaps")
-    tercet(cluster, "journal", "create", "cnaps", "--currency", "CNY", "--business-date", DAY, "--sessions")
+    cluster["a1"].says("journal", "create", "cnaps", "--currency", "CNY", "--business-date", DAY, "--sessions")
     append(client, "cnaps", [declaration(bank, 70_000_000) for bank in BANKS])
-    tercet(cluster, "account", "declare", "SETTLEMENT", *journal, "--role", "settlement", "--participant", "TERCET")
+    cluster["a1"].says("account", "declare", "SETTLEMENT", *journal, "--role", "settlement", "--participant", "TERCET")
     append(client, "cnaps", payments("first", 40))
-    tercet(cluster, "session", "close", "1", *journal)
-    tercet(cluster, "settle", "prepare", "1", *journal, "--anyway")
-    tercet(cluster, "settle", "final", "1", *journal, "--reference", "RTGS-4711")
-    tercet(cluster, "day", "cut", *journal, "--closing", DAY, "--next", NEXT_DAY)
-    tercet(cluster, "day", "seal", DAY, *journal, "--close-late")
+    cluster["a1"].says("session", "close", "1", *journal)
+    cluster["a1"].says("settle", "prepare", "1", *journal, "--anyway")
+    cluster["a1"].says("settle", "final", "1", *journal, "--reference", "RTGS-4711")
+    cluster["a1"].says("day", "cut", *journal, "--closing", DAY, "--next", NEXT_DAY)
+    cluster["a1"].says("day", "seal", DAY, *journal, "--close-late")
     wanted = payment("ord-1", BANKS[0], BANKS[2], 1_250_000, references={"uetr": UETR, "end_to_end_id": "E2E-7"})
     append(client, "cnaps", [wanted, *payments("second", 90), payment("too-much", BANKS[1], BANKS[0], 10**12)], NEXT_DAY)
-    tercet(cluster, "reverse", *journal, "--key", "ord-1")
-    tercet(cluster, "journal", "create", "edge", "--currency", "CNY", "--business-date", DAY)
+    cluster["a1"].says("reverse", *journal, "--key", "ord-1")
+    cluster["a1"].says("journal", "create", "edge", "--currency", "CNY", "--business-date", DAY)
     append(client, "edge", [payment("largest", "<b>清算", "BANK-B", 2**63 - 1)])
     append(client, "cnaps", [payment("#3", BANKS[7], BANKS[1], 4_711, references={"end_to_end_id": "KEYED-LIKE-A-SEQ"})], NEXT_DAY)
 
@@ -75,7 +75,7 @@ def trial(dir: Path) -> str:
         grants = [f'[[grants]]\nwho = "{who}"\nroles = ["{role}"]\n' for who, role in ROLES.items()]
         grants[0] += 'journals = ["*"]\n'
         (dir / "access.toml").write_text("\n".join(grants) + ALONE)
-        tercet(cluster, "access", "apply", str(dir / "access.toml"), certs="human-security")
+        cluster["a1"].says("access", "apply", str(dir / "access.toml"), certs="human-security")
         clear_a_day(cluster)
         auditor, operator = (start_console(cluster, "--certs", certs[who], "--reports", str(dir / "reports")) for who in ("human/auditor", "human/operator"))
         refusals(auditor)
@@ -86,7 +86,7 @@ def trial(dir: Path) -> str:
             "uetr": UETR,
             "pids": {node.name: node.pid for node in cluster},
             "tercet": str(TERCET),
-            "endpoint": ",".join(f"127.0.0.1:{node.client_port}" for node in cluster),
+            "endpoint": cluster.endpoints,
             "chromium": shutil.which("chromium"),
             "pictures": sys.argv[1] if len(sys.argv) > 1 else None,
         }

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 from kit import Client, Cluster, eventually, wait_for
-from kit.console import DAY, UETR, append, declaration, get, payment, start_console, tercet
+from kit.console import DAY, UETR, append, declaration, get, payment, start_console
 
 JOURNALS, ACCOUNTS, BATCH = 1_000, 1_000_000, 5_000
 SECONDS = 20
@@ -45,7 +45,7 @@ def append_batch(client: Client, first: int) -> None:
 
 def fill(cluster: Cluster) -> None:
     client = cluster["a1"].client
-    tercet(cluster, "journal", "create", "big", "--currency", "CNY", "--business-date", DAY, "--sessions")
+    cluster["a1"].says("journal", "create", "big", "--currency", "CNY", "--business-date", DAY, "--sessions")
     append(client, "big", [declaration(f"account-{n}", 10**9) for n in range(200)])
     for first in range(0, ACCOUNTS, 2 * BATCH):
         append_batch(client, first)

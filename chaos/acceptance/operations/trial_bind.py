@@ -68,7 +68,7 @@ def trial(dir: Path) -> None:
         b1.client.append("j", ["k"])
         for node in (a1, b1):
             known = {(one.peer, one.client) for one in node.levels().nodes}
-            assert known == {(f"127.0.0.1:{one.peer}", f"127.0.0.1:{one.client_port}") for one in cluster}, known
+            assert known == {(f"127.0.0.1:{one.peer}", one.endpoint) for one in cluster}, known
         cluster.transfer("a1")
         _, call = a1.client.stub("Ledger", "Append").with_call(a1.client.entries("j", ["led"]), timeout=20)
         assert "0.0.0.0" not in str(call.initial_metadata()), call.initial_metadata()

@@ -18,7 +18,7 @@ class Drill:
         self.out = dir / f"report-{time.monotonic_ns()}"
         file = dir / "drill.toml"
         file.write_text(f'name = "trial"\nmode = "live"\ntargets = {{ rto = "10s" }}\nmax_gap = "20s"\n{more}\nsteps = [{", ".join(steps)}]\n')
-        self.endpoints = ",".join(f"127.0.0.1:{cluster[name].client_port}" for name in ("c1", "b1", "b2"))
+        self.endpoints = ",".join(cluster[name].endpoint for name in ("c1", "b1", "b2"))
         self.process = self.tercet("run", str(file), "--out", str(self.out))
 
     def tercet(self, *arguments):

@@ -13,9 +13,9 @@ import sys
 import time
 
 import pytest
-from kit import NODES, ROOT, TERCET, Cluster, Line, wait_for
+from kit import CITY, NODES, ROOT, TERCET, Cluster, Line, wait_for
 from kit.approvals import TABLE, People
-from kit.takeover import CITY
+from kit.line import set_cut
 
 NAMES = [name for name, _, _ in NODES]
 PAIRS = [(a, b) for a in NAMES for b in NAMES if a[0] != b[0]]
@@ -65,19 +65,8 @@ class Drill:
         assert re.fullmatch(verdict, report["verdict"]) and code == (0 if verdict == "passed" else 5), said
         assert "The fault was external" in said and "The fault was external" in (self.out / "report.html").read_text(), said
         who = "human-auditor" if (self.out.parent / "access.toml").exists() else "svc-trial"
-        done, said = self.cluster["c1"].command("drill", "verify", str(self.out / "report.json"), certs=who)
-        assert done, said
+        self.cluster["c1"].says("drill", "verify", str(self.out / "report.json"), certs=who)
         return report
-
-
-def each(cluster, names, what):
-    for name in names:
-        getattr(cluster[name], what)()
-
-
-def cut(lines, is_cut):
-    for line in lines:
-        line.cut = {"to": is_cut, "from": is_cut}
 
 
 def seen(step):
@@ -91,10 +80,10 @@ def the_right_zone(cluster, dir):
     for line in remote:
         line.delay = 0.05
     drill = Drill(cluster, plan(dir, 'zone = "a"'))
-    each(cluster, ZONE_A, "kill")
+    cluster.kill(*ZONE_A)
     drill.says("zone a: gone")
     time.sleep(HOLD_SECONDS)
-    each(cluster, ZONE_A, "start")
+    cluster.revive(*ZONE_A)
     report = drill.ends("passed")
     for line in remote:
         line.delay = 0.0
@@ -114,12 +103,11 @@ def frozen_cut_off_and_rebooted(cluster, dir):
     cluster["c1"].resume()
     drill.says("switch off zone a")
     lines = [line for (a, b), line in cluster.line.items() if "a" in (a[0], b[0])]
-    cut(lines, True)
+    set_cut(lines, True)
     drill.says("zone a: gone")
-    cut(lines, False)
+    set_cut(lines, False)
     drill.says("switch off node b2")
-    cluster["b2"].kill()
-    cluster["b2"].start()
+    cluster["b2"].restart()
     frozen, cut_off, _ = drill.ends("passed")["steps"]
     assert "c1 does not answer" in seen(frozen) and "a1 answers, and no leader hears it" in seen(cut_off), (frozen, cut_off)
 
@@ -130,9 +118,9 @@ def nothing(cluster, dir):
 
 def the_wrong_zone(cluster, dir):
     drill = Drill(cluster, plan(dir, 'zone = "a"'))
-    each(cluster, ["b1", "b2"], "kill")
+    cluster.kill("b1", "b2")
     drill.ends("aborted: a fault that is not the drill's: b1 does not answer.*; b2 does not answer.*")
-    each(cluster, ["b1", "b2"], "start")
+    cluster.revive("b1", "b2")
 
 
 def half_a_zone(cluster, dir):
@@ -144,32 +132,32 @@ def half_a_zone(cluster, dir):
 
 def one_more(cluster, dir):
     drill = Drill(cluster, plan(dir, 'zone = "a"'))
-    each(cluster, ZONE_A, "kill")
+    cluster.kill(*ZONE_A)
     drill.says("zone a: gone")
     cluster["b1"].pause()
     drill.says("the drill is aborted")
     cluster["b1"].resume()
-    each(cluster, ZONE_A, "start")
+    cluster.revive(*ZONE_A)
     drill.ends("aborted: a fault that is not the drill's: b1 does not answer[^;]*")
 
 
 def never_returns(cluster, dir):
     drill = Drill(cluster, plan(dir, 'zone = "a"', within="10s"))
-    each(cluster, ZONE_A, "pause")
+    cluster.pause(*ZONE_A)
     latency = drill.ends("failed: zone a did not come back within 10s.*")["steps"][0]["external"]["latency"]
     assert latency["during"] and not latency["after"], latency
-    each(cluster, ZONE_A, "resume")
+    cluster.resume(*ZONE_A)
 
 
 def interrupted(cluster, dir):
     drill = Drill(cluster, plan(dir, 'zone = "a"'))
-    each(cluster, ZONE_A, "kill")
+    cluster.kill(*ZONE_A)
     drill.says("zone a: gone")
     drill.process.send_signal(signal.SIGINT)
     drill.ends("aborted: it was interrupted")
     drill.says("cannot heal an external fault")
     assert not cluster.leader().status().HasField("operation"), "the next operation would have to wait"
-    each(cluster, ZONE_A, "start")
+    cluster.revive(*ZONE_A)
 
 
 def its_own_network(dir):
@@ -185,9 +173,9 @@ def its_own_network(dir):
             node.topology.write_text(text)
         cluster.start()
         drill = Drill(cluster, plan(dir, 'zone = "a"', within="6s"), port=cluster["c1"].client_port)
-        cut([lines[name] for name in ZONE_A], True)
+        set_cut([lines[name] for name in ZONE_A], True)
         drill.says("cannot heal an external fault")
-        cut(lines.values(), False)
+        set_cut(lines.values(), False)
         drill.ends("failed: zone a was not seen to go within 6s: a1 does not answer the drill, and no node misses it.*")
 
 
@@ -215,8 +203,7 @@ def yearly(dir):
         people, remote = People(cluster, dir), cluster["c1"]
         probe = '    { who = "human/li.wei", roles = ["clearing-operator"], journals = ["drill_probe"] },\n]\n'
         (dir / "access.toml").write_text(TABLE.removesuffix("]\n") + probe)
-        done, said = people.may("a1", "sun", "access", "apply", str(dir / "access.toml"))
-        assert done, said
+        people.succeeds("a1", "sun", "access", "apply", str(dir / "access.toml"))
         file = dir / "city-off.toml"
         file.write_text((ROOT / "node/drills/city-off.toml").read_text())
         wait_for("the drill could run", lambda: people.may("a1", "li.wei", "drill", "check", str(file))[0])
@@ -227,34 +214,29 @@ def yearly(dir):
             asked = people.asks(node, "li.wei", *command)
             return ["--approved", str(asked), *(part for who in by for part in ("--sig", people.signs(asked, who)))]
 
-        for line in cluster.line.values():
-            line.delay = 0.2
+        cluster.shape_lines(delay=0.2)
         drill = Drill(cluster, file, "--certs", cluster.pki.dir / "human-li.wei", *approved("a1", "drill", "run", str(file)))
         wait_for_a_geo_receipt(remote)
-        each(cluster, CITY, "kill")
-        cut(cluster.line.values(), True)
+        cluster.kill(*CITY)
+        cluster.cut_lines(True)
         drill.says("take over now")
-        done, said = people.may("c1", "li.wei", "takeover", "--plan", "--json")
-        assert done, said
+        said = people.succeeds("c1", "li.wei", "takeover", "--plan", "--json")
         confirm = ("takeover", "--confirm", json.loads(said)["plan_hash"])
         approval = approved("c1", *confirm, by=("wang.fang", "zhao.min", "auditor"))
         wait_for("the takeover", lambda: people.may("c1", "li.wei", *confirm, *approval)[0])
         drill.says("the takeover is done")
-        for line in cluster.line.values():
-            line.delay = 0.0
-        cut(cluster.line.values(), False)
-        each(cluster, CITY, "start")
+        cluster.shape_lines(delay=0.0)
+        cluster.cut_lines(False)
+        cluster.revive(*CITY)
         drill.says("`tercet rejoin` each of")
         wait_for("the city is fenced", lambda: all((s := cluster[name].status()) and s.standing == "fenced" for name in CITY))
-        each(cluster, CITY, "kill")
+        cluster.kill(*CITY)
         approval = approved("c1", "rejoin", "--site", "east")
         for name in CITY:
-            done, said = people.may("c1", "li.wei", "rejoin", "--data-dir", str(cluster[name].dir), *approval)
-            assert done, said
+            people.succeeds("c1", "li.wei", "rejoin", "--data-dir", str(cluster[name].dir), *approval)
             cluster[name].start("--join")
         drill.says("run `tercet failback`")
-        done, said = people.may("c1", "li.wei", "failback")
-        assert done, said
+        people.succeeds("c1", "li.wei", "failback")
         report = drill.ends("passed")
         assert "passed: but salvage is not done" in drill.log.read_text() and report["salvage"][0]["state"] == "open"
         names_the_people(report, (drill.out / "report.html").read_text())
@@ -281,13 +263,11 @@ def yearly(dir):
         assert done and "now: salvage is not done" in said, said
         write_off = ("recovery", "write-off", report["salvage"][0]["history"])
         approval = approved("c1", *write_off, by=("wang.fang", "zhao.min"))
-        done, said = people.may("c1", "li.wei", *write_off, "--reason", report["people"]["reason"], *approval)
-        assert done, said
+        people.succeeds("c1", "li.wei", *write_off, "--reason", report["people"]["reason"], *approval)
         done, said = verify()
         assert done and "now: salvage was written off" in said and "by human/li.wei: the disk has died" in said, said
         old = [f"{cluster[name].dir}.epoch-1" for name in CITY]
-        done, said = remote.command("salvage", *old, "--history", write_off[-1], "--book")
-        assert done, said
+        remote.says("salvage", *old, "--history", write_off[-1], "--book")
         done, said = verify()
         assert done and "now: salvage is done" in said, said
         return f"the yearly exercise lost {missing} entries in {loss['window_ms']:.0f} ms, and salvage lists {salvaged}"

@@ -80,7 +80,7 @@ def trial(dir: Path) -> None:
         cluster["c1"].kill()
         cluster.leader()
         tercet = Shell(dir / "home")
-        at, dead = (f"127.0.0.1:{cluster[name].client_port}" for name in ("a1", "c1"))
+        at, dead = (cluster[name].endpoint for name in ("a1", "c1"))
         journals(tercet, at)
         contexts(tercet, at, dead)
         retries(tercet, dead)

@@ -7,7 +7,7 @@ import struct
 import subprocess
 
 import pytest
-from kit import TERCET, Cluster, Load, wait_for
+from kit import TERCET, Cluster, Load, terminate, wait_for
 from kit.doors import refused
 from kit.metrics import metric
 from kit.net_limits import DATE, J, append, payment
@@ -72,9 +72,7 @@ def clean_stop(cluster):
     cluster.leader().client.create_journal("load")
     load = Load(cluster, "load", clients=4)
     wait_for("load", lambda: load.acknowledged > 20)
-    for node in cluster:
-        node.terminate()
-    codes = [node.wait_exit() for node in cluster]
+    codes = terminate(*cluster)
     load.stop()
     assert set(codes) == {0}
     assert [line for node in cluster for line in node.said().splitlines() if " ERROR " in line] == []

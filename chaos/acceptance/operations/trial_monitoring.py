@@ -48,15 +48,15 @@ def a_stale_backup(cluster, prometheus):
     """A point of two hours ago raises the alert, and a running backup ends it."""
     assert not prometheus.query("tercet_backup_age_seconds"), "there was no backup"
     for node in cluster:
-        head = eventually(lambda node=node: node.client.call("ReadLog", node.client.type("ReadLogRequest")(), service="Admin"))
+        head = eventually(lambda node=node: node.client.admin("ReadLog"))
         history = {"cluster_id": head.cluster_id, "epoch": head.epoch, "epoch_id": head.epoch_id}
-        node.client.call("ReportBackup", node.client.type("ReportBackupRequest")(age_ms=7_200_000, interval_ms=10_000, **history), service="Admin")
+        node.client.admin("ReportBackup", age_ms=7_200_000, interval_ms=10_000, **history)
     prometheus.fires("TercetBackupStale", "job", ["tercet"])
     key = cluster.dir / "backup.key"
     subprocess.run([TERCET, "keys", "new", key], check=True, capture_output=True)
     command = [TERCET, "backup", "run", "--to", cluster.dir / "backup", "--key-file", key, "--interval", "2"]
     with (cluster.dir / "backup.log").open("wb") as log:
-        cluster.extra.append(subprocess.Popen([*command, "--endpoint", f"127.0.0.1:{cluster['b1'].client_port}"], stdout=log, stderr=log))
+        cluster.extra.append(subprocess.Popen([*command, "--endpoint", cluster["b1"].endpoint], stdout=log, stderr=log))
     prometheus.fires("TercetBackupStale", "job", [])
 
 
@@ -128,7 +128,7 @@ def trial(dir):
 
         a_service_certificate_expires(cluster, prometheus)
         cluster.pki.nodes("c1", valid="3d")
-        cluster["c1"].client.call("ReloadCertificates", cluster["c1"].client.type("ReloadCertificatesRequest")(), service="Admin")
+        cluster["c1"].client.admin("ReloadCertificates")
         prometheus.fires("TercetCertificateExpiring", "node", ["c1"])
 
         if INSIDE in os.environ:
@@ -149,14 +149,12 @@ def trial(dir):
         cluster.transfer("a1")
         changes = lambda: wait_for("b1 is scraped", lambda: prometheus.query('tercet_leader_changes_total{node="b1"}') or None, pause=0.2)[0][1]
         before = changes()
-        for name in ("a1", "a2"):
-            cluster[name].kill()
+        cluster.kill("a1", "a2")
         prometheus.fires("TercetZoneDown", "zone", ["a"])
         prometheus.fires("TercetNodeDown", "instance", sorted(f"127.0.0.1:{cluster[name].metrics}" for name in ("a1", "a2")))
         wait_for("the new leader is counted", lambda: changes() > before, pause=0.2)
         wait_for("a1 lags", lambda: bool(prometheus.query('tercet_replica_lag_records{peer="a1"} > 0')), pause=0.2)
-        for name in ("b1", "b2"):
-            cluster[name].kill()
+        cluster.kill("b1", "b2")
         prometheus.fires("TercetNoQuorum", "group", ["0"])
         cluster["c1"].kill()
         prometheus.fires("TercetClusterDown", "job", ["tercet"])

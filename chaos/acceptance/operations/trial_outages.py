@@ -7,12 +7,11 @@ import os
 import uuid
 
 import pytest
-from kit import PATIENCE, Cluster, eventually, wait_for
+from kit import CITY, PATIENCE, REMOTE_LINES, Cluster, eventually, wait_for
 from kit.disks import fill, mount, refusal
 from kit.prometheus import Prometheus, needs_prometheus
 from kit.surroundings import INSIDE, skip_part
-from kit.survivors import fenced, kill, says, start, take_over
-from kit.takeover import CITY
+from kit.survivors import fenced, start, take_over
 from kit.verdicts import CLASSES, DEGRADED, REFUSED, SAFE, UNKNOWN, becomes
 
 
@@ -36,28 +35,23 @@ def is_critical(prometheus, name, label="job", expected=("tercet",)):
     assert {alert["severity"] for alert in prometheus.firing(name)} <= {"critical"}
 
 
-def cut_off_c1(cluster, is_cut):
-    for line in cluster.line.values():
-        line.cut = {"to": is_cut, "from": is_cut}
-
-
 def the_remote_site_is_cut_off(cluster, prometheus):
-    cut_off_c1(cluster, True)
+    cluster.cut_lines(True)
     is_critical(prometheus, "TercetPaymentsRefused", "class", ["geo"])
     assert becomes(cluster, REFUSED, geo="unreachable")["findings"][0]["kind"] == "cut_off"
     wait_for("refusals are counted", lambda: bool(refusal(lambda: pay(cluster["b1"], "geo")) and prometheus.firing("TercetAppendsRefused")), pause=0.2)
-    cut_off_c1(cluster, False)
+    cluster.cut_lines(False)
 
 
 def the_budget_is_spent(cluster, prometheus):
-    says(cluster["b1"], "policy", "set", "--geo", "adaptive", "--budget-entries", "3")
-    cut_off_c1(cluster, True)
+    cluster["b1"].says("policy", "set", "--geo", "adaptive", "--budget-entries", "3")
+    cluster.cut_lines(True)
     is_quiet(cluster, prometheus, DEGRADED)
-    assert "it is refused until that is back" in says(cluster["b1"], "policy", "set", "--geo", "required")
+    assert "it is refused until that is back" in cluster["b1"].says("policy", "set", "--geo", "required")
     is_refused(cluster["b1"], "geo", "PLACEMENT_UNREACHABLE")
     is_critical(prometheus, "TercetPaymentsRefused", "class", ["geo"])
     becomes(cluster, REFUSED, geo="budget_spent")
-    cut_off_c1(cluster, False)
+    cluster.cut_lines(False)
 
 
 def disks_are_full(cluster, prometheus):
@@ -75,9 +69,9 @@ def disks_are_full(cluster, prometheus):
 
 
 def there_is_no_quorum(cluster, prometheus):
-    kill(cluster, "a1", "a2", "b1")
+    cluster.kill("a1", "a2", "b1")
     is_critical(prometheus, "TercetNoQuorum")
-    kill(cluster, "b2", "c1")
+    cluster.kill("b2", "c1")
     is_critical(prometheus, "TercetClusterDown")
     start(cluster, *cluster.nodes)
 
@@ -85,7 +79,7 @@ def there_is_no_quorum(cluster, prometheus):
 def certificates_expire(cluster, prometheus):
     cluster.pki.nodes(valid="1m")
     for node in cluster:
-        node.client.call("ReloadCertificates", node.client.type("ReloadCertificatesRequest")(), service="Admin")
+        node.client.admin("ReloadCertificates")
     wait_for("the certificates expire", lambda: not prometheus.query("up == 1"), patience=60 + PATIENCE, pause=1)
     is_critical(prometheus, "TercetClusterDown")
     becomes(cluster, UNKNOWN, "--timeout", "1")
@@ -93,18 +87,18 @@ def certificates_expire(cluster, prometheus):
 
 
 def the_nodes_are_fenced(cluster, prometheus):
-    kill(cluster, *CITY)
+    cluster.kill(*CITY)
     take_over(cluster["c1"])
     start(cluster, *CITY)
     fenced(cluster, *CITY)
     wait_for("a cluster that goes on alone is quiet", lambda: not prometheus.query('ALERTS{severity="critical"}'), pause=0.2)
-    kill(cluster, "c1")
+    cluster.kill("c1")
     is_critical(prometheus, "TercetGroupStopped")
 
 
 @pytest.mark.long
 def trial(dir):
-    cluster = Cluster(dir, tls=True, start=False, lines=[pair for name in CITY for pair in [(name, "c1"), ("c1", name)]])
+    cluster = Cluster(dir, tls=True, start=False, lines=REMOTE_LINES)
     cluster.pki.nodes(valid="90d")
     for node in cluster if INSIDE in os.environ else []:
         mount(dir / f"disk-{node.name}")

@@ -11,13 +11,12 @@ from contextlib import closing
 from http.client import HTTPSConnection
 
 import pytest
-from kit import TERCET, Cluster, cases, named_stories, wait_for
+from kit import CITY, TERCET, Cluster, cases, named_stories, wait_for
 from kit.approvals import TABLE, People, refused
-from kit.takeover import CITY
 
 
 def tercet(cluster, *arguments, code=0):
-    command = [TERCET, *arguments, "--endpoint", f"127.0.0.1:{cluster['c1'].client_port}"]
+    command = [TERCET, *arguments, "--endpoint", cluster["c1"].endpoint]
     done = subprocess.run(command, cwd=cluster.dir, capture_output=True, text=True, timeout=90, check=False)
     assert code in (None, done.returncode), done
     return done
@@ -55,8 +54,7 @@ def reports(dir):
 
         tercet(cluster, "health", "--strict", "--without", "nowhere", code=3)
         assert tercet(cluster, "health", "--strict", "--wrong", code=3).stdout.startswith("UNKNOWN: unexpected argument")
-        for node in cluster:
-            node.kill()
+        cluster.kill(*cluster)
         tercet(cluster, "health", "--timeout", "200ms", code=3)
         assert tercet(cluster, "health", "--timeout", "200ms", "--strict", code=2).stdout.startswith("NO ANSWER: ")
 
@@ -101,22 +99,19 @@ def takeover(dir):
     with Cluster(dir, tls=True, groups=2, start=False) as cluster:
         for node in cluster:
             node.start(*["--restrict-metrics"] * (node.name == "c1"))
-        cluster.whole()
-        cluster.raised()
+        cluster.whole().raised()
         people, remote = People(cluster, dir), cluster["c1"]
         operator = lambda *command: people.may("c1", "li.wei", *command)
         ask = lambda site: operator("rejoin", "--site", site, "--ask", str(dir / "unwritten"), "--reason", "why")[1]
         cluster.pki.client("human/nobody")
         tercet(cluster, "journal", "create", "j", "--currency", "CNY", "--business-date", "2026-01-05", "--sessions")
         (dir / "access.toml").write_text(TABLE + "[approvals]\ntakeover = 0\n")
-        done, said = people.may("a1", "sun", "access", "apply", str(dir / "access.toml"))
-        assert done, said
+        people.succeeds("a1", "sun", "access", "apply", str(dir / "access.toml"))
         for name, who, is_shown in [("c1", "li.wei", True), ("c1", "nobody", False), ("c1", "auditor", True), ("a1", "nobody", True)]:
             wait_for(f"the metrics of {name} for {who}", lambda n=name, w=who, s=is_shown: ('journal="j"' in metrics(cluster[n], w)) == s)
         assert unsalvaged(remote) == 0 and "no takeover" in ask("east")
 
-        for name in CITY:
-            cluster[name].kill()
+        cluster.kill(*CITY)
         plan = json.loads(operator("takeover", "--plan", "--json")[1])["plan_hash"]
         wait_for("the takeover", lambda: operator("takeover", "--confirm", plan)[0])
         assert "nothing to rejoin" in ask("west") and "has no site" in ask("north") and not (dir / "unwritten").exists()
@@ -137,8 +132,7 @@ def takeover(dir):
         assert done, said
         health("--strict", word="SAFE:", code=0)
         wait_for("the metric falls", lambda: unsalvaged(remote) == 0)
-        done, said = people.may("c1", "auditor", "audit", "verify")
-        assert done, said
+        people.succeeds("c1", "auditor", "audit", "verify")
 
 
 @pytest.mark.patient

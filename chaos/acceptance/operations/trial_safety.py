@@ -12,10 +12,9 @@ import urllib.request
 import uuid
 
 import pytest
-from kit import ALONE, TERCET, Cluster, cases, eventually, free_port, named_stories, wait_for
+from kit import ALONE, CITY, TERCET, Cluster, cases, eventually, free_port, named_stories, wait_for
 from kit.disks import refusal
-from kit.survivors import fenced, kill, refuses, take_over
-from kit.takeover import CITY
+from kit.survivors import fenced, take_over
 from kit.verdicts import CLASSES, DEGRADED, REFUSED, SAFE, UNKNOWN, becomes, command, health
 
 RELEASED = os.environ.get("TERCET_NODE_BIN")
@@ -87,14 +86,14 @@ def losses(dir):
         cluster["b1"].resume()
         becomes(cluster, SAFE)
 
-        kill(cluster, "c1")
+        cluster.kill("c1")
         answer = becomes(cluster, REFUSED, geo="unreachable")
         is_true_at(cluster["b1"], answer)
         becomes(cluster, SAFE, "--without", "c1,b2")
         start(cluster, "c1")
         becomes(cluster, SAFE)
 
-        kill(cluster, "a1", "a2")
+        cluster.kill("a1", "a2")
         answer = becomes(cluster, DEGRADED, geo="accepted")
         assert findings(answer) == {"a1": "down", "a2": "down"}, answer
         assert answer["classes"]["city"]["smallest_losses"] == {"nodes": [["b1"], ["b2"], ["c1"]], "zones": ["b", "c"]}, answer
@@ -107,20 +106,18 @@ def losses(dir):
                 done, said = cluster["b1"].command("access", "apply", table(cluster, denied), certs=admin)
                 assert not done and "ACCESS_REFUSED" in said and "would stop payments" in said, said
             harmless = table(cluster, 'who = "node/4"\nserial = "0a"\n[[denied]]\nwho = "node/1"')
-            done, said = cluster["b1"].command("access", "apply", harmless, certs=admin)
-            assert done, said
+            cluster["b1"].says("access", "apply", harmless, certs=admin)
             is_true_at(cluster["b1"], becomes(cluster, DEGRADED))
             # A stolen key can be locked out at the price of payments.
-            done, said = cluster["b1"].command("access", "apply", table(cluster, 'who = "node/5"'), "--force", certs=admin)
-            assert done, said
+            cluster["b1"].says("access", "apply", table(cluster, 'who = "node/5"'), "--force", certs=admin)
             becomes(cluster, REFUSED, geo="no_leader")
 
-        kill(cluster, "b1")
+        cluster.kill("b1")
         is_true_at(cluster["b2"], becomes(cluster, REFUSED, geo="no_quorum"))
         assert health(cluster, "--without", "a1")["exit_code"] == REFUSED
         assert command(cluster, "status").returncode == 0
         probes_become("b2", 503, 503)
-        kill(cluster, "b2", "c1")
+        cluster.kill("b2", "c1")
         assert health(cluster, "--timeout", "1")["exit_code"] == UNKNOWN
 
 
@@ -128,21 +125,19 @@ def behind(dir):
     """A voter answers its leader over a line that is too thin for the log. Then it is replaced, and is a learner for a while."""
     with Cluster(dir, lines=[(name, "b2") for name in ("a1", "a2", "b1", "c1")], start=False) as cluster:
         begin(cluster)
-        for line in cluster.line.values():
-            line.rate = 100_000
+        cluster.shape_lines(rate=100_000)
         for batch in range(160):
             eventually(lambda batch=batch: cluster["a1"].client.append("j", [f"k{batch}-{n}" for n in range(2)], payload=os.urandom(60_000)))
         wait_for("b2 is behind", lambda: findings(health(cluster)) == {"b2": "behind"})
         becomes(cluster, SAFE, "--without", "a1")
         assert health(cluster, "--without", "a")["exit_code"] == REFUSED
-        assert "could not go on" in refuses(cluster["b1"], "evacuate", "a", "--dry-run")
+        assert "could not go on" in cluster["b1"].refuses("evacuate", "a", "--dry-run")
         probes_become("b2", 200, 503)
-        for line in cluster.line.values():
-            line.rate = None
+        cluster.shape_lines(rate=None)
         becomes(cluster, SAFE)
         probes_become("b2", 200, 200)
 
-        kill(cluster, "b2")
+        cluster.kill("b2")
         shutil.rmtree(cluster["b2"].dir)
         wait_for("b2 is replaced", lambda: cluster["a1"].command("member", "replace", "b2")[0])
         start(cluster, "b2")
@@ -163,13 +158,13 @@ def unpaid(dir):
         assert command(cluster, "switchover", "--to", "a").returncode == 0
         becomes(cluster, SAFE, "--without", "b1")
 
-        kill(cluster, "b2")
+        cluster.kill("b2")
         full = cluster.dir / "full.toml"
         full.write_text(f"{cluster.toml('b2')}[limits]\ndisk_reserve_bytes = {1 << 60}\n")
         cluster["b2"].start(topology=full)
         wait_for("b2 is full", lambda: findings(health(cluster)) == {"b2": "takes_no_entries"})
-        assert "takes no entries" in refuses(cluster["a1"], "transfer", "--to", "b2")
-        kill(cluster, "b2")
+        assert "takes no entries" in cluster["a1"].refuses("transfer", "--to", "b2")
+        cluster.kill("b2")
         start(cluster, "b2")
         becomes(cluster, SAFE)
 
@@ -178,7 +173,7 @@ def unpaid(dir):
         becomes(cluster, REFUSED, "--without", "c1")
         assert command(cluster, *adaptive, "200", "--budget-seconds", "5").returncode == 0
         becomes(cluster, SAFE, "--without", "c1")
-        kill(cluster, "c1")
+        cluster.kill("c1")
         is_true_at(cluster["b1"], becomes(cluster, DEGRADED, geo="as_city"))
         is_true_at(cluster["b1"], becomes(cluster, REFUSED, geo="budget_spent"))
 
@@ -188,11 +183,11 @@ def takeover(dir):
     with Cluster(dir, tail='[durability]\ngeo_regime = "adaptive"\ndegrade_after_ms = 2000\n', start=False) as cluster:
         begin(cluster)
         becomes(cluster, SAFE, "--without", "c1")
-        kill(cluster, "c1")
+        cluster.kill("c1")
         is_true_at(cluster["b1"], becomes(cluster, DEGRADED, geo="as_city"))
         start(cluster, "c1")
         becomes(cluster, SAFE)
-        kill(cluster, *CITY)
+        cluster.kill(*CITY)
         becomes(cluster, REFUSED, geo="no_quorum")
         take_over(cluster["c1"])
         is_true_at(cluster["c1"], becomes(cluster, DEGRADED, geo="alone"))
@@ -202,7 +197,7 @@ def takeover(dir):
         assert health(cluster, "--without", "c1")["exit_code"] == REFUSED
         probes_become("c1", 200, 200)
         probes_become("a1", 503, 503)
-        kill(cluster, "c1")
+        cluster.kill("c1")
         is_true_at(cluster["a1"], becomes(cluster, REFUSED, geo="fenced"))
 
 

@@ -117,8 +117,7 @@ def trial(dir):
         holds(lambda: b2.pid, b2, 70, [ready["b2"], b2.peer, b2.client_port, b2.metrics])
 
         # 78, as process 1 where that can be had: the directory is another node's.
-        c1.terminate()
-        assert c1.wait_exit() == 0
+        assert c1.stop() == 0
         b2.log.unlink()
         alone = ["unshare", "-Urpf", "--kill-child"]
         if subprocess.run([*alone, "true"], check=False, capture_output=True).returncode == 0:
@@ -135,8 +134,7 @@ def trial(dir):
         becomes(a1, 503)
         c1.start(*flags(c1), env=JSON)
         becomes(a1, 200)
-        a1.terminate()
-        assert a1.wait_exit() == 0
+        assert a1.stop() == 0
         said = {node.name: objects(node.said()) for node in cluster}
         assert not [line for lines in said.values() for line in lines if "panic" in line["fields"]]
         assert any(line["fields"].get("kind") == "leader_changed" and "leader is" in line["message"] for line in said["a1"]), said["a1"]

@@ -43,8 +43,7 @@ def trial(dir):
             slowest = max(slowest, time.monotonic() - began)
         assert len(cluster["c1"].client.read("j")) == MOVES
         # Nor does the end wait.
-        cluster["b2"].terminate()
-        assert cluster["b2"].wait_exit(10) == 0
+        assert cluster["b2"].stop(10) == 0
         return f"{MOVES} moves, every status within {slowest * 1000:.0f} ms"
     finally:
         cluster.stop()

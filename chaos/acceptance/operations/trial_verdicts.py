@@ -12,7 +12,7 @@ DRILL = 'name = "trial"\nmode = "live"\ntargets = { rto = "15s" }\nsteps = [%s]\
 
 
 def command(cluster: Cluster, line: str) -> list[str]:
-    return [str(TERCET), *line.split(), "--endpoint", f"127.0.0.1:{cluster['c1'].client_port}"]
+    return [str(TERCET), *line.split(), "--endpoint", cluster["c1"].endpoint]
 
 
 def tercet(cluster: Cluster, line: str) -> tuple[int, str]:

@@ -6,26 +6,24 @@ Was: the disk lost more before the restart, and the node gave up more than anybo
 import json
 import re
 
-from kit import Cluster, wait_for
+from kit import CITY, NEAR_RTT_MS, Cluster, wait_for
 from kit.damage import flip_a_bit
-from kit.takeover import CITY, accept, plan_of, refused_takeover
+from kit.takeover import accept, plan_of, refused_takeover
 
 ENTRIES = 300
 DAMAGED, DAMAGED_LATER = "before-200", "before-100"
 
 
 def trial(dir):
-    with Cluster(dir / "loss", rtt_ms={"a-b": 1.0, "a-c": 10.0, "b-c": 10.0}) as cluster:
+    with Cluster(dir / "loss", rtt_ms=NEAR_RTT_MS) as cluster:
         remote, leader = cluster["c1"], cluster.leader()
         leader.client.create_journal("j")
         for n in range(ENTRIES):
             leader.client.append("j", [f"before-{n}"])
         wait_for("c1 has all", lambda: (g := remote.group()) and g.entries == ENTRIES)
-        for name in [*CITY, "c1"]:
-            cluster[name].kill()
+        cluster.kill(*CITY, "c1")
         flip_a_bit(remote.dir, DAMAGED)
-        remote.start()
-        wait_for("c1 answers", remote.status)
+        remote.start().wait_status()
 
         plan = plan_of(remote)
         last = plan["groups"][0]["intact_index"]
@@ -37,36 +35,28 @@ def trial(dir):
         accept(remote, last)
         assert "given up for this takeover" in refused_takeover(remote, "--abort")
 
-        remote.terminate()
-        remote.wait_exit()
+        remote.stop()
         flip_a_bit(remote.dir, DAMAGED_LATER)
-        remote.start()
-        wait_for("c1 answers", remote.status)
+        remote.start().wait_status()
         said = refused_takeover(remote, "--resume")
         last = int(re.search(r"--accept-loss 0:(\d+)", said).group(1))
         assert not list(remote.dir.glob("given-up-*")), "entries are given up that nobody has named"
         accept(remote, last)
 
-        remote.terminate()
-        remote.wait_exit()
+        remote.stop()
         for _ in range(2):  # a second start finds it done
-            remote.start()
-            wait_for("c1 answers", remote.status)
+            remote.start().wait_status()
             remote.kill()
-        remote.start()
-        wait_for("c1 answers", remote.status)
-        done, said = remote.command("takeover", "--resume")
-        assert done, said
+        remote.start().wait_status()
+        remote.says("takeover", "--resume")
         keys = [record.entry.key for record in remote.client.read("j")]
         assert keys == [f"before-{n}" for n in range(100)], (len(keys), keys[-1:])
         remote.client.append("j", [DAMAGED], timeout=20)
         assert list((remote.dir / "given-up-2" / "log").glob("*.seg")), "the old log is kept"
-        done, said = remote.command("certificate", "show", "--json")
-        assert done, said
+        said = remote.says("certificate", "show", "--json")
         unknown = [one["what"] for one in json.loads(said)["statements"] if one["certainty"] == "unknown"]
         assert f"receipts of any class after entry {last} of the log" in unknown, unknown
-        remote.terminate()
-        remote.wait_exit()
+        remote.stop()
         remote.start()
         wait_for("it leads again", lambda: (g := remote.group()) and g.role == "leader")
         assert len(remote.client.read("j")) == 101

@@ -19,12 +19,12 @@ import subprocess
 import sys
 
 import pytest
-from kit import TERCET, Cluster, Refused, cases, eventually, wait_for
+from kit import CITY, LONG_RTT_MS, TERCET, Cluster, Refused, cases, eventually, stop, wait_for
 from kit.damage import flip_a_bit
 from kit.disks import fill, refusal
 from kit.salvage import by_key, files, salvage
 from kit.surroundings import INSIDE, enter_namespace, skip_part
-from kit.takeover import CITY, accept, plan_of, take_over
+from kit.takeover import accept, plan_of, take_over
 
 # More than a node catches up with from the log.
 MANY_UNITS = 10
@@ -38,10 +38,7 @@ class Bank(Cluster):
     def __init__(self, dir, **how):
         self.receipts = {}
         # Long round trips make long time-outs, so that a busy machine keeps its leader.
-        super().__init__(dir, rtt_ms={"a-b": 1.0, "a-c": 150.0, "b-c": 150.0}, **how)
-
-    def running(self):
-        return [node for node in self if node.is_running()]
+        super().__init__(dir, rtt_ms=LONG_RTT_MS, **how)
 
     def send(self, keys, payload_bytes=8_000):
         """Appends with a payload that depends on the first key, and is about twice as long as it is compressed."""
@@ -90,18 +87,11 @@ def tercet(*arguments):
     return done.returncode == 0, done.stdout + done.stderr
 
 
-def stop(*nodes):
-    for node in nodes:
-        node.terminate()
-    assert [node.wait_exit() for node in nodes] == [0] * len(nodes)
-
-
 def start(*nodes, arguments=()):
     for node in nodes:
         node.start(*arguments)
     for node in nodes:
-        wait_for(f"{node.name} answers", lambda node=node: node.status() is not None or not node.is_running())
-        assert node.is_running(), f"{node.name}, exit code {node.process.returncode}: {node.said()[-2000:]}"
+        node.assert_starts()
 
 
 def flip_the_middle(unit):
@@ -215,11 +205,8 @@ def hole(dir):
 def salvaged(cluster, dir, lost):
     """Lists what only the city holds, from disks that lack units, and appends it."""
     remote, position = cluster["c1"], dir / "position.json"
-    done, said = remote.command("certificate", "show", "--json")
-    assert done, said
-    position.write_text(said)
-    done, said = remote.command("certificate", "verify", str(position))
-    assert done, said
+    position.write_text(remote.says("certificate", "show", "--json"))
+    remote.says("certificate", "verify", str(position))
     old = [cluster[name].dir for name in CITY]
     for name, at in zip(CITY, (0, 3, -1, -2), strict=True):
         units(cluster[name])[at].unlink()
@@ -233,8 +220,7 @@ def salvaged(cluster, dir, lost):
     done, _, said = salvage(remote, old[:1], position)
     assert done and "LOST: entries 0 to" in said, said
     (dir / "salvaged.ndjson").write_text(written)
-    done, said = remote.command("append", "--file", str(dir / "salvaged.ndjson"))
-    assert done, said
+    remote.says("append", "--file", str(dir / "salvaged.ndjson"))
     now = history(remote)
     assert now.keys() == cluster.receipts.keys() | lost.keys() and cluster.receipts.items() <= now.items()
     cluster.receipts = now
@@ -258,8 +244,7 @@ def city(dir):
         carried = dict(cluster.receipts)
         cluster.add_units("lost", 2)
         cluster.append(["lost-last"])
-        for node in others:
-            node.kill()
+        cluster.kill(*others)
         lost = {key: receipt for key, receipt in cluster.receipts.items() if key not in carried}
         cluster.receipts = dict(carried)
         start(remote)
@@ -271,7 +256,7 @@ def city(dir):
 
         cluster.add_units("alone", 1)
         for node in others:
-            done, said = tercet("rejoin", "--data-dir", node.dir, "--endpoint", f"127.0.0.1:{remote.client_port}")
+            done, said = tercet("rejoin", "--data-dir", node.dir, "--endpoint", remote.endpoint)
             assert done and "--reuse" in said, said
             reuse = ["--reuse", f"{node.dir}.epoch-1"] if node.zone == "a" else []
             start(node, arguments=["--join", *reuse])
@@ -287,8 +272,7 @@ def city(dir):
         for key in ("rotten", "behind it"):
             cluster.append([key], payload_bytes=2)
         cluster.agree()
-        for node in cluster:
-            node.kill()
+        cluster.kill(*cluster)
         flip_a_bit(remote.dir, "rotten")
         start(remote)
         accept(remote, plan_of(remote)["groups"][0]["intact_index"])
@@ -314,8 +298,7 @@ def behind(dir):
         stop(late)
         cluster.add_units("missed", MANY_UNITS, requests=1)
         cluster.agree()
-        for name in ("a1", "a2", "b1"):
-            cluster[name].kill()
+        cluster.kill("a1", "a2", "b1")
         start(late)
         wait_for("both would survive", lambda: "c1 holds more than b2" in late.command("takeover", "--plan")[1])
         take_over(late)

@@ -10,19 +10,13 @@ import urllib.request
 from collections.abc import Callable
 from pathlib import Path
 
-from kit import ALONE, Client, Cluster, Node, Pki, cases, free_port, named_stories, wait_for
-from kit.survivors import NEAR, append, begin, fenced, kill, refuses, says, start, take_over
-from kit.takeover import CITY
+from kit import ALONE, CITY, NEAR_RTT_MS, Client, Cluster, Node, Pki, cases, free_port, named_stories, wait_for
+from kit.survivors import append, begin, fenced, start, take_over
 
 
 def alarm_is(node: Node, names: list[str]) -> None:
     wait_for(f"the alarm names {names}", lambda: (status := node.status()) and list(status.unfenced) == names)
     assert any("NOT FENCED" in warning for warning in node.status().warnings) == bool(names)
-
-
-def restart(node: Node) -> None:
-    node.kill()
-    start(node.cluster, node.name)
 
 
 def move(node: Node, known_to: list[Node]) -> None:
@@ -37,14 +31,14 @@ def deny_the_city(cluster: Cluster) -> None:
     denied = "".join(f'[[denied]]\nwho = "node/{cluster[name].id}"\n' for name in CITY)
     table = cluster.dir / "access.toml"
     table.write_text(grants + denied + ALONE)
-    says(cluster["c1"], "access", "apply", str(table))
+    cluster["c1"].says("access", "apply", str(table))
 
 
 def denied(cluster: Cluster) -> None:
     """The survivor denies the old nodes and has moved: it brings them the record."""
     deny_the_city(cluster)
     move(cluster["c1"], [])
-    restart(cluster["c1"])
+    cluster["c1"].restart().wait_status()
     start(cluster, *CITY)
 
 
@@ -84,7 +78,7 @@ def out_of_the_file(cluster: Cluster) -> None:
     remote = cluster["c1"]
     parts = remote.topology.read_text().split("\n\n")
     remote.topology.write_text("\n\n".join(part for part in parts if not re.search(r'name = "[ab]2"', part)))
-    restart(remote)
+    remote.restart().wait_status()
     start(cluster, "a2", "b2")
     fenced(cluster, "a2", "b2")
     alarm_is(remote, ["a1", "b1"])
@@ -98,23 +92,23 @@ def out_of_reach(cluster: Cluster) -> None:
         move(node, city)
     known = remote.peer
     move(remote, [])
-    restart(remote)
+    remote.restart().wait_status()
     start(cluster, *CITY[:3])
     append(cluster["a1"], "in the old epoch")
     alarm_is(remote, CITY)
     with urllib.request.urlopen(f"http://127.0.0.1:{remote.metrics}/metrics", timeout=10) as page:
         assert re.search(r'what="unfenced_nodes".*\} 4\n', page.read().decode())
-    status = says(remote, "status")
+    status = remote.says("status")
     assert "a1: NOT FENCED" in status and "led by c1" in status, status
-    assert "is a member" in refuses(remote, "takeover", "--destroyed", "c1")
+    assert "is a member" in remote.refuses("takeover", "--destroyed", "c1")
     for _ in range(2):
-        says(remote, "takeover", "--destroyed", "b2")
+        remote.says("takeover", "--destroyed", "b2")
     alarm_is(remote, CITY[:3])
     city[0].topology.write_text(city[0].topology.read_text().replace(f':{known}"', f':{remote.peer}"'))
-    restart(city[0])
+    city[0].restart().wait_status()
     fenced(cluster, *CITY[:3])
     alarm_is(remote, ["a2", "b1"])
-    says(remote, "takeover", "--destroyed", "a2", "--destroyed", "b1")
+    remote.says("takeover", "--destroyed", "a2", "--destroyed", "b1")
     start(cluster, "b2")
 
 
@@ -127,9 +121,9 @@ def trial(dir: Path) -> str:
     for story in stories:
         # A cluster with TLS leaves it behind.
         os.environ.pop("TERCET_CERTS", None)
-        with Cluster(dir / story.__name__, rtt_ms=NEAR, tls=not story.__name__.startswith("out_of")) as cluster:
+        with Cluster(dir / story.__name__, rtt_ms=NEAR_RTT_MS, tls=not story.__name__.startswith("out_of")) as cluster:
             begin(cluster)
-            kill(cluster, *CITY)
+            cluster.kill(*CITY)
             take_over(cluster["c1"])
             alarm_is(cluster["c1"], CITY)
             story(cluster)

@@ -13,10 +13,9 @@ import uuid
 from collections import Counter
 from contextlib import ExitStack, suppress
 
-from kit import Refused, cases, wait_for
+from kit import CITY, Refused, cases
 from kit.checkpoints import checkpoint
 from kit.recovery import ACCOUNT, HOLD, JOURNALS, PAYMENT, POST, REVERSAL, VOID, Operator, append, entry
-from kit.takeover import CITY
 
 # Each disaster with the number of disks that it destroys, and whether the salvage before the next one is put off.
 PLAYS = {
@@ -95,15 +94,14 @@ def strike(operator, clients, kind, destroyed):
         for unit in (backup.url / node.status().cluster_id).glob("units/*/0-*"):
             unit.unlink()
     lost = [cluster[name] for name in (CITY if kind == "takeover" else cluster.nodes)]
-    for one in lost:
-        one.kill()
+    cluster.kill(*lost)
     for one in dice.sample(lost, min(destroyed, len(lost))):
         shutil.rmtree(one.dir)
     if destroyed >= len(lost):
         del clients.told[kept:]
         operator.may_write_off += 1
     if kind == "takeover":
-        wait_for("c1 answers", cluster["c1"].start().status)
+        cluster["c1"].start().wait_status()
     assert not operator.follow("fence", "salvage")["finished"]
 
     # The switch cancels holds that are open again, and some clients send again.
@@ -113,7 +111,7 @@ def strike(operator, clients, kind, destroyed):
     for journal, entries in clients.told[kept:]:
         if dice.random() < 0.2:
             with suppress(Refused):
-                node.client.call("Append", node.client.type("AppendRequest")(journal=journal, entries=entries, on_refusal=dice.randrange(2)))
+                node.client.ask("Append", journal=journal, entries=entries, on_refusal=dice.randrange(2))
 
 
 def play(dir, seed):

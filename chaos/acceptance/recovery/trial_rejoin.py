@@ -8,9 +8,8 @@ import subprocess
 import time
 
 import pytest
-from kit import TERCET, Cluster, Load, wait_for
-from kit.line import cut_lines
-from kit.takeover import CITY, rejoin, take_over
+from kit import CITY, NEAR_RTT_MS, REMOTE_LINES, TERCET, Cluster, Load, wait_for
+from kit.takeover import rejoin, take_over
 
 ENTRIES, PER_REQUEST = 2_000, 50
 
@@ -20,9 +19,8 @@ def copying_nodes_elect_nobody(cluster):
     copying = [cluster[name] for name in CITY[:3]]
     for node in copying:
         wait_for(f"{node.name} has a part of the log", lambda node=node: (g := node.group()) and g.entries > 200)
-    cut_lines(cluster, True)
-    copying[0].kill()
-    copying[0].start()
+    cluster.cut_lines(True)
+    copying[0].restart()
     # Ten election time-outs.
     until = time.monotonic() + 4
     while time.monotonic() < until:
@@ -30,9 +28,8 @@ def copying_nodes_elect_nobody(cluster):
             group = node.group()
             assert not group or (group.role != "leader" and group.leader_id in (0, cluster["c1"].id)), group
             assert not group or group.entries < ENTRIES, "the copying was to be interrupted"
-    cut_lines(cluster, False)
-    for line in cluster.line.values():
-        line.rate = None
+    cluster.cut_lines(False)
+    cluster.shape_lines(rate=None)
 
 
 def killed_at_each_step(endpoint):
@@ -53,10 +50,9 @@ def killed_at_each_step(endpoint):
 
 @pytest.mark.covers("rejoin", "failback")
 def trial(dir):
-    lines = [("c1", name) for name in CITY] + [(name, "c1") for name in CITY]
-    with Cluster(dir / "back", lines=lines, groups=2, rtt_ms={"a-b": 1.0, "a-c": 10.0, "b-c": 10.0}) as cluster:
+    with Cluster(dir / "back", lines=REMOTE_LINES, groups=2, rtt_ms=NEAR_RTT_MS) as cluster:
         remote = cluster["c1"]
-        endpoint = f"127.0.0.1:{remote.client_port}"
+        endpoint = remote.endpoint
         cluster.leader().client.create_journal("j")
         cluster.leader().client.create_journal("in-another-group")
         for n in range(0, ENTRIES, PER_REQUEST):
@@ -64,8 +60,7 @@ def trial(dir):
         wait_for("c1 has it", lambda: (g := remote.group()) and g.entries == ENTRIES)
         refused = rejoin(cluster["a1"], endpoint)
         assert refused.returncode == 1 and "another process is using it" in refused.stderr, refused
-        for name in CITY:
-            cluster[name].kill()
+        cluster.kill(*CITY)
         take_over(remote)
         load = Load(cluster, "j", clients=2, through="c1")
         for name in CITY[:3]:
@@ -78,8 +73,7 @@ def trial(dir):
         # Was: it was let vote, and then a restart of either stopped the cluster.
         refused = lambda: "tercet failback" in remote.command("member", "promote", "a1")[1]
         wait_for("a1 has caught up, and cannot vote as the only one beside c1", refused)
-        done, said = remote.command("failback")
-        assert not done and "not back yet: b2" in said, said
+        assert "not back yet: b2" in remote.refuses("failback")
         assert rejoin(cluster["b2"], endpoint).returncode == 0
         cluster["b2"].start()
         steps = killed_at_each_step(endpoint)
@@ -94,8 +88,7 @@ def trial(dir):
         for node in cluster:
             # With TLS, the journal of the audit has entries, too.
             wait_for(f"{node.name} has all", lambda node=node: (g := node.group()) and g.entries >= receipt.seq)
-        done, said = remote.command("verify", "--journal", "j")
-        assert done, said
+        remote.says("verify", "--journal", "j")
         assert receipt.seq == ENTRIES + load.acknowledged + 1, (receipt.seq, load.acknowledged)
         assert (cluster["a1"].dir.parent / "a1.epoch-1" / "NODE").exists()
         return f"{load.acknowledged} appends meanwhile, longest pause {load.longest_gap():.2f} s, errors {load.errors}; failback died {len(steps)} times"

@@ -7,10 +7,9 @@ import json
 import subprocess
 
 import pytest
-from kit import Cluster, Refused, eventually, wait_for
-from kit.line import cut_lines
+from kit import CITY, REMOTE_LINES, Cluster, Refused, eventually, wait_for
 from kit.reading import command, keys, tercet
-from kit.takeover import ADAPTIVE, CITY, GEO, rejoin, take_over
+from kit.takeover import ADAPTIVE, GEO, rejoin, take_over
 
 JOURNALS = {"city": 0, "geo": GEO}
 
@@ -41,9 +40,7 @@ def append(node, *added):
 
 def form_and_raise(cluster):
     """Class geo is refused until the level is raised."""
-    for node in cluster:
-        node.start("--form-level", "2")
-    cluster.whole()
+    cluster.start_all("--form-level", "2").whole()
     wait_for("level 2", lambda: all(node.levels().level == 2 for node in cluster))
     for journal, durability_class in JOURNALS.items():
         eventually(lambda journal=journal, durability_class=durability_class: cluster["a1"].client.create_journal(journal, durability_class))
@@ -63,7 +60,7 @@ def on_the_wire(node):
     first = next(call)
     call.cancel()
     assert (len(first.entries), first.head_seq, first.durability_class) == (0, 2, GEO), first
-    messages = client.call("Read", client.type("ReadRequest")(journal="city", durability_class=GEO))
+    messages = client.ask("Read", journal="city", durability_class=GEO)
     assert [(len(one.entries), one.head_seq, one.durability_class) for one in messages] == [(0, 2, GEO), (2, 2, GEO)], messages
     for how, reason in [({"durability_class": GEO, "to_seq": 3}, "PLACEMENT_UNREACHABLE"), ({"durability_class": 7}, "CLASS_INVALID")]:
         try:
@@ -80,8 +77,7 @@ def export(cluster):
 
 @pytest.mark.long
 def trial(dir):
-    lines = [(name, "c1") for name in CITY] + [("c1", name) for name in CITY]
-    with Cluster(dir, groups=2, tail=ADAPTIVE, lines=lines, start=False) as cluster:
+    with Cluster(dir, groups=2, tail=ADAPTIVE, lines=REMOTE_LINES, start=False) as cluster:
         remote, held = cluster["c1"], ["s1", "s2"]
         form_and_raise(cluster)
         safe = [Tail(cluster, journal, "--journal", journal, "--from", 1, "--class", "geo") for journal in JOURNALS]
@@ -89,7 +85,7 @@ def trial(dir):
         for tail in safe:
             tail.shows(held)
 
-        cut_lines(cluster, True)
+        cluster.cut_lines(True)
         _, degraded = append(cluster["a1"], "lost1", "lost2")
         assert degraded.attestation.degraded, degraded
         ordinary.shows([*held, "lost1", "lost2"])
@@ -106,13 +102,12 @@ def trial(dir):
         on_the_wire(cluster["b2"])
 
         # The tails go on at other nodes, with their class.
-        group = cluster["b2"].client.call("GetJournal", cluster["b2"].client.type("GetJournalRequest")(name="city")).group
+        group = cluster["b2"].client.ask("GetJournal", name="city").group
         leader = cluster.leader(group)
         leader.kill()
         eventually(lambda: cluster["b1" if leader.name == "b2" else "b2"].client.append("city", ["lost3"]))
         ordinary.shows([*held, "lost1", "lost2", "lost3"])
-        for name in CITY:
-            cluster[name].kill()
+        cluster.kill(*CITY)
         take_over(remote)
         alone, _ = append(remote, "alone")
         assert (alone.seq, alone.attestation.alone) == (3, True), alone
@@ -123,9 +118,9 @@ def trial(dir):
         assert export(cluster)[0] == 2
         assert [tail.keys() for tail in [*safe, from_now]] == [held, held, []]
 
-        cut_lines(cluster, False)
+        cluster.cut_lines(False)
         for name in CITY:
-            done = rejoin(cluster[name], f"127.0.0.1:{remote.client_port}")
+            done = rejoin(cluster[name], remote.endpoint)
             assert done.returncode == 0, done
             cluster[name].start("--join")
         wait_for("the failback", lambda: remote.command("failback")[0], patience=180)

@@ -9,9 +9,9 @@ import shutil
 from collections import Counter
 
 import pytest
-from kit import Cluster, Refused, wait_for
+from kit import CITY, NEAR_RTT_MS, REMOTE_LINES, Cluster, Refused, wait_for
 from kit.salvage import by_key, files, salvage
-from kit.takeover import ADAPTIVE, CITY, GEO, Writers, take_over
+from kit.takeover import ADAPTIVE, GEO, Writers, take_over
 
 JOURNALS = ["j", "in-another-group"]
 
@@ -23,21 +23,19 @@ def lose_the_city(cluster):
     writers = {journal: Writers(cluster, journal, clients=4) for journal in JOURNALS}
     held = lambda: min(len(of.city) for of in writers.values())
     wait_for("some receipts", lambda: held() > 50 and all(len(of.geo) > 10 for of in writers.values()))
-    for line in cluster.line.values():
-        line.cut = {"to": True, "from": True}
+    cluster.cut_lines(True)
     before = held()
     wait_for("receipts without the remote site", lambda: held() > before + 150)
     # A leader has a few proposals in flight. If its clients had filled them, it would keep the last entry in memory.
     writers["j"].stop()
     client = cluster["a1"].client
-    group = client.call("GetJournal", client.type("GetJournalRequest")(name="j")).group
+    group = client.ask("GetJournal", name="j").group
     leader = cluster.leader(group)
     degraded = leader.client.append("j", ["degraded"], durability_class=GEO)[0]
     assert degraded.attestation.degraded, degraded
     while not is_left_on_one_disk(cluster, leader, group):
         wait_for("the leader leads again", lambda: leader.client.append("j", ["meanwhile"], timeout=5))
-    for name in CITY:
-        cluster[name].kill()
+    cluster.kill(*CITY)
     for of in writers.values():
         of.stop()
     promised = {journal: {**of.city, **of.geo} for journal, of in writers.items()}
@@ -48,16 +46,14 @@ def lose_the_city(cluster):
 def is_left_on_one_disk(cluster, leader, group):
     """Appends an entry that nobody but the leader gets. False: it had noticed already that it is alone, and did not write it."""
     others = [cluster[name] for name in CITY if name != leader.name]
-    for other in others:
-        other.pause()
+    cluster.pause(*others)
     before = leader.group(group).flushed_index
     try:
         leader.client.append("j", ["on one disk"], timeout=2)
     except Refused:
         if leader.group(group).flushed_index > before:
             return True
-        for other in others:
-            other.resume()
+        cluster.resume(*others)
         return False
     raise AssertionError("one node acknowledges")
 
@@ -87,14 +83,11 @@ def refused_directories(dir, remote, position):
 
 @pytest.mark.covers("salvage")
 def trial(dir):
-    lines = [(name, "c1") for name in CITY] + [("c1", name) for name in CITY]
-    with Cluster(dir / "city", groups=2, tail=ADAPTIVE, lines=lines, rtt_ms={"a-b": 1.0, "a-c": 10.0, "b-c": 10.0}) as cluster:
+    with Cluster(dir / "city", groups=2, tail=ADAPTIVE, lines=REMOTE_LINES, rtt_ms=NEAR_RTT_MS) as cluster:
         (promised, leader), remote = lose_the_city(cluster), cluster["c1"]
         take_over(remote)
         old, position = [cluster[name].dir for name in CITY], dir / "position.json"
-        done, said = remote.command("certificate", "show", "--json")
-        assert done, said
-        position.write_text(said)
+        position.write_text(remote.says("certificate", "show", "--json"))
         history = lambda: {
             journal: {one.entry.key: (one.seq, one.chain_hash) for one in remote.client.read(journal)} for journal in JOURNALS
         }
@@ -135,8 +128,7 @@ def trial(dir):
         file.write_text(written)
         heads = []
         for _ in range(2):
-            done, said = remote.command("append", "--file", str(file), "--receipts", str(receipts))
-            assert done, said
+            said = remote.says("append", "--file", str(file), "--receipts", str(receipts))
             heads.append(history())
         assert heads[0] == heads[1] and " 0 appended" in said, said
         for journal, of_journal in promised.items():

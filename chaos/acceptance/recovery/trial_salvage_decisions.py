@@ -10,12 +10,11 @@ import shutil
 from contextlib import ExitStack
 from functools import partial
 
-from kit import cases, eventually, only_story, wait_for
+from kit import CITY, cases, eventually, only_story, wait_for
 from kit.importing import A, B, message
 from kit.importing import pay as transfer
 from kit.recovery import HOLD, PAYMENT, POST, REVERSAL, VOID, Clerk, append, entry, limit, payment
 from kit.settlement import Journal, named, pay
-from kit.takeover import CITY
 
 
 def doubts(clerk, send):
@@ -129,8 +128,7 @@ def target(clerk, send):
     send("plain", payment("post", kind=POST, target=hold))
     send("plain", payment("wrong", 5))
     clerk.backup("run", "--once")
-    for node in clerk.cluster:
-        node.kill()
+    clerk.cluster.kill(*clerk.cluster)
     plan, restore = clerk.status()["next"]
     clerk.cluster = clerk.new_cluster()
     shutil.copy(clerk.cluster["a1"].topology, clerk.dir / "new.toml")
@@ -172,9 +170,8 @@ def gone(clerk, send):
     clerk.cut_off_remote()
     send("plain", payment("pay"))
     assert clerk.status()["stage"] == "silent"
-    for name in CITY:
-        clerk.cluster[name].kill()
-    wait_for("c1 answers", clerk.cluster["c1"].start().status)
+    clerk.cluster.kill(*CITY)
+    clerk.cluster["c1"].start().wait_status()
     take = clerk.take
 
     def take_without_b2(step):
@@ -203,8 +200,7 @@ def latest(clerk, send):
 
     # The backup has not seen the second takeover, so only the old directories tell of the epoch after it.
     send("plain", payment("third", 3))
-    for node in clerk.cluster:
-        node.kill()
+    clerk.cluster.kill(*clerk.cluster)
     assert clerk.follow("gather")["stage"] == "gather" and clerk.paid("plain") == {"plain": 120}
     assert clerk.follow()["finished"] and clerk.paid("plain") == {"plain": 123}
 
@@ -213,9 +209,8 @@ def fenced(clerk, send):
     """c1 is lost after its takeover, and the fenced city takes over in turn."""
     clerk.cut_off_remote()
     send("plain", payment("city"))
-    for name in CITY:
-        clerk.cluster[name].kill()
-    wait_for("c1 answers", clerk.cluster["c1"].start().status)
+    clerk.cluster.kill(*CITY)
+    clerk.cluster["c1"].start().wait_status()
     clerk.follow("rejoin")
     append(clerk.cluster["c1"], "plain", payment("alone", 20))
     clerk.cluster["c1"].kill()

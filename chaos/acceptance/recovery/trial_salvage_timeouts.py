@@ -77,8 +77,7 @@ def takeover(switch):
 
 def restore(switch):
     switch.trade(partial(switch.backup, "run", "--once"))
-    for node in switch.cluster:
-        node.kill()
+    switch.cluster.kill(*switch.cluster)
     switch.follow("salvage")
     assert switch.gather()
     switch.amend("shorter", hold_timeout_seconds=1)

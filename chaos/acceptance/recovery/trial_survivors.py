@@ -11,10 +11,9 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from kit import TERCET, Cluster, Node, cases, eventually, named_stories, wait_for
+from kit import CITY, NEAR_RTT_MS, REMOTE_LINES, TERCET, Cluster, Node, cases, eventually, named_stories, wait_for
 from kit.approvals import TABLE, People
-from kit.survivors import GEO, NEAR, append, begin, fenced, holds, kill, refuses, says, start, take_over
-from kit.takeover import CITY
+from kit.survivors import GEO, append, begin, fenced, holds, start, take_over
 
 
 def keys_at(node: Node) -> list[str]:
@@ -23,8 +22,8 @@ def keys_at(node: Node) -> list[str]:
 
 def certificate(node: Node) -> dict[str, Any]:
     file = node.cluster.dir / "position.json"
-    file.write_text(says(node, "certificate", "show", "--json"))
-    assert "as certified" in says(node, "certificate", "verify", str(file))
+    file.write_text(node.says("certificate", "show", "--json"))
+    assert "as certified" in node.says("certificate", "verify", str(file))
     return dict(json.loads(file.read_text()))
 
 
@@ -36,7 +35,7 @@ def rejoin(cluster: Cluster, at: Node, *names: str) -> None:
     for node in (cluster[name] for name in names):
         if node.is_running():
             node.kill()
-        says(at, "rejoin", "--data-dir", str(node.dir))
+        at.says("rejoin", "--data-dir", str(node.dir))
 
 
 def fail_back(cluster: Cluster, at: Node, *names: str) -> None:
@@ -46,7 +45,7 @@ def fail_back(cluster: Cluster, at: Node, *names: str) -> None:
     rejoin(cluster, at, *names)
     for name in names:
         cluster[name].start("--join")
-    says(at, "failback")
+    at.says("failback")
     cluster.whole()
     assert not eventually(lambda: at.client.append("j", ["whole again"], durability_class=GEO))[0].attestation.degraded
 
@@ -54,7 +53,7 @@ def fail_back(cluster: Cluster, at: Node, *names: str) -> None:
 def salvaged(at: Node, *dirs: Path) -> list[str]:
     """The keys that only these directories hold."""
     command = [str(TERCET), "salvage", *map(str, dirs), "--certificate", str(at.cluster.dir / "position.json")]
-    done = subprocess.run([*command, "--endpoint", f"127.0.0.1:{at.client_port}"], capture_output=True, text=True, timeout=60, check=False)
+    done = subprocess.run([*command, "--endpoint", at.endpoint], capture_output=True, text=True, timeout=60, check=False)
     assert done.returncode == 0, done.stderr
     lines = [json.loads(line) for line in done.stdout.splitlines()]
     return [line["entry"]["key"] for line in lines if line["salvage"]["now"] == "new"]
@@ -62,9 +61,9 @@ def salvaged(at: Node, *dirs: Path) -> list[str]:
 
 def one_zone(cluster: Cluster) -> None:
     """A majority needs no takeover. Two nodes of five are no majority, whichever site they are in."""
-    kill(cluster, "a1", "a2")
-    assert "goes on by itself" in refuses(cluster["b1"], "takeover", "--plan")
-    kill(cluster, "c1")
+    cluster.kill("a1", "a2")
+    assert "goes on by itself" in cluster["b1"].refuses("takeover", "--plan")
+    cluster.kill("c1")
     plan = take_over(cluster["b1"])
     assert "b1, b2 go on together" in plan and "nothing is missing" not in plan, plan
     assert not geo_is_proven(cluster["b2"])
@@ -75,18 +74,17 @@ def one_zone(cluster: Cluster) -> None:
 
 def both_sites(cluster: Cluster) -> None:
     """What only b2 holds is carried on."""
-    for line in cluster.line.values():
-        line.cut = {"to": True, "from": True}
+    cluster.cut_lines(True)
     append(cluster["a1"], "city")
     holds(cluster, ["b2"], ["geo", "city"])
-    kill(cluster, "a1", "a2", "b1", "b2")
+    cluster.kill("a1", "a2", "b1", "b2")
     for (a, b), line in cluster.line.items():
         if {a, b} == {"b2", "c1"}:
             line.cut = {"to": False, "from": False}
     start(cluster, "b2")
     remote = cluster["c1"]
     wait_for("c1 reaches b2", lambda: "b2 holds more than c1" in remote.command("takeover", "--plan")[1])
-    assert "that is given up" in says(remote, "takeover", "--plan", "--without", "b2")
+    assert "that is given up" in remote.says("takeover", "--plan", "--without", "b2")
     plan = take_over(remote)
     assert "b2, c1 go on together" in plan and "class geo: nothing is missing" in plan, plan
     assert keys_at(remote) == ["geo", "city"] and geo_is_proven(remote)
@@ -95,7 +93,7 @@ def both_sites(cluster: Cluster) -> None:
 def learners(cluster: Cluster) -> None:
     """The remote site is lost after the city has copied its log, and before the failback."""
     remote = cluster["c1"]
-    kill(cluster, *CITY)
+    cluster.kill(*CITY)
     take_over(remote)
     append(remote, "alone")
     start(cluster, "b2")
@@ -103,12 +101,12 @@ def learners(cluster: Cluster) -> None:
     rejoin(cluster, remote, *CITY[:3])
     start(cluster, *CITY[:3])
     holds(cluster, CITY[:3], ["geo", "alone"])
-    assert "goes on by itself" in refuses(cluster["a1"], "takeover", "--plan")
-    kill(cluster, *CITY[:3])
+    assert "goes on by itself" in cluster["a1"].refuses("takeover", "--plan")
+    cluster.kill(*CITY[:3])
     append(remote, "only on c1")
     remote.kill()
     start(cluster, *CITY[:3])
-    assert "holds the later history" in refuses(cluster["b2"], "takeover", "--plan")
+    assert "holds the later history" in cluster["b2"].refuses("takeover", "--plan")
     plan = take_over(cluster["a2"])
     assert "a1, a2, b1 go on together" in plan and "may be missing" in plan, plan
     assert keys_at(cluster["b1"]) == ["geo", "alone"] and not geo_is_proven(cluster["b1"])
@@ -121,14 +119,14 @@ def fenced_nodes(cluster: Cluster) -> None:
     remote, emptied = cluster["c1"], cluster["b2"]
     remote.kill()
     append(cluster["a1"], "city")
-    kill(cluster, *CITY)
+    cluster.kill(*CITY)
     start(cluster, "c1")
     take_over(remote)
     append(remote, "alone")
     start(cluster, *CITY)
     fenced(cluster, *CITY)
-    assert re.search(r"a1 +a +fenced .* fenced", says(remote, "status"))
-    assert "holds the later history" in refuses(cluster["a1"], "takeover", "--plan")
+    assert re.search(r"a1 +a +fenced .* fenced", remote.says("status"))
+    assert "holds the later history" in cluster["a1"].refuses("takeover", "--plan")
     rejoin(cluster, remote, "b2")
     remote.kill()
     emptied.dir.rmdir()
@@ -145,33 +143,33 @@ def fenced_nodes(cluster: Cluster) -> None:
 def older_copy(cluster: Cluster) -> None:
     """c1 is put back to an earlier state, which nothing on its disk shows."""
     remote, copy = cluster["c1"], cluster.dir / "copy"
-    wait_for("c1 has a proof", lambda: "class geo: nothing is missing" in says(remote, "takeover", "--plan"))
+    wait_for("c1 has a proof", lambda: "class geo: nothing is missing" in remote.says("takeover", "--plan"))
     remote.kill()
     shutil.copytree(remote.dir, copy)
     start(cluster, "c1")
     append(cluster["a1"], "gone", durability_class=GEO)
-    kill(cluster, *cluster.nodes)
+    cluster.kill(*cluster.nodes)
     shutil.rmtree(remote.dir)
     copy.rename(remote.dir)
     start(cluster, "c1")
     plan = take_over(remote)
     assert "UNEXPLAINED" in plan and "last contact with a leader was at 20" in plan and "nothing is missing" not in plan, plan
     assert keys_at(remote) == ["geo"] and not geo_is_proven(remote)
-    assert "UNEXPLAINED" in says(remote, "certificate", "show")
+    assert "UNEXPLAINED" in remote.says("certificate", "show")
 
 
 def fork(cluster: Cluster) -> None:
     """Two zones take over without knowing of each other. The later takeover prevails, and the other zone's entries can be salvaged."""
-    kill(cluster, "b1", "b2", "c1")
+    cluster.kill("b1", "b2", "c1")
     first = take_over(cluster["a1"])
     append(cluster["a1"], "in a")
-    kill(cluster, "a1", "a2")
+    cluster.kill("a1", "a2")
     start(cluster, "b1", "b2")
     assert take_over(cluster["b1"]).split()[1] == first.split()[1], "the same number"
     start(cluster, "a1", "a2")
     fenced(cluster, "a1", "a2")
     assert keys_at(cluster["b1"]) == ["geo"]
-    kill(cluster, "a1", "a2")
+    cluster.kill("a1", "a2")
     certificate(cluster["b1"])
     assert salvaged(cluster["b1"], cluster["a1"].dir, cluster["a2"].dir) == ["in a"]
 
@@ -193,11 +191,11 @@ def approved(cluster: Cluster) -> None:
         signatures = [people.signs(file, who) for who in ("wang.fang", "zhao.min")]
         wait_for(f"{name} takes over", lambda: people.does(name, "li.wei", file, signatures, *confirm)[0])
 
-    kill(cluster, *CITY)
+    cluster.kill(*CITY)
     take_over_at("c1")
     start(cluster, *CITY)
     fenced(cluster, *CITY)
-    kill(cluster, "c1")
+    cluster.kill("c1")
     take_over_at("b1")
     assert keys_at(cluster["a2"]) == ["geo"]
 
@@ -209,8 +207,8 @@ STORIES: list[Callable[[Cluster], None]] = [one_zone, both_sites, learners, fenc
 def trial(dir: Path) -> str:
     stories = named_stories(*STORIES)
     for story in stories:
-        lines = [pair for name in CITY for pair in [(name, "c1"), ("c1", name)]] if story is both_sites else []
-        with Cluster(dir / story.__name__, lines=lines, rtt_ms=NEAR, tls=story is approved) as cluster:
+        lines = REMOTE_LINES if story is both_sites else []
+        with Cluster(dir / story.__name__, lines=lines, rtt_ms=NEAR_RTT_MS, tls=story is approved) as cluster:
             begin(cluster)
             story(cluster)
     return ", ".join(story.__name__ for story in stories)

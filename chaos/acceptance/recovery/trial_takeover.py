@@ -17,23 +17,22 @@ import time
 import grpc
 import pytest
 from grpc_health.v1 import health_pb2, health_pb2_grpc
-from kit import ROOT, TERCET, Client, Cluster, Refused, wait_for
-from kit.takeover import CITY, Writers, plan_of, take_over
+from kit import CITY, NEAR_RTT_MS, REMOTE_LINES, ROOT, TERCET, Client, Cluster, Refused, wait_for
+from kit.takeover import Writers, plan_of, take_over
 
 # Milliseconds after the confirmation at which c1 is killed: together they meet every step.
 KILLED_AFTER_MS = [0, 2, 5, 10, 20, 40, 80, 160, 320]
 
 
 def lost(dir, entries):
-    with Cluster(dir / "lost", rtt_ms={"a-b": 1.0, "a-c": 10.0, "b-c": 10.0}) as cluster:
+    with Cluster(dir / "lost", rtt_ms=NEAR_RTT_MS) as cluster:
         remote = cluster["c1"]
         cluster["a1"].client.create_journal("j")
         for at in range(0, entries, 5_000):
             cluster["a1"].client.append("j", [f"before-{n}" for n in range(at, min(at + 5_000, entries))], timeout=60)
         writers = Writers(cluster, "j")
         wait_for("some receipts of both classes", lambda: len(writers.geo) > 100 and len(writers.city) > 100)
-        for name in CITY:
-            cluster[name].kill()
+        cluster.kill(*CITY)
         writers.stop()
         refused = ""
         try:
@@ -53,8 +52,7 @@ def lost(dir, entries):
                 remote.kill()
             shutil.rmtree(remote.dir)
             shutil.copytree(kept, remote.dir)
-            remote.start()
-            wait_for("c1 answers", remote.status)
+            remote.start().wait_status()
             began = time.monotonic()
             if after_ms is None:
                 take_over(remote)
@@ -65,8 +63,7 @@ def lost(dir, entries):
                 time.sleep(after_ms / 1000)
                 remote.kill()
                 call.cancel()
-                remote.start()
-                wait_for("c1 answers again", remote.status)
+                remote.start().wait_status()
                 began = time.monotonic()
                 if remote.status().standing == "member" and remote.status().epoch == 1:
                     take_over(remote)
@@ -84,28 +81,24 @@ def lost(dir, entries):
         missing = [key for key, (seq, _) in writers.geo.items() if there.get(key) != seq]
         assert not missing, f"acknowledged as geo and gone: {missing[:5]}"
         absent = sum(there.get(key) != seq for key, (seq, _) in writers.city.items())
-        remote.terminate()
-        remote.wait_exit()
+        remote.stop()
         restore_epoch(remote, dir / "whole.json")
         return f"{len(writers.geo)} receipts of class geo are there, {absent} of {len(writers.city)} of class city are not; writable {worst:.1f} s after the confirmation at most"
 
 
 def check_certificate(node, file):
     """It is recomputed from the replica, and a certificate of something else is found out."""
-    done, said = node.command("certificate", "show", "--json")
-    assert done, said
+    said = node.says("certificate", "show", "--json")
     file.write_text(said)
     file.with_name("whole.json").write_text(said)
     certificate = json.loads(said)
     assert {one["certainty"] for one in certificate["statements"]} >= {"proven", "unknown"}, certificate
-    done, said = node.command("certificate", "verify", str(file))
-    assert done and "as certified" in said, said
+    assert "as certified" in node.says("certificate", "verify", str(file))
     recompute(node, file)
     journal = certificate["journals"][0]
     journal["chain_hash"] = journal["chain_hash"][::-1]
     file.write_text(json.dumps(certificate))
-    done, said = node.command("certificate", "verify", str(file))
-    assert not done and "the certificate says" in said, said
+    assert "the certificate says" in node.refuses("certificate", "verify", str(file))
 
 
 def recompute(node, file):
@@ -116,7 +109,7 @@ def recompute(node, file):
     journal, entries = file.with_name("journal.json"), file.with_name("entries.ndjson")
     journal.write_text(node.command("journal", "show", "j", "--json")[1])
     with open(entries, "w", encoding="utf-8") as out:
-        subprocess.run([TERCET, "read", "--journal", "j", "--endpoint", f"127.0.0.1:{node.client_port}"], stdout=out, check=True)
+        subprocess.run([TERCET, "read", "--journal", "j", "--endpoint", node.endpoint], stdout=out, check=True)
     check = lambda: subprocess.run([sys.executable, program, file, journal, entries], capture_output=True, text=True)
     done = check()
     assert done.returncode == 0 and "as certified" in done.stdout, done.stderr
@@ -153,15 +146,13 @@ def refusal(call):
 
 
 def cut_off(dir):
-    lines = [(name, "c1") for name in CITY] + [("c1", name) for name in CITY]
-    with Cluster(dir / "cut", groups=2, lines=lines, rtt_ms={"a-b": 1.0, "a-c": 10.0, "b-c": 10.0}) as cluster:
+    with Cluster(dir / "cut", groups=2, lines=REMOTE_LINES, rtt_ms=NEAR_RTT_MS) as cluster:
         remote, leader = cluster["c1"], cluster.leader()
         leader.client.create_journal("j")
         leader.client.create_journal("in-another-group")
         leader.client.append("j", ["both"])
         wait_for("c1 has it", lambda: (g := remote.group()) and g.entries == 1)
-        for line in cluster.line.values():
-            line.cut = {"to": True, "from": True}
+        cluster.cut_lines(True)
         leader.client.append("j", ["city only"])
         take_over(remote)
         remote.client.append("j", ["remote only"], timeout=20)
@@ -173,8 +164,7 @@ def cut_off(dir):
         assert refused.reason == "EPOCH_AHEAD", refused
         consumed = leader.client.read("j")[1]
         began = time.monotonic()
-        for line in cluster.line.values():
-            line.cut = {"to": False, "from": False}
+        cluster.cut_lines(False)
         fenced = lambda node: (status := node.status()) and status.standing == "fenced"
         for name in CITY:
             wait_for(f"{name} is fenced", lambda: fenced(cluster[name]), patience=30)
@@ -194,8 +184,7 @@ def cut_off(dir):
         assert (refused.reason, refused.metadata["seq"]) == ("HISTORY_FORKED", "2"), refused
         assert not remote.client.read("j", from_seq=3, after_chain_hash=remote.client.read("j")[1].chain_hash)
         again = cluster["b1"]
-        again.terminate()
-        again.wait_exit()
+        again.stop()
         again.start()
         wait_for("b1 stays fenced", lambda: fenced(again))
         keys = [record.entry.key for record in remote.client.read("j")]

@@ -9,17 +9,16 @@ import re
 import shutil
 
 import pytest
-from kit import Cluster, free_port, wait_for
+from kit import CITY, NEAR_RTT_MS, Cluster, free_port, wait_for
 from kit.disks import fill, mount, refusal
 from kit.surroundings import INSIDE, enter_namespace, skip_part
-from kit.takeover import CITY, take_over
+from kit.takeover import take_over
 
 
 def laboratory(cluster, dir):
     """A copy of c1 takes over where it reaches nobody, and then meets the cluster."""
     remote = cluster["c1"]
-    remote.terminate()
-    remote.wait_exit()
+    remote.stop()
     shutil.copytree(remote.dir, dir / "copy")
     remote.start()
     cluster.whole()
@@ -33,8 +32,7 @@ def laboratory(cluster, dir):
     wait_for("the copy answers", copy.status)
     take_over(copy)
     copy.client.append("j", ["laboratory"], timeout=20)
-    copy.terminate()
-    copy.wait_exit()
+    copy.stop()
 
     copy.topology.write_text(connected)
     copy.start()
@@ -51,8 +49,7 @@ def full_disk(cluster, disk):
     remote = cluster["c1"]
     if disk:
         fill(disk)
-    for name in CITY:
-        cluster[name].kill()
+    cluster.kill(*CITY)
     take_over(remote)
     if disk:
         wait_for("appends are refused", lambda: refusal(lambda: remote.client.append("j", ["full"])) == "DISK_FULL")
@@ -63,10 +60,8 @@ def full_disk(cluster, disk):
 def majority_without_the_remote(cluster):
     """Nobody can tell three old nodes of the takeover: they go on. The remote node does, as soon as it is back."""
     remote, back = cluster["c1"], CITY[:3]
-    remote.terminate()
-    remote.wait_exit()
-    for name in back:
-        cluster[name].start()
+    remote.stop()
+    cluster.revive(*back)
     wait_for("the old majority goes on", lambda: refusal(lambda: cluster["a1"].client.append("j", ["old majority"])) is None)
     remote.start()
     cluster["b2"].start()
@@ -81,7 +76,7 @@ def majority_without_the_remote(cluster):
 @pytest.mark.long
 def trial(dir):
     disk = dir / "disk-c1" if INSIDE in os.environ else None
-    with Cluster(dir / "cluster", rtt_ms={"a-b": 1.0, "a-c": 10.0, "b-c": 10.0}, start=False) as cluster:
+    with Cluster(dir / "cluster", rtt_ms=NEAR_RTT_MS, start=False) as cluster:
         if disk:
             mount(disk)
             cluster["c1"].dir = disk / "data"

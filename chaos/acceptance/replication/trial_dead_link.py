@@ -12,8 +12,7 @@ def trial(dir):
         cluster.transfer("a1")
         command = cluster["a1"].command
         wait_for("zone a can be spared", lambda: command("health", "--without", "a")[0])
-        for line in cluster.line.values():
-            line.cut = {"to": True, "from": True}
+        cluster.cut_lines(True)
         wait_for("health warns of the link", lambda: "dead_link" in command("health", "--output", "json")[1])
         wait_for("zone a is needed", lambda: "do not reach each other" in command("health", "--without", "a")[1])
         assert not command("health", "--without", "a")[0]
@@ -22,8 +21,7 @@ def trial(dir):
 
         # Restarted nodes know nothing of their links yet.
         for name in ("b1", "b2", "c1"):
-            cluster[name].kill()
-            cluster[name].start()
+            cluster[name].restart()
 
         def is_dead_again():
             is_spared, said = command("health", "--without", "a")
@@ -32,10 +30,8 @@ def trial(dir):
 
         wait_for("the restarted nodes find the link dead", is_dead_again)
 
-        for line in cluster.line.values():
-            line.cut = {"to": False, "from": False}
+        cluster.cut_lines(False)
         cluster.transfer("a1")
         wait_for("zone a can be spared again", lambda: command("health", "--without", "a")[0])
-        for line in cluster.line.values():
-            line.largest = 1400
+        cluster.shape_lines(largest=1400)
         wait_for("a link for small packets only is not counted on", lambda: "do not reach each other" in command("health", "--without", "a")[1])

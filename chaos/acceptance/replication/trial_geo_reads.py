@@ -15,8 +15,7 @@ def start(dir, **how):
 
 
 def append_to_new_journal(cluster, durability_class):
-    for line in cluster.line.values():
-        line.delay = 0.03
+    cluster.shape_lines(delay=0.03)
     client = cluster.leader().client
     for journal in ("read", "other"):
         eventually(lambda journal=journal: client.create_journal(journal, CITY))

@@ -8,6 +8,7 @@ import shutil
 
 import pytest
 from kit import Cluster, Line, Node, Refused, wait_for
+from kit.line import set_cut
 
 NEAR, FAR = ["a1", "a2"], ["b2", "c1"]
 STOPPED = 70
@@ -22,11 +23,6 @@ def appended(nodes, key):
             except Refused:
                 pass
     return None
-
-
-def set_cut(lines, cut):
-    for line in lines:
-        line.cut = {"to": cut, "from": cut}
 
 
 def split(cluster):

@@ -52,9 +52,6 @@ class Bank(Cluster):
         """c2 does not run, so nobody knows what it speaks."""
         wait_for("the new cluster has raised its level", lambda: all(node.levels().level >= 2 for node in self))
 
-    def running(self):
-        return [node for node in self if node.is_running()]
-
     def append(self, journal, keys, payload=b""):
         return eventually(lambda: self.leader().client.append(journal, keys, payload=payload))
 
@@ -68,10 +65,6 @@ class Bank(Cluster):
             wait_for("a cut", lambda: self.leader().command("archive", "cut")[0])
         for node in self.running():
             wait_for(f"{node.name} archives", lambda node=node: len(units(node)) >= self.rounds * GROUPS)
-
-    def thin(self, rate):
-        for line in self.line.values():
-            line.rate = rate
 
     def fetched(self):
         """The bytes that b2 has been sent on the connections that it has dialled."""
@@ -97,7 +90,7 @@ class Bank(Cluster):
         shutil.rmtree(former, ignore_errors=True)
         self.node.dir.rename(former)
         wait_for("b2 is replaced", lambda: self.leader().command("member", "replace", "b2")[0])
-        command = [TERCET, "member", "add", "b2", "--wait", "--endpoint", f"127.0.0.1:{self['a1'].client_port}"]
+        command = [TERCET, "member", "add", "b2", "--wait", "--endpoint", self["a1"].endpoint]
         waiting = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
         self.extra.append(waiting)
         self.node.start("--join", *arguments)
@@ -108,7 +101,7 @@ class Bank(Cluster):
 
     def assert_as_good_as_any(self):
         """b2 holds what the others hold, leads, knows the oldest keys, and nobody has kept files of the copy."""
-        self.thin(None)
+        self.shape_lines(rate=None)
         self.whole()
         for group, journal in self.journals.items():
             expected = wait_for("a1's entries", lambda journal=journal: history(self["a1"], journal))
@@ -117,8 +110,7 @@ class Bank(Cluster):
             (again,) = eventually(lambda journal=journal: self.node.client.append(journal, ["first"]))
             assert again.replayed and again.chain_hash == self.first[journal].chain_hash, again
             self.transfer("a1", group)
-            is_sound, said = self["a1"].command("verify", "--journal", journal)
-            assert is_sound, said
+            self["a1"].says("verify", "--journal", journal)
         wait_for("incoming/ is gone", lambda: not (self.node.dir / "incoming").exists())
         # An offer whose node has gone over to another source expires after a minute.
         wait_for("the offers are freed", lambda: not list(self.dir.glob("*/outgoing")), patience=120)
@@ -157,15 +149,14 @@ def under_load(story):
 @under_load
 def empty(bank):
     bank.add_units()
-    bank.thin(THIN)
+    bank.shape_lines(rate=THIN)
     before, installed, archived = bank.fetched(), bank.installed(), size(units(bank["a1"]))
     waiting = bank.replace()
     copy = bank.fetching(0.2)
     assert getattr(copy, "from") != "c1" and copy.total_files > UNITS, copy
     for share in (0.4, 0.7):
         bank.fetching(share)
-        bank.node.kill()
-        bank.node.start("--join")
+        bank.node.restart("--join")
     said = waiting.communicate(timeout=120)[0]
     assert waiting.returncode == 0 and "copies files from" in said and "b2 has caught up" in said, said
     assert bank.installed() > installed
@@ -179,7 +170,7 @@ def empty(bank):
 def behind(bank):
     bank.node.kill()
     bank.add_units(max(UNITS, bank.rounds // 2))
-    bank.thin(THIN // 4)
+    bank.shape_lines(rate=THIN // 4)
     installed = bank.installed()
     bank.node.start()
     source = getattr(bank.fetching(0.1), "from")
@@ -193,16 +184,14 @@ def behind(bank):
     leader = bank.leader()
     term = leader.group().term
     dead = list(dict.fromkeys([source, leader.name, "a2", "b1"]))[:2]
-    for name in dead:
-        bank[name].kill()
+    bank.kill(*dead)
     wait_for("b2 has voted for a new leader", lambda: (group := bank.node.group()) and group.term > term and group.leader_id > 0)
     assert bank.node.group().HasField("copy"), "it still copies"
-    bank.thin(None)
+    bank.shape_lines(rate=None)
     for journal in bank.journals.values():
         bank.append(journal, ["needs-b2"])
     assert bank.installed() > installed
-    for name in dead:
-        bank[name].start()
+    bank.revive(*dead)
     bank.assert_as_good_as_any()
     return f"without {' and '.join(dead)}"
 
@@ -214,12 +203,12 @@ def index(bank):
     bank.node.kill()
     for part in ("index", "tables"):
         shutil.rmtree(bank.node.dir / part, ignore_errors=True)
-    bank.thin(THIN // 20)
+    bank.shape_lines(rate=THIN // 20)
     before, installed = bank.fetched(), bank.installed()
     bank.node.start()
     bank.fetching(0.05)
     bank.node.kill()
-    bank.thin(None)
+    bank.shape_lines(rate=None)
     bank.node.start()
     wait_for("b2 has copied its index", lambda: bank.installed() >= installed + GROUPS or all(running(bank.node)))
     assert bank.installed() > installed
@@ -253,8 +242,7 @@ def reuse(bank):
     bank.promote()
     # The flag may outlive the directory.
     shutil.rmtree(former)
-    bank.node.kill()
-    bank.node.start("--reuse", str(former))
+    bank.node.restart("--reuse", str(former))
     bank.assert_as_good_as_any()
     return f"{fetched} bytes for {archived} of units"
 
@@ -263,7 +251,7 @@ def newcomer(bank):
     if bank.rounds < UNITS:
         bank.add_units()
     node = bank.newcomer
-    bank.thin(THIN)
+    bank.shape_lines(rate=THIN)
     # With b2's file it dials b2's thin lines. It dials b2 itself directly, so that must not be its source.
     bank.node.kill()
     bank.extra.append(node.start("--join", topology=bank.node.topology).process)
@@ -276,12 +264,10 @@ def newcomer(bank):
     warnings = wait_for("c2 copies as a learner", copying, pause=0.02).warnings
     assert any("is catching up" in warning for warning in warnings), warnings
     voters = bank.running()
-    for voter in voters:
-        voter.pause()
+    bank.pause(*voters)
     alone = wait_for("c2 misses its leader", lambda: (status := node.status()) and status.groups[0].without_quorum_ms > 5_000 and status)
     assert all(group.role != "removed" for group in alone.groups), alone.groups
-    for voter in voters:
-        voter.resume()
+    bank.resume(*voters)
     wait_for("c2 has caught up", lambda: bank.leader().command("member", "add", "c2", "--wait")[0])
     assert "has copied its files" in node.said() and "no member of the group" not in node.said(), node.said()
     wait_for("c2 is removed", lambda: bank.leader().command("member", "remove", "c2")[0])
@@ -295,8 +281,7 @@ def newcomer(bank):
 def memory(bank):
     piece, pieces, giver = 2 << 20, 150, bank["a2"]
     # Each further worker may keep some pieces of its own, as many as chance has it.
-    giver.kill()
-    giver.start(env={"TOKIO_WORKER_THREADS": "1"})
+    giver.restart(env={"TOKIO_WORKER_THREADS": "1"})
     bank.whole()
     for key in (f"large-{n}" for n in range(piece // 50_000 + 1)):
         bank.append(bank.journals[0], [key], random.Random(key).randbytes(50_000))

@@ -20,7 +20,7 @@ GAP_AT_LOSS_MAX = 2.0
 
 def tercet(cluster, *arguments):
     """Runs a verb through the remote node, which never leads here. Its exit code and its JSON."""
-    endpoint = f"127.0.0.1:{cluster['c1'].client_port}"
+    endpoint = cluster["c1"].endpoint
     done = subprocess.run([str(TERCET), *arguments, "--json", "--endpoint", endpoint], capture_output=True, text=True, timeout=60)
     assert done.stdout, done.stderr
     return done.returncode, json.loads(done.stdout)
@@ -70,7 +70,7 @@ def trial(dir, clients=64, rounds=3):
         began = time.monotonic()
         target.pause()
         with contextlib.suppress(Refused):
-            leader.client.call("TransferLeader", leader.client.type("TransferLeaderRequest")(to="b1"), service="Admin")
+            leader.client.admin("TransferLeader", to="b1")
         target.kill()
         assert cluster.leader().group().term > term, "leadership was given away"
         # Refused until the leader of the other group has noticed the loss.

@@ -10,18 +10,12 @@ import time
 from contextlib import contextmanager
 
 import pytest
-from kit import Cluster, Load, on_a_steady_disk, wait_for
+from kit import REMOTE_LINES, Cluster, Load, on_a_steady_disk, wait_for
 
 CITY, GEO = 1, 2
 KIB = 1 << 10
 # What a line holds before it pushes back.
 QUEUE = 256 * KIB
-REMOTE = [(name, "c1") for name in ("a1", "a2", "b1", "b2")] + [("c1", name) for name in ("a1", "a2", "b1", "b2")]
-
-
-def shape(cluster, rate, delay):
-    for line in cluster.line.values():
-        line.rate, line.delay, line.queue = rate, delay, QUEUE
 
 
 def sent(cluster, to_c1=True):
@@ -76,7 +70,7 @@ def backlog(cluster):
 
 def one_large_append(cluster):
     """A request of nearly 4 MiB that waits for the remote site, at 1 MB/s."""
-    shape(cluster, 1_000_000, 0.015)
+    cluster.shape_lines(rate=1_000_000, delay=0.015, queue=QUEUE)
     client, keys, bytes = cluster.leader().client, payments(62, "large"), 62 * 64 * KIB
     with measured(cluster, "4 MiB of class geo at 1 MB/s", bytes, 3 * bytes / 1_000_000) as said:
         receipts = client.append("j", keys, payload=b"y" * 64 * KIB, durability_class=GEO)
@@ -86,7 +80,7 @@ def one_large_append(cluster):
 
 def through_the_remote(cluster):
     """A client of the remote node appends 2 MiB at 200 kB/s: longer than a request's 5 s only to reach the leader."""
-    shape(cluster, 200_000, 0.015)
+    cluster.shape_lines(rate=200_000, delay=0.015, queue=QUEUE)
     keys, bytes = payments(32, "forwarded"), 32 * 64 * KIB
     with measured(cluster, "2 MiB through c1 at 200 kB/s", bytes, 6 * bytes / 200_000) as said:
         before = sent(cluster, to_c1=False)
@@ -111,8 +105,7 @@ def thinnest(cluster):
 
 def restarted(cluster):
     """Was: c1 never took part again, because no greeting over such a line was answered within 300 ms."""
-    cluster["c1"].kill()
-    cluster["c1"].start()
+    cluster["c1"].restart()
     cluster.whole(["c1"])
     wait_for("c1 has caught up after its restart", caught_up(cluster))
     return "c1 restarted"
@@ -120,8 +113,8 @@ def restarted(cluster):
 
 @contextmanager
 def cluster_with_journal(dir, rate, delay, **how):
-    with Cluster(dir, lines=REMOTE, start=False, **how) as cluster:
-        shape(cluster, rate, delay)
+    with Cluster(dir, lines=REMOTE_LINES, start=False, **how) as cluster:
+        cluster.shape_lines(rate=rate, delay=delay, queue=QUEUE)
         cluster.start()
         cluster.leader().client.create_journal("j")
         yield cluster

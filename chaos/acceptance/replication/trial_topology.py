@@ -4,7 +4,7 @@
 second time. With the sites of two zones exchanged in one node's file, that node as the leader acknowledged class geo from one city.
 """
 
-from kit import Cluster, Refused, wait_for
+from kit import Cluster, Refused, stop, wait_for
 
 EXCHANGED = {"a": "west", "b": "east", "c": "east"}
 EXIT_INPUT = 2
@@ -12,8 +12,7 @@ EXIT_INPUT = 2
 
 def restart(node, **said):
     """Starts a node again with a file of its own."""
-    node.terminate()
-    assert node.wait_exit() == 0
+    assert node.stop() == 0
     node.topology.write_text(node.cluster.toml(node.name, **said))
     node.start()
 
@@ -50,10 +49,7 @@ def trial(dir):
         cluster.whole(["a1"])
 
         # All files at once, after the whole cluster has stopped.
-        for node in cluster:
-            node.terminate()
-        for node in cluster:
-            assert node.wait_exit() == 0
+        stop(*cluster)
         for node in cluster:
             node.topology.write_text(cluster.toml(node.name, groups=1))
             node.start()

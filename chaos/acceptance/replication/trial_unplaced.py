@@ -42,7 +42,7 @@ def replay(stored):
 def shown(node):
     """What a node tells by itself: the newest entry's number and the balances, which must be those of the entries before it."""
     client = node.client
-    answer = client.call("GetBalances", client.type("GetBalancesRequest")(journal="far", consistency=LOCAL))
+    answer = client.ask("GetBalances", journal="far", consistency=LOCAL)
     told = {row.account: [int(row.balance), int(row.held_debits), int(row.held_credits)] for row in answer.balances}
     stored = [one for one in client.read("far", consistency=LOCAL) if one.seq <= answer.as_of_seq]
     assert len(stored) == answer.as_of_seq and told == replay(stored), (node.name, answer, replay(stored))

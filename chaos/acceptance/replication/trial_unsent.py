@@ -34,9 +34,9 @@ def trial(dir):
         slowest = 0.0
         calls = {
             "Append": lambda n: client.append("j", [f"never-{n}"]),
-            "GetJournal": lambda n: client.call("GetJournal", client.type("GetJournalRequest")(name="j")),
+            "GetJournal": lambda n: client.ask("GetJournal", name="j"),
             "CreateJournal": lambda n: client.create_journal(f"never-{n}"),
-            "TransferLeader": lambda n: client.call("TransferLeader", client.type("TransferLeaderRequest")(to="c1"), service="Admin"),
+            "TransferLeader": lambda n: client.admin("TransferLeader", to="c1"),
         }
         for n in range(5):
             for what, call in calls.items():

@@ -31,7 +31,7 @@ class Operator:
         self.learners: set[str] = set()
 
     def tercet(self, *arguments: str) -> subprocess.CompletedProcess[str]:
-        endpoints = ",".join(f"127.0.0.1:{node.client_port}" for node in self.cluster if node.is_running())
+        endpoints = ",".join(node.endpoint for node in self.cluster if node.is_running())
         command = [str(TERCET), *arguments, "--endpoint", endpoints]
         return subprocess.run(command, capture_output=True, text=True, timeout=120, check=False)
 
@@ -58,8 +58,7 @@ class Operator:
 
     def restart_all(self) -> None:
         for node in [node for node in self.cluster if node.is_running()]:
-            node.terminate()
-            assert node.wait_exit() == 0
+            assert node.stop() == 0
             node.start()
             wait_for(f"{node.name} follows", lambda node=node: (s := node.status()) and all(g.leader_id for g in s.groups))
 
@@ -80,8 +79,7 @@ class Operator:
         gone = [node for node in self.cluster if node.zone == zone]
         for node in gone:
             self.do("member", "remove", node.name)
-            node.terminate()
-            assert node.wait_exit() == 0
+            assert node.stop() == 0
         return gone
 
     def retire(self, gone: list[Node]) -> None:
@@ -133,15 +131,14 @@ def trial(dir: Path) -> str:
         assert "d" in receipt.attestation.zones and not receipt.attestation.degraded, receipt
 
         city = [node for node in cluster if node.zone != "d"]
-        for node in city:
-            node.kill()
+        cluster.kill(*city)
         assert json.loads(operator.do("takeover", "--plan", "--json"))["lost_zones"] == ["b", "e"]
         take_over(cluster["d1"])
         assert cluster["d1"].client.read("j")[-1].entry.key == "last"
         missing = operator.tercet("failback")
         assert missing.returncode == 1 and "not back yet: b1, b2, e1, e2;" in missing.stderr, missing
         for node in city:
-            done = rejoin(node, f"127.0.0.1:{cluster['d1'].client_port}")
+            done = rejoin(node, cluster["d1"].endpoint)
             assert done.returncode == 0, done
             # The first voter by preference must not form a group anew, with or without --join.
             node.start(*([] if node.name == "b1" else ["--join"]))

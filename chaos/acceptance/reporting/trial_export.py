@@ -16,10 +16,10 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from kit import TERCET, Cluster, wait_for
+from kit import CITY, TERCET, Cluster, wait_for
 from kit.exports import BALANCES, FLOWS, REFUSALS, SPARK_VIEWS, Query, engine, in_duckdb
 from kit.settlement import DAY, NEXT_DAY, Journal
-from kit.takeover import CITY, take_over
+from kit.takeover import take_over
 
 DIGITS = {"CNY": 2, "JPY": 0, "KWD": 3}
 KILLS = 20
@@ -114,7 +114,7 @@ def interleaved_dates(node: Any, lake: Path) -> None:
 
 
 def export(node: Any, lake: Path, *flags: str) -> "subprocess.Popen[str]":
-    command = [str(TERCET), "export", "--journal", "j", "--out", str(lake), "--endpoint", f"127.0.0.1:{node.client_port}", *flags]
+    command = [str(TERCET), "export", "--journal", "j", "--out", str(lake), "--endpoint", node.endpoint, *flags]
     return subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
 
 
@@ -156,10 +156,8 @@ def takeover(cluster: Any, lake: Path) -> None:
     remote.kill()
     leader.client.append("j", [f"lost-{number}" for number in range(5)])
     exported(leader, lake)
-    for name in CITY:
-        cluster[name].kill()
-    remote.start()
-    wait_for("c1 answers", remote.status)
+    cluster.kill(*CITY)
+    remote.start().wait_status()
     take_over(remote)
     before = files_of(lake)
     for turn in range(3):

@@ -194,8 +194,7 @@ def without_sessions(cluster: Any, dir: Path) -> None:
 
     remote = Journal(cluster["c1"], "plain")
     wait_for("c1 has the cut-off", lambda: cluster["c1"].command("day", "show", DAYS[1], "--journal", "plain", "--local")[0])
-    for name in ("a1", "a2", "b1"):
-        cluster[name].kill()
+    cluster.kill("a1", "a2", "b1")
 
     def taken_over() -> bool:
         done, plan = cluster["c1"].command("takeover", "--plan", "--json")

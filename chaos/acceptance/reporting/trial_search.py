@@ -19,7 +19,7 @@ class Journal:
         self.name = "sessions" if has_sessions else "labels"
         settings = {"currencies": [{"code": "CNY"}], "business_date": DATES[0], "days": "SESSIONS" if has_sessions else "LABELS"}
         client = cluster.leader().client
-        eventually(lambda: client.call("CreateJournal", client.type("CreateJournalRequest")(name=self.name, **settings)))
+        eventually(lambda: client.ask("CreateJournal", name=self.name, **settings))
 
     def call(self, node, method, **fields):
         request = node.client.type(f"{method}Request")(journal=self.name, **fields)
@@ -104,8 +104,7 @@ def damage(journal, node):
     others[0].write_bytes(b"")
     journal.check(node)
     wait_for("the run is built again", lambda: first.exists() and first.read_bytes() == whole)
-    node.kill()
-    node.start()
+    node.restart()
     journal.check(node)
     node.kill()
     shutil.rmtree(journal.folder(node))

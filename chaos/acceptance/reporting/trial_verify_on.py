@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from kit import Cluster, wait_for
+from kit import Cluster, terminate, wait_for
 from kit.sealed_days import BANKS, DAYS, Journal, payment
 
 
@@ -18,13 +18,6 @@ def pay(journal: Journal, key: str, day: int, amount: int = 5) -> int:
     """Returns the head."""
     journal.append(payment(key, day, BANKS[0], BANKS[1], amount))
     return len(journal.read())
-
-
-def stop(cluster: Cluster) -> None:
-    for node in cluster:
-        node.terminate()
-    for node in cluster:
-        node.wait_exit()
 
 
 def from_a_day(journal: Journal) -> None:
@@ -69,13 +62,13 @@ def trial(dir: Path) -> str:
         assert json.loads(file.read_text())["result"]["recomputed"]["chain_hash"] == journal.json("verify")[0]["detail"]["chain_hash"]
 
         # All directories are put back: the same cluster, with another history.
-        stop(cluster)
+        terminate(*cluster)
         for node in cluster:
             shutil.copytree(node.dir, dir / node.name)
         cluster.start()
         pay(journal, "lost", 2)
         resume()
-        stop(cluster)
+        terminate(*cluster)
         for node in cluster:
             shutil.rmtree(node.dir)
             shutil.move(dir / node.name, node.dir)

@@ -116,7 +116,7 @@ def journals_are_hidden(clients):
     writer.append("pay-1", ["by-writer"])
     authors = {stored.entry.key: stored.author for stored in reader.read("pay-1")}
     assert authors == {"first": "svc/nobody", "by-writer": "svc/writer"}, authors
-    names = lambda client: [journal.name for journal in client.call("ListJournals", client.type("ListJournalsRequest")()).journals]
+    names = lambda client: [journal.name for journal in client.ask("ListJournals").journals]
     assert names(reader) == ["pay-1"], names(reader)
     # Nor is it in what says where the next page begins.
     request = reader.type("ListJournalsRequest")(page_size=1)
@@ -277,11 +277,9 @@ def a_stolen_node_is_shut_out(cluster, apply, known):
 
 def operators_come_in_without_the_city(cluster):
     """Was: a node that started without a leader never knew the table, and let nobody take over."""
-    for name in ("a1", "a2", "b1", "b2"):
-        cluster[name].kill()
+    cluster.kill("a1", "a2", "b1", "b2")
     node = cluster["c1"]
-    node.kill()
-    node.start()
+    node.restart()
 
     def plans(who):
         good, said = node.command("takeover", "--plan", certs=who)

@@ -9,14 +9,12 @@ import shutil
 
 import grpc
 import pytest
-from kit import Client, Cluster, Pki, Refused, wait_for
+from kit import CITY, NEAR_RTT_MS, Client, Cluster, Pki, Refused, wait_for
 from kit.approvals import TABLE, People, refused
-from kit.takeover import CITY
 
 
 def members(cluster, people):
-    done, said = people.may("a1", "li.wei", "member", "list")
-    assert done, said
+    said = people.succeeds("a1", "li.wei", "member", "list")
     return sorted(line.split(",")[0] for line in said.splitlines())
 
 
@@ -40,8 +38,7 @@ def with_a_quorum(cluster, people):
     assert done, said
     assert not any("b2" in line for line in members(cluster, people)), "b2 is a member still"
     # It can be added by one person, but not removed again by the same approval, whichever node is asked.
-    done, said = people.may("a1", "li.wei", "member", "add", "b2")
-    assert done, said
+    people.succeeds("a1", "li.wei", "member", "add", "b2")
     there = members(cluster, people)
     for node in ("c1", "a1"):
         refused(does(good, node=node), "was done")
@@ -51,7 +48,7 @@ def with_a_quorum(cluster, people):
 def a_drill_is_no_switchover(cluster, people):
     """Faults need an approval, whatever an operation was called when it began."""
     operator = Client(cluster["a1"].client_port, credentials=Pki.credentials(cluster.pki.dir / "human-li.wei"))
-    begin = lambda what: operator.call("SetOperation", operator.type("SetOperationRequest")(id=78, what=what, lasts_ms=5_000), service="Admin")
+    begin = lambda what: operator.admin("SetOperation", id=78, what=what, lasts_ms=5_000)
     begin("switchover")
     try:
         begin("drill a")
@@ -59,7 +56,7 @@ def a_drill_is_no_switchover(cluster, people):
         assert refusal.reason == "APPROVAL_NEEDED", refusal
     else:
         raise AssertionError("a drill has begun as a switchover")
-    operator.call("SetOperation", operator.type("SetOperationRequest")(id=78), service="Admin")
+    operator.admin("SetOperation", id=78)
 
 
 def an_empty_node_lets_nobody_in(cluster, people):
@@ -77,7 +74,7 @@ def an_empty_node_lets_nobody_in(cluster, people):
     def is_refused():
         caller = Client(node.client_port, credentials=nobody)
         try:
-            caller.call("GetAccess", caller.type("GetAccessRequest")(), service="Admin", timeout=2)
+            caller.admin("GetAccess", timeout=2)
         except Refused as refusal:
             return refusal.reason == "PERMISSION_DENIED"
         except grpc.RpcError:  # from reflection, before the node listens
@@ -109,8 +106,7 @@ def the_table_itself(cluster, people):
 def without_a_quorum(cluster, people):
     """A takeover takes two others, and leaves the proof in its record."""
     remote = cluster["c1"]
-    for name in CITY:
-        cluster[name].kill()
+    cluster.kill(*CITY)
     plan = people.may("c1", "li.wei", "takeover", "--plan", "--json")
     assert plan[0], plan
     confirm = ("takeover", "--confirm", json.loads(plan[1])["plan_hash"])
@@ -131,19 +127,17 @@ def without_a_quorum(cluster, people):
 
 @pytest.mark.patient
 def trial(dir):
-    with Cluster(dir, tls=True, groups=2, rtt_ms={"a-b": 1.0, "a-c": 10.0, "b-c": 10.0}) as cluster:
+    with Cluster(dir, tls=True, groups=2, rtt_ms=NEAR_RTT_MS) as cluster:
         people = People(cluster, dir)
         cluster["a1"].client.create_journal("j")
         cluster["a1"].client.append("j", ["before"])
         (dir / "access.toml").write_text(TABLE)
-        done, said = people.may("a1", "sun", "access", "apply", str(dir / "access.toml"))
-        assert done, said
+        people.succeeds("a1", "sun", "access", "apply", str(dir / "access.toml"))
         wait_for("the table is in force", lambda: all(node.status() for node in cluster) and not people.may("c1", "auditor", "member", "add", "b2")[0])
         with_a_quorum(cluster, people)
         a_drill_is_no_switchover(cluster, people)
         an_empty_node_lets_nobody_in(cluster, people)
         the_table_itself(cluster, people)
         without_a_quorum(cluster, people)
-        done, said = people.may("c1", "auditor", "audit", "verify", "--allow-unreachable", "--wait", "1")
-        assert done and "nothing is missing" in said, said
+        assert "nothing is missing" in people.succeeds("c1", "auditor", "audit", "verify", "--allow-unreachable", "--wait", "1")
         return "a member, the access table and a takeover needed 1, 1 and 2 other people; replays and forgeries changed nothing"

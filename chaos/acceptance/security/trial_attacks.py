@@ -25,6 +25,7 @@ import sys
 import threading
 import time
 import urllib.request
+from functools import partial
 
 import h2.config
 import h2.connection
@@ -34,6 +35,7 @@ import pytest
 from kit import Client, Cluster, Refused, run, wait_for
 from kit.http2 import Http2, dial
 from kit.surroundings import ACCEPTANCE
+from kit.threads import in_threads
 
 # These touch no node. They show what the others' figures are worth on this machine.
 MEASURES = ["nothing", "busy"]
@@ -92,11 +94,7 @@ def halves(ports, until, _):
 
     jobs = [(ports[0], "/tercet.v1.Ledger/Append", 4 * MIB), (ports[0], "/tercet.v1.Ledger/AppendStream", 4 * MIB)]
     jobs += [(ports[0], "/tercet.v1.Ledger/Append", 16 * MIB), (ports[1], "/tercet.v1.Peer/AppendEntries", 30 * MIB)]
-    threads = [threading.Thread(target=again, args=(until, lambda j=job: attempt(*j))) for job in jobs for _ in range(2)]
-    for thread in threads:
-        thread.start()
-    for thread in threads:
-        thread.join()
+    in_threads(partial(again, until, lambda j=job: attempt(*j)) for job in jobs for _ in range(2))
 
 
 def slow_readers(ports, until, requests):
@@ -136,11 +134,7 @@ def endless_streams(ports, until, requests):
                 link.send(stream, framed)
             link.flush()
 
-    threads = [threading.Thread(target=again, args=(until, attempt)) for _ in range(20)]
-    for thread in threads:
-        thread.start()
-    for thread in threads:
-        thread.join()
+    in_threads(partial(again, until, attempt) for _ in range(20))
 
 
 def untaken_answers(ports, until, requests):
@@ -158,11 +152,7 @@ def untaken_answers(ports, until, requests):
                     sent[stream] += link.send(stream, body[at:])
             link.flush()
 
-    threads = [threading.Thread(target=again, args=(until, attempt)) for _ in range(3)]
-    for thread in threads:
-        thread.start()
-    for thread in threads:
-        thread.join()
+    in_threads(partial(again, until, attempt) for _ in range(3))
 
 
 def small_answers(ports, until, requests):
@@ -195,11 +185,7 @@ def resets(ports, until, _):
             link.flush()
 
     jobs = [(ports[0], "/tercet.v1.Ledger/Append"), (ports[1], "/tercet.v1.Peer/Vote")]
-    threads = [threading.Thread(target=again, args=(until, lambda j=job: attempt(*j))) for job in jobs]
-    for thread in threads:
-        thread.start()
-    for thread in threads:
-        thread.join()
+    in_threads(partial(again, until, lambda j=job: attempt(*j)) for job in jobs)
 
 
 def garbage(ports, until, _):
@@ -245,11 +231,7 @@ def load(port, journal, until):
                 with lock:
                     errors[str(refused)] = errors.get(str(refused), 0) + 1
 
-    threads = [threading.Thread(target=client, args=(n,), daemon=True) for n in range(THREADS)]
-    for thread in threads:
-        thread.start()
-    for thread in threads:
-        thread.join()
+    in_threads(partial(client, n) for n in range(THREADS))
     print(json.dumps({"times": times, "errors": errors}))
 
 

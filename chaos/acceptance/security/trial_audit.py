@@ -17,6 +17,7 @@ import hpack
 import pytest
 from kit import ALONE, TERCET, Client, Cluster, Load, Pki, Refused, run, wait_for
 from kit.surroundings import ACCEPTANCE
+from kit.threads import in_threads
 
 WRITES = """
 [[grants]]
@@ -27,7 +28,7 @@ journals = ["j"]
 
 
 def record(cluster, who="human-auditor"):
-    command = [str(TERCET), "audit", "export", "--endpoint", f"127.0.0.1:{cluster['b1'].client_port}", "--certs", str(cluster.pki.dir / who)]
+    command = [str(TERCET), "audit", "export", "--endpoint", cluster["b1"].endpoint, "--certs", str(cluster.pki.dir / who)]
     done = subprocess.run(command, capture_output=True, text=True, timeout=60)
     return [json.loads(line) for line in done.stdout.splitlines()]
 
@@ -71,11 +72,7 @@ def shout(port, certs, seconds):
                 data = data[at:]
         answered.append(count)
 
-    threads = [threading.Thread(target=call) for _ in range(4)]
-    for thread in threads:
-        thread.start()
-    for thread in threads:
-        thread.join()
+    in_threads(call for _ in range(4))
     print(sum(answered))
 
 
@@ -111,14 +108,14 @@ def gives_up(cluster, operator):
     before = len(operations(record(cluster)))
     line.delay = 0.3
     try:
-        operator.call("TransferLeader", operator.type("TransferLeaderRequest")(to=other), service="Admin", timeout=0.2)
+        operator.admin("TransferLeader", to=other, timeout=0.2)
         raise AssertionError("an answer before the line can have brought one")
     except Refused:
         pass
     ended = [("human/li.wei", "TransferLeader", "done")]
     wait_for("the outcome without a caller", lambda: operations(record(cluster))[before:] == ended)
     line.delay = 0.0
-    operator.call("TransferLeader", operator.type("TransferLeaderRequest")(to=leader.name), service="Admin")
+    operator.admin("TransferLeader", to=leader.name)
 
 
 def dies_in_the_middle(cluster, operator):
@@ -153,8 +150,7 @@ def everything_else_is_told(cluster):
     assert good and cluster["b1"].status().certificate.serial in said, said
     events = lambda: [line.get("event") for line in record(cluster)]
     wait_for("the new certificate", lambda: "certificate replaced" in events(), 30, pause=1)
-    cluster["b1"].terminate()
-    cluster["b1"].wait_exit()
+    cluster["b1"].stop()
     cluster["b1"].start()
     cluster.whole()
     lines = record(cluster)
@@ -182,14 +178,13 @@ def trial(dir, seconds=12.0):
         grants = {"human/li.wei": "operator", "human/security": "security-admin", "human/auditor": "auditor", "svc/trial": "monitor"}
         cluster["a1"].client.create_journal("j")
         table.write_text("".join(f'[[grants]]\nwho = "{who}"\nroles = ["{role}"]\n' for who, role in grants.items()) + WRITES + ALONE)
-        good, said = cluster["a2"].command("access", "apply", str(table), certs="human-security")
-        assert good, said
+        cluster["a2"].says("access", "apply", str(table), certs="human-security")
         # A new table ends the connections of those who lose something.
         wait_for("the table is in force everywhere", lambda: all(is_refused(node, certs["svc/shouter"]) for node in cluster))
         operator = Client(cluster["c1"].client_port, credentials=Pki.credentials(certs["human/li.wei"]))
-        operator.call("TransferLeader", operator.type("TransferLeaderRequest")(to="a2"), service="Admin")
+        operator.admin("TransferLeader", to="a2")
         try:
-            operator.call("ChangeMember", operator.type("ChangeMemberRequest")(node="nobody", change=1), service="Admin")
+            operator.admin("ChangeMember", node="nobody", change=1)
         except Refused as refused:
             assert refused.reason == "NODE_NOT_FOUND", refused
         seen = operations(record(cluster))
@@ -201,8 +196,7 @@ def trial(dir, seconds=12.0):
         assert not record(cluster, "human-li.wei"), "an operator reads the audit"
 
         wait_for("every start is told", lambda: sum(line.get("event") == "started" for line in record(cluster)) == 5, 40, pause=1)
-        good, anchor = cluster["a1"].command("audit", "anchor", certs="human-auditor")
-        assert good, anchor
+        anchor = cluster["a1"].says("audit", "anchor", certs="human-auditor")
         flooded = flood(cluster, certs["svc/shouter"], seconds)
         gives_up(cluster, operator)
         dies_in_the_middle(cluster, operator)

@@ -25,12 +25,11 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from kit import TERCET, Cluster, Node, Refused, cases, eventually, wait_for
+from kit import CITY, LONG_RTT_MS, TERCET, Cluster, Node, Refused, cases, eventually, stop, wait_for
 from kit.commands import finished
 from kit.damage import flip
 from kit.metrics import gauge
-from kit.node import stop
-from kit.takeover import CITY, accept, plan_of, take_over
+from kit.takeover import accept, plan_of, take_over
 from kit.versions import speaks
 
 JOURNAL, ACCOUNT, KEY, PAYLOAD = "planted-journal", "PLANTED-ACCOUNT", "planted-key", "planted payload"
@@ -77,8 +76,7 @@ class Bank(Cluster):
 
     def __init__(self, dir: Path, encrypted: list[str], lines: tuple[tuple[str, str], ...] = ()) -> None:
         # Long round trips make long time-outs, so that a busy machine keeps its leader.
-        rtt_ms = {"a-b": 1.0, "a-c": 150.0, "b-c": 150.0}
-        super().__init__(dir, lines=lines, rtt_ms=rtt_ms, storage="scrub_mib_per_second = 64", start=False, tls=False)
+        super().__init__(dir, lines=lines, rtt_ms=LONG_RTT_MS, storage="scrub_mib_per_second = 64", start=False, tls=False)
         self.key = self.new_key("first")
         self.flags: dict[str, list[Any]] = {name: ["--key-file", self.key] for name in encrypted}
         self.receipts: dict[str, tuple[int, bytes]] = {}
@@ -94,13 +92,11 @@ class Bank(Cluster):
         for node in nodes:
             node.start(*map(str, [*self.flags.get(node.name, []), *more]))
         for node in nodes:
-            wait_for(f"{node.name} answers", lambda node=node: node.status() is not None or not node.is_running())
-            assert node.is_running(), node.said()[-2000:]
+            node.assert_starts()
 
     def begin(self) -> None:
         self.launch(*self)
-        self.whole()
-        self.raised()
+        self.whole().raised()
         eventually(partial(self["a1"].client.create_journal, JOURNAL))
 
     def do(self, *verb: Any) -> None:
@@ -192,7 +188,7 @@ def rewrap(cluster: Bank) -> None:
 
 def rewrap_backup(cluster: Bank) -> None:
     url, old, new = cluster.dir / "backup", cluster.new_key("backup-old"), cluster.new_key("backup-new")
-    tercet("backup", "run", "--once", "--to", url, "--key-file", old, "--endpoint", f"127.0.0.1:{cluster['a1'].client_port}")
+    tercet("backup", "run", "--once", "--to", url, "--key-file", old, "--endpoint", cluster["a1"].endpoint)
     assert not planted(url)
     verb, before = ["keys", "rewrap", "--backup", url, "--new-key-file", new, "--json", "--key-file"], content(url)
     tercet(*verb, cluster.key, code=LOCKED)
@@ -285,8 +281,7 @@ def mixed(dir: Path, entries: int) -> None:
         replace(cluster, "a2", [], reuses=False)
         cluster.transfer("a2")
         replace(cluster, "b1", ["--key-file", cluster.new_key("other")], reuses=False)
-        for node in cluster:
-            node.kill()
+        cluster.kill(*cluster)
         cluster.launch(*cluster)
         cluster.append("recent", 60)
         cluster.agree()
@@ -313,12 +308,11 @@ def city(dir: Path, entries: int) -> None:
         carried = dict(cluster.receipts)
         cluster.add_unit("lost", 20)
         cluster.append("lost-last", 5)
-        for node in others:
-            node.kill()
+        cluster.kill(*others)
         lost, cluster.receipts = cluster.receipts.keys() - carried.keys(), carried
         cluster.launch(remote)
         take_over(remote)
-        endpoint, position = ["--endpoint", f"127.0.0.1:{remote.client_port}"], dir / "position.json"
+        endpoint, position = ["--endpoint", remote.endpoint], dir / "position.json"
         position.write_text(finished([TERCET, "certificate", "show", "--json", *endpoint], 0).stdout)
         salvage = [TERCET, "salvage", *(node.dir for node in others), "--certificate", position, *endpoint]
         assert "wrong key" in finished([*salvage, *cluster.flags["c1"]], LOCKED).stderr
@@ -337,8 +331,7 @@ def city(dir: Path, entries: int) -> None:
         for name in ("rotten", "behind"):
             cluster.append(name, 50)
             cluster.agree()
-        for node in cluster:
-            node.kill()
+        cluster.kill(*cluster)
         rot_last_entry_but_one(cluster, remote)
         cluster.launch(remote)
         accept(remote, plan_of(remote)["groups"][0]["intact_index"])

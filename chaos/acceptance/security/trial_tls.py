@@ -12,7 +12,7 @@ import time
 
 import grpc
 import pytest
-from kit import Client, Cluster, Load, Pki, Refused, wait_for
+from kit import Client, Cluster, Load, Pki, Refused, terminate, wait_for
 from kit.doors import knock, refused
 from kit.metrics import metric
 
@@ -121,8 +121,7 @@ def new_authorities(cluster):
     assert all(good for good, _ in reload()), reload()
     pki.nodes()
     assert all(good for good, _ in reload()), reload()
-    good, said = cluster["a1"].command("certs", "check", "--days", "0", "--without", str(former / "node-ca.pem"))
-    assert good, said
+    cluster["a1"].says("certs", "check", "--days", "0", "--without", str(former / "node-ca.pem"))
     assert not load.stop().errors, f"failed calls: {load.errors}"
 
 
@@ -141,8 +140,7 @@ def garbage_changes_nothing(cluster):
 def an_authority_that_is_needed(cluster):
     """Before an authority is removed, `check` says who still has a certificate of it, and who is down and may have one."""
     old = str(cluster.pki.ca / "node-ca.pem")
-    cluster["b2"].terminate()
-    cluster["b2"].wait_exit()
+    cluster["b2"].stop()
     good, said = cluster["a1"].command("certs", "check", "--days", "0", "--without", old)
     assert not good and "a1 has a certificate of that authority" in said and "b2 does not answer" in said, said
     cluster["b2"].start()
@@ -151,10 +149,7 @@ def an_authority_that_is_needed(cluster):
 
 def all_expired(cluster, old):
     """All nodes come back with certificates that have expired. New ones are made without any node."""
-    for node in cluster:
-        node.terminate()
-    for node in cluster:
-        node.wait_exit()
+    terminate(*cluster)
     shutil.copytree(old, cluster.pki.dir, dirs_exist_ok=True)
     node = cluster["a1"].start()
     assert node.wait_exit() == 78 and "expired" in node.said() and "cert.pem" in node.said(), node.said()[-300:]
@@ -175,8 +170,7 @@ def trial(dir, minutes=1.0):
         cluster.pki.nodes()
         garbage_changes_nothing(cluster)
         all_expired(cluster, dir / "first")
-        good, said = cluster["c1"].command("verify", "--journal", "j")
-        assert good, said
+        cluster["c1"].says("verify", "--journal", "j")
         entries = len(cluster["c1"].client.read("j"))
         assert entries == load.acknowledged + 1, (entries, load.acknowledged)
         # Last, because the other clients here know only the first authorities.

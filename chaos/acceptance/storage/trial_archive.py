@@ -14,11 +14,10 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from kit import ROOT, TERCET, Cluster, Node, Refused, eventually, wait_for
+from kit import ROOT, TERCET, Cluster, Node, Refused, eventually, stop, wait_for
 from kit.commands import finished
 from kit.damage import flip
 from kit.metrics import gauge
-from kit.node import stop
 
 JOURNAL = "old"
 READER = ROOT / "storage/read_unit.py"
@@ -36,7 +35,7 @@ def offline(*verb: Any, code: int = 0) -> Any:
 
 
 def online(node: Node, *verb: str) -> Any:
-    return offline(*verb, "--endpoint", f"127.0.0.1:{node.client_port}")
+    return offline(*verb, "--endpoint", node.endpoint)
 
 
 def log_files(node: Node) -> int:
@@ -100,7 +99,7 @@ def first_payment_is_usable(cluster: Cluster, first: Any) -> None:
     for node in (cluster["a1"], cluster["c1"]):
         (again,) = eventually(partial(node.client.append, JOURNAL, ["first"]))
         assert again.replayed and (again.seq, again.chain_hash) == (first.seq, first.chain_hash), again
-    endpoint = f"127.0.0.1:{cluster['a1'].client_port}"
+    endpoint = cluster["a1"].endpoint
     finished([TERCET, "reverse", "--journal", JOURNAL, "--key", "first", "--return", "--endpoint", endpoint], 0)
 
 

@@ -62,8 +62,7 @@ def on(disk: Path, dir: Path) -> None:
 
         # A copy has no NOCOW, like the log of an older version.
         node = cluster["b2"]
-        node.terminate()
-        assert node.wait_exit() == 0
+        assert node.stop() == 0
         subprocess.run(["cp", "-a", "--reflink=never", str(node.dir), str(disk / "moved")], check=True)
         node.start(data_dir=disk / "moved")
         wait_for("b2 warns", lambda: (s := node.status()) and any("with copy-on-write" in one for one in s.warnings))

@@ -78,10 +78,8 @@ def a_long_log_at_a_low_limit(dir):
             sender.append()
         for node in cluster:
             assert node.is_running(), f"{node.name} ended: {node.said()[-400:]}"
-            node.terminate()
-            assert node.wait_exit() == 0
-        for node in cluster:
-            node.start(nofile=LOW_LIMIT)
+            assert node.stop() == 0
+        cluster.start_all(nofile=LOW_LIMIT)
         cluster.whole([node.name for node in cluster])
         for node in cluster:
             assert "moved aside" not in node.said(), node.said()[-400:]
@@ -93,9 +91,7 @@ def a_long_log_at_a_low_limit(dir):
 def shortages(dir):
     with Cluster(dir, storage=STORAGE, start=False) as cluster:
         # Level 1 has neither archive nor probes: the log keeps its segments, and only they can take more descriptors.
-        for node in cluster:
-            node.start("--form-level", "1")
-        cluster.whole()
+        cluster.start_all("--form-level", "1").whole()
         sender = Sender(cluster)
         append, leader = sender.append, sender.leader
         append()
@@ -109,8 +105,7 @@ def shortages(dir):
         assert grown <= 9, f"{grown} descriptors more for {segments(leader)} segments"
         for node in cluster:
             limit(node, None)
-        is_raised, said = cluster.leader().command("level", "raise")
-        assert is_raised, said
+        cluster.leader().says("level", "raise")
         cluster.raised()
 
         leader = cluster.leader()
@@ -135,8 +130,7 @@ def shortages(dir):
 
         # A start with too few.
         node = next(node for node in cluster.followers() if node.name != "c1")
-        node.terminate()
-        assert node.wait_exit() == 0
+        assert node.stop() == 0
         index = index_of(node)
         node.start(nofile=100)
         assert node.wait_exit() == 1, "to be started again by a supervisor, when the limit is right"

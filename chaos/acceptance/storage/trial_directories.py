@@ -47,19 +47,15 @@ def replaced(cluster):
     b1.start()
     wait_for("b1 votes again", lambda: cluster.leader().command("member", "promote", "b1")[0] or None)
     cluster.whole()
-    for name in ("b2", "c1"):
-        cluster[name].kill()
+    cluster.kill("b2", "c1")
     sent = acknowledged(cluster, ["a1", "a2", "b1"], "successor")
-    for node in [b1, *others]:
-        node.kill()
+    cluster.kill(b1, *others)
     b1.dir = old
-    for name in ("b2", "c1", "b1"):
-        cluster[name].start()
+    cluster.revive("b2", "c1", "b1")
     assert b1.wait_exit() == STOPPED, b1.said()[-600:]
     assert "data directory was replaced" in b1.said(), b1.said()[-600:]
     b1.dir = new
-    for node in [b1, *others]:
-        node.start()
+    cluster.revive(b1, *others)
     cluster.whole()
     assert set(sent) <= set(keys(cluster.leader())), "what the successor had acknowledged is there"
 
@@ -67,16 +63,14 @@ def replaced(cluster):
 def unmounted(cluster):
     """Three nodes start on empty directories, the two others later: nothing new is formed, and the volumes are good when they are back."""
     before = keys(cluster.leader())
-    for node in cluster:
-        node.kill()
+    cluster.kill(*cluster)
     away = [cluster[name] for name in ("a1", "a2", "b1")]
     for node in away:
         node.dir.rename(node.dir.with_name(f"{node.name}-volume"))
         node.start()
     for node in away:
         wait_for(f"{node.name} waits", lambda node=node: (s := node.status()) and any("log is empty" in w for w in s.warnings))
-    for name in ("b2", "c1"):
-        cluster[name].start()
+    cluster.revive("b2", "c1")
     for node in away:
         assert node.wait_exit() == STOPPED, node.said()[-600:]
         assert "is empty, but the cluster knows node" in node.said(), node.said()[-600:]

@@ -10,11 +10,11 @@ import stat
 import subprocess
 
 import pytest
-from kit import ROOT, TERCET, Cluster, wait_for
+from kit import CITY, ROOT, TERCET, Cluster, wait_for
 from kit.backups import cut
 from kit.surroundings import skip, skip_part
 from kit.syscalls import STRACE, fault_of, follow
-from kit.takeover import CITY, take_over
+from kit.takeover import take_over
 
 SERVICE = 4321
 IS_ROOT = os.geteuid() == 0
@@ -156,8 +156,7 @@ def backup_and_restore(home, cluster):
 
 
 def lost_city(home, cluster):
-    for name in CITY:
-        cluster[name].kill()
+    cluster.kill(*CITY)
     dir = cluster["a1"].dir.rename(home.dir / "lib/a1")
     for unit in dir.glob("archive/0/*.unit"):
         unit.write_bytes(unit.read_bytes()[:-1])
@@ -190,7 +189,7 @@ def trial(dir):
     try:
         with Cluster(dir / "cluster", rtt_ms=PATIENT, tls=True) as cluster:
             remote = cluster["c1"]
-            home.env["TERCET_ENDPOINT"] = f"127.0.0.1:{remote.client_port}"
+            home.env["TERCET_ENDPOINT"] = remote.endpoint
             without_a_cluster(home, remote.topology)
             home("journal", "create", "j", "--currency", "CNY", "--business-date", DAY, writes=False)
             clearing_day(home)

@@ -34,8 +34,7 @@ def trial(dir):
         # A change of the topology is taken, though no node can write its copy.
         changed = Path(dir) / "changed.toml"
         changed.write_text(cluster.toml("a1").replace("leader_preference = 3", "leader_preference = 9"))
-        done, said = cluster.leader().command("topology", "apply", str(changed))
-        assert done, said
+        cluster.leader().says("topology", "apply", str(changed))
         for node in cluster:
             not_kept = f"{node.name} says that it cannot keep the topology"
             wait_for(not_kept, lambda node=node: any("TOPOLOGY" in warning for warning in node.status().warnings))
@@ -51,10 +50,8 @@ def trial(dir):
 
         # Every node starts without a byte free, one after the other, and once more.
         for node in [old, *rest] * 2:
-            node.kill()
-            node.start()
-            wait_for(f"{node.name} serves", lambda node=node: node.status() is not None or not node.is_running())
-            assert node.is_running(), f"{node.name}, exit code {node.process.returncode}: {node.said()[-2000:]}"
+            node.restart()
+            node.assert_starts()
             wait_for(f"{node.name} reads", lambda node=node: refusal(lambda: node.client.read("j")) is None)
         assert refusal(lambda: cluster.leader().client.append("j", ["full"])) == "DISK_FULL"
 

@@ -40,8 +40,7 @@ def lost_parts(cluster):
     assert "another one" in words, words
     shutil.rmtree(b1.dir / "log")
     kept.rename(b1.dir / "log")
-    for node in (b1, c1):
-        node.start()
+    cluster.revive(b1, c1)
     cluster.whole()
 
 
@@ -94,11 +93,9 @@ def put_back(cluster):
     wait_for("b1 votes again", lambda: cluster.leader().command("member", "promote", "b1")[0])
     # Now it counts: with two others away the three that are left acknowledge.
     away = [n for n in cluster if n.name in ("b2", "c1")]
-    for node in away:
-        node.kill()
+    cluster.kill(*away)
     wait_for("three of five acknowledge", lambda: appended(cluster, "three"))
-    for node in away:
-        node.start()
+    cluster.revive(*away)
     cluster.whole()
 
 
@@ -113,9 +110,7 @@ def late_words_of_the_dead(dir):
         for line in lines:
             line.cut["to"] = line.hides_ends = True
         wait_for("the lines hold a heartbeat", lambda: all(line.came["to"] > line.sent["to"] + 50 for line in lines), pause=0.005)
-        a1.kill()
-        a1.start()
-        wait_for("a1 asks", a1.status)
+        a1.restart().wait_status()
         # The length of the fault: many leases.
         time.sleep(2)
         for line in lines:

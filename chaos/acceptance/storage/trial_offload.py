@@ -20,9 +20,9 @@ import time
 import urllib.request
 
 import pytest
-from kit import eventually, wait_for
+from kit import CITY, eventually, wait_for
 from kit.offload import Bank, files, offloaded, refusal, tercet, warnings
-from kit.takeover import CITY, take_over
+from kit.takeover import take_over
 
 
 def flip(path):
@@ -126,8 +126,7 @@ def away(bank, _):
         os.mkfifo(path)
     bank.mount()
     is_refused_honestly(bank, "answer")
-    bank["a2"].terminate()
-    assert bank["a2"].wait_exit() == 0
+    assert bank["a2"].stop() == 0
     for store, content in zip(bank.stores, contents, strict=True):
         (store / "whole").write_bytes(content)
         (store / "whole").rename(bank.object(store, 2))
@@ -218,13 +217,12 @@ def salvage(bank, _):
     bank.restart(remote, *bank.flags)
     last = eventually(lambda: bank.append("last"))
     wait_for("c1 has it", lambda: remote.group().entries >= last.seq)
-    for name in CITY:
-        bank[name].kill()
+    bank.kill(*CITY)
     take_over(remote)
     eventually(lambda: bank.append("in the new epoch", remote))
     position = bank.dir / "position.json"
     position.write_text(wait_for("the certificate", lambda: (s := remote.command("certificate", "show", "--json"))[0] and s[1]))
-    command = ["salvage", bank["a1"].dir, "--certificate", position, "--endpoint", f"127.0.0.1:{remote.client_port}"]
+    command = ["salvage", bank["a1"].dir, "--certificate", position, "--endpoint", remote.endpoint]
     done = tercet(*command)
     assert done.returncode != 0 and "--offload" in done.stderr and not done.stdout, done
     bank.mount()

@@ -21,20 +21,16 @@ GROUPS = 2
 
 class Bank(Cluster):
     def __init__(self, dir, bucket, key, name="outside"):
-        self.bucket, self.key, self.name = bucket, key, name
+        self.bucket, self.key = bucket, key
         # Without the scrubber, every request is a reader's.
-        super().__init__(dir, groups=GROUPS, storage="scrub_mib_per_second = 0", start=False)
-
-    def toml(self, *arguments, **how):
-        return super().toml(*arguments, **how).replace('"outside"', f'"{self.name}"').replace("[timing]", PATIENT)
+        super().__init__(dir, groups=GROUPS, storage="scrub_mib_per_second = 0", start=False, name=name, timing=PATIENT)
 
     def serve(self, node, key_flag="--key-file"):
         if node.is_running():
             node.kill()
         url = f"s3://{BUCKET}/ledger?endpoint=http://127.0.0.1:{self.bucket.port}&env=SOUTH"
         flags = ["--offload", url, "--single-store", "--keep-local-days", "0", key_flag, str(self.key)]
-        node.start(*flags, env={f"SOUTH_{name}": value for name, value in environment(self.bucket.port, AWS_ENDPOINT=None).items()})
-        wait_for(f"{node.name} answers: {node.said()[-400:]}", node.status)
+        node.start(*flags, env={f"SOUTH_{name}": value for name, value in environment(self.bucket.port, AWS_ENDPOINT=None).items()}).wait_status()
         return node
 
     def back_up(self):
@@ -47,7 +43,7 @@ class Bank(Cluster):
 
 
 def entry(node, seq):
-    return node.client.call("GetEntry", node.client.type("GetEntryRequest")(journal="j", seq=seq, consistency=LOCAL))
+    return node.client.ask("GetEntry", journal="j", seq=seq, consistency=LOCAL)
 
 
 def requests_are_few(bank, entries):
@@ -67,7 +63,7 @@ def faults_pass(bank, entries):
         bank.bucket.fault = fault
         eventually(lambda node=node: entry(node, 1))
     bank.bucket.fault = "hang"
-    group = bank["a1"].client.call("GetJournal", bank["a1"].client.type("GetJournalRequest")(name="j")).group
+    group = bank["a1"].client.ask("GetJournal", name="j").group
     load = Load(bank, "j", clients=2)
     assert refusal(lambda: entry(bank["b2"], entries // 2), "answer") == "RECOVERING"
     killed = bank.leader(group)
@@ -85,8 +81,7 @@ def the_only_copy_is_lost(bank, expected):
     """No hole is made, so the object can be put back."""
     largest = max(bank.bucket.root.glob("ledger/*/units/*/*"), key=lambda path: path.stat().st_size)
     # All at once, or a node would be repaired from another's cache.
-    for node in bank:
-        node.kill()
+    bank.kill(*bank)
     largest.rename(bank.dir / "object")
     for node in bank:
         bank.serve(node)

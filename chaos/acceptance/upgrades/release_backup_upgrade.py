@@ -12,7 +12,7 @@ from functools import partial
 from pathlib import Path
 
 import pytest
-from kit import eventually
+from kit import eventually, terminate
 from kit.backups import Backup, cut, endpoint
 from kit.checkpoints import JOURNALS, Named, Restore, assert_known, checkpoint, heads_of, starts
 
@@ -52,14 +52,10 @@ def trial(dir):
             restore.run(new["a1"])
 
         take_turns("before")
-        for one in original:
-            one.terminate()
-        for one in original:
-            one.wait_exit()
+        terminate(*original)
         original.start()
         take_turns("after")
-        has_raised, said = original.leader().command("level", "raise")
-        assert has_raised, said
+        original.leader().says("level", "raise")
         original.raised()
         day("raised")
         taken = checkpoint(backup)

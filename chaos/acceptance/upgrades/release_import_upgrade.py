@@ -11,8 +11,7 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from kit import TERCET, Cluster
-from kit.backups import PATIENT
+from kit import LONG_RTT_MS, TERCET, Cluster, terminate
 from kit.payment_banks import Banks, days_after, has_ids
 from kit.payment_forms import BANKS, CUSTOMER, MEMBER_IDS, RETURN, Sheet, xml_file
 from kit.payment_oracle import ACCEPTED, Journal, demand
@@ -121,19 +120,15 @@ class Upgrade:
 @pytest.mark.long
 @pytest.mark.stage("upgrade")
 def trial(dir):
-    with Cluster(dir, rtt_ms=PATIENT, start=False) as cluster:
+    with Cluster(dir, rtt_ms=LONG_RTT_MS, start=False) as cluster:
         cluster.start(program=RELEASED)
         upgrade, level = Upgrade(cluster), cluster["a1"].levels().level
         upgrade.day()
-        for node in cluster:
-            node.terminate()
-        for node in cluster:
-            node.wait_exit()
+        terminate(*cluster)
         cluster.start()
         upgrade.day()
         assert cluster.leader().levels().level == level
-        has_raised, said = cluster.leader().command("level", "raise")
-        assert has_raised, said
+        cluster.leader().says("level", "raise")
         cluster.raised()
         upgrade.day()
         upgrade.declare_aliases()

@@ -21,7 +21,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 import pytest
-from kit import TERCET, Client, Cluster, Node, eventually, wait_for
+from kit import TERCET, Client, Cluster, Node, eventually, stop, wait_for
 from kit.versions import speaks
 
 
@@ -56,7 +56,7 @@ WRITERS = 4
 
 def cli(version: Version, node: Node, *arguments: str, code: int = 0) -> str:
     """Runs a subcommand against a node and expects this exit code. Returns standard output, or for a failure standard error."""
-    command = [str(version.program), *arguments, "--endpoint", f"127.0.0.1:{node.client_port}"]
+    command = [str(version.program), *arguments, "--endpoint", node.endpoint]
     done = subprocess.run(command, capture_output=True, text=True, timeout=120, check=False)
     assert done.returncode == code, f"{command}: exit code {done.returncode}: {done.stdout}{done.stderr}"
     return done.stderr if code else done.stdout
@@ -134,8 +134,7 @@ class MixedCluster:
         self.versions = {node.name: version for node in cluster}
         self.writers = Writers(cluster)
         flags = ("--form-level", str(level)) if level < version.speaks else ()
-        for node in cluster:
-            node.start(*flags, program=version.program)
+        cluster.start_all(*flags, program=version.program)
         for node in cluster:
             self.wait_until_caught_up(node)
         wait_for(f"the cluster is formed at level {level}", lambda: all(node.levels().level == level for node in cluster))
@@ -145,11 +144,6 @@ class MixedCluster:
 
     def start(self, node: Node) -> None:
         node.start(program=self.versions[node.name].program)
-
-    @staticmethod
-    def stop(node: Node) -> None:
-        node.terminate()
-        assert node.wait_exit() == 0, node.said()[-600:]
 
     def wait_until_caught_up(self, node: Node) -> None:
         """Waits until the node has applied what is committed now, and the leader has registered its version."""
@@ -167,7 +161,7 @@ class MixedCluster:
 
     def replace(self, name: str, version: Version) -> None:
         node = self.cluster[name]
-        self.stop(node)
+        stop(node)
         self.versions[name] = version
         self.start(node)
         self.wait_until_caught_up(node)
@@ -194,7 +188,7 @@ class MixedCluster:
     def fall_far_behind(self, name: str) -> None:
         """The node misses more than a segment, and comes back to a leader that has to find out where its log ends."""
         node = self.cluster[name]
-        self.stop(node)
+        stop(node)
         for _ in range(40):
             self.writers.append(lambda: self.cluster.leader().client, 32, bytes(16 << 10))
         self.writers.wait_for_more(1000)
@@ -270,7 +264,7 @@ class MixedCluster:
     @staticmethod
     def has_converted(node: Node) -> bool:
         """The released version's messages do not tell, so this version's CLI asks."""
-        command = [str(NEW.program), "status", "--json", "--endpoint", f"127.0.0.1:{node.client_port}"]
+        command = [str(NEW.program), "status", "--json", "--endpoint", node.endpoint]
         said = subprocess.run(command, capture_output=True, text=True, timeout=120, check=False).stdout
         statuses = [other.get("status", {}) for other in json.loads(said or "{}").get("nodes", []) if other["name"] == node.name]
         archives = [group.get("archive", {}) for status in statuses for group in status.get("groups", [])]
@@ -471,7 +465,7 @@ def archive_everything(cluster: Cluster) -> None:
 def expect_refused_directory(mixed: MixedCluster, name: str) -> None:
     """The released version refuses a raised node's directory, and leaves it fit for this one."""
     node = mixed.cluster[name]
-    mixed.stop(node)
+    stop(node)
     before = len(node.said())
     node.start(program=OLD.program)
     code, said = node.wait_exit(), node.said()[before:]
@@ -536,7 +530,7 @@ def form_at_the_old_level(dir: Path) -> None:
         mixed.expect_level(OLD.speaks)
         mixed.replace("b1", OLD)
         joining = cluster["b2"]
-        mixed.stop(joining)
+        stop(joining)
         # Refused until the leader has missed the node.
         wait_for(f"{joining.name} is replaced", lambda: cluster["a1"].command("member", "replace", joining.name)[0])
         joining.dir = dir / "empty"

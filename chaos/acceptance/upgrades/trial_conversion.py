@@ -11,7 +11,7 @@ from functools import partial
 from pathlib import Path
 
 import pytest
-from kit import Cluster, Load, Node, eventually, on_a_steady_disk, wait_for
+from kit import Cluster, Load, Node, eventually, on_a_steady_disk, stop, wait_for
 
 JOURNAL = "old"
 # A node that stops writes its newest keys as one run, and a run is one portion of the conversion.
@@ -30,9 +30,7 @@ def grow(cluster: Cluster) -> Receipts:
     """Appends batches and lone entries at level 1. Returns each key's sequence number and chain hash."""
     first: Receipts = {}
     for turn in range(RUNS):
-        for node in cluster:
-            node.start("--form-level", "1")
-        cluster.whole()
+        cluster.start_all("--form-level", "1").whole()
         client = cluster.leader().client
         if turn == 0:
             eventually(partial(client.create_journal, JOURNAL))
@@ -42,9 +40,7 @@ def grow(cluster: Cluster) -> Receipts:
             first.update({receipt.key: (receipt.seq, receipt.chain_hash) for receipt in receipts})
         wait_for("every node has applied them", lambda: all((group := node.group()) and group.entries >= len(first) for node in cluster))
         if turn < RUNS - 1:
-            for node in cluster:
-                node.terminate()
-            assert [node.wait_exit() for node in cluster] == [0] * len(cluster.nodes)
+            stop(*cluster)
     return first
 
 
@@ -89,8 +85,7 @@ def flip(table: Path) -> None:
 
 def heal(cluster: Cluster, node: Node, damage: Callable[[Path], None], first: Receipts) -> None:
     """Damages the largest table of a stopped node. The next process finds that, at its start or later, and builds the index anew."""
-    node.terminate()
-    assert node.wait_exit() == 0, node.said()[-600:]
+    assert node.stop() == 0, node.said()[-600:]
     table = max(tables_of(node), key=lambda path: path.stat().st_size)
     damage(table)
     said = len(node.said())
@@ -118,8 +113,7 @@ def trial(dir: Path) -> str:
             # It learns of the raise only when it is being watched.
             late = cluster["c1"]
             late.kill()
-            is_raised, said = leader.command("level", "raise")
-            assert is_raised, said
+            leader.says("level", "raise")
             kills = [kill_at_next_table(cluster["b1"])]
             late.start()
             kills += [kill_at_next_table(late) for _ in range(3)]
@@ -130,8 +124,7 @@ def trial(dir: Path) -> str:
             wait_for("the load goes on", lambda: load.acknowledged >= goal)
         assert not load.errors, f"appends have failed: {load.errors}"
 
-        for node in cluster:
-            node.kill()
+        cluster.kill(*cluster)
         cluster.start()
         for node in cluster:
             expect_found_locally(node, first)
@@ -142,6 +135,5 @@ def trial(dir: Path) -> str:
 
         keys = [stored.entry.key for stored in cluster.leader().client.read(JOURNAL)]
         assert len(keys) == len(set(keys)) == len(first) + load.acknowledged, (len(keys), len(first), load.acknowledged)
-        is_verified, said = cluster["c1"].command("verify", "--journal", JOURNAL)
-        assert is_verified, said
+        cluster["c1"].says("verify", "--journal", JOURNAL)
         return f"{len(first)} old keys, {load.acknowledged} appends meanwhile, {sum(kills)} kills during a conversion"

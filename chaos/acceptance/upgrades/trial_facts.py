@@ -175,6 +175,5 @@ def trial(dir: Path) -> str:
         expect_refusal("REVERSAL_EXCEEDS", leader, REVERSAL, ["too much"], 41, paid)
         send(leader, REVERSAL, ["rest"], 40, paid)
         expect_refusal("REVERSED_ALREADY", leader, REVERSAL, ["twice"], 1, paid)
-        is_verified, said = late.command("verify", "--journal", JOURNAL)
-        assert is_verified, said
+        late.says("verify", "--journal", JOURNAL)
         return f"{2 * COUNT} facts converted, {load.acknowledged} appends meanwhile, c1 killed {'during' if was_converting else 'after'} that"

@@ -19,8 +19,7 @@ RETRIED = {"NO_LEADER", "RECOVERING", "UNAVAILABLE"}
 
 
 def replace(node, program):
-    node.terminate()
-    assert node.wait_exit() == 0, node.said()[-600:]
+    assert node.stop() == 0, node.said()[-600:]
     node.start(**({"program": program} if program else {}))
     node.cluster.whole([node.name])
 
@@ -54,8 +53,7 @@ def trial(dir):
 
         # Until the level is raised there is a way back, and then none.
         # Regression: a raise right after the node's start still found the new version in the registry, and stopped the node for good.
-        nodes[1].terminate()
-        assert nodes[1].wait_exit() == 0
+        assert nodes[1].stop() == 0
         starts = nodes[1].said().count("takes part")
         nodes[1].start()
         wait_for("a2 takes part", lambda: nodes[1].said().count("takes part") > starts, pause=0.002)
@@ -63,8 +61,7 @@ def trial(dir):
         cluster.whole(["a2"])
         replace(nodes[1], NEXT)
         sleeper = nodes[3]
-        sleeper.terminate()
-        assert sleeper.wait_exit() == 0
+        assert sleeper.stop() == 0
         said = wait_for("the level is raised", lambda: (r := raise_level(nodes[2])) and r[0] and r[1])
         assert f"level {RAISED}" in said, said
         wait_for("every node knows", lambda: all(f"at level {RAISED}" in n.command("level", "show")[1] for n in nodes if n is not sleeper))
@@ -75,8 +72,7 @@ def trial(dir):
         sleeper.start()
         assert sleeper.wait_exit() == EXIT_DIRECTORY and f"the cluster is at level {RAISED}" in sleeper.said(), sleeper.said()[-600:]
         knows = nodes[0]
-        knows.terminate()
-        assert knows.wait_exit() == 0
+        assert knows.stop() == 0
         knows.start()
         assert knows.wait_exit() == EXIT_DIRECTORY and f"the cluster is at level {RAISED}" in knows.said(), knows.said()[-600:]
         for node in (sleeper, knows):
