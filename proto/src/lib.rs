@@ -38,17 +38,17 @@ pub mod views;
 pub mod v1 {
     pub use crate::many::AppendManyRequest;
 
-    include!(concat!(env!("OUT_DIR"), "/tercet.v1.rs"));
+    include!("generated/tercet.v1.rs");
 }
 
 /// gRPC's standard health service, generated from `proto/grpc/health/v1/health.proto`.
 #[allow(missing_docs, unreachable_pub, clippy::all)]
 pub mod health {
-    include!(concat!(env!("OUT_DIR"), "/grpc.health.v1.rs"));
+    include!("generated/grpc.health.v1.rs");
 
     /// The encoded `google.protobuf.FileDescriptorSet` of this service.
-    pub const FILE_DESCRIPTOR_SET: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/health_v1.bin"));
+    pub const FILE_DESCRIPTOR_SET: &[u8] = include_bytes!("generated/health_v1.bin");
 }
 
 /// The encoded `google.protobuf.FileDescriptorSet` that [`v1`] was generated from, imports and comments included.
-pub const FILE_DESCRIPTOR_SET: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/tercet_v1.bin"));
+pub const FILE_DESCRIPTOR_SET: &[u8] = include_bytes!("generated/tercet_v1.bin");

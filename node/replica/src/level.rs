@@ -14,4 +14,4 @@ pub(crate) const SEARCH_INDEX: u16 = 4;
 
 /// The highest level that this build supports; it supports all lower ones, too. The feature makes it a build of the next version,
 /// for tests of an upgrade.
-pub const SPOKEN: u16 = if cfg!(feature = "next-level") { 5 } else { 4 };
+pub const SPOKEN: u16 = if cfg!(feature = "next-level") { 6 } else { 5 };

@@ -126,7 +126,7 @@ fn sources(dir: &Path, into: &mut Vec<PathBuf>) {
     for entry in fs::read_dir(dir).expect("a readable directory").flatten() {
         let path = entry.path();
         if path.is_dir() {
-            if path.file_name().is_some_and(|name| name != "target") {
+            if path.file_name().is_some_and(|name| name != "target" && name != "generated") {
                 sources(&path, into);
             }
         } else if path.extension().is_some_and(|extension| extension == "rs") {
@@ -159,6 +159,18 @@ fn code_lines(text: &str) -> impl Iterator<Item = (usize, &str)> {
 
 fn allowed(path: &str, rooms: &[&str]) -> bool {
     rooms.iter().any(|room| room.strip_suffix('*').map_or(path == *room, |prefix| path.starts_with(prefix)))
+}
+
+#[test]
+fn the_generated_code_is_that_of_the_proto_files() {
+    let checksums = include_str!("../../../proto/src/generated/sources.txt");
+    assert_ne!(checksums, "");
+    for line in checksums.lines() {
+        let (recorded, file) = line.split_once(' ').expect("a checksum and a file");
+        let source = fs::read(root().join("proto/proto").join(file)).expect("a .proto file");
+        let advice = "run `cargo run -p tercet-generate --features compiler`";
+        assert_eq!(format!("{:08x}", crc32fast::hash(&source)), recorded, "{file} has changed: {advice}");
+    }
 }
 
 #[test]
