@@ -3,37 +3,26 @@
 Messages stay below 4 MiB, whatever was appended; refusals below 8 KiB of headers, whatever text they are about.
 """
 
-import subprocess
 
 import pytest
-from kit import TERCET, Client, Cluster, Refused, wait_for
+from kit import Client, Cluster, expect_refusal, run_tercet, unless_refused, wait_for
 
 LONG = "北京市商业银行股份有限公司清算中心" * 400
 MAX_REQUEST = 4 << 20
 
 
 def refusal(client, method, request, service="Ledger"):
-    try:
-        client.call(method, request, service=service)
-    except Refused as refused:
-        assert refused.reason, f"{method}: {refused} carries no ErrorInfo"
-        size = len(refused.details.encode()) + sum(len(k) + len(v.encode()) for k, v in refused.metadata.items())
-        assert size < 4096, f"{method}: {size} bytes"
-        return refused
-    raise AssertionError(f"{method} was taken")
+    refused = expect_refusal(lambda: client.call(method, request, service=service))
+    assert refused.reason, f"{method}: {refused} carries no ErrorInfo"
+    size = len(refused.details.encode()) + sum(len(k) + len(v.encode()) for k, v in refused.metadata.items())
+    assert size < 4096, f"{method}: {size} bytes"
+    return refused
 
 
 def settled(client, request):
     """The receipts of an append, which is repeated until the outcome is known: on a busy machine 8,192 entries may take a while."""
-
-    def append():
-        try:
-            return client.call("Append", request, timeout=60).receipts
-        except Refused as refused:
-            assert refused.reason in ("OUTCOME_UNKNOWN", "NO_LEADER", "OVERLOADED"), refused
-            return None
-
-    return wait_for("receipts", append)
+    append = lambda: client.call("Append", request, timeout=60).receipts
+    return wait_for("receipts", lambda: unless_refused(append, only=("OUTCOME_UNKNOWN", "NO_LEADER", "OVERLOADED")))
 
 
 def conflict(client, request):
@@ -139,9 +128,7 @@ def operators(cluster):
     assert sorted(members.voters) == sorted(cluster.nodes), members
     refused = refusal(asked.client, "ChangeMember", change(node="b1", change=4), service="Admin")
     assert refused.reason == "MEMBER_REFUSED", refused
-    command = [str(TERCET), "member", "promote", "b1", "--endpoint", asked.endpoint]
-    said = subprocess.run(command, capture_output=True, text=True, timeout=60)
-    assert said.returncode == 0 and "voters" in said.stdout, said
+    assert "voters" in run_tercet("member", "promote", "b1", "--endpoint", asked.endpoint, timeout=60).stdout
     target = next(node for node in cluster.followers() if node is not asked and node.zone == leader.zone)
     asked.client.admin("TransferLeader", to=target.name)
     assert cluster.leader() is target

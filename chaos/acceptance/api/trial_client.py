@@ -1,6 +1,6 @@
 """The harness' own trial: a journal is made, written through a follower, survives the leader's kill -9, and is read everywhere."""
 
-from kit import Cluster, Refused, wait_for
+from kit import Cluster, unless_refused, wait_for
 
 
 def trial(dir):
@@ -11,12 +11,7 @@ def trial(dir):
         leader = cluster.leader()
         leader.kill()
 
-        def again():
-            try:
-                return follower.client.append("j", ["k2", "k3"])
-            except Refused as refused:
-                assert refused.reason, refused
-                return None
+        again = lambda: unless_refused(lambda: follower.client.append("j", ["k2", "k3"]), never=[""])
 
         assert [(r.seq, r.replayed) for r in wait_for("a new leader", again)] == [(2, True), (3, False)]
         leader.start()

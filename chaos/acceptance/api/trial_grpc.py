@@ -23,7 +23,7 @@ from grpc_reflection.v1alpha.proto_reflection_descriptor_database import (
 )
 from h2.connection import H2Connection
 from h2.events import ResponseReceived
-from kit import PATIENCE, ROOT, Client, Cluster, Line, Node, Refused, eventually, wait_for
+from kit import PATIENCE, ROOT, Client, Cluster, Line, Node, Refused, eventually, expect_refusal, wait_for
 
 GEO = 2
 SERVING, SERVICE_UNKNOWN = 1, 3
@@ -39,11 +39,7 @@ def advised_options() -> list[tuple[str, Any]]:
 
 
 def refusal(call: Any, request: Any, **how: Any) -> Any:
-    try:
-        call(request, **{"timeout": PATIENCE, **how})
-    except grpc.RpcError as error:
-        return Refused(error)
-    raise AssertionError("it was taken")
+    return expect_refusal(lambda: call(request, **{"timeout": PATIENCE, **how}))
 
 
 def said(answer: Any) -> str:

@@ -3,12 +3,13 @@
 import json
 import re
 import subprocess
-import threading
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 import pytest
-from kit import TERCET, Cluster, Refused, eventually, wait_for
+from kit import Cluster, Refused, eventually, expect_refusal, run_tercet, wait_for
+from kit.threads import Workers
 
 DAY = "2026-01-05"
 HOLD, ACCOUNT, INTERNAL = 6, 9, 4
@@ -69,10 +70,7 @@ def while_forming(cluster: Any) -> None:
 
     for node in others:
         wait_for("it answers", node.status)
-        try:
-            raise AssertionError(f"it was made at level 1: {create(node)}")
-        except Refused as refusal:
-            assert refusal.reason == "RECOVERING", refusal
+        expect_refusal(partial(create, node), "RECOVERING")
     last.start()
     assert eventually(lambda: create(others[0])).plain_names
     cluster.whole()
@@ -95,15 +93,12 @@ def listings(node: Any) -> None:
     verbs = [["balance"], ["account", "list"], ["hold", "list"]]
 
     def listed(*verb: str) -> subprocess.CompletedProcess[str]:
-        line = [str(TERCET), *verb, "--journal", "many", "--endpoint", node.endpoint]
-        return subprocess.run(line, capture_output=True, text=True, timeout=60, check=True)
+        return run_tercet(*verb, "--journal", "many", "--endpoint", node.endpoint, timeout=60)
 
     for verb in verbs:
         still = listed(*verb, "--json")
         assert not still.stderr and "asOfSeq" not in still.stdout, still.stderr
-    stop = threading.Event()
-
-    def write() -> None:
+    def write(_: int, stop: Any) -> None:
         count = 0
         while not stop.is_set():
             count += 1
@@ -116,9 +111,7 @@ def listings(node: Any) -> None:
 
         return wait_for("an entry comes between two pages", attempt)
 
-    writer = threading.Thread(target=write)
-    writer.start()
-    try:
+    with Workers(write):
         for _ in range(5):
             whole = listed("balance", "--json")
             total = sum(int(json.loads(line)["balance"]) for line in whole.stdout.splitlines())
@@ -128,9 +121,6 @@ def listings(node: Any) -> None:
             done = mixed(*verb, "--json")
             assert "different seqs" in json.loads(done.stderr)["warning"]["message"]
             assert len({json.loads(line)["asOfSeq"] for line in done.stdout.splitlines()}) > 1
-    finally:
-        stop.set()
-        writer.join()
 
 
 @pytest.mark.patient

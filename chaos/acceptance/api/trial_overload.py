@@ -9,7 +9,7 @@ from typing import Any
 
 import grpc
 import pytest
-from kit import LONG_RTT_MS, Client, Cluster, Refused, eventually
+from kit import LONG_RTT_MS, Client, Cluster, Refused, eventually, expect_refusal
 
 CALLERS, ENTRIES, PAYLOAD = 18, 16, b"x" * 60_000
 SHED = "wait for their turn"
@@ -60,11 +60,7 @@ def trial(dir: Path) -> str:
         shed = sum(SHED in str(said) for _, said in results)
         assert shed, f"nothing was shed: {results}"
         broken = large(leader.client, "broken").SerializeToString()[:-1]
-        try:
-            leader.client.call("Append", broken)
-            raise AssertionError("a broken message was taken")
-        except Refused as refused:
-            assert refused.reason == "REQUEST_MALFORMED", refused
+        expect_refusal(lambda: leader.client.call("Append", broken), "REQUEST_MALFORMED")
         answers = leader.client.stub("Ledger", "AppendStream")(iter([large(leader.client, "whole"), broken]), timeout=120)
         assert [next(answers).refused.reason for _ in range(2)] == ["", "REQUEST_MALFORMED"]
         return f"{len(results)} requests, {shed} shed"

@@ -6,13 +6,14 @@ at once: it is carried out all the same, and others append.
 """
 
 import struct
-import threading
 import time
+from functools import partial
 
 import grpc
 import pytest
-from kit import Client, Cluster, Refused, wait_for
+from kit import Client, Cluster, Refused, unless_refused, wait_for
 from kit.http2 import Http2
+from kit.threads import in_threads
 
 READERS, TAILS, ADMITTED = 40, 512, 256
 GEO = 2
@@ -41,12 +42,8 @@ def slow_but_steady(node, method, request, wrong):
 def slow_readers(leader):
     make, wrong = leader.client.type, []
     requests = [("Read", make("ReadRequest")(journal="large")), ("Tail", make("TailRequest")(journal="large", from_seq=1))]
-    threads = [threading.Thread(target=slow_but_steady, args=(leader, *requests[n % 2], wrong)) for n in range(READERS)]
     began = time.monotonic()
-    for thread in threads:
-        thread.start()
-    for thread in threads:
-        thread.join()
+    in_threads(partial(slow_but_steady, leader, *requests[n % 2], wrong) for n in range(READERS))
     assert not wrong, wrong[:5]
     return time.monotonic() - began
 
@@ -99,11 +96,8 @@ def untaken_answers(cluster, leader):
     def admitted():
         # They are alive: pings are answered.
         assert all(link.turn() for link in links)
-        try:
-            return client.append("small", ["another"], durability_class=GEO)
-        except Refused as refused:
-            assert refused.reason in ("OVERLOADED", "PLACEMENT_UNREACHABLE", "OUTCOME_UNKNOWN"), refused
-            return None
+        waiting = ("OVERLOADED", "PLACEMENT_UNREACHABLE", "OUTCOME_UNKNOWN")
+        return unless_refused(lambda: client.append("small", ["another"], durability_class=GEO), only=waiting)
 
     wait_for("the admission comes back", admitted, 25)
     for link in links:

@@ -7,7 +7,7 @@ another language may get wrong: a cut message, one in an unknown encoding, none 
 
 import grpc
 import pytest
-from kit import Client, Cluster, Refused
+from kit import Client, Cluster, Refused, expect_refusal
 
 GBK = "工商银行".encode("gbk")
 COUNT = 50
@@ -67,11 +67,8 @@ def broken_streams(client):
 
 def broken_calls(client):
     def refusal(method, request, **how):
-        try:
-            client.call(method, request, **how)
-        except Refused as refused:
-            return refused.code.name, refused.reason
-        raise AssertionError(f"{method} was taken")
+        refused = expect_refusal(lambda: client.call(method, request, **how))
+        return refused.code.name, refused.reason
 
     invalid = "INVALID_ARGUMENT"
     assert refusal("Append", in_gbk(client.entries("j", ["x"]))) == (invalid, "REQUEST_MALFORMED")
@@ -85,12 +82,8 @@ def broken_calls(client):
 
     def bare(path, request, **how):
         call = client.channel.unary_unary(path, request_serializer=lambda m: m, response_deserializer=lambda m: m)
-        try:
-            call(request, timeout=20, **how)
-        except grpc.RpcError as error:
-            refused = Refused(error)
-            return refused.code.name, refused.reason
-        raise AssertionError(f"{path} was taken")
+        refused = expect_refusal(lambda: call(request, timeout=20, **how))
+        return refused.code.name, refused.reason
 
     for path in ("/tercet.v1.Ledger/Nothing", "/tercet.v2.Ledger/Append", "/nothing"):
         assert bare(path, b"") == ("UNIMPLEMENTED", "METHOD_UNKNOWN"), path
@@ -100,11 +93,7 @@ def broken_calls(client):
     call = client.channel.stream_unary(
         "/tercet.v1.Ledger/Append", request_serializer=lambda m: m, response_deserializer=lambda m: m
     )
-    try:
-        call(iter([]), timeout=20)
-        raise AssertionError("no message was taken")
-    except grpc.RpcError as error:
-        assert Refused(error).reason == "REQUEST_MALFORMED", Refused(error)
+    expect_refusal(lambda: call(iter([]), timeout=20), "REQUEST_MALFORMED")
 
 
 def stopping_node(cluster):

@@ -1,8 +1,10 @@
 """Many requests in one AppendMany: each has its own outcome, through the leader and through a follower, and their order holds."""
 
+from functools import partial
+
 import grpc
 import pytest
-from kit import Cluster, Refused, eventually, on_a_steady_disk
+from kit import Cluster, Refused, eventually, expect_refusal, on_a_steady_disk
 
 COUNT = 200
 GEO = 2
@@ -59,12 +61,7 @@ def bad_input(client):
     answers = send(client, [too_many, client.entries("j", ["beside"])])
     assert answers[0].refused.code == grpc.StatusCode.INVALID_ARGUMENT.value[0] and answers[1].HasField("appended"), answers
     for count, reason in [(0, "REQUEST_MALFORMED"), (1_025, "REQUEST_TOO_LARGE")]:
-        try:
-            send(client, [client.entries("j", [f"never-{number}"]) for number in range(count)])
-        except Refused as refused:
-            assert refused.reason == reason, refused
-        else:
-            raise AssertionError(f"a message of {count} requests was taken")
+        expect_refusal(partial(send, client, [client.entries("j", [f"never-{number}"]) for number in range(count)]), reason)
     assert not client.append("j", ["never-0"])[0].replayed
 
 

@@ -9,22 +9,15 @@ import argparse
 import json
 import os
 import shutil
-import subprocess
 import urllib.request
 from functools import partial
 
 import pytest
-from kit import ALONE, CITY, TERCET, Client, Pki, Refused, cases, eventually, stop, wait_for
+from kit import ALONE, CITY, Client, Pki, cases, eventually, run_tercet, stop, tercet_says, unless_refused, wait_for
 from kit.backups import Backup, cut, endpoint, tercet
 from kit.checkpoints import ACCESS, Named, Restore, checkpoint, heads_of
 from kit.damage import flip_object
 from kit.takeover import take_over
-
-
-def said(*arguments, code=0):
-    done = subprocess.run([TERCET, *map(str, arguments)], capture_output=True, text=True, timeout=240, check=False)
-    assert done.returncode == code, done
-    return done.stdout + done.stderr
 
 
 def begin(cluster, journals, *flags):
@@ -121,7 +114,7 @@ def roles(dir):
         forget = ["backup", "forget", "--store", backup.url, *endpoint(node)]
         refusal = tercet(*forget, code=3)
         tercet(*forget, "--certs", certs)
-        audit = partial(said, "audit", "export", *endpoint(node), "--certs", auditor)
+        audit = partial(tercet_says, "audit", "export", *endpoint(node), "--certs", auditor)
         assert audit().count("forget") == 5, audit()
         assert "role backup" in refusal
 
@@ -129,7 +122,7 @@ def roles(dir):
         request = client.type("ReadCheckpointRequest")(step="READ", name=next(node.dir.glob("archive/0/*.unit")).name, offset=1)
         assert eventually(lambda: client.call("ReadCheckpoint", request, service="Admin")).piece
         wait_for("the read is audited", lambda: any("ReadLog" in line and "svc/reader" in line for line in audit().splitlines()), pause=1)
-        said("audit", "verify", *endpoint(node), "--certs", auditor)
+        run_tercet("audit", "verify", *endpoint(node), "--certs", auditor)
 
 
 def abandoned(dir):
@@ -185,10 +178,7 @@ def clone(dir):
 
 
 def is_readable(node, journal, seq):
-    try:
-        return bool(node.client.read(journal, from_seq=seq, to_seq=seq, consistency="LOCAL"))
-    except Refused:
-        return False
+    return bool(unless_refused(lambda: node.client.read(journal, from_seq=seq, to_seq=seq, consistency="LOCAL")))
 
 
 def rollback(dir):
@@ -240,19 +230,19 @@ def hole(dir):
         cluster.book(node, "newest", ["one", "idle"], 1)
         report = drill(backup)
         assert (report["unreadable"], report["missing"]) == (lost + 5, 2), report
-        said("drill", "verify", cluster.dir / "drill/report.json", *endpoint(node))
+        run_tercet("drill", "verify", cluster.dir / "drill/report.json", *endpoint(node))
 
         file, certificate = dir / "position.json", tercet("certificate", "show", *endpoint(node))
         file.write_text(json.dumps(certificate))
-        text = said("certificate", "verify", file, *endpoint(node))
+        text = tercet_says("certificate", "verify", file, *endpoint(node))
         assert f"one: {lost} entries (seq" in text and "idle: 5 entries (seq 1 to 5)" in text, text
         for journal in certificate["journals"]:
             file.write_text(json.dumps(certificate | {"journals": [journal | {"chain_hash": "00" * 32}]}))
-            said("certificate", "verify", file, *endpoint(node), code=5)
+            run_tercet("certificate", "verify", file, *endpoint(node), code=5)
         verify = ["verify", *endpoint(node), "--allow-unreachable", "--journal"]
-        assert f"{lost} entries (seq" in said(*verify, "one", code=1)
-        said(*verify, "two", "--resume", dir / "two.json")
-        assert "0 entries after seq 5" in said(*verify, "two", "--resume", dir / "two.json")
+        assert f"{lost} entries (seq" in tercet_says(*verify, "one", code=1)
+        run_tercet(*verify, "two", "--resume", dir / "two.json")
+        assert "0 entries after seq 5" in tercet_says(*verify, "two", "--resume", dir / "two.json")
 
         # A known hole excuses no other damage.
         unit = next((backup.url / report["cluster_id"]).glob("units/0/0-*"))
@@ -270,10 +260,10 @@ def offloaded(dir):
             cluster.book(node, f"unit-{count}", ["one"], count, payload)
             cut(node)
         from_the_hole = ["verify", *endpoint(node), "--journal", "one", "--resume", dir / "early.json"]
-        said(*from_the_hole)
+        run_tercet(*from_the_hole)
         cluster.book(node, "later", ["one"], 1000)
         verify = ["verify", *endpoint(node), "--journal", "one", "--resume", dir / "one.json"]
-        said(*verify)
+        run_tercet(*verify)
         backup("run", "--once", "--checkpoint", "never")
         wait_for("every node offloads", lambda: len(list(cluster.dir.glob("*/archive/0/*.head"))) == 10)
         # A restart empties the nodes' caches, from which the backup would repair the unit.
@@ -286,8 +276,8 @@ def offloaded(dir):
             (damage,) = backup("run", "--once", code=5)["damage"]
             assert unit.name in damage["object"]
         assert heads_of(Restore(backup, Named(dir, "restored")).plan("--partial")) == cluster.heads()
-        assert "not verified" in said(*verify, "--wait", "1", code=1)
-        assert "not verified" in said(*from_the_hole, "--wait", "1", "--timeout", "5", code=1)
+        assert "not verified" in tercet_says(*verify, "--wait", "1", code=1)
+        assert "not verified" in tercet_says(*from_the_hole, "--wait", "1", "--timeout", "5", code=1)
         unit.write_bytes(intact)
         backup("run", "--once")
 

@@ -14,7 +14,7 @@ import shutil
 from functools import partial
 
 import pytest
-from kit import ALONE, CITY, Refused, cases, eventually, stop, wait_for
+from kit import ALONE, CITY, Refused, cases, eventually, expect_refusal, stop, wait_for
 from kit.backups import Backup, cut, tercet
 from kit.checkpoints import ACCESS, JOURNALS, Named, Restore, assert_known, checkpoint, heads_of, starts
 from kit.damage import flip_object
@@ -37,11 +37,7 @@ def story(dir, url, env):
         for journal in JOURNALS:
             eventually(partial(node.client.create_journal, journal, 2))
         original.book(node, "oldest", JOURNALS)
-        try:
-            node.client.admin("ReadCheckpoint")
-            raise AssertionError("a caller without the role backup reads a checkpoint")
-        except Refused as refusal:
-            assert refusal.reason == "PERMISSION_DENIED", refusal
+        expect_refusal(lambda: node.client.admin("ReadCheckpoint"), "PERMISSION_DENIED")
         assert backup("run", "--once")["checkpoints"] == []
         cut(node)
         first = checkpoint(backup)

@@ -7,10 +7,9 @@ groups, and says so.
 import json
 import os
 import shutil
-import subprocess
 
 import pytest
-from kit import CITY, REMOTE_LINES, TERCET, Cluster, eventually
+from kit import CITY, REMOTE_LINES, Cluster, eventually, run_tercet
 from kit.backups import Backup, cut, endpoint, tercet
 from kit.damage import flip_object
 from kit.takeover import take_over
@@ -120,10 +119,7 @@ def salvage(cluster, backup, restores):
     position.write_text(remote.command("certificate", "show", "--json")[1])
 
     def listed(*source, code=0):
-        command = [TERCET, "salvage", *source, "--key-file", backup.key, "--certificate", position, *endpoint(remote)]
-        done = subprocess.run(list(map(str, command)), capture_output=True, text=True, timeout=120, check=False)
-        assert done.returncode == code, done.stderr
-        return done.stdout
+        return run_tercet("salvage", *source, "--key-file", backup.key, "--certificate", position, *endpoint(remote), code=code, timeout=120).stdout
 
     def states(text):
         return {(line["salvage"]["journal"], line["entry"]["key"], line["salvage"]["now"]) for line in map(json.loads, text.splitlines())}

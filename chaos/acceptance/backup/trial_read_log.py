@@ -3,7 +3,7 @@
 import json
 
 import pytest
-from kit import ALONE, Client, Cluster, Pki, Refused, eventually, wait_for
+from kit import ALONE, Client, Cluster, Pki, eventually, reason_of, wait_for
 
 TABLE = """
 [[grants]]
@@ -23,14 +23,6 @@ roles = ["auditor"]
 who = "human/security"
 roles = ["security-admin"]
 """ + ALONE
-
-
-def refusal(call):
-    try:
-        call()
-    except Refused as refused:
-        return refused.reason
-    return None
 
 
 def whole_log(client, last, max_bytes):
@@ -57,12 +49,12 @@ def trial(dir):
 
         is_done, said = apply()
         assert not is_done and "LEVEL_REFUSED" in said and "role backup" in said, said
-        assert refusal(lambda: backup["c1"].admin("ReadLog")) == "LEVEL_REFUSED"
+        assert reason_of(lambda: backup["c1"].admin("ReadLog")) == "LEVEL_REFUSED"
         wait_for("the raise", lambda: a1.command("level", "raise")[0])
         cluster.raised()
         is_done, said = apply()
         assert is_done, said
-        wait_for("the table is in force", lambda: all(refusal(lambda n=n: n.client.admin("ReadLog")) == "PERMISSION_DENIED" for n in cluster))
+        wait_for("the table is in force", lambda: all(reason_of(lambda n=n: n.client.admin("ReadLog")) == "PERMISSION_DENIED" for n in cluster))
 
         # Two units, and records after them.
         eventually(lambda: a1.client.create_journal("j"))
@@ -80,9 +72,9 @@ def trial(dir):
         assert list(backup["c1"].admin("ReadLog").units) == list(c1.client.admin("ListUnits").units)
         tallies = lambda: {(h.applied_index, h.tally) for h in (one.admin("ReadLog", from_index=last + 99) for one in backup.values())}
         wait_for("all nodes name one tally", lambda: len(eventually(tallies)) == 1)
-        assert refusal(lambda: backup["c1"].admin("ReadLog", group=1)) == "GROUP_NOT_FOUND"
+        assert reason_of(lambda: backup["c1"].admin("ReadLog", group=1)) == "GROUP_NOT_FOUND"
         peer = Client(c1.peer, credentials=Pki.credentials(cluster.pki.dir / "a2"))
-        assert refusal(lambda: peer.admin("ReadLog")) == "PERMISSION_DENIED"
+        assert reason_of(lambda: peer.admin("ReadLog")) == "PERMISSION_DENIED"
 
         # Each node tells of a new reader once, however often it polls.
         auditor = Client(a1.client_port, credentials=credentials["human/auditor"])
@@ -99,7 +91,7 @@ def trial(dir):
         assert status()["backup"] is None and "backup" not in c1.command("status")[1]
         point = {"cluster_id": head.cluster_id, "epoch": head.epoch, "epoch_id": head.epoch_id, "interval_ms": 3_600_000}
         for other in ({"cluster_id": bytes(16)}, {"epoch": 2}):
-            assert refusal(lambda other=other: backup["c1"].admin("ReportBackup", **point | other)) == "REQUEST_MALFORMED"
+            assert reason_of(lambda other=other: backup["c1"].admin("ReportBackup", **point | other)) == "REQUEST_MALFORMED"
         assert backup["c1"].admin("ReportBackup", age_ms=9_000_000, **point).stale
         c1.restart()
         kept = wait_for("c1 answers", c1.status)
@@ -118,7 +110,7 @@ def trial(dir):
         wait_for("the takeover", take_over, pause=0.5)
         after = eventually(lambda: backup["c1"].admin("ReadLog"))
         assert after.epoch == 2 and any(after.epoch_id) and whole_log(backup["c1"], last, 1 << 20) == log
-        assert refusal(lambda: backup["c1"].admin("ReportBackup", **point)) == "REQUEST_MALFORMED"
+        assert reason_of(lambda: backup["c1"].admin("ReportBackup", **point)) == "REQUEST_MALFORMED"
         a1.start()
-        wait_for("a1 is fenced", lambda: refusal(lambda: backup["a1"].admin("ReadLog")) == "FENCED", pause=0.3)
+        wait_for("a1 is fenced", lambda: reason_of(lambda: backup["a1"].admin("ReadLog")) == "FENCED", pause=0.3)
         return f"{len(log)} records"

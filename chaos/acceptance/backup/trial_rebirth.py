@@ -12,9 +12,8 @@ import shutil
 from pathlib import Path
 from typing import Any
 
-import grpc
 import pytest
-from kit import ALONE, TERCET, Client, Node, Pki, Refused, cases, eventually, named_stories, wait_for
+from kit import ALONE, TERCET, Client, Node, Pki, Refused, cases, eventually, expect_refusal, named_stories, wait_for, wait_for_each
 from kit.restores import Backups, Named, ask
 from kit.takeover import GEO, take_over
 from kit.versions import speaks
@@ -100,8 +99,7 @@ def admission(copy: Named, backups: Backups, plan: Path, other_plan: Path) -> No
     backups.restore(plan, first, second)
     backups.restore(other_plan, last)
     copy.revive(*copy.voters)
-    for node in copy.voters:
-        wait_for(f"{node.name} says why it waits", lambda node=node: any("is from cluster" in said for said in status(node).warnings))
+    wait_for_each(copy.voters, "says why it waits", lambda node: any("is from cluster" in said for said in status(node).warnings))
     assert not any(group.leader_id for node in copy.voters for group in status(node).groups)
     last.kill()
     backups.restore(plan, last)
@@ -151,11 +149,8 @@ def joins_by_copy(copy: Named, joining: Node) -> None:
 
 
 def refused_epoch(node: Node, epoch: int) -> Refused:
-    try:
-        node.client.stub("Ledger", "Append")(node.client.entries("j", ["stale"]), metadata=[("tercet-epoch", str(epoch))], timeout=20)
-    except grpc.RpcError as error:
-        return Refused(error)
-    raise AssertionError("a client of a later epoch was served")
+    call = node.client.stub("Ledger", "Append")
+    return expect_refusal(lambda: call(node.client.entries("j", ["stale"]), metadata=[("tercet-epoch", str(epoch))], timeout=20))
 
 
 def second_disaster(copy: Named, dir: Path) -> None:
@@ -206,11 +201,7 @@ def beside(dir: Path) -> None:
         assert "adaptive" not in ask(a1, "policy", "show") and a1.levels().level == speaks(TERCET)
         (again,) = append(a1, "j", [last.key], payload=b"x" * 4_000)
         assert again.replayed and (again.seq, again.chain_hash) == (last.seq, last.chain_hash), again
-        try:
-            a1.client.read("j", from_seq=wrong.seq + 1, after_chain_hash=wrong.chain_hash)
-            raise AssertionError("a reader beyond the cut was served")
-        except Refused as refused:
-            assert refused.reason == "HISTORY_FORKED", refused
+        expect_refusal(lambda: a1.client.read("j", from_seq=wrong.seq + 1, after_chain_hash=wrong.chain_hash), "HISTORY_FORKED")
         assert "restored" in refused_epoch(a1, 2).details
         assert append(a1, "j", ["wrong"], amount=1)[0].seq == wrong.seq
         placed = append(a1, "far", ["in the copy"])[0].attestation

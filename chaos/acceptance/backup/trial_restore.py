@@ -17,7 +17,6 @@ import re
 import shlex
 import shutil
 import subprocess
-import threading
 import time
 from datetime import UTC, datetime, timedelta, timezone
 from functools import partial
@@ -25,9 +24,10 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from kit import CITY, NEAR_RTT_MS, ROOT, TERCET, Client, Cluster, Refused, eventually, wait_for
+from kit import CITY, NEAR_RTT_MS, ROOT, TERCET, Client, Cluster, Refused, eventually, run_tercet, wait_for
 from kit.sealed_days import BANKS, DAYS, Journal, payment, two_days
 from kit.takeover import take_over
+from kit.threads import Workers
 
 PAGE = (ROOT / "docs/backup.md").read_text()
 KILLS = 20
@@ -68,9 +68,7 @@ class Operator:
 
     def run(self, *words: Any, code: int = 0) -> str:
         """Standard output, and standard error after it unless that must be JSON."""
-        command = [str(TERCET), *map(str, words)]
-        done = subprocess.run(command, cwd=self.dir, env=self.env, capture_output=True, encoding="utf-8", timeout=1800, check=False)
-        assert done.returncode == code, f"{words}: exit code {done.returncode}\n{done.stdout}{done.stderr}"
+        done = run_tercet(*words, code=code, timeout=1800, cwd=self.dir, env=self.env)
         if "--json" in words:
             assert all(json.loads(line) for line in done.stderr.splitlines())
             return done.stdout
@@ -97,19 +95,17 @@ class Operator:
         self.env["TERCET_ENDPOINT"] = cluster.endpoints
 
 
-class Writers:
+class Writers(Workers):
     """Clients that append until they are stopped. `receipts`: by seq, the key, the chain hash and when it was acknowledged."""
 
     def __init__(self, cluster: Named) -> None:
         self.receipts: dict[int, tuple[str, bytes, float]] = {}
-        self.stopped = threading.Event()
-        self.threads = [threading.Thread(target=self.write, args=(node,), daemon=True) for node in (cluster["a1"], cluster["b1"])]
-        for thread in self.threads:
-            thread.start()
+        super().__init__(partial(self.write, [cluster["a1"], cluster["b1"]]), 2, patience=30)
 
-    def write(self, node: Any) -> None:
+    def write(self, nodes: list[Any], number: int, stopped: Any) -> None:
+        node = nodes[number]
         client, count = Client(node.client_port), 0
-        while not self.stopped.wait(0.05):
+        while not stopped.wait(0.05):
             count += 1
             try:
                 receipts = client.append("load", [f"{node.name}-{count}-{at}" for at in range(3)], timeout=5.0)
@@ -117,11 +113,6 @@ class Writers:
                 continue
             self.receipts |= {receipt.seq: (receipt.key, receipt.chain_hash, time.time()) for receipt in receipts}
         client.close()
-
-    def stop(self) -> None:
-        self.stopped.set()
-        for thread in self.threads:
-            thread.join(30)
 
 
 def seconds(text: str) -> float:

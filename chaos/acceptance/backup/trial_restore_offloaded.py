@@ -4,10 +4,9 @@ Then the restored cluster offloads to a backup of its own in the same store, and
 """
 
 import shutil
-from functools import partial
 
 import pytest
-from kit import Cluster, eventually, wait_for
+from kit import Cluster, eventually, wait_for, wait_for_each
 from kit.backups import PLANTED, Backup, cut, tercet
 from kit.sealed_days import BANKS, DAYS, Journal, payment, two_days
 
@@ -30,8 +29,7 @@ class Bank(Cluster):
         offload = ["--offload", self.backup.url, "--single-store", "--offload-key-file", str(self.backup.key), "--keep-local-days", "0"]
         for node in self:
             node.start("--key-file", str(self.node_key), *offload)
-        for node in self:
-            wait_for(f"{node.name} knows a leader", lambda node=node: (group := node.group()) and group.leader_id > 0)
+        wait_for_each(self, "knows a leader", lambda node: (group := node.group()) and group.leader_id > 0)
         # A new cluster raises itself, and a restored one keeps its level.
         wait_for("every node is at level 2 or above", lambda: all(node.levels().level >= 2 for node in self))
 
@@ -43,8 +41,7 @@ class Bank(Cluster):
         def has_only_heads(node):
             return any(node.dir.glob("archive/*/*.head")) and not any(node.dir.glob("archive/*/*.unit"))
 
-        for node in self:
-            wait_for(f"{node.name} offloads every unit", partial(has_only_heads, node), pause=0.2)
+        wait_for_each(self, "offloads every unit", has_only_heads, pause=0.2)
 
     def append(self, key):
         (receipt,) = eventually(lambda: self["b1"].client.append(OLD, [key], payload=PLANTED))

@@ -12,7 +12,7 @@ from email.utils import formatdate
 from urllib.parse import unquote, urlsplit
 
 import pytest
-from kit import TERCET, Cluster, eventually, wait_for
+from kit import Cluster, eventually, run_tercet, tercet_says, wait_for
 from kit.bucket import Bucket
 from kit.offload import PATIENT, files, warnings
 from kit.stores import BUCKET, Server, environment, reply
@@ -47,17 +47,11 @@ class Picky(Bucket):
         return reply(handler, 200, [("etag", '"1"')], b"")
 
 
-def tercet(*words, env=None, code=0):
-    done = subprocess.run([TERCET, *map(str, words)], env=env, capture_output=True, text=True, timeout=120, check=False)
-    assert done.returncode == code, done
-    return done.stdout + done.stderr
-
-
 def a_late_vault_is_retried(node, dir):
     serve = ["serve", "--topology", node.topology, "--node", node.name, "--data-dir", dir / "late"]
-    tercet(*serve, "--key-command", "false", code=78)
-    tercet(*serve, "--key-command", "false", "--retry-key-command", code=1)
-    tercet(*serve, "--key-file", dir / "none", "--retry-key-command", code=78)
+    run_tercet(*serve, "--key-command", "false", code=78)
+    run_tercet(*serve, "--key-command", "false", "--retry-key-command", code=1)
+    run_tercet(*serve, "--key-file", dir / "none", "--retry-key-command", code=78)
 
 
 def a_private_authority(dir, bucket, key, rootless):
@@ -68,8 +62,8 @@ def a_private_authority(dir, bucket, key, rootless):
     context.load_cert_chain(pem, secret)
     server.get_request = lambda: (context.wrap_socket(server.socket.accept()[0], server_side=True), None)
     verify = ["backup", "verify", "--key-file", key, "--from", f"s3://{BUCKET}/t?endpoint=https://127.0.0.1:{server.port}"]
-    assert "AWS_CA_BUNDLE" in tercet(*verify, env=rootless, code=2)
-    tercet(*verify, env={**rootless, "AWS_CA_BUNDLE": str(pem)})
+    assert "AWS_CA_BUNDLE" in tercet_says(*verify, env=rootless, code=2)
+    run_tercet(*verify, env={**rootless, "AWS_CA_BUNDLE": str(pem)})
 
 
 @pytest.mark.long
@@ -89,7 +83,7 @@ def trial(dir):
         shared.mkdir()
         shared.chmod(0o750)
         for to in (url, shared):
-            tercet("backup", "run", "--once", "--to", to, "--key-file", key, "--endpoint", bank["a1"].endpoint, env=env)
+            run_tercet("backup", "run", "--once", "--to", to, "--key-file", key, "--endpoint", bank["a1"].endpoint, env=env)
         assert all(path.stat().st_mode & 0o047 == 0o040 for path in shared.rglob("*")), "the group reads, and nobody else"
         a_private_authority(dir, bucket, key, env)
 
@@ -115,6 +109,6 @@ def trial(dir):
         assert [(store.away, store.bad_objects) for store in node.status().offload_stores] == [("", 1), ("", 0)]
     before = set(bucket.root.glob("t/*/keys/*/*"))
     rewrap = ["keys", "rewrap", "--backup", url, "--key-file", key, "--new-key-file", new]
-    named = json.loads(tercet(*rewrap, "--json", env=env))["deleted_objects"]
+    named = json.loads(tercet_says(*rewrap, "--json", env=env))["deleted_objects"]
     assert named == [f"s3://{BUCKET}/{path.relative_to(bucket.root)}" for path in before]
-    assert "not revoked" in tercet(*rewrap, env=env)
+    assert "not revoked" in tercet_says(*rewrap, env=env)

@@ -13,7 +13,7 @@ from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime, timedelta
 
 import pytest
-from kit import ALONE, CITY, ROOT, TERCET, Cluster, wait_for
+from kit import ALONE, CITY, ROOT, TERCET, Cluster, finished, json_lines, wait_for
 from kit.surroundings import skip_part
 from kit.takeover import take_over
 
@@ -50,13 +50,10 @@ class Desk:
         self.cluster, self.dir = cluster, cluster.dir
 
     def __call__(self, *words, code=0, node="b1", before=()):
-        command = [*before, str(TERCET), *map(str, words), "--endpoint", self.cluster[node].endpoint]
-        done = subprocess.run(command, capture_output=True, text=True, timeout=120, cwd=self.dir, check=False)
-        assert done.returncode == code, (words, done.returncode, done.stdout, done.stderr)
-        return done
+        return finished([*before, TERCET, *words, "--endpoint", self.cluster[node].endpoint], code, timeout=120, cwd=self.dir)
 
     def rows(self, *words, **how):
-        return [json.loads(line) for line in self(*words, "--json", **how).stdout.splitlines()]
+        return json_lines(self(*words, "--json", **how).stdout)
 
     def payments(self, journal):
         stored = map(json.loads, self("read", "--journal", journal).stdout.splitlines())

@@ -8,15 +8,14 @@ same, and in every session the positions sum to zero.
 
 import collections
 import hashlib
-import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 from datetime import date, timedelta
 from functools import partial
 
 import pytest
-from kit import Cluster, Refused, eventually
-from kit.threads import in_threads
+from kit import Cluster, Refused, eventually, expect_refusal
+from kit.threads import Workers, in_threads
 
 PAYMENT, ADJUSTMENT, REVERSAL, CUTOFF, HOLD, POST, VOID, ACCOUNT, SESSION = 1, 2, 4, 5, 6, 7, 8, 9, 10
 DEBIT, CREDIT = 1, 2
@@ -64,36 +63,27 @@ class Journal:
         return self.append(key, ACCOUNT, account=dict(account=account, **rule))
 
 
-def refused(call):
-    """The refusal that a call ends with."""
-    try:
-        answer = call()
-    except Refused as refusal:
-        return refusal
-    raise AssertionError(f"it was taken: {answer}")
-
-
 def limits(journal):
     cap = dict(currency="CNY", floor=-1000)
     # A mistyped name must not declare an account: the real one would not be frozen.
-    assert refused(lambda: journal.rule("ICBKCNBX", "typo", status=4)).reason == "ACCOUNT_UNKNOWN"
+    assert expect_refusal(lambda: journal.rule("ICBKCNBX", "typo", status=4)).reason == "ACCOUNT_UNKNOWN"
     for bank in BANKS:
         journal.rule(bank, f"declare-{bank}", participant=bank, role=POSITION, limits=[cap])
-    again = refused(lambda: journal.rule("ICBKCNBJ", "declare again", participant="ICBKCNBJ", role=POSITION))
+    again = expect_refusal(lambda: journal.rule("ICBKCNBJ", "declare again", participant="ICBKCNBJ", role=POSITION))
     assert (again.reason, again.metadata["field"]) == ("ACCOUNT_CONFLICT", "entries[0].account.role"), again
-    assert refused(lambda: journal.append("nobody", PAYMENT, amount=1, payee="nobody")).reason == "ACCOUNT_UNKNOWN"
+    assert expect_refusal(lambda: journal.append("nobody", PAYMENT, amount=1, payee="nobody")).reason == "ACCOUNT_UNKNOWN"
     journal.append("p1", PAYMENT, amount=900)
-    told = refused(lambda: journal.append("p2", PAYMENT, amount=101))
+    told = expect_refusal(lambda: journal.append("p2", PAYMENT, amount=101))
     assert (told.reason, told.metadata["short_by"], told.metadata["account"]) == ("LIMIT_EXCEEDED", "1", "ICBKCNBJ"), told
     # A lowered cap holds nothing up that comes in.
     journal.rule("ICBKCNBJ", "lower", limits=[dict(currency="CNY", floor=-10)])
     journal.append("in", PAYMENT, amount=100, payer="BKCHCNBJ", payee="ICBKCNBJ")
-    assert refused(lambda: journal.append("p3", PAYMENT, amount=1)).reason == "LIMIT_EXCEEDED"
+    assert expect_refusal(lambda: journal.append("p3", PAYMENT, amount=1)).reason == "LIMIT_EXCEEDED"
     journal.rule("ICBKCNBJ", "raise", limits=[dict(currency="CNY", floor=-1000)])
     journal.rule("BKCHCNBJ", "freeze", status=4)
-    assert refused(lambda: journal.append("p4", PAYMENT, amount=1)).reason == "ACCOUNT_FROZEN"
+    assert expect_refusal(lambda: journal.append("p4", PAYMENT, amount=1)).reason == "ACCOUNT_FROZEN"
     journal.rule("BKCHCNBJ", "thaw", status=1)
-    assert refused(lambda: journal.rule("BKCHCNBJ", "close", status=5)).reason == "ACCOUNT_NOT_EMPTY"
+    assert expect_refusal(lambda: journal.rule("BKCHCNBJ", "close", status=5)).reason == "ACCOUNT_NOT_EMPTY"
 
 
 def holds(journal):
@@ -101,14 +91,14 @@ def holds(journal):
     account = journal.ask("GetAccount", "GetAccountRequest", account="ICBKCNBJ")
     balance = account.balances[0]
     assert (balance.balance, balance.held_debits, balance.available) == ("-800", "150", "50"), balance
-    assert refused(lambda: journal.append("too much", PAYMENT, amount=51)).reason == "LIMIT_EXCEEDED"
+    assert expect_refusal(lambda: journal.append("too much", PAYMENT, amount=51)).reason == "LIMIT_EXCEEDED"
     journal.append("part", POST, amount=100, link=(POSTS, hold))
-    told = refused(lambda: journal.append("rest", POST, amount=51, link=(POSTS, hold)))
+    told = expect_refusal(lambda: journal.append("rest", POST, amount=51, link=(POSTS, hold)))
     assert (told.reason, told.metadata["left"]) == ("HOLD_EXCEEDED", "50"), told
     held = journal.ask("ListHolds", "ListHoldsRequest", account="ICBKCNBJ").holds
     assert [(one.key, one.postings[0].amount) for one in held] == [("hold", 50)], held
     journal.append("void", VOID, link=(VOIDS, hold))
-    assert refused(lambda: journal.append("again", POST, amount=1, link=(POSTS, hold))).reason == "HOLD_RESOLVED"
+    assert expect_refusal(lambda: journal.append("again", POST, amount=1, link=(POSTS, hold))).reason == "HOLD_RESOLVED"
 
 
 def reversals(cluster, journal):
@@ -130,7 +120,7 @@ def reversals(cluster, journal):
     assert len(won) == 1 and {one.reason for one in lost} == {"REVERSED_ALREADY"}, told
     assert {one.metadata["by_seq"] for one in lost} == {str(won[0].seq)}, (won, lost)
     how = dict(payer="BKCHCNBJ", payee="ICBKCNBJ", amount=50)
-    assert refused(lambda: journal.append("undo it", REVERSAL, link=(REVERSES, won[0]), **how)).reason == "TARGET_KIND"
+    assert expect_refusal(lambda: journal.append("undo it", REVERSAL, link=(REVERSES, won[0]), **how)).reason == "TARGET_KIND"
 
 
 def returns(journal):
@@ -141,11 +131,11 @@ def returns(journal):
     undone = journal.ask("GetEntry", "GetEntryRequest", key="parts").undone
     assert (undone.by_seq, [one.amount for one in undone.left]) == (part.seq, [50, 50]), undone
     for relation, amount in ((RETURNS, 51), (REVERSES, 49)):
-        told = refused(lambda: journal.append("wrong part", REVERSAL, amount=amount, link=(relation, paid), **back))
+        told = expect_refusal(lambda: journal.append("wrong part", REVERSAL, amount=amount, link=(relation, paid), **back))
         field = "entries[0].postings[0].amount"
         assert (told.reason, told.metadata["left"], told.metadata["field"]) == ("REVERSAL_EXCEEDS", "50", field), told
     half = journal.client.type("Receipt")(key="parts", content_hash=paid.content_hash[:16] + bytes(16))
-    told = refused(lambda: journal.append("forged", REVERSAL, amount=50, link=(REVERSES, half), timeout=5, **back))
+    told = expect_refusal(lambda: journal.append("forged", REVERSAL, amount=50, link=(REVERSES, half), timeout=5, **back))
     assert told.reason == "TARGET_MISMATCH", told
     journal.append("rest back", REVERSAL, amount=50, link=(REVERSES, paid), **back)
     assert not journal.ask("GetEntry", "GetEntryRequest", key="parts").undone.left
@@ -173,10 +163,10 @@ def after_a_failover(cluster, journal):
 
 def the_day(cluster, journal, cuts, kills):
     """Writers, cut-offs and failovers at once."""
-    stop, done, faults = threading.Event(), collections.Counter(), []
+    done, faults = collections.Counter(), []
     day = [FIRST]
 
-    def write(number):
+    def write(number, stop):
         nodes, count = list(cluster), 0
         while not stop.is_set():
             count += 1
@@ -190,10 +180,7 @@ def the_day(cluster, journal, cuts, kills):
                     faults.append(refusal)
                     return
 
-    writers = [threading.Thread(target=write, args=(number,)) for number in range(4)]
-    for writer in writers:
-        writer.start()
-    try:
+    with Workers(write, 4):
         for cut in range(cuts):
             closing, following = day[0], day[0] + timedelta(days=1)
             through = list(cluster)[cut % 5]
@@ -210,10 +197,6 @@ def the_day(cluster, journal, cuts, kills):
                 eventually(lambda: journal.at(through).append(f"cut-{closing}", CUTOFF, day=closing, cutoff=body, timeout=10))
             day[0] = following
             time.sleep(0.02)
-    finally:
-        stop.set()
-        for writer in writers:
-            writer.join()
     assert not faults, faults[0]
     return done
 

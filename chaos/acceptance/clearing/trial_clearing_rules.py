@@ -7,7 +7,8 @@ from concurrent.futures import ThreadPoolExecutor
 from xml.etree import ElementTree
 
 import pytest
-from kit import NEAR_RTT_MS, ROOT, TERCET, Client, Cluster, Pki, Refused, wait_for
+from kit import NEAR_RTT_MS, ROOT, TERCET, Client, Cluster, Pki, expect_refusal, wait_for
+from kit.refusals import is_denied
 
 A, B, C, D = (letter * 4 + "CNBJ" for letter in "ABCD")
 OPERATOR, WRITER = "human/clearing.li", "svc/gateway-1"
@@ -91,9 +92,7 @@ class House:
         return client.call("Append", request).receipts
 
     def refusal(self, who, *entries):
-        with pytest.raises(Refused) as caught:
-            self.append(who, *entries)
-        return caught.value
+        return expect_refusal(lambda: self.append(who, *entries))
 
     def pay(self, key, *how):
         return self.append(WRITER, {"key": key, "kind": "PAYMENT", "postings": postings(*how)})
@@ -309,16 +308,6 @@ STORIES = [
 ]
 
 
-def is_shut_out(node, credentials):
-    client = Client(node.client_port, credentials=credentials)
-    try:
-        return not client.status()
-    except Refused as refused:
-        return refused.reason == "PERMISSION_DENIED"
-    finally:
-        client.close()
-
-
 @pytest.mark.patient
 def trial(dir):
     with Cluster(dir, tls=True, rtt_ms=NEAR_RTT_MS) as cluster:
@@ -326,7 +315,7 @@ def trial(dir):
         clients = {who: Client(cluster[node].client_port, credentials=credentials[who]) for who, node in ((OPERATOR, "a1"), (WRITER, "b1"))}
         check_forgery = an_old_forgery_stops_the_operator(House(cluster, clients, "forged"))
         cluster["a1"].says("access", "apply", str(ROOT / "node/deploy/ansible/example/access.toml"), certs="human-sec.wu")
-        wait_for("the table is in force everywhere", lambda: all(is_shut_out(node, credentials["svc/nobody"]) for node in cluster))
+        wait_for("the table is in force everywhere", lambda: all(is_denied(node, credentials["svc/nobody"]) for node in cluster))
         check_forgery()
         for number, story in enumerate(STORIES):
             story(House(cluster, clients, f"house{number}"))

@@ -6,7 +6,7 @@ In the end every payment is booked as often as the city told its bank, however o
 import json
 
 import pytest
-from kit import CITY, Cluster, wait_for
+from kit import CITY, Cluster, json_lines, wait_for
 from kit.importing import A, B, C, D, back, message, said
 from kit.importing import pay as transfer
 from kit.settlement import Journal, named, pay
@@ -25,7 +25,7 @@ def salvage(j, cluster, code):
     """Writes salvaged.ndjson. Returns its lines by transaction id or key, and what was said."""
     written, words = j.tercet("salvage", *(cluster[name].dir for name in CITY), "--certificate", "position.json", own=False, code=code)
     (j.dir / "salvaged.ndjson").write_text(written)
-    lines = [json.loads(line) for line in written.splitlines()]
+    lines = json_lines(written)
     ids = [line["entry"].get("references", {}) for line in lines]
     return {one.get("instructionId") or one.get("transactionId") or line["entry"]["key"]: line for one, line in zip(ids, lines)}, words
 

@@ -3,11 +3,10 @@
 import json
 import os
 import re
-import subprocess
 from pathlib import Path
 
 import pytest
-from kit import NEAR_RTT_MS, ROOT, TERCET, Cluster
+from kit import NEAR_RTT_MS, ROOT, TERCET, Cluster, finished
 from kit.settlement_models import CentralBank, Readers, agree
 
 A, B, C, D = (letter * 4 + "CNBJ" for letter in "ABCD")
@@ -27,8 +26,7 @@ def trial(dir: Path) -> None:
         env = os.environ | {"PATH": f"{desk / 'bin'}:{os.environ['PATH']}", "TERCET_ENDPOINT": cluster["a1"].endpoint}
 
         def shell(commands: str) -> str:
-            done = subprocess.run(["bash", "-ec", commands], cwd=desk, env=env, capture_output=True, text=True, timeout=120, check=False)
-            assert done.returncode == 0, f"{commands}{done.stdout}{done.stderr}"
+            done = finished(["bash", "-ec", commands], cwd=desk, env=env, timeout=120)
             central.read(desk.glob("rtgs/*"))
             banks.read(desk.glob("notices/*"))
             return done.stdout

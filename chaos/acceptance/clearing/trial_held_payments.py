@@ -6,12 +6,12 @@ import sys
 from decimal import Decimal
 
 import pytest
-from kit import TERCET, Cluster, wait_for
+from kit import TERCET, Cluster, finished, wait_for
 from kit.delivery import A, B, wrap
 from kit.exports import PAYMENTS, in_duckdb
 from kit.held_payments import KEYS, UETRS, Switch
 from kit.receiving_banks import Banks
-from kit.sealed_days import SCRIPT, finished
+from kit.sealed_days import SCRIPT
 from kit.settlement import DAY, NEXT_DAY
 
 

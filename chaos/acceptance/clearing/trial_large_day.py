@@ -8,11 +8,11 @@ measures how long appends stand still at the cut-off, when the holds expire; tha
 
 import collections
 import random
-import threading
 import time
 
 import pytest
 from kit import Cluster, eventually
+from kit.threads import Workers
 
 PAYMENT, CUTOFF, HOLD, ACCOUNT = 1, 5, 6, 9
 DEBIT, CREDIT = 1, 2
@@ -129,18 +129,16 @@ def cut(client, accounts, holds):
     for count, add in ((accounts // 2, wide), (holds, reserve)):
         for _, receipt in batches(client, "wide", numbered(count, add)):
             assert not receipt.refused.reason, receipt
-    times, stop = [], threading.Event()
+    times = []
 
-    def write():
+    def write(_, stop):
         while not stop.is_set():
             request = client.type("AppendRequest")(journal="wide")
             post(request.entries.add(key=f"beside-{len(times)}", kind=PAYMENT, business_date=DAY), "from-0", "to-0", 1)
             eventually(lambda: client.call("Append", request))
             times.append(time.monotonic())
 
-    writer = threading.Thread(target=write)
-    writer.start()
-    try:
+    with Workers(write):
         time.sleep(2)
         began = time.monotonic()
         request = client.type("AppendRequest")(journal="wide")
@@ -148,9 +146,6 @@ def cut(client, accounts, holds):
         entry.cutoff.closing, entry.cutoff.next = DAY, NEXT
         eventually(lambda: client.call("Append", request))
         time.sleep(2)
-    finally:
-        stop.set()
-        writer.join()
     gaps = sorted((after - before, before) for before, after in zip(times, times[1:]))
     usual = gaps[len(gaps) // 2][0]
     there = max(gap for gap, at in gaps if began - 0.5 < at + gap and at < began + 0.5)

@@ -3,12 +3,10 @@
 A pays B, B pays C and C pays A 100 each, with caps of 10.
 """
 
-import json
-import subprocess
 
 import pytest
 from google.protobuf.json_format import ParseDict
-from kit import CITY, REMOTE_LINES, TERCET, Cluster, wait_for
+from kit import CITY, REMOTE_LINES, Cluster, json_lines, run_tercet, wait_for
 from kit.net_limits import DATE, NEXT_DATE, J, append, payment
 from kit.reading import keys, tercet
 from kit.takeover import take_over
@@ -53,13 +51,7 @@ def verifiers(cluster):
     tercet(cluster, "day", "seal", DATE, *J, "--close-late")
     tercet(cluster, "pack", "make", DATE, *J, "--out", cluster.dir / "pack")
     assert cluster["a1"].command("verify", *J)[0]
-    offline("pack", "verify", cluster.dir / "pack")
-
-
-def offline(*arguments):
-    done = subprocess.run([str(TERCET), *map(str, arguments)], capture_output=True, text=True, timeout=120, check=False)
-    assert done.returncode == 0, done
-    return done.stdout
+    run_tercet("pack", "verify", cluster.dir / "pack")
 
 
 @pytest.mark.long
@@ -77,14 +69,14 @@ def trial(dir):
             append(cluster, ring(name, date=NEXT_DATE), "--net-limits")
         append(cluster, [payment("lone", "X", "Y", 1, NEXT_DATE)])
         cluster.kill(*CITY)
-        assert "(1 with net limits)" in offline("inspect", cluster["a1"].dir)
+        assert "(1 with net limits)" in run_tercet("inspect", cluster["a1"].dir).stdout
         take_over(remote)
         # Somebody takes a key of the second ring for another payment.
         append(cluster, [payment("r4-B", "X", "Y", 1, NEXT_DATE)])
         position = dir / "position.json"
         position.write_text(remote.command("certificate", "show", "--json")[1])
         done = tercet(cluster, "salvage", *[cluster[name].dir for name in CITY], "--certificate", position, code=6)
-        salvaged = [json.loads(line) for line in done.stdout.splitlines()]
+        salvaged = json_lines(done.stdout)
         assert [line["salvage"].get("net_request", {}).get("entries") for line in salvaged] == [3] * 6 + [None], salvaged
         assert [line["salvage"]["now"] for line in salvaged] == ["new"] * 3 + ["conflict"] * 3 + ["new"], salvaged
 

@@ -6,7 +6,7 @@ import subprocess
 from pathlib import Path
 
 import pytest
-from kit import ROOT, TERCET, Cluster
+from kit import ROOT, Cluster, run_tercet
 
 DAY, NEXT_DAY = "2026-01-05", "2026-01-06"
 BANK = "AAAACNBJ"
@@ -24,10 +24,7 @@ class Desk:
         self.port, self.dir = port, dir
 
     def tercet(self, *words: object, codes: tuple[int, ...] = (0,)) -> subprocess.CompletedProcess[str]:
-        command = [str(TERCET), *map(str, words), "--endpoint", f"127.0.0.1:{self.port}", "--journal", "interbank"]
-        done = subprocess.run(command, capture_output=True, encoding="utf-8", timeout=120, cwd=self.dir, check=False)
-        assert done.returncode in codes, (words, done.returncode, done.stdout, done.stderr)
-        return done
+        return run_tercet(*words, "--endpoint", f"127.0.0.1:{self.port}", "--journal", "interbank", code=codes, timeout=120, cwd=self.dir)
 
     def expect(self, kinds: str, text: str, *flags: str, account: str = BANK) -> list[str]:
         """A file with this text has these differences. Returns what was not compared."""

@@ -4,7 +4,7 @@ By raw gRPC and through followers. A repeated request gets the same words from e
 """
 
 import pytest
-from kit import Cluster, Refused, wait_for
+from kit import Cluster, expect_refusal, unless_refused, wait_for
 
 RECORD = 1
 
@@ -50,12 +50,8 @@ def trial(dir):
         # It is final for its key: whoever does not ask for recorded refusals must not take it for booked.
         alone = entries(client, ["late"], ["2025-12-31"])
         alone.on_refusal = 0
-        try:
-            cluster["b1"].client.call("Append", alone)
-        except Refused as refusal:
-            assert (refusal.reason, refusal.metadata["seq"]) == ("ENTRY_REFUSED", "3"), refusal
-        else:
-            raise AssertionError("a recorded refusal is acknowledged as if it were booked")
+        refusal = expect_refusal(lambda: cluster["b1"].client.call("Append", alone))
+        assert (refusal.reason, refusal.metadata["seq"]) == ("ENTRY_REFUSED", "3"), refusal
 
         stored = cluster["c1"].client.read("j")
         assert [(s.seq, s.refused.reason) for s in stored] == [(1, ""), (2, ""), (3, "BUSINESS_DATE_CLOSED"), (4, "")], stored
@@ -66,7 +62,4 @@ def trial(dir):
 
 
 def answers(node):
-    try:
-        return bool(node.client.append("j", ["known"], timeout=5))
-    except Refused:
-        return False
+    return bool(unless_refused(lambda: node.client.append("j", ["known"], timeout=5)))

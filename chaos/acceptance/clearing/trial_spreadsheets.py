@@ -2,7 +2,6 @@
 
 import csv
 import datetime
-import json
 import re
 import struct
 import subprocess
@@ -14,7 +13,7 @@ from typing import Any
 
 import openpyxl
 import pytest
-from kit import TERCET
+from kit import TERCET, json_lines
 from kit.surroundings import DATA, has_data
 from openpyxl.utils.datetime import CALENDAR_MAC_1904
 
@@ -27,7 +26,7 @@ def check(file: Path, *flags: str) -> tuple[int, list[dict[str, Any]]]:
     line = [str(TERCET), "import", str(file), "--check", "--json", *flags]
     done = subprocess.run(line, capture_output=True, text=True, timeout=120, check=False)
     assert done.returncode in (0, 2) and done.stdout, (file.name, done.returncode, done.stderr)
-    return done.returncode, [json.loads(line) for line in done.stdout.splitlines()]
+    return done.returncode, json_lines(done.stdout)
 
 
 def rows(file: Path, *flags: str) -> list[list[str]]:

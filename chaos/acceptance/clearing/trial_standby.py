@@ -9,7 +9,7 @@ import tempfile
 from pathlib import Path
 
 import pytest
-from kit import ROOT, TERCET, Cluster, wait_for
+from kit import ROOT, TERCET, Cluster, finished, wait_for
 from kit.delivery import BANKS, A, B, C, House
 from kit.receiving_banks import Banks
 from kit.restores import Backups, Named
@@ -164,9 +164,7 @@ def roles(dir):
         def tercet(who, *words, code=0, stdin=""):
             where = ["--endpoint", cluster["b1"].endpoint, "--certs", cluster.pki.dir / who.replace("/", "-")]
             command = [TERCET, *words, *where, *["--journal", "roles"] * (words[0] != "access")]
-            done = subprocess.run(command, capture_output=True, text=True, timeout=120, input=stdin, cwd=dir, check=False)
-            assert code is None or done.returncode == code, done
-            return done
+            return finished(command, code, timeout=120, stdin=stdin, cwd=dir)
 
         def append(who, key, entry):
             return tercet(who, "append", "--file", "-", stdin=json.dumps({"key": key, "businessDate": DAY, **entry}), code=None).stderr

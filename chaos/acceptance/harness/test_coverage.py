@@ -7,7 +7,7 @@ import re
 import subprocess
 import sys
 
-from kit import ROOT, TERCET
+from kit import ROOT, TERCET, finished
 
 # A name stands for the subcommands below it, too.
 NEED_NO_TRIAL = {
@@ -39,8 +39,7 @@ def subcommands():
 
 def test_each_subcommand_that_matters_has_a_trial_that_is_not_long():
     command = [sys.executable, "-m", "pytest", "--collect-only", "-q", "--list-covered", "-m", "not long and not stage"]
-    listed = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
-    assert listed.returncode == 0, listed.stdout + listed.stderr
+    listed = finished(command, cwd=ROOT, timeout=None)
     covered, known = set(re.findall(r"^covers: (.*)$", listed.stdout, re.MULTILINE)), subcommands()
 
     excused = {listed: {name for name in known if f"{name} ".startswith(f"{listed} ")} for listed in NEED_NO_TRIAL}

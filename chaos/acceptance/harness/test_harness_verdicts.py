@@ -9,6 +9,7 @@ import subprocess
 from pathlib import Path
 
 import pytest
+from kit import finished
 from kit.surroundings import CHAOS
 
 pytestmark = pytest.mark.long
@@ -137,8 +138,7 @@ def test_a_takeover_and_a_rejoin_have_their_effects(dir: Path) -> None:
     remote = dir / "remote.jsonl"
     remote.write_text(json.dumps(json.loads(header) | {"replicas": ["c1"]}) + "\n" + entries)
     check = [str(CHAOS), "check", str(dir / "out/history.jsonl"), "--final", str(remote)]
-    ran = subprocess.run(check, capture_output=True, text=True, timeout=300, check=False)
-    assert ran.returncode == VIOLATION, ran.stdout
+    ran = finished(check, VIOLATION, timeout=300)
     assert "no final log of a1, a2, b1, b2" in ran.stdout
 
 

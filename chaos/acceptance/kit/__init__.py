@@ -14,12 +14,14 @@ os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "0")
 
 from kit.client import Client, Refused, eventually
 from kit.cluster import ALONE, CITY, LONG_RTT_MS, NEAR_RTT_MS, NODES, REMOTE_LINES, SITES, Cluster
+from kit.commands import finished, json_lines, run_tercet, tercet_says
 from kit.line import Line
 from kit.load import Load
 from kit.node import Node, stop, terminate
 from kit.pki import Pki
 from kit.ports import free_port
+from kit.refusals import expect_refusal, reason_of, unless_refused
 from kit.running import cases, named_stories, only_story, run
 from kit.steady_disk import on_a_steady_disk
 from kit.surroundings import ROOT, TERCET
-from kit.waiting import PATIENCE, wait_for
+from kit.waiting import PATIENCE, wait_for, wait_for_each

@@ -1,7 +1,6 @@
 """Several operators under an access table that demands approvals."""
-import subprocess
 
-from kit import TERCET
+from kit import run_tercet
 
 TABLE = """
 grants = [
@@ -41,10 +40,8 @@ class People:
         return file
 
     def signs(self, file, who, *how):
-        certs = self.cluster.pki.dir / f"human-{who}"
-        command = [str(TERCET), "approval", "sign", str(file), "--certs", str(certs), *how]
-        done = subprocess.run(command, capture_output=True, text=True, timeout=30, check=False)
-        assert done.returncode == 0 and "ticket 4711" in done.stderr, done.stderr
+        done = run_tercet("approval", "sign", file, "--certs", self.cluster.pki.dir / f"human-{who}", *how, timeout=30)
+        assert "ticket 4711" in done.stderr, done.stderr
         return done.stdout.strip()
 
     def does(self, node, who, file, signatures, *command):

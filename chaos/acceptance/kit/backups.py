@@ -6,7 +6,7 @@ import subprocess
 import time
 from functools import partial
 
-from kit import TERCET, eventually, wait_for
+from kit import TERCET, eventually, json_lines, run_tercet, wait_for
 
 JOURNAL = "ledger"
 PLANTED = b"a-planted-payload-that-no-object-may-show"
@@ -14,10 +14,8 @@ PLANTED = b"a-planted-payload-that-no-object-may-show"
 
 def tercet(*arguments, code=0, env=None, warnings=None):
     """Runs a verb with --json. Returns what it printed last, or else its error. The list `warnings` gets those."""
-    command = [str(TERCET), *map(str, arguments), "--json"]
-    done = subprocess.run(command, capture_output=True, encoding="utf-8", timeout=240, check=False, env=env)
-    assert done.returncode == code, f"{command}: exit code {done.returncode}\n{done.stdout}{done.stderr}"
-    said = [json.loads(line) for line in done.stderr.splitlines()]
+    done = run_tercet(*arguments, "--json", code=code, env=env)
+    said = json_lines(done.stderr)
     if warnings is not None:
         warnings += [line["warning"]["message"] for line in said if "warning" in line]
     return json.loads(done.stdout) if done.stdout else said[-1]["error"]["message"]

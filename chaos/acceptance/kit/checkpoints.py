@@ -2,7 +2,7 @@
 import shutil
 from functools import partial
 
-from kit import NEAR_RTT_MS, Cluster, eventually, wait_for
+from kit import NEAR_RTT_MS, Cluster, eventually, wait_for_each
 from kit.backups import tercet
 
 JOURNALS = ["one", "two", "idle"]
@@ -33,8 +33,7 @@ class Named(Cluster):
     def serve(self, *flags):
         for node in self:
             node.start(*map(str, flags))
-        for node in self:
-            wait_for(f"{node.name} knows its leaders", lambda node=node: (status := node.status()) and all(group.leader_id for group in status.groups))
+        wait_for_each(self, "knows its leaders", lambda node: (status := node.status()) and all(group.leader_id for group in status.groups))
 
     def book(self, node, name, journals=JOURNALS[:2], count=300, payload=b""):
         for journal in journals:

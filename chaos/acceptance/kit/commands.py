@@ -1,9 +1,29 @@
-"""Runs `tercet` and other programs, and checks their exit codes."""
+"""Runs `tercet` and other programs to their end, and checks their exit codes."""
+
+import json
 import subprocess
-from typing import Any
+
+from kit.surroundings import TERCET
 
 
-def finished(command: list[Any], code: int) -> subprocess.CompletedProcess[str]:
-    done = subprocess.run(list(map(str, command)), capture_output=True, encoding="utf-8", timeout=240, check=False)
-    assert done.returncode == code, f"{command}: exit code {done.returncode}\n{done.stdout}{done.stderr}"
+def finished(command, code=0, stdin=None, timeout=240, **how):
+    """Runs a program, whose exit code must be `code`, or in `code` if that is a tuple. None allows any."""
+    command = list(map(str, command))
+    done = subprocess.run(command, input=stdin, capture_output=True, encoding="utf-8", timeout=timeout, check=False, **how)
+    is_expected = code is None or done.returncode in (code if isinstance(code, tuple) else (code,))
+    assert is_expected, f"{command}: exit code {done.returncode}\n{done.stdout[-20_000:]}{done.stderr[-20_000:]}"
     return done
+
+
+def run_tercet(*arguments, code=0, **how):
+    return finished([TERCET, *arguments], code, **how)
+
+
+def tercet_says(*arguments, **how):
+    """Standard output, and then standard error."""
+    done = run_tercet(*arguments, **how)
+    return done.stdout + done.stderr
+
+
+def json_lines(text):
+    return [json.loads(line) for line in text.splitlines()]

@@ -2,8 +2,6 @@
 import ctypes
 import os
 
-from kit import Refused
-
 # Two segments, the ballast, and what has to be free for that.
 DISK_MIB = 160
 
@@ -26,11 +24,3 @@ def fill(disk):
                 continue
     free = os.statvfs(disk)
     assert free.f_bavail * free.f_frsize < 4096, free
-
-
-def refusal(call):
-    try:
-        call()
-        return None
-    except Refused as refused:
-        return refused.reason

@@ -11,7 +11,7 @@ import re
 import subprocess
 from pathlib import Path
 
-from kit import free_port, wait_for
+from kit import finished, free_port, wait_for
 
 # Seconds for whatever needs a JVM to start on a busy machine.
 START = 240
@@ -99,9 +99,7 @@ class Flink:
     def command(self, *arguments):
         """What `flink ARGUMENT...` says."""
         command = [*self.java, "org.apache.flink.client.cli.CliFrontend", *map(str, arguments)]
-        done = subprocess.run(command, env={**os.environ, "FLINK_CONF_DIR": str(self.dir)}, capture_output=True, text=True, timeout=START, check=False)
-        assert done.returncode == 0, done.stdout[-3000:] + done.stderr[-6000:]
-        return done.stdout
+        return finished(command, env={**os.environ, "FLINK_CONF_DIR": str(self.dir)}, timeout=START).stdout
 
     def run(self, *arguments):
         """The id of the job."""

@@ -1,5 +1,4 @@
 """A journal into which messages are imported, and the messages for it."""
-import json
 import subprocess
 from collections.abc import Iterable
 from decimal import Decimal
@@ -10,7 +9,7 @@ from lxml import etree
 from pyiso20022.pacs.pacs_002_001_10 import Document
 from xsdata.formats.dataclass.parsers import XmlParser
 
-from kit import TERCET
+from kit import TERCET, finished, json_lines
 from kit.surroundings import SCHEMAS, has_data
 
 DAY, NEXT = "2026-01-05", "2026-01-06"
@@ -60,10 +59,9 @@ class Journal:
         return [str(TERCET), *map(str, words), *named, *self.endpoint, "--json"]
 
     def run(self, *words: object, code: int = 0) -> list[Row]:
-        done = subprocess.run(self.command(*words), capture_output=True, text=True, timeout=300, check=False)
+        done = finished(self.command(*words), code, timeout=300)
         self.stderr = done.stderr
-        assert done.returncode == code, (words, done.returncode, done.stderr[-2000:], done.stdout[-2000:])
-        return [json.loads(line) for line in done.stdout.splitlines()]
+        return json_lines(done.stdout)
 
     def inbox(self, *texts: str) -> Path:
         self.inboxes += 1
@@ -105,4 +103,4 @@ class Journal:
 
 def check(*paths: Path) -> tuple[int, list[Row]]:
     done = subprocess.run([TERCET, "import", "--check", "--json", *paths], capture_output=True, timeout=120, check=False)
-    return done.returncode, [json.loads(line) for line in done.stdout.splitlines()]
+    return done.returncode, json_lines(done.stdout)

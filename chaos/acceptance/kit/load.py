@@ -6,9 +6,10 @@ import uuid
 from itertools import pairwise
 
 from kit.client import Client, Refused
+from kit.threads import Workers
 
 
-class Load:
+class Load(Workers):
     """`clients` threads that append one entry after the other through a node (a port may be given by name), and count.
 
     `acknowledged`: how many; `gaps`: the longest time without one; `errors`: statuses by reason.
@@ -16,20 +17,18 @@ class Load:
 
     def __init__(self, cluster, journal, clients=16, through=None, payload=b"x" * 128):
         self.cluster, self.journal, self.through, self.payload = cluster, journal, through, payload
-        self.times, self.errors, self._stop = [], {}, False
+        self.times, self.errors = [], {}
         self._lock = threading.Lock()
-        self._threads = [threading.Thread(target=self._run, daemon=True) for _ in range(clients)]
-        for thread in self._threads:
-            thread.start()
+        super().__init__(self._run, clients, patience=30)
 
-    def _run(self):
+    def _run(self, _, stopped):
         names = [self.through] if self.through else list(self.cluster.nodes)
         random.shuffle(names)
         channels = [Client(self.cluster[name].client_port) for name in names]
         mine, n, at = uuid.uuid4().hex[:12], 0, 0
-        while not self._stop:
+        while not stopped.is_set():
             n += 1
-            while not self._stop:
+            while not stopped.is_set():
                 try:
                     channels[at % len(channels)].append(self.journal, [f"{mine}-{n}"], payload=self.payload, timeout=10.0)
                     with self._lock:
@@ -56,9 +55,3 @@ class Load:
     def longest_gap(self, since=0.0):
         times = sorted(t for t in self.times if t >= since)
         return max((b - a for a, b in pairwise(times)), default=float("inf"))
-
-    def stop(self):
-        self._stop = True
-        for thread in self._threads:
-            thread.join(30)
-        return self

@@ -16,7 +16,7 @@ from string import ascii_uppercase
 from typing import Any, NamedTuple
 from xml.etree import ElementTree
 
-from kit import CITY, ROOT, TERCET, wait_for
+from kit import CITY, ROOT, TERCET, json_lines, wait_for
 from kit.survivors import take_over
 
 
@@ -286,7 +286,7 @@ class Operator:
         return str(done.stdout)
 
     def rows(self, *words: object, code: int = 0) -> list[Any]:
-        return [json.loads(line) for line in self.text(*words, "--json", code=code).splitlines()]
+        return json_lines(self.text(*words, "--json", code=code))
 
     def kill_between_commands(self) -> None:
         while self.is_whole and "" in self.due:

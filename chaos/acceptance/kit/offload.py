@@ -2,19 +2,14 @@
 import os
 import random
 import shutil
-import subprocess
 import time
 
-from kit import TERCET, Cluster, Refused, eventually, wait_for
+from kit import Cluster, Refused, eventually, run_tercet, unless_refused, wait_for, wait_for_each
 
 LOCAL, REVERSAL, REVERSES = 1, 4, 1
 # What a caller may have to wait for a refusal, on a slow machine.
 BOUND_SECONDS = 15
 PATIENT = "heartbeat_ms = 100\nelection_min_ms = 800\nelection_max_ms = 1400"
-
-
-def tercet(*arguments):
-    return subprocess.run([TERCET, *map(str, arguments)], check=False, capture_output=True, text=True, timeout=120)
 
 
 def files(node, kind):
@@ -33,11 +28,7 @@ def warnings(node):
 
 def history(node):
     """The chain hashes that a node reads by itself, or None."""
-    try:
-        return [one.chain_hash for one in node.client.read("j", consistency=LOCAL)]
-    except Refused as refused:
-        assert refused.reason != "INTERNAL", refused
-        return None
+    return unless_refused(lambda: [one.chain_hash for one in node.client.read("j", consistency=LOCAL)], never=["INTERNAL"])
 
 
 def refusal(call, cause):
@@ -77,9 +68,7 @@ class Bank(Cluster):
             wait_for("a cut", lambda: self.leader().command("archive", "cut")[0])
 
     def back_up(self, store, *how):
-        endpoint = self.leader().endpoint
-        done = tercet("backup", "run", "--once", "--to", store, "--key-file", self.key, "--endpoint", endpoint, *how)
-        assert done.returncode == 0, done.stderr
+        run_tercet("backup", "run", "--once", "--to", store, "--key-file", self.key, "--endpoint", self.leader().endpoint, *how)
 
     def object(self, store, number):
         return sorted(store.glob("*/units/0/*"), key=lambda path: int(path.name.split("-")[0]))[number]
@@ -94,8 +83,7 @@ class Bank(Cluster):
         return [node for node in self if node.name != "b1" and node.is_running()]
 
     def until_offloaded(self, nodes=None):
-        for node in nodes or self.offloading():
-            wait_for(f"{node.name} offloads all", lambda node=node: offloaded(node) == self.units and not files(node, "unit"))
+        wait_for_each(nodes or self.offloading(), "offloads all", lambda node: offloaded(node) == self.units and not files(node, "unit"))
 
     def entry(self, node, key):
         return node.client.ask("GetEntry", journal="j", key=key, consistency=LOCAL)

@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from xml.etree import ElementTree
 
-from kit import TERCET
+from kit import TERCET, finished, json_lines
 from kit.payment_forms import BANKS, HOUSE, MEMBER_IDS, decimal
 
 ACCEPTED = {"ACSP", "ACWC"}
@@ -95,9 +95,7 @@ class Journal:
         return [str(self.program), *map(str, words), *named, *where, *as_json]
 
     def ask(self, *words, stdin=""):
-        done = subprocess.run(self.command(*words), input=stdin, capture_output=True, text=True, timeout=300, check=False)
-        assert done.returncode == 0, (words, done.returncode, done.stderr[-2000:])
-        return [json.loads(line) for line in done.stdout.splitlines()]
+        return json_lines(finished(self.command(*words), stdin=stdin, timeout=300).stdout)
 
     def create(self, *flags):
         self.ask("journal", "create", "--currency", "CNY", "--business-date", FIRST_DAY, "--sessions", "--declared-accounts", *flags)

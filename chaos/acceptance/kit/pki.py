@@ -1,9 +1,8 @@
 """Makes a cluster's certificates with `tercet certs`."""
-import subprocess
 
 import grpc
 
-from kit.surroundings import TERCET
+from kit.commands import run_tercet
 
 
 class Pki:
@@ -15,11 +14,8 @@ class Pki:
         self.nodes()
         self.client("svc/trial")
 
-    def certs(self, *arguments, stdin=None):
-        command = [str(TERCET), "certs", *map(str, arguments)]
-        done = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
-        assert done.returncode == 0, f"{command}: {done.stderr}"
-        return done.stdout
+    def certs(self, *arguments):
+        return run_tercet("certs", *arguments, timeout=60).stdout
 
     def nodes(self, *names, valid="1d", out=None):
         self.certs("node", "--ca", self.ca, "--topology", self.topology, "--out", out or self.dir, "--valid", valid, *names)

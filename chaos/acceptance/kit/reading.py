@@ -1,8 +1,7 @@
 """Runs verbs against a node, and lists the keys that it shows."""
 import json
-import subprocess
 
-from kit import TERCET
+from kit import TERCET, finished
 
 
 def command(cluster, *arguments):
@@ -10,9 +9,7 @@ def command(cluster, *arguments):
 
 
 def tercet(cluster, *arguments, code=0):
-    done = subprocess.run(command(cluster, *arguments), capture_output=True, text=True, timeout=120, check=False)
-    assert done.returncode == code, (arguments, done)
-    return done
+    return finished(command(cluster, *arguments), code, timeout=120)
 
 
 def keys(text):

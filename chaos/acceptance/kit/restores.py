@@ -1,15 +1,13 @@
 """Clusters with names of their own, and restores of one from the backup of another."""
 import shutil
-import subprocess
 from pathlib import Path
 from typing import Any
 
-from kit import NEAR_RTT_MS, TERCET, Cluster, Line, Node
+from kit import NEAR_RTT_MS, Cluster, Line, Node, run_tercet
 
 
 def tercet(*arguments: Any, code: int = 0) -> str:
-    done = subprocess.run([str(TERCET), *map(str, arguments)], capture_output=True, text=True, timeout=120, check=False)
-    assert done.returncode == code, f"{arguments}: exit code {done.returncode}\n{done.stdout}{done.stderr}"
+    done = run_tercet(*arguments, code=code, timeout=120)
     return done.stdout if code == 0 else done.stderr
 
 

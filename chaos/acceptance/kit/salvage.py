@@ -1,14 +1,11 @@
 """Runs `tercet salvage` over the directories of lost nodes."""
-import json
-import subprocess
 
-from kit import TERCET
+from kit import json_lines, run_tercet
 
 
 def salvage(remote, dirs, position):
     """Whether it succeeded, what it wrote, and what it said beside that."""
-    command = [TERCET, "salvage", *dirs, "--certificate", position, "--endpoint", remote.endpoint]
-    done = subprocess.run([str(part) for part in command], capture_output=True, text=True, timeout=60, check=False)
+    done = run_tercet("salvage", *dirs, "--certificate", position, "--endpoint", remote.endpoint, code=None, timeout=60)
     return done.returncode == 0, done.stdout, done.stderr
 
 
@@ -18,7 +15,7 @@ def files(dir):
 
 def by_key(written):
     """What is known of each entry, by journal and key."""
-    lines = [json.loads(line) for line in written.splitlines()]
+    lines = json_lines(written)
     listed = {(line["salvage"]["journal"], line["entry"]["key"]): line["salvage"] for line in lines}
     assert len(listed) == len(lines), "an entry is listed twice"
     return listed

@@ -7,7 +7,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
-from kit import ROOT, TERCET
+from kit import ROOT, TERCET, finished, json_lines
 
 DAYS = ["2026-01-05", "2026-01-06", "2026-01-07"]
 BANKS = ["AAAACNBJ", "=1+1", "<b>", "../x"]
@@ -15,12 +15,6 @@ BANKS = ["AAAACNBJ", "=1+1", "<b>", "../x"]
 LONG = "工商银行/" + "long-" * 8
 UETR = "eb6305c9-1f7f-49de-aed0-16487c27b42d"
 SCRIPT = ROOT / "node/cli/verify_day.py"
-
-
-def finished(command: list[Any], code: int, stdin: str | None = None) -> subprocess.CompletedProcess[str]:
-    done = subprocess.run(list(map(str, command)), input=stdin, capture_output=True, encoding="utf-8", timeout=120, check=False)
-    assert done.returncode == code, f"{command}: exit code {done.returncode}\n{done.stdout}{done.stderr}"
-    return done
 
 
 class Journal:
@@ -33,7 +27,7 @@ class Journal:
         return finished([TERCET, *verb, "--journal", self.name, "--endpoint", self.endpoint], code, stdin)
 
     def json(self, *verb: Any) -> list[Any]:
-        return [json.loads(line) for line in self.run(*verb, "--json").stdout.splitlines()]
+        return json_lines(self.run(*verb, "--json").stdout)
 
     def create(self, *rules: str) -> None:
         verb = ["journal", "create", self.name, "--currency", "CNY", "--business-date", DAYS[0]]
@@ -46,7 +40,7 @@ class Journal:
         self.run("day", "cut", "--closing", DAYS[day], "--next", DAYS[day + 1])
 
     def read(self) -> list[Any]:
-        return [json.loads(line) for line in self.run("read").stdout.splitlines()]
+        return json_lines(self.run("read").stdout)
 
 
 def payment(key: str, day: int, payer: str, payee: str, amount: int, currency: str = "CNY", **more: Any) -> dict[str, Any]:

@@ -1,12 +1,11 @@
 """A clearing journal that is settled through the command line."""
 import json
-import subprocess
 from decimal import Decimal
 from pathlib import Path
 from typing import Any
 from urllib.parse import unquote
 
-from kit import TERCET
+from kit import TERCET, finished, json_lines
 from kit.iso_messages import document
 
 DAY, NEXT_DAY = "2026-01-05", "2026-01-06"
@@ -26,12 +25,11 @@ class Journal:
 
     def tercet(self, *words: object, code: int | tuple[int, ...] = 0, own: bool = True, stdin: str = "") -> tuple[str, str]:
         command = [str(TERCET), *map(str, words), "--endpoint", self.node.endpoint, *["--journal", self.name] * own]
-        done = subprocess.run(command, capture_output=True, text=True, timeout=120, input=stdin, cwd=self.dir, check=False)
-        assert done.returncode in (code if isinstance(code, tuple) else (code,)), (words, done.returncode, done.stdout, done.stderr)
+        done = finished(command, code, timeout=120, stdin=stdin, cwd=self.dir)
         return done.stdout, done.stderr
 
     def rows(self, *words: object) -> list[Any]:
-        return [json.loads(line) for line in self.tercet(*words, "--json")[0].splitlines()]
+        return json_lines(self.tercet(*words, "--json")[0])
 
     def refused(self, why: str, *words: object) -> None:
         """The command is refused, and appends nothing."""

@@ -2,7 +2,7 @@
 import re
 from collections.abc import Iterable
 
-from kit import Cluster, Node, eventually, wait_for
+from kit import Cluster, Node, eventually, wait_for, wait_for_each
 
 GEO = 2
 
@@ -19,8 +19,7 @@ def begin(cluster: Cluster) -> None:
 
 def holds(cluster: Cluster, names: Iterable[str], keys: list[str]) -> None:
     """Waits until these nodes have applied so many entries."""
-    for node in (cluster[name] for name in names):
-        wait_for(f"{node.name} holds {keys}", lambda node=node: (group := node.group()) and group.entries >= len(keys))
+    wait_for_each((cluster[name] for name in names), f"holds {keys}", lambda node: (group := node.group()) and group.entries >= len(keys))
 
 
 def start(cluster: Cluster, *names: str) -> None:
@@ -30,8 +29,7 @@ def start(cluster: Cluster, *names: str) -> None:
 
 
 def fenced(cluster: Cluster, *names: str) -> None:
-    for node in (cluster[name] for name in names):
-        wait_for(f"{node.name} is fenced", lambda node=node: (status := node.status()) and status.standing == "fenced")
+    wait_for_each((cluster[name] for name in names), "is fenced", lambda node: (status := node.status()) and status.standing == "fenced")
 
 
 def take_over(node: Node) -> str:

@@ -1,10 +1,10 @@
 """Loses the city, and takes over at the remote site."""
 import json
 import re
-import subprocess
-import threading
+from functools import partial
 
-from kit import TERCET, Client, Refused, wait_for
+from kit import Client, Refused, run_tercet, wait_for
+from kit.threads import Workers
 
 GEO = 2
 # Without the remote site, class geo is soon acknowledged as city.
@@ -47,22 +47,19 @@ def accept(node, last):
 
 
 def rejoin(node, endpoint):
-    arguments = ["rejoin", "--data-dir", str(node.dir), "--endpoint", endpoint]
-    return subprocess.run([str(TERCET), *arguments], capture_output=True, text=True, timeout=60, check=False)
+    return run_tercet("rejoin", "--data-dir", node.dir, "--endpoint", endpoint, code=None, timeout=60)
 
 
-class Writers:
+class Writers(Workers):
     """Clients that append one entry after the other until the city is gone, and remember what they were promised."""
 
     def __init__(self, cluster, journal, clients=8):
-        self.geo, self.city, self._stop = {}, {}, False
-        self._threads = [threading.Thread(target=self._run, args=(cluster, journal, n), daemon=True) for n in range(clients)]
-        for thread in self._threads:
-            thread.start()
+        self.geo, self.city = {}, {}
+        super().__init__(partial(self._run, cluster, journal), clients, patience=30)
 
-    def _run(self, cluster, journal, n):
+    def _run(self, cluster, journal, n, stopped):
         client, count, own = Client(cluster["a1"].client_port), 0, self.geo if n % 2 else self.city
-        while not self._stop:
+        while not stopped.is_set():
             count += 1
             try:
                 receipt = client.append(journal, [f"{n}-{count}"], durability_class=GEO if n % 2 else 0, timeout=5.0)[0]
@@ -71,8 +68,3 @@ class Writers:
             if own is self.city or not receipt.attestation.degraded:
                 own[receipt.key] = (receipt.seq, receipt.chain_hash)
         client.close()
-
-    def stop(self):
-        self._stop = True
-        for thread in self._threads:
-            thread.join(30)

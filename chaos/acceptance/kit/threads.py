@@ -19,14 +19,14 @@ def in_threads(jobs):
 class Workers:
     """Threads that each call `work(number, stopped)`. The work goes on until the event `stopped` is set."""
 
-    def __init__(self, work, count=1):
-        self._stopped = threading.Event()
+    def __init__(self, work, count=1, patience=None):
+        self._stopped, self._patience = threading.Event(), patience
         self._threads = start_threads(partial(work, number, self._stopped) for number in range(count))
 
-    def stop(self, patience=None):
+    def stop(self):
         self._stopped.set()
         for thread in self._threads:
-            thread.join(patience)
+            thread.join(self._patience)
         return self
 
     def __enter__(self):

@@ -1,16 +1,14 @@
 """Compares the verdict of `tercet health` with what is expected."""
 import json
-import subprocess
 
-from kit import TERCET, wait_for
+from kit import run_tercet, wait_for
 
 SAFE, DEGRADED, REFUSED, UNKNOWN = range(4)
 CLASSES = {"city": 1, "geo": 2}
 
 
 def command(cluster, *arguments):
-    endpoints = cluster.endpoints
-    return subprocess.run([TERCET, *arguments, "--endpoint", endpoints], capture_output=True, text=True, timeout=60, check=False)
+    return run_tercet(*arguments, "--endpoint", cluster.endpoints, code=None, timeout=60)
 
 
 def health(cluster, *arguments):

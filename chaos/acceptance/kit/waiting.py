@@ -1,5 +1,6 @@
 """Waits for a condition with a deadline."""
 import time
+from functools import partial
 
 # How long a condition may take on a busy machine.
 PATIENCE = 60.0
@@ -14,3 +15,9 @@ def wait_for(what, condition, patience=PATIENCE, pause=0.05):
             return value
         assert time.monotonic() < deadline, f"in {patience:.0f} s it did not come to this: {what}"
         time.sleep(pause)
+
+
+def wait_for_each(nodes, what, condition, **how):
+    """Waits for `condition(node)` of one node after the other. `what` follows the node's name."""
+    for node in nodes:
+        wait_for(f"{node.name} {what}", partial(condition, node), **how)

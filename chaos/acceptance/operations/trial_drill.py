@@ -5,7 +5,7 @@ import subprocess
 import time
 
 import pytest
-from kit import TERCET, Cluster, Load, Refused, wait_for
+from kit import TERCET, Cluster, Load, expect_refusal, wait_for
 
 # The report and another client see the same gap, each at its own appends: 15 ms apart on two idle cores. The machine may be busy.
 APART = 0.1
@@ -136,13 +136,7 @@ def a_dead_drill_leaves_nothing(cluster, dir):
 def nobody_else_may(cluster):
     """Neither without a drill under way, nor at a node whose own file does not allow it."""
     node = cluster["a1"]
-    request = node.client.type("InjectFaultRequest")(operation=7, nodes=["b1"], lasts_ms=1000)
-    try:
-        node.client.call("InjectFault", request, service="Admin")
-    except Refused as refused:
-        assert refused.reason == "DRILL_REFUSED", refused
-        return
-    raise AssertionError("a fault without a drill")
+    expect_refusal(lambda: node.client.admin("InjectFault", operation=7, nodes=["b1"], lasts_ms=1000), "DRILL_REFUSED")
 
 
 @pytest.mark.long

@@ -13,8 +13,8 @@ import subprocess
 import time
 
 import pytest
-from kit import PATIENCE, ROOT, TERCET, Cluster, eventually, wait_for
-from kit.disks import fill, mount, refusal
+from kit import PATIENCE, ROOT, TERCET, Cluster, eventually, reason_of, wait_for
+from kit.disks import fill, mount
 from kit.prometheus import FILES, Prometheus, needs_prometheus
 from kit.surroundings import INSIDE, skip_part
 
@@ -66,7 +66,7 @@ def all_is_well(cluster, prometheus):
     eventually(lambda: client.create_journal("j"))
     for number in itertools.count():
         eventually(lambda number=number: client.append("j", [f"k{number}"]))
-        wait_for("a refusal", lambda number=number: refusal(lambda: client.append("j", [f"k{number}"], amount=7)) == "KEY_CONFLICT")
+        wait_for("a refusal", lambda number=number: reason_of(lambda: client.append("j", [f"k{number}"], amount=7)) == "KEY_CONFLICT")
         if firing := prometheus.firing():
             quiet_since = time.monotonic()
             assert quiet_since < deadline, f"all is well, but {firing}"

@@ -7,8 +7,8 @@ import os
 import uuid
 
 import pytest
-from kit import CITY, PATIENCE, REMOTE_LINES, Cluster, eventually, wait_for
-from kit.disks import fill, mount, refusal
+from kit import CITY, PATIENCE, REMOTE_LINES, Cluster, eventually, reason_of, wait_for
+from kit.disks import fill, mount
 from kit.prometheus import Prometheus, needs_prometheus
 from kit.surroundings import INSIDE, skip_part
 from kit.survivors import fenced, start, take_over
@@ -20,7 +20,7 @@ def pay(node, name):
 
 
 def is_refused(node, name, reason):
-    wait_for(f"class {name} is refused with {reason}", lambda: refusal(lambda: pay(node, name)) == reason)
+    wait_for(f"class {name} is refused with {reason}", lambda: reason_of(lambda: pay(node, name)) == reason)
 
 
 def is_quiet(cluster, prometheus, code=SAFE):
@@ -39,7 +39,7 @@ def the_remote_site_is_cut_off(cluster, prometheus):
     cluster.cut_lines(True)
     is_critical(prometheus, "TercetPaymentsRefused", "class", ["geo"])
     assert becomes(cluster, REFUSED, geo="unreachable")["findings"][0]["kind"] == "cut_off"
-    wait_for("refusals are counted", lambda: bool(refusal(lambda: pay(cluster["b1"], "geo")) and prometheus.firing("TercetAppendsRefused")), pause=0.2)
+    wait_for("refusals are counted", lambda: bool(reason_of(lambda: pay(cluster["b1"], "geo")) and prometheus.firing("TercetAppendsRefused")), pause=0.2)
     cluster.cut_lines(False)
 
 

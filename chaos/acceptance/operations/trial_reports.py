@@ -6,20 +6,16 @@
 import json
 import re
 import ssl
-import subprocess
 from contextlib import closing
 from http.client import HTTPSConnection
 
 import pytest
-from kit import CITY, TERCET, Cluster, cases, named_stories, wait_for
+from kit import CITY, Cluster, cases, named_stories, run_tercet, wait_for
 from kit.approvals import TABLE, People, refused
 
 
 def tercet(cluster, *arguments, code=0):
-    command = [TERCET, *arguments, "--endpoint", cluster["c1"].endpoint]
-    done = subprocess.run(command, cwd=cluster.dir, capture_output=True, text=True, timeout=90, check=False)
-    assert code in (None, done.returncode), done
-    return done
+    return run_tercet(*arguments, "--endpoint", cluster["c1"].endpoint, code=code, cwd=cluster.dir, timeout=90)
 
 
 def an_edited_page_is_detected(cluster, folder):

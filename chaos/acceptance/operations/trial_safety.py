@@ -12,8 +12,7 @@ import urllib.request
 import uuid
 
 import pytest
-from kit import ALONE, CITY, TERCET, Cluster, cases, eventually, free_port, named_stories, wait_for
-from kit.disks import refusal
+from kit import ALONE, CITY, TERCET, Cluster, cases, eventually, free_port, named_stories, reason_of, wait_for
 from kit.survivors import fenced, take_over
 from kit.verdicts import CLASSES, DEGRADED, REFUSED, SAFE, UNKNOWN, becomes, command, health
 
@@ -53,7 +52,7 @@ def is_true_at(node, answer):
         if answer["classes"][name]["accepted"]:
             eventually(pay)
         else:
-            assert refusal(pay) is not None, f"class {name} is accepted: {answer}"
+            assert reason_of(pay) is not None, f"class {name} is accepted: {answer}"
 
 
 def findings(answer):

@@ -11,7 +11,7 @@ import subprocess
 from pathlib import Path
 
 import pytest
-from kit import TERCET, Cluster, free_port, wait_for
+from kit import TERCET, Cluster, free_port, json_lines, run_tercet, wait_for
 from kit.surroundings import skip_part
 
 JSON = {"TERCET_LOG_FORMAT": "json"}
@@ -30,13 +30,13 @@ def get(port, path="/ready"):
 
 
 def objects(text):
-    lines = [json.loads(line) for line in text.splitlines()]
+    lines = json_lines(text)
     assert lines and all(list(line) == ["timestamp", "level", "target", "message", "fields"] for line in lines), text
     return lines
 
 
 def tercet(*arguments, env=None):
-    return subprocess.run([TERCET, *map(str, arguments)], check=False, capture_output=True, text=True, timeout=60, env={**os.environ, **(env or {})})
+    return run_tercet(*arguments, code=None, timeout=60, env={**os.environ, **(env or {})})
 
 
 def bad_input(node):

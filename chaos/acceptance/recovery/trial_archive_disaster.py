@@ -15,13 +15,13 @@ import json
 import os
 import random
 import shutil
-import subprocess
 import sys
 
 import pytest
-from kit import CITY, LONG_RTT_MS, TERCET, Cluster, Refused, cases, eventually, stop, wait_for
+from kit import Refused, cases, eventually, reason_of, run_tercet, stop, tercet_says, unless_refused, wait_for, wait_for_each
+from kit.cluster import CITY, LONG_RTT_MS, Cluster
 from kit.damage import flip_a_bit
-from kit.disks import fill, refusal
+from kit.disks import fill
 from kit.salvage import by_key, files, salvage
 from kit.surroundings import INSIDE, enter_namespace, skip_part
 from kit.takeover import accept, plan_of, take_over
@@ -56,13 +56,11 @@ class Bank(Cluster):
             # Asked first, because the nodes may append records of their own behind the cut.
             cut = self.leader().group().last_index + 1
             wait_for("a cut", lambda: self.leader().command("archive", "cut")[0])
-        for node in self.running():
-            wait_for(f"{node.name} archives", lambda node=node: bool(units(node)) and span(units(node)[-1])[1] >= cut)
+        wait_for_each(self.running(), "archives", lambda node: bool(units(node)) and span(units(node)[-1])[1] >= cut)
 
     def agree(self):
         """Every running node holds exactly the entries whose receipts are remembered."""
-        for node in self.running():
-            wait_for(f"{node.name} holds every entry", lambda node=node: history(node) == self.receipts, pause=0.5)
+        wait_for_each(self.running(), "holds every entry", lambda node: history(node) == self.receipts, pause=0.5)
 
 
 def span(unit):
@@ -75,16 +73,8 @@ def units(node):
 
 def history(node):
     """What this node itself holds, or None while it cannot say."""
-    try:
-        return {one.entry.key: (one.seq, one.chain_hash) for one in node.client.read("j", consistency=LOCAL)}
-    except Refused as refused:
-        assert refused.reason not in ("INTERNAL", "ENTRY_NOT_FOUND"), refused
-        return None
-
-
-def tercet(*arguments):
-    done = subprocess.run([str(TERCET), *map(str, arguments)], capture_output=True, text=True, timeout=120, check=False)
-    return done.returncode == 0, done.stdout + done.stderr
+    read = lambda: {one.entry.key: (one.seq, one.chain_hash) for one in node.client.read("j", consistency=LOCAL)}
+    return unless_refused(read, never=("INTERNAL", "ENTRY_NOT_FOUND"))
 
 
 def start(*nodes, arguments=()):
@@ -113,8 +103,7 @@ def repaired(node, unit):
 def verified(*nodes):
     """Their directories pass the offline check."""
     for node in nodes:
-        done, said = tercet("archive", "verify", node.dir)
-        assert done, f"{node.name}: {said}"
+        run_tercet("archive", "verify", node.dir)
 
 
 def rot(dir):
@@ -153,8 +142,7 @@ def rot(dir):
         for node in cluster:
             for unit in units(node):
                 unit.unlink()
-        done, said = tercet("inspect", a1.dir, "--summary")
-        assert done and f"DAMAGED: archive/0/{lost[0]} is missing" in said, said
+        assert f"DAMAGED: archive/0/{lost[0]} is missing" in tercet_says("inspect", a1.dir, "--summary")
         # Each leader searches the followers' logs where the units are missing. The last of them has not voted for it.
         start(a1, a2, b1, b2)
         cluster.append(["without units"])
@@ -166,8 +154,8 @@ def rot(dir):
             wait_for(f"{node.name} follows", lambda node=node: node.group().applied_index >= a1.group().last_index)
             assert any("archive/0/" in warning for warning in node.status().warnings), node.status().warnings
         first = [f"old-0-0-{n}" for n in range(10)]
-        wait_for("a read is refused", lambda: refusal(lambda: a1.client.read("j")) == "RECOVERING")
-        wait_for("a retry has no outcome", lambda: refusal(lambda: cluster.send(first)) == "OUTCOME_UNKNOWN")
+        wait_for("a read is refused", lambda: reason_of(lambda: a1.client.read("j")) == "RECOVERING")
+        wait_for("a retry has no outcome", lambda: reason_of(lambda: cluster.send(first)) == "OUTCOME_UNKNOWN")
         wait_for("the loss is reported", lambda: "is not repaired yet" in a1.said())
         wait_for("what is lost everywhere becomes a hole", lambda: all([unit.name for unit in units(node)] == lost for node in cluster))
 
@@ -191,8 +179,7 @@ def hole(dir):
         compressed(cluster)
         for node in cluster.running():
             flip_the_middle(units(node)[2])
-        for node in cluster.running():
-            wait_for(f"{node.name} finds it", lambda node=node: "is not repaired yet" in node.said())
+        wait_for_each(cluster.running(), "finds it", lambda node: "is not repaired yet" in node.said())
         leader = cluster.leader()
         term = leader.group().term
         start(late)
@@ -256,8 +243,7 @@ def city(dir):
 
         cluster.add_units("alone", 1)
         for node in others:
-            done, said = tercet("rejoin", "--data-dir", node.dir, "--endpoint", remote.endpoint)
-            assert done and "--reuse" in said, said
+            assert "--reuse" in tercet_says("rejoin", "--data-dir", node.dir, "--endpoint", remote.endpoint)
             reuse = ["--reuse", f"{node.dir}.epoch-1"] if node.zone == "a" else []
             start(node, arguments=["--join", *reuse])
         cluster.agree()
@@ -284,9 +270,9 @@ def city(dir):
         cluster.agree()
         stop(remote)
         verified(remote)
-        done, said = tercet("inspect", next(remote.dir.glob("given-up-*")), "--summary", "--json")
+        said = tercet_says("inspect", next(remote.dir.glob("given-up-*")), "--summary", "--json")
         archives = [one for one in map(json.loads, said.splitlines()) if one["type"] == "archive"]
-        assert done and [one["faults"] for one in archives] == [[]], said
+        assert [one["faults"] for one in archives] == [[]], said
 
 
 def behind(dir):

@@ -8,7 +8,7 @@ import subprocess
 import time
 
 import pytest
-from kit import CITY, NEAR_RTT_MS, REMOTE_LINES, TERCET, Cluster, Load, wait_for
+from kit import CITY, NEAR_RTT_MS, REMOTE_LINES, TERCET, Cluster, Load, wait_for, wait_for_each
 from kit.takeover import rejoin, take_over
 
 ENTRIES, PER_REQUEST = 2_000, 50
@@ -17,8 +17,7 @@ ENTRIES, PER_REQUEST = 2_000, 50
 def copying_nodes_elect_nobody(cluster):
     """They are cut off in the middle of the log; one of them is restarted, too."""
     copying = [cluster[name] for name in CITY[:3]]
-    for node in copying:
-        wait_for(f"{node.name} has a part of the log", lambda node=node: (g := node.group()) and g.entries > 200)
+    wait_for_each(copying, "has a part of the log", lambda node: (g := node.group()) and g.entries > 200)
     cluster.cut_lines(True)
     copying[0].restart()
     # Ten election time-outs.

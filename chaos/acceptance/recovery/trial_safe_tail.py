@@ -5,9 +5,10 @@ The remote site is cut off, and the city acknowledges entries of class city and 
 
 import json
 import subprocess
+from functools import partial
 
 import pytest
-from kit import CITY, REMOTE_LINES, Cluster, Refused, eventually, wait_for
+from kit import CITY, REMOTE_LINES, Cluster, eventually, expect_refusal, wait_for
 from kit.reading import command, keys, tercet
 from kit.takeover import ADAPTIVE, GEO, rejoin, take_over
 
@@ -63,11 +64,7 @@ def on_the_wire(node):
     messages = client.ask("Read", journal="city", durability_class=GEO)
     assert [(len(one.entries), one.head_seq, one.durability_class) for one in messages] == [(0, 2, GEO), (2, 2, GEO)], messages
     for how, reason in [({"durability_class": GEO, "to_seq": 3}, "PLACEMENT_UNREACHABLE"), ({"durability_class": 7}, "CLASS_INVALID")]:
-        try:
-            client.read("city", **how)
-            raise AssertionError(f"{how} is answered")
-        except Refused as refused:
-            assert refused.reason == reason, refused
+        expect_refusal(partial(client.read, "city", **how), reason)
 
 
 def export(cluster):

@@ -9,7 +9,7 @@ import shutil
 from collections import Counter
 
 import pytest
-from kit import CITY, NEAR_RTT_MS, REMOTE_LINES, Cluster, Refused, wait_for
+from kit import CITY, NEAR_RTT_MS, REMOTE_LINES, Cluster, expect_refusal, wait_for
 from kit.salvage import by_key, files, salvage
 from kit.takeover import ADAPTIVE, GEO, Writers, take_over
 
@@ -48,14 +48,11 @@ def is_left_on_one_disk(cluster, leader, group):
     others = [cluster[name] for name in CITY if name != leader.name]
     cluster.pause(*others)
     before = leader.group(group).flushed_index
-    try:
-        leader.client.append("j", ["on one disk"], timeout=2)
-    except Refused:
-        if leader.group(group).flushed_index > before:
-            return True
-        cluster.resume(*others)
-        return False
-    raise AssertionError("one node acknowledges")
+    expect_refusal(lambda: leader.client.append("j", ["on one disk"], timeout=2))
+    if leader.group(group).flushed_index > before:
+        return True
+    cluster.resume(*others)
+    return False
 
 
 def count_missing(listed, promised, there):

@@ -6,12 +6,11 @@
 import json
 import re
 import shutil
-import subprocess
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from kit import CITY, NEAR_RTT_MS, REMOTE_LINES, TERCET, Cluster, Node, cases, eventually, named_stories, wait_for
+from kit import CITY, NEAR_RTT_MS, REMOTE_LINES, Cluster, Node, cases, eventually, json_lines, named_stories, run_tercet, wait_for
 from kit.approvals import TABLE, People
 from kit.survivors import GEO, append, begin, fenced, holds, start, take_over
 
@@ -52,10 +51,8 @@ def fail_back(cluster: Cluster, at: Node, *names: str) -> None:
 
 def salvaged(at: Node, *dirs: Path) -> list[str]:
     """The keys that only these directories hold."""
-    command = [str(TERCET), "salvage", *map(str, dirs), "--certificate", str(at.cluster.dir / "position.json")]
-    done = subprocess.run([*command, "--endpoint", at.endpoint], capture_output=True, text=True, timeout=60, check=False)
-    assert done.returncode == 0, done.stderr
-    lines = [json.loads(line) for line in done.stdout.splitlines()]
+    where = ["--certificate", at.cluster.dir / "position.json", "--endpoint", at.endpoint]
+    lines = json_lines(run_tercet("salvage", *dirs, *where, timeout=60).stdout)
     return [line["entry"]["key"] for line in lines if line["salvage"]["now"] == "new"]
 
 

@@ -13,11 +13,11 @@ import shutil
 import subprocess
 import sys
 import time
+from functools import partial
 
-import grpc
 import pytest
 from grpc_health.v1 import health_pb2, health_pb2_grpc
-from kit import CITY, NEAR_RTT_MS, REMOTE_LINES, ROOT, TERCET, Client, Cluster, Refused, wait_for
+from kit import CITY, NEAR_RTT_MS, REMOTE_LINES, ROOT, TERCET, Client, Cluster, expect_refusal, wait_for
 from kit.takeover import Writers, plan_of, take_over
 
 # Milliseconds after the confirmation at which c1 is killed: together they meet every step.
@@ -34,12 +34,8 @@ def lost(dir, entries):
         wait_for("some receipts of both classes", lambda: len(writers.geo) > 100 and len(writers.city) > 100)
         cluster.kill(*CITY)
         writers.stop()
-        refused = ""
-        try:
-            remote.client.append("j", ["too early"], timeout=2)
-        except Refused as why:
-            refused = str(why)
-        assert refused, "one node of five acknowledges nothing by itself"
+        # One node of five acknowledges nothing by itself.
+        expect_refusal(lambda: remote.client.append("j", ["too early"], timeout=2))
 
         plan = plan_of(remote)
         assert plan["lost_zones"] == ["a", "b"] and plan["epoch"] == 2, plan
@@ -135,16 +131,6 @@ def restore_epoch(node, certificate):
     wait_for("it leads again", lambda: (g := node.group()) and g.role == "leader")
 
 
-def refusal(call):
-    try:
-        call()
-    except grpc.RpcError as error:
-        return Refused(error)
-    except Refused as refused:
-        return refused
-    raise AssertionError("it was answered")
-
-
 def cut_off(dir):
     with Cluster(dir / "cut", groups=2, lines=REMOTE_LINES, rtt_ms=NEAR_RTT_MS) as cluster:
         remote, leader = cluster["c1"], cluster.leader()
@@ -160,7 +146,7 @@ def cut_off(dir):
         leader.client.append("j", ["city still"])
         # Whoever has heard of the takeover is not served by those who have not.
         old = leader.client.entries("j", ["from the new epoch"])
-        refused = refusal(lambda: leader.client.stub("Ledger", "Append")(old, timeout=5, metadata=[("tercet-epoch", "2")]))
+        refused = expect_refusal(lambda: leader.client.stub("Ledger", "Append")(old, timeout=5, metadata=[("tercet-epoch", "2")]))
         assert refused.reason == "EPOCH_AHEAD", refused
         consumed = leader.client.read("j")[1]
         began = time.monotonic()
@@ -174,13 +160,9 @@ def cut_off(dir):
             with Client(node.client_port).channel as channel:
                 ask = health_pb2_grpc.HealthStub(channel).Check
                 wait_for(f"{name} serves nobody", lambda: ask(health_pb2.HealthCheckRequest()).status == 2)
-            try:
-                node.client.append("j", ["late"], timeout=2)
-                raise AssertionError(f"{name} acknowledges")
-            except Refused as refused:
-                assert refused.reason == "FENCED", refused
+            expect_refusal(partial(node.client.append, "j", ["late"], timeout=2), "FENCED")
         # A consumer of the lost history finds out, instead of going on behind entries that are others now.
-        refused = refusal(lambda: remote.client.read("j", from_seq=3, after_chain_hash=consumed.chain_hash))
+        refused = expect_refusal(lambda: remote.client.read("j", from_seq=3, after_chain_hash=consumed.chain_hash))
         assert (refused.reason, refused.metadata["seq"]) == ("HISTORY_FORKED", "2"), refused
         assert not remote.client.read("j", from_seq=3, after_chain_hash=remote.client.read("j")[1].chain_hash)
         again = cluster["b1"]

@@ -9,8 +9,8 @@ import re
 import shutil
 
 import pytest
-from kit import CITY, NEAR_RTT_MS, Cluster, free_port, wait_for
-from kit.disks import fill, mount, refusal
+from kit import CITY, NEAR_RTT_MS, Cluster, free_port, reason_of, wait_for
+from kit.disks import fill, mount
 from kit.surroundings import INSIDE, enter_namespace, skip_part
 from kit.takeover import take_over
 
@@ -52,9 +52,9 @@ def full_disk(cluster, disk):
     cluster.kill(*CITY)
     take_over(remote)
     if disk:
-        wait_for("appends are refused", lambda: refusal(lambda: remote.client.append("j", ["full"])) == "DISK_FULL")
+        wait_for("appends are refused", lambda: reason_of(lambda: remote.client.append("j", ["full"])) == "DISK_FULL")
         (disk / "filling").unlink()
-    wait_for("appends are taken", lambda: refusal(lambda: remote.client.append("j", ["alone"])) is None)
+    wait_for("appends are taken", lambda: reason_of(lambda: remote.client.append("j", ["alone"])) is None)
 
 
 def majority_without_the_remote(cluster):
@@ -62,13 +62,13 @@ def majority_without_the_remote(cluster):
     remote, back = cluster["c1"], CITY[:3]
     remote.stop()
     cluster.revive(*back)
-    wait_for("the old majority goes on", lambda: refusal(lambda: cluster["a1"].client.append("j", ["old majority"])) is None)
+    wait_for("the old majority goes on", lambda: reason_of(lambda: cluster["a1"].client.append("j", ["old majority"])) is None)
     remote.start()
     cluster["b2"].start()
     for name in CITY:
         fenced = lambda node=cluster[name]: (status := node.status()) and status.standing == "fenced"
         wait_for(f"{name} is fenced", fenced, patience=30)
-    wait_for("the remote node leads", lambda: refusal(lambda: remote.client.append("j", ["alone again"])) is None)
+    wait_for("the remote node leads", lambda: reason_of(lambda: remote.client.append("j", ["alone again"])) is None)
     keys = [entry.entry.key for entry in remote.client.read("j")]
     assert keys == ["both", "not fenced", "alone", "alone again"], keys
 

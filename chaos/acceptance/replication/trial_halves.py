@@ -7,8 +7,9 @@ did not see each other. Both acknowledged, and after healing all was "up" with l
 import shutil
 
 import pytest
-from kit import Cluster, Line, Node, Refused, wait_for
+from kit import Cluster, Line, Node, wait_for
 from kit.line import set_cut
+from kit.refusals import first_answer
 
 NEAR, FAR = ["a1", "a2"], ["b2", "c1"]
 STOPPED = 70
@@ -16,13 +17,7 @@ STOPPED = 70
 
 def appended(nodes, key):
     """The receipt of whichever node answers first."""
-    for node in nodes:
-        if node.is_running():
-            try:
-                return node.client.append("j", [key], timeout=6.0)[0]
-            except Refused:
-                pass
-    return None
+    return first_answer(filter(Node.is_running, nodes), lambda client: client.append("j", [key], timeout=6.0)[0])
 
 
 def split(cluster):
@@ -102,18 +97,9 @@ def trial(dir):
                 lambda: (s := node.status()) and any(f"other entries on {names} than on a majority" in w for w in s.warnings),
             )
         wait_for("those who are left acknowledge", lambda: appended(left, "after"))
-        keys = [stored.entry.key for stored in wait_for("a reader", lambda: read(left))]
+        keys = [stored.entry.key for stored in wait_for("a reader", lambda: first_answer(left, lambda client: client.read("j")))]
         side, lost = ("near", "far") if left is near else ("far", "near")
         # A request that was under way when the other half came to its end is repeated in the half that is left.
         keys = [key for key in keys if not key.startswith(lost)]
         assert keys == [*(f"both-{n}" for n in range(5)), *(f"{side}-{n}" for n in range(3)), "after"], keys
         return f"the {side} half is left"
-
-
-def read(nodes):
-    for node in nodes:
-        try:
-            return node.client.read("j")
-        except Refused:
-            pass
-    return None

@@ -21,7 +21,7 @@ import sys
 from pathlib import Path
 
 import pytest
-from kit import TERCET, Client, Cluster, Load, Node, Refused, eventually, wait_for
+from kit import TERCET, Client, Cluster, Load, Node, eventually, json_lines, reason_of, unless_refused, wait_for, wait_for_each
 
 GROUPS = 2
 OTHERS = ["a1", "a2", "b1", "c1"]
@@ -63,8 +63,7 @@ class Bank(Cluster):
                 for key in (f"{self.rounds}-{n}" for n in range(4)):
                     self.append(journal, [key], random.Random(key).randbytes(50_000))
             wait_for("a cut", lambda: self.leader().command("archive", "cut")[0])
-        for node in self.running():
-            wait_for(f"{node.name} archives", lambda node=node: len(units(node)) >= self.rounds * GROUPS)
+        wait_for_each(self.running(), "archives", lambda node: len(units(node)) >= self.rounds * GROUPS)
 
     def fetched(self):
         """The bytes that b2 has been sent on the connections that it has dialled."""
@@ -125,11 +124,7 @@ def size(paths):
 
 
 def history(node, journal, **how):
-    try:
-        return [one.chain_hash for one in node.client.read(journal, **how)]
-    except Refused as refused:
-        assert refused.reason != "INTERNAL", refused
-        return None
+    return unless_refused(lambda: [one.chain_hash for one in node.client.read(journal, **how)], never=["INTERNAL"])
 
 
 def under_load(story):
@@ -174,7 +169,7 @@ def behind(bank):
     installed = bank.installed()
     bank.node.start()
     source = getattr(bank.fetching(0.1), "from")
-    listed = [json.loads(line) for line in bank["a1"].command("member", "list", "--json")[1].splitlines()]
+    listed = json_lines(bank["a1"].command("member", "list", "--json")[1])
     # These fields of release 0.2.0 show only during a copy, so no recorded answer has them.
     progress = {"stage", "from", "copied_bytes", "total_bytes"}
     assert any(progress <= set(line["copy"] or ()) for line in listed if line["node"] == "b2"), listed
@@ -318,13 +313,6 @@ def guards(bank):
     giver, asker = bank["a1"], bank["b1"].status()
     peer, header, call = as_peer(bank, giver)
 
-    def reason(ask):
-        try:
-            ask()
-        except Refused as refused:
-            return refused.reason
-        return None
-
     offer = wait_for("an offer", lambda: (answer := call("OfferCopy", step=1)).HasField("offer") and answer.offer)
     rows, unit = f"{offer.id}.rows", units(giver)[0]
     assert len(call("FetchFile", offer=offer.id, name=rows, bytes=1 << 20).piece) == offer.rows_bytes
@@ -335,15 +323,15 @@ def guards(bank):
         assert answer.declined and not answer.piece, name
     assert call("FetchFile", offer=offer.id + 1, name=rows, bytes=100).declined
     stranger = header | {"incarnation": asker.incarnation + 1, "start": 0, "nonce": 0}
-    assert reason(lambda: call("FetchFile", header=stranger, name=unit.name, bytes=8)) == "WRONG_CLUSTER"
-    assert reason(lambda: call("OfferCopy", header=header | {"group": GROUPS})) == "GROUP_NOT_FOUND"
+    assert reason_of(lambda: call("FetchFile", header=stranger, name=unit.name, bytes=8)) == "WRONG_CLUSTER"
+    assert reason_of(lambda: call("OfferCopy", header=header | {"group": GROUPS})) == "GROUP_NOT_FOUND"
     call("OfferCopy", step=2)
     assert call("FetchFile", offer=offer.id, name=rows, bytes=100).declined and not (giver.dir / "outgoing").exists()
 
     # A version, no last entry, and an empty membership without a place.
     meta = b"\x01" + bytes(34) + b"\x01\x00\x00\x00"
     chunk = peer.type("PeerSnapshotChunk")(header=header, vote={"term": 1, "voted_for": asker.node_id}, meta=meta, last=True)
-    assert reason(lambda: peer.call("InstallSnapshot", iter([chunk]), service="Peer")) == "LEVEL_REFUSED"
+    assert reason_of(lambda: peer.call("InstallSnapshot", iter([chunk]), service="Peer")) == "LEVEL_REFUSED"
     return "only units and what was offered"
 
 

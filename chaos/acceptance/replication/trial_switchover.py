@@ -6,11 +6,10 @@ nothing. A target that stops while it is to take over costs no more than any oth
 
 import contextlib
 import json
-import subprocess
 import time
 
 import pytest
-from kit import TERCET, Cluster, Load, Refused, wait_for
+from kit import Cluster, Load, Refused, run_tercet, wait_for
 
 # Promised for a move; the machine may be busy.
 GAP_MAX = 0.5
@@ -20,8 +19,7 @@ GAP_AT_LOSS_MAX = 2.0
 
 def tercet(cluster, *arguments):
     """Runs a verb through the remote node, which never leads here. Its exit code and its JSON."""
-    endpoint = cluster["c1"].endpoint
-    done = subprocess.run([str(TERCET), *arguments, "--json", "--endpoint", endpoint], capture_output=True, text=True, timeout=60)
+    done = run_tercet(*arguments, "--json", "--endpoint", cluster["c1"].endpoint, code=None, timeout=60)
     assert done.stdout, done.stderr
     return done.returncode, json.loads(done.stdout)
 

@@ -4,7 +4,7 @@
 second time. With the sites of two zones exchanged in one node's file, that node as the leader acknowledged class geo from one city.
 """
 
-from kit import Cluster, Refused, stop, wait_for
+from kit import Cluster, stop, unless_refused, wait_for
 
 EXCHANGED = {"a": "west", "b": "east", "c": "east"}
 EXIT_INPUT = 2
@@ -59,7 +59,7 @@ def trial(dir):
             mend(node)
         cluster.whole()
         for journal in journals:
-            entries = wait_for("a read", lambda: read(cluster, journal))
+            entries = wait_for("a read", lambda: unless_refused(lambda: a1.client.read(journal)))
             assert [record.entry.key for record in entries] == ["first"], (journal, entries)
 
         # What may differ is ignored, and said.
@@ -67,10 +67,3 @@ def trial(dir):
         restart(b2, rtt_ms={"a-b": 2.0, "a-c": 40.0, "b-c": 40.0})
         wait_for("b2 warns of its round trips", lambda: (s := b2.status()) and any("rtt" in w and "in force" in w for w in s.warnings))
         return "groups and sites refused, round trips ignored with a warning"
-
-
-def read(cluster, journal):
-    try:
-        return cluster["a1"].client.read(journal)
-    except Refused:
-        return None

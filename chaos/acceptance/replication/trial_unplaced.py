@@ -5,9 +5,10 @@ it shows. Once the site is back, all of them are there.
 """
 
 import collections
-import threading
+from functools import partial
 
-from kit import Cluster, Refused, eventually, wait_for
+from kit import Cluster, Refused, eventually, wait_for_each
+from kit.threads import start_threads
 
 GEO, LOCAL = 2, 1
 PAYMENT, HOLD, CUTOFF = 1, 6, 5
@@ -57,8 +58,7 @@ def trial(dir):
         client.call("Append", request(client, "h0", HOLD, 30, expires_on=DAY))
         client.call("Append", request(client, "h1", HOLD, 7, expires_on=NEXT))
         city = [node for node in cluster if node.zone != "c"]
-        for node in city:
-            wait_for(f"{node.name} shows the three entries", lambda: shown(node) == 3)
+        wait_for_each(city, "shows the three entries", lambda node: shown(node) == 3)
         cluster["c1"].pause()
         told = []
 
@@ -75,17 +75,13 @@ def trial(dir):
 
         cutoff = request(client, "cut", CUTOFF, cutoff=dict(closing=DAY, next=NEXT))
         cut = lambda: eventually(lambda: client.call("Append", cutoff, 5))
-        waiting = [threading.Thread(target=append, args=(number,)) for number in range(1, 11)]
-        waiting.append(threading.Thread(target=cut))
-        for thread in waiting:
-            thread.start()
+        waiting = start_threads([*(partial(append, number) for number in range(1, 11)), cut])
         while any(thread.is_alive() for thread in waiting[:10]):
             for node in city:
                 assert shown(node) == 3, node.name
         assert "booked" not in told, told
         cluster["c1"].resume()
         waiting[-1].join()
-        for node in cluster:
-            wait_for(f"{node.name} shows the cut-off", lambda: shown(node) > 3)
+        wait_for_each(cluster, "shows the cut-off", lambda node: shown(node) > 3)
         assert {shown(node) for node in cluster} == {shown(cluster["a1"])}
         return f"{collections.Counter(told)} while the remote site was silent; then {shown(cluster['a1'])} entries"

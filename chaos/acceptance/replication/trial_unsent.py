@@ -2,16 +2,12 @@
 
 import time
 
-from kit import Client, Cluster, Refused, wait_for
+from kit import Client, Cluster, expect_refusal, wait_for
 
 
 def refused(call):
     began = time.monotonic()
-    try:
-        call()
-    except Refused as refusal:
-        return refusal, time.monotonic() - began
-    raise AssertionError("it was taken without a quorum")
+    return expect_refusal(call), time.monotonic() - began
 
 
 def trial(dir):

@@ -9,7 +9,7 @@ import subprocess
 from pathlib import Path
 
 import pytest
-from kit import TERCET, Cluster, Load, Node, eventually, wait_for
+from kit import Cluster, Load, Node, eventually, run_tercet, wait_for
 from kit.takeover import rejoin, take_over
 
 GEO = 2
@@ -31,9 +31,7 @@ class Operator:
         self.learners: set[str] = set()
 
     def tercet(self, *arguments: str) -> subprocess.CompletedProcess[str]:
-        endpoints = ",".join(node.endpoint for node in self.cluster if node.is_running())
-        command = [str(TERCET), *arguments, "--endpoint", endpoints]
-        return subprocess.run(command, capture_output=True, text=True, timeout=120, check=False)
+        return run_tercet(*arguments, "--endpoint", ",".join(node.endpoint for node in self.cluster.running()), code=None, timeout=120)
 
     def do(self, *arguments: str) -> str:
         """Repeats a command while a busy cluster refuses it, or its outcome is unknown."""

@@ -5,7 +5,8 @@ from concurrent.futures import ThreadPoolExecutor
 
 import grpc
 import pytest
-from kit import ALONE, Client, Cluster, Pki, Refused, wait_for
+from kit import ALONE, Client, Cluster, Pki, Refused, expect_refusal, reason_of, wait_for
+from kit.refusals import is_denied
 
 TABLE = """
 [[grants]]
@@ -134,12 +135,7 @@ def journals_are_hidden(clients):
         (writer, lambda: declare(writer), "PERMISSION_DENIED"),
         (clients["human/clearing"], lambda: clients["human/clearing"].create_journal("other"), "PERMISSION_DENIED"),
     ]:
-        try:
-            call()
-        except Refused as refused:
-            assert refused.reason == reason, refused
-        else:
-            raise AssertionError(f"{reason} expected")
+        expect_refusal(call, reason)
 
 
 def a_limit_for_one(limited):
@@ -162,13 +158,7 @@ def a_limit_for_one(limited):
         done, refused = map(sum, zip(*callers.map(ask, range(8))))
     assert refused and 60 <= done <= 85, f"{done} in 3 s at 20 a second, and {refused} refused"
     # Was: everything that names no journal could be asked without end.
-    try:
-        for _ in range(1000):
-            limited.status()
-    except Refused as refusal:
-        assert refusal.reason == "RATE_LIMITED", refusal
-    else:
-        raise AssertionError("the status has no limit")
+    expect_refusal(lambda: [limited.status() for _ in range(1000)], "RATE_LIMITED")
 
 
 def a_role_that_ends(cluster, clients, apply):
@@ -188,11 +178,8 @@ def a_role_that_ends(cluster, clients, apply):
 
     def read():
         # The node may cut the connection just when the call comes. Clients repeat it then.
-        try:
-            reader.read("pay-1")
-        except Refused as refusal:
-            return refusal if refusal.code.name != "UNAVAILABLE" else None
-        raise AssertionError("it still reads")
+        refusal = expect_refusal(lambda: reader.read("pay-1"))
+        return refusal if refusal.code.name != "UNAVAILABLE" else None
 
     refusal = wait_for("the refusal", read)
     assert refusal.reason == "PERMISSION_DENIED", refusal
@@ -220,14 +207,9 @@ def trial(dir):
         assert not good and "nobody is security-admin" in said, said
         good, said = apply(TABLE)
         assert good, said
-        def refused():
-            try:
-                return not clients["svc/nobody"].status()
-            except Refused as error:
-                return error.reason == "PERMISSION_DENIED"
+        is_shut_out = lambda: reason_of(first.status) == "PERMISSION_DENIED"
 
-        wait_for("the table is in force everywhere", lambda: refused() and all(
-            "PERMISSION_DENIED" == denied(Client(node.client_port, credentials=credentials["svc/nobody"])) for node in cluster))
+        wait_for("the table is in force everywhere", lambda: is_shut_out() and all(is_denied(node, credentials["svc/nobody"]) for node in cluster))
         good, said = apply(TABLE, who="human/operator")
         assert not good and "PERMISSION_DENIED" in said, said
         cells = matrix(cluster, clients)
@@ -252,16 +234,9 @@ def a_stolen_node_is_shut_out(cluster, apply, known):
         "GetStatus": known.type("GetStatusRequest")(),
     }
 
-    def refused(method):
-        try:
-            thief.call(method, calls[method], service="Admin")
-        except Refused as refusal:
-            # The connection is cut once, when the table changes.
-            return refusal.reason == "PERMISSION_DENIED"
-        return False
-
+    # The connection is cut once, when the table changes.
     for method in calls:
-        wait_for(f"{method} is refused", lambda: refused(method))
+        wait_for(f"{method} is refused", lambda: reason_of(lambda: thief.call(method, calls[method], service="Admin")) == "PERMISSION_DENIED")
     thief.close()
 
     operator = Pki.credentials(cluster.pki.dir / "human-operator")
@@ -287,13 +262,3 @@ def operators_come_in_without_the_city(cluster):
 
     assert "tercet takeover --confirm" in wait_for("the plan", lambda: plans("human-operator"), 40)
     assert not plans("svc-reader"), "the table is in force"
-
-
-def denied(client):
-    try:
-        client.status(timeout=5)
-        return ""
-    except Refused as refused:
-        return refused.reason
-    finally:
-        client.close()

@@ -9,7 +9,7 @@ import shutil
 
 import grpc
 import pytest
-from kit import CITY, NEAR_RTT_MS, Client, Cluster, Pki, Refused, wait_for
+from kit import CITY, NEAR_RTT_MS, Client, Cluster, Pki, Refused, expect_refusal, wait_for
 from kit.approvals import TABLE, People, refused
 
 
@@ -50,12 +50,7 @@ def a_drill_is_no_switchover(cluster, people):
     operator = Client(cluster["a1"].client_port, credentials=Pki.credentials(cluster.pki.dir / "human-li.wei"))
     begin = lambda what: operator.admin("SetOperation", id=78, what=what, lasts_ms=5_000)
     begin("switchover")
-    try:
-        begin("drill a")
-    except Refused as refusal:
-        assert refusal.reason == "APPROVAL_NEEDED", refusal
-    else:
-        raise AssertionError("a drill has begun as a switchover")
+    expect_refusal(lambda: begin("drill a"), "APPROVAL_NEEDED")
     operator.admin("SetOperation", id=78)
 
 

@@ -15,7 +15,8 @@ import time
 
 import hpack
 import pytest
-from kit import ALONE, TERCET, Client, Cluster, Load, Pki, Refused, run, wait_for
+from kit import ALONE, Client, Cluster, Load, Pki, Refused, expect_refusal, json_lines, run, run_tercet, unless_refused, wait_for
+from kit.refusals import is_denied
 from kit.surroundings import ACCEPTANCE
 from kit.threads import in_threads
 
@@ -28,9 +29,8 @@ journals = ["j"]
 
 
 def record(cluster, who="human-auditor"):
-    command = [str(TERCET), "audit", "export", "--endpoint", cluster["b1"].endpoint, "--certs", str(cluster.pki.dir / who)]
-    done = subprocess.run(command, capture_output=True, text=True, timeout=60)
-    return [json.loads(line) for line in done.stdout.splitlines()]
+    where = ["--endpoint", cluster["b1"].endpoint, "--certs", cluster.pki.dir / who]
+    return json_lines(run_tercet("audit", "export", *where, code=None, timeout=60).stdout)
 
 
 def operations(lines):
@@ -107,11 +107,8 @@ def gives_up(cluster, operator):
     line, other = cluster.line["c1", leader.name], "a1" if leader.name == "a2" else "a2"
     before = len(operations(record(cluster)))
     line.delay = 0.3
-    try:
-        operator.admin("TransferLeader", to=other, timeout=0.2)
-        raise AssertionError("an answer before the line can have brought one")
-    except Refused:
-        pass
+    # No answer can come before the line has brought it.
+    expect_refusal(lambda: operator.admin("TransferLeader", to=other, timeout=0.2))
     ended = [("human/li.wei", "TransferLeader", "done")]
     wait_for("the outcome without a caller", lambda: operations(record(cluster))[before:] == ended)
     line.delay = 0.0
@@ -125,14 +122,10 @@ def dies_in_the_middle(cluster, operator):
     line.delay = 0.5
     request = operator.type("TransferLeaderRequest")(to="a1" if leader.name == "a2" else "a2")
 
-    def ask():
-        try:
-            operator.call("TransferLeader", request, service="Admin", timeout=10)
-        except Refused:
-            pass
+    ask = lambda: operator.call("TransferLeader", request, service="Admin", timeout=10)
 
     before = len(operations(record(cluster)))
-    asking = threading.Thread(target=ask)
+    asking = threading.Thread(target=unless_refused, args=[ask])
     asking.start()
     wait_for("the intent", lambda: len(operations(record(cluster))) > before, pause=0.01)
     cluster["c1"].kill()
@@ -159,16 +152,6 @@ def everything_else_is_told(cluster):
     assert any((one["who"], one["journal"]) == ("human/auditor", "_audit") for one in reads), reads
 
 
-def is_refused(node, certs):
-    caller = Client(node.client_port, credentials=Pki.credentials(certs))
-    try:
-        return not caller.status()
-    except Refused as refused:
-        return refused.reason == "PERMISSION_DENIED"
-    finally:
-        caller.close()
-
-
 @pytest.mark.long
 @pytest.mark.quiet
 def trial(dir, seconds=12.0):
@@ -180,7 +163,7 @@ def trial(dir, seconds=12.0):
         table.write_text("".join(f'[[grants]]\nwho = "{who}"\nroles = ["{role}"]\n' for who, role in grants.items()) + WRITES + ALONE)
         cluster["a2"].says("access", "apply", str(table), certs="human-security")
         # A new table ends the connections of those who lose something.
-        wait_for("the table is in force everywhere", lambda: all(is_refused(node, certs["svc/shouter"]) for node in cluster))
+        wait_for("the table is in force everywhere", lambda: all(is_denied(node, Pki.credentials(certs["svc/shouter"])) for node in cluster))
         operator = Client(cluster["c1"].client_port, credentials=Pki.credentials(certs["human/li.wei"]))
         operator.admin("TransferLeader", to="a2")
         try:

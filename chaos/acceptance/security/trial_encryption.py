@@ -25,8 +25,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from kit import CITY, LONG_RTT_MS, TERCET, Cluster, Node, Refused, cases, eventually, stop, wait_for
-from kit.commands import finished
+from kit import CITY, LONG_RTT_MS, TERCET, Cluster, Node, cases, eventually, stop, unless_refused, wait_for, wait_for_each
+from kit.commands import finished, run_tercet, tercet_says
 from kit.damage import flip
 from kit.metrics import gauge
 from kit.takeover import accept, plan_of, take_over
@@ -35,11 +35,6 @@ from kit.versions import speaks
 JOURNAL, ACCOUNT, KEY, PAYLOAD = "planted-journal", "PLANTED-ACCOUNT", "planted-key", "planted payload"
 DAY, NEXT_DAY = "2026-01-05", "2026-01-06"
 BLOCK, LOCAL, LOCKED = 4160, 1, 78
-
-
-def tercet(*arguments: Any, code: int = 0) -> str:
-    done = finished([TERCET, *arguments], code)
-    return done.stdout + done.stderr
 
 
 def content(dir: Path) -> dict[Path, bytes]:
@@ -84,7 +79,7 @@ class Bank(Cluster):
 
     def new_key(self, name: str) -> Path:
         path = self.dir / f"{name}.key"
-        made, again = (json.loads(tercet("keys", "new", path, "--json")) for _ in range(2))
+        made, again = (json.loads(tercet_says("keys", "new", path, "--json")) for _ in range(2))
         assert made["created"] and again == {**made, "created": False} and path.stat().st_mode & 0o777 == 0o600, again
         return Path(path)
 
@@ -121,19 +116,14 @@ class Bank(Cluster):
             group = node.group()
             return bool(group and group.archive.purged_records >= cut and not group.archive.uncompressed_units)
 
-        for node in filter(Node.is_running, self):
-            wait_for(f"{node.name} archives", partial(is_archived, node), patience=120)
+        wait_for_each(filter(Node.is_running, self), "archives", is_archived, patience=120)
 
     def agree(self) -> None:
         def holds_all(node: Node) -> bool:
-            try:
-                held = node.client.read(JOURNAL, consistency=LOCAL)
-            except Refused:
-                return False
-            return self.receipts == {one.entry.key: (one.seq, one.chain_hash) for one in held if one.entry.key.startswith(KEY)}
+            held = unless_refused(lambda: node.client.read(JOURNAL, consistency=LOCAL))
+            return held is not None and self.receipts == {one.entry.key: (one.seq, one.chain_hash) for one in held if one.entry.key.startswith(KEY)}
 
-        for node in filter(Node.is_running, self):
-            wait_for(f"{node.name} holds every entry", partial(holds_all, node), pause=0.5)
+        wait_for_each(filter(Node.is_running, self), "holds every entry", holds_all, pause=0.5)
 
     def refuses(self, node: Node, words: str, *flags: Any, program: Path = TERCET) -> None:
         before, said = content(node.dir), len(node.said())
@@ -160,10 +150,10 @@ def wrong_keys(cluster: Bank) -> None:
     (node.dir / "KEY").write_bytes(own)
     before = content(node.dir)
     for verb in (["inspect"], ["archive", "verify"], ["keys", "rewrap", "--new-key-file", wrong, "--data-dir"]):
-        assert "wrong key" in tercet(*verb, node.dir, "--key-file", wrong, code=LOCKED)
-    assert "a key is needed" in tercet("archive", "verify", node.dir, code=LOCKED)
-    assert "all intact" in tercet("archive", "verify", node.dir, "--key-file", cluster.key)
-    locked, opened = tercet("inspect", node.dir), tercet("inspect", node.dir, "--key-file", cluster.key)
+        assert "wrong key" in tercet_says(*verb, node.dir, "--key-file", wrong, code=LOCKED)
+    assert "a key is needed" in tercet_says("archive", "verify", node.dir, code=LOCKED)
+    assert "all intact" in tercet_says("archive", "verify", node.dir, "--key-file", cluster.key)
+    locked, opened = tercet_says("inspect", node.dir), tercet_says("inspect", node.dir, "--key-file", cluster.key)
     assert ": encrypted" in locked and "DAMAGED" not in locked and ": encrypted" not in opened and "archive of group 0" in opened
     assert content(node.dir) == before
     cluster.launch(node, plain)
@@ -178,7 +168,7 @@ def rewrap(cluster: Bank) -> None:
         with subprocess.Popen([TERCET, *verb], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as killed:
             time.sleep(turn * 0.003)
             killed.kill()
-        tercet(*verb)
+        run_tercet(*verb)
     stop(node)
     cluster.refuses(node, "wrong key", "--key-file", cluster.key)
     cluster.flags["a2"] = ["--key-command", "false", "--key-command", f"cat {keys[1]}"]
@@ -188,17 +178,17 @@ def rewrap(cluster: Bank) -> None:
 
 def rewrap_backup(cluster: Bank) -> None:
     url, old, new = cluster.dir / "backup", cluster.new_key("backup-old"), cluster.new_key("backup-new")
-    tercet("backup", "run", "--once", "--to", url, "--key-file", old, "--endpoint", cluster["a1"].endpoint)
+    run_tercet("backup", "run", "--once", "--to", url, "--key-file", old, "--endpoint", cluster["a1"].endpoint)
     assert not planted(url)
     verb, before = ["keys", "rewrap", "--backup", url, "--new-key-file", new, "--json", "--key-file"], content(url)
-    tercet(*verb, cluster.key, code=LOCKED)
+    run_tercet(*verb, cluster.key, code=LOCKED)
     assert content(url) == before
     (form,) = url.glob("*/keys/*/*")
     first, second = (json.loads(finished([TERCET, *verb, old], 0).stdout) for _ in range(2))
     assert (first["removed"], second["removed"]) == (1, 0)
     assert first["clusters"] == [{"cluster_id": form.parts[-4], "removed_keys": [form.name]}], first
-    tercet("backup", "verify", "--from", url, "--key-file", old, code=LOCKED)
-    tercet("backup", "verify", "--from", url, "--key-file", new)
+    run_tercet("backup", "verify", "--from", url, "--key-file", old, code=LOCKED)
+    run_tercet("backup", "verify", "--from", url, "--key-file", new)
 
 
 def damage(cluster: Bank) -> None:
@@ -218,8 +208,8 @@ def damage(cluster: Bank) -> None:
     shutil.copytree(forged.dir / "archive", aside / "archive")
     for source in (plain.dir, cluster["a1"].dir, aside):
         tamper(units(forged)[1])
-        assert "tampering" in tercet("archive", "verify", forged.dir, *flags, code=5)
-        assert "1 unit repaired" in tercet("archive", "repair", "--data-dir", forged.dir, "--from", source, *flags)
+        assert "tampering" in tercet_says("archive", "verify", forged.dir, *flags, code=5)
+        assert "1 unit repaired" in tercet_says("archive", "repair", "--data-dir", forged.dir, "--from", source, *flags)
     (day,) = forged.dir.glob("days/*/*.day")
     tamper(day)
     cluster.launch(forged)
@@ -248,7 +238,7 @@ def table_is_rebuilt(cluster: Bank, node: Node) -> None:
     stop(node)
     table = next(node.dir.glob("tables/0/*.table"))
     flip(lambda size: size - 1, table)
-    assert table.name in tercet("archive", "verify", node.dir, *cluster.flags[node.name], code=5)
+    assert table.name in tercet_says("archive", "verify", node.dir, *cluster.flags[node.name], code=5)
     said, damaged = len(node.said()), table.read_bytes()
     cluster.launch(node)
     # A second copy from the same node brings a table of the same name.
@@ -264,8 +254,7 @@ def mixed(dir: Path, entries: int) -> None:
         cluster.add_unit("first", entries)
         cluster.do("day", "cut", "--journal", JOURNAL, "--closing", DAY, "--next", NEXT_DAY)
         cluster.day = NEXT_DAY
-        for node in cluster:
-            wait_for(f"{node.name} has the day", lambda node=node: node.command("day", "show", DAY, "--journal", JOURNAL, "--balances", "--local")[0])
+        wait_for_each(cluster, "has the day", lambda node: node.command("day", "show", DAY, "--journal", JOURNAL, "--balances", "--local")[0])
         for number in range(10):
             cluster.add_unit(f"later-{number}", 50)
         cluster.append("recent", 50)
@@ -288,7 +277,7 @@ def mixed(dir: Path, entries: int) -> None:
         stop(*cluster)
         cluster.hides()
         for node in cluster:
-            tercet("archive", "verify", node.dir, *cluster.flags.get(node.name, []))
+            run_tercet("archive", "verify", node.dir, *cluster.flags.get(node.name, []))
 
 
 def rot_last_entry_but_one(cluster: Bank, node: Node) -> None:
@@ -318,7 +307,7 @@ def city(dir: Path, entries: int) -> None:
         assert "wrong key" in finished([*salvage, *cluster.flags["c1"]], LOCKED).stderr
         assert {json.loads(line)["entry"]["key"] for line in finished([*salvage, "--key-file", cluster.key], 0).stdout.splitlines()} == lost
         node = others[0]
-        tercet("rejoin", "--data-dir", node.dir, *endpoint)
+        run_tercet("rejoin", "--data-dir", node.dir, *endpoint)
         cluster.launch(node, more=("--join", "--reuse", f"{node.dir}.epoch-1"))
         cluster.agree()
         cluster.hides()
@@ -341,7 +330,7 @@ def city(dir: Path, entries: int) -> None:
         cluster.receipts = kept
         cluster.append("after", 5)
         cluster.agree()
-        assert "rot" in tercet("inspect", remote.dir / "given-up-2", *cluster.flags["c1"])
+        assert "rot" in tercet_says("inspect", remote.dir / "given-up-2", *cluster.flags["c1"])
         cluster.hides()
 
 

@@ -7,19 +7,10 @@ entries that are not placed yet. AppendEntries gathers a request in pieces only 
 import re
 
 import pytest
-from kit import ROOT, Client, Cluster, Refused
+from kit import ROOT, Client, Cluster, expect_refusal
 
 LEVEL = int(re.search(r"FIRST: u16 = (\d+)", (ROOT / "node/ledger/src/level.rs").read_text()).group(1))
 MIB = 1 << 20
-
-
-def refused(call, *reasons):
-    try:
-        call()
-    except Refused as refusal:
-        assert refusal.reason in reasons, refusal
-        return refusal
-    raise AssertionError(f"it was answered, not refused as {reasons}")
 
 
 @pytest.mark.patient
@@ -44,10 +35,10 @@ def trial(dir):
             return peer.type("FetchRecordsResponse").FromString(b"".join(piece.bytes for piece in pieces))
 
         assert len(fetch(64).records) == 64
-        refused(lambda: fetch(65), "REQUEST_MALFORMED")
-        refused(lambda: fetch(100_000), "REQUEST_MALFORMED")
-        refused(lambda: fetch(1, from_node=99), "WRONG_CLUSTER")
-        refused(lambda: fetch(1, incarnation=known.incarnation + 1), "WRONG_CLUSTER")
+        expect_refusal(lambda: fetch(65), "REQUEST_MALFORMED")
+        expect_refusal(lambda: fetch(100_000), "REQUEST_MALFORMED")
+        expect_refusal(lambda: fetch(1, from_node=99), "WRONG_CLUSTER")
+        expect_refusal(lambda: fetch(1, incarnation=known.incarnation + 1), "WRONG_CLUSTER")
 
         # A request in pieces: what it announces has to find room, and its pieces have to follow each other.
         greeting = peer.type("HelloRequest")(
@@ -57,8 +48,8 @@ def trial(dir):
         own = header(start=process.start, nonce=process.nonce)
         piece = lambda **what: peer.type("PeerAppendRequest")(header=own, piece=b"x" * 1000, **what)
         append = lambda *pieces: peer.call("AppendEntries", iter(pieces), service="Peer")
-        refused(lambda: append(piece(piece_of=2**32 - 1)), "OVERLOADED")
-        refused(lambda: append(piece(piece_of=5000), piece(piece_from=3000, piece_of=5000)), "INTERNAL")
+        expect_refusal(lambda: append(piece(piece_of=2**32 - 1)), "OVERLOADED")
+        expect_refusal(lambda: append(piece(piece_of=5000), piece(piece_from=3000, piece_of=5000)), "INTERNAL")
         assert [answer.received for answer in append(piece(piece_of=5000), piece(piece_from=1000, piece_of=5000))] == [True] * 2
 
         taken = []
@@ -73,7 +64,7 @@ def trial(dir):
         chunk = peer.type("PeerSnapshotChunk")
         for first in (chunk(data=b"x"), chunk(header=header(cluster_name="another")), chunk(header=header(), meta=b"none")):
             taken.clear()
-            refused(lambda: peer.call("InstallSnapshot", chunks(first), service="Peer"), "WRONG_CLUSTER", "INTERNAL")
+            expect_refusal(lambda: peer.call("InstallSnapshot", chunks(first), service="Peer"), "WRONG_CLUSTER", "INTERNAL")
             assert len(taken) < 100, f"{len(taken)} MiB were sent before the header was looked at"
         assert leader.rss_bytes() - before < 64 * MIB
         assert leader.is_running() and leader.client.append("j", ["two"])[0].seq == 2

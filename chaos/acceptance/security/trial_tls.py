@@ -7,14 +7,15 @@ Certificates live for a minute here, and are replaced every twenty seconds under
 
 import shutil
 import socket
-import threading
 import time
+from functools import partial
 
 import grpc
 import pytest
-from kit import Client, Cluster, Load, Pki, Refused, terminate, wait_for
+from kit import Client, Cluster, Load, Pki, Refused, expect_refusal, terminate, wait_for
 from kit.doors import knock, refused
 from kit.metrics import metric
+from kit.threads import Workers
 
 
 def strangers_get_nothing(cluster):
@@ -63,12 +64,7 @@ def nobody_speaks_for_another(cluster):
     header.from_node, header.incarnation, header.start, header.nonce = cluster["a1"].id, 1, 1, 1
     request.vote.term = known.term + 5
     for method in ("Vote", "PreVote"):
-        try:
-            caller.call(method, request, service="Peer")
-        except Refused as said:
-            assert said.reason == "PEER_IDENTITY", said
-        else:
-            raise AssertionError(f"{method} for another node is answered")
+        expect_refusal(partial(caller.call, method, request, service="Peer"), "PEER_IDENTITY")
     assert target.group().term == known.term
     caller.close()
 
@@ -76,9 +72,8 @@ def nobody_speaks_for_another(cluster):
 def rotate(cluster, seconds, first):
     """Replaces all certificates again and again under load, in place and while the nodes read them. Keeps a copy of the first ones."""
     pki, terms = cluster.pki, {node.name: node.group().term for node in cluster}
-    stop = threading.Event()
 
-    def renew():
+    def renew(_, stop):
         while not stop.wait(20):
             pki.nodes(valid="1m")
 
@@ -88,14 +83,12 @@ def rotate(cluster, seconds, first):
     before = {node.name: serial(node) for node in cluster}
     pki.nodes(valid="1m")
     shutil.copytree(pki.dir, first)
-    renewing = threading.Thread(target=renew)
-    renewing.start()
+    renewing = Workers(renew)
     began = time.monotonic()
     wait_for("all nodes use new ones", lambda: all(serial(node) != before[node.name] for node in cluster), 30)
     took = time.monotonic() - began
     time.sleep(max(0.0, seconds - took))
-    stop.set()
-    renewing.join()
+    renewing.stop()
     assert not load.stop().errors, f"failed calls: {load.errors}"
     assert {node.name: node.group().term for node in cluster} == terms, "an election"
     return load, took

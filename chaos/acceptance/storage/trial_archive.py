@@ -14,8 +14,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from kit import ROOT, TERCET, Cluster, Node, Refused, eventually, stop, wait_for
-from kit.commands import finished
+from kit import ROOT, TERCET, Cluster, Node, Refused, eventually, finished, json_lines, stop, wait_for
 from kit.damage import flip
 from kit.metrics import gauge
 
@@ -88,7 +87,7 @@ def listed_units(cluster: Cluster) -> list[dict[str, Any]]:
 
 def python_reads(node: Node, units: list[dict[str, Any]]) -> None:
     groups = sorted(path for path in (node.dir / "archive").iterdir() if path.is_dir())
-    read = [json.loads(line) for line in finished([sys.executable, READER, *groups], 0).stdout.splitlines()]
+    read = json_lines(finished([sys.executable, READER, *groups], 0).stdout)
     assert [unit["id"] for unit in read] == [unit["id"] for unit in units], read
     assert {unit["compressed"] for unit in read} == {False, True}, read
 

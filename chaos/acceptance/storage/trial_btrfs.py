@@ -10,8 +10,7 @@ import subprocess
 from pathlib import Path
 
 import pytest
-from kit import Cluster, Node, wait_for
-from kit.disks import refusal
+from kit import Cluster, Node, reason_of, wait_for, wait_for_each
 from kit.surroundings import enter_namespace, skip
 
 DISK_MIB = 1024
@@ -31,7 +30,7 @@ def fill(disk: Path) -> None:
 def reads(node: Node) -> None:
     def has_read() -> bool:
         assert node.is_running(), f"{node.name}, exit code {node.wait_exit()}: {node.said()[-1000:]}"
-        return node.status() is not None and refusal(lambda: node.client.read("j", timeout=5)) is None
+        return node.status() is not None and reason_of(lambda: node.client.read("j", timeout=5)) is None
 
     wait_for(f"{node.name} reads", has_read)
 
@@ -43,10 +42,9 @@ def on(disk: Path, dir: Path) -> None:
         cluster.start()
         cluster["b1"].client.create_journal("j")
         cluster["b1"].client.append("j", ["first"])
-        for node in cluster:
-            wait_for(f"{node.name} has its ballast", lambda node=node: (node.dir / "BALLAST").exists())
+        wait_for_each(cluster, "has its ballast", lambda node: (node.dir / "BALLAST").exists())
         fill(disk)
-        wait_for("DISK_FULL", lambda: refusal(lambda: cluster.leader().client.append("j", ["full"])) == "DISK_FULL")
+        wait_for("DISK_FULL", lambda: reason_of(lambda: cluster.leader().client.append("j", ["full"])) == "DISK_FULL")
         for _ in range(2):
             old = cluster.leader()
             old.kill()
@@ -58,7 +56,7 @@ def on(disk: Path, dir: Path) -> None:
         for filling in disk.glob("filling-*"):
             filling.unlink()
         subprocess.run(["sync", "-f", str(disk)], check=True)
-        wait_for("appends are taken again", lambda: refusal(lambda: cluster.leader().client.append("j", ["room"])) is None)
+        wait_for("appends are taken again", lambda: reason_of(lambda: cluster.leader().client.append("j", ["room"])) is None)
 
         # A copy has no NOCOW, like the log of an older version.
         node = cluster["b2"]

@@ -9,7 +9,8 @@ import os
 from pathlib import Path
 
 import pytest
-from kit import TERCET, Cluster, Refused, wait_for
+from kit import TERCET, Cluster, Refused, wait_for, wait_for_each
+from kit.refusals import first_answer
 from kit.surroundings import skip_part
 
 STOPPED = 70
@@ -25,12 +26,7 @@ def acknowledged(cluster, names, prefix, count=5):
     sent = [f"{prefix}-{n}" for n in range(count)]
 
     def append(key):
-        for name in names:
-            try:
-                return cluster[name].client.append("j", [key], timeout=8.0)
-            except Refused:
-                continue
-        return None
+        return first_answer((cluster[name] for name in names), lambda client: client.append("j", [key], timeout=8.0))
 
     for key in sent:
         wait_for(f"{key} is acknowledged", lambda key=key: append(key))
@@ -68,8 +64,7 @@ def unmounted(cluster):
     for node in away:
         node.dir.rename(node.dir.with_name(f"{node.name}-volume"))
         node.start()
-    for node in away:
-        wait_for(f"{node.name} waits", lambda node=node: (s := node.status()) and any("log is empty" in w for w in s.warnings))
+    wait_for_each(away, "waits", lambda node: (s := node.status()) and any("log is empty" in w for w in s.warnings))
     cluster.revive("b2", "c1")
     for node in away:
         assert node.wait_exit() == STOPPED, node.said()[-600:]

@@ -5,8 +5,8 @@ Each node's directory is a small file system of its own, in a namespace of the t
 
 from pathlib import Path
 
-from kit import Cluster, wait_for
-from kit.disks import fill, mount, refusal
+from kit import Cluster, reason_of, wait_for, wait_for_each
+from kit.disks import fill, mount
 from kit.surroundings import enter_namespace, skip
 
 
@@ -21,14 +21,13 @@ def trial(dir):
         follower = cluster.followers()[0]
         follower.client.create_journal("j")
         follower.client.append("j", [f"k{n}" for n in range(50)])
-        for node in cluster:
-            wait_for(f"{node.name} has its ballast", lambda node=node: (node.dir / "BALLAST").exists())
+        wait_for_each(cluster, "has its ballast", lambda node: (node.dir / "BALLAST").exists())
 
         for disk in disks.values():
             fill(disk)
         wait_for(
             "appends are refused for want of room",
-            lambda: refusal(lambda: cluster.leader().client.append("j", ["full"])) == "DISK_FULL",
+            lambda: reason_of(lambda: cluster.leader().client.append("j", ["full"])) == "DISK_FULL",
         )
 
         # A change of the topology is taken, though no node can write its copy.
@@ -44,23 +43,23 @@ def trial(dir):
         old.kill()
         rest = [node for node in cluster if node is not old]
         for node in rest:
-            wait_for(f"{node.name} reads", lambda node=node: refusal(lambda: node.client.read("j")) is None)
+            wait_for(f"{node.name} reads", lambda node=node: reason_of(lambda: node.client.read("j")) is None)
             assert len(node.client.read("j")) == 50
-            assert refusal(lambda node=node: node.client.append("j", ["full"])) == "DISK_FULL"
+            assert reason_of(lambda node=node: node.client.append("j", ["full"])) == "DISK_FULL"
 
         # Every node starts without a byte free, one after the other, and once more.
         for node in [old, *rest] * 2:
             node.restart()
             node.assert_starts()
-            wait_for(f"{node.name} reads", lambda node=node: refusal(lambda: node.client.read("j")) is None)
-        assert refusal(lambda: cluster.leader().client.append("j", ["full"])) == "DISK_FULL"
+            wait_for(f"{node.name} reads", lambda node=node: reason_of(lambda: node.client.read("j")) is None)
+        assert reason_of(lambda: cluster.leader().client.append("j", ["full"])) == "DISK_FULL"
 
         for disk in disks.values():
             (disk / "filling").unlink()
         for node in cluster:
             kept = f"{node.name} has kept the topology"
             wait_for(kept, lambda node=node: not any("TOPOLOGY" in warning for warning in node.status().warnings))
-        wait_for("appends are taken again", lambda: refusal(lambda: cluster.leader().client.append("j", ["room"])) is None)
+        wait_for("appends are taken again", lambda: reason_of(lambda: cluster.leader().client.append("j", ["room"])) is None)
         for node in cluster:
             keys = [entry.entry.key for entry in node.client.read("j")]
             assert keys == [f"k{n}" for n in range(50)] + ["room"], keys

@@ -8,7 +8,7 @@ import shutil
 import time
 
 import pytest
-from kit import NODES, Cluster, Refused, wait_for
+from kit import NODES, Cluster, unless_refused, wait_for
 
 DIRECTORY, STOPPED = 78, 70
 
@@ -94,7 +94,7 @@ def put_back(cluster):
     # Now it counts: with two others away the three that are left acknowledge.
     away = [n for n in cluster if n.name in ("b2", "c1")]
     cluster.kill(*away)
-    wait_for("three of five acknowledge", lambda: appended(cluster, "three"))
+    wait_for("three of five acknowledge", lambda: unless_refused(lambda: cluster.leader().client.append("j", ["three"])))
     cluster.revive(*away)
     cluster.whole()
 
@@ -117,13 +117,6 @@ def late_words_of_the_dead(dir):
             line.cut["to"] = False
         wait_for("a1 has decided", lambda: not a1.is_running() or a1.said().count("takes part, incarnation") == 2)
         assert a1.is_running(), a1.said()[-600:]
-
-
-def appended(cluster, key):
-    try:
-        return cluster.leader().client.append("j", [key])
-    except Refused:
-        return None
 
 
 @pytest.mark.covers("member replace")

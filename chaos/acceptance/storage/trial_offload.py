@@ -20,8 +20,8 @@ import time
 import urllib.request
 
 import pytest
-from kit import CITY, eventually, wait_for
-from kit.offload import Bank, files, offloaded, refusal, tercet, warnings
+from kit import CITY, eventually, run_tercet, wait_for
+from kit.offload import Bank, files, offloaded, refusal, warnings
 from kit.takeover import take_over
 
 
@@ -40,8 +40,7 @@ def flags(bank, units):
         (["--offload", north, "--single-store"], 78, "--key-file"),
         (["--keep-local-days", "0"], 2, "--offload"),
     ]:
-        done = tercet(*serve, *wrong)
-        assert done.returncode == code and said in done.stderr, (wrong, done)
+        assert said in run_tercet(*serve, *wrong, code=code).stderr, wrong
     assert not (bank.dir / "never").exists()
 
     bank.add_units(1)
@@ -87,12 +86,10 @@ def flags(bank, units):
     bank.assert_reads_all(node)
 
     node.kill()
-    done = tercet("archive", "verify", node.dir, "--json")
-    assert done.returncode == 0 and json.loads(done.stdout)["offloaded_units"] == units, done
-    assert "offloaded" in tercet("inspect", node.dir).stdout
+    assert json.loads(run_tercet("archive", "verify", node.dir, "--json").stdout)["offloaded_units"] == units
+    assert "offloaded" in run_tercet("inspect", node.dir, code=None).stdout
     flip(files(node, "head")[0])
-    done = tercet("archive", "verify", node.dir)
-    assert done.returncode == 5 and ".head" in done.stdout, done
+    assert ".head" in run_tercet("archive", "verify", node.dir, code=5).stdout
     bank.restart(node, *bank.flags)
     wait_for("the head is repaired", lambda: "is repaired" in node.said())
     bank.until_offloaded([node])
@@ -197,8 +194,7 @@ def seeding(bank, _):
     # A new backup reads the offloaded records through the nodes.
     behind.kill()
     bank.back_up(bank.dir / "third")
-    done = tercet("backup", "verify", "--from", bank.dir / "third", "--key-file", bank.key)
-    assert done.returncode == 0, done
+    run_tercet("backup", "verify", "--from", bank.dir / "third", "--key-file", bank.key)
     bank.restart(behind, *bank.flags)
     bank.until_offloaded([behind])
 
@@ -223,11 +219,10 @@ def salvage(bank, _):
     position = bank.dir / "position.json"
     position.write_text(wait_for("the certificate", lambda: (s := remote.command("certificate", "show", "--json"))[0] and s[1]))
     command = ["salvage", bank["a1"].dir, "--certificate", position, "--endpoint", remote.endpoint]
-    done = tercet(*command)
+    done = run_tercet(*command, code=None)
     assert done.returncode != 0 and "--offload" in done.stderr and not done.stdout, done
     bank.mount()
-    done = tercet(*command, "--offload", bank.stores[0], "--key-file", bank.key)
-    assert done.returncode == 0 and "LOST" not in done.stderr, done
+    assert "LOST" not in run_tercet(*command, "--offload", bank.stores[0], "--key-file", bank.key).stderr
     bank.assert_reads_all(remote)
 
 

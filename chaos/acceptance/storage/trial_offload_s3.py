@@ -11,9 +11,9 @@ import shutil
 import time
 
 import pytest
-from kit import Cluster, Load, eventually, wait_for
+from kit import Cluster, Load, eventually, run_tercet, wait_for, wait_for_each
 from kit.bucket import Bucket
-from kit.offload import LOCAL, PATIENT, files, history, refusal, tercet, warnings
+from kit.offload import LOCAL, PATIENT, files, history, refusal, warnings
 from kit.stores import BUCKET, environment
 
 GROUPS = 2
@@ -38,8 +38,7 @@ class Bank(Cluster):
         wait_for("a backup", lambda: self.leader().command(*command)[0])
 
     def until_offloaded(self):
-        for node in self:
-            wait_for(f"{node.name} offloads all", lambda node=node: len(files(node, "head")) >= GROUPS and not files(node, "unit"))
+        wait_for_each(self, "offloads all", lambda node: len(files(node, "head")) >= GROUPS and not files(node, "unit"))
 
 
 def entry(node, seq):
@@ -115,8 +114,7 @@ def restored(bank, expected):
         plan = again.dir / "plan.json"
         commands = [["plan", "--from", bank.bucket.root / "ledger", "--topology", again["a1"].topology, "--out", plan]]
         for command in commands + [["run", plan, "--node", node.name, "--data-dir", node.dir] for node in again]:
-            done = tercet("restore", *command, "--key-file", bank.key)
-            assert done.returncode == 0, done
+            run_tercet("restore", *command, "--key-file", bank.key)
         for node in again:
             again.serve(node, "--offload-key-file")
         for node in again:

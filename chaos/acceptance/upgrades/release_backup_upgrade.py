@@ -7,12 +7,11 @@ TERCET_RELEASED_BIN is a released `tercet` that has `backup`, and TERCET_BIN thi
 
 import json
 import os
-import subprocess
 from functools import partial
 from pathlib import Path
 
 import pytest
-from kit import eventually, terminate
+from kit import eventually, finished, terminate
 from kit.backups import Backup, cut, endpoint
 from kit.checkpoints import JOURNALS, Named, Restore, assert_known, checkpoint, heads_of, starts
 
@@ -20,9 +19,7 @@ RELEASED = Path(os.environ.get("TERCET_RELEASED_BIN", ""))
 
 
 def released(*words):
-    done = subprocess.run([RELEASED, *map(str, words), "--json"], capture_output=True, text=True, timeout=240, check=False)
-    assert done.returncode == 0, (words, done.stdout, done.stderr)
-    return json.loads(done.stdout)
+    return json.loads(finished([RELEASED, *words, "--json"]).stdout)
 
 
 @pytest.mark.long

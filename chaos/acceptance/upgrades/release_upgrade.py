@@ -12,7 +12,6 @@ import contextlib
 import itertools
 import json
 import os
-import subprocess
 import threading
 import traceback
 from collections.abc import Callable, Iterator
@@ -21,7 +20,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 import pytest
-from kit import TERCET, Client, Cluster, Node, eventually, stop, wait_for
+from kit import TERCET, Client, Cluster, Node, eventually, finished, json_lines, stop, wait_for
 from kit.versions import speaks
 
 
@@ -56,14 +55,8 @@ WRITERS = 4
 
 def cli(version: Version, node: Node, *arguments: str, code: int = 0) -> str:
     """Runs a subcommand against a node and expects this exit code. Returns standard output, or for a failure standard error."""
-    command = [str(version.program), *arguments, "--endpoint", node.endpoint]
-    done = subprocess.run(command, capture_output=True, text=True, timeout=120, check=False)
-    assert done.returncode == code, f"{command}: exit code {done.returncode}: {done.stdout}{done.stderr}"
+    done = finished([version.program, *arguments, "--endpoint", node.endpoint], code, timeout=120)
     return done.stderr if code else done.stdout
-
-
-def json_lines(text: str) -> list[Any]:
-    return [json.loads(line) for line in text.splitlines()]
 
 
 class Writers:
@@ -264,8 +257,7 @@ class MixedCluster:
     @staticmethod
     def has_converted(node: Node) -> bool:
         """The released version's messages do not tell, so this version's CLI asks."""
-        command = [str(NEW.program), "status", "--json", "--endpoint", node.endpoint]
-        said = subprocess.run(command, capture_output=True, text=True, timeout=120, check=False).stdout
+        said = finished([NEW.program, "status", "--json", "--endpoint", node.endpoint], None, timeout=120).stdout
         statuses = [other.get("status", {}) for other in json.loads(said or "{}").get("nodes", []) if other["name"] == node.name]
         archives = [group.get("archive", {}) for status in statuses for group in status.get("groups", [])]
         return any(int(archive.get("keys", 0)) > 0 and not archive.get("converting") for archive in archives)

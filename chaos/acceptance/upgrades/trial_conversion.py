@@ -11,7 +11,7 @@ from functools import partial
 from pathlib import Path
 
 import pytest
-from kit import Cluster, Load, Node, eventually, on_a_steady_disk, stop, wait_for
+from kit import Cluster, Load, Node, eventually, on_a_steady_disk, stop, wait_for, wait_for_each
 
 JOURNAL = "old"
 # A node that stops writes its newest keys as one run, and a run is one portion of the conversion.
@@ -118,8 +118,7 @@ def trial(dir: Path) -> str:
             late.start()
             kills += [kill_at_next_table(late) for _ in range(3)]
             assert any(kills), "no node was killed during its conversion"
-            for node in cluster:
-                wait_for(f"{node.name} has converted its keys", partial(is_converted, node))
+            wait_for_each(cluster, "has converted its keys", is_converted)
             goal = load.acknowledged + 20
             wait_for("the load goes on", lambda: load.acknowledged >= goal)
         assert not load.errors, f"appends have failed: {load.errors}"

@@ -4,13 +4,12 @@ Invariants: at level 2 no node converts anything; afterwards every node tells th
 is posted twice, and no payment is returned beyond its amount.
 """
 
-import subprocess
 from functools import partial
 from pathlib import Path
 from typing import Any
 
 import pytest
-from kit import TERCET, Cluster, Load, Node, Refused, eventually, on_a_steady_disk, wait_for
+from kit import Cluster, Load, Node, Refused, eventually, on_a_steady_disk, run_tercet, wait_for
 
 JOURNAL, COUNT = "instant", 500
 PAYMENT, REVERSAL, HOLD, POST = 1, 4, 6, 7
@@ -41,7 +40,7 @@ def named(prefix: str) -> list[str]:
     return [f"{prefix}-{number}" for number in range(COUNT)]
 
 
-def expect_refusal(reason: str, *arguments: Any) -> None:
+def is_refused_as(reason: str, *arguments: Any) -> None:
     try:
         send(*arguments)
     except (AssertionError, Refused) as refused:
@@ -71,9 +70,7 @@ def told(node: Node, receipts: list[Any]) -> list[tuple[int, int]]:
 def trial(dir: Path) -> str:
     key = dir / "key"
     with Cluster(dir, start=False) as cluster:
-        subprocess.run(
-            [TERCET, "keys", "new", key], check=True, capture_output=True, timeout=60
-        )
+        run_tercet("keys", "new", key, timeout=60)
 
         def start(node: Node) -> None:
             node.start(
@@ -171,9 +168,9 @@ def trial(dir: Path) -> str:
             assert told(node, sample) == expected + [
                 (post.seq, 0) for post in posts_of_kept[::25]
             ], node.name
-        expect_refusal("HOLD_RESOLVED", leader, POST, ["again"], 100, holds)
-        expect_refusal("REVERSAL_EXCEEDS", leader, REVERSAL, ["too much"], 41, paid)
+        is_refused_as("HOLD_RESOLVED", leader, POST, ["again"], 100, holds)
+        is_refused_as("REVERSAL_EXCEEDS", leader, REVERSAL, ["too much"], 41, paid)
         send(leader, REVERSAL, ["rest"], 40, paid)
-        expect_refusal("REVERSED_ALREADY", leader, REVERSAL, ["twice"], 1, paid)
+        is_refused_as("REVERSED_ALREADY", leader, REVERSAL, ["twice"], 1, paid)
         late.says("verify", "--journal", JOURNAL)
         return f"{2 * COUNT} facts converted, {load.acknowledged} appends meanwhile, c1 killed {'during' if was_converting else 'after'} that"
