@@ -1,12 +1,12 @@
-//! Finds the commit that `tercet --version` names. Warns of an optimised build by a compiler that is known to miscompile safe code: now, and
-//! whenever `tercet serve` starts.
+//! Finds the commit that `tercet --version` names. Warns of a compiler that is not fit for production: now, and whenever `tercet serve`
+//! starts.
+
+#[path = "src/compiler.rs"]
+mod compiler;
 
 use std::path::Path;
 use std::process::Command;
 use std::{env, fs};
-
-/// The first minor version of Rust with the fix of rust-lang/rust#155241.
-const FIXED_IN: u32 = 97;
 
 fn main() {
     println!("cargo::rerun-if-changed=build.rs");
@@ -16,20 +16,16 @@ fn main() {
         commit.unwrap_or_default().chars().take_while(char::is_ascii_hexdigit).take(7).collect();
     println!("cargo::rustc-env=TERCET_BUILT_FROM={}", if short.is_empty() { "unknown" } else { &short });
     let is_optimised = env::var("OPT_LEVEL").is_ok_and(|level| level != "0");
-    if let Some(minor) = minor_version().filter(|minor| is_optimised && *minor < FIXED_IN) {
-        let warning = format!(
-            "this build is optimised by Rust 1.{minor}, which miscompiles some safe code (rust-lang/rust#155241): \
-             for production, build with Rust 1.{FIXED_IN} or newer"
-        );
+    if let Some(warning) = compiler::warning(&rustc_version().unwrap_or_default(), is_optimised) {
         println!("cargo::warning={warning}");
         println!("cargo::rustc-env=TERCET_COMPILER_WARNING={warning}");
     }
 }
 
-/// 95 for `rustc 1.95.0 (...)`.
-fn minor_version() -> Option<u32> {
+/// The output of `rustc --version`.
+fn rustc_version() -> Option<String> {
     let output = Command::new(env::var_os("RUSTC")?).arg("--version").output().ok()?;
-    String::from_utf8(output.stdout).ok()?.strip_prefix("rustc 1.")?.split('.').next()?.parse().ok()
+    String::from_utf8(output.stdout).ok()
 }
 
 /// What `cargo package` has noted.

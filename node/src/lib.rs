@@ -7,6 +7,9 @@
 //! | [`tercet_server`] | the services around a replica, and their start and stop |
 //! | [`tercet_cli`] | every subcommand that runs no node |
 
+// Part of build.rs, whose own tests Cargo does not run.
+#[cfg(test)]
+mod compiler;
 pub mod ctl;
 
 pub use tercet_ledger::{access, approval, ledger, placement};
