@@ -18,6 +18,7 @@ mod deadline;
 mod dialled;
 mod entries;
 mod guard;
+mod handlers;
 mod health;
 mod in_work;
 pub mod ledger;

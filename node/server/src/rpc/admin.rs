@@ -19,7 +19,6 @@ use tercet_proto::text::quote;
 use tercet_proto::topology;
 use tercet_proto::v1;
 use tercet_proto::v1::admin_client::AdminClient;
-use tercet_proto::v1::admin_server::Admin;
 use tercet_proto::v1::change_member_request::Change;
 use tokio::sync::Mutex;
 use tokio_stream::wrappers::BroadcastStream;
@@ -58,9 +57,11 @@ impl AdminService {
     }
 }
 
-#[tonic::async_trait]
-impl Admin for AdminService {
-    async fn get_status(
+pub(super) type WatchEventsStream = Pin<Box<dyn Stream<Item = Result<v1::Event, Status>> + Send>>;
+
+/// The methods of the service, which `handlers.rs` connects to the generated trait.
+impl AdminService {
+    pub(super) async fn get_status(
         &self,
         request: Request<v1::GetStatusRequest>,
     ) -> Result<Response<v1::NodeStatus>, Status> {
@@ -75,7 +76,7 @@ impl Admin for AdminService {
         }))
     }
 
-    async fn get_topology(
+    pub(super) async fn get_topology(
         &self,
         request: Request<v1::GetTopologyRequest>,
     ) -> Result<Response<v1::TopologyInfo>, Status> {
@@ -83,12 +84,10 @@ impl Admin for AdminService {
         Ok(Response::new(self.node.topology_info(dialled)))
     }
 
-    type WatchEventsStream = Pin<Box<dyn Stream<Item = Result<v1::Event, Status>> + Send>>;
-
-    async fn watch_events(
+    pub(super) async fn watch_events(
         &self,
         _: Request<v1::WatchEventsRequest>,
-    ) -> Result<Response<Self::WatchEventsStream>, Status> {
+    ) -> Result<Response<WatchEventsStream>, Status> {
         // A watcher that is too slow misses events. It notices this by the gap in time, not by an error.
         let events = BroadcastStream::new(self.node.events.subscribe())
             .filter_map(|event| async { event.ok().map(Ok) });
@@ -99,7 +98,7 @@ impl Admin for AdminService {
         Ok(Response::new(Box::pin(events.take_until(Box::pin(stop)))))
     }
 
-    async fn list_events(
+    pub(super) async fn list_events(
         &self,
         _: Request<v1::ListEventsRequest>,
     ) -> Result<Response<v1::ListEventsResponse>, Status> {
@@ -110,7 +109,7 @@ impl Admin for AdminService {
         Ok(Response::new(self.node.events.list()))
     }
 
-    async fn transfer_leader(
+    pub(super) async fn transfer_leader(
         &self,
         request: Request<v1::TransferLeaderRequest>,
     ) -> Result<Response<v1::TransferLeaderResponse>, Status> {
@@ -146,7 +145,7 @@ impl Admin for AdminService {
         Ok(Response::new(v1::TransferLeaderResponse { leader, term, returns_to }))
     }
 
-    async fn set_operation(
+    pub(super) async fn set_operation(
         &self,
         request: Request<v1::SetOperationRequest>,
     ) -> Result<Response<v1::SetOperationResponse>, Status> {
@@ -163,7 +162,7 @@ impl Admin for AdminService {
         Ok(Response::new(v1::SetOperationResponse {}))
     }
 
-    async fn change_member(
+    pub(super) async fn change_member(
         &self,
         request: Request<v1::ChangeMemberRequest>,
     ) -> Result<Response<v1::ChangeMemberResponse>, Status> {
@@ -204,7 +203,7 @@ impl Admin for AdminService {
         }))
     }
 
-    async fn apply_topology(
+    pub(super) async fn apply_topology(
         &self,
         request: Request<v1::ApplyTopologyRequest>,
     ) -> Result<Response<v1::ApplyTopologyResponse>, Status> {
@@ -222,7 +221,7 @@ impl Admin for AdminService {
         Ok(Response::new(v1::ApplyTopologyResponse { version, changed }))
     }
 
-    async fn get_policy(
+    pub(super) async fn get_policy(
         &self,
         request: Request<v1::GetPolicyRequest>,
     ) -> Result<Response<v1::GroupPolicy>, Status> {
@@ -230,7 +229,7 @@ impl Admin for AdminService {
         Ok(Response::new(policy::show(&group)))
     }
 
-    async fn set_policy(
+    pub(super) async fn set_policy(
         &self,
         request: Request<v1::SetPolicyRequest>,
     ) -> Result<Response<v1::GroupPolicy>, Status> {
@@ -245,7 +244,7 @@ impl Admin for AdminService {
         policy::set(&self.node, &group, &request).await.map(Response::new).map_err(refuse)
     }
 
-    async fn plan_takeover(
+    pub(super) async fn plan_takeover(
         &self,
         request: Request<v1::PlanTakeoverRequest>,
     ) -> Result<Response<v1::TakeoverPlan>, Status> {
@@ -253,7 +252,7 @@ impl Admin for AdminService {
         takeover::plan(&self.node, request.get_ref()).await.map(Response::new).map_err(refuse)
     }
 
-    async fn takeover(
+    pub(super) async fn takeover(
         &self,
         request: Request<v1::TakeoverRequest>,
     ) -> Result<Response<v1::TakeoverResponse>, Status> {
@@ -265,7 +264,7 @@ impl Admin for AdminService {
         done.await.map_err(|error| refuse(unanswered(&error.to_string())))?.map(Response::new).map_err(refuse)
     }
 
-    async fn get_certificate(
+    pub(super) async fn get_certificate(
         &self,
         request: Request<v1::GetCertificateRequest>,
     ) -> Result<Response<v1::PositionCertificate>, Status> {
@@ -277,7 +276,7 @@ impl Admin for AdminService {
         certified.map(Response::new).map_err(refuse)
     }
 
-    async fn get_recovery(
+    pub(super) async fn get_recovery(
         &self,
         request: Request<v1::GetRecoveryRequest>,
     ) -> Result<Response<v1::Recovery>, Status> {
@@ -291,7 +290,7 @@ impl Admin for AdminService {
         recovery::show(&self.node).await.map(Response::new).map_err(refuse)
     }
 
-    async fn record_salvage(
+    pub(super) async fn record_salvage(
         &self,
         request: Request<v1::RecordSalvageRequest>,
     ) -> Result<Response<v1::AbandonedHistory>, Status> {
@@ -313,7 +312,7 @@ impl Admin for AdminService {
             .map_err(refuse)
     }
 
-    async fn write_off_history(
+    pub(super) async fn write_off_history(
         &self,
         request: Request<v1::WriteOffHistoryRequest>,
     ) -> Result<Response<v1::AbandonedHistory>, Status> {
@@ -328,7 +327,7 @@ impl Admin for AdminService {
         recovery::write_off(&self.node, caller.author(), request).await.map(Response::new).map_err(refuse)
     }
 
-    async fn abort_takeover(
+    pub(super) async fn abort_takeover(
         &self,
         _: Request<v1::AbortTakeoverRequest>,
     ) -> Result<Response<v1::AbortTakeoverResponse>, Status> {
@@ -338,7 +337,7 @@ impl Admin for AdminService {
         Ok(Response::new(v1::AbortTakeoverResponse {}))
     }
 
-    async fn inject_fault(
+    pub(super) async fn inject_fault(
         &self,
         request: Request<v1::InjectFaultRequest>,
     ) -> Result<Response<v1::InjectFaultResponse>, Status> {
@@ -346,7 +345,7 @@ impl Admin for AdminService {
         Ok(Response::new(v1::InjectFaultResponse {}))
     }
 
-    async fn heal_faults(
+    pub(super) async fn heal_faults(
         &self,
         request: Request<v1::HealFaultsRequest>,
     ) -> Result<Response<v1::HealFaultsResponse>, Status> {
@@ -354,14 +353,14 @@ impl Admin for AdminService {
         Ok(Response::new(v1::HealFaultsResponse { healed }))
     }
 
-    async fn get_access(
+    pub(super) async fn get_access(
         &self,
         _: Request<v1::GetAccessRequest>,
     ) -> Result<Response<v1::AccessTable>, Status> {
         access::show(&self.node).map(Response::new).map_err(refuse)
     }
 
-    async fn set_access(
+    pub(super) async fn set_access(
         &self,
         request: Request<v1::SetAccessRequest>,
     ) -> Result<Response<v1::AccessTable>, Status> {
@@ -376,7 +375,7 @@ impl Admin for AdminService {
         access::set(&self.node, request).await.map(Response::new).map_err(refuse)
     }
 
-    async fn use_approval(
+    pub(super) async fn use_approval(
         &self,
         request: Request<v1::UseApprovalRequest>,
     ) -> Result<Response<v1::UseApprovalResponse>, Status> {
@@ -386,7 +385,7 @@ impl Admin for AdminService {
         Ok(Response::new(v1::UseApprovalResponse {}))
     }
 
-    async fn reload_certificates(
+    pub(super) async fn reload_certificates(
         &self,
         _: Request<v1::ReloadCertificatesRequest>,
     ) -> Result<Response<v1::Certificate>, Status> {
@@ -400,7 +399,7 @@ impl Admin for AdminService {
         certificate.map(Response::new).ok_or_else(without)
     }
 
-    async fn record_drill(
+    pub(super) async fn record_drill(
         &self,
         request: Request<v1::RecordDrillRequest>,
     ) -> Result<Response<v1::RecordDrillResponse>, Status> {
@@ -410,7 +409,7 @@ impl Admin for AdminService {
         Ok(Response::new(v1::RecordDrillResponse { receipt: appended.receipts.into_iter().next() }))
     }
 
-    async fn list_units(
+    pub(super) async fn list_units(
         &self,
         request: Request<v1::ListUnitsRequest>,
     ) -> Result<Response<v1::ListUnitsResponse>, Status> {
@@ -425,7 +424,7 @@ impl Admin for AdminService {
         Ok(Response::new(self.node.list_units(&request)))
     }
 
-    async fn cut_archive(
+    pub(super) async fn cut_archive(
         &self,
         request: Request<v1::CutArchiveRequest>,
     ) -> Result<Response<v1::CutArchiveResponse>, Status> {
@@ -443,7 +442,7 @@ impl Admin for AdminService {
         Ok(Response::new(v1::CutArchiveResponse { index }))
     }
 
-    async fn read_log(
+    pub(super) async fn read_log(
         &self,
         request: Request<v1::ReadLogRequest>,
     ) -> Result<Response<v1::ReadLogResponse>, Status> {
@@ -451,7 +450,7 @@ impl Admin for AdminService {
         backup::read_log(&self.node, &asker, self.from_peers, request.into_inner()).await.map_err(refuse)
     }
 
-    async fn read_checkpoint(
+    pub(super) async fn read_checkpoint(
         &self,
         request: Request<v1::ReadCheckpointRequest>,
     ) -> Result<Response<v1::ReadCheckpointResponse>, Status> {
@@ -459,7 +458,7 @@ impl Admin for AdminService {
         backup::read_checkpoint(&self.node, &asker, self.from_peers, request.get_ref()).await.map_err(refuse)
     }
 
-    async fn report_backup(
+    pub(super) async fn report_backup(
         &self,
         request: Request<v1::ReportBackupRequest>,
     ) -> Result<Response<v1::BackupStatus>, Status> {
@@ -467,7 +466,7 @@ impl Admin for AdminService {
         backup::report(&self.node, &asker, self.from_peers, request.get_ref()).await.map(Response::new)
     }
 
-    async fn raise_level(
+    pub(super) async fn raise_level(
         &self,
         request: Request<v1::RaiseLevelRequest>,
     ) -> Result<Response<v1::RaiseLevelResponse>, Status> {

@@ -9,7 +9,6 @@ use tercet_proto::limits::{DEFAULT_JOURNAL_PAGE, MAX_JOURNAL_PAGE};
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
 use tercet_proto::v1;
-use tercet_proto::v1::ledger_server::Ledger;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::answers::Room;
@@ -120,9 +119,12 @@ macro_rules! steps_of {
     }};
 }
 
-#[tonic::async_trait]
-impl Ledger for LedgerService {
-    async fn create_journal(
+pub(super) type AppendStreamStream =
+    Pin<Box<dyn Stream<Item = Result<v1::AppendStreamResponse, Status>> + Send>>;
+
+/// The methods of the service, which `handlers.rs` connects to the generated trait.
+impl LedgerService {
+    pub(super) async fn create_journal(
         &self,
         request: Request<v1::CreateJournalRequest>,
     ) -> Result<Response<v1::Journal>, Status> {
@@ -138,7 +140,7 @@ impl Ledger for LedgerService {
         self.answer(&journal, created)
     }
 
-    async fn get_journal(
+    pub(super) async fn get_journal(
         &self,
         request: Request<v1::GetJournalRequest>,
     ) -> Result<Response<v1::Journal>, Status> {
@@ -152,7 +154,7 @@ impl Ledger for LedgerService {
         self.answer(&request.name, journal)
     }
 
-    async fn list_journals(
+    pub(super) async fn list_journals(
         &self,
         request: Request<v1::ListJournalsRequest>,
     ) -> Result<Response<v1::ListJournalsResponse>, Status> {
@@ -185,7 +187,7 @@ impl Ledger for LedgerService {
         }
     }
 
-    async fn append(
+    pub(super) async fn append(
         &self,
         mut request: Request<v1::AppendRequest>,
     ) -> Result<Response<v1::AppendResponse>, Status> {
@@ -207,12 +209,10 @@ impl Ledger for LedgerService {
         }
     }
 
-    type AppendStreamStream = Pin<Box<dyn Stream<Item = Result<v1::AppendStreamResponse, Status>> + Send>>;
-
-    async fn append_stream(
+    pub(super) async fn append_stream(
         &self,
         request: Request<Streaming<v1::AppendRequest>>,
-    ) -> Result<Response<Self::AppendStreamStream>, Status> {
+    ) -> Result<Response<AppendStreamStream>, Status> {
         let caller = caller_of(&self.node, &request, self.from_peers)?;
         let connection = Visitor::of(&request).cloned();
         let is_first_node = caller.hops == 0;
@@ -260,10 +260,10 @@ impl Ledger for LedgerService {
         let (room, stopping) = (Room::default(), self.node.stopping.clone());
         let requests = (Sieved::of(&request).cloned(), request.into_inner());
         let answers = append_stream::answers(requests, order, stopping, (connection, room.clone()), work);
-        self.answer_in("", Ok((Box::pin(answers) as Self::AppendStreamStream, room)))
+        self.answer_in("", Ok((Box::pin(answers) as AppendStreamStream, room)))
     }
 
-    async fn append_many(
+    pub(super) async fn append_many(
         &self,
         mut request: Request<v1::AppendManyRequest>,
     ) -> Result<Response<v1::AppendManyResponse>, Status> {
@@ -281,9 +281,10 @@ impl Ledger for LedgerService {
         self.answer_of(&journal, Ok(appended.into_response(|journal| self.leader_of(journal), epoch)))
     }
 
-    type ReadStream = entries::Messages;
-
-    async fn read(&self, request: Request<v1::ReadRequest>) -> Result<Response<Self::ReadStream>, Status> {
+    pub(super) async fn read(
+        &self,
+        request: Request<v1::ReadRequest>,
+    ) -> Result<Response<entries::Messages>, Status> {
         let asker = asker_of(&self.node, &request, self.from_peers)?;
         self.ensure(&request, Act::Read, &request.get_ref().journal)?;
         let request = request.into_inner();
@@ -291,16 +292,17 @@ impl Ledger for LedgerService {
         self.answer_in(&request.journal, feed.map(entries::stream))
     }
 
-    async fn get_entry(
+    pub(super) async fn get_entry(
         &self,
         request: Request<v1::GetEntryRequest>,
     ) -> Result<Response<v1::StoredEntry>, Status> {
         read_of!(self, request, read::get_entry)
     }
 
-    type TailStream = entries::Messages;
-
-    async fn tail(&self, request: Request<v1::TailRequest>) -> Result<Response<Self::TailStream>, Status> {
+    pub(super) async fn tail(
+        &self,
+        request: Request<v1::TailRequest>,
+    ) -> Result<Response<entries::Messages>, Status> {
         let asker = asker_of(&self.node, &request, self.from_peers)?;
         self.ensure(&request, Act::Read, &request.get_ref().journal)?;
         let request = request.into_inner();
@@ -309,49 +311,49 @@ impl Ledger for LedgerService {
         self.answer_in(&request.journal, feed.map(entries::stream))
     }
 
-    async fn get_balances(
+    pub(super) async fn get_balances(
         &self,
         request: Request<v1::GetBalancesRequest>,
     ) -> Result<Response<v1::GetBalancesResponse>, Status> {
         read_of!(self, request, balances::get_balances)
     }
 
-    async fn get_account(
+    pub(super) async fn get_account(
         &self,
         request: Request<v1::GetAccountRequest>,
     ) -> Result<Response<v1::Account>, Status> {
         read_of!(self, request, clearing::get_account)
     }
 
-    async fn list_accounts(
+    pub(super) async fn list_accounts(
         &self,
         request: Request<v1::ListAccountsRequest>,
     ) -> Result<Response<v1::ListAccountsResponse>, Status> {
         read_of!(self, request, clearing::list_accounts)
     }
 
-    async fn list_holds(
+    pub(super) async fn list_holds(
         &self,
         request: Request<v1::ListHoldsRequest>,
     ) -> Result<Response<v1::ListHoldsResponse>, Status> {
         read_of!(self, request, clearing::list_holds)
     }
 
-    async fn get_session(
+    pub(super) async fn get_session(
         &self,
         request: Request<v1::GetSessionRequest>,
     ) -> Result<Response<v1::Session>, Status> {
         read_of!(self, request, clearing::get_session)
     }
 
-    async fn list_sessions(
+    pub(super) async fn list_sessions(
         &self,
         request: Request<v1::ListSessionsRequest>,
     ) -> Result<Response<v1::ListSessionsResponse>, Status> {
         read_of!(self, request, clearing::list_sessions)
     }
 
-    async fn plan_settlement(
+    pub(super) async fn plan_settlement(
         &self,
         request: Request<v1::PlanSettlementRequest>,
     ) -> Result<Response<v1::SettlementPlan>, Status> {
@@ -364,44 +366,38 @@ impl Ledger for LedgerService {
         )
     }
 
-    async fn get_positions(
+    pub(super) async fn get_positions(
         &self,
         request: Request<v1::GetPositionsRequest>,
     ) -> Result<Response<v1::GetPositionsResponse>, Status> {
         read_of!(self, request, clearing::get_positions)
     }
 
-    async fn get_day(
+    pub(super) async fn get_day(
         &self,
         request: Request<v1::GetDayRequest>,
     ) -> Result<Response<v1::GetDayResponse>, Status> {
         read_of!(self, request, requests::days::get_day)
     }
 
-    type StreamBalancesStream = entries::Messages<v1::GetBalancesResponse>;
-
-    async fn stream_balances(
+    pub(super) async fn stream_balances(
         &self,
         request: Request<v1::StreamBalancesRequest>,
-    ) -> Result<Response<Self::StreamBalancesStream>, Status> {
+    ) -> Result<Response<entries::Messages<v1::GetBalancesResponse>>, Status> {
         steps_of!(self, request, requests::all_balances::stream_balances)
     }
 
-    type GetStatementStream = entries::Messages<v1::GetStatementResponse>;
-
-    async fn get_statement(
+    pub(super) async fn get_statement(
         &self,
         request: Request<v1::GetStatementRequest>,
-    ) -> Result<Response<Self::GetStatementStream>, Status> {
+    ) -> Result<Response<entries::Messages<v1::GetStatementResponse>>, Status> {
         steps_of!(self, request, requests::statement::get_statement)
     }
 
-    type FindEntriesStream = entries::Messages<v1::FindEntriesResponse>;
-
-    async fn find_entries(
+    pub(super) async fn find_entries(
         &self,
         request: Request<v1::FindEntriesRequest>,
-    ) -> Result<Response<Self::FindEntriesStream>, Status> {
+    ) -> Result<Response<entries::Messages<v1::FindEntriesResponse>>, Status> {
         steps_of!(self, request, requests::find::find_entries)
     }
 }

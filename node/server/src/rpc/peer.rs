@@ -20,7 +20,6 @@ use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
 use tercet_proto::tls::Who;
 use tercet_proto::v1;
-use tercet_proto::v1::peer_server::Peer;
 use tonic::{Request, Response, Status, Streaming};
 
 use self::appends::Appends;
@@ -309,11 +308,14 @@ fn internal(why: impl std::fmt::Display) -> Status {
 
 type AppendAnswer = Result<v1::PeerAppendResponse, Status>;
 
-type Answers<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
+pub(super) type Answers<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
-#[tonic::async_trait]
-impl Peer for PeerService {
-    async fn hello(&self, request: Request<v1::HelloRequest>) -> Result<Response<v1::HelloResponse>, Status> {
+/// The methods of the service, which `handlers.rs` connects to the generated trait.
+impl PeerService {
+    pub(super) async fn hello(
+        &self,
+        request: Request<v1::HelloRequest>,
+    ) -> Result<Response<v1::HelloResponse>, Status> {
         let denial = Visitor::of(&request).and_then(|connection| guard::refused_node(&self.node, connection));
         let (this, request) = (self.of(&request), request.into_inner());
         this.is_of_sender(request.header.as_ref())?;
@@ -369,17 +371,15 @@ impl Peer for PeerService {
         Ok(Response::new(complete_answer(&this.node, &request, answer)))
     }
 
-    type AppendEntriesStream = Answers<v1::PeerAppendResponse>;
-
-    async fn append_entries(
+    pub(super) async fn append_entries(
         &self,
         request: Request<Streaming<v1::PeerAppendRequest>>,
-    ) -> Result<Response<Self::AppendEntriesStream>, Status> {
+    ) -> Result<Response<Answers<v1::PeerAppendResponse>>, Status> {
         let appends = Appends::new(self.of(&request), request);
         Ok(Response::new(Box::pin(appends.answers())))
     }
 
-    async fn vote(
+    pub(super) async fn vote(
         &self,
         request: Request<v1::PeerVoteRequest>,
     ) -> Result<Response<v1::PeerVoteResponse>, Status> {
@@ -387,7 +387,7 @@ impl Peer for PeerService {
         this.voted(request, false).await
     }
 
-    async fn pre_vote(
+    pub(super) async fn pre_vote(
         &self,
         request: Request<v1::PeerVoteRequest>,
     ) -> Result<Response<v1::PeerVoteResponse>, Status> {
@@ -395,7 +395,7 @@ impl Peer for PeerService {
         this.voted(request, true).await
     }
 
-    async fn transfer_leader(
+    pub(super) async fn transfer_leader(
         &self,
         request: Request<v1::PeerTransferRequest>,
     ) -> Result<Response<v1::PeerTransferResponse>, Status> {
@@ -407,12 +407,10 @@ impl Peer for PeerService {
         Ok(Response::new(v1::PeerTransferResponse { header, refused }))
     }
 
-    type FetchRecordsStream = Answers<v1::PeerPiece>;
-
-    async fn fetch_records(
+    pub(super) async fn fetch_records(
         &self,
         request: Request<v1::FetchRecordsRequest>,
-    ) -> Result<Response<Self::FetchRecordsStream>, Status> {
+    ) -> Result<Response<Answers<v1::PeerPiece>>, Status> {
         let (this, request) = (self.of(&request), request.into_inner());
         let (replica, header) = (this.node.replica.clone(), this.accept_member(request.header.as_ref())?);
         // On a blocking thread, because it may read the disk.
@@ -422,17 +420,15 @@ impl Peer for PeerService {
         Ok(Response::new(pieces))
     }
 
-    type ForwardStream = Answers<v1::PeerForwardResponse>;
-
-    async fn forward(
+    pub(super) async fn forward(
         &self,
         request: Request<Streaming<v1::PeerForwardRequest>>,
-    ) -> Result<Response<Self::ForwardStream>, Status> {
+    ) -> Result<Response<Answers<v1::PeerForwardResponse>>, Status> {
         let forwarded = Forwarded::new(self.of(&request), request)?;
         Ok(Response::new(Box::pin(forwarded.answers())))
     }
 
-    async fn pledge(
+    pub(super) async fn pledge(
         &self,
         request: Request<v1::PledgeRequest>,
     ) -> Result<Response<v1::PledgeResponse>, Status> {
@@ -456,7 +452,7 @@ impl Peer for PeerService {
         answered(answer.await.map_err(internal)?)
     }
 
-    async fn compare(
+    pub(super) async fn compare(
         &self,
         request: Request<v1::PeerCompareRequest>,
     ) -> Result<Response<v1::PeerCompareResponse>, Status> {
@@ -468,7 +464,7 @@ impl Peer for PeerService {
         Ok(Response::new(v1::PeerCompareResponse { header, ..compare::answer(&group, &request) }))
     }
 
-    async fn probe(
+    pub(super) async fn probe(
         &self,
         request: Request<v1::PeerProbeRequest>,
     ) -> Result<Response<v1::PeerProbeResponse>, Status> {
@@ -477,7 +473,7 @@ impl Peer for PeerService {
         Ok(Response::new(v1::PeerProbeResponse { header: this.header(header), ..probes::answer(&this.node) }))
     }
 
-    async fn offer_copy(
+    pub(super) async fn offer_copy(
         &self,
         request: Request<v1::OfferCopyRequest>,
     ) -> Result<Response<v1::OfferCopyResponse>, Status> {
@@ -487,7 +483,7 @@ impl Peer for PeerService {
         Ok(Response::new(v1::OfferCopyResponse { header, ..answer }))
     }
 
-    async fn fetch_file(
+    pub(super) async fn fetch_file(
         &self,
         request: Request<v1::FetchFileRequest>,
     ) -> Result<Response<v1::FetchFileResponse>, Status> {
@@ -497,7 +493,7 @@ impl Peer for PeerService {
         Ok(Response::new(v1::FetchFileResponse { header, ..answer }))
     }
 
-    async fn install_snapshot(
+    pub(super) async fn install_snapshot(
         &self,
         request: Request<Streaming<v1::PeerSnapshotChunk>>,
     ) -> Result<Response<v1::PeerSnapshotResponse>, Status> {
