@@ -16,13 +16,13 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from kit import ALONE, CITY, LONG_RTT_MS, TERCET, Cluster, Refused, eventually, wait_for
+from kit.access import grant
 from kit.flink import Flink
+from kit.protocol import CREDIT, DEBIT, HOLD, POST, REVERSAL
 from kit.takeover import take_over
 
 JOURNALS = ("large", "retail")
 BANKS = ("工商银行", "BKCH", "A, \"B\"", "PCBC")
-DEBIT, CREDIT = 1, 2
-REVERSAL, HOLD, POST = 4, 6, 7
 
 
 def payments(client, journal, keys):
@@ -137,11 +137,8 @@ def check_missing_grant(flink, job, node, dir):
     out, table, pki = dir / "granted", dir / "access.toml", node.cluster.pki
 
     def let_job_read(journals):
-        table.write_text(
-            '[[grants]]\nwho = "human/security"\nroles = ["security-admin"]\n'
-            '[[grants]]\nwho = "svc/trial"\nroles = ["reader", "writer", "monitor"]\njournals = ["*"]\n'
-            f'[[grants]]\nwho = "svc/job"\nroles = ["reader"]\njournals = ["{journals}"]\n{ALONE}'
-        )
+        own = grant("svc/trial", "reader", "writer", "monitor", journals=["*"])
+        table.write_text(grant("human/security", "security-admin") + own + grant("svc/job", "reader", journals=[journals]) + ALONE)
         node.says("access", "apply", str(table), certs="human-security")
 
     pki.client("human/security")

@@ -17,15 +17,14 @@ from typing import Any
 import grpc
 import pytest
 from google.protobuf.descriptor_pool import DescriptorPool
-from google.protobuf.message_factory import GetMessageClass
 from grpc_reflection.v1alpha.proto_reflection_descriptor_database import (
     ProtoReflectionDescriptorDatabase,
 )
 from h2.connection import H2Connection
 from h2.events import ResponseReceived
-from kit import PATIENCE, ROOT, Client, Cluster, Line, Node, Refused, eventually, expect_refusal, wait_for
+from kit import GEO, PATIENCE, ROOT, Client, Cluster, Line, Node, Refused, eventually, expect_refusal, wait_for
+from kit.client import ask_health
 
-GEO = 2
 SERVING, SERVICE_UNKNOWN = 1, 3
 SECOND_ATTEMPT = (("x-envoy-attempt-count", "2"),)
 
@@ -149,23 +148,16 @@ def compressed(client: Client) -> None:
     assert refusal(append, b"\0" * (64 << 20), compression=gzip).reason == "REQUEST_TOO_LARGE"
 
 
-def health(client: Client, method: str, **fields: str) -> Any:
-    found = client.pool.FindServiceByName("grpc.health.v1.Health").methods_by_name[method]
-    request, answer = GetMessageClass(found.input_type), GetMessageClass(found.output_type)
-    kind = client.channel.unary_stream if found.server_streaming else client.channel.unary_unary
-    return kind(f"/grpc.health.v1.Health/{method}", request.SerializeToString, answer.FromString)(request(**fields))
-
-
 def standard_services(client: Client) -> None:
     database = ProtoReflectionDescriptorDatabase(client.channel)
     assert {name for name in database.get_services() if "tercet" in name} == {"tercet.v1.Ledger", "tercet.v1.Admin"}
     pool = DescriptorPool(database)
     for detail in ("ErrorInfo", "BadRequest", "Status"):
         pool.FindMessageTypeByName(f"google.rpc.{detail}")
-    statuses = health(client, "List").statuses
+    statuses = ask_health(client, "List").statuses
     assert set(statuses) == {"", "tercet.v1.Ledger", "tercet.v1.Admin"}, statuses
     assert statuses["tercet.v1.Admin"].status == SERVING
-    watch = health(client, "Watch", service="other")
+    watch = ask_health(client, "Watch", service="other")
     assert next(watch).status == SERVICE_UNKNOWN and watch.is_active()
     watch.cancel()
 
@@ -191,7 +183,7 @@ def cut_line(node: Node) -> float:
     """How long it takes to notice a cut under a call that has been silent for three pings."""
     line = Line(node.client_port)
     client = Client(line.port, advised_options())
-    watch = health(client, "Watch", service="tercet.v1.Admin")
+    watch = ask_health(client, "Watch", service="tercet.v1.Admin")
     next(watch)
     # The silence is what is tried.
     time.sleep(35)

@@ -7,8 +7,8 @@ import threading
 
 import grpc
 import pytest
-from google.protobuf.message_factory import GetMessageClass
 from kit import Client, Cluster, wait_for
+from kit.client import ask_health
 
 LEDGER, ADMIN, WHOLE = "tercet.v1.Ledger", "tercet.v1.Admin", ""
 SERVING, NOT_SERVING = 1, 2
@@ -16,23 +16,18 @@ SERVING, NOT_SERVING = 1, 2
 
 class Health:
     def __init__(self, client):
-        service = client.pool.FindServiceByName("grpc.health.v1.Health")
-        self.request = GetMessageClass(service.methods_by_name["Check"].input_type)
-        answer = GetMessageClass(service.methods_by_name["Check"].output_type)
-        how = {"request_serializer": self.request.SerializeToString, "response_deserializer": answer.FromString}
-        self._check = client.channel.unary_unary("/grpc.health.v1.Health/Check", **how)
-        self._watch = client.channel.unary_stream("/grpc.health.v1.Health/Watch", **how)
+        self.client = client
 
     def check(self, service):
         try:
-            return self._check(self.request(service=service), timeout=5).status
+            return ask_health(self.client, "Check", timeout=5, service=service).status
         except grpc.RpcError:
             return None
 
     def watch(self, service, into):
         def read():
             try:
-                for answer in self._watch(self.request(service=service)):
+                for answer in ask_health(self.client, "Watch", service=service):
                     into.append(answer.status)
             except grpc.RpcError:
                 pass

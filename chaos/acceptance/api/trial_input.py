@@ -8,10 +8,9 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from kit import Cluster, Refused, eventually, expect_refusal, run_tercet, wait_for
+from kit import DAY, Cluster, Refused, eventually, expect_refusal, run_tercet, wait_for
 from kit.threads import Workers
 
-DAY = "2026-01-05"
 HOLD, ACCOUNT, INTERNAL = 6, 9, 4
 
 

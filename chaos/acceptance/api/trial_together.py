@@ -4,10 +4,9 @@ from functools import partial
 
 import grpc
 import pytest
-from kit import Cluster, Refused, eventually, expect_refusal, on_a_steady_disk
+from kit import GEO, Cluster, Refused, eventually, expect_refusal, on_a_steady_disk
 
 COUNT = 200
-GEO = 2
 
 
 def send(client, requests, **how):

@@ -9,14 +9,15 @@ import argparse
 import json
 import os
 import shutil
-import urllib.request
 from functools import partial
 
 import pytest
 from kit import ALONE, CITY, Client, Pki, cases, eventually, run_tercet, stop, tercet_says, unless_refused, wait_for
+from kit.access import grant
 from kit.backups import Backup, cut, endpoint, tercet
 from kit.checkpoints import ACCESS, Named, Restore, checkpoint, heads_of
-from kit.damage import flip_object
+from kit.damage import flip_bit
+from kit.metrics import metrics_page
 from kit.takeover import take_over
 
 
@@ -73,8 +74,7 @@ def mount(dir):
         assert all(map(is_replaced, cluster))
         cluster["c1"].kill()
         assert is_replaced(cluster["c1"].start())
-        with urllib.request.urlopen(f"http://127.0.0.1:{node.metrics}/metrics") as page:
-            assert '\ntercet_backup_replaced{node="a1"} 1\n' in page.read().decode()
+        assert '\ntercet_backup_replaced{node="a1"} 1\n' in metrics_page(node)
         backup("run", "--once")
         wait_for_remote(cluster)
         acknowledge = ["backup", "forget", "--replaced", "--store", backup.url, *endpoint(node)]
@@ -106,7 +106,7 @@ def roles(dir):
         node, backup = begin(cluster, ["one"])
         certs, reader, auditor = (cluster.pki.client(who) for who in ("svc/backup", "svc/reader", "human/auditor"))
         cluster.pki.client("human/security")
-        more = '[[grants]]\nwho = "svc/reader"\nroles = ["backup"]\n[[grants]]\nwho = "human/auditor"\nroles = ["auditor"]\n'
+        more = grant("svc/reader", "backup") + grant("human/auditor", "auditor")
         (dir / "access.toml").write_text(ACCESS + more + ALONE)
         assert node.command("access", "apply", str(dir / "access.toml"), certs="human-security")[0]
         cut(node)
@@ -215,7 +215,7 @@ def hole(dir):
         original.book(node, "later", ["one", "two"], 5)
         checkpoint(first)
     damaged, missing = sorted(first.url.glob("*/units/0/*"))
-    flip_object(damaged, damaged.stat().st_size // 2)
+    flip_bit(damaged)
     missing.unlink()
     with Named(dir, "restored") as cluster:
         backup = start_restored(Restore(first, cluster), "--partial")
@@ -246,7 +246,7 @@ def hole(dir):
 
         # A known hole excuses no other damage.
         unit = next((backup.url / report["cluster_id"]).glob("units/0/0-*"))
-        flip_object(unit, unit.stat().st_size // 3)
+        flip_bit(unit, unit.stat().st_size // 3)
         assert "damaged" in drill(backup, code=5)["verdict"]
 
 
@@ -270,7 +270,7 @@ def offloaded(dir):
         stop(*cluster)
         unit = max(backup.url.glob("*/units/0/*"))
         intact = unit.read_bytes()
-        flip_object(unit, len(intact) // 2)
+        flip_bit(unit, len(intact) // 2)
         cluster.serve(*flags)
         for _ in range(2):
             (damage,) = backup("run", "--once", code=5)["damage"]

@@ -17,7 +17,7 @@ import pytest
 from kit import ALONE, CITY, Refused, cases, eventually, expect_refusal, stop, wait_for
 from kit.backups import Backup, cut, tercet
 from kit.checkpoints import ACCESS, JOURNALS, Named, Restore, assert_known, checkpoint, heads_of, starts
-from kit.damage import flip_object
+from kit.damage import flip_bit
 from kit.stores import BUCKET, SeaweedFs, environment
 from kit.takeover import take_over
 
@@ -125,7 +125,7 @@ def damage(dir):
         for path in [*store.glob(f"*/checkpoints/*/0/{newest}"), *store.glob(f"*/state/*/0/{newest}-*")]:
             intact, warnings = path.read_bytes(), []
             assert starts(restore.plan("--quick")) == taken[1]
-            flip_object(path, 70)
+            flip_bit(path, 70)
             restore.run(restore.new["a1"], warnings=warnings)
             assert any("passed over" in warning for warning in warnings), warnings
             plan = restore.plan()
@@ -133,7 +133,7 @@ def damage(dir):
             assert [name for name, _ in backup.damage()] == [str(path.relative_to(store))]
             backup("prune", "--keep", "0", code=5)
             path.write_bytes(intact)
-        flip_object(path, 70)
+        flip_bit(path, 70)
         assert backup("run", "--repair")["checkpoints"]
         backup("verify", "--deep")
         cluster.book(node, "last", ["one"])
@@ -149,7 +149,7 @@ def damage(dir):
 
     # With the cluster gone, a block of an old unit costs only its own records, and never goes unsaid.
     unit = min(store.glob("*/units/0/*"))
-    flip_object(unit, unit.stat().st_size // 2)
+    flip_bit(unit)
     assert unit.name in restore.plan(code=5)
     restore.plan("--quick")
     assert "--partial" in restore.run(restore.new["a1"], code=5) and not restore.new["a1"].dir.exists()
@@ -197,7 +197,7 @@ def hole(dir):
         # A clean stop writes a checkpoint, so the next start reads no unit.
         stop(*cluster)
         for unit in [*cluster.dir.glob("*/archive/0/0-*.unit"), *(dir / "old-store").glob("*/units/0/0-*")]:
-            flip_object(unit, unit.stat().st_size // 2)
+            flip_bit(unit)
         cluster.serve()
         for one in cluster:
             with contextlib.suppress(Refused):

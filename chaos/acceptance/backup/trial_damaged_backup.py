@@ -11,7 +11,7 @@ import shutil
 import pytest
 from kit import CITY, REMOTE_LINES, Cluster, eventually, run_tercet
 from kit.backups import Backup, cut, endpoint, tercet
-from kit.damage import flip_object
+from kit.damage import flip_bit
 from kit.takeover import take_over
 
 JOURNALS = ["one", "two"]
@@ -68,7 +68,7 @@ def damage(cluster, first, second):
     # The only point is damaged, and then missing.
     store = restores.copy(second.url)
     (point,) = store.glob("*/points/*/*")
-    flip_object(point, 80)
+    flip_bit(point, 80)
     for _ in range(2):
         assert "--rebuild" in restores.plan([store], code=5)
         heads, notes = restores.heads([store], "--rebuild")
@@ -78,7 +78,7 @@ def damage(cluster, first, second):
     # Two stores with keys of their own: one unit is damaged in different blocks, and the newer store has lost a tail.
     stores = [restores.copy(first.url), restores.copy(second.url)]
     for store, at in zip(stores, (100, 9000), strict=True):
-        flip_object(newest(store, f"*/units/{group}/*"), at)
+        flip_bit(newest(store, f"*/units/{group}/*"), at)
         assert "--partial" in restores.plan([store], code=5)
     newest(stores[1], f"*/tails/*/{group}/*").unlink()
     for order in (stores, stores[::-1]):
@@ -88,7 +88,7 @@ def damage(cluster, first, second):
     # A block is lost in the only store. What precedes it in its unit comes back, and both journals end at one moment.
     store = restores.copy(second.url)
     unit = newest(store, f"*/units/{group}/*")
-    flip_object(unit, unit.stat().st_size - 9000)
+    flip_bit(unit, unit.stat().st_size - 9000)
     restores.plan([store], code=5)
     heads, notes = restores.heads([store], "--partial")
     assert "PARTIAL RESTORE" in notes and unit.name in notes, notes
@@ -134,7 +134,7 @@ def salvage(cluster, backup, restores):
         point.unlink()
     assert restores.heads([store], "--rebuild")[0] == expected
     assert listed("--from", store) == lines
-    flip_object(newest(store, "*/tails/1-*/0/*"), 80)
+    flip_bit(newest(store, "*/tails/1-*/0/*"), 80)
     listed("--from", store, code=6)
     (cluster.dir / "salvaged.ndjson").write_text(lines)
     remote.says("append", "--file", str(cluster.dir / "salvaged.ndjson"))

@@ -4,25 +4,15 @@ import json
 
 import pytest
 from kit import ALONE, Client, Cluster, Pki, eventually, reason_of, wait_for
+from kit.access import grant
 
-TABLE = """
-[[grants]]
-who = "svc/trial"
-roles = ["operator", "clearing-operator"]
-journals = ["*"]
-
-[[grants]]
-who = "svc/backup"
-roles = ["backup"]
-
-[[grants]]
-who = "human/auditor"
-roles = ["auditor"]
-
-[[grants]]
-who = "human/security"
-roles = ["security-admin"]
-""" + ALONE
+TABLE = (
+    grant("svc/trial", "operator", "clearing-operator", journals=["*"])
+    + grant("svc/backup", "backup")
+    + grant("human/auditor", "auditor")
+    + grant("human/security", "security-admin")
+    + ALONE
+)
 
 
 def whole_log(client, last, max_bytes):

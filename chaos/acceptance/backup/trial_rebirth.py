@@ -13,12 +13,12 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from kit import ALONE, TERCET, Client, Node, Pki, Refused, cases, eventually, expect_refusal, named_stories, wait_for, wait_for_each
+from kit import ALONE, DAY, GEO, NEXT_DAY, TERCET, Node, Pki, cases, expect_refusal, named_stories, wait_for, wait_for_each
+from kit.client import Client, Refused, eventually
 from kit.restores import Backups, Named, ask
-from kit.takeover import GEO, take_over
+from kit.takeover import take_over
 from kit.versions import speaks
 
-DAY, NEXT_DAY = "2026-01-05", "2026-01-06"
 # The entries after the original's takeover, each of 4 kB. A joining node is stopped in the middle of them.
 BULK = 600
 SLOW_BYTES_PER_SECOND = 300_000
@@ -60,8 +60,7 @@ def books(node: Node) -> list[str]:
 
 def unit_ids(node: Node) -> list[tuple[int, int, str]]:
     def of_group(group: int) -> list[Any]:
-        request = node.client.type("ListUnitsRequest")(group=group)
-        return list(eventually(lambda: node.client.call("ListUnits", request, service="Admin")).units)
+        return list(eventually(lambda: node.client.admin("ListUnits", group=group)).units)
 
     return [(group, unit.last_index, unit.id) for group in (0, 1) for unit in of_group(group)]
 

@@ -12,18 +12,18 @@ import time
 import uuid
 from concurrent.futures import ThreadPoolExecutor
 
-from kit import Cluster, eventually
+from kit import DAY, Cluster, eventually
+from kit.entries import postings
 
-DATE = "2026-01-05"
 BANKS = [f"BK{chr(65 + number // 26)}{chr(65 + number % 26)}CNBJ" for number in range(100)]
 BATCH = 1000
 
 
 def open_journal(cluster, name, *flags):
-    cluster["a1"].says("journal", "create", name, "--currency", "CNY", "--business-date", DATE, "--declared-accounts", *flags)
+    cluster["a1"].says("journal", "create", name, "--currency", "CNY", "--business-date", DAY, "--declared-accounts", *flags)
     client = cluster["a1"].client
     rules = [{"account": bank, "participant": bank, "role": "POSITION"} for bank in BANKS]
-    entries = [{"key": rule["account"], "kind": "ACCOUNT", "business_date": DATE, "account": rule} for rule in rules]
+    entries = [{"key": rule["account"], "kind": "ACCOUNT", "business_date": DAY, "account": rule} for rule in rules]
     client.ask("Append", journal=name, entries=entries)
 
 
@@ -32,9 +32,8 @@ def batches(client, count):
     key, uetr = "K" * 32, "U" * 36
     templates = []
     for number in range(len(BANKS)):
-        sides = [(BANKS[number], "DEBIT"), (BANKS[number - 1], "CREDIT")]
-        postings = [{"account": account, "side": side, "amount": 100, "currency": "CNY"} for account, side in sides]
-        entry = {"key": key, "kind": "PAYMENT", "business_date": DATE, "postings": postings, "references": {"uetr": uetr}, "payload": bytes(256)}
+        paid = postings(BANKS[number], BANKS[number - 1], 100)
+        entry = {"key": key, "kind": "PAYMENT", "business_date": DAY, "postings": paid, "references": {"uetr": uetr}, "payload": bytes(256)}
         templates.append(client.type("AppendRequest")(entries=[entry], brief_receipts=True).SerializeToString())
 
     def payment(number):

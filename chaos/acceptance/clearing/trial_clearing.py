@@ -15,13 +15,28 @@ from functools import partial
 
 import pytest
 from kit import Cluster, Refused, eventually, expect_refusal
+from kit.protocol import (
+    ACCOUNT,
+    CREDIT,
+    CUTOFF,
+    DEBIT,
+    DECLARED,
+    HOLD,
+    PAYMENT,
+    POSITION,
+    POST,
+    POSTS,
+    RECORD,
+    RETURNS,
+    REVERSAL,
+    REVERSES,
+    ROLL,
+    SESSIONS,
+    VOID,
+    VOIDS,
+)
 from kit.threads import Workers, in_threads
 
-PAYMENT, ADJUSTMENT, REVERSAL, CUTOFF, HOLD, POST, VOID, ACCOUNT, SESSION = 1, 2, 4, 5, 6, 7, 8, 9, 10
-DEBIT, CREDIT = 1, 2
-REVERSES, RETURNS, POSTS, VOIDS = 1, 2, 3, 4
-RECORD, DECLARED, ROLL, SESSIONS = 1, 2, 2, 2
-POSITION = 1
 FIRST = date(2026, 1, 5)
 BANKS = ["ICBKCNBJ", "BKCHCNBJ", "PCBCCNBJ", "ABOCCNBJ"]
 

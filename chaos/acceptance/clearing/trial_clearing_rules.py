@@ -7,19 +7,15 @@ from concurrent.futures import ThreadPoolExecutor
 from xml.etree import ElementTree
 
 import pytest
-from kit import NEAR_RTT_MS, ROOT, TERCET, Client, Cluster, Pki, expect_refusal, wait_for
+from kit import DAY, NEAR_RTT_MS, ROOT, TERCET, Client, Cluster, Pki, expect_refusal, wait_for
+from kit.entries import postings
+from kit.iso_messages import agent
+from kit.protocol import EXIT_IN_PART, EXIT_REFUSED
 from kit.refusals import is_denied
 
 A, B, C, D = (letter * 4 + "CNBJ" for letter in "ABCD")
 OPERATOR, WRITER = "human/clearing.li", "svc/gateway-1"
-DATE = "2026-01-05"
 UETR = "7e2ce700-0000-4000-8000-000000000001"
-REFUSED, IN_PART = 3, 6
-
-
-def postings(payer, payee, amount, currency="CNY"):
-    sides = [(payer, "DEBIT"), (payee, "CREDIT")]
-    return [{"account": account, "side": side, "amount": amount, "currency": currency} for account, side in sides]
 
 
 def declaration(account, role, participant="", **more):
@@ -27,12 +23,8 @@ def declaration(account, role, participant="", **more):
 
 
 def message(kind, root, number, transaction):
-    header = f"<MsgId>M{number}</MsgId><CreDtTm>{DATE}T09:00:00</CreDtTm><NbOfTxs>1</NbOfTxs><IntrBkSttlmDt>{DATE}</IntrBkSttlmDt>"
+    header = f"<MsgId>M{number}</MsgId><CreDtTm>{DAY}T09:00:00</CreDtTm><NbOfTxs>1</NbOfTxs><IntrBkSttlmDt>{DAY}</IntrBkSttlmDt>"
     return f'<Document xmlns="urn:iso:std:iso:20022:tech:xsd:{kind}"><{root}><GrpHdr>{header}</GrpHdr>{transaction}</{root}></Document>'
-
-
-def agent(role, bank):
-    return f"<{role}><FinInstnId><BICFI>{bank}</BICFI></FinInstnId></{role}>"
 
 
 def pacs008(payer=A, number=1):
@@ -56,7 +48,7 @@ class House:
 
     def open(self, unique=True, accounts="--declared-accounts", fund=0):
         rules = f"--sessions {accounts} {'--unique-references' * unique}"
-        self.run(f"journal create {self.name} --currency CNY --currency USD --business-date {DATE} {rules}")
+        self.run(f"journal create {self.name} --currency CNY --currency USD --business-date {DAY} {rules}")
         self.run("journal amend --session-caps" + " --settle-by-account" * unique)
         limits = [{"currency": currency, "floor": -1000_00} for currency in ("CNY", "USD")]
         banks = [declaration(account, "POSITION", account[:8], limits=limits) for account in (A, f"{A}-2", B, C, D)]
@@ -88,8 +80,7 @@ class House:
 
     def append(self, who, *entries):
         client = self.clients[who]
-        request = client.type("AppendRequest")(journal=self.name, entries=[{"business_date": DATE, **entry} for entry in entries])
-        return client.call("Append", request).receipts
+        return client.ask("Append", journal=self.name, entries=[{"business_date": DAY, **entry} for entry in entries]).receipts
 
     def refusal(self, who, *entries):
         return expect_refusal(lambda: self.append(who, *entries))
@@ -138,7 +129,7 @@ def a_writer_changes_no_instruction(house):
     assert house.instructed("cover") == {B: -35_00, C: -35_00}
     forgiven = {"key": "forgive", "kind": "ADJUSTMENT", "postings": postings(f"share:{B}", f"claim:{A}", 35_00)}
     assert house.refusal(WRITER, forgiven).reason == "PERMISSION_DENIED"
-    assert "PERMISSION_DENIED" in house.run(repay("100.00", "R0"), who=WRITER, code=REFUSED)
+    assert "PERMISSION_DENIED" in house.run(repay("100.00", "R0"), who=WRITER, code=EXIT_REFUSED)
     house.run("settle check")
     house.run(repay("100.00", "R1"))
     assert house.instructed("repay") == {B: 35_00, C: 35_00} and house.balances()["fund"] == 30_00
@@ -150,13 +141,13 @@ def an_old_forgery_stops_the_operator(house):
     house.prepare()
     house.run(cover())
     parts = [{"tier": "share", "name": "XXXXCNBJ", "amount": 9900_00}]
-    record = {"cover": {"value_date": DATE, "asked": "", "shortfalls": [{"bank": A, "owed": 9900_00, "paid": 0, "parts": parts}]}}
+    record = {"cover": {"value_date": DAY, "asked": "", "shortfalls": [{"bank": A, "owed": 9900_00, "paid": 0, "parts": parts}]}}
     part = {"key": "settle-1-CNY-step-2-part-1", "kind": "ADJUSTMENT", "postings": postings(f"claim:{A}", "share:XXXXCNBJ", 9900_00)}
     seq = house.append(WRITER, part, {"key": "settle-1-CNY-step-2", "kind": "NOTE", "payload": json.dumps(record).encode()})[1].seq
 
     def afterwards():
         assert f"seq {seq}" in house.run("settle check", code=5)
-        house.run("settle check", who=WRITER, code=REFUSED)
+        house.run("settle check", who=WRITER, code=EXIT_REFUSED)
         done = house.start(repay("50.00", "R1") + " --anyway")
         assert done.returncode != 0 and WRITER in done.stderr and not house.instructed("repay"), done
         house.run(repay("50.00", "R1") + f" --reject-record {seq}")
@@ -169,10 +160,10 @@ def an_old_forgery_stops_the_operator(house):
 def import_knows_what_programs_have_booked(house):
     house.open(unique=False)
     (receipt,) = house.append(WRITER, {"key": "gw-1", "kind": "PAYMENT", "postings": postings(A, B, 100_00), "references": {"uetr": UETR}})
-    house.run(f"import {house.save('payment.xml', pacs008())}", who=WRITER, code=IN_PART)
+    house.run(f"import {house.save('payment.xml', pacs008())}", who=WRITER, code=EXIT_IN_PART)
     link = {"relation": "RETURNS", "key": "gw-1", "content_hash": receipt.content_hash}
     house.append(WRITER, {"key": "gw-2", "kind": "REVERSAL", "postings": postings(B, A, 40_00), "link": link, "references": {"instruction_id": "RT1"}})
-    house.run(f"import {house.save('return.xml', pacs004())}", who=WRITER, code=IN_PART)
+    house.run(f"import {house.save('return.xml', pacs004())}", who=WRITER, code=EXIT_IN_PART)
     assert house.balances() == {A: -60_00, B: 60_00}
 
 
@@ -195,7 +186,7 @@ def prepare_names_an_unfunded_payout(house):
 
 def a_branch_may_come_before_its_head_office(house):
     house.run(f"import --init {house.save('branch.xml', pacs008(A + '001'))}")
-    house.run(f"import --init {house.save('head.xml', pacs008(A, number=2))}", code=IN_PART)
+    house.run(f"import --init {house.save('head.xml', pacs008(A, number=2))}", code=EXIT_IN_PART)
     assert house.balances()[B] == 100_00
 
 
@@ -205,7 +196,7 @@ def steps_at_once_act_like_one_after_the_other(house):
         house.pay(f"owes-{session}", debtor, B, 100_00)
         house.prepare(session)
     *covers, final = house.together(cover(A, 1) + " --from fund", cover(D, 2) + " --from fund", "settle final 2 --reference RTGS-2 --out notices")
-    assert (covers[0].returncode, final.returncode) == (0, 0) and covers[1].returncode in (0, REFUSED), (covers, final)
+    assert (covers[0].returncode, final.returncode) == (0, 0) and covers[1].returncode in (0, EXIT_REFUSED), (covers, final)
     assert house.balances().get("fund", 0) == (50_00 if covers[1].returncode else 0)
     keys = [stored.entry.key for stored in house.clients[OPERATOR].read(house.name)]
     assert "settle-2-CNY-step-1" not in keys[keys.index("settle-2-CNY-final-1") :]
@@ -276,16 +267,16 @@ def a_debt_keeps_one_figure_after_reversals_and_write_offs(house):
     house.run(repay("90.00", "R1"))
     house.run(repay("9.00", "R1") + " --correct")
     house.append(OPERATOR, {"key": "write-off", "kind": "ADJUSTMENT", "postings": postings(f"share:{B}", f"claim:{A}", 40_00)})
-    assert "written off" in house.run(repay("91.00", "R2"), code=REFUSED)
+    assert "written off" in house.run(repay("91.00", "R2"), code=EXIT_REFUSED)
     house.run("reverse --key settle-1-CNY-step-2-part-1")
-    assert "reversed as well" in house.run(repay("1.00", "R2") + " --anyway", code=REFUSED)
+    assert "reversed as well" in house.run(repay("1.00", "R2") + " --anyway", code=EXIT_REFUSED)
 
 
 def a_cover_is_booked_and_a_repeated_line_is_not(house):
     house.open()
-    payment = {"kind": "PAYMENT", "business_date": DATE, "postings": postings(A, C, 100_00), "references": {"uetr": UETR}}
+    payment = {"kind": "PAYMENT", "business_date": DAY, "postings": postings(A, C, 100_00), "references": {"uetr": UETR}}
     lines = "".join(json.dumps({"key": key, **payment}) + "\n" for key in ("gw-1", "gw-2"))
-    assert "line 1 has the same UETR" in house.run(f"append --file {house.save('two.ndjson', lines)}", who=WRITER, code=REFUSED)
+    assert "line 1 has the same UETR" in house.run(f"append --file {house.save('two.ndjson', lines)}", who=WRITER, code=EXIT_REFUSED)
     house.append(WRITER, {"key": "gw-1", **payment})
     covering = pacs008().replace("pacs.008", "pacs.009").replace("FIToFICstmrCdtTrf", "FICdtTrf").replace("trAgt>", "tr>")
     house.run(f"import {house.save('cover.xml', covering)}", who=WRITER)

@@ -13,7 +13,8 @@ from decimal import Decimal
 
 import pytest
 from kit import CITY, NEAR_RTT_MS, Cluster, wait_for
-from kit.delivery import A, B, C, House, wrap
+from kit.delivery import A, B, C, House
+from kit.iso_messages import wrap
 from kit.receiving_banks import UNKNOWN, Banks, text
 from kit.restores import Backups, Named
 from kit.settlement import Journal, pay

@@ -5,11 +5,11 @@ import json
 import re
 
 import pytest
-from kit import Cluster
-from kit.delivery import UETRS, A, B, C, Inbox, wrap
-from kit.iso_messages import document
+from kit import DAY, NEXT_DAY, Cluster
+from kit.delivery import UETRS, A, B, C, Inbox
+from kit.iso_messages import document, wrap
 from kit.receiving_banks import Banks
-from kit.settlement import DAY, NEXT_DAY, pay
+from kit.settlement import pay
 
 HEADER = "id,date,from,to,currency,amount,payee\n"
 

@@ -6,13 +6,13 @@ import sys
 from decimal import Decimal
 
 import pytest
-from kit import TERCET, Cluster, finished, wait_for
-from kit.delivery import A, B, wrap
+from kit import DAY, NEXT_DAY, TERCET, Cluster, finished, wait_for
+from kit.delivery import A, B
 from kit.exports import PAYMENTS, in_duckdb
 from kit.held_payments import KEYS, UETRS, Switch
+from kit.iso_messages import wrap
 from kit.receiving_banks import Banks
 from kit.sealed_days import SCRIPT
-from kit.settlement import DAY, NEXT_DAY
 
 
 def posts_in(statement):

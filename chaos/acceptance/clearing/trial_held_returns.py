@@ -7,11 +7,12 @@ import json
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 
-from kit import Cluster, cases, only_story
-from kit.delivery import A, B, agent, wrap
+from kit import DAY, NEXT_DAY, Cluster, cases, only_story
+from kit.delivery import A, B
 from kit.held_payments import UETRS, Switch
+from kit.iso_messages import agent, wrap
 from kit.recovery import Clerk
-from kit.settlement import DAY, NEXT_DAY, pay
+from kit.settlement import pay
 
 BY_UETR = wrap("OrgnlUETR", UETRS["parts"])
 

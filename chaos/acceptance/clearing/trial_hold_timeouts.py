@@ -4,22 +4,19 @@ import time
 
 import pytest
 from kit import Cluster, Refused, eventually, wait_for
+from kit.entries import postings
 
 DATE, NEXT_DATE, SECONDS = "2026-01-05", "2026-01-06", 5
 
 
-def postings(amount):
-    return [{"account": account, "side": side, "amount": amount, "currency": "CNY"} for account, side in (("A", "DEBIT"), ("B", "CREDIT"))]
-
-
 def hold(key, **more):
-    return {"key": key, "kind": "HOLD", "postings": postings(100), "references": {"end_to_end_id": f"e-{key}"}, **more}
+    return {"key": key, "kind": "HOLD", "postings": postings("A", "B", 100), "references": {"end_to_end_id": f"e-{key}"}, **more}
 
 
 def end(receipt, amount=0, key="end", date=DATE):
     kind = "POST" if amount else "VOID"
     link = {"relation": f"{kind}S", "key": receipt.key, "content_hash": receipt.content_hash}
-    return {"key": f"{key}-{receipt.key}", "kind": kind, "business_date": date, "link": link, "postings": postings(amount) if amount else []}
+    return {"key": f"{key}-{receipt.key}", "kind": kind, "business_date": date, "link": link, "postings": postings("A", "B", amount) if amount else []}
 
 
 def trial(dir):
@@ -31,7 +28,7 @@ def trial(dir):
         client = cluster["b1"].client
 
         def call(method, **fields):
-            return client.call(method, client.type(f"{method}Request")(journal="j", **fields))
+            return client.ask(method, journal="j", **fields)
 
         def append(*entries, **how):
             return eventually(lambda: call("Append", entries=[{"business_date": DATE, **entry} for entry in entries], **how)).receipts

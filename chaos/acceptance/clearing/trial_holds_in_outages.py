@@ -8,12 +8,12 @@ import os
 from datetime import date, timedelta
 from itertools import pairwise
 
-from kit import Cluster, cases, eventually, only_story, wait_for
-from kit.delivery import A, B, agent, wrap
+from kit import DAY, NEXT_DAY, Cluster, cases, eventually, only_story, wait_for
+from kit.delivery import A, B
+from kit.iso_messages import agent, wrap
 from kit.offload import Bank
-from kit.recovery import AMENDMENT, HOLD, PAYMENT, POST, append, entry
-
-DATE, NEXT_DATE = "2026-01-05", "2026-01-06"
+from kit.protocol import AMENDMENT, HOLD, PAYMENT, POST
+from kit.recovery import append, entry
 
 
 def cutoff(closing, next):
@@ -21,7 +21,7 @@ def cutoff(closing, next):
 
 
 def call(node, method, journal, **fields):
-    return eventually(lambda: node.client.call(method, node.client.type(f"{method}Request")(journal=journal, **fields)))
+    return eventually(lambda: node.client.ask(method, journal=journal, **fields))
 
 
 def hold(key, **more):
@@ -74,9 +74,9 @@ def store(dir):
         for number in range(40):
             append(node, "old", hold(f"h{number}"))
         bank.add_units(1)
-        append(node, "j", cutoff(DATE, NEXT_DATE))
-        (new,) = append(node, "j", hold("new", business_date=NEXT_DATE))
-        append(node, "j", *(entry(f"post-{one.key}", POST, "X", "Y", 100, one, business_date=NEXT_DATE) for one in (old, new)))
+        append(node, "j", cutoff(DAY, NEXT_DAY))
+        (new,) = append(node, "j", hold("new", business_date=NEXT_DAY))
+        append(node, "j", *(entry(f"post-{one.key}", POST, "X", "Y", 100, one, business_date=NEXT_DAY) for one in (old, new)))
 
         def statement():
             parts = call(node, "GetStatement", "j", account="Y")
@@ -110,7 +110,7 @@ def store(dir):
 def group(dir):
     """A group return gives back all or nothing, and waits only for holds that can belong to it."""
     # The holds are older than the 30 dates whose statements a group return reads.
-    dates = [str(date.fromisoformat(DATE) + timedelta(days)) for days in range(35)]
+    dates = [str(date.fromisoformat(DAY) + timedelta(days)) for days in range(35)]
     header = "<MsgId>G</MsgId><NbOfTxs>0</NbOfTxs><GrpRtr>true</GrpRtr>" + wrap("IntrBkSttlmDt", dates[-1]) + agent("InstgAgt", B)
     original = wrap("OrgnlMsgId", "M") + wrap("OrgnlMsgNmId", "pacs.008.001.08")
     file = dir / "group.xml"

@@ -9,8 +9,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from kit import TERCET, Cluster
-from kit.importing import DAY, NEXT, A, B, C, D, Journal, back, check, message, pay, said
+from kit import DAY, NEXT_DAY, TERCET, Cluster
+from kit.importing import A, B, C, D, Journal, back, check, message, pay, said
 from kit.surroundings import SAMPLES, has_data
 
 
@@ -46,7 +46,7 @@ def made_day(cluster: Any) -> None:
     assert [tx.sts_rsn_inf[0].rsn.cd for tx in reports[4].tx_inf_and_sts[1:]] == ["AM01", "CH20", "AM12"]
     assert reports[0].tx_inf_and_sts[3].orgnl_end_to_end_id == "=1+1"
     assert journal.run("journal", "show")[0]["sessionCapsFrom"] == 1
-    journal.run("day", "cut", "--closing", DAY, "--next", NEXT)
+    journal.run("day", "cut", "--closing", DAY, "--next", NEXT_DAY)
     head, written = journal.head(), journal.written()
     shutil.rmtree(journal.answers)
     assert journal.run(*words, code=6) == [row | {"replayed": True} if "seq" in row else row for row in first]
@@ -116,11 +116,11 @@ def keys(cluster: Any) -> None:
     journal.run("account", "freeze", C)
     stranger = "EEEECNBJ"
     odd = [pay("7", B, D, 1), pay("8", B, C, 1), pay("9", B, A, 1, currency="USD"), pay("10", B, A, 1, date="2026-01-04")]
-    odd += [pay("11", stranger, A, 1), pay("12", B, stranger, 1), pay("13", B, A, 1, date=NEXT, currency="EUR"), pay("12", B, A, 1)]
+    odd += [pay("11", stranger, A, 1), pay("12", B, stranger, 1), pay("13", B, A, 1, date=NEXT_DAY, currency="EUR"), pay("12", B, A, 1)]
     rejected = ["RJCT AM23", "RJCT AC06", "RJCT AM03", "RJCT TM01"]
     journal.expect([message("O", *odd)], [*rejected, "PDNG DNOR", "PDNG CNOR", "PDNG DT04", "RJCT AM05"])
     journal.expect([message("O", *odd)], [*rejected, "ACSP", "ACSP", "PDNG DT04", "RJCT AM05"], "--init")
-    journal.run("day", "cut", "--closing", DAY, "--next", NEXT)
+    journal.run("day", "cut", "--closing", DAY, "--next", NEXT_DAY)
     journal.expect([message("O", *odd)], [*rejected, "ACSP", "ACSP", "ACSP", "RJCT AM05"])
     journal.run("import", journal.inbox(first), "--init", "--system", "OTHER", code=3)
     assert {report.grp_hdr.instg_agt.fin_instn_id.clr_sys_mmb_id.mmb_id for report in journal.reports()} == {"HOUSE"}
@@ -159,9 +159,9 @@ def returns_and_late_payments(cluster: Any) -> str:
     later = [message("C", pay("1", A, B, 40, uetr=uetr[:-1] + "2"), pay("3", A, B, 7, uetr=uetr), root="FICdtTrf")]
     journal.expect([returns, *later], ["ACSP"] * 2 + expected)
     assert journal.balances() == {A: -132, B: 132, C: 0}
-    journal.run("day", "cut", "--closing", DAY, "--next", NEXT)
-    late = [message("L", pay("4", A, B, 1), pay("5", A, B, 1, date=NEXT)), message("S", back("R9", "2", B, A, 10, date=NEXT))]
-    assert {row["accounting_date"] for row in journal.expect(late, ["ACWC", "ACSP", "ACSP"])} == {NEXT}
+    journal.run("day", "cut", "--closing", DAY, "--next", NEXT_DAY)
+    late = [message("L", pay("4", A, B, 1), pay("5", A, B, 1, date=NEXT_DAY)), message("S", back("R9", "2", B, A, 10, date=NEXT_DAY))]
+    assert {row["accounting_date"] for row in journal.expect(late, ["ACWC", "ACSP", "ACSP"])} == {NEXT_DAY}
     assert {report.orgnl_grp_inf_and_sts[0].grp_sts for report in journal.reports()} == {"ACSP", "ACWC", "PART"}
     return key
 

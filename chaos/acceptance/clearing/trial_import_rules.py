@@ -6,8 +6,9 @@ from itertools import pairwise
 from pathlib import Path
 
 import pytest
-from kit import Cluster
-from kit.importing import DAY, NEXT, A, B, C, D, Journal, agent, back, check, message, pay, said
+from kit import DAY, NEXT_DAY, Cluster
+from kit.importing import A, B, C, D, Journal, back, check, message, pay, said
+from kit.iso_messages import agent
 
 HOUSE, MEMBER = "HOUSCNBJ", "102100099996"
 
@@ -34,7 +35,7 @@ def enveloped(text, sender, more=""):
     return f"<Envelope><AppHdr><Fr>{agent('FIId', sender)}</Fr>{more}</AppHdr>{text}</Envelope>"
 
 
-def cut(journal, closing=DAY, following=NEXT):
+def cut(journal, closing=DAY, following=NEXT_DAY):
     journal.run("day", "cut", "--closing", closing, "--next", following)
 
 
@@ -98,7 +99,7 @@ def repeats(cluster):
     assert "taken for a branch" in booked[1]["warnings"][0]
     journal.run("account", "alias", MEMBER, "--participant", A)
     forms = [rows((1, DAY, A, B, 100), (2, DAY, MEMBER, B, 10), (3, DAY, A, B, 1)), message("M", pay("1", A, B, 100, uetr=uetr(3)))]
-    days = [DAY, NEXT, "2026-01-07", "2026-01-08"]
+    days = [DAY, NEXT_DAY, "2026-01-07", "2026-01-08"]
     for day, following in pairwise(days):
         head = journal.head()
         journal.expect([*forms, rows((9, day, A, B, 10, uetr(2))), first], ["RJCT AM05"] * 5 + ["ACSP"] * 2)
@@ -201,14 +202,14 @@ def returns(cluster):
     wrong = ["<OrgnlGrpInf><OrgnlMsgId>G</OrgnlMsgId></OrgnlGrpInf>", '<OrgnlIntrBkSttlmAmt Ccy="CNY">30</OrgnlIntrBkSttlmAmt>']
     journal.expect([message("R", *(back(f"R{at}", "1", B, A, 30, more=more) for at, more in enumerate(wrong)))], ["PDNG NARR"] * 2)
     cut(journal)
-    partial = [message(id, back("", "1", B, A, amount, date=NEXT)) for id, amount in (("P1", 30), ("P2", 30), ("P3", 5))]
+    partial = [message(id, back("", "1", B, A, amount, date=NEXT_DAY)) for id, amount in (("P1", 30), ("P2", 30), ("P3", 5))]
     journal.expect(partial, ["ACSP", "RJCT AM05", "ACSP"])
-    copies = [message(f"Q{at}", back(id, "1", B, A, 2, date=NEXT)) for at, id in enumerate(("R5", "", "R6"))]
+    copies = [message(f"Q{at}", back(id, "1", B, A, 2, date=NEXT_DAY)) for at, id in enumerate(("R5", "", "R6"))]
     journal.expect(copies, ["ACSP", "RJCT AM05", "ACSP"])
-    journal.expect([message("Q9", back("", "1", B, A, 2, date=NEXT))], ["RJCT AM05"])
+    journal.expect([message("Q9", back("", "1", B, A, 2, date=NEXT_DAY))], ["RJCT AM05"])
 
     def group(id, count, sender=B):
-        header = f"<MsgId>{id}</MsgId><NbOfTxs>{count}</NbOfTxs><GrpRtr>true</GrpRtr><IntrBkSttlmDt>{NEXT}</IntrBkSttlmDt>"
+        header = f"<MsgId>{id}</MsgId><NbOfTxs>{count}</NbOfTxs><GrpRtr>true</GrpRtr><IntrBkSttlmDt>{NEXT_DAY}</IntrBkSttlmDt>"
         original = "<OrgnlGrpInf><OrgnlMsgId>G</OrgnlMsgId><OrgnlMsgNmId>pacs.008.001.08</OrgnlMsgNmId></OrgnlGrpInf>"
         return f"<Document><PmtRtr><GrpHdr>{header}{agent('InstgAgt', sender)}</GrpHdr>{original}</PmtRtr></Document>"
 

@@ -4,9 +4,10 @@ import base64
 import struct
 
 import pytest
-from kit import Cluster
-from kit.delivery import UETRS, A, B, Inbox, wrap
-from kit.settlement import DAY, pay
+from kit import DAY, Cluster
+from kit.delivery import UETRS, A, B, Inbox
+from kit.iso_messages import wrap
+from kit.settlement import pay
 
 
 def rows(j, *ids):

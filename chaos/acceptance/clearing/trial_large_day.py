@@ -11,13 +11,10 @@ import random
 import time
 
 import pytest
-from kit import Cluster, eventually
+from kit import DAY, NEXT_DAY, Cluster, eventually
+from kit.protocol import ACCOUNT, CREDIT, CUTOFF, DEBIT, DECLARED, HOLD, PAYMENT, POSITION, RECORD, ROLL, SESSIONS
 from kit.threads import Workers
 
-PAYMENT, CUTOFF, HOLD, ACCOUNT = 1, 5, 6, 9
-DEBIT, CREDIT = 1, 2
-RECORD, DECLARED, ROLL, SESSIONS, POSITION = 1, 2, 2, 2, 1
-DAY, NEXT = "2026-01-05", "2026-01-06"
 CAP = 100_000
 BATCH = 4096
 
@@ -143,7 +140,7 @@ def cut(client, accounts, holds):
         began = time.monotonic()
         request = client.type("AppendRequest")(journal="wide")
         entry = request.entries.add(key="cut", kind=CUTOFF, business_date=DAY)
-        entry.cutoff.closing, entry.cutoff.next = DAY, NEXT
+        entry.cutoff.closing, entry.cutoff.next = DAY, NEXT_DAY
         eventually(lambda: client.call("Append", request))
         time.sleep(2)
     gaps = sorted((after - before, before) for before, after in zip(times, times[1:]))

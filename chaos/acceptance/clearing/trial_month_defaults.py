@@ -16,7 +16,10 @@ for name, value in {"DAYS": "5", "PAYMENTS": "60", "BANKS": "12", "KILLS": "0"}.
 
 import pytest
 from kit import CITY, NEAR_RTT_MS, ROOT, TERCET, Cluster
-from kit.month import BANKS, DATES, DAYS, EXIT_REFUSED, HOUSE, SEED, Line, Month, Session, decimal, expect, statement_in_csv
+from kit.entries import postings
+from kit.iso_messages import decimal
+from kit.month import BANKS, DATES, DAYS, HOUSE, SEED, Line, Month, Session, expect, statement_in_csv
+from kit.protocol import EXIT_REFUSED
 from kit.settlement_models import CentralBank, Readers, agree
 from kit.survivors import take_over
 
@@ -40,13 +43,7 @@ class BadMonth(Month):
         rules = [{"account": account, "role": "INTERNAL", "participant": account.partition("-")[2]} for account in DEPOSITS]
         entries: list[dict[str, Any]] = [{"kind": "ACCOUNT", "account": rule} for rule in [*rules, {"account": "deposits", "role": "TRANSIT"}]]
         for account, amount in DEPOSITS.items():
-            sides = (("deposits", "DEBIT"), (account, "CREDIT"))
-            entries.append(
-                {
-                    "kind": "ADJUSTMENT",
-                    "postings": [{"account": name, "side": side, "amount": str(amount), "currency": "CNY"} for name, side in sides],
-                }
-            )
+            entries.append({"kind": "ADJUSTMENT", "postings": postings("deposits", account, str(amount))})
         file = self.dir / "deposits.ndjson"
         file.write_text("\n".join(json.dumps({"key": f"deposit-{at}", "businessDate": DATES[0], **one}) for at, one in enumerate(entries)))
         self.tercet.text("append", "--file", file)

@@ -6,13 +6,13 @@ A pays B, B pays C and C pays A 100 each, with caps of 10.
 
 import pytest
 from google.protobuf.json_format import ParseDict
-from kit import CITY, REMOTE_LINES, Cluster, json_lines, run_tercet, wait_for
-from kit.net_limits import DATE, NEXT_DATE, J, append, payment
+from kit import CITY, DAY, NEXT_DAY, REMOTE_LINES, Cluster, json_lines, run_tercet, wait_for
+from kit.net_limits import J, append, payment
 from kit.reading import keys, tercet
 from kit.takeover import take_over
 
 
-def ring(name, amounts=(100, 100, 100), date=DATE):
+def ring(name, amounts=(100, 100, 100), date=DAY):
     return [payment(f"{name}-{payer}", payer, payee, amount, date) for payer, payee, amount in zip("ABC", "BCA", amounts)]
 
 
@@ -23,7 +23,7 @@ def payments(cluster):
 def gridlock(cluster):
     cluster.start_all("--form-level", "2").whole()
     wait_for("level 2", lambda: all(node.levels().level == 2 for node in cluster))
-    tercet(cluster, "journal", "create", "j", "--currency", "CNY", "--business-date", DATE, "--sessions")
+    tercet(cluster, "journal", "create", "j", "--currency", "CNY", "--business-date", DAY, "--sessions")
     for bank in "ABC":
         tercet(cluster, "account", "declare", bank, *J, "--role", "position", "--participant", bank, "--currency", "CNY", "--floor=-0.10")
     assert "LIMIT_EXCEEDED" in append(cluster, ring("r1"), code=3)
@@ -39,7 +39,7 @@ def gridlock(cluster):
 def together(cluster):
     """Through a follower, between ordinary requests: each has its own rule and its own echo."""
     client = cluster.followers()[0].client
-    requests = [(ring("r0"), False), (ring("r2"), True), (ring("r0"), False), ([payment("plain", "X", "Y", 1, DATE)], False)]
+    requests = [(ring("r0"), False), (ring("r2"), True), (ring("r0"), False), ([payment("plain", "X", "Y", 1, DAY)], False)]
     many = {"requests": [{"journal": "j", "entries": entries, "netLimits": net} for entries, net in requests]}
     answers = client.call("AppendMany", ParseDict(many, client.type("AppendManyRequest")())).answers
     told = [(one.refused.reason, len(one.appended.receipts), one.appended.net_limits) for one in answers]
@@ -47,9 +47,9 @@ def together(cluster):
 
 
 def verifiers(cluster):
-    tercet(cluster, "day", "cut", "--closing", DATE, *J, "--next", NEXT_DATE)
-    tercet(cluster, "day", "seal", DATE, *J, "--close-late")
-    tercet(cluster, "pack", "make", DATE, *J, "--out", cluster.dir / "pack")
+    tercet(cluster, "day", "cut", "--closing", DAY, *J, "--next", NEXT_DAY)
+    tercet(cluster, "day", "seal", DAY, *J, "--close-late")
+    tercet(cluster, "pack", "make", DAY, *J, "--out", cluster.dir / "pack")
     assert cluster["a1"].command("verify", *J)[0]
     run_tercet("pack", "verify", cluster.dir / "pack")
 
@@ -61,18 +61,18 @@ def trial(dir):
         gridlock(cluster)
         together(cluster)
         verifiers(cluster)
-        append(cluster, [payment("everywhere", "X", "Y", 1, NEXT_DATE)], "--class", "geo")
+        append(cluster, [payment("everywhere", "X", "Y", 1, NEXT_DAY)], "--class", "geo")
         before = payments(cluster)
 
         cluster.cut_lines(True)
         for name in ("r3", "r4"):
-            append(cluster, ring(name, date=NEXT_DATE), "--net-limits")
-        append(cluster, [payment("lone", "X", "Y", 1, NEXT_DATE)])
+            append(cluster, ring(name, date=NEXT_DAY), "--net-limits")
+        append(cluster, [payment("lone", "X", "Y", 1, NEXT_DAY)])
         cluster.kill(*CITY)
         assert "(1 with net limits)" in run_tercet("inspect", cluster["a1"].dir).stdout
         take_over(remote)
         # Somebody takes a key of the second ring for another payment.
-        append(cluster, [payment("r4-B", "X", "Y", 1, NEXT_DATE)])
+        append(cluster, [payment("r4-B", "X", "Y", 1, NEXT_DAY)])
         position = dir / "position.json"
         position.write_text(remote.command("certificate", "show", "--json")[1])
         done = tercet(cluster, "salvage", *[cluster[name].dir for name in CITY], "--certificate", position, code=6)

@@ -6,9 +6,8 @@ import subprocess
 from pathlib import Path
 
 import pytest
-from kit import ROOT, Cluster, run_tercet
+from kit import DAY, NEXT_DAY, ROOT, Cluster, run_tercet
 
-DAY, NEXT_DAY = "2026-01-05", "2026-01-06"
 BANK = "AAAACNBJ"
 PAYMENTS = f"""id,date,from,to,amount,currency
 P1,{NEXT_DAY},{BANK}XXX,BBBBCNSH,10.00,CNY

@@ -5,8 +5,7 @@ By raw gRPC and through followers. A repeated request gets the same words from e
 
 import pytest
 from kit import Cluster, expect_refusal, unless_refused, wait_for
-
-RECORD = 1
+from kit.protocol import RECORD
 
 
 def entries(client, keys, dates):

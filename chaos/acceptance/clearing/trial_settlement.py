@@ -9,8 +9,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from kit import CITY, NEAR_RTT_MS, Cluster, wait_for
-from kit.settlement import DAY, Journal, named, pay
+from kit import CITY, DAY, NEAR_RTT_MS, Cluster, wait_for
+from kit.settlement import Journal, named, pay
 from kit.takeover import take_over
 from pyiso20022.camt.camt_054_001_08 import Document as Notice
 from pyiso20022.pacs.pacs_009_001_08 import Document as Instructions

@@ -7,9 +7,10 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from kit import DAY, NEXT_DAY
 from kit.iso_messages import document
 from kit.restores import Backups, Named
-from kit.settlement import DAY, NEXT_DAY, Journal, named, pay
+from kit.settlement import Journal, named, pay
 from kit.settlement_models import CentralBank, Readers, agree
 
 HOUSE = "HOUSCNBJ"

@@ -17,8 +17,9 @@ from dataclasses import replace
 import pytest
 from kit import LONG_RTT_MS, Cluster, run
 from kit import Line as SlowLink
+from kit.iso_messages import decimal
 from kit.payment_banks import Banks, days_after, has_ids
-from kit.payment_forms import BANKS, CUSTOMER, FOREIGN, HOUSE, INSTITUTION, REPORT, RETURN, Sheet, decimal, saved_again, xml_file
+from kit.payment_forms import BANKS, CUSTOMER, FOREIGN, HOUSE, INSTITUTION, REPORT, RETURN, Sheet, saved_again, xml_file
 from kit.payment_oracle import Journal, Wrong, demand
 
 KINDS = {}

@@ -10,7 +10,7 @@ import subprocess
 import sys
 
 import pytest
-from kit import LONG_RTT_MS, Cluster, eventually, wait_for
+from kit import GEO, LONG_RTT_MS, Cluster, eventually, wait_for
 from kit.surroundings import BENCH
 
 pytestmark = [pytest.mark.long, pytest.mark.stage("bench")]
@@ -18,7 +18,6 @@ pytestmark = [pytest.mark.long, pytest.mark.stage("bench")]
 BRIEF = "--warmup 0 --floor-seconds 0.1"
 # No latency makes a rate too high, however busy the machine is.
 ANY_LATENCY = "--p99-limit-ms 60000"
-GEO = 2
 BUDGET = 300
 # A busy machine must not make the cluster degrade while its remote site is there.
 ADAPTIVE = f'[durability]\ngeo_regime = "adaptive"\ndegrade_after_ms = 8000\nbudget = {{ entries = {BUDGET}, seconds = 3600 }}'

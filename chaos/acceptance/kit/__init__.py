@@ -20,6 +20,7 @@ from kit.load import Load
 from kit.node import Node, stop, terminate
 from kit.pki import Pki
 from kit.ports import free_port
+from kit.protocol import DAY, GEO, LOCAL, NEXT_DAY
 from kit.refusals import expect_refusal, reason_of, unless_refused
 from kit.running import cases, named_stories, only_story, run
 from kit.steady_disk import on_a_steady_disk

@@ -3,24 +3,16 @@ import shutil
 from functools import partial
 
 from kit import NEAR_RTT_MS, Cluster, eventually, wait_for_each
+from kit.access import grant
 from kit.backups import tercet
 
 JOURNALS = ["one", "two", "idle"]
 TIMING = "heartbeat_ms = 200\nelection_min_ms = 2000\nelection_max_ms = 4000"
-ACCESS = """
-[[grants]]
-who = "svc/trial"
-roles = ["clearing-operator", "operator"]
-journals = ["*"]
-
-[[grants]]
-who = "human/security"
-roles = ["security-admin"]
-
-[[grants]]
-who = "svc/backup"
-roles = ["backup"]
-"""
+ACCESS = (
+    grant("svc/trial", "clearing-operator", "operator", journals=["*"])
+    + grant("human/security", "security-admin")
+    + grant("svc/backup", "backup")
+)
 
 
 class Named(Cluster):

@@ -136,3 +136,11 @@ def eventually(call):
             return None
 
     return wait_for("an answer", tried)
+
+
+def ask_health(client, method, timeout=None, **fields):
+    """Calls grpc.health.v1."""
+    found = client.pool.FindServiceByName("grpc.health.v1.Health").methods_by_name[method]
+    request, answer = GetMessageClass(found.input_type), GetMessageClass(found.output_type)
+    kind = client.channel.unary_stream if found.server_streaming else client.channel.unary_unary
+    return kind(f"/grpc.health.v1.Health/{method}", request.SerializeToString, answer.FromString)(request(**fields), timeout=timeout)

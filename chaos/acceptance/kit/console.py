@@ -6,9 +6,9 @@ from urllib.parse import urlsplit
 
 from google.protobuf.json_format import ParseDict
 
-from kit import TERCET, Client, Cluster, eventually
+from kit import DAY, TERCET, Client, Cluster, eventually
+from kit.entries import postings
 
-DAY, NEXT_DAY = "2026-01-05", "2026-01-06"
 UETR = "eb6305c9-1f7f-49de-aed0-16487c27b42d"
 Json = dict[str, Any]
 
@@ -21,8 +21,7 @@ def append(client: Client, journal: str, entries: list[Json], day: str = DAY) ->
 
 
 def payment(key: str, payer: str, payee: str, amount: int, **more: Any) -> Json:
-    postings = [{"account": name, "side": side, "amount": amount, "currency": "CNY"} for name, side in [(payer, "DEBIT"), (payee, "CREDIT")]]
-    return {"key": key, "kind": "PAYMENT", "postings": postings, **more}
+    return {"key": key, "kind": "PAYMENT", "postings": postings(payer, payee, amount), **more}
 
 
 def declaration(name: str, cap: int) -> Json:

@@ -3,22 +3,13 @@ import itertools
 import json
 from collections import Counter
 
-from kit import TERCET
+from kit import DAY, TERCET
+from kit.iso_messages import agent, wrap
 from kit.receiving_banks import Banks, text
-from kit.settlement import DAY, Journal, named
+from kit.settlement import Journal, named
 
 A, B, C = BANKS = "AAAACNBJ", "BBBBCNSH", "CCCCCNGZ"
 UETRS = [f"7e2ce700-0000-4000-8000-00000000000{number}" for number in range(3)]
-
-
-def wrap(path, inner):
-    for tag in reversed(path.split("/")):
-        inner = f"<{tag}>{inner}</{tag.split()[0]}>"
-    return inner
-
-
-def agent(name, bank):
-    return wrap(f"{name}/FinInstnId/BICFI", bank)
 
 
 class House(Journal):

@@ -6,10 +6,10 @@ import os
 DISK_MIB = 160
 
 
-def mount(at):
+def mount(at, mib=DISK_MIB):
     at.mkdir(parents=True, exist_ok=True)
     libc = ctypes.CDLL(None, use_errno=True)
-    if libc.mount(b"none", str(at).encode(), b"tmpfs", 0, f"size={DISK_MIB}m".encode()) != 0:
+    if libc.mount(b"none", str(at).encode(), b"tmpfs", 0, f"size={mib}m".encode()) != 0:
         raise OSError(ctypes.get_errno(), f"mount {at}")
 
 

@@ -2,8 +2,10 @@
 import base64
 import json
 
-from kit.delivery import A, B, Inbox, agent, wrap
-from kit.settlement import DAY, pay
+from kit import DAY
+from kit.delivery import A, B, Inbox
+from kit.iso_messages import agent, wrap
+from kit.settlement import pay
 
 KEYS = ["whole", "parts", "voided", "unpaid", "late", "slow", *(f"bulk{number}" for number in range(12))]
 UETRS = {key: f"7e2ce700-0000-4000-8000-{number:012}" for number, key in enumerate(KEYS)}

@@ -9,16 +9,12 @@ from lxml import etree
 from pyiso20022.pacs.pacs_002_001_10 import Document
 from xsdata.formats.dataclass.parsers import XmlParser
 
-from kit import TERCET, finished, json_lines
+from kit import DAY, TERCET, finished, json_lines
+from kit.iso_messages import agent
 from kit.surroundings import SCHEMAS, has_data
 
-DAY, NEXT = "2026-01-05", "2026-01-06"
 A, B, C, D = "AAAACNBJ", "BBBBCNSH", "CCCCCNGZ", "DDDDCNCD"
 Row = dict[str, Any]
-
-
-def agent(name: str, bank: str) -> str:
-    return f"<{name}><FinInstnId><BICFI>{bank}</BICFI></FinInstnId></{name}>" if bank else ""
 
 
 def pay(tx_id: str, payer: str, payee: str, amount: int, date: str = DAY, currency: str = "CNY", uetr: str = "") -> str:

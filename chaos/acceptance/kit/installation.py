@@ -5,13 +5,13 @@ import shutil
 from pathlib import Path
 
 from kit import NODES, ROOT, TERCET
+from kit.entries import postings
 from kit.machines import Server, blocks_of, introduce, sh
 
 EXAMPLE = ROOT / "node/deploy/ansible/example"
 ENV = "export TERCET_ENDPOINT=a1:7201,b1:7201,c1:7201 TERCET_CERTS=/root/certs/ops.1\n"
 # Long election time-outs, so that a busy machine keeps its leaders.
 EDIT = "sed -i 's/= 30.0/= 300.0/g' topology.toml" if os.environ.get("TERCET_TRIAL_PATIENT") else "true"
-POSTINGS = [{"account": account, "side": side, "amount": "100", "currency": "CNY"} for account, side in (("A", "DEBIT"), ("B", "CREDIT"))]
 # What the page leaves to other pages.
 CERTIFICATES = """
 mkdir safe
@@ -30,7 +30,7 @@ tercet backup run --once --to /var/lib/tercet-backup --key-file backup/backup.ke
 
 
 def payment(key):
-    return json.dumps({"key": key, "kind": "PAYMENT", "businessDate": "2026-01-05", "postings": POSTINGS})
+    return json.dumps({"key": key, "kind": "PAYMENT", "businessDate": "2026-01-05", "postings": postings("A", "B", "100")})
 
 
 def package(dir):

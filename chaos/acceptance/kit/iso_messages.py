@@ -1,4 +1,5 @@
 """Reads and writes ISO 20022 messages."""
+from decimal import Decimal
 from typing import Any
 
 from lxml import etree
@@ -20,3 +21,27 @@ def document(content: bytes, definition: str) -> Any:
             _schemas[name].assertValid(element)
     assert not broken_rules(found), (broken_rules(found), content[:2000])
     return found
+
+
+def wrap(path, inner):
+    for tag in reversed(path.split("/")):
+        inner = f"<{tag}>{inner}</{tag.split()[0]}>"
+    return inner
+
+
+def tag(name, *parts):
+    """An element, or nothing if it would be empty."""
+    text = "".join(map(str, parts))
+    return f"<{name}>{text}</{name}>" if text else ""
+
+
+def decimal(cents):
+    return f"{cents // 100}.{cents % 100:02}"
+
+
+def minor(text: str | None) -> int:
+    return int(Decimal(text or "") * 100)
+
+
+def agent(name: str, bank: str) -> str:
+    return tag(name, tag("FinInstnId", tag("BICFI", bank)))

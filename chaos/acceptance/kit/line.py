@@ -11,13 +11,13 @@ class Line:
     `rate` is in bytes per second (None: no limit), `delay` in seconds one way. `queue`: so many bytes of all connections together stand
     in line, as before a router; without it the connections take turns. `sent` counts bytes by direction ("to", "from"), `came` also those
     that are still held. With `hides_ends`, nobody learns that the other side has gone, as after a power cut. A piece of more than
-    `largest` bytes stalls its connection, like a packet above the path's MTU.
+    `largest` bytes stalls its connection, like a packet above the path's MTU. It listens on `port`, and `target` is a port of `host`.
     """
 
     CHUNK = 4096
 
-    def __init__(self, target, rate=None, delay=0.0, queue=0):
-        self.target, self.rate, self.delay, self.queue = target, rate, delay, queue
+    def __init__(self, target, rate=None, delay=0.0, queue=0, host="127.0.0.1", port=0):
+        self.host, self.target, self.rate, self.delay, self.queue = host, target, rate, delay, queue
         self.cut = {"to": False, "from": False}
         self.sent = {"to": 0, "from": 0}
         self.came = {"to": 0, "from": 0}
@@ -28,7 +28,7 @@ class Line:
         self._next = {"to": 0.0, "from": 0.0}
         self._sockets = set()
         self._closed = False
-        self.listener = socket.create_server(("127.0.0.1", 0), backlog=128)
+        self.listener = socket.create_server(("127.0.0.1", port), backlog=128)
         self.port = self.listener.getsockname()[1]
         threading.Thread(target=self._accept, daemon=True).start()
 
@@ -36,7 +36,7 @@ class Line:
         while not self._closed:
             try:
                 near, _ = self.listener.accept()
-                far = socket.create_connection(("127.0.0.1", self.target), timeout=5)
+                far = socket.create_connection((self.host, self.target), timeout=5)
             except OSError:
                 with contextlib.suppress(Exception):
                     near.close()

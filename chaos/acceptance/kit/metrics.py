@@ -5,10 +5,14 @@ import urllib.request
 from kit import Node
 
 
+def metrics_page(node, context=None):
+    """With `context`, it is read through TLS."""
+    with urllib.request.urlopen(f"{'https' if context else 'http'}://127.0.0.1:{node.metrics}/metrics", timeout=10, context=context) as page:
+        return page.read().decode()
+
+
 def gauge(node: Node, name: str, what: str) -> int:
-    with urllib.request.urlopen(f"http://127.0.0.1:{node.metrics}/metrics", timeout=10) as page:
-        lines = page.read().decode().splitlines()
-    return sum(int(line.split()[-1]) for line in lines if line.startswith(f"{name}{{") and f'what="{what}"' in line)
+    return sum(int(line.split()[-1]) for line in metrics_page(node).splitlines() if line.startswith(f"{name}{{") and f'what="{what}"' in line)
 
 
 def metric(cluster, node, what):
@@ -17,5 +21,4 @@ def metric(cluster, node, what):
     context = ssl.create_default_context(cafile=dir / "node-ca.pem")
     context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
     context.load_cert_chain(dir / "cert.pem", dir / "key.pem")
-    page = urllib.request.urlopen(f"https://127.0.0.1:{node.metrics}/metrics", timeout=10, context=context).read().decode()
-    return sum(float(line.rsplit(" ", 1)[1]) for line in page.splitlines() if f'what="{what}"' in line)
+    return sum(float(line.rsplit(" ", 1)[1]) for line in metrics_page(node, context).splitlines() if f'what="{what}"' in line)

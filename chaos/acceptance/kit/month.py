@@ -10,13 +10,15 @@ import uuid
 from collections import Counter
 from dataclasses import dataclass, field, replace
 from datetime import date, timedelta
-from decimal import Decimal
 from pathlib import Path
 from string import ascii_uppercase
 from typing import Any, NamedTuple
 from xml.etree import ElementTree
 
 from kit import CITY, ROOT, TERCET, json_lines, wait_for
+from kit.entries import postings
+from kit.iso_messages import agent, decimal, minor, tag
+from kit.protocol import EXIT_IN_PART, EXIT_REFUSED, EXIT_UNKNOWN
 from kit.survivors import take_over
 
 
@@ -30,7 +32,6 @@ BANKS = [f"BK{first}{second}CNBJ" for first in ascii_uppercase for second in asc
 DATES = [str(day) for day in (date(2026, 1, 5) + timedelta(n) for n in range(2 * DAYS + 7)) if day.weekday() < 5][: DAYS + 1]
 ROUNDS, TAKEOVER_DAY = 3, DAYS // 2
 JOURNAL, HOUSE = "month", "HOUSCNBJ"
-EXIT_REFUSED, EXIT_UNKNOWN, EXIT_IN_PART = 3, 4, 6
 # The commands during which the leader is killed, in turn. An empty one: between two commands.
 KILLED_DURING = ["import", "", "settle final", "day seal", "", "import", "settle prepare", "", "day cut", ""]
 
@@ -145,23 +146,6 @@ class Replay:
         opening = sum(line.amount for line in self.lines[bank] if line.date < first)
         lines = sorted((line for line in self.lines[bank] if first <= line.date <= last), key=lambda line: line.date)
         return opening, lines, opening + sum(line.amount for line in lines)
-
-
-def decimal(amount: int) -> str:
-    return f"{amount // 100}.{amount % 100:02}"
-
-
-def minor(text: str | None) -> int:
-    return int(Decimal(text or "") * 100)
-
-
-def tag(name: str, *content: str) -> str:
-    """An element, or nothing if it would be empty."""
-    return f"<{name}>{''.join(content)}</{name}>" if any(content) else ""
-
-
-def agent(name: str, bank: str) -> str:
-    return tag(name, tag("FinInstnId", tag("BICFI", bank)))
 
 
 def message(definition: str, root: str, transfers: list[Transfer], transactions: list[str]) -> str:
@@ -387,10 +371,8 @@ class Month:
         transfers, file = [self.banks.transfer("ADJUSTMENT", late.date) for _ in range(5)], self.dir / "adjustments.ndjson"
 
         def entry(one: Transfer) -> str:
-            sides = ((one.payer, "DEBIT"), (one.payee, "CREDIT"))
-            postings = [{"account": bank, "side": side, "amount": str(one.amount), "currency": "CNY"} for bank, side in sides]
-            references = {"transactionId": one.id}
-            return json.dumps({"key": one.id, "kind": one.kind, "businessDate": one.date, "postings": postings, "references": references})
+            paid, references = postings(one.payer, one.payee, str(one.amount)), {"transactionId": one.id}
+            return json.dumps({"key": one.id, "kind": one.kind, "businessDate": one.date, "postings": paid, "references": references})
 
         file.write_text("\n".join(map(entry, transfers)))
         due = [self.replay.answer(one) != "ACSP" for one in transfers]

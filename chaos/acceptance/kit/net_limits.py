@@ -1,15 +1,14 @@
 """Appends payments to a journal with net limits."""
 import json
 
+from kit.entries import postings
 from kit.reading import tercet
 
-DATE, NEXT_DATE = "2026-01-05", "2026-01-06"
 J = ("--journal", "j")
 
 
 def payment(key, payer, payee, amount, date):
-    postings = [{"account": account, "side": side, "amount": str(amount), "currency": "CNY"} for account, side in [(payer, "DEBIT"), (payee, "CREDIT")]]
-    return {"key": key, "kind": "PAYMENT", "businessDate": date, "postings": postings}
+    return {"key": key, "kind": "PAYMENT", "businessDate": date, "postings": postings(payer, payee, str(amount))}
 
 
 def append(cluster, lines, *how, code=0):

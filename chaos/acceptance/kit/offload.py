@@ -4,9 +4,9 @@ import random
 import shutil
 import time
 
-from kit import Cluster, Refused, eventually, run_tercet, unless_refused, wait_for, wait_for_each
+from kit import LOCAL, Cluster, Refused, eventually, run_tercet, unless_refused, wait_for, wait_for_each
+from kit.protocol import REVERSAL, REVERSES
 
-LOCAL, REVERSAL, REVERSES = 1, 4, 1
 # What a caller may have to wait for a refusal, on a slow machine.
 BOUND_SECONDS = 15
 PATIENT = "heartbeat_ms = 100\nelection_min_ms = 800\nelection_max_ms = 1400"

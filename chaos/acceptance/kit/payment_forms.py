@@ -11,6 +11,8 @@ from dataclasses import dataclass, field, replace
 
 import openpyxl
 
+from kit.iso_messages import decimal, tag
+
 HOUSE = "HOUSCNBJ"
 BANKS = ["AAAACNBJ", "BBBBCNSH", "CCCCCNGZ", "DDDDCNCD"]
 MEMBER_IDS = {bank: f"10{number}100099996" for number, bank in enumerate(BANKS)}
@@ -78,16 +80,6 @@ class File:
     @property
     def lines(self):
         return [line for message in self.messages for line in message.lines] + list(self.rows.values())
-
-
-def tag(name, *parts):
-    """An element, or nothing if it would be empty."""
-    text = "".join(map(str, parts))
-    return f"<{name}>{text}</{name}>" if text else ""
-
-
-def decimal(cents):
-    return f"{cents // 100}.{cents % 100:02}"
 
 
 def amount(name, cents):

@@ -16,10 +16,11 @@ from pathlib import Path
 from xml.etree import ElementTree
 
 from kit import TERCET, finished, json_lines
-from kit.payment_forms import BANKS, HOUSE, MEMBER_IDS, decimal
+from kit.iso_messages import decimal
+from kit.payment_forms import BANKS, HOUSE, MEMBER_IDS
+from kit.protocol import EXIT_UNKNOWN
 
 ACCEPTED = {"ACSP", "ACWC"}
-EXIT_UNKNOWN = 4
 FIRST_DAY = "2026-01-05"
 
 

@@ -9,9 +9,9 @@ from functools import partial
 from kit import CITY, TERCET, eventually, wait_for
 from kit.backups import Backup, cut
 from kit.checkpoints import Named
+from kit.protocol import ACCOUNT, AMENDMENT, PAYMENT, POST, REVERSAL, VOID
 
 JOURNALS = ["unique", "plain"]
-PAYMENT, REVERSAL, HOLD, POST, VOID, ACCOUNT, AMENDMENT = 1, 4, 6, 7, 8, 9, 15
 RELATIONS = {REVERSAL: 2, POST: 3, VOID: 4}
 
 
@@ -23,8 +23,7 @@ def entry(key, kind, payer="", payee="", amount=0, target=None, **more):
 
 
 def append(node, journal, *entries, **how):
-    request = node.client.type("AppendRequest")(journal=journal, entries=entries, **how)
-    return eventually(partial(node.client.call, "Append", request)).receipts
+    return eventually(partial(node.client.ask, "Append", journal=journal, entries=entries, **how)).receipts
 
 
 class Operator:

@@ -9,10 +9,6 @@ def salvage(remote, dirs, position):
     return done.returncode == 0, done.stdout, done.stderr
 
 
-def files(dir):
-    return {path: (path.stat().st_size, path.stat().st_mtime_ns) for path in dir.rglob("*")}
-
-
 def by_key(written):
     """What is known of each entry, by journal and key."""
     lines = json_lines(written)

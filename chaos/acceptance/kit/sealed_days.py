@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Any
 
 from kit import ROOT, TERCET, finished, json_lines
+from kit.entries import postings
 
 DAYS = ["2026-01-05", "2026-01-06", "2026-01-07"]
 BANKS = ["AAAACNBJ", "=1+1", "<b>", "../x"]
@@ -44,9 +45,7 @@ class Journal:
 
 
 def payment(key: str, day: int, payer: str, payee: str, amount: int, currency: str = "CNY", **more: Any) -> dict[str, Any]:
-    sides = ((payer, "DEBIT"), (payee, "CREDIT"))
-    postings = [{"account": account, "side": side, "amount": str(amount), "currency": currency} for account, side in sides]
-    return {"key": key, "kind": "PAYMENT", "businessDate": DAYS[day], "postings": postings, **more}
+    return {"key": key, "kind": "PAYMENT", "businessDate": DAYS[day], "postings": postings(payer, payee, str(amount), currency), **more}
 
 
 def two_days(journal: Journal, dir: Path) -> None:
@@ -82,10 +81,6 @@ def two_days(journal: Journal, dir: Path) -> None:
 def verified(*arguments: Any, code: int = 0) -> None:
     finished([TERCET, "pack", "verify", *arguments], code)
     finished([sys.executable, "-I", "-S", SCRIPT, *arguments], code)
-
-
-def files_of(pack: Path) -> dict[Path, bytes]:
-    return {path.relative_to(pack): path.read_bytes() for path in pack.rglob("*") if path.is_file()}
 
 
 @contextmanager

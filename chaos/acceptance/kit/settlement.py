@@ -5,10 +5,9 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import unquote
 
-from kit import TERCET, finished, json_lines
+from kit import DAY, NEXT_DAY, TERCET, finished, json_lines
+from kit.entries import postings
 from kit.iso_messages import document
-
-DAY, NEXT_DAY = "2026-01-05", "2026-01-06"
 
 
 class Journal:
@@ -85,9 +84,7 @@ class Journal:
 
 
 def pay(debtor: str, creditor: str, amount: int, currency: str = "CNY", **more: str) -> dict[str, Any]:
-    sides = ((debtor, "DEBIT"), (creditor, "CREDIT"))
-    postings = [{"account": account, "side": side, "amount": str(amount), "currency": currency} for account, side in sides]
-    return {"kind": "PAYMENT", "postings": postings, **more}
+    return {"kind": "PAYMENT", "postings": postings(debtor, creditor, str(amount), currency), **more}
 
 
 def named(*banks: str) -> dict[str, str]:

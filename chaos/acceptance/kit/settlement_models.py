@@ -7,15 +7,10 @@ import csv
 from collections import Counter
 from collections.abc import Iterable
 from dataclasses import dataclass
-from decimal import Decimal
 from pathlib import Path
 from typing import Any
 
-from kit.iso_messages import document
-
-
-def minor(text: str) -> int:
-    return int(Decimal(text) * 100)
+from kit.iso_messages import document, minor
 
 
 @dataclass

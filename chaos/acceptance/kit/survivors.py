@@ -2,9 +2,7 @@
 import re
 from collections.abc import Iterable
 
-from kit import Cluster, Node, eventually, wait_for, wait_for_each
-
-GEO = 2
+from kit import GEO, Cluster, Node, eventually, wait_for, wait_for_each
 
 
 def append(node: Node, *keys: str, durability_class: int = 0) -> None:

@@ -3,10 +3,9 @@ import json
 import re
 from functools import partial
 
-from kit import Client, Refused, run_tercet, wait_for
+from kit import GEO, Client, Refused, run_tercet, wait_for
 from kit.threads import Workers
 
-GEO = 2
 # Without the remote site, class geo is soon acknowledged as city.
 ADAPTIVE = """
 [durability]

@@ -1,8 +1,12 @@
 """Tells the builds of `tercet` apart."""
 
+import os
 import re
 import subprocess
 from functools import cache
+from pathlib import Path
+
+RELEASED = Path(os.environ.get("TERCET_RELEASED_BIN", ""))
 
 
 @cache
@@ -12,3 +16,7 @@ def speaks(program):
     if "--form-level <" not in text:
         return 1
     return int(re.search(r"--form-level <.*?\[default: (\d+)\]", text, re.DOTALL)[1])
+
+
+def needs_release():
+    assert RELEASED.is_file(), "TERCET_RELEASED_BIN must name the released tercet"

@@ -13,8 +13,8 @@ import sys
 from pathlib import Path
 
 import pytest
-from kit import ALONE, TERCET, Cluster, Pki
-from kit.console import DAY, NEXT_DAY, UETR, Json, append, declaration, get, payment, start_console
+from kit import ALONE, DAY, NEXT_DAY, TERCET, Cluster, Pki
+from kit.console import UETR, Json, append, declaration, get, payment, start_console
 
 BANKS = ["ICBKCNBJ", "ABOCCNBJ", "BKCHCNBJ", "PCBCCNBJ", "COMMCNSH", "CMBCCNBS", "SPDBCNSH", "CIBKCNBJ"]
 ROLES = {"svc/trial": "clearing-operator", "human/auditor": "auditor", "human/operator": "operator", "human/security": "security-admin"}

@@ -11,8 +11,8 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
-from kit import Client, Cluster, eventually, wait_for
-from kit.console import DAY, UETR, append, declaration, get, payment, start_console
+from kit import DAY, Client, Cluster, eventually, wait_for
+from kit.console import UETR, append, declaration, get, payment, start_console
 
 JOURNALS, ACCOUNTS, BATCH = 1_000, 1_000_000, 5_000
 SECONDS = 20

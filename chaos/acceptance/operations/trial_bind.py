@@ -3,44 +3,15 @@
 b1 listens on 127.0.0.2 behind a forwarder at its address in the topology. a1 has 0.0.0.0 in its own entry, and listens on loopback only.
 """
 
-import contextlib
 import json
-import socket
 import subprocess
-import threading
 from pathlib import Path
 
 import pytest
-from kit import TERCET, Cluster, wait_for
+from kit import TERCET, Cluster, Line, wait_for
+from kit.protocol import EXIT_INPUT
 
 INSIDE = "127.0.0.2"
-EXIT_INPUT = 2
-
-
-def forward(port: int) -> None:
-    """Carries the connections to a port of 127.0.0.1 to the same port of INSIDE, until the process ends."""
-    listener = socket.create_server(("127.0.0.1", port))
-
-    def carry(source: socket.socket, sink: socket.socket) -> None:
-        with contextlib.suppress(OSError):
-            while data := source.recv(65536):
-                sink.sendall(data)
-        with contextlib.suppress(OSError):
-            sink.shutdown(socket.SHUT_RDWR)
-
-    def accept() -> None:
-        while True:
-            near, _ = listener.accept()
-            try:
-                far = socket.create_connection((INSIDE, port))
-            except OSError:
-                near.close()
-                continue
-            for ends in ((near, far), (far, near)):
-                ends[0].setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-                threading.Thread(target=carry, args=ends, daemon=True).start()
-
-    threading.Thread(target=accept, daemon=True).start()
 
 
 @pytest.mark.long
@@ -60,7 +31,7 @@ def trial(dir: Path) -> None:
         assert len(json.loads(subprocess.run([*check, "--json"], capture_output=True, check=True).stdout)["warnings"]) == 2
 
         for port in (b1.peer, b1.client_port):
-            forward(port)
+            Line(port, host=INSIDE, port=port)
         for node in cluster:
             node.start(*{"a1": ["--bind", "127.0.0.1"], "b1": ["--bind", INSIDE]}.get(node.name, []))
         cluster.whole()

@@ -8,14 +8,12 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
-from kit import TERCET, Cluster, wait_for
-
-DAY = "2026-01-05"
+from kit import DAY, TERCET, Cluster, wait_for
+from kit.entries import postings
 
 
 def payment(key):
-    postings = [{"account": account, "side": side, "amount": 5, "currency": "CNY"} for account, side in (("A", "DEBIT"), ("B", "CREDIT"))]
-    return json.dumps({"key": key, "kind": "PAYMENT", "business_date": DAY, "postings": postings})
+    return json.dumps({"key": key, "kind": "PAYMENT", "business_date": DAY, "postings": postings("A", "B", 5)})
 
 
 class Shell:

@@ -7,30 +7,30 @@ import struct
 import subprocess
 
 import pytest
-from kit import TERCET, Cluster, Load, terminate, wait_for
+from kit import DAY, TERCET, Cluster, Load, terminate, wait_for
 from kit.doors import refused
 from kit.metrics import metric
-from kit.net_limits import DATE, J, append, payment
+from kit.net_limits import J, append, payment
 from kit.reading import command, keys, tercet
 
 
 def refusals(cluster):
     tercet(cluster, "account", "declare", "A", *J, "--currency", "CNY", "--floor=-100.00")
-    over, excess = payment("over", "A", "B", 50_000, DATE), "A would exceed its debit cap by 400.00 CNY"
+    over, excess = payment("over", "A", "B", 50_000, DAY), "A would exceed its debit cap by 400.00 CNY"
     assert excess in append(cluster, [over], code=3)
     # The first posting to A is a credit.
-    net = [payment("in", "B", "A", 1, DATE), payment("out", "A", "B", 50_001, DATE)]
+    net = [payment("in", "B", "A", 1, DAY), payment("out", "A", "B", 50_001, DAY)]
     assert excess in append(cluster, net, "--net-limits", code=3)
     assert excess in append(cluster, [over], "--record-refusals", code=6)
     # Released packs and exports have this text.
     assert "metadata `short_by` says by how many minor units" in tercet(cluster, "read", *J).stdout
-    assert '"over" already belongs to a different entry, seq 2' in append(cluster, [payment("over", "A", "B", 1, DATE)], code=3)
+    assert '"over" already belongs to a different entry, seq 2' in append(cluster, [payment("over", "A", "B", 1, DAY)], code=3)
     assert "`tercet account limit`" in tercet(cluster, "account", "declare", "A", *J, "--currency", "CNY", "--floor=-200.00", code=3).stderr
     assert "`tercet journal create --sessions`" in tercet(cluster, "positions", *J, code=3).stderr
 
 
 def another_run_books_meanwhile(cluster):
-    first, second = (payment(key, "B", "C", 1, DATE) for key in ("first", "second"))
+    first, second = (payment(key, "B", "C", 1, DAY) for key in ("first", "second"))
     line = command(cluster, "append", *J, "--file", "-", "--batch", "1")
     with subprocess.Popen(line, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as slow:
         print(json.dumps(first), file=slow.stdin, flush=True)
@@ -48,14 +48,14 @@ def empty_range(cluster):
 def unbooked_entries(cluster):
     """A refused request does not pass its own entries off as booked."""
     for kind, relation, follower, sides in (("PAYMENT", "REVERSES", "REVERSAL", "ED"), ("HOLD", "POSTS", "POST", "DE")):
-        receipt = json.loads(append(cluster, [payment(kind, "D", "E", 100, DATE) | {"kind": kind}], "--json"))
+        receipt = json.loads(append(cluster, [payment(kind, "D", "E", 100, DAY) | {"kind": kind}], "--json"))
         link = {"key": kind, "relation": relation, "contentHash": receipt["contentHash"]}
-        first, second = (payment(f"{follower}-{number}", *sides, 100, DATE) | {"kind": follower, "link": link} for number in (1, 2))
+        first, second = (payment(f"{follower}-{number}", *sides, 100, DAY) | {"kind": follower, "link": link} for number in (1, 2))
         said = append(cluster, [first, second], code=3)
         assert "earlier" in said and "by seq" not in said, said
         assert "after this entry's earlier postings" in append(cluster, [first | {"postings": first["postings"] * 2}], code=3)
         append(cluster, [first])
-        assert f"in full, by seq {int(receipt['seq']) + 1}" in append(cluster, [payment("other", "D", "E", 1, DATE), second], code=3)
+        assert f"in full, by seq {int(receipt['seq']) + 1}" in append(cluster, [payment("other", "D", "E", 1, DAY), second], code=3)
 
 
 def reset_handshake(cluster):
@@ -83,7 +83,7 @@ def trial(dir):
     with Cluster(dir, tls=True) as cluster:
         cluster.raised()
         os.environ["TERCET_CERTS"] = str(cluster.pki.dir / "svc-trial")
-        tercet(cluster, "journal", "create", "j", "--currency", "CNY", "--business-date", DATE)
+        tercet(cluster, "journal", "create", "j", "--currency", "CNY", "--business-date", DAY)
         for check in (refusals, another_run_books_meanwhile, empty_range, unbooked_entries, reset_handshake, clean_stop):
             check(cluster)
 

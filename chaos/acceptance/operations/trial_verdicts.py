@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 from kit import TERCET, Cluster, wait_for
+from kit.protocol import EXIT_INPUT, EXIT_REFUSED
 
-EXIT_INPUT, EXIT_REFUSED = 2, 3
 DRILL = 'name = "trial"\nmode = "live"\ntargets = { rto = "15s" }\nsteps = [%s]\n'
 
 

@@ -7,7 +7,7 @@ import json
 import re
 
 from kit import CITY, NEAR_RTT_MS, Cluster, wait_for
-from kit.damage import flip_a_bit
+from kit.damage import flip_in_log
 from kit.takeover import accept, plan_of, refused_takeover
 
 ENTRIES = 300
@@ -22,7 +22,7 @@ def trial(dir):
             leader.client.append("j", [f"before-{n}"])
         wait_for("c1 has all", lambda: (g := remote.group()) and g.entries == ENTRIES)
         cluster.kill(*CITY, "c1")
-        flip_a_bit(remote.dir, DAMAGED)
+        flip_in_log(remote.dir, DAMAGED)
         remote.start().wait_status()
 
         plan = plan_of(remote)
@@ -36,7 +36,7 @@ def trial(dir):
         assert "given up for this takeover" in refused_takeover(remote, "--abort")
 
         remote.stop()
-        flip_a_bit(remote.dir, DAMAGED_LATER)
+        flip_in_log(remote.dir, DAMAGED_LATER)
         remote.start().wait_status()
         said = refused_takeover(remote, "--resume")
         last = int(re.search(r"--accept-loss 0:(\d+)", said).group(1))

@@ -18,18 +18,18 @@ import shutil
 import sys
 
 import pytest
-from kit import Refused, cases, eventually, reason_of, run_tercet, stop, tercet_says, unless_refused, wait_for, wait_for_each
+from kit import LOCAL, Refused, cases, eventually, reason_of, run_tercet, stop, tercet_says, unless_refused, wait_for, wait_for_each
 from kit.cluster import CITY, LONG_RTT_MS, Cluster
-from kit.damage import flip_a_bit
-from kit.disks import fill
-from kit.salvage import by_key, files, salvage
+from kit.damage import flip_bit, flip_in_log
+from kit.disks import fill, mount
+from kit.folders import sizes_and_times
+from kit.salvage import by_key, salvage
 from kit.surroundings import INSIDE, enter_namespace, skip_part
 from kit.takeover import accept, plan_of, take_over
 
 # More than a node catches up with from the log.
 MANY_UNITS = 10
 DISK_MIB = 128
-LOCAL = 1
 
 
 class Bank(Cluster):
@@ -84,12 +84,6 @@ def start(*nodes, arguments=()):
         node.assert_starts()
 
 
-def flip_the_middle(unit):
-    with unit.open("r+b") as file:
-        at = unit.stat().st_size // 2
-        os.pwrite(file.fileno(), bytes([os.pread(file.fileno(), 1, at)[0] ^ 1]), at)
-
-
 def compressed(cluster):
     """Compression replaces a file, and would take damage with it."""
     largest = lambda: max(unit.stat().st_size for node in cluster.running() for unit in units(node))
@@ -116,7 +110,7 @@ def rot(dir):
 
         a1, a2, b1, b2, c1 = cluster
         harmed = {a1: units(a1)[1], a2: units(a2)[1], b1: units(b1)[-1], c1: units(c1)[0]}
-        flip_the_middle(harmed[a1])
+        flip_bit(harmed[a1])
         os.truncate(harmed[a2], 1_000)
         harmed[b1].unlink()
         shutil.copyfile(units(c1)[2], harmed[c1])
@@ -129,7 +123,7 @@ def rot(dir):
         b2.kill()
         unit = units(b2)[2]
         unit.unlink()
-        flip_a_bit(b2.dir, "recent")
+        flip_in_log(b2.dir, "recent")
         start(b2)
         repaired(b2, unit)
         cluster.agree()
@@ -178,7 +172,7 @@ def hole(dir):
         cluster.add_units("missed", 3)
         compressed(cluster)
         for node in cluster.running():
-            flip_the_middle(units(node)[2])
+            flip_bit(units(node)[2])
         wait_for_each(cluster.running(), "finds it", lambda node: "is not repaired yet" in node.said())
         leader = cluster.leader()
         term = leader.group().term
@@ -197,10 +191,10 @@ def salvaged(cluster, dir, lost):
     old = [cluster[name].dir for name in CITY]
     for name, at in zip(CITY, (0, 3, -1, -2), strict=True):
         units(cluster[name])[at].unlink()
-    before = [files(each) for each in old]
+    before = [sizes_and_times(each) for each in old]
     done, written, said = salvage(remote, old, position)
     assert done and "is missing" in said and "LOST" not in said, said
-    assert before == [files(each) for each in old], "the old directories have changed"
+    assert before == [sizes_and_times(each) for each in old], "the old directories have changed"
     listed = {key: one for (_, key), one in by_key(written).items()}
     assert {key: one["seq"] for key, one in listed.items()} == {key: seq for key, (seq, _) in lost.items()}, said
     assert all(one["now"] == "new" and one["evidence"] in ("acknowledged", "possible") for one in listed.values()), said
@@ -259,7 +253,7 @@ def city(dir):
             cluster.append([key], payload_bytes=2)
         cluster.agree()
         cluster.kill(*cluster)
-        flip_a_bit(remote.dir, "rotten")
+        flip_in_log(remote.dir, "rotten")
         start(remote)
         accept(remote, plan_of(remote)["groups"][0]["intact_index"])
         stop(remote)
@@ -297,9 +291,7 @@ def full(dir):
     cluster = Bank(dir, start=False, tail="[limits]\ndisk_reserve_bytes = 16777216")
     disks = [dir / f"disk-{node.name}" for node in cluster]
     for node, disk in zip(cluster, disks, strict=True):
-        disk.mkdir()
-        if ctypes.CDLL(None, use_errno=True).mount(b"none", bytes(disk), b"tmpfs", 0, f"size={DISK_MIB}m".encode()) != 0:
-            raise OSError(ctypes.get_errno(), f"mount {disk}")
+        mount(disk, DISK_MIB)
         node.dir = disk / "data"
 
     def append(name):

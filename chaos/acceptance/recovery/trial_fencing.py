@@ -6,11 +6,11 @@
 import os
 import re
 import shutil
-import urllib.request
 from collections.abc import Callable
 from pathlib import Path
 
 from kit import ALONE, CITY, NEAR_RTT_MS, Client, Cluster, Node, Pki, cases, free_port, named_stories, wait_for
+from kit.metrics import metrics_page
 from kit.survivors import append, begin, fenced, start, take_over
 
 
@@ -96,8 +96,7 @@ def out_of_reach(cluster: Cluster) -> None:
     start(cluster, *CITY[:3])
     append(cluster["a1"], "in the old epoch")
     alarm_is(remote, CITY)
-    with urllib.request.urlopen(f"http://127.0.0.1:{remote.metrics}/metrics", timeout=10) as page:
-        assert re.search(r'what="unfenced_nodes".*\} 4\n', page.read().decode())
+    assert re.search(r'what="unfenced_nodes".*\} 4\n', metrics_page(remote))
     status = remote.says("status")
     assert "a1: NOT FENCED" in status and "led by c1" in status, status
     assert "is a member" in remote.refuses("takeover", "--destroyed", "c1")

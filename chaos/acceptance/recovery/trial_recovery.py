@@ -15,7 +15,8 @@ from contextlib import ExitStack, suppress
 
 from kit import CITY, Refused, cases
 from kit.checkpoints import checkpoint
-from kit.recovery import ACCOUNT, HOLD, JOURNALS, PAYMENT, POST, REVERSAL, VOID, Operator, append, entry
+from kit.protocol import ACCOUNT, HOLD, PAYMENT, POST, REVERSAL, VOID
+from kit.recovery import JOURNALS, Operator, append, entry
 
 # Each disaster with the number of disks that it destroys, and whether the salvage before the next one is put off.
 PLAYS = {

@@ -8,9 +8,9 @@ import subprocess
 from functools import partial
 
 import pytest
-from kit import CITY, REMOTE_LINES, Cluster, eventually, expect_refusal, wait_for
+from kit import CITY, GEO, REMOTE_LINES, Cluster, eventually, expect_refusal, wait_for
 from kit.reading import command, keys, tercet
-from kit.takeover import ADAPTIVE, GEO, rejoin, take_over
+from kit.takeover import ADAPTIVE, rejoin, take_over
 
 JOURNALS = {"city": 0, "geo": GEO}
 

@@ -9,9 +9,10 @@ import shutil
 from collections import Counter
 
 import pytest
-from kit import CITY, NEAR_RTT_MS, REMOTE_LINES, Cluster, expect_refusal, wait_for
-from kit.salvage import by_key, files, salvage
-from kit.takeover import ADAPTIVE, GEO, Writers, take_over
+from kit import CITY, GEO, NEAR_RTT_MS, REMOTE_LINES, Cluster, expect_refusal, wait_for
+from kit.folders import sizes_and_times
+from kit.salvage import by_key, salvage
+from kit.takeover import ADAPTIVE, Writers, take_over
 
 JOURNALS = ["j", "in-another-group"]
 
@@ -96,10 +97,10 @@ def trial(dir):
         remote.client.append("j", [again], timeout=20)
         remote.client.append("j", [other], amount=101, timeout=20)
 
-        before = [files(each) for each in old]
+        before = [sizes_and_times(each) for each in old]
         ended, written, said = salvage(remote, old, position)
         assert ended, said
-        assert before == [files(each) for each in old], "the old directories have changed"
+        assert before == [sizes_and_times(each) for each in old], "the old directories have changed"
         listed = by_key(written)
         missing = count_missing(listed, promised, there)
         assert listed["j", "on one disk"]["evidence"] == "not_acknowledged", listed["j", "on one disk"]

@@ -13,7 +13,8 @@ from functools import partial
 from kit import CITY, cases, eventually, only_story, wait_for
 from kit.importing import A, B, message
 from kit.importing import pay as transfer
-from kit.recovery import HOLD, PAYMENT, POST, REVERSAL, VOID, Clerk, append, entry, limit, payment
+from kit.protocol import HOLD, PAYMENT, POST, REVERSAL, VOID
+from kit.recovery import Clerk, append, entry, limit, payment
 from kit.settlement import Journal, named, pay
 
 

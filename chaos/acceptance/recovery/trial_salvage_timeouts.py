@@ -9,7 +9,8 @@ from contextlib import ExitStack
 from functools import partial
 
 from kit import cases, eventually, only_story, wait_for
-from kit.recovery import AMENDMENT, HOLD, POST, Clerk, append, entry, limit, payment
+from kit.protocol import AMENDMENT, HOLD, POST
+from kit.recovery import Clerk, append, entry, limit, payment
 
 JOURNAL = "unique"
 # Long enough to cut the remote site off, or to make a backup, between a HOLD and its POST.

@@ -10,9 +10,9 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from kit import CITY, NEAR_RTT_MS, REMOTE_LINES, Cluster, Node, cases, eventually, json_lines, named_stories, run_tercet, wait_for
+from kit import CITY, GEO, NEAR_RTT_MS, REMOTE_LINES, Cluster, Node, cases, eventually, json_lines, named_stories, run_tercet, wait_for
 from kit.approvals import TABLE, People
-from kit.survivors import GEO, append, begin, fenced, holds, start, take_over
+from kit.survivors import append, begin, fenced, holds, start, take_over
 
 
 def keys_at(node: Node) -> list[str]:

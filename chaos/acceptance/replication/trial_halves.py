@@ -9,10 +9,10 @@ import shutil
 import pytest
 from kit import Cluster, Line, Node, wait_for
 from kit.line import set_cut
+from kit.protocol import EXIT_STOPPED
 from kit.refusals import first_answer
 
 NEAR, FAR = ["a1", "a2"], ["b2", "c1"]
-STOPPED = 70
 
 
 def appended(nodes, key):
@@ -54,7 +54,7 @@ def describe(sides):
 def settled(sides):
     """The side that is left, once all of the other one have stopped or gone silent; empty: nobody is right, and all who run say so."""
     for side, other in (sides, sides[::-1]):
-        if all(node.process.poll() == STOPPED for node in other):
+        if all(node.process.poll() == EXIT_STOPPED for node in other):
             return side
     running = [node for side in sides for node in side if node.is_running()]
     said = [node.status() for node in running]

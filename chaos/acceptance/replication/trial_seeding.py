@@ -21,14 +21,14 @@ import sys
 from pathlib import Path
 
 import pytest
-from kit import TERCET, Client, Cluster, Load, Node, eventually, json_lines, reason_of, unless_refused, wait_for, wait_for_each
+from kit import LOCAL, TERCET, Client, Cluster, Load, Node, eventually, json_lines, reason_of, unless_refused, wait_for, wait_for_each
+from kit.damage import flip_bit
 
 GROUPS = 2
 OTHERS = ["a1", "a2", "b1", "c1"]
 # A node copies from eight units on.
 UNITS = 10
 THIN = 1_000_000
-LOCAL = 1
 
 
 class Bank(Cluster):
@@ -223,11 +223,7 @@ def reuse(bank):
     former, before = bank.dir / "former", bank.fetched()
     rotten = units(bank.node)[3].relative_to(bank.node.dir)
     bank.node.kill()
-    with (bank.node.dir / rotten).open("r+b") as file:
-        file.seek(1_000)
-        byte = file.read(1)[0]
-        file.seek(1_000)
-        file.write(bytes([byte ^ 1]))
+    flip_bit(bank.node.dir / rotten, 1_000)
     waiting = bank.replace("--reuse", str(former))
     said = waiting.communicate(timeout=120)[0]
     assert waiting.returncode == 0 and "of them reused" in bank.node.said(), said

@@ -5,9 +5,9 @@ second time. With the sites of two zones exchanged in one node's file, that node
 """
 
 from kit import Cluster, stop, unless_refused, wait_for
+from kit.protocol import EXIT_INPUT
 
 EXCHANGED = {"a": "west", "b": "east", "c": "east"}
-EXIT_INPUT = 2
 
 
 def restart(node, **said):

@@ -7,13 +7,9 @@ it shows. Once the site is back, all of them are there.
 import collections
 from functools import partial
 
-from kit import Cluster, Refused, eventually, wait_for_each
+from kit import DAY, GEO, LOCAL, NEXT_DAY, Cluster, Refused, eventually, wait_for_each
+from kit.protocol import CREDIT, CUTOFF, DEBIT, HOLD, PAYMENT
 from kit.threads import start_threads
-
-GEO, LOCAL = 2, 1
-PAYMENT, HOLD, CUTOFF = 1, 6, 5
-DEBIT, CREDIT = 1, 2
-DAY, NEXT = "2026-01-05", "2026-01-06"
 
 
 def request(client, key, kind, amount=0, **more):
@@ -56,7 +52,7 @@ def trial(dir):
         client.create_journal("far", durability_class=GEO)
         client.call("Append", request(client, "p0", PAYMENT, 100))
         client.call("Append", request(client, "h0", HOLD, 30, expires_on=DAY))
-        client.call("Append", request(client, "h1", HOLD, 7, expires_on=NEXT))
+        client.call("Append", request(client, "h1", HOLD, 7, expires_on=NEXT_DAY))
         city = [node for node in cluster if node.zone != "c"]
         wait_for_each(city, "shows the three entries", lambda node: shown(node) == 3)
         cluster["c1"].pause()
@@ -65,7 +61,7 @@ def trial(dir):
         def append(number):
             kinds = [
                 lambda: request(client, f"p{number}", PAYMENT, number),
-                lambda: request(client, f"h{number}", HOLD, number, expires_on=NEXT),
+                lambda: request(client, f"h{number}", HOLD, number, expires_on=NEXT_DAY),
             ]
             try:
                 client.call("Append", kinds[number % 2](), 3)
@@ -73,7 +69,7 @@ def trial(dir):
             except Refused as refusal:
                 told.append(refusal.reason or refusal.code.name)
 
-        cutoff = request(client, "cut", CUTOFF, cutoff=dict(closing=DAY, next=NEXT))
+        cutoff = request(client, "cut", CUTOFF, cutoff=dict(closing=DAY, next=NEXT_DAY))
         cut = lambda: eventually(lambda: client.call("Append", cutoff, 5))
         waiting = start_threads([*(partial(append, number) for number in range(1, 11)), cut])
         while any(thread.is_alive() for thread in waiting[:10]):

@@ -9,10 +9,9 @@ import subprocess
 from pathlib import Path
 
 import pytest
-from kit import Cluster, Load, Node, eventually, run_tercet, wait_for
+from kit import GEO, Cluster, Load, Node, eventually, run_tercet, wait_for
 from kit.takeover import rejoin, take_over
 
-GEO = 2
 # Declared long, so that seven nodes on a busy machine do not keep electing.
 RTT_MS = 100.0
 DRILL = """name = "zones"

@@ -16,9 +16,11 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from kit import CITY, TERCET, Cluster, wait_for
+from kit import CITY, DAY, NEXT_DAY, TERCET, Cluster, wait_for
+from kit.damage import flip_bit
 from kit.exports import BALANCES, FLOWS, REFUSALS, SPARK_VIEWS, Query, engine, in_duckdb
-from kit.settlement import DAY, NEXT_DAY, Journal
+from kit.folders import files_of
+from kit.settlement import Journal, pay
 from kit.takeover import take_over
 
 DIGITS = {"CNY": 2, "JPY": 0, "KWD": 3}
@@ -36,15 +38,6 @@ def in_spark(lake: Path) -> Query:
     return engine(SPARK_VIEWS, lake, lambda text: [tuple(row) for row in spark.sql(text).collect()])
 
 
-def pays(payer: str, payee: str, amount: int, currency: str = "CNY", kind: str = "PAYMENT") -> dict[str, Any]:
-    sides = ((payer, "DEBIT"), (payee, "CREDIT"))
-    return {"kind": kind, "postings": [{"account": name, "side": side, "amount": str(amount), "currency": currency} for name, side in sides]}
-
-
-def files_of(dir: Path) -> dict[Path, bytes]:
-    return {path: path.read_bytes() for path in dir.rglob("*") if path.is_file()}
-
-
 def sums(node: Any, dir: Path) -> None:
     """Holds, reversals, refusals, a settlement, three scales, the largest amount and Chinese names."""
     journal = Journal(node, dir, "007", {"工商银行": "ICBKCNBJ", "<b>清算": "BKCHCNBJ"}, cap=1_000)
@@ -52,17 +45,17 @@ def sums(node: Any, dir: Path) -> None:
     journal.tercet("export", "--out", "lake")
     assert in_duckdb(lake)(BALANCES) == []
     journal.tercet("journal", "amend", "007", "--add-currency", "JPY", "--add-currency", "KWD", own=False)
-    journal.append({**pays("工商银行", "<b>清算", 700), "key": "undone"}, pays("<b>清算", "工商银行", 55))
-    journal.append(pays("x", "y", 2**63 - 1, "JPY"), pays("x", "z", 2**63 - 1, "JPY"), pays("y", "z", 1_001, "KWD"))
-    journal.append(pays("工商银行", "<b>清算", 9, kind="HOLD"))
-    refused = json.dumps({"key": "too-much", "businessDate": DAY, **pays("工商银行", "<b>清算", 5_000)})
+    journal.append({**pay("工商银行", "<b>清算", 700), "key": "undone"}, pay("<b>清算", "工商银行", 55))
+    journal.append(pay("x", "y", 2**63 - 1, "JPY"), pay("x", "z", 2**63 - 1, "JPY"), pay("y", "z", 1_001, "KWD"))
+    journal.append(pay("工商银行", "<b>清算", 9, kind="HOLD"))
+    refused = json.dumps({"key": "too-much", "businessDate": DAY, **pay("工商银行", "<b>清算", 5_000)})
     journal.tercet("append", "--file", "-", "--record-refusals", stdin=refused, code=(3, 6))
     journal.tercet("reverse", "--key", "undone")
     journal.close(1)
     journal.settle(1)
     journal.tercet("export", "--out", "lake")
     journal.cut()
-    journal.append(pays("y", "x", 3, "KWD"), pays("y", "x", 5, "KWD"))
+    journal.append(pay("y", "x", 3, "KWD"), pay("y", "x", 5, "KWD"))
     assert journal.rows("export", "--out", "lake")[0]["last_seq"] == journal.head()
     assert journal.rows("export", "--out", "lake", "--verify")[0]["entries"] == 0
 
@@ -79,8 +72,7 @@ def sums(node: Any, dir: Path) -> None:
         assert [(seq, key, str(date)) for seq, key, date in query("SELECT seq, key, date FROM entries ORDER BY seq")] == read
 
     changed = min(lake.glob("postings/*/*.parquet"), key=lambda path: -path.stat().st_size)
-    content = changed.read_bytes()
-    changed.write_bytes(content[:9] + bytes([content[9] ^ 1]) + content[10:])
+    flip_bit(changed, 9)
     assert changed.name in journal.tercet("export", "--out", "lake", "--verify", code=5)[1]
     changed.unlink()
     assert changed.name in journal.tercet("export", "--out", "lake", code=5)[1]
@@ -90,7 +82,7 @@ def sums(node: Any, dir: Path) -> None:
 def ancient_dates(node: Any, dir: Path) -> None:
     """A refused entry may have any date. Spark 3 reads one before 1582-10-15 only if the file or the view names the calendar."""
     journal, dates = Journal(node, dir, "ancient", {}), ["0001-01-01", "1582-10-10", "9999-12-31"]
-    lines = [json.dumps({"key": date, "businessDate": date, **pays("x", "y", 1)}) for date in dates]
+    lines = [json.dumps({"key": date, "businessDate": date, **pay("x", "y", 1)}) for date in dates]
     journal.tercet("append", "--file", "-", "--record-refusals", stdin="\n".join(lines), code=6)
     journal.tercet("export", "--out", "lake")
     lake = journal.dir / "lake/ancient"

@@ -24,7 +24,8 @@ from xml.etree import ElementTree
 
 import pytest
 from kit import TERCET, Cluster, run
-from kit.sealed_days import DAYS, LONG, SCRIPT, UETR, Journal, changed, files_of, payment, verified
+from kit.folders import files_of
+from kit.sealed_days import DAYS, LONG, SCRIPT, UETR, Journal, changed, payment, verified
 
 VERIFIER = runpy.run_path(str(SCRIPT))
 ElementTree.register_namespace("", "urn:iso:std:iso:20022:tech:xsd:camt.053.001.08")

@@ -9,7 +9,8 @@ from typing import Any
 
 import pytest
 from kit import TERCET, Cluster, finished, wait_for
-from kit.sealed_days import BANKS, DAYS, LONG, SCRIPT, UETR, Journal, changed, files_of, payment, two_days, verified
+from kit.folders import files_of
+from kit.sealed_days import BANKS, DAYS, LONG, SCRIPT, UETR, Journal, changed, payment, two_days, verified
 from kit.surroundings import SCHEMAS, has_data
 
 SCHEMA = SCHEMAS / "camt.053.001.08.xsd"

@@ -22,8 +22,7 @@ class Journal:
         eventually(lambda: client.ask("CreateJournal", name=self.name, **settings))
 
     def call(self, node, method, **fields):
-        request = node.client.type(f"{method}Request")(journal=self.name, **fields)
-        return eventually(lambda: node.client.call(method, request))
+        return eventually(lambda: node.client.ask(method, journal=self.name, **fields))
 
     def pay(self, count, late=False):
         date, leader = DATES[self.day - late], self.cluster.leader()
@@ -88,8 +87,7 @@ def pages(journal, nodes):
     assert len(shown(parts)[0]) == 31
     client = nodes[0].client
     with pytest.raises(Refused, match="PAGE_TOKEN_INVALID"):
-        other = client.type("GetStatementRequest")(journal=journal.name, account="busy", page_token=parts[-1].next_page_token)
-        client.call("GetStatement", other)
+        client.ask("GetStatement", journal=journal.name, account="busy", page_token=parts[-1].next_page_token)
     journal.pay(2_000)
     journal.cut()
     while token := parts[-1].next_page_token:

@@ -6,8 +6,8 @@ import subprocess
 import sys
 
 import pytest
-from kit import ROOT, TERCET, Cluster
-from kit.settlement import DAY, Journal, named, pay
+from kit import DAY, ROOT, TERCET, Cluster
+from kit.settlement import Journal, named, pay
 
 SM2 = "openssl dgst -sm3 -sigopt distid:1234567812345678"
 

@@ -6,50 +6,21 @@ from concurrent.futures import ThreadPoolExecutor
 import grpc
 import pytest
 from kit import ALONE, Client, Cluster, Pki, Refused, expect_refusal, reason_of, wait_for
+from kit.access import grant
 from kit.refusals import is_denied
 
-TABLE = """
-[[grants]]
-who = "svc/reader"
-roles = ["reader"]
-journals = ["pay-*"]
-
-[[grants]]
-who = "svc/writer"
-roles = ["writer"]
-journals = ["pay-*"]
-
-[[grants]]
-who = "human/clearing"
-roles = ["clearing-operator"]
-journals = ["pay-*"]
-
-[[grants]]
-who = "human/operator"
-roles = ["operator"]
-
-[[grants]]
-who = "human/security"
-roles = ["security-admin"]
-
-[[grants]]
-who = "human/auditor"
-roles = ["auditor"]
-
-[[grants]]
-who = "svc/monitor"
-roles = ["monitor"]
-
-[[grants]]
-who = "svc/backup"
-roles = ["backup"]
-
-[[grants]]
-who = "svc/limited"
-roles = ["writer"]
-journals = ["pay-*"]
-requests_per_second = 20
-""" + ALONE
+TABLE = (
+    grant("svc/reader", "reader", journals=["pay-*"])
+    + grant("svc/writer", "writer", journals=["pay-*"])
+    + grant("human/clearing", "clearing-operator", journals=["pay-*"])
+    + grant("human/operator", "operator")
+    + grant("human/security", "security-admin")
+    + grant("human/auditor", "auditor")
+    + grant("svc/monitor", "monitor")
+    + grant("svc/backup", "backup")
+    + grant("svc/limited", "writer", journals=["pay-*"], requests_per_second=20)
+    + ALONE
+)
 HOLDERS = ["svc/reader", "svc/writer", "human/clearing", "human/operator", "human/security", "human/auditor", "svc/monitor", "svc/nobody", "svc/backup"]
 LIMITED = "svc/limited"
 READS = "GetJournal ListJournals GetEntry Read Tail GetBalances GetAccount ListAccounts ListHolds GetSession GetPositions StreamBalances GetDay GetStatement FindEntries ListSessions PlanSettlement".split()
@@ -120,8 +91,7 @@ def journals_are_hidden(clients):
     names = lambda client: [journal.name for journal in client.ask("ListJournals").journals]
     assert names(reader) == ["pay-1"], names(reader)
     # Nor is it in what says where the next page begins.
-    request = reader.type("ListJournalsRequest")(page_size=1)
-    page = reader.call("ListJournals", request)
+    page = reader.ask("ListJournals", page_size=1)
     assert [journal.name for journal in page.journals] == ["pay-1"] and not page.next_page_token, page
     # The system's journals, too: the table's own change is in the record.
     assert names(clients["human/auditor"]) == ["_audit", "pay-1", "salaries"], names(clients["human/auditor"])

@@ -24,7 +24,6 @@ import subprocess
 import sys
 import threading
 import time
-import urllib.request
 from functools import partial
 
 import h2.config
@@ -34,6 +33,7 @@ import h2.settings
 import pytest
 from kit import Client, Cluster, Refused, run, wait_for
 from kit.http2 import Http2, dial
+from kit.metrics import metrics_page
 from kit.surroundings import ACCEPTANCE
 from kit.threads import in_threads
 
@@ -237,8 +237,7 @@ def load(port, journal, until):
 
 def metric(node, name):
     """The value of a line of the metrics page that begins so."""
-    page = urllib.request.urlopen(f"http://127.0.0.1:{node.metrics}/metrics", timeout=10).read().decode()
-    return {line.rsplit(" ", 1)[0]: float(line.rsplit(" ", 1)[1]) for line in page.splitlines() if line.startswith(name)}
+    return {line.rsplit(" ", 1)[0]: float(line.rsplit(" ", 1)[1]) for line in metrics_page(node).splitlines() if line.startswith(name)}
 
 
 class Slower(AssertionError):

@@ -16,16 +16,12 @@ import time
 import hpack
 import pytest
 from kit import ALONE, Client, Cluster, Load, Pki, Refused, expect_refusal, json_lines, run, run_tercet, unless_refused, wait_for
+from kit.access import grant
 from kit.refusals import is_denied
 from kit.surroundings import ACCEPTANCE
 from kit.threads import in_threads
 
-WRITES = """
-[[grants]]
-who = "svc/trial"
-roles = ["writer"]
-journals = ["j"]
-"""
+WRITES = grant("svc/trial", "writer", journals=["j"])
 
 
 def record(cluster, who="human-auditor"):
@@ -120,9 +116,7 @@ def dies_in_the_middle(cluster, operator):
     leader = cluster.leader()
     line = cluster.line["c1", leader.name]
     line.delay = 0.5
-    request = operator.type("TransferLeaderRequest")(to="a1" if leader.name == "a2" else "a2")
-
-    ask = lambda: operator.call("TransferLeader", request, service="Admin", timeout=10)
+    ask = lambda: operator.admin("TransferLeader", to="a1" if leader.name == "a2" else "a2", timeout=10)
 
     before = len(operations(record(cluster)))
     asking = threading.Thread(target=unless_refused, args=[ask])
@@ -160,7 +154,7 @@ def trial(dir, seconds=12.0):
         table = dir / "access.toml"
         grants = {"human/li.wei": "operator", "human/security": "security-admin", "human/auditor": "auditor", "svc/trial": "monitor"}
         cluster["a1"].client.create_journal("j")
-        table.write_text("".join(f'[[grants]]\nwho = "{who}"\nroles = ["{role}"]\n' for who, role in grants.items()) + WRITES + ALONE)
+        table.write_text("".join(grant(who, role) for who, role in grants.items()) + WRITES + ALONE)
         cluster["a2"].says("access", "apply", str(table), certs="human-security")
         # A new table ends the connections of those who lose something.
         wait_for("the table is in force everywhere", lambda: all(is_denied(node, Pki.credentials(certs["svc/shouter"])) for node in cluster))

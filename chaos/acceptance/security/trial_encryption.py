@@ -25,7 +25,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from kit import CITY, LONG_RTT_MS, TERCET, Cluster, Node, cases, eventually, stop, unless_refused, wait_for, wait_for_each
+from kit import CITY, DAY, LONG_RTT_MS, NEXT_DAY, TERCET, Cluster, Node, cases, eventually, stop, unless_refused, wait_for, wait_for_each
 from kit.commands import finished, run_tercet, tercet_says
 from kit.damage import flip
 from kit.metrics import gauge
@@ -33,7 +33,6 @@ from kit.takeover import accept, plan_of, take_over
 from kit.versions import speaks
 
 JOURNAL, ACCOUNT, KEY, PAYLOAD = "planted-journal", "PLANTED-ACCOUNT", "planted-key", "planted payload"
-DAY, NEXT_DAY = "2026-01-05", "2026-01-06"
 BLOCK, LOCAL, LOCKED = 4160, 1, 78
 
 

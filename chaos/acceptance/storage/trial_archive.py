@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from kit import ROOT, TERCET, Cluster, Node, Refused, eventually, finished, json_lines, stop, wait_for
+from kit import LOCAL, ROOT, TERCET, Cluster, Node, Refused, eventually, finished, json_lines, stop, wait_for
 from kit.damage import flip
 from kit.metrics import gauge
 
@@ -24,7 +24,6 @@ LOG_FILES = 8
 # More than that many segments of 16 MiB hold.
 BATCHES, BATCH_ENTRIES, PAYLOAD_BYTES = 170, 15, 60_000
 SMALL_UNITS = 8
-LOCAL = 1
 
 
 def offline(*verb: Any, code: int = 0) -> Any:

@@ -10,10 +10,10 @@ from pathlib import Path
 
 import pytest
 from kit import TERCET, Cluster, Refused, wait_for, wait_for_each
+from kit.protocol import EXIT_STOPPED
 from kit.refusals import first_answer
 from kit.surroundings import skip_part
 
-STOPPED = 70
 NOBODY = 65534
 
 
@@ -48,7 +48,7 @@ def replaced(cluster):
     cluster.kill(b1, *others)
     b1.dir = old
     cluster.revive("b2", "c1", "b1")
-    assert b1.wait_exit() == STOPPED, b1.said()[-600:]
+    assert b1.wait_exit() == EXIT_STOPPED, b1.said()[-600:]
     assert "data directory was replaced" in b1.said(), b1.said()[-600:]
     b1.dir = new
     cluster.revive(b1, *others)
@@ -67,7 +67,7 @@ def unmounted(cluster):
     wait_for_each(away, "waits", lambda node: (s := node.status()) and any("log is empty" in w for w in s.warnings))
     cluster.revive("b2", "c1")
     for node in away:
-        assert node.wait_exit() == STOPPED, node.said()[-600:]
+        assert node.wait_exit() == EXIT_STOPPED, node.said()[-600:]
         assert "is empty, but the cluster knows node" in node.said(), node.said()[-600:]
         node.dir.rename(node.dir.with_name(f"{node.name}-under-the-mount"))
         node.dir.with_name(f"{node.name}-volume").rename(node.dir)

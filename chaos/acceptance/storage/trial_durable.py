@@ -10,15 +10,15 @@ import stat
 import subprocess
 
 import pytest
-from kit import CITY, ROOT, TERCET, Cluster, wait_for
+from kit import CITY, DAY, ROOT, TERCET, Cluster, wait_for
 from kit.backups import cut
+from kit.entries import postings
 from kit.surroundings import skip, skip_part
 from kit.syscalls import STRACE, fault_of, follow
 from kit.takeover import take_over
 
 SERVICE = 4321
 IS_ROOT = os.geteuid() == 0
-DAY = "2026-01-05"
 # Long election time-outs, so that a busy machine keeps its leaders.
 PATIENT = {"a-b": 1.0, "a-c": 400.0, "b-c": 400.0}
 KEY = ("--key-file", "first.key")
@@ -170,8 +170,7 @@ def lost_city(home, cluster):
     take_over(cluster["c1"])
     (home.dir / "position.json").write_text(home("certificate", "show", "--json", writes=False))
     home("salvage", dir, *(cluster[name].dir for name in CITY[1:]), "--certificate", "position.json", "--scratch", "scratch", writes=False)
-    postings = [{"account": account, "side": side, "amount": "1", "currency": "CNY"} for account, side in [("A", "DEBIT"), ("B", "CREDIT")]]
-    entry = {"key": "lost", "kind": "PAYMENT", "business_date": DAY, "postings": postings}
+    entry = {"key": "lost", "kind": "PAYMENT", "business_date": DAY, "postings": postings("A", "B", "1")}
     line = {"entry": entry, "salvage": SALVAGED}
     (home.dir / "salvaged.ndjson").write_text(json.dumps(line) + "\n")
     home("append", "--file", "salvaged.ndjson", "--receipts", "receipts.ndjson")

@@ -9,8 +9,7 @@ import time
 
 import pytest
 from kit import NODES, Cluster, unless_refused, wait_for
-
-DIRECTORY, STOPPED = 78, 70
+from kit.protocol import EXIT_DIRECTORY, EXIT_STOPPED
 
 
 def fresh_words(node, before):
@@ -32,11 +31,11 @@ def lost_parts(cluster):
     b1.kill()
     kept = b1.dir.with_name("b1-log")
     (b1.dir / "log").rename(kept)
-    words = restart_refused(b1, DIRECTORY)
+    words = restart_refused(b1, EXIT_DIRECTORY)
     assert "log is missing" in words and "member replace b1" in words, words
     c1.kill()
     shutil.copytree(c1.dir / "log", b1.dir / "log")
-    words = restart_refused(b1, DIRECTORY)
+    words = restart_refused(b1, EXIT_DIRECTORY)
     assert "another one" in words, words
     shutil.rmtree(b1.dir / "log")
     kept.rename(b1.dir / "log")
@@ -57,7 +56,7 @@ def copied(cluster):
         # NODE of the copy counts the same start as b1 does now; a later copy counts a later one.
         for rounds in range(2):
             twin.start()
-            assert twin.wait_exit() == STOPPED, twin.said()
+            assert twin.wait_exit() == EXIT_STOPPED, twin.said()
             assert "copy" in twin.said() and "member replace b1" in twin.said(), twin.said()
         assert b1.is_running(), b1.said()[-400:]
         cluster.leader().client.append("j", [f"copied-{n}" for n in range(5)])
@@ -83,7 +82,7 @@ def put_back(cluster):
     b1.kill()
     shutil.rmtree(b1.dir)
     older.rename(b1.dir)
-    words = restart_refused(b1, STOPPED)
+    words = restart_refused(b1, EXIT_STOPPED)
     assert "earlier state" in words and "member replace b1" in words, words
     # As the message says.
     shutil.rmtree(b1.dir)

@@ -17,18 +17,13 @@ import json
 import os
 import shutil
 import time
-import urllib.request
 
 import pytest
 from kit import CITY, eventually, run_tercet, wait_for
+from kit.damage import flip_bit
+from kit.metrics import metrics_page
 from kit.offload import Bank, files, offloaded, refusal, warnings
 from kit.takeover import take_over
-
-
-def flip(path):
-    content = bytearray(path.read_bytes())
-    content[len(content) // 2] ^= 1
-    path.write_bytes(content)
 
 
 def flags(bank, units):
@@ -46,7 +41,7 @@ def flags(bank, units):
     bank.add_units(1)
     for store in bank.stores:
         bank.back_up(store)
-    flip(bank.object(south, 0))
+    flip_bit(bank.object(south, 0))
     bank.add_units(units - 1)
     bank.back_up(north)
     for other in bank.offloading():
@@ -72,7 +67,7 @@ def flags(bank, units):
     shown = json.loads(node.command("archive", "show", "--units", "--json")[1])["nodes"]
     (own,) = [one for one in shown if one["node"] == "c1"]
     assert len(own["offload_stores"]) == 2 and [file["offloaded"] for file in own["groups"][0]["files"]] == [True] * units, own
-    page = urllib.request.urlopen(f"http://127.0.0.1:{node.metrics}/metrics", timeout=10).read().decode()
+    page = metrics_page(node)
     assert any('what="offloaded_units"' in line and line.endswith(f" {units}") for line in page.splitlines()), page
 
     reads = lambda: sum(store.reads for store in bank["a2"].status().offload_stores)
@@ -88,7 +83,7 @@ def flags(bank, units):
     node.kill()
     assert json.loads(run_tercet("archive", "verify", node.dir, "--json").stdout)["offloaded_units"] == units
     assert "offloaded" in run_tercet("inspect", node.dir, code=None).stdout
-    flip(files(node, "head")[0])
+    flip_bit(files(node, "head")[0])
     assert ".head" in run_tercet("archive", "verify", node.dir, code=5).stdout
     bank.restart(node, *bank.flags)
     wait_for("the head is repaired", lambda: "is repaired" in node.said())
@@ -142,7 +137,7 @@ def away(bank, _):
 
 def lost(bank, _):
     node, (north, south) = bank["c1"], bank.stores
-    flip(bank.object(north, 1))
+    flip_bit(bank.object(north, 1))
     bank.restart(node, "--offload", str(north), "--offload", str(south), *bank.flags[4:])
     bank.assert_reads_all(node)
     wait_for("the object is named", lambda: "north" in warnings(node) and "is damaged" in warnings(node))

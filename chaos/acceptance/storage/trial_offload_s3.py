@@ -11,9 +11,9 @@ import shutil
 import time
 
 import pytest
-from kit import Cluster, Load, eventually, run_tercet, wait_for, wait_for_each
+from kit import LOCAL, Cluster, Load, eventually, run_tercet, wait_for, wait_for_each
 from kit.bucket import Bucket
-from kit.offload import LOCAL, PATIENT, files, history, refusal, warnings
+from kit.offload import PATIENT, files, history, refusal, warnings
 from kit.stores import BUCKET, environment
 
 GROUPS = 2

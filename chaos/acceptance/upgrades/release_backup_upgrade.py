@@ -6,16 +6,13 @@ TERCET_RELEASED_BIN is a released `tercet` that has `backup`, and TERCET_BIN thi
 """
 
 import json
-import os
 from functools import partial
-from pathlib import Path
 
 import pytest
 from kit import eventually, finished, terminate
 from kit.backups import Backup, cut, endpoint
 from kit.checkpoints import JOURNALS, Named, Restore, assert_known, checkpoint, heads_of, starts
-
-RELEASED = Path(os.environ.get("TERCET_RELEASED_BIN", ""))
+from kit.versions import RELEASED, needs_release
 
 
 def released(*words):
@@ -68,5 +65,4 @@ def trial(dir):
     return f"{entries} entries of one backup that both programs have written"
 
 
-def setup_module():
-    assert RELEASED.is_file(), "TERCET_RELEASED_BIN must name the released tercet"
+setup_module = needs_release

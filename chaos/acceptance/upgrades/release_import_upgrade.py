@@ -5,19 +5,16 @@
 TERCET_RELEASED_BIN is a released `tercet` that has `import`, and TERCET_BIN this build. payment_oracle.py judges each import.
 """
 
-import os
 import random
 from dataclasses import replace
-from pathlib import Path
 
 import pytest
 from kit import LONG_RTT_MS, TERCET, Cluster, terminate
 from kit.payment_banks import Banks, days_after, has_ids
 from kit.payment_forms import BANKS, CUSTOMER, MEMBER_IDS, RETURN, Sheet, xml_file
 from kit.payment_oracle import ACCEPTED, Journal, demand
-from kit.versions import speaks
+from kit.versions import RELEASED, needs_release, speaks
 
-RELEASED = Path(os.environ.get("TERCET_RELEASED_BIN", ""))
 # The forms that the released import books rightly.
 RELEASED_KINDS = {"rows", "xlsx", "bulk", "spelling"}
 
@@ -137,5 +134,4 @@ def trial(dir):
     return f"{len(upgrade.journal.accepted)} payments and returns, each booked once at {levels}"
 
 
-def setup_module():
-    assert RELEASED.is_file(), "TERCET_RELEASED_BIN must name the released tercet"
+setup_module = needs_release

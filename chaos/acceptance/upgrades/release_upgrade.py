@@ -20,8 +20,10 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 import pytest
-from kit import TERCET, Client, Cluster, Node, eventually, finished, json_lines, stop, wait_for
-from kit.versions import speaks
+from kit import LOCAL, TERCET, Client, Cluster, Node, eventually, finished, json_lines, stop, wait_for
+from kit.entries import postings
+from kit.protocol import EXIT_DIRECTORY, EXIT_REFUSED
+from kit.versions import RELEASED, needs_release, speaks
 
 
 class Version(NamedTuple):
@@ -39,15 +41,12 @@ class Place(NamedTuple):
     chain_hash: bytes
 
 
-RELEASED = Path(os.environ.get("TERCET_RELEASED_BIN", ""))
 OLD, NEW = Version(RELEASED), Version(TERCET)
 # The level of units, tables, settlements and seals.
 ARCHIVING = 2
 JOURNAL = "load"
 # A journal, and its date that the released version closes.
 CLOSED, DAY = "closed", "2026-01-05"
-EXIT_REFUSED, EXIT_DIRECTORY = 3, 78
-LOCAL = 1
 # a1 changes first and a2 last. Both are in the preferred zone, so in between a node of either version can lead and stay the leader.
 ORDER = ("a1", "b1", "c1", "b2", "a2")
 WRITERS = 4
@@ -327,12 +326,8 @@ class MixedCluster:
 
 
 def payment(key: str, kind: str, amount: int) -> str:
-    postings = [
-        {"account": "PAYER", "side": "DEBIT", "amount": str(amount), "currency": "CNY"},
-        {"account": "PAYEE", "side": "CREDIT", "amount": str(amount), "currency": "CNY"},
-    ]
     expiry = {"expiresOn": "2026-01-06"} if kind == "HOLD" else {}
-    return json.dumps({"key": key, "kind": kind, "businessDate": "2026-01-05", "postings": postings, **expiry}) + "\n"
+    return json.dumps({"key": key, "kind": kind, "businessDate": "2026-01-05", "postings": postings("PAYER", "PAYEE", str(amount)), **expiry}) + "\n"
 
 
 def use_released_cli(cluster: Cluster, journal: str, level: int) -> None:
@@ -543,5 +538,4 @@ def trial(dir: Path) -> str:
     return f"from level {OLD.speaks} to {NEW.speaks}, {appends} acknowledged entries, each once on every replica"
 
 
-def setup_module():
-    assert RELEASED.is_file(), "TERCET_RELEASED_BIN must name the released tercet"
+setup_module = needs_release

@@ -11,12 +11,12 @@ from functools import partial
 from pathlib import Path
 
 import pytest
-from kit import Cluster, Load, Node, eventually, on_a_steady_disk, stop, wait_for, wait_for_each
+from kit import LOCAL, Cluster, Load, Node, eventually, on_a_steady_disk, stop, wait_for, wait_for_each
+from kit.damage import flip_bit
 
 JOURNAL = "old"
 # A node that stops writes its newest keys as one run, and a run is one portion of the conversion.
 RUNS, KEYS_PER_RUN = 6, 1000
-LOCAL = 1
 CONVERTED = "are in tables"
 
 Receipts = dict[str, tuple[int, bytes]]
@@ -71,16 +71,8 @@ def expect_first_receipts(cluster: Cluster, node: Node, first: Receipts) -> None
 
 def expect_found_locally(node: Node, first: Receipts) -> None:
     for key in list(first)[::500]:
-        request = node.client.type("GetEntryRequest")(journal=JOURNAL, key=key, consistency=LOCAL)
-        found = eventually(partial(node.client.call, "GetEntry", request))
+        found = eventually(partial(node.client.ask, "GetEntry", journal=JOURNAL, key=key, consistency=LOCAL))
         assert (found.seq, found.chain_hash) == first[key], (node.name, key)
-
-
-def flip(table: Path) -> None:
-    with table.open("r+b") as file:
-        byte = file.read(1)[0]
-        file.seek(0)
-        file.write(bytes([byte ^ 1]))
 
 
 def heal(cluster: Cluster, node: Node, damage: Callable[[Path], None], first: Receipts) -> None:
@@ -128,7 +120,7 @@ def trial(dir: Path) -> str:
         for node in cluster:
             expect_found_locally(node, first)
         expect_first_receipts(cluster, cluster["a2"], first)
-        heal(cluster, cluster["b1"], flip, first)
+        heal(cluster, cluster["b1"], partial(flip_bit, at=0), first)
         heal(cluster, cluster["a2"], Path.unlink, first)
         expect_first_receipts(cluster, cluster["a2"], first)
 

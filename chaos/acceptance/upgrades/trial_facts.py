@@ -9,12 +9,10 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from kit import Cluster, Load, Node, Refused, eventually, on_a_steady_disk, run_tercet, wait_for
+from kit import LOCAL, Cluster, Load, Node, Refused, eventually, on_a_steady_disk, run_tercet, wait_for
+from kit.protocol import HOLD, PAYMENT, POST, POSTS, RETURNS, REVERSAL
 
 JOURNAL, COUNT = "instant", 500
-PAYMENT, REVERSAL, HOLD, POST = 1, 4, 6, 7
-RETURNS, POSTS = 2, 3
-LOCAL = 1
 CONVERTED = "closed sessions and seals of group 0 are in tables"
 
 
@@ -51,17 +49,7 @@ def is_refused_as(reason: str, *arguments: Any) -> None:
 
 def told(node: Node, receipts: list[Any]) -> list[tuple[int, int]]:
     """By which entry this node says that each has ended, and was last returned."""
-    request = node.client.type("GetEntryRequest")
-    found = [
-        eventually(
-            partial(
-                node.client.call,
-                "GetEntry",
-                request(journal=JOURNAL, seq=one.seq, consistency=LOCAL),
-            )
-        )
-        for one in receipts
-    ]
+    found = [eventually(partial(node.client.ask, "GetEntry", journal=JOURNAL, seq=one.seq, consistency=LOCAL)) for one in receipts]
     return [(entry.fate.by_seq, entry.undone.by_seq) for entry in found]
 
 

@@ -7,13 +7,13 @@ import os
 
 import pytest
 from kit import TERCET, Cluster, Load, on_a_steady_disk, wait_for
+from kit.protocol import EXIT_DIRECTORY
 from kit.surroundings import skip
 from kit.versions import speaks
 
 NEXT = os.environ.get("TERCET_NEXT_BIN")
 LEVEL = speaks(TERCET) if NEXT else 0
 RAISED = LEVEL + 1
-EXIT_DIRECTORY = 78
 # What a client may hear of a node that is being replaced. Each says that nothing was done, and the next node does it.
 RETRIED = {"NO_LEADER", "RECOVERING", "UNAVAILABLE"}
 
