@@ -15,11 +15,10 @@ from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from kit import ALONE, CITY, LONG_RTT_MS, TERCET, Cluster, Refused, eventually, wait_for
-from kit.access import grant
+from kit import ALONE, CITY, LONG_RTT_MS, TERCET, Cluster, Refused, eventually, grant, wait_for
 from kit.flink import Flink
 from kit.protocol import CREDIT, DEBIT, HOLD, POST, REVERSAL
-from kit.takeover import take_over
+from kit.takeover import lose_the_city
 
 JOURNALS = ("large", "retail")
 BANKS = ("工商银行", "BKCH", "A, \"B\"", "PCBC")
@@ -182,9 +181,7 @@ def trial(dir):
             leader = cluster.leader()
             eventually(lambda: leader.client.append(JOURNALS[0], ["given up"]))
             await_counted(flink, city, dir / "city", heads(leader))
-            cluster.kill(*CITY)
-            remote.start().wait_status()
-            take_over(remote)
+            lose_the_city(cluster)
             flink.wait_for("the fork stops the job that reads class city", lambda: flink.state(city) == "FAILED")
             said = flink.failures(city)[0]
             assert "JournalUnreadable: the history of journal" in said and "has forked" in said, said

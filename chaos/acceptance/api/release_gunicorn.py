@@ -3,7 +3,6 @@
 It needs gunicorn, gevent and the client's wheel on PYTHONPATH.
 """
 
-import http.client
 import itertools
 import json
 import os
@@ -16,6 +15,7 @@ from pathlib import Path
 
 import pytest
 from kit import Cluster, eventually, wait_for
+from kit.web import fetch
 
 SERVERS = {
     "preload": ["--preload", "--threads", "4"],
@@ -28,12 +28,7 @@ START = 180
 
 
 def get(port, path):
-    connection = http.client.HTTPConnection("127.0.0.1", port, timeout=START)
-    try:
-        connection.request("GET", path)
-        return json.load(connection.getresponse())
-    finally:
-        connection.close()
+    return json.loads(fetch(f"127.0.0.1:{port}", path, timeout=START)[1])
 
 
 def pay_through_a_death(cluster, name, port):

@@ -8,8 +8,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from kit import DAY, Cluster, Refused, eventually, expect_refusal, run_tercet, wait_for
-from kit.threads import Workers
+from kit import DAY, Cluster, Refused, Workers, eventually, expect_refusal, run_tercet, wait_for
 
 HOLD, ACCOUNT, INTERNAL = 6, 9, 4
 

@@ -11,9 +11,8 @@ from functools import partial
 
 import grpc
 import pytest
-from kit import GEO, Client, Cluster, Refused, unless_refused, wait_for
+from kit import GEO, Client, Cluster, Refused, in_threads, unless_refused, wait_for
 from kit.http2 import Http2
-from kit.threads import in_threads
 
 READERS, TAILS, ADMITTED = 40, 512, 256
 ENTRIES, PAYLOAD = 240, b"x" * 60_000

@@ -1,7 +1,5 @@
 """The verdicts on a backup whose store was replaced, whose history was abandoned or cloned, or that has lost records.
 
-    python chaos/acceptance trial_backup_histories --only mount    or `roles`, `abandoned`, `clone`, `rollback`, `hole`, `offloaded`
-
 Invariant: each number that a tool reports is compared with what the clients have booked, or with what the nodes still give them.
 """
 
@@ -12,13 +10,10 @@ import shutil
 from functools import partial
 
 import pytest
-from kit import ALONE, CITY, Client, Pki, cases, eventually, run_tercet, stop, tercet_says, unless_refused, wait_for
-from kit.access import grant
+from kit import ALONE, Client, Pki, cases, eventually, flip_bit, grant, metrics_page, run_tercet, stop, tercet_says, unless_refused, wait_for
 from kit.backups import Backup, cut, endpoint, tercet
 from kit.checkpoints import ACCESS, Named, Restore, checkpoint, heads_of
-from kit.damage import flip_bit
-from kit.metrics import metrics_page
-from kit.takeover import take_over
+from kit.takeover import lose_the_city
 
 
 def begin(cluster, journals, *flags):
@@ -44,15 +39,6 @@ def drill(backup, code=0):
     out = backup.cluster.dir / "drill"
     shutil.rmtree(out, ignore_errors=True)
     return tercet("restore", "drill", "--from", backup.url, "--key-file", backup.key, *endpoint(backup.node), "--out", out, code=code)
-
-
-def lose_the_city(cluster):
-    cluster.kill(*CITY)
-    remote = cluster["c1"]
-    if not remote.is_running():
-        remote.start().wait_status()
-    take_over(remote)
-    return remote
 
 
 def wait_for_remote(cluster):

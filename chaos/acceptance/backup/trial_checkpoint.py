@@ -14,10 +14,9 @@ import shutil
 from functools import partial
 
 import pytest
-from kit import ALONE, CITY, Refused, cases, eventually, expect_refusal, stop, wait_for
+from kit import ALONE, CITY, Refused, cases, eventually, expect_refusal, flip_bit, stop, wait_for
 from kit.backups import Backup, cut, tercet
 from kit.checkpoints import ACCESS, JOURNALS, Named, Restore, assert_known, checkpoint, heads_of, starts
-from kit.damage import flip_bit
 from kit.stores import BUCKET, SeaweedFs, environment
 from kit.takeover import take_over
 

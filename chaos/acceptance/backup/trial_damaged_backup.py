@@ -9,9 +9,8 @@ import os
 import shutil
 
 import pytest
-from kit import CITY, REMOTE_LINES, Cluster, eventually, run_tercet
+from kit import CITY, REMOTE_LINES, Cluster, eventually, flip_bit, run_tercet
 from kit.backups import Backup, cut, endpoint, tercet
-from kit.damage import flip_bit
 from kit.takeover import take_over
 
 JOURNALS = ["one", "two"]

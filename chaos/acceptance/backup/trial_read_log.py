@@ -3,8 +3,7 @@
 import json
 
 import pytest
-from kit import ALONE, Client, Cluster, Pki, eventually, reason_of, wait_for
-from kit.access import grant
+from kit import ALONE, Client, Cluster, Pki, eventually, grant, reason_of, succeeded, wait_for
 
 TABLE = (
     grant("svc/trial", "operator", "clearing-operator", journals=["*"])
@@ -42,8 +41,7 @@ def trial(dir):
         assert reason_of(lambda: backup["c1"].admin("ReadLog")) == "LEVEL_REFUSED"
         wait_for("the raise", lambda: a1.command("level", "raise")[0])
         cluster.raised()
-        is_done, said = apply()
-        assert is_done, said
+        succeeded(apply())
         wait_for("the table is in force", lambda: all(reason_of(lambda n=n: n.client.admin("ReadLog")) == "PERMISSION_DENIED" for n in cluster))
 
         # Two units, and records after them.

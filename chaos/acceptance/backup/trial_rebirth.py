@@ -1,7 +1,5 @@
 """A restored cluster lives beside its original, and takes nothing from it but the journals.
 
-    python chaos/acceptance trial_rebirth [beside] [access]
-
 beside  A history that began at level 1 and has seen a takeover is restored through one entry, with some of the original's ids, names and
         addresses. Empty nodes join by replay and by a copy. Then the copy has a takeover of its own, and is restored in turn, encrypted.
 access  With TLS, the original's access table denies the id of the new leader. A node that replays it does not obey it.

@@ -24,10 +24,9 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from kit import CITY, NEAR_RTT_MS, ROOT, TERCET, Client, Cluster, Refused, eventually, run_tercet, wait_for
+from kit import NEAR_RTT_MS, ROOT, TERCET, Client, Cluster, Refused, Workers, eventually, run_tercet, wait_for
 from kit.sealed_days import BANKS, DAYS, Journal, payment, two_days
-from kit.takeover import take_over
-from kit.threads import Workers
+from kit.takeover import lose_the_city
 
 PAGE = (ROOT / "docs/backup.md").read_text()
 KILLS = 20
@@ -324,9 +323,7 @@ def second_disaster(operator: Operator, restored: Named, topology: Path, golden:
     eventually(lambda: restored["a1"].client.append("load", ["only-in-the-city"]))
     moment = datetime.now(UTC).isoformat()
     operator.run(*back_up)
-    restored.kill(*CITY)
-    remote.start().wait_status()
-    take_over(remote)
+    lose_the_city(restored)
     operator.env["TERCET_ENDPOINT"] = remote.endpoint
     for key in ("alone-1", "alone-2"):
         eventually(partial(remote.client.append, "load", [key]))

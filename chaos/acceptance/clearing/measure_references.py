@@ -12,8 +12,7 @@ import time
 import uuid
 from concurrent.futures import ThreadPoolExecutor
 
-from kit import DAY, Cluster, eventually
-from kit.entries import postings
+from kit import DAY, Cluster, eventually, postings
 
 BANKS = [f"BK{chr(65 + number // 26)}{chr(65 + number % 26)}CNBJ" for number in range(100)]
 BATCH = 1000

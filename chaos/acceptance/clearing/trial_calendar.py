@@ -13,8 +13,7 @@ from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime, timedelta
 
 import pytest
-from kit import ALONE, CITY, ROOT, TERCET, Cluster, finished, json_lines, wait_for
-from kit.surroundings import skip_part
+from kit import ALONE, CITY, ROOT, TERCET, Cluster, finished, json_lines, skip_part, wait_for
 from kit.takeover import take_over
 
 HOLIDAY_WEEK = """journals = ["week"]

@@ -1,7 +1,5 @@
 """A clearing day by raw gRPC: declared accounts with debit caps, holds, reversals, sessions and cut-offs, through followers and failovers.
 
-    python chaos/acceptance trial_clearing [--cuts N] [--kills N]
-
 Four writers pay while business dates are cut and leaders are killed: every entry lies in exactly one session and date, on every replica the
 same, and in every session the positions sum to zero.
 """
@@ -14,7 +12,7 @@ from datetime import date, timedelta
 from functools import partial
 
 import pytest
-from kit import Cluster, Refused, eventually, expect_refusal
+from kit import Cluster, Refused, Workers, eventually, expect_refusal, in_threads
 from kit.protocol import (
     ACCOUNT,
     CREDIT,
@@ -35,7 +33,6 @@ from kit.protocol import (
     VOID,
     VOIDS,
 )
-from kit.threads import Workers, in_threads
 
 FIRST = date(2026, 1, 5)
 BANKS = ["ICBKCNBJ", "BKCHCNBJ", "PCBCCNBJ", "ABOCCNBJ"]

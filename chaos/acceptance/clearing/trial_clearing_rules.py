@@ -7,11 +7,8 @@ from concurrent.futures import ThreadPoolExecutor
 from xml.etree import ElementTree
 
 import pytest
-from kit import DAY, NEAR_RTT_MS, ROOT, TERCET, Client, Cluster, Pki, expect_refusal, wait_for
-from kit.entries import postings
+from kit import DAY, EXIT_IN_PART, EXIT_REFUSED, NEAR_RTT_MS, ROOT, TERCET, Client, Cluster, Pki, expect_refusal, is_denied, postings, wait_for
 from kit.iso_messages import agent
-from kit.protocol import EXIT_IN_PART, EXIT_REFUSED
-from kit.refusals import is_denied
 
 A, B, C, D = (letter * 4 + "CNBJ" for letter in "ABCD")
 OPERATOR, WRITER = "human/clearing.li", "svc/gateway-1"

@@ -10,7 +10,7 @@ from kit import CITY, Cluster, json_lines, wait_for
 from kit.importing import A, B, C, D, back, message, said
 from kit.importing import pay as transfer
 from kit.settlement import Journal, named, pay
-from kit.takeover import take_over
+from kit.takeover import lose_the_city
 
 
 def cap(j, bank, yuan):
@@ -57,10 +57,7 @@ def trial(dir):
         remote.kill()
         in_the_city(j)
         promised = j.balances()
-        cluster.kill(*CITY)
-        j.node = remote.start()
-        wait_for("c1 answers", remote.status)
-        take_over(remote)
+        j.node = lose_the_city(cluster)
         (j.dir / "position.json").write_text(j.tercet("certificate", "show", "--json", own=False)[0])
         early, _ = salvage(j, cluster, 0)
         assert set(labels(early).values()) == {"new"} and "T2" not in early, early

@@ -12,14 +12,13 @@ import subprocess
 from decimal import Decimal
 
 import pytest
-from kit import CITY, NEAR_RTT_MS, Cluster, wait_for
+from kit import NEAR_RTT_MS, Cluster, skip_part
 from kit.delivery import A, B, C, House
 from kit.iso_messages import wrap
 from kit.receiving_banks import UNKNOWN, Banks, text
 from kit.restores import Backups, Named
 from kit.settlement import Journal, pay
-from kit.surroundings import skip_part
-from kit.takeover import take_over
+from kit.takeover import lose_the_city
 
 
 def kills(node, dir):
@@ -139,10 +138,7 @@ def takeover(cluster, dir):
     hasty = Banks(j.dir / "hasty")
     j.tercet("deliver", "--out", "hasty", "--local", "--class", "city")
     j.check(hasty)
-    cluster.kill(*CITY)
-    j.node = remote.start()
-    wait_for("the remote node answers", remote.status)
-    take_over(remote)
+    j.node = lose_the_city(cluster)
 
     fork = j.head() + 1
     for more in (None, j.table((B, C))):

@@ -8,10 +8,10 @@ import json
 import random
 
 import pytest
-from kit import Cluster
+from kit import Cluster, has_data, skip
 from kit.receiving_banks import DEFINITIONS, Banks
 from kit.settlement import Journal, named, pay
-from kit.surroundings import NO_DATA, SAMPLES, SCHEMAS, has_data, skip
+from kit.surroundings import NO_DATA, SAMPLES, SCHEMAS
 from lxml import etree
 
 XS = "{http://www.w3.org/2001/XMLSchema}"

@@ -1,7 +1,4 @@
-"""A return belongs to the whole of a held payment, whichever of its POSTs it gives back.
-
-    python chaos/acceptance trial_held_returns --only files      or takeover
-"""
+"""A return belongs to the whole of a held payment, whichever of its POSTs it gives back."""
 
 import json
 from concurrent.futures import ThreadPoolExecutor

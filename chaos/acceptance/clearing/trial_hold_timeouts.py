@@ -3,8 +3,7 @@
 import time
 
 import pytest
-from kit import Cluster, Refused, eventually, wait_for
-from kit.entries import postings
+from kit import Cluster, Refused, eventually, postings, wait_for
 
 DATE, NEXT_DATE, SECONDS = "2026-01-05", "2026-01-06", 5
 

@@ -1,7 +1,4 @@
-"""Holds do not spread an outage: a lost offload store or remote site stops only the work that needs it.
-
-    python chaos/acceptance trial_holds_in_outages --only store      or group, site
-"""
+"""Holds do not spread an outage: a lost offload store or remote site stops only the work that needs it."""
 
 import errno
 import os

@@ -9,9 +9,9 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from kit import DAY, NEXT_DAY, TERCET, Cluster
+from kit import DAY, NEXT_DAY, TERCET, Cluster, has_data
 from kit.importing import A, B, C, D, Journal, back, check, message, pay, said
-from kit.surroundings import SAMPLES, has_data
+from kit.surroundings import SAMPLES
 
 
 def samples_give_their_rows() -> None:

@@ -1,7 +1,5 @@
 """A large clearing day, judged by a replay in plain Python: participants with debit caps, planned breaches, holds and a cut-off.
 
-    python chaos/acceptance trial_large_day [--entries N] [--participants N] [--accounts N] [--holds N]
-
 No prefix of the journal breaches a cap, every answer is the one that the replay expects, and the positions of each session sum to zero. It also
 measures how long appends stand still at the cut-off, when the holds expire; that figure is only printed.
 """
@@ -11,9 +9,8 @@ import random
 import time
 
 import pytest
-from kit import DAY, NEXT_DAY, Cluster, eventually
+from kit import DAY, NEXT_DAY, Cluster, Workers, eventually
 from kit.protocol import ACCOUNT, CREDIT, CUTOFF, DEBIT, DECLARED, HOLD, PAYMENT, POSITION, RECORD, ROLL, SESSIONS
-from kit.threads import Workers
 
 CAP = 100_000
 BATCH = 4096

@@ -15,11 +15,9 @@ for name, value in {"DAYS": "5", "PAYMENTS": "60", "BANKS": "12", "KILLS": "0"}.
     os.environ.setdefault(f"TERCET_MONTH_{name}", value)
 
 import pytest
-from kit import CITY, NEAR_RTT_MS, ROOT, TERCET, Cluster
-from kit.entries import postings
+from kit import CITY, EXIT_REFUSED, NEAR_RTT_MS, ROOT, TERCET, Cluster, postings
 from kit.iso_messages import decimal
 from kit.month import BANKS, DATES, DAYS, HOUSE, SEED, Line, Month, Session, expect, statement_in_csv
-from kit.protocol import EXIT_REFUSED
 from kit.settlement_models import CentralBank, Readers, agree
 from kit.survivors import take_over
 

@@ -7,9 +7,9 @@ A pays B, B pays C and C pays A 100 each, with caps of 10.
 import pytest
 from google.protobuf.json_format import ParseDict
 from kit import CITY, DAY, NEXT_DAY, REMOTE_LINES, Cluster, json_lines, run_tercet, wait_for
-from kit.net_limits import J, append, payment
-from kit.reading import keys, tercet
+from kit.entries import payment
 from kit.takeover import take_over
+from kit.verbs import J, append, keys, tercet
 
 
 def ring(name, amounts=(100, 100, 100), date=DAY):

@@ -9,9 +9,9 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from kit import CITY, DAY, NEAR_RTT_MS, Cluster, wait_for
+from kit import CITY, DAY, NEAR_RTT_MS, Cluster
 from kit.settlement import Journal, named, pay
-from kit.takeover import take_over
+from kit.takeover import lose_the_city
 from pyiso20022.camt.camt_054_001_08 import Document as Notice
 from pyiso20022.pacs.pacs_009_001_08 import Document as Instructions
 from xsdata.formats.dataclass.parsers import XmlParser
@@ -142,10 +142,7 @@ def takeover(cluster: Any, dir: Path) -> None:
     assert not j.files("rtgs2")
     j.settle(2, "--anyway")
     j.append(pay("B", "A", 1, key="iso:0123:2"))
-    cluster.kill(*CITY)
-    j.node = remote.start()
-    wait_for("the remote node answers", remote.status)
-    take_over(remote)
+    j.node = lose_the_city(cluster)
 
     (j.dir / "position.json").write_text(j.tercet("certificate", "show", "--json", own=False)[0])
     lines, said = j.tercet("salvage", *(cluster[name].dir for name in CITY), "--certificate", "position.json", own=False)

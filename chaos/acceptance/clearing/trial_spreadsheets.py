@@ -13,8 +13,8 @@ from typing import Any
 
 import openpyxl
 import pytest
-from kit import TERCET, json_lines
-from kit.surroundings import DATA, has_data
+from kit import TERCET, has_data, json_lines
+from kit.surroundings import DATA
 from openpyxl.utils.datetime import CALENDAR_MAC_1904
 
 HEADER = ["id", "date", "from", "to", "amount", "currency"]

@@ -9,12 +9,11 @@ import tempfile
 from pathlib import Path
 
 import pytest
-from kit import DAY, ROOT, TERCET, Cluster, finished, wait_for
+from kit import DAY, ROOT, TERCET, Cluster, finished, skip_part, wait_for
 from kit.delivery import BANKS, A, B, C, House
 from kit.receiving_banks import Banks
 from kit.restores import Backups, Named
 from kit.settlement import pay
-from kit.surroundings import skip_part
 
 DELIVERER, WRITER, OPERATOR, OFFICER = "svc/deliver", "svc/gateway-1", "human/clearing.li", "human/sec.wu"
 

@@ -11,7 +11,7 @@ import re
 
 import pytest
 from kit import wait_for
-from kit.installation import package, payment
+from kit.installation import package, payment_line
 from kit.machines import blocks_of, isolate
 from kit.playbooks import PEOPLE, changed, pids, play, set_up, tercet, voters, wait_until_safe
 
@@ -66,7 +66,7 @@ def install(ops, nodes):
 
 def pay(ops, prefix):
     keys = [f"{prefix}-{number}" for number in range(10)]
-    (ops.home / "payments").write_text("\n".join(map(payment, keys)))
+    (ops.home / "payments").write_text("\n".join(map(payment_line, keys)))
     tercet(ops, "append --journal interbank --file payments --certs certs/gateway-1")
     return keys
 

@@ -12,7 +12,7 @@ import threading
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from kit.installation import ENV, boot, install_by_hand, package, payment
+from kit.installation import ENV, boot, install_by_hand, package, payment_line
 from kit.machines import blocks_of, isolate
 from kit.playbooks import PAUSE_GEO, kill_after, pids, play, play_twice
 
@@ -28,7 +28,7 @@ def load(ops):
     def pay(journal):
         sent = 0
         while not ends.wait(0.1):
-            lines = "\n".join(payment(f"p-{number}") for number in range(sent, sent + BATCH))
+            lines = "\n".join(payment_line(f"p-{number}") for number in range(sent, sent + BATCH))
             ops.sh(ENV + f"echo '{lines}' | ./released append --journal {journal} --file - --certs certs/gateway-1")
             sent += BATCH
         return sent

@@ -6,7 +6,7 @@ Afterwards the package is installed again and removed, a node is killed, and a r
 
 import pytest
 from kit import wait_for
-from kit.installation import ENV, boot, check_timers, install_by_hand, package, payment
+from kit.installation import ENV, boot, check_timers, install_by_hand, package, payment_line
 from kit.machines import isolate
 
 RESTORE = """
@@ -43,7 +43,7 @@ def trial(dir):
     ops, nodes = boot(dir)
     install_by_hand(ops, nodes, deb)
     ops.sh(ENV + "tercet journal create interbank --currency CNY --business-date 2026-01-05 --certs certs/clearing.1")
-    ops.sh(ENV + f"echo '{payment('first')}' | tercet append --journal interbank --file - --certs certs/gateway-1")
+    ops.sh(ENV + f"echo '{payment_line('first')}' | tercet append --journal interbank --file - --certs certs/gateway-1")
     for name, node in nodes.items():
         status = node.sh(f"cat /proc/{node.pid(f'tercet@{name}')}/status")
         assert "Uid:\t0\t" not in status and "Seccomp:\t2" in status, status

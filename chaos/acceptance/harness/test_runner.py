@@ -7,9 +7,8 @@ import subprocess
 import sys
 
 import pytest
-from kit import PATIENCE, ROOT, TERCET, wait_for
+from kit import ACCEPTANCE, PATIENCE, ROOT, TERCET, wait_for
 from kit.processes import is_running
-from kit.surroundings import ACCEPTANCE
 
 # It starts a node, and an orphan in a session of its own. No `with` ends them.
 BEGINNING = """

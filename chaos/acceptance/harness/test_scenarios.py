@@ -6,8 +6,8 @@ import subprocess
 import tomllib
 
 import pytest
-from kit import ROOT, TERCET
-from kit.surroundings import CHAOS, skip
+from kit import ROOT, TERCET, skip
+from kit.surroundings import CHAOS
 
 # .ci/run takes these, for the guarantees of docs/developers/guarantees.md. All others are long.
 MAIN = {

@@ -12,17 +12,23 @@ import os
 # Nodes are started while channels are open: gRPC's handlers around fork would end some of the children.
 os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "0")
 
+from kit.access import grant
 from kit.client import Client, Refused, eventually
 from kit.cluster import ALONE, CITY, LONG_RTT_MS, NEAR_RTT_MS, NODES, REMOTE_LINES, SITES, Cluster
-from kit.commands import finished, json_lines, run_tercet, tercet_says
-from kit.line import Line
+from kit.commands import finished, json_lines, run_tercet, succeeded, tercet_says
+from kit.damage import flip_bit
+from kit.entries import postings
+from kit.folders import files_of, sizes_and_times
+from kit.line import Line, set_cut
 from kit.load import Load
+from kit.metrics import metrics_page
 from kit.node import Node, stop, terminate
 from kit.pki import Pki
 from kit.ports import free_port
-from kit.protocol import DAY, GEO, LOCAL, NEXT_DAY
-from kit.refusals import expect_refusal, reason_of, unless_refused
+from kit.protocol import DAY, EXIT_DIRECTORY, EXIT_IN_PART, EXIT_INPUT, EXIT_REFUSED, EXIT_STOPPED, EXIT_UNKNOWN, GEO, LOCAL, NEXT_DAY
+from kit.refusals import expect_refusal, first_answer, is_denied, reason_of, refusal_of, unless_refused
 from kit.running import cases, named_stories, only_story, run
 from kit.steady_disk import on_a_steady_disk
-from kit.surroundings import ROOT, TERCET
+from kit.surroundings import ACCEPTANCE, INSIDE, ROOT, TERCET, enter_namespace, has_data, skip, skip_part
+from kit.threads import Workers, in_threads, start_threads
 from kit.waiting import PATIENCE, wait_for, wait_for_each

@@ -2,8 +2,7 @@
 import shutil
 from functools import partial
 
-from kit import NEAR_RTT_MS, Cluster, eventually, wait_for_each
-from kit.access import grant
+from kit import NEAR_RTT_MS, Cluster, eventually, grant, wait_for_each
 from kit.backups import tercet
 
 JOURNALS = ["one", "two", "idle"]

@@ -27,3 +27,10 @@ def tercet_says(*arguments, **how):
 
 def json_lines(text):
     return [json.loads(line) for line in text.splitlines()]
+
+
+def succeeded(outcome):
+    """The output in a pair like that of `Node.command`, which must tell of success."""
+    done, said = outcome
+    assert done, said
+    return said

@@ -6,8 +6,8 @@ from urllib.parse import urlsplit
 
 from google.protobuf.json_format import ParseDict
 
-from kit import DAY, TERCET, Client, Cluster, eventually
-from kit.entries import postings
+from kit import DAY, TERCET, Client, Cluster, eventually, postings
+from kit.web import fetch
 
 UETR = "eb6305c9-1f7f-49de-aed0-16487c27b42d"
 Json = dict[str, Any]
@@ -42,10 +42,4 @@ def start_console(cluster: Cluster, *arguments: str) -> str:
 
 def get(url: str, method: str = "GET", headers: dict[str, str] | None = None) -> tuple[http.client.HTTPResponse, str]:
     parts = urlsplit(url)
-    connection = http.client.HTTPConnection(parts.netloc, timeout=30)
-    try:
-        connection.request(method, f"{parts.path}?{parts.query}", headers=headers or {})
-        answer = connection.getresponse()
-        return answer, answer.read().decode()
-    finally:
-        connection.close()
+    return fetch(parts.netloc, f"{parts.path}?{parts.query}", method, headers)

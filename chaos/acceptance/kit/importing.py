@@ -9,9 +9,9 @@ from lxml import etree
 from pyiso20022.pacs.pacs_002_001_10 import Document
 from xsdata.formats.dataclass.parsers import XmlParser
 
-from kit import DAY, TERCET, finished, json_lines
+from kit import DAY, TERCET, finished, has_data, json_lines
 from kit.iso_messages import agent
-from kit.surroundings import SCHEMAS, has_data
+from kit.surroundings import SCHEMAS
 
 A, B, C, D = "AAAACNBJ", "BBBBCNSH", "CCCCCNGZ", "DDDDCNCD"
 Row = dict[str, Any]

@@ -5,7 +5,7 @@ import shutil
 from pathlib import Path
 
 from kit import NODES, ROOT, TERCET
-from kit.entries import postings
+from kit.entries import payment
 from kit.machines import Server, blocks_of, introduce, sh
 
 EXAMPLE = ROOT / "node/deploy/ansible/example"
@@ -27,10 +27,6 @@ tercet keys new backup/backup.key
 tercet keys new safe/safe.key
 tercet backup run --once --to /var/lib/tercet-backup --key-file backup/backup.key --key-file safe/safe.key --certs backup
 """
-
-
-def payment(key):
-    return json.dumps({"key": key, "kind": "PAYMENT", "businessDate": "2026-01-05", "postings": postings("A", "B", "100")})
 
 
 def package(dir):
@@ -73,3 +69,7 @@ def check_timers(ops):
     assert ops.sh("systemctl start tercet-backup-verify || systemctl is-failed tercet-backup-verify") == "failed\n"
     wrapped.write_bytes(whole)
     ops.sh("systemctl start tercet-backup-verify")
+
+
+def payment_line(key):
+    return json.dumps(payment(key, "A", "B", 100))

@@ -4,8 +4,9 @@ from typing import Any
 
 from lxml import etree
 
+from kit import has_data
 from kit.iso_rules import broken_rules
-from kit.surroundings import SCHEMAS, has_data
+from kit.surroundings import SCHEMAS
 
 _schemas: dict[str, Any] = {}
 

@@ -11,8 +11,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-from kit import ROOT, wait_for
-from kit.surroundings import skip
+from kit import ROOT, skip, wait_for
 
 ISOLATE = ["unshare", "--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc"]
 PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"

@@ -2,7 +2,7 @@
 import ssl
 import urllib.request
 
-from kit import Node
+from kit.node import Node
 
 
 def metrics_page(node, context=None):

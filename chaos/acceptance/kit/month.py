@@ -15,10 +15,8 @@ from string import ascii_uppercase
 from typing import Any, NamedTuple
 from xml.etree import ElementTree
 
-from kit import CITY, ROOT, TERCET, json_lines, wait_for
-from kit.entries import postings
+from kit import CITY, EXIT_IN_PART, EXIT_REFUSED, EXIT_UNKNOWN, ROOT, TERCET, json_lines, postings, wait_for
 from kit.iso_messages import agent, decimal, minor, tag
-from kit.protocol import EXIT_IN_PART, EXIT_REFUSED, EXIT_UNKNOWN
 from kit.survivors import take_over
 
 

@@ -15,10 +15,9 @@ from dataclasses import dataclass
 from pathlib import Path
 from xml.etree import ElementTree
 
-from kit import TERCET, finished, json_lines
+from kit import EXIT_UNKNOWN, TERCET, finished, json_lines
 from kit.iso_messages import decimal
 from kit.payment_forms import BANKS, HOUSE, MEMBER_IDS
-from kit.protocol import EXIT_UNKNOWN
 
 ACCEPTED = {"ACSP", "ACWC"}
 FIRST_DAY = "2026-01-05"

@@ -5,8 +5,7 @@ import shutil
 import subprocess
 import urllib.error
 
-from kit import ROOT, free_port, wait_for
-from kit.surroundings import enter_namespace, skip
+from kit import ROOT, enter_namespace, free_port, skip, wait_for
 
 FILES = ROOT / "node/deploy/monitoring"
 

@@ -18,13 +18,18 @@ def expect_refusal(call, *reasons):
     raise AssertionError(f"it was answered, and not refused {' or '.join(reasons)}: {answer}")
 
 
-def reason_of(call):
-    """The reason for which a call is refused, or None if it is answered."""
+def refusal_of(call):
+    """The refusal of a call, or None if it is answered."""
     try:
         call()
     except Refused as refused:
-        return refused.reason
+        return refused
     return None
+
+
+def reason_of(call):
+    refused = refusal_of(call)
+    return refused and refused.reason
 
 
 def unless_refused(call, only=(), never=()):

@@ -7,8 +7,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
-from kit import ROOT, TERCET, finished, json_lines
-from kit.entries import postings
+from kit import ROOT, TERCET, finished, json_lines, postings
 
 DAYS = ["2026-01-05", "2026-01-06", "2026-01-07"]
 BANKS = ["AAAACNBJ", "=1+1", "<b>", "../x"]

@@ -5,8 +5,7 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import unquote
 
-from kit import DAY, NEXT_DAY, TERCET, finished, json_lines
-from kit.entries import postings
+from kit import DAY, NEXT_DAY, TERCET, finished, json_lines, postings
 from kit.iso_messages import document
 
 

@@ -3,8 +3,7 @@ import json
 import re
 from functools import partial
 
-from kit import GEO, Client, Refused, run_tercet, wait_for
-from kit.threads import Workers
+from kit import CITY, GEO, Client, Refused, Workers, run_tercet, wait_for
 
 # Without the remote site, class geo is soon acknowledged as city.
 ADAPTIVE = """
@@ -67,3 +66,13 @@ class Writers(Workers):
             if own is self.city or not receipt.attestation.degraded:
                 own[receipt.key] = (receipt.seq, receipt.chain_hash)
         client.close()
+
+
+def lose_the_city(cluster):
+    """Kills the city, starts the remote node if it is down, and lets it take over. Returns that node."""
+    cluster.kill(*CITY)
+    remote = cluster["c1"]
+    if not remote.is_running():
+        remote.start().wait_status()
+    take_over(remote)
+    return remote

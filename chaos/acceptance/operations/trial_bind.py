@@ -8,8 +8,7 @@ import subprocess
 from pathlib import Path
 
 import pytest
-from kit import TERCET, Cluster, Line, wait_for
-from kit.protocol import EXIT_INPUT
+from kit import EXIT_INPUT, TERCET, Cluster, Line, wait_for
 
 INSIDE = "127.0.0.2"
 

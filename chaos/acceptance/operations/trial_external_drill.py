@@ -1,7 +1,5 @@
 """Drills with real faults: the trial kills, freezes and cuts off nodes, and a drill passes only if exactly what it names has gone and returned.
 
-    python chaos/acceptance trial_external_drill [STORY...]
-
 The drill is given only the endpoint of a1, which most stories lose. The yearly exercise runs with TLS and approvals.
 """
 
@@ -13,9 +11,8 @@ import sys
 import time
 
 import pytest
-from kit import CITY, NODES, ROOT, TERCET, Cluster, Line, wait_for
+from kit import CITY, NODES, ROOT, TERCET, Cluster, Line, set_cut, succeeded, wait_for
 from kit.approvals import TABLE, People
-from kit.line import set_cut
 
 NAMES = [name for name, _, _ in NODES]
 PAIRS = [(a, b) for a in NAMES for b in NAMES if a[0] != b[0]]
@@ -259,8 +256,7 @@ def yearly(dir):
         assert bool(report.get("not_tested", {}).get("rpo")) == (loss["city_acknowledged"] <= 200), report
 
         verify = lambda: people.may("c1", "auditor", "drill", "verify", str(drill.out / "report.json"))
-        done, said = verify()
-        assert done and "now: salvage is not done" in said, said
+        assert "now: salvage is not done" in succeeded(verify())
         write_off = ("recovery", "write-off", report["salvage"][0]["history"])
         approval = approved("c1", *write_off, by=("wang.fang", "zhao.min"))
         people.succeeds("c1", "li.wei", *write_off, "--reason", report["people"]["reason"], *approval)
@@ -268,8 +264,7 @@ def yearly(dir):
         assert done and "now: salvage was written off" in said and "by human/li.wei: the disk has died" in said, said
         old = [f"{cluster[name].dir}.epoch-1" for name in CITY]
         remote.says("salvage", *old, "--history", write_off[-1], "--book")
-        done, said = verify()
-        assert done and "now: salvage is done" in said, said
+        assert "now: salvage is done" in succeeded(verify())
         return f"the yearly exercise lost {missing} entries in {loss['window_ms']:.0f} ms, and salvage lists {salvaged}"
 
 

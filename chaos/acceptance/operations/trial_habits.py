@@ -8,8 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
-from kit import DAY, TERCET, Cluster, wait_for
-from kit.entries import postings
+from kit import DAY, TERCET, Cluster, postings, wait_for
 
 
 def payment(key):

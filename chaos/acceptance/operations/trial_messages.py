@@ -9,9 +9,9 @@ import subprocess
 import pytest
 from kit import DAY, TERCET, Cluster, Load, terminate, wait_for
 from kit.doors import refused
+from kit.entries import payment
 from kit.metrics import metric
-from kit.net_limits import J, append, payment
-from kit.reading import command, keys, tercet
+from kit.verbs import J, append, command, keys, tercet
 
 
 def refusals(cluster):

@@ -13,10 +13,9 @@ import subprocess
 import time
 
 import pytest
-from kit import PATIENCE, ROOT, TERCET, Cluster, eventually, reason_of, wait_for
+from kit import INSIDE, PATIENCE, ROOT, TERCET, Cluster, eventually, reason_of, skip_part, wait_for
 from kit.disks import fill, mount
 from kit.prometheus import FILES, Prometheus, needs_prometheus
-from kit.surroundings import INSIDE, skip_part
 
 QUIET_SECONDS = 6
 TYPES = {

@@ -7,10 +7,9 @@ import os
 import uuid
 
 import pytest
-from kit import CITY, PATIENCE, REMOTE_LINES, Cluster, eventually, reason_of, wait_for
+from kit import CITY, INSIDE, PATIENCE, REMOTE_LINES, Cluster, eventually, reason_of, skip_part, wait_for
 from kit.disks import fill, mount
 from kit.prometheus import Prometheus, needs_prometheus
-from kit.surroundings import INSIDE, skip_part
 from kit.survivors import fenced, start, take_over
 from kit.verdicts import CLASSES, DEGRADED, REFUSED, SAFE, UNKNOWN, becomes
 

@@ -1,7 +1,4 @@
-"""What auditors and monitors are told: edited reports, untested targets, restricted metrics, and a takeover that is not salvaged.
-
-    python chaos/acceptance trial_reports [reports|takeover]
-"""
+"""What auditors and monitors are told: edited reports, untested targets, restricted metrics, and a takeover that is not salvaged."""
 
 import json
 import re
@@ -10,7 +7,7 @@ from contextlib import closing
 from http.client import HTTPSConnection
 
 import pytest
-from kit import CITY, Cluster, cases, named_stories, run_tercet, wait_for
+from kit import CITY, Cluster, cases, named_stories, run_tercet, succeeded, wait_for
 from kit.approvals import TABLE, People, refused
 
 
@@ -84,8 +81,7 @@ def one_approval_rejoins_the_site(cluster, people):
     refused(does("member", "replace", "a1"), "was done")
     for name in CITY:
         for _ in range(2):
-            done, said = does("rejoin", "--data-dir", str(cluster[name].dir))
-            assert done, said
+            succeeded(does("rejoin", "--data-dir", str(cluster[name].dir)))
         cluster[name].start("--join")
         if name == "a1":
             wait_for("a new request leaves a1 out", lambda: ask()[1] == CITY[1:])
@@ -124,8 +120,7 @@ def takeover(dir):
         (history,) = json.loads(tercet(cluster, "health", "--json", code=None).stdout)["unsalvaged"]
         assert json.loads(tercet(cluster, "status", "--json").stdout)["unsalvaged"] == [history]
         assert tercet(cluster, "status").stdout.count(history["id"]) == 1 and unsalvaged(remote) == 1
-        done, said = operator("recovery", "write-off", history["id"], "--reason", "the disks are destroyed")
-        assert done, said
+        succeeded(operator("recovery", "write-off", history["id"], "--reason", "the disks are destroyed"))
         health("--strict", word="SAFE:", code=0)
         wait_for("the metric falls", lambda: unsalvaged(remote) == 0)
         people.succeeds("c1", "auditor", "audit", "verify")

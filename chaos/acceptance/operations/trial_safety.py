@@ -1,7 +1,5 @@
 """`tercet health`, the probe `/voter` and the checks before a change agree with what becomes of real payments.
 
-    python chaos/acceptance trial_safety [STORY...]
-
 With TERCET_NODE_BIN, the nodes are those of an earlier release, and only the command is tried.
 """
 

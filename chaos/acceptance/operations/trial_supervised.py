@@ -11,22 +11,17 @@ import subprocess
 from pathlib import Path
 
 import pytest
-from kit import TERCET, Cluster, free_port, json_lines, run_tercet, wait_for
-from kit.surroundings import skip_part
+from kit import TERCET, Cluster, free_port, json_lines, run_tercet, skip_part, wait_for
+from kit.web import fetch
 
 JSON = {"TERCET_LOG_FORMAT": "json"}
 
 
 def get(port, path="/ready"):
     """The status, or None if nobody listens."""
-    connection = http.client.HTTPConnection("127.0.0.1", port, timeout=20)
-    try:
-        connection.request("GET", path)
-        return connection.getresponse().status
-    except ConnectionError:
-        return None
-    finally:
-        connection.close()
+    with contextlib.suppress(ConnectionError):
+        return fetch(f"127.0.0.1:{port}", path, timeout=20)[0].status
+    return None
 
 
 def objects(text):

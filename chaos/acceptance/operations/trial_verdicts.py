@@ -5,8 +5,7 @@ import subprocess
 from pathlib import Path
 
 import pytest
-from kit import TERCET, Cluster, wait_for
-from kit.protocol import EXIT_INPUT, EXIT_REFUSED
+from kit import EXIT_INPUT, EXIT_REFUSED, TERCET, Cluster, wait_for
 
 DRILL = 'name = "trial"\nmode = "live"\ntargets = { rto = "15s" }\nsteps = [%s]\n'
 

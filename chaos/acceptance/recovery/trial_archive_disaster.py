@@ -1,7 +1,5 @@
 """A log that is purged into units survives what a whole log survives: rot, a lost city, a far-behind survivor, and full disks.
 
-    python chaos/acceptance trial_archive_disaster [STORY...]
-
 rot       Damaged units are repaired while the group runs. Units that every node lacks hold up no election and no append.
 city      The remote site is away while the city purges, and catches up. The city is lost: takeover, salvage, rejoin. Then it is lost
           again, and the remote log is damaged, too.
@@ -18,11 +16,11 @@ import shutil
 import sys
 
 import pytest
-from kit import LOCAL, Refused, cases, eventually, reason_of, run_tercet, stop, tercet_says, unless_refused, wait_for, wait_for_each
+from kit import LOCAL, Refused, cases, eventually, flip_bit, run_tercet, sizes_and_times, stop, tercet_says, wait_for, wait_for_each
 from kit.cluster import CITY, LONG_RTT_MS, Cluster
-from kit.damage import flip_bit, flip_in_log
+from kit.damage import flip_in_log
 from kit.disks import fill, mount
-from kit.folders import sizes_and_times
+from kit.refusals import reason_of, unless_refused
 from kit.salvage import by_key, salvage
 from kit.surroundings import INSIDE, enter_namespace, skip_part
 from kit.takeover import accept, plan_of, take_over

@@ -1,7 +1,4 @@
-"""Whatever keeps the old city from greeting the survivor, it is fenced; and where nothing gets through, an alarm says so.
-
-    python chaos/acceptance trial_fencing [STORY...]
-"""
+"""Whatever keeps the old city from greeting the survivor, it is fenced; and where nothing gets through, an alarm says so."""
 
 import os
 import re
@@ -9,8 +6,7 @@ import shutil
 from collections.abc import Callable
 from pathlib import Path
 
-from kit import ALONE, CITY, NEAR_RTT_MS, Client, Cluster, Node, Pki, cases, free_port, named_stories, wait_for
-from kit.metrics import metrics_page
+from kit import ALONE, CITY, NEAR_RTT_MS, Client, Cluster, Node, Pki, cases, free_port, metrics_page, named_stories, wait_for
 from kit.survivors import append, begin, fenced, start, take_over
 
 

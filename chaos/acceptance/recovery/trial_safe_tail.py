@@ -9,8 +9,8 @@ from functools import partial
 
 import pytest
 from kit import CITY, GEO, REMOTE_LINES, Cluster, eventually, expect_refusal, wait_for
-from kit.reading import command, keys, tercet
 from kit.takeover import ADAPTIVE, rejoin, take_over
+from kit.verbs import command, keys, tercet
 
 JOURNALS = {"city": 0, "geo": GEO}
 

@@ -9,8 +9,7 @@ import shutil
 from collections import Counter
 
 import pytest
-from kit import CITY, GEO, NEAR_RTT_MS, REMOTE_LINES, Cluster, expect_refusal, wait_for
-from kit.folders import sizes_and_times
+from kit import CITY, GEO, NEAR_RTT_MS, REMOTE_LINES, Cluster, expect_refusal, sizes_and_times, wait_for
 from kit.salvage import by_key, salvage
 from kit.takeover import ADAPTIVE, Writers, take_over
 

@@ -1,7 +1,5 @@
 """What salvage must not book unasked, and that decisions last.
 
-    python chaos/acceptance trial_salvage_decisions --only doubts      or another of CASES
-
 Each journal has one situation. In all of them X pays Y, so Y's balance shows what was paid.
 """
 

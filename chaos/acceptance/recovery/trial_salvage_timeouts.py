@@ -1,7 +1,5 @@
 """Holds with a time-out go through a disaster that loses some of their POSTs and time-outs.
 
-    python chaos/acceptance trial_salvage_timeouts --only takeover      or restore
-
 X pays Y under a cap of 1,000, so Y's balance shows what was paid.
 """
 

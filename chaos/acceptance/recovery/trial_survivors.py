@@ -1,7 +1,4 @@
-"""Whatever is left can go on, and is told the truth: each line of the runbook's table "What is left, and what to run".
-
-    python chaos/acceptance trial_survivors [STORY...]
-"""
+"""Whatever is left can go on, and is told the truth: each line of the runbook's table "What is left, and what to run"."""
 
 import json
 import re

@@ -9,9 +9,8 @@ import re
 import shutil
 
 import pytest
-from kit import CITY, NEAR_RTT_MS, Cluster, free_port, reason_of, wait_for
+from kit import CITY, INSIDE, NEAR_RTT_MS, Cluster, enter_namespace, free_port, reason_of, skip_part, wait_for
 from kit.disks import fill, mount
-from kit.surroundings import INSIDE, enter_namespace, skip_part
 from kit.takeover import take_over
 
 

@@ -1,7 +1,4 @@
-"""After a crash of all nodes and the loss of the remote site, a read of class geo is complete, or is refused.
-
-    python chaos/acceptance trial_geo_reads --only shown      or degraded
-"""
+"""After a crash of all nodes and the loss of the remote site, a read of class geo is complete, or is refused."""
 
 
 from kit import Cluster, Refused, cases, eventually, only_story

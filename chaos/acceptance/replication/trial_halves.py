@@ -7,10 +7,7 @@ did not see each other. Both acknowledged, and after healing all was "up" with l
 import shutil
 
 import pytest
-from kit import Cluster, Line, Node, wait_for
-from kit.line import set_cut
-from kit.protocol import EXIT_STOPPED
-from kit.refusals import first_answer
+from kit import EXIT_STOPPED, Cluster, Line, Node, first_answer, set_cut, wait_for
 
 NEAR, FAR = ["a1", "a2"], ["b2", "c1"]
 

@@ -1,7 +1,5 @@
 """A node that lacks much of the history copies files from another one, under load and through kills, and is then as good as any.
 
-    python chaos/acceptance trial_seeding [STORY...]
-
 The stories follow each other on one cluster. The lines from b2 to the others are thin, so that its copies can be watched.
 
 empty     b2 is replaced. It shows its progress, is killed twice, and fetches little of it again.
@@ -21,8 +19,7 @@ import sys
 from pathlib import Path
 
 import pytest
-from kit import LOCAL, TERCET, Client, Cluster, Load, Node, eventually, json_lines, reason_of, unless_refused, wait_for, wait_for_each
-from kit.damage import flip_bit
+from kit import LOCAL, TERCET, Client, Cluster, Load, Node, eventually, flip_bit, json_lines, reason_of, unless_refused, wait_for, wait_for_each
 
 GROUPS = 2
 OTHERS = ["a1", "a2", "b1", "c1"]

@@ -1,7 +1,5 @@
 """Leadership goes to another zone and back under load: no client gets an error, and appends go on at once. A dry run changes
 nothing. A target that stops while it is to take over costs no more than any other loss.
-
-    python chaos/acceptance trial_switchover [--clients N] [--rounds N]
 """
 
 import contextlib

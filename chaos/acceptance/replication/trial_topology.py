@@ -4,8 +4,7 @@
 second time. With the sites of two zones exchanged in one node's file, that node as the leader acknowledged class geo from one city.
 """
 
-from kit import Cluster, stop, unless_refused, wait_for
-from kit.protocol import EXIT_INPUT
+from kit import EXIT_INPUT, Cluster, stop, unless_refused, wait_for
 
 EXCHANGED = {"a": "west", "b": "east", "c": "east"}
 

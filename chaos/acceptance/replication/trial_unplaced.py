@@ -7,9 +7,8 @@ it shows. Once the site is back, all of them are there.
 import collections
 from functools import partial
 
-from kit import DAY, GEO, LOCAL, NEXT_DAY, Cluster, Refused, eventually, wait_for_each
+from kit import DAY, GEO, LOCAL, NEXT_DAY, Cluster, Refused, eventually, start_threads, wait_for_each
 from kit.protocol import CREDIT, CUTOFF, DEBIT, HOLD, PAYMENT
-from kit.threads import start_threads
 
 
 def request(client, key, kind, amount=0, **more):

@@ -16,12 +16,10 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from kit import CITY, DAY, NEXT_DAY, TERCET, Cluster, wait_for
-from kit.damage import flip_bit
+from kit import DAY, NEXT_DAY, TERCET, Cluster, files_of, flip_bit, wait_for
 from kit.exports import BALANCES, FLOWS, REFUSALS, SPARK_VIEWS, Query, engine, in_duckdb
-from kit.folders import files_of
 from kit.settlement import Journal, pay
-from kit.takeover import take_over
+from kit.takeover import lose_the_city
 
 DIGITS = {"CNY": 2, "JPY": 0, "KWD": 3}
 KILLS = 20
@@ -148,9 +146,7 @@ def takeover(cluster: Any, lake: Path) -> None:
     remote.kill()
     leader.client.append("j", [f"lost-{number}" for number in range(5)])
     exported(leader, lake)
-    cluster.kill(*CITY)
-    remote.start().wait_status()
-    take_over(remote)
+    lose_the_city(cluster)
     before = files_of(lake)
     for turn in range(3):
         assert "HISTORY_FORKED" in exported(remote, lake, code=3) and files_of(lake) == before

@@ -23,8 +23,7 @@ from decimal import Decimal
 from xml.etree import ElementTree
 
 import pytest
-from kit import TERCET, Cluster, run
-from kit.folders import files_of
+from kit import TERCET, Cluster, files_of, run
 from kit.sealed_days import DAYS, LONG, SCRIPT, UETR, Journal, changed, payment, verified
 
 VERIFIER = runpy.run_path(str(SCRIPT))

@@ -8,10 +8,9 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from kit import TERCET, Cluster, finished, wait_for
-from kit.folders import files_of
+from kit import TERCET, Cluster, files_of, finished, has_data, wait_for
 from kit.sealed_days import BANKS, DAYS, LONG, SCRIPT, UETR, Journal, changed, payment, two_days, verified
-from kit.surroundings import SCHEMAS, has_data
+from kit.surroundings import SCHEMAS
 
 SCHEMA = SCHEMAS / "camt.053.001.08.xsd"
 

@@ -5,9 +5,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import grpc
 import pytest
-from kit import ALONE, Client, Cluster, Pki, Refused, expect_refusal, reason_of, wait_for
-from kit.access import grant
-from kit.refusals import is_denied
+from kit import ALONE, Client, Cluster, Pki, Refused, expect_refusal, grant, is_denied, reason_of, succeeded, wait_for
 
 TABLE = (
     grant("svc/reader", "reader", journals=["pay-*"])
@@ -175,8 +173,7 @@ def trial(dir):
 
         good, said = apply("grants = []")
         assert not good and "nobody is security-admin" in said, said
-        good, said = apply(TABLE)
-        assert good, said
+        succeeded(apply(TABLE))
         is_shut_out = lambda: reason_of(first.status) == "PERMISSION_DENIED"
 
         wait_for("the table is in force everywhere", lambda: is_shut_out() and all(is_denied(node, credentials["svc/nobody"]) for node in cluster))
@@ -195,8 +192,7 @@ def a_stolen_node_is_shut_out(cluster, apply, known):
     """Was: at the peer port, a denied node could still replace the access table, as if it forwarded somebody's call; and the others went on to
     ask it, so that its answers counted."""
     target = cluster["b1"]
-    good, said = apply(TABLE + '\n[[denied]]\nwho = "node/2"\n')
-    assert good, said
+    succeeded(apply(TABLE + '\n[[denied]]\nwho = "node/2"\n'))
     thief = Client(target.peer, credentials=Pki.credentials(cluster.pki.dir / "a2"))
     calls = {
         "SetAccess": known.type("SetAccessRequest")(toml="grants = []"),

@@ -9,7 +9,7 @@ import shutil
 
 import grpc
 import pytest
-from kit import CITY, NEAR_RTT_MS, Client, Cluster, Pki, Refused, expect_refusal, wait_for
+from kit import CITY, NEAR_RTT_MS, Client, Cluster, Pki, Refused, expect_refusal, succeeded, wait_for
 from kit.approvals import TABLE, People, refused
 
 
@@ -34,8 +34,7 @@ def with_a_quorum(cluster, people):
     refused(people.does("c1", "li.wei", changed, [good], "member", "remove", "a2", "--force"), "does not belong to this text")
     refused(people.does("c1", "li.wei", file, [good], "member", "remove", "a2", "--force"), "something else was approved")
     assert members(cluster, people) == before, "a refused attempt has changed the members"
-    done, said = does(good)
-    assert done, said
+    succeeded(does(good))
     assert not any("b2" in line for line in members(cluster, people)), "b2 is a member still"
     # It can be added by one person, but not removed again by the same approval, whichever node is asked.
     people.succeeds("a1", "li.wei", "member", "add", "b2")
@@ -90,8 +89,7 @@ def the_table_itself(cluster, people):
     change = ("access", "apply", str(table))
     refused(people.may("a1", "sun", *change), "1 other person")
     asked = people.asks("a1", "sun", *change)
-    done, said = people.does("a1", "sun", asked, [people.signs(asked, "qian")], *change)
-    assert done, said
+    succeeded(people.does("a1", "sun", asked, [people.signs(asked, "qian")], *change))
     denied = lambda: "APPROVAL_NEEDED" in people.does("b1", "li.wei", file, [signature], "member", "remove", "b2")[1]
     wait_for("the approval of somebody who is denied counts no more", denied)
     done, said = people.may("b1", "wang.fang", "member", "list")
@@ -115,8 +113,7 @@ def without_a_quorum(cluster, people):
     # Right after the loss the city is not known to be silent yet.
     wait_for("the takeover", lambda: attempt()[0])
     assert remote.status().epoch == 2
-    done, said = attempt()
-    assert done and "epoch 2 has begun" in said, said
+    assert "epoch 2 has begun" in succeeded(attempt())
     assert remote.status().epoch == 2
 
 

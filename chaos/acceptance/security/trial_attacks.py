@@ -31,11 +31,8 @@ import h2.connection
 import h2.exceptions
 import h2.settings
 import pytest
-from kit import Client, Cluster, Refused, run, wait_for
+from kit import ACCEPTANCE, Client, Cluster, Refused, in_threads, metrics_page, run, wait_for
 from kit.http2 import Http2, dial
-from kit.metrics import metrics_page
-from kit.surroundings import ACCEPTANCE
-from kit.threads import in_threads
 
 # These touch no node. They show what the others' figures are worth on this machine.
 MEASURES = ["nothing", "busy"]

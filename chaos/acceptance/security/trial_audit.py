@@ -15,11 +15,8 @@ import time
 
 import hpack
 import pytest
-from kit import ALONE, Client, Cluster, Load, Pki, Refused, expect_refusal, json_lines, run, run_tercet, unless_refused, wait_for
-from kit.access import grant
-from kit.refusals import is_denied
-from kit.surroundings import ACCEPTANCE
-from kit.threads import in_threads
+from kit import ACCEPTANCE, ALONE, Client, Cluster, Load, Pki, Refused, grant, in_threads, json_lines, run, run_tercet, wait_for
+from kit.refusals import expect_refusal, is_denied, unless_refused
 
 WRITES = grant("svc/trial", "writer", journals=["j"])
 

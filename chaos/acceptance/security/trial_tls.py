@@ -1,7 +1,5 @@
 """The doors: who has no certificate of the cluster gets nothing, and new certificates cost nobody a call.
 
-    python chaos/acceptance trial_tls [--minutes 1]
-
 Certificates live for a minute here, and are replaced every twenty seconds under load. At the end new authorities take over.
 """
 
@@ -12,10 +10,9 @@ from functools import partial
 
 import grpc
 import pytest
-from kit import Client, Cluster, Load, Pki, Refused, expect_refusal, terminate, wait_for
+from kit import Client, Cluster, Load, Pki, Refused, Workers, expect_refusal, terminate, wait_for
 from kit.doors import knock, refused
 from kit.metrics import metric
-from kit.threads import Workers
 
 
 def strangers_get_nothing(cluster):

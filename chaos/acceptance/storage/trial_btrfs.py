@@ -10,8 +10,7 @@ import subprocess
 from pathlib import Path
 
 import pytest
-from kit import Cluster, Node, reason_of, wait_for, wait_for_each
-from kit.surroundings import enter_namespace, skip
+from kit import Cluster, Node, enter_namespace, reason_of, skip, wait_for, wait_for_each
 
 DISK_MIB = 1024
 

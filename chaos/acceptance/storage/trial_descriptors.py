@@ -8,7 +8,7 @@ import resource
 from pathlib import Path
 
 import pytest
-from kit import Cluster, Refused, wait_for
+from kit import Cluster, Refused, refusal_of, wait_for
 
 STORAGE = "scrub_mib_per_second = 0"
 LOW_LIMIT = 160
@@ -111,12 +111,7 @@ def shortages(dir):
         leader = cluster.leader()
         # Not one is left, not even one that is closed meanwhile, and the next segment cannot be made: refused, before anything is
         # proposed, and nothing ends.
-        def is_refused():
-            try:
-                append()
-            except Refused as refused:
-                return refused
-            return None
+        is_refused = lambda: refusal_of(append)
 
         limit(leader, 0)
         refused = wait_for("an append is refused", is_refused)

@@ -9,10 +9,7 @@ import os
 from pathlib import Path
 
 import pytest
-from kit import TERCET, Cluster, Refused, wait_for, wait_for_each
-from kit.protocol import EXIT_STOPPED
-from kit.refusals import first_answer
-from kit.surroundings import skip_part
+from kit import EXIT_STOPPED, TERCET, Cluster, first_answer, refusal_of, skip_part, wait_for, wait_for_each
 
 NOBODY = 65534
 
@@ -103,11 +100,8 @@ def owner_changed(dir):
         def refused():
             nonlocal count
             count += 1
-            try:
-                cluster.leader().client.append("j", [f"{count}-{n}" for n in range(60)], payload=b"x" * 60_000, timeout=60)
-            except Refused as refusal:
-                return refusal if refusal.reason == "DISK_FULL" else None
-            return None
+            refusal = refusal_of(lambda: cluster.leader().client.append("j", [f"{count}-{n}" for n in range(60)], payload=b"x" * 60_000, timeout=60))
+            return refusal if refusal and refusal.reason == "DISK_FULL" else None
 
         for node in cluster:
             os.chown(node.dir / "log", 0, 0)

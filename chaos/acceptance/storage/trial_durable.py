@@ -10,10 +10,8 @@ import stat
 import subprocess
 
 import pytest
-from kit import CITY, DAY, ROOT, TERCET, Cluster, wait_for
+from kit import CITY, DAY, ROOT, TERCET, Cluster, postings, skip, skip_part, wait_for
 from kit.backups import cut
-from kit.entries import postings
-from kit.surroundings import skip, skip_part
 from kit.syscalls import STRACE, fault_of, follow
 from kit.takeover import take_over
 

@@ -10,8 +10,7 @@ import struct
 import subprocess
 
 import pytest
-from kit import TERCET, Cluster
-from kit.surroundings import skip
+from kit import TERCET, Cluster, skip
 
 IO_URING_SETUP, IO_URING_ENTER = 425, 426
 PR_SET_SECCOMP, PR_SET_NO_NEW_PRIVS, SECCOMP_MODE_FILTER = 22, 38, 2

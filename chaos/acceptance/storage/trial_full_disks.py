@@ -5,9 +5,8 @@ Each node's directory is a small file system of its own, in a namespace of the t
 
 from pathlib import Path
 
-from kit import Cluster, reason_of, wait_for, wait_for_each
+from kit import Cluster, enter_namespace, reason_of, skip, wait_for, wait_for_each
 from kit.disks import fill, mount
-from kit.surroundings import enter_namespace, skip
 
 
 def trial(dir):

@@ -8,8 +8,7 @@ import shutil
 import time
 
 import pytest
-from kit import NODES, Cluster, unless_refused, wait_for
-from kit.protocol import EXIT_DIRECTORY, EXIT_STOPPED
+from kit import EXIT_DIRECTORY, EXIT_STOPPED, NODES, Cluster, unless_refused, wait_for
 
 
 def fresh_words(node, before):

@@ -19,9 +19,7 @@ import shutil
 import time
 
 import pytest
-from kit import CITY, eventually, run_tercet, wait_for
-from kit.damage import flip_bit
-from kit.metrics import metrics_page
+from kit import CITY, eventually, flip_bit, metrics_page, run_tercet, wait_for
 from kit.offload import Bank, files, offloaded, refusal, warnings
 from kit.takeover import take_over
 

@@ -1,7 +1,5 @@
 """Encrypted nodes offload to one S3 store, which is slow, refuses, hangs and loses the only copy. Then the cluster is restored.
 
-    python chaos/acceptance trial_offload_s3 [--entries N]
-
 The backup is a directory, which a small server offers to the nodes as a bucket that can only be read. It counts their requests.
 """
 

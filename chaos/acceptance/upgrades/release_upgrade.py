@@ -20,9 +20,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 import pytest
-from kit import LOCAL, TERCET, Client, Cluster, Node, eventually, finished, json_lines, stop, wait_for
-from kit.entries import postings
-from kit.protocol import EXIT_DIRECTORY, EXIT_REFUSED
+from kit import EXIT_DIRECTORY, EXIT_REFUSED, LOCAL, TERCET, Client, Cluster, Node, eventually, finished, json_lines, postings, stop, wait_for
 from kit.versions import RELEASED, needs_release, speaks
 
 

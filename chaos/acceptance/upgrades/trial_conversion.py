@@ -11,8 +11,7 @@ from functools import partial
 from pathlib import Path
 
 import pytest
-from kit import LOCAL, Cluster, Load, Node, eventually, on_a_steady_disk, stop, wait_for, wait_for_each
-from kit.damage import flip_bit
+from kit import LOCAL, Cluster, Load, Node, eventually, flip_bit, on_a_steady_disk, stop, wait_for, wait_for_each
 
 JOURNAL = "old"
 # A node that stops writes its newest keys as one run, and a run is one portion of the conversion.

@@ -6,9 +6,7 @@ TERCET_NEXT_BIN is that version (`cargo build -p tercet-node --features next-lev
 import os
 
 import pytest
-from kit import TERCET, Cluster, Load, on_a_steady_disk, wait_for
-from kit.protocol import EXIT_DIRECTORY
-from kit.surroundings import skip
+from kit import EXIT_DIRECTORY, TERCET, Cluster, Load, on_a_steady_disk, skip, wait_for
 from kit.versions import speaks
 
 NEXT = os.environ.get("TERCET_NEXT_BIN")
