@@ -13,9 +13,8 @@ from urllib.parse import unquote, urlsplit
 
 import pytest
 from kit import Cluster, eventually, run_tercet, tercet_says, wait_for
-from kit.bucket import Bucket
 from kit.offload import PATIENT, files, warnings
-from kit.stores import BUCKET, Server, environment, reply
+from kit.stores import BUCKET, Bucket, Server, environment, reply
 
 COLD = b"<Error><Code>InvalidObjectState</Code><StorageClass>GLACIER</StorageClass></Error>"
 

@@ -13,26 +13,8 @@ from functools import partial
 
 import pytest
 from kit import Cluster, Refused, Workers, eventually, expect_refusal, in_threads
-from kit.protocol import (
-    ACCOUNT,
-    CREDIT,
-    CUTOFF,
-    DEBIT,
-    DECLARED,
-    HOLD,
-    PAYMENT,
-    POSITION,
-    POST,
-    POSTS,
-    RECORD,
-    RETURNS,
-    REVERSAL,
-    REVERSES,
-    ROLL,
-    SESSIONS,
-    VOID,
-    VOIDS,
-)
+from kit.protocol import ACCOUNT, CUTOFF, HOLD, PAYMENT, POST, REVERSAL, VOID
+from kit.protocol import CREDIT, DEBIT, DECLARED, POSITION, POSTS, RECORD, RETURNS, REVERSES, ROLL, SESSIONS, VOIDS
 
 FIRST = date(2026, 1, 5)
 BANKS = ["ICBKCNBJ", "BKCHCNBJ", "PCBCCNBJ", "ABOCCNBJ"]

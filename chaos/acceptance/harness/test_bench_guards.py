@@ -29,11 +29,8 @@ def five_nodes(dir, **how):
 
 
 def start(cluster, line, cwd):
-    endpoints = cluster.endpoints
-    command = [BENCH, *line.split(), "--endpoints", endpoints]
-    process = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True, cwd=cwd)
-    cluster.extra.append(process)
-    return process
+    command = [BENCH, *line.split(), "--endpoints", cluster.endpoints]
+    return cluster.spawn(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True, cwd=cwd)
 
 
 def finish(process, code):

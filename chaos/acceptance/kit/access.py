@@ -1,4 +1,5 @@
 """Writes access tables."""
+
 import json
 
 

@@ -1,4 +1,5 @@
 """Writes checkpoints into a backup, and restores clusters from them."""
+
 import shutil
 from functools import partial
 

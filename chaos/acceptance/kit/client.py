@@ -1,4 +1,5 @@
 """A gRPC client that knows Tercet only by server reflection."""
+
 import contextlib
 import threading
 

@@ -3,6 +3,7 @@
 import contextlib
 import os
 import signal
+import subprocess
 from pathlib import Path
 
 from kit.client import Client, Refused
@@ -111,6 +112,12 @@ class Cluster:
         for node in self:
             node.start(*arguments, **how)
         return self
+
+    def spawn(self, command, log=None, **how):
+        """Starts another program, which ends with the cluster. With `log`, all its output goes into that file."""
+        with log.open("wb") if log else contextlib.nullcontext() as out:
+            self.extra.append(subprocess.Popen(command, **{"stdout": out, "stderr": out, **how}))
+        return self.extra[-1]
 
     def running(self):
         return [node for node in self if node.is_running()]

@@ -1,4 +1,5 @@
 """Starts `tercet console`, and books what it shows."""
+
 import http.client
 import subprocess
 from typing import Any
@@ -31,9 +32,7 @@ def declaration(name: str, cap: int) -> Json:
 
 def start_console(cluster: Cluster, *arguments: str) -> str:
     """Returns its address. The cluster ends it."""
-    endpoints = cluster.endpoints
-    process = subprocess.Popen([str(TERCET), "console", "--endpoint", endpoints, *arguments], stdout=subprocess.PIPE, text=True)
-    cluster.extra.append(process)
+    process = cluster.spawn([str(TERCET), "console", "--endpoint", cluster.endpoints, *arguments], stdout=subprocess.PIPE, text=True)
     assert process.stdout
     url: str = process.stdout.readline().strip()
     assert url.startswith("http://127.0.0.1:"), f"the console has printed {url!r}"

@@ -1,4 +1,5 @@
 """Damages files."""
+
 import os
 
 

@@ -1,4 +1,5 @@
 """A clearing house that imports payments and delivers them."""
+
 import itertools
 import json
 from collections import Counter

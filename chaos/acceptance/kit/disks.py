@@ -1,4 +1,5 @@
 """Small file systems that can be filled."""
+
 import ctypes
 import os
 

@@ -1,4 +1,5 @@
 """Tries whether a port lets a caller in."""
+
 import socket
 import ssl
 

@@ -1,4 +1,5 @@
 """Builds entries as dictionaries, which serve for JSON and for messages alike."""
+
 from kit.protocol import DAY
 
 

@@ -1,4 +1,5 @@
 """Runs the manual's queries on the files of `tercet export`."""
+
 import re
 from collections.abc import Callable
 from pathlib import Path

@@ -1,4 +1,5 @@
 """Describes what is in a folder, so that a trial can see whether it has changed."""
+
 from pathlib import Path
 
 

@@ -1,4 +1,5 @@
 """A switch that books each payment as a HOLD and its POSTs."""
+
 import base64
 import json
 

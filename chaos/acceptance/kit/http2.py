@@ -1,4 +1,5 @@
 """HTTP/2 by hand, for what a gRPC library would not send."""
+
 import select
 import socket
 

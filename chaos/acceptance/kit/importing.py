@@ -1,4 +1,5 @@
 """A journal into which messages are imported, and the messages for it."""
+
 import subprocess
 from collections.abc import Iterable
 from decimal import Decimal

@@ -1,4 +1,5 @@
 """Installs a cluster on machines as docs/deployment.md describes it."""
+
 import json
 import os
 import shutil

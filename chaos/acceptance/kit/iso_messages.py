@@ -1,4 +1,5 @@
 """Reads and writes ISO 20022 messages."""
+
 from decimal import Decimal
 from typing import Any
 

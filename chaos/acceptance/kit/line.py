@@ -1,4 +1,5 @@
 """A network line between two nodes that can be slow or cut."""
+
 import contextlib
 import socket
 import threading

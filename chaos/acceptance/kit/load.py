@@ -1,4 +1,5 @@
 """Clients that append without a pause."""
+
 import random
 import threading
 import time

@@ -1,4 +1,5 @@
 """Reads a node's metrics."""
+
 import ssl
 import urllib.request
 

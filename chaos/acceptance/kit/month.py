@@ -1,4 +1,5 @@
 """A month of clearing through the command line, and its replay in plain Python."""
+
 import csv
 import json
 import os
@@ -282,8 +283,7 @@ class Operator:
         leader = self.cluster.leader()
         before = wait_for("the leader's status", leader.group).last_index
         with tempfile.TemporaryFile("w+") as stderr:
-            process = subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=stderr)
-            self.cluster.extra.append(process)
+            process = self.cluster.spawn(command, stdout=subprocess.DEVNULL, stderr=stderr)
             wait_for("a write", lambda: process.poll() is not None or ((now := leader.group()) and now.last_index > before), pause=0)
             is_hit = process.poll() is None
             if is_hit:

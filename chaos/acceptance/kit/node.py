@@ -1,4 +1,5 @@
 """One node: its process, its log and its status."""
+
 import os
 import resource
 import signal

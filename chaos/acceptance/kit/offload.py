@@ -1,4 +1,5 @@
 """A cluster whose old units leave the nodes for a backup."""
+
 import os
 import random
 import shutil

@@ -1,4 +1,5 @@
 """Ports on loopback that belong to one trial."""
+
 import errno
 import random
 import socket

@@ -1,8 +1,8 @@
 """A real Prometheus with the files of node/deploy/monitoring."""
+
 import json
 import re
 import shutil
-import subprocess
 import urllib.error
 
 from kit import ROOT, enter_namespace, free_port, skip, wait_for
@@ -32,8 +32,7 @@ class Prometheus:
         (dir / "prometheus.yml").write_text(config)
         (dir / "alerts.yml").write_text(rules)
         command = ["prometheus", f"--config.file={dir}/prometheus.yml", f"--storage.tsdb.path={dir}/data"]
-        with (dir / "prometheus.log").open("wb") as log:
-            cluster.extra.append(subprocess.Popen([*command, f"--web.listen-address=127.0.0.1:{self.port}"], stdout=log, stderr=log))
+        cluster.spawn([*command, f"--web.listen-address=127.0.0.1:{self.port}"], log=dir / "prometheus.log")
         self.opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 
     def get(self, path, **arguments):

@@ -1,4 +1,5 @@
 """An operator who recovers by doing what `tercet recovery status` says."""
+
 import json
 import shlex
 import shutil

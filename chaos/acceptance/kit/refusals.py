@@ -1,4 +1,5 @@
 """Makes calls that a node may or must refuse."""
+
 from contextlib import closing
 from functools import partial
 

@@ -1,4 +1,5 @@
 """Clusters with names of their own, and restores of one from the backup of another."""
+
 import shutil
 from pathlib import Path
 from typing import Any

@@ -1,4 +1,5 @@
 """Gives a trial its cases under pytest, and runs it as a program."""
+
 import argparse
 import os
 import sys

@@ -1,4 +1,5 @@
 """Books and seals two days, and verifies their packs."""
+
 import json
 import subprocess
 import sys

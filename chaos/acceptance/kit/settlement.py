@@ -1,4 +1,5 @@
 """A clearing journal that is settled through the command line."""
+
 import json
 from decimal import Decimal
 from pathlib import Path

@@ -1,4 +1,5 @@
 """Repeats a trial whose leader was lost because the disk or the machine stood still."""
+
 import os
 import threading
 import time

@@ -1,4 +1,5 @@
 """Kills and starts nodes, and follows the runbook with those that are left."""
+
 import re
 from collections.abc import Iterable
 

@@ -1,4 +1,5 @@
 """Loses the city, and takes over at the remote site."""
+
 import json
 import re
 from functools import partial

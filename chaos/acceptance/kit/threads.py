@@ -1,4 +1,5 @@
 """Work beside a trial's own thread. An assertion that fails there fails the trial under pytest."""
+
 import threading
 from functools import partial
 

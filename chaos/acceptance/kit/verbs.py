@@ -1,4 +1,5 @@
 """Runs verbs against all nodes of a cluster, such as those that append to the journal `j` and read it."""
+
 import json
 
 from kit import TERCET, finished

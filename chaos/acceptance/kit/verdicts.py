@@ -1,4 +1,5 @@
 """Compares the verdict of `tercet health` with what is expected."""
+
 import json
 
 from kit import run_tercet, wait_for

@@ -1,4 +1,5 @@
 """Waits for a condition with a deadline."""
+
 import time
 from functools import partial
 

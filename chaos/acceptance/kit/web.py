@@ -1,4 +1,5 @@
 """Asks a web server, through no proxy."""
+
 from contextlib import closing
 from http.client import HTTPConnection
 

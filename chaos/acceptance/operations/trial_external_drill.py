@@ -6,7 +6,6 @@ The drill is given only the endpoint of a1, which most stories lose. The yearly 
 import json
 import re
 import signal
-import subprocess
 import sys
 import time
 
@@ -38,9 +37,7 @@ class Drill:
             self.out = file.parent / f"report-{time.monotonic_ns()}"
             self.log = self.out.with_suffix(".log")
             command = [TERCET, "drill", "run", file, "--out", self.out, "--endpoint", f"127.0.0.1:{port or cluster['a1'].client_port}"]
-            with self.log.open("w") as log:
-                self.process = subprocess.Popen([*command, *arguments], stdout=log, stderr=log)
-            cluster.extra.append(self.process)
+            self.process = cluster.spawn([*command, *arguments], log=self.log)
             wait_for("a request or a refusal", lambda: "tercet: switch off" in self.log.read_text() or self.process.poll() is not None)
             assert self.process.poll() in (None, 3), self.log.read_text()
             return self.process.poll() is None

@@ -54,8 +54,7 @@ def a_stale_backup(cluster, prometheus):
     key = cluster.dir / "backup.key"
     subprocess.run([TERCET, "keys", "new", key], check=True, capture_output=True)
     command = [TERCET, "backup", "run", "--to", cluster.dir / "backup", "--key-file", key, "--interval", "2"]
-    with (cluster.dir / "backup.log").open("wb") as log:
-        cluster.extra.append(subprocess.Popen([*command, "--endpoint", cluster["b1"].endpoint], stdout=log, stderr=log))
+    cluster.spawn([*command, "--endpoint", cluster["b1"].endpoint], log=cluster.dir / "backup.log")
     prometheus.fires("TercetBackupStale", "job", [])
 
 

@@ -75,8 +75,7 @@ def signals_stop_nothing(cluster: Cluster) -> None:
 def a_killed_drill_leaves_no_preference(cluster: Cluster, drill: Path) -> None:
     drill.write_text(DRILL % '{ do = "switchover", to = "b" }, { do = "wait", for = "60s" }')
     done(cluster, f"drill check {drill}")
-    running = subprocess.Popen(command(cluster, f"drill run {drill} --out {drill.parent / 'report'}"), stdout=subprocess.DEVNULL)
-    cluster.extra.append(running)
+    running = cluster.spawn(command(cluster, f"drill run {drill} --out {drill.parent / 'report'}"), stdout=subprocess.DEVNULL)
     wait_for("zone b leads", lambda: cluster.leader().zone == "b")
     running.kill()
     wait_for("leadership returns by itself", lambda: cluster.leader().zone == "a", patience=120, pause=1)

@@ -87,8 +87,7 @@ class Bank(Cluster):
         self.node.dir.rename(former)
         wait_for("b2 is replaced", lambda: self.leader().command("member", "replace", "b2")[0])
         command = [TERCET, "member", "add", "b2", "--wait", "--endpoint", self["a1"].endpoint]
-        waiting = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
-        self.extra.append(waiting)
+        waiting = self.spawn(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
         self.node.start("--join", *arguments)
         return waiting
 

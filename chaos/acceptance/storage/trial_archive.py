@@ -97,8 +97,7 @@ def first_payment_is_usable(cluster: Cluster, first: Any) -> None:
     for node in (cluster["a1"], cluster["c1"]):
         (again,) = eventually(partial(node.client.append, JOURNAL, ["first"]))
         assert again.replayed and (again.seq, again.chain_hash) == (first.seq, first.chain_hash), again
-    endpoint = cluster["a1"].endpoint
-    finished([TERCET, "reverse", "--journal", JOURNAL, "--key", "first", "--return", "--endpoint", endpoint], 0)
+    finished([TERCET, "reverse", "--journal", JOURNAL, "--key", "first", "--return", "--endpoint", cluster["a1"].endpoint], 0)
 
 
 def give_to_other_cluster(path: Path) -> None:

@@ -40,8 +40,7 @@ def trial(dir):
         node = cluster["a1"]
         command = [TERCET, "serve", "--topology", node.topology, "--node", "a1", "--data-dir", node.dir]
         for call, words in [(IO_URING_ENTER, "io_uring_enter"), (IO_URING_SETUP, "io_uring is not available")]:
-            serve = subprocess.Popen(command, stderr=subprocess.PIPE, preexec_fn=lambda call=call: forbid(call))
-            cluster.extra.append(serve)
+            serve = cluster.spawn(command, stderr=subprocess.PIPE, preexec_fn=lambda call=call: forbid(call))
             _, said = serve.communicate(timeout=60)
             said = said.decode()
             assert serve.returncode == 1, (serve.returncode, said)

@@ -10,9 +10,8 @@ import time
 
 import pytest
 from kit import LOCAL, Cluster, Load, eventually, run_tercet, wait_for, wait_for_each
-from kit.bucket import Bucket
 from kit.offload import PATIENT, files, history, refusal, warnings
-from kit.stores import BUCKET, environment
+from kit.stores import BUCKET, Bucket, environment
 
 GROUPS = 2
 

@@ -12,7 +12,6 @@ import contextlib
 import itertools
 import json
 import os
-import threading
 import traceback
 from collections.abc import Callable, Iterator
 from functools import partial
@@ -20,7 +19,8 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 import pytest
-from kit import EXIT_DIRECTORY, EXIT_REFUSED, LOCAL, TERCET, Client, Cluster, Node, eventually, finished, json_lines, postings, stop, wait_for
+from kit import TERCET, Client, Cluster, Node, Workers, eventually, finished, json_lines, postings, stop, wait_for
+from kit.protocol import EXIT_DIRECTORY, EXIT_REFUSED, LOCAL
 from kit.versions import RELEASED, needs_release, speaks
 
 
@@ -64,20 +64,13 @@ class Writers:
         self._ports = [node.client_port for node in cluster]
         self._numbers = itertools.count()
         self._failures: list[str] = []
-        self._stop = threading.Event()
-        self._threads: list[threading.Thread] = []
 
     def start(self) -> None:
-        self._stop.clear()
-        self._threads = [threading.Thread(target=self._run, daemon=True) for _ in range(WRITERS)]
-        for thread in self._threads:
-            thread.start()
+        self._workers = Workers(self._run, WRITERS)
 
     def stop(self) -> None:
         """Returns when every request that was begun is acknowledged."""
-        self._stop.set()
-        for thread in self._threads:
-            thread.join()
+        self._workers.stop()
         assert not self._failures, self._failures[0]
 
     def wait_for_more(self, count: int) -> None:
@@ -104,11 +97,11 @@ class Writers:
             receipts += eventually(lambda: client.append(JOURNAL, rest))
         self.receipts.update({receipt.key: Place(receipt.seq, receipt.chain_hash) for receipt in receipts})
 
-    def _run(self) -> None:
+    def _run(self, _: int, stopped: Any) -> None:
         clients = [Client(port, options=[("grpc.max_reconnect_backoff_ms", 500)]) for port in self._ports]
         turns = itertools.cycle(clients)
         try:
-            while not self._stop.is_set():
+            while not stopped.is_set():
                 self.append(lambda: next(turns), 1, b"x" * 128)
         except Exception:  # noqa: BLE001 (raised again in the main thread)
             self._failures.append(traceback.format_exc())
