@@ -265,7 +265,7 @@ impl BedArgs {
         let runtime = runtime.enable_all().build()?;
         runtime.block_on(or_signal(async {
             let nodes = match processes {
-                Some(processes) => Nodes::Processes(processes),
+                Some(processes) => Nodes::Processes(Box::new(processes)),
                 None => Nodes::InProcess(InProcess::start(&topology, dir).await?),
             };
             let mut bed = self.on(&topology, nodes, vec![floor.write, floor.append], dir).await?;

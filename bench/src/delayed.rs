@@ -10,7 +10,7 @@
 //! directly, so only the nodes' own round trips are delayed.
 
 use std::fmt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
@@ -103,7 +103,7 @@ pub(crate) fn run(settings: &Settings<'_>) -> Result<Kept<Figures>> {
     let tercet = find_tercet(settings.tercet)?;
     let mut figures = None;
     let ended = run_in(settings.dir, "delayed", settings.keep, async |dir: &Path| {
-        measure(settings, dir, tercet, &mut figures).await
+        measure(settings, dir, &tercet, &mut figures).await
     });
     Kept::of(figures.filter(|figures| !figures.classes.is_empty()), ended)
 }
@@ -111,7 +111,7 @@ pub(crate) fn run(settings: &Settings<'_>) -> Result<Kept<Figures>> {
 async fn measure(
     settings: &Settings<'_>,
     dir: &Path,
-    tercet: PathBuf,
+    tercet: &Path,
     into: &mut Option<Figures>,
 ) -> Result<()> {
     let declared = topology(tercet_proto::topology::DiskSetting::Auto)?;

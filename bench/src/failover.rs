@@ -78,18 +78,13 @@ pub(crate) fn figures(args: &FailoverArgs) -> Result<Kept<Report>> {
     let tercet = find_tercet(args.tercet.as_deref())?;
     let mut report = None;
     let ended = run_in(&args.dir, "failover", args.keep, async |dir: &Path| {
-        measure(args, tercet, dir, &mut report).await
+        measure(args, &tercet, dir, &mut report).await
     });
     Kept::of(report, ended)
 }
 
 /// The report begins with the first round that comes to its end.
-async fn measure(
-    args: &FailoverArgs,
-    tercet: PathBuf,
-    dir: &Path,
-    report: &mut Option<Report>,
-) -> Result<()> {
+async fn measure(args: &FailoverArgs, tercet: &Path, dir: &Path, report: &mut Option<Report>) -> Result<()> {
     let kinds = args.only.map_or(vec![Fault::Kill, Fault::Blackhole], |only| vec![only]);
     let mut cluster = FaultyCluster::start(tercet, dir, args.disk.setting()).await?;
     let rounds = (args.rounds * kinds.len()) as u64;

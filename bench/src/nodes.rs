@@ -9,7 +9,6 @@ mod process;
 mod usage;
 
 use std::collections::BTreeMap;
-use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -19,24 +18,24 @@ use tercet_proto::client::Client;
 use tercet_proto::tls::Certs;
 use tercet_proto::topology::{DiskSetting, Topology};
 use tercet_replica::loopback::free_address;
+use tercet_testbed::launcher::default_topology;
+use tercet_testbed::pki::Pki;
 
 use crate::machine::mebibytes;
 
 pub(crate) use counters::{LogCounters, metrics_page};
 pub(crate) use in_process::InProcess;
-pub(crate) use process::{NodeProcess, Processes, workers_each};
+pub(crate) use process::{Processes, TOPOLOGY_FILE};
 pub(crate) use usage::{Usage, bytes_below, cpu_seconds_with_children, ticks_per_second};
 
 /// How long five nodes may take until all answer and know a leader.
 const START_PATIENCE: Duration = Duration::from_secs(60);
 const POLL: Duration = Duration::from_millis(50);
-/// The first port of the default topology; all ports are replaced.
-const ANY_BASE_PORT: u16 = 20_000;
 
 /// Running nodes.
 pub(crate) enum Nodes {
     /// One process per node, so that the memory and CPU of each can be measured.
-    Processes(Processes),
+    Processes(Box<Processes>),
     /// For profilers: one process holds all nodes and the load.
     InProcess(InProcess),
     /// Not started by this benchmark. Only their clients' ports are known.
@@ -47,7 +46,9 @@ impl Nodes {
     /// The use of CPU and memory so far by each process on this machine: name and usage.
     pub(crate) fn usage(&self) -> Result<Vec<(String, Usage)>> {
         match self {
-            Self::Processes(processes) => processes.usage(),
+            Self::Processes(processes) => {
+                processes.running.keys().map(|name| Ok((name.clone(), processes.usage(name)?))).collect()
+            }
             Self::InProcess(_) => Ok(vec![("all five and the load".into(), Usage::of(std::process::id())?)]),
             Self::Elsewhere => Ok(Vec::new()),
         }
@@ -61,8 +62,8 @@ impl Nodes {
     /// A node's CPU time so far, and the part of it spent applying proposals, in microseconds.
     pub(crate) async fn cpu_us(&self, node: &str) -> Result<[f64; 2]> {
         let Self::Processes(processes) = self else { bail!("{node} has no process of its own") };
-        let address = processes.metrics().get(processes.position(node)?).context("no metrics address")?;
-        counters::cpu_us(address, self.certs().map(|certs| certs.current()).as_deref()).await
+        let address = processes.metrics(node).context("no metrics address")?;
+        counters::cpu_us(&address, self.certs().map(|certs| certs.current()).as_deref()).await
     }
 
     /// Kills a node's process, and forgets the node.
@@ -73,26 +74,29 @@ impl Nodes {
 
     /// The environment variable that gives the load's certificates to a `tercet` command, if the nodes speak TLS.
     pub(crate) fn certs_variable(&self) -> Option<(&'static str, String)> {
+        self.pki().map(Pki::of_clients)
+    }
+
+    fn pki(&self) -> Option<&Pki> {
         let Self::Processes(processes) = self else { return None };
-        Some(processes.pki.as_ref()?.of_clients())
+        processes.launcher.pki.as_ref()
     }
 
     /// The writes of all logs since the nodes were started; none for a cluster elsewhere.
     pub(crate) async fn log_counters(&self) -> Result<Option<LogCounters>> {
         let metrics = match self {
-            Self::Processes(processes) => processes.metrics(),
-            Self::InProcess(servers) => servers.metrics(),
+            Self::Processes(processes) => {
+                processes.running.keys().filter_map(|name| processes.metrics(name)).collect()
+            }
+            Self::InProcess(servers) => servers.metrics.clone(),
             Self::Elsewhere => return Ok(None),
         };
-        counters::read(metrics, self.certs().map(|certs| certs.current()).as_deref()).await.map(Some)
+        counters::read(&metrics, self.certs().map(|certs| certs.current()).as_deref()).await.map(Some)
     }
 
     /// The load's certificates, if the nodes speak TLS.
     pub(crate) fn certs(&self) -> Option<&Arc<Certs>> {
-        match self {
-            Self::Processes(processes) => processes.certs(),
-            Self::InProcess(_) | Self::Elsewhere => None,
-        }
+        self.pki().map(|pki| &pki.clients)
     }
 
     /// An error if one of them has ended.
@@ -118,20 +122,7 @@ impl Nodes {
 
 /// The default topology (2-2-1) on free addresses.
 pub(crate) fn topology(disk: DiskSetting) -> Result<Topology> {
-    let mut topology = Topology::default_on(ANY_BASE_PORT)?;
-    topology.cluster.name = "bench".into();
-    topology.storage.disk = disk;
-    let free = || anyhow::Ok(free_address().context("finding free addresses")?.to_string());
-    for node in &mut topology.nodes {
-        (node.peer, node.client, node.metrics) = (free()?, free()?, Some(free()?));
-    }
-    topology.validate()?;
-    Ok(topology)
-}
-
-/// The addresses of the nodes' metrics pages.
-fn metrics_of(topology: &Topology) -> Vec<String> {
-    topology.nodes.iter().filter_map(|node| node.metrics.clone()).collect()
+    default_topology("bench", disk, free_address).context("finding free addresses")
 }
 
 /// Waits until the nodes at these addresses answer and agree on a leader of group 0; returns its name and its description of the disk.
@@ -162,9 +153,4 @@ pub(crate) async fn ready(
         }
         tokio::time::sleep(POLL).await;
     }
-}
-
-/// Writes the topology file.
-pub(crate) fn write_topology(topology: &Topology, path: &Path) -> Result<()> {
-    std::fs::write(path, toml::to_string(topology)?).with_context(|| path.display().to_string())
 }

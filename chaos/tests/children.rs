@@ -6,6 +6,7 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use tercet_testbed::child::Nursery;
+use tercet_testbed::launcher::{Launcher, NodeConfig};
 
 const PATIENCE: Duration = Duration::from_secs(20);
 
@@ -66,6 +67,26 @@ fn a_program_that_cannot_be_started_ends_at_once() {
     let status = child.wait_or_kill(PATIENCE).unwrap().unwrap();
     assert_eq!(status.code(), Some(1));
     assert!(std::fs::read_to_string(&log).unwrap().contains("/nonexistent/program"));
+}
+
+#[test]
+fn a_node_gets_only_the_flags_of_all_releases_and_its_exit_is_reported() {
+    let dir = tempfile::tempdir().unwrap();
+    let config = NodeConfig {
+        name: "a1".into(),
+        topology_file: "t.toml".into(),
+        data_dir: "data".into(),
+        log: dir.path().join("log"),
+        flags: vec!["--extra".into()],
+        environment: vec![("CODE", "3".into())],
+        wrapper: vec!["/bin/sh".into(), "-c".into(), "echo $0 $*; exit $CODE".into()],
+    };
+    let mut node = Launcher::new(launcher(), "tercet".into(), None).unwrap().start(&config).unwrap();
+    let error = node.wait_for_stop().unwrap_err().to_string();
+    assert!(error.starts_with("node a1 stopped with exit status: 3; see "), "{error}");
+    assert!(node.check().unwrap_err().to_string().starts_with("node a1 ended by itself"));
+    let command = std::fs::read_to_string(&config.log).unwrap();
+    assert_eq!(command, "tercet serve --topology t.toml --node a1 --data-dir data --extra\n");
 }
 
 /// `kill -9` of the parent: a stand-in for the harness starts a child, prints its pid, and is killed.

@@ -5,18 +5,19 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Result, bail};
 use clap::ValueEnum;
 use serde::{Deserialize, Serialize};
 use tercet_proto::client::{Client, ClientOptions};
 use tercet_proto::topology::{DiskSetting, Topology};
 use tercet_proto::v1;
+use tercet_testbed::launcher::write_topology;
 use tercet_testbed::proxy::{Endpoint, LinkFault, LinkShape, Network};
 
-use crate::nodes::{NodeProcess, topology, workers_each, write_topology};
+use crate::nodes::{Processes, topology};
 
 const POLL: Duration = super::POLL;
 /// A follower that lags by more is not caught up.
@@ -71,21 +72,23 @@ fn shape_between(topology: &Topology, from: Endpoint, to: Endpoint) -> LinkShape
     LinkShape { delay: Duration::from_secs_f64(round_trip_ms / 2e3), ..LinkShape::default() }
 }
 
+/// The name of a node's own topology file, in which the nodes of other zones have the addresses of proxies.
+fn topology_file(node: &str) -> String {
+    format!("topology-{node}.toml")
+}
+
 /// The nodes, their links, and their current faults.
 pub(crate) struct FaultyCluster {
-    topology: Topology,
-    tercet: PathBuf,
-    dir: PathBuf,
     network: Network,
     /// The proxy that the client uses for each node.
     client_proxies: BTreeMap<u64, String>,
-    running: BTreeMap<String, NodeProcess>,
+    nodes: Processes,
     observer: Client,
 }
 
 impl FaultyCluster {
     /// Starts the default topology below `dir`.
-    pub(crate) async fn start(tercet: PathBuf, dir: &Path, disk: DiskSetting) -> Result<Self> {
+    pub(crate) async fn start(tercet: &Path, dir: &Path, disk: DiskSetting) -> Result<Self> {
         let topology = topology(disk)?;
         let observer = Client::connect(
             topology.nodes.iter().map(|node| node.client.clone()).collect(),
@@ -93,74 +96,43 @@ impl FaultyCluster {
         )?;
         let nodes = topology.nodes.iter().map(|node| Endpoint::Node(node.id));
         let endpoints: Vec<Endpoint> = nodes.chain([Endpoint::Clients]).collect();
-        let network = Network::new(&endpoints, |from, to| shape_between(&topology, from, to), 0)?;
-        let mut cluster = Self {
-            topology,
-            tercet,
-            dir: dir.to_owned(),
-            network,
-            client_proxies: BTreeMap::new(),
-            running: BTreeMap::new(),
-            observer,
-        };
-        cluster.link().await?;
-        let names: Vec<String> = cluster.topology.nodes.iter().map(|node| node.name.clone()).collect();
-        for name in names {
-            cluster.start_node(&name)?;
-        }
-        Ok(cluster)
-    }
-
-    /// Starts the proxies and writes each node's own topology file.
-    async fn link(&mut self) -> Result<()> {
-        let topology = self.topology.clone();
+        let mut network = Network::new(&endpoints, |from, to| shape_between(&topology, from, to), 0)?;
+        let mut client_proxies = BTreeMap::new();
         for from in &topology.nodes {
             let mut view = topology.clone();
             for target in view.nodes.iter_mut().filter(|node| node.zone != from.zone) {
-                target.peer = self.proxy(Endpoint::Node(from.id), target.id, &target.peer).await?;
+                target.peer =
+                    network.proxy_to_node(Endpoint::Node(from.id), target.id, &target.peer, None).await?;
             }
-            write_topology(&view, &self.topology_file(&from.name))?;
-            let proxy = self.proxy(Endpoint::Clients, from.id, &from.client).await?;
-            self.client_proxies.insert(from.id, proxy);
+            write_topology(&view, &dir.join(topology_file(&from.name)))?;
+            let proxy = network.proxy_to_node(Endpoint::Clients, from.id, &from.client, None).await?;
+            client_proxies.insert(from.id, proxy);
         }
-        Ok(())
-    }
-
-    async fn proxy(&mut self, from: Endpoint, to: u64, upstream: &str) -> Result<String> {
-        let upstream = upstream.parse().with_context(|| upstream.to_owned())?;
-        Ok(self.network.proxy(from, Endpoint::Node(to), upstream, None).await?.to_string())
-    }
-
-    fn topology_file(&self, node: &str) -> PathBuf {
-        self.dir.join(format!("topology-{node}.toml"))
-    }
-
-    fn start_node(&mut self, name: &str) -> Result<()> {
-        let workers = workers_each(self.topology.nodes.len());
-        let node =
-            NodeProcess::start(name, &self.topology_file(name), &self.tercet, &self.dir, workers, None)?;
-        self.running.insert(name.to_owned(), node);
-        Ok(())
+        let mut nodes = Processes::new(&topology, tercet, dir, None)?;
+        for node in &topology.nodes {
+            nodes.start_node(&node.name, &topology_file(&node.name), &[])?;
+        }
+        Ok(Self { network, client_proxies, nodes, observer })
     }
 
     /// The topology, with the nodes' own addresses.
     pub(crate) fn topology(&self) -> &Topology {
-        &self.topology
+        &self.nodes.topology
     }
 
     /// The zone of a node; empty if there is no such node.
     pub(crate) fn zone_of(&self, name: &str) -> String {
-        self.topology.node(name).map(|node| node.zone.clone()).unwrap_or_default()
+        self.nodes.topology.node(name).map(|node| node.zone.clone()).unwrap_or_default()
     }
 
     /// Where the nodes listen for clients, without proxies.
     pub(crate) fn client_addresses(&self) -> Vec<String> {
-        self.topology.nodes.iter().map(|node| node.client.clone()).collect()
+        self.nodes.topology.nodes.iter().map(|node| node.client.clone()).collect()
     }
 
     /// Raft's timing, in words.
     pub(crate) fn timing(&self) -> String {
-        let timing = self.topology.timing();
+        let timing = self.nodes.topology.timing();
         format!(
             "heartbeat {} ms, election {} to {} ms",
             timing.heartbeat_ms, timing.election_min_ms, timing.election_max_ms
@@ -185,14 +157,12 @@ impl FaultyCluster {
     pub(crate) async fn settled(&mut self, patience: Duration) -> Result<String> {
         let deadline = Instant::now() + patience;
         loop {
-            for node in self.running.values_mut() {
-                node.check()?;
-            }
+            self.nodes.check()?;
             let mut seen = Vec::new();
-            for node in &self.topology.nodes {
+            for node in &self.nodes.topology.nodes {
                 seen.extend(self.observer.status(&node.client).await.ok());
             }
-            match settled_leader(&seen, self.topology.nodes.len()) {
+            match settled_leader(&seen, self.nodes.topology.nodes.len()) {
                 Ok(leader) => return Ok(leader),
                 Err(why) if Instant::now() >= deadline => {
                     bail!("the nodes have not settled within {patience:?}: {why}")
@@ -211,7 +181,7 @@ impl FaultyCluster {
                 // The leader first, because anything that the others could still do would only help.
                 let others = self.names_in(&zone).into_iter().filter(|name| name != leader);
                 for name in std::iter::once(leader.to_owned()).chain(others) {
-                    self.running.remove(&name).context("a node that runs")?.kill()?;
+                    self.nodes.kill(&name)?;
                 }
             }
         }
@@ -224,7 +194,7 @@ impl FaultyCluster {
             Fault::Blackhole => self.cut(zone, false),
             Fault::Kill => {
                 for name in self.names_in(zone) {
-                    self.start_node(&name)?;
+                    self.nodes.start_node(&name, &topology_file(&name), &[])?;
                 }
             }
         }
@@ -232,12 +202,12 @@ impl FaultyCluster {
     }
 
     fn names_in(&self, zone: &str) -> Vec<String> {
-        let nodes = self.topology.nodes.iter().filter(|node| node.zone == zone);
+        let nodes = self.nodes.topology.nodes.iter().filter(|node| node.zone == zone);
         nodes.map(|node| node.name.clone()).collect()
     }
 
     fn cut(&self, zone: &str, cut: bool) {
-        let is_in = |end| zone_at(&self.topology, end) == Some(zone);
+        let is_in = |end| zone_at(&self.nodes.topology, end) == Some(zone);
         for link in self.network.links().filter(|link| is_in(link.from()) != is_in(link.to())) {
             if cut {
                 link.impose(CUT, LinkFault::Blackhole);

@@ -6,12 +6,11 @@ use anyhow::{Context, Result};
 use tercet_proto::topology::Topology;
 use tercet_server::server::{Server, ServerConfig};
 
-use super::metrics_of;
-
 /// Five servers.
 pub(crate) struct InProcess {
     servers: Vec<Server>,
-    metrics: Vec<String>,
+    /// Addresses of the servers' metrics pages.
+    pub(super) metrics: Vec<String>,
 }
 
 impl InProcess {
@@ -23,11 +22,7 @@ impl InProcess {
             let server = Box::pin(Server::start(config)).await;
             servers.push(server.with_context(|| format!("starting node {}", node.name))?);
         }
-        Ok(Self { servers, metrics: metrics_of(topology) })
-    }
-
-    pub(super) fn metrics(&self) -> &[String] {
-        &self.metrics
+        Ok(Self { servers, metrics: topology.nodes.iter().filter_map(|node| node.metrics.clone()).collect() })
     }
 
     pub(super) async fn stop(self) {

@@ -1,125 +1,37 @@
 //! Nodes as real processes that end with the benchmark.
 
-use std::ffi::OsString;
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
-use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, bail};
-use tercet_proto::tls::Certs;
+use anyhow::{Context, Result, anyhow};
 use tercet_proto::topology::Topology;
-use tercet_testbed::child::{Child, Nursery};
+use tercet_testbed::launcher::{Launcher, NodeConfig, NodeError, NodeProcess, write_topology};
 use tercet_testbed::pki::Pki;
 
+use super::Usage;
 use crate::scratch::last_lines;
 
-use super::{Usage, metrics_of, write_topology};
+/// The topology file that all nodes share, unless each has its own.
+pub(crate) const TOPOLOGY_FILE: &str = "topology.toml";
 
-const STOP_PATIENCE: Duration = Duration::from_secs(10);
-const POLL: Duration = Duration::from_millis(10);
-
-/// Five `tercet serve` processes. Dropping it kills them.
+/// The `tercet serve` processes of a topology, with their data and output below one directory. Dropping it kills them.
 pub(crate) struct Processes {
-    nodes: Vec<NodeProcess>,
-    metrics: Vec<String>,
-    /// The load's, if the nodes speak TLS.
-    pub(super) pki: Option<Pki>,
-}
-
-/// One `tercet serve` process.
-pub(crate) struct NodeProcess {
-    name: String,
-    log: PathBuf,
-    // Dropped in this order: the process before the thread that started it.
-    child: Child,
-    _launcher: Nursery,
-}
-
-/// Worker threads for each node. Nodes on one machine share its cores, so one worker per core in each runtime would only make them
-/// compete.
-pub(crate) fn workers_each(nodes: usize) -> usize {
-    let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
-    (cores / nodes.max(1)).max(1)
-}
-
-impl NodeProcess {
-    /// Starts the node with its data and output below `dir`; output of an earlier run is kept. With `pki` it speaks TLS.
-    pub(crate) fn start(
-        name: &str,
-        topology_file: &Path,
-        tercet: &Path,
-        dir: &Path,
-        workers: usize,
-        pki: Option<&Pki>,
-    ) -> Result<Self> {
-        Self::start_with(name, topology_file, (tercet, &[]), dir, workers, pki)
-    }
-
-    /// The same with more arguments for `tercet serve`.
-    fn start_with(
-        name: &str,
-        topology_file: &Path,
-        (tercet, flags): (&Path, &[String]),
-        dir: &Path,
-        workers: usize,
-        pki: Option<&Pki>,
-    ) -> Result<Self> {
-        let launcher = Nursery::new(std::env::current_exe().context("finding this executable")?)?;
-        let log = dir.join(format!("{name}.log"));
-        let data = dir.join(name);
-        let arguments = ["serve", "--node", name, "--topology"].map(OsString::from);
-        let arguments = [&arguments[..], &[topology_file.into(), "--data-dir".into(), data.into()]].concat();
-        let arguments: Vec<_> = arguments.into_iter().chain(flags.iter().map(OsString::from)).collect();
-        let environment: Vec<_> = [("TOKIO_WORKER_THREADS", workers.to_string())]
-            .into_iter()
-            .chain(pki.map(|pki| pki.of_node(name)))
-            .collect();
-        let child = launcher
-            .start(name, tercet, &arguments, &environment, &log)
-            .with_context(|| format!("starting node {name}"))?;
-        Ok(Self { name: name.to_owned(), log, child, _launcher: launcher })
-    }
-
-    /// An error if it has ended by itself.
-    pub(crate) fn check(&mut self) -> Result<()> {
-        match self.child.ended()? {
-            Some(status) => {
-                // Nothing may have been written.
-                let output = std::fs::read_to_string(&self.log).unwrap_or_default();
-                let (name, log) = (&self.name, self.log.display());
-                bail!("node {name} ended by itself: {status}; see {log}:\n{}", last_lines(&output))
-            }
-            None => Ok(()),
-        }
-    }
-
-    /// Its use of CPU and memory so far.
-    pub(crate) fn usage(&self) -> Result<Usage> {
-        Usage::of(self.child.pid())
-    }
-
-    /// Kills it, as a power cut would, and waits until it is gone.
-    pub(crate) fn kill(mut self) -> Result<()> {
-        Ok(self.child.kill()?)
-    }
-
-    /// Asks it to stop cleanly.
-    pub(crate) fn ask_to_stop(&mut self) -> Result<()> {
-        Ok(self.child.terminate()?)
-    }
-
-    /// Whether it has stopped after [`Self::ask_to_stop`].
-    pub(crate) fn has_stopped(&mut self) -> Result<bool> {
-        match self.child.ended()? {
-            None => Ok(false),
-            Some(status) if status.success() => Ok(true),
-            Some(status) => bail!("node {} stopped with {status}; see {}", self.name, self.log.display()),
-        }
-    }
+    /// The topology, with the nodes' own addresses.
+    pub(crate) topology: Topology,
+    pub(crate) dir: PathBuf,
+    pub(crate) running: BTreeMap<String, NodeProcess>,
+    pub(super) launcher: Launcher,
 }
 
 impl Processes {
-    /// Starts all nodes of the topology with their data and output below `dir`. `flags` are more arguments for `tercet serve`.
+    /// Starts no node yet. With `pki` the nodes will speak TLS.
+    pub(crate) fn new(topology: &Topology, tercet: &Path, dir: &Path, pki: Option<Pki>) -> Result<Self> {
+        let harness = std::env::current_exe().context("finding this executable")?;
+        let launcher = Launcher::new(harness, tercet.to_owned(), pki)?;
+        Ok(Self { topology: topology.clone(), dir: dir.to_owned(), running: BTreeMap::new(), launcher })
+    }
+
+    /// Starts all voters of the topology. `flags` are more arguments for `tercet serve`.
     pub(crate) fn start(
         topology: &Topology,
         tercet: &Path,
@@ -127,66 +39,74 @@ impl Processes {
         tls: bool,
         flags: &[String],
     ) -> Result<Self> {
-        let topology_file = dir.join("topology.toml");
+        let topology_file = dir.join(TOPOLOGY_FILE);
         write_topology(topology, &topology_file)?;
         let pki = tls.then(|| Pki::make(tercet, &topology_file, &dir.join("certs"))).transpose()?;
-        let mut started = Self { nodes: Vec::new(), metrics: metrics_of(topology), pki };
-        for node in &topology.nodes {
-            let workers = workers_each(topology.nodes.len());
-            let node = NodeProcess::start_with(
-                &node.name,
-                &topology_file,
-                (tercet, flags),
-                dir,
-                workers,
-                started.pki.as_ref(),
-            )?;
-            started.nodes.push(node);
+        let mut processes = Self::new(topology, tercet, dir, pki)?;
+        for node in topology.voters() {
+            processes.start_node(&node.name, TOPOLOGY_FILE, flags)?;
         }
-        Ok(started)
+        Ok(processes)
     }
 
-    pub(super) fn metrics(&self) -> &[String] {
-        &self.metrics
+    /// Starts a node with a topology file of the directory. The output of its earlier runs is kept.
+    pub(crate) fn start_node(&mut self, name: &str, topology_file: &str, flags: &[String]) -> Result<()> {
+        // The voters share this machine's cores, so one worker per core in each runtime would only make them compete.
+        let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
+        let workers = (cores / self.topology.voters().count().max(1)).max(1);
+        let config = NodeConfig {
+            name: name.to_owned(),
+            topology_file: self.dir.join(topology_file),
+            data_dir: self.dir.join(name),
+            log: self.dir.join(format!("{name}.log")),
+            flags: flags.to_vec(),
+            environment: vec![("TOKIO_WORKER_THREADS", workers.to_string())],
+            wrapper: Vec::new(),
+        };
+        let node = self.launcher.start(&config).with_context(|| format!("starting node {name}"))?;
+        self.running.insert(config.name, node);
+        Ok(())
     }
 
-    pub(super) fn position(&self, name: &str) -> Result<usize> {
-        self.nodes
-            .iter()
-            .position(|node| node.name == name)
-            .with_context(|| format!("node {name} does not run"))
+    /// Removes a node from those that run, so that the caller can end it.
+    pub(crate) fn take(&mut self, name: &str) -> Result<NodeProcess> {
+        self.running.remove(name).with_context(|| format!("node {name} does not run"))
     }
 
-    pub(super) fn kill(&mut self, name: &str) -> Result<()> {
-        let position = self.position(name)?;
-        self.metrics.remove(position);
-        self.nodes.remove(position).kill()
+    /// Kills a node, as a power cut would, and waits until it is gone.
+    pub(crate) fn kill(&mut self, name: &str) -> Result<()> {
+        Ok(self.take(name)?.child.kill()?)
     }
 
-    pub(super) fn certs(&self) -> Option<&Arc<Certs>> {
-        self.pki.as_ref().map(|pki| &pki.clients)
+    /// A node's use of CPU and memory since it was started.
+    pub(crate) fn usage(&self, name: &str) -> Result<Usage> {
+        Usage::of(self.running.get(name).with_context(|| format!("node {name} does not run"))?.child.pid())
     }
 
-    pub(super) fn usage(&self) -> Result<Vec<(String, Usage)>> {
-        self.nodes.iter().map(|node| Ok((node.name.clone(), node.usage()?))).collect()
+    /// Fails if a node has ended by itself, and quotes the end of its output.
+    pub(crate) fn check(&mut self) -> Result<()> {
+        self.running.values_mut().try_for_each(NodeProcess::check).map_err(|error| match &error {
+            // Nothing may have been written.
+            NodeError::Exited { log, .. } => {
+                anyhow!("{error}:\n{}", last_lines(&std::fs::read_to_string(log).unwrap_or_default()))
+            }
+            NodeError::System(_) => error.into(),
+        })
     }
 
-    pub(super) fn check(&mut self) -> Result<()> {
-        self.nodes.iter_mut().try_for_each(NodeProcess::check)
+    /// Asks all nodes to stop at the same time; otherwise followers that lost their leader would begin an election.
+    pub(crate) fn ask_to_stop(&mut self) -> Result<()> {
+        self.check()?;
+        Ok(self.running.values_mut().try_for_each(|node| node.child.terminate())?)
     }
 
     pub(super) fn stop(mut self) -> Result<()> {
-        self.check()?;
-        self.nodes.iter_mut().try_for_each(NodeProcess::ask_to_stop)?;
-        let deadline = Instant::now() + STOP_PATIENCE;
-        for node in &mut self.nodes {
-            while !node.has_stopped()? {
-                if Instant::now() >= deadline {
-                    bail!("node {} does not stop; see {}", node.name, node.log.display());
-                }
-                std::thread::sleep(POLL);
-            }
-        }
-        Ok(())
+        self.ask_to_stop()?;
+        Ok(self.running.values_mut().try_for_each(NodeProcess::wait_for_stop)?)
+    }
+
+    /// The address of a node's metrics page.
+    pub(super) fn metrics(&self, name: &str) -> Option<String> {
+        self.topology.node(name)?.metrics.clone()
     }
 }

@@ -4,7 +4,6 @@
 //! when all running nodes hold and have applied the same entries, and are led from the preferred zone, so that leadership does not
 //! move meanwhile.
 
-use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -15,7 +14,7 @@ use tercet_proto::v1;
 use tercet_proto::v1::change_member_request::Change;
 use tercet_replica::loopback::free_address;
 
-use crate::nodes::{NodeProcess, Usage, topology, workers_each, write_topology};
+use crate::nodes::{Processes, TOPOLOGY_FILE, Usage, topology};
 
 /// The node that joins.
 pub(super) const NEWCOMER: &str = "c2";
@@ -41,10 +40,7 @@ pub(super) struct Point {
 
 /// The nodes and their clients.
 pub(super) struct Cluster {
-    topology: Topology,
-    tercet: PathBuf,
-    dir: PathBuf,
-    running: BTreeMap<String, NodeProcess>,
+    nodes: Processes,
     channels: Vec<Client>,
     observer: Client,
 }
@@ -54,27 +50,18 @@ impl Cluster {
     pub(super) fn start(disk: DiskSetting, channels: usize, tercet: &Path, dir: &Path) -> Result<Self> {
         let topology = with_newcomer(topology(disk)?)?;
         std::fs::create_dir_all(dir).with_context(|| dir.display().to_string())?;
-        write_topology(&topology, &dir.join("topology.toml"))?;
         let endpoints: Vec<String> = topology.voters().map(|node| node.client.clone()).collect();
         let connect = |_| Client::connect(endpoints.clone(), ClientOptions::default());
-        let names: Vec<String> = topology.voters().map(|node| node.name.clone()).collect();
-        let mut cluster = Self {
-            tercet: tercet.to_owned(),
-            dir: dir.to_owned(),
-            running: BTreeMap::new(),
+        Ok(Self {
             channels: (0..channels).map(connect).collect::<Result<_, _>>()?,
             observer: connect(0)?,
-            topology,
-        };
-        for name in names {
-            cluster.start_node(&name)?;
-        }
-        Ok(cluster)
+            nodes: Processes::start(&topology, tercet, dir, false, &[])?,
+        })
     }
 
     /// The topology that the nodes were started with.
     pub(super) fn topology(&self) -> &Topology {
-        &self.topology
+        &self.nodes.topology
     }
 
     /// The connections that the load's clients share.
@@ -89,29 +76,24 @@ impl Cluster {
 
     /// The node's data directory.
     pub(super) fn data_dir(&self, name: &str) -> PathBuf {
-        self.dir.join(name)
+        self.nodes.dir.join(name)
     }
 
     /// Starts a node.
     pub(super) fn start_node(&mut self, name: &str) -> Result<()> {
-        // The newcomer does not count here, because the others already have their share of the cores.
-        let workers = workers_each(self.topology.voters().count());
-        let file = self.dir.join("topology.toml");
-        let node = NodeProcess::start(name, &file, &self.tercet, &self.dir, workers, None)?;
-        self.running.insert(name.to_owned(), node);
-        Ok(())
+        self.nodes.start_node(name, TOPOLOGY_FILE, &[])
     }
 
     /// Kills a node, as a power cut would.
     pub(super) fn kill(&mut self, name: &str) -> Result<()> {
-        self.running.remove(name).with_context(|| format!("{name} does not run"))?.kill()
+        self.nodes.kill(name)
     }
 
     /// Stops a node cleanly; returns how long that took.
     pub(super) async fn stop_node(&mut self, name: &str) -> Result<Duration> {
-        let mut node = self.running.remove(name).with_context(|| format!("{name} does not run"))?;
+        let mut node = self.nodes.take(name)?;
         let begin = Instant::now();
-        node.ask_to_stop()?;
+        node.child.terminate()?;
         while !node.has_stopped()? {
             if begin.elapsed() >= STOP_PATIENCE {
                 bail!("{name} has not stopped after {STOP_PATIENCE:?}");
@@ -123,11 +105,8 @@ impl Cluster {
 
     /// Stops all nodes cleanly.
     pub(super) async fn stop(mut self) -> Result<()> {
-        self.check()?;
-        let names = self.running();
-        // All at the same time; otherwise followers that lost their leader would begin an election.
-        self.running.values_mut().try_for_each(NodeProcess::ask_to_stop)?;
-        for name in names {
+        self.nodes.ask_to_stop()?;
+        for name in self.running() {
             self.stop_node(&name).await?;
         }
         Ok(())
@@ -135,22 +114,22 @@ impl Cluster {
 
     /// A node's use of CPU and memory since it was started.
     pub(super) fn usage(&self, name: &str) -> Result<Usage> {
-        self.running.get(name).with_context(|| format!("{name} does not run"))?.usage()
+        self.nodes.usage(name)
     }
 
     /// An error if a node that should run has ended.
     pub(super) fn check(&mut self) -> Result<()> {
-        self.running.values_mut().try_for_each(NodeProcess::check)
+        self.nodes.check()
     }
 
     /// The names of the nodes that run.
     pub(super) fn running(&self) -> Vec<String> {
-        self.running.keys().cloned().collect()
+        self.nodes.running.keys().cloned().collect()
     }
 
     /// A node's status, if it answers.
     pub(super) async fn status_of(&self, name: &str) -> Option<v1::NodeStatus> {
-        self.observer.status(&self.topology.node(name)?.client).await.ok()
+        self.observer.status(&self.nodes.topology.node(name)?.client).await.ok()
     }
 
     /// A node's status of the group, if it answers.
@@ -166,11 +145,11 @@ impl Cluster {
         loop {
             self.check()?;
             let mut seen = Vec::new();
-            for name in self.running.keys() {
+            for name in self.nodes.running.keys() {
                 let status = self.group_of(name).await;
                 seen.extend(status.map(|status| (name.clone(), status)));
             }
-            let now = settled(&self.topology, self.running.len(), &seen);
+            let now = settled(&self.nodes.topology, self.nodes.running.len(), &seen);
             match now {
                 // The result must be the same twice, because requests of clients that have gone may still have been on their way.
                 Ok(now) if before.as_ref() == Some(&now) => return Ok(now),

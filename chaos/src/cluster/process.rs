@@ -16,19 +16,18 @@ mod topology;
 mod votes;
 
 use std::collections::BTreeMap;
-use std::ffi::OsString;
 use std::io;
-use std::net::{Ipv4Addr, SocketAddr};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
 use tercet_proto::client::{Client, ClientError, ClientOptions};
 use tercet_proto::tls::Certs;
+use tercet_proto::topology::Topology;
 use tercet_proto::v1;
-use tercet_replica::loopback::free_address;
-use tercet_testbed::child::{Child, Nursery, describe};
+use tercet_testbed::child::describe;
+use tercet_testbed::launcher::{Exit, Launcher, NodeConfig, NodeError, NodeProcess, write_topology};
 use tercet_testbed::pki::Pki;
 
 use super::loop_disk::{Cache, LoopDisk};
@@ -44,8 +43,6 @@ pub use crate::error::ClusterError;
 
 /// How long a process may take from its start until its first answer.
 const START_PATIENCE: Duration = Duration::from_secs(30);
-/// How long a process may take to stop when asked.
-const STOP_PATIENCE: Duration = Duration::from_secs(10);
 /// How long one request to a node may take.
 const ASK_PATIENCE: Duration = Duration::from_secs(1);
 /// Environment variable of `tercet serve`: the skew of its wall clock, in milliseconds.
@@ -73,39 +70,30 @@ pub struct ClusterOptions {
 /// A running cluster.
 #[derive(Debug)]
 pub struct ProcessCluster {
-    // Dropped in this order: the children before the thread that started them.
     nodes: Vec<Node>,
-    nursery: Nursery,
+    launcher: Launcher,
     network: Network,
     /// Set if blackholes drop packets; otherwise the proxies hold bytes.
     packets: Option<PacketFilter>,
     members: Members,
-    tercet: PathBuf,
-    pki: Option<Pki>,
     observer: Client,
 }
 
 #[derive(Debug)]
 struct Node {
     member: Member,
-    topology_file: PathBuf,
-    data_dir: PathBuf,
+    config: NodeConfig,
     disk: Option<LoopDisk>,
-    log: PathBuf,
     /// Where the node itself listens for clients.
     real_client: String,
     /// The proxy address that clients use.
     client_proxy: String,
-    /// The skew of its wall clock, in milliseconds.
-    clock_skew_ms: i64,
-    /// What is added to each flush of its log.
-    flush_delay: Option<Duration>,
     process: Mutex<Process>,
 }
 
 #[derive(Debug, Default)]
 struct Process {
-    child: Option<Child>,
+    launched: Option<NodeProcess>,
     /// The process should be running: no fault has killed it since its start.
     wanted: bool,
     /// It has been sent SIGSTOP, and no SIGCONT since.
@@ -146,24 +134,8 @@ impl Node {
     fn check(&self) -> Result<(), ClusterError> {
         let mut process = self.process();
         let wanted = process.wanted;
-        let Some(child) = &mut process.child else { return Ok(()) };
-        match child.ended().map_err(|error| self.error("asking for its state", &error))? {
-            Some(status) if wanted => Err(ClusterError::Crashed {
-                node: self.member.name.clone(),
-                how: describe(status),
-                log: self.log.display().to_string(),
-            }),
-            _ => Ok(()),
-        }
+        process.launched.as_mut().filter(|_| wanted).map_or(Ok(()), NodeProcess::check).map_err(cluster_error)
     }
-}
-
-/// The addresses of one node.
-#[derive(Debug, Clone)]
-pub(crate) struct Addresses {
-    peer: SocketAddr,
-    client: SocketAddr,
-    metrics: SocketAddr,
 }
 
 impl ProcessCluster {
@@ -194,28 +166,23 @@ impl ProcessCluster {
                 Some(PacketFilter::start().map_err(|error| ClusterError::io("the namespace", &error))?)
             }
         };
-        let real = real_addresses(&members)?;
-        let nodes = make_nodes(&members, (plan, flush_delay), &options, &mut network, &real).await?;
-        let pki = plan.tls.then(|| make_certificates(&members, plan, &options, &network, real.clone()));
-        let pki = pki.transpose()?;
-        let cluster = Self {
-            nodes,
-            nursery: Nursery::new(options.launcher)
-                .map_err(|error| ClusterError::io("the nursery", &error))?,
-            network,
-            packets,
-            members,
-            tercet: options.tercet,
-            observer: observer(&real, pki.as_ref())?,
-            pki,
-        };
+        let real = topology::for_plan(plan, !flush_delay.is_empty())?;
+        let mut for_clients = real.clone();
+        for node in &mut for_clients.nodes {
+            node.client = proxy(&mut network, plan, Endpoint::Clients, node.id, &node.client).await?;
+        }
+        let nodes =
+            make_nodes(&members, plan, flush_delay, &options, &mut network, &real, &for_clients).await?;
+        let pki = plan.tls.then(|| make_certificates(&for_clients, &options)).transpose();
+        let pki = pki.map_err(|error| ClusterError::io("certificates", &error))?;
+        let observer = observer(&real, pki.as_ref())?;
+        let launcher = Launcher::new(options.launcher, options.tercet, pki)
+            .map_err(|error| ClusterError::io("the launcher", &error))?;
+        let cluster = Self { nodes, launcher, network, packets, members, observer };
         for node in &cluster.nodes {
             cluster.launch(node)?;
         }
-        join_all(cluster.nodes.iter().map(|node| cluster.answers(node)))
-            .await
-            .into_iter()
-            .collect::<Result<(), _>>()?;
+        cluster.all_answer(cluster.members.iter().as_slice()).await?;
         cluster.leader().await?;
         probe::healthy(&cluster.network, &cluster.members).await?;
         Ok(cluster)
@@ -258,7 +225,7 @@ impl ProcessCluster {
 
     /// The clients' certificates, if the nodes speak TLS.
     pub fn certs(&self) -> Option<Arc<Certs>> {
-        self.pki.as_ref().map(|pki| pki.clients.clone())
+        self.launcher.pki.as_ref().map(|pki| pki.clients.clone())
     }
 
     /// A client of the harness that talks to nodes directly.
@@ -322,23 +289,15 @@ impl ProcessCluster {
         }
         let running = |node: &Node| node.process().wanted;
         for node in self.nodes.iter().filter(|node| running(node)) {
-            if let Some(child) = &mut node.process().child {
-                child.terminate().map_err(|error| node.error("stopping it", &error))?;
+            if let Some(launched) = &mut node.process().launched {
+                launched.child.terminate().map_err(|error| node.error("stopping it", &error))?;
             }
         }
         for node in self.nodes.iter().filter(|node| running(node)) {
             let mut process = node.process();
             process.wanted = false;
-            let Some(child) = &mut process.child else { continue };
-            let status = tokio::task::block_in_place(|| child.wait_or_kill(STOP_PATIENCE))
-                .map_err(|error| node.error("waiting for its end", &error))?;
-            if let Some(status) = status.filter(|status| !status.success()) {
-                return Err(ClusterError::Crashed {
-                    node: node.member.name.clone(),
-                    how: format!("{} when asked to stop", describe(status)),
-                    log: node.log.display().to_string(),
-                });
-            }
+            let Some(launched) = &mut process.launched else { continue };
+            tokio::task::block_in_place(|| launched.wait_for_stop()).map_err(cluster_error)?;
         }
         Ok(())
     }
@@ -348,29 +307,10 @@ impl ProcessCluster {
     }
 
     fn launch(&self, node: &Node) -> Result<(), ClusterError> {
-        let mut arguments: Vec<OsString> = vec![
-            "serve".into(),
-            "--topology".into(),
-            node.topology_file.clone().into(),
-            "--node".into(),
-            node.member.name.clone().into(),
-            "--data-dir".into(),
-            node.data_dir.clone().into(),
-        ];
-        let mut program = self.tercet.as_path();
-        if let Some(delay) = node.flush_delay {
-            arguments = [slow_flush::arguments(delay, program), arguments].concat();
-            program = Path::new(slow_flush::PROGRAM);
-        }
-        let skew = (node.clock_skew_ms != 0).then(|| (CLOCK_SKEW_VARIABLE, node.clock_skew_ms.to_string()));
-        let certs = self.pki.as_ref().map(|pki| pki.of_node(&node.member.name));
-        let environment: Vec<_> = skew.into_iter().chain(certs).collect();
-        let child = self
-            .nursery
-            .start(&node.member.name, program, &arguments, &environment, &node.log)
-            .map_err(|error| node.error("starting it", &error))?;
+        let launched =
+            self.launcher.start(&node.config).map_err(|error| node.error("starting it", &error))?;
         let mut process = node.process();
-        process.child = Some(child);
+        process.launched = Some(launched);
         process.wanted = true;
         process.paused = false;
         process.starts += 1;
@@ -404,18 +344,18 @@ fn not_recovered(within: Duration, state: impl Into<String>) -> ClusterError {
     ClusterError::NotRecovered { within, state: state.into() }
 }
 
-fn real_addresses(members: &Members) -> Result<BTreeMap<u64, Addresses>, ClusterError> {
-    let free = || {
-        let address = free_address().map_err(|error| ClusterError::io("an address for a node", &error))?;
-        Ok(SocketAddr::V4(address))
-    };
-    let of_node =
-        |member: &Member| Ok((member.id, Addresses { peer: free()?, client: free()?, metrics: free()? }));
-    members.iter().map(of_node).collect()
+fn cluster_error(error: NodeError) -> ClusterError {
+    match error {
+        NodeError::Exited { node, exit, status, log } => {
+            let when = if exit == Exit::ByItself { "" } else { " when asked to stop" };
+            ClusterError::Crashed { node, how: describe(status) + when, log: log.display().to_string() }
+        }
+        NodeError::System(_) => ClusterError::Harness(error.to_string()),
+    }
 }
 
-fn observer(real: &BTreeMap<u64, Addresses>, pki: Option<&Pki>) -> Result<Client, ClusterError> {
-    let endpoints = real.values().map(|addresses| addresses.client.to_string()).collect();
+fn observer(real: &Topology, pki: Option<&Pki>) -> Result<Client, ClusterError> {
+    let endpoints = real.nodes.iter().map(|node| node.client.clone()).collect();
     let options = ClientOptions {
         attempt_timeout: ASK_PATIENCE,
         connect_timeout: ASK_PATIENCE,
@@ -426,84 +366,85 @@ fn observer(real: &BTreeMap<u64, Addresses>, pki: Option<&Pki>) -> Result<Client
     Client::connect(endpoints, options).map_err(|error| ClusterError::Harness(error.to_string()))
 }
 
+/// Starts the proxies between the nodes, and prepares each node's files and disk. Both topologies list the nodes in the members' order.
 async fn make_nodes(
     members: &Members,
-    (plan, flush_delay): (&ClusterPlan, &BTreeMap<String, Span>),
+    plan: &ClusterPlan,
+    flush_delay: &BTreeMap<String, Span>,
     options: &ClusterOptions,
     network: &mut Network,
-    real: &BTreeMap<u64, Addresses>,
+    real: &Topology,
+    for_clients: &Topology,
 ) -> Result<Vec<Node>, ClusterError> {
-    let no_proxy = |error: io::Error| ClusterError::io("a proxy", &error);
-    let mut client_proxies = BTreeMap::new();
-    for (id, addresses) in real {
-        let to = Endpoint::Node(*id);
-        let (from, upstream) = (Endpoint::Clients, addresses.client);
-        client_proxies
-            .insert(*id, network.proxy(from, to, upstream, local(plan, from, to)).await.map_err(no_proxy)?);
-    }
     let mut nodes = Vec::new();
-    for member in members.iter() {
-        let own =
-            real.get(&member.id).ok_or_else(|| ClusterError::Harness("a node without addresses".into()))?;
-        let mut seen = BTreeMap::from([(member.id, own.clone())]);
-        for other in members.iter().filter(|other| *other != member) {
-            let (Some(theirs), Some(client)) = (real.get(&other.id), client_proxies.get(&other.id)) else {
-                continue;
-            };
-            let (from, to) = (member.endpoint(), other.endpoint());
-            let peer = network.proxy(from, to, theirs.peer, local(plan, from, to)).await;
-            let peer = peer.map_err(no_proxy)?;
-            seen.insert(other.id, Addresses { peer, client: *client, metrics: theirs.metrics });
+    for ((member, own), proxied) in members.iter().zip(&real.nodes).zip(&for_clients.nodes) {
+        let mut view = for_clients.clone();
+        for node in &mut view.nodes {
+            if node.id == own.id {
+                node.client.clone_from(&own.client);
+            } else {
+                node.peer = proxy(network, plan, member.endpoint(), node.id, &node.peer).await?;
+            }
         }
-        let topology_file = options.log_dir.join(format!("{}.toml", member.name));
-        write_topology(&topology_file, &topology::render(members, plan, &seen, !flush_delay.is_empty())?)?;
-        let log = options.log_dir.join(format!("{}.log", member.name));
-        // Every start appends to it; an earlier run's output is removed.
-        std::fs::File::create(&log).map_err(|error| ClusterError::io(log.display(), &error))?;
-        let data_dir = options.data_dir.join(&member.name);
-        let disk = plan.loop_disk_mib.map(|mib| LoopDisk::make(&data_dir, mib, options.cache)).transpose();
-        let disk = disk.map_err(|error| ClusterError::io("a disk whose power can be cut", &error))?;
+        let dir = options.data_dir.join(&member.name);
+        let disk = plan.loop_disk_mib.map(|mib| LoopDisk::make(&dir, mib, options.cache)).transpose();
         nodes.push(Node {
             member: member.clone(),
-            topology_file,
-            data_dir: data_dir.join("data"),
-            disk,
-            log,
-            real_client: own.client.to_string(),
-            client_proxy: client_proxies.get(&member.id).map(ToString::to_string).unwrap_or_default(),
-            clock_skew_ms: plan.clock_skew_ms.get(&member.name).copied().unwrap_or(0),
-            flush_delay: flush_delay.get(&member.name).map(|delay| (*delay).into()),
+            disk: disk.map_err(|error| ClusterError::io("a disk whose power can be cut", &error))?,
+            config: prepare_node(&member.name, &view, plan, flush_delay.get(&member.name), options)?,
+            real_client: own.client.clone(),
+            client_proxy: proxied.client.clone(),
             process: Mutex::default(),
         });
     }
     Ok(nodes)
 }
 
-/// Clients may check a node's certificate against the address that they dial, which is that of its proxy.
-fn make_certificates(
-    members: &Members,
+/// Starts a proxy to an address of a node. In a namespace, the proxy has a local address that identifies its packets.
+async fn proxy(
+    network: &mut Network,
     plan: &ClusterPlan,
+    from: Endpoint,
+    to: u64,
+    upstream: &str,
+) -> Result<String, ClusterError> {
+    let local =
+        (plan.network == NetworkKind::Namespace).then(|| packets::address_of(from, Endpoint::Node(to)));
+    network
+        .proxy_to_node(from, to, upstream, local)
+        .await
+        .map_err(|error| ClusterError::io("a proxy", &error))
+}
+
+/// Writes a node's own topology file, empties its log, and returns the settings of its process.
+fn prepare_node(
+    name: &str,
+    view: &Topology,
+    plan: &ClusterPlan,
+    flush_delay: Option<&Span>,
     options: &ClusterOptions,
-    network: &Network,
-    mut addresses: BTreeMap<u64, Addresses>,
-) -> Result<Pki, ClusterError> {
-    for (from, to, proxy) in network.addresses() {
-        if let (Endpoint::Clients, Endpoint::Node(id)) = (from, to) {
-            addresses.entry(id).and_modify(|node| node.client = proxy);
-        }
-    }
+) -> Result<NodeConfig, ClusterError> {
+    let topology_file = options.log_dir.join(format!("{name}.toml"));
+    write_topology(view, &topology_file).map_err(|error| ClusterError::Harness(error.to_string()))?;
+    let log = options.log_dir.join(format!("{name}.log"));
+    std::fs::File::create(&log).map_err(|error| ClusterError::io(log.display(), &error))?;
+    let skew_ms = plan.clock_skew_ms.get(name).filter(|ms| **ms != 0);
+    Ok(NodeConfig {
+        name: name.to_owned(),
+        topology_file,
+        data_dir: options.data_dir.join(name).join("data"),
+        log,
+        flags: Vec::new(),
+        environment: skew_ms.map(|ms| (CLOCK_SKEW_VARIABLE, ms.to_string())).into_iter().collect(),
+        wrapper: flush_delay.map(|delay| slow_flush::wrapper((*delay).into())).unwrap_or_default(),
+    })
+}
+
+/// Clients may check a node's certificate against the address that they dial, which is that of its proxy.
+fn make_certificates(for_clients: &Topology, options: &ClusterOptions) -> io::Result<Pki> {
     let dir = options.data_dir.join("certs");
-    std::fs::create_dir_all(&dir).map_err(|error| ClusterError::io(dir.display(), &error))?;
+    std::fs::create_dir_all(&dir)?;
     let file = dir.join("topology.toml");
-    write_topology(&file, &topology::render(members, plan, &addresses, false)?)?;
-    Pki::make(&options.tercet, &file, &dir).map_err(|error| ClusterError::io("certificates", &error))
-}
-
-/// The address that a proxy needs so that its packets can be identified.
-fn local(plan: &ClusterPlan, from: Endpoint, to: Endpoint) -> Option<Ipv4Addr> {
-    (plan.network == NetworkKind::Namespace).then(|| packets::address_of(from, to))
-}
-
-fn write_topology(path: &Path, text: &str) -> Result<(), ClusterError> {
-    std::fs::write(path, text).map_err(|error| ClusterError::io(path.display(), &error))
+    write_topology(for_clients, &file)?;
+    Pki::make(&options.tercet, &file, &dir)
 }

@@ -6,28 +6,28 @@
 //! Invariant: the node keeps the process id that was started, so signals reach it as they do without strace.
 
 use std::ffi::OsString;
-use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
 /// The program to start in the node's place.
-pub(crate) const PROGRAM: &str = "strace";
+const PROGRAM: &str = "strace";
 /// The portable disk flushes with these calls. It uses `pwritev2` only for synchronous writes.
 const FLUSHES: &str = "fdatasync,pwritev2";
 
-/// The arguments with which [`PROGRAM`] runs `program`. The program's own arguments follow them.
-pub(crate) fn arguments(delay: Duration, program: &Path) -> Vec<OsString> {
+/// The command that runs a program with delayed flushes. The program and its arguments follow it.
+pub(crate) fn wrapper(delay: Duration) -> Vec<OsString> {
     let (trace, inject) =
         (format!("trace={FLUSHES}"), format!("inject={FLUSHES}:delay_exit={}", delay.as_micros()));
     let options = ["-D", "-f", "--seccomp-bpf", "-qq", "-o", "/dev/null", "-e", &trace, "-e", &inject];
-    options.into_iter().map(OsString::from).chain([program.into()]).collect()
+    [PROGRAM].into_iter().chain(options).map(OsString::from).collect()
 }
 
 /// The reason why flushes cannot be delayed here; none if they can.
 #[must_use]
 pub fn why_not() -> Option<String> {
     let tried = Command::new(PROGRAM)
-        .args(arguments(Duration::from_millis(1), Path::new("true")))
+        .args(&wrapper(Duration::from_millis(1))[1..])
+        .arg("true")
         .stdin(Stdio::null())
         .output();
     let why = match tried {

@@ -1,7 +1,9 @@
-//! Code that the chaos harness and the benchmarks share: finding the program under test, processes that end with their parent,
+//! Code that the chaos harness and the benchmarks share: finding and starting the program under test, processes that end with their parent,
 //! the network between them, their certificates, the ownership of output files, and a naive model of the ledger.
 
 pub mod child;
+#[doc(hidden)]
+pub mod launcher;
 pub mod oracle;
 #[doc(hidden)]
 pub mod owned;

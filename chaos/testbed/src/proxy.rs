@@ -98,6 +98,19 @@ impl Network {
         self.proxies.push(Proxy { from, to, address, task: tokio::spawn(accept(listener, route, seed)) });
         Ok(address)
     }
+
+    /// Like [`Network::proxy`], for an address of the node with the id `to` as a topology has it.
+    #[doc(hidden)]
+    pub async fn proxy_to_node(
+        &mut self,
+        from: Endpoint,
+        to: u64,
+        upstream: &str,
+        local: Option<Ipv4Addr>,
+    ) -> std::io::Result<String> {
+        let upstream = upstream.parse().map_err(std::io::Error::other)?;
+        Ok(self.proxy(from, Endpoint::Node(to), upstream, local).await?.to_string())
+    }
 }
 
 /// A listener and its connections.

@@ -14,6 +14,7 @@ use crate::cluster::packets::{Dialled, PacketFilter};
 use crate::error::ClusterError;
 use crate::members::Member;
 use crate::scenario::grey::Loss;
+use tercet_testbed::launcher::NodeProcess;
 use tercet_testbed::proxy::{Endpoint, LinkCounts, LinkFault};
 
 impl ProcessCluster {
@@ -93,12 +94,12 @@ impl ProcessCluster {
             node.check()?;
             let mut process = node.process();
             process.wanted = false;
-            if let Some(child) = &mut process.child {
+            if let Some(NodeProcess { child, .. }) = &mut process.launched {
                 child.begin_kill().map_err(|error| node.error("killing it", &error))?;
             }
         }
         for node in self.of(hit) {
-            if let Some(child) = &mut node.process().child {
+            if let Some(NodeProcess { child, .. }) = &mut node.process().launched {
                 child.kill().map_err(|error| node.error("killing it", &error))?;
             }
         }
@@ -124,7 +125,7 @@ impl ProcessCluster {
     pub fn lose_disks(&self, hit: &[Member]) -> Result<(), ClusterError> {
         self.kill(hit)?;
         for node in self.of(hit) {
-            tokio::task::block_in_place(|| std::fs::remove_dir_all(&node.data_dir))
+            tokio::task::block_in_place(|| std::fs::remove_dir_all(&node.config.data_dir))
                 .map_err(|error| node.error("deleting its data", &error))?;
         }
         Ok(())
@@ -176,7 +177,7 @@ impl ProcessCluster {
             node.check()?;
             let mut process = node.process();
             if process.wanted
-                && let Some(child) = &mut process.child
+                && let Some(NodeProcess { child, .. }) = &mut process.launched
             {
                 let (sent, what) =
                     if paused { (child.pause(), "pausing it") } else { (child.resume(), "resuming it") };
@@ -211,7 +212,7 @@ impl ProcessCluster {
             }
         }
         for node in self.of(hit) {
-            if let Some(child) = &mut node.process().child {
+            if let Some(NodeProcess { child, .. }) = &mut node.process().launched {
                 child.kill().map_err(|error| node.error("killing it", &error))?;
             }
         }
@@ -277,7 +278,7 @@ impl ProcessCluster {
     /// The system refuses.
     pub fn restore_power(&self, hit: &[Member]) -> Result<(), ClusterError> {
         for node in self.of(hit) {
-            node.process().child = None;
+            node.process().launched = None;
             if let Some(disk) = &node.disk {
                 tokio::task::block_in_place(|| disk.restore())
                     .map_err(|error| node.error("mounting its disk again", &error))?;

@@ -28,7 +28,7 @@ impl ProcessCluster {
         let hit = self.left_behind();
         self.kill(&hit)?;
         for node in self.of(&hit) {
-            let dir = node.data_dir.display().to_string();
+            let dir = node.config.data_dir.display().to_string();
             self.command(&["rejoin", "--data-dir", &dir, "--endpoint", &endpoint]).await?;
             let mut process = node.process();
             (process.left_behind, process.gone) = (false, false);
@@ -38,8 +38,8 @@ impl ProcessCluster {
     }
 
     async fn command(&self, arguments: &[&str]) -> Result<(), ClusterError> {
-        let mut command = Command::new(&self.tercet);
-        command.envs(self.pki.as_ref().map(Pki::of_clients));
+        let mut command = Command::new(&self.launcher.tercet);
+        command.envs(self.launcher.pki.as_ref().map(Pki::of_clients));
         command.args(arguments).stdin(Stdio::null()).kill_on_drop(true);
         let verb = arguments.first().copied().unwrap_or_default();
         let ended = tokio::time::timeout(PATIENCE, command.output()).await;

@@ -44,9 +44,9 @@ impl ProcessCluster {
     async fn votes_of(&self, node: &Node, incarnation: u64) -> Result<Vec<StoredVote>, ClusterError> {
         let harness =
             |why: String| ClusterError::Harness(format!("the votes of node {}: {why}", node.member.name));
-        let output = Command::new(&self.tercet)
+        let output = Command::new(&self.launcher.tercet)
             .args(["inspect", "--json"])
-            .arg(&node.data_dir)
+            .arg(&node.config.data_dir)
             .stdin(Stdio::null())
             .kill_on_drop(true)
             .output()
