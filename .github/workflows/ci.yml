@@ -36,3 +36,19 @@ jobs:
           git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - name: Run the checks
         run: bash .ci/run --allow-missing-data
+
+  # The job above uses the oldest compiler that builds Tercet, which docs/deployment.md does not allow for production.
+  production-compiler:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 120
+    container:
+      image: rust:1.98.1-bookworm
+      options: --privileged --init
+    steps:
+      - uses: actions/checkout@v5
+      - name: Run the tests, and a scenario on optimised programs
+        run: |
+          git config --global --add safe.directory "$GITHUB_WORKSPACE"
+          cargo test --workspace --locked
+          cargo build --workspace --release --locked
+          target/release/tercet-chaos run chaos/scenarios/whole-story.toml --fail-on-skip
