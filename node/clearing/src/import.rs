@@ -17,7 +17,7 @@
 //! | `sources` | the transaction of an entry, for `tercet deliver` |
 //! | `returns`, `groups`, `originals`, `held` | the payments of a return |
 //! | `twins`, `programs`, `versions` | what repeats an imported payment, a program's, or a message |
-//! | `details`, `repetitions`, `confirmed` | what only looks like a repetition, and what may be one |
+//! | `details`, `columns`, `repetitions`, `confirmed` | what only looks like a repetition, and what may be one |
 //! | `guard`, `history`, `claims`, `summary` | finds those in the journal, also while another import runs |
 //! | `send`, `slots` | books entries in order, and decides about keys that are taken |
 //! | `run` | takes the files through these steps |
@@ -28,6 +28,7 @@ mod books;
 mod calendar;
 mod check;
 mod claims;
+mod columns;
 mod complete;
 mod confirmed;
 mod details;
@@ -91,6 +92,8 @@ pub struct Order {
     pub roll_late: bool,
     pub allow_test: bool,
     pub payload: Option<Payload>,
+    /// Whether a changed row counts as the booked payment unless it certainly has another customer.
+    pub assumes_same_customers: bool,
     /// Whether a file is held back until it is known to be complete.
     pub only_complete: bool,
     /// The transactions that the operator knows to be no repetitions, as `FILE` or `FILE#POSITION`.
@@ -122,6 +125,7 @@ impl<'a> Import<'a> {
             is_check,
             takes_tests: order.allow_test,
             payload: order.payload,
+            assumes_same_customers: order.assumes_same_customers,
             demands_proof: order.only_complete,
             confirmed: Arc::clone(&self.confirmed),
         };

@@ -216,7 +216,9 @@ impl<'h> Sorter<'h> {
     ) -> Result<(), Failure> {
         let Self { declared, sources, .. } = self;
         let is_credit = declared.of_banks(entry, Side::Credit).next().is_some();
-        let details = if is_credit { sources.details(entry)? } else { Details::Foreign };
+        // A row is restored only where delivery would stop otherwise, so that the plans of 0.4.0 keep their bytes.
+        let details =
+            if is_credit { sources.details(entry, !self.may_lack_originals)? } else { Details::Foreign };
         if details == Details::Missing && !self.may_lack_originals {
             let why = format!(
                 "delivery has stopped at seq {} (key {}): the journal does not keep its details, so it needs the original. \
@@ -226,7 +228,7 @@ impl<'h> Sorter<'h> {
             );
             return Err(Failure::new(FailureKind::InPart, why));
         }
-        let paid_details = target.map(|(_, paid)| sources.details(paid)).transpose()?;
+        let paid_details = target.map(|(_, paid)| sources.details(paid, false)).transpose()?;
         let is_return = entry.link.as_ref().is_some_and(|link| link.relation() == Relation::Returns);
         let is_pair = entry.postings.len() == 2;
         let message = |booked: Booked<'_>| match (&details, target) {

@@ -1,19 +1,17 @@
 //! Compares what a transaction says of its customers with what the journal has kept of the entry that has its references. Pure.
 //!
-//! Invariant: saving a file again is not taken for a difference. Against a hash, that holds for one of the usual changes at a time.
+//! Invariant: neither a new status nor saving a file again is taken for another customer. A row whose hash is kept is restored first, and
+//! then compared like one that is kept whole.
 
 use std::collections::BTreeMap;
 
 use tercet_iso20022::write::forward::customers;
-use tercet_proto::canonical::{Hash, sha256};
+use tercet_proto::canonical::sha256;
 use tercet_proto::v1;
 
+use super::columns::{Columns, Subject, as_number, cells, may_hide_harmless_change, subject};
 use super::originals::transaction_xml;
 use super::payload::Kept;
-
-/// A wider row is not compared with a hash that it does not have.
-const MOST_TRIED_COLUMNS: usize = 16;
-const MOST_LOST_ZEROS: usize = 12;
 use crate::participants::bank_name;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -21,60 +19,30 @@ pub(super) enum Details {
     Same,
     /// The journal has kept too little.
     Unknown,
+    /// A row has changed, and that may or may not concern its customers.
+    Changed,
     Different,
 }
 
-/// `text` is the element of a message's transaction, or the other columns of a row.
-pub(super) fn compare(text: &str, entry: &v1::Entry) -> Details {
+/// `text` is the element of a message's transaction, or the other columns of a row. Only a row has `columns`.
+pub(super) fn compare(text: &str, columns: Option<&Columns>, entry: &v1::Entry) -> Details {
     let is_row = entry.references.as_ref().is_none_or(|ids| ids.message_id.is_empty());
     match Kept::of(transaction_xml(entry)) {
         Kept::Element(kept) | Kept::Columns(kept) if kept == text => Details::Same,
         Kept::Nothing if text.is_empty() => Details::Same,
         Kept::Withheld { hash: Some(hash), .. } if hash == sha256(text.as_bytes()) => Details::Same,
         Kept::Element(kept) => of_elements(text, kept),
-        Kept::Columns(kept) => of_rows(text, kept),
+        Kept::Columns(kept) if columns.is_some() => of_rows(text, kept),
         // A row's cells are cleaned before they are hashed, and an element's blanks and prefixes are not.
         Kept::Withheld { hash: Some(hash), .. } if is_row && !text.is_empty() => {
-            if was_saved_otherwise(text, &hash) { Details::Unknown } else { Details::Different }
+            match columns.map(|columns| columns.restore(text, &hash)) {
+                Some(Some(booked)) => of_rows(text, &booked),
+                Some(None) if may_hide_harmless_change(text) => Details::Changed,
+                _ => Details::Different,
+            }
         }
-        Kept::Withheld { .. } | Kept::Nothing => Details::Unknown,
+        Kept::Columns(_) | Kept::Withheld { .. } | Kept::Nothing => Details::Unknown,
     }
-}
-
-/// Each with its header.
-type Cells = Vec<(String, String)>;
-
-/// Whether a hash is of this row before one column was moved, its headers changed case, or its numbers lost their first zeros.
-fn was_saved_otherwise(row: &str, hash: &Hash) -> bool {
-    let inner = row.trim_start_matches("{\"").trim_end_matches("\"}");
-    let cells = inner.split("\",\"").filter_map(|cell| cell.split_once("\":\""));
-    let cells: Cells = cells.map(|(header, cell)| (header.into(), cell.into())).collect();
-    if cells.len() > MOST_TRIED_COLUMNS {
-        return true;
-    }
-    let fits = |change: &dyn Fn(&mut Cells)| {
-        let mut changed = cells.clone();
-        change(&mut changed);
-        let pairs = Vec::from_iter(changed.iter().map(|(header, cell)| format!("\"{header}\":\"{cell}\"")));
-        sha256(format!("{{{}}}", pairs.join(",")).as_bytes()) == *hash
-    };
-    let capitalized = |header: &str| {
-        let (first, rest) = header.split_at_checked(1).unwrap_or(("", header));
-        first.to_uppercase() + &rest.to_lowercase()
-    };
-    let cases: [fn(&str) -> String; 3] = [str::to_lowercase, str::to_uppercase, capitalized];
-    let places = || 0..cells.len();
-    let moved = |from, to| {
-        fits(&|row| {
-            let cell = row.remove(from);
-            row.insert(to, cell);
-        })
-    };
-    let padded = |at: usize, zeros| fits(&|row| row[at].1.insert_str(0, &"0".repeat(zeros)));
-    cases.iter().any(|case| fits(&|row| row.iter_mut().for_each(|(header, _)| *header = case(header))))
-        || places().any(|from| places().any(|to| moved(from, to)))
-        || places()
-            .any(|at| as_number(&cells[at].1).is_some() && (1..=MOST_LOST_ZEROS).any(|n| padded(at, n)))
 }
 
 fn of_elements(ours: &str, theirs: &str) -> Details {
@@ -92,66 +60,129 @@ fn of_elements(ours: &str, theirs: &str) -> Details {
     }
 }
 
-/// A number without the zeros that a spreadsheet drops.
-fn as_number(text: &str) -> Option<&str> {
-    let is_number = text.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.');
-    let text = if text.contains('.') { text.trim_end_matches('0').trim_end_matches('.') } else { text };
-    is_number.then(|| text.trim_start_matches('0'))
-}
-
 fn of_rows(ours: &str, theirs: &str) -> Details {
-    let [ours, theirs] = [ours, theirs].map(|text| {
-        let cells: BTreeMap<String, String> = serde_json::from_str(text).unwrap_or_default();
-        BTreeMap::from_iter(cells.into_iter().map(|(header, cell)| (header.to_lowercase(), cell)))
-    });
-    let differs = |ours: &str, theirs: &str| {
-        ours != theirs && as_number(ours).is_none_or(|number| Some(number) != as_number(theirs))
+    // By header: our cell and theirs. A missing one is empty.
+    let mut columns = BTreeMap::<String, [&str; 2]>::new();
+    for (side, row) in [ours, theirs].into_iter().enumerate() {
+        for (header, cell) in cells(row) {
+            columns.entry(header.to_lowercase()).or_default()[side] = cell;
+        }
+    }
+    let is_customer = |header: &str| subject(header, "") == Subject::Customer;
+    let has_customer = columns.iter().any(|(header, pair)| is_customer(header) && !pair.contains(&""));
+    let is_ignored = |header: &str, cell: &str| match subject(header, cell) {
+        Subject::Status => true,
+        Subject::Note if has_customer => true,
+        _ => cell.is_empty(),
     };
-    let [our_cells, their_cells] = [&ours, &theirs].map(|row| {
-        let mut cells = Vec::from_iter(row.values());
+    columns.retain(|header, pair| !pair.iter().all(|cell| is_ignored(header, cell)));
+
+    let differs = |one: &str, other: &str| {
+        !one.is_empty()
+            && one != other
+            && as_number(one).is_none_or(|number| Some(number) != as_number(other))
+    };
+    let edited = columns.iter().filter(|(_, [ours, theirs])| differs(ours, theirs) && !theirs.is_empty());
+    if let Some(is_of_customer) = edited.map(|(header, _)| is_customer(header)).max() {
+        return if is_of_customer { Details::Different } else { Details::Changed };
+    }
+    // A customer may also have been replaced under another header.
+    let [gained, lost] = [0, 1].map(|side| {
+        let is_unmatched = |cell| columns.values().all(|pair| differs(cell, pair[1 - side]));
+        columns
+            .iter()
+            .filter(|(_, pair)| is_unmatched(pair[side]))
+            .map(|(header, _)| is_customer(header))
+            .max()
+    });
+    let [our_cells, their_cells] = [0, 1].map(|side| {
+        let mut cells = Vec::from_iter(columns.values().map(|pair| pair[side]));
         cells.sort_unstable();
         cells
     });
-    if ours.iter().any(|(header, cell)| theirs.get(header).is_some_and(|kept| differs(cell, kept))) {
-        Details::Different
-    } else if our_cells == their_cells {
-        Details::Same
-    } else {
-        Details::Unknown
+    match gained.zip(lost) {
+        Some((true, _) | (_, true)) => Details::Changed,
+        _ if our_cells == their_cells => Details::Same,
+        _ => Details::Unknown,
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use tercet_iso20022::table::{Options, read_whole_payments};
+
     use super::super::payload::{Payload, stand_in};
-    use super::Details::{Different, Same, Unknown};
+    use super::Details::{Changed, Different, Same, Unknown};
     use super::*;
 
+    /// The verdict on `text` if `booked` was imported with this `--payload`.
+    fn verdict(booked: &str, kept: Payload, text: &str, columns: Option<&Columns>) -> Details {
+        let payload = stand_in("pacs.008", Some(kept), booked).unwrap_or_else(|| booked.to_owned());
+        let message_id = if columns.is_none() { "M" } else { "" }.to_owned();
+        let references = Some(v1::References { message_id, ..Default::default() });
+        compare(text, columns, &v1::Entry { payload: payload.into(), references, ..Default::default() })
+    }
+
+    /// The first row and the columns of a table, which is given as its other headers and cells, with `|` between the lines.
+    fn table(lines: &str) -> (String, Columns) {
+        let starts = ["id,date,from,to,amount,currency"].into_iter().chain(["1,2026-01-05,A,B,1,CNY"; 2]);
+        let file =
+            String::from_iter(starts.zip(lines.split('|')).map(|(start, rest)| format!("{start},{rest}\n")));
+        let payments = read_whole_payments(file.as_bytes(), &Options::default(), &[]).unwrap();
+        (payments.others(2).to_owned(), Columns::from_table(&payments))
+    }
+
     #[test]
-    fn another_customer_is_never_the_same_payment_whatever_the_journal_keeps() {
-        let (row, element) =
-            (r#"{"payee":"Freight","account":"007"}"#, "<T><Cdtr><Nm>Freight</Nm></Cdtr></T>");
-        // What was booked, what comes now, and the verdicts with the payloads full, hash and none.
-        for (booked, text, expected) in [
-            (row, row, [Same, Same, Unknown]),
-            (row, r#"{"payee":"Bakery","account":"007"}"#, [Different, Different, Unknown]),
-            (row, r#"{"account":"007","payee":"Freight"}"#, [Same, Unknown, Unknown]),
-            (row, r#"{"PAYEE":"Freight","Account":"007"}"#, [Same, Unknown, Unknown]),
-            (row, r#"{"payee":"007","account":"Freight"}"#, [Different, Different, Unknown]),
-            (row, r#"{"payee":"Freight","account":"7"}"#, [Unknown; 3]),
-            (row, "", [Unknown; 3]),
-            ("", row, [Unknown; 3]),
-            ("", "", [Same; 3]),
-            (element, "<p:T>\n<p:Cdtr> <p:Nm>Freight</p:Nm></p:Cdtr></p:T>", [Same, Unknown, Unknown]),
-            (element, "<T><Cdtr><Nm>Bakery</Nm></Cdtr></T>", [Different, Unknown, Unknown]),
+    fn a_new_status_is_never_another_customer_and_another_customer_is_never_the_same_payment() {
+        let plain = "payee,account|Li,007";
+        // What was booked, what comes now, and the verdicts with the payloads full and hash.
+        for (booked, now, expected) in [
+            (plain, plain, [Same; 2]),
+            (plain, "payee,account|Wu,007", [Different; 2]),
+            (plain, "account,payee|007,Li", [Same; 2]),
+            (plain, "PAYEE,ACCOUNT|Li,007", [Same; 2]),
+            (plain, "payee,account|007,Li", [Different; 2]),
+            (plain, "payee,account|Li,7", [Unknown; 2]),
+            (plain, "payee,account|,", [Unknown; 2]),
+            (plain, "beneficiary,account|Wu,007", [Changed, Different]),
+            (plain, "payee,account,status,sent_at|Li,007,x1,10:00", [Same; 2]),
+            (plain, "payee,account,batch|Li,007,4", [Unknown; 2]),
+            ("payee|", plain, [Unknown; 2]),
+            ("payee|", "payee|", [Same; 2]),
+            ("status|new", "status|paid", [Same; 2]),
+            (r#"payee,Payment Status|"L"",",NEW"#, r#"payee,Payment Status|"L"",",PAID"#, [Same; 2]),
+            ("状态,收款人|待处理,王", "状态,收款人|已发送,王", [Same; 2]),
+            ("state,payee|Sent,Li", "state,payee|,Li", [Same; 2]),
+            ("payee,step,paidOn|Li,open,", "payee,step,paidOn|Li,done,Monday", [Same; 2]),
+            ("payee,status|Li,S10", "payee,status|Li,S20|Wu,S10", [Same; 2]),
+            ("payee,status|Li,S10", "payee,status|Li,S20", [Same, Changed]),
+            ("payee,note|Li,call", "payee,note|Li,called", [Same, Changed]),
+            ("payee,status|Li,new", "payee,status|Wu,new|Li,new", [Different; 2]),
+            ("payee,status|Li,new", "payee,status|Wu,paid|Li,new", [Different, Changed]),
+            ("payee|Ready", "payee|Open", [Different; 2]),
+            ("paid_to|Li", "paid_to|Wu|Li", [Changed; 2]),
+            ("note|Li", "note|Wu", [Changed; 2]),
+            ("an|Open", "an|Wu", [Changed; 2]),
         ] {
-            let found = [Payload::Full, Payload::Hash, Payload::None].map(|kept| {
-                let payload = stand_in("pacs.008", Some(kept), booked).unwrap_or_else(|| booked.to_owned());
-                let message_id = if booked == element { "M" } else { "" }.to_owned();
-                let references = Some(v1::References { message_id, ..Default::default() });
-                compare(text, &v1::Entry { payload: payload.into(), references, ..Default::default() })
-            });
-            assert_eq!(found, expected, "{booked} {text}");
+            let (booked, _) = table(booked);
+            let (text, columns) = table(now);
+            let found =
+                [Payload::Full, Payload::Hash].map(|kept| verdict(&booked, kept, &text, Some(&columns)));
+            assert_eq!(found, expected, "{booked} {now}");
+            assert!(booked.is_empty() || verdict(&booked, Payload::None, &text, Some(&columns)) == Unknown);
+        }
+    }
+
+    #[test]
+    fn the_customers_of_a_message_are_compared_only_if_it_is_kept_whole() {
+        let booked = "<T><Cdtr><Nm>Freight</Nm></Cdtr></T>";
+        for (text, expected) in [
+            ("<p:T>\n<p:Cdtr> <p:Nm>Freight</p:Nm></p:Cdtr></p:T>", [Same, Unknown, Unknown]),
+            ("<T><Cdtr><Nm>Bakery</Nm></Cdtr></T>", [Different, Unknown, Unknown]),
+        ] {
+            let found =
+                [Payload::Full, Payload::Hash, Payload::None].map(|kept| verdict(booked, kept, text, None));
+            assert_eq!(found, expected, "{text}");
         }
     }
 }

@@ -13,6 +13,7 @@ use tercet_proto::v1::link::Relation;
 use tercet_proto::v1::posting::Side;
 
 use super::calendar::Calendar;
+use super::columns::Columns;
 use super::held::Unnamed;
 use super::input::Instruction;
 use super::keys::{Key, Mark};
@@ -73,6 +74,10 @@ pub(super) struct Draft<'a> {
     pub(super) bar: Option<Cause>,
     /// Its element, or the other columns of its row, whatever the journal keeps of them.
     pub(super) text: &'a str,
+    /// The other columns of its table. None: it is no row.
+    pub(super) columns: Option<&'a Columns>,
+    /// Whether a changed row counts as the booked payment unless it certainly has another customer.
+    pub(super) assumes_same_customers: bool,
     /// Whether its date is only that on which its message was made.
     pub(super) is_date_of_creation: bool,
     /// Whether the operator has said that it repeats nothing.
@@ -206,6 +211,8 @@ impl<'a> Draft<'a> {
             claim: None,
             bar: None,
             text: transaction.xml,
+            columns: transaction.columns,
+            assumes_same_customers: false,
             is_date_of_creation: transaction.is_date_of_creation,
             is_confirmed: false,
             sent_on: date,

@@ -207,10 +207,12 @@ impl<'b> Guard<'b> {
             for key in draft.former_key.take().into_iter().chain(draft.bar.map(|_| draft.key)) {
                 for attempt in 1..=LAST_ATTEMPT {
                     let Some(stored) = books.entry(key.text(attempt)).await? else { break };
-                    if holder(draft, &stored, &books.banks) == Holder::Same {
-                        outcome = Some(Outcome::known(draft, &stored, &books.banks));
-                        break;
-                    }
+                    outcome = Some(match holder(draft, &stored, &books.banks) {
+                        Holder::Same => Outcome::known(draft, &stored, &books.banks),
+                        Holder::Changed => Cause::ChangedRow.into(),
+                        Holder::Rejected | Holder::Other => continue,
+                    });
+                    break;
                 }
             }
             outcome.into_iter().for_each(|outcome| *slot = Slot::Decided(outcome));

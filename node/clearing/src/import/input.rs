@@ -15,6 +15,7 @@ use tercet_proto::canonical::CurrencySpec;
 use tercet_proto::text::quote;
 
 use super::books::Books;
+use super::columns::Columns;
 use super::complete;
 use super::confirmed::Confirmed;
 use super::files::InputFile;
@@ -38,7 +39,7 @@ pub(super) struct Part<'f> {
 #[derive(Debug)]
 enum Content {
     Message(Box<Message>),
-    Table(Box<Payments>, Form),
+    Table(Box<Payments>, Form, Columns),
     Other(OtherMessage),
     /// The instructions of a hidden or temporary file.
     PassedOver,
@@ -54,6 +55,7 @@ pub(super) struct Rules {
     pub(super) is_check: bool,
     pub(super) takes_tests: bool,
     pub(super) payload: Option<Payload>,
+    pub(super) assumes_same_customers: bool,
     /// Whether a file is held back until it is known to be complete.
     pub(super) demands_proof: bool,
     pub(super) confirmed: Arc<Confirmed>,
@@ -77,13 +79,22 @@ pub(super) struct Instruction<'a> {
     pub(super) objection: Option<verdict::Cause>,
     /// Its payment, if it is one of a group return.
     pub(super) returned: Option<&'a Division>,
+    /// The other columns of its table, if it is a row.
+    pub(super) columns: Option<&'a Columns>,
 }
 
 impl<'a> Instruction<'a> {
     /// One that says no more than its transaction.
     pub(super) fn plain(transaction: Transaction<'a>) -> Self {
         let addressed = [transaction.debited_agent, transaction.credited_agent];
-        Self { transaction, particulars: Particulars::default(), addressed, objection: None, returned: None }
+        Self {
+            transaction,
+            particulars: Particulars::default(),
+            addressed,
+            objection: None,
+            returned: None,
+            columns: None,
+        }
     }
 }
 
@@ -205,7 +216,8 @@ impl<'f> Reader<'f> {
                     .filter(is_news)
                     .for_each(|warning| self.host.warn(&format!("{}: {warning}", file.shown())));
             }
-            return Ok(vec![Content::Table(Box::new(payments), form)]);
+            let columns = Columns::from_table(&payments);
+            return Ok(vec![Content::Table(Box::new(payments), form, columns)]);
         }
         let content = |mut message: Message| {
             message.allow_currencies(&self.currencies);
@@ -238,7 +250,7 @@ impl Part<'_> {
     pub(super) fn type_name(&self) -> String {
         match &self.content {
             Content::Message(message) => message.type_name(),
-            Content::Table(_, Form::Xlsx) => "xlsx".to_owned(),
+            Content::Table(_, Form::Xlsx, _) => "xlsx".to_owned(),
             Content::Table(..) => "csv".to_owned(),
             Content::Other(other) => other.name.clone(),
             Content::PassedOver => String::new(),
@@ -255,7 +267,7 @@ impl Part<'_> {
         match (&self.content, &self.group) {
             (_, Some(Ok(payments))) => payments.len(),
             (Content::Message(message), _) => message.len() + usize::from(message.group_return().is_some()),
-            (Content::Table(payments, _), _) => payments.len(),
+            (Content::Table(payments, ..), _) => payments.len(),
             (Content::Other(_) | Content::PassedOver, _) => 0,
         }
     }
@@ -316,12 +328,14 @@ impl Part<'_> {
     /// Its transactions. Those of a table have their other columns in place of XML, and their date and amount only as values.
     pub(super) fn transactions(&self) -> Box<dyn Iterator<Item = Instruction<'_>> + '_> {
         match &self.content {
-            Content::Table(payments, _) => Box::new(payments.iter().zip(1..).map(|(row, position)| {
-                let objection = self.rules.forbids(row.from).then_some(verdict::Cause::OtherSender);
-                let transaction =
-                    Transaction { xml: payments.others(row.line), ..transaction_of(row, position) };
-                Instruction { objection, ..Instruction::plain(transaction) }
-            })),
+            Content::Table(payments, _, columns) => {
+                Box::new(payments.iter().zip(1..).map(|(row, position)| {
+                    let objection = self.rules.forbids(row.from).then_some(verdict::Cause::OtherSender);
+                    let transaction =
+                        Transaction { xml: payments.others(row.line), ..transaction_of(row, position) };
+                    Instruction { objection, columns: Some(columns), ..Instruction::plain(transaction) }
+                }))
+            }
             _ => Box::new((0..self.len()).filter_map(|index| self.transaction(index))),
         }
     }

@@ -240,6 +240,10 @@ impl<'a> Report<'a> {
                 Some(Cause::UnknownPayer) => advice_on_unknown(part, it.debited_agent),
                 Some(Cause::UnknownPayee) => advice_on_unknown(part, it.credited_agent),
                 Some(Cause::Objection(Objection::Test)) => "; --allow-test books it".to_owned(),
+                Some(Cause::ChangedRow) => {
+                    "; if its customers are the same, --assume-same-customers gives it its first answer"
+                        .to_owned()
+                }
                 Some(cause) if cause.doubt().is_some() => advice_on_doubt(part, it, cause),
                 _ if outcome.is_known => {
                     "; that was its first answer, and is final: send it under a new MsgId or id".to_owned()
@@ -287,7 +291,7 @@ impl<'a> Report<'a> {
             Remark::Announcement => format!("{key} is booked, although it only announces a cover payment; `tercet reverse --key {key}` undoes it"),
             Remark::Similar(seq) => format!("{key} is booked, although seq {seq} of a program may be the same transaction: compare them, and undo one with `tercet reverse`"),
             Remark::Repeats(seq, shared) => format!("{key} is booked, although it may repeat seq {seq}, which has {}: compare them, and undo one with `tercet reverse`", shared.words()),
-            Remark::Uncompared => "it is taken for the booked payment with its references, banks and amount, and is not booked again; the journal has kept too little of that one to compare their customers, which --payload full would allow; later payments of this file may be in the same case".to_owned(),
+            Remark::Uncompared => "it is taken for the booked payment with its references, banks and amount, and is not booked again; their customers cannot be compared, because their columns differ or the journal has kept too little without --payload full; later payments of this file may be in the same case".to_owned(),
             Remark::OtherBanks => format!("{key} is booked between other banks than {} and {}", printable(it.debited_agent), printable(it.credited_agent)),
         }));
         for bank in [it.debited_agent, it.credited_agent] {

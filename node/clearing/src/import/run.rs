@@ -183,6 +183,7 @@ impl Run<'_, '_> {
                     }
                     Ok(mut draft) => {
                         withhold(&mut draft, part.rules.payload);
+                        draft.assumes_same_customers = part.rules.assumes_same_customers;
                         Slot::Waiting(Box::new(draft))
                     }
                     Err(cause) => Slot::Decided(cause.into()),

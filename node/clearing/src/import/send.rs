@@ -262,6 +262,7 @@ impl<'b> Sender<'b> {
                     continue;
                 }
                 Holder::Rejected => Cause::KeysUsedUp.into(),
+                Holder::Changed => Cause::ChangedRow.into(),
                 Holder::Other => Cause::KeyTaken.into(),
             };
             *slot = Slot::Decided(outcome);

@@ -40,15 +40,17 @@ pub(super) enum Remark {
     Similar(u64),
     /// It looks like the imported payment with this seq.
     Repeats(u64, Shared),
-    /// The journal has kept too little to tell whether it has the same customers.
+    /// It cannot be told whether it has the same customers.
     Uncompared,
 }
 
 impl Remark {
     /// What has to be said of a payment that is taken for the one of a booked entry.
     pub(super) fn of_details(draft: &Draft<'_>, entry: &v1::Entry) -> Option<Self> {
-        (entry.link.is_none() && details::compare(draft.text, entry) == Details::Unknown)
-            .then_some(Self::Uncompared)
+        let is_open = || {
+            matches!(details::compare(draft.text, draft.columns, entry), Details::Unknown | Details::Changed)
+        };
+        (entry.link.is_none() && is_open()).then_some(Self::Uncompared)
     }
 }
 

@@ -1,7 +1,8 @@
 //! Finds what the transaction of an entry has said: in its payload, or else in the files from which it was imported.
 //!
-//! Invariants: a text from a file has the entry's hash, or without one is the only text with its references, amount and bank; the files are
-//! read once, and only if they are needed; their index lies in a file without a name, and takes 4 MiB of memory.
+//! Invariants: a text from a file has the entry's hash, also if it is a restored row, or without one is the only text with its references,
+//! amount and bank; the files are read once, and only if they are needed; their index lies in a file without a name, and takes
+//! 4 MiB of memory.
 
 use std::borrow::Cow;
 use std::fs::File;
@@ -16,6 +17,7 @@ use tercet_iso20022::table::Options;
 use tercet_proto::canonical::{CurrencySpec, Hash, sha256};
 use tercet_proto::v1;
 
+use super::columns::Columns;
 use super::files::{self, InputFile};
 use super::input::{Instruction, Part, Reader, Rules};
 use super::keys::{Key, is_given};
@@ -47,6 +49,8 @@ struct Index {
     /// The place of each chain's newest record, plus 1.
     heads: Vec<u64>,
     bytes: u64,
+    /// The other columns of the tables.
+    tables: Vec<Columns>,
 }
 
 impl Index {
@@ -55,7 +59,12 @@ impl Index {
     fn new(path: &Path) -> io::Result<Self> {
         let file = durable::open(path, Access::Private, OFlags::RDWR | OFlags::TRUNC)?;
         std::fs::remove_file(path)?;
-        Ok(Self { file: BufWriter::with_capacity(1 << 18, file), heads: vec![0; BUCKETS], bytes: 0 })
+        Ok(Self {
+            file: BufWriter::with_capacity(1 << 18, file),
+            heads: vec![0; BUCKETS],
+            bytes: 0,
+            tables: Vec::new(),
+        })
     }
 
     fn bucket(label: Key) -> usize {
@@ -183,7 +192,12 @@ impl<'h> Sources<'h> {
     }
 
     /// The details of an entry. Those of a row are missing only if they are withheld, or if there are files and none has the row.
-    pub(crate) fn details<'a>(&mut self, entry: &'a v1::Entry) -> Result<Details<'a>, Failure> {
+    /// With `may_restore`, a row that has changed since its import is put back into the form that has the entry's hash.
+    pub(crate) fn details<'a>(
+        &mut self,
+        entry: &'a v1::Entry,
+        may_restore: bool,
+    ) -> Result<Details<'a>, Failure> {
         let (Some((key, _)), Some(ids)) = (Key::parse(&entry.key), &entry.references) else {
             return Ok(Details::Foreign);
         };
@@ -196,7 +210,7 @@ impl<'h> Sources<'h> {
             Kept::Nothing => (None, None),
             Kept::Withheld { kind, hash } => (kind, hash),
         };
-        let found = self.find(entry, (key, ids), hash);
+        let found = self.find(entry, (key, ids), hash, may_restore && is_row);
         Ok(match found.map_err(|error| Failure::failed(format!("{}: {error}", self.scratch.display())))? {
             Some(text) if is_row => Details::Columns(text.into()),
             Some(text) => Details::Element(text.into(), kind),
@@ -209,6 +223,7 @@ impl<'h> Sources<'h> {
         entry: &v1::Entry,
         (key, ids): (Key, &v1::References),
         hash: Option<Hash>,
+        may_restore: bool,
     ) -> io::Result<Option<String>> {
         if !self.uses_files {
             return Ok(None);
@@ -231,6 +246,8 @@ impl<'h> Sources<'h> {
                 let is_ours = || bank.is_empty() || self.banks.owns(bank, account);
                 if hash.map_or_else(is_ours, |hash| hash == sha256(text.as_bytes())) {
                     is_open |= found.get_or_insert_with(|| text.to_owned()) != text;
+                } else if let Some(hash) = hash.filter(|_| may_restore && found.is_none()) {
+                    found = index.tables.iter().find_map(|columns| columns.restore(text, &hash));
                 }
             })?;
         }
@@ -249,6 +266,8 @@ impl<'h> Sources<'h> {
                 Vec::new()
             });
             for part in parts.iter().filter(|part| part.kind().moves_money()) {
+                let columns = part.transactions().next().and_then(|it| it.columns);
+                index.tables.extend(columns.filter(|columns| !index.tables.contains(columns)).cloned());
                 for it in part.transactions().filter(|it| it.fault.is_none()) {
                     let Some((labels, bank)) = labels_of(part, &it) else { continue };
                     labels.into_iter().try_for_each(|label| index.insert(label, bank, it.xml))?;

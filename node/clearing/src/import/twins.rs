@@ -22,6 +22,8 @@ use crate::participants::Banks;
 pub(super) enum Holder {
     /// The same transaction of the same message, perhaps saved in another way.
     Same,
+    /// A booked row that has changed since, perhaps in its customers.
+    Changed,
     /// A refused transaction of another message, or the note that voids a claim. It leaves the next suffix.
     Rejected,
     Other,
@@ -46,11 +48,13 @@ pub(super) fn holder(draft: &Draft<'_>, stored: &v1::StoredEntry, banks: &Banks)
     if has_same_postings
         && is_same_date
         && (ours.kind, &ours.references, &ours.link) == (theirs.kind, &theirs.references, &theirs.link)
-        && (stored.refused.is_some()
-            || ours.link.is_some()
-            || details::compare(draft.text, theirs) != Details::Different)
     {
-        Holder::Same
+        let is_booked_payment = stored.refused.is_none() && ours.link.is_none();
+        match is_booked_payment.then(|| details::compare(draft.text, draft.columns, theirs)) {
+            Some(Details::Different) => Holder::Other,
+            Some(Details::Changed) if !draft.assumes_same_customers => Holder::Changed,
+            _ => Holder::Same,
+        }
     } else if stored.refused.is_some() && !is_same_message || theirs.kind() == Kind::Note {
         Holder::Rejected
     } else {
@@ -109,7 +113,7 @@ pub(super) fn kinship(draft: &Draft<'_>, stored: &v1::StoredEntry, banks: &Banks
     let pays_alike = ours.postings.iter().all(|it| (it.amount, &it.currency) == (paid.minor_units, &paid.currency))
             && [draft.payee, draft.addressee].iter().any(|bank| banks.owns(bank, &paid.credited))
             // The parties of a pacs.009 are banks, which have several names.
-            && (draft.kind == MessageType::Pacs009 || details::compare(draft.text, theirs) != Details::Different);
+            && (draft.kind == MessageType::Pacs009 || details::compare(draft.text, draft.columns, theirs) != Details::Different);
     match uetr {
         _ if !is_of_sender => Kinship::None,
         Some(true) => Kinship::Twin,
@@ -140,8 +144,10 @@ pub(super) fn judge<'s>(draft: &Draft<'_>, entries: &[&'s v1::StoredEntry], bank
     if let Some((.., stored)) = own.iter().find(|(_, holder, _)| *holder == Holder::Same) {
         return Finding::Known(stored);
     }
-    if own.iter().any(|(_, holder, _)| *holder == Holder::Other) {
-        return Finding::Duplicate(Cause::KeyTaken);
+    for (found, cause) in [(Holder::Changed, Cause::ChangedRow), (Holder::Other, Cause::KeyTaken)] {
+        if own.iter().any(|(_, holder, _)| *holder == found) {
+            return Finding::Duplicate(cause);
+        }
     }
     let as_free = match entries.iter().map(|stored| kinship(draft, stored, banks)).max() {
         Some(Kinship::Twin) => return Finding::Duplicate(draft.as_duplicate()),

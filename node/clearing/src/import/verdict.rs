@@ -32,6 +32,8 @@ pub(super) enum Cause {
     Repeated,
     /// Another entry has its key.
     KeyTaken,
+    /// A booked row has its references, banks and amount, but it cannot be told whether it has the same customers.
+    ChangedRow,
     /// Refused entries have its key and all the suffixes.
     KeysUsedUp,
     /// A payment with its UETR, or its date and TxId, is booked under another key.
@@ -84,6 +86,7 @@ impl Cause {
             | Self::NoSearch
             | Self::SeveralPayments
             | Self::ReturnedMeanwhile
+            | Self::ChangedRow
             | Self::NotTaken(_) => Status::Pending,
             _ => Status::Rejected,
         }
@@ -119,6 +122,10 @@ impl Cause {
             Self::OtherDigits => ("AM03", "the journal has this currency with other decimals than ISO 4217"),
             Self::Repeated => ("AM05", "an earlier transaction of this message has the same reference"),
             Self::KeyTaken => ("AM05", "a transaction with this reference was received before"),
+            Self::ChangedRow => (
+                "NARR",
+                "a payment with this id, banks and amount is booked and stands, but the row has changed since; only another payment needs a new id",
+            ),
             Self::KeysUsedUp => ("AM05", "this reference was rejected nine times; a new one is needed"),
             Self::RefusedAsTimed => ("AG03", REFUSED_AS_TIMED),
             Self::Twin | Self::TwinOrBranch | Self::RefusedAsTwin => {
@@ -331,6 +338,7 @@ mod tests {
             (Cause::UnknownPayee, ("PDNG", "CNOR")),
             (Cause::NoPayment, ("PDNG", "NARR")),
             (Cause::NotTaken(Reason::AccountsFull), ("PDNG", "NARR")),
+            (Cause::ChangedRow, ("PDNG", "NARR")),
             (Cause::NotPaid, ("RJCT", "AGNT")),
             (Cause::Objection(Objection::Announcement), ("RJCT", "AG03")),
             (Cause::KeyTaken, ("RJCT", "AM05")),

@@ -71,6 +71,10 @@ pub(crate) struct ImportArgs {
     /// What the journal keeps of each transaction, for good [default: all of a message's, and of a row only the columns that are read]
     #[arg(long, value_enum, value_name = "WHAT")]
     payload: Option<PayloadArg>,
+    /// Takes a changed row for the booked payment, with a warning, if import cannot tell whether its customers have changed. Without it, such
+    /// a row is pending
+    #[arg(long)]
+    assume_same_customers: bool,
     /// Holds a CSV file back until NAME.done lies beside it, and any other file until it is readable or has that marker
     #[arg(long)]
     only_complete: bool,
@@ -125,6 +129,7 @@ pub(crate) async fn import(args: ImportArgs) -> Result<(), Failure> {
         roll_late,
         allow_test,
         payload,
+        assumes_same_customers: args.assume_same_customers,
         only_complete,
         not_repeated,
         answers,

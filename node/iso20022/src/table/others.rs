@@ -77,8 +77,19 @@ impl Others {
         }
     }
 
+    pub(super) fn headers(&self) -> impl Iterator<Item = &str> {
+        self.names.iter().filter(|(at, _)| !self.used.contains(at)).map(|(_, name)| name.as_str())
+    }
+
+    pub(super) fn objects(&self) -> impl DoubleEndedIterator<Item = &str> {
+        (0..self.ends.len()).map(|at| self.object(at))
+    }
+
     pub(super) fn of(&self, line: u32) -> &str {
-        let Ok(at) = self.ends.binary_search_by_key(&line, |(line, _)| *line) else { return "" };
+        self.ends.binary_search_by_key(&line, |(line, _)| *line).map_or("", |at| self.object(at))
+    }
+
+    fn object(&self, at: usize) -> &str {
         &self.text[at.checked_sub(1).map_or(0, |before| self.ends[before].1)..self.ends[at].1]
     }
 }
