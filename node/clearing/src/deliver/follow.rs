@@ -1,6 +1,9 @@
 //! Writes the files of recorded plans: those that an outbox lacks, and those that a bank has not collected.
 //!
-//! Invariant: a file that is written again has the bytes that it had the first time, or nothing of its plan is committed.
+//! Invariants: a file that is written again has the bytes that it had the first time, or nothing of its plan is committed; where a plan
+//! overrules this run's flags the operator is told, and customers that the run could deliver are left out only with `--without-originals`.
+
+use std::collections::BTreeSet;
 
 use tercet_proto::v1;
 
@@ -58,7 +61,10 @@ impl Run<'_> {
         let Some((first, latest)) = lacking.first.as_ref().zip(self.latest.as_ref()) else { return Ok(true) };
         for number in first.number..=latest.number {
             let plan = plans.get(number).await?.plan;
-            if self.try_stage(&plan, self.order.last_files.clone()).await?.is_none() {
+            let skipped = self.order.last_files.clone();
+            if !self.order.without_originals && self.omits_customers(&plan, &skipped).await?
+                || self.try_stage(&plan, skipped).await?.is_none()
+            {
                 return Ok(false);
             }
         }
@@ -114,7 +120,7 @@ impl Run<'_> {
             ),
             None => "name the last file of every bank with --last-file".to_owned(),
         };
-        Failure::new(FailureKind::InPart, format!("{why}. If that is lost, {remedy}"))
+        Failure::new(FailureKind::InPart, format!("{why}, {remedy}"))
     }
 
     /// Stages the files of a plan, but for those up to `skipped`. None: they have other bytes than before.
@@ -129,22 +135,60 @@ impl Run<'_> {
         Ok((!matches!(plan.step, Step::Entries { checksum, .. } if checksum != found)).then_some(counts))
     }
 
+    /// Whether a plan with changed terms would give this outbox other files than the recorded plan does.
+    async fn gives_other_files(
+        &mut self,
+        changed: Option<Plan>,
+        skipped: &LastFiles,
+    ) -> Result<bool, Failure> {
+        let Some(changed) = changed else { return Ok(false) };
+        Ok(self.try_stage(&changed, skipped.clone()).await?.is_none())
+    }
+
+    /// Whether a plan was made without originals, and those of this run would add customers to its files.
+    async fn omits_customers(&mut self, plan: &Plan, skipped: &LastFiles) -> Result<bool, Failure> {
+        let changed = plan.with_terms(|terms| {
+            if self.terms.has_originals && !terms.has_originals {
+                terms.has_originals = true;
+                terms.without_originals = true;
+            }
+        });
+        self.gives_other_files(changed, skipped).await
+    }
+
+    /// Stages the files of a plan. Returns the flags of this run that the plan overrules, in words.
     async fn stage_again(
         &mut self,
         plan: &Plan,
         skipped: LastFiles,
         lacking: &Lacking,
-    ) -> Result<(), Failure> {
-        if let Some(counts) = self.try_stage(plan, skipped).await? {
-            self.counts += counts;
-            return Ok(());
+    ) -> Result<Vec<&'static str>, Failure> {
+        let files = format!("the files of seq {} to {}", plan.first_seq(), plan.after.seq);
+        let mut overruled = Vec::new();
+        if self.omits_customers(plan, &skipped).await? {
+            if !self.order.without_originals {
+                let why = format!(
+                    "{files} were first made without --originals, so they lack their customers, and a file's number means the same bytes in \
+                     every outbox. Add --without-originals to write them like that, or use --local and a new folder for a copy with customers \
+                     that no bank collects. If the banks need the customers"
+                );
+                return Err(Self::unwritable(&why, lacking));
+            }
+            overruled.push("without the customers that --originals has");
         }
-        let why = format!(
-            "the files of seq {} to {} cannot be written again as they were: that takes the same --originals, read with the same flags",
-            plan.first_seq(),
-            plan.after.seq
-        );
-        Err(Self::unwritable(&why, lacking))
+        let envelope = self.order.envelope;
+        if self.gives_other_files(plan.with_terms(|terms| terms.sender.envelope = envelope), &skipped).await?
+        {
+            overruled.push(if envelope { "without --envelope" } else { "with --envelope" });
+        }
+        let Some(counts) = self.try_stage(plan, skipped).await? else {
+            let why = format!(
+                "{files} cannot be written again as they were: that takes the same --originals, read with the same flags. If those are lost"
+            );
+            return Err(Self::unwritable(&why, lacking));
+        };
+        self.counts += counts;
+        Ok(overruled)
     }
 
     /// Takes the outbox from the plan `followed` to the latest one. A new outbox has not followed that plan itself, and begins at its end.
@@ -157,7 +201,7 @@ impl Run<'_> {
         let Some(latest) = self.latest.clone() else { return Ok(()) };
         let lacking = self.lacking(plans).await?;
         if lacking.has_unplanned {
-            let why = "some of the files that the banks lack were written before the journal recorded them, so only that outbox has them";
+            let why = "some of the files that the banks lack were written before the journal recorded them, so only that outbox has them. If that is lost";
             return Err(Self::unwritable(why, &lacking));
         }
         let first_lacked = lacking.first.as_ref().map_or(latest.number + 1, |first| first.number);
@@ -174,6 +218,7 @@ impl Run<'_> {
         } else {
             self.outbox()?.progress().clone()
         };
+        let mut warned = BTreeSet::new();
         // The last plan is followed in any case, so that the outbox ends there.
         for number in first.min(latest.number)..=latest.number {
             let recorded = if number == latest.number { latest.clone() } else { plans.get(number).await? };
@@ -182,7 +227,14 @@ impl Run<'_> {
                 had.banks.iter().map(|(name, bank)| (name.clone(), bank.files)).collect();
             skipped.extend(self.order.last_files.clone());
             self.warn_of_gaps(plan, &had);
-            self.stage_again(plan, skipped, &lacking).await?;
+            let overruled = self.stage_again(plan, skipped, &lacking).await?;
+            for form in overruled.into_iter().filter(|form| warned.insert(*form)) {
+                self.context.host.warn(&format!(
+                    "from seq {} on, files that an earlier run has recorded are written as it made them, {form}; only new files follow the \
+                     flags of this run",
+                    plan.first_seq()
+                ));
+            }
             if is_ahead {
                 had = plan.after.clone();
                 self.commit(had.clone(), Some(&recorded)).await?;

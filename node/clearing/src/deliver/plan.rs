@@ -121,6 +121,15 @@ impl Plan {
         Self::new(before, Step::Void, after, added)
     }
 
+    /// The same plan with changed terms. None: it has no terms, or the change leaves them as they are.
+    pub(super) fn with_terms(&self, change: impl FnOnce(&mut Terms)) -> Option<Self> {
+        let mut changed = self.clone();
+        if let Step::Entries { terms, .. } = &mut changed.step {
+            change(terms);
+        }
+        (changed != *self).then_some(changed)
+    }
+
     /// The number of a bank's last file before those of this plan.
     pub(super) fn files_before(&self, bank: &str) -> u64 {
         self.after.files_of(bank) - self.added.get(bank).copied().unwrap_or(0)

@@ -36,7 +36,8 @@ is taken back, and a status file when a session is settled. Banks may take their
 run waits for the first. With the role deliverer the journal records each batch, so another machine continues with the same files.
 
 Exit code 3: a takeover or a restore has given up delivered entries, or their record. 6: delivery has stopped at a payment whose original
-it needs, or entries wait for a site. 1: a bank's folder has not taken its files; the other banks have theirs.")]
+it needs or at recorded files that lack the customers of --originals, or entries wait for a site. 1: a bank's folder has not taken its
+files; the other banks have theirs.")]
 pub(crate) struct DeliverArgs {
     #[command(flatten)]
     endpoint: EndpointArgs,
@@ -52,7 +53,8 @@ pub(crate) struct DeliverArgs {
     /// Files or folders that were imported, for the details that the journal does not keep; may be given several times
     #[arg(long, value_name = "PATH", num_args = 1..)]
     originals: Vec<PathBuf>,
-    /// Delivers a payment whose original is missing all the same, as a row without its customers
+    /// Delivers a payment whose original is missing all the same, as a row without its customers. Also writes again what an earlier run has
+    /// recorded without originals
     #[arg(long)]
     without_originals: bool,
     /// After a fork at this seq: tells the banks that what they have got from it on is void, and goes on
