@@ -44,6 +44,7 @@ use crate::common::frozen::{check_period, progress, warn_of_unread_holds};
 use crate::common::once::parse_date;
 use crate::common::output::{counted, even_unread, print, printable, warn, warn_if_odd};
 use tercet_clearing::house::house_name;
+use tercet_clearing::records::Tie;
 
 /// An entry that the period lacks is looked for so many days before and after it, to tell a wrong date from a missing entry.
 const NEARBY_DAYS: i64 = 7;
@@ -59,7 +60,8 @@ Entries are matched by direction and UETR, then TxId, then end-to-end id other t
 side, what is there twice, and differences in amount, date, counterparty, totals or balance. What it cannot compare, it names. A CSV or
 xlsx file has the columns of `tercet import`, those of `tercet statement --csv`, or a date with a debit and a credit.
 
-The exit code is 0 if all agrees, 5 if something differs or nothing could be compared, and 2 if the file cannot be read.")]
+The exit code is 0 if all agrees, 5 if something differs or nothing could be compared, and 2 if the file cannot be read. A bank without
+payments agrees with a list of payments whose rows are all between other banks of the journal.")]
 pub(crate) struct ReconcileArgs {
     #[command(flatten)]
     endpoint: EndpointArgs,
@@ -175,6 +177,11 @@ async fn names(client: &Client, journal: &v1::Journal, args: &ReconcileArgs) -> 
     names.participant = own.map(|rule| rule.participant.clone()).unwrap_or_default();
     names.house = house_name(&accounts).to_owned();
     rules.iter().for_each(|rule| names.add(&rule.account, &rule.participant));
+    for rule in &rules {
+        if let Some((Tie::Alias, alias)) = Tie::of(rule) {
+            names.aliases.insert(alias.to_owned(), rule.participant.clone());
+        }
+    }
     names.add(&args.account, "");
     Ok(names)
 }

@@ -60,15 +60,14 @@ pub(super) struct Comparison<'a> {
     pub(super) left_out_of_file: u64,
     /// The postings of the period that the file does not claim to have.
     pub(super) left_out_of_journal: u64,
-    /// Whether the file or the flags name the dates.
-    pub(super) has_period: bool,
+    /// Whether both sides say that the account has no entry on these dates.
+    is_quiet: bool,
 }
 
 impl Comparison<'_> {
-    /// Whether there is no difference only because nothing was compared. Named dates on which neither side has an entry do agree.
+    /// Whether there is no difference only because nothing was compared.
     pub(super) fn is_vacuous(&self) -> bool {
-        let is_quiet = self.has_period && self.left_out_of_journal == 0;
-        self.count() == 0 && self.matched == 0 && self.balances.is_empty() && !is_quiet
+        self.count() == 0 && self.matched == 0 && self.balances.is_empty() && !self.is_quiet
     }
 
     pub(super) fn count(&self) -> u64 {
@@ -107,8 +106,7 @@ pub(super) fn compare<'a>(source: &'a Source, books: &'a Books) -> Comparison<'a
     let each =
         || source.items.iter().zip(&pairs.of_file).map(|(item, at)| (item, at.map(|at| &books.items[at])));
     let paired = || each().filter_map(|(item, other)| Some((item, other?)));
-    let has_period = source.from.is_some() || source.to.is_some();
-    let mut result = Comparison { unchecked: source.unchecked.clone(), has_period, ..Comparison::default() };
+    let mut result = Comparison { unchecked: source.unchecked.clone(), ..Comparison::default() };
     let difference = |kind, file, journal| Difference { kind, file, journal, values: None };
     // For each item of the file, whether it is compared and agrees.
     let mut agrees = vec![false; source.items.len()];
@@ -173,6 +171,7 @@ pub(super) fn compare<'a>(source: &'a Source, books: &'a Books) -> Comparison<'a
         result.differences.push(difference(kind, None, Some(item)));
     }
 
+    result.is_quiet = is_quiet(source, period, result.left_out_of_journal);
     result.balances = balances(source, books, !result.differences.is_empty());
     add_mismatches(&mut result, source, &agrees);
     // Any other difference may have moved all running balances behind it.
@@ -197,6 +196,20 @@ pub(super) fn compare<'a>(source: &'a Source, books: &'a Books) -> Comparison<'a
         result.unchecked.add_count(reason, what, count);
     }
     result
+}
+
+/// Whether a file without entries of the account says that there are none, and the journal has none that the file could have listed.
+///
+/// It says so if the dates are named, or if it lists the payments of these dates and all are between other banks.
+fn is_quiet(source: &Source, period: Option<(BusinessDate, BusinessDate)>, left_out_of_journal: u64) -> bool {
+    let has_rows_of_period =
+        source.other_dates.zip(period).is_some_and(|((first, last), (from, to))| first <= to && from <= last);
+    if source.is_about_other_banks && has_rows_of_period {
+        // Such a list never has settlements, and a payment that it lacks is a difference.
+        source.claim == Claim::Payments || left_out_of_journal == 0
+    } else {
+        (source.from.is_some() || source.to.is_some()) && left_out_of_journal == 0
+    }
 }
 
 /// Lists the file's sums that no listed difference may explain. The summary of a file that has only some entries need not fit them.

@@ -171,6 +171,8 @@ pub(super) struct Source {
     pub(super) to: Option<BusinessDate>,
     /// The first and last date of rows that are about other accounts.
     pub(super) other_dates: Option<(BusinessDate, BusinessDate)>,
+    /// Whether it is a list of payments, all of which are certainly between other banks.
+    pub(super) is_about_other_banks: bool,
     /// The currencies that it is about. None: all.
     pub(super) currencies: Option<Vec<[u8; 3]>>,
     pub(super) mismatches: Vec<Mismatch>,

@@ -37,6 +37,8 @@ pub(super) struct Names {
     participants: BTreeMap<String, String>,
     /// Each account, likewise, with its participant or else its own name.
     accounts: BTreeMap<String, (String, String)>,
+    /// The participant of each alias.
+    pub(super) aliases: BTreeMap<String, String>,
 }
 
 impl Names {
@@ -67,7 +69,11 @@ impl Names {
     pub(super) fn bank(&self, name: &str) -> Option<&str> {
         let find = |name: &str| {
             let of_account = || self.accounts.get(name).map(|(_, bank)| bank);
-            self.participants.get(name).or_else(of_account).map(String::as_str)
+            self.participants
+                .get(name)
+                .or_else(of_account)
+                .or_else(|| self.aliases.get(name))
+                .map(String::as_str)
         };
         let name = plain_form(name);
         find(&name).or_else(|| {
@@ -112,6 +118,14 @@ impl Names {
             || !self.accounts.contains_key(name) && self.bank(name).is_some_and(is_own)
     }
 
+    /// Whether a name certainly stands for another bank than the account's. An unknown name may be one of its own.
+    pub(super) fn is_other_bank(&self, name: &str) -> bool {
+        let own = self.owner(&self.own);
+        let is_other =
+            |bank: &str| bank != own && self.aliases.get(bank).is_none_or(|participant| participant != own);
+        !self.is_bank(name) && self.bank(name).is_some_and(is_other)
+    }
+
     /// Which of a file's accounts it is, and whether the file calls it otherwise, as one with only one account may.
     pub(super) fn choose<'a>(&self, found: &BTreeSet<&'a str>) -> Result<(&'a str, bool), Failure> {
         let id = account_id(&self.account);
@@ -145,6 +159,9 @@ pub(super) fn example() -> Names {
         ("house", "HOUSCNBJ"),
     ] {
         names.add(account, participant);
+    }
+    for (alias, participant) in [("1001", "AAAACNBJ"), ("1002", "BBBBCNSH"), ("102100099996", "AAAACNBJ")] {
+        names.aliases.insert(alias.into(), participant.into());
     }
     names
 }

@@ -78,6 +78,11 @@ pub(super) fn read(
     }
     if has_banks && source.items.is_empty() {
         source.warnings.push(format!("no row is from or to {}", quote(&names.account)));
+        let is_foreign = |row: Row<'_>| {
+            let is_other = |name| names.is_other_bank(name) || row.is_named_total() && !names.is_bank(name);
+            [row.text(FROM), row.text(TO)].into_iter().all(|name| name.is_empty() || is_other(name))
+        };
+        source.is_about_other_banks = table.rows_and_totals().all(is_foreign);
     }
     for title in table.unread_columns() {
         source.unchecked.add(Reason::NotRead, &format!("column {title}"), 0_u32, "");
@@ -94,6 +99,7 @@ pub(super) fn read(
         sheets
             .iter()
             .for_each(|sheet| source.unchecked.add(Reason::OtherSheet, &format!("sheet {sheet}"), 0_u32, ""));
+        source.is_about_other_banks &= sheets.is_empty();
         source.warnings.extend(sheets.is_empty().then(|| warning.to_string()));
     }
     Ok(source)

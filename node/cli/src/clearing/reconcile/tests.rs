@@ -90,6 +90,34 @@ fn detail(id: &str, inner: &str) -> String {
 }
 
 #[test]
+fn a_bank_without_payments_agrees_only_with_rows_that_are_certainly_between_other_banks() {
+    let payment = books().items.remove(0);
+    let settlement = Item { is_settlement: true, ..payment.clone() };
+    // The banks of each row, the journal's posting, the file's claim, and whether they agree.
+    for (rows, posting, claim, agrees) in [
+        ("B,C", None, Claim::Payments, true),
+        ("1002,CCCCCNGZ001 AAAACNBJ200,B", None, Claim::Payments, true),
+        ("B,C", Some(&settlement), Claim::Payments, true),
+        ("B,C", Some(&payment), Claim::Payments, false),
+        ("B,C", Some(&payment), Claim::Part, false),
+        ("", None, Claim::Payments, false),
+        ("B,C B,AAAACNBX", None, Claim::Payments, false),
+        ("B,C 1001,B", None, Claim::Payments, false),
+        ("B,C B,102100099996", None, Claim::Payments, false),
+        ("B,C AAAACNBJ001,B", None, Claim::Payments, false),
+    ] {
+        let lines = rows.split_whitespace().map(|banks| format!("2026-01-05,{banks},1,CNY\n"));
+        let text = format!("date,from,to,amount,currency\n{}", String::from_iter(lines));
+        let books = Books { items: Vec::from_iter(posting.cloned()), ..books() };
+        let read =
+            Parsed::of(text.into(), Options::default()).and_then(|file| file.source(&books.names, &[]));
+        let source = Source { claim, ..read.unwrap() };
+        let result = compare(&source, &books);
+        assert_eq!(result.count() == 0 && !result.is_vacuous(), agrees, "{rows} {claim:?}");
+    }
+}
+
+#[test]
 fn the_banks_of_an_entry_are_compared_where_the_journal_knows_them() {
     for (agents, expected) in [
         ("DbtrAgt=AAAACNBJ CdtrAgt=BBBBCNSH123", "|"),
