@@ -86,6 +86,8 @@ def read_rows(data: bytes, day: Day) -> dict[tuple[str, str], Row]:
     return rows
 
 def verify_pack(folder: Path) -> Pack:
+    version = (summary := read_json(folder / "day.json"))["pack_version"]
+    check(version in (1, 2), f"the pack has version {version!r}; this script reads 1 and 2. Nothing was checked: a later version needs a later script")
     record, creation, balances, entries = ((folder / f"{name}.bin").read_bytes() for name in ("day", "journal", "balances", "entries"))
     day, name, currencies = Day(*RECORD.unpack_from(record)), creation[31 : 31 + creation[30]].decode(), creation[32 + creation[30] :]
     sessions, rows = list(struct.unpack(f"<{day.session_count}I", record[RECORD.size :])), read_rows(balances, day)
@@ -93,7 +95,7 @@ def verify_pack(folder: Path) -> Pack:
     check(0 < day.first <= day.cutoff <= day.frozen and sessions == sorted(set(sessions)), "day.bin is malformed")
     chain, leaves, booked, file = day.before, [], 0, Bytes(entries)
     moved, positions = Counter[tuple[str, str, int]](), Counter[tuple[int, str, str, int]]()
-    has_holds = (summary := read_json(folder / "day.json"))["pack_version"] == 2
+    has_holds = version == 2
     holds_file, holds = Bytes((folder / "holds.bin").read_bytes() if has_holds else b""), dict[int, bytes]()
     for seq in range(day.first, day.frozen + 1):
         offset, entry = file.tell(), parse_entry(file.counted(4), file.counted())

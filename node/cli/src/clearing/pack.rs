@@ -7,6 +7,7 @@
 //! | `derived`, `output` | write the other files, or compare them |
 //! | `folder` | lists a pack, and puts a new one into place |
 //! | `signed` | the signatures beside a pack |
+//! | `verifier` | the note beside a pack that needs a newer verifier |
 //! | `make`, `verify` | the verbs |
 
 mod derived;
@@ -17,6 +18,7 @@ mod make;
 mod output;
 mod signed;
 mod sources;
+mod verifier;
 mod verify;
 
 use clap::Subcommand;

@@ -43,6 +43,15 @@ pub(super) fn list(dir: &Path) -> Result<BTreeSet<String>, PackError> {
     Ok(files)
 }
 
+/// The path beside a pack that has the pack's name and this ending.
+pub(super) fn beside(pack: &Path, ending: &str) -> Result<PathBuf, Failure> {
+    let path = pack.canonicalize().or_else(|_| std::path::absolute(pack));
+    let path = path.map_err(|error| Failure::failed(format!("{}: {error}", pack.display())))?;
+    let mut name = path.file_name().unwrap_or_default().to_owned();
+    name.push(ending);
+    Ok(path.with_file_name(name))
+}
+
 fn is_pack_file(name: &str) -> bool {
     match name.split('/').collect::<Vec<_>>()[..] {
         [name] => SOURCES.contains(&name) || [BALANCES, POSITIONS, HOLDS].contains(&name),

@@ -15,7 +15,7 @@ use tercet_proto::v1;
 use tercet_proto::v1::get_entry_request::By;
 
 use super::derived::{derive, folders};
-use super::folder::Staging;
+use super::folder::{Staging, beside};
 use super::format::{
     CREATION, ENTRIES, Labels, PackError, RECORD, ROWS, SEAL, SUMMARY, SealFile, VERSION_WITH_HOLDS,
     json_file, write_entry,
@@ -24,6 +24,7 @@ use super::holds::HoldsWriter;
 use super::output::Mode;
 use super::signed;
 use super::sources::{Day, read_record};
+use super::verifier::Needs;
 use crate::clearing::hashed::parts_of;
 use crate::clearing::signing::SignArgs;
 use crate::clearing::statement::files::clearing_house;
@@ -44,7 +45,8 @@ Examples:
 
 The date must be sealed. Every node gives the same bytes. The pack appears whole or not at all, and replaces an earlier pack in that folder; a
 folder with other files is refused. Give each bank only its own folder below banks/: the rest shows everybody's payments.
-Signatures go into DIR.signed, where each bank has a folder that it can verify alone.")]
+Signatures go into DIR.signed, where each bank has a folder that it can verify alone. If the pack needs a verifier of 0.4.0 or
+later, DIR.verifier.txt tells the auditor so.")]
 pub(crate) struct MakeArgs {
     #[command(flatten)]
     endpoint: EndpointArgs,
@@ -102,8 +104,8 @@ impl Head {
     }
 }
 
-/// Checks the sources in a folder, and adds the other files. Returns the number of folders with statements.
-pub(super) fn complete(dir: &Path) -> Result<usize, PackError> {
+/// Checks the sources in a folder, and adds the other files. Returns the number of folders with statements, and which verifier reads them.
+pub(super) fn complete(dir: &Path) -> Result<(usize, Needs), PackError> {
     let day = Day::read(dir)?;
     let folders = folders(&day);
     derive(dir, &day, &folders, Mode::Write)?;
@@ -113,7 +115,7 @@ pub(super) fn complete(dir: &Path) -> Result<usize, PackError> {
             folder.path
         ));
     }
-    Ok(folders.len())
+    Ok((folders.len(), Needs::of_day(&day)))
 }
 
 /// Makes a pack.
@@ -137,10 +139,10 @@ pub(super) async fn make(args: MakeArgs) -> Result<(), Failure> {
     let version = fetch_entries(&client, &args, record, &dir, with_holds).await?;
     head.write(&dir, version)?;
     let completed = tokio::task::spawn_blocking(move || complete(&dir)).await;
-    let folders = completed.map_err(|error| Failure::failed(error.to_string()))?;
-    let folders = folders.map_err(|error| Failure::from(error).while_doing("no pack is made"))?;
+    let completed = completed.map_err(|error| Failure::failed(error.to_string()))?;
+    let (folders, needs) = completed.map_err(|error| Failure::from(error).while_doing("no pack is made"))?;
     let subject = format!("journal {}, date {}, day hash {}", args.journal, record.date, hex(&record.hash()));
-    let beside = signed::beside(&args.out)?;
+    let beside = beside(&args.out, signed::ENDING)?;
     let signatures =
         signer.as_ref().map(|signer| signed::stage(&staging.dir(), &beside, signer, &subject)).transpose()?;
     staging.commit()?;
@@ -150,6 +152,13 @@ pub(super) async fn make(args: MakeArgs) -> Result<(), Failure> {
             warn(&format!("{} is that of the earlier pack", beside.display()))
         }
         None => {}
+    }
+    if let Some(note) = needs.write_note(&args.out)? {
+        warn(&format!(
+            "this pack needs a verifier of {} or later, and an older one may reject it as if it were forged: give the auditor {}, too",
+            needs.release,
+            note.display()
+        ));
     }
     if let Some(earlier) = earlier {
         warn(&format!(
@@ -163,6 +172,7 @@ pub(super) async fn make(args: MakeArgs) -> Result<(), Failure> {
         let out = args.out.to_string_lossy();
         let mut made = json!({
             "journal": args.journal, "date": date, "day_hash": day_hash, "entries": entries, "folders": folders, "out": out,
+            "pack_version": needs.pack_version, "needs_verifier": needs.release,
         });
         if signer.is_some() {
             made["signed"] = json!(beside.to_string_lossy());
@@ -174,7 +184,8 @@ pub(super) async fn make(args: MakeArgs) -> Result<(), Failure> {
     let (journal, out) = (printable(&args.journal), args.out.display());
     let signed = signer.map(|_| format!("; signed in {}", beside.display())).unwrap_or_default();
     print(&format!(
-        "{journal}: the pack of {date} is in {out}: {entries}, {folders} with statements{signed}\nday hash {day_hash}"
+        "{journal}: the pack of {date} is in {out}: {entries}, {folders} with statements, for verifiers of {} or later{signed}\nday hash {day_hash}",
+        needs.release
     ))
 }
 

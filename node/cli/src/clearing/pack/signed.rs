@@ -5,23 +5,17 @@
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use tercet_base::durable::{self, Access};
 
-use super::folder::{Staging, list};
+use super::folder::{Staging, beside, list};
 use super::format::{BANKS, PackError};
 use crate::clearing::signing::{Signer, Trust};
 use crate::common::exit::Failure;
 
-/// Where the signatures of a pack are.
-pub(super) fn beside(pack: &Path) -> Result<PathBuf, Failure> {
-    let path = pack.canonicalize().or_else(|_| std::path::absolute(pack));
-    let path = path.map_err(|error| Failure::failed(format!("{}: {error}", pack.display())))?;
-    let mut name = path.file_name().unwrap_or_default().to_owned();
-    name.push(".signed");
-    Ok(path.with_file_name(name))
-}
+/// What the name of the signatures' folder adds to that of the pack.
+pub(super) const ENDING: &str = ".signed";
 
 /// Signs a complete pack. The result is to become `out`.
 pub(super) fn stage(pack: &Path, out: &Path, signer: &Signer, subject: &str) -> Result<Staging, Failure> {
@@ -49,5 +43,5 @@ pub(super) fn stage(pack: &Path, out: &Path, signer: &Signer, subject: &str) -> 
 
 /// Checks that every file of a pack is signed.
 pub(super) fn check(pack: &Path, trust: &Trust) -> Result<(), Failure> {
-    trust.check_listed(&beside(pack)?, pack, &list(pack)?).map(drop)
+    trust.check_listed(&beside(pack, ENDING)?, pack, &list(pack)?).map(drop)
 }

@@ -65,6 +65,8 @@ pub(super) struct Day {
     pub(super) movements: Vec<Movements>,
     /// None in version 1.
     pub(super) holds: Option<Holds>,
+    /// Whether an amendment in the pack has a rule of level 4, which the program of 0.3.0 cannot parse.
+    pub(super) has_level_4_rules: bool,
 }
 
 fn read(dir: &Path, name: &str, most: u64) -> Result<Vec<u8>, PackError> {
@@ -81,9 +83,22 @@ pub(super) fn read_record(dir: &Path) -> Result<DayRecord, PackError> {
     DayRecord::parse(&read(dir, RECORD, MAX_SMALL_BYTES)?).map_err(|error| PackError::wrong(RECORD, error))
 }
 
+/// Refuses a pack of an unknown version. This comes first, because any other check might take such a pack for a forged one.
+fn check_version(dir: &Path) -> Result<(), PackError> {
+    let summary: serde_json::Value = serde_json::from_slice(&read(dir, SUMMARY, MAX_SMALL_BYTES)?)
+        .map_err(|error| PackError::wrong(SUMMARY, error))?;
+    let version = &summary["pack_version"];
+    let why = format!(
+        "the pack has version {version}; this program reads {VERSION} and {VERSION_WITH_HOLDS}. Nothing was checked: a later version needs the \
+         verifier of a later release"
+    );
+    ensure(*version == VERSION || *version == VERSION_WITH_HOLDS, SUMMARY, &why)
+}
+
 impl Day {
     /// Reads and checks the sources in a folder.
     pub(super) fn read(dir: &Path) -> Result<Self, PackError> {
+        check_version(dir)?;
         let record = read_record(dir)?;
         let creation = read(dir, CREATION, MAX_SMALL_BYTES)?;
         ensure(sha256(&creation) == record.journal_hash, CREATION, "its hash is not that in the day record")?;
@@ -97,6 +112,7 @@ impl Day {
             journal: settings.name,
             unproven_digits: labels.currencies.keys().cloned().collect(),
             holds: (labels.pack_version == VERSION_WITH_HOLDS).then(|| Holds::open(dir)).transpose()?,
+            has_level_4_rules: false,
             labels,
             seal,
             sealed_at_us,
@@ -116,7 +132,7 @@ impl Day {
 
     /// Follows the chain through the range, and notes the date's postings. Returns the currencies that amendments in the range add.
     fn scan_entries(&mut self, dir: &Path) -> Result<Vec<CurrencySpec>, PackError> {
-        let Self { record, rows, movements, labels, holds, .. } = self;
+        let Self { record, rows, movements, labels, holds, has_level_4_rules, .. } = self;
         let failed = |error| PackError::of_io(ENTRIES, error);
         let mut file = BufReader::with_capacity(1 << 20, File::open(dir.join(ENTRIES)).map_err(failed)?);
         let row_at: HashMap<(&str, [u8; 3]), usize> =
@@ -138,10 +154,13 @@ impl Day {
             let (entry_hash, kind) = (hashed.entry_hash(), hashed.entry.kind());
             (chain_hash, last_time) = (chain(&chain_hash, &entry_hash), hashed.recorded_at_us);
             if kind == Kind::Amendment
-                && hashed.is_booked
                 && let Some(BodyView::Amendment(amendment)) = hashed.entry.extras().body
             {
-                amended.extend(amendment.currencies());
+                amended.extend(amendment.currencies().filter(|_| hashed.is_booked));
+                *has_level_4_rules |= amendment.unique_references
+                    || amendment.settle_by_account
+                    || amendment.hold_timeout_seconds.is_some()
+                    || amendment.release_inherited_holds;
             }
             if !record.sessions.is_empty() && record.sessions.binary_search(&hashed.session).is_err() {
                 continue;
@@ -233,12 +252,6 @@ fn read_rows(dir: &Path, record: &DayRecord) -> Result<Vec<DayRow>, PackError> {
 fn read_labels(dir: &Path, journal: &str, record: &DayRecord, rows: &[DayRow]) -> Result<Labels, PackError> {
     let bytes = read(dir, SUMMARY, MAX_SMALL_BYTES)?;
     let labels: Labels = serde_json::from_slice(&bytes).map_err(|error| PackError::wrong(SUMMARY, error))?;
-    let version = labels.pack_version;
-    ensure(
-        [VERSION, VERSION_WITH_HOLDS].contains(&version),
-        SUMMARY,
-        &format!("the pack has version {version}; this program reads {VERSION} and {VERSION_WITH_HOLDS}"),
-    )?;
     let labels = labels.used_by(rows);
     let has_digits =
         |row| labels.currencies.get(code_of(row)).is_some_and(|digits| *digits <= MAX_CURRENCY_DIGITS);

@@ -1,0 +1,66 @@
+//! Which verifier a pack needs, and the note `PACK.verifier.txt` that tells its auditor.
+//!
+//! Invariant: the note lies beside the pack, because released verifiers reject a pack with any added file or field.
+
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+
+use tercet_base::durable::{self, Access};
+
+use super::folder::beside;
+use super::sources::Day;
+use crate::common::exit::Failure;
+use crate::common::output::hex;
+
+/// What a pack asks of its verifier.
+pub(super) struct Needs {
+    pub(super) pack_version: u32,
+    /// A release whose two verifiers read the pack, as those of all later releases do.
+    pub(super) release: &'static str,
+    /// The text for the auditor. None: the verifiers of 0.3.0 read the pack.
+    note: Option<String>,
+}
+
+impl Needs {
+    pub(super) fn of_day(day: &Day) -> Self {
+        let cause = if day.has_level_4_rules {
+            Some("has an amendment that turns on a rule of level 4")
+        } else {
+            day.holds
+                .as_ref()
+                .map(|_| "has version 2, whose statements show a POST with the references of its hold")
+        };
+        let note = cause.map(|cause| {
+            format!(
+                "The pack of {}, with day hash {}, needs\nverify_day.py or `tercet pack verify` of Tercet 0.4.0 or later.\n\
+                 It {cause}.\n\n\
+                 An older verifier may reject it with words such as \"day.json does not say what day.bin says\", although nothing was changed.\n\
+                 Take the newer verifier from a source that you trust; `tercet pack script` prints it. Only its verdict counts: this note\n\
+                 proves nothing. Keep the note outside of the pack's folder.\n",
+                day.record.date,
+                hex(&day.record.hash())
+            )
+        });
+        Self {
+            pack_version: day.labels.pack_version,
+            release: if note.is_some() { "0.4.0" } else { "0.3.0" },
+            note,
+        }
+    }
+
+    /// Writes the note beside a pack and returns its path, or removes the note of an earlier pack if this one needs none.
+    pub(super) fn write_note(&self, pack: &Path) -> Result<Option<PathBuf>, Failure> {
+        let path = beside(pack, ".verifier.txt")?;
+        let write = |note: &String| {
+            let mut file = durable::create(&path, Access::Ordinary)?;
+            file.write_all(note.as_bytes())?;
+            durable::finish(file)
+        };
+        match self.note.as_ref().map_or_else(|| std::fs::remove_file(&path), write) {
+            Err(error) if self.note.is_some() || error.kind() != io::ErrorKind::NotFound => {
+                Err(Failure::failed(format!("{}: {error}", path.display())))
+            }
+            _ => Ok(self.note.is_some().then_some(path)),
+        }
+    }
+}
