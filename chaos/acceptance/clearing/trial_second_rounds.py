@@ -1,0 +1,139 @@
+"""A file that has grown, a second outbox, a quiet bank, and the tools of 0.3.0 get a true answer, or are told what to do."""
+
+import json
+import subprocess
+import sys
+
+import pytest
+from kit import DAY, NEXT_DAY, ROOT, TERCET, Cluster, finished, skip_part
+from kit.delivery import BANKS, A, B, C, House, Inbox
+from kit.held_payments import UETRS, Switch
+from kit.sealed_days import SCRIPT
+
+
+def table(*rows):
+    """Each row has its id, receiving bank, amount, payee and status."""
+    return "date,from,currency,id,to,amount,payee,status\n" + "".join(f"{DAY},{A},CNY,{row}\n" for row in rows)
+
+
+def files(out):
+    return {str(path.relative_to(out)): path.read_text() for path in out.glob("[!.]*/[!.]*")}
+
+
+def growing_file(node, dir):
+    """A booked row keeps its answer when its status changes, and loses it when its payment changes."""
+    for kept in ("full", "hash"):
+        j = Inbox(node, dir, f"growing-{kept}")
+
+        def answers(*rows, code=0, flags=(), j=j, kept=kept):
+            said = j.tercet("import", j.save("day.csv", table(*rows)), "--payload", kept, "--json", *flags, code=code)[0]
+            return [row["status"] + row["reason"] for row in map(json.loads, said.splitlines())]
+
+        assert answers(f"1,{B},1,Li,new") == ["ACSP"]
+        assert answers(f"1,{B},1,Li,sent", f"2,{B},2,Wu,S1") == ["ACSP"] * 2
+        for _ in range(2):
+            assert answers(f"1,{B},1,Li,", f"2,{B},2,Wu,S2", f"3,{B},4,Ma,S1") == ["ACSP"] * 3
+        j.tercet("deliver", "--out", "out", "--originals", "inbox")
+        [credits] = files(j.dir / "out").values()
+        assert all(word in credits for word in ("Li", "new", "Wu")) and "S2" not in credits, "rows are delivered as they were booked"
+        for _ in range(2):
+            for changed in (f"1,{B},9,Li,sent", f"1,{C},1,Li,sent", f"1,{B},1,Xu,new"):
+                assert answers(changed, code=6) == ["RJCTAM05"], changed
+            # A hash does not show which cell has changed, and no row has the status S1 any more.
+            is_full = kept == "full"
+            assert answers(f"1,{B},1,Xu,paid", code=6) == ["RJCTAM05" if is_full else "PDNGNARR"]
+            assert answers(f"2,{B},2,Wu,S3", code=0 if is_full else 6) == ["ACSP" if is_full else "PDNGNARR"]
+            assert answers(f"2,{B},2,Wu,S3", f"1,{B},1,Xu,new", code=6, flags=["--assume-same-customers"]) == ["ACSP", "RJCTAM05"]
+            assert j.paid() == 7
+            if j.date == DAY:
+                j.cut()
+
+
+def second_outbox(node, dir):
+    """Recorded files lose their customers only with --without-originals, and an inherited --envelope is named."""
+    for name, kept, first in (("withheld", ["--payload", "hash"], ["--without-originals"]), ("unkept", [], [])):
+        j = House(node, dir, name)
+        j.tercet("deliver", "--out", "out")
+        j.tercet("deliver", "--out", "second")
+        j.tercet("import", j.message("FIToFICstmrCdtTrf", [j.payment(A, C)]))
+        j.tercet("import", j.table((A, B)), *kept)
+        j.tercet("deliver", "--out", "out", "--envelope", *first)
+        second = ["deliver", "--out", "second", "--originals", "inbox"]
+        for _ in range(2):
+            assert "--without-originals" in j.tercet(*second, code=6)[1] and not files(j.dir / "second")
+        said = j.tercet(*second, "--without-originals")[1]
+        assert "with --envelope" in said and "without the customers" in said and files(j.dir / "second") == files(j.dir / "out"), said
+        assert not j.tercet(*second)[1]
+
+        # The banks, which have collected nothing, get their customers under new numbers.
+        third = ["deliver", "--out", "third", "--originals", "inbox", "--last-file", ",".join(f"{bank}=0" for bank in BANKS)]
+        seq = j.tercet(*third, code=6)[1].partition("--void-from ")[2].partition("`")[0]
+        for _ in range(2):
+            j.tercet(*third, "--void-from", seq)
+            assert sum("Secret 王" in text for text in files(j.dir / "third").values()) == 1
+
+
+def quiet_bank(node, dir):
+    """A bank without payments agrees with the day's file only if no row can be its own."""
+    j = Inbox(node, dir, "quiet")
+    for alias, bank in (("1002", B), ("1003", C)):
+        j.tercet("account", "alias", alias, "--participant", bank)
+    j.tercet("import", j.save("day.csv", table(f"1,{B},1,Li,", "2,1002,1,Wu,")))
+    for bank in BANKS:
+        assert not j.rows("reconcile", bank, "inbox/day.csv")[0]["nothing_compared"]
+    for text, code in (
+        (table(), 5),
+        (table(f"1,{B},1,Li,", "3,1003,1,Ma,"), 5),
+        (table(f"1,{B},1,Li,", "3,CCCCCNGX,1,Ma,"), 5),
+        (table(f"1,{B},1,Li,", "3,,1,Ma,"), 2),
+        (f"from,to,amount,currency\n{A},{B},1,CNY\n", 2),
+    ):
+        j.tercet("reconcile", C, j.save("other.csv", text), code=code)
+    j.tercet("import", j.save("other.csv", table(f"3,{C},1,Ma,")))
+    assert "missing in the file" in j.tercet("reconcile", C, "inbox/day.csv", code=5)[0]
+
+
+def held_payment(node, dir):
+    """One flag gives 0.3.0's answer of `find`."""
+    j = Switch(node, dir, "held")
+    j.hold("whole")
+    j.post(("whole", 100))
+    assert j.kinds(UETRS["whole"]) == ["HOLD", "POST"]
+    [hold] = j.rows("find", UETRS["whole"], "--no-follow-holds")[0]["entries"]
+    assert hold["entry"]["kind"] == "HOLD" and "fate" not in hold
+
+
+def older_verifier(node, dir):
+    """Either the script of 0.3.0 accepts a pack, or a note beside the pack names the verifier that it needs."""
+    j = Switch(node, dir, "packs")
+    old = subprocess.run(["git", "show", "4d67b23:node/cli/verify_day.py"], cwd=ROOT, capture_output=True, check=False)
+    (j.dir / "old.py").write_bytes(old.stdout)
+    if old.returncode:
+        skip_part("git lacks commit 4d67b23, so verify_day.py of 0.3.0 is not run")
+    j.hold("whole")
+    j.post(("whole", 100))
+    j.cut()
+    j.tercet("day", "cut", "--closing", NEXT_DAY, "--next", "2026-01-07")
+    j.tercet("journal", "amend", "--hold-timeout", "30s")
+    j.tercet("day", "cut", "--closing", "2026-01-07", "--next", "2026-01-08")
+    pack, note = j.dir / "pack", j.dir / "pack.verifier.txt"
+    for date, flags, needs in ((DAY, [], (2, "0.4.0")), (DAY, ["--pack-version", 1], (1, "0.3.0")), ("2026-01-07", [], (1, "0.4.0"))):
+        j.tercet("day", "seal", date, "--close-late")
+        [made] = j.rows("pack", "make", date, "--out", pack, *flags)
+        assert (made["pack_version"], made["needs_verifier"]) == needs
+        if made["needs_verifier"] == "0.4.0":
+            assert "0.4.0 or later" in note.read_text() and made["day_hash"] in note.read_text()
+        else:
+            assert not note.exists()
+            finished([sys.executable, j.dir / "old.py", pack], 0)
+    (pack / "day.json").write_text('{"pack_version": 3}')
+    (pack / "day.bin").unlink()
+    for verifier in ([TERCET, "pack", "verify"], [sys.executable, SCRIPT]):
+        assert "a later version needs" in finished([*verifier, pack], 5).stderr
+
+
+@pytest.mark.covers("import", "deliver", "reconcile")
+def trial(dir):
+    with Cluster(dir / "cluster") as cluster:
+        for story in (growing_file, second_outbox, quiet_bank, held_payment, older_verifier):
+            story(cluster["a1"], dir)
