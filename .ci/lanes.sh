@@ -47,5 +47,5 @@ trials() {
 # run_trial NAME [LANES]: runs chaos/acceptance/*/NAME.py, whose tools this stage has installed.
 run_trial() { in_lanes "${2:-2}" trials --with-tools chaos/acceptance/*/"$1.py"; }
 
-# run_trials MARKERS: runs the trials and scenarios whose markers match this expression, each in two lanes.
-run_trials() { in_lanes "$lanes" trials -n "$(((lanes + 1) / 2))" -m "$1"; }
+# run_trials MARKERS [ARGUMENT...]: runs the trials and scenarios whose markers match this expression, each in two lanes.
+run_trials() { in_lanes "$lanes" trials -n "$(((lanes + 1) / 2))" -m "$@"; }

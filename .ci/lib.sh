@@ -7,13 +7,15 @@
 # shellcheck source=.ci/lanes.sh
 . .ci/lanes.sh
 
-# A clean clone builds nothing twice and is not stepped through.
-export CARGO_INCREMENTAL=${CARGO_INCREMENTAL:-0} CARGO_PROFILE_DEV_DEBUG=${CARGO_PROFILE_DEV_DEBUG:-false}
 # A panic's message, without a hundred frames of the executor.
 export RUST_BACKTRACE=0
+# A developer may have turned it on, but a run builds nothing twice.
+export CARGO_INCREMENTAL=0
 
 target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 python=$target/ci/venv/bin/python
+# Each trial is a process of its own. Without cached bytecode, it would compile gRPC and pytest again.
+export PYTHONPYCACHEPREFIX=$target/ci/bytecode PYTHONDONTWRITEBYTECODE=
 
 # --- What the stages need
 
@@ -84,22 +86,27 @@ seaweedfs_for() {
     PATH=$PATH:$folder/bin
 }
 
-# Builds $TERCET_BIN and $chaos. Clusters are checked on optimised programs, because some miscompilations show in no others.
-# Cargo lets one stage build and the others wait. TERCET_PROGRAMS may name a directory with ready programs instead.
+# The Cargo profile of the programs that clusters and the simulation run.
+profile=release
+
+# Builds $TERCET_BIN and $chaos, once in a run. They are copies, so that later builds can go on while clusters run.
+# TERCET_PROGRAMS may name a directory with ready programs instead.
 build_optimised() {
-    local programs=$target/release
+    local programs=$target/ci/programs-$profile
     if [ -n "${TERCET_PROGRAMS:-}" ]; then
         programs=$(realpath -m "$TERCET_PROGRAMS")
         [[ -x $programs/tercet && -x $programs/tercet-chaos ]] || fail "TERCET_PROGRAMS: $programs lacks tercet or tercet-chaos"
         echo "not built: the programs are those of $programs"
-    else
-        cargo build --release --locked --workspace --bin tercet --bin tercet-chaos > "$scratch/build.out" 2>&1 \
+    elif flock 7 && [ ! -e "$temporary/programs.built" ]; then
+        cargo build --profile "$profile" --locked --workspace --bin tercet --bin tercet-chaos > "$scratch/build.out" 2>&1 7>&- \
             || { tail -50 "$scratch/build.out"; exit 1; }
         tail -1 "$scratch/build.out"
+        install -D -t "$programs" "$target/${profile/dev/debug}"/{tercet,tercet-chaos}
+        touch "$temporary/programs.built"
     fi
     export TERCET_BIN=$programs/tercet
     chaos=$programs/tercet-chaos
-}
+} 7> "$temporary/programs.lock"
 
 # --- Tests
 

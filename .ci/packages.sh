@@ -13,7 +13,7 @@ install_conda() {
 # unpack_crates DIR [OPTION...]: packages the crates, and unpacks them into DIR.
 unpack_crates() {
     local crate
-    cargo package --quiet --workspace --no-verify --allow-dirty --target-dir "$scratch/crates" "${@:2}"
+    cargo package --quiet --workspace --exclude tercet-generate --no-verify --allow-dirty --target-dir "$scratch/crates" "${@:2}"
     mkdir -p "$1"
     # With the present time: Cargo goes by it, and a packaged file always has the same.
     for crate in "$scratch"/crates/package/*.crate; do tar -xmzf "$crate" -C "$1"; done
@@ -101,7 +101,7 @@ check_packages() {
 
 # cargo_install NAME ARGUMENT...: installs into $scratch/NAME. It shows that the sources are complete, which needs no second optimised build.
 cargo_install() {
-    CARGO_PROFILE_DEV_DEBUG=false env -C "$scratch" \
+    env -C "$scratch" \
         cargo install --locked --profile dev --target-dir "$target/ci/install" --root "$scratch/$1" "${@:2}"
 }
 
