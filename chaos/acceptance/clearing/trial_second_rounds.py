@@ -120,6 +120,7 @@ def older_verifier(node, dir):
     for date, flags, needs in ((DAY, [], (2, "0.4.0")), (DAY, ["--pack-version", 1], (1, "0.3.0")), ("2026-01-07", [], (1, "0.4.0"))):
         j.tercet("day", "seal", date, "--close-late")
         [made] = j.rows("pack", "make", date, "--out", pack, *flags)
+        assert j.rows("pack", "make", date, "--out", pack, *flags) == [made]
         assert (made["pack_version"], made["needs_verifier"]) == needs
         if made["needs_verifier"] == "0.4.0":
             assert "0.4.0 or later" in note.read_text() and made["day_hash"] in note.read_text()

@@ -48,19 +48,16 @@ impl Needs {
         }
     }
 
-    /// Writes the note beside a pack and returns its path, or removes the note of an earlier pack if this one needs none.
+    /// Removes the note of an earlier pack, and writes that of this one. Returns its path, if the pack needs one.
     pub(super) fn write_note(&self, pack: &Path) -> Result<Option<PathBuf>, Failure> {
         let path = beside(pack, ".verifier.txt")?;
-        let write = |note: &String| {
-            let mut file = durable::create(&path, Access::Ordinary)?;
-            file.write_all(note.as_bytes())?;
-            durable::finish(file)
-        };
-        match self.note.as_ref().map_or_else(|| std::fs::remove_file(&path), write) {
-            Err(error) if self.note.is_some() || error.kind() != io::ErrorKind::NotFound => {
-                Err(Failure::failed(format!("{}: {error}", path.display())))
-            }
-            _ => Ok(self.note.is_some().then_some(path)),
+        let failed = |error: io::Error| Failure::failed(format!("{}: {error}", path.display()));
+        if path.symlink_metadata().is_ok() {
+            std::fs::remove_file(&path).map_err(failed)?;
         }
+        let Some(note) = &self.note else { return Ok(None) };
+        let mut file = durable::create(&path, Access::Ordinary).map_err(failed)?;
+        file.write_all(note.as_bytes()).and_then(|()| durable::finish(file)).map_err(failed)?;
+        Ok(Some(path))
     }
 }
