@@ -6,11 +6,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 
+use tercet_ledger::level::HOLD_DETAILS;
 use tercet_node::identity::key::unlock;
 use tercet_node::keys::{SledKeys, lost_tables};
 use tercet_node::ledger::{Ledger, Mark, Policies};
 use tercet_node::raft::codec::TAG_PROPOSAL;
 use tercet_node::raft::snapshot::{decode_stored_membership, encode_stored_membership};
+use tercet_proto::v1::abandoned_history::State;
 use tercet_storage::archive::Archive;
 use tercet_storage::cipher::{self, KeySource, WrappingKeys};
 use tercet_storage::disk::{DiskChoice, open_directory};
@@ -21,7 +23,7 @@ use tercet_storage::{LogOptions, SegmentLog};
 use super::cluster::{Cluster, fixtures};
 
 /// The tags of a group's index keys (`ledger/store.rs`).
-const TAGS: &str = "ABCDEFGHIJKLMNOPRSTUVWXYZ";
+const TAGS: &str = "ABCDEFGHIJKLMNOPQRSTUVWXYZ";
 /// Runs of idempotency keys. Their bytes depend on when checkpoints were taken; the digest compares their content.
 const TAG_KEY: u8 = b'K';
 /// The list of tables, which have the keys from level 2 on. The same holds for it, and it has a random seed.
@@ -68,9 +70,12 @@ fn check_node(cluster: &Cluster, directory: &Path, place: &str, coverage: &mut C
     log.attach(archive.clone()).expect(place);
     index.attach(folder, TableOptions::default());
 
+    let mut level = 0;
     for group in 0..cluster.topology.cluster.groups {
         let place = &format!("{place}, group {group}");
         let restored = Ledger::restore(group, Arc::new(SledKeys(index.clone()))).expect(place);
+        // Only group 0 has the level.
+        level = restored.cluster().map_or(level, |record| record.level);
         let Some((_, applied)) = restored.applied() else { continue };
         assert_eq!(lost_tables(&index, group), None, "{place}");
         if archive.last_offloaded(group).is_some() {
@@ -84,7 +89,7 @@ fn check_node(cluster: &Cluster, directory: &Path, place: &str, coverage: &mut C
         let stage = stored.iter().find(|(key, _)| key[4..] == [TAG_TABLE]).map(|(_, value)| value[0]);
         coverage.extend((stage >= Some(STAGE_OF_FACTS)).then(|| (FACTS.into(), true)));
         coverage.extend(stored.keys().any(|key| is_slot(key)).then(|| (SLOT.into(), true)));
-        let mut replayed = replay(&log, group, applied, stage, tables.path());
+        let mut replayed = replay(&log, group, applied, stage, level, tables.path());
         assert_same_state(&restored, &replayed, place);
 
         let checkpoint = replayed.whole_checkpoint().expect("a checkpoint");
@@ -124,14 +129,17 @@ fn without_slots(rows: BTreeMap<Vec<u8>, Vec<u8>>) -> BTreeMap<Vec<u8>, Vec<u8>>
     rows.into_iter().filter_map(by_seq).collect()
 }
 
-/// The ledger that today's code makes of the log up to an index. Its checkpoint has the level of one whose tables are at this `stage`.
-fn replay(log: &SegmentLog, group: u32, last: u64, stage: Option<u8>, folder: &Path) -> Ledger {
+/// The ledger that today's code makes of the log up to an index. Its checkpoint is one of this `level` whose tables are at this `stage`.
+fn replay(log: &SegmentLog, group: u32, last: u64, stage: Option<u8>, level: u16, folder: &Path) -> Ledger {
     let index = Arc::new(Index::in_memory());
     if let Some(stage) = stage {
         let tables = index.attach(Arc::new(DirFolder::new(folder)), TableOptions::default());
         tables.allow_writing();
         if stage >= STAGE_OF_FACTS {
             tables.allow_facts();
+        }
+        if level >= HOLD_DETAILS {
+            tables.allow_details();
         }
     }
     let mut ledger = Ledger::new(group, Arc::new(SledKeys(index)));
@@ -192,6 +200,8 @@ fn optional_parts(ledger: &Ledger) -> Vec<(&'static str, bool)> {
         let all = ledger.journals(None).flat_map(|one| (1..=one.head().seq).map(|seq| (one.name(), seq)));
         all.filter_map(|(name, seq)| ledger.locate(name, seq).expect("a mark"))
     };
+    let journals = || ledger.journals(None).map(|one| one.to_proto(one.head(), u64::MAX));
+    let reports = || ledger.abandoned().filter_map(|history| history.salvage.as_ref());
     vec![
         ("a zone that leads", !operations.preference.first.is_empty()),
         ("an avoided zone", !operations.preference.avoided.is_empty()),
@@ -208,5 +218,12 @@ fn optional_parts(ledger: &Ledger) -> Vec<(&'static str, bool)> {
         ("an epoch that left a node out", ledger.epochs().any(|epoch| !epoch.record.left_out.is_empty())),
         ("an epoch with a loss", ledger.epochs().any(|epoch| !epoch.record.losses.is_empty())),
         ("an epoch after failback", ledger.epochs().any(|epoch| epoch.is_closed)),
+        ("unique references", journals().any(|journal| journal.unique_references_from > 0)),
+        ("settlement by account", journals().any(|journal| journal.settle_by_account_from > 0)),
+        ("a time-out of holds", journals().any(|journal| journal.hold_timeout_seconds > 0)),
+        ("an open history", ledger.abandoned().any(|history| history.state() == State::Open)),
+        ("a write-off", ledger.abandoned().any(|history| history.state() == State::WrittenOff)),
+        ("a salvage with undecided entries", reports().any(|report| !report.first_pending.is_empty())),
+        ("a salvage that left an entry out", reports().any(|report| !report.left.is_empty())),
     ]
 }
