@@ -49,6 +49,27 @@ def growing_file(node, dir):
                 j.cut()
 
 
+def one_id_for_two_payments(node, dir):
+    """Two UETRs with one id are two payments if more than their status differs."""
+    for kept in ("full", "hash"):
+        j = Inbox(node, dir, f"uetrs-{kept}")
+        for number, (cells, code) in enumerate((("Acme,new", 0), ("Bolt,new", 0), ("Bolt,sent", 6))):
+            row = f"1,{B},1,{cells},7e2ce700-0000-4000-8000-{number:012}"
+            j.tercet("import", j.save("day.csv", table(row).replace("payee,status", "vendor,status,uetr")), "--payload", kept, code=code)
+        assert j.paid() == 2
+
+
+def second_outbox_after_a_new_status(node, dir):
+    """A changed status does not hide that the recorded files lack the row's customers."""
+    j = Inbox(node, dir, "changed")
+    for out in ("out", "second"):
+        j.tercet("deliver", "--out", out)
+    j.tercet("import", j.save("day.csv", table(f"1,{B},1,Li,new")), "--payload", "hash")
+    j.tercet("deliver", "--out", "out", "--without-originals")
+    j.save("day.csv", table(f"1,{B},1,Li,sent"))
+    assert "lack their customers" in j.tercet("deliver", "--out", "second", "--originals", "inbox", code=6)[1]
+
+
 def second_outbox(node, dir):
     """Recorded files lose their customers only with --without-originals, and an inherited --envelope is named."""
     for name, kept, first in (("withheld", ["--payload", "hash"], ["--without-originals"]), ("unkept", [], [])):
@@ -83,6 +104,8 @@ def quiet_bank(node, dir):
         assert not j.rows("reconcile", bank, "inbox/day.csv")[0]["nothing_compared"]
     for text, code in (
         (table(), 5),
+        (table(f"1,{B},1,Li,").replace(DAY, "2025-01-05"), 5),
+        (table(f"1,{B},1,Li,").replace(DAY, "2027-01-05"), 5),
         (table(f"1,{B},1,Li,", "3,1003,1,Ma,"), 5),
         (table(f"1,{B},1,Li,", "3,CCCCCNGX,1,Ma,"), 5),
         (table(f"1,{B},1,Li,", "3,,1,Ma,"), 2),
@@ -127,14 +150,21 @@ def older_verifier(node, dir):
         else:
             assert not note.exists()
             finished([sys.executable, j.dir / "old.py", pack], 0)
+    note.write_text("the auditor's own file")
+    for flags in ([], ["--pack-version", 1]):
+        j.tercet("pack", "make", DAY, "--out", pack, *flags)
+        assert note.read_text() == "the auditor's own file"
     (pack / "day.json").write_text('{"pack_version": 3}')
     (pack / "day.bin").unlink()
     for verifier in ([TERCET, "pack", "verify"], [sys.executable, SCRIPT]):
         assert "a later version needs" in finished([*verifier, pack], 5).stderr
 
 
+STORIES = (growing_file, one_id_for_two_payments, second_outbox, second_outbox_after_a_new_status, quiet_bank, held_payment, older_verifier)
+
+
 @pytest.mark.covers("import", "deliver", "reconcile")
 def trial(dir):
     with Cluster(dir / "cluster") as cluster:
-        for story in (growing_file, second_outbox, quiet_bank, held_payment, older_verifier):
+        for story in STORIES:
             story(cluster["a1"], dir)

@@ -150,7 +150,7 @@ impl Run<'_> {
         let changed = plan.with_terms(|terms| {
             if self.terms.has_originals && !terms.has_originals {
                 terms.has_originals = true;
-                terms.without_originals = true;
+                terms.without_originals = self.order.without_originals;
             }
         });
         self.gives_other_files(changed, skipped).await

@@ -8,21 +8,24 @@ use tercet_iso20022::table::Payments;
 use tercet_proto::canonical::{Hash, sha256};
 
 /// A header that contains one of these is that of a status, whatever else it contains.
-const STATUS_PARTS: &str = "status statut estado 状态 狀態";
+const STATUS_PARTS: &str = "status paymentstate processingstate 状态 狀態";
 /// A header that contains one of these identifies the payment's customers or its purpose.
 const CUSTOMER_PARTS: &str = "payee payer benefi creditor debtor cdtr dbtr customer client recipient receiver sender name account acct \
     iban address purpose invoice remit memo descr 收款人 付款人 收款方 付款方 户 账号 帐号 姓名 名称 用途 附言 摘要";
+/// A header that contains one of these describes the file or the account as a whole, although it may also have a customer's word.
+const GENERAL_PARTS: &str = "balance filename 余额";
+/// Whole headers that name a status in some files, and a province or an instalment in others.
+const AMBIGUOUS_HEADERS: &str = "state estado stage";
 /// Whole headers of a status, which may stand between one of the prefixes and one of the suffixes.
-const STATUS_HEADERS: &str = "state stage result outcome progress paid sent booked done processed settled approved exported imported \
+const STATUS_HEADERS: &str = "statut result outcome progress paid sent booked done processed settled approved exported imported \
     updated modified 结果 进度 更新";
 const HEADER_PREFIXES: &str = "is last payment processing 处理 支付 付款";
 const HEADER_SUFFIXES: &str = "at on date time 时间 日期";
-const NOTE_HEADERS: &str = "note notes comment comments remark remarks 备注";
-/// Statuses that a row begins with.
-const FIRST_STATUSES: &str = "new pending open queued draft created ready waiting todo unpaid unsent no false \
-    新建 待处理 未处理 待发送 未发送 待支付 未支付 待付款 否";
-const LATER_STATUSES: &str = "sent submitted approved processing processed accepted booked imported exported paid settled confirmed \
-    completed done ok success failed rejected yes true pdng acsp acwc acsc rjct 已发送 已提交 处理中 已处理 已入账 已支付 已付款 已完成 成功 失败 是";
+/// Statuses that no other status comes before.
+const FIRST_STATUSES: &str = "new draft created 新建";
+const LATER_STATUSES: &str = "pending open queued ready waiting todo unpaid unsent no false sent submitted approved processing processed \
+    accepted booked imported exported paid settled confirmed completed done ok success failed rejected yes true pdng acsp acwc acsc rjct \
+    pendiente enviado pagado 待处理 未处理 待发送 未发送 待支付 未支付 待付款 否 已发送 已提交 处理中 已处理 已入账 已支付 已付款 已完成 成功 失败 是";
 
 /// Number of rows at the end of a table whose values are tried as earlier statuses. A growing file has its newest rows there.
 const SAMPLED_ROWS: usize = 200;
@@ -38,13 +41,18 @@ pub(super) enum Subject {
     Customer,
     /// The sender's record of how far the payment has got. It changes after the payment is sent.
     Status,
-    /// Free text.
-    Note,
+    /// A status if its other cell is one.
+    PerhapsStatus,
     Unknown,
 }
 
 fn is_listed(list: &str, word: &str) -> bool {
     list.split(' ').any(|listed| listed.eq_ignore_ascii_case(word))
+}
+
+/// Whether a cell is a usual word for a status, such as `sent`.
+pub(super) fn is_status_word(cell: &str) -> bool {
+    is_listed(FIRST_STATUSES, cell) || is_listed(LATER_STATUSES, cell)
 }
 
 /// Classifies a column by its header. If that says nothing, a cell such as `sent` shows a status.
@@ -55,15 +63,12 @@ pub(super) fn subject(header: &str, cell: &str) -> Subject {
     let stem = HEADER_SUFFIXES.split(' ').find_map(|suffix| stem.strip_suffix(suffix)).unwrap_or(stem);
     if contains_any(STATUS_PARTS) {
         Subject::Status
-    } else if contains_any(CUSTOMER_PARTS) {
+    } else if contains_any(CUSTOMER_PARTS) && !contains_any(GENERAL_PARTS) {
         Subject::Customer
-    } else if is_listed(STATUS_HEADERS, stem)
-        || is_listed(FIRST_STATUSES, cell)
-        || is_listed(LATER_STATUSES, cell)
-    {
+    } else if is_listed(STATUS_HEADERS, stem) || is_status_word(cell) {
         Subject::Status
-    } else if is_listed(NOTE_HEADERS, &header) {
-        Subject::Note
+    } else if is_listed(AMBIGUOUS_HEADERS, &header) {
+        Subject::PerhapsStatus
     } else {
         Subject::Unknown
     }
@@ -85,7 +90,8 @@ pub(super) fn cells(row: &str) -> Vec<(&str, &str)> {
 pub(super) fn may_hide_harmless_change(row: &str) -> bool {
     let cells = cells(row);
     let is_open = |&(header, cell): &(&str, &str)| {
-        subject(header, cell) != Subject::Customer && !is_listed(FIRST_STATUSES, cell)
+        (subject(header, cell) != Subject::Customer || is_status_word(cell))
+            && !is_listed(FIRST_STATUSES, cell)
     };
     cells.len() > MAX_MOVED_CELLS || cells.iter().any(is_open)
 }
@@ -128,14 +134,14 @@ impl Columns {
         Self(columns)
     }
 
-    /// Finds the form of a row that has this hash, if only its status has changed since, or if it was saved in another way.
+    /// Finds the form of a row that has this hash, if its status has changed since, a cell was filled, or it was saved in another way.
     pub(super) fn restore(&self, json: &str, hash: &Hash) -> Option<String> {
         let row: Row<'_> =
             cells(json).into_iter().map(|(header, cell)| (header.into(), cell.into())).collect();
         self.restore_status(row.clone(), hash).or_else(|| restore_layout(&row, hash))
     }
 
-    /// Tries earlier values in one column. The columns that may have been filled along with it are tried both as they are and empty.
+    /// Tries earlier values in one status. The columns that may have been filled along with it are tried both as they are and empty.
     fn restore_status<'a>(&'a self, mut row: Row<'a>, hash: &Hash) -> Option<String> {
         // A status that was cleared has no cell any more.
         let mut next = 0;
@@ -148,7 +154,7 @@ impl Columns {
         let subjects = Vec::from_iter(row.iter().map(|(header, cell)| subject(header, cell)));
         let try_value = |at: usize, value: Cow<'a, str>| {
             let emptied: [&[Subject]; 3] =
-                [&[], &[Subject::Status], &[Subject::Status, Subject::Note, Subject::Unknown]];
+                [&[], &[Subject::Status], &[Subject::Status, Subject::PerhapsStatus, Subject::Unknown]];
             emptied.into_iter().find_map(|emptied| {
                 try_edit(&row, hash, |row| {
                     let others =
@@ -158,18 +164,22 @@ impl Columns {
                 })
             })
         };
-        (0..row.len()).filter(|at| subjects[*at] != Subject::Customer).find_map(|at| {
+        let earlier_status = |at: usize| {
             let sampled =
                 self.0.iter().filter(|(header, _)| *header == row[at].0).flat_map(|(_, values)| values);
             let words =
                 [FIRST_STATUSES, LATER_STATUSES, "0 1 n y"].into_iter().flat_map(|list| list.split(' '));
-            let usual = words
-                .filter(|_| subjects[at] == Subject::Status)
-                .flat_map(|word| LETTER_CASES.map(|case| case(word)));
+            let usual = words.flat_map(|word| LETTER_CASES.map(|case| case(word)));
             let mut values =
                 ["".into()].into_iter().chain(sampled.map(Cow::from)).chain(usual.map(Cow::from));
             values.find_map(|value| try_value(at, value))
-        })
+        };
+        let may_be_status = |at: &usize| matches!(subjects[*at], Subject::Status | Subject::PerhapsStatus);
+        let was_empty = |at| try_value(at, "".into());
+        (0..row.len())
+            .filter(may_be_status)
+            .find_map(earlier_status)
+            .or_else(|| (0..row.len()).find_map(was_empty))
     }
 }
 

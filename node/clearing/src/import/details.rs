@@ -9,7 +9,7 @@ use tercet_iso20022::write::forward::customers;
 use tercet_proto::canonical::sha256;
 use tercet_proto::v1;
 
-use super::columns::{Columns, Subject, as_number, cells, may_hide_harmless_change, subject};
+use super::columns::{Columns, Subject, as_number, cells, is_status_word, may_hide_harmless_change, subject};
 use super::originals::transaction_xml;
 use super::payload::Kept;
 use crate::participants::bank_name;
@@ -60,6 +60,15 @@ fn of_elements(ours: &str, theirs: &str) -> Details {
     }
 }
 
+/// Whether the old and the new cell of a column are both statuses.
+fn is_status(header: &str, pair: [&str; 2]) -> bool {
+    let subjects = pair.map(|cell| subject(header, cell));
+    let fits = |(cell, subject): (&str, Subject)| {
+        cell.is_empty() || matches!(subject, Subject::Status | Subject::PerhapsStatus)
+    };
+    subjects.contains(&Subject::Status) && pair.into_iter().zip(subjects).all(fits)
+}
+
 fn of_rows(ours: &str, theirs: &str) -> Details {
     // By header: our cell and theirs. A missing one is empty.
     let mut columns = BTreeMap::<String, [&str; 2]>::new();
@@ -69,13 +78,7 @@ fn of_rows(ours: &str, theirs: &str) -> Details {
         }
     }
     let is_customer = |header: &str| subject(header, "") == Subject::Customer;
-    let has_customer = columns.iter().any(|(header, pair)| is_customer(header) && !pair.contains(&""));
-    let is_ignored = |header: &str, cell: &str| match subject(header, cell) {
-        Subject::Status => true,
-        Subject::Note if has_customer => true,
-        _ => cell.is_empty(),
-    };
-    columns.retain(|header, pair| !pair.iter().all(|cell| is_ignored(header, cell)));
+    columns.retain(|header, pair| !is_status(header, *pair));
 
     let differs = |one: &str, other: &str| {
         !one.is_empty()
@@ -83,7 +86,10 @@ fn of_rows(ours: &str, theirs: &str) -> Details {
             && as_number(one).is_none_or(|number| Some(number) != as_number(other))
     };
     let edited = columns.iter().filter(|(_, [ours, theirs])| differs(ours, theirs) && !theirs.is_empty());
-    if let Some(is_of_customer) = edited.map(|(header, _)| is_customer(header)).max() {
+    // `invoice_paid` has a customer's word, and may still be a status.
+    let of_customers =
+        edited.map(|(header, pair)| is_customer(header) && !pair.iter().all(|cell| is_status_word(cell)));
+    if let Some(is_of_customer) = of_customers.max() {
         return if is_of_customer { Details::Different } else { Details::Changed };
     }
     // A customer may also have been replaced under another header.
@@ -156,10 +162,18 @@ mod tests {
             ("payee,step,paidOn|Li,open,", "payee,step,paidOn|Li,done,Monday", [Same; 2]),
             ("payee,status|Li,S10", "payee,status|Li,S20|Wu,S10", [Same; 2]),
             ("payee,status|Li,S10", "payee,status|Li,S20", [Same, Changed]),
-            ("payee,note|Li,call", "payee,note|Li,called", [Same, Changed]),
+            ("payee,state|Li,pending", "payee,state|Li,in progress", [Same; 2]),
+            ("payee,status|Li,on hold", "payee,status|Li,pending", [Same, Changed]),
+            ("payee,invoice_paid|Li,no", "payee,invoice_paid|Li,yes", [Changed; 2]),
+            ("payee,account balance|Li,990", "payee,account balance|Li,980", [Changed; 2]),
+            ("payee,iban,status|Li,,new", "payee,iban,status|Li,DE02,new", [Unknown; 2]),
+            ("payee,state|Revenue,NY", "payee,state|Revenue,NJ|Wu,NY", [Changed; 2]),
+            ("payer,remark|6222,salary Li", "payer,remark|6222,salary Wu|6222,salary Li", [Changed; 2]),
+            ("prestador|Silva", "prestador|Costa|Silva", [Changed; 2]),
+            ("statutory_name|Acme", "statutory_name|Bolt|Acme", [Different; 2]),
             ("payee,status|Li,new", "payee,status|Wu,new|Li,new", [Different; 2]),
             ("payee,status|Li,new", "payee,status|Wu,paid|Li,new", [Different, Changed]),
-            ("payee|Ready", "payee|Open", [Different; 2]),
+            ("payee|Ready", "payee|Open", [Changed; 2]),
             ("paid_to|Li", "paid_to|Wu|Li", [Changed; 2]),
             ("note|Li", "note|Wu", [Changed; 2]),
             ("an|Open", "an|Wu", [Changed; 2]),

@@ -241,15 +241,20 @@ impl<'h> Sources<'h> {
             (vec![label_of_payment(key, &ids.message_id, &ids.end_to_end_id, debit.amount)], &credit.account)
         };
         let (mut found, mut is_open) = (None::<String>, false);
+        let mut changed_rows = Vec::new();
         for label in labels {
             index.each(label, |bank, text| {
                 let is_ours = || bank.is_empty() || self.banks.owns(bank, account);
                 if hash.map_or_else(is_ours, |hash| hash == sha256(text.as_bytes())) {
                     is_open |= found.get_or_insert_with(|| text.to_owned()) != text;
-                } else if let Some(hash) = hash.filter(|_| may_restore && found.is_none()) {
-                    found = index.tables.iter().find_map(|columns| columns.restore(text, &hash));
+                } else if may_restore {
+                    changed_rows.push(text.to_owned());
                 }
             })?;
+        }
+        if let (None, Some(hash)) = (&found, hash) {
+            let restore = |row: &String| index.tables.iter().find_map(|columns| columns.restore(row, &hash));
+            found = changed_rows.iter().find_map(restore);
         }
         Ok(found.filter(|_| !is_open))
     }

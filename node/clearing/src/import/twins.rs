@@ -113,7 +113,7 @@ pub(super) fn kinship(draft: &Draft<'_>, stored: &v1::StoredEntry, banks: &Banks
     let pays_alike = ours.postings.iter().all(|it| (it.amount, &it.currency) == (paid.minor_units, &paid.currency))
             && [draft.payee, draft.addressee].iter().any(|bank| banks.owns(bank, &paid.credited))
             // The parties of a pacs.009 are banks, which have several names.
-            && (draft.kind == MessageType::Pacs009 || details::compare(draft.text, draft.columns, theirs) != Details::Different);
+            && (draft.kind == MessageType::Pacs009 || matches!(details::compare(draft.text, draft.columns, theirs), Details::Same | Details::Unknown));
     match uetr {
         _ if !is_of_sender => Kinship::None,
         Some(true) => Kinship::Twin,

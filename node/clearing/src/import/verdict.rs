@@ -124,7 +124,7 @@ impl Cause {
             Self::KeyTaken => ("AM05", "a transaction with this reference was received before"),
             Self::ChangedRow => (
                 "NARR",
-                "a payment with this id, banks and amount is booked and stands, but the row has changed since; only another payment needs a new id",
+                "a payment with this id, banks and amount is booked and stands, but the row has changed; do not send it again unless it is another payment",
             ),
             Self::KeysUsedUp => ("AM05", "this reference was rejected nine times; a new one is needed"),
             Self::RefusedAsTimed => ("AG03", REFUSED_AS_TIMED),
