@@ -128,6 +128,8 @@ pub(crate) async fn reconcile(args: ReconcileArgs) -> Result<(), Failure> {
     let fetch = Fetch { client: &client, args: &args, currencies: &currencies, today, compared };
     let dates = source.items.iter().filter(|item| !item.is_outside).filter_map(|item| item.date);
     let (mut books, period) = fetch.books(source.period(dates)).await?;
+    // A misspelt account, or a list of another year, has nothing in common with the journal either.
+    source.is_about_other_banks &= !names.is_unknown && !period.dates.is_empty();
     books.names = names;
     resolve_banks(&mut source, &mut books);
     posts::merge(&source.items, &mut books.items);
@@ -164,14 +166,15 @@ async fn names(client: &Client, journal: &v1::Journal, args: &ReconcileArgs) -> 
     let accounts = client.accounts(&journal.name, None).await?;
     let rules: Vec<&v1::AccountRule> = accounts.iter().filter_map(|account| account.rule.as_ref()).collect();
     let own = rules.iter().find(|rule| rule.account == args.account);
+    let mut names = Names::of(&args.account);
     if own.is_none() && journal.accounts() == v1::AccountsRule::Declared {
         client.account(&journal.name, &args.account).await?;
     } else if own.is_none() && client.balances(&journal.name, Some(&args.account)).await?.is_empty() {
         warn(&format!("nothing was ever posted to an account {}", quote(&args.account)));
+        names.is_unknown = true;
     }
     let own =
         own.filter(|rule| rule.role() == v1::account_rule::Role::Position && args.file_account.is_none());
-    let mut names = Names::of(&args.account);
     names.account = args.file_account.clone().unwrap_or_else(|| args.account.clone());
     names.is_given = args.file_account.is_some();
     names.participant = own.map(|rule| rule.participant.clone()).unwrap_or_default();

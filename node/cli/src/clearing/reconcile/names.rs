@@ -32,6 +32,8 @@ pub(super) struct Names {
     pub(super) participant: String,
     /// The account's name in the journal.
     pub(super) own: String,
+    /// Whether the account was never declared or posted to, so that its name may be misspelt.
+    pub(super) is_unknown: bool,
     pub(super) house: String,
     /// Each participant, by its name and by its id in XML.
     participants: BTreeMap<String, String>,
@@ -101,7 +103,7 @@ impl Names {
         };
         match self.bank(name) {
             Some(bank) if bank == owner && (named.is_none() || name == bank) => Party::Same,
-            _ if name == self.house => Party::House,
+            _ if name == self.house || self.aliases.get(name) == Some(&self.house) => Party::House,
             // Files often name a head office for its branch, also where both take part.
             Some(bank) if bank != owner && (is_head(bank, owner) || is_head(owner, bank)) => Party::Unknown,
             Some(_) => Party::Other,
@@ -118,12 +120,13 @@ impl Names {
             || !self.accounts.contains_key(name) && self.bank(name).is_some_and(is_own)
     }
 
-    /// Whether a name certainly stands for another bank than the account's. An unknown name may be one of its own.
+    /// Whether a name certainly stands for another bank than the account's. If the journal has participants, an unknown name may be one of
+    /// the account's own.
     pub(super) fn is_other_bank(&self, name: &str) -> bool {
         let own = self.owner(&self.own);
         let is_other =
             |bank: &str| bank != own && self.aliases.get(bank).is_none_or(|participant| participant != own);
-        !self.is_bank(name) && self.bank(name).is_some_and(is_other)
+        !self.is_bank(name) && self.bank(name).map_or(self.participants.is_empty(), is_other)
     }
 
     /// Which of a file's accounts it is, and whether the file calls it otherwise, as one with only one account may.
