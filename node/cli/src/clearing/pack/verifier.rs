@@ -10,7 +10,9 @@ use tercet_base::durable::{self, Access};
 use super::folder::beside;
 use super::sources::Day;
 use crate::common::exit::Failure;
-use crate::common::output::hex;
+use crate::common::output::{hex, warn};
+
+const NOTE_BEGINNING: &str = "The Tercet pack of";
 
 /// What a pack asks of its verifier.
 pub(super) struct Needs {
@@ -32,7 +34,7 @@ impl Needs {
         };
         let note = cause.map(|cause| {
             format!(
-                "The pack of {}, with day hash {}, needs\nverify_day.py or `tercet pack verify` of Tercet 0.4.0 or later.\n\
+                "{NOTE_BEGINNING} {}, with day hash {}, needs\nverify_day.py or `tercet pack verify` of Tercet 0.4.0 or later.\n\
                  It {cause}.\n\n\
                  An older verifier may reject it with words such as \"day.json does not say what day.bin says\", although nothing was changed.\n\
                  Take the newer verifier from a source that you trust; `tercet pack script` prints it. Only its verdict counts: this note\n\
@@ -48,11 +50,20 @@ impl Needs {
         }
     }
 
-    /// Removes the note of an earlier pack, and writes that of this one. Returns its path, if the pack needs one.
+    /// Removes the note of an earlier pack, and writes that of this one. Returns its path, if it was written.
     pub(super) fn write_note(&self, pack: &Path) -> Result<Option<PathBuf>, Failure> {
         let path = beside(pack, ".verifier.txt")?;
         let failed = |error: io::Error| Failure::failed(format!("{}: {error}", path.display()));
         if path.symlink_metadata().is_ok() {
+            if !std::fs::read(&path).is_ok_and(|text| text.starts_with(NOTE_BEGINNING.as_bytes())) {
+                if let Some(note) = &self.note {
+                    warn(&format!(
+                        "{} is not Tercet's file, and is left as it is. Tell the auditor: {note}",
+                        path.display()
+                    ));
+                }
+                return Ok(None);
+            }
             std::fs::remove_file(&path).map_err(failed)?;
         }
         let Some(note) = &self.note else { return Ok(None) };
