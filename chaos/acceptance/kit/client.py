@@ -134,7 +134,10 @@ def eventually(call):
             return call()
         except Refused as refusal:
             assert refusal.code.name in ("UNAVAILABLE", "UNKNOWN", "DEADLINE_EXCEEDED", "CANCELLED"), refusal
-            return None
+        except grpc.RpcError as error:
+            # Reflection fails like this until the node listens.
+            assert error.code().name == "UNAVAILABLE", error
+        return None
 
     return wait_for("an answer", tried)
 
