@@ -64,6 +64,7 @@ const OWN_WRITERS: &[(&str, &str)] = &[
 
 /// The modules of the node, from the bottom up: each knows only those before it.
 const LAYERS: &[&str] = &[
+    "compiler",
     "html",
     "blocking",
     "clock",
