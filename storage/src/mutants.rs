@@ -112,6 +112,18 @@ mutants! {
     LostFilesIgnored "lost-files-ignored": "file numbers that a bank has from a lost history are used again",
     TimeoutEarly "timeout-early": "a leader times a hold out by its wall clock alone",
     InheritedHoldsTimeOut "inherited-holds-time-out": "holds from before a takeover time out while their POSTs may still be salvaged",
+    RejectionForgotten "rejection-forgotten": "import books a transaction that it has rejected before",
+    TransferTakenForCover "transfer-taken-for-cover": "every pacs.009 may repeat the UETR of a pacs.008 or a row",
+    RepeatedInRequest "repeated-in-request": "equal entries of one request share their UETR",
+    OnlyFirstHoldClaims "only-first-hold-claims": "only the first hold of a request claims a shared UETR",
+    ReturnClaimsPost "return-claims-post": "the id of a return is used once for each POST of its payment",
+    CopiedIdClaimed "copied-id-claimed": "an id that a return has copied from a hold counts as its own",
+    RefusedReturnCounts "refused-return-counts": "a refused return counts against what is left of a POST",
+    SharesDelivered "shares-delivered": "each share of a divided return is delivered as a transaction of its own",
+    FeeIsPayee "fee-is-payee": "an account that collects fees counts as a payee",
+    FeeMakesPayer "fee-makes-payer": "a payee that pays the fee counts as a payer",
+    PayerGuessed "payer-guessed": "any payer of an entry may get the return of any of its payees",
+    EarlierHoldsMissed "earlier-holds-missed": "a search follows only the holds of its own dates",
 }
 
 #[cfg(feature = "mutants")]

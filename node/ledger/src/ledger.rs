@@ -109,6 +109,8 @@ pub use append::EntryOutcome;
 pub use balances::{Available, AvailablePage};
 pub use balances::{BalancePage, BalanceRow, BalanceSnapshot, SnapshotPage, Totals};
 pub use checkpoint::Checkpoint;
+#[doc(hidden)]
+pub use command::HeldReturn;
 pub use command::{
     AppendView, Command, CommandView, Commands, Entries, PROPOSAL_VERSION, PreparedCommand, ProposalBuilder,
     ProposalHeader, ProposalView,

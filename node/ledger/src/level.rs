@@ -40,3 +40,7 @@ pub const RECOVERY: u16 = 4;
 /// The level from which checkpoints keep whether an ended hold was partly posted or timed out, and what an account could hold.
 #[doc(hidden)]
 pub const HOLD_DETAILS: u16 = 4;
+
+/// The level from which unique references and deliveries follow the [model of a payment](crate::payment).
+#[doc(hidden)]
+pub const PAYMENT_RULES: u16 = 5;

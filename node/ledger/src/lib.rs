@@ -7,6 +7,7 @@
 //! | [`epoch`] | which history of the ledger a node belongs to |
 //! | [`access`], [`approval`], [`audit`] | who may do what; what others have to approve first; where it is recorded |
 //! | [`level`] | what a cluster may write |
+//! | [`payment`] | who pays whom in an entry, and under which name |
 
 pub mod access;
 pub mod approval;
@@ -14,6 +15,8 @@ pub mod audit;
 pub mod epoch;
 pub mod ledger;
 pub mod level;
+#[doc(hidden)]
+pub mod payment;
 pub mod placement;
 #[doc(hidden)]
 pub mod records;

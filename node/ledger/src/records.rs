@@ -15,7 +15,7 @@ use tercet_proto::v1::account_rule::{Role, Status};
 
 pub(crate) use self::aliases::without_branch;
 pub use self::aliases::{Aliases, canonical_name};
-pub use self::reserved::ReservedAccounts;
+pub use self::reserved::{FeeAccounts, ReservedAccounts};
 
 /// The beginning of an imported entry's key.
 pub const IMPORTED: &str = "iso:";
@@ -25,6 +25,10 @@ pub const IMPORT_CLAIM: &str = "import-claim";
 pub const IMPORT_SUMMARY: &str = "import-summary";
 /// The beginning of the key of a NOTE that has the hash of a message.
 pub const IMPORT_MESSAGE: &str = "import-message";
+/// The beginning of the key of a NOTE that has the name of a message's definition.
+pub const IMPORT_DEFINITION: &str = "import-definition";
+/// The beginning of the key of a NOTE that lists rejected transactions.
+pub const IMPORT_REJECTED: &str = "import-rejected";
 /// The beginning of the key of an entry of `import --init`.
 pub const IMPORT_INIT: &str = "init";
 /// The beginning of the key of a session's end that a calendar has asked for.
@@ -52,6 +56,8 @@ pub const ALIAS: &str = "alias:";
 const DELEGATE: &str = "delegate:";
 /// The beginning of the account that reserves another one for clearing operators.
 pub const RESERVED: &str = "reserved:";
+/// The beginning of the account which declares, for good, that another one collects fees.
+pub const FEES: &str = "tercet-fees:";
 
 /// The key of an entry that belongs to the settlement of a session in a currency.
 #[must_use]
@@ -191,10 +197,20 @@ pub fn is_cover_account(name: &str, role: Role, participant: &str) -> bool {
 /// The account whose declaration reserves `account` for clearing operators. Closing it ends the reservation.
 #[must_use]
 pub fn reservation(account: &str) -> String {
-    if RESERVED.len() + account.len() <= MAX_ACCOUNT_BYTES {
-        format!("{RESERVED}{account}")
+    marking(RESERVED, account)
+}
+
+/// The account whose declaration says that `account` collects fees.
+#[must_use]
+pub fn fee_marking(account: &str) -> String {
+    marking(FEES, account)
+}
+
+fn marking(prefix: &str, account: &str) -> String {
+    if prefix.len() + account.len() <= MAX_ACCOUNT_BYTES {
+        format!("{prefix}{account}")
     } else {
-        format!("{RESERVED}{}", hex::encode(&sha256(account.as_bytes())[..16]))
+        format!("{prefix}{}", hex::encode(&sha256(account.as_bytes())[..16]))
     }
 }
 

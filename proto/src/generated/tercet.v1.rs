@@ -519,6 +519,7 @@ pub struct Amendment {
     pub session_caps: bool,
     /// From here on, a participant pays each UETR once, and a return's instruction_id is used once for its payment. A second entry is refused
     /// as KEY_CONFLICT, with the first one's key in the metadata "duplicate_of". Postings to aliases are refused, too. Level 4.
+    /// At level 5 it includes the rules of Journal.payment_rules_from, so a journal from level 4 needs this amendment once more.
     #[prost(bool, tag = "3")]
     pub unique_references: bool,
     /// The FINAL of a session that is prepared from here on must cancel the net of each account, and not only of each participant. It needs
@@ -795,6 +796,10 @@ pub struct Journal {
     /// The seq of the first amendment that has set such a time-out. 0: none has.
     #[prost(uint64, tag = "19")]
     pub hold_timeout_from: u64,
+    /// The seq of the first amendment for unique references that was booked at level 5 or above. From there on, they know of fees, of the
+    /// POSTs of one hold, and of repetitions within a request. 0: there is none.
+    #[prost(uint64, tag = "20")]
+    pub payment_rules_from: u64,
 }
 /// Nested message and enum types in `Journal`.
 pub mod journal {
@@ -1811,7 +1816,8 @@ pub struct FindEntriesRequest {
     #[prost(enumeration = "Consistency", tag = "5")]
     pub consistency: i32,
     /// Each booked HOLD that is found comes with its fate, and with the POST and VOID entries of the period that link to it, although they
-    /// may have none of the references. More than 10,000 such holds are refused as REQUEST_TOO_LARGE.
+    /// may have none of the references. From 0.5.0 on, that includes a hold from before the period, which is sent if the period has such an
+    /// entry. More than 10,000 such holds are refused as REQUEST_TOO_LARGE.
     #[prost(bool, tag = "6")]
     pub follow_holds: bool,
     /// Entries before this seq are not searched. A node before 0.4.0 ignores it, and sends those, too.

@@ -17,7 +17,8 @@ use tercet_proto::v1::posting::Side;
 
 use super::balances::Terms;
 use super::store::{self, LedgerError};
-use crate::records::{self, Aliases, ReservedAccounts};
+use crate::payment::Purpose;
+use crate::records::{self, Aliases, FeeAccounts, ReservedAccounts};
 
 /// A declared account.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -78,6 +79,7 @@ pub(super) struct Accounts {
     /// What the accounts with special names declare. They are computed when they are needed, and never stored.
     reserved: OnceLock<Arc<ReservedAccounts>>,
     aliases: OnceLock<Aliases>,
+    fees: OnceLock<FeeAccounts>,
     /// By participant: those of its aliases that were participants themselves.
     former_names: OnceLock<HashMap<String, Vec<String>>>,
 }
@@ -100,6 +102,7 @@ impl Default for Accounts {
             saved: Vec::new(),
             reserved: OnceLock::new(),
             aliases: OnceLock::new(),
+            fees: OnceLock::new(),
             former_names: OnceLock::new(),
         }
     }
@@ -263,6 +266,8 @@ impl Accounts {
         if changed.starts_with(records::ALIAS) {
             self.aliases.take();
             self.former_names.take();
+        } else if changed.starts_with(records::FEES) {
+            self.fees.take();
         } else if RESERVING.iter().any(|prefix| changed.starts_with(prefix)) {
             self.reserved.take();
         }
@@ -305,6 +310,27 @@ impl Accounts {
             }
             aliases
         })
+    }
+
+    /// The accounts that are declared to collect fees.
+    pub(super) fn fees(&self) -> &FeeAccounts {
+        self.fees.get_or_init(|| {
+            let mut fees = FeeAccounts::default();
+            self.beginning_with(records::FEES).for_each(|(name, _)| fees.observe(name));
+            fees
+        })
+    }
+
+    /// The participant of an account, or else its own name, and what the account is for.
+    pub(super) fn owner<'a>(&'a self, name: &'a str) -> (&'a str, Purpose) {
+        let account = self.get(name);
+        let owner = account.map(|account| self.participant_of(account)).filter(|owner| !owner.is_empty());
+        let purpose = match account {
+            _ if self.fees().contains(name) => Purpose::Fees,
+            Some(account) if account.role == Role::Position => Purpose::Bank,
+            _ => Purpose::Other,
+        };
+        (self.aliases().participant(owner.unwrap_or(name)), purpose)
     }
 
     /// The aliases of a participant that have had accounts of their own.

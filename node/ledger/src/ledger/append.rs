@@ -18,7 +18,7 @@ use super::conditions;
 use super::days::Booking;
 use super::journal::Journal;
 use super::keys::{JournalKey, Keys, READ_AHEAD};
-use super::references::{self, Claims};
+use super::references::{self, Claims, Obstacle};
 use super::runs::{CONTENT_BYTES, KeyRecord};
 use super::store::LedgerError;
 use super::wording::{RefusedEntry, after_earlier_entries};
@@ -117,7 +117,7 @@ pub(super) fn append(
         unmet = conditions::judge(journal, keys, view)?;
     }
     let mark = keys.mark();
-    let mut attempt = Attempt::new(journal, keys, view, recorded_at_us);
+    let mut attempt = Attempt::new(journal, keys, view, entries, recorded_at_us);
     attempt.take_all(entries, prepared)?;
     attempt.book_net(entries);
     let Attempt { effects, pending, conflicts, declined, refused, outcomes, skipped, seq, .. } = attempt;
@@ -167,7 +167,7 @@ struct Attempt<'a, 'p> {
     effects: Effects,
     pending: Pending,
     /// Only in a journal with unique references.
-    claims: Option<Box<Claims>>,
+    claims: Option<Box<Claims<'a, 'p>>>,
     refused: Vec<(u64, EntryResult)>,
     outcomes: Vec<EntryOutcome>,
     skipped: Vec<u32>,
@@ -181,6 +181,7 @@ impl<'a, 'p> Attempt<'a, 'p> {
         journal: &'a mut Journal,
         keys: &'a mut Keys,
         view: &'a AppendView<'p>,
+        entries: &'a [HashedEntry<'p>],
         recorded_at_us: i64,
     ) -> Self {
         // So many have been read.
@@ -192,7 +193,7 @@ impl<'a, 'p> Attempt<'a, 'p> {
             witnesses: view.witnesses().collect(),
             effects: Effects::new(journal, expected, view.netted().is_some()),
             pending: Pending::default(),
-            claims: Claims::of(journal, view).map(Box::new),
+            claims: Claims::of(journal, view, entries).map(Box::new),
             journal,
             keys,
             outcomes: Vec::with_capacity(expected),
@@ -276,7 +277,7 @@ impl<'a, 'p> Attempt<'a, 'p> {
                 if let Some(claims) =
                     self.claims.as_mut().filter(|_| result.is_booked() && self.declined.is_none())
                 {
-                    claims.keep(self.journal, self.keys, self.seq, entry)?;
+                    claims.keep(self.journal, self.keys, self.seq, number)?;
                 }
                 if result.is_booked() || !Mutant::RefusalForgotten.is_planted() {
                     self.keys.insert(key, KeyRecord::new(self.seq, !result.is_booked(), content));
@@ -312,13 +313,17 @@ impl<'a, 'p> Attempt<'a, 'p> {
             _ => None,
         };
         let Some(claims) = &mut self.claims else { return Ok(false) };
-        let Some(seq) = claims.first_user(self.journal, self.keys, entry, target.as_ref())? else {
-            return Ok(false);
-        };
-        if self.view.records_refusals() {
-            self.skip(number, EntryOutcome::Conflict { seq });
-        } else {
-            self.refuse(|| references::refusal(entry, seq).within(&format!("entries[{number}]")));
+        let within = |refusal: Refusal| refusal.within(&format!("entries[{number}]"));
+        match claims.first_user(self.journal, self.keys, number, target.as_ref())? {
+            None => return Ok(false),
+            Some(Obstacle::Booked(seq)) if self.view.records_refusals() => {
+                self.skip(number, EntryOutcome::Conflict { seq });
+            }
+            Some(Obstacle::Booked(seq)) => self.refuse(|| within(references::refusal(entry, seq))),
+            Some(Obstacle::Repeated(first)) => {
+                self.refuse(|| within(references::repetition_refusal(entry, first)))
+            }
+            Some(Obstacle::Unwitnessed) => self.declined = Some(Declined::Unwitnessed),
         }
         Ok(true)
     }
@@ -403,7 +408,8 @@ impl<'a, 'p> Attempt<'a, 'p> {
         number: usize,
         (entry, hashes): (&EntryView<'p>, &[u64]),
     ) -> Result<(), LedgerError> {
-        let judged = self.pending.judge(self.journal, self.keys, (self.seq, self.recorded_at_us), entry)?;
+        let judged =
+            self.pending.judge(self.journal, self.keys, (self.seq, self.recorded_at_us), entry, self.view)?;
         let book =
             |()| self.journal.book_accepted((entry, hashes), &mut self.effects).map_err(Refused::refusal);
         if let Err(refusal) = judged.and_then(book) {

@@ -12,6 +12,7 @@ use tercet_proto::v1::fate::State;
 
 use super::Ledger;
 use super::by_account::ByAccount;
+use super::command::{AppendView, Clause};
 use super::fates::Fate;
 use super::journal::Journal;
 use super::keys::Keys;
@@ -28,8 +29,8 @@ pub(super) struct Pending(Option<Box<Changes>>);
 struct Changes {
     settling: Settling,
     by_account: ByAccount,
-    /// The seq of an amendment that asks for unique references, and for settlement by account.
-    rules: [Option<u64>; 2],
+    /// The seq of an amendment that asks for unique references, for settlement by account, and for the payment rules.
+    rules: [Option<u64>; 3],
     /// The seq of an amendment that sets the time-out of holds, and the seconds.
     hold_timeout: Option<(u64, u32)>,
     /// The seq of one that releases inherited holds.
@@ -47,6 +48,7 @@ impl Pending {
         keys: &Keys,
         (seq, recorded_at_us): (u64, i64),
         entry: &EntryView<'_>,
+        request: &AppendView<'_>,
     ) -> Result<Result<(), Refusal>, LedgerError> {
         let changes = self.0.get_or_insert_default();
         Ok(match entry.extras().body {
@@ -70,8 +72,10 @@ impl Pending {
                 Seal::judge(&body, journal.first_open_date(), journal.options.last_seal)
             }
             Some(BodyView::Amendment(body)) => {
-                changes.rules =
-                    [body.unique_references, body.settle_by_account].map(|is_asked| is_asked.then_some(seq));
+                let payment_rules =
+                    body.unique_references && request.clauses().any(|clause| clause == Clause::PaymentRules);
+                changes.rules = [body.unique_references, body.settle_by_account, payment_rules]
+                    .map(|is_asked| is_asked.then_some(seq));
                 changes.hold_timeout = body.hold_timeout_seconds.map(|seconds| (seq, seconds));
                 changes.release = body.release_inherited_holds.then_some(seq);
                 let judged = journal.options.judge(&body, journal.days.first_without_postings());
@@ -106,7 +110,9 @@ impl Pending {
                 journal.balances.restore_net(session, (&account, currency), credit);
             }
         }
-        let rules = [&mut journal.options.unique_references, &mut journal.options.settle_by_account];
+        let options = &mut journal.options;
+        let rules =
+            [&mut options.unique_references, &mut options.settle_by_account, &mut options.payment_rules];
         for (rule, asked) in rules.into_iter().zip(changes.rules) {
             *rule = rule.or(asked.map(|seq| Since { seq, log_index }));
         }

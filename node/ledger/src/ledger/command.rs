@@ -59,6 +59,7 @@ use crate::epoch::Record;
 use crate::placement::{Budget, Class, Policy};
 
 pub(super) use clauses::Clause;
+pub use clauses::HeldReturn;
 pub use view::{AppendView, CommandView, Commands, Entries, ProposalView};
 
 /// Version of the proposal encoding.

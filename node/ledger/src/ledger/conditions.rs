@@ -61,7 +61,9 @@ pub(super) fn judge(
                 );
                 return Ok(Some(Refusal::new(Reason::SettledAlready, "entries", why)));
             }
-            Clause::NotFinal { .. } | Clause::Repeats(_) => None,
+            Clause::NotFinal { .. } | Clause::Repeats(_) | Clause::PaymentRules | Clause::HeldReturn(_) => {
+                None
+            }
         };
         if let Some(why) = why {
             return Ok(Some(Refusal::new(Reason::ConditionFailed, format!("conditions[{at}]"), why)));

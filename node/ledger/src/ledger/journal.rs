@@ -259,6 +259,13 @@ impl Journal {
         self.options.unique_references.is_some()
     }
 
+    /// The seqs of the amendments for unique references and for the payment rules, if it has both.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn payment_rules(&self) -> Option<[u64; 2]> {
+        Some([self.options.unique_references?.seq, self.options.payment_rules?.seq])
+    }
+
     /// Whether an amendment has ever set a time-out for its holds.
     #[doc(hidden)]
     #[must_use]
@@ -412,6 +419,7 @@ impl Journal {
             creation_record: self.record.clone(),
             plain_names: self.options.plain_names,
             unique_references_from: Since::seq_at(self.options.unique_references, shown),
+            payment_rules_from: Since::seq_at(self.options.payment_rules, shown),
             settle_by_account_from: Since::seq_at(self.options.settle_by_account, shown),
             hold_timeout_seconds: self.options.timeouts.seconds_at(shown),
             hold_timeout_from: self.options.timeouts.first_seq_at(shown),

@@ -53,7 +53,7 @@ pub(super) enum MarkerKind {
 
 /// A fact that is kept like a key of a journal. Its bytes are 0xFF, its kind, its generation u16, and its parts. No key has 0xFF,
 /// because keys are UTF-8.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) struct Marker {
     bytes: [u8; MAX_KEY_BYTES],
     length: usize,

@@ -20,6 +20,7 @@ const NET_REQUESTS: u8 = 8;
 const CLAUSES: u8 = 16;
 const RULES: u8 = 32;
 const TIMEOUTS: u8 = 64;
+const PAYMENT_RULES: u8 = 128;
 
 /// The amendment that has turned a rule on.
 #[derive(Debug, Clone, Copy, Default)]
@@ -49,6 +50,8 @@ pub(super) struct Options {
     pub(super) has_clauses: bool,
     pub(super) unique_references: Option<Since>,
     pub(super) settle_by_account: Option<Since>,
+    /// The amendment from which on unique references follow [`crate::payment`].
+    pub(super) payment_rules: Option<Since>,
     pub(super) timeouts: Timeouts,
     /// All its currencies. Those that were added are at the end.
     pub(super) currencies: Vec<CurrencySpec>,
@@ -69,6 +72,7 @@ impl Options {
             has_clauses: false,
             unique_references: None,
             settle_by_account: None,
+            payment_rules: None,
             timeouts: Timeouts::default(),
             currencies: settings.currencies.clone(),
             added_at: Vec::new(),
@@ -83,6 +87,7 @@ impl Options {
 
     pub(super) const fn needed_level(&self) -> u16 {
         match (self.has_level_two_entries, self.plain_names) {
+            _ if self.payment_rules.is_some() => level::PAYMENT_RULES,
             _ if self.has_clauses || self.has_rules() || self.timeouts.is_used() => level::CLEARING_RULES,
             _ if self.has_corrections => level::CORRECTIONS,
             _ if self.has_net_requests => level::NET_LIMITS,
@@ -146,9 +151,9 @@ impl Options {
         self.caps = self.caps.or(caps_from.map(|from| (from, log_index)));
     }
 
-    /// Flags u8 (1 plain names, 2 entries of level 2, 4 corrections, 8 net limits, 16 clauses, 32 rules, 64 time-outs). With 64:
-    /// [`Timeouts::encode`]. With 32: seq u64 and log index
-    /// u64 of the amendments for unique references and for settlement by account (0: none). With 2: first session with caps u32 (0: none), log index u64; last
+    /// Flags u8 (1 plain names, 2 entries of level 2, 4 corrections, 8 net limits, 16 clauses, 32 rules, 64 time-outs, 128 payment
+    /// rules). With 64: [`Timeouts::encode`]. With 32: seq u64 and log index u64 of the amendments for unique references and for settlement by
+    /// account (0: none). With 128: the same for the payment rules. With 2: first session with caps u32 (0: none), log index u64; last
     /// sealed date u32 (0: none), hash 32; for each added currency: code 3, digits u8, log index u64. None: there is nothing to store.
     pub(super) fn encode(&self) -> Option<Vec<u8>> {
         let flag = |is_set, flag| if is_set { flag } else { 0 };
@@ -158,7 +163,8 @@ impl Options {
             | flag(self.has_net_requests, NET_REQUESTS)
             | flag(self.has_clauses, CLAUSES)
             | flag(self.has_rules(), RULES)
-            | flag(self.timeouts.is_used(), TIMEOUTS);
+            | flag(self.timeouts.is_used(), TIMEOUTS)
+            | flag(self.payment_rules.is_some(), PAYMENT_RULES);
         let mut value = (flags != 0).then(|| vec![flags])?;
         if self.timeouts.is_used() {
             self.timeouts.encode(&mut value);
@@ -169,6 +175,9 @@ impl Options {
             {
                 value.extend([seq, log_index].map(u64::to_le_bytes).as_flattened());
             }
+        }
+        if let Some(Since { seq, log_index }) = self.payment_rules {
+            value.extend([seq, log_index].map(u64::to_le_bytes).as_flattened());
         }
         if self.has_level_two_entries {
             let (from, amended) = self.caps.unwrap_or_default();
@@ -205,6 +214,9 @@ impl Options {
                         .filter(|since| since.seq > 0);
                 }
             }
+            if flags & PAYMENT_RULES != 0 {
+                self.payment_rules = Some(Since { seq: reader.u64("")?, log_index: reader.u64("")? });
+            }
             if self.has_level_two_entries {
                 self.caps = Some((reader.u32("")?, reader.u64("")?)).filter(|(from, _)| *from > 0);
                 self.last_seal = match (reader.u32("")?, reader.array("")?) {
@@ -216,15 +228,7 @@ impl Options {
                     self.added_at.push(reader.u64("")?);
                 }
             }
-            let is_known = (1..=PLAIN_NAMES
-                | LEVEL_TWO_ENTRIES
-                | CORRECTIONS
-                | NET_REQUESTS
-                | CLAUSES
-                | RULES
-                | TIMEOUTS)
-                .contains(&flags);
-            if is_known { Ok(()) } else { Err(CanonicalError::Invalid { what: "options" }) }
+            if flags != 0 { Ok(()) } else { Err(CanonicalError::Invalid { what: "options" }) }
         })
     }
 }

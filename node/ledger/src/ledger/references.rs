@@ -3,36 +3,41 @@
 //! A booked entry *claims* these, and a claim is kept like a key. Keys never change, so each further entry that may use the same reference
 //! takes the claim's next *generation*.
 //!
+//! From the amendment for the payment rules on, each payer claims the entry's name, as [`crate::payment`] defines both. A POST claims for
+//! its hold's payers, unless the hold has its UETR. Before that amendment, and so in the logs of 0.4.0, the rules are these:
+//!
 //! | entry | claims |
 //! |---|---|
 //! | PAYMENT, HOLD | its UETR, for the participant of each debited POSITION account; without any, for its first debited account's participant, or else that account |
 //! | POST | the same for its hold's debits, unless the hold has that UETR |
-//! | REVERSAL that returns | its `instruction_id` for its payment, unless that is the payment's own |
+//! | REVERSAL that returns | its `instruction_id` for the entry that it links to, unless that entry has it, too |
 //!
 //! Invariants: the generations of a claim have no gap; a refused entry claims nothing; a hold that has ended with nothing posted no longer
-//! counts, which is decided without its fate.
+//! counts, which is decided without its fate; a claim from before the payment rules still counts.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
 
-use tercet_proto::canonical::{EntryView, Sha256, sha256};
+use tercet_proto::canonical::{EntryView, Hash, HashedEntry, Sha256, sha256};
 use tercet_proto::limits::MAX_PARTICIPANT_BYTES;
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
 use tercet_proto::v1::account_rule::Role;
 use tercet_proto::v1::entry::Kind;
 use tercet_proto::v1::posting::Side;
+use tercet_storage::mutants::Mutant;
 
-use super::command::AppendView;
+use super::Ledger;
+use super::command::{AppendView, Clause, HeldReturn};
 use super::journal::Journal;
 use super::keys::{Keys, Marker, MarkerKind};
 use super::runs::{CONTENT_BYTES, KeyRecord};
 use super::store::LedgerError;
+use crate::payment::{self, Name, Parties};
+use crate::records::fee_marking;
 
 /// The numbers of the fields in `References`.
 const INSTRUCTION_ID: u8 = 2;
 const UETR: u8 = 6;
-/// What ISO 20022 writes for a reference that is absent.
-const NOT_PROVIDED: &str = "NOTPROVIDED";
 /// One request adds no generation beyond this one to a claim that it has made itself. This bounds its work.
 const SHARED_GENERATIONS_MAX: u16 = 16;
 /// The content of the record of a hold's claim. Others have zeros.
@@ -40,125 +45,253 @@ const OF_A_HOLD: [u8; CONTENT_BYTES] = [1; CONTENT_BYTES];
 
 fn reference<'a>(entry: &EntryView<'a>, tag: u8) -> Option<&'a str> {
     let found = entry.references().find(|reference| reference.tag == tag);
-    found.map(|reference| reference.text).filter(|text| !text.is_empty() && *text != NOT_PROVIDED)
+    found.map(|reference| reference.text).filter(|text| payment::is_given(text))
 }
 
-/// The 16 bytes of a UETR. Its form was checked when the entry was encoded.
-fn uetr_bytes(uetr: &str) -> [u8; 16] {
-    let digits = uetr.chars().filter_map(|digit| digit.to_digit(16));
-    digits.fold(0_u128, |sum, digit| sum << 4 | u128::from(digit)).to_be_bytes()
-}
-
-fn payment_claim(claimant: &str, uetr: [u8; 16]) -> Marker {
-    if claimant.len() <= MAX_PARTICIPANT_BYTES {
-        Marker::new(MarkerKind::Payment, &[&uetr, claimant.as_bytes()])
+fn payer_claim(payer: &str, name: Name) -> Marker {
+    if payer.len() <= MAX_PARTICIPANT_BYTES {
+        Marker::new(MarkerKind::Payment, &[&name, payer.as_bytes()])
     } else {
-        Marker::new(MarkerKind::PaymentOfLongName, &[&uetr, &sha256(claimant.as_bytes())])
+        Marker::new(MarkerKind::PaymentOfLongName, &[&name, &sha256(payer.as_bytes())])
     }
+}
+
+/// The claim of a return from before the payment rules.
+fn linked_claim(linked_key: &str, id: &str) -> Marker {
+    let mut hash = Sha256::default();
+    [linked_key.as_bytes(), &[0], id.as_bytes()].into_iter().for_each(|part| hash.update(part));
+    Marker::new(MarkerKind::Return, &[&hash.finalize()])
 }
 
 fn posted_marker(hold: u64) -> Marker {
     Marker::new(MarkerKind::Posted, &[&hold.to_le_bytes()])
 }
 
+fn parties<'a>(journal: &'a Journal, entry: &EntryView<'a>) -> Parties<'a> {
+    Parties::new(entry.postings(), |account| journal.accounts.owner(account))
+}
+
+/// Why an entry cannot make its claims.
+#[derive(Clone, Copy)]
+pub(super) enum Obstacle {
+    /// The entry with this seq has one of them.
+    Booked(u64),
+    /// The entry with this number in the request has one of them, and the same effect.
+    Repeated(usize),
+    /// It returns a POST, and the leader has not said what its name is.
+    Unwitnessed,
+}
+
+/// Where the generations of a claim end.
+#[derive(Default)]
+struct Walked {
+    /// The seq of the entry that stands in the way.
+    user: Option<u64>,
+    /// The generation to take. None: the request needs no further one.
+    free: Option<Marker>,
+    /// The seq of the request's first entry that has the claim.
+    shared_with: Option<u64>,
+}
+
 /// The claims of one request's entries.
-pub(super) struct Claims {
+pub(super) struct Claims<'a, 'p> {
+    entries: &'a [HashedEntry<'p>],
     /// The entries whose references the request may use again.
     repeats: BTreeSet<u64>,
     /// Whether the request is all or nothing, so that its entries may share a claim.
     may_share: bool,
+    held_returns: Vec<HeldReturn>,
     /// The claims that the entry in hand makes if it is booked.
     wanted: Vec<Marker>,
+    /// The seq and the number of each entry that has made a claim.
+    claimants: Vec<(u64, usize)>,
+    /// The effects of the entries that share a claim, by their numbers, and the first entry with each claim and effect.
+    effects: HashMap<usize, Hash>,
+    shares: HashMap<(Marker, Hash), usize>,
 }
 
-impl Claims {
+impl<'a, 'p> Claims<'a, 'p> {
     /// None: the journal does not have the rule.
-    pub(super) fn of(journal: &Journal, view: &AppendView<'_>) -> Option<Self> {
+    pub(super) fn of(
+        journal: &Journal,
+        view: &AppendView<'_>,
+        entries: &'a [HashedEntry<'p>],
+    ) -> Option<Self> {
         journal.options.unique_references?;
-        let repeats = view.repeated_references();
-        Some(Self { repeats: repeats.collect(), may_share: !view.records_refusals(), wanted: Vec::new() })
+        let held_return = |clause| if let Clause::HeldReturn(it) = clause { Some(it) } else { None };
+        Some(Self {
+            entries,
+            repeats: view.repeated_references().collect(),
+            may_share: !view.records_refusals(),
+            held_returns: view.clauses().filter_map(held_return).collect(),
+            wanted: Vec::new(),
+            claimants: Vec::new(),
+            effects: HashMap::new(),
+            shares: HashMap::new(),
+        })
     }
 
-    /// Returns the seq of an earlier entry that has a reference of this one. `target` is the payment that it returns, or the hold that it posts.
-    pub(super) fn first_user<'e>(
+    /// Looks for an entry that has a reference of the one with this number. `target` is the payment that it returns, or the hold that it posts.
+    pub(super) fn first_user(
         &mut self,
         journal: &Journal,
         keys: &Keys,
-        entry: &EntryView<'e>,
-        target: Option<&EntryView<'e>>,
-    ) -> Result<Option<u64>, LedgerError> {
+        number: usize,
+        target: Option<&EntryView<'p>>,
+    ) -> Result<Option<Obstacle>, LedgerError> {
         self.wanted.clear();
-        if let Some(payment) = target.filter(|_| entry.kind() == Kind::Reversal) {
-            let id =
-                reference(entry, INSTRUCTION_ID).filter(|id| Some(*id) != reference(payment, INSTRUCTION_ID));
-            let Some(id) = id else { return Ok(None) };
-            let mut hash = Sha256::default();
-            [payment.key().as_bytes(), &[0], id.as_bytes()].into_iter().for_each(|part| hash.update(part));
-            return self.want(journal, keys, Marker::new(MarkerKind::Return, &[&hash.finalize()]));
+        let entry = &self.entries[number].view;
+        if let Some(returned) = target.filter(|_| entry.kind() == Kind::Reversal) {
+            return self.claim_return(journal, keys, number, returned);
         }
-        let uetr_of = |entry| reference(entry, UETR).map(uetr_bytes);
-        let is_claimed = |uetr: &[u8; 16]| {
+        let is_claimed = |uetr: &&str| {
             matches!(entry.kind(), Kind::Payment | Kind::Hold)
-                || target.is_some_and(|hold| uetr_of(hold) != Some(*uetr))
+                || target.is_some_and(|hold| reference(hold, UETR) != Some(*uetr))
         };
-        let Some(uetr) = uetr_of(entry).filter(is_claimed) else { return Ok(None) };
-        let (accounts, aliases) = (&journal.accounts, journal.accounts.aliases());
-        let debited = || {
-            target
-                .unwrap_or(entry)
-                .postings()
-                .filter(|posting| posting.side == Side::Debit)
-                .map(|posting| posting.account)
-        };
-        let positions = debited()
-            .filter_map(|name| accounts.get(name).filter(|account| account.role() == Role::Position));
-        let mut claimants = positions.map(|account| accounts.participant_of(account)).peekable();
-        let owner = |name| {
-            accounts
-                .get(name)
-                .map(|account| accounts.participant_of(account))
-                .filter(|owner| !owner.is_empty())
-        };
-        let other =
-            claimants.peek().is_none().then(|| debited().next().map(|name| owner(name).unwrap_or(name)));
-        for claimant in claimants.chain(other.flatten()).map(|name| aliases.participant(name)) {
-            // What a participant has claimed before it became an alias stays claimed.
-            for former in accounts.former_names(claimant) {
-                if let (Some(seq), _) = self.walk(journal, keys, payment_claim(former, uetr))? {
-                    return Ok(Some(seq));
-                }
+        let Some(uetr) = reference(entry, UETR).filter(is_claimed) else { return Ok(None) };
+        let (accounts, root) = (&journal.accounts, target.unwrap_or(entry));
+        let debited = || root.postings().filter(|it| it.side == Side::Debit).map(|it| it.account);
+        // Both rules agree on the usual entry, which has one debit and cannot be only a fee. The older one needs no memory.
+        if journal.options.payment_rules.is_some()
+            && (debited().nth(1).is_some() || !accounts.fees().is_empty())
+        {
+            let parties = parties(journal, root);
+            if let Some(seq) = self.user_before_fees(journal, keys, &parties, uetr)? {
+                return Ok(Some(Obstacle::Booked(seq)));
             }
-            if let Some(seq) = self.want(journal, keys, payment_claim(claimant, uetr))? {
-                return Ok(Some(seq));
+            let name = payment::payment_name(uetr, parties.is_fee());
+            return self.claim(journal, keys, number, name, parties.payers.iter().map(|payer| payer.bank));
+        }
+        let positions =
+            debited().filter_map(|name| accounts.get(name).filter(|it| it.role() == Role::Position));
+        let mut payers =
+            positions.map(|it| accounts.aliases().participant(accounts.participant_of(it))).peekable();
+        let other = payers.peek().is_none().then(|| debited().next().map(|name| accounts.owner(name).0));
+        self.claim(journal, keys, number, payment::payment_name(uetr, false), payers.chain(other.flatten()))
+    }
+
+    /// For an entry that is only a fee: one that has claimed its UETR while fees had no name of their own, and so may be the same fee.
+    fn user_before_fees(
+        &self,
+        journal: &Journal,
+        keys: &Keys,
+        parties: &Parties<'_>,
+        uetr: &str,
+    ) -> Result<Option<u64>, LedgerError> {
+        if !parties.is_fee() {
+            return Ok(None);
+        }
+        let markings = parties.payees.iter().filter_map(|it| journal.accounts.get(&fee_marking(it.account)));
+        let named_from =
+            markings.map(|it| it.declared_seq).max().max(journal.payment_rules().map(|[_, from]| from));
+        for payer in &parties.payers {
+            for name in
+                journal.accounts.former_names(payer.bank).iter().map(String::as_str).chain([payer.bank])
+            {
+                let user =
+                    self.walk(journal, keys, payer_claim(name, payment::payment_name(uetr, false)))?.user;
+                if user.is_some() && user < named_from {
+                    return Ok(user);
+                }
             }
         }
         Ok(None)
     }
 
-    fn want(&mut self, journal: &Journal, keys: &Keys, claim: Marker) -> Result<Option<u64>, LedgerError> {
-        let (user, free) = self.walk(journal, keys, claim)?;
-        self.wanted.extend(free.filter(|free| !self.wanted.contains(free)));
-        Ok(user)
-    }
-
-    /// Goes through the generations of a claim. Returns the entry that stands in the way, or else the generation to take.
-    fn walk(
-        &self,
+    fn claim_return(
+        &mut self,
         journal: &Journal,
         keys: &Keys,
-        claim: Marker,
-    ) -> Result<(Option<u64>, Option<Marker>), LedgerError> {
-        let mut last = 0;
+        number: usize,
+        returned: &EntryView<'_>,
+    ) -> Result<Option<Obstacle>, LedgerError> {
+        let entry = &self.entries[number].view;
+        let [own, copied] = [entry, returned].map(|it| reference(it, INSTRUCTION_ID).unwrap_or_default());
+        let Some(id) = payment::return_id(own, &[copied]) else { return Ok(None) };
+        let old_claim = self.walk(journal, keys, linked_claim(returned.key(), id))?;
+        if journal.options.payment_rules.is_none() {
+            self.wanted.extend(old_claim.free);
+            return Ok(old_claim.user.map(Obstacle::Booked));
+        }
+        let (name, earlier_seq) = if returned.kind() == Kind::Post && !Mutant::ReturnClaimsPost.is_planted() {
+            let found = self.held_returns.binary_search_by_key(&number, |it| it.entry as usize);
+            let Ok(at) = found else { return Ok(Some(Obstacle::Unwitnessed)) };
+            (self.held_returns[at].name, self.held_returns[at].earlier_seq)
+        } else {
+            let references = returned.to_proto().references.unwrap_or_default();
+            (Some(payment::return_name(id, returned.key(), &references)), None)
+        };
+        let Some(name) = name else { return Ok(None) };
+        if let Some(seq) = old_claim.user.or(earlier_seq.filter(|seq| !self.repeats.contains(seq))) {
+            return Ok(Some(Obstacle::Booked(seq)));
+        }
+        self.claim(journal, keys, number, name, parties(journal, entry).payers.iter().map(|payer| payer.bank))
+    }
+
+    /// Claims a name for each of some payers.
+    fn claim<'n>(
+        &mut self,
+        journal: &Journal,
+        keys: &Keys,
+        number: usize,
+        name: Name,
+        payers: impl Iterator<Item = &'n str>,
+    ) -> Result<Option<Obstacle>, LedgerError> {
+        for payer in payers {
+            // What a participant has claimed before it became an alias stays claimed.
+            for former in journal.accounts.former_names(payer) {
+                if let Some(seq) = self.walk(journal, keys, payer_claim(former, name))?.user {
+                    return Ok(Some(Obstacle::Booked(seq)));
+                }
+            }
+            let claim = payer_claim(payer, name);
+            let Walked { user, free, shared_with } = self.walk(journal, keys, claim)?;
+            let repeated = shared_with.and_then(|seq| self.share(journal, claim, seq, number));
+            if let Some(obstacle) = user.map(Obstacle::Booked).or(repeated.map(Obstacle::Repeated)) {
+                return Ok(Some(obstacle));
+            }
+            self.wanted.extend(free.filter(|free| !self.wanted.contains(free)));
+        }
+        Ok(None)
+    }
+
+    /// Notes that an entry shares a claim with the one that has `first_seq`. Returns the number of a sharer that has the same effect.
+    fn share(&mut self, journal: &Journal, claim: Marker, first_seq: u64, number: usize) -> Option<usize> {
+        journal.options.payment_rules.filter(|_| !Mutant::RepeatedInRequest.is_planted())?;
+        let first = self.claimants[self.claimants.binary_search_by_key(&first_seq, |(seq, _)| *seq).ok()?].1;
+        let entries = self.entries;
+        let link = |number: usize, kind| {
+            let entry = &entries[number].view;
+            entry.extras().link.filter(|_| entry.kind() == kind).map(|link| link.key)
+        };
+        let [_, equal] = [first, number].map(|number| {
+            let effect =
+                || parties(journal, &entries[number].view).effect(link(number, Kind::Reversal).unwrap_or(""));
+            let effect = *self.effects.entry(number).or_insert_with(effect);
+            *self.shares.entry((claim, effect)).or_insert(number)
+        });
+        // The POSTs of one hold are parts of one payment, and the hold limits their sum.
+        let are_parts = link(equal, Kind::Post).is_some_and(|hold| link(number, Kind::Post) == Some(hold));
+        (equal != number && !are_parts).then_some(equal)
+    }
+
+    /// Goes through the generations of a claim.
+    fn walk(&self, journal: &Journal, keys: &Keys, claim: Marker) -> Result<Walked, LedgerError> {
+        let (mut last, mut walked) = (0, Walked::default());
         for generation in 0..=u16::MAX {
             let marker = claim.of_generation(generation);
             let Some(record) = keys.find_marker(journal.id, &marker)? else {
-                return Ok((None, Some(marker)));
+                return Ok(Walked { free: Some(marker), ..walked });
             };
             last = record.seq();
             if last > journal.head.seq && self.may_share {
+                walked.shared_with.get_or_insert(last);
                 // A payment keeps the claim for all of its request. A hold may end.
-                if record.content != OF_A_HOLD || generation >= SHARED_GENERATIONS_MAX {
-                    return Ok((None, None));
+                if record.content != OF_A_HOLD
+                    || generation >= SHARED_GENERATIONS_MAX
+                    || Mutant::OnlyFirstHoldClaims.is_planted()
+                {
+                    return Ok(walked);
                 }
             } else if !self.repeats.contains(&last)
                 && (record.content != OF_A_HOLD || hold_counts(journal, keys, last)?)
@@ -166,7 +299,7 @@ impl Claims {
                 break;
             }
         }
-        Ok((Some(last), None))
+        Ok(Walked { user: Some(last), ..walked })
     }
 
     /// The entry that [`Claims::first_user`] has passed is booked with this seq.
@@ -175,8 +308,12 @@ impl Claims {
         journal: &Journal,
         keys: &mut Keys,
         seq: u64,
-        entry: &EntryView<'_>,
+        number: usize,
     ) -> Result<(), LedgerError> {
+        let entry = &self.entries[number].view;
+        if !self.wanted.is_empty() {
+            self.claimants.push((seq, number));
+        }
         if entry.kind() == Kind::Post {
             let hold = entry.extras().link.and_then(|link| keys.journal_key(journal.id, link.key));
             if let Some(hold) = hold.map(|key| keys.find(&key)).transpose()?.flatten() {
@@ -198,9 +335,13 @@ fn hold_counts(journal: &Journal, keys: &Keys, seq: u64) -> Result<bool, LedgerE
     Ok(is_open || keys.find_marker(journal.id, &posted_marker(seq))?.is_some())
 }
 
+fn field(entry: &EntryView<'_>) -> &'static str {
+    if entry.kind() == Kind::Reversal { "instruction_id" } else { "uetr" }
+}
+
 /// The refusal of an entry whose reference the entry `seq` has. The leader adds that entry's key, which applying cannot read.
 pub(super) fn refusal(entry: &EntryView<'_>, seq: u64) -> Refusal {
-    let name = if entry.kind() == Kind::Reversal { "instruction_id" } else { "uetr" };
+    let name = field(entry);
     Refusal::new(
         Reason::KeyConflict,
         format!("references.{name}"),
@@ -209,4 +350,28 @@ pub(super) fn refusal(entry: &EntryView<'_>, seq: u64) -> Refusal {
     .with("key", entry.key())
     .with("seq", seq.to_string())
     .with("duplicate_of", "")
+}
+
+/// The refusal of an entry that repeats the one with the number `first`. It has no `duplicate_of`, because neither is booked.
+pub(super) fn repetition_refusal(entry: &EntryView<'_>, first: usize) -> Refusal {
+    let name = field(entry);
+    let why = format!("entries[{first}] has the same {name}, payer, payee and amount; nothing is booked");
+    Refusal::new(Reason::KeyConflict, format!("references.{name}"), why).with("key", entry.key())
+}
+
+impl Ledger {
+    /// The seq of a return that has used an id for the entry with this key, before the journal had the payment rules.
+    ///
+    /// # Errors
+    /// The index cannot be read.
+    #[doc(hidden)]
+    pub fn return_before_rules(
+        &self,
+        journal: &str,
+        key: &str,
+        id: &str,
+    ) -> Result<Option<u64>, LedgerError> {
+        let Some(journal) = self.journal(journal) else { return Ok(None) };
+        Ok(self.keys.find_marker(journal.id, &linked_claim(key, id))?.map(|record| record.seq()))
+    }
 }

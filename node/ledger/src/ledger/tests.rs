@@ -9,6 +9,7 @@ mod holds;
 mod links;
 mod lookalikes;
 mod model;
+mod payment_rules;
 mod proposals;
 mod rebirth;
 mod regime;

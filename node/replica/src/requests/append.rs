@@ -6,6 +6,7 @@ pub(super) mod bundle;
 mod clearing;
 mod create;
 mod fate;
+mod held_returns;
 mod receipts;
 mod seal;
 
@@ -126,7 +127,7 @@ impl Admitted {
         let group = group_of_journal(replica, way, caller.hops, &self.request.journal).await?;
         self.take_geo_share(replica, &group).map_err(refuse)?;
         let (request, prepared) = (&self.request, &self.prepared);
-        let local = || append_here(&group, request, prepared.clone());
+        let local = || append_here(replica, &group, request, prepared.clone());
         let effect = Effect::Writes(prepared.len_bytes());
         let forward = |to| way.append(to, caller, request, effect);
         let Some(needed) = self.needed_level() else {
@@ -140,7 +141,10 @@ impl Admitted {
             }
             let checked = || async {
                 match seal::check(replica, &group, request).await {
-                    Ok(()) => local().await,
+                    Ok(()) => match clearing::with_payment_rules(replica, request, prepared) {
+                        Ok(prepared) => append_here(replica, &group, request, prepared).await,
+                        Err(refusal) => Local::Refused(refusal),
+                    },
                     Err(NoReadPoint::NotLeader(_)) => Local::NotLeader,
                     Err(NoReadPoint::Refused(refusal)) => Local::Refused(refusal),
                 }
@@ -213,12 +217,13 @@ pub async fn append_to_system<W: Forward>(
     let prepared = Arc::new(PreparedCommand::system_append(request, caller.author()).map_err(refuse)?);
     let zero = replica.group_zero().map_err(refuse)?;
     let effect = Effect::Writes(prepared.len_bytes());
-    let local = || append_to_system_here(&zero, request, prepared.clone());
+    let local = || append_to_system_here(replica, &zero, request, prepared.clone());
     let forward = |to| way.append(to, caller, request, effect);
     route(replica, &zero, caller.hops, effect, local, forward).await
 }
 
 async fn append_to_system_here(
+    replica: &Replica,
     zero: &Arc<Group>,
     request: &v1::AppendRequest,
     prepared: Arc<PreparedCommand>,
@@ -237,7 +242,7 @@ async fn append_to_system_here(
             }
         }
     }
-    propose_here(zero, request, prepared).await
+    propose_here(replica, zero, request, prepared).await
 }
 
 fn system_journal(name: &str) -> Result<JournalSettings, Refusal> {
@@ -253,12 +258,13 @@ fn system_journal(name: &str) -> Result<JournalSettings, Refusal> {
 }
 
 async fn append_here(
+    replica: &Replica,
     group: &Arc<Group>,
     request: &v1::AppendRequest,
     prepared: Arc<PreparedCommand>,
 ) -> Local<v1::AppendResponse> {
     let refusal = match ensure_allowed(group, &prepared).await {
-        Ok(()) => match propose_here(group, request, prepared).await {
+        Ok(()) => match propose_here(replica, group, request, prepared).await {
             Local::Refused(refusal) => refusal,
             answered => return answered,
         },
@@ -341,13 +347,14 @@ async fn unless_known(group: &Arc<Group>, request: &v1::AppendRequest, refusal: 
 }
 
 async fn propose_here(
+    replica: &Replica,
     group: &Arc<Group>,
     request: &v1::AppendRequest,
     prepared: Arc<PreparedCommand>,
 ) -> Local<v1::AppendResponse> {
     // Boxed, so that the futures of other requests do not carry their sizes.
     let proposed = if request.entries.iter().any(|entry| entry.link.is_some()) {
-        Box::pin(propose_linked(group, request, &prepared)).await
+        Box::pin(propose_linked(replica, group, request, &prepared)).await
     } else if prepared.len_bytes() > WHOLE_BYTES_MAX {
         Box::pin(propose_large(group, prepared)).await
     } else {
@@ -386,14 +393,19 @@ async fn into_answer(
 /// This node may not have applied such an entry yet, if another leader has acknowledged it. Then only applying finds that out: the request
 /// has no effect, and is proposed again.
 async fn propose_linked(
+    replica: &Replica,
     group: &Arc<Group>,
     request: &v1::AppendRequest,
     prepared: &PreparedCommand,
 ) -> Proposed {
     for _ in 0..WITNESS_TRIES {
-        let witnesses = witnesses(group, &request.journal, links_of(request).collect()).await;
-        let with = match witnesses.and_then(|witnesses| prepared.with_witnesses(&witnesses)) {
-            Ok(with) => Arc::new(with),
+        let complete = async {
+            let witnesses = witnesses(group, &request.journal, links_of(request).collect()).await?;
+            held_returns::complete(replica, group, request, Arc::new(prepared.with_witnesses(&witnesses)?))
+                .await
+        };
+        let with = match complete.await {
+            Ok(with) => with,
             Err(refusal) => return Proposed::Refused(refusal),
         };
         match propose_large(group, with).await {
@@ -447,6 +459,10 @@ async fn while_reachable(
 fn not_done<T>(proposed: Proposed) -> Local<T> {
     match proposed {
         Proposed::Done { outcome: Outcome::Refused(refusal), .. } => Local::Refused(refusal),
+        // In a bundle, which is proposed only once.
+        Proposed::Done { outcome: Outcome::Unwitnessed, .. } => {
+            Local::Refused(Refusal::new(Reason::Recovering, "", "the journal's rules have just changed"))
+        }
         Proposed::Done { outcome, .. } => Local::Refused(Refusal::new(
             Reason::Internal,
             "",

@@ -1,15 +1,19 @@
 //! FindEntries: the entries of some business dates that have one of some references.
 //!
-//! Invariant: the answer names the dates that were searched, and has every match among them.
+//! Invariant: the answer names the dates that were searched, and has every match among them. Only a hold that is followed may be older.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
-use tercet_proto::limits::{DEFAULT_FIND_DATES, MAX_FIND_REFERENCES, READ_MESSAGE_BYTES, UETR_BYTES};
+use tercet_ledger::payment::resolves_hold;
+use tercet_proto::limits::{
+    DEFAULT_FIND_DATES, MAX_FIND_REFERENCES, MAX_PAYLOAD_BYTES, READ_MESSAGE_BYTES, UETR_BYTES,
+};
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
 use tercet_proto::v1;
 use tercet_proto::v1::entry::Kind;
+use tercet_storage::mutants::Mutant;
 
 use super::asker::Asker;
 use super::entries::open_source;
@@ -69,12 +73,16 @@ pub async fn find_entries<W: Forward>(
     let index = replica.search.for_search(&source.journal, &source.dates);
     let (mut days, first, period) =
         source.period(&asker, &index, asked, Some(DEFAULT_FIND_DATES)).await.map_err(refuse)?;
-    let (days, follows_holds, from_seq) = (days.split_off(first), request.follow_holds, request.from_seq);
+    let earlier_days =
+        if request.follow_holds && !Mutant::EarlierHoldsMissed.is_planted() { first } else { 0 };
+    let (days, follows_holds, from_seq) =
+        (days.split_off(first - earlier_days), request.follow_holds, request.from_seq);
     let begin = move || {
         let matching =
-            Matching { keyed: seqs_of_keys(&source, &references)?, references, holds: HashSet::new() };
-        let second_scan = follows_holds.then(|| (index.clone(), days.clone()));
-        let scan = Scan::new(source, index, matching.wanted(), days).beginning_at(from_seq);
+            Matching { keyed: seqs_of_keys(&source, &references)?, references, holds: HashMap::new() };
+        let second_scan = follows_holds.then(|| (index.clone(), days[earlier_days..].to_vec()));
+        let scan = Scan::new(source, index, matching.wanted(), days);
+        let scan = if follows_holds { scan } else { scan.beginning_at(from_seq) };
         Ok(Search { scan, matching, from_seq, follows_holds, second_scan, period: Some(period) })
     };
     let mut search = asker.work(begin).await.map_err(refuse)?;
@@ -86,20 +94,23 @@ struct Matching {
     references: HashSet<String>,
     /// The entries that have one of them as their key.
     keyed: Vec<u64>,
-    /// The keys of the holds whose POSTs and VOIDs are wanted.
-    holds: HashSet<String>,
+    /// The keys of the holds whose POSTs and VOIDs are wanted. One from before the period has its seq, until it is sent.
+    holds: HashMap<String, Option<u64>>,
 }
 
 impl Matching {
     fn wanted(&self) -> Wanted {
-        let terms = self.references.union(&self.holds).map(|text| Term::reference(text));
+        let terms = self.references.iter().chain(self.holds.keys()).map(|text| Term::reference(text));
         Wanted::entries(terms.collect(), self.keyed.clone())
     }
 
-    fn has(&self, Unhashed { entry, .. }: &Unhashed<'_>) -> bool {
+    fn has_reference(&self, Unhashed { entry, .. }: &Unhashed<'_>) -> bool {
         Term::references_of(entry).chain([entry.key()]).any(|text| self.references.contains(text))
-            || matches!(entry.kind(), Kind::Post | Kind::Void)
-                && entry.extras().link.is_some_and(|link| self.holds.contains(link.key))
+    }
+
+    /// What `holds` has for the hold that an entry resolves.
+    fn followed(&mut self, Unhashed { entry, .. }: &Unhashed<'_>) -> Option<&mut Option<u64>> {
+        self.holds.get_mut(entry.extras().link.filter(|_| resolves_hold(entry.kind()))?.key)
     }
 }
 
@@ -129,12 +140,29 @@ impl Search {
 
     fn collect_holds(&mut self) -> Result<(), Refusal> {
         let Self { scan, matching, .. } = self;
+        let first_day = self.second_scan.as_ref().and_then(|(_, days)| days.first());
+        let is_earlier_date = first_day.is_none_or(|first| scan.date() < Some(first.date()));
+        let first_seq = first_day.map_or(u64::MAX, |first| *first.seqs().start()).max(self.from_seq);
+        let mut found = Vec::new();
         scan.step(|stored| {
-            if stored.entry.kind() == Kind::Hold && stored.result.is_booked() && matching.has(stored) {
-                matching.holds.insert(stored.entry.key().to_owned());
+            if stored.entry.kind() == Kind::Hold
+                && stored.result.is_booked()
+                && matching.has_reference(stored)
+            {
+                found.push((stored.entry.key().to_owned(), stored.seq));
             }
-            matching.holds.len() <= FOLLOWED_HOLDS_MAX
+            found.len() <= FOLLOWED_HOLDS_MAX
         })?;
+        let Source { group, journal, dates, .. } = &scan.source;
+        for (key, seq) in found {
+            let earlier = (is_earlier_date || seq < self.from_seq).then_some(seq);
+            // Most earlier holds have ended before the period, and must not count against the limit.
+            let fate =
+                earlier.map(|seq| group.state().ledger().fate(journal, seq, dates.shown)).transpose()?;
+            if fate.is_none_or(|fate| fate.by_seq == 0 || fate.by_seq >= first_seq) {
+                matching.holds.insert(key, earlier);
+            }
+        }
         if matching.holds.len() > FOLLOWED_HOLDS_MAX {
             let why = format!(
                 "more than {FOLLOWED_HOLDS_MAX} holds have these references: search fewer dates, or do not follow the holds"
@@ -151,12 +179,19 @@ impl Search {
     fn next_entries(&mut self) -> Result<Vec<v1::StoredEntry>, Refusal> {
         let (mut seqs, mut bytes) = (Vec::new(), 0);
         self.scan.step(|stored| {
-            if self.matching.has(stored) {
+            let followed = self.matching.followed(stored).map(Option::take);
+            if followed.is_some() || self.matching.has_reference(stored) {
                 seqs.push(stored.seq);
                 bytes += stored.entry.client_part().len() + STORED_BYTES;
             }
+            // Clients accept a POST without the references only together with its hold, whose size is not known here.
+            if let Some(hold) = followed.flatten() {
+                seqs.push(hold);
+                bytes += MAX_PAYLOAD_BYTES;
+            }
             bytes < READ_MESSAGE_BYTES
         })?;
+        seqs.sort_unstable();
         let Source { group, journal, dates, .. } = &self.scan.source;
         let (reader, mut entries) = (Reader::new(group, journal), Vec::with_capacity(seqs.len()));
         reader.look_up(&seqs, |_, stored| {

@@ -53,7 +53,7 @@ impl Day {
         }
     }
 
-    fn seqs(&self) -> RangeInclusive<u64> {
+    pub(super) fn seqs(&self) -> RangeInclusive<u64> {
         match self {
             Self::Frozen(day) => day.record.first_seq..=day.record.frozen_seq,
             Self::Open(_, seqs) => seqs.clone(),
@@ -277,6 +277,11 @@ impl Scan {
     /// Leaves out the entries of all dates that lie before `first_seq`.
     pub(super) fn beginning_at(self, first_seq: u64) -> Self {
         Self { first_seq, ..self }
+    }
+
+    /// Leaves out the entries behind `last_seq`.
+    pub(super) fn ending_at(self, last_seq: u64) -> Self {
+        Self { last_seq, ..self }
     }
 
     /// Makes a new scan begin at the entry `seq` of `date`, and leave out all entries behind `last_seq`.

@@ -6,7 +6,8 @@ use std::sync::OnceLock;
 
 use prost::Message;
 use tercet_proto::canonical::{
-    AUTHOR_BYTES_MAX, CurrencySpec, check_journal_name, encode_entry, encode_stored_entry,
+    AUTHOR_BYTES_MAX, CanonicalError, CurrencySpec, Reader, check_journal_name, encode_entry,
+    encode_stored_entry,
 };
 use tercet_proto::limits::{
     MAX_REQUEST_BYTES, MAX_REQUEST_ENTRIES, MAX_TARGETS_BYTES, RESERVED_JOURNAL_PREFIX,
@@ -18,6 +19,7 @@ use tercet_proto::v1::entry::{Body, Kind};
 use tercet_proto::v1::{AppendRequest, DurabilityClass, Entry};
 
 use super::super::names::has_odd_names;
+use super::clauses::{Clause, HeldReturn};
 use super::{FRAME_BYTES, HAS_CLAUSES, KIND_APPEND, NET_LIMITS, PreparedCommand, clauses, frame, put_name};
 
 /// The end of an append without witnesses.
@@ -153,6 +155,48 @@ impl PreparedCommand {
                 Ok(Self { bytes, journal, entry_count, asked, has_odd_names, class: OnceLock::new() })
             }
         }
+    }
+
+    /// The same amendment for unique references, including the rules of level 5.
+    ///
+    /// # Errors
+    /// It is no append.
+    #[doc(hidden)]
+    pub fn with_payment_rules(&self) -> Result<Self, Refusal> {
+        self.with_clauses([Clause::PaymentRules])
+    }
+
+    /// The same append with what the leader has read about its returns of POSTs.
+    ///
+    /// # Errors
+    /// It is no append.
+    #[doc(hidden)]
+    pub fn with_held_returns(&self, returns: &[HeldReturn]) -> Result<Self, Refusal> {
+        self.with_clauses(returns.iter().copied().map(Clause::HeldReturn))
+    }
+
+    /// Adds clauses behind the caller's, which so keep their numbers.
+    fn with_clauses(&self, added: impl IntoIterator<Item = Clause<'static>>) -> Result<Self, Refusal> {
+        let split = || -> Result<_, CanonicalError> {
+            let mut reader = Reader::new(self.bytes.get(FRAME_BYTES..).unwrap_or_default());
+            let names =
+                (reader.short_text("journal")?, reader.array::<2>("flags")?, reader.short_text("author")?);
+            let length = if names.1[1] & HAS_CLAUSES == 0 { 0 } else { reader.u32("clauses")? };
+            Ok((names, reader.bytes(length as usize, "clauses")?.to_vec(), reader.rest()))
+        };
+        let ((journal, [class, on_refusal], author), mut clauses, rest) =
+            split().map_err(|error| Refusal::new(Reason::Internal, "", error.to_string()))?;
+        added.into_iter().for_each(|clause| clause.write(&mut clauses));
+        let mut bytes = Vec::with_capacity(self.bytes.len() + clauses.len() + 4);
+        frame(&mut bytes, KIND_APPEND, |out| {
+            put_name(out, journal);
+            out.extend([class, on_refusal | HAS_CLAUSES]);
+            put_name(out, author);
+            out.extend_from_slice(&u32::try_from(clauses.len()).unwrap_or(u32::MAX).to_le_bytes());
+            out.extend_from_slice(&clauses);
+            out.extend_from_slice(rest);
+        })?;
+        Ok(Self { bytes, ..self.clone() })
     }
 
     /// The same append with the contents of the entries that its entries are about. `witnesses`: the number of the entry in the request, and

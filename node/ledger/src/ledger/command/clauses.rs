@@ -1,4 +1,5 @@
-//! The clauses of an append: its conditions, and the entries whose references it may repeat. `proto/WIRE.md` has their bytes.
+//! The clauses of an append: its conditions, the entries whose references it may repeat, and what the leader adds for unique references.
+//! `proto/WIRE.md` has their bytes.
 //!
 //! Invariant: reading never panics, whatever the bytes.
 
@@ -8,13 +9,52 @@ use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
 use tercet_proto::v1::append_request::OnRefusal;
 use tercet_proto::v1::condition::Kind;
+use tercet_proto::v1::link::Relation;
 use tercet_proto::v1::settlement::Stage;
-use tercet_proto::v1::{AppendRequest, Condition};
+use tercet_proto::v1::{AppendRequest, Condition, Entry};
+use tercet_storage::mutants::Mutant;
 
 use super::super::runs::CONTENT_BYTES;
 use super::super::store::put_short;
 
+use crate::payment::{self, Name};
+
 type Currency = [u8; 3];
+
+/// What the leader has read in the log about a return of a POST. Applying sees the POST, but neither its hold nor the hold's other POSTs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct HeldReturn {
+    /// The number of the return in its request.
+    pub entry: u32,
+    /// None: it has copied its id from the payment.
+    pub name: Option<Name>,
+    /// The seq of a return that has used its id for another POST of the payment, before the journal had the payment rules.
+    pub earlier_seq: Option<u64>,
+}
+
+impl HeldReturn {
+    /// The returns of a request that may have an id of their own: each with its number, that id, and the key in its link.
+    pub fn candidates(request: &AppendRequest) -> impl Iterator<Item = (u32, &str, &str)> {
+        (0..).zip(&request.entries).filter_map(|(number, entry)| {
+            let link = entry.link.as_ref().filter(|link| link.relation() == Relation::Returns)?;
+            let id = Some(&*entry.references.as_ref()?.instruction_id).filter(|id| payment::is_given(id))?;
+            Some((number, id, &*link.key))
+        })
+    }
+
+    /// For the return with this number and `instruction_id`, which links to `post`.
+    #[must_use]
+    pub fn new(entry: u32, instruction_id: &str, mut post: Entry, hold: &Entry) -> Self {
+        let holds = [hold].into_iter().filter(|_| !Mutant::CopiedIdClaimed.is_planted());
+        let copied = Vec::from_iter(
+            holds.chain([&post]).flat_map(|it| &it.references).map(|ids| &*ids.instruction_id),
+        );
+        let id = payment::return_id(instruction_id, &copied);
+        payment::inherit(&mut post, hold);
+        let name = id.map(|id| payment::return_name(id, &hold.key, &post.references.unwrap_or_default()));
+        Self { entry, name, earlier_seq: None }
+    }
+}
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::ledger) enum Clause<'a> {
@@ -48,9 +88,15 @@ pub(in crate::ledger) enum Clause<'a> {
     },
     /// The seq of an entry whose references may be used again.
     Repeats(u64),
+    /// From level 5 on, the leader adds it to every amendment for unique references. The entry itself stays one that 0.4.0 can verify.
+    PaymentRules,
+    HeldReturn(HeldReturn),
 }
 
 impl<'a> Clause<'a> {
+    pub(super) const fn is_condition(self) -> bool {
+        !matches!(self, Self::Repeats(_) | Self::PaymentRules | Self::HeldReturn(_))
+    }
     fn of(condition: &'a Condition) -> Result<Self, &'static str> {
         let name = |text: &'a str, most: usize| {
             Some(text)
@@ -98,7 +144,7 @@ impl<'a> Clause<'a> {
         })
     }
 
-    fn write(self, out: &mut Vec<u8>) {
+    pub(super) fn write(self, out: &mut Vec<u8>) {
         let named = |out: &mut Vec<u8>, kind: u8, name: &str| {
             out.push(kind);
             put_short(out, name);
@@ -120,6 +166,13 @@ impl<'a> Clause<'a> {
                 out.extend([&[5][..], &session.to_le_bytes(), &currency].concat())
             }
             Self::Repeats(seq) => out.extend([&[6][..], &seq.to_le_bytes()].concat()),
+            Self::PaymentRules => out.push(8),
+            Self::HeldReturn(HeldReturn { entry, name, earlier_seq }) => {
+                let earlier_seq = earlier_seq.unwrap_or(0).to_le_bytes();
+                out.extend(
+                    [&[9][..], &entry.to_le_bytes(), &name.unwrap_or_default(), &earlier_seq].concat(),
+                );
+            }
             Self::Kept { key, seq, content } => {
                 named(out, 7, key);
                 out.extend([&seq.to_le_bytes()[..], &content].concat());
@@ -155,6 +208,12 @@ impl<'a> Clause<'a> {
                 seq: reader.u64(WHAT)?,
                 content: reader.array(WHAT)?,
             },
+            8 => Self::PaymentRules,
+            9 => Self::HeldReturn(HeldReturn {
+                entry: reader.u32(WHAT)?,
+                name: Some(reader.array(WHAT)?).filter(|name| *name != Name::default()),
+                earlier_seq: Some(reader.u64(WHAT)?).filter(|seq| *seq > 0),
+            }),
             _ => return Err(INVALID),
         })
     }

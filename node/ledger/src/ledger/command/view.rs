@@ -316,7 +316,7 @@ impl<'a> AppendView<'a> {
     #[doc(hidden)]
     #[must_use]
     pub fn conditional(&self) -> Option<&'a [u8]> {
-        self.clauses().any(|clause| !matches!(clause, Clause::Repeats(_))).then_some(self.entries)
+        self.clauses().any(Clause::is_condition).then_some(self.entries)
     }
 
     /// The seqs of the entries whose references it may use again.

@@ -20,10 +20,10 @@ use tercet_storage::mutants::Mutant;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::{
-    Admitted, ensure_allowed, explain_refusal, group_of_journal, into_answer, links_of, while_reachable,
-    witnesses,
+    Admitted, ensure_allowed, explain_refusal, group_of_journal, held_returns, into_answer, links_of,
+    while_reachable, witnesses,
 };
-use crate::ledger::{LedgerError, PreparedCommand};
+use crate::ledger::{HeldReturn, LedgerError, PreparedCommand};
 use crate::placement::Class;
 use crate::raft::group::{Group, Leadership};
 use crate::raft::runtime::run_blocking_in_turn;
@@ -82,7 +82,7 @@ async fn append_together<W: ForwardBundle>(
     let Some(leader) = leader.filter(|_| count > 1 && term != *unbundled_term) else { return Vec::new() };
     let (deadline, epoch) = (Instant::now() + effect_of(requests).patience(), group.epoch());
     let said = if leader == replica.id() {
-        propose(group, term, requests).await
+        propose(replica, group, term, requests).await
     } else {
         let said = timeout_at(deadline, forward(way, caller, group, (leader, term), requests)).await;
         let said = said.unwrap_or_else(|_| Some(undecided(count, "the leader has not answered in time")));
@@ -175,11 +175,16 @@ pub async fn append_bundle<W: ForwardBundle>(
         return v1::PeerBundleAnswer::default();
     };
     let count = take_geo_shares(replica, &group, &mut requests);
-    propose(&group, bundle.term, &requests[..count]).await
+    propose(replica, &group, bundle.term, &requests[..count]).await
 }
 
 /// Proposes the requests at the front together, if this node leads `term`.
-async fn propose(group: &Arc<Group>, term: u64, requests: &[Admitted]) -> v1::PeerBundleAnswer {
+async fn propose(
+    replica: &Replica,
+    group: &Arc<Group>,
+    term: u64,
+    requests: &[Admitted],
+) -> v1::PeerBundleAnswer {
     let deadline = Instant::now() + effect_of(requests).patience();
     let (mut commands, mut bytes, mut follows_plain) = (Vec::with_capacity(requests.len()), 0, false);
     let mut targets = timeout_at(deadline, Targets::read(group, requests)).await.unwrap_or_default();
@@ -188,7 +193,12 @@ async fn propose(group: &Arc<Group>, term: u64, requests: &[Admitted]) -> v1::Pe
         if !(is_plain && follows_plain) && timeout_at(deadline, may_join(group, one)).await != Ok(true) {
             break;
         }
-        let Some(command) = targets.command_of_next(one) else { break };
+        let Some(mut command) = targets.command_of_next(one) else { break };
+        if HeldReturn::candidates(&one.request).next().is_some() {
+            let completed = Box::pin(held_returns::complete(replica, group, &one.request, command));
+            let Ok(Ok(completed)) = timeout_at(deadline, completed).await else { break };
+            command = completed;
+        }
         follows_plain = is_plain;
         bytes += command.len_bytes();
         if bytes > MAX_REQUEST_BYTES {

@@ -1,4 +1,4 @@
-//! The leader's part in the clearing rules of level 4, which applying cannot do itself.
+//! The leader's part in the clearing rules of levels 4 and 5, which applying cannot do itself.
 //!
 //! Invariant: from level 4 on, no cover is proposed without the condition that its session is not FINAL.
 
@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use serde::Deserialize;
 use serde::de::IgnoredAny;
-use tercet_ledger::level::CLEARING_RULES;
+use tercet_ledger::level::{CLEARING_RULES, PAYMENT_RULES};
 use tercet_ledger::records::step_subject;
 use tercet_proto::refusal::Refusal;
 use tercet_proto::text::quote;
@@ -15,6 +15,7 @@ use tercet_proto::v1;
 use tercet_proto::v1::append_request::OnRefusal;
 use tercet_proto::v1::entry::{Body, Kind};
 
+use crate::ledger::PreparedCommand;
 use crate::raft::group::Group;
 use crate::replica::Replica;
 use crate::requests::reader::look_up_in_turn;
@@ -36,6 +37,22 @@ pub(super) fn field_of_level_four(request: &v1::AppendRequest) -> Option<&'stati
         _ if !request.repeats_references_of.is_empty() => Some("repeats_references_of"),
         // An amendment is alone in its request.
         _ => request.entries.first().is_some_and(has_rule).then_some("entries[0].amendment"),
+    }
+}
+
+/// From level 5 on, an amendment for unique references includes the payment rules. Other commands stay as they are.
+pub(super) fn with_payment_rules(
+    replica: &Replica,
+    request: &v1::AppendRequest,
+    command: &Arc<PreparedCommand>,
+) -> Result<Arc<PreparedCommand>, Refusal> {
+    match request.entries.first().and_then(|entry| entry.body.as_ref()) {
+        Some(Body::Amendment(it))
+            if it.unique_references && replica.ensure_level(PAYMENT_RULES, "").is_ok() =>
+        {
+            command.with_payment_rules().map(Arc::new)
+        }
+        _ => Ok(command.clone()),
     }
 }
 
