@@ -6,7 +6,8 @@
 //! | module | purpose |
 //! |---|---|
 //! | `order` | what a run is told |
-//! | `gather`, `sort` | read entries, and decide who is told what |
+//! | `gather`, `targets` | read entries, and the payments that reversals undo |
+//! | `declared`, `sort` | decide who is told what |
 //! | `batch`, `progress` | the files of a run of entries, and their numbers |
 //! | `plan`, `plans` | what the journal records of each batch |
 //! | `outbox`, `folder`, `publish` | keep files until they are in the banks' folders |
@@ -14,6 +15,7 @@
 //! | `run` | delivers what is new |
 
 mod batch;
+mod declared;
 mod folder;
 mod follow;
 mod fork;
@@ -27,21 +29,23 @@ mod progress;
 mod publish;
 mod run;
 mod sort;
+mod targets;
 
-use tercet_ledger::level::CLEARING_RULES;
+use tercet_ledger::level::{CLEARING_RULES, PAYMENT_RULES};
 use tercet_proto::text::quote;
 use tercet_proto::v1;
 use tercet_storage::mutants::Mutant;
 
 pub use self::batch::Counts;
 use self::batch::Sender;
+use self::declared::banks;
 use self::folder::Folder;
 pub use self::order::Order;
 use self::outbox::Outbox as _;
 use self::plan::{MAX_NUMBER, Terms};
 use self::plans::Plans;
 use self::run::Run;
-use self::sort::{Sorter, banks};
+use self::sort::Sorter;
 use crate::context::Context;
 use crate::failure::{Failure, FailureKind};
 use crate::house::house_name;
@@ -178,6 +182,7 @@ pub async fn deliver(context: Context<'_>, order: &Order) -> Result<Delivered, F
             declared_through: accounts.iter().map(|account| account.declared_seq).max().unwrap_or(0),
             has_originals: !order.originals.is_empty(),
             without_originals: order.without_originals,
+            has_payment_rules: client.topology().await?.level >= PAYMENT_RULES.into(),
         },
         sorter: Sorter::new(sources),
         last_seq: folder.progress().seq,

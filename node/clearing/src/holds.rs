@@ -35,13 +35,7 @@ pub fn linked_key(stored: &v1::StoredEntry) -> Option<&str> {
 
 /// Gives a POST the references and the payload that only its hold has. The hashes stay those of the stored entry.
 pub fn fill(post: &mut v1::StoredEntry, hold: &v1::Entry) {
-    let Some(post) = &mut post.entry else { return };
-    if post.payload.is_empty() {
-        post.payload = hold.payload.clone();
-    }
-    if let Some(held) = &hold.references {
-        post.references.get_or_insert_default().fill_from(held.clone());
-    }
+    post.entry.iter_mut().for_each(|post| tercet_ledger::payment::inherit(post, hold));
 }
 
 /// Looks up the hold of a booked POST. Returns None for any other entry.

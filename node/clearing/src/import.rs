@@ -16,16 +16,17 @@
 //! | `keys`, `entries`, `payload` | the entry of a transaction |
 //! | `sources` | the transaction of an entry, for `tercet deliver` |
 //! | `returns`, `groups`, `originals`, `held` | the payments of a return |
-//! | `twins`, `programs`, `versions` | what repeats an imported payment, a program's, or a message |
+//! | `twins`, `versions`, `rejections` | what repeats a payment or a message, and what was rejected before |
 //! | `details`, `columns`, `repetitions`, `confirmed` | what only looks like a repetition, and what may be one |
 //! | `guard`, `history`, `claims`, `summary` | finds those in the journal, also while another import runs |
 //! | `send`, `slots` | books entries in order, and decides about keys that are taken |
 //! | `run` | takes the files through these steps |
-//! | `verdict`, `answers`, `report` | what has become of a transaction, for its bank and for the user |
+//! | `causes`, `verdict`, `answers`, `report` | what has become of a transaction, for its bank and for the user |
 
 mod answers;
 mod books;
 mod calendar;
+mod causes;
 mod check;
 mod claims;
 mod columns;
@@ -44,7 +45,7 @@ mod keys;
 mod names;
 mod originals;
 mod payload;
-mod programs;
+mod rejections;
 mod relays;
 mod repetitions;
 mod report;
@@ -70,9 +71,11 @@ pub use self::check::{CheckedPart, Refusals};
 use self::confirmed::Confirmed;
 use self::files::InputFile;
 use self::input::{Reader, Rules};
+pub(crate) use self::keys::is_imported;
 pub use self::payload::Payload;
 use self::report::Report;
 pub use self::report::{Described, Finding, Listener, Recorded, Tally};
+pub(crate) use self::versions::definition_key;
 use crate::context::{Context, Host};
 use crate::failure::Failure;
 use crate::house::DEFAULT_HOUSE;
@@ -119,17 +122,9 @@ impl<'a> Import<'a> {
 
     fn reader<'f>(&self, host: &'f dyn Host, is_check: bool) -> Reader<'f> {
         let order = self.order;
-        let rules = Rules {
-            banks: Arc::new(Banks::new(&[], order.system.as_deref().unwrap_or(DEFAULT_HOUSE))),
-            sender: order.sender.as_deref().map(Arc::from),
-            is_check,
-            takes_tests: order.allow_test,
-            payload: order.payload,
-            assumes_same_customers: order.assumes_same_customers,
-            demands_proof: order.only_complete,
-            confirmed: Arc::clone(&self.confirmed),
-        };
-        Reader::new(host, order.table.clone(), rules)
+        let banks = Arc::new(Banks::new(&[], order.system.as_deref().unwrap_or(DEFAULT_HOUSE)));
+        let (order, confirmed) = (Arc::new(order.clone()), Arc::clone(&self.confirmed));
+        Reader::new(host, Rules { order, confirmed, banks, currencies: Vec::new(), is_check })
     }
 
     fn bytes(&self) -> u64 {
@@ -154,11 +149,8 @@ impl<'a> Import<'a> {
         listener: &mut dyn Listener,
     ) -> Result<Tally, Failure> {
         let (order, files, mut reader) = (self.order, &self.files, self.reader(context.host, false));
-        let answers = order
-            .answers
-            .clone()
-            .map(|folder| Answers::new(context.host, folder, order.envelope))
-            .transpose()?;
+        let answers = order.answers.clone().map(|folder| Answers::new(context.host, folder, order.envelope));
+        let answers = answers.transpose()?;
         let (journal, system) = (journal.to_owned(), order.system.clone());
         let mut books = if order.init {
             init::init(context, journal, (system, order.roll_late), files, &mut reader).await?
@@ -171,8 +163,9 @@ impl<'a> Import<'a> {
         reader.follow(&books);
         listener.begin(self.bytes());
         let mut report = Report::new(listener);
-        let ended = Box::pin(run::run(&books, files, &mut reader, answers.as_ref(), &mut report)).await;
-        let synced = answers.as_ref().map_or(Ok(()), Answers::sync);
+        books.answers = answers;
+        let ended = Box::pin(run::run(&books, files, &mut reader, &mut report)).await;
+        let synced = books.answers.as_ref().map_or(Ok(()), Answers::sync);
         report.end(&books.journal, ended.and(synced))
     }
 }

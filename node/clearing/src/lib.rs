@@ -24,7 +24,8 @@ pub mod house;
 pub mod import;
 #[doc(hidden)]
 pub mod once;
-mod participants;
+#[doc(hidden)]
+pub mod participants;
 #[doc(hidden)]
 pub mod schedule;
 #[doc(hidden)]

@@ -6,12 +6,13 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, HashMap, HashSet};
 
 use tercet_iso20022::write::xml::{is_bic, passes_for_bic};
+use tercet_ledger::payment::{Parties, Purpose};
 use tercet_proto::text::spelling::plain_form;
 use tercet_proto::v1;
 use tercet_proto::v1::account_rule::{Role, Status};
 
 use crate::house::settlement_participants;
-use crate::records::{Aliases, Tie, canonical_name};
+use crate::records::{Aliases, FeeAccounts, Tie, canonical_name};
 
 /// The one spelling of a bank's name. Keys have it.
 pub(crate) fn bank_name(text: &str) -> Cow<'_, str> {
@@ -32,7 +33,7 @@ pub(crate) fn head_office(name: &str) -> Option<&str> {
 
 /// The participants of a journal.
 #[derive(Debug, Default)]
-pub(crate) struct Banks {
+pub struct Banks {
     /// By each name that is declared: its participant.
     participants: BTreeMap<String, String>,
     aliases: Aliases,
@@ -43,21 +44,30 @@ pub(crate) struct Banks {
     /// By account: the bank that it is declared for, which may have become an alias.
     owners: BTreeMap<String, String>,
     houses: HashSet<String>,
+    fees: FeeAccounts,
 }
 
 impl Banks {
-    /// Of a bank's accounts, payments use one that is not closed: the one with the bank's name, or else the first that was declared.
-    pub(crate) fn new(accounts: &[v1::Account], system: &str) -> Self {
+    /// Of a bank's accounts, payments use one that is not closed and collects no fees: the one with the bank's name, or else the first
+    /// that was declared.
+    pub fn new(accounts: &[v1::Account], system: &str) -> Self {
         let rules =
             accounts.iter().filter_map(|account| Some((account.rule.as_ref()?, account.declared_seq)));
         let mut rules: Vec<_> = rules.collect();
+        let mut fees = FeeAccounts::default();
+        rules.iter().for_each(|(rule, _)| fees.observe(&rule.account));
         rules.sort_by_key(|(rule, seq)| {
-            (rule.status() == Status::Closed, rule.account != rule.participant, *seq)
+            (
+                rule.status() == Status::Closed,
+                fees.contains(&rule.account),
+                rule.account != rule.participant,
+                *seq,
+            )
         });
         let spelt = |name: &str| bank_name(name).into_owned();
         let houses =
             settlement_participants(accounts).into_iter().chain([system]).filter(|name| !name.is_empty());
-        let mut banks = Self { houses: houses.map(spelt).collect(), ..Self::default() };
+        let mut banks = Self { houses: houses.map(spelt).collect(), fees, ..Self::default() };
         for (rule, _) in rules.iter().filter(|(rule, _)| rule.role() == Role::Position) {
             banks.owners.insert(rule.account.clone(), spelt(&rule.participant));
             banks.accounts.entry(spelt(&rule.participant)).or_insert_with(|| rule.account.clone());
@@ -146,9 +156,16 @@ impl Banks {
             .map(|(name, _)| name.as_str())
     }
 
-    /// Whether an account is a POSITION account.
-    pub(crate) fn is_position(&self, account: &str) -> bool {
-        self.owners.contains_key(account)
+    /// Who pays whom in an entry. A journal that does not declare all accounts may have one with an alias or a branch as its name.
+    pub fn parties<'a>(&'a self, entry: &'a v1::Entry) -> Parties<'a> {
+        Parties::of_entry(entry, |account| {
+            let purpose = match self.owners.contains_key(account) || self.account(account).is_some() {
+                _ if self.fees.contains(account) => Purpose::Fees,
+                true => Purpose::Bank,
+                false => Purpose::Other,
+            };
+            (if let Cow::Borrowed(bank) = self.owner(account) { bank } else { account }, purpose)
+        })
     }
 
     /// All accounts that a bank [owns](Banks::owns).

@@ -150,7 +150,7 @@ impl Message {
 }
 
 /// A payment, a return, a status, or an entry of an account. If it has a fault, its texts only show what the file says.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Transaction<'a> {
     /// Its place in the message, from 1.
     pub position: usize,

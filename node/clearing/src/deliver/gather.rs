@@ -1,30 +1,32 @@
 //! Reads a range of entries, with the earlier ones that they refer to, and sorts them into batches.
 //!
-//! Invariant: batches come in order; what lies before a failure is still handed on.
+//! Invariants: batches come in order; what lies before a failure is still handed on; no batch ends among the shares of a return that
+//! are delivered as one.
 
-use std::collections::HashMap;
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 use futures::stream::BoxStream;
-use futures::{StreamExt, TryStreamExt, stream};
+use futures::{StreamExt, TryStreamExt};
 use tercet_iso20022::message::MessageType;
 use tercet_proto::client::ClientError;
 use tercet_proto::reason::Reason;
 use tercet_proto::v1;
 use tercet_proto::v1::entry::Kind;
+use tercet_storage::mutants::Mutant;
 
 use super::batch::Batch;
-use super::sort::Sorter;
+use super::sort::{Item, Sorter};
+use super::targets::Targets;
 use crate::context::Context;
 use crate::failure::Failure;
-use crate::holds::{HoldCache, booked_as, fill, hold_of, linked_key};
-use crate::once::{self, is_refused_as};
-use v1::get_entry_request::By;
+use crate::holds::{HoldCache, booked_as, fill};
+use crate::import::sources::Sources;
+use crate::once::is_refused_as;
 
 /// So many entries share a thread for their messages, and the look-ups for their reversals.
 const CHUNK_ENTRIES: usize = 256;
 const CHUNKS_IN_FLIGHT: usize = 4;
-const LOOKUPS_IN_FLIGHT: usize = 32;
 
 /// An entry, and the transaction that was made of it ahead.
 type Read = (Result<v1::StoredEntry, ClientError>, Option<(MessageType, String)>);
@@ -34,10 +36,9 @@ pub(super) struct Gatherer<'a> {
     journal: String,
     holds: HoldCache<'a>,
     chunks: BoxStream<'a, Result<Vec<Read>, Failure>>,
-    /// What is left of the present chunk.
-    chunk: std::vec::IntoIter<Read>,
-    /// By the seq of each of its reversals: the entry that it undoes.
-    targets: HashMap<u64, v1::StoredEntry>,
+    has_payment_rules: bool,
+    /// What is read and not sorted yet.
+    items: VecDeque<Result<Item, ClientError>>,
 }
 
 fn with_advice(error: ClientError) -> Failure {
@@ -55,6 +56,7 @@ impl<'a> Gatherer<'a> {
     pub(super) fn new(context: Context<'a>, request: v1::ReadRequest, sorter: &Sorter<'_>) -> Self {
         let (declared, journal) = (Arc::new(sorter.declared()), request.journal.clone());
         let holds = HoldCache::new(context.journals, &request);
+        let has_payment_rules = declared.has_payment_rules;
         let chunks = context.journals.read(request).ready_chunks(CHUNK_ENTRIES).map(move |chunk| {
             let declared = Arc::clone(&declared);
             context.host.start(move || {
@@ -69,49 +71,72 @@ impl<'a> Gatherer<'a> {
             context,
             journal,
             holds,
-            chunks: chunks.buffered(CHUNKS_IN_FLIGHT).boxed(),
-            chunk: Vec::new().into_iter(),
-            targets: HashMap::new(),
+            chunks: chunks.buffered(CHUNKS_IN_FLIGHT).fuse().boxed(),
+            has_payment_rules,
+            items: VecDeque::new(),
         }
     }
 
-    /// Gives each POST of a chunk what only its hold says, and looks up what the reversals undo.
-    async fn complete(&mut self, chunk: &mut [Read]) -> Result<(), ClientError> {
-        let (client, journal) = (self.context.journals, self.journal.as_str());
+    /// Makes the items of a chunk: gives each POST what only its hold says, and each reversal what it undoes.
+    async fn add(&mut self, chunk: Vec<Read>) -> Result<(), ClientError> {
         let entries: Vec<_> = chunk.iter().flat_map(|(stored, _)| stored).collect();
-        let holds = self.holds.holds_of(&entries).await?;
-        let target_of = async |seq: u64, key: String| {
-            let mut target = once::get(client, journal, By::Key(key)).await?;
-            if let Some(hold) = hold_of(client, journal, &target).await? {
-                fill(&mut target, &hold);
-            }
-            Ok::<_, ClientError>((seq, target))
-        };
-        let mut lookups = Vec::new();
-        for (stored, hold) in chunk.iter_mut().flat_map(|(stored, _)| stored).zip(holds) {
-            if let Some(hold) = hold {
-                fill(stored, &hold);
-            } else if let Some(key) = booked_as(stored, Kind::Reversal).and(linked_key(stored)) {
-                lookups.push(target_of(stored.seq, key.to_owned()));
-            }
+        let mut holds = self.holds.holds_of(&entries).await?.into_iter();
+        let has_payment_rules = self.has_payment_rules;
+        let targets = Targets { client: self.context.journals, journal: &self.journal, has_payment_rules };
+        let mut targets = targets.find(&entries).await?;
+        for (stored, made) in chunk {
+            let mut stored = match stored {
+                Ok(stored) => stored,
+                Err(error) => {
+                    // Further shares of the last return may be unread.
+                    self.take_open_return();
+                    self.items.push_back(Err(error));
+                    return Ok(());
+                }
+            };
+            holds.next().flatten().iter().for_each(|hold| fill(&mut stored, hold));
+            let mut open = self.take_open_return();
+            let first = open.as_ref().and_then(|item| item.stored.entry.as_ref());
+            let is_share = booked_as(&stored, Kind::Reversal)
+                .zip(first)
+                .is_some_and(|(next, first)| Sources::is_share_of(next, first));
+            let item = match open.as_mut().filter(|_| is_share) {
+                Some(open) => {
+                    open.shares.push(stored);
+                    None
+                }
+                None => Some(Item { target: targets.remove(&stored.seq), stored, made, shares: Vec::new() }),
+            };
+            self.items.extend(open.into_iter().chain(item).map(Ok));
         }
-        self.targets = stream::iter(lookups).buffer_unordered(LOOKUPS_IN_FLIGHT).try_collect().await?;
         Ok(())
+    }
+
+    /// Takes out the last item, if it undoes a POST, so that further shares may follow it.
+    fn take_open_return(&mut self) -> Option<Item> {
+        let joins_shares = self.has_payment_rules && !Mutant::SharesDelivered.is_planted();
+        let is_open = |item: &Item| joins_shares && item.target.as_ref().is_some_and(|it| it.hold.is_some());
+        self.items.pop_back_if(|item| item.as_ref().is_ok_and(is_open))?.ok()
     }
 
     /// Adds entries to a batch until it is full. Returns whether more may follow. After a failure, the batch has those before it.
     pub(super) async fn fill(&mut self, sorter: &mut Sorter<'_>, batch: &mut Batch) -> Result<bool, Failure> {
+        let mut has_more = true;
         loop {
-            for (stored, made) in self.chunk.by_ref() {
-                let stored = stored.map_err(with_advice)?;
-                sorter.sort(&stored, self.targets.get(&stored.seq), made, batch)?;
-                if batch.is_full() {
-                    return Ok(true);
-                }
+            let open = if has_more { self.take_open_return() } else { None };
+            let mut is_full = false;
+            while !is_full && let Some(item) = self.items.pop_front() {
+                sorter.sort(item.map_err(with_advice)?, batch)?;
+                is_full = batch.is_full();
             }
-            let Some(mut chunk) = self.chunks.try_next().await? else { return Ok(false) };
-            self.complete(&mut chunk).await?;
-            self.chunk = chunk.into_iter();
+            self.items.extend(open.map(Ok));
+            if is_full || !has_more {
+                return Ok(is_full);
+            }
+            match self.chunks.try_next().await? {
+                Some(chunk) => self.add(chunk).await?,
+                None => has_more = false,
+            }
         }
     }
 }

@@ -12,12 +12,12 @@
 use tercet_proto::v1::get_entry_request::By;
 use tercet_storage::mutants::Mutant;
 
+use super::declared::banks;
 use super::fork;
 use super::plan::{LastFiles, Plan};
 use super::plans::{Plans, Recorded};
 use super::progress::Progress;
 use super::run::Run;
-use super::sort::banks;
 use crate::failure::Failure;
 use crate::once;
 use crate::text::{counted, printable};

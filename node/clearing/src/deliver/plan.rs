@@ -11,8 +11,9 @@ use super::batch::{Sender, Status};
 use super::progress::{Bank, File, Files, Progress};
 use crate::text::hex;
 
-/// The version of the plans, and of the files' bytes. Whoever changes those has to raise it.
+/// The versions of the plans, and of the files' bytes. Whoever changes those has to add one.
 const FORMAT: u32 = 1;
+const FORMAT_WITH_PAYMENT_RULES: u32 = 2;
 /// So many banks fit a payload, whatever their names are.
 const BANKS_OF_NOTE: usize = 128;
 
@@ -28,6 +29,9 @@ pub(super) struct Terms {
     pub(super) declared_through: u64,
     pub(super) has_originals: bool,
     pub(super) without_originals: bool,
+    /// Whether the files follow the model of a payment, as they do from level 5 on.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) has_payment_rules: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -185,8 +189,9 @@ impl Plan {
         };
         let rows: Vec<Row> = self.after.banks.iter().map(row).collect();
         let mut chunks = rows.chunks(BANKS_OF_NOTE);
+        let has_payment_rules = matches!(&self.step, Step::Entries { terms, .. } if terms.has_payment_rules);
         let stored = Stored {
-            format: FORMAT,
+            format: if has_payment_rules { FORMAT_WITH_PAYMENT_RULES } else { FORMAT },
             follows: self.follows.clone(),
             step: self.step.clone(),
             city: self.is_city,
@@ -209,7 +214,7 @@ impl Plan {
     /// The opposite of [`Plan::encode`], or why these are no plan.
     pub(super) fn decode(payload: &[u8], parts: &[bytes::Bytes]) -> Result<Self, String> {
         let mut stored: Stored = serde_json::from_slice(payload).map_err(|error| error.to_string())?;
-        if stored.format != FORMAT {
+        if ![FORMAT, FORMAT_WITH_PAYMENT_RULES].contains(&stored.format) {
             return Err("another version of tercet has written it".to_owned());
         }
         for part in parts {
@@ -294,7 +299,7 @@ mod tests {
         assert_eq!(String::from_utf8(plan.encode().unwrap().0).unwrap(), expected);
         assert_eq!(Plan::decode(expected.as_bytes(), &[]), Ok(plan));
         for (old, new) in
-            [("A%2F1", "../x"), ("2,7,2]", "2,7,3]"), (r#""format":1"#, r#""format":2"#), ("0909", "")]
+            [("A%2F1", "../x"), ("2,7,2]", "2,7,3]"), (r#""format":1"#, r#""format":3"#), ("0909", "")]
         {
             assert!(Plan::decode(expected.replace(old, new).as_bytes(), &[]).is_err(), "{new}");
         }

@@ -3,6 +3,7 @@
 //! Invariants: an answer's name has a hash of what it answers, so it replaces only an earlier answer to the same; its `MsgId` is a hash of
 //! what it says, too, so a bank can tell a repeated answer from a new one.
 
+use std::collections::HashSet;
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
@@ -25,25 +26,22 @@ use crate::failure::Failure;
 use crate::text::{hex, printable};
 
 /// It names no banks, so that no import takes an answer for payments.
-const CSV_HEADER: [&str; 11] = [
-    "line",
-    "id",
-    "end_to_end_id",
-    "uetr",
-    "amount",
-    "currency",
-    "status",
-    "reason",
-    "why",
-    "seq",
-    "accounting_date",
-];
+const CSV_HEADER: &str = "line,id,end_to_end_id,uetr,amount,currency,status,reason,why,seq,accounting_date";
 
 /// The folder of the answers.
 pub(super) struct Answers<'h> {
     host: &'h dyn Host,
     folder: PathBuf,
     envelope: bool,
+}
+
+/// What an earlier answer has said.
+#[derive(Debug)]
+pub(super) struct Said {
+    /// Whether a reason names `TillTm`.
+    pub(super) has_till_time: bool,
+    /// The transactions that were AM05: the positions of a message's, or the lines of a table's.
+    pub(super) duplicates: HashSet<usize>,
 }
 
 /// What an answer says before its transactions.
@@ -77,7 +75,7 @@ fn id_of(part: &Part<'_>) -> String {
         bytes.extend(it.amount.map_or([0; 3], |amount| amount.currency.code));
         asked.update(&bytes);
     }
-    derived_id(&[part.kind().name().as_bytes(), part.id().as_bytes(), &asked.finalize()])
+    derived_id(&[part.kind.name().as_bytes(), &part.id.as_bytes(), &asked.finalize()])
 }
 
 impl<'a> Summary<'a> {
@@ -93,17 +91,14 @@ impl<'a> Summary<'a> {
                 sender.map_or(it.debited_agent, |first| if first == it.debited_agent { first } else { "" }),
             );
         }
-        let sender = part.rules.sender.as_deref().or(sender).filter(|sender| !sender.is_empty());
+        let sender = part.rules.order.sender.as_deref().or(sender).filter(|sender| !sender.is_empty());
         Self {
             id: id_of(part),
             verdicts: hex(&said.finalize()),
             sender,
-            is_member: part
-                .message()
-                .zip(sender)
-                .is_some_and(|(message, bank)| message.names_as_member(bank)),
+            is_member: part.message().zip(sender).is_some_and(|(it, bank)| it.names_as_member(bank)),
             recorded_at_us: verdicts.iter().filter_map(|it| Some(it.entry()?.recorded_at_us)).max(),
-            group: GroupStatus { message_id: part.id(), message_type, counts, reason: part.fault() },
+            group: GroupStatus { message_id: &part.id, message_type, counts, reason: part.fault() },
         }
     }
 }
@@ -144,13 +139,22 @@ impl<'h> Answers<'h> {
         self.write_xml(part.file, &summary, transactions, system).map_err(unwritten)
     }
 
-    /// Whether the folder has an answer to a message, in which a reason has this word.
-    pub(super) fn has_said(&self, part: &Part<'_>, word: &str) -> bool {
-        let text =
-            std::fs::read_to_string(self.path(part.file, &id_of(part), XML_ANSWER)).unwrap_or_default();
-        text.split("<AddtlInf>")
-            .skip(1)
-            .any(|rest| rest.split('<').next().is_some_and(|reason| reason.contains(word)))
+    /// What the folder's answer to a part says. Releases before 0.5.0 have recorded their rejections nowhere else.
+    pub(super) fn said<'p>(&self, part: &'p Part<'_>) -> &'p Said {
+        part.said.get_or_init(|| {
+            let (end, start, code) = match part.message() {
+                Some(_) => (XML_ANSWER, "<StsId>", "<Cd>AM05<"),
+                None => (CSV_ANSWER, "\n", ",RJCT,AM05,"),
+            };
+            let text = std::fs::read_to_string(self.path(part.file, &id_of(part), end)).unwrap_or_default();
+            let place =
+                |said: &str| said.split(['<', ',']).next()?.parse().ok().filter(|_| said.contains(code));
+            let mut reasons = text.split("<AddtlInf>").skip(1).filter_map(|rest| rest.split('<').next());
+            Said {
+                has_till_time: reasons.any(|reason| reason.contains("TillTm")),
+                duplicates: text.split(start).filter_map(place).collect(),
+            }
+        })
     }
 
     /// Answers an XML file that cannot be read, or a document that is not handled.
@@ -158,14 +162,8 @@ impl<'h> Answers<'h> {
         let id = derived_id(&[file.name().as_bytes(), &file.bytes.to_le_bytes(), reason.sentence.as_bytes()]);
         let group =
             GroupStatus { message_id: "", message_type: "", counts: Counts::default(), reason: Some(reason) };
-        let summary = Summary {
-            id,
-            verdicts: String::new(),
-            sender: None,
-            is_member: false,
-            recorded_at_us: None,
-            group,
-        };
+        let (verdicts, sender, is_member, recorded_at_us) = Default::default();
+        let summary = Summary { id, verdicts, sender, is_member, recorded_at_us, group };
         self.write_xml(file, &summary, std::iter::empty(), system).map_err(unwritten)
     }
 
@@ -210,7 +208,7 @@ impl<'h> Answers<'h> {
 }
 
 fn write_csv(path: &Path, part: &Part<'_>, verdicts: &[Verdict]) -> io::Result<()> {
-    let mut csv = CsvWriter::new(NewFile::create(path)?, &CSV_HEADER)?;
+    let mut csv = CsvWriter::new(NewFile::create(path)?, &Vec::from_iter(CSV_HEADER.split(',')))?;
     for (row, verdict) in part.transactions().zip(verdicts) {
         let (reason, booking) = (verdict.reason(&row), verdict.booking());
         let none = Cell::Text("");

@@ -15,6 +15,7 @@ use tercet_proto::v1;
 use tercet_proto::v1::append_request::OnRefusal;
 use tercet_proto::v1::get_entry_request::By;
 
+use super::answers::Answers;
 use super::calendar::Calendar;
 use crate::context::{Context, Host, Journals};
 use crate::failure::Failure;
@@ -25,6 +26,9 @@ use crate::participants::Banks;
 /// So many look-ups are in flight at a time.
 pub(super) const LOOKUPS_IN_FLIGHT: usize = 32;
 
+/// The first and the last date of a search, as FindEntries understands them.
+pub(super) type Dates = (Option<BusinessDate>, Option<BusinessDate>);
+
 /// A journal, with what an import has to know of it.
 pub(super) struct Books<'a> {
     pub(super) client: &'a dyn Journals,
@@ -34,6 +38,9 @@ pub(super) struct Books<'a> {
     pub(super) head_seq: u64,
     /// Whether the nodes index references, so that a search does not scan its dates.
     pub(super) is_indexed: bool,
+    /// Whether the cluster is at the level from which delivery joins the shares of a return, and names a payment's definition.
+    pub(super) has_payment_rules: bool,
+    pub(super) answers: Option<Answers<'a>>,
     pub(super) currencies: Vec<CurrencySpec>,
     pub(super) banks: Arc<Banks>,
     /// The clearing house's name.
@@ -69,21 +76,20 @@ impl<'a> Books<'a> {
         let Context { journals: client, host } = context;
         let accounts = if found.is_some() { client.accounts(&journal).await? } else { Vec::new() };
         let declared = settlement_participants(&accounts);
-        let currency = |currency: &v1::Currency| {
-            let code = currency.code.as_bytes().try_into().ok()?;
-            Some(CurrencySpec { code, digits: u8::try_from(currency.digits()).ok()? })
-        };
         let system = system_name(system, &declared).map_err(Failure::refused)?;
         let calendar = match found {
             Some(found) => Calendar::read(client, found).await?,
             None => Calendar::default(),
         };
+        let level = client.topology().await?.level;
         Ok(Self {
+            has_payment_rules: level >= level::PAYMENT_RULES.into(),
+            answers: None,
             has_settlement_account: !declared.is_empty(),
             calendar,
-            is_indexed: client.topology().await?.level >= level::CLEARING_RULES.into(),
+            is_indexed: level >= level::CLEARING_RULES.into(),
             head_seq: found.and_then(|found| found.head.as_ref()).map_or(0, |head| head.seq),
-            currencies: found.iter().flat_map(|found| &found.currencies).filter_map(currency).collect(),
+            currencies: found.map(currencies_of).unwrap_or_default(),
             banks: Arc::new(Banks::new(&accounts, &system)),
             system,
             client,
@@ -107,84 +113,69 @@ impl<'a> Books<'a> {
         from_seq: u64,
         to_seq: u64,
     ) -> BoxStream<'a, Result<v1::StoredEntry, ClientError>> {
-        self.client.read(v1::ReadRequest {
-            journal: self.journal.clone(),
-            from_seq,
-            to_seq,
-            ..Default::default()
-        })
+        let journal = self.journal.clone();
+        self.client.read(v1::ReadRequest { journal, from_seq, to_seq, ..Default::default() })
     }
 
-    /// The entries with one of these references or keys. None: the cluster is at level 1, which has no search.
+    /// The entries with one of these references or keys. The node may leave out those before `from_seq`. None: level 1 has no search.
     pub(super) async fn find(
         &self,
-        references: impl Iterator<Item = &str>,
-        dates: (Option<BusinessDate>, Option<BusinessDate>),
-    ) -> Result<Option<Found>, ClientError> {
-        self.find_from(0, references, dates).await
-    }
-
-    /// The same, but the node may leave out the entries before `from_seq`.
-    pub(super) async fn find_from(
-        &self,
+        references: &[impl AsRef<str>],
+        (from, to): Dates,
         from_seq: u64,
-        references: impl Iterator<Item = &str>,
-        (from, to): (Option<BusinessDate>, Option<BusinessDate>),
     ) -> Result<Option<Found>, ClientError> {
-        let text = |date: Option<BusinessDate>| date.map(|date| date.to_string()).unwrap_or_default();
+        if references.is_empty() {
+            return Ok(Some(Found::default()));
+        }
+        let [from_date, to_date] =
+            [from, to].map(|date| date.map(|date| date.to_string()).unwrap_or_default());
+        let (journal, references) =
+            (self.journal.clone(), references.iter().map(|it| it.as_ref().to_owned()).collect());
         let request = v1::FindEntriesRequest {
-            journal: self.journal.clone(),
-            references: references.map(str::to_owned).collect(),
-            from_date: text(from),
-            to_date: text(to),
+            journal,
+            references,
+            from_date,
+            to_date,
             from_seq,
             ..Default::default()
         };
-        if request.references.is_empty() {
-            return Ok(Some(Found::default()));
-        }
         match self.client.find_entries(&request).await {
             Err(error) if is_refused_as(&error, Reason::DayNotFound) => Ok(Some(Found::default())),
-            Err(error)
-                if [Reason::LevelRefused, Reason::MethodUnknown]
-                    .iter()
-                    .any(|it| is_refused_as(&error, *it)) =>
-            {
-                Ok(None)
-            }
+            Err(error) if is_refused_as(&error, Reason::LevelRefused) => Ok(None),
+            Err(error) if is_refused_as(&error, Reason::MethodUnknown) => Ok(None),
             found => found.map(Some),
         }
     }
 
-    /// Appends entries, and gives a receipt for each.
+    /// Appends entries that may use the references of some earlier ones again, and gives a receipt for each.
     pub(super) async fn append(
-        &self,
-        entries: Vec<v1::Entry>,
-        on_refusal: OnRefusal,
-    ) -> Result<Vec<v1::Receipt>, ClientError> {
-        self.append_repeating(entries, on_refusal, Vec::new()).await
-    }
-
-    /// The same for entries that may use the references of some earlier ones again.
-    pub(super) async fn append_repeating(
         &self,
         entries: Vec<v1::Entry>,
         on_refusal: OnRefusal,
         repeats_references_of: Vec<u64>,
     ) -> Result<Vec<v1::Receipt>, ClientError> {
         let (journal, on_refusal) = (self.journal.clone(), on_refusal.into());
-        Ok(self
-            .client
-            .append(v1::AppendRequest {
-                journal,
-                entries,
-                on_refusal,
-                repeats_references_of,
-                ..Default::default()
-            })
-            .await?
-            .receipts)
+        let request =
+            v1::AppendRequest { journal, entries, on_refusal, repeats_references_of, ..Default::default() };
+        Ok(self.client.append(request).await?.receipts)
     }
+
+    /// Appends notes, of which some may have lost their keys.
+    pub(super) async fn append_notes(&self, notes: Vec<v1::Entry>) -> Result<Vec<v1::Receipt>, ClientError> {
+        if notes.is_empty() {
+            Ok(Vec::new())
+        } else {
+            self.append(notes, OnRefusal::Record, Vec::new()).await
+        }
+    }
+}
+
+/// The currencies of a journal.
+pub(super) fn currencies_of(journal: &v1::Journal) -> Vec<CurrencySpec> {
+    let spec = |it: &v1::Currency| {
+        Some(CurrencySpec { code: it.code.as_bytes().try_into().ok()?, digits: it.digits().try_into().ok()? })
+    };
+    journal.currencies.iter().filter_map(spec).collect()
 }
 
 /// Frees the buffer of the answer that an entry came in.

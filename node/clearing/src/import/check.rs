@@ -10,6 +10,7 @@ use tercet_iso20022::message::MessageType;
 use tercet_iso20022::write::pacs002::StatusReason;
 use tercet_proto::canonical::CurrencySpec;
 
+use super::causes::Cause;
 use super::files::InputFile;
 use super::input::{Instruction, Part, Reader};
 use super::repetitions::{self, Fingerprint};
@@ -66,13 +67,8 @@ pub(super) fn check<'f>(
     reader: &mut Reader<'f>,
     listener: &mut dyn Listener,
 ) -> Result<(Vec<CheckedPart>, Refusals), Failure> {
-    let mut check = Check {
-        listener,
-        parts: Vec::new(),
-        refused: Refusals::default(),
-        seen: HashMap::new(),
-        names: Vec::new(),
-    };
+    let (parts, refused, seen, names) = Default::default();
+    let mut check = Check { listener, parts, refused, seen, names };
     for file in files {
         check.names.push(file.shown());
         match reader.read(file) {
@@ -96,8 +92,9 @@ impl Check<'_> {
         let mut sums: BTreeMap<CurrencySpec, i128> = BTreeMap::new();
         for it in part.transactions() {
             let fault = it.fault.as_ref().map(|fault| (fault.code.code(), fault.sentence.as_str()));
-            let (refusal, why) =
-                fault.or(it.objection.map(|cause| cause.code_and_sentence())).unwrap_or_default();
+            let (refusal, why) = fault
+                .or(it.objection.map(Cause::answer).map(|(_, code, why)| (code, why)))
+                .unwrap_or_default();
             if !refusal.is_empty() {
                 self.refused.transactions += 1;
                 if self.refused.transactions <= FAULTS_SHOWN {
@@ -106,12 +103,12 @@ impl Check<'_> {
             } else if let Some(amount) = it.amount {
                 *sums.entry(amount.currency).or_default() += i128::from(amount.minor_units);
             }
-            let repeated = if refusal.is_empty() { self.repeated(part, &it) } else { None };
+            let repeated = if refusal.is_empty() { self.repeated(&it) } else { None };
             repeated.iter().for_each(|warning| {
                 self.listener.warn(&format!("{}:{}: {warning}", part.file.shown(), it.line))
             });
             if self.listener.wants_findings() {
-                let mut described = Described::of(part, &it);
+                let mut described = Described::of(&it);
                 described.warnings.extend(repeated);
                 self.listener.finding(&Finding::Checked { described, refusal, why })?;
             }
@@ -121,7 +118,7 @@ impl Check<'_> {
         };
         let sums = if part.message().is_some_and(|message| message.group_return().is_some()) {
             "a whole message back".to_owned()
-        } else if part.kind().moves_money() {
+        } else if part.kind.moves_money() {
             sums.into_iter().map(sum).collect::<Vec<_>>().join(", ")
         } else {
             "nothing: a report".to_owned()
@@ -132,12 +129,12 @@ impl Check<'_> {
     }
 
     /// The warning that a payment looks like an earlier one of these files.
-    fn repeated(&mut self, part: &Part<'_>, it: &Instruction<'_>) -> Option<String> {
-        if !matches!(part.kind(), MessageType::Pacs008 | MessageType::Pacs009) {
+    fn repeated(&mut self, it: &Instruction<'_>) -> Option<String> {
+        if !matches!(it.part.kind, MessageType::Pacs008 | MessageType::Pacs009) {
             return None;
         }
         let mut warning = None;
-        for print in repetitions::of_payment(part.id(), it, &part.rules.banks).into_iter().flatten() {
+        for print in repetitions::of_payment(it).into_iter().flatten() {
             let (first, file, line) =
                 *self.seen.entry(print.same).or_insert((print, self.names.len() - 1, it.line));
             if print.repeats(first) {
@@ -165,7 +162,7 @@ impl Check<'_> {
     fn row(&mut self, file: &InputFile, part: Option<&Part<'_>>, counts: Option<[u64; 2]>, sums: String) {
         if !self.listener.wants_findings() {
             let (kind, id) =
-                part.map(|part| (part.type_name(), format!("{:.35}", part.id()))).unwrap_or_default();
+                part.map(|part| (part.type_name(), format!("{:.35}", &part.id))).unwrap_or_default();
             self.parts.push(CheckedPart { path: file.path.clone(), kind, id, counts, to_book: sums });
         }
     }

@@ -31,15 +31,15 @@ pub(super) fn reference(date: BusinessDate) -> String {
     format!("{PREFIX}-{date}")
 }
 
-fn note(key: String, date: BusinessDate, payload: Vec<u8>) -> v1::Entry {
-    v1::Entry {
-        key,
-        kind: Kind::Note.into(),
-        business_date: date.to_string(),
-        references: Some(v1::References { transaction_id: reference(date), ..Default::default() }),
-        payload: payload.into(),
-        ..v1::Entry::default()
-    }
+/// A note that is found by `reference`. It has no date yet.
+pub(super) fn note(key: String, reference: String, payload: Vec<u8>) -> v1::Entry {
+    let references = Some(v1::References { transaction_id: reference, ..Default::default() });
+    v1::Entry { key, kind: Kind::Note.into(), references, payload: payload.into(), ..v1::Entry::default() }
+}
+
+/// The same under a key that follows from the payload.
+pub(super) fn listing(reference: String, payload: Vec<u8>) -> v1::Entry {
+    note(format!("{reference}-{}", hex(&sha256(&payload)[..16])), reference, payload)
 }
 
 /// The note that claims the keys of drafts.
@@ -49,13 +49,13 @@ pub(super) fn claim<'d, 'a: 'd>(
 ) -> v1::Entry {
     let mut payload = Vec::new();
     for draft in drafts {
-        payload.extend(draft.key.bytes());
+        payload.extend(draft.key.0);
         payload.push(draft.attempt);
-        payload.extend(draft.marks().cycle().take(2).flat_map(Mark::bytes));
+        payload.extend(draft.marks().cycle().take(2).flat_map(|mark| mark.0));
     }
-    let mut note = note(format!("{}-{}", reference(date), hex(&sha256(&payload)[..16])), date, payload);
+    let mut note = listing(reference(date), payload);
     note.references.get_or_insert_default().instruction_id = RULES.to_owned();
-    note
+    v1::Entry { business_date: date.to_string(), ..note }
 }
 
 /// Whether an entry is a claim of version 0.3.0, which refused some true payments.
@@ -66,7 +66,8 @@ pub(super) fn is_of_strict_release(entry: &v1::Entry) -> bool {
 
 /// The note that voids a claim.
 pub(super) fn void((key, attempt): Claimed, date: BusinessDate) -> v1::Entry {
-    note(key.text(attempt), date, b"claimed by an import that did not go on".into())
+    let note = note(key.text(attempt), reference(date), b"claimed by an import that did not go on".into());
+    v1::Entry { business_date: date.to_string(), ..note }
 }
 
 /// The claims that an entry makes, each with its marks.
@@ -75,8 +76,8 @@ pub(super) fn made_by(entry: &v1::Entry) -> impl Iterator<Item = (Claimed, [Mark
     payload.chunks_exact(CLAIM_BYTES).filter_map(|claim| {
         let (key, rest) = claim.split_first_chunk()?;
         let (attempt, marks) = rest.split_first()?;
-        let marks = [marks.first_chunk()?, marks.last_chunk()?].map(|bytes| Mark::of_bytes(*bytes));
-        Some(((Key::of_bytes(*key), *attempt), marks))
+        let marks = [marks.first_chunk()?, marks.last_chunk()?].map(|bytes| Mark(*bytes));
+        Some(((Key(*key), *attempt), marks))
     })
 }
 
@@ -94,7 +95,7 @@ impl WantedMarks {
     }
 
     fn prefix(mark: &Mark) -> usize {
-        let [first, second, ..] = mark.bytes();
+        let [first, second, ..] = mark.0;
         u16::from_le_bytes([first, second]).into()
     }
 
@@ -125,6 +126,11 @@ impl Claims {
     /// An entry has this key.
     pub(super) fn close(&mut self, claimed: Claimed) {
         self.0.remove(&claimed);
+    }
+
+    /// The open claims on the attempts of a key.
+    pub(super) fn on_key(&self, key: Key) -> impl Iterator<Item = Claimed> {
+        self.0.range((key, 0)..=(key, u8::MAX)).map(|(claimed, _)| *claimed)
     }
 
     /// The seq of a claim that serves a draft, whoever has made it.

@@ -10,7 +10,6 @@ use tercet_proto::canonical::sha256;
 use tercet_proto::v1;
 
 use super::columns::{Columns, Subject, as_number, cells, is_status_word, may_hide_harmless_change, subject};
-use super::originals::transaction_xml;
 use super::payload::Kept;
 use crate::participants::bank_name;
 
@@ -27,7 +26,7 @@ pub(super) enum Details {
 /// `text` is the element of a message's transaction, or the other columns of a row. Only a row has `columns`.
 pub(super) fn compare(text: &str, columns: Option<&Columns>, entry: &v1::Entry) -> Details {
     let is_row = entry.references.as_ref().is_none_or(|ids| ids.message_id.is_empty());
-    match Kept::of(transaction_xml(entry)) {
+    match Kept::of_entry(entry) {
         Kept::Element(kept) | Kept::Columns(kept) if kept == text => Details::Same,
         Kept::Nothing if text.is_empty() => Details::Same,
         Kept::Withheld { hash: Some(hash), .. } if hash == sha256(text.as_bytes()) => Details::Same,

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures::{StreamExt, TryStreamExt, stream};
-use tercet_iso20022::message::{Amount, GroupReturn, Transaction, minor_units};
+use tercet_iso20022::message::{Amount, GroupReturn, minor_units};
 use tercet_proto::canonical::{BusinessDate, CurrencySpec};
 use tercet_proto::client::ClientError;
 use tercet_proto::v1;
@@ -13,18 +13,16 @@ use tercet_proto::v1::entry::Kind;
 use tercet_proto::v1::posting::Side;
 
 use super::books::{Books, LOOKUPS_IN_FLIGHT};
+use super::causes::Cause;
 use super::held::{self, Payment};
-use super::input::Group;
-use super::input::Instruction;
+use super::input::{Group, Instruction};
 use super::originals::Paid;
 use super::returns::is_between;
-use super::verdict::Cause;
-use super::verdict::Detail;
 
 /// Looks in the 30 business dates up to the return's own.
 pub(super) async fn find(
     books: &Books<'_>,
-    (message_id, back): (&str, &Instruction<'_>),
+    back: &Instruction<'_>,
     group: &GroupReturn<'_>,
 ) -> Result<Group, ClientError> {
     let (bank, side) = match (back.debited_agent, back.credited_agent) {
@@ -37,9 +35,8 @@ pub(super) async fn find(
     }
     // Payments of the return's date may have been rolled to the next one.
     let to = back.date.filter(|date| books.calendar.is_closed(*date));
-    let Some(searched) =
-        books.find([back.original.message_id].into_iter().filter(|id| id.len() <= 140), (None, to)).await?
-    else {
+    let id = Some(back.original.message_id).filter(|id| id.len() <= 140);
+    let Some(searched) = books.find(id.as_slice(), (None, to), 0).await? else {
         return Ok(Err(Cause::NoSearch));
     };
     let mut keys = Vec::new();
@@ -77,14 +74,12 @@ pub(super) async fn find(
     payments.retain(|paid| {
         paid.dates[0] <= back.date
             && is_between(back, paid, &books.banks)
-            && paid.disagreement((back, &back.particulars), &books.banks, &books.currencies).is_none()
+            && paid.disagreement(back).is_none()
     });
     payments.sort_by_key(|paid| paid.seq);
     if payments.windows(2).any(|pair| pair[0].seq == pair[1].seq) {
         return Ok(Err(Cause::SeveralPayments));
     }
-    // The payments of a group return have no positions in it.
-    let back = (message_id, &Transaction { position: 0, ..back.transaction.clone() });
     let mut wholes = BTreeMap::new();
     for (whole, parts) in by_payment(payments, |paid| paid) {
         let mut payment = Payment::read(books, parts).await?;
@@ -152,11 +147,11 @@ fn of_one_message(
     let counts =
         [0, payments.len(), BTreeSet::from_iter(payments.iter().map(|(paid, _)| paid.whole())).len()];
     if group.count.is_some_and(|count| !count.parse().is_ok_and(|count| counts.contains(&count))) {
-        Err(Cause::Disagrees(Detail::Count))
+        Err(Cause::WrongCount)
     } else if group.sums.iter().flatten().any(|text| minor_units(text, digits).map(i128::from) != Ok(sum))
         || group.currency.is_some_and(|code| payments.iter().any(|(paid, _)| paid.currency != code))
     {
-        Err(Cause::Disagrees(Detail::Sum))
+        Err(Cause::WrongSum)
     } else {
         Ok(payments)
     }
@@ -183,9 +178,9 @@ mod tests {
             ("", "2", "1.07", "CNY", Err(Cause::SeveralPayments)),
             ("2026-01-04T09:00:00", "2", "1.07", "CNY", Err(Cause::SeveralPayments)),
             ("2026-01-07T09:00:00", "1", "0.5", "CNY", Err(Cause::NoPayment)),
-            ("2026-01-05T09:00:00", "3", "1.07", "CNY", Err(Cause::Disagrees(Detail::Count))),
-            ("2026-01-05T09:00:00", "2", "1", "CNY", Err(Cause::Disagrees(Detail::Sum))),
-            ("2026-01-05T09:00:00", "2", "1.07", "USD", Err(Cause::Disagrees(Detail::Sum))),
+            ("2026-01-05T09:00:00", "3", "1.07", "CNY", Err(Cause::WrongCount)),
+            ("2026-01-05T09:00:00", "2", "1", "CNY", Err(Cause::WrongSum)),
+            ("2026-01-05T09:00:00", "2", "1.07", "USD", Err(Cause::WrongSum)),
         ] {
             let group = GroupReturn {
                 count: Some(count),

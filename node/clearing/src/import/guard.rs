@@ -2,31 +2,34 @@
 //!
 //! Invariant: a draft that is cleared has no booked twin, and no other import can book one before it.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::time::Duration;
 
 use tokio::time::Instant;
 
 use futures::{StreamExt, TryStreamExt, stream};
+
 use tercet_proto::canonical::BusinessDate;
 use tercet_proto::client::ClientError;
 use tercet_proto::reason::Reason;
 use tercet_proto::v1;
-use tercet_proto::v1::append_request::OnRefusal;
+
 use tercet_proto::v1::entry::Kind;
 
 use super::books::{Books, LOOKUPS_IN_FLIGHT, detached};
 use super::calendar::plus_days;
 use super::claims;
-use super::entries::Draft;
+use super::entries::{Draft, mark_of_return};
 use super::held::Unnamed;
 use super::history::History;
+use super::input::Instruction;
 use super::keys::{Key, LAST_ATTEMPT};
-use super::programs::{Likeness, compare, mark_of_return};
+
+use super::causes::{Cause, Finality};
 use super::repetitions::{self, Fingerprints, Shared};
 use super::slots::{MAX_DRAFTS, Outcome, Remark, Slot};
-use super::twins::{Finding, Holder, holder, judge};
-use super::verdict::Cause;
+use super::twins::{Finding, Kinship, by_holder, judge};
+use super::versions;
 use crate::failure::Failure;
 use crate::holds::{booked_as, fate_of};
 use crate::once::{append, append_named, is_refused_as};
@@ -51,8 +54,10 @@ pub(super) struct Guard<'b> {
     date: Option<BusinessDate>,
     has_claimed: bool,
     known: usize,
-    /// By date: whether version 0.3.0 has imported anything on it.
-    strict_dates: BTreeMap<BusinessDate, bool>,
+    /// The keys of the notes that name the definitions of this import's messages.
+    definitions: HashSet<String>,
+    /// By the reference of a date's claims: whether version 0.3.0 has imported anything on it.
+    strict_dates: HashMap<String, bool>,
 }
 
 fn drafts<'s, 'a>(slots: &'s [Slot<'a>]) -> impl Iterator<Item = &'s Draft<'a>> {
@@ -61,18 +66,28 @@ fn drafts<'s, 'a>(slots: &'s [Slot<'a>]) -> impl Iterator<Item = &'s Draft<'a>> 
 
 impl<'b> Guard<'b> {
     pub(super) fn new(books: &'b Books<'b>) -> Self {
+        let (has_claimed, known, definitions, strict_dates) = Default::default();
         Self {
             books,
             history: History::new(books),
             date: books.calendar.today,
-            has_claimed: false,
-            known: 0,
-            strict_dates: BTreeMap::new(),
+            has_claimed,
+            known,
+            definitions,
+            strict_dates,
         }
     }
 
-    /// Looks up what the journal has of new slots.
+    /// Looks up what the journal has of new slots, and keeps a payment refused that version 0.3.0 may have refused for its `TillTm`.
     pub(super) async fn begin(&mut self, slots: &mut [Slot<'_>]) -> Result<(), Failure> {
+        for Draft { it, bar, .. } in slots.iter_mut().filter_map(Slot::draft_mut) {
+            if it.particulars.has_till_time && !it.is_confirmed() && bar.is_none() {
+                let is_answered =
+                    self.books.answers.iter().any(|answers| answers.said(it.part).has_till_time);
+                *bar = (is_answered || self.may_be_refused_before(it.sent_on()).await?)
+                    .then_some(Cause::RefusedAsTimed);
+            }
+        }
         self.recall(slots).await?;
         self.history.gather(&drafts(slots).collect::<Vec<_>>(), false).await
     }
@@ -89,46 +104,40 @@ impl<'b> Guard<'b> {
     }
 
     /// Whether version 0.3.0 has imported into the journal since this date. What it refused is not in the journal, and may have been sent again.
-    pub(super) async fn may_be_refused_before(&mut self, since: BusinessDate) -> Result<bool, ClientError> {
-        let Some(today) = self.books.calendar.today else { return Ok(false) };
-        let dates: Vec<_> = (0..STRICT_DAYS)
-            .filter_map(|back| plus_days(today, -back))
-            .take_while(|date| *date >= since.min(today))
-            .collect();
-        let unknown: Vec<_> =
-            dates.iter().copied().filter(|date| !self.strict_dates.contains_key(date)).collect();
-        if !unknown.is_empty() {
-            let references: Vec<String> = unknown.iter().copied().map(claims::reference).collect();
-            let found = self.books.find(references.iter().map(String::as_str), (None, None)).await?;
-            for (date, reference) in unknown.into_iter().zip(references) {
-                let is_strict = |stored: &v1::StoredEntry| {
-                    stored
-                        .entry
-                        .iter()
-                        .any(|entry| entry.key.starts_with(&reference) && claims::is_of_strict_release(entry))
-                };
-                // A cluster without a search cannot tell.
-                self.strict_dates
-                    .insert(date, found.as_ref().is_none_or(|found| found.entries.iter().any(is_strict)));
-            }
+    pub(super) async fn may_be_refused_before(
+        &mut self,
+        since: Option<BusinessDate>,
+    ) -> Result<bool, ClientError> {
+        let Some((since, today)) = since.zip(self.books.calendar.today) else { return Ok(false) };
+        let dates = (0..STRICT_DAYS).filter_map(|back| plus_days(today, -back));
+        let dates = Vec::from_iter(dates.take_while(|date| *date >= since.min(today)).map(claims::reference));
+        let unknown = Vec::from_iter(dates.iter().filter(|date| !self.strict_dates.contains_key(*date)));
+        let found = self.books.find(&unknown, (None, None), 0).await?;
+        for date in unknown {
+            let is_strict =
+                |entry: &v1::Entry| entry.key.starts_with(date) && claims::is_of_strict_release(entry);
+            // A cluster without a search cannot tell.
+            let is_strict =
+                found.as_ref().is_none_or(|it| it.entries.iter().flat_map(|it| &it.entry).any(is_strict));
+            self.strict_dates.insert(date.clone(), is_strict);
         }
         Ok(dates.iter().any(|date| self.strict_dates[date]))
     }
 
-    /// Whether version 0.3.0 can have refused none of the drafts.
-    pub(super) async fn are_all_new(&mut self, slots: &[Slot<'_>]) -> Result<bool, ClientError> {
-        let Some(since) = drafts(slots).map(|draft| draft.sent_on).min() else { return Ok(true) };
-        Ok(!self.may_be_refused_before(since).await?)
-    }
-
     /// Decides the drafts that are known or duplicates, as far as the history goes.
     pub(super) async fn judge(&mut self, slots: &mut [Slot<'_>]) -> Result<(), ClientError> {
+        self.compare(slots).await?;
+        while self.recall(slots).await? {
+            self.compare(slots).await?;
+        }
+        Ok(())
+    }
+
+    /// Decides the drafts that are known, and bars the duplicates.
+    async fn compare(&mut self, slots: &mut [Slot<'_>]) -> Result<(), ClientError> {
         let seqs_of = |draft: &Draft<'_>| {
-            draft
-                .marks()
-                .chain(mark_of_return(&draft.entry))
-                .flat_map(|mark| self.history.seqs(mark))
-                .collect::<Vec<_>>()
+            let marks = draft.marks().chain(mark_of_return(&draft.entry));
+            Vec::from_iter(marks.flat_map(|mark| self.history.seqs(mark)))
         };
         let seqs: Vec<_> = slots.iter().map(|slot| slot.draft().map(seqs_of).unwrap_or_default()).collect();
         let mut entries = HashMap::new();
@@ -143,42 +152,58 @@ impl<'b> Guard<'b> {
         }
         for (slot, seqs) in slots.iter_mut().zip(seqs).filter(|(_, seqs)| !seqs.is_empty()) {
             let Slot::Waiting(draft) = slot else { continue };
-            let is_imported =
-                |stored: &&v1::StoredEntry| stored.entry.iter().any(|entry| Key::parse(&entry.key).is_some());
             let matters = |stored: &&v1::StoredEntry| {
                 let key = stored.entry.as_ref().and_then(|entry| Key::parse(&entry.key));
-                !draft.compared.contains(&stored.seq) || key.is_some_and(|(key, _)| key == draft.key)
+                !draft.division.compared.contains(&stored.seq) || key.is_some_and(|(key, _)| key == draft.key)
             };
-            let (imported, others): (Vec<_>, Vec<_>) =
-                seqs.iter().filter_map(|seq| entries.get(seq)).filter(matters).partition(is_imported);
-            let likest =
-                others.iter().map(|stored| (compare(draft, stored, &self.books.banks), stored.seq)).max();
-            let similar = likest.filter(|(likeness, _)| *likeness == Likeness::Similar);
-            draft.similar = similar.map(|(_, seq)| seq).or(draft.similar);
-            let is_repeated = matches!(likest, Some((Likeness::Same, _)))
-                && !(draft.is_confirmed && draft.as_duplicate().doubt().is_some());
-            let finding = match judge(draft, &imported, &self.books.banks) {
-                Finding::Free(_) | Finding::FreeSinceRelease(_) if is_repeated => {
-                    Finding::Duplicate(draft.as_duplicate())
+            let entries = Vec::from_iter(seqs.iter().filter_map(|seq| entries.get(seq)).filter(matters));
+            let cause = match judge(draft, &entries) {
+                Finding::Known(outcome) => {
+                    *slot = Slot::Decided(outcome);
+                    continue;
                 }
-                Finding::FreeSinceRelease(_) if self.may_be_refused_before(draft.sent_on).await? => {
-                    Finding::Duplicate(Cause::RefusedAsTwin)
+                Finding::Duplicate(cause) => Some(cause),
+                Finding::Free(attempt, kin) => {
+                    draft.set_attempt(attempt);
+                    let newest =
+                        |wanted| kin.iter().filter(|(it, _)| *it == wanted).map(|(_, seq)| *seq).max();
+                    draft.similar = newest(Kinship::Similar).or(draft.similar);
+                    self.earlier_rejection(draft.it, |wanted| newest(wanted).is_some()).await?
                 }
-                finding => finding,
             };
-            match finding {
-                Finding::Known(stored) => {
-                    *slot = Slot::Decided(Outcome::known(draft, stored, &self.books.banks))
+            match cause {
+                // Its own entry cannot lie in a date that was not searched.
+                Some(cause)
+                    if cause.finality() != Finality::Recorded
+                        && Some(draft.date) >= self.books.calendar.today =>
+                {
+                    *slot = Slot::Decided(cause.into());
                 }
-                // Its own entry may lie in a date that was not searched.
-                Finding::Duplicate(cause) if Some(draft.date) < self.books.calendar.today => {
-                    draft.bar = Some(cause)
-                }
-                Finding::Duplicate(cause) => *slot = Slot::Decided(cause.into()),
-                Finding::Free(attempt) | Finding::FreeSinceRelease(attempt) => draft.set_attempt(attempt),
+                cause => draft.bar = cause.or(draft.bar),
             }
         }
-        self.recall(slots).await
+        for draft in slots.iter_mut().filter_map(Slot::draft_mut) {
+            draft.bar = draft.bar.or_else(|| self.history.rejections.find(draft.it));
+        }
+        Ok(())
+    }
+
+    /// The rejection that an earlier release, which recorded none, has answered or may have answered for an entry of some kinship.
+    async fn earlier_rejection(
+        &mut self,
+        it: &Instruction<'_>,
+        has: impl Fn(Kinship) -> bool,
+    ) -> Result<Option<Cause>, ClientError> {
+        let place = if it.part.message().is_some() { it.position } else { it.line as usize };
+        let was_duplicate =
+            || self.books.answers.iter().any(|answers| answers.said(it.part).duplicates.contains(&place));
+        let cause = if has(Kinship::Released) && was_duplicate() {
+            Some(Cause::RejectedBefore(0))
+        } else {
+            (has(Kinship::SharesTxId) && self.may_be_refused_before(it.sent_on()).await?)
+                .then_some(Cause::RefusedAsTwin)
+        };
+        Ok(cause.filter(|_| !it.is_confirmed()))
     }
 
     /// A hold with what has become of it, which a read does not tell.
@@ -192,27 +217,64 @@ impl<'b> Guard<'b> {
     pub(super) async fn summarise_claims(&self) {
         let Some(today) = self.date.filter(|_| self.has_claimed) else { return };
         if let Err(error) = self.history.summarise_claims(today).await {
-            self.books
-                .host
-                .warn(&format!("the import is complete, but the next one may take longer: {error}"));
+            let warning = format!("the import is complete, but the next one may take longer: {error}");
+            self.books.host.warn(&warning);
         }
     }
 
     /// Decides the drafts that must not be sent, and those that have another key, too: what the journal has of them keeps its answer.
-    async fn recall(&self, slots: &mut [Slot<'_>]) -> Result<(), ClientError> {
+    /// Returns whether the history has grown, so that the others have to be compared again.
+    async fn recall(&mut self, slots: &mut [Slot<'_>]) -> Result<bool, ClientError> {
+        self.look_up(slots).await?;
+        let barred = || drafts(slots).filter(|draft| draft.bar.is_some());
+        let has_recorded = self.record(barred().filter_map(|it| Some((it.it, it.bar?))).collect()).await?;
+        if has_recorded {
+            // An import that has made its claim before the record was there may still book the transaction.
+            let claims = Vec::from_iter(barred().flat_map(|draft| self.history.claims.on_key(draft.key)));
+            self.void(&claims).await?;
+            self.look_up(slots).await?;
+        }
+        for slot in slots {
+            if let Some(Draft { it, bar: Some(cause), .. }) = slot.draft() {
+                *slot = Slot::Decided(self.history.rejections.final_cause(it, *cause).into());
+            }
+        }
+        Ok(has_recorded)
+    }
+
+    /// Records the rejections whose reasons may pass while their dates are open. Returns whether there was a new one.
+    pub(super) async fn record(
+        &mut self,
+        mut causes: Vec<(&Instruction<'_>, Cause)>,
+    ) -> Result<bool, ClientError> {
+        causes.retain(|(it, _)| it.date.is_some_and(|date| !self.books.calendar.is_closed(date)));
+        let mut last_seq = None;
+        for note in self.history.rejections.notes(&causes) {
+            let dated = |date: BusinessDate| v1::Entry { business_date: date.to_string(), ..note.clone() };
+            last_seq = self.append_note(dated).await?.map(|(seq, _)| seq).max(last_seq);
+            self.history.rejections.observe(&note);
+        }
+        if last_seq.is_some() {
+            self.history.catch_up(last_seq).await?;
+        }
+        Ok(last_seq.is_some())
+    }
+
+    /// Decides those drafts with a bar or a former key that have an entry.
+    async fn look_up(&self, slots: &mut [Slot<'_>]) -> Result<(), ClientError> {
         let books = self.books;
-        let recall = async |slot: &mut Slot<'_>| {
+        let look_up = async |slot: &mut Slot<'_>| {
             let Slot::Waiting(draft) = slot else { return Ok::<_, ClientError>(()) };
-            let mut outcome = draft.bar.map(Outcome::from);
+            let mut outcome = None;
             for key in draft.former_key.take().into_iter().chain(draft.bar.map(|_| draft.key)) {
                 for attempt in 1..=LAST_ATTEMPT {
                     let Some(stored) = books.entry(key.text(attempt)).await? else { break };
-                    outcome = Some(match holder(draft, &stored, &books.banks) {
-                        Holder::Same => Outcome::known(draft, &stored, &books.banks),
-                        Holder::Changed => Cause::ChangedRow.into(),
-                        Holder::Rejected | Holder::Other => continue,
-                    });
-                    break;
+                    if let Some(found) =
+                        by_holder(draft, &stored).filter(|it| it.verdict.cause() != Some(Cause::KeyTaken))
+                    {
+                        outcome = Some(found);
+                        break;
+                    }
                 }
             }
             outcome.into_iter().for_each(|outcome| *slot = Slot::Decided(outcome));
@@ -220,12 +282,16 @@ impl<'b> Guard<'b> {
         };
         let is_due =
             |slot: &&mut Slot<'_>| slot.draft().is_some_and(|it| it.bar.is_some() || it.former_key.is_some());
-        let due: Vec<_> = slots.iter_mut().filter(is_due).map(&recall).collect();
+        let due: Vec<_> = slots.iter_mut().filter(is_due).map(&look_up).collect();
         stream::iter(due).buffer_unordered(LOOKUPS_IN_FLIGHT).try_collect().await
     }
 
     /// Claims the keys of one request, and sees earlier claims to their end. The slots are judged, and share no mark.
     pub(super) async fn clear(&mut self, slots: &mut [Slot<'_>]) -> Result<(), Failure> {
+        let mut notes =
+            Vec::from_iter(drafts(slots).filter_map(|draft| versions::definition(self.books, draft)));
+        notes.retain(|note| self.definitions.insert(note.key.clone()));
+        self.books.append_notes(notes).await?;
         let deadline = Instant::now() + CLAIM_TIMEOUT;
         loop {
             let to_seq = match self.claim(slots).await? {
@@ -251,52 +317,58 @@ impl<'b> Guard<'b> {
 
     /// Decides the returns that another import has booked meanwhile on other POSTs. The history has only the marks of their shares.
     async fn compare_unnamed_returns(&mut self, slots: &mut [Slot<'_>]) -> Result<(), ClientError> {
-        let returns = Vec::from_iter(drafts(slots).filter_map(|draft| draft.unnamed.as_ref()));
+        let returns = Vec::from_iter(drafts(slots).filter_map(|draft| draft.division.unnamed.as_ref()));
         let mut payments = Unnamed::payments(self.books, &returns).await?.into_iter();
-        for slot in slots {
-            let Slot::Waiting(draft) = slot else { continue };
-            let Some(unnamed) = &draft.unnamed else { continue };
+        for draft in slots.iter_mut().filter_map(Slot::draft_mut) {
+            let Some(unnamed) = &draft.division.unnamed else { continue };
             let Some(payment) = payments.next() else { break };
             payment.taken_keys().for_each(|claimed| self.history.claims.close(claimed));
-            if !draft.is_confirmed && payment.has_other_return(draft.key, draft.date, unnamed.amount) {
-                *slot = Slot::Decided(Cause::ReturnedAlike.into());
+            if !draft.it.is_confirmed() && payment.has_other_return(draft.key, draft.date, unnamed.amount) {
+                draft.bar = Some(Cause::ReturnedAlike);
             }
         }
-        Ok(())
+        if drafts(slots).any(|draft| draft.bar.is_some()) { self.judge(slots).await } else { Ok(()) }
     }
 
     /// Gives each draft a claim that needs one. Returns the seq of a new note.
     async fn claim(&mut self, slots: &mut [Slot<'_>]) -> Result<Option<u64>, ClientError> {
-        let (books, mut unclaimed) = (self.books, Vec::new());
-        for slot in slots {
-            let Slot::Waiting(draft) = slot else { continue };
+        let mut unclaimed = Vec::new();
+        for draft in slots.iter_mut().filter_map(Slot::draft_mut) {
             if draft.claim.is_none()
                 && draft.marks().next().is_some()
-                && !books.calendar.is_closed(draft.date)
+                && !self.books.calendar.is_closed(draft.date)
             {
                 draft.claim = self.history.claims.of(draft);
                 unclaimed.extend(draft.claim.is_none().then_some(draft));
             }
         }
-        while let Some(date) = self.date.filter(|_| !unclaimed.is_empty()) {
-            let note = claims::claim(unclaimed.iter().map(|draft| &***draft), date);
-            match append_named(books.client, note.clone(), |note| append(books.client, &books.journal, note))
-                .await
-            {
-                Ok(v1::Receipt { seq, .. }) => {
-                    self.has_claimed = true;
-                    self.history.claims.open(seq, &note, None);
-                    self.history.appended(seq, &note, [None; 2]);
-                    unclaimed.iter_mut().for_each(|draft| draft.claim = Some(seq));
-                    return Ok(Some(seq));
-                }
+        if unclaimed.is_empty() {
+            return Ok(None);
+        }
+        let note =
+            self.append_note(|date| claims::claim(unclaimed.iter().map(|draft| &**draft), date)).await?;
+        let Some((seq, note)) = note else { return Ok(None) };
+        self.has_claimed = true;
+        self.history.claims.open(seq, &note, None);
+        self.history.appended(seq, &note, [None; 2]);
+        unclaimed.iter_mut().for_each(|draft| draft.claim = Some(seq));
+        Ok(Some(seq))
+    }
+
+    /// Appends a note on the journal's date, also after a cut-off. Returns it with its seq. None: there is no journal.
+    async fn append_note(
+        &mut self,
+        note: impl Fn(BusinessDate) -> v1::Entry,
+    ) -> Result<Option<(u64, v1::Entry)>, ClientError> {
+        let Books { client, journal, .. } = self.books;
+        while let Some(date) = self.date {
+            let note = note(date);
+            match append_named(*client, note.clone(), |note| append(*client, journal, note)).await {
                 Err(error) if is_refused_as(&error, Reason::BusinessDateClosed) => {
-                    let journal = books.client.get_journal(&books.journal).await?;
-                    self.date = Some(
-                        BusinessDate::parse(&journal.business_date).filter(|new| *new > date).ok_or(error)?,
-                    );
+                    let now = BusinessDate::parse(&client.get_journal(journal).await?.business_date);
+                    self.date = Some(now.filter(|now| *now > date).ok_or(error)?);
                 }
-                Err(error) => return Err(error),
+                receipt => return Ok(Some((receipt?.seq, note))),
             }
         }
         Ok(None)
@@ -306,7 +378,7 @@ impl<'b> Guard<'b> {
     async fn void(&mut self, rivals: &[claims::Claimed]) -> Result<(), ClientError> {
         for rivals in rivals.chunks(MAX_DRAFTS) {
             let notes = rivals.iter().filter_map(|claimed| Some(claims::void(*claimed, self.date?)));
-            self.books.append(notes.collect(), OnRefusal::Record).await?;
+            self.books.append_notes(notes.collect()).await?;
             rivals.iter().for_each(|claimed| self.history.claims.close(*claimed));
         }
         Ok(())

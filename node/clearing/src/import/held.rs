@@ -6,18 +6,22 @@
 use std::collections::{BTreeMap, HashMap};
 
 use futures::{StreamExt, TryStreamExt, stream};
-use tercet_iso20022::message::Transaction;
+
 use tercet_proto::canonical::BusinessDate;
 use tercet_proto::client::ClientError;
 use tercet_proto::v1;
 use tercet_proto::v1::entry::Kind;
 use tercet_proto::v1::link::Relation;
 use tercet_proto::v1::posting::Side;
+use tercet_storage::mutants::Mutant;
 
 use super::books::{Books, LOOKUPS_IN_FLIGHT};
+use super::causes::Cause;
+use super::input::Instruction;
 use super::keys::{Key, Mark, is_given};
-use super::originals::{Held, Paid, asked_date};
-use super::verdict::Cause;
+use super::originals::{Held, Paid};
+use super::payload::asked_date;
+use super::twins::{Kinship, id_of_return, of_returns};
 use crate::holds::{booked_as, fill, linked_key, linking_to};
 
 /// How much a return gives back of each entry of its payment, in minor units. The first share gets the return's own key.
@@ -109,7 +113,14 @@ pub(super) async fn payments(
         for paid in &mut legs {
             let Some(hold) = hold else { break };
             let reserved = total(hold, Side::Credit, paid);
-            paid.held = Some(Held { key: hold.key.clone(), date: asked_date(hold), reserved, posted: 0 });
+            let instruction_id = hold.references.clone().unwrap_or_default().instruction_id;
+            paid.held = Some(Held {
+                key: hold.key.clone(),
+                instruction_id,
+                date: asked_date(hold),
+                reserved,
+                posted: 0,
+            });
             *posted.entry(paid.whole().map(str::to_owned)).or_default() += i128::from(paid.minor_units);
         }
         payments.push((references.unwrap_or_default(), legs));
@@ -126,7 +137,9 @@ struct Reversal {
     seq: u64,
     post: Paid,
     key: String,
-    references: v1::References,
+    message_id: String,
+    /// Its RtrId.
+    id: Option<String>,
     amount: i64,
     /// The date that it asked for.
     date: Option<BusinessDate>,
@@ -145,20 +158,13 @@ impl Reversal {
         self.is_booked || self.date == date
     }
 
-    /// Its RtrId. A program's return that has copied its payment's references has none.
-    fn id(&self) -> Option<&str> {
-        let id = self.references.instruction_id.as_str();
-        let is_copied = self.imported_key().is_none() && id == self.post.references.instruction_id;
-        (is_given(id) && !is_copied).then_some(id)
-    }
-
+    /// The shares of a program's return have only their id in common.
     fn is_further_share_of(&self, first: &Self) -> bool {
+        let is_of_program = |it: &Self| it.is_booked && it.id.is_some() && it.imported_key().is_none();
         self.imported_key() == Some(Key::of_share(&first.key, &self.post.key))
+            || is_of_program(self) && is_of_program(first) && self.id == first.id && self.seq > first.seq
     }
 }
-
-/// A return, and the id of its message.
-type Return<'a> = (&'a str, &'a Transaction<'a>);
 
 /// The entries of one payment by seq and, if there are several, their reversals and returns.
 pub(super) struct Payment {
@@ -182,8 +188,10 @@ impl Payment {
                 seq: stored.seq,
                 post: post.clone(),
                 key: entry.key.clone(),
-                references: entry.references.clone().unwrap_or_default(),
-                amount: total(entry, Side::Debit, post).try_into().ok()?,
+                message_id: entry.references.as_ref().map(|ids| ids.message_id.clone()).unwrap_or_default(),
+                id: id_of_return(entry, post).map(str::to_owned),
+                // Another payee of the entry gives nothing of this leg back.
+                amount: total(entry, Side::Debit, post).try_into().ok().filter(|amount| *amount > 0)?,
                 date: asked_date(entry),
                 is_booked: stored.refused.is_none(),
                 is_return: link.relation() == Relation::Returns,
@@ -194,54 +202,59 @@ impl Payment {
     }
 
     /// The first share that this very message has left. Up to 0.3.0, its key followed from the POST that it links to.
-    fn recorded(&self, (message_id, back): Return<'_>) -> Option<&Reversal> {
-        let keys = Vec::from_iter(self.parts.iter().map(|post| Key::of_return(&post.key, message_id, back)));
+    fn recorded(&self, back: &Instruction<'_>) -> Option<&Reversal> {
+        let keys = Vec::from_iter(self.parts.iter().map(|post| Key::of_return(&post.key, back)));
         self.reversals.iter().find(|it| {
-            it.references.message_id == message_id
+            it.message_id == back.part.id
                 && it.is_final_for(back.date)
                 && it.imported_key().is_some_and(|key| keys.contains(&key))
         })
     }
 
     /// Leaves out what was posted after this return had been recorded.
-    pub(super) fn drop_posts_after(&mut self, back: Return<'_>) {
+    pub(super) fn drop_posts_after(&mut self, back: &Instruction<'_>) {
         if let Some(seq) = self.recorded(back).map(|first| first.seq) {
             self.parts.retain(|post| post.seq < seq);
         }
     }
 
     /// Divides a return of `amount`. `named` are the entries that it may mean, by seq; there is at least one.
-    pub(super) fn divide(&self, (message_id, back): Return<'_>, amount: i64, named: &[&Paid]) -> Division {
+    pub(super) fn divide(&self, back: &Instruction<'_>, amount: i64, named: &[&Paid]) -> Division {
         let (shares, has_room) = self.oldest_first(amount, named);
         let unnamed = self.parts.first().filter(|first| first.held.is_some() && !is_given(back.return_id));
         let unnamed = unnamed.map(|first| Unnamed { first_post: first.clone(), amount });
         let [first_post, _, ..] = &self.parts[..] else {
             return Division { shares, unnamed, ..Division::default() };
         };
-        let (booked, mut alike) = (self.booked_returns(), self.returns_of(amount));
+        let booked = self.booked_returns();
         let mut division = Division {
             shares,
             has_chosen_posts: has_room && named.len() > 1,
-            key: Some(Key::of_return(&first_post.key, message_id, back)),
+            key: Some(Key::of_return(&first_post.key, back)),
             compared: booked.clone().map(|it| it.seq).collect(),
             ..Division::default()
         };
-        if let Some(first) = self.recorded((message_id, back)) {
+        if let Some(first) = self.recorded(back) {
             // The usual checks of the first share find it known.
             (division.key, division.shares) = (first.imported_key(), self.shares_of(first));
             division.has_chosen_posts = false;
             division.duplicate = (!self.has_amount(first, amount)).then_some(Cause::KeyTaken);
-        } else if is_given(back.return_id) {
-            let same = booked.clone().find(|it| it.id() == Some(back.return_id));
-            division.duplicate =
-                same.map(|it| it.imported_key().map_or(Cause::ReturnedById, |_| Cause::KeyTaken));
-            division.similar =
-                alike.find(|it| it.imported_key().is_none() && it.id().is_none()).map(|it| it.seq);
-        } else {
-            division.duplicate = alike.next().map(|_| Cause::ReturnedAlike);
-            division.unnamed = unnamed;
+            return division;
         }
-        division
+        let alike = Vec::from_iter(self.returns_of(amount).map(|it| it.seq));
+        let kinship = |it: &Reversal| {
+            of_returns(back.return_id, it.id.as_deref(), alike.contains(&it.seq), it.imported_key().is_some())
+        };
+        match booked.map(|it| (kinship(it), it)).max_by_key(|(kinship, _)| *kinship) {
+            Some((Kinship::Twin, it)) if it.imported_key().is_some() => {
+                division.duplicate = Some(Cause::KeyTaken)
+            }
+            Some((Kinship::Twin, _)) => division.duplicate = Some(Cause::ReturnedById),
+            Some((Kinship::Doubtful, _)) => division.duplicate = Some(Cause::ReturnedAlike),
+            Some((Kinship::Similar, it)) => division.similar = Some(it.seq),
+            _ => {}
+        }
+        Division { unnamed, ..division }
     }
 
     /// The keys and attempts of the entries that imports have made for its returns.
@@ -279,7 +292,8 @@ impl Payment {
     fn oldest_first(&self, amount: i64, posts: &[&Paid]) -> (Shares, bool) {
         let (mut shares, mut rest) = (Shares::new(), amount);
         for post in posts {
-            let undone = self.reversals.iter().filter(|it| it.is_booked && it.post.key == post.key);
+            let undone = self.reversals.iter().filter(|it| it.post.key == post.key);
+            let undone = undone.filter(|it| it.is_booked || Mutant::RefusedReturnCounts.is_planted());
             let share = undone.fold(post.minor_units, |left, it| left.saturating_sub(it.amount)).min(rest);
             if share > 0 {
                 shares.push(((*post).clone(), share));
@@ -297,7 +311,9 @@ impl Payment {
 
 #[cfg(test)]
 mod tests {
-    use super::super::input::example;
+    use tercet_iso20022::message::{MessageType, Transaction};
+
+    use super::super::input::{example, example_instruction};
     use super::*;
 
     #[test]
@@ -307,23 +323,29 @@ mod tests {
             minor_units,
             ..Paid::default()
         });
-        let back = |return_id| Transaction { return_id, ..example() };
+        let back = |id, return_id| {
+            example_instruction(MessageType::Pacs004, id, Transaction { return_id, ..example() })
+        };
         // R1 of the message M has given back 70.
-        let first = Key::of_return("a", "M", &back("R1")).text(1);
+        let first = Key::of_return("a", &back("M", "R1")).text(1);
         let second = Key::of_share(&first, "b").text(1);
-        let references =
-            v1::References { message_id: "M".into(), instruction_id: "R1".into(), ..Default::default() };
+
         let booked = |post: &Paid, key, amount| Reversal {
             seq: 0,
             post: post.clone(),
             key,
-            references: references.clone(),
+            message_id: "M".into(),
+            id: Some("R1".into()),
             amount,
             date: example().date,
             is_booked: true,
             is_return: true,
         };
-        let reversals = vec![booked(&posts[0], first, 60), booked(&posts[1], second, 10)];
+        // A refused return has given nothing back.
+        let refused =
+            Reversal { is_booked: false, id: Some("R9".into()), ..booked(&posts[1], "own".into(), 25) };
+        let reversals =
+            vec![booked(&posts[0], first, 60), Reversal { seq: 1, ..booked(&posts[1], second, 10) }, refused];
         let payment = Payment { parts: posts.to_vec(), reversals };
         for (message_id, return_id, amount, expected) in [
             ("M", "R1", 70, Ok("a60 b10")),
@@ -337,7 +359,7 @@ mod tests {
             ("N", "R2", 130, Ok("b30 c100")),
             ("N", "R2", 131, Ok("b131")),
         ] {
-            let division = payment.divide((message_id, &back(return_id)), amount, &posts.each_ref());
+            let division = payment.divide(&back(message_id, return_id), amount, &posts.each_ref());
             let text =
                 Vec::from_iter(division.shares.iter().map(|(post, share)| format!("{}{share}", post.key)))
                     .join(" ");
@@ -346,7 +368,7 @@ mod tests {
                 expected,
                 "{message_id} {return_id} {amount}"
             );
-            assert_eq!(division.key, Some(Key::of_return("a", message_id, &back(return_id))));
+            assert_eq!(division.key, Some(Key::of_return("a", &back(message_id, return_id))));
         }
     }
 }

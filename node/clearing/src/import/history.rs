@@ -16,14 +16,15 @@ use tercet_proto::v1;
 use tercet_proto::v1::entry::Kind;
 use tercet_storage::mutants::Mutant;
 
-use super::books::Books;
+use super::books::{Books, Dates};
 use super::calendar::plus_days;
 use super::claims::{self, Claims, WantedMarks};
 use super::entries::{self, Draft};
 use super::keys::{Key, Mark, is_given};
-use super::originals::asked_date;
+use super::payload::asked_date;
+use super::rejections::{self, Rejections};
+use super::repetitions;
 use super::summary::{EarlierClaims, Seen};
-use super::{programs, repetitions};
 use crate::failure::Failure;
 use crate::holds::linking_to;
 use crate::once;
@@ -55,7 +56,7 @@ impl Index {
     const SEQ_BITS: u32 = 40;
 
     fn place(mark: Mark) -> (usize, u64) {
-        let [first, second, rest @ ..] = mark.bytes();
+        let [first, second, rest @ ..] = mark.0;
         let rest = u32::from_be_bytes([0, rest[0], rest[1], rest[2]]);
         (u16::from_be_bytes([first, second]).into(), rest.into())
     }
@@ -82,6 +83,9 @@ pub(super) struct History<'b> {
     books: &'b Books<'b>,
     index: Index,
     pub(super) claims: Claims,
+    pub(super) rejections: Rejections,
+    /// The dates of the transactions whose rejections were looked for.
+    rejections_of: BTreeSet<BusinessDate>,
     /// The keys of payments that something else than an import has undone.
     pub(super) reversed: HashSet<Key>,
     /// All entries from `first` to `head` have been seen.
@@ -107,6 +111,8 @@ impl<'b> History<'b> {
             books,
             index: Index::default(),
             claims: Claims::default(),
+            rejections: Rejections::default(),
+            rejections_of: BTreeSet::new(),
             reversed: HashSet::new(),
             first: books.head_seq + 1,
             head: books.head_seq,
@@ -138,8 +144,8 @@ impl<'b> History<'b> {
         let (banks, calendar) = (&self.books.banks, self.books.calendar);
         let is_cheap = self.books.is_indexed || self.gathered < ALWAYS_SEARCHED;
         self.gathered += drafts.len();
-        for draft in drafts.iter().filter(|draft| !banks.is_own_name(draft.payer)) {
-            self.renamed.insert(banks.participant(draft.payer).into_owned());
+        for draft in drafts.iter().filter(|draft| !banks.is_own_name(draft.it.debited_agent)) {
+            self.renamed.insert(banks.participant(draft.it.debited_agent).into_owned());
         }
         let (mut recent, mut older, mut dated) = (Vec::new(), Vec::new(), BTreeMap::<_, Vec<_>>::new());
         let (mut marks, mut with_previous) = (HashSet::new(), false);
@@ -157,8 +163,8 @@ impl<'b> History<'b> {
             let looks_back = is_given(of_all_dates)
                 && (draft.entry.link.is_some()
                     || !is_cheap
-                    || banks.has_aliases(draft.payer)
-                    || self.renamed.contains(&*banks.participant(draft.payer)));
+                    || banks.has_aliases(draft.it.debited_agent)
+                    || self.renamed.contains(&*banks.participant(draft.it.debited_agent)));
             with_previous |= looks_back || Some(draft.date) < calendar.today;
             marks.extend(draft.marks());
             recent.extend([of_date, of_all_dates].into_iter().filter(|it| is_given(it)));
@@ -177,7 +183,7 @@ impl<'b> History<'b> {
             let in_message = repetitions::reference_in_message(&ids.transaction_id, &ids.end_to_end_id);
             let references = [
                 (is_given(&ids.instruction_id), ids.end_to_end_id.as_str()),
-                (draft.is_date_of_creation, in_message),
+                (draft.it.is_date_of_creation, in_message),
             ];
             for (_, reference) in
                 references.into_iter().filter(|(applies, reference)| *applies && is_given(reference))
@@ -185,7 +191,7 @@ impl<'b> History<'b> {
                 recent.push(reference);
                 older.extend(is_cheap.then_some(reference));
             }
-            with_previous |= draft.is_date_of_creation && !is_cheap;
+            with_previous |= draft.it.is_date_of_creation && !is_cheap;
         }
         if marks.is_empty() && recent.is_empty() {
             return Ok(());
@@ -210,6 +216,25 @@ impl<'b> History<'b> {
         for (date, references) in dated {
             let to = plus_days(date, ROLLED_DAYS).min(Some(last));
             self.search(&references, (Some(date), to), &marks).await?;
+        }
+        Ok(())
+    }
+
+    /// Looks for the rejections that earlier imports have recorded for transactions of these dates.
+    pub(super) async fn find_rejections(
+        &mut self,
+        dates: impl Iterator<Item = BusinessDate>,
+    ) -> Result<(), Failure> {
+        let Books { calendar, is_indexed, .. } = self.books;
+        let open = dates.filter(|date| calendar.today.is_some() && !calendar.is_closed(*date));
+        let new = open.filter(|date| self.rejections_of.insert(*date));
+        let references = Vec::from_iter(new.map(rejections::reference));
+        let from = calendar.previous.or(calendar.today).filter(|_| !is_indexed);
+        for references in references.chunks(MAX_FIND_REFERENCES) {
+            let Some(found) = self.books.find(references, (from, None), 0).await? else {
+                return self.read_dates(self.rejections_of.first().copied() < calendar.today).await;
+            };
+            found.entries.iter().flat_map(|it| &it.entry).for_each(|entry| self.rejections.observe(entry));
         }
         Ok(())
     }
@@ -372,7 +397,7 @@ impl<'b> History<'b> {
     async fn search(
         &mut self,
         references: &[&str],
-        dates: (Option<BusinessDate>, Option<BusinessDate>),
+        dates: Dates,
         marks: &WantedMarks,
     ) -> Result<(), ClientError> {
         let mut batches = Batches::new(references);
@@ -384,11 +409,11 @@ impl<'b> History<'b> {
     async fn search_next(
         &mut self,
         batches: &mut Batches<'_>,
-        dates: (Option<BusinessDate>, Option<BusinessDate>),
+        dates: Dates,
         marks: &WantedMarks,
     ) -> Result<bool, ClientError> {
         let references = batches.take();
-        let Some(found) = self.books.find(references.iter().copied(), dates).await? else { return Ok(false) };
+        let Some(found) = self.books.find(references, dates, 0).await? else { return Ok(false) };
         batches.adapt(references, found.entries.len());
         found.entries.iter().for_each(|stored| self.learn(stored, Some(marks)));
         Ok(true)
@@ -400,11 +425,12 @@ impl<'b> History<'b> {
             self.insert(stored.seq, entry, entries::marks(entry, &self.books.banks));
         } else if stored.refused.is_none() {
             if !Mutant::ProgramsUnseen.is_planted() {
-                programs::marks(entry, &self.books.banks)
+                entries::marks_of_program(entry, &self.books.banks)
                     .into_iter()
                     .for_each(|mark| self.index.insert(mark, stored.seq));
             }
             self.claims.open(stored.seq, entry, wanted);
+            self.rejections.observe(entry);
             self.reversed.extend(entry.link.iter().filter_map(|link| Some(Key::parse(&link.key)?.0)));
         }
     }

@@ -64,9 +64,9 @@ impl Survey {
         for file in files.iter().rev() {
             // The import says what is wrong with a file.
             let parts = reader.read(file).unwrap_or_default();
-            for part in parts.iter().filter(|part| part.kind().moves_money()) {
+            for part in parts.iter().filter(|part| part.kind.moves_money()) {
                 for it in part.transactions().filter(|it| it.fault.is_none() && it.objection.is_none()) {
-                    let is_return = part.kind() == MessageType::Pacs004;
+                    let is_return = part.kind == MessageType::Pacs004;
                     let dates = if is_return { &mut survey.returns } else { &mut survey.payments };
                     it.date.into_iter().for_each(|date| *dates.entry(date).or_default() += 1);
                     if !is_return {

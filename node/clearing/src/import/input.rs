@@ -3,26 +3,26 @@
 //! Invariant: a file is read and checked as a whole before any of it is used.
 
 use std::ops::Deref;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use tercet_iso20022::message::{
-    Amount, Fault, FaultCode, Message, MessageType, Original, OtherMessage, Particulars, Transaction,
+    Amount, Fault, FaultCode, Message, MessageType, OtherMessage, Particulars, Transaction,
 };
-use tercet_iso20022::read::{self, Cause, FileError, Form};
-use tercet_iso20022::table::{self, Options, Payment, Payments, Warning};
+use tercet_iso20022::read::{self, FileError, Form};
+use tercet_iso20022::table::{self, Payment, Payments, Warning};
 use tercet_iso20022::write::pacs002::StatusReason;
-use tercet_proto::canonical::CurrencySpec;
+use tercet_proto::canonical::{BusinessDate, CurrencySpec};
 use tercet_proto::text::quote;
 
+use super::answers::Said;
 use super::books::Books;
+use super::causes::Cause;
 use super::columns::Columns;
 use super::complete;
 use super::confirmed::Confirmed;
 use super::files::InputFile;
 use super::held::Division;
-use super::payload::Payload;
-use super::route::{self, Objection};
-use super::verdict;
+use super::{Order, route};
 use crate::context::Host;
 use crate::participants::Banks;
 
@@ -31,9 +31,15 @@ use crate::participants::Banks;
 pub(super) struct Part<'f> {
     pub(super) file: &'f InputFile,
     pub(super) rules: Rules,
+    /// The rows of a table count as those of a pacs.008. What is not read moves no money, like a pacs.002.
+    pub(super) kind: MessageType,
+    /// `MsgId`. A table has none.
+    pub(super) id: String,
     content: Content,
     /// The payments of a group return, once they have been looked for.
     pub(super) group: Option<Group>,
+    /// What its answer from before this import says, once that was needed.
+    pub(super) said: OnceLock<Said>,
 }
 
 #[derive(Debug)]
@@ -48,53 +54,59 @@ enum Content {
 /// What the journal and the flags mean for the transactions of a file.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Rules {
+    pub(super) order: Arc<Order>,
+    pub(super) confirmed: Arc<Confirmed>,
     pub(super) banks: Arc<Banks>,
-    /// Whose inbox is read.
-    pub(super) sender: Option<Arc<str>>,
+    pub(super) currencies: Vec<CurrencySpec>,
     /// Whether there is no journal, so that aliases and delegates are unknown.
     pub(super) is_check: bool,
-    pub(super) takes_tests: bool,
-    pub(super) payload: Option<Payload>,
-    pub(super) assumes_same_customers: bool,
-    /// Whether a file is held back until it is known to be complete.
-    pub(super) demands_proof: bool,
-    pub(super) confirmed: Arc<Confirmed>,
 }
 
 impl Rules {
     /// Whether `--sender` rules out that a bank is debited.
     pub(super) fn forbids(&self, bank: &str) -> bool {
-        !self.is_check && self.sender.as_ref().is_some_and(|sender| !self.banks.may_send(sender, bank))
+        !self.is_check && self.order.sender.as_ref().is_some_and(|sender| !self.banks.may_send(sender, bank))
     }
 }
 
 /// A transaction whose agents are the banks that pay and are paid here. A return may name none.
 #[derive(Debug, Clone)]
 pub(super) struct Instruction<'a> {
+    pub(super) part: &'a Part<'a>,
     pub(super) transaction: Transaction<'a>,
     pub(super) particulars: Particulars<'a>,
     /// The first agent that it names on each side, be that the clearing house or not.
     pub(super) addressed: [&'a str; 2],
     /// Why it is not booked, although it has no fault.
-    pub(super) objection: Option<verdict::Cause>,
+    pub(super) objection: Option<Cause>,
     /// Its payment, if it is one of a group return.
     pub(super) returned: Option<&'a Division>,
-    /// The other columns of its table, if it is a row.
-    pub(super) columns: Option<&'a Columns>,
 }
 
 impl<'a> Instruction<'a> {
     /// One that says no more than its transaction.
-    pub(super) fn plain(transaction: Transaction<'a>) -> Self {
+    pub(super) fn plain(part: &'a Part<'a>, transaction: Transaction<'a>) -> Self {
         let addressed = [transaction.debited_agent, transaction.credited_agent];
         Self {
+            part,
             transaction,
             particulars: Particulars::default(),
             addressed,
             objection: None,
             returned: None,
-            columns: None,
         }
+    }
+
+    /// Whether the operator has said that it repeats nothing.
+    pub(super) fn is_confirmed(&self) -> bool {
+        self.part.rules.confirmed.has(self)
+    }
+
+    /// The first date on which it may have been imported.
+    pub(super) fn sent_on(&self) -> Option<BusinessDate> {
+        let created =
+            self.part.message().and_then(|message| BusinessDate::parse(message.created().get(..10)?));
+        created.into_iter().chain(self.date).min()
     }
 }
 
@@ -119,26 +131,21 @@ pub(super) struct Unreadable {
 
 impl Unreadable {
     fn new(cause: &impl ToString, is_xml: bool) -> Self {
-        Self {
-            reason: StatusReason { code: FaultCode::Unreadable.code(), sentence: cause.to_string() },
-            is_xml,
-            is_held_back: false,
-        }
+        let reason = StatusReason { code: FaultCode::Unreadable.code(), sentence: cause.to_string() };
+        Self { reason, is_xml, is_held_back: false }
     }
 }
 
 impl From<FileError> for Unreadable {
     fn from(error: FileError) -> Self {
-        Self::new(&error, !matches!(error.cause, Cause::Io(_) | Cause::TooLarge))
+        Self::new(&error, !matches!(error.cause, read::Cause::Io(_) | read::Cause::TooLarge))
     }
 }
 
 /// Reads files with the user's flags and the journal's currencies.
 pub(super) struct Reader<'f> {
     host: &'f dyn Host,
-    options: Options,
     rules: Rules,
-    pub(super) currencies: Vec<CurrencySpec>,
     /// The parts of the file that is likely to be asked for next.
     kept: Vec<Part<'f>>,
     /// The tables whose warnings are printed.
@@ -146,13 +153,13 @@ pub(super) struct Reader<'f> {
 }
 
 impl<'f> Reader<'f> {
-    pub(super) fn new(host: &'f dyn Host, options: Options, rules: Rules) -> Self {
-        Self { host, options, rules, currencies: Vec::new(), kept: Vec::new(), warned: Default::default() }
+    pub(super) fn new(host: &'f dyn Host, rules: Rules) -> Self {
+        Self { host, rules, kept: Vec::new(), warned: Default::default() }
     }
 
     /// Follows a journal: its banks, and its currencies if ISO 4217 gives them no minor unit.
     pub(super) fn follow(&mut self, books: &Books<'_>) {
-        self.currencies.clone_from(&books.currencies);
+        self.rules.currencies.clone_from(&books.currencies);
         self.rules.banks = Arc::clone(&books.banks);
         self.kept.iter_mut().for_each(|part| part.rules = self.rules.clone());
     }
@@ -169,13 +176,12 @@ impl<'f> Reader<'f> {
         }
         self.kept.clear();
         let contents = self.contents(file);
-        let part = |content| Part { file, rules: self.rules.clone(), content, group: None };
+        let part = |content| Part::new(file, self.rules.clone(), content);
         let parts = contents.map(|contents| contents.into_iter().map(part).collect::<Vec<_>>());
         if !file.is_passed_over {
             return parts;
         }
-        let asks =
-            |part: &Part<'_>| part.unhandled().is_some() || part.kind().moves_money() && part.len() > 0;
+        let asks = |part: &Part<'_>| part.unhandled().is_some() || part.kind.moves_money() && part.len() > 0;
         Ok(parts
             .is_ok_and(|parts| parts.iter().any(asks))
             .then(|| part(Content::PassedOver))
@@ -184,7 +190,7 @@ impl<'f> Reader<'f> {
     }
 
     fn contents(&mut self, file: &'f InputFile) -> Result<Vec<Content>, Unreadable> {
-        let before = self.rules.demands_proof.then(|| complete::stamp(&file.path));
+        let before = self.rules.order.only_complete.then(|| complete::stamp(&file.path));
         let bytes = read::load(&file.path)?;
         let form = Form::of(&bytes);
         let held_back =
@@ -204,11 +210,12 @@ impl<'f> Reader<'f> {
     fn parse(&mut self, file: &'f InputFile, bytes: Vec<u8>, form: Form) -> Result<Vec<Content>, Unreadable> {
         if form != Form::Xml {
             // Also where the journal does not keep them, the other columns tell one payment from another.
-            let payments = table::read_whole_payments(&bytes, &self.options, &self.currencies);
+            let payments =
+                table::read_whole_payments(&bytes, &self.rules.order.table, &self.rules.currencies);
             let payments = payments.map_err(|error| Unreadable::new(&error, false))?;
             if self.warned.insert(&file.path) {
                 let is_news = |warning: &&Warning| {
-                    !(self.rules.demands_proof && matches!(warning, Warning::NoLineEnd(_)))
+                    !(self.rules.order.only_complete && matches!(warning, Warning::NoLineEnd(_)))
                 };
                 payments
                     .warnings()
@@ -220,7 +227,7 @@ impl<'f> Reader<'f> {
             return Ok(vec![Content::Table(Box::new(payments), form, columns)]);
         }
         let content = |mut message: Message| {
-            message.allow_currencies(&self.currencies);
+            message.allow_currencies(&self.rules.currencies);
             Content::Message(Box::new(message))
         };
         let (messages, others) = read::read_contents(bytes)?;
@@ -228,22 +235,24 @@ impl<'f> Reader<'f> {
     }
 }
 
-impl Part<'_> {
-    /// None: it is a table, or is not read.
-    pub(super) fn message(&self) -> Option<&Message> {
-        match &self.content {
-            Content::Message(message) => Some(message),
-            _ => None,
-        }
+impl<'f> Part<'f> {
+    fn new(file: &'f InputFile, rules: Rules, content: Content) -> Self {
+        let (kind, id) = match &content {
+            Content::Message(message) => (message.kind, message.id().to_owned()),
+            Content::Table(..) => (MessageType::Pacs008, String::new()),
+            Content::Other(_) | Content::PassedOver => (MessageType::Pacs002, String::new()),
+        };
+        Self { file, rules, kind, id, content, group: None, said: OnceLock::new() }
     }
 
-    /// The rows of a table count as those of a pacs.008. What is not read moves no money, like a pacs.002.
-    pub(super) fn kind(&self) -> MessageType {
-        match &self.content {
-            Content::Message(message) => message.kind,
-            Content::Table(..) => MessageType::Pacs008,
-            Content::Other(_) | Content::PassedOver => MessageType::Pacs002,
-        }
+    /// The other columns of a table.
+    pub(super) fn columns(&self) -> Option<&Columns> {
+        if let Content::Table(.., columns) = &self.content { Some(columns) } else { None }
+    }
+
+    /// None: it is a table, or is not read.
+    pub(super) fn message(&self) -> Option<&Message> {
+        if let Content::Message(message) = &self.content { Some(message) } else { None }
     }
 
     /// Such as `pacs.008.001.08`, `csv` or `xlsx`.
@@ -255,11 +264,6 @@ impl Part<'_> {
             Content::Other(other) => other.name.clone(),
             Content::PassedOver => String::new(),
         }
-    }
-
-    /// `MsgId`. A table has none.
-    pub(super) fn id(&self) -> &str {
-        self.message().map_or("", Message::id)
     }
 
     /// The number of its transactions.
@@ -298,26 +302,23 @@ impl Part<'_> {
 
     /// What the user must know of it, whatever becomes of its transactions. An import and `--check` print these, and put them into `--json`.
     pub(super) fn warnings(&self) -> Vec<String> {
-        let mut warnings = Vec::new();
-        warnings.extend(self.other_sender());
-        if self.message().is_some_and(Message::has_till_time) {
-            warnings
-                .push("its TillTm is not watched: its payments are settled with their session".to_owned());
-        }
-        warnings
+        let has_till_time = self.message().is_some_and(Message::has_till_time);
+        let till_time = has_till_time
+            .then(|| "its TillTm is not watched: its payments are settled with their session".into());
+        self.other_sender().into_iter().chain(till_time).collect()
     }
 
     /// Names the first bank for which the sender may not pay, where that is not enforced.
     fn other_sender(&self) -> Option<String> {
-        let Rules { banks, sender, is_check, .. } = &self.rules;
-        let (source, sender, advice) = match sender {
+        let Rules { banks, order, is_check, .. } = &self.rules;
+        let (source, sender, advice) = match &order.sender {
             Some(sender) if *is_check => {
                 ("--sender is", &**sender, "an import rejects that, unless it is an alias or a delegate")
             }
             Some(_) => return None,
             None => ("its header is from", self.message()?.header().sender.as_str(), "--sender rejects that"),
         };
-        if sender.is_empty() || banks.is_house(sender) || !self.kind().moves_money() {
+        if sender.is_empty() || banks.is_house(sender) || !self.kind.moves_money() {
             return None;
         }
         let mut debited = self.transactions().map(|it| it.debited_agent);
@@ -327,24 +328,21 @@ impl Part<'_> {
 
     /// Its transactions. Those of a table have their other columns in place of XML, and their date and amount only as values.
     pub(super) fn transactions(&self) -> Box<dyn Iterator<Item = Instruction<'_>> + '_> {
-        match &self.content {
-            Content::Table(payments, _, columns) => {
-                Box::new(payments.iter().zip(1..).map(|(row, position)| {
-                    let objection = self.rules.forbids(row.from).then_some(verdict::Cause::OtherSender);
-                    let transaction =
-                        Transaction { xml: payments.others(row.line), ..transaction_of(row, position) };
-                    Instruction { objection, columns: Some(columns), ..Instruction::plain(transaction) }
-                }))
-            }
-            _ => Box::new((0..self.len()).filter_map(|index| self.transaction(index))),
-        }
+        let Content::Table(payments, ..) = &self.content else {
+            return Box::new((0..self.len()).filter_map(|index| self.transaction(index)));
+        };
+        Box::new(payments.iter().zip(1..).map(|(row, position)| {
+            let objection = self.rules.forbids(row.from).then_some(Cause::OtherSender);
+            let transaction = Transaction { xml: payments.others(row.line), ..transaction_of(row, position) };
+            Instruction { objection, ..Instruction::plain(self, transaction) }
+        }))
     }
 
     /// A transaction of a message. A group return is one, until its payments are found.
     pub(super) fn transaction(&self, index: usize) -> Option<Instruction<'_>> {
         let (message, rules) = (self.message()?, &self.rules);
         let (transaction, particulars) = message.instruction(if self.group.is_some() { 0 } else { index })?;
-        let mut it = Instruction { particulars, ..Instruction::plain(transaction) };
+        let mut it = Instruction { particulars, ..Instruction::plain(self, transaction) };
         if !message.kind.moves_money() {
             return Some(it);
         }
@@ -359,9 +357,9 @@ impl Part<'_> {
             renew_fault_of_banks(transaction);
         }
         it.objection = if !it.debited_agent.is_empty() && rules.forbids(it.debited_agent) {
-            Some(verdict::Cause::OtherSender)
+            Some(Cause::OtherSender)
         } else {
-            Objection::of(message.header(), &particulars, rules.takes_tests).map(verdict::Cause::Objection)
+            route::objection(message.header(), &particulars, rules.order.allow_test)
         };
         match &self.group {
             Some(Ok(payments)) => {
@@ -398,32 +396,44 @@ pub(super) fn transaction_of(row: Payment<'_>, position: usize) -> Transaction<'
     Transaction {
         position,
         line: row.line,
-        instruction_id: "",
         end_to_end_id: row.end_to_end_id.unwrap_or_default(),
         tx_id: row.id,
         uetr: row.uetr.unwrap_or_default(),
-        clearing_system_reference: "",
-        return_id: "",
-        date_text: "",
         date: Some(row.date),
-        is_date_of_creation: false,
-        currency: "",
-        amount_text: "",
         amount: Some(Amount { minor_units: row.amount, currency: row.currency }),
         debited_agent: row.from,
         credited_agent: row.to,
-        original: Original::default(),
-        status: "",
-        reason: "",
-        direction: None,
-        servicer_reference: "",
-        xml: "",
-        fault: None,
+        ..Transaction::default()
     }
 }
 
 /// The payments of a group return, or why it has none.
-pub(super) type Group = Result<Vec<(Division, tercet_iso20022::message::Amount)>, verdict::Cause>;
+pub(super) type Group = Result<Vec<(Division, Amount)>, Cause>;
+
+/// A transaction of a message between the example banks.
+#[cfg(test)]
+pub(super) fn example_instruction<'a>(
+    kind: MessageType,
+    id: &str,
+    transaction: Transaction<'a>,
+) -> Instruction<'a> {
+    example_under(Rules::default(), kind, id, transaction)
+}
+
+/// The same under other rules.
+#[cfg(test)]
+pub(super) fn example_under<'a>(
+    rules: Rules,
+    kind: MessageType,
+    id: &str,
+    transaction: Transaction<'a>,
+) -> Instruction<'a> {
+    let file = Box::leak(Box::new(InputFile { path: "f".into(), bytes: 0, is_passed_over: false }));
+    let (banks, currencies) =
+        (crate::participants::example_banks().into(), Vec::from_iter(CurrencySpec::of_iso("CNY")));
+    let part = Part::new(file, Rules { banks, currencies, ..rules }, Content::PassedOver);
+    Instruction::plain(Box::leak(Box::new(Part { kind, id: id.into(), ..part })), transaction)
+}
 
 /// The payment `T1` of 1.00 CNY from `AAAACNBJ` to `BBBBCNSH` on 2026-01-05.
 #[cfg(test)]

@@ -3,11 +3,12 @@
 //! Invariant: these bytes never change, or a file that is imported again would be booked again. Nothing of a file's name, encoding or
 //! layout is in a key.
 
-use tercet_iso20022::message::{MessageType, Transaction};
-use tercet_iso20022::write::pacs002::NOT_PROVIDED;
+use tercet_iso20022::message::MessageType;
+pub(super) use tercet_ledger::payment::is_given;
 use tercet_proto::canonical::{BusinessDate, Sha256};
 use tercet_proto::v1;
 
+use super::input::{Instruction, Part};
 use crate::participants::bank_name;
 use crate::records::IMPORTED;
 
@@ -16,7 +17,7 @@ pub(super) const LAST_ATTEMPT: u8 = 9;
 
 /// A key without its suffix.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(super) struct Key([u8; 16]);
+pub(super) struct Key(pub(super) [u8; 16]);
 
 impl Key {
     pub(super) fn of(fields: &[&str]) -> Self {
@@ -25,9 +26,8 @@ impl Key {
             hasher.update((field.len() as u64).to_le_bytes());
             hasher.update(field);
         }
-        let mut key = [0; 16];
-        key.copy_from_slice(&hasher.finalize()[..16]);
-        Self(key)
+        let hash = hasher.finalize();
+        Self(std::array::from_fn(|at| hash[at]))
     }
 
     /// The key of a payment that has a UETR.
@@ -40,59 +40,39 @@ impl Key {
         Self::of(&[kind.name(), &bank_name(payer), "tx", &date.to_string(), tx_id])
     }
 
-    /// The key of a payment that has neither.
-    pub(super) fn by_position(
-        kind: MessageType,
-        payer: &str,
-        date: BusinessDate,
-        message_id: &str,
-        position: usize,
-    ) -> Self {
+    /// The key of a payment that has neither. With the position 0, that of its message as a whole.
+    pub(super) fn by_position(part: &Part<'_>, payer: &str, date: BusinessDate, position: usize) -> Self {
         Self::of(&[
-            kind.name(),
+            part.kind.name(),
             &bank_name(payer),
             "message",
             &date.to_string(),
-            message_id,
+            &part.id,
             &position.to_string(),
         ])
     }
 
-    /// The key of a message as a whole.
-    pub(super) fn of_message(
-        kind: MessageType,
-        participant: &str,
-        date: BusinessDate,
-        message_id: &str,
-    ) -> Self {
-        Self::by_position(kind, participant, date, message_id, 0)
-    }
-
-    /// The key of a payment. The row of a table has no `message_id`.
-    pub(super) fn of_payment(
-        kind: MessageType,
-        message_id: &str,
-        payment: &Transaction<'_>,
-        date: BusinessDate,
-    ) -> Self {
-        let payer = payment.debited_agent;
+    /// The key of a payment, if `payer` is taken to pay it. The row of a table has no `MsgId`.
+    pub(super) fn of_payment(payment: &Instruction<'_>, payer: &str, date: BusinessDate) -> Self {
         if !payment.uetr.is_empty() {
-            Self::by_uetr(kind, payer, payment.uetr)
-        } else if is_given(payment.tx_id) || message_id.is_empty() {
-            Self::by_tx_id(kind, payer, date, payment.tx_id)
+            Self::by_uetr(payment.part.kind, payer, payment.uetr)
+        } else if is_given(payment.tx_id) || payment.part.id.is_empty() {
+            Self::by_tx_id(payment.part.kind, payer, date, payment.tx_id)
         } else {
-            Self::by_position(kind, payer, date, message_id, payment.position)
+            Self::by_position(payment.part, payer, date, payment.position)
         }
     }
 
-    /// The key of a return of the payment that is booked under `payment_key`.
-    pub(super) fn of_return(payment_key: &str, message_id: &str, back: &Transaction<'_>) -> Self {
+    /// The key of a return of the payment that is booked under `payment_key`. The payments of a group return have no positions in it.
+    pub(super) fn of_return(payment_key: &str, back: &Instruction<'_>) -> Self {
         let kind = MessageType::Pacs004.name();
         if is_given(back.return_id) {
-            Self::of(&[kind, payment_key, "return", back.return_id])
-        } else {
-            Self::of(&[kind, payment_key, "message", message_id, &back.position.to_string()])
+            return Self::of(&[kind, payment_key, "return", back.return_id]);
         }
+        let is_of_group =
+            back.returned.is_some() || back.part.message().is_some_and(|it| it.group_return().is_some());
+        let position = if is_of_group { 0 } else { back.position };
+        Self::of(&[kind, payment_key, "message", &back.part.id, &position.to_string()])
     }
 
     /// The key of a return's share of a further POST. `first_key` is that of its first share, with its suffix.
@@ -116,19 +96,11 @@ impl Key {
         let attempt = if suffix.is_empty() { 1 } else { suffix.strip_prefix(':')?.parse().ok()? };
         Some((Self(u128::from_str_radix(hash, 16).ok()?.to_be_bytes()), attempt))
     }
-
-    pub(super) const fn bytes(self) -> [u8; 16] {
-        self.0
-    }
-
-    pub(super) const fn of_bytes(bytes: [u8; 16]) -> Self {
-        Self(bytes)
-    }
 }
 
 /// A short hash of something that entries under different keys have in common. Others may have it by chance.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub(super) struct Mark([u8; Self::BYTES]);
+pub(super) struct Mark(pub(super) [u8; Self::BYTES]);
 
 impl Mark {
     pub(super) const BYTES: usize = 5;
@@ -150,34 +122,34 @@ impl Mark {
             is_given(&ids.uetr).then(|| Self::of(&["uetr", bank, &ids.uetr])),
         ]
     }
-
-    pub(super) const fn bytes(self) -> [u8; Self::BYTES] {
-        self.0
-    }
-
-    pub(super) const fn of_bytes(bytes: [u8; Self::BYTES]) -> Self {
-        Self(bytes)
-    }
 }
 
-/// Whether a reference tells its transaction from others.
-pub(super) fn is_given(reference: &str) -> bool {
-    !reference.is_empty() && reference != NOT_PROVIDED
+/// Whether an import has made an entry.
+pub(crate) fn is_imported(entry: &v1::Entry) -> bool {
+    Key::parse(&entry.key).is_some()
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::input::example;
+    use tercet_iso20022::message::Transaction;
+
+    use super::super::input::{example, example_instruction};
     use super::*;
 
     fn key(message_id: &str, payment: &Transaction<'_>) -> Key {
-        Key::of_payment(MessageType::Pacs008, message_id, payment, payment.date.unwrap())
+        let it = example_instruction(MessageType::Pacs008, message_id, payment.clone());
+        Key::of_payment(&it, it.debited_agent, it.date.unwrap())
     }
 
     /// The values are those of another implementation of SHA-256.
     #[test]
     fn keys_never_change() {
-        let returned = |return_id| Key::of_return("iso:0", "M", &Transaction { return_id, ..example() });
+        let returned = |return_id| {
+            Key::of_return(
+                "iso:0",
+                &example_instruction(MessageType::Pacs004, "M", Transaction { return_id, ..example() }),
+            )
+        };
         assert_eq!(
             key("M", &Transaction { uetr: "u", ..example() }).text(1),
             "iso:330a7fc5fd11aa7847ec241f36b19bf7"
@@ -201,7 +173,7 @@ mod tests {
         );
         assert_eq!(key("M", &example()), key("", &Transaction { debited_agent: "AAAACNBJXXX", ..example() }));
         assert_ne!(key("M", &example()), key("M", &Transaction { date: tomorrow, ..example() }));
-        let unnamed = |position| Transaction { tx_id: NOT_PROVIDED, position, ..example() };
+        let unnamed = |position| Transaction { tx_id: "NOTPROVIDED", position, ..example() };
         assert_ne!(key("M", &unnamed(1)), key("M", &unnamed(2)));
     }
 }

@@ -6,32 +6,8 @@ use tercet_iso20022::write::xml::passes_for_bic;
 use unicode_normalization::UnicodeNormalization;
 
 /// What programs and people write where they have no bank, as [`letters`].
-const PLACEHOLDERS: [&str; 24] = [
-    "NOTPROVIDED",
-    "NOTAVAIL",
-    "NOTAVAILABLE",
-    "NOTAPPLICABLE",
-    "NOTFOUND",
-    "UNKNOWN",
-    "UNDEFINED",
-    "MISSING",
-    "NONREF",
-    "NONE",
-    "NULL",
-    "NIL",
-    "NAN",
-    "NA",
-    "TBD",
-    "TBA",
-    "TBC",
-    "TODO",
-    "TRUE",
-    "FALSE",
-    "STRING",
-    "无",
-    "未知",
-    "待定",
-];
+const PLACEHOLDERS: &str = "NOTPROVIDED NOTAVAIL NOTAVAILABLE NOTAPPLICABLE NOTFOUND UNKNOWN UNDEFINED MISSING NONREF NONE NULL NIL NAN NA \
+TBD TBA TBC TODO TRUE FALSE STRING 无 未知 待定";
 /// What a placeholder may say is missing.
 const SUBJECTS: [&str; 4] = ["BANK", "BIC", "AGENT", "银行"];
 /// Cyrillic and Greek capitals and Latin ones that pass for digits, and what they are taken for.
@@ -54,14 +30,15 @@ fn letters(name: &str) -> String {
 /// Whether a name stands where a bank is missing.
 pub(super) fn is_placeholder(name: &str) -> bool {
     let letters = letters(name);
+    let is_listed = |word: &str| PLACEHOLDERS.split(' ').any(|listed| listed == word);
     name.starts_with(['{', '<', '[', '$', '#', '%', '='])
         || letters.chars().all(|one| one == '0')
         || letters.len() > 2 && letters.chars().all(|one| one == 'X')
-        || PLACEHOLDERS.contains(&letters.as_str())
+        || is_listed(&letters)
         || SUBJECTS.iter().any(|subject| {
             let rest = letters.strip_suffix(subject).or_else(|| letters.strip_prefix(subject));
             // Shorter words are also the initials of banks.
-            rest.is_some_and(|rest| rest.len() > 3 && PLACEHOLDERS.contains(&rest))
+            rest.is_some_and(|rest| rest.len() > 3 && is_listed(rest))
         })
 }
 

@@ -3,19 +3,20 @@
 //! Invariant: a detail disagrees only if both sides state it, and differently.
 
 use bytes::Bytes;
-use tercet_iso20022::message::{Message, MessageType, Particulars, Transaction, minor_units};
+use tercet_iso20022::message::{Message, MessageType, Transaction, minor_units};
 use tercet_iso20022::read::read_xml;
 use tercet_iso20022::write::forward::may_have_carried;
-use tercet_proto::canonical::{BusinessDate, CurrencySpec};
+use tercet_ledger::payment::{Party, Purpose, agrees, is_given, strongest_reference};
+use tercet_proto::canonical::BusinessDate;
 use tercet_proto::v1;
 use tercet_proto::v1::entry::Kind;
 use tercet_proto::v1::posting::Side;
 
-use super::keys::{Key, is_given};
-use super::payload::Kept;
-use super::verdict::Detail;
+use super::causes::Cause;
+use super::input::{Instruction, Rules};
+use super::keys::{Key, is_imported};
+use super::payload::{Kept, asked_date, transaction_xml};
 use crate::participants::{Banks, bank_name};
-use tercet_proto::limits::BUSINESS_DATE_BYTES;
 
 /// A payment from one account to another.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -34,6 +35,8 @@ pub(super) struct Paid {
     pub(super) kind: Option<MessageType>,
     /// What the journal has kept of its element. Empty, too, if no import has made it.
     pub(super) xml: Bytes,
+    /// Whether its entry has several payers and payees, so that another bank may have paid this one.
+    pub(super) is_payer_unknown: bool,
     /// Only of a POST.
     pub(super) held: Option<Held>,
 }
@@ -42,6 +45,7 @@ pub(super) struct Paid {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Held {
     pub(super) key: String,
+    pub(super) instruction_id: String,
     pub(super) date: Option<BusinessDate>,
     /// What it has reserved for the credited account, and what all its POSTs have paid to that.
     pub(super) reserved: i128,
@@ -56,63 +60,49 @@ impl Paid {
 
     /// Also one that is refused.
     pub(super) fn recorded(stored: v1::StoredEntry) -> Option<Self> {
-        let entry =
-            stored.entry.as_ref().filter(|entry| matches!(entry.kind(), Kind::Payment | Kind::Post))?;
+        let entry = stored.entry.filter(|entry| matches!(entry.kind(), Kind::Payment | Kind::Post))?;
         let posting = |side| entry.postings.iter().find(|it| it.side() == side && entry.postings.len() == 2);
-        Some(Self::between(&stored, entry, posting(Side::Debit)?, posting(Side::Credit)?))
-    }
-
-    /// What a booked payment pays from one bank to another. One with further legs, such as a fee, gives each bank that it credits.
-    pub(super) fn legs(stored: v1::StoredEntry, banks: &Banks) -> Vec<Self> {
-        let Some(entry) = stored.entry.as_ref().filter(|entry| entry.postings.len() > 2) else {
-            return Vec::from_iter(Self::of(stored));
-        };
-        if stored.refused.is_some() || !matches!(entry.kind(), Kind::Payment | Kind::Post) {
-            return Vec::new();
-        }
-        let of_banks = |side| {
-            let mut sums: Vec<v1::Posting> = Vec::new();
-            for posting in
-                entry.postings.iter().filter(|it| it.side() == side && banks.is_position(&it.account))
-            {
-                match sums
-                    .iter_mut()
-                    .find(|sum| (&sum.account, &sum.currency) == (&posting.account, &posting.currency))
-                {
-                    Some(sum) => sum.amount = sum.amount.saturating_add(posting.amount),
-                    None => sums.push(posting.clone()),
-                }
-            }
-            sums
-        };
-        let (debits, credits) = (of_banks(Side::Debit), of_banks(Side::Credit));
-        let pairs = debits.iter().flat_map(|debit| credits.iter().map(move |credit| (debit, credit)));
-        let pairs = pairs.filter(|(debit, credit)| debit.currency == credit.currency);
-        pairs.map(|(debit, credit)| Self::between(&stored, entry, debit, credit)).collect()
-    }
-
-    fn between(
-        stored: &v1::StoredEntry,
-        entry: &v1::Entry,
-        debit: &v1::Posting,
-        credit: &v1::Posting,
-    ) -> Self {
-        Self {
+        let (debit, credit) = (posting(Side::Debit)?, posting(Side::Credit)?);
+        Some(Self {
             seq: stored.seq,
             debited: debit.account.clone(),
             credited: credit.account.clone(),
             minor_units: credit.amount,
-            currency: debit.currency.clone(),
-            dates: [asked_date(entry), BusinessDate::parse(&stored.accounting_date)],
+            currency: credit.currency.clone(),
+            dates: [asked_date(&entry), BusinessDate::parse(&stored.accounting_date)],
             content_hash: Bytes::copy_from_slice(&stored.content_hash),
-            xml: Key::parse(&entry.key)
-                .map(|_| Bytes::copy_from_slice(transaction_xml(entry)))
-                .unwrap_or_default(),
-            references: entry.references.clone().unwrap_or_default(),
-            key: entry.key.clone(),
-            kind: None,
-            held: None,
+            xml: Bytes::copy_from_slice(if is_imported(&entry) { transaction_xml(&entry) } else { &[] }),
+            references: entry.references.unwrap_or_default(),
+            key: entry.key,
+            ..Self::default()
+        })
+    }
+
+    /// What a booked payment pays from one bank to another. One with further legs gives each payee with each bank that may have paid it.
+    pub(super) fn legs(stored: v1::StoredEntry, banks: &Banks) -> Vec<Self> {
+        let Some(entry) = stored.entry.as_ref().filter(|entry| entry.postings.len() > 2) else {
+            return Vec::from_iter(Self::of(stored));
+        };
+        let (parties, mut legs) = (banks.parties(entry), Vec::new());
+        let is_bank = |party: &&Party<'_>| party.purpose != Purpose::Other;
+        for payee in parties.payees.iter().filter(is_bank) {
+            let (payers, is_certain) = parties.payers_of(payee);
+            let posting = |party: &Party<'_>, side: Side| v1::Posting {
+                account: party.account.to_owned(),
+                side: side.into(),
+                amount: payee.amount.try_into().unwrap_or(i64::MAX),
+                currency: String::from_utf8_lossy(&payee.currency).into_owned(),
+            };
+            for payer in payers.iter().filter(is_bank) {
+                let postings = vec![posting(payer, Side::Debit), posting(payee, Side::Credit)];
+                let leg = v1::StoredEntry {
+                    entry: Some(v1::Entry { postings, ..entry.clone() }),
+                    ..stored.clone()
+                };
+                legs.extend(Self::of(leg).map(|paid| Self { is_payer_unknown: !is_certain, ..paid }));
+            }
         }
+        legs
     }
 
     /// Whether both are POSTs of one held payment, or the same payment.
@@ -120,20 +110,11 @@ impl Paid {
         self.whole() == other.whole()
     }
 
-    /// Its UETR, or else its TxId, or else its end-to-end id.
-    pub(super) fn strongest_reference(&self) -> &str {
-        let ids = &self.references;
-        [&*ids.uetr, &ids.transaction_id, &ids.end_to_end_id]
-            .into_iter()
-            .find(|id| is_given(id))
-            .unwrap_or_default()
-    }
-
     /// What the parts of one payment have in common. One hold may also fund several payments, each with its own references.
     pub(super) fn whole(&self) -> [&str; 5] {
         [
             self.held.as_ref().map_or(&self.key, |held| &held.key),
-            self.strongest_reference(),
+            strongest_reference(&self.references),
             &self.debited,
             &self.credited,
             &self.currency,
@@ -200,13 +181,9 @@ impl Paid {
     }
 
     /// The first detail of a return that is not true of this payment.
-    pub(super) fn disagreement(
-        &self,
-        (back, particulars): (&Transaction<'_>, &Particulars<'_>),
-        banks: &Banks,
-        currencies: &[CurrencySpec],
-    ) -> Option<Detail> {
-        let (ids, named) = (&self.references, back.original);
+    pub(super) fn disagreement(&self, back: &Instruction<'_>) -> Option<Cause> {
+        let Rules { banks, currencies, .. } = &back.part.rules;
+        let (ids, named, particulars) = (&self.references, back.original, &back.particulars);
         let differs = |ours: &str, theirs: &str| agrees(ours, theirs) == Some(false);
         // A row has no type, and the name of an MT or of a national format cannot be compared.
         let named_type = named
@@ -232,13 +209,13 @@ impl Paid {
         [
             (
                 differs(&ids.message_id, named.message_id) && !may_have_carried(named.message_id, self.seq),
-                Detail::MessageId,
+                Cause::WrongMessageId,
             ),
-            (named_type.is_some_and(is_other_type), Detail::MessageType),
-            (has_other_reference, Detail::Reference),
-            (!particulars.original_amounts.iter().flatten().all(is_amount), Detail::Amount),
-            (!particulars.original_dates.iter().flatten().all(is_date), Detail::Date),
-            (self.has_other_agents([named.debtor_agent, named.creditor_agent], banks), Detail::Agent),
+            (named_type.is_some_and(is_other_type), Cause::WrongMessageType),
+            (has_other_reference, Cause::WrongReference),
+            (!particulars.original_amounts.iter().flatten().all(is_amount), Cause::WrongAmount),
+            (!particulars.original_dates.iter().flatten().all(is_date), Cause::WrongDate),
+            (self.has_other_agents([named.debtor_agent, named.creditor_agent], banks), Cause::WrongAgent),
         ]
         .into_iter()
         .find_map(|(disagrees, detail)| disagrees.then_some(detail))
@@ -265,33 +242,12 @@ impl Paid {
     }
 }
 
-fn agrees(ours: &str, theirs: &str) -> Option<bool> {
-    (is_given(ours) && is_given(theirs)).then_some(ours == theirs)
-}
-
-/// An entry that cannot have its transaction's date names it before its payload, between these.
-pub(super) const ASKED_DATE: [&str; 2] = ["<!-- IntrBkSttlmDt ", " -->"];
-
-/// The date that an entry's transaction has asked for.
-pub(super) fn asked_date(entry: &v1::Entry) -> Option<BusinessDate> {
-    let noted =
-        entry.payload.strip_prefix(ASKED_DATE[0].as_bytes()).and_then(|rest| rest.get(..BUSINESS_DATE_BYTES));
-    BusinessDate::parse(noted.and_then(|date| str::from_utf8(date).ok()).unwrap_or(&entry.business_date))
-}
-
-/// An entry's payload without that date.
-pub(super) fn transaction_xml(entry: &v1::Entry) -> &[u8] {
-    let noted = entry.payload.strip_prefix(ASKED_DATE[0].as_bytes());
-    noted.and_then(|rest| rest.get(BUSINESS_DATE_BYTES + ASKED_DATE[1].len()..)).unwrap_or(&entry.payload)
-}
-
 #[cfg(test)]
 mod tests {
     use tercet_iso20022::message::Original;
 
     use super::super::entries::example_draft;
-    use super::super::input::Instruction;
-    use super::super::input::example;
+    use super::super::input::{example, example_instruction};
     use super::*;
     use crate::participants::example_banks;
 
@@ -351,39 +307,35 @@ mod tests {
             ("OrgnlGrpInf/OrgnlMsgId", "M1", None),
             ("OrgnlGrpInf/OrgnlMsgId", "NOTPROVIDED", None),
             ("OrgnlGrpInf/OrgnlMsgId", "D0-5-abcdef", None),
-            ("OrgnlGrpInf/OrgnlMsgId", "D1-5-abcdef", Some(Detail::MessageId)),
-            ("OrgnlGrpInf/OrgnlMsgId", "M9", Some(Detail::MessageId)),
+            ("OrgnlGrpInf/OrgnlMsgId", "D1-5-abcdef", Some(Cause::WrongMessageId)),
+            ("OrgnlGrpInf/OrgnlMsgId", "M9", Some(Cause::WrongMessageId)),
             ("OrgnlGrpInf/OrgnlMsgNmId", "pacs.008.001.02", None),
             ("OrgnlGrpInf/OrgnlMsgNmId", "hvps.111.001.01", None),
             ("OrgnlGrpInf/OrgnlMsgNmId", "MT103", None),
-            ("OrgnlGrpInf/OrgnlMsgNmId", "pacs.009.001.08", Some(Detail::MessageType)),
-            ("OrgnlInstrId", "I2", Some(Detail::Reference)),
-            ("OrgnlEndToEndId", "E2", Some(Detail::Reference)),
-            ("OrgnlTxId", "T2", Some(Detail::Reference)),
+            ("OrgnlGrpInf/OrgnlMsgNmId", "pacs.009.001.08", Some(Cause::WrongMessageType)),
+            ("OrgnlInstrId", "I2", Some(Cause::WrongReference)),
+            ("OrgnlEndToEndId", "E2", Some(Cause::WrongReference)),
+            ("OrgnlTxId", "T2", Some(Cause::WrongReference)),
             ("OrgnlClrSysRef", "C1", None),
             ("OrgnlClrSysRef", "0", None),
-            ("OrgnlClrSysRef", "C2", Some(Detail::Reference)),
+            ("OrgnlClrSysRef", "C2", Some(Cause::WrongReference)),
             ("OrgnlIntrBkSttlmAmt Ccy='CNY'", "100.000", None),
-            ("OrgnlIntrBkSttlmAmt Ccy='USD'", "100", Some(Detail::Amount)),
-            ("OrgnlTxRef/IntrBkSttlmAmt Ccy='CNY'", "30", Some(Detail::Amount)),
+            ("OrgnlIntrBkSttlmAmt Ccy='USD'", "100", Some(Cause::WrongAmount)),
+            ("OrgnlTxRef/IntrBkSttlmAmt Ccy='CNY'", "30", Some(Cause::WrongAmount)),
             ("OrgnlIntrBkSttlmDt", "2026-01-04", None),
-            ("OrgnlIntrBkSttlmDt", "yesterday", Some(Detail::Date)),
-            ("OrgnlTxRef/IntrBkSttlmDt", "2026-01-03", Some(Detail::Date)),
+            ("OrgnlIntrBkSttlmDt", "yesterday", Some(Cause::WrongDate)),
+            ("OrgnlTxRef/IntrBkSttlmDt", "2026-01-03", Some(Cause::WrongDate)),
             ("OrgnlTxRef/DbtrAgt/FinInstnId/BIC", "AAAACNBJ002", None),
-            ("OrgnlTxRef/DbtrAgt/FinInstnId/BIC", "CCCCCNGZ", Some(Detail::Agent)),
+            ("OrgnlTxRef/DbtrAgt/FinInstnId/BIC", "CCCCCNGZ", Some(Cause::WrongAgent)),
             ("OrgnlTxRef/CdtrAgt/FinInstnId/BIC", "YYYYUS33", None),
-            ("OrgnlTxRef/CdtrAgt/FinInstnId/BIC", "ZZZZUS33", Some(Detail::Agent)),
+            ("OrgnlTxRef/CdtrAgt/FinInstnId/BIC", "ZZZZUS33", Some(Cause::WrongAgent)),
         ] {
             let wrap = |inner, tag: &str| format!("<{tag}>{inner}</{}>", tag.split(' ').next().unwrap());
             let xml = format!("PmtRtr/TxInf/{path}").rsplit('/').fold(text.to_owned(), wrap);
             let message = read_xml(xml.into()).unwrap().remove(0);
             let (back, particulars) = message.instruction(0).unwrap();
-            let back = Instruction { particulars, ..Instruction::plain(back) };
-            let found = paid().disagreement(
-                (&back, &back.particulars),
-                &example_banks(),
-                &[CurrencySpec::of_iso("CNY").unwrap()],
-            );
+            let back = Instruction { particulars, ..example_instruction(MessageType::Pacs004, "M", back) };
+            let found = paid().disagreement(&back);
             assert_eq!(found, expected, "{path} {text}");
         }
     }

@@ -4,9 +4,41 @@
 //! payment is told from its cover.
 
 use tercet_iso20022::message::MessageType;
-use tercet_proto::canonical::{Hash, sha256};
+use tercet_proto::canonical::{BusinessDate, Hash, sha256};
+use tercet_proto::limits::{BUSINESS_DATE_BYTES, MAX_PAYLOAD_BYTES};
+use tercet_proto::v1;
 
+use super::input::Instruction;
 use crate::text::hex;
+
+/// An entry that cannot have its transaction's date names it before its payload, between these.
+const ASKED_DATE: [&str; 2] = ["<!-- IntrBkSttlmDt ", " -->"];
+
+/// The date that an entry's transaction has asked for.
+pub(super) fn asked_date(entry: &v1::Entry) -> Option<BusinessDate> {
+    let noted =
+        entry.payload.strip_prefix(ASKED_DATE[0].as_bytes()).and_then(|rest| rest.get(..BUSINESS_DATE_BYTES));
+    BusinessDate::parse(noted.and_then(|date| str::from_utf8(date).ok()).unwrap_or(&entry.business_date))
+}
+
+/// An entry's payload without that date.
+pub(super) fn transaction_xml(entry: &v1::Entry) -> &[u8] {
+    let noted = entry.payload.strip_prefix(ASKED_DATE[0].as_bytes());
+    noted.and_then(|rest| rest.get(BUSINESS_DATE_BYTES + ASKED_DATE[1].len()..)).unwrap_or(&entry.payload)
+}
+
+/// The payload of a transaction's entry, with the date that it has asked for if it is rolled. Of a row, nothing is kept unless that is asked for.
+pub(super) fn of_transaction(it: &Instruction<'_>, rolled_from: Option<BusinessDate>) -> Vec<u8> {
+    let asked = it.part.rules.order.payload;
+    let withheld = stand_in(it.part.kind, asked, it.xml)
+        .or((it.part.id.is_empty() && asked.is_none()).then(String::new));
+    let kept = withheld.map_or_else(|| it.payload().into_owned(), String::into_bytes);
+    let Some(noted) = rolled_from.map(|date| ASKED_DATE.join(&date.to_string()).into_bytes()) else {
+        return kept;
+    };
+    let fits = noted.len() + kept.len() <= MAX_PAYLOAD_BYTES;
+    [noted, if fits { kept } else { sha256(&kept).to_vec() }].concat()
+}
 
 /// How much of a transaction the journal keeps.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -34,6 +66,10 @@ pub(super) enum Kept<'a> {
 }
 
 impl<'a> Kept<'a> {
+    pub(super) fn of_entry(entry: &'a v1::Entry) -> Self {
+        Self::of(transaction_xml(entry))
+    }
+
     pub(super) fn of(payload: &'a [u8]) -> Self {
         let text = str::from_utf8(payload).unwrap_or_default();
         let withheld =
@@ -73,11 +109,10 @@ mod tests {
     use tercet_iso20022::message::Transaction;
     use tercet_proto::canonical::BusinessDate;
 
-    use super::super::entries::{Draft, Terms, withhold};
-    use super::super::input::{Instruction, example};
-    use super::super::originals::{asked_date, transaction_xml};
+    use super::super::Order;
+    use super::super::entries::{Draft, Terms};
+    use super::super::input::{Rules, example, example_under};
     use super::*;
-    use crate::participants::example_banks;
 
     #[test]
     fn a_rolled_payment_keeps_its_date_and_what_is_asked_for() {
@@ -95,12 +130,12 @@ mod tests {
             (&large, None, Kept::Withheld { kind: None, hash: hash(&large) }),
             (&large, Some(Payload::Hash), Kept::Withheld { kind, hash: hash(&large) }),
         ] {
-            let it = Instruction::plain(Transaction { xml: text, ..example() });
+            let rules =
+                Rules { order: Order { payload: asked, ..Order::default() }.into(), ..Rules::default() };
+            let it = example_under(rules, MessageType::Pacs009, "M", Transaction { xml: text, ..example() });
             let entry_date = BusinessDate::parse("2026-01-06").unwrap();
             let terms = Terms { date: it.date.unwrap(), entry_date, amount: it.amount.unwrap() };
-            let mut draft =
-                Draft::of_payment(MessageType::Pacs009, "M", &it, terms, &example_banks()).unwrap();
-            withhold(&mut draft, asked);
+            let draft = Draft::of_payment(&it, terms).unwrap();
             assert_eq!((Kept::of(transaction_xml(&draft.entry)), asked_date(&draft.entry)), (kept, it.date));
         }
     }

@@ -56,7 +56,9 @@ impl Relays {
 
 #[cfg(test)]
 mod tests {
-    use super::super::input::example;
+    use tercet_iso20022::message::MessageType;
+
+    use super::super::input::{example, example_instruction};
     use super::*;
 
     #[test]
@@ -72,7 +74,7 @@ mod tests {
         ] {
             let mut relays = Relays::default();
             for banks in payments.split(' ') {
-                let mut it = Instruction::plain(example());
+                let mut it = example_instruction(MessageType::Pacs008, "M", example());
                 let Instruction { transaction, particulars, .. } = &mut it;
                 (transaction.debited_agent, transaction.credited_agent) = (&banks[..1], &banks[1..2]);
                 particulars.chain.instructed = Some(&banks[1..2]);

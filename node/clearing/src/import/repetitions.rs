@@ -9,7 +9,7 @@ use tercet_proto::v1;
 
 use super::input::Instruction;
 use super::keys::{Mark, is_given};
-use super::originals::asked_date;
+use super::payload::asked_date;
 use crate::participants::Banks;
 
 /// What two payments of one bank share beside their amount.
@@ -45,7 +45,7 @@ impl Fingerprint {
 
     pub(super) const fn mark(self) -> Mark {
         let [a, b, c, d, e, ..] = self.same.to_le_bytes();
-        Mark::of_bytes([a, b, c, d, e])
+        Mark([a, b, c, d, e])
     }
 }
 
@@ -96,9 +96,9 @@ pub(super) fn of_entry(entry: &v1::Entry, banks: &Banks) -> Fingerprints {
 }
 
 /// Those of a payment in a file.
-pub(super) fn of_payment(message_id: &str, it: &Instruction<'_>, banks: &Banks) -> Fingerprints {
-    let Some(amount) = it.amount else { return [None; 3] };
-    let ids = [message_id, it.instruction_id, it.end_to_end_id, it.tx_id, it.uetr];
+pub(super) fn of_payment(it: &Instruction<'_>) -> Fingerprints {
+    let (Some(amount), banks) = (it.amount, &it.part.rules.banks) else { return [None; 3] };
+    let ids = [&it.part.id, it.instruction_id, it.end_to_end_id, it.tx_id, it.uetr];
     of(|| banks.family(it.debited_agent), (amount.minor_units, &amount.currency.code), it.date, ids)
 }
 
@@ -107,7 +107,7 @@ mod tests {
     use tercet_iso20022::message::{MessageType, Transaction};
 
     use super::super::entries::example_draft;
-    use super::super::input::example;
+    use super::super::input::{example, example_instruction};
     use super::*;
     use crate::participants::example_banks;
 
@@ -126,7 +126,7 @@ mod tests {
             ("M", Transaction { uetr: "v", ..first.clone() }, Some(Shared::DateAndTxId)),
             ("N", Transaction { debited_agent: "CCCCCNGZ", ..first.clone() }, None),
         ] {
-            let prints = of_payment(message, &Instruction::plain(second.clone()), &example_banks());
+            let prints = of_payment(&example_instruction(MessageType::Pacs008, message, second.clone()));
             let found = prints
                 .into_iter()
                 .zip(booked)

@@ -5,18 +5,17 @@
 use std::collections::{BTreeMap, HashSet};
 
 use serde::Serialize;
-use tercet_iso20022::message::Transaction;
+
 use tercet_iso20022::write::decimal;
 use tercet_iso20022::write::pacs002::{Status, StatusReason};
 use tercet_proto::canonical::BusinessDate;
 
+use super::causes::Cause;
 use super::confirmed;
 use super::files::InputFile;
-use super::input::Part;
+use super::input::{Instruction, Part};
 use super::names::is_placeholder;
-use super::route::Objection;
 use super::slots::{Outcome, Remark};
-use super::verdict::Cause;
 use crate::failure::{Failure, FailureKind};
 use crate::text::{counted, printable};
 use tercet_proto::money::format_count;
@@ -55,12 +54,12 @@ impl<'a> Described<'a> {
             file: file.name().into_owned(),
             path: file.path.to_string_lossy().into_owned(),
             message_type: part.map(Part::type_name).unwrap_or_default(),
-            message_id: part.map_or("", Part::id),
+            message_id: part.map_or("", |part| &part.id),
             ..Self::default()
         }
     }
 
-    pub(super) fn of(part: &'a Part<'_>, it: &Transaction<'a>) -> Self {
+    pub(super) fn of(it: &Instruction<'a>) -> Self {
         let or = |text: &str, value: Option<String>| {
             if text.is_empty() { value.unwrap_or_default() } else { text.into() }
         };
@@ -79,8 +78,8 @@ impl<'a> Described<'a> {
             credited_agent: it.credited_agent,
             minor_units: it.amount.map(|amount| amount.minor_units.to_string()).unwrap_or_default(),
             detail: it.detail(),
-            warnings: if it.position == 1 { part.warnings() } else { Vec::new() },
-            ..Self::whole(part.file, Some(part))
+            warnings: if it.position == 1 { it.part.warnings() } else { Vec::new() },
+            ..Self::whole(it.part.file, Some(it.part))
         }
     }
 }
@@ -216,13 +215,8 @@ impl<'a> Report<'a> {
     }
 
     /// Tells what has become of a transaction.
-    pub(super) fn transaction(
-        &mut self,
-        part: &Part<'_>,
-        it: &Transaction<'_>,
-        outcome: &Outcome,
-    ) -> Result<(), Failure> {
-        let (verdict, tally) = (outcome.verdict, &mut self.tally);
+    pub(super) fn transaction(&mut self, it: &Instruction<'_>, outcome: &Outcome) -> Result<(), Failure> {
+        let (verdict, tally, part) = (outcome.verdict, &mut self.tally, it.part);
         *match verdict.status() {
             Status::Rejected => &mut tally.rejected,
             Status::Pending => &mut tally.pending,
@@ -239,12 +233,12 @@ impl<'a> Report<'a> {
             let bank = match verdict.cause() {
                 Some(Cause::UnknownPayer) => advice_on_unknown(part, it.debited_agent),
                 Some(Cause::UnknownPayee) => advice_on_unknown(part, it.credited_agent),
-                Some(Cause::Objection(Objection::Test)) => "; --allow-test books it".to_owned(),
+                Some(Cause::Test) => "; --allow-test books it".to_owned(),
                 Some(Cause::ChangedRow) => {
                     "; if its customers are the same, --assume-same-customers gives it its first answer"
                         .to_owned()
                 }
-                Some(cause) if cause.doubt().is_some() => advice_on_doubt(part, it, cause),
+                Some(cause) if cause.doubt().is_some() => advice_on_doubt(it, cause),
                 _ if outcome.is_known => {
                     "; that was its first answer, and is final: send it under a new MsgId or id".to_owned()
                 }
@@ -253,14 +247,13 @@ impl<'a> Report<'a> {
             let more = if count == FAULTS_SHOWN { "; further ones get no warning" } else { "" };
             self.warn(&format!("{}:{}: {status} {code}: {sentence}{bank}{more}", part.file.shown(), it.line));
         }
-        let remarks = self.remarks(part, it, outcome);
+        let remarks = self.remarks(it, outcome);
         // Importing an inbox again would say this of every row.
         let is_said = outcome.remark == Some(Remark::Uncompared)
             && self.uncompared.replace(part.file.path.clone()).is_some_and(|last| last == part.file.path);
-        remarks
-            .iter()
-            .skip(is_said.into())
-            .for_each(|remark| self.warn(&format!("{}:{}: {remark}", part.file.shown(), it.line)));
+        for remark in remarks.iter().skip(is_said.into()) {
+            self.warn(&format!("{}:{}: {remark}", part.file.shown(), it.line));
+        }
         if !self.listener.wants_findings() {
             return Ok(());
         }
@@ -272,20 +265,17 @@ impl<'a> Report<'a> {
             replayed: outcome.is_known,
         });
         let (reason, why) = reason.as_ref().map_or(("", ""), |reason| (reason.code, &reason.sentence));
-        let mut described = Described::of(part, it);
-        described.warnings.extend(remarks);
-        described.warnings.extend(
-            verdict
-                .cause()
-                .filter(|it| it.doubt().is_some())
-                .map(|cause| advice_on_doubt(part, it, cause)[2..].to_owned()),
-        );
+        let mut described = Described::of(it);
+        let doubt = verdict.cause().filter(|cause| cause.doubt().is_some());
+        described
+            .warnings
+            .extend(remarks.into_iter().chain(doubt.map(|cause| advice_on_doubt(it, cause)[2..].to_owned())));
         self.listener.finding(&Finding::Imported { described, status, reason, why, entry })
     }
 
     /// What is odd about a transaction that is booked.
-    fn remarks(&mut self, part: &Part<'_>, it: &Transaction<'_>, outcome: &Outcome) -> Vec<String> {
-        let (key, banks) = (&outcome.key, &part.rules.banks);
+    fn remarks(&mut self, it: &Instruction<'_>, outcome: &Outcome) -> Vec<String> {
+        let (key, banks) = (&outcome.key, &it.part.rules.banks);
         let mut remarks = Vec::from_iter(outcome.remark.map(|remark| match remark {
             Remark::Reversed(seq) => format!("{key} was booked, but is reversed by seq {seq}; paying it again takes new references"),
             Remark::Announcement => format!("{key} is booked, although it only announces a cover payment; `tercet reverse --key {key}` undoes it"),
@@ -314,56 +304,38 @@ impl<'a> Report<'a> {
         part.warnings().iter().for_each(|warning| self.warn(&format!("{}: {warning}", part.file.shown())));
     }
 
-    /// Tells of a part that is not handled.
-    pub(super) fn unhandled(&mut self, part: &Part<'_>, reason: &StatusReason) -> Result<(), Failure> {
-        self.tally.unhandled += 1;
-        self.reject(part.file, Some(part), reason)
-    }
-
     /// Tells of a file that may not be complete yet.
     pub(super) fn hold_back(&mut self, file: &InputFile, reason: &StatusReason) -> Result<(), Failure> {
         self.tally.held_back += 1;
         self.warn(&format!("{}: held back: {}", file.shown(), reason.sentence));
-        let (status, described) = (Status::Pending.code(), Described::whole(file, None));
-        self.listener.finding(&Finding::Imported {
-            described,
-            status,
-            reason: reason.code,
-            why: &reason.sentence,
-            entry: None,
-        })
+        self.whole(Described::whole(file, None), Status::Pending, reason)
     }
 
-    /// Tells of a file that cannot be read, or of a message without transactions.
+    /// Tells of a file that cannot be read, of a part that is not handled, or of a message without transactions.
     pub(super) fn refuse(
         &mut self,
         file: &InputFile,
         part: Option<&Part<'_>>,
         reason: &StatusReason,
     ) -> Result<(), Failure> {
-        self.tally.unreadable += 1;
-        self.reject(file, part, reason)
+        let is_unhandled = part.is_some_and(|part| part.unhandled().is_some());
+        *if is_unhandled { &mut self.tally.unhandled } else { &mut self.tally.unreadable } += 1;
+        self.warn(&format!("{}: refused ({}): {}", file.shown(), reason.code, reason.sentence));
+        if self.listener.wants_findings() {
+            self.whole(Described::whole(file, part), Status::Rejected, reason)
+        } else {
+            Ok(())
+        }
     }
 
-    fn reject(
+    fn whole(
         &mut self,
-        file: &InputFile,
-        part: Option<&Part<'_>>,
+        described: Described<'_>,
+        status: Status,
         reason: &StatusReason,
     ) -> Result<(), Failure> {
-        let (reason, why) = (reason.code, reason.sentence.as_str());
-        self.warn(&format!("{}: refused ({reason}): {why}", file.shown()));
-        if !self.listener.wants_findings() {
-            return Ok(());
-        }
-        let status = Status::Rejected.code();
-        self.listener.finding(&Finding::Imported {
-            described: Described::whole(file, part),
-            status,
-            reason,
-            why,
-            entry: None,
-        })
+        let (status, reason, why) = (status.code(), reason.code, reason.sentence.as_str());
+        self.listener.finding(&Finding::Imported { described, status, reason, why, entry: None })
     }
 
     /// Tells of a message that moves no money.
@@ -397,13 +369,11 @@ impl<'a> Report<'a> {
     }
 }
 
-fn advice_on_doubt(part: &Part<'_>, it: &Transaction<'_>, cause: Cause) -> String {
-    let named = format!("{}#{}@{}", part.file.shown(), it.position, confirmed::digest(part.id(), it))
-        .replace('\'', r"'\''");
-    format!(
-        "; {}. If it is not paid yet, --not-repeated '{named}' books it",
-        cause.doubt().unwrap_or_default()
-    )
+fn advice_on_doubt(it: &Instruction<'_>, cause: Cause) -> String {
+    let named =
+        format!("{}#{}@{}", it.part.file.shown(), it.position, confirmed::digest(it)).replace('\'', r"'\''");
+    let doubt = cause.doubt().unwrap_or_default();
+    format!("; {doubt}. If it is not paid yet, --not-repeated '{named}' books it")
 }
 
 fn advice_on_unknown(part: &Part<'_>, bank: &str) -> String {

@@ -7,18 +7,19 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use futures::{StreamExt, TryStreamExt, stream};
 use tercet_iso20022::message::{MessageType, Transaction};
+use tercet_ledger::payment::strongest_reference;
 use tercet_proto::canonical::BusinessDate;
 use tercet_proto::client::{ClientError, Found};
 use tercet_proto::limits::{DEFAULT_FIND_DATES, MAX_FIND_REFERENCES};
 use tercet_proto::v1;
 use tercet_proto::v1::entry::Kind;
 
-use super::books::{Books, LOOKUPS_IN_FLIGHT};
+use super::books::{Books, Dates, LOOKUPS_IN_FLIGHT};
+use super::causes::Cause;
 use super::held::{self, Division, Payment};
 use super::input::Instruction;
 use super::keys::{Key, LAST_ATTEMPT, is_given};
 use super::originals::Paid;
-use super::verdict::Cause;
 use crate::holds::{booked_as, linked_key, linking_to};
 use crate::participants::Banks;
 
@@ -36,7 +37,7 @@ struct Searched {
 impl Searched {
     /// All POSTs of the payment that this one belongs to, by seq.
     fn parts_of(&self, paid: &Paid) -> Option<Vec<Paid>> {
-        let legs = self.legs.get(paid.strongest_reference()).filter(|_| paid.held.is_some())?;
+        let legs = self.legs.get(strongest_reference(&paid.references)).filter(|_| paid.held.is_some())?;
         let mut parts = Vec::from_iter(legs.iter().filter(|it| it.is_part_of_same(paid)).cloned());
         parts.dedup_by_key(|it| it.seq);
         Some(parts)
@@ -47,74 +48,52 @@ fn leg_of(paid: &Paid) -> [&str; 4] {
     [&paid.key, &paid.debited, &paid.credited, &paid.currency]
 }
 
-/// The payment of each return, which comes with its message's id. It disagrees with the return only if that has an entry for it already.
+/// The payment of each return. It disagrees with the return only if that has an entry for it already.
 ///
 /// The result ends before a second return of a payment with several POSTs, whose shares depend on the outcome of the first.
 pub(super) async fn find(
     books: &Books<'_>,
-    returns: &[(&str, &Instruction<'_>)],
+    returns: &[&Instruction<'_>],
 ) -> Result<Vec<Result<Division, Cause>>, ClientError> {
-    let keyed = stream::iter(returns).map(|(_, back)| by_key(books, back)).buffered(LOOKUPS_IN_FLIGHT);
+    let keyed = stream::iter(returns).map(|back| by_key(books, back)).buffered(LOOKUPS_IN_FLIGHT);
     let keyed: Vec<Vec<Paid>> = keyed.try_collect().await?;
     let is_found = |back: &Instruction<'_>, keyed: &[Paid]| {
-        let agrees = |paid: &&Paid| {
-            paid.disagreement((back, &back.particulars), &books.banks, &books.currencies).is_none()
-        };
-        fitting(back, keyed.iter().filter(agrees), &books.banks).is_ok()
+        fitting(back, keyed.iter().filter(|paid| paid.disagreement(back).is_none()), &books.banks).is_ok()
     };
-    let lost = returns.iter().zip(&keyed).filter(|((_, back), keyed)| !is_found(back, keyed));
-    let searched = search(books, &lost.map(|((_, back), _)| &back.transaction).collect::<Vec<_>>()).await?;
+    let lost = returns.iter().zip(&keyed).filter(|(back, keyed)| !is_found(back, keyed));
+    let searched = search(books, &Vec::from_iter(lost.map(|(back, _)| &back.transaction))).await?;
+
     let mut payments = Vec::with_capacity(returns.len());
     let mut divided = BTreeSet::new();
-    for ((message_id, back), keyed) in returns.iter().zip(&keyed) {
+    for (back, keyed) in returns.iter().zip(&keyed) {
         let mut candidates: BTreeMap<_, &Paid> = keyed.iter().map(|paid| (leg_of(paid), paid)).collect();
         if let Some(searched) = searched.as_ref().filter(|_| !is_found(back, keyed)) {
-            for paid in
-                searched_references(back).filter_map(|reference| searched.legs.get(reference)).flatten()
-            {
+            for paid in searched_references(back).filter_map(|id| searched.legs.get(id)).flatten() {
                 candidates.entry(leg_of(paid)).or_insert(paid);
             }
         }
-        payments.push(match fitting(back, candidates.into_values(), &books.banks) {
-            Ok(mut fitting) => {
-                fitting.sort_by_key(|paid| paid.held.is_some().then_some(paid.seq));
-                match one_of(books, message_id, back, fitting).await? {
-                    Ok(named) => {
-                        let parts = searched.as_ref().and_then(|it| it.parts_of(named[0]));
-                        let parts = parts.unwrap_or_else(|| vec![named[0].clone()]);
-                        if parts.len() > 1 && !divided.insert(named[0].whole()) {
-                            break;
-                        }
-                        divide(&Payment::read(books, parts).await?, (message_id, back), named)
-                    }
-                    Err(cause) => Err(cause),
-                }
-            }
+        let lacks_legs = |it: &Searched| searched_references(back).any(|id| it.without_legs.contains(id));
+        let named = match fitting(back, candidates.into_values(), &books.banks) {
+            Ok(fitting) => one_of(books, back, fitting).await?,
             Err(Cause::NoPayment) if searched.is_none() => Err(Cause::NoSearch),
-            Err(Cause::NoPayment)
-                if searched
-                    .iter()
-                    .any(|it| searched_references(back).any(|id| it.without_legs.contains(id))) =>
-            {
-                Err(Cause::NotReturnable)
-            }
+            Err(Cause::NoPayment) if searched.iter().any(lacks_legs) => Err(Cause::NotReturnable),
             Err(cause) => Err(cause),
-        });
+        };
+        let Ok(named) = &named else {
+            payments.extend(named.err().map(Err));
+            continue;
+        };
+        let parts =
+            searched.as_ref().and_then(|it| it.parts_of(named[0])).unwrap_or_else(|| vec![named[0].clone()]);
+        if parts.len() > 1 && !divided.insert(named[0].whole()) {
+            break;
+        }
+        let selected = named.iter().find(|paid| paid.seq.to_string() == back.clearing_system_reference);
+        let (payment, named) =
+            (Payment::read(books, parts).await?, selected.map_or(&named[..], std::slice::from_ref));
+        payments.push(back.amount.map(|it| payment.divide(back, it.minor_units, named)).ok_or(Cause::Fault));
     }
     Ok(payments)
-}
-
-/// Divides a return among the entries of its payment. It agrees with those that are `named`.
-fn divide(
-    payment: &Payment,
-    (message_id, back): (&str, &Transaction<'_>),
-    mut named: Vec<&Paid>,
-) -> Result<Division, Cause> {
-    let amount = back.amount.ok_or(Cause::Fault)?.minor_units;
-    if let Some(one) = named.iter().find(|paid| paid.seq.to_string() == back.clearing_system_reference) {
-        named = vec![*one];
-    }
-    Ok(payment.divide((message_id, back), amount, &named))
 }
 
 /// The booked payments under the keys that an import would have given the payment.
@@ -199,11 +178,11 @@ async fn search(books: &Books<'_>, returns: &[&Transaction<'_>]) -> Result<Optio
 
 async fn search_dates(
     books: &Books<'_>,
-    dates: (Option<BusinessDate>, Option<BusinessDate>),
+    dates: Dates,
     returns: &[&Transaction<'_>],
 ) -> Result<Option<Found>, ClientError> {
     let references: BTreeSet<&str> = returns.iter().flat_map(|back| searched_references(back)).collect();
-    books.find(references.into_iter(), dates).await
+    books.find(&Vec::from_iter(references), dates, 0).await
 }
 
 /// Whether a payment was made to a return's sender by its receiver. A bank that is not named stands for any, and so does a receiver without an
@@ -242,32 +221,31 @@ fn fitting<'p>(
 /// comes as those of its POSTs that the return may mean: at least one.
 async fn one_of<'p>(
     books: &Books<'_>,
-    message_id: &str,
     back: &Instruction<'_>,
     mut payments: Vec<&'p Paid>,
 ) -> Result<Result<Vec<&'p Paid>, Cause>, ClientError> {
-    let disagreement =
-        |paid: &Paid| paid.disagreement((back, &back.particulars), &books.banks, &books.currencies);
-    let first_disagreement = payments.iter().find_map(|paid| disagreement(paid));
+    payments.sort_by_key(|paid| paid.held.is_some().then_some(paid.seq));
+    let first_disagreement = payments.iter().find_map(|paid| paid.disagreement(back));
     if payments.len() > 1 || first_disagreement.is_some() {
-        let keys = payments.iter().map(|paid| Key::of_return(&paid.key, message_id, back).text(1));
+        let keys = payments.iter().map(|paid| Key::of_return(&paid.key, back).text(1));
         let earlier = stream::iter(keys).map(|key| books.entry(key)).buffered(LOOKUPS_IN_FLIGHT);
         let earlier: Vec<Option<v1::StoredEntry>> = earlier.try_collect().await?;
         // Another return of another payment may have the same RtrId.
         let is_ours = |stored: &v1::StoredEntry| {
-            stored.entry.iter().flat_map(|entry| &entry.references).any(|it| it.message_id == message_id)
+            stored.entry.iter().flat_map(|entry| &entry.references).any(|it| it.message_id == back.part.id)
         };
         if let Some(at) = earlier.iter().position(|stored| stored.as_ref().is_some_and(is_ours)) {
             // A refused return may come again with a new date and amount, which may need other POSTs of the same payment.
             let (recorded, is_refused) = (payments[at], earlier[at].iter().any(|it| it.refused.is_some()));
-            payments
-                .retain(|paid| is_refused && paid.is_part_of_same(recorded) && disagreement(paid).is_none());
+            payments.retain(|paid| {
+                is_refused && paid.is_part_of_same(recorded) && paid.disagreement(back).is_none()
+            });
             return Ok(Ok(if payments.is_empty() { vec![recorded] } else { payments }));
         }
     }
-    payments.retain(|paid| disagreement(paid).is_none());
-    if let Some(detail) = first_disagreement.filter(|_| payments.is_empty()) {
-        return Ok(Err(Cause::Disagrees(detail)));
+    payments.retain(|paid| paid.disagreement(back).is_none());
+    if let Some(cause) = first_disagreement.filter(|_| payments.is_empty()) {
+        return Ok(Err(cause));
     }
     let named = back.original;
     let is_of_type = |paid: &&Paid| paid.kind.is_some_and(|kind| named.message_type.starts_with(kind.name()));

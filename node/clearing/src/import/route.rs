@@ -4,54 +4,25 @@
 
 use tercet_iso20022::message::{Chain, Header, Particulars};
 
-/// Why a well-formed transaction is never booked.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Objection {
-    /// It announces a payment that another message settles.
-    Announcement,
-    OtherMethod,
-    Timed,
-    Copy,
-    Test,
-    /// It was forwarded by a bank that it does not name.
-    Forwarded,
-}
+use super::causes::Cause;
 
-impl Objection {
-    pub(super) const fn code_and_sentence(self) -> (&'static str, &'static str) {
-        match self {
-            Self::Announcement => {
-                ("AG03", "SttlmMtd COVE, or ADV, only announces a payment: its cover moves the money")
-            }
-            Self::OtherMethod => ("AG03", "SttlmMtd is none of CLRG, INDA and INGA"),
-            Self::Timed => (
-                "AG03",
-                "settlement is by session, so SttlmTmReq (FrTm, RjctTm, CLSTm) and XpryDtTm cannot be kept",
-            ),
-            Self::Copy => ("AG03", "CpyDplct says that the message is only for information"),
-            Self::Test => ("AG03", "BizSvc or TstCode says that the message is a test"),
-            Self::Forwarded => ("RC03", "it has a PrvsInstgAgt, but no InstgAgt that pays"),
-        }
-    }
-
-    /// The first one that a message's transaction meets.
-    pub(super) fn of(header: &Header, particulars: &Particulars<'_>, takes_tests: bool) -> Option<Self> {
-        let is = |text: &str, code: &str| text.eq_ignore_ascii_case(code);
-        let (method, chain) = (particulars.settlement_method, &particulars.chain);
-        let is_advice =
-            is(particulars.local_instrument, "ADV") || header.service.split('.').any(|part| is(part, "adv"));
-        let settles = ["CLRG", "INDA", "INGA"].iter().any(|code| is(method, code));
-        [
-            (!header.copy.is_empty(), Self::Copy),
-            (!takes_tests && (is(&header.service, "TEST") || is(&header.test_code, "T")), Self::Test),
-            (is(method, "COVE") || is_advice || particulars.is_reimbursed && !settles, Self::Announcement),
-            (!settles && !method.is_empty(), Self::OtherMethod),
-            (particulars.is_timed, Self::Timed),
-            (chain.instructing.is_none() && chain.previous.iter().any(Option::is_some), Self::Forwarded),
-        ]
-        .into_iter()
-        .find_map(|(applies, objection)| applies.then_some(objection))
-    }
+/// The first reason why a message's transaction is never booked, although it is well-formed.
+pub(super) fn objection(header: &Header, particulars: &Particulars<'_>, takes_tests: bool) -> Option<Cause> {
+    let is = |text: &str, code: &str| text.eq_ignore_ascii_case(code);
+    let (method, chain) = (particulars.settlement_method, &particulars.chain);
+    let is_advice =
+        is(particulars.local_instrument, "ADV") || header.service.split('.').any(|part| is(part, "adv"));
+    let settles = ["CLRG", "INDA", "INGA"].iter().any(|code| is(method, code));
+    [
+        (!header.copy.is_empty(), Cause::Copy),
+        (!takes_tests && (is(&header.service, "TEST") || is(&header.test_code, "T")), Cause::Test),
+        (is(method, "COVE") || is_advice || particulars.is_reimbursed && !settles, Cause::Announcement),
+        (!settles && !method.is_empty(), Cause::OtherMethod),
+        (particulars.is_timed, Cause::Timed),
+        (chain.instructing.is_none() && chain.previous.iter().any(Option::is_some), Cause::Forwarded),
+    ]
+    .into_iter()
+    .find_map(|(applies, objection)| applies.then_some(objection))
 }
 
 /// The paying and the receiving bank: on each side the nearest one that is not the clearing house. Empty: it has no identifier.
@@ -86,7 +57,7 @@ mod tests {
         );
         let message = read_xml(text.into()).unwrap().remove(0);
         let (_, particulars) = message.instruction(0).unwrap();
-        match Objection::of(message.header(), &particulars, false) {
+        match objection(message.header(), &particulars, false) {
             Some(objection) => format!("{objection:?}"),
             None => banks(&particulars.chain, |bank| bank == "H").join(">"),
         }

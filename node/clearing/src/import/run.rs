@@ -3,24 +3,24 @@
 //! Invariants: small files share requests, but are answered before a large one is followed by another; files with returns are read a second
 //! time instead of being kept; a key counts once in a message.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashSet;
 
-use tercet_iso20022::message::{Amount, MessageType};
-use tercet_proto::canonical::BusinessDate;
+use tercet_iso20022::message::MessageType;
 use tercet_proto::limits::MAX_PAYLOAD_BYTES;
 
 use super::answers::Answers;
 use super::books::Books;
-use super::entries::{Draft, Terms, withhold};
+use super::entries::{Draft, Terms};
 use super::files::InputFile;
-use super::held::{Division, Unnamed};
+
+use super::causes::Cause;
 use super::input::{Instruction, Part, Reader};
 use super::keys::Key;
 use super::report::Report;
 use super::returns::{self, MAX_RETURNS};
 use super::send::Sender;
 use super::slots::{MAX_DRAFTS, PAYLOAD_BYTES, Slot};
-use super::verdict::{Cause, TILL_TIME, Verdict};
+use super::verdict::Verdict;
 use super::{groups, versions};
 use crate::failure::Failure;
 
@@ -48,10 +48,9 @@ pub(super) async fn run<'f>(
     books: &Books<'_>,
     files: &'f [InputFile],
     reader: &mut Reader<'f>,
-    answers: Option<&Answers<'_>>,
     report: &mut Report<'_>,
 ) -> Result<(), Failure> {
-    let mut run = Run { books, sender: Sender::new(books), answers, report };
+    let mut run = Run { books, sender: Sender::new(books), answers: books.answers.as_ref(), report };
     let with_returns = run.pass(Pass::Payments, files.iter().collect(), reader).await?;
     run.pass(Pass::Returns, with_returns, reader).await?;
     run.sender.guard.summarise_claims().await;
@@ -84,7 +83,7 @@ impl Run<'_, '_> {
                     Vec::new()
                 }
             };
-            let is_return = |part: &Part<'_>| part.kind() == MessageType::Pacs004;
+            let is_return = |part: &Part<'_>| part.kind == MessageType::Pacs004;
             if pass == Pass::Payments && parts.iter().any(is_return) {
                 later.push(file);
             } else {
@@ -93,16 +92,16 @@ impl Run<'_, '_> {
             for mut part in parts.into_iter().filter(|part| is_return(part) == (pass == Pass::Returns)) {
                 self.report.warnings(&part);
                 if let Some(reason) = part.unhandled() {
-                    self.report.unhandled(&part, &reason)?;
+                    self.report.refuse(file, Some(&part), &reason)?;
                     if let Some(answers) = self.answers.filter(|_| !file.is_passed_over) {
                         answers.refuse(file, reason, &self.books.system)?;
                     }
-                } else if part.kind().moves_money() {
+                } else if part.kind.moves_money() {
                     let whole = part.message().and_then(|message| message.group_return());
                     if let Some((whole, back)) =
                         whole.zip(part.transaction(0).filter(|it| it.fault.is_none()))
                     {
-                        part.group = Some(groups::find(self.books, (part.id(), &back), &whole).await?);
+                        part.group = Some(groups::find(self.books, &back, &whole).await?);
                     }
                     count += part.len();
                     group.push(part);
@@ -147,7 +146,7 @@ impl Run<'_, '_> {
         let mut left = parts.iter().map(|part| part.len() as u64).sum::<u64>();
         let mut orders =
             parts.iter().enumerate().flat_map(|(at, part)| part.transactions().map(move |it| (at, it)));
-        let (mut seen, mut answered) = (SeenKeys::default(), HashMap::new());
+        let mut seen = SeenKeys::default();
         self.sender.guard.history.expect(parts.iter().map(Part::len).sum());
         let changed = match pass {
             Pass::Payments => versions::changed(self.books, &mut self.sender.guard.history, parts).await?,
@@ -162,38 +161,32 @@ impl Run<'_, '_> {
             for (_, it) in chunk.iter_mut().filter(|(at, _)| changed.contains(at)) {
                 it.objection.get_or_insert(Cause::ChangedMessage);
             }
-            let mut drafts = self.drafts(pass, parts, &chunk).await?;
-            deferred = chunk.split_off(drafts.len());
-            for (draft, (at, it)) in drafts.iter_mut().zip(&chunk) {
-                let Ok(draft) = draft else { continue };
-                self.allow_for_old_answers(draft, (&parts[*at], it), answered.entry(*at).or_default())
-                    .await?;
-            }
-            let slots = drafts.into_iter().zip(&chunk).map(|(draft, (at, it))| {
-                let part = &parts[*at];
+            let drafts = self.drafts(pass, &chunk).await?;
+            let (chunk, rest) = chunk.split_at(drafts.len());
+            deferred = rest.to_vec();
+            let guard = &mut self.sender.guard;
+            guard.history.find_rejections(chunk.iter().filter_map(|(_, it)| it.date)).await?;
+            let undrafted =
+                chunk.iter().zip(&drafts).filter_map(|((_, it), draft)| Some((it, *draft.as_ref().err()?)));
+            guard.record(undrafted.collect()).await?;
+            let slots = drafts.into_iter().zip(chunk).map(|(draft, (at, it))| {
                 // A pending payment keeps its key, or a later import would reject the one that was booked in its place.
-                let date = it
-                    .date
-                    .filter(|_| pass == Pass::Payments && it.fault.is_none() && it.objection.is_none());
-                let pending = || date.map(|date| Key::of_payment(part.kind(), part.id(), it, date));
+                let keeps_key = pass == Pass::Payments && it.fault.is_none() && it.objection.is_none();
+                let pending = || Some(Key::of_payment(it, it.debited_agent, it.date.filter(|_| keeps_key)?));
                 let key = draft.as_ref().map_or_else(|_| pending(), |draft| Some(draft.key));
                 match draft {
                     _ if key.is_some_and(|key| !seen.is_new(*at, key)) => {
                         Slot::Decided(Cause::Repeated.into())
                     }
-                    Ok(mut draft) => {
-                        withhold(&mut draft, part.rules.payload);
-                        draft.assumes_same_customers = part.rules.assumes_same_customers;
-                        Slot::Waiting(Box::new(draft))
-                    }
-                    Err(cause) => Slot::Decided(cause.into()),
+                    Ok(draft) => Slot::Waiting(Box::new(draft)),
+                    Err(cause) => Slot::Decided(guard.history.rejections.final_cause(it, cause).into()),
                 }
             });
             let mut slots: Vec<Slot<'_>> = slots.collect();
             let sent = self.sender.send(&mut slots).await;
-            for (slot, (at, transaction)) in slots.iter().zip(&chunk) {
+            for (slot, (at, transaction)) in slots.iter().zip(chunk) {
                 let Slot::Decided(outcome) = slot else { continue };
-                self.report.transaction(&parts[*at], transaction, outcome)?;
+                self.report.transaction(transaction, outcome)?;
                 verdicts[*at].extend(self.answers.map(|_| outcome.verdict));
             }
             sent?;
@@ -205,93 +198,33 @@ impl Run<'_, '_> {
         self.report.advance(bytes)
     }
 
-    /// Keeps a payment refused that version 0.3.0 may have refused for its `TillTm`. `is_answered` remembers whether its part's answer says so.
-    async fn allow_for_old_answers(
-        &mut self,
-        draft: &mut Draft<'_>,
-        (part, it): (&Part<'_>, &Instruction<'_>),
-        is_answered: &mut Option<bool>,
-    ) -> Result<(), Failure> {
-        let created = part.message().and_then(|message| BusinessDate::parse(message.created().get(..10)?));
-        draft.sent_on = created.map_or(draft.date, |created| created.min(draft.date));
-        draft.is_confirmed = part.rules.confirmed.has(part.file, part.id(), it);
-        if it.particulars.has_till_time && !draft.is_confirmed && draft.bar.is_none() {
-            let is_refused = *is_answered
-                .get_or_insert_with(|| self.answers.is_some_and(|answers| answers.has_said(part, TILL_TIME)))
-                || self.sender.guard.may_be_refused_before(draft.sent_on).await?;
-            draft.bar = is_refused.then_some(Cause::RefusedAsTimed);
-        }
-        Ok(())
-    }
-
     /// The drafts of a chunk, or of as many of its first returns as do not depend on each other.
     async fn drafts<'a>(
         &self,
         pass: Pass,
-        parts: &[Part<'_>],
-        chunk: &[Order<'a>],
+        chunk: &'a [Order<'a>],
     ) -> Result<Vec<Result<Draft<'a>, Cause>>, Failure> {
         let books = self.books;
-        let terms =
-            |it: &Instruction<'_>| match (Terms::of(it, &books.calendar, &books.currencies), it.objection) {
+        let checked = chunk.iter().map(|(_, it)| {
+            match (Terms::of(it, &books.calendar, &books.currencies), it.objection) {
                 _ if it.fault.is_some() => Err(Cause::Fault),
                 (Err(_), Some(cause)) | (_, Some(cause @ Cause::OtherSender)) => Err(cause),
-                (terms, _) => terms,
-            };
-        let checked = chunk.iter().map(|(at, it)| (&parts[*at], it, terms(it)));
+                (terms, _) => Ok((it, terms?)),
+            }
+        });
         if pass == Pass::Payments {
-            let drafts = checked
-                .map(|(part, it, terms)| Draft::of_payment(part.kind(), part.id(), it, terms?, &books.banks));
-            return Ok(drafts.collect());
+            return Ok(checked.map(|it| it.and_then(|(it, terms)| Draft::of_payment(it, terms))).collect());
         }
-        let sought = checked.clone().filter(|(_, back, terms)| terms.is_ok() && back.returned.is_none());
-        let sought: Vec<_> = sought.map(|(part, back, _)| (part.id(), back)).collect();
-        let mut payments = returns::find(books, &sought).await?.into_iter();
-        let drafts = checked.map_while(|(part, back, terms)| {
-            let terms = match terms {
-                Ok(terms) => terms,
-                Err(cause) => return Some(Err(cause)),
-            };
-            let division = match back.returned {
-                Some(division) => Ok(division.clone()),
-                None => payments.next()?.map_err(|cause| back.objection.unwrap_or(cause)),
-            };
-            Some(division.and_then(|division| return_draft(books, part, back, terms, division)))
+        let sought = checked.clone().flatten().map(|(back, _)| back).filter(|back| back.returned.is_none());
+        let mut payments = returns::find(books, &Vec::from_iter(sought)).await?.into_iter();
+        let drafts = checked.map_while(|checked| {
+            let Ok((back, terms)) = checked else { return checked.err().map(Err) };
+            let division = back.returned.cloned().map(Ok).or_else(|| payments.next())?;
+            let division = division.map_err(|cause| back.objection.unwrap_or(cause));
+            Some(division.and_then(|it| Draft::of_return(back, terms, it, books.has_payment_rules)))
         });
         Ok(drafts.collect())
     }
-}
-
-fn return_draft<'a>(
-    books: &Books<'_>,
-    part: &Part<'_>,
-    back: &Instruction<'a>,
-    terms: Terms,
-    Division { shares, has_chosen_posts, key, compared, duplicate, similar, unnamed }: Division,
-) -> Result<Draft<'a>, Cause> {
-    let mut drafts = shares.iter().map(|(paid, share)| {
-        let amount = Amount { minor_units: *share, ..terms.amount };
-        Draft::of_return(part.id(), back, Terms { amount, ..terms }, paid, &books.banks)
-    });
-    let (mut draft, (paid, _)) = drafts.next().zip(shares.first()).ok_or(Cause::NoPayment)?;
-    if part.rules.forbids(&books.banks.owner(&paid.credited)) {
-        return Err(Cause::OtherSender);
-    }
-    let disagreement = paid.disagreement((back, &back.particulars), &books.banks, &books.currencies);
-    draft.bar = draft.bar.or(disagreement.map(Cause::Disagrees));
-    let is_confirmed =
-        |cause: &Cause| cause.doubt().is_some() && part.rules.confirmed.has(part.file, part.id(), back);
-    if let Some(cause) = duplicate.filter(|cause| !is_confirmed(cause)) {
-        return Err(back.objection.unwrap_or(cause));
-    }
-    if let Some(key) = key {
-        (draft.key, draft.entry.key) = (key, key.text(1));
-    }
-    draft.marks[1] = unnamed.as_ref().map(Unnamed::mark);
-    (draft.compared, draft.similar, draft.unnamed) = (compared, similar, unnamed);
-    draft.has_chosen_posts = has_chosen_posts;
-    draft.add_shares(drafts, part.rules.payload);
-    Ok(draft)
 }
 
 fn next_chunk<'a>(orders: &mut impl Iterator<Item = Order<'a>>, most: usize) -> Vec<Order<'a>> {
@@ -326,13 +259,15 @@ impl SeenKeys {
 mod tests {
     use tercet_iso20022::message::Transaction;
 
-    use super::super::input::example;
+    use super::super::input::{example, example_instruction};
     use super::*;
 
     #[test]
     fn a_chunk_ends_at_its_count_or_its_bytes_and_loses_nothing() {
         let lengths = |xml: &str, most| {
-            let mut orders = (0..40).map(|at| (at, Instruction::plain(Transaction { xml, ..example() })));
+            let mut orders = (0..40).map(|at| {
+                (at, example_instruction(MessageType::Pacs008, "M", Transaction { xml, ..example() }))
+            });
             [(); 4].map(|()| next_chunk(&mut orders, most).len())
         };
         assert_eq!(lengths("", 30), [30, 10, 0, 0]);

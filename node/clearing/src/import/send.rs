@@ -11,7 +11,7 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 use std::time::Duration;
 
 use futures::{StreamExt, TryStreamExt, stream};
-use tercet_proto::canonical::{EntryResult, Refused};
+use tercet_proto::canonical::{BusinessDate, EntryResult, Refused};
 use tercet_proto::client::ClientError;
 use tercet_proto::reason::Reason;
 use tercet_proto::refusal::Refusal;
@@ -19,15 +19,14 @@ use tercet_proto::v1;
 use tercet_proto::v1::append_request::OnRefusal;
 
 use super::books::{Books, LOOKUPS_IN_FLIGHT, detached};
+use super::causes::Cause;
 use super::entries::Draft;
 use super::guard::Guard;
-use super::keys::{Key, LAST_ATTEMPT, is_given};
-use super::originals::Paid;
-use super::programs::{Likeness, compare};
+use super::keys::{LAST_ATTEMPT, is_given};
 use super::repetitions;
 use super::slots::{Outcome, Remark, Slot};
-use super::twins::{Holder, Kinship, holder, kinship};
-use super::verdict::{Cause, Verdict};
+use super::twins::{by_holder, judge_refusal, kinship, rejection};
+use super::verdict::Verdict;
 use crate::failure::{Failure, FailureKind};
 
 /// So many requests may decide nothing before their entries are given up.
@@ -64,7 +63,7 @@ fn distinct(slots: &[Slot<'_>], may_share_ids: bool) -> usize {
         let [by_id, by_uetr] = draft.marks;
         let may_share = may_share_ids && by_uetr.is_some() && differs(draft);
         draft.further.is_empty()
-            && !draft.has_chosen_posts
+            && !draft.division.has_chosen_posts
             && keys.insert(draft.key)
             && by_id
                 .is_none_or(|mark| marks.insert(mark, may_share).is_none_or(|may_too| may_too && may_share))
@@ -94,15 +93,17 @@ impl<'b> Sender<'b> {
     pub(super) async fn send(&mut self, all: &mut [Slot<'_>]) -> Result<(), Failure> {
         let since = all.iter().filter_map(Slot::draft).map(|draft| draft.date).min();
         self.guard.begin(all).await?;
-        let prints: Vec<_> = all
-            .iter()
-            .map(|slot| slot.draft().map(|it| repetitions::of_entry(&it.entry, &self.books.banks)))
-            .collect();
+        let print = |draft: &Draft<'_>| repetitions::of_entry(&draft.entry, &self.books.banks);
+        let prints = Vec::from_iter(all.iter().map(|slot| slot.draft().map(print)));
         let mut slots = &mut *all;
         while !slots.is_empty() {
             self.guard.judge(slots).await?;
             let mut count = distinct(slots, false);
-            if count < slots.len() && distinct(slots, true) > count && self.guard.are_all_new(slots).await? {
+            let sent_on = || slots.iter().filter_map(|slot| slot.draft()?.it.sent_on()).min();
+            if count < slots.len()
+                && distinct(slots, true) > count
+                && !self.guard.may_be_refused_before(sent_on()).await?
+            {
                 count = distinct(slots, true);
             }
             let (request, rest) = slots.split_at_mut(count);
@@ -126,11 +127,12 @@ impl<'b> Sender<'b> {
         let (mut on_refusal, mut retries) = (OnRefusal::RefuseAll, 0);
         loop {
             self.guard.clear(slots).await?;
-            let entries: Vec<v1::Entry> =
-                slots.iter().filter_map(Slot::draft).flat_map(Draft::entries).collect();
+            let drafts = || slots.iter().filter_map(Slot::draft);
+            let entries: Vec<v1::Entry> = drafts().flat_map(Draft::entries).collect();
+            let repeats = drafts().flat_map(|draft| draft.repeats.iter().copied()).collect();
             // With RECORD, only some shares of a return might be booked.
-            let is_divided = slots.iter().filter_map(Slot::draft).any(|it| !it.further.is_empty());
-            let has_chosen_posts = slots.iter().filter_map(Slot::draft).any(|it| it.has_chosen_posts);
+            let is_divided = drafts().any(|it| !it.further.is_empty());
+            let has_chosen_posts = drafts().any(|it| it.division.has_chosen_posts);
             if entries.is_empty() {
                 return Ok(());
             }
@@ -140,13 +142,8 @@ impl<'b> Sender<'b> {
                     "the journal gives no receipts for a request",
                 ));
             }
-            let repeats = slots
-                .iter()
-                .filter_map(Slot::draft)
-                .flat_map(|draft| draft.repeats.iter().copied())
-                .collect();
             let asked = std::mem::replace(&mut on_refusal, OnRefusal::RefuseAll);
-            let has_advanced = match self.books.append_repeating(entries, asked, repeats).await {
+            let has_advanced = match self.books.append(entries, asked, repeats).await {
                 Ok(receipts) => self.take_receipts(slots, receipts),
                 Err(ClientError::Refused(refusal)) if refusal.metadata.contains_key("duplicate_of") => {
                     self.resolve_duplicate(slots, refusal).await?
@@ -209,39 +206,43 @@ impl<'b> Sender<'b> {
             let Some(draft) = slot.draft().filter(|_| receipt.seq > 0) else { continue };
             let is_known = receipt.replayed && receipt.seq <= self.newest_seq;
             self.guard.history.appended(receipt.seq, &draft.entry, draft.marks);
-            let verdict = Verdict::of_receipt(&receipt, draft.date);
-            let uncompared = || receipt.replayed.then(|| Remark::of_details(draft, &draft.entry))?;
+            let v1::Receipt { seq, key, recorded_at_us, session, accounting_date, refused, replayed, .. } =
+                receipt;
+            let stored = v1::StoredEntry {
+                seq,
+                recorded_at_us,
+                session,
+                accounting_date,
+                refused,
+                ..Default::default()
+            };
+            let verdict = Verdict::of_entry(&stored, draft.date);
+            let uncompared = || replayed.then(|| Remark::of_details(draft, &draft.entry))?;
             let remark =
                 draft.similar.map(Remark::Similar).or_else(uncompared).filter(|_| verdict.cause().is_none());
-            *slot = Slot::Decided(Outcome { verdict, key: receipt.key, is_known, remark });
+            *slot = Slot::Decided(Outcome { verdict, key, is_known, remark });
             has_advanced = true;
         }
         has_advanced
     }
 
-    /// The journal has unique references, and has refused one entry for its UETR or RtrId. A cover and the payment that it covers may have
-    /// the same UETR. Anything else makes the draft a duplicate.
-    async fn resolve_duplicate(&self, slots: &mut [Slot<'_>], refusal: Refusal) -> Result<bool, Failure> {
+    /// The journal has unique references, and has refused one entry for its UETR or RtrId. Its draft is a duplicate, or may repeat that.
+    async fn resolve_duplicate(&mut self, slots: &mut [Slot<'_>], refusal: Refusal) -> Result<bool, Failure> {
         let seq = refusal.metadata.get("seq").and_then(|text| text.parse().ok());
-        let slot = refused_entry(&refusal)
-            .and_then(|at| slots.iter_mut().filter(|slot| slot.draft().is_some()).nth(at));
-        let Some((slot, seq)) = slot.zip(seq) else { return Err(Failure::refused(refusal)) };
-        let Slot::Waiting(draft) = slot else { return Ok(false) };
+        // Only a draft that goes alone has further entries.
+        let drafts = slots.iter_mut().filter_map(Slot::draft_mut);
+        let draft = refused_entry(&refusal).and_then(|at| drafts.take(at + 1).last());
+        let Some((draft, seq)) = draft.zip(seq) else { return Err(Failure::refused(refusal)) };
         let Some(first) = self.books.read(seq, seq).try_next().await? else { return Ok(false) };
-        let is_imported = first.entry.iter().any(|entry| Key::parse(&entry.key).is_some());
-        let is_other_type = Paid::of(first.clone())
-            .and_then(|paid| paid.message_type(&self.books.banks))
-            .is_some_and(|kind| kind != draft.kind);
-        let may_repeat = if is_imported {
-            is_other_type && kinship(draft, &first, &self.books.banks) == Kinship::None
-        } else {
-            draft.entry.link.is_none() && compare(draft, &first, &self.books.banks) == Likeness::Similar
-        };
-        if may_repeat && !draft.repeats.contains(&seq) {
-            draft.repeats.push(seq);
-        } else {
-            *slot = Slot::Decided(draft.as_duplicate().into());
+        draft.bar = judge_refusal(draft, &first);
+        if draft.bar.is_none() && !draft.it.uetr.is_empty() {
+            // Its claim also stands for the later entries of its request.
+            let date = BusinessDate::parse(&first.accounting_date);
+            let found = self.books.find(&[draft.it.uetr], (date, date), seq).await?.unwrap_or_default();
+            draft.bar = found.entries.iter().find_map(|other| rejection(draft, other, kinship(draft, other)));
         }
+        draft.repeats.push(seq);
+        self.guard.judge(slots).await?;
         Ok(true)
     }
 
@@ -255,17 +256,10 @@ impl<'b> Sender<'b> {
         for slot in slots {
             let Slot::Waiting(draft) = slot else { continue };
             let Some(stored) = holders.get(&draft.entry.key) else { continue };
-            let outcome = match holder(draft, stored, &self.books.banks) {
-                Holder::Same => Outcome::known(draft, stored, &self.books.banks),
-                Holder::Rejected if draft.attempt < LAST_ATTEMPT => {
-                    draft.set_attempt(draft.attempt + 1);
-                    continue;
-                }
-                Holder::Rejected => Cause::KeysUsedUp.into(),
-                Holder::Changed => Cause::ChangedRow.into(),
-                Holder::Other => Cause::KeyTaken.into(),
-            };
-            *slot = Slot::Decided(outcome);
+            match by_holder(draft, stored) {
+                None if draft.attempt < LAST_ATTEMPT => draft.set_attempt(draft.attempt + 1),
+                outcome => *slot = Slot::Decided(outcome.unwrap_or(Cause::KeysUsedUp.into())),
+            }
         }
         Ok(!holders.is_empty())
     }
@@ -307,23 +301,21 @@ impl<'b> Sender<'b> {
 #[cfg(test)]
 mod tests {
     use prost::Message;
-    use tercet_iso20022::message::Transaction;
+    use tercet_iso20022::message::{MessageType, Transaction};
     use tercet_proto::limits::{MAX_PAYLOAD_BYTES, MAX_REQUEST_BYTES};
 
     use super::super::claims::CLAIM_BYTES;
-    use super::super::entries::Terms;
-    use super::super::input::{Instruction, example};
+    use super::super::entries::example_return;
+    use super::super::input::{example, example_instruction};
     use super::super::keys::Mark;
     use super::super::originals::Paid;
     use super::super::slots::{MAX_DRAFTS, PAYLOAD_BYTES};
     use super::*;
-    use crate::participants::Banks;
 
     fn draft(message_id: &str, return_id: &'static str) -> Draft<'static> {
-        let back = Instruction::plain(Transaction { return_id, ..example() });
-        let terms =
-            Terms { date: back.date.unwrap(), entry_date: back.date.unwrap(), amount: back.amount.unwrap() };
-        Draft::of_return(message_id, &back, terms, &Paid::default(), &Banks::default())
+        let back =
+            example_instruction(MessageType::Pacs004, message_id, Transaction { return_id, ..example() });
+        example_return(back, Paid::default(), 100)
     }
 
     #[test]

@@ -2,12 +2,11 @@
 
 use tercet_proto::v1;
 
-use super::details::{self, Details};
+use super::causes::Cause;
+use super::details::Details;
 use super::entries::Draft;
 use super::repetitions::Shared;
-use super::route::Objection;
-use super::verdict::{Cause, Verdict};
-use crate::participants::Banks;
+use super::verdict::Verdict;
 
 /// The most entries of one request. Its payloads end with the one that reaches [`PAYLOAD_BYTES`]. Then the entries, their
 /// receipts and the entries that they link to fit a request.
@@ -47,31 +46,28 @@ pub(super) enum Remark {
 impl Remark {
     /// What has to be said of a payment that is taken for the one of a booked entry.
     pub(super) fn of_details(draft: &Draft<'_>, entry: &v1::Entry) -> Option<Self> {
-        let is_open = || {
-            matches!(details::compare(draft.text, draft.columns, entry), Details::Unknown | Details::Changed)
-        };
-        (entry.link.is_none() && is_open()).then_some(Self::Uncompared)
+        let is_open =
+            entry.link.is_none() && matches!(draft.details(entry), Details::Unknown | Details::Changed);
+        is_open.then_some(Self::Uncompared)
     }
 }
 
 impl Outcome {
     /// That of a draft whose entry the journal has.
-    pub(super) fn known(draft: &Draft<'_>, stored: &v1::StoredEntry, banks: &Banks) -> Self {
+    pub(super) fn known(draft: &Draft<'_>, stored: &v1::StoredEntry) -> Self {
         let (key, postings) =
             stored.entry.as_ref().map(|it| (it.key.as_str(), &it.postings[..])).unwrap_or_default();
-        let mut owners = [draft.payer, draft.payee].into_iter().zip(postings);
+        let mut owners = [draft.it.debited_agent, draft.it.credited_agent].into_iter().zip(postings);
         let remark = if stored.refused.is_some() || draft.entry.link.is_some() {
             None
-        } else if draft.bar == Some(Cause::Objection(Objection::Announcement)) {
+        } else if draft.bar == Some(Cause::Announcement) {
             Some(Remark::Announcement)
+        } else if owners.any(|(bank, posting)| !draft.it.part.rules.banks.owns(bank, &posting.account)) {
+            Some(Remark::OtherBanks)
         } else {
-            owners
-                .any(|(bank, posting)| !banks.owns(bank, &posting.account))
-                .then_some(Remark::OtherBanks)
-                .or_else(|| Remark::of_details(draft, stored.entry.as_ref()?))
+            stored.entry.as_ref().and_then(|entry| Remark::of_details(draft, entry))
         };
-        let verdict = Verdict::of_receipt(&receipt_of(stored, key), draft.date);
-        Self { verdict, key: key.to_owned(), is_known: true, remark }
+        Self { verdict: Verdict::of_entry(stored, draft.date), key: key.to_owned(), is_known: true, remark }
     }
 }
 
@@ -90,23 +86,10 @@ pub(super) enum Slot<'a> {
 
 impl<'a> Slot<'a> {
     pub(super) fn draft(&self) -> Option<&Draft<'a>> {
-        match self {
-            Self::Waiting(draft) => Some(draft),
-            Self::Decided(_) => None,
-        }
+        if let Self::Waiting(draft) = self { Some(draft) } else { None }
     }
-}
 
-/// What the receipt of a stored entry says of its outcome.
-fn receipt_of(stored: &v1::StoredEntry, key: &str) -> v1::Receipt {
-    v1::Receipt {
-        seq: stored.seq,
-        key: key.to_owned(),
-        recorded_at_us: stored.recorded_at_us,
-        replayed: true,
-        accounting_date: stored.accounting_date.clone(),
-        session: stored.session,
-        refused: stored.refused.clone(),
-        ..Default::default()
+    pub(super) fn draft_mut(&mut self) -> Option<&mut Draft<'a>> {
+        if let Self::Waiting(draft) = self { Some(draft) } else { None }
     }
 }

@@ -12,17 +12,19 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use tercet_base::durable::{self, Access, OFlags};
-use tercet_iso20022::message::{MessageType, Transaction};
+use tercet_iso20022::message::MessageType;
 use tercet_iso20022::table::Options;
-use tercet_proto::canonical::{CurrencySpec, Hash, sha256};
+use tercet_proto::canonical::{Hash, sha256};
 use tercet_proto::v1;
 
+use super::Order;
+use super::books::currencies_of;
 use super::columns::Columns;
 use super::files::{self, InputFile};
-use super::input::{Instruction, Part, Reader, Rules};
-use super::keys::{Key, is_given};
-use super::originals::{Paid, transaction_xml};
-use super::payload::{Kept, Payload};
+use super::input::{Instruction, Reader, Rules};
+use super::keys::{Key, is_given, is_imported};
+use super::originals::Paid;
+use super::payload::Kept;
 use crate::context::Host;
 use crate::failure::Failure;
 use crate::house::house_name;
@@ -68,7 +70,7 @@ impl Index {
     }
 
     fn bucket(label: Key) -> usize {
-        let [a, b, c, ..] = label.bytes();
+        let [a, b, c, ..] = label.0;
         (usize::from(a) << 16 | usize::from(b) << 8 | usize::from(c)) % BUCKETS
     }
 
@@ -77,8 +79,7 @@ impl Index {
         let [next, bank_bytes, text_bytes] =
             [next, bank.len() as u64, text.len() as u64].map(u64::to_le_bytes);
         self.bytes += (Self::HEAD_BYTES + bank.len() + text.len()) as u64;
-        let parts: [&[u8]; 6] =
-            [&next, &bank_bytes, &text_bytes, &label.bytes(), bank.as_bytes(), text.as_bytes()];
+        let parts: [&[u8]; 6] = [&next, &bank_bytes, &text_bytes, &label.0, bank.as_bytes(), text.as_bytes()];
         parts.into_iter().try_for_each(|part| self.file.write_all(part))
     }
 
@@ -90,7 +91,7 @@ impl Index {
             file.read_exact_at(&mut head, at)?;
             let number = |at: usize| u64::from_le_bytes(std::array::from_fn(|byte| head[at + byte]));
             next = number(0);
-            if head[24..] == label.bytes() {
+            if head[24..] == label.0 {
                 let length = |at| usize::try_from(number(at)).map_err(io::Error::other);
                 let mut bytes = vec![0; length(8)? + length(16)?];
                 file.read_exact_at(&mut bytes, at + Self::HEAD_BYTES as u64)?;
@@ -113,23 +114,15 @@ fn labels_of_return(ids: [&str; 2], amount: i64, references: [&str; 3]) -> Vec<K
 }
 
 /// The labels of a transaction, and the bank that its labels leave open.
-fn labels_of<'a>(part: &Part<'_>, it: &Instruction<'a>) -> Option<(Vec<Key>, &'a str)> {
-    let (amount, date) = (it.amount?.minor_units, it.date?);
-    if part.kind() == MessageType::Pacs004 {
+fn labels_of<'a>(it: &Instruction<'a>) -> Option<(Vec<Key>, &'a str)> {
+    let (amount, date, id) = (it.amount?.minor_units, it.date?, it.part.id.as_str());
+    if it.part.kind == MessageType::Pacs004 {
         let references = [it.uetr, it.tx_id, it.end_to_end_id];
-        return Some((labels_of_return([part.id(), it.return_id], amount, references), it.debited_agent));
+        return Some((labels_of_return([id, it.return_id], amount, references), it.debited_agent));
     }
     let mut payers = vec![it.debited_agent, it.addressed[0]];
     payers.dedup();
-    let label = |debited_agent| {
-        let key = Key::of_payment(
-            part.kind(),
-            part.id(),
-            &Transaction { debited_agent, ..it.transaction.clone() },
-            date,
-        );
-        label_of_payment(key, part.id(), it.end_to_end_id, amount)
-    };
+    let label = |payer| label_of_payment(Key::of_payment(it, payer, date), id, it.end_to_end_id, amount);
     Some((payers.into_iter().map(label).collect(), it.credited_agent))
 }
 
@@ -139,9 +132,7 @@ pub(crate) struct Sources<'h> {
     files: Vec<InputFile>,
     /// Whether details are looked for in the files.
     pub(crate) uses_files: bool,
-    options: Options,
-    banks: Arc<Banks>,
-    currencies: Vec<CurrencySpec>,
+    rules: Rules,
     scratch: PathBuf,
     index: Option<Index>,
 }
@@ -154,33 +145,22 @@ impl<'h> Sources<'h> {
         (journal, accounts): (&v1::Journal, &[v1::Account]),
         (out, scratch): (&Path, PathBuf),
     ) -> Result<Self, Failure> {
-        let currency = |it: &v1::Currency| {
-            Some(CurrencySpec {
-                code: it.code.as_bytes().try_into().ok()?,
-                digits: it.digits().try_into().ok()?,
-            })
-        };
-        Ok(Self {
-            host,
-            files: files::list(host, paths, Some(out), false)?,
-            uses_files: !paths.is_empty(),
-            options,
-            banks: Arc::new(Banks::new(accounts, house_name(accounts))),
-            currencies: journal.currencies.iter().filter_map(currency).collect(),
-            scratch,
-            index: None,
-        })
+        let order = Arc::new(Order { table: options, ..Order::default() });
+        let banks = Arc::new(Banks::new(accounts, house_name(accounts)));
+        let rules = Rules { order, banks, currencies: currencies_of(journal), ..Rules::default() };
+        let files = files::list(host, paths, Some(out), false)?;
+        Ok(Self { host, files, uses_files: !paths.is_empty(), rules, scratch, index: None })
     }
 
-    /// Whether an import has made an entry.
-    pub(crate) fn is_imported(entry: &v1::Entry) -> bool {
-        Key::parse(&entry.key).is_some()
+    /// Whether `next` is a further share of the imported return `first`.
+    pub(crate) fn is_share_of(next: &v1::Entry, first: &v1::Entry) -> bool {
+        next.link.as_ref().is_some_and(|link| next.key == Key::of_share(&first.key, &link.key).text(1))
     }
 
     /// The element of an imported entry, if the journal has it.
     pub(crate) fn element(entry: &v1::Entry) -> Option<&str> {
-        match Kept::of(transaction_xml(entry)) {
-            Kept::Element(text) if Self::is_imported(entry) && entry.references.is_some() => Some(text),
+        match Kept::of_entry(entry) {
+            Kept::Element(text) if is_imported(entry) && entry.references.is_some() => Some(text),
             _ => None,
         }
     }
@@ -188,7 +168,7 @@ impl<'h> Sources<'h> {
     /// The type of the message that has brought a payment.
     pub(crate) fn message_type(&self, payment: &v1::StoredEntry) -> MessageType {
         let paid = Paid::of(payment.clone());
-        paid.and_then(|paid| paid.message_type(&self.banks)).unwrap_or(MessageType::Pacs008)
+        paid.and_then(|paid| paid.message_type(&self.rules.banks)).unwrap_or(MessageType::Pacs008)
     }
 
     /// The details of an entry. Those of a row are missing only if they are withheld, or if there are files and none has the row.
@@ -202,7 +182,7 @@ impl<'h> Sources<'h> {
             return Ok(Details::Foreign);
         };
         let is_row = ids.message_id.is_empty();
-        let (kind, hash) = match Kept::of(transaction_xml(entry)) {
+        let (kind, hash) = match Kept::of_entry(entry) {
             Kept::Element(text) => return Ok(Details::Element(text.into(), None)),
             Kept::Columns(text) => return Ok(Details::Columns(text.into())),
             Kept::Nothing if !is_row => return Ok(Details::Element("".into(), None)),
@@ -244,7 +224,7 @@ impl<'h> Sources<'h> {
         let mut changed_rows = Vec::new();
         for label in labels {
             index.each(label, |bank, text| {
-                let is_ours = || bank.is_empty() || self.banks.owns(bank, account);
+                let is_ours = || bank.is_empty() || self.rules.banks.owns(bank, account);
                 if hash.map_or_else(is_ours, |hash| hash == sha256(text.as_bytes())) {
                     is_open |= found.get_or_insert_with(|| text.to_owned()) != text;
                 } else if may_restore {
@@ -260,21 +240,19 @@ impl<'h> Sources<'h> {
     }
 
     fn read(&self, files: &[InputFile]) -> io::Result<Index> {
-        let rules =
-            Rules { banks: Arc::clone(&self.banks), payload: Some(Payload::Full), ..Rules::default() };
         let (mut reader, mut index) =
-            (Reader::new(self.host, self.options.clone(), rules), Index::new(&self.scratch)?);
-        reader.currencies.clone_from(&self.currencies);
+            (Reader::new(self.host, self.rules.clone()), Index::new(&self.scratch)?);
         for file in files {
             let parts = reader.read(file).unwrap_or_else(|unreadable| {
                 self.host.warn(&format!("{} is passed over: {}", file.shown(), unreadable.reason.sentence));
                 Vec::new()
             });
-            for part in parts.iter().filter(|part| part.kind().moves_money()) {
-                let columns = part.transactions().next().and_then(|it| it.columns);
-                index.tables.extend(columns.filter(|columns| !index.tables.contains(columns)).cloned());
+            for part in parts.iter().filter(|part| part.kind.moves_money()) {
+                index
+                    .tables
+                    .extend(part.columns().filter(|columns| !index.tables.contains(columns)).cloned());
                 for it in part.transactions().filter(|it| it.fault.is_none()) {
-                    let Some((labels, bank)) = labels_of(part, &it) else { continue };
+                    let Some((labels, bank)) = labels_of(&it) else { continue };
                     labels.into_iter().try_for_each(|label| index.insert(label, bank, it.xml))?;
                 }
             }

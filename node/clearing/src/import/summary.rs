@@ -49,14 +49,9 @@ impl Summary {
     fn to_note(&self, date: BusinessDate, today: BusinessDate) -> v1::Entry {
         let mut payload = [&self.through_seq.to_le_bytes()[..], &self.chain_hash].concat();
         payload.extend(self.listed.iter().flat_map(|seq| seq.to_le_bytes()));
-        v1::Entry {
-            key: format!("{}-{}", reference(date), self.through_seq),
-            kind: Kind::Note.into(),
-            business_date: today.to_string(),
-            references: Some(v1::References { transaction_id: reference(date), ..Default::default() }),
-            payload: payload.into(),
-            ..Default::default()
-        }
+        let note =
+            claims::note(format!("{}-{}", reference(date), self.through_seq), reference(date), payload);
+        v1::Entry { business_date: today.to_string(), ..note }
     }
 
     fn parse(stored: &v1::StoredEntry) -> Option<Self> {
@@ -78,7 +73,7 @@ impl Summary {
 
     /// The newest one of a date from before the import began.
     async fn find(books: &Books<'_>, date: BusinessDate) -> Result<Option<Self>, ClientError> {
-        let found = books.find([reference(date).as_str()].into_iter(), (Some(date), None)).await?;
+        let found = books.find(&[reference(date)], (Some(date), None), 0).await?;
         let earlier =
             found.unwrap_or_default().entries.into_iter().filter(|stored| stored.seq <= books.head_seq);
         let Some(newest) = earlier.rev().find_map(|stored| Self::parse(&stored)) else { return Ok(None) };
@@ -114,9 +109,7 @@ impl EarlierClaims {
         let listed = listed.into_iter().map(|seq| once::get(books.client, &books.journal, By::Seq(seq)));
         let mut notes: Vec<_> =
             stream::iter(Vec::from_iter(listed)).buffered(LOOKUPS_IN_FLIGHT).try_collect().await?;
-        let found = books
-            .find_from(from_seq, references.iter().map(String::as_str), (Some(date), Some(date)))
-            .await?;
+        let found = books.find(&references, (Some(date), Some(date)), from_seq).await?;
         let may_be_open = |seq| summary.iter().all(|it| seq > it.through_seq || it.listed.contains(&seq));
         let found = found.unwrap_or_default().entries.into_iter();
         notes.extend(found.filter(|it| (from_seq..=books.head_seq).contains(&it.seq) && may_be_open(it.seq)));
@@ -143,12 +136,8 @@ impl EarlierClaims {
         if !is_due {
             return Ok(());
         }
-        let mut listed: BTreeSet<u64> = seen
-            .open_notes
-            .iter()
-            .copied()
-            .filter(|seq| (seen.first_seq..=seen.last_seq).contains(seq))
-            .collect();
+        let mut listed = seen.open_notes.clone();
+        listed.retain(|seq| (seen.first_seq..=seen.last_seq).contains(seq));
         let mut checked = Vec::new();
         for (seq, note, count) in notes.into_iter().rev().filter(|(seq, ..)| *seq < seen.first_seq) {
             if checked.len() + count <= seen.transactions.max(MIN_CHECKED_CLAIMS) {
@@ -158,12 +147,8 @@ impl EarlierClaims {
             }
         }
         for batch in checked.chunks(MAX_FIND_REFERENCES) {
-            let found = books
-                .find(
-                    batch.iter().map(|(key, _)| key.as_str()),
-                    (books.calendar.previous.or(Some(self.date)), None),
-                )
-                .await?;
+            let keys = Vec::from_iter(batch.iter().map(|(key, _)| key));
+            let found = books.find(&keys, (books.calendar.previous.or(Some(self.date)), None), 0).await?;
             let taken: BTreeSet<String> =
                 found.unwrap_or_default().entries.into_iter().filter_map(|it| Some(it.entry?.key)).collect();
             listed.extend(batch.iter().filter(|(key, _)| !taken.contains(key)).map(|(_, seq)| *seq));

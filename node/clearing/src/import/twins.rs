@@ -1,42 +1,43 @@
 //! Decides whether the journal has a transaction already: under its own key, or as a twin under another one. Pure.
 //!
-//! A key has only a transaction's strongest reference, and its bank as the file spells it. A twin is a booked entry of the same participant and
-//! message type with the same UETR, or the same date and TxId. But payments with two UETRs, or of two branches, may share a TxId if something
-//! else tells them apart. A return without RtrId may repeat any other return of the same payment and amount.
+//! A key has only a transaction's strongest reference, and its bank as the file spells it. A twin is a booked entry of the same payer with
+//! the same UETR, unless one of the two covers the other; or with the same date and TxId, unless something else tells them apart. A
+//! return's twin has its id. A return without one may repeat any other return of the same payment and amount.
 //!
-//! Invariant: twins share a mark. A mark only leads to candidates, and never decides.
+//! Invariants: twins share a mark; a mark only leads to candidates, and never decides; a TxId is unique only within a message type, which a
+//! program's entry does not state.
 
 use tercet_iso20022::message::MessageType;
+use tercet_iso20022::write::forward::is_cover;
+use tercet_ledger::payment::{agrees, is_given, return_id};
 use tercet_proto::v1;
 use tercet_proto::v1::entry::Kind;
+use tercet_proto::v1::fate::State;
+use tercet_proto::v1::link::Relation;
+use tercet_storage::mutants::Mutant;
 
-use super::details::{self, Details};
+use super::causes::Cause;
+use super::details::Details;
 use super::entries::Draft;
-use super::keys::{Key, LAST_ATTEMPT, is_given};
-use super::originals::{Paid, asked_date};
-use super::verdict::Cause;
-use crate::participants::Banks;
+use super::keys::{Key, LAST_ATTEMPT, is_imported};
+use super::originals::Paid;
+use super::payload::{Kept, asked_date};
+use super::slots::Outcome;
+use super::verdict::Verdict;
 
-/// What the entry that has a draft's key is to the draft.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Holder {
-    /// The same transaction of the same message, perhaps saved in another way.
-    Same,
-    /// A booked row that has changed since, perhaps in its customers.
-    Changed,
-    /// A refused transaction of another message, or the note that voids a claim. It leaves the next suffix.
-    Rejected,
-    Other,
-}
-
-pub(super) fn holder(draft: &Draft<'_>, stored: &v1::StoredEntry, banks: &Banks) -> Holder {
-    let (ours, Some(theirs)) = (&draft.entry, &stored.entry) else { return Holder::Other };
+/// What the entry that has a draft's key makes of the draft. None: it leaves the next suffix, because it is a refused transaction of
+/// another message, the note that voids a claim, or the return of another payee.
+pub(super) fn by_holder(draft: &Draft<'_>, stored: &v1::StoredEntry) -> Option<Outcome> {
+    let banks = &draft.it.part.rules.banks;
+    let (ours, Some(theirs)) = (&draft.entry, &stored.entry) else { return Some(Cause::KeyTaken.into()) };
     // The paying bank is in the key. The receiving one may have got another account since, or have been the one that is addressed.
     let has_same_postings = match (&ours.postings[..], &theirs.postings[..]) {
         ([_, ours], [_, theirs]) => {
             (ours.side, ours.amount, &ours.currency) == (theirs.side, theirs.amount, &theirs.currency)
                 && (ours.account == theirs.account
-                    || [draft.payee, draft.addressee].iter().any(|bank| banks.owns(bank, &theirs.account)))
+                    || [draft.it.credited_agent, draft.it.addressed[1]]
+                        .iter()
+                        .any(|bank| banks.owns(bank, &theirs.account)))
         }
         _ => false,
     };
@@ -50,274 +51,228 @@ pub(super) fn holder(draft: &Draft<'_>, stored: &v1::StoredEntry, banks: &Banks)
         && (ours.kind, &ours.references, &ours.link) == (theirs.kind, &theirs.references, &theirs.link)
     {
         let is_booked_payment = stored.refused.is_none() && ours.link.is_none();
-        match is_booked_payment.then(|| details::compare(draft.text, draft.columns, theirs)) {
-            Some(Details::Different) => Holder::Other,
-            Some(Details::Changed) if !draft.assumes_same_customers => Holder::Changed,
-            _ => Holder::Same,
-        }
-    } else if stored.refused.is_some() && !is_same_message || theirs.kind() == Kind::Note {
-        Holder::Rejected
-    } else {
-        Holder::Other
+        return Some(match is_booked_payment.then(|| draft.details(theirs)) {
+            Some(Details::Different) => Cause::KeyTaken.into(),
+            Some(Details::Changed) if !draft.it.part.rules.order.assumes_same_customers => {
+                Cause::ChangedRow.into()
+            }
+            _ => Outcome::known(draft, stored),
+        });
     }
+    let is_of_other_payee = ours.link.is_some() && !banks.parties(ours).has_payer_of(&banks.parties(theirs));
+    let leaves_suffix =
+        stored.refused.is_some() && !is_same_message || theirs.kind() == Kind::Note || is_of_other_payee;
+    (!leaves_suffix).then(|| Cause::KeyTaken.into())
 }
 
 /// What a booked entry under another key is to a draft.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Kinship {
     None,
+    /// One of the two covers the other.
+    Cover,
+    /// It was a twin, but is a hold that has ended with nothing posted.
+    Released,
+    /// A program's entry that may be the same transaction. The draft is booked with a warning.
+    Similar,
     /// Another payment, with the same participant, date and TxId.
     SharesTxId,
-    /// It cannot be told whether it is the same.
+    /// Only the operator can tell whether it is the same.
     Doubtful,
     Twin,
 }
 
-pub(super) fn kinship(draft: &Draft<'_>, stored: &v1::StoredEntry, banks: &Banks) -> Kinship {
-    let ours = &draft.entry;
-    let (Some(theirs), None, Some(ids)) = (&stored.entry, &stored.refused, &ours.references) else {
+/// The kinship of a return with an earlier return of the same payment and bank. `their_id` is that one's own id.
+pub(super) fn of_returns(
+    id: &str,
+    their_id: Option<&str>,
+    has_same_amount: bool,
+    is_imported: bool,
+) -> Kinship {
+    match (is_given(id), their_id) {
+        (true, Some(theirs)) if theirs == id => Kinship::Twin,
+        (true, None) if has_same_amount && !is_imported => Kinship::Similar,
+        (false, _) if has_same_amount => Kinship::Doubtful,
+        _ => Kinship::None,
+    }
+}
+
+/// The RtrId of a booked return. Only a program may have copied it from its payment.
+pub(super) fn id_of_return<'e>(entry: &'e v1::Entry, paid: &Paid) -> Option<&'e str> {
+    let copied =
+        [&*paid.references.instruction_id, paid.held.as_ref().map_or("", |hold| &hold.instruction_id)];
+    return_id(&entry.references.as_ref()?.instruction_id, if is_imported(entry) { &[] } else { &copied })
+}
+
+/// A HOLD has to come with its fate.
+pub(super) fn kinship(draft: &Draft<'_>, stored: &v1::StoredEntry) -> Kinship {
+    let (Some(theirs), None, Some(ids)) = (&stored.entry, &stored.refused, &draft.entry.references) else {
         return Kinship::None;
     };
-    if ours.link.is_some() {
-        let target = |entry: &v1::Entry| entry.link.as_ref().map(|link| link.key.clone());
-        let is_alike = !is_given(&ids.instruction_id)
-            && target(ours) == target(theirs)
-            && ours.postings == theirs.postings;
-        return if is_alike { Kinship::Doubtful } else { Kinship::None };
+    if draft.entry.link.is_none() && is_imported(theirs) {
+        return of_imported(draft, ids, stored).unwrap_or(Kinship::None);
     }
-    let Some(their_ids) = &theirs.references else { return Kinship::None };
-    let agrees = |ours: &str, theirs: &str| (is_given(ours) && is_given(theirs)).then(|| ours == theirs);
-    let uetr = agrees(&ids.uetr, &their_ids.uetr);
-    let has_tx_id = agrees(&ids.transaction_id, &their_ids.transaction_id) == Some(true)
-        && asked_date(theirs) == Some(draft.date);
+    let [own, other] = [&draft.entry, theirs].map(|entry| draft.it.part.rules.banks.parties(entry));
+    if let Some(link) = draft.entry.link.as_ref().filter(|_| own.has_payer_of(&other)) {
+        let is_of_payment =
+            theirs.link.iter().any(|it| it.key == link.key && it.relation() == Relation::Returns);
+        let their_id = draft.division.shares.first().and_then(|(paid, _)| id_of_return(theirs, paid));
+        let found = of_returns(&ids.instruction_id, their_id, own.pays_like(&other), is_imported(theirs));
+        return if is_of_payment { found } else { Kinship::None };
+    }
+    let is_payment =
+        matches!(theirs.kind(), Kind::Payment | Kind::Hold | Kind::Post) && own.has_payer_of(&other);
+    let Some(their_ids) = theirs.references.as_ref().filter(|_| is_payment) else { return Kinship::None };
+    let has_tx_id = shares_tx_id(draft, ids, theirs);
+    let found = match agrees(&ids.uetr, &their_ids.uetr) {
+        // A cover may go to another bank than its payment. If it goes to the same one, the program's entry may be this very cover.
+        Some(true) if draft.it.part.kind == MessageType::Pacs009 && !own.has_payee_of(&other) => {
+            Kinship::Similar
+        }
+        Some(true) if draft.it.part.kind == MessageType::Pacs009 && is_cover(draft.it.xml) => {
+            Kinship::Doubtful
+        }
+        Some(true) => Kinship::Twin,
+        None if has_tx_id && own.pays_like(&other) => Kinship::Twin,
+        _ if has_tx_id => Kinship::Similar,
+        _ => Kinship::None,
+    };
+    let is_released = |fate: &v1::Fate| {
+        matches!(fate.state(), State::Voided | State::Expired) && fate.partly_posted == Some(false)
+    };
+    match stored.fate.as_ref().is_some_and(is_released) {
+        true if found >= Kinship::Doubtful => Kinship::Released,
+        true => Kinship::None,
+        false => found,
+    }
+}
+
+fn shares_tx_id(draft: &Draft<'_>, ids: &v1::References, theirs: &v1::Entry) -> bool {
+    theirs.references.iter().any(|it| agrees(&ids.transaction_id, &it.transaction_id) == Some(true))
+        && asked_date(theirs) == Some(draft.date)
+}
+
+/// The kinship of a payment with an imported entry, whose key and payload tell more than a program's.
+fn of_imported(draft: &Draft<'_>, ids: &v1::References, stored: &v1::StoredEntry) -> Option<Kinship> {
+    let (ours, theirs, banks) = (&draft.entry, stored.entry.as_ref()?, &draft.it.part.rules.banks);
+    let their_ids = theirs.references.as_ref()?;
+    let (uetr, has_tx_id) = (agrees(&ids.uetr, &their_ids.uetr), shares_tx_id(draft, ids, theirs));
     // A bank may give a repetition a new UETR, but it passes the customer's own reference on unchanged.
     let has_own_ids =
         uetr == Some(false) && agrees(&ids.end_to_end_id, &their_ids.end_to_end_id) == Some(false);
     // A file may give one TxId to all its payments, so this case is decided without reading the entry any further.
-    let amount = |entry: &v1::Entry| entry.postings.first().map(|posting| posting.amount);
+    let amount = |entry: &v1::Entry| entry.postings.first().map(|it| (it.amount, it.currency.clone()));
     if uetr == Some(false)
         && has_tx_id
         && (has_own_ids || amount(ours) != amount(theirs))
-        && Key::parse(&theirs.key)
-            .is_some_and(|(key, _)| key == Key::by_uetr(draft.kind, draft.payer, &their_ids.uetr))
+        && Key::parse(&theirs.key)?.0
+            == Key::by_uetr(draft.it.part.kind, draft.it.debited_agent, &their_ids.uetr)
     {
-        return Kinship::SharesTxId;
+        return Some(Kinship::SharesTxId);
     }
-    let Some(paid) = (uetr == Some(true) || has_tx_id).then(|| Paid::of(stored.clone())).flatten() else {
-        return Kinship::None;
-    };
+    let paid = (uetr == Some(true) || has_tx_id).then(|| Paid::of(stored.clone()))??;
     // A branch that has its own account now may have used that of its head office.
-    let keyed = paid.kind_by_key(draft.payer);
-    let is_of_sender = (keyed.is_some() || banks.participant(draft.payer) == banks.owner(&paid.debited))
-        && keyed.or_else(|| paid.message_type(banks)).is_none_or(|kind| kind == draft.kind);
-    let pays_alike = ours.postings.iter().all(|it| (it.amount, &it.currency) == (paid.minor_units, &paid.currency))
-            && [draft.payee, draft.addressee].iter().any(|bank| banks.owns(bank, &paid.credited))
-            // The parties of a pacs.009 are banks, which have several names.
-            && (draft.kind == MessageType::Pacs009 || matches!(details::compare(draft.text, draft.columns, theirs), Details::Same | Details::Unknown));
-    match uetr {
-        _ if !is_of_sender => Kinship::None,
+    let keyed = paid.kind_by_key(draft.it.debited_agent);
+    if keyed.is_none() && banks.participant(draft.it.debited_agent) != banks.owner(&paid.debited) {
+        return None;
+    }
+    let has_payee =
+        [draft.it.credited_agent, draft.it.addressed[1]].iter().any(|bank| banks.owns(bank, &paid.credited));
+    if keyed.or_else(|| paid.message_type(banks)).is_some_and(|kind| kind != draft.it.part.kind) {
+        let is_ours = draft.it.part.kind == MessageType::Pacs009;
+        return (uetr == Some(true)).then(|| {
+            match if is_ours { Kept::Element(draft.it.xml) } else { Kept::of_entry(theirs) } {
+                _ if !has_payee || Mutant::TransferTakenForCover.is_planted() => Kinship::Cover,
+                Kept::Element(transfer) if is_cover(transfer) => Kinship::Cover,
+                Kept::Element(_) => Kinship::Twin,
+                _ => Kinship::Doubtful,
+            }
+        });
+    }
+    // The parties of a pacs.009 are banks, which have several names.
+    let may_have_customers = || {
+        draft.it.part.kind == MessageType::Pacs009
+            || matches!(draft.details(theirs), Details::Same | Details::Unknown)
+    };
+    Some(match uetr {
         Some(true) => Kinship::Twin,
         None if keyed.is_some() => Kinship::Twin,
-        _ if pays_alike && !has_own_ids => Kinship::Doubtful,
+        _ if amount(ours) == amount(theirs) && has_payee && !has_own_ids && may_have_customers() => {
+            Kinship::Doubtful
+        }
         _ => Kinship::SharesTxId,
-    }
+    })
+}
+
+/// Why a draft is rejected for an entry of this kinship, if it is.
+pub(super) fn rejection(draft: &Draft<'_>, stored: &v1::StoredEntry, kinship: Kinship) -> Option<Cause> {
+    let mut their_ids = stored.entry.iter().flat_map(|entry| &entry.references);
+    Some(match (kinship, draft.entry.link.is_some()) {
+        (Kinship::Twin, false) => Cause::Twin,
+        (Kinship::Twin, true) => Cause::ReturnedById,
+        _ if kinship != Kinship::Doubtful || draft.it.is_confirmed() => return None,
+        (_, true) => Cause::ReturnedAlike,
+        _ if their_ids.any(|ids| agrees(&ids.uetr, draft.it.uetr) == Some(true)) => Cause::TwinOrCover,
+        _ => Cause::TwinOrBranch,
+    })
+}
+
+/// Why a draft is rejected that the ledger has refused for the entry `first`. None: it may use that entry's reference again.
+pub(super) fn judge_refusal(draft: &Draft<'_>, first: &v1::StoredEntry) -> Option<Cause> {
+    let (kinship, theirs) = (kinship(draft, first), first.entry.clone().unwrap_or_default());
+    let banks = &draft.it.part.rules.banks;
+    let [own, other] = [&draft.entry, &theirs].map(|entry| banks.parties(entry));
+    let may_repeat = match draft.entry.link.as_ref().zip(theirs.link.as_ref()) {
+        // A payment and its cover are returned separately.
+        Some((ours, theirs)) => {
+            !own.has_payer_of(&other)
+                || ours.key != theirs.key && [ours, theirs].iter().all(|it| Key::parse(&it.key).is_some())
+        }
+        // Before the payment rules, a payee that paid the fee made a claim, too.
+        None if kinship == Kinship::None => {
+            other.is_fee()
+                || !own.has_payer_of(&other)
+                    && other.payees.iter().any(|it| banks.owns(draft.it.debited_agent, it.account))
+        }
+        None => true,
+    };
+    rejection(
+        draft,
+        first,
+        if may_repeat && !draft.repeats.contains(&first.seq) { kinship } else { Kinship::Twin },
+    )
 }
 
 /// What some entries mean for a draft.
 #[derive(Debug, PartialEq)]
-pub(super) enum Finding<'s> {
-    Known(&'s v1::StoredEntry),
+pub(super) enum Finding {
+    Known(Outcome),
     Duplicate(Cause),
-    /// It may be sent with the suffix of this attempt.
-    Free(u8),
-    /// The same, but 0.3.0 took it for a duplicate.
-    FreeSinceRelease(u8),
+    /// It may be sent with the suffix of this attempt. These entries, by seq, are akin to it all the same.
+    Free(u8, Vec<(Kinship, u64)>),
 }
 
 /// Judges a draft by entries that share a mark or a key with it. Its own entry comes first, so a first answer stays.
-pub(super) fn judge<'s>(draft: &Draft<'_>, entries: &[&'s v1::StoredEntry], banks: &Banks) -> Finding<'s> {
-    let own = entries.iter().filter_map(|stored| {
+pub(super) fn judge(draft: &Draft<'_>, entries: &[&v1::StoredEntry]) -> Finding {
+    let own = Vec::from_iter(entries.iter().filter_map(|stored| {
         let (_, attempt) = Key::parse(&stored.entry.as_ref()?.key).filter(|(key, _)| *key == draft.key)?;
-        Some((attempt, holder(draft, stored, banks), *stored))
-    });
-    let own: Vec<_> = own.collect();
-    if let Some((.., stored)) = own.iter().find(|(_, holder, _)| *holder == Holder::Same) {
-        return Finding::Known(stored);
+        Some((attempt, by_holder(draft, stored)))
+    }));
+    let outcomes = own.iter().filter_map(|(_, outcome)| outcome.as_ref());
+    match outcomes.min_by_key(|it| (!it.is_known, it.verdict.cause() == Some(Cause::KeyTaken))) {
+        Some(Outcome { verdict: Verdict::Unrecorded(cause), .. }) => return Finding::Duplicate(*cause),
+        Some(known) => return Finding::Known(known.clone()),
+        None => {}
     }
-    for (found, cause) in [(Holder::Changed, Cause::ChangedRow), (Holder::Other, Cause::KeyTaken)] {
-        if own.iter().any(|(_, holder, _)| *holder == found) {
-            return Finding::Duplicate(cause);
-        }
+    let mut kin = Vec::from_iter(entries.iter().map(|stored| (kinship(draft, stored), *stored)));
+    kin.retain(|(kinship, _)| *kinship != Kinship::None);
+    let closest = kin.iter().max_by_key(|(kinship, _)| *kinship);
+    let free = (draft.attempt..=LAST_ATTEMPT).find(|attempt| own.iter().all(|(taken, _)| taken != attempt));
+    match (closest.and_then(|(kinship, stored)| rejection(draft, stored, *kinship)), free) {
+        (None, Some(attempt)) => Finding::Free(attempt, kin.iter().map(|(it, by)| (*it, by.seq)).collect()),
+        (cause, _) => Finding::Duplicate(cause.unwrap_or(Cause::KeysUsedUp)),
     }
-    let as_free = match entries.iter().map(|stored| kinship(draft, stored, banks)).max() {
-        Some(Kinship::Twin) => return Finding::Duplicate(draft.as_duplicate()),
-        Some(Kinship::Doubtful) if !draft.is_confirmed => {
-            return Finding::Duplicate(if draft.entry.link.is_some() {
-                Cause::ReturnedAlike
-            } else {
-                Cause::TwinOrBranch
-            });
-        }
-        Some(Kinship::SharesTxId) if !draft.is_confirmed => Finding::FreeSinceRelease,
-        _ => Finding::Free,
-    };
-    let free = (draft.attempt..=LAST_ATTEMPT).find(|attempt| own.iter().all(|(taken, ..)| taken != attempt));
-    free.map_or(Finding::Duplicate(Cause::KeysUsedUp), as_free)
 }
 
 #[cfg(test)]
-mod tests {
-    use tercet_iso20022::message::MessageType::{Pacs008, Pacs009};
-    use tercet_iso20022::message::Transaction;
-    use tercet_proto::canonical::BusinessDate;
-
-    use super::super::claims::void;
-    use super::super::entries::{example_draft as draft, example_terms};
-    use super::super::input::{Instruction, example};
-    use super::*;
-    use crate::participants::example_banks;
-
-    fn stored(entry: v1::Entry, is_refused: bool) -> v1::StoredEntry {
-        v1::StoredEntry {
-            entry: Some(entry),
-            refused: is_refused.then(Default::default),
-            ..Default::default()
-        }
-    }
-
-    #[test]
-    fn only_a_refused_entry_of_another_message_leaves_the_next_suffix() {
-        type Change = fn(&mut v1::Entry);
-        let saved_again: Change = |entry| entry.payload = "<a/>".into();
-        let other_account: Change = |entry| entry.postings[1].account = "b-1".into();
-        let other_bank: Change = |entry| entry.postings[1].account = "c".into();
-        let other_amount: Change = |entry| entry.postings.iter_mut().for_each(|posting| posting.amount += 1);
-        let other_date: Change = |entry| entry.business_date = "2026-01-04".into();
-        // Our message and theirs, how their entry differs, and what it is if it is booked and if it is refused.
-        for (ours, theirs, change, expected) in [
-            ("M", "M", saved_again, [Holder::Same, Holder::Same]),
-            ("M", "M", other_account, [Holder::Same, Holder::Same]),
-            ("M", "M", other_bank, [Holder::Other, Holder::Other]),
-            ("M", "M", other_amount, [Holder::Other, Holder::Other]),
-            ("M", "M", other_date, [Holder::Other, Holder::Rejected]),
-            ("M", "N", saved_again, [Holder::Other, Holder::Rejected]),
-            ("", "M", saved_again, [Holder::Other, Holder::Rejected]),
-            ("", "", other_amount, [Holder::Other, Holder::Rejected]),
-        ] {
-            let [ours, Draft { mut entry, .. }] = [ours, theirs].map(|id| draft(Pacs008, id, example()));
-            change(&mut entry);
-            let found = [false, true]
-                .map(|is_refused| holder(&ours, &stored(entry.clone(), is_refused), &example_banks()));
-            assert_eq!(found, expected, "{entry:?}");
-        }
-    }
-
-    #[test]
-    fn a_booked_payment_repeats_by_its_uetr_or_its_date_and_tx_id() {
-        let booked = draft(
-            Pacs008,
-            "M",
-            Transaction { uetr: "u", end_to_end_id: "E", xml: "<CdtTrfTxInf/>", ..example() },
-        );
-        for (kind, debited_agent, uetr, tx_id, day, repeats) in [
-            (Pacs008, "AAAACNBJ", "", "T1", 5, true),
-            (Pacs008, "AAAACNBJ002", "u", "T2", 6, true),
-            (Pacs008, "1001", "", "T1", 5, true),
-            (Pacs008, "AAAACNBJ", "v", "T2", 5, false),
-            (Pacs008, "AAAACNBJ", "", "T1", 6, false),
-            (Pacs008, "AAAACNBJ001", "u", "T1", 5, false),
-            (Pacs008, "CCCCCNGZ", "u", "T1", 5, false),
-            (Pacs009, "AAAACNBJ", "u", "T1", 5, false),
-            (Pacs009, "1001", "u", "T1", 5, false),
-            (Pacs009, "AAAACNBJ", "v", "T1", 5, false),
-        ] {
-            let date = BusinessDate::parse(&format!("2026-01-0{day}"));
-            let ours = draft(
-                kind,
-                "N",
-                Transaction { debited_agent, uetr, tx_id, date, end_to_end_id: "E", ..example() },
-            );
-            let is_free = |is_refused| {
-                judge(&ours, &[&stored(booked.entry.clone(), is_refused)], &example_banks())
-                    == Finding::Free(1)
-            };
-            assert_eq!((is_free(false), is_free(true)), (!repeats, true), "{ours:?}");
-            assert!(
-                !repeats || ours.marks().any(|mark| booked.marks().any(|other| other == mark)),
-                "{ours:?}"
-            );
-        }
-    }
-
-    #[test]
-    fn another_uetr_or_branch_may_use_a_tx_id_for_another_payment() {
-        let booked = stored(draft(Pacs008, "M", Transaction { uetr: "u", ..example() }).entry, false);
-        // Its bank, UETR and payee, and the findings without and with the operator's word.
-        for (debited_agent, uetr, credited_agent, expected) in [
-            ("AAAACNBJ", "v", "CCCCCNGZ", [Finding::FreeSinceRelease(1), Finding::Free(1)]),
-            ("AAAACNBJ", "v", "BBBBCNSH", [Finding::Duplicate(Cause::TwinOrBranch), Finding::Free(1)]),
-            ("AAAACNBJ002", "", "CCCCCNGZ", [Finding::FreeSinceRelease(1), Finding::Free(1)]),
-            ("AAAACNBJ002", "", "BBBBCNSH", [Finding::Duplicate(Cause::TwinOrBranch), Finding::Free(1)]),
-            (
-                "AAAACNBJ002",
-                "u",
-                "CCCCCNGZ",
-                [Finding::Duplicate(Cause::Twin), Finding::Duplicate(Cause::Twin)],
-            ),
-            ("AAAACNBJ", "", "CCCCCNGZ", [Finding::Duplicate(Cause::Twin), Finding::Duplicate(Cause::Twin)]),
-        ] {
-            let ours = draft(Pacs008, "N", Transaction { debited_agent, uetr, credited_agent, ..example() });
-            let found = [false, true].map(|is_confirmed| {
-                judge(&Draft { is_confirmed, ..ours.clone() }, &[&booked], &example_banks())
-            });
-            assert_eq!(found, expected, "{ours:?}");
-        }
-        // Each message type has its own TxIds, as 0.3.0 knew, too.
-        let mut cover = draft(Pacs009, "N", Transaction { uetr: "v", ..example() });
-        cover.entry.postings.iter_mut().for_each(|posting| posting.amount += 1);
-        assert_eq!(judge(&cover, &[&booked], &example_banks()), Finding::Free(1));
-    }
-
-    #[test]
-    fn a_first_answer_stays_and_a_rejected_payment_can_be_resent_eight_times() {
-        let sent = |id, attempt, is_refused| {
-            let mut draft = draft(Pacs008, id, example());
-            draft.set_attempt(attempt);
-            stored(draft.entry, is_refused)
-        };
-        let ours = draft(Pacs008, "M", example());
-        let rejected: Vec<_> = (1..=9).map(|attempt| sent("N", attempt, true)).collect();
-        let resent = [sent("M", 1, true), sent("N", 2, false)];
-        for (entries, expected) in [
-            (&resent[..], Finding::Known(&resent[0])),
-            (&resent[1..], Finding::Duplicate(Cause::KeyTaken)),
-            (&[stored(void((ours.key, 1), ours.date), false)], Finding::Free(2)),
-            (&rejected[..8], Finding::Free(9)),
-            (&rejected, Finding::Duplicate(Cause::KeysUsedUp)),
-        ] {
-            assert_eq!(judge(&ours, &Vec::from_iter(entries), &example_banks()), expected);
-        }
-    }
-
-    #[test]
-    fn a_return_without_an_id_repeats_one_of_the_same_payment_and_amount() {
-        let banks = example_banks();
-        let back = |message_id, return_id, key: &str, minor_units| {
-            let back = Instruction::plain(Transaction { return_id, ..example() });
-            let mut terms = example_terms(&back);
-            terms.amount.minor_units = minor_units;
-            Draft::of_return(message_id, &back, terms, &Paid { key: key.into(), ..Paid::default() }, &banks)
-        };
-        let booked = stored(back("M", "R1", "p", 30).entry, false);
-        for (ours, expected) in [
-            (back("M", "R1", "p", 30), Finding::Known(&booked)),
-            (back("N", "R1", "p", 30), Finding::Duplicate(Cause::KeyTaken)),
-            (back("N", "", "p", 30), Finding::Duplicate(Cause::ReturnedAlike)),
-            (back("N", "R2", "p", 30), Finding::Free(1)),
-            (back("N", "", "q", 30), Finding::Free(1)),
-            (back("N", "", "p", 31), Finding::Free(1)),
-        ] {
-            assert_eq!(judge(&ours, &[&booked], &banks), expected, "{ours:?}");
-        }
-    }
-}
+mod tests;

@@ -7,24 +7,28 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
-use tercet_iso20022::message::{Transaction, minor_units};
+use tercet_iso20022::message::minor_units;
+use tercet_iso20022::write::forward;
 use tercet_proto::canonical::{BusinessDate, Sha256};
 use tercet_proto::client::ClientError;
 use tercet_proto::v1;
-use tercet_proto::v1::append_request::OnRefusal;
+
 use tercet_proto::v1::entry::Kind;
 
 use super::books::Books;
 use super::claims::WantedMarks;
 use super::entries::{Draft, Terms};
 use super::history::{History, has_only_position, message_mark};
-use super::input::Part;
+use super::input::{Instruction, Part};
 use super::keys::Key;
 use super::originals::Paid;
+use super::payload::asked_date;
 use super::slots::MAX_DRAFTS;
-use super::twins::{Holder, holder};
+use super::twins::by_holder;
 use crate::failure::Failure;
 use crate::participants::bank_name;
+use crate::records::{IMPORT_DEFINITION, IMPORT_MESSAGE};
+use crate::text::hex;
 
 /// A message whose payments all have references is searched for by the keys of so many positions.
 const SEARCHED_POSITIONS: usize = 4;
@@ -58,6 +62,32 @@ fn shares<'a>(books: &Books<'_>, at: usize, part: &'a Part<'_>) -> Vec<Share<'a>
     shares.into_values().collect()
 }
 
+/// The key of the note that names the definition of an imported payment's message.
+pub(crate) fn definition_key(payment: &v1::Entry) -> Option<String> {
+    let message_id = Some(&payment.references.as_ref()?.message_id).filter(|id| !id.is_empty())?;
+    let key = Key::of(&[&payment.postings.first()?.account, &asked_date(payment)?.to_string(), message_id]);
+    Some(format!("{IMPORT_DEFINITION}-{}", hex(&key.0)))
+}
+
+/// That note, for a payment that has come in another version than it is delivered in. Its return has to name that version.
+pub(super) fn definition(books: &Books<'_>, draft: &Draft<'_>) -> Option<v1::Entry> {
+    let message =
+        draft.it.part.message().filter(|_| books.has_payment_rules && draft.entry.link.is_none())?;
+    let delivered = forward::definition(draft.it.part.kind);
+    let name = Some(message.type_name()).filter(|name| name.len() == delivered.len() && name != delivered)?;
+    Some(note(definition_key(&draft.entry)?, books.calendar.today?, name.into()))
+}
+
+fn note(key: String, date: BusinessDate, payload: bytes::Bytes) -> v1::Entry {
+    v1::Entry {
+        key,
+        kind: Kind::Note.into(),
+        business_date: date.to_string(),
+        payload,
+        ..v1::Entry::default()
+    }
+}
+
 /// The indexes of the messages that must book nothing.
 pub(super) async fn changed(
     books: &Books<'_>,
@@ -72,8 +102,7 @@ pub(super) async fn changed(
     } else if !shares.is_empty() {
         let keys = shares.iter().flat_map(|share| {
             let part = &parts[share.part];
-            let key =
-                |position| Key::by_position(part.kind(), share.bank, share.date, part.id(), position).text(1);
+            let key = |position| Key::by_position(part, share.bank, share.date, position).text(1);
             (1..=SEARCHED_POSITIONS.min(part.len() + 1)).map(key)
         });
         let keys: Vec<String> = keys.collect();
@@ -84,21 +113,18 @@ pub(super) async fn changed(
     let (mut notes, mut hashes, mut seen) = (Vec::new(), HashMap::new(), HashMap::new());
     for share in &shares {
         let part = &parts[share.part];
-        let key = Key::of_message(part.kind(), &books.banks.participant(share.bank), share.date, part.id());
+        let key = Key::by_position(part, &books.banks.participant(share.bank), share.date, 0);
         if !changed.contains(&share.part)
             && *seen.entry(key).or_insert(share.has_positions) != share.has_positions
         {
             changed.insert(share.part);
         }
         if share.unrecorded > 0 && !changed.contains(&share.part) {
-            let note = v1::Entry {
-                key: format!("{}-{:032x}", crate::records::IMPORT_MESSAGE, u128::from_be_bytes(key.bytes())),
-                kind: Kind::Note.into(),
-                business_date: books.calendar.entry_date(share.date).to_string(),
-                payload: hashes.entry(share.part).or_insert_with(|| hash(part)).clone(),
-                ..v1::Entry::default()
-            };
-            notes.push((share.part, note));
+            let (key, hash) = (
+                format!("{IMPORT_MESSAGE}-{}", hex(&key.0)),
+                hashes.entry(share.part).or_insert_with(|| hash(part)),
+            );
+            notes.push((share.part, note(key, books.calendar.entry_date(share.date), hash.clone())));
         }
     }
     changed.extend(append_notes(books, &notes).await?);
@@ -116,7 +142,7 @@ async fn compare_with_entries(
     let mut by_message: HashMap<&str, Vec<usize>> = HashMap::new();
     for (at, share) in shares.iter().enumerate() {
         let (id, family) =
-            (parts[share.part].id(), banks.family(banks.account(share.bank).unwrap_or_default()));
+            (parts[share.part].id.as_str(), banks.family(banks.account(share.bank).unwrap_or_default()));
         let kinds = [true].into_iter().chain(share.has_positions.then_some(false));
         seqs.extend(
             kinds.flat_map(|by_position| history.seqs(message_mark(&family, share.date, id, by_position))),
@@ -139,15 +165,15 @@ async fn compare_with_entries(
                 Some(it) if by_position => {
                     share.unrecorded = share.unrecorded.saturating_sub(1);
                     let terms = Terms::of(&it, &books.calendar, &books.currencies);
-                    let draft =
-                        terms.and_then(|terms| Draft::of_payment(part.kind(), part.id(), &it, terms, banks));
-                    draft.is_ok_and(|draft| holder(&draft, &stored, banks) == Holder::Same)
+                    let draft = terms.and_then(|terms| Draft::of_payment(&it, terms));
+                    draft
+                        .is_ok_and(|draft| by_holder(&draft, &stored).is_some_and(|outcome| outcome.is_known))
                 }
                 Some(_) => true,
                 None => {
                     !by_position && (!share.has_positions || stored.refused.is_some())
                         || banks.participant(share.bank) != banks.owner(&paid.debited)
-                        || paid.message_type(banks).is_some_and(|kind| kind != part.kind())
+                        || paid.message_type(banks).is_some_and(|kind| kind != part.kind)
                 }
             };
             changed.extend((!is_kept).then_some(share.part));
@@ -158,7 +184,7 @@ async fn compare_with_entries(
 }
 
 fn indexes_by_key(part: &Part<'_>) -> HashMap<Key, usize> {
-    let key = |it: &Transaction<'_>| Some(Key::of_payment(part.kind(), part.id(), it, it.date?));
+    let key = |it: &Instruction<'_>| Some(Key::of_payment(it, it.debited_agent, it.date?));
     part.transactions().enumerate().filter_map(|(at, it)| Some((key(&it)?, at))).collect()
 }
 
@@ -197,7 +223,7 @@ async fn append_notes(
         let distinct = notes.iter().take(MAX_DRAFTS).take_while(|(_, note)| keys.insert(&note.key)).count();
         let (request, rest) = notes.split_at(distinct);
         let entries = request.iter().map(|(_, note)| note.clone()).collect();
-        let receipts = books.append(entries, OnRefusal::Record).await?;
+        let receipts = books.append_notes(entries).await?;
         for ((part, note), receipt) in request.iter().zip(receipts) {
             // After a cut-off, the same note may have another date.
             let is_ours = |stored: v1::StoredEntry| stored.entry.is_some_and(|it| it.payload == note.payload);
@@ -225,9 +251,7 @@ mod tests {
             let saved = tempfile::NamedTempFile::new().unwrap();
             std::fs::write(&saved, format!("<FICdtTrf>{header}{first}{second}</FICdtTrf>")).unwrap();
             let file = InputFile { path: saved.path().into(), bytes: 0, is_passed_over: false };
-            let parts = Reader::new(&crate::context::Quiet, Default::default(), Rules::default())
-                .read(&file)
-                .unwrap();
+            let parts = Reader::new(&crate::context::Quiet, Rules::default()).read(&file).unwrap();
             assert_eq!(indexes_by_key(&parts[0]).len(), 2);
             hash(&parts[0])
         };

@@ -71,6 +71,21 @@ fn layout(kind: MessageType) -> &'static Layout {
     }
 }
 
+/// The rules by which transactions are written. A file that is written again follows those of its first time.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy)]
+pub enum Edition<'a> {
+    /// Those of 0.4.0, which may lose the instructed agent.
+    First,
+    /// The instructed agent is kept if it is a branch of the receiver. Otherwise it follows as free text, unless it is one of `houses`.
+    Second { houses: &'a [String] },
+}
+
+/// Whether a text is a bank's name, or the BIC of one of its branches.
+fn is_bank_or_branch(text: &str, bank: &str) -> bool {
+    text.strip_prefix(bank).is_some_and(|rest| rest.is_empty() || rest.len() == 3 && passes_for_bic(text))
+}
+
 /// A payment or return as the journal has it.
 #[derive(Debug, Clone, Copy)]
 pub struct Booked<'a> {
@@ -101,7 +116,7 @@ impl<'a> Booked<'a> {
     }
 
     /// Names both banks and the date.
-    fn address(&self, element: &mut Element<'a>, removed: &mut Texts) {
+    fn address(&self, edition: Edition<'_>, element: &mut Element<'a>, removed: &mut Texts) {
         if !element.has("InstgAgt") {
             element.set(agent("InstgAgt", self.from));
         }
@@ -110,7 +125,16 @@ impl<'a> Booked<'a> {
             |text: &str| text.strip_prefix(self.to).is_some_and(|rest| matches!(rest, "" | "XXX"));
         let names_receiver =
             |name: &str| element.child(name).is_some_and(|agent| agent.has_text(&is_receiver));
-        if names_receiver("InstdAgt") {
+        let instructs = |bank: &str| {
+            element
+                .child("InstdAgt")
+                .is_some_and(|agent| agent.has_text(&|text| is_bank_or_branch(text, bank)))
+        };
+        let (is_receiver_named, keeps_instructed) = match edition {
+            Edition::First => (false, false),
+            Edition::Second { houses } => (instructs(self.to), !houses.iter().any(|house| instructs(house))),
+        };
+        if is_receiver_named || names_receiver("InstdAgt") {
             return;
         }
         // The payment has passed the intermediaries up to the bank that gets it now.
@@ -119,6 +143,9 @@ impl<'a> Booked<'a> {
         for [name, account] in &rules::INTERMEDIARIES[..passed] {
             element.children.retain(|child| child.name != *name);
             element.take(account, removed);
+        }
+        if keeps_instructed {
+            element.take("InstdAgt", removed);
         }
         element.set(agent("InstdAgt", self.to));
     }
@@ -142,8 +169,14 @@ impl<'a> Booked<'a> {
     }
 
     /// Addresses a transaction, and writes it. None: a required element cannot be written.
-    fn written(&self, kind: MessageType, mut element: Element<'a>, mut removed: Texts) -> Option<String> {
-        self.address(&mut element, &mut removed);
+    fn written(
+        &self,
+        edition: Edition<'_>,
+        kind: MessageType,
+        mut element: Element<'a>,
+        mut removed: Texts,
+    ) -> Option<String> {
+        self.address(edition, &mut element, &mut removed);
         self.complete(kind, &mut element, &mut removed);
         let (text, is_whole) = self.valid_text(kind, &element)?;
         if is_whole && removed.is_empty() {
@@ -212,6 +245,20 @@ pub fn customers(element: &str) -> Option<Vec<(&'static str, String)>> {
     Some(found)
 }
 
+/// Whether a pacs.009's element is a cover payment, which names the customers' transfer that it covers.
+#[doc(hidden)]
+#[must_use]
+pub fn is_cover(element: &str) -> bool {
+    Element::parse(element).is_some_and(|payment| payment.child("UndrlygCstmrCdtTrf").is_some())
+}
+
+/// The name of the definition in which messages of a type are written.
+#[doc(hidden)]
+#[must_use]
+pub fn definition(kind: MessageType) -> &'static str {
+    layout(kind).definition.name
+}
+
 fn agent<'a>(name: &'a str, bank: &'a str) -> Element<'a> {
     let path = if passes_for_bic(bank) { "FinInstnId/BICFI" } else { "FinInstnId/ClrSysMmbId/MmbId" };
     Element::parent(name, vec![Element::leaf(path, member_id(bank))])
@@ -228,6 +275,16 @@ fn kind_of(payment: &Element<'_>) -> Option<MessageType> {
 ///
 /// None: the original is no such element, or the amount has too many digits.
 pub fn payment(booked: &Booked<'_>, kind: impl FnOnce() -> MessageType) -> Option<(MessageType, String)> {
+    payment_in(Edition::First, booked, kind)
+}
+
+/// [`payment`] in any edition.
+#[doc(hidden)]
+pub fn payment_in(
+    edition: Edition<'_>,
+    booked: &Booked<'_>,
+    kind: impl FnOnce() -> MessageType,
+) -> Option<(MessageType, String)> {
     let mut element = Element::parse(booked.original).filter(|it| it.name == "CdtTrfTxInf")?;
     let kind = kind_of(&element).unwrap_or_else(kind);
     element.set(booked.amount("IntrBkSttlmAmt"));
@@ -236,7 +293,7 @@ pub fn payment(booked: &Booked<'_>, kind: impl FnOnce() -> MessageType) -> Optio
         ids.set(Element::leaf("UETR", booked.references.uetr.as_str()));
     }
     ids.set(Element::leaf("ClrSysRef", booked.seq.to_string()));
-    Some((kind, booked.written(kind, element, Texts::new())?))
+    Some((kind, booked.written(edition, kind, element, Texts::new())?))
 }
 
 /// The transaction that gives back a payment, which it names as the paying bank has sent it. `why` is the reason if there is no original.
@@ -248,6 +305,22 @@ pub fn payment_return<'a>(
     kind: MessageType,
     why: &'a str,
 ) -> Option<String> {
+    // Without the definition in which the payment was sent, the return may name it.
+    let quoted = Element::parse(back.original);
+    let quoted = quoted.as_ref().and_then(|it| it.child("OrgnlGrpInf")).map(|it| it.text_of("OrgnlMsgNmId"));
+    let is_named = |name: &&str| name.starts_with(kind.name()) && name.len() == definition(kind).len();
+    payment_return_in(Edition::First, back, paid, quoted.filter(is_named).unwrap_or(definition(kind)), why)
+}
+
+/// [`payment_return`] in any edition. `definition` is that in which the payment was sent, such as `pacs.008.001.13`.
+#[doc(hidden)]
+pub fn payment_return_in<'a>(
+    edition: Edition<'_>,
+    back: &Booked<'a>,
+    paid: &Booked<'a>,
+    definition: &str,
+    why: &'a str,
+) -> Option<String> {
     let mut element = if back.original.is_empty() {
         let reason = vec![Element::leaf("Rsn/Cd", "NARR"), Element::leaf("AddtlInf", why)];
         Element::parent("TxInf", vec![Element::parent("RtrRsnInf", reason)])
@@ -256,16 +329,11 @@ pub fn payment_return<'a>(
     };
     let removed = take_whole_amounts(&mut element, back);
     let ids = paid.references;
-    // The journal does not keep a payment's version. The return may name it.
-    let is_named =
-        |name: &&str| name.starts_with(kind.name()) && name.len() == layout(kind).definition.name.len();
-    let named = element.child("OrgnlGrpInf").map(|group| group.text_of("OrgnlMsgNmId")).filter(is_named);
-    let definition = named.unwrap_or(layout(kind).definition.name).to_owned();
     element.children.retain(|child| child.name != "OrgnlGrpInf");
     if !ids.message_id.is_empty() {
         let names = vec![
             Element::leaf("OrgnlMsgId", ids.message_id.as_str()),
-            Element::leaf("OrgnlMsgNmId", definition),
+            Element::leaf("OrgnlMsgNmId", definition.to_owned()),
         ];
         element.set(Element::parent("OrgnlGrpInf", names));
     }
@@ -289,7 +357,7 @@ pub fn payment_return<'a>(
     for party in parties.into_iter().filter(|it| PARTIES.contains(&it.name) && it.texts() > 0) {
         element.child_mut("OrgnlTxRef").set(party);
     }
-    back.written(MessageType::Pacs004, element, removed)
+    back.written(edition, MessageType::Pacs004, element, removed)
 }
 
 /// If an entry is only a share of its return, takes out the amounts of the whole, which a bank would otherwise book once for each share.

@@ -1,0 +1,140 @@
+//! Why a transaction is not booked, and what its bank is told. The bank reads each sentence, so none names a balance or a limit.
+//!
+//! Invariant: what a later import may book is pending; a rejection whose reason may pass is recorded, so that it stays.
+
+use tercet_proto::reason::Reason;
+
+/// How an answer is kept from changing.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Finality {
+    /// It is not: a later import decides.
+    Pending,
+    /// The rejection follows from the file, or from an entry under the transaction's own key.
+    Lasting,
+    /// The reason for the rejection may pass, so a NOTE records it.
+    Recorded,
+}
+
+/// The codes of the rejections that are recorded. The journal stores their places.
+pub(super) const RECORDED_CODES: [&str; 5] = ["AM05", "AG01", "AG03", "AGNT", "AM03"];
+
+const BOOKED: &str = "a payment with this UETR, or this date and TxId, is booked already";
+const OF_0_3_0: &str =
+    "version 0.3.0 may have answered it so, and its bank may have sent it again since under other references";
+
+macro_rules! causes {
+    ($($variant:ident: $finality:ident, $code:literal, $sentence:expr $(, doubt: $doubt:expr)?;)*) => {
+        /// See the module's description.
+        #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+        pub(super) enum Cause {
+            $($variant,)*
+            /// It was rejected with the code that has this place in [`RECORDED_CODES`].
+            RejectedBefore(u8),
+            /// The journal has refused it for good.
+            Refused(Reason),
+            /// The journal has refused it without recording that.
+            NotTaken(Reason),
+        }
+
+        impl Cause {
+            /// Its finality, its ISO 20022 code, and a sentence.
+            pub(super) fn answer(self) -> (Finality, &'static str, &'static str) {
+                match self {
+                    $(Self::$variant => (Finality::$finality, $code, $sentence),)*
+                    Self::RejectedBefore(place) => (
+                        Finality::Recorded,
+                        RECORDED_CODES.get(usize::from(place)).unwrap_or(&"NARR"),
+                        "it was rejected before, and stays rejected; if it is not paid, send it under a new MsgId or id",
+                    ),
+                    Self::Refused(reason) => of_refusal(reason),
+                    Self::NotTaken(reason) => (Finality::Pending, "NARR", reason.describe()),
+                }
+            }
+
+            /// Why it may be a true payment all the same, which the operator can confirm.
+            pub(super) const fn doubt(self) -> Option<&'static str> {
+                match self {
+                    $($(Self::$variant => Some($doubt),)?)*
+                    Self::RejectedBefore(_) => Some("its bank has been told so, and may have paid it in another way since"),
+                    _ => None,
+                }
+            }
+        }
+    };
+}
+
+causes! {
+    // The file. A transaction with a fault has a code and a sentence of its own.
+    Fault: Lasting, "FF01", "the transaction is malformed";
+    Announcement: Lasting, "AG03", "SttlmMtd COVE, or ADV, only announces a payment: its cover moves the money";
+    OtherMethod: Lasting, "AG03", "SttlmMtd is none of CLRG, INDA and INGA";
+    Timed: Lasting, "AG03", "settlement is by session, so SttlmTmReq (FrTm, RjctTm, CLSTm) and XpryDtTm cannot be kept";
+    Copy: Lasting, "AG03", "CpyDplct says that the message is only for information";
+    Test: Lasting, "AG03", "BizSvc or TstCode says that the message is a test";
+    Forwarded: Lasting, "RC03", "it has a PrvsInstgAgt, but no InstgAgt that pays";
+    NoBanks: Lasting, "RC03", "a group return needs InstgAgt or InstdAgt";
+    Repeated: Lasting, "AM05", "an earlier transaction of this message has the same reference";
+
+    // The journal's banks, dates and currencies.
+    OtherSender: Recorded, "AG01", "the sender is not the paying bank, and is not declared to act for it";
+    FutureDate: Pending, "DT04", "its business date is not open yet";
+    UnknownPayer: Pending, "DNOR", "the paying bank has no POSITION account";
+    UnknownPayee: Pending, "CNOR", "the receiving bank has no POSITION account";
+    OtherDigits: Lasting, "AM03", "the journal has this currency with other decimals than ISO 4217";
+    CreditLimit: Lasting, "AM23", "it exceeds the receiving bank's limit";
+
+    // Earlier transactions.
+    KeyTaken: Lasting, "AM05", "a transaction with this reference was received before";
+    KeysUsedUp: Lasting, "AM05", "this reference was rejected nine times; a new one is needed";
+    ChangedRow: Pending, "NARR",
+        "a payment with this id, banks and amount is booked and stands, but the row has changed; do not send it again unless it is another payment";
+    ChangedMessage: Lasting, "AM05",
+        "another message with this MsgId was received, and payments lack TxId and UETR: send only what is not booked, under a new MsgId";
+    Twin: Recorded, "AM05", BOOKED;
+    TwinOrBranch: Recorded, "AM05", BOOKED, doubt: "it has another UETR or branch than the booked payment, but the same id, receiving bank and amount";
+    TwinOrCover: Recorded, "AM05", BOOKED, doubt: "one of the two may be the cover of the other, which the journal does not tell";
+    RefusedAsTwin: Recorded, "AM05", BOOKED, doubt: OF_0_3_0;
+    RefusedAsTimed: Recorded, "AG03", "a payment with TillTm may have been refused before, and stays refused", doubt: OF_0_3_0;
+    ReturnedAlike: Recorded, "AM05", "this amount of the payment was returned before; a further return needs an RtrId",
+        doubt: "it cannot be told from a true second return";
+    ReturnedById: Recorded, "AM05", "a return of the payment with this RtrId is booked already";
+    ReturnedMeanwhile: Pending, "NARR", "another return of its payment was booked at the same time; the next import decides this one";
+
+    // The payment of a return.
+    NoPayment: Pending, "NARR", "no booked payment has the references and banks of this return";
+    NoSearch: Pending, "NARR", "the payment has another key, and a search for it needs `tercet level raise`";
+    SeveralPayments: Pending, "NARR", "several booked payments have the references of this return";
+    NotPaid: Recorded, "AGNT", "the returning bank did not receive the payment";
+    NotReturnable: Pending, "NARR", "the payment is not from bank to bank in one currency: its program has to return it";
+    PayerUnknown: Pending, "NARR", "the payment's entry does not tell which of its payers has paid this bank: its program has to return it";
+    NotDivisible: Pending, "NARR", "the payment was posted in parts: return each with its own RtrId, and its seq as OrgnlClrSysRef";
+    WrongMessageId: Pending, "NARR", "the payment with these references came in another message than OrgnlMsgId";
+    WrongMessageType: Pending, "NARR", "the payment with these references is of another type than OrgnlMsgNmId";
+    WrongReference: Pending, "NARR", "the payment has another OrgnlInstrId, OrgnlEndToEndId, OrgnlTxId or OrgnlClrSysRef";
+    WrongAmount: Pending, "NARR", "the payment has another amount or currency than OrgnlIntrBkSttlmAmt or OrgnlTxRef";
+    WrongDate: Pending, "NARR", "the payment has another date than OrgnlIntrBkSttlmDt or OrgnlTxRef";
+    WrongAgent: Pending, "NARR", "the payment has another DbtrAgt or CdtrAgt than OrgnlTxRef";
+    WrongCount: Pending, "NARR", "NbOfTxs is not the number of that message's payments to the returning bank";
+    WrongSum: Pending, "NARR", "the total is not the sum of that message's payments to the returning bank";
+}
+
+fn of_refusal(reason: Reason) -> (Finality, &'static str, &'static str) {
+    let (code, sentence) = match reason {
+        Reason::BusinessDateNotOpen => ("DT04", Cause::FutureDate.answer().2),
+        Reason::LimitExceeded => ("AM04", "it exceeds the paying bank's limit"),
+        Reason::ReversedAlready => ("AM05", "the payment has been returned or reversed already"),
+        Reason::ReversalExceeds => ("AM09", "it is more than what is left of the payment"),
+        Reason::CurrencyUnknown => ("AM03", "the journal does not have this currency"),
+        Reason::AccountClosed => ("AC04", "an account is closed"),
+        Reason::AccountFrozen => ("AC06", "an account is frozen"),
+        Reason::BusinessDateClosed => ("TM01", "its business date is closed"),
+        _ => ("NARR", reason.describe()),
+    };
+    (Finality::Lasting, code, sentence)
+}
+
+impl Cause {
+    pub(super) fn finality(self) -> Finality {
+        self.answer().0
+    }
+}
