@@ -7,6 +7,8 @@ mod placement;
 
 use clap::Args;
 use serde_json::{Value, json};
+use tercet_ledger::level::PAYMENT_RULES;
+use tercet_proto::client::Client;
 use tercet_proto::json::to_json;
 use tercet_proto::v1;
 use tercet_proto::views::{backup, group_of, state, steering, warnings};
@@ -20,6 +22,8 @@ use crate::common::views::{ask_all, groups, leader_of, preference, unsalvaged_js
 
 /// Full name of [`v1::NodeStatus`].
 const NODE_STATUS: &str = "tercet.v1.NodeStatus";
+/// How long the list of journals is waited for. The status of a broken cluster must not wait for it.
+const JOURNALS_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(1);
 
 /// Arguments of `tercet status`.
 #[derive(Debug, Args)]
@@ -49,8 +53,30 @@ pub(crate) async fn status(args: StatusArgs) -> Result<(), Failure> {
     let client = args.endpoint.connect()?;
     let topology = client.topology().await?;
     let advice = level::advice(&topology).map(|advice| format!("\n{advice}")).unwrap_or_default();
-    let views = ask_all(&client, topology.nodes).await;
-    print(&if args.json { to_value(&views)?.to_string() } else { describe(&views) + &advice })
+    let (views, outdated) = tokio::join!(ask_all(&client, topology.nodes), outdated_journals(&client));
+    if args.json {
+        let mut value = to_value(&views)?;
+        value["journals_without_payment_rules"] = json!(outdated);
+        return print(&value.to_string());
+    }
+    let first = if topology.level < PAYMENT_RULES.into() { "once the cluster is at level 5, " } else { "" };
+    let line = |name: &String| {
+        format!(
+            "\nwarning: journal {name} has the unique references of level 4, under which a return of a held payment, or a transfer that is \
+twice in one request, can be paid twice; {first}run `tercet journal amend --journal {name} --unique-references`"
+        )
+    };
+    print(&(describe(&views) + &String::from_iter(outdated.iter().map(line)) + &advice))
+}
+
+/// The journals whose unique references lack the rules of level 5. Empty, too, if the caller may not list journals, or no node does so soon.
+async fn outdated_journals(client: &Client) -> Vec<String> {
+    let listed = tokio::time::timeout(JOURNALS_TIMEOUT, client.list_journals(v1::Consistency::Local)).await;
+    let journals = listed.into_iter().flatten().flatten();
+    journals
+        .filter(|it| it.unique_references_from > 0 && it.payment_rules_from == 0)
+        .map(|it| it.name)
+        .collect()
 }
 
 /// The table, a line for each group's leader, and the nodes' warnings.

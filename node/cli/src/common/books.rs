@@ -90,11 +90,18 @@ async fn wait_until_formed(client: &Client) -> Result<(), ClientError> {
 /// # Errors
 /// LEVEL_REFUSED, or why the cluster cannot be reached.
 pub(crate) async fn ensure_level_four(client: &Client) -> Result<(), Failure> {
+    ensure_level(client, tercet_ledger::level::CLEARING_RULES).await
+}
+
+/// The same for any level.
+///
+/// # Errors
+/// As [`ensure_level_four`].
+pub(crate) async fn ensure_level(client: &Client, needed: u16) -> Result<(), Failure> {
     /// How long a new cluster is given to raise its level, once it has formed.
     const RAISE_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(3);
     wait_until_formed(client).await?;
-    let (needed, deadline) =
-        (tercet_ledger::level::CLEARING_RULES, tokio::time::Instant::now() + RAISE_TIMEOUT);
+    let deadline = tokio::time::Instant::now() + RAISE_TIMEOUT;
     loop {
         match client.topology().await?.level {
             level if level >= needed.into() => return Ok(()),

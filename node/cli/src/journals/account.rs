@@ -18,13 +18,14 @@ use tercet_proto::v1::posting::Side;
 use tercet_proto::v1::{AccountRule, Consistency};
 
 use self::show::{limits_text, list, show};
-use crate::common::books::digits_of;
+use crate::common::books::{digits_of, ensure_level};
 use crate::common::connect::EndpointArgs;
 use crate::common::exit::Failure;
 use crate::common::once::{self, append, is_key_used};
 use crate::common::output::{printable, warn, warn_if_odd};
 use crate::money::parse_amount;
-use tercet_clearing::records::Tie;
+use tercet_clearing::records::{Tie, fee_marking};
+use tercet_ledger::level::PAYMENT_RULES;
 use tercet_replica::data_dir::hex;
 
 /// Full name of [`v1::Account`].
@@ -129,7 +130,10 @@ struct Limits {
 #[command(after_help = "\
 Examples:
   tercet account declare ABCDCNBJ --journal interbank --role position --participant ABCDCNBJ --currency CNY --floor=-1000000.00
-  tercet account declare fees --journal interbank")]
+  tercet account declare deposits --journal interbank
+  tercet account declare SWITCH --journal interbank --role position --participant SWITCH --fees
+
+--fees also declares the empty account tercet-fees:ACCOUNT. To mark an existing account, run `tercet account declare ACCOUNT --fees`.")]
 pub(crate) struct DeclareArgs {
     #[command(flatten)]
     which: Which,
@@ -142,6 +146,9 @@ pub(crate) struct DeclareArgs {
     /// It is an account whose balance is usually a debit
     #[arg(long)]
     debit: bool,
+    /// It collects fees, so a credit to it never makes its participant a payee; never changes. Needs level 5
+    #[arg(long)]
+    fees: bool,
     #[command(flatten)]
     limits: Limits,
 }
@@ -240,27 +247,10 @@ pub(crate) struct ListArgs {
 /// What the cluster refused, or why it cannot be reached.
 pub(crate) async fn account(command: AccountCommand) -> Result<(), Failure> {
     let status = |status: Status| AccountRule { status: status.into(), ..AccountRule::default() };
-    let mut lacks_role = false;
     let (which, rule, limits) = match command {
         AccountCommand::List(args) => return list(args).await,
         AccountCommand::Show(args) => return show(args.which).await,
-        AccountCommand::Declare(args) => {
-            lacks_role = args.role.is_none() && args.participant.is_some();
-            warn_if_odd(args.participant.as_deref().unwrap_or_default());
-            let role = match args.role.unwrap_or(RoleArg::Internal) {
-                RoleArg::Position => Role::Position,
-                RoleArg::Settlement => Role::Settlement,
-                RoleArg::Transit => Role::Transit,
-                RoleArg::Internal => Role::Internal,
-            };
-            let rule = AccountRule {
-                role: role.into(),
-                normal_side: if args.debit { Side::Debit } else { Side::Credit }.into(),
-                participant: args.participant.unwrap_or_default(),
-                ..AccountRule::default()
-            };
-            (args.which, rule, args.limits.currency.is_some().then_some(args.limits))
-        }
+        AccountCommand::Declare(args) => return declare(args).await,
         AccountCommand::Alias(args) => tie(Tie::Alias, args).await?,
         AccountCommand::Delegate(args) => tie(Tie::Delegate, args).await?,
         AccountCommand::Reserve(which) => reserve(which).await?,
@@ -273,30 +263,85 @@ pub(crate) async fn account(command: AccountCommand) -> Result<(), Failure> {
     };
     let client = which.endpoint.connect()?;
     let journal = client.get_journal(&which.journal, Consistency::Linearizable).await?;
-    let limits = limits.map(|limits| limits.parse(&journal)).transpose()?.into_iter().collect();
-    warn_if_odd(&which.account);
-    let entry = entry(&journal, &which, random_key(), AccountRule { limits, ..rule });
-    // Nothing that cannot be read may keep anybody from freezing an account.
-    let receipt = match earlier_receipt(&client, &which, &entry).await.unwrap_or_default() {
-        Some(receipt) => receipt,
-        None => match append(&client, &which.journal, entry.clone()).await {
-            // Somebody else may have just declared the same.
-            Err(error)
-                if error.refusal().is_some_and(|refusal| refusal.reason == Reason::AccountConflict) =>
-            {
-                earlier_receipt(&client, &which, &entry).await?.ok_or(error)?
-            }
-            answer => answer?,
-        },
-    };
-    if lacks_role {
-        warn(&format!(
-            "without --role, {} is an INTERNAL account for ever, and does not count for its participant's position; \
-             an account that does needs --role position",
-            printable(&which.account)
-        ));
-    }
+    let receipt = change((&client, &journal), &which, rule, limits).await?;
     report((&client, &journal), &which, &receipt).await
+}
+
+async fn declare(args: DeclareArgs) -> Result<(), Failure> {
+    let DeclareArgs { mut which, participant, role, debit, fees, limits } = args;
+    let client = which.endpoint.connect()?;
+    let journal = client.get_journal(&which.journal, Consistency::Linearizable).await?;
+    let limits = limits.currency.is_some().then_some(limits);
+    let mut receipt = None;
+    if fees {
+        ensure_level(&client, PAYMENT_RULES).await?;
+    }
+    // Alone, --fees marks an account that exists. A mistyped name must not become an INTERNAL account that collects them.
+    if fees && role.is_none() && participant.is_none() && !debit && limits.is_none() {
+        client.account(&which.journal, &which.account).await?;
+    } else {
+        let lacks_role = role.is_none() && participant.is_some();
+        warn_if_odd(participant.as_deref().unwrap_or_default());
+        let role = match role.unwrap_or(RoleArg::Internal) {
+            RoleArg::Position => Role::Position,
+            RoleArg::Settlement => Role::Settlement,
+            RoleArg::Transit => Role::Transit,
+            RoleArg::Internal => Role::Internal,
+        };
+        let rule = AccountRule {
+            role: role.into(),
+            normal_side: if debit { Side::Debit } else { Side::Credit }.into(),
+            participant: participant.unwrap_or_default(),
+            ..AccountRule::default()
+        };
+        receipt = Some(change((&client, &journal), &which, rule, limits).await?);
+        if lacks_role {
+            warn(&format!(
+                "without --role, {} is an INTERNAL account for ever, and does not count for its participant's position; \
+an account that does needs --role position",
+                printable(&which.account)
+            ));
+        }
+    }
+    if fees {
+        let marking = fee_marking(&which.account);
+        let account = std::mem::replace(&mut which.account, marking);
+        let rule = AccountRule {
+            role: Role::Internal.into(),
+            status: Status::Frozen.into(),
+            ..AccountRule::default()
+        };
+        let marked = change((&client, &journal), &which, rule, None).await;
+        which.account = account;
+        let marked = marked.map_err(|failure| {
+            failure.while_doing("the account exists, but without --fees; repeat the command")
+        })?;
+        receipt.get_or_insert(marked);
+    }
+    report((&client, &journal), &which, &receipt.unwrap_or_default()).await
+}
+
+/// Appends a declaration or a change, unless it is there already.
+async fn change(
+    (client, journal): (&Client, &v1::Journal),
+    which: &Which,
+    rule: AccountRule,
+    limits: Option<Limits>,
+) -> Result<v1::Receipt, Failure> {
+    let limits = limits.map(|limits| limits.parse(journal)).transpose()?.into_iter().collect();
+    warn_if_odd(&which.account);
+    let entry = entry(journal, which, random_key(), AccountRule { limits, ..rule });
+    // Nothing that cannot be read may keep anybody from freezing an account.
+    if let Some(receipt) = earlier_receipt(client, which, &entry).await.unwrap_or_default() {
+        return Ok(receipt);
+    }
+    match append(client, &which.journal, entry.clone()).await {
+        // Somebody else may have just declared the same.
+        Err(error) if error.refusal().is_some_and(|refusal| refusal.reason == Reason::AccountConflict) => {
+            Ok(earlier_receipt(client, which, &entry).await?.ok_or(error)?)
+        }
+        answer => Ok(answer?),
+    }
 }
 
 /// The account that ties a name to a participant. That is for good, so a mistyped participant is refused.
@@ -472,7 +517,9 @@ async fn report(
     };
     let (role, status) =
         (rule.role().as_str_name().to_lowercase(), rule.status().as_str_name().to_lowercase());
+    let collects_fees = client.account(&which.journal, &fee_marking(&which.account)).await.is_ok();
     let by = format!("by seq {} of {}", receipt.seq, printable(&which.journal));
+    let by = if collects_fees { format!("it collects fees; {by}") } else { by };
     let state = if let Some((tie, name)) = Tie::of(&rule) {
         let relation = if tie == Tie::Alias { "is another name of" } else { "may send for" };
         format!("{} {relation} {}; {by}", printable(name), printable(&rule.participant))

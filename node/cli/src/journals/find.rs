@@ -131,7 +131,7 @@ async fn search(
         entries.extend(linking_to(client, journal, &known, dates).await?);
     }
     if !request.from_date.is_empty() {
-        // A POST of the period may have left its references to a hold of an earlier date.
+        // A POST of the period may have left its references to a hold of an earlier date, which a node before 0.5.0 does not follow.
         let before = v1::FindEntriesRequest {
             from_date: String::new(),
             to_date: period.from_date.clone(),

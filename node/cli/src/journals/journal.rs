@@ -3,6 +3,7 @@
 mod dry_run;
 
 use clap::{Args, Subcommand, ValueEnum};
+use tercet_ledger::level::PAYMENT_RULES;
 use tercet_proto::canonical::{encode_entry, sha256};
 use tercet_proto::client::Client;
 use tercet_proto::json::to_json;
@@ -119,6 +120,7 @@ Examples:
   tercet journal amend --journal interbank --hold-timeout 30s
 
 Only the time-out can be changed again. Currencies and session caps need level 2, and the other rules level 4.
+At level 5, --unique-references includes further rules. A journal that has had it since level 4 needs it once more.
 A journal has at most 16 currencies. If all is so already, nothing is appended.")]
 pub(crate) struct AmendArgs {
     #[command(flatten)]
@@ -211,7 +213,7 @@ pub(crate) async fn journal(command: JournalCommand) -> Result<(), Failure> {
                 let why = "the journal exists, but without --plain-names: a node of an older version has ignored that";
                 return Err(Failure::new(Exit::InPart, why));
             }
-            if args.unique_references && journal.unique_references_from == 0 {
+            if args.unique_references && lacks_unique_references(&client, &journal).await? {
                 let amended = append_amendment(
                     &client,
                     &journal,
@@ -262,7 +264,7 @@ async fn amend(args: AmendArgs) -> Result<(), Failure> {
     let amendment = v1::Amendment {
         hold_timeout_seconds: args.hold_timeout.filter(|seconds| *seconds != journal.hold_timeout_seconds),
         release_inherited_holds: suspended > 0,
-        unique_references: args.unique_references && journal.unique_references_from == 0,
+        unique_references: args.unique_references && lacks_unique_references(&client, &journal).await?,
         settle_by_account: args.settle_by_account && journal.settle_by_account_from == 0,
         ..still_to_amend(&journal, args.currencies, args.session_caps).unwrap_or_default()
     };
@@ -281,6 +283,10 @@ async fn amend(args: AmendArgs) -> Result<(), Failure> {
             done += &format!(", which releases {}", counted(suspended, "hold", "holds"));
         }
         journal = client.get_journal(&name, Consistency::Linearizable).await?;
+        if args.unique_references && lacks_unique_references(&client, &journal).await? {
+            let why = format!("{done}, but its leader had not heard of level 5 yet; repeat the command");
+            return Err(Failure::new(Exit::InPart, why));
+        }
         if args.hold_timeout.is_some_and(|seconds| seconds != journal.hold_timeout_seconds) {
             let why =
                 format!("{done}, but the time-out has been changed again; rules: {}", rules_text(&journal));
@@ -297,12 +303,20 @@ async fn amend(args: AmendArgs) -> Result<(), Failure> {
     ))
 }
 
+/// Whether an amendment for unique references would add anything at the cluster's level.
+async fn lacks_unique_references(client: &Client, journal: &v1::Journal) -> Result<bool, Failure> {
+    Ok(journal.unique_references_from == 0
+        || journal.payment_rules_from == 0 && client.topology().await?.level >= PAYMENT_RULES.into())
+}
+
 async fn append_amendment(
     client: &Client,
     journal: &v1::Journal,
     amendment: v1::Amendment,
 ) -> Result<v1::Receipt, Failure> {
-    let may_recur = amendment.hold_timeout_seconds.is_some() || amendment.release_inherited_holds;
+    let may_recur = amendment.hold_timeout_seconds.is_some()
+        || amendment.release_inherited_holds
+        || amendment.unique_references && journal.unique_references_from > 0;
     let mut entry = v1::Entry {
         key: "amendment".to_owned(),
         kind: Kind::Amendment.into(),
@@ -414,7 +428,11 @@ fn rules_text(journal: &v1::Journal) -> String {
         (journal.late() == LateRule::Roll, "late payments roll"),
         (journal.plain_names, "plain names"),
         (journal.session_caps_from > 0, caps.as_str()),
-        (journal.unique_references_from > 0, "unique references"),
+        (journal.payment_rules_from > 0, "unique references"),
+        (
+            journal.unique_references_from > 0 && journal.payment_rules_from == 0,
+            "unique references (of level 4)",
+        ),
         (journal.settle_by_account_from > 0, "settlement by account"),
         (journal.hold_timeout_seconds > 0, timeout.as_str()),
     ];

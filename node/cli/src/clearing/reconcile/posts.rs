@@ -1,18 +1,33 @@
-//! A bank may book as one payment what the journal has as several POSTs of one hold. Pure.
+//! A bank may book as one what the journal has as several entries: the POSTs of a hold, or the shares of a return of them. Pure.
 //!
-//! Invariant: only POSTs of one date are merged, so the sum of each date stays the same.
+//! Invariant: only entries of one date are merged, so the sum of each date stays the same.
 
 use std::collections::HashMap;
 
+use tercet_ledger::payment::{is_given, strongest_reference};
+use tercet_proto::v1::link::Relation;
+
 use super::item::Item;
 
-/// Merges the POSTs of a hold if the file has their reference just once on that date, with their sum.
+/// What the parts of one payment or one return have in common beside their payment's reference: the hold, or the return's id and message.
+fn whole(item: &Item) -> Option<[&str; 3]> {
+    let line = item.posting.as_ref()?;
+    let reference = line.references.as_ref().map_or("", strongest_reference);
+    if let Some(hold) = item.hold_key() {
+        return Some([reference, hold, ""]);
+    }
+    let ids =
+        line.references.as_ref().filter(|_| line.link.iter().any(|it| it.relation() == Relation::Returns))?;
+    let names = [reference, &ids.message_id, &ids.instruction_id];
+    names[1..].iter().any(|name| is_given(name)).then_some(names)
+}
+
+/// Merges such parts if the file has their reference with their sum on that date, and not with the amounts of all of them.
 pub(super) fn merge(file: &[Item], journal: &mut Vec<Item>) {
     let mut payments = HashMap::<_, Vec<usize>>::new();
     for (at, item) in journal.iter().enumerate() {
-        let Some(hold) = item.hold_key() else { continue };
-        let payment =
-            (hold, item.date, item.direction, item.currency.code, &item.references, &item.other_bank);
+        let Some(whole) = whole(item) else { continue };
+        let payment = (whole, item.date, item.direction, item.currency.code, &item.other_bank);
         payments.entry(payment).or_default().push(at);
     }
     let divided: Vec<Vec<usize>> = payments.into_values().filter(|parts| parts.len() > 1).collect();
@@ -39,7 +54,8 @@ pub(super) fn merge(file: &[Item], journal: &mut Vec<Item>) {
                 .into_iter()
                 .find_map(|date| stated.get(&(name, date, item.direction, item.currency.code)))
         });
-        if amounts.is_some_and(|amounts| *amounts == [sum]) {
+        let has_parts = |amounts: &Vec<i128>| parts.iter().all(|at| amounts.contains(&journal[*at].amount));
+        if amounts.is_some_and(|amounts| amounts.contains(&sum) && !has_parts(amounts)) {
             journal[last].amount = sum;
             others.iter().for_each(|at| is_merged[*at] = true);
         }

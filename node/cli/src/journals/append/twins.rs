@@ -1,7 +1,7 @@
 //! Finds a payment that stands twice in one batch.
 //!
 //! The ledger lets the entries of one request share a UETR, as a payment and its fee do. But a batch is only a run of lines, so a repeated
-//! payment in it would escape the journal's unique references.
+//! payment in it would escape unique references that lack the payment rules.
 
 use std::collections::HashMap;
 

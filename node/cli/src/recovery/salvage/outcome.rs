@@ -9,8 +9,10 @@ mod doubts;
 mod timeouts;
 
 use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
 
 use bytes::Bytes;
+use tercet_clearing::participants::Banks;
 use tercet_proto::canonical::{EntryHasher, sha256};
 use tercet_proto::v1;
 use tercet_proto::v1::entry::{Body, Kind};
@@ -70,6 +72,8 @@ pub(super) struct Holders {
     /// It settles a session that holds payments now which it did not hold then.
     pub(super) has_new_payments: bool,
     pub(super) has_unique_references: bool,
+    /// The banks that either history has declared.
+    pub(super) banks: Arc<Banks>,
 }
 
 impl Holders {

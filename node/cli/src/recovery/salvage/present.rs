@@ -3,8 +3,12 @@
 //! Invariant: an entry that cannot be read is never taken for one that is not there.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
+use std::sync::Arc;
 
 use futures::{StreamExt, TryStreamExt, stream};
+use tercet_clearing::house::house_name;
+use tercet_clearing::participants::Banks;
+use tercet_ledger::payment::is_given;
 use tercet_proto::client::{Client, ClientError};
 use tercet_proto::limits::RESERVED_JOURNAL_PREFIX;
 use tercet_proto::reason::Reason;
@@ -52,8 +56,10 @@ enum Topic {
 fn topics(entry: &v1::Entry) -> impl Iterator<Item = Topic> {
     let references =
         entry.references.iter().flat_map(|ids| [&ids.uetr, &ids.transaction_id, &ids.end_to_end_id]);
-    let references =
-        references.filter(|id| !matches!(id.as_str(), "" | "NOTPROVIDED")).cloned().map(Topic::Reference);
+    // The returns of two POSTs may have only their id in common.
+    let return_id =
+        entry.references.iter().filter(|_| entry.kind() == Kind::Reversal).map(|ids| &ids.instruction_id);
+    let references = references.chain(return_id).filter(|id| is_given(id)).cloned().map(Topic::Reference);
     let setting = if let Some(Body::Account(rule)) = &entry.body {
         Some(Topic::Account(rule.account.clone()))
     } else {
@@ -81,6 +87,9 @@ pub(super) struct Journal {
     /// The seqs of the open holds whose time-out is running. Read only if a time-out is lost.
     timing_out: HashSet<u64>,
     has_holes: bool,
+    /// The accounts that the lost history has declared.
+    lost_accounts: Vec<v1::Account>,
+    banks: Arc<Banks>,
 }
 
 impl Journal {
@@ -171,6 +180,10 @@ impl<'a> Present<'a> {
             return;
         };
         journal.others.extend(topics(entry).map(|topic| (topic, Vec::new())));
+        if let Some(Body::Account(rule)) = &entry.body {
+            let rule = Some((**rule).clone());
+            journal.lost_accounts.push(v1::Account { rule, declared_seq: u64::MAX, ..Default::default() });
+        }
         journal
             .posted
             .extend(entry.link.iter().filter(|_| entry.kind() == Kind::Post).map(|link| link.key.clone()));
@@ -225,6 +238,12 @@ impl<'a> Present<'a> {
             }
         }
         self.listed.iter().filter(|((of, _), _)| of == name).for_each(|(_, stored)| journal.note(stored));
+        if journal.others.values().any(|others| !others.is_empty()) {
+            let accounts =
+                [self.client.accounts(name, None).await?, std::mem::take(&mut journal.lost_accounts)]
+                    .concat();
+            journal.banks = Arc::new(Banks::new(&accounts, house_name(&accounts)));
+        }
         self.journals.insert(name.to_owned(), journal);
         Ok(())
     }
@@ -267,6 +286,7 @@ impl<'a> Present<'a> {
             rebooked: rebooked(&entry.key).cloned().collect(),
             may_lack_others: journal.has_holes,
             has_unique_references: journal.settings.unique_references_from > 0,
+            banks: Arc::clone(&journal.banks),
             ..Holders::default()
         };
         if holders.own.as_ref().map_or(has_import_suffix(&entry.key), |own| own.refused.is_some()) {
@@ -295,8 +315,12 @@ impl<'a> Present<'a> {
                 holders.target.as_ref().is_some_and(|hold| journal.timing_out.contains(&hold.seq));
         }
         let hold = holders.target.as_ref().filter(|_| entry.kind() == Kind::Post);
-        let about =
-            topics(entry).chain(hold.and_then(|hold| hold.entry.as_ref()).into_iter().flat_map(topics));
+        // A POST has the references of its hold, also if that is lost and will not be booked.
+        let lost_hold = entry.link.as_ref().filter(|_| entry.kind() == Kind::Post);
+        let lost_hold =
+            lost_hold.and_then(|link| journal.lost.get(&transaction_of(&link.key))).map(|(_, hold)| hold);
+        let about = topics(entry)
+            .chain(hold.and_then(|hold| hold.entry.as_ref()).or(lost_hold).into_iter().flat_map(topics));
         for other in about.filter_map(|topic| journal.others.get(&topic)).flatten() {
             let is_later =
                 journal.old_seq(other).is_none_or(|seq| old.salvaged.seq.is_some_and(|own| seq > own));
@@ -353,6 +377,8 @@ async fn read_journal(client: &Client, settings: v1::Journal) -> Result<(String,
             rebooked,
             timing_out,
             has_holes: false,
+            lost_accounts: Vec::new(),
+            banks: Arc::default(),
         },
     ))
 }

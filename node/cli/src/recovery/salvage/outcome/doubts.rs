@@ -5,6 +5,7 @@
 //!
 //! Invariant: an entry that may have been refused, or may be booked already under another key, is only ever offered as `doubtful`.
 
+use tercet_ledger::payment::{agrees, is_given, return_id, strongest_reference};
 use tercet_proto::text::quote;
 use tercet_proto::v1;
 use tercet_proto::v1::entry::{Body, Kind};
@@ -66,8 +67,8 @@ impl Holders {
         posts.collect::<Vec<_>>().join(", ")
     }
 
-    /// An entry of the new history that may belong to the same return of a held payment. An import divides a return among the POSTs
-    /// by what is left of each, so the two histories may have other targets and amounts for it.
+    /// An entry of the new history that may belong to the same return of a held payment. A return is divided among the POSTs by what is
+    /// left of each, so the two histories may have other targets and amounts for it.
     fn other_share(&self, entry: &v1::Entry) -> Option<&v1::Entry> {
         let (own, link) = (entry.references.as_ref()?, entry.link.as_ref()?);
         let target = self.target.as_ref().and_then(|target| target.entry.as_ref());
@@ -77,50 +78,60 @@ impl Holders {
         {
             return None;
         }
-        let has_id = !matches!(own.instruction_id.as_str(), "" | "NOTPROVIDED");
         let is_same = |ids: &v1::References| {
-            ids.instruction_id == own.instruction_id && (has_id || ids.message_id == own.message_id)
+            ids.instruction_id == own.instruction_id
+                && (is_given(&own.instruction_id) || ids.message_id == own.message_id)
         };
         self.others.iter().filter_map(|other| other.entry.as_ref()).find(|other| {
             other.kind() == Kind::Reversal
                 && (is_imported(&entry.key) || is_imported(&other.key))
                 && other.references.as_ref().is_some_and(is_same)
-                && debits(entry).any(|debit| debits(other).any(|it| it.account == debit.account))
+                && self.banks.parties(entry).has_payer_of(&self.banks.parties(other))
         })
     }
 
-    /// An entry of the new history that may be the same payment or return under another key, and whether the two share a reference that
-    /// a journal can keep unique.
+    /// Whether two returns have the same id. None: one of them has none of its own.
+    fn have_same_return_id(&self, one: &v1::Entry, other: &v1::Entry) -> Option<bool> {
+        let of_target = self.target.iter().flat_map(|it| &it.entry).flat_map(|it| &it.references);
+        let copied = Vec::from_iter(of_target.map(|ids| &*ids.instruction_id));
+        let [one, other] = [one, other].map(|it| return_id(&it.references.as_ref()?.instruction_id, &copied));
+        Some(one? == other?)
+    }
+
+    /// An entry of the new history that may be the same payment or return under another key, and whether the two have a name that a
+    /// journal can keep unique.
     fn duplicate_of(&self, entry: &v1::Entry) -> Option<(&v1::Entry, bool)> {
-        let own = entry.references.as_ref()?;
-        let same = |own: &str, other: &str| own == other && !matches!(own, "" | "NOTPROVIDED");
-        if entry.kind() == Kind::Reversal {
-            let of_payment =
-                self.target.as_ref().and_then(|target| target.entry.as_ref()?.references.as_ref());
-            let is_own_id = of_payment.is_none_or(|ids| ids.instruction_id != own.instruction_id);
-            let has_id = |other: &&v1::Entry| {
-                other.references.as_ref().is_some_and(|ids| same(&own.instruction_id, &ids.instruction_id))
-            };
-            return self
-                .linked(entry, Kind::Reversal)
-                .find(has_id)
-                .filter(|_| is_own_id)
-                .map(|other| (other, true));
-        }
+        let (own, parties) = (entry.references.as_ref()?, self.banks.parties(entry));
         let pays = |entry: &v1::Entry| matches!(entry.kind(), Kind::Payment | Kind::Hold | Kind::Post);
-        self.others
-            .iter()
-            .filter_map(|other| other.entry.as_ref())
-            .filter(|other| pays(entry) && pays(other))
-            .find_map(|other| {
-                let ids = other.references.as_ref()?;
-                let has_payer =
-                    debits(entry).any(|debit| debits(other).any(|it| it.account == debit.account));
-                let has_uetr = has_payer && same(&own.uetr, &ids.uetr);
-                let has_id = same(&own.transaction_id, &ids.transaction_id)
-                    || same(&own.end_to_end_id, &ids.end_to_end_id);
-                (has_uetr || has_id && other.postings == entry.postings).then_some((other, has_uetr))
-            })
+        let others = self.others.iter().filter_map(|other| other.entry.as_ref());
+        let found = others.filter_map(|other| {
+            let (ids, theirs) = (other.references.as_ref()?, self.banks.parties(other));
+            let same = |own, other| agrees(own, other) == Some(true);
+            if !parties.has_payer_of(&theirs) {
+                return None;
+            } else if entry.kind() == Kind::Reversal && other.kind() == Kind::Reversal {
+                let is_linked = self.linked(entry, Kind::Reversal).any(|linked| linked.key == other.key);
+                // The POSTs of one payment have different keys, and a return may be divided among them in another way.
+                let is_held = self.target.iter().flat_map(|it| &it.entry).all(|it| it.kind() == Kind::Post);
+                let has_payment = agrees(strongest_reference(own), strongest_reference(ids));
+                return match self.have_same_return_id(entry, other) {
+                    Some(true) if is_linked || is_held && has_payment != Some(false) => {
+                        Some((other, is_linked))
+                    }
+                    None if is_held && has_payment == Some(true) => {
+                        let may_be_divided = is_imported(&entry.key) != is_imported(&other.key);
+                        (may_be_divided || !is_linked && parties.pays_like(&theirs)).then_some((other, false))
+                    }
+                    _ => None,
+                };
+            }
+            let has_uetr = same(&own.uetr, &ids.uetr);
+            let has_id = same(&own.transaction_id, &ids.transaction_id)
+                || same(&own.end_to_end_id, &ids.end_to_end_id);
+            (pays(entry) && pays(other) && (has_uetr || has_id && parties.pays_like(&theirs)))
+                .then_some((other, has_uetr))
+        });
+        found.reduce(|first, next| if next.1 && !first.1 { next } else { first })
     }
 }
 
@@ -347,8 +358,12 @@ impl Judge {
             );
         }
         earlier.extend(entry.postings.iter().cloned());
-        let is_alike =
-            |other: &v1::Entry| (&other.postings, &other.references) == (&entry.postings, &entry.references);
+        let is_alike = |other: &v1::Entry| {
+            let [own, theirs] = [entry, other].map(|it| holders.banks.parties(it));
+            own.has_payer_of(&theirs)
+                && own.pays_like(&theirs)
+                && holders.have_same_return_id(entry, other) != Some(false)
+        };
         if holders.linked(entry, Kind::Reversal).any(is_alike) {
             return Verdict::doubt(old, format!("{why}. That may be the same return"), verdict.offer(old));
         }
