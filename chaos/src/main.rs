@@ -11,6 +11,7 @@ use clap::{Parser, Subcommand};
 use tercet_chaos::output;
 use tercet_chaos::report::Verdict;
 use tercet_chaos::sim::command::{self as sim, ClearingArgs, MutantsArgs, PlanArgs, ReplayArgs, SimArgs};
+use tercet_chaos::sim::sequences::{SequencesArgs, sequences};
 use tercet_testbed::child::ChildArgs;
 use tracing_subscriber::EnvFilter;
 
@@ -50,6 +51,8 @@ enum Verb {
     Sim(SimArgs),
     /// Simulates a clearing house for each seed: import, delivery and settlement, judged by banks and a central bank
     Clearing(ClearingArgs),
+    /// Runs every short sequence of what can happen to one payment, judged by what its banks meant and were told
+    Sequences(SequencesArgs),
     /// Runs a simulation's fault plan
     Replay(ReplayArgs),
     /// Plants known faults in the code and reports how many seeds each took to be found
@@ -64,7 +67,10 @@ enum Verb {
 fn main() -> ExitCode {
     let verb = Cli::parse().verb;
     // Simulated nodes log thousands of lines a second, so their output is off by default.
-    let usual = if matches!(verb, Verb::Sim(_) | Verb::Clearing(_) | Verb::Replay(_) | Verb::Mutants(_)) {
+    let usual = if matches!(
+        verb,
+        Verb::Sim(_) | Verb::Clearing(_) | Verb::Sequences(_) | Verb::Replay(_) | Verb::Mutants(_)
+    ) {
         "off"
     } else {
         "info"
@@ -83,6 +89,7 @@ fn main() -> ExitCode {
         Verb::Adapter(args) => verbs::clients::serve_adapter(&args),
         Verb::Sim(args) => sim::sim(&args),
         Verb::Clearing(args) => sim::clearing(&args),
+        Verb::Sequences(args) => sequences(&args),
         Verb::Replay(args) => sim::replay(&args),
         Verb::Mutants(args) => sim::mutants(&args),
         Verb::Plan(args) => sim::plan(&args),

@@ -47,6 +47,8 @@ pub mod rejoin;
 pub mod rot;
 mod safe_reader;
 mod second_loss;
+#[doc(hidden)]
+pub mod sequences;
 pub mod standing;
 pub mod takeover;
 mod together;

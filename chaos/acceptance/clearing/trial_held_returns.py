@@ -148,7 +148,7 @@ def delivered(j):
     j.imports(j.back("m", "R1", 100, more=wrap("RtrdInstdAmt Ccy='CNY'", 97) + wrap("CompstnAmt Ccy='CNY'", 3)), leaves=0)
     j.tercet("deliver", "--out", "out")
     (text,) = (path.read_text() for path in (j.dir / "out" / A).glob("*.pacs004.xml"))
-    assert "<CompstnAmt" not in text and "<RtrdInstdAmt" not in text and "whole return, CompstnAmt: 3 CNY" in text, text
+    assert (text.count("<RtrId>"), text.count("<CompstnAmt"), text.count("<RtrdInstdAmt")) == (1, 1, 1), text
 
 
 STORIES = (

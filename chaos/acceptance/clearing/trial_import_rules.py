@@ -103,7 +103,8 @@ def repeats(cluster):
     for day, following in pairwise(days):
         head = journal.head()
         journal.expect([*forms, rows((9, day, A, B, 10, uetr(2))), first], ["RJCT AM05"] * 5 + ["ACSP"] * 2)
-        assert journal.head() == head
+        added = subprocess.check_output([*journal.command("read")[:-1], "--from", str(head)], text=True).splitlines()[1:]
+        assert all(json.loads(line)["entry"]["key"].startswith("import-rejected-") for line in added)
         cut(journal, day, following)
     # The end-to-end id and another day's TxId decide nothing.
     fresh = message("N", pay("1", A, B, 5, date=days[-1]), pay("7", MEMBER, B, 5, date=days[-1]).replace("E7", "E1"))
@@ -190,6 +191,9 @@ def senders(cluster):
     files = [message("N", pay("2", A, C, 5), pay("3", C, A, 1)), rows((4, DAY, A, C, 5)), message("R", back("R", "3", "", "", 1))]
     journal.expect(files, ["RJCT AG01", "ACSP", "RJCT AG01", "RJCT AG01"], "--sender", C)
     journal.run("account", "delegate", C, "--participant", A)
+    journal.expect(files, ["RJCT AG01", "ACSP", "RJCT AG01", "RJCT AG01"], "--sender", C)
+    confirmed = journal.inbox(*files)
+    journal.run("import", confirmed, "--sender", C, *(word for file in confirmed.iterdir() for word in ("--not-repeated", file)))
     journal.expect(files, ["ACSP"] * 4, "--sender", C)
     journal.expect(files[:1], ["ACSP", "RJCT AG01"], "--sender", A)
     assert journal.balances() == {A: -19, C: 19}

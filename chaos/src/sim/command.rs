@@ -429,6 +429,14 @@ pub fn mutants(args: &MutantsArgs) -> Result<Verdict> {
             ))?;
             continue;
         }
+        if super::sequences::MUTANTS.contains(&mutant) {
+            let found = super::sequences::first_to_find(mutant, args.jobs)?;
+            survivors += usize::from(found.is_none());
+            print(found.map_or(format!("{name}: SURVIVES all sequences ({what})"), |by| {
+                format!("{name}: killed ({what}) by {by}")
+            }))?;
+            continue;
+        }
         let mut killed = None;
         let simulation = if house::MUTANTS.contains(&mutant) { run_house } else { run_plan };
         each_seed(0..args.limit, args.jobs, (simulation, Some(mutant)), |outcome| {

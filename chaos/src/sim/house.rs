@@ -14,12 +14,12 @@
 
 mod banks;
 mod central_bank;
-mod connection;
+pub(super) mod connection;
 mod delivering;
 mod holding;
 mod intruder;
-mod opening;
-mod paying;
+pub(super) mod opening;
+pub(super) mod paying;
 mod script;
 mod settling;
 
@@ -247,12 +247,12 @@ pub(super) fn run(seed: u64, trace_file: Option<&Path>) -> anyhow::Result<Tallie
 }
 
 /// An amount in minor units as people type it. Every currency here has two digits.
-fn typed(amount: i64) -> String {
+pub(super) fn typed(amount: i64) -> String {
     format!("{}.{:02}", amount / 100, amount % 100)
 }
 
 /// The files in a folder by name, without hidden ones. A folder that does not exist has none.
-fn files_in(folder: &Path) -> Vec<(String, PathBuf)> {
+pub(super) fn files_in(folder: &Path) -> Vec<(String, PathBuf)> {
     let entries = std::fs::read_dir(folder).into_iter().flatten().flatten();
     let mut files: Vec<_> =
         entries.map(|entry| (entry.file_name().to_string_lossy().into_owned(), entry.path())).collect();

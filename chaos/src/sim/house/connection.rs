@@ -20,9 +20,10 @@ use tokio::time::{sleep, timeout};
 
 use super::House;
 use crate::sim::client::{Answer, Desk, SimLedger, appended_by, made};
+use crate::sim::cluster::Cluster;
 use crate::workload::Ledger;
 
-pub(super) const OPERATORS: [&str; 2] = ["human/op1", "human/op2"];
+pub(in crate::sim) const OPERATORS: [&str; 2] = ["human/op1", "human/op2"];
 pub(super) const WRITER: &str = "svc/gateway";
 pub(super) const DELIVERER: &str = "svc/deliverer";
 pub(super) const ACCESS: &str = "\
@@ -51,7 +52,7 @@ const MORTAL_RUNS: u32 = 3;
 const NOW_S: i64 = 1_767_614_400;
 
 /// One run of a command.
-struct Connection {
+pub(in crate::sim) struct Connection {
     ledger: SimLedger,
     author: Arc<str>,
     topology: v1::TopologyInfo,
@@ -86,26 +87,14 @@ impl House<'_> {
     }
 
     fn connect(&self, author: &str, is_mortal: bool) -> Connection {
-        let common = &self.cluster.common;
-        let voter = |id: &u64| {
-            let zone = &common.topology.node_by_id(*id)?.zone;
-            let site = common.topology.zones.iter().find(|other| other.name == *zone)?.site.clone();
-            Some(v1::NodeInfo { role: "voter".into(), site, ..Default::default() })
-        };
-        let topology = v1::TopologyInfo {
-            nodes: common.voters.iter().filter_map(voter).collect(),
-            level: tercet_replica::level::SPOKEN.into(),
-            ..Default::default()
-        };
         // Short commands make few calls, and long ones many.
         let life = self.draw(3 << self.draw(7)).cast_signed();
+        let connection =
+            Connection::new(self.cluster, author, u32::try_from(self.draw(5)).unwrap_or_default());
         Connection {
-            ledger: self.cluster.ledger(u32::try_from(self.draw(5)).unwrap_or_default(), PATIENCE),
-            author: author.into(),
-            topology,
             life: AtomicI64::new(if is_mortal { life } else { -1 }),
-            killed: Notify::new(),
             nonce: AtomicU64::new(self.draw(u64::MAX / 2)),
+            ..connection
         }
     }
 }
@@ -116,6 +105,29 @@ fn may_pass(failure: &Failure) -> bool {
 }
 
 impl Connection {
+    /// One that is never killed. `client` chooses the node that it asks first.
+    pub(in crate::sim) fn new(cluster: &Cluster, author: &str, client: u32) -> Self {
+        let common = &cluster.common;
+        let voter = |id: &u64| {
+            let zone = &common.topology.node_by_id(*id)?.zone;
+            let site = common.topology.zones.iter().find(|other| other.name == *zone)?.site.clone();
+            Some(v1::NodeInfo { role: "voter".into(), site, ..Default::default() })
+        };
+        let topology = v1::TopologyInfo {
+            nodes: common.voters.iter().filter_map(voter).collect(),
+            level: tercet_replica::level::SPOKEN.into(),
+            ..Default::default()
+        };
+        Self {
+            ledger: cluster.ledger(client, PATIENCE),
+            author: author.into(),
+            topology,
+            life: AtomicI64::new(-1),
+            killed: Notify::new(),
+            nonce: AtomicU64::new(0),
+        }
+    }
+
     /// Repeats a call as the client does, unless the command dies in it.
     async fn call<T, F>(&self, writes: bool, attempt: impl Fn() -> F) -> Result<T, ClientError>
     where

@@ -24,7 +24,7 @@ pub(super) fn entry(key: String, kind: Kind) -> v1::Entry {
     v1::Entry { key, kind: kind.into(), business_date: DATE.into(), ..Default::default() }
 }
 
-pub(super) fn postings([from, to]: [&str; 2], amount: i64, currency: &str) -> Vec<v1::Posting> {
+pub(in crate::sim) fn postings([from, to]: [&str; 2], amount: i64, currency: &str) -> Vec<v1::Posting> {
     let posting = |(account, side): (&str, Side)| v1::Posting {
         account: account.into(),
         side: side.into(),

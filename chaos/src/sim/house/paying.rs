@@ -17,7 +17,7 @@ use crate::sim::cluster::Unmet;
 
 /// The lines of `tercet import --json`.
 #[derive(Default)]
-struct Lines(Vec<serde_json::Value>);
+pub(in crate::sim) struct Lines(pub(in crate::sim) Vec<serde_json::Value>);
 
 impl Listener for Lines {
     fn wants_findings(&self) -> bool {

@@ -1,0 +1,138 @@
+"""A payment is the same one to the ledger, import, delivery and salvage, also across a raise of the level and a takeover.
+
+`tercet-chaos sequences` plays every short story of one payment. These are the stories that need the command line or two histories.
+"""
+
+import base64
+import json
+from contextlib import ExitStack
+
+from kit import Cluster, cases, only_story, wait_for
+from kit.delivery import A, B, C
+from kit.held_payments import UETRS, Switch
+from kit.iso_messages import agent, wrap
+from kit.recovery import Clerk
+from kit.settlement import pay
+
+UETR = UETRS["parts"]
+IDS = wrap("TxId", "T-parts") + wrap("UETR", UETR)
+
+
+def entry(*legs, **more):
+    """A payment with the UETR. A negative amount is a debit."""
+    postings = [{"account": account, "side": "DEBIT" if amount < 0 else "CREDIT", "amount": str(abs(amount)), "currency": "CNY"} for account, amount in legs]
+    return {"kind": "PAYMENT", "postings": postings, "references": {"uetr": UETR}, **more}
+
+
+class House(Switch):
+    def __init__(self, node, dir, name):
+        super().__init__(node, dir, name)
+        self.tercet("journal", "amend", "--unique-references")
+
+    def booked(self, kind):
+        return [one for one in map(json.loads, self.tercet("read")[0].splitlines()) if one["entry"]["kind"] == kind]
+
+    def refund(self, post, id, code=0):
+        target = self.booked("POST")[post]
+        link = {"relation": "RETURNS", "key": target["entry"]["key"], "contentHash": target["contentHash"]}
+        return self.append(pay(B, A, 10_00, kind="REVERSAL", link=link, references={"instructionId": id}), code=code)
+
+    def answer(self, file, *flags):
+        (row,) = map(json.loads, self.tercet("import", file, "--json", *flags, code=(0, 6))[0].splitlines())
+        return f"{row['status']} {row['reason']}".strip()
+
+    def delivered(self, bank):
+        self.tercet("deliver", "--out", "out")
+        return "".join(path.read_text() for path in sorted((self.dir / "out" / bank).iterdir()))
+
+
+def amended_journal(cluster, dir):
+    """`status` names a journal of level 4 until it is amended. Then a return from before counts for all POSTs."""
+    j = House(cluster["a1"], dir, "old")
+    j.hold("parts")
+    j.post(("parts", 50), ("parts", 50))
+    j.refund(0, "R1")
+    wait_for("the raise", lambda: cluster["a1"].command("level", "raise")[0])
+    cluster.raised()
+    assert "tercet journal amend --journal old --unique-references" in j.tercet("status", own=False)[0]
+    for _ in range(2):
+        j.tercet("journal", "amend", "--unique-references")
+        assert json.loads(j.tercet("status", "--json", own=False)[0])["journals_without_payment_rules"] == []
+    assert len(j.booked("AMENDMENT")) == 2
+    assert "KEY_CONFLICT" in j.refund(1, "R1", code=3)
+    j.refund(1, "R2")
+    assert "KEY_CONFLICT" in j.refund(0, "R2", code=3)
+    assert j.paid() == 80
+    j.tercet("verify")
+
+
+def final_rejection(cluster, dir):
+    """A rejection outlives its reason, and needs no folder of answers for that."""
+    j = House(cluster["a1"], dir, "rejected")
+    j.hold("parts")
+    file = j.payment("m", IDS)
+    assert j.answer(file) == "RJCT AM05"
+    (hold,) = j.booked("HOLD")
+    j.append({"kind": "VOID", "link": {"relation": "VOIDS", "key": "parts", "contentHash": hold["contentHash"]}})
+    assert (j.answer(file), j.paid()) == ("RJCT AM05", 0)
+    assert (j.answer(file, "--not-repeated", file), j.answer(file), j.paid()) == ("ACSP", "ACSP", 100)
+
+
+def fees(cluster, dir):
+    """Whoever pays the fee, the payee learns whom to credit, and may pass the payment on."""
+    forms = {"payer": [(A, -100_30), (B, 100_00), ("FEES", 30)], "payee": [(A, -100_00), (B, 100_00), (B, -30), ("FEES", 30)]}
+    for name, legs in forms.items():
+        j = House(cluster["a1"], dir, f"fee-of-{name}")
+        j.tercet("account", "declare", "FEES", "--role", "position", "--participant", "SWITCH", "--currency", "CNY", "--fees")
+        j.append(entry(*legs, payload=base64.b64encode(b"credit account 6200001").decode()))
+        assert "credit account 6200001" in j.delivered(B)
+        onward = wrap("PmtId", IDS) + wrap("IntrBkSttlmAmt Ccy='CNY'", 100) + agent("DbtrAgt", B) + agent("CdtrAgt", C)
+        assert j.answer(j.message("onward", "FIToFICstmrCdtTrf", wrap("CdtTrfTxInf", onward))) == "ACSP"
+        assert j.answer(j.payment("again", IDS)) == "RJCT AM05"
+
+
+def senders_words(cluster, dir):
+    """The payee sees the branch that was instructed, and the payer gets a return of the message that it has sent."""
+    j = House(cluster["a1"], dir, "words")
+    file = j.dir / j.payment("m", IDS, more=agent("InstgAgt", A) + agent("InstdAgt", f"{B}123"))
+    file.write_text(file.read_text().replace("<Document>", '<Document xmlns="urn:iso:std:iso:20022:tech:xsd:pacs.008.001.13">'))
+    assert j.answer(file) == "ACSP"
+    assert f"{B}123" in j.delivered(B)
+    assert j.answer(j.give_back("r", UETR, 100)) == "ACSP"
+    assert "<OrgnlMsgNmId>pacs.008.001.13<" in j.delivered(A)
+
+
+def commands(dir):
+    with Cluster(dir / "cluster", start=False) as cluster:
+        cluster.start_all("--form-level", "4").whole()
+        wait_for("level 4", lambda: all(node.levels().level == 4 for node in cluster))
+        for story in (amended_journal, final_rejection, fees, senders_words):
+            story(cluster, dir)
+
+
+def takeover(dir):
+    """A lost payment that was sent again by another channel, or from another account of its bank, waits for a decision."""
+    with ExitStack() as stack:
+        clerk = Clerk(dir, stack)
+        clerk.begin()
+        clerk.backup("run", "--once")
+        by_account, by_file = (Switch(clerk.cluster["a1"], dir, name) for name in ("by-account", "by-file"))
+        by_account.append({"kind": "ACCOUNT", "account": {"account": "A-2", "participant": A, "role": "POSITION"}})
+        clerk.cut_off_remote()
+        by_account.append(entry((A, -100_00), (B, 100_00), key="lost"))
+        by_file.hold("parts")
+        by_file.post(("parts", 60), ("parts", 40))
+        clerk.lose_the_city()
+        by_account.append(entry(("A-2", -100_00), (B, 100_00), key="again"))
+        by_file.tercet("import", by_file.payment("again", IDS))
+        clerk.salvage("--book")
+        assert (by_account.paid(), by_file.paid()) == (100, 100)
+        assert any("lost" in name for name in clerk.undecided()), clerk.undecided()
+
+
+CASES = {case.__name__: case for case in (commands, takeover)}
+
+
+@cases(*CASES, long=["takeover"], flag="--only")
+def trial(dir):
+    only_story(CASES)(dir)

@@ -1,0 +1,116 @@
+//! What can happen to one payment of 100.00 from bank A to bank B, and the kinds of journal in which it happens.
+
+use std::fmt;
+use std::str::FromStr;
+
+use clap::ValueEnum;
+
+/// An event that comes again is a new message or a new key. Only a row is the same row until the date changes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub(super) enum Event {
+    /// The payment arrives as the row of a table.
+    Row,
+    Pacs008,
+    /// As a pacs.009 that is no cover.
+    Pacs009,
+    /// A program books it.
+    Payment,
+    /// A program sends it twice in one request.
+    Twice,
+    Hold,
+    /// A program reserves it as 60.00 and 40.00 in one request.
+    TwoHolds,
+    /// Half of the oldest open hold is posted.
+    Post,
+    /// The oldest open hold is voided.
+    Void,
+    /// All open holds time out.
+    TimeOut,
+    /// B gives back 50.00 as R1, in a file.
+    ReturnFile,
+    /// The same through a program.
+    Return,
+    /// B gives back 100.00 as R2, in a file.
+    ReturnAll,
+    /// A program gives back 10.00 with the payment's own references.
+    Refund,
+    /// B returns 50.00 to bank C, which has not paid it.
+    ReturnToOther,
+    /// B passes the payment on to bank C, under the same UETR.
+    Onward,
+    CutOff,
+    /// All files so far are imported again.
+    Inbox,
+}
+
+impl Event {
+    pub(super) const fn is_paid_by_program(self) -> bool {
+        matches!(self, Self::Payment | Self::Twice | Self::Hold | Self::TwoHolds)
+    }
+}
+
+/// The postings with which programs book the payment.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub(super) enum Legs {
+    Two,
+    PayerFee,
+    PayeeFee,
+    /// The same entry has a payment from bank C to bank D.
+    Shared,
+}
+
+/// Events, and the journal that they happen in.
+#[derive(Debug, Clone)]
+pub(super) struct Sequence {
+    pub(super) has_unique_references: bool,
+    pub(super) legs: Legs,
+    pub(super) events: Vec<Event>,
+}
+
+impl Sequence {
+    /// One for each kind of journal.
+    pub(super) fn empty_ones() -> Vec<Self> {
+        let unique = Legs::value_variants().iter().map(|legs| (true, *legs));
+        let kinds = unique.chain([(false, Legs::Two), (false, Legs::PayeeFee)]);
+        kinds
+            .map(|(has_unique_references, legs)| Self { has_unique_references, legs, events: Vec::new() })
+            .collect()
+    }
+
+    /// Whether its kind of journal gets the longer sequences that begin with a hold and a POST.
+    pub(super) fn explores_holds(&self) -> bool {
+        self.legs == Legs::Two || self.has_unique_references && self.legs != Legs::Shared
+    }
+
+    pub(super) fn followed_by(&self, event: Event) -> Self {
+        Self { events: [&self.events[..], &[event]].concat(), ..*self }
+    }
+}
+
+fn name(value: &impl ValueEnum) -> String {
+    value.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default()
+}
+
+impl fmt::Display for Sequence {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(out, "{} {}", if self.has_unique_references { "unique" } else { "plain" }, name(&self.legs))?;
+        self.events.iter().try_for_each(|event| write!(out, " {}", name(event)))
+    }
+}
+
+impl FromStr for Sequence {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let [journal @ ("unique" | "plain"), legs, events @ ..] =
+            &Vec::from_iter(text.split_whitespace())[..]
+        else {
+            return Err("a sequence is written like this: unique payer-fee hold post return-file".to_owned());
+        };
+        Ok(Self {
+            has_unique_references: *journal == "unique",
+            legs: ValueEnum::from_str(legs, false)?,
+            events: events.iter().map(|event| ValueEnum::from_str(event, false)).collect::<Result<_, _>>()?,
+        })
+    }
+}
