@@ -7,7 +7,7 @@ import base64
 import json
 from contextlib import ExitStack
 
-from kit import Cluster, cases, only_story, wait_for
+from kit import DAY, Cluster, cases, only_story, wait_for
 from kit.delivery import A, B, C
 from kit.held_payments import UETRS, Switch
 from kit.iso_messages import agent, wrap
@@ -86,9 +86,19 @@ def fees(cluster, dir):
         j.tercet("account", "declare", "FEES", "--role", "position", "--participant", "SWITCH", "--currency", "CNY", "--fees")
         j.append(entry(*legs, payload=base64.b64encode(b"credit account 6200001").decode()))
         assert "credit account 6200001" in j.delivered(B)
+        for bank, code in ((A, 0), (C, 5)):
+            books = j.save("books.csv", f"date,uetr,currency,credit,counterparty\n{DAY},{UETR},CNY,100.00,{bank}\n")
+            j.tercet("reconcile", B, books, "--partial", code=code)
         onward = wrap("PmtId", IDS) + wrap("IntrBkSttlmAmt Ccy='CNY'", 100) + agent("DbtrAgt", B) + agent("CdtrAgt", C)
         assert j.answer(j.message("onward", "FIToFICstmrCdtTrf", wrap("CdtTrfTxInf", onward))) == "ACSP"
         assert j.answer(j.payment("again", IDS)) == "RJCT AM05"
+
+
+def batches(cluster, dir):
+    """The lines of a batch are one request by chance, so a second line with a UETR is refused or named."""
+    j = House(cluster["a1"], dir, "batches")
+    assert "same UETR and postings" in j.append(*[entry((A, -100_00), (B, 100_00))] * 2, code=3)
+    assert "same UETR and payer" in j.append(entry((A, -100_00), (B, 100_00)), entry((A, -100_01), (B, 100_01)))
 
 
 def senders_words(cluster, dir):
@@ -106,7 +116,7 @@ def commands(dir):
     with Cluster(dir / "cluster", start=False) as cluster:
         cluster.start_all("--form-level", "4").whole()
         wait_for("level 4", lambda: all(node.levels().level == 4 for node in cluster))
-        for story in (amended_journal, final_rejection, fees, senders_words):
+        for story in (amended_journal, final_rejection, fees, batches, senders_words):
             story(cluster, dir)
 
 

@@ -44,7 +44,7 @@ macro_rules! causes {
                     Self::RejectedBefore(place) => (
                         Finality::Recorded,
                         RECORDED_CODES.get(usize::from(place)).unwrap_or(&"NARR"),
-                        "it was rejected before, and stays rejected; if it is not paid, send it under a new MsgId or id",
+                        "it was rejected before, and stays rejected; its bank may send it under a new MsgId or id",
                     ),
                     Self::Refused(reason) => of_refusal(reason),
                     Self::NotTaken(reason) => (Finality::Pending, "NARR", reason.describe()),
@@ -55,7 +55,7 @@ macro_rules! causes {
             pub(super) const fn doubt(self) -> Option<&'static str> {
                 match self {
                     $($(Self::$variant => Some($doubt),)?)*
-                    Self::RejectedBefore(_) => Some("its bank has been told so, and may have paid it in another way since"),
+                    Self::RejectedBefore(_) => Some("that bank may have paid it in another way since"),
                     _ => None,
                 }
             }

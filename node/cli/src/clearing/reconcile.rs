@@ -10,6 +10,7 @@ mod facts;
 mod item;
 mod names;
 mod pairs;
+mod parties;
 mod posts;
 mod report;
 mod rows;
@@ -131,11 +132,13 @@ pub(crate) async fn reconcile(args: ReconcileArgs) -> Result<(), Failure> {
     // A misspelt account, or a list of another year, has nothing in common with the journal either.
     source.is_about_other_banks &= !names.is_unknown && !period.dates.is_empty();
     books.names = names;
+    parties::complete(&client, &args.journal, &source.items, &mut books.items).await?;
     resolve_banks(&mut source, &mut books);
     posts::merge(&source.items, &mut books.items);
     let mut result = compare(&source, &books);
     if result.differences.iter().any(|difference| difference.kind == Kind::MissingInJournal) {
-        let nearby = fetch.nearby(&books).await?;
+        let mut nearby = fetch.nearby(&books).await?;
+        parties::complete(&client, &args.journal, &source.items, &mut nearby).await?;
         books.items.extend(nearby);
         resolve_banks(&mut source, &mut books);
         result = compare(&source, &books);
