@@ -6,6 +6,7 @@
 //! | `sources` | replays the logs of each epoch, and says whether they can lack entries |
 //! | `present` | looks the lost entries up in the cluster |
 //! | `outcome` | compares what the two histories have made of an entry (pure) |
+//! | `sent` | finds what was settled, sealed or delivered without a receipt (pure) |
 //! | `survey` | judges all lost entries, request by request |
 //! | `list`, `forecast` | write lines for `tercet append`, and predict what the accounts will refuse |
 //! | `decide`, `book`, `close` | `--book`: what needs a decision (pure), the appends, and the report to the cluster |
@@ -27,6 +28,7 @@ mod list;
 mod outcome;
 mod present;
 mod repeat;
+mod sent;
 mod sources;
 mod summary;
 mod survey;

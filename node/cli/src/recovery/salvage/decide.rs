@@ -108,7 +108,9 @@ impl Decisions {
         let is_accepted = self.accepts(old);
         match old.salvaged.evidence {
             Evidence::Refused if verdict.outcomes.is_none() => return Action::Ignore,
-            Evidence::NotAcknowledged if !self.accept.contains(&name_of(old)) => return Action::Ignore,
+            Evidence::NotAcknowledged if !verdict.was_sent_out && !self.accept.contains(&name_of(old)) => {
+                return Action::Ignore;
+            }
             _ => {}
         }
         // The commands give a repeated settlement or seal its old key.
@@ -177,6 +179,7 @@ impl Decisions {
                 "its request had conditions about the lost history, so its sender has to decide again",
                 "--accept",
             ),
+            _ if verdict.was_sent_out => ask(old, &why, "--accept"),
             Some(flag) => ask(old, &why, flag),
             None => Action::Book(Box::new(entry.clone())),
         }

@@ -100,6 +100,8 @@ pub(super) struct Verdict {
     pub(super) doubtful: Option<v1::Entry>,
     /// The journal has its effect already, though not the entry itself.
     pub(super) is_moot: bool,
+    /// No client has a receipt for it, but the lost history may have settled, sealed or delivered it.
+    pub(super) was_sent_out: bool,
 }
 
 pub(super) fn is_imported(key: &str) -> bool {
@@ -182,7 +184,16 @@ fn outcome_of(stored: &v1::StoredEntry) -> Outcome {
 impl Verdict {
     fn new(now: Now, stored: Option<&v1::StoredEntry>) -> Self {
         let now_seq = stored.map(|stored| stored.seq).filter(|seq| *seq > 0);
-        Self { now, now_seq, outcomes: None, rebook: None, why: None, doubtful: None, is_moot: false }
+        Self {
+            now,
+            now_seq,
+            outcomes: None,
+            rebook: None,
+            why: None,
+            doubtful: None,
+            is_moot: false,
+            was_sent_out: false,
+        }
     }
 
     /// A conflict about an entry that the journal does not have.

@@ -10,6 +10,7 @@ use tercet_replica::succession::salvage::{Evidence, Found, History, SalvageError
 
 use super::outcome::{Judge, Old, Verdict};
 use super::present::{Journal, LOOKUPS, Listed, Present, ensure_shown};
+use super::sent::SentOut;
 use crate::common::exit::Failure;
 use crate::common::output::{hex, utc};
 use crate::common::salvaged::now::Now;
@@ -51,12 +52,16 @@ impl Line {
 /// The entries behind the position. The progress of deliveries is about the lost history; `tercet deliver --last-file` takes its place.
 /// The marks of salvaged holds are left out, too, because each salvage books its own.
 pub(super) fn lost_entries(groups: &[History<'_>]) -> impl Iterator<Item = Result<Old, SalvageError>> {
-    let is_bookkeeping = |old: &Old| {
-        old.entry.kind() == Kind::Note
-            && (is_delivery_key(&old.entry.key) || is_salvaged_hold_key(&old.entry.key))
-    };
-    let entries = groups.iter().flat_map(History::entries_and_refusals).map(|found| found.map(Old::from));
-    entries.filter(move |old| !old.as_ref().is_ok_and(is_bookkeeping))
+    all_lost_entries(groups).filter(|old| !old.as_ref().is_ok_and(is_bookkeeping))
+}
+
+fn all_lost_entries(groups: &[History<'_>]) -> impl Iterator<Item = Result<Old, SalvageError>> {
+    groups.iter().flat_map(History::entries_and_refusals).map(|found| found.map(Old::from))
+}
+
+fn is_bookkeeping(old: &Old) -> bool {
+    old.entry.kind() == Kind::Note
+        && (is_delivery_key(&old.entry.key) || is_salvaged_hold_key(&old.entry.key))
 }
 
 /// Calls `take` with each all-or-nothing request, and with each single entry of other requests, in their order. It gets the journal,
@@ -71,10 +76,14 @@ pub(super) async fn survey(
     let journals = || groups.iter().flat_map(History::journals);
     let kept = journals().filter(|(_, shared)| *shared > 0).map(|(journal, _)| &**journal.name());
     ensure_shown(kept, &|name| present.journals.contains_key(name))?;
-    for old in lost_entries(groups) {
+    let mut sent = SentOut::default();
+    for old in all_lost_entries(groups) {
         let old = old?;
-        judge.foresee(&old);
-        present.foresee(&old);
+        sent.foresee(&old);
+        if !is_bookkeeping(&old) {
+            judge.foresee(&old);
+            present.foresee(&old);
+        }
     }
     for (journal, shared) in journals() {
         present.search(journal.name(), shared).await?;
@@ -91,6 +100,7 @@ pub(super) async fn survey(
         for (mut old, holders) in looked_up.try_collect::<Vec<_>>().await? {
             let dates = present.journals.get(&old.salvaged.journal).map(|journal| &journal.dates);
             let Some(verdict) = judge.decide(&old, dates, &holders) else { continue };
+            let verdict = sent.review(&old, verdict);
             if matches!(old.then, Recorded::Refused { .. }) {
                 old.salvaged.evidence = Evidence::Refused;
             }
