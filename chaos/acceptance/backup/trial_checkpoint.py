@@ -79,6 +79,9 @@ def story(dir, url, env):
         for node in restored:
             restore.run(node, "--node-key-file", node_key, *(["--offload"] if node.name in CITY else []))
             assert {path.suffix for path in node.dir.glob("archive/*/*-*")} == ({".head"} if node.name in CITY else {".unit"})
+        again = ["restore", "run", restore.file, "--node", "a1", "--data-dir", restored["a1"].dir, *restore.key, "--node-key-file", node_key]
+        assert not tercet(*again, "--offload", env=backup.env)["created"]
+        assert "Repeat --offload" in tercet(*again, code=2, env=backup.env)
         os.environ.update(env)
         restored.serve("--key-file", node_key, "--offload", url, "--single-store", "--offload-key-file", backup.key, "--keep-local-days", "0")
         assert_known(restored["a1"], original.receipts)

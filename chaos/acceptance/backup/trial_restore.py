@@ -263,6 +263,11 @@ def killed_restores(operator: Operator, cluster: Named) -> None:
     operator.run(*words, *KEY)
     assert interrupted and list(cluster.dir.glob("killed*")) == [dir]
     operator.run(*words, "--key-file", "wrong.key", code=78)
+    for part in ("archive/*/*", "log/*"):
+        damaged = shutil.copytree(dir, cluster.dir / "damaged-copy")
+        max(damaged.glob(part), key=lambda file: file.stat().st_size).unlink()
+        assert "does not hold what the plan restores" in operator.run(*words[:-1], damaged, *KEY, code=5), part
+        shutil.rmtree(damaged)
     assert "node a1" in operator.run(*words[:4], "a2", *words[5:], *KEY, code=2)
     dir.rename(cluster["a1"].dir)
     # An empty directory, and one that is like a file system of its own.

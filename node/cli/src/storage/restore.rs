@@ -7,6 +7,7 @@
 //! | `planner`, `survey` | replay the point, and find the cut |
 //! | `plan`, `describe` | the plan as a file, and in words |
 //! | `build`, `inherit`, `place` | build a node's directory aside from checkpoints and records, and rename it |
+//! | `recheck` | reads a directory that was built before |
 //! | `drill`, `chains` | rehearse all that, and verify the result |
 //! | `loss`, `fork` | compare that result with the running cluster |
 //!
@@ -24,6 +25,7 @@ mod loss;
 mod place;
 mod plan;
 mod planner;
+mod recheck;
 mod rescue;
 mod sources;
 mod successor;
@@ -37,6 +39,7 @@ use serde_json::json;
 use tercet_backup::{PointName, Repository, Store};
 use tercet_proto::topology::Topology;
 use tercet_replica::identity::{Resting, key};
+use tercet_storage::cipher::WrappingKeys;
 
 use self::inherit::OldUnits;
 use self::place::Place;
@@ -272,7 +275,7 @@ fn run(args: &RunArgs) -> Result<(), Failure> {
     let (store, repository) = (sources.store()?, sources.combined(&args.keys.load())?);
     let is_new = !place::has_node(dir) && build_anew(args, &plan, (&store, &repository), &node_keys)?;
     if !is_new {
-        ensure_restored(args, &plan, &node_keys)?;
+        ensure_restored(args, &plan, &node_keys.load())?;
         place::tidy(dir)?;
     }
     let (entries, is_encrypted) = (plan.kept_and_lost().0, !key::is_plain(dir));
@@ -355,20 +358,20 @@ fn warn_if_grown(repository: &Repository, plan: &Plan) -> Result<(), Failure> {
 }
 
 /// Checks that a node's directory is the one that this command would build.
-fn ensure_restored(args: &RunArgs, plan: &Plan, node_keys: &KeyArgs) -> Result<(), Failure> {
+fn ensure_restored(args: &RunArgs, plan: &Plan, node_keys: &WrappingKeys) -> Result<(), Failure> {
     let dir = &args.data_dir;
-    let Resting { node, cluster_id, .. } = Resting::find(dir)?;
-    let why = if (&node, &cluster_id) != (&args.node, &plan.cluster_id) {
-        let cluster = if cluster_id == plan.cluster_id {
+    let Resting { node, cluster_id, .. } = &Resting::find(dir)?;
+    let why = if (node, cluster_id) != (&args.node, &plan.cluster_id) {
+        let cluster = if *cluster_id == plan.cluster_id {
             "the plan's cluster".into()
         } else {
             format!("another cluster ({cluster_id})")
         };
         format!("it holds node {node} of {cluster}")
-    } else if !node_keys.is_empty() && key::unlock(dir, &node_keys.load())?.is_none() {
+    } else if !node_keys.is_empty() && key::unlock(dir, node_keys)?.is_none() {
         "it was restored without encryption".into()
     } else {
-        return Ok(());
+        return recheck::ensure_whole(dir, node_keys, plan, args.offload);
     };
     Err(Failure::input(format!(
         "--data-dir: {} is not empty: {why}; a restore needs a new or empty directory",
