@@ -15,7 +15,8 @@ use crate::common::catch_up;
 use crate::common::connect::{EndpointArgs, present_epoch};
 use crate::common::exit::{Exit, Failure};
 use crate::common::members::{calls, change_all, changes};
-use crate::common::output::{notice, print};
+use crate::common::output::{notice, print, warn};
+use crate::recovery::abandoned;
 use tercet_replica::epoch::Standing;
 use tercet_replica::identity::{self, Resting};
 
@@ -41,9 +42,12 @@ pub(crate) struct RejoinArgs {
     endpoint: EndpointArgs,
     #[command(flatten)]
     approval: ApprovalArgs,
-    /// Deletes the old directory
+    /// Deletes the old directory, unless a salvage may still need it
     #[arg(long)]
     discard: bool,
+    /// With --discard: deletes it even then, although it may hold the only copies of acknowledged entries
+    #[arg(long, requires = "discard")]
+    unsalvaged: bool,
     /// Then shows the node's progress, and returns when it runs again and has caught up
     #[arg(long)]
     wait: bool,
@@ -66,7 +70,7 @@ async fn rejoin_node(data_dir: &Path, args: &RejoinArgs) -> Result<(), Failure> 
     let is_empty = std::fs::read_dir(data_dir).is_ok_and(|mut entries| entries.next().is_none());
     if let Some(kept) = identity::finish_set_aside(data_dir)? {
         // If the node has run since, `--discard` means its present directory, and nobody has said that this one is not needed.
-        dispose(&kept, args.discard && is_empty)?;
+        dispose(&kept, args.discard && is_empty, args).await?;
     }
     if is_empty {
         if args.wait {
@@ -109,8 +113,8 @@ async fn rejoin_node(data_dir: &Path, args: &RejoinArgs) -> Result<(), Failure> 
         );
     }
     let kept = identity::set_aside(data_dir, own.epoch.number)?;
-    dispose(&kept, args.discard)?;
-    if !args.discard && kept.join("archive").is_dir() {
+    dispose(&kept, args.discard, args).await?;
+    if kept.join("archive").is_dir() {
         notice(&format!(
             "tercet: with `tercet serve --reuse {}` the node fetches only the units that it lacks",
             kept.display()
@@ -126,9 +130,28 @@ async fn rejoin_node(data_dir: &Path, args: &RejoinArgs) -> Result<(), Failure> 
     Ok(())
 }
 
+/// Why old directories may still be needed. None: every history that the cluster tracks is salvaged or written off.
+async fn need_of_salvage(endpoint: &EndpointArgs) -> Option<String> {
+    match async { abandoned::all(&endpoint.connect()?).await }.await {
+        Ok(all) => all
+            .iter()
+            .find(|history| history.is_open())
+            .map(|open| format!("{} is not salvaged yet", open.describe())),
+        Err(failure) => {
+            Some(format!("the cluster does not say whether it is salvaged ({})", failure.message))
+        }
+    }
+}
+
 /// Says where the old directory is, or deletes it.
-fn dispose(kept: &Path, discard: bool) -> Result<(), Failure> {
-    if !discard {
+async fn dispose(kept: &Path, discard: bool, args: &RejoinArgs) -> Result<(), Failure> {
+    let need = if discard && !args.unsalvaged { need_of_salvage(&args.endpoint).await } else { None };
+    if let Some(why) = &need {
+        warn(&format!(
+            "--discard: nothing is deleted, because {why}. Delete the old directory when `tercet recovery status` says that the history is closed"
+        ));
+    }
+    if !discard || need.is_some() {
         notice(&format!("tercet: the old directory is kept in {}", kept.display()));
         return Ok(());
     }
@@ -164,7 +187,15 @@ mod tests {
                 std::fs::write(dir.join("file"), "").expect("written");
             }
             let dir = dir.to_str().expect("a path");
-            let line = ["rejoin", "--data-dir", dir, "--endpoint", "http://127.0.0.1:1", "--discard"];
+            let line = [
+                "rejoin",
+                "--data-dir",
+                dir,
+                "--endpoint",
+                "http://127.0.0.1:1",
+                "--discard",
+                "--unsalvaged",
+            ];
             let done = rejoin(Verb::try_parse_from(line).expect("arguments").args).await;
             assert_eq!(done.is_err(), node_has_run_since, "{done:?}");
             assert_eq!(above.path().join("a1.epoch-1").exists(), node_has_run_since);
