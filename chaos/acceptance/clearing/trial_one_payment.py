@@ -87,7 +87,7 @@ def fees(cluster, dir):
         j.append(entry(*legs, payload=base64.b64encode(b"credit account 6200001").decode()))
         assert "credit account 6200001" in j.delivered(B)
         for bank, code in ((A, 0), (C, 5)):
-            books = j.save("books.csv", f"date,uetr,currency,credit,counterparty\n{DAY},{UETR},CNY,100.00,{bank}\n")
+            books = j.save("books.csv", f"date,uetr,currency,debit,credit,counterparty\n{DAY},{UETR},CNY,,100.00,{bank}\n")
             j.tercet("reconcile", B, books, "--partial", code=code)
         onward = wrap("PmtId", IDS) + wrap("IntrBkSttlmAmt Ccy='CNY'", 100) + agent("DbtrAgt", B) + agent("CdtrAgt", C)
         assert j.answer(j.message("onward", "FIToFICstmrCdtTrf", wrap("CdtTrfTxInf", onward))) == "ACSP"

@@ -121,13 +121,13 @@ class Operator:
         append(node, "unique", entry("rule", AMENDMENT, amendment={"unique_references": True}))
         cut(node)
 
-    def cut_off_remote(self):
+    def cut_off_remote(self, how=None):
         remote = self.cluster["c1"]
         for group in range(self.cluster.groups):
             applied = self.cluster.leader(group).group(group).applied_index
             wait_for("c1 has everything", lambda group=group, applied=applied: (now := remote.group(group)) and now.applied_index >= applied)
             self.cluster.transfer("a1", group)
-        remote.kill()
+        (how or remote.kill)()
 
     def balances(self, journal):
         rows = map(json.loads, self.tercet("balance", "--journal", journal, "--json", *self.endpoint()).stdout.splitlines())

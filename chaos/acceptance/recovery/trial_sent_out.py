@@ -1,20 +1,21 @@
 """What the lost city has instructed or delivered needs a decision, although its sender has no receipt. Its disks are kept until then."""
 
-import json
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
+from functools import partial
 
 import pytest
-from kit import CITY, DAY
+from kit import CITY, Refused, wait_for
 from kit.delivery import A, B, Inbox
-from kit.recovery import Clerk
-from kit.settlement import pay
+from kit.protocol import GEO, PAYMENT
+from kit.recovery import Clerk, entry
 
 
-def unanswered(journal, key):
+def pay_unanswered(journal):
     """A payment of 500 that is booked in the city, and waits in vain for the remote site."""
-    line = json.dumps({"key": key, "businessDate": DAY, **pay(A, B, 500_00)})
-    journal.tercet("append", "--file", "-", "--class", "geo", "--timeout", "2", stdin=line, code=4)
-    assert key in journal.tercet("read")[0]
+    with pytest.raises(Refused):
+        journal.node.client.ask("Append", timeout=2, journal=journal.name, entries=[entry("p", PAYMENT, A, B, 500_00)], durability_class=GEO)
+    wait_for("the city has booked it", journal.paid)
 
 
 @pytest.mark.long
@@ -23,14 +24,15 @@ def trial(dir):
         clerk = Clerk(dir, stack)
         clerk.begin()
         clerk.backup("run", "--once")
-        settled, delivered = journals = [Inbox(clerk.cluster["a1"], dir, name) for name in ("settled", "delivered")]
-        clerk.cut_off_remote()
-        for journal in journals:
-            unanswered(journal, "sent")
+        settled, delivered, _ = journals = [Inbox(clerk.cluster["a1"], dir, name) for name in ("settled", "delivered", "unsent")]
+        # The leaders take class geo until they miss the remote node.
+        clerk.cut_off_remote(how=partial(clerk.cluster.pause, "c1"))
+        with ThreadPoolExecutor() as pool:
+            list(pool.map(pay_unanswered, journals))
+        clerk.cluster.kill("c1")
         settled.close(1)
         settled.tercet("settle", "prepare", 1, "--out", "rtgs", "--anyway")
         delivered.tercet("deliver", "--out", "out", "--class", "city")
-        unanswered(delivered, "unsent")
 
         clerk.cluster.kill(*CITY)
         clerk.cluster["c1"].start().wait_status()
@@ -44,9 +46,10 @@ def trial(dir):
         assert clerk.gather()
 
         clerk.salvage("--book")
-        assert clerk.undecided() == {"settled:sent": "--accept", "delivered:sent": "--accept"}
-        assert [journal.paid() for journal in journals] == [0, 0]
-        clerk.salvage("--book", "--accept", "settled:sent", "--accept", "delivered:sent")
+        assert clerk.undecided() == {"settled:p": "--accept", "delivered:p": "--accept"}
+        assert [journal.paid() for journal in journals] == [0, 0, 0]
+        clerk.salvage("--book", "--accept", "settled:p", "--accept", "delivered:p")
         settled.tercet("settle", "prepare", 1, "--out", "again")
         clerk.salvage("--book", code=0)
-        assert (settled.instructed("again"), delivered.paid()) == (settled.instructed("rtgs"), 500)
+        assert settled.instructed("again") == settled.instructed("rtgs")
+        assert [journal.paid() for journal in journals] == [500, 500, 0]
