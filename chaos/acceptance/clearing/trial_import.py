@@ -156,7 +156,8 @@ def returns_and_late_payments(cluster: Any) -> str:
     key: str = journal.expect([returns, payments], ["ACSP"] * 4 + expected, "--init")[0]["key"]
     assert journal.balances() == {A: -85, B: 85, C: 0}
     # Payments that the booked returns would fit as well.
-    later = [message("C", pay("1", A, B, 40, uetr=uetr[:-1] + "2"), pay("3", A, B, 7, uetr=uetr), root="FICdtTrf")]
+    cover = pay("3", A, B, 7, uetr=uetr).replace("</CdtTrfTxInf>", "<UndrlygCstmrCdtTrf/></CdtTrfTxInf>")
+    later = [message("C", pay("1", A, B, 40, uetr=uetr[:-1] + "2"), cover, root="FICdtTrf")]
     journal.expect([returns, *later], ["ACSP"] * 2 + expected)
     assert journal.balances() == {A: -132, B: 132, C: 0}
     journal.run("day", "cut", "--closing", DAY, "--next", NEXT_DAY)

@@ -66,9 +66,9 @@ class Banks:
         anchor = anchor or rng.choice(["tx_id", "tx_id", "uetr", "position"])
         truth, uetr = next(self.truths), self.new_uetr()
         like = rng.choice(self._invented[-12:]) if self._invented and rng.random() < 0.33 else None
-        if like and like.uetr and (payer, kind, like.uetr) not in self._uetrs:
+        if like and like.uetr and (payer, like.uetr) not in self._uetrs:
             uetr = like.uetr
-        self._uetrs.add((payer, kind, uetr))
+        self._uetrs.add((payer, uetr))
         others = [bank for bank in BANKS if bank != payer]
         line = Line(
             truth,
@@ -83,7 +83,7 @@ class Banks:
             anchor=anchor,
         )
         self._invented.append(line)
-        self._uetrs.add((payer, kind, line.uetr))
+        self._uetrs.add((payer, line.uetr))
         return line
 
     def payments(self, least=2, most=6, **how):

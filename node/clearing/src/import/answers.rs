@@ -75,7 +75,7 @@ fn id_of(part: &Part<'_>) -> String {
         bytes.extend(it.amount.map_or([0; 3], |amount| amount.currency.code));
         asked.update(&bytes);
     }
-    derived_id(&[part.kind.name().as_bytes(), &part.id.as_bytes(), &asked.finalize()])
+    derived_id(&[part.kind.name().as_bytes(), part.id.as_bytes(), &asked.finalize()])
 }
 
 impl<'a> Summary<'a> {

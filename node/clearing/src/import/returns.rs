@@ -226,14 +226,25 @@ async fn one_of<'p>(
 ) -> Result<Result<Vec<&'p Paid>, Cause>, ClientError> {
     payments.sort_by_key(|paid| paid.held.is_some().then_some(paid.seq));
     let first_disagreement = payments.iter().find_map(|paid| paid.disagreement(back));
+    // A repetition that was rejected for its RtrId stays so when a second payment comes to fit it.
+    let mut repeated = Err(Cause::SeveralPayments);
     if payments.len() > 1 || first_disagreement.is_some() {
-        let keys = payments.iter().map(|paid| Key::of_return(&paid.key, back).text(1));
-        let earlier = stream::iter(keys).map(|key| books.entry(key)).buffered(LOOKUPS_IN_FLIGHT);
-        let earlier: Vec<Option<v1::StoredEntry>> = earlier.try_collect().await?;
         // Another return of another payment may have the same RtrId.
         let is_ours = |stored: &v1::StoredEntry| {
             stored.entry.iter().flat_map(|entry| &entry.references).any(|it| it.message_id == back.part.id)
         };
+        let decisive_attempt = async |key: Key| {
+            for attempt in 1..=LAST_ATTEMPT {
+                let stored = books.entry(key.text(attempt)).await?;
+                if stored.iter().all(|it| it.refused.is_none() || is_ours(it)) {
+                    return Ok::<_, ClientError>(stored);
+                }
+            }
+            Ok(None)
+        };
+        let earlier =
+            Vec::from_iter(payments.iter().map(|paid| decisive_attempt(Key::of_return(&paid.key, back))));
+        let earlier: Vec<_> = stream::iter(earlier).buffered(LOOKUPS_IN_FLIGHT).try_collect().await?;
         if let Some(at) = earlier.iter().position(|stored| stored.as_ref().is_some_and(is_ours)) {
             // A refused return may come again with a new date and amount, which may need other POSTs of the same payment.
             let (recorded, is_refused) = (payments[at], earlier[at].iter().any(|it| it.refused.is_some()));
@@ -241,6 +252,12 @@ async fn one_of<'p>(
                 is_refused && paid.is_part_of_same(recorded) && paid.disagreement(back).is_none()
             });
             return Ok(Ok(if payments.is_empty() { vec![recorded] } else { payments }));
+        }
+        let is_booked = |stored: &Option<v1::StoredEntry>| {
+            stored.iter().any(|it| booked_as(it, Kind::Reversal).is_some())
+        };
+        if let Some(at) = earlier.iter().position(is_booked) {
+            repeated = Ok(vec![payments[at]]);
         }
     }
     payments.retain(|paid| paid.disagreement(back).is_none());
@@ -257,7 +274,7 @@ async fn one_of<'p>(
     if !is_one(&payments) {
         payments.retain(|paid| is_given(named.message_id) && paid.references.message_id == named.message_id);
     }
-    Ok(if is_one(&payments) { Ok(payments) } else { Err(Cause::SeveralPayments) })
+    Ok(if is_one(&payments) { Ok(payments) } else { repeated })
 }
 
 #[cfg(test)]
