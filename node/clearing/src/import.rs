@@ -15,7 +15,7 @@
 //! | `init`, `names`, `relays` | how `--init` makes them |
 //! | `keys`, `entries`, `payload` | the entry of a transaction |
 //! | `sources` | the transaction of an entry, for `tercet deliver` |
-//! | `returns`, `groups`, `originals`, `held` | the payments of a return |
+//! | `returns`, `groups`, `originals`, `held`, `paid` | the payments of a return |
 //! | `twins`, `versions`, `rejections` | what repeats a payment or a message, and what was rejected before |
 //! | `details`, `columns`, `repetitions`, `confirmed` | what only looks like a repetition, and what may be one |
 //! | `guard`, `history`, `claims`, `summary` | finds those in the journal, also while another import runs |
@@ -44,6 +44,7 @@ mod input;
 mod keys;
 mod names;
 mod originals;
+mod paid;
 mod payload;
 mod rejections;
 mod relays;
@@ -160,7 +161,7 @@ impl<'a> Import<'a> {
         if order.roll_late {
             books.calendar.roll_closed_days()?;
         }
-        reader.follow(&books);
+        reader.follow(&books.banks, &books.currencies);
         listener.begin(self.bytes());
         let mut report = Report::new(listener);
         books.answers = answers;

@@ -69,6 +69,7 @@ const LAYERS: &[&str] = &[
     "blocking",
     "clock",
     "level",
+    "payment",
     "stderr",
     "log_filter",
     "descriptors",

@@ -3,7 +3,6 @@
 //! Invariants: an answer's name has a hash of what it answers, so it replaces only an earlier answer to the same; its `MsgId` is a hash of
 //! what it says, too, so a bank can tell a repeated answer from a new one.
 
-use std::collections::HashSet;
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
@@ -19,7 +18,7 @@ use tercet_iso20022::write::{WriteError, derived_id};
 use tercet_proto::canonical::Sha256;
 
 use super::files::{ANSWER_ID_DIGITS, CSV_ANSWER, InputFile, XML_ANSWER};
-use super::input::Part;
+use super::input::{Part, Said};
 use super::verdict::Verdict;
 use crate::context::Host;
 use crate::failure::Failure;
@@ -33,15 +32,6 @@ pub(super) struct Answers<'h> {
     host: &'h dyn Host,
     folder: PathBuf,
     envelope: bool,
-}
-
-/// What an earlier answer has said.
-#[derive(Debug)]
-pub(super) struct Said {
-    /// Whether a reason names `TillTm`.
-    pub(super) has_till_time: bool,
-    /// The transactions that were AM05: the positions of a message's, or the lines of a table's.
-    pub(super) duplicates: HashSet<usize>,
 }
 
 /// What an answer says before its transactions.

@@ -98,6 +98,11 @@ impl<'a> Books<'a> {
         })
     }
 
+    /// Whether the journal records the rejections of transactions with this date. Those of a closed date cannot be booked anyway.
+    pub(super) fn records_rejections(&self, date: BusinessDate) -> bool {
+        self.has_payment_rules && self.calendar.today.is_some() && !self.calendar.is_closed(date)
+    }
+
     /// The entry that has a key.
     pub(super) async fn entry(&self, key: String) -> Result<Option<v1::StoredEntry>, ClientError> {
         match once::get(self.client, &self.journal, By::Key(key)).await {

@@ -2,20 +2,12 @@
 
 use std::path::{Path, PathBuf};
 
-use tercet_proto::canonical::sha256;
-
 use super::files::InputFile;
-use super::input::Instruction;
+
 use crate::failure::Failure;
-use crate::text::{hex, printable};
+use crate::text::printable;
 
-/// Tells a transaction from one that comes later under the same file name.
-pub(super) fn digest(it: &Instruction<'_>) -> String {
-    let amount = it.amount.map(|amount| amount.minor_units).unwrap_or_default().to_string();
-    hex(&sha256([&it.part.id, it.tx_id, it.uetr, &amount, it.xml].join("\0").as_bytes())[..4])
-}
-
-/// Files, each with a position in it, or with none for all. A position may have a [`digest`], which is else empty.
+/// Files, each with a position in it, or with none for all. A position may have a digest, which is else empty.
 #[derive(Debug, Default)]
 pub(super) struct Confirmed(Vec<(PathBuf, Option<(usize, String)>)>);
 
@@ -45,10 +37,10 @@ impl Confirmed {
         named.iter().map(parse).collect::<Result<_, _>>().map(Self)
     }
 
-    pub(super) fn has(&self, it: &Instruction<'_>) -> bool {
+    pub(super) fn has(&self, file: &Path, position: usize, digest: impl Fn() -> String) -> bool {
         let is_meant =
-            |(at, named): &(usize, String)| *at == it.position && (named.is_empty() || *named == digest(it));
-        self.0.iter().any(|(path, only)| *path == it.part.file.path && only.as_ref().is_none_or(is_meant))
+            |(at, named): &(usize, String)| *at == position && (named.is_empty() || *named == digest());
+        self.0.iter().any(|(path, only)| path == file && only.as_ref().is_none_or(is_meant))
     }
 }
 

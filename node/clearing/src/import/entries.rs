@@ -14,13 +14,17 @@ use tercet_proto::v1::posting::Side;
 use super::calendar::Calendar;
 use super::causes::Cause;
 use super::details::{self, Details};
-use super::held::{Division, Unnamed};
-use super::input::Instruction;
-use super::keys::{Key, Mark};
-use super::originals::Paid;
+
+use super::input::{Instruction, Part};
+use super::keys::{Key, Mark, is_given};
+use super::paid::{Division, Paid, Unnamed};
 use super::payload::{self, Kept, asked_date};
-use super::slots::PAYLOAD_BYTES;
-use crate::participants::Banks;
+use tercet_iso20022::message::MessageType;
+
+use crate::participants::{Banks, bank_name};
+
+/// A request ends with the entry whose payload reaches this sum.
+pub(super) const PAYLOAD_BYTES: usize = 1 << 20;
 
 /// Maximum number of entries of one return, and that below level 5. They share a request, and each has the payload.
 const MAX_SHARES: usize = 256;
@@ -55,6 +59,44 @@ impl Terms {
         } else {
             Ok(Self { date, entry_date: calendar.entry_date(date), amount })
         }
+    }
+}
+
+/// The keys that depend on a transaction. Like all keys, their bytes never change.
+impl Key {
+    /// The key of a payment that has neither. With the position 0, that of its message as a whole.
+    pub(super) fn by_position(part: &Part<'_>, payer: &str, date: BusinessDate, position: usize) -> Self {
+        Self::of(&[
+            part.kind.name(),
+            &bank_name(payer),
+            "message",
+            &date.to_string(),
+            &part.id,
+            &position.to_string(),
+        ])
+    }
+
+    /// The key of a payment, if `payer` is taken to pay it. The row of a table has no `MsgId`.
+    pub(super) fn of_payment(payment: &Instruction<'_>, payer: &str, date: BusinessDate) -> Self {
+        if !payment.uetr.is_empty() {
+            Self::by_uetr(payment.part.kind, payer, payment.uetr)
+        } else if is_given(payment.tx_id) || payment.part.id.is_empty() {
+            Self::by_tx_id(payment.part.kind, payer, date, payment.tx_id)
+        } else {
+            Self::by_position(payment.part, payer, date, payment.position)
+        }
+    }
+
+    /// The key of a return of the payment that is booked under `payment_key`. The payments of a group return have no positions in it.
+    pub(super) fn of_return(payment_key: &str, back: &Instruction<'_>) -> Self {
+        let kind = MessageType::Pacs004.name();
+        if is_given(back.return_id) {
+            return Self::of(&[kind, payment_key, "return", back.return_id]);
+        }
+        let is_of_group =
+            back.returned.is_some() || back.part.message().is_some_and(|it| it.group_return().is_some());
+        let position = if is_of_group { 0 } else { back.position };
+        Self::of(&[kind, payment_key, "message", &back.part.id, &position.to_string()])
     }
 }
 

@@ -16,7 +16,7 @@ use super::books::{Books, LOOKUPS_IN_FLIGHT};
 use super::causes::Cause;
 use super::held::{self, Payment};
 use super::input::{Group, Instruction};
-use super::originals::Paid;
+use super::paid::Paid;
 use super::returns::is_between;
 
 /// Looks in the 30 business dates up to the return's own.

@@ -20,10 +20,10 @@ use super::books::{Books, LOOKUPS_IN_FLIGHT, detached};
 use super::calendar::plus_days;
 use super::claims;
 use super::entries::{Draft, mark_of_return};
-use super::held::Unnamed;
 use super::history::History;
 use super::input::Instruction;
 use super::keys::{Key, LAST_ATTEMPT};
+use super::paid::Unnamed;
 
 use super::causes::{Cause, Finality};
 use super::repetitions::{self, Fingerprints, Shared};
@@ -247,7 +247,7 @@ impl<'b> Guard<'b> {
         &mut self,
         mut causes: Vec<(&Instruction<'_>, Cause)>,
     ) -> Result<bool, ClientError> {
-        causes.retain(|(it, _)| it.date.is_some_and(|date| !self.books.calendar.is_closed(date)));
+        causes.retain(|(it, _)| it.date.is_some_and(|date| self.books.records_rejections(date)));
         let mut last_seq = None;
         for note in self.history.rejections.notes(&causes) {
             let dated = |date: BusinessDate| v1::Entry { business_date: date.to_string(), ..note.clone() };

@@ -19,37 +19,10 @@ use super::books::{Books, LOOKUPS_IN_FLIGHT};
 use super::causes::Cause;
 use super::input::Instruction;
 use super::keys::{Key, Mark, is_given};
-use super::originals::{Held, Paid};
+use super::paid::{Division, Held, Paid, Shares, Unnamed};
 use super::payload::asked_date;
 use super::twins::{Kinship, id_of_return, of_returns};
 use crate::holds::{booked_as, fill, linked_key, linking_to};
-
-/// How much a return gives back of each entry of its payment, in minor units. The first share gets the return's own key.
-type Shares = Vec<(Paid, i64)>;
-
-/// How a return is booked, and what the earlier returns of a payment with several POSTs mean for it.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct Division {
-    pub(super) shares: Shares,
-    /// Whether the shares were chosen among several POSTs that had enough left. A concurrent return can outdate that choice.
-    pub(super) has_chosen_posts: bool,
-    /// None: the payment is one entry, whose key gives that of the return.
-    pub(super) key: Option<Key>,
-    /// The seqs of the earlier returns that it was compared with.
-    pub(super) compared: Vec<u64>,
-    pub(super) duplicate: Option<Cause>,
-    /// The seq of a program's return that may be the same one.
-    pub(super) similar: Option<u64>,
-    pub(super) unnamed: Option<Unnamed>,
-}
-
-/// A return without RtrId of a held payment. A concurrent import may book an equal one on other POSTs, so the payment is read again once
-/// this return has its claim.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Unnamed {
-    first_post: Paid,
-    pub(super) amount: i64,
-}
 
 impl Unnamed {
     /// The mark that all such returns of this payment and amount claim.

@@ -20,7 +20,7 @@ use super::books::{Books, Dates};
 use super::calendar::plus_days;
 use super::claims::{self, Claims, WantedMarks};
 use super::entries::{self, Draft};
-use super::keys::{Key, Mark, is_given};
+use super::keys::{Key, Mark, has_only_position, is_given};
 use super::payload::asked_date;
 use super::rejections::{self, Rejections};
 use super::repetitions;
@@ -225,15 +225,11 @@ impl<'b> History<'b> {
         &mut self,
         dates: impl Iterator<Item = BusinessDate>,
     ) -> Result<(), Failure> {
-        let Books { calendar, is_indexed, .. } = self.books;
-        let open = dates.filter(|date| calendar.today.is_some() && !calendar.is_closed(*date));
-        let new = open.filter(|date| self.rejections_of.insert(*date));
+        let new =
+            dates.filter(|date| self.books.records_rejections(*date) && self.rejections_of.insert(*date));
         let references = Vec::from_iter(new.map(rejections::reference));
-        let from = calendar.previous.or(calendar.today).filter(|_| !is_indexed);
         for references in references.chunks(MAX_FIND_REFERENCES) {
-            let Some(found) = self.books.find(references, (from, None), 0).await? else {
-                return self.read_dates(self.rejections_of.first().copied() < calendar.today).await;
-            };
+            let found = self.books.find(references, (None, None), 0).await?.unwrap_or_default();
             found.entries.iter().flat_map(|it| &it.entry).for_each(|entry| self.rejections.observe(entry));
         }
         Ok(())
@@ -480,10 +476,6 @@ impl<'r> Batches<'r> {
         let short = asked.iter().filter(|reference| is_short(reference)).count();
         self.most_short = (short * FOUND_ENTRIES / found.max(1)).max(SHORT_REFERENCES);
     }
-}
-
-pub(super) fn has_only_position(tx_id: &str, uetr: &str) -> bool {
-    !is_given(tx_id) && uetr.is_empty()
 }
 
 pub(super) fn message_mark(family: &str, date: BusinessDate, message_id: &str, by_position: bool) -> Mark {

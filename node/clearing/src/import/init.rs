@@ -134,7 +134,7 @@ pub(super) async fn init<'a, 'f>(
     };
     found.iter().try_for_each(ensure_sessions)?;
     let books = Books::of(context, name, found.as_ref(), system.clone()).await?;
-    reader.follow(&books);
+    reader.follow(&books.banks, &books.currencies);
     let survey = Survey::of(context.host, files, reader);
     let mut banks = survey.new_banks(&books.banks);
     if books.banks.len() + banks.len() >= MAX_PARTICIPANTS || survey.banks.len() > 2 * MAX_PARTICIPANTS {

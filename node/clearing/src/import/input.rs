@@ -14,17 +14,19 @@ use tercet_iso20022::write::pacs002::StatusReason;
 use tercet_proto::canonical::{BusinessDate, CurrencySpec};
 use tercet_proto::text::quote;
 
-use super::answers::Said;
-use super::books::Books;
+use std::collections::HashSet;
+
 use super::causes::Cause;
 use super::columns::Columns;
 use super::complete;
 use super::confirmed::Confirmed;
 use super::files::InputFile;
-use super::held::Division;
+use super::paid::Division;
 use super::{Order, route};
 use crate::context::Host;
 use crate::participants::Banks;
+use crate::text::hex;
+use tercet_proto::canonical::sha256;
 
 /// One message, or the table of a file.
 #[derive(Debug)]
@@ -40,6 +42,15 @@ pub(super) struct Part<'f> {
     pub(super) group: Option<Group>,
     /// What its answer from before this import says, once that was needed.
     pub(super) said: OnceLock<Said>,
+}
+
+/// What an earlier answer has said.
+#[derive(Debug)]
+pub(super) struct Said {
+    /// Whether a reason names `TillTm`.
+    pub(super) has_till_time: bool,
+    /// The transactions that were AM05: the positions of a message's, or the lines of a table's.
+    pub(super) duplicates: HashSet<usize>,
 }
 
 #[derive(Debug)]
@@ -99,7 +110,13 @@ impl<'a> Instruction<'a> {
 
     /// Whether the operator has said that it repeats nothing.
     pub(super) fn is_confirmed(&self) -> bool {
-        self.part.rules.confirmed.has(self)
+        self.part.rules.confirmed.has(&self.part.file.path, self.position, || self.digest())
+    }
+
+    /// Tells a transaction from one that comes later under the same file name.
+    pub(super) fn digest(&self) -> String {
+        let amount = self.amount.map(|amount| amount.minor_units).unwrap_or_default().to_string();
+        hex(&sha256([&self.part.id, self.tx_id, self.uetr, &amount, self.xml].join("\0").as_bytes())[..4])
     }
 
     /// The first date on which it may have been imported.
@@ -158,9 +175,8 @@ impl<'f> Reader<'f> {
     }
 
     /// Follows a journal: its banks, and its currencies if ISO 4217 gives them no minor unit.
-    pub(super) fn follow(&mut self, books: &Books<'_>) {
-        self.rules.currencies.clone_from(&books.currencies);
-        self.rules.banks = Arc::clone(&books.banks);
+    pub(super) fn follow(&mut self, banks: &Arc<Banks>, currencies: &[CurrencySpec]) {
+        (self.rules.banks, self.rules.currencies) = (Arc::clone(banks), currencies.to_vec());
         self.kept.iter_mut().for_each(|part| part.rules = self.rules.clone());
     }
 

@@ -8,7 +8,6 @@ pub(super) use tercet_ledger::payment::is_given;
 use tercet_proto::canonical::{BusinessDate, Sha256};
 use tercet_proto::v1;
 
-use super::input::{Instruction, Part};
 use crate::participants::bank_name;
 use crate::records::IMPORTED;
 
@@ -38,41 +37,6 @@ impl Key {
     /// The key of a payment that has a TxId and no UETR.
     pub(super) fn by_tx_id(kind: MessageType, payer: &str, date: BusinessDate, tx_id: &str) -> Self {
         Self::of(&[kind.name(), &bank_name(payer), "tx", &date.to_string(), tx_id])
-    }
-
-    /// The key of a payment that has neither. With the position 0, that of its message as a whole.
-    pub(super) fn by_position(part: &Part<'_>, payer: &str, date: BusinessDate, position: usize) -> Self {
-        Self::of(&[
-            part.kind.name(),
-            &bank_name(payer),
-            "message",
-            &date.to_string(),
-            &part.id,
-            &position.to_string(),
-        ])
-    }
-
-    /// The key of a payment, if `payer` is taken to pay it. The row of a table has no `MsgId`.
-    pub(super) fn of_payment(payment: &Instruction<'_>, payer: &str, date: BusinessDate) -> Self {
-        if !payment.uetr.is_empty() {
-            Self::by_uetr(payment.part.kind, payer, payment.uetr)
-        } else if is_given(payment.tx_id) || payment.part.id.is_empty() {
-            Self::by_tx_id(payment.part.kind, payer, date, payment.tx_id)
-        } else {
-            Self::by_position(payment.part, payer, date, payment.position)
-        }
-    }
-
-    /// The key of a return of the payment that is booked under `payment_key`. The payments of a group return have no positions in it.
-    pub(super) fn of_return(payment_key: &str, back: &Instruction<'_>) -> Self {
-        let kind = MessageType::Pacs004.name();
-        if is_given(back.return_id) {
-            return Self::of(&[kind, payment_key, "return", back.return_id]);
-        }
-        let is_of_group =
-            back.returned.is_some() || back.part.message().is_some_and(|it| it.group_return().is_some());
-        let position = if is_of_group { 0 } else { back.position };
-        Self::of(&[kind, payment_key, "message", &back.part.id, &position.to_string()])
     }
 
     /// The key of a return's share of a further POST. `first_key` is that of its first share, with its suffix.
@@ -122,6 +86,10 @@ impl Mark {
             is_given(&ids.uetr).then(|| Self::of(&["uetr", bank, &ids.uetr])),
         ]
     }
+}
+
+pub(super) fn has_only_position(tx_id: &str, uetr: &str) -> bool {
+    !is_given(tx_id) && uetr.is_empty()
 }
 
 /// Whether an import has made an entry.

@@ -15,42 +15,9 @@ use tercet_proto::v1::posting::Side;
 use super::causes::Cause;
 use super::input::{Instruction, Rules};
 use super::keys::{Key, is_imported};
+use super::paid::Paid;
 use super::payload::{Kept, asked_date, transaction_xml};
 use crate::participants::{Banks, bank_name};
-
-/// A payment from one account to another.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct Paid {
-    pub(super) seq: u64,
-    pub(super) key: String,
-    pub(super) content_hash: Bytes,
-    pub(super) debited: String,
-    pub(super) credited: String,
-    pub(super) minor_units: i64,
-    pub(super) currency: String,
-    pub(super) references: v1::References,
-    /// The date that it has asked for, and the one in which it lies.
-    pub(super) dates: [Option<BusinessDate>; 2],
-    /// Its message type, if its key has shown it.
-    pub(super) kind: Option<MessageType>,
-    /// What the journal has kept of its element. Empty, too, if no import has made it.
-    pub(super) xml: Bytes,
-    /// Whether its entry has several payers and payees, so that another bank may have paid this one.
-    pub(super) is_payer_unknown: bool,
-    /// Only of a POST.
-    pub(super) held: Option<Held>,
-}
-
-/// The hold of a POST. A bank may know the payment by these facts instead of the POST's own.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct Held {
-    pub(super) key: String,
-    pub(super) instruction_id: String,
-    pub(super) date: Option<BusinessDate>,
-    /// What it has reserved for the credited account, and what all its POSTs have paid to that.
-    pub(super) reserved: i128,
-    pub(super) posted: i128,
-}
 
 impl Paid {
     /// None: it is no booked payment.

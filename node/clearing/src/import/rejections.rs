@@ -1,6 +1,6 @@
 //! Keeps a rejection final although its reason passes, as when a hold with the same UETR times out. Pure.
 //!
-//! Before such a rejection is answered, a NOTE lists a hash of the transaction and its message. Later imports read the NOTEs of their dates.
+//! From level 5 on, before such a rejection is answered, a NOTE lists a hash of the transaction and its message. Later imports read the NOTEs of their dates.
 //!
 //! Invariants: these hashes and NOTEs never change; nothing of a file's name, encoding or layout is in a hash.
 
@@ -13,9 +13,9 @@ use tercet_storage::mutants::Mutant;
 
 use super::causes::{Cause, Finality, RECORDED_CODES};
 use super::claims;
-use super::history::has_only_position;
+
 use super::input::Instruction;
-use super::keys::{Key, is_given};
+use super::keys::{Key, has_only_position, is_given};
 use super::verdict::Verdict;
 use crate::participants::bank_name;
 use crate::records::IMPORT_REJECTED;

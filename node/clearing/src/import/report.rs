@@ -11,7 +11,7 @@ use tercet_iso20022::write::pacs002::{Status, StatusReason};
 use tercet_proto::canonical::BusinessDate;
 
 use super::causes::Cause;
-use super::confirmed;
+
 use super::files::InputFile;
 use super::input::{Instruction, Part};
 use super::names::is_placeholder;
@@ -370,8 +370,7 @@ impl<'a> Report<'a> {
 }
 
 fn advice_on_doubt(it: &Instruction<'_>, cause: Cause) -> String {
-    let named =
-        format!("{}#{}@{}", it.part.file.shown(), it.position, confirmed::digest(it)).replace('\'', r"'\''");
+    let named = format!("{}#{}@{}", it.part.file.shown(), it.position, it.digest()).replace('\'', r"'\''");
     let doubt = cause.doubt().unwrap_or_default();
     format!("; {doubt}. If it is not paid yet, --not-repeated '{named}' books it")
 }

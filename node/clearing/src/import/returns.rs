@@ -16,10 +16,11 @@ use tercet_proto::v1::entry::Kind;
 
 use super::books::{Books, Dates, LOOKUPS_IN_FLIGHT};
 use super::causes::Cause;
-use super::held::{self, Division, Payment};
+use super::held::{self, Payment};
 use super::input::Instruction;
 use super::keys::{Key, LAST_ATTEMPT, is_given};
-use super::originals::Paid;
+use super::paid::Division;
+use super::paid::Paid;
 use crate::holds::{booked_as, linked_key, linking_to};
 use crate::participants::Banks;
 

@@ -10,7 +10,7 @@ use tercet_proto::limits::MAX_PAYLOAD_BYTES;
 
 use super::answers::Answers;
 use super::books::Books;
-use super::entries::{Draft, Terms};
+use super::entries::{Draft, PAYLOAD_BYTES, Terms};
 use super::files::InputFile;
 
 use super::causes::Cause;
@@ -19,7 +19,7 @@ use super::keys::Key;
 use super::report::Report;
 use super::returns::{self, MAX_RETURNS};
 use super::send::Sender;
-use super::slots::{MAX_DRAFTS, PAYLOAD_BYTES, Slot};
+use super::slots::{MAX_DRAFTS, Slot};
 use super::verdict::Verdict;
 use super::{groups, versions};
 use crate::failure::Failure;

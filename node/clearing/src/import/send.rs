@@ -305,11 +305,11 @@ mod tests {
     use tercet_proto::limits::{MAX_PAYLOAD_BYTES, MAX_REQUEST_BYTES};
 
     use super::super::claims::CLAIM_BYTES;
-    use super::super::entries::example_return;
+    use super::super::entries::{PAYLOAD_BYTES, example_return};
     use super::super::input::{example, example_instruction};
     use super::super::keys::Mark;
-    use super::super::originals::Paid;
-    use super::super::slots::{MAX_DRAFTS, PAYLOAD_BYTES};
+    use super::super::paid::Paid;
+    use super::super::slots::MAX_DRAFTS;
     use super::*;
 
     fn draft(message_id: &str, return_id: &'static str) -> Draft<'static> {

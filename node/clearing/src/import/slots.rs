@@ -8,12 +8,9 @@ use super::entries::Draft;
 use super::repetitions::Shared;
 use super::verdict::Verdict;
 
-/// The most entries of one request. Its payloads end with the one that reaches [`PAYLOAD_BYTES`]. Then the entries, their
+/// The most entries of one request. Its payloads end with the one that reaches `PAYLOAD_BYTES`. Then the entries, their
 /// receipts and the entries that they link to fit a request.
 pub(super) const MAX_DRAFTS: usize = 2_000;
-
-/// See [`MAX_DRAFTS`].
-pub(super) const PAYLOAD_BYTES: usize = 1 << 20;
 
 /// What has become of a draft.
 #[derive(Debug, Clone, PartialEq, Eq)]

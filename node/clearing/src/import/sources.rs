@@ -23,7 +23,7 @@ use super::columns::Columns;
 use super::files::{self, InputFile};
 use super::input::{Instruction, Reader, Rules};
 use super::keys::{Key, is_given, is_imported};
-use super::originals::Paid;
+use super::paid::Paid;
 use super::payload::Kept;
 use crate::context::Host;
 use crate::failure::Failure;

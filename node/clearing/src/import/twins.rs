@@ -20,7 +20,7 @@ use super::causes::Cause;
 use super::details::Details;
 use super::entries::Draft;
 use super::keys::{Key, LAST_ATTEMPT, is_imported};
-use super::originals::Paid;
+use super::paid::Paid;
 use super::payload::{Kept, asked_date};
 use super::slots::Outcome;
 use super::verdict::Verdict;

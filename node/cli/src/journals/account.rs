@@ -2,6 +2,7 @@
 //!
 //! Invariant: the account's declaration, or its last change, is not appended again: it is answered with its first receipt.
 
+mod report;
 mod show;
 
 use clap::{Args, Subcommand, ValueEnum};
@@ -17,7 +18,8 @@ use tercet_proto::v1::get_entry_request::By;
 use tercet_proto::v1::posting::Side;
 use tercet_proto::v1::{AccountRule, Consistency};
 
-use self::show::{limits_text, list, show};
+use self::report::report;
+use self::show::{list, show};
 use crate::common::books::{digits_of, ensure_level};
 use crate::common::connect::EndpointArgs;
 use crate::common::exit::Failure;
@@ -498,44 +500,6 @@ fn entry(journal: &v1::Journal, which: &Which, key: String, rule: AccountRule) -
         body: Some(Body::Account(Box::new(AccountRule { account: which.account.clone(), ..rule }))),
         ..v1::Entry::default()
     }
-}
-
-/// Shows how the account is after a change.
-async fn report(
-    (client, journal): (&Client, &v1::Journal),
-    which: &Which,
-    receipt: &v1::Receipt,
-) -> Result<(), Failure> {
-    if which.json {
-        return once::show(receipt, true, "");
-    }
-    let account = client.account(&which.journal, &which.account).await?;
-    let rule = account.rule.unwrap_or_default();
-    let limits = match limits_text(&rule, journal) {
-        none if none.is_empty() => "no limits".to_owned(),
-        limits => limits,
-    };
-    let (role, status) =
-        (rule.role().as_str_name().to_lowercase(), rule.status().as_str_name().to_lowercase());
-    let collects_fees = client.account(&which.journal, &fee_marking(&which.account)).await.is_ok();
-    let by = format!("by seq {} of {}", receipt.seq, printable(&which.journal));
-    let by = if collects_fees { format!("it collects fees; {by}") } else { by };
-    let state = if let Some((tie, name)) = Tie::of(&rule) {
-        let relation = if tie == Tie::Alias { "is another name of" } else { "may send for" };
-        format!("{} {relation} {}; {by}", printable(name), printable(&rule.participant))
-    } else if rule.account.starts_with(tercet_clearing::records::RESERVED) {
-        let what = if rule.status() == Status::Closed {
-            "the reservation has ended"
-        } else {
-            "only clearing operators may post to the account"
-        };
-        format!("{what}; {by}")
-    } else if account.changed_seq > receipt.seq {
-        format!("{role} account; {by}; since seq {} it is {status}, {limits}", account.changed_seq)
-    } else {
-        format!("{status}, {limits}; {role} account; {by}")
-    };
-    once::show(receipt, false, &format!("{}: {state}", printable(&which.account)))
 }
 
 impl Limits {

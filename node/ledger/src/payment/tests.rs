@@ -1,3 +1,5 @@
+//! Tables of who pays whom, and the bytes of names.
+
 use super::*;
 
 /// Postings such as `A-5030 B+5000 fees+30`. An account's bank is its capital letter; `fees` is declared to collect fees.

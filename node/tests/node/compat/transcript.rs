@@ -142,7 +142,24 @@ fn read_transcript(path: &Path, added: &Facts) -> Vec<Line> {
         }
         line
     };
-    (1..).zip(fs::read_to_string(path).expect("a transcript").lines()).map(read).collect()
+    let mut lines =
+        Vec::from_iter((1..).zip(fs::read_to_string(path).expect("a transcript").lines()).map(read));
+    keep_recorded_seqs(&mut lines);
+    lines
+}
+
+/// From level 5 on, an import records its rejections in the journal, so later entries get other seqs than a release has answered. A
+/// transcript with such an import is therefore raised only to level 4. All others are raised to the newest level.
+fn keep_recorded_seqs(lines: &mut [Line]) {
+    let mut runs = Vec::from_iter(lines.iter_mut().filter_map(|line| match &mut line.step {
+        Step::Run(run) => Some(run),
+        _ => None,
+    }));
+    if runs.iter().any(|run| run.line.starts_with("import ") && run.exit == 6) {
+        runs.iter_mut()
+            .filter(|run| run.line.starts_with("level raise"))
+            .for_each(|run| run.line.push_str(" --to 4"));
+    }
 }
 
 fn perform(

@@ -1,3 +1,5 @@
+//! Tables of what repeats a transaction, and of what only resembles it.
+
 use tercet_iso20022::message::MessageType::{Pacs004, Pacs008, Pacs009};
 use tercet_iso20022::message::{Amount, Transaction};
 use tercet_proto::canonical::BusinessDate;
