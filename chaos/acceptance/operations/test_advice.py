@@ -44,7 +44,7 @@ ASSEMBLES = {
     "node/clearing/src/import/init.rs": ["journal create"],
     "node/cli/src/recovery/failback.rs": ["member promote"],
     "node/cli/src/recovery/guide": ["recovery", "takeover", "rejoin", "salvage", "restore", "serve"],
-    "node/cli/src/recovery/salvage/repeat.rs": ["settle"],
+    "node/recovery/src/salvage/repeat.rs": ["settle"],
 }
 # Style sheets, and code that reads the command line.
 NO_MESSAGES = ("node/replica/src/html.rs", "node/src/ctl.rs", "node/src/ctl/line.rs", "node/src/ctl/hold.rs")

@@ -60,7 +60,8 @@ pub trait Journals: Send + Sync {
 
 impl dyn Journals + '_ {
     /// All declared accounts of a journal.
-    pub(crate) async fn accounts(&self, journal: &str) -> Result<Vec<v1::Account>, ClientError> {
+    #[doc(hidden)]
+    pub async fn accounts(&self, journal: &str) -> Result<Vec<v1::Account>, ClientError> {
         let mut request = v1::ListAccountsRequest {
             journal: journal.to_owned(),
             page_size: MAX_ACCOUNT_PAGE,
@@ -78,7 +79,8 @@ impl dyn Journals + '_ {
     }
 
     /// All positions of a closed session, as one page.
-    pub(crate) async fn positions(
+    #[doc(hidden)]
+    pub async fn positions(
         &self,
         journal: &str,
         session: u32,

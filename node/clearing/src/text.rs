@@ -2,6 +2,8 @@
 
 pub(crate) use tercet_base::hex::encode as hex;
 use tercet_proto::money::format_count;
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
 
 /// Escapes hidden characters (control characters, direction marks, zero-width ones).
 #[must_use]
@@ -13,4 +15,12 @@ pub fn printable(text: &str) -> String {
 #[must_use]
 pub fn counted(count: u64, one: &str, many: &str) -> String {
     format!("{} {}", format_count(count), if count == 1 { one } else { many })
+}
+
+/// Formats microseconds since 1970 as RFC 3339, UTC. Outside the years 0 to 9999 it returns the number.
+pub fn utc(at_us: i64) -> String {
+    OffsetDateTime::from_unix_timestamp_nanos(i128::from(at_us) * 1_000)
+        .ok()
+        .and_then(|at| at.format(&Rfc3339).ok())
+        .unwrap_or_else(|| format!("{at_us} us"))
 }

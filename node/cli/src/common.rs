@@ -18,7 +18,6 @@ pub mod offload_args;
 pub(crate) mod once;
 pub mod output;
 pub(crate) mod replicas;
-pub(crate) mod salvaged;
 pub mod sample;
 pub(crate) mod scratch;
 pub(crate) mod store_args;

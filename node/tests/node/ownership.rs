@@ -195,9 +195,9 @@ fn every_name_stays_in_its_room() {
     assert!(strays.is_empty(), "names outside their room:\n{}", strays.join("\n"));
 }
 
-/// The simulation runs clearing's code, so that code reaches its surroundings only through `Host` and `Journals`.
+/// The simulation runs the code of clearing and of recovery, so that code reaches its surroundings only through traits.
 #[test]
-fn clearing_neither_prints_nor_reads_the_clock() {
+fn clearing_and_recovery_neither_print_nor_read_the_clock() {
     let barred = [
         "println!",
         "print!",
@@ -211,7 +211,9 @@ fn clearing_neither_prints_nor_reads_the_clock() {
         "spawn_blocking",
     ];
     let mut strays = Vec::new();
-    for (path, text) in all_sources().iter().filter(|(path, _)| path.starts_with("node/clearing/")) {
+    for (path, text) in
+        all_sources().iter().filter(|(path, _)| allowed(path, &["node/clearing/*", "node/recovery/*"]))
+    {
         for (number, line) in code_lines(text) {
             let is_nonce = path.ends_with("/context.rs") && line.contains("rand::");
             let found = barred.iter().filter(|needle| line.contains(**needle) && !is_nonce);
@@ -277,6 +279,7 @@ fn crates_depend_only_on_those_below_them() {
             "node/clearing",
             &["clap", "indicatif", "tercet-replica", "tercet-server", "tercet-cli", "tercet-node"],
         ),
+        ("node/recovery", &["clap", "indicatif", "tercet-server", "tercet-cli", "tercet-node"]),
         ("node/cli", &["tercet-server", "tercet-node"]),
         ("node/server", &["tercet-cli", "tercet-node"]),
         ("chaos", &["tercet-server", "tercet-cli", "tercet-node"]),

@@ -5,9 +5,9 @@ pub(crate) use tercet_clearing::amounts::digits_of;
 pub(crate) use tercet_clearing::once::{ensure_all_speak, ensure_no_old_node};
 use tercet_proto::client::{Client, ClientError};
 use tercet_proto::reason::Reason;
-use tercet_proto::v1;
 use tercet_proto::v1::Consistency;
 use tercet_proto::v1::get_entry_request::By;
+pub(crate) use tercet_recovery::control::open_late_session;
 
 use crate::common::exit::Failure;
 use crate::common::output::warn_if_odd;
@@ -46,32 +46,6 @@ pub fn minor_units(text: &str) -> Result<i128, Failure> {
 /// The consistency for a request of these verbs.
 pub(crate) const fn consistency(local: bool) -> Consistency {
     if local { Consistency::Local } else { Consistency::Linearizable }
-}
-
-/// The session in which the date before can still get adjustments and reversals, if it is open.
-///
-/// # Errors
-/// What the cluster refused, or why it cannot be reached.
-pub(crate) async fn open_late_session(
-    client: &Client,
-    journal: &str,
-) -> Result<Option<v1::Session>, ClientError> {
-    let open = client.session(journal, 0).await?;
-    match client.session(journal, late_number(&open)).await {
-        Ok(found) => Ok(Some(found).filter(|found| found.round == 0 && !found.closed)),
-        // There was no cut-off yet.
-        Err(ClientError::Refused(refusal)) if refusal.reason == Reason::SessionNotFound => Ok(None),
-        Err(error) => Err(error),
-    }
-}
-
-/// The number that the late session has: a cut-off opens the first session of the new date, and then the late one. `open` is of the new
-/// date.
-const fn late_number(open: &v1::Session) -> u32 {
-    match open.round {
-        0 | 1 => open.number.saturating_add(1),
-        round => open.number.saturating_sub(round).saturating_add(1),
-    }
 }
 
 /// Waits until a new cluster has a leader, within the client's deadline. Until then its nodes report level 1, whatever their version.
@@ -117,18 +91,5 @@ pub(crate) async fn ensure_level(client: &Client, needed: u16) -> Result<(), Fai
                 )));
             }
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// Two sessions of one date, then three of the next one, with the late session between them.
-    #[test]
-    fn the_late_session_comes_after_the_first_of_the_new_date() {
-        let late = |number, round| late_number(&v1::Session { number, round, ..v1::Session::default() });
-        assert_eq!([late(3, 1), late(5, 2), late(6, 3)], [4; 3]);
-        assert_eq!([late(1, 1), late(2, 2)], [2, 1], "no late session yet: another one, or none, is found");
     }
 }

@@ -12,6 +12,7 @@ use tercet_proto::client::ClientError;
 use tercet_proto::refusal::Refusal;
 use tercet_proto::tls::issue::IssueError;
 use tercet_proto::topology::TopologyError;
+use tercet_recovery::error::Error as RecoveryError;
 use tercet_replica::identity::IdentityError;
 
 /// The exit codes, for `tercet --help`.
@@ -186,6 +187,50 @@ impl From<tercet_clearing::Failure> for Failure {
         };
         Self { exit, message, refusal }
     }
+}
+
+impl std::error::Error for Failure {}
+
+impl From<RecoveryError> for Failure {
+    fn from(error: RecoveryError) -> Self {
+        match error {
+            RecoveryError::Cluster(cause) => cause.into(),
+            RecoveryError::Booking { entry, cause } => Self::from(cause).while_doing(entry),
+            RecoveryError::Marking { journal, cause } => {
+                Self::from(cause).while_doing(format!("marking the salvaged holds of {journal}"))
+            }
+            RecoveryError::Interrupted(cause) => interrupted((*cause).into()),
+            RecoveryError::HiddenJournal(_) | RecoveryError::NothingAbandoned => {
+                Self::new(Exit::Refused, error.to_string())
+            }
+            RecoveryError::UnknownEntry(_) => {
+                Self::input(format!("{error}; write JOURNAL:KEY. Nothing was booked"))
+            }
+            RecoveryError::UnknownHistory(_) => {
+                Self::input(format!("--history: {error}; `tercet recovery status` lists them"))
+            }
+            RecoveryError::NoAnswer => Self::failed(format!("{error}: look at `tercet status`")),
+            RecoveryError::Replay(_) | RecoveryError::UnreadableRecord => Self::failed(error.to_string()),
+            RecoveryError::Other(cause) => {
+                cause.downcast().map_or_else(|cause| Self::failed(cause.to_string()), |own| *own)
+            }
+        }
+    }
+}
+
+/// A refusal says that its own request did nothing, which need not hold for the run.
+fn interrupted(mut failure: Failure) -> Failure {
+    let is_passing = failure
+        .refusal
+        .as_ref()
+        .is_some_and(|refusal| refusal.reason != tercet_proto::reason::Reason::PermissionDenied);
+    if failure.exit == Exit::Refused && is_passing {
+        failure.exit = Exit::Unknown;
+    }
+    failure.message.push_str(
+        "\nBefore that, this run may have booked entries. Do not pay them by hand: running it again is safe",
+    );
+    failure
 }
 
 #[cfg(test)]

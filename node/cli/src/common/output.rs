@@ -11,11 +11,9 @@ use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use serde_json::json;
 use tercet_proto::text::quote;
 use tercet_proto::text::spelling::OddCharacter;
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
 
 use crate::common::exit::{Exit, Failure};
-pub use tercet_clearing::text::{counted, printable};
+pub use tercet_clearing::text::{counted, printable, utc};
 pub use tercet_replica::data_dir::hex;
 
 /// Writes data and a newline to standard output. Nobody has to read it: the verb does the rest of its work in any case, as in
@@ -145,14 +143,6 @@ pub fn table(columns: &[Column], rows: &[Vec<String>]) -> String {
     }
     let lines: Vec<String> = table.lines().map(|line| line.trim_end().to_owned()).collect();
     lines.join("\n")
-}
-
-/// Formats microseconds since 1970 as RFC 3339, UTC. Outside the years 0 to 9999 it returns the number.
-pub fn utc(at_us: i64) -> String {
-    OffsetDateTime::from_unix_timestamp_nanos(i128::from(at_us) * 1_000)
-        .ok()
-        .and_then(|at| at.format(&Rfc3339).ok())
-        .unwrap_or_else(|| format!("{at_us} us"))
 }
 
 /// A progress bar for a known number of `unit`, on standard error. Shown only on a terminal.

@@ -4,7 +4,6 @@
 
 use std::time::Duration;
 
-use futures::future::join_all;
 use serde_json::{Value, json};
 use tercet_health::{Safety, Verdict, unsalvaged};
 use tercet_proto::client::Client;
@@ -12,11 +11,10 @@ use tercet_proto::v1;
 pub use tercet_proto::views::NodeView;
 use tercet_proto::views::steering;
 pub(crate) use tercet_proto::views::{groups, has_left, is_member, leader_of};
+pub(crate) use tercet_recovery::control::ask_all;
 
 use crate::common::exit::Failure;
 
-/// Time limit for a node's answer.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 /// Only a topology with very long round trips takes this long to tell who is in contact.
 const CONFIRM_LIMIT: Duration = Duration::from_secs(30);
 
@@ -26,19 +24,6 @@ const CONFIRM_LIMIT: Duration = Duration::from_secs(30);
 /// No endpoint answers.
 pub async fn gather(client: &Client) -> Result<Vec<NodeView>, Failure> {
     Ok(ask_all(client, client.topology().await?.nodes).await)
-}
-
-pub(crate) async fn ask_all(client: &Client, nodes: Vec<v1::NodeInfo>) -> Vec<NodeView> {
-    let asked = nodes.into_iter().map(|info| async {
-        let status =
-            match tokio::time::timeout(ANSWER_TIMEOUT, client.status(&client.endpoint_of(&info))).await {
-                Ok(Ok(status)) => Ok(status),
-                Ok(Err(error)) => Err(error.to_string()),
-                Err(_) => Err(format!("no answer within {} s", ANSWER_TIMEOUT.as_secs())),
-            };
-        NodeView { info, status }
-    });
-    join_all(asked).await
 }
 
 /// Whether payments are safe, by statuses that are fresh enough for a decision; and the last of these.

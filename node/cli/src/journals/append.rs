@@ -34,12 +34,12 @@ use crate::common::books::ensure_all_speak;
 use crate::common::connect::EndpointArgs;
 use crate::common::exit::{Exit, Failure, describe_refusal};
 use crate::common::output::{Lines, even_unread, hex, print, progress_bytes, progress_counter, warn};
-use crate::common::salvaged::holds::mark_holds;
-use crate::common::salvaged::now::Now;
-use crate::common::salvaged::references::repeated_seqs;
-use crate::common::salvaged::{IMPORT_AGAIN, Salvaged};
 use crate::journals::journal::ClassArg;
 use crate::money::format_count;
+use tercet_recovery::salvaged::holds::mark_holds;
+use tercet_recovery::salvaged::now::Now;
+use tercet_recovery::salvaged::references::repeated_seqs;
+use tercet_recovery::salvaged::{IMPORT_AGAIN, Salvaged};
 
 mod ahead;
 mod input;
@@ -325,7 +325,12 @@ async fn append_all(
         }
         let known = batch.entries.iter().zip(&batch.salvaged);
         let missing = known.filter_map(|(entry, line)| (line.as_ref()?.now == Now::New).then_some(entry));
-        mark_holds(client, &batch.journal, missing).await?;
+        if !mark_holds(client, &batch.journal, missing).await? {
+            let journal = &batch.journal;
+            warn(&format!(
+                "{journal} cannot be read, so its salvaged holds are not marked. If it has a hold time-out, they may time out before their POSTs are salvaged: append the list as a clearing-operator who may read it"
+            ));
+        }
         let dates: Vec<String> = batch.entries.iter().map(|entry| entry.business_date.clone()).collect();
         // Kept to word the refusals that will be shown.
         let is_kept = on_refusal == OnRefusal::Record && acknowledged.refused < REFUSED_SHOWN;

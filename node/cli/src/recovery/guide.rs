@@ -6,7 +6,7 @@
 //! | `service` | the steps from the loss of a majority to the failback |
 //! | `histories` | the steps that salvage an abandoned history |
 //!
-//! Invariants: `status` changes nothing, and keeps no state of its own; a recovery is finished only if a leader has said so.
+//! [`tercet_recovery::guide`] finds the stage, and these files word it.
 
 mod histories;
 mod service;
@@ -20,7 +20,8 @@ use tercet_ledger::access::{Counts, Table};
 use tercet_proto::client::{Client, ClientError};
 use tercet_proto::v1;
 use tercet_proto::v1::abandoned_history::State;
-use tercet_proto::views::steering;
+use tercet_recovery::abandoned::{self, Abandoned};
+use tercet_recovery::guide::service::{self as guide, Service};
 
 use self::histories::Sources;
 use self::step::{Shell, Stage, Step};
@@ -31,7 +32,7 @@ use crate::common::key_args::KeyArgs;
 use crate::common::output::{even_unread, print, printable, warn};
 use crate::common::store_args::blocking;
 use crate::common::views;
-use crate::recovery::abandoned::{self, Abandoned, findings};
+use crate::recovery::abandoned::{findings, parse_reason};
 use crate::recovery::failback::is_as_far_as_safe;
 
 /// The subcommands of `tercet recovery`.
@@ -74,7 +75,7 @@ pub(crate) struct StatusArgs {
 /// Arguments of `tercet recovery write-off`.
 #[derive(Debug, Args)]
 #[command(
-    mut_arg("reason", |_| clap::Arg::new("reason").long("reason").value_name("TEXT").required(true).value_parser(abandoned::parse_reason)
+    mut_arg("reason", |_| clap::Arg::new("reason").long("reason").value_name("TEXT").required(true).value_parser(parse_reason)
         .help("Why the rest cannot be salvaged. The cluster records it")),
     after_help = "\
 Examples:
@@ -144,21 +145,17 @@ async fn look(args: &StatusArgs) -> Result<(Vec<Stage>, Option<Vec<Abandoned>>),
     if let Some(stage) = service::unfinished_restore(&views, &shell) {
         return Ok((vec![stage], None));
     }
-    let has_leader = |group| views::leader_of(&views, group).is_some_and(|(_, status)| status.leader_id != 0);
-    let Some(leader) = steering(&views).filter(|_| views::groups(&views).into_iter().all(has_leader)) else {
-        let Some(survivor) = service::survivor(&views) else {
-            return Err(Failure::failed(
-                "no node answers at its address in the topology: look at `tercet status`",
-            ));
-        };
-        shell.endpoint.clone_from(&survivor.info.client);
-        let client = client.without_retries(&client.endpoint_of(&survivor.info))?;
-        shell.approvals = approvals(&client, certs.is_some()).await?;
-        return Ok((vec![service::takeover(&client, survivor, &shell).await?], None));
+    let leader = match guide::look(&client, &views).await? {
+        Service::Up(leader) => leader,
+        Service::Down(survivor, takeover) => {
+            shell.endpoint.clone_from(&survivor.info.client);
+            let client = client.without_retries(&client.endpoint_of(&survivor.info))?;
+            shell.approvals = approvals(&client, certs.is_some()).await?;
+            return Ok((vec![service::takeover(&survivor.info.name, takeover, &shell)], None));
+        }
     };
     // The endpoints may include nodes that go on in an abandoned epoch.
-    let current =
-        views.iter().filter(|view| service::votes(view, leader)).map(|view| view.info.client.clone());
+    let current = views.iter().filter(|view| guide::votes(view, leader)).map(|view| view.info.client.clone());
     let current: Vec<String> = current.collect();
     shell.endpoint = current.join(",");
     let client = Client::connect(current, args.endpoint.endpoints_and_options()?.1)?;

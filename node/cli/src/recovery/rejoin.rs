@@ -16,7 +16,7 @@ use crate::common::connect::{EndpointArgs, present_epoch};
 use crate::common::exit::{Exit, Failure};
 use crate::common::members::{calls, change_all, changes};
 use crate::common::output::{notice, print, warn};
-use crate::recovery::abandoned;
+use tercet_recovery::abandoned;
 use tercet_replica::epoch::Standing;
 use tercet_replica::identity::{self, Resting};
 
@@ -132,7 +132,7 @@ async fn rejoin_node(data_dir: &Path, args: &RejoinArgs) -> Result<(), Failure> 
 
 /// Why old directories may still be needed. None: every history that the cluster tracks is salvaged or written off.
 async fn need_of_salvage(endpoint: &EndpointArgs) -> Option<String> {
-    match async { abandoned::all(&endpoint.connect()?).await }.await {
+    match async { Ok::<_, Failure>(abandoned::all(&endpoint.connect()?).await?) }.await {
         Ok(all) => all
             .iter()
             .find(|history| history.is_open())

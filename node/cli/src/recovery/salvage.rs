@@ -3,56 +3,42 @@
 //! | file | purpose |
 //! |---|---|
 //! | `disks`, `backup` | open old data directories, and read a backup as one more old log |
-//! | `sources` | replays the logs of each epoch, and says whether they can lack entries |
-//! | `present` | looks the lost entries up in the cluster |
-//! | `outcome` | compares what the two histories have made of an entry (pure) |
-//! | `sent` | finds what was settled, sealed or delivered without a receipt (pure) |
-//! | `survey` | judges all lost entries, request by request |
-//! | `list`, `forecast` | write lines for `tercet append`, and predict what the accounts will refuse |
-//! | `decide`, `book`, `close` | `--book`: what needs a decision (pure), the appends, and the report to the cluster |
-//! | `differences`, `repeat`, `summary` | conflicts, the commands for lost settlements and seals, and sums |
+//! | `opened` | the open sources, with their checkpoints and temporary files |
+//! | `printer`, `differences`, `summary` | print lines, verdicts, conflicts and sums |
 //!
-//! [`tercet_replica::succession::salvage`] finds the entries in their logs.
+//! [`tercet_recovery::salvage`] does the work.
 //!
-//! Invariants: no directory is changed; nothing is appended without `--book`; an entry that was recorded as refused is listed only if it is
-//! booked now.
+//! Invariants: no directory is changed; nothing is appended without `--book`.
 
 mod backup;
-mod book;
-mod close;
-mod decide;
 mod differences;
 mod disks;
-mod forecast;
-mod list;
-mod outcome;
-mod present;
-mod repeat;
-mod sent;
-mod sources;
+mod opened;
+mod printer;
 mod summary;
-mod survey;
 
-use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
 use tercet_backup::ClusterId;
 use tercet_ledger::epoch::Epoch;
-use tercet_ledger::placement::Voter;
 use tercet_proto::client::Client;
 use tercet_proto::v1::Consistency;
+use tercet_recovery::abandoned::{self, Abandoned, owner_of};
+use tercet_recovery::salvage::{Order, Origin, Salvage, Scope, Source, ensure_shown};
 use tercet_storage::cipher::WrappingKeys;
 
-use self::sources::{EpochLogs, logs_of, takeovers};
+use self::backup::Copied;
+use self::opened::Opened;
+use self::printer::Printer;
 use crate::common::connect::EndpointArgs;
 use crate::common::exit::{Exit, Failure};
 use crate::common::key_args::KeyArgs;
 use crate::common::offload_args::OffloadArgs;
-use crate::common::output::{hex, notice};
+use crate::common::output::{counted, hex, notice};
 use crate::common::store_args::blocking;
-use crate::recovery::abandoned::{self, Abandoned, data_dirs_in, owner_of};
+use crate::recovery::abandoned::{data_dirs_in, parse_reason};
 use crate::recovery::certificate::record_in;
 
 /// Arguments of `tercet salvage`.
@@ -101,7 +87,7 @@ pub(crate) struct SalvageArgs {
     #[arg(long, value_name = "JOURNAL:KEY", requires_all = ["book", "reason"])]
     leave: Vec<String>,
     /// With --leave: why
-    #[arg(long, value_name = "TEXT", requires = "leave", value_parser = abandoned::parse_reason)]
+    #[arg(long, value_name = "TEXT", requires = "leave", value_parser = parse_reason)]
     reason: Option<String>,
     /// After a restore with --until or --through: also takes the entries behind that target. Name the wrong ones with --leave
     #[arg(long)]
@@ -138,82 +124,70 @@ pub(crate) async fn salvage(mut args: SalvageArgs) -> Result<(), Failure> {
     let client = args.endpoint.connect()?;
     args.certificate.as_deref().map(record_in).transpose()?;
     let all = abandoned::all(&client).await?;
-    let mut chosen = choose(&client, &args, &all).await?;
-    // An open history may have lost entries that were salvaged from an earlier one.
-    let is_wanted =
-        |at: usize| chosen.contains(&at) || args.book && all[at].was_booked() && chosen.last() > Some(&at);
+    let order = order_of(&client, &args, &all).await?;
+    let mut salvage = Salvage::new(&client, &order, &all)?;
 
-    let dirs = disks::expand(&args.dirs, &all, &is_wanted);
+    let dirs = disks::expand(&args.dirs, &all, &|owner| salvage.wants(owner));
     disks::ensure_readable(&dirs, &keys)?;
-    let mut epochs = Vec::new();
+    let mut opened = Opened::new(args.scratch.as_deref(), &dirs);
+    let mut sources = Vec::new();
     for (disk, log) in disks::open(&dirs, &keys, &all)? {
         log.log.archive().inspect(|archive| {
             archive.attach_stores(backups.for_tool(ClusterId(all[disk.owner].record.cluster_id)))
         });
-        let logs = logs_of(&mut epochs, &all, disk.owner, disk.node.epoch.epoch);
-        logs.disks.push(disk);
-        logs.logs.push(log);
+        sources.push(disk.source(log));
+        opened.disks.push(disk);
     }
     let unreadable = disks::unreadable(&dirs, &all);
-    // Only where disks were lost can the backup have been an earlier history's last source.
-    let needs_backup = |at: usize| {
-        chosen.contains(&at)
-            || is_wanted(at) && all[at].stored.salvage.as_ref().is_some_and(|then| !then.gaps.is_empty())
-    };
-    read_backup(&args, &keys, (&all, &needs_backup), &mut epochs).await?;
-    epochs.retain(|logs| {
-        is_wanted(logs.owner) || args.history.is_none() && !(args.book && all[logs.owner].is_tracked)
-    });
-    chosen.extend(epochs.iter().map(|logs| logs.owner).filter(|owner| !all[*owner].is_tracked));
-    if epochs.is_empty() && !chosen.is_empty() {
+    for (copied, source) in read_backup(&args, &keys, &all, &salvage).await? {
+        sources.push(source);
+        opened.backups.push(copied);
+    }
+    salvage.load(sources);
+    if let Some(newest) =
+        salvage.chosen().last().filter(|_| !(0..all.len()).any(|at| salvage.has_sources_of(at)))
+    {
         if args.from.is_empty() && (unreadable.is_empty() || !args.book) {
             return Err(Failure::failed(
                 "none of the directories can be read; --from names a backup instead",
             ));
         }
-        if let Some(newest) = chosen.last().filter(|_| !args.book) {
+        if !args.book {
             return Err(Failure::input(format!("the backup holds nothing of {}", all[*newest].describe())));
         }
     }
-    epochs.sort_by_key(|logs| Reverse((logs.owner, logs.epoch.number)));
-    for at in 0..epochs.len() {
-        let EpochLogs { owner, epoch, .. } = epochs[at];
-        let known = takeovers(&all, owner, epochs.iter());
-        epochs[at].seen = all[owner].seen_from(epoch, &known, &all[owner + 1..]);
-        if args.book && !args.is_final {
-            epochs[at].distrust_early_copies(&known);
-        }
+    if !args.book {
+        return list(&args, &all, &salvage, &opened).await;
     }
+    let unfinished = salvage.book(&opened, &unreadable, &mut Printer::new(args.json)).await?;
+    if unfinished > 0 {
+        let count = counted(unfinished, "history is", "histories are");
+        return Err(Failure::new(
+            Exit::InPart,
+            format!("{count} not salvaged yet; `tercet recovery status` names the next command"),
+        ));
+    }
+    if salvage.chosen().is_empty() {
+        notice("nothing is left to salvage; --history ID reads a closed history again");
+    }
+    Ok(())
+}
 
-    let topology = client.topology().await?;
-    let nodes = topology.nodes.into_iter().chain(topology.retired_nodes);
-    let places: Vec<Voter> = nodes.map(|node| Voter::new(node.id, node.zone, node.site)).collect();
-    let replayed = epochs.iter().map(|logs| logs.replay(&places, (args.scratch.as_deref(), &dirs)));
-    let replayed = replayed.collect::<Result<Vec<_>, _>>()?;
-    replayed.iter().flat_map(|epoch| &epoch.groups).for_each(summary::tell_notes);
-    let chosen: Vec<usize> = chosen.into_iter().collect();
-    if args.book {
-        return close::Run {
-            client: &client,
-            args: &args,
-            all: &all,
-            epochs: &replayed,
-            unreadable: &unreadable,
-        }
-        .book_all(&chosen)
-        .await;
-    }
-    let decided = |owner: usize| decide::Decisions {
-        leave: sources::left_out(&all, owner, &replayed).into_iter().flat_map(|left| left.entries).collect(),
-        is_dropped: all[owner].has_target() && !args.after_target,
-        ..Default::default()
-    };
-    let listed = list::list(&client, &replayed, &decided, args.json).await;
+async fn list(
+    args: &SalvageArgs,
+    all: &[Abandoned],
+    salvage: &Salvage<'_>,
+    opened: &Opened<'_>,
+) -> Result<(), Failure> {
+    let mut printer = Printer::new(args.json);
+    let repeats = salvage.list(opened, &mut printer).await.map_err(Failure::from);
+    let listed = repeats.and_then(|repeats| printer.conclude_list(&repeats));
     let mut unread = None;
     for (at, history) in all.iter().enumerate().filter(|(_, history)| history.is_open()) {
-        if epochs.iter().all(|logs| logs.owner != at) {
+        if !salvage.has_sources_of(at) {
             notice(&format!("NOT SALVAGED: nothing was read of {}", history.describe()));
-            unread = unread.or(Some(history).filter(|_| args.certificate.is_none() && chosen.contains(&at)));
+            unread = unread
+                .or(Some(history).filter(|_| args.certificate.is_none() && salvage.chosen().contains(&at)));
         } else if !args.json {
             notice(&format!(
                 "{} stays open until `tercet salvage --book` has finished it",
@@ -227,25 +201,23 @@ pub(crate) async fn salvage(mut args: SalvageArgs) -> Result<(), Failure> {
     })
 }
 
-/// The positions of the histories that the arguments ask for.
-async fn choose(client: &Client, args: &SalvageArgs, all: &[Abandoned]) -> Result<BTreeSet<usize>, Failure> {
-    let open = |end: usize| (0..end).filter(|at| all[*at].is_open());
-    if let Some(id) = &args.history {
-        let unknown =
-            || Failure::input(format!("--history: there is no {id:?}; `tercet recovery status` lists them"));
-        return Ok([all.iter().position(|history| history.stored.id == *id).ok_or_else(unknown)?].into());
-    }
-    let named = match &args.certificate {
-        Some(path) => certified(client, path, all).await?,
-        None => all.len().checked_sub(1).ok_or_else(|| {
-            Failure::new(Exit::Refused, "the cluster knows of no takeover, and of no restore since level 4, so there is nothing to salvage")
-        })?,
+async fn order_of(client: &Client, args: &SalvageArgs, all: &[Abandoned]) -> Result<Order, Failure> {
+    let scope = match (&args.history, &args.certificate) {
+        (Some(id), _) => Scope::Only(id.clone()),
+        (None, Some(path)) => Scope::Through(certified(client, path, all).await?),
+        (None, None) => Scope::All,
     };
-    let mut chosen: BTreeSet<usize> = open(named + 1).collect();
-    if !all[named].is_tracked || !args.book && (args.certificate.is_some() || chosen.is_empty()) {
-        chosen.insert(named);
-    }
-    Ok(chosen)
+    Ok(Order {
+        scope,
+        book: args.book,
+        rebook: args.rebook,
+        accept: args.accept.clone(),
+        leave: args.leave.clone(),
+        reason: args.reason.clone().unwrap_or_default(),
+        after_target: args.after_target,
+        is_final: args.is_final,
+        has_backup: !args.from.is_empty(),
+    })
 }
 
 /// The position of the history that a certificate's takeover has abandoned.
@@ -260,7 +232,7 @@ async fn certified(client: &Client, path: &Path, all: &[Abandoned]) -> Result<us
     let shown = client.list_journals(Consistency::Linearizable).await?;
     let kept =
         certificate.journals.iter().filter_map(|journal| Some(journal.journal.as_ref()?.name.as_str()));
-    present::ensure_shown(kept, &|name| shown.iter().any(|journal| journal.name == name))?;
+    ensure_shown(kept, &|name| shown.iter().any(|journal| journal.name == name))?;
     let why = format!(
         "{}: the cluster has begun epoch {} by another takeover record",
         path.display(),
@@ -269,15 +241,16 @@ async fn certified(client: &Client, path: &Path, all: &[Abandoned]) -> Result<us
     found.ok_or_else(|| Failure::input(why))
 }
 
-/// Adds what the backup holds of the histories that are wanted.
+/// Copies what the backup holds of the histories that are wanted.
 async fn read_backup(
     args: &SalvageArgs,
     keys: &WrappingKeys,
-    (all, is_wanted): (&[Abandoned], &dyn Fn(usize) -> bool),
-    epochs: &mut Vec<EpochLogs>,
-) -> Result<(), Failure> {
+    all: &[Abandoned],
+    salvage: &Salvage<'_>,
+) -> Result<Vec<(Copied, Source)>, Failure> {
+    let mut copies = Vec::new();
     let clusters: BTreeSet<_> =
-        (0..all.len()).filter(|at| is_wanted(*at)).map(|at| all[at].record.cluster_id).collect();
+        (0..all.len()).filter(|at| salvage.wants_backup(*at)).map(|at| all[at].record.cluster_id).collect();
     for cluster in clusters {
         let (from, keys) = (args.from.clone(), keys.clone());
         let opened = blocking(move || {
@@ -288,18 +261,19 @@ async fn read_backup(
         let Some((names, repository)) = opened.await? else { continue };
         for name in names {
             let epoch = Epoch { number: name.number, id: name.id };
-            let Some(owner) = owner_of(all, &hex(&cluster), epoch).filter(|owner| is_wanted(*owner)) else {
+            let Some(owner) =
+                owner_of(all, &hex(&cluster), epoch).filter(|owner| salvage.wants_backup(*owner))
+            else {
                 continue;
             };
             let (repository, scratch, dirs) = (repository.clone(), args.scratch.clone(), args.dirs.clone());
             let (copied, log) =
                 blocking(move || backup::copy(repository, name, (scratch.as_deref(), &dirs))).await?;
-            let logs = logs_of(epochs, all, owner, epoch);
-            logs.backup = Some(copied);
-            logs.logs.push(log);
+            let origin = Origin::Backup(copied.gaps.clone());
+            copies.push((copied, Source { owner, epoch, log, origin }));
         }
     }
-    Ok(())
+    Ok(copies)
 }
 
 #[cfg(test)]

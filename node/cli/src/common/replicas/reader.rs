@@ -5,21 +5,14 @@
 
 use futures::{StreamExt as _, stream};
 use tercet_proto::client::{Client, ClientError};
-use tercet_proto::reason::Reason;
 use tercet_proto::v1::{self, Consistency};
+pub(crate) use tercet_recovery::control::is_damage;
 
 use super::chain::Recomputed;
 use super::{Finding, entry_at, read_through};
 
 /// Maximum number of entries requested concurrently within a hole.
 const PROBES: usize = 16;
-
-/// Whether a node has refused a read because the record is damaged. Only the text tells that from other causes of RECOVERING.
-pub(crate) fn is_damage(error: &ClientError) -> bool {
-    error.refusal().is_some_and(|refusal| {
-        refusal.reason == Reason::Recovering && refusal.to_string().contains("the stored bytes of index")
-    })
-}
 
 /// One journal on one replica.
 pub(crate) struct Reader<'a> {
@@ -82,6 +75,7 @@ impl Reader<'_> {
 
 #[cfg(test)]
 mod tests {
+    use tercet_proto::reason::Reason;
     use tercet_proto::refusal::Refusal;
     use tercet_replica::replica::not_read;
     use tercet_storage::LogError;

@@ -19,7 +19,7 @@ use tercet_proto::{canonical, json, v1};
 
 use super::records::{Record, RecordError, Records};
 use crate::common::exit::describe_refusal;
-use crate::common::salvaged::Salvaged;
+use tercet_recovery::salvaged::Salvaged;
 
 /// The size of a request without its entries: the journal's name, the class and their tags.
 const REQUEST_OVERHEAD_BYTES: usize = MAX_JOURNAL_NAME_BYTES + 16;

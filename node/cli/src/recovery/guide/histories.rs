@@ -8,6 +8,8 @@ use std::path::PathBuf;
 use serde_json::{Value, json};
 use tercet_proto::v1;
 use tercet_proto::v1::abandoned_history::State;
+use tercet_recovery::abandoned::{Abandoned, owner_of, source_name};
+use tercet_recovery::guide::histories::{AtHand, Next, next};
 use tercet_replica::identity::Resting;
 
 use super::service::data_dir;
@@ -15,9 +17,7 @@ use super::step::{Shell, Stage, Step, word};
 use crate::common::key_args::KeyArgs;
 use crate::common::output::{counted, utc};
 use crate::common::views::NodeView;
-use crate::recovery::abandoned::{
-    Abandoned, BACKUP, UNREADABLE, data_dirs_in, findings, owner_of, source_name,
-};
+use crate::recovery::abandoned::{data_dirs_in, findings};
 
 /// What the operator has for a salvage.
 pub(super) struct Sources<'a> {
@@ -44,8 +44,8 @@ impl Sources<'_> {
         dirs.any(|dir| dir.join("KEY").exists())
     }
 
-    /// The old directories in the folders: each with its folder, its history and its name.
-    fn directories(&self, all: &[Abandoned]) -> Vec<(&PathBuf, usize, String)> {
+    /// The old directories in the folders: each with its folder.
+    fn directories(&self, all: &[Abandoned]) -> Vec<(&PathBuf, AtHand)> {
         let mut found = Vec::new();
         for folder in self.folders {
             let itself = folder.join("NODE").exists().then(|| folder.clone());
@@ -53,7 +53,9 @@ impl Sources<'_> {
                 data_dirs_in(folder).into_iter().chain(itself).filter_map(|dir| Resting::find(&dir).ok())
             {
                 let owner = owner_of(all, &node.cluster_id, node.epoch.epoch);
-                found.extend(owner.map(|owner| (folder, owner, source_name(&node.node, node.epoch.epoch))));
+                found.extend(owner.map(|owner| {
+                    (folder, AtHand { owner, name: source_name(&node.node, node.epoch.epoch) })
+                }));
             }
         }
         found
@@ -67,72 +69,65 @@ pub(super) fn salvage(
     views: &[NodeView],
     shell: &Shell,
 ) -> Option<Stage> {
-    let open = || all.iter().enumerate().rev().filter(|(_, history)| history.is_open());
-    let (_, newest) = open().next()?;
-    let directories = sources.directories(all);
-    let folders = sources.folders.iter().filter(|folder| directories.iter().any(|(own, ..)| own == folder));
+    let (mut folders, at_hand): (Vec<_>, Vec<_>) = sources.directories(all).into_iter().unzip();
+    folders.dedup();
+    let next = next(all, &at_hand, !sources.from.is_empty())?;
     let (from, keys) = sources.backup_flags();
     let keys = if keys.is_empty() && sources.has_encrypted_directory() { " --key-file FILE" } else { &keys };
     let given =
-        folders.map(|folder| format!(" {}", word(&folder.to_string_lossy()))).collect::<String>() + &from;
+        folders.iter().map(|folder| format!(" {}", word(&folder.to_string_lossy()))).collect::<String>()
+            + &from;
     let salvage = |more: &str| {
         shell.tercet(&format!("salvage{given}{}{keys} --book{more}", flags("--offload", sources.offload)))
     };
-    let report_of = |history: &Abandoned| history.stored.salvage.clone().unwrap_or_default();
-    let stage = |name, steps| {
-        let count = counted(open().count() as u64, "history is", "histories are");
-        Some(Stage {
-            name,
-            summary: format!("{count} not salvaged, so acknowledged payments may be missing"),
-            steps,
-        })
-    };
-
-    let has_work = |(at, history): (usize, &Abandoned)| {
-        let report = report_of(history);
-        let own = directories.iter().filter(|(_, owner, _)| *owner == at).map(|(.., name)| name.as_str());
-        let has_unread = own
-            .chain((!from.is_empty()).then_some(BACKUP))
-            .any(|name| report.sources.iter().all(|read| read.trim_end_matches(UNREADABLE) != name));
-        let has_any = !from.is_empty()
-            || directories
-                .iter()
-                .any(|(_, owner, _)| *owner == at || *owner < at && all[*owner].was_booked());
-        has_unread || has_any && report.gaps.is_empty() && report.first_pending.is_empty()
-    };
-    if open().any(has_work) {
-        return stage(
+    let (name, steps) = match next {
+        Next::Salvage => (
             "salvage",
             vec![Step::run(
                 "As a clearing-operator, book the lost entries that need no decision.",
                 salvage(""),
             )],
-        );
-    }
-    let reports = || open().map(|(_, history)| (history, report_of(history))).filter(|_| !given.is_empty());
-    if let Some((history, report)) = reports().find(|(_, report)| !report.first_pending.is_empty()) {
-        // If nothing waits for --after-target, that flag was given, and the next command needs it again.
-        let scope = match report.first_pending.iter().any(|one| one.flag == "--after-target") {
-            _ if !history.has_target() => String::new(),
-            true => format!(" --history {}", history.stored.id),
-            false => format!(" --history {} --after-target", history.stored.id),
-        };
-        return stage(
-            "decide",
-            decisions(&report.first_pending, &|more| salvage(&format!("{scope}{more}")), shell),
-        );
-    }
-    if let Some((history, report)) = reports().find(|(_, report)| !report.unconfirmed.is_empty()) {
-        let why = format!(
-            "Confirm that the nodes of {} have not run since these copies were made, and never will.",
-            report.unconfirmed.join(", ")
-        );
-        return stage(
-            "decide",
-            vec![Step::run(why, salvage(&format!(" --history {} --final", history.stored.id))).decision()],
-        );
-    }
+        ),
+        Next::Decide(history) => {
+            let pending = &history.report().first_pending;
+            // If nothing waits for --after-target, that flag was given, and the next command needs it again.
+            let scope = match pending.iter().any(|one| one.flag == "--after-target") {
+                _ if !history.has_target() => String::new(),
+                true => format!(" --history {}", history.stored.id),
+                false => format!(" --history {} --after-target", history.stored.id),
+            };
+            ("decide", decisions(pending, &|more| salvage(&format!("{scope}{more}")), shell))
+        }
+        Next::Confirm(history) => {
+            let why = format!(
+                "Confirm that the nodes of {} have not run since these copies were made, and never will.",
+                history.report().unconfirmed.join(", ")
+            );
+            (
+                "decide",
+                vec![
+                    Step::run(why, salvage(&format!(" --history {} --final", history.stored.id))).decision(),
+                ],
+            )
+        }
+        Next::Gather(history) => {
+            let mut step = gather(history, sources, views, shell);
+            let why = "If you have replaced a source by a better copy of the same name, salvage again.";
+            step.otherwise.extend((!given.is_empty()).then(|| Step::run(why, salvage(""))));
+            ("gather", vec![step])
+        }
+    };
+    let count =
+        counted(all.iter().filter(|history| history.is_open()).count() as u64, "history is", "histories are");
+    Some(Stage {
+        name,
+        summary: format!("{count} not salvaged, so acknowledged payments may be missing"),
+        steps,
+    })
+}
 
+/// The step that copies the old directories, with the write-off as its alternative.
+fn gather(newest: &Abandoned, sources: &Sources<'_>, views: &[NodeView], shell: &Shell) -> Step {
     let folder =
         sources.folders.first().map_or_else(String::new, |folder| word(&format!("{}/", folder.display())));
     let copy = match newest.takeover() {
@@ -160,13 +155,8 @@ pub(super) fn salvage(
     let write_off =
         Step::run("If no further source is left anywhere, write the rest off.", write_off).decision();
     let mut write_off = shell.approved(|counts| counts.takeover, &format!("write-off-{id}"), "", write_off);
-    write_off.retain(|_| report_of(newest).pending == 0);
-    let again = Step::run(
-        "If you have replaced a source by a better copy of the same name, salvage again.",
-        salvage(""),
-    );
-    write_off.extend((!given.is_empty()).then_some(again));
-    stage("gather", vec![Step { action: "copy", ..Step::run(why, copy) }.or(write_off)])
+    write_off.retain(|_| newest.report().pending == 0);
+    Step { action: "copy", ..Step::run(why, copy) }.or(write_off)
 }
 
 /// The steps for the first undecided entry that a command can book, or else for the very first one.

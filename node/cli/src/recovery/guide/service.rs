@@ -1,20 +1,18 @@
 //! The steps that bring the service back: a takeover or a restore, the rejoining of the old nodes, and the failback.
 //!
-//! Invariant: a step that cannot be undone is marked as a decision, and no takeover is offered while the lost nodes show signs of life.
+//! Invariant: a step that cannot be undone is marked as a decision.
 
 use std::collections::BTreeSet;
 use std::path::Path;
 
 use tercet_backup::{ClusterId, Repository, Settings, Store};
-use tercet_ledger::epoch::{Epoch, Standing};
-use tercet_proto::client::{Client, ClientError};
-use tercet_proto::reason::Reason;
 use tercet_proto::v1;
+use tercet_recovery::guide::service::{self, Failback, Takeover};
 
 use super::step::{Approval, Shell, Stage, Step, word};
 use crate::common::exit::Failure;
 use crate::common::output::{hex, utc};
-use crate::common::views::{self, NodeView};
+use crate::common::views::NodeView;
 
 const PLAYBOOK: &str = "/usr/share/tercet/ansible/recover.yml";
 const JOIN: &str = "start the node with --join, which the service takes from TERCET_OPTIONS.";
@@ -85,72 +83,35 @@ pub(super) fn unfinished_restore(views: &[NodeView], shell: &Shell) -> Option<St
     Some(Stage { name: "no_leader", summary, steps: vec![Step::run(why, shell.tercet("status"))] })
 }
 
-/// The node to ask for a takeover: one with the newest history, and among those one whose logs are intact and reach furthest.
-pub(super) fn survivor(views: &[NodeView]) -> Option<&NodeView> {
-    let rank = |status: &v1::NodeStatus| {
-        let has_logs = status.groups.iter().all(|group| group.last_index > 0 && group.copy.is_none());
-        let is_intact = status.groups.iter().all(|group| group.role != "quarantined");
-        (
-            has_logs,
-            status.epoch,
-            status.standing == Standing::Pledged.as_str(),
-            is_intact,
-            status.groups.first().map(|group| group.last_index),
-        )
-    };
-    views.iter().filter(|view| view.status.is_ok()).max_by_key(|view| view.status.as_ref().ok().map(rank))
-}
-
-/// A group has no leader. `client` asks only the `survivor`.
-pub(super) async fn takeover(client: &Client, survivor: &NodeView, shell: &Shell) -> Result<Stage, Failure> {
-    let name = &survivor.info.name;
-    if survivor.status.as_ref().is_ok_and(|status| {
-        [Standing::Pledged, Standing::Adopting].map(Standing::as_str).contains(&status.standing.as_str())
-    }) {
-        let restart =
-            Step::run("If it asks for a restart, do that first.", format!("systemctl restart tercet@{name}"))
-                .on(name, "start");
-        let steps =
-            vec![Step::run("Finish the takeover.", shell.tercet("takeover --resume")).or(vec![restart])];
-        return Ok(Stage { name: "takeover", summary: format!("{name} has begun a takeover"), steps });
-    }
-    let wait = |why: String| Stage {
-        name: "no_leader",
-        summary: format!("a group had no leader a moment ago, and {name} cannot take over now: {why}"),
-        steps: vec![Step::run(
-            "Look at the nodes and their links. Right after a failure, wait a few seconds.",
-            shell.tercet("status"),
-        )],
-    };
-    let (mut request, mut choices) = (v1::PlanTakeoverRequest::default(), String::new());
-    let plan = loop {
-        match client.plan_takeover(request.clone()).await {
-            Err(ClientError::Refused(refusal)) if refusal.reason == Reason::TakeoverRefused => {
-                // The refusal names a silent voter of the surviving site, which has to be given up explicitly.
-                let silent = refusal.message.rsplit_once("--without ").map(|(_, node)| node.to_owned());
-                let Some(silent) = silent.filter(|node| !request.without.contains(node)) else {
-                    return Ok(wait(refusal.message));
-                };
-                choices += &format!(" --without {}", word(&silent));
-                request.without.push(silent);
-            }
-            Ok(plan)
-                if request.losses.is_empty()
-                    && plan.groups.iter().any(|group| group.intact_index.is_some()) =>
-            {
-                for (group, after_index) in
-                    plan.groups.iter().filter_map(|group| Some((group.group, group.intact_index?)))
-                {
-                    choices += &format!(" --accept-loss {group}:{after_index}");
-                    request.losses.push(v1::AcceptedLoss { group, after_index });
-                }
-            }
-            plan => break plan?,
+/// A group has no leader, and `name` is the node to ask for a takeover.
+pub(super) fn takeover(name: &str, takeover: Takeover, shell: &Shell) -> Stage {
+    let (choices, plan) = match takeover {
+        Takeover::Begun => {
+            let restart = Step::run(
+                "If it asks for a restart, do that first.",
+                format!("systemctl restart tercet@{name}"),
+            )
+            .on(name, "start");
+            let steps =
+                vec![Step::run("Finish the takeover.", shell.tercet("takeover --resume")).or(vec![restart])];
+            return Stage { name: "takeover", summary: format!("{name} has begun a takeover"), steps };
         }
+        Takeover::Refused(why) => {
+            let advice = "Look at the nodes and their links. Right after a failure, wait a few seconds.";
+            return Stage {
+                name: "no_leader",
+                summary: format!(
+                    "a group had no leader a moment ago, and {name} cannot take over now: {why}"
+                ),
+                steps: vec![Step::run(advice, shell.tercet("status"))],
+            };
+        }
+        Takeover::Possible { choices, plan } => (choices, plan),
     };
-    if !plan.signs_of_life.is_empty() {
-        return Ok(wait(plan.signs_of_life.join(", ")));
-    }
+    let without = choices.without.iter().map(|node| format!(" --without {}", word(node)));
+    let losses =
+        choices.losses.iter().map(|loss| format!(" --accept-loss {}:{}", loss.group, loss.after_index));
+    let choices: String = without.chain(losses).collect();
     let hash = hex(&plan.plan_hash);
     let read = Step::run(
         "Start every node that is left, and read what a takeover gives up.",
@@ -170,20 +131,7 @@ pub(super) async fn takeover(client: &Client, survivor: &NodeView, shell: &Shell
     }
     let summary =
         format!("no majority is left, so no payment is booked; {} can take over", plan.survivors.join(", "));
-    Ok(Stage { name: "takeover", summary, steps })
-}
-
-fn takes_part(view: &NodeView, leader: &v1::NodeStatus) -> bool {
-    view.status
-        .as_ref()
-        .is_ok_and(|status| status.epoch == leader.epoch && status.standing == Standing::Member.as_str())
-}
-
-/// Whether a node answers, and is the leader of group 0 or one of its voters.
-pub(super) fn votes(view: &NodeView, leader: &v1::NodeStatus) -> bool {
-    takes_part(view, leader)
-        && (view.info.name == leader.node
-            || leader.groups.iter().take(1).any(|group| group.voter_ids.contains(&view.info.id)))
+    Stage { name: "takeover", summary, steps }
 }
 
 /// A node's data directory. If it does not answer, that is taken to lie beside those of the others.
@@ -215,10 +163,8 @@ fn remove(node: &str, leader: &v1::NodeStatus, shell: &Shell) -> Vec<Step> {
 
 /// A voter that does not answer may have taken over, and then this is the abandoned side.
 pub(super) fn silent_voters(views: &[NodeView], leader: &v1::NodeStatus, shell: &Shell) -> Option<Stage> {
-    let is_silent = |view: &&NodeView| {
-        view.status.is_err() && leader.groups.iter().any(|group| group.voter_ids.contains(&view.info.id))
-    };
-    let silent: Vec<&str> = views.iter().filter(is_silent).map(|view| view.info.name.as_str()).collect();
+    let silent: Vec<&str> =
+        service::silent_voters(views, leader).iter().map(|view| view.info.name.as_str()).collect();
     let why = "start the node. If it has taken over, that fences the nodes that serve now (docs/disaster-recovery.md).";
     let steps: Vec<Step> =
         silent.iter().map(|node| start(node, "start", why).or(remove(node, leader, shell))).collect();
@@ -231,21 +177,7 @@ pub(super) fn silent_voters(views: &[NodeView], leader: &v1::NodeStatus, shell: 
 
 /// The cluster serves. None: no node that a takeover has given up is missing any more.
 pub(super) fn failback(views: &[NodeView], leader: &v1::NodeStatus, shell: &Shell) -> Option<Stage> {
-    let (epoch, groups) = (leader.epoch, views::groups(views));
-    let leaders =
-        || groups.iter().filter_map(|group| views::leader_of(views, *group)).map(|(_, status)| status);
-    let is_missing = |view: &&NodeView| {
-        view.info.role == "voter" && leaders().any(|group| !group.voter_ids.contains(&view.info.id))
-    };
-    let missing: Vec<&NodeView> =
-        views.iter().filter(is_missing).filter(|_| epoch > Epoch::FIRST.number).collect();
-    let has_old_log = |view: &NodeView| {
-        !takes_part(view, leader)
-            && view.status.iter().flat_map(|status| &status.groups).any(|group| group.last_index > 0)
-    };
-    let (absent, joining): (Vec<&NodeView>, Vec<&NodeView>) = missing.iter().partition(|view| {
-        has_old_log(view) || groups.iter().any(|group| !views::is_member(views, *group, view.info.id))
-    });
+    let epoch = leader.epoch;
     let destroyed = |node: &String| {
         let step = Step::run(
             format!("If {node} will never run from its old disk again, say so."),
@@ -258,50 +190,44 @@ pub(super) fn failback(views: &[NodeView], leader: &v1::NodeStatus, shell: &Shel
             step.decision(),
         )
     };
-    let is_silent =
-        |node: &&String| absent.iter().all(|view| view.info.name != **node || view.status.is_err());
-    let unfenced: Vec<&String> = leader.unfenced.iter().filter(is_silent).collect();
-    // The nodes that are back need not wait for the others.
-    let absent: Vec<&NodeView> =
-        absent.iter().filter(|view| !unfenced.contains(&&view.info.name)).copied().collect();
     let names =
         |nodes: &[&NodeView]| nodes.iter().map(|view| view.info.name.as_str()).collect::<Vec<_>>().join(", ");
-    let why = "start the node when its machine is back, and keep clients away until it is fenced.";
-    let fence = unfenced.iter().map(|node| start(node, "start", why).or(destroyed(node)));
-    let (name, summary, steps) = if !absent.is_empty() {
-        let sites: BTreeSet<&str> = absent.iter().map(|view| view.info.site.as_str()).collect();
-        let steps = sites.into_iter().flat_map(|site| rejoin(views, &absent, (site, leader), shell));
-        ("rejoin", format!("these nodes have not rejoined: {}", names(&absent)), steps.collect())
-    } else if unfenced.is_empty() && (!joining.is_empty() || leaders().any(|group| group.alone)) {
-        let stopped = joining
-            .iter()
-            .filter(|view| view.status.is_err())
-            .map(|view| start(&view.info.name, "join", JOIN).or(remove(&view.info.name, leader, shell)));
-        let vote = Step::run(
-            "Let the nodes vote again. This waits until they have caught up, and exits with 1 if one of them cannot vote safely.",
-            shell.tercet("failback"),
-        );
-        ("failback", "the failback is not complete".to_owned(), stopped.chain([vote]).collect())
-    } else if !unfenced.is_empty() {
-        let chosen = names(&joining).replace(',', "");
-        let zones: BTreeSet<&str> =
-            joining.iter().filter(|view| view.status.is_ok()).map(|view| view.info.zone.as_str()).collect();
-        let vote = (zones.len() > 1).then(|| {
-            Step::run(
-                "Meanwhile, let the nodes that are back vote.",
-                shell.tercet(&format!("failback {chosen}")),
+    let (name, summary, steps) = match service::failback(views, leader)? {
+        Failback::Rejoin(absent) => {
+            let sites: BTreeSet<&str> = absent.iter().map(|view| view.info.site.as_str()).collect();
+            let steps = sites.into_iter().flat_map(|site| rejoin(views, &absent, (site, leader), shell));
+            ("rejoin", format!("these nodes have not rejoined: {}", names(&absent)), steps.collect())
+        }
+        Failback::Vote(joining) => {
+            let stopped = joining
+                .iter()
+                .filter(|view| view.status.is_err())
+                .map(|view| start(&view.info.name, "join", JOIN).or(remove(&view.info.name, leader, shell)));
+            let vote = Step::run(
+                "Let the nodes vote again. This waits until they have caught up, and exits with 1 if one of them cannot vote safely.",
+                shell.tercet("failback"),
+            );
+            ("failback", "the failback is not complete".to_owned(), stopped.chain([vote]).collect())
+        }
+        Failback::Fence { unfenced, may_vote } => {
+            let why = "start the node when its machine is back, and keep clients away until it is fenced.";
+            let fence = unfenced.iter().map(|node| start(node, "start", why).or(destroyed(node)));
+            let chosen = names(&may_vote).replace(',', "");
+            let vote = (!may_vote.is_empty()).then(|| {
+                Step::run(
+                    "Meanwhile, let the nodes that are back vote.",
+                    shell.tercet(&format!("failback {chosen}")),
+                )
+            });
+            (
+                "fence",
+                format!(
+                    "these nodes are not fenced, and may still acknowledge entries: {}",
+                    leader.unfenced.join(", ")
+                ),
+                fence.chain(vote).collect(),
             )
-        });
-        (
-            "fence",
-            format!(
-                "these nodes are not fenced, and may still acknowledge entries: {}",
-                leader.unfenced.join(", ")
-            ),
-            fence.chain(vote).collect(),
-        )
-    } else {
-        return None;
+        }
     };
     Some(Stage { name, summary: format!("payments are booked in epoch {epoch}, but {summary}"), steps })
 }

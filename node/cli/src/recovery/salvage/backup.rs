@@ -9,6 +9,8 @@ use std::sync::mpsc;
 
 use tercet_backup::{BackupError, ClusterId, EpochName, Point, Repository, Settings, Store};
 use tercet_ledger::ledger::Ledger;
+use tercet_recovery::abandoned::BACKUP;
+use tercet_recovery::salvage::Gap;
 use tercet_replica::succession::salvage::OldLog;
 use tercet_storage::cipher::{self, Key, WrappingKeys};
 use tercet_storage::disk::{DiskChoice, open_directory};
@@ -19,7 +21,6 @@ use crate::common::borrower::Borrower;
 use crate::common::exit::{Exit, Failure};
 use crate::common::output::{counted, notice, printable};
 use crate::common::scratch::{Scratch, ScratchDir};
-use crate::recovery::abandoned::BACKUP;
 
 const BATCH_BYTES: usize = 1 << 20;
 
@@ -29,13 +30,6 @@ pub(super) fn is_backup(path: &Path) -> bool {
         |entry: std::fs::DirEntry| entry.file_name().to_string_lossy().parse::<ClusterId>().is_ok();
     path.to_string_lossy().contains("://")
         || (!path.join("log").exists() && path.read_dir().is_ok_and(|all| all.flatten().any(is_cluster)))
-}
-
-/// Records that the backup cannot give.
-pub(super) struct Gap {
-    pub(super) group: u32,
-    pub(super) records: RangeInclusive<u64>,
-    pub(super) cause: String,
 }
 
 /// What a backup holds of one epoch.

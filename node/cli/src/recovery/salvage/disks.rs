@@ -11,13 +11,13 @@ use tercet_ledger::ledger::Ledger;
 use tercet_storage::archive::Archive;
 use tercet_storage::cipher::{self, Key, WrappingKeys};
 use tercet_storage::folder::DirFolder;
-use tercet_storage::index::Index;
 use tercet_storage::{ClosedLog, LogError};
 
 use crate::common::exit::Failure;
 use crate::common::output::{counted, hex, notice};
-use crate::recovery::abandoned::{Abandoned, UNREADABLE, data_dirs_in, owner_of, source_name};
-use tercet_replica::epoch::{Record, Standing};
+use crate::recovery::abandoned::data_dirs_in;
+use tercet_recovery::abandoned::{Abandoned, UNREADABLE, owner_of, source_name};
+use tercet_recovery::salvage::{Directory, Origin, Resumed, Source};
 use tercet_replica::identity::format::{self, FormatError};
 use tercet_replica::identity::{IdentityError, Resting, key};
 use tercet_replica::keys::{SledKeys, copy_index};
@@ -26,9 +26,6 @@ use tercet_replica::succession::salvage::OldLog;
 
 /// So many damaged units of a disk are named.
 const UNITS_NAMED: usize = 8;
-
-/// A checkpoint's state, with the index that holds it.
-type Resumed = (Ledger, Arc<Index>);
 
 /// An old data directory.
 pub(super) struct Disk {
@@ -44,18 +41,17 @@ impl Disk {
         source_name(&self.node.node, self.node.epoch.epoch)
     }
 
-    /// The takeovers that its node has heard of.
-    pub(super) fn takeovers(&self) -> impl Iterator<Item = &Record> {
-        self.node.epoch.record.iter().chain(self.node.epoch.fenced_by())
-    }
-
-    /// Whether its node can never add to it: the node is fenced, or `tercet rejoin` has set the directory aside after one of `takeovers`.
-    pub(super) fn is_final(&self, takeovers: &[Record]) -> bool {
-        let state = &self.node.epoch;
+    /// The directory as salvage sees it.
+    pub(super) fn source(&self, log: OldLog) -> Source {
+        let state = self.node.epoch.clone();
         let suffix = format!(".epoch-{}", state.epoch.number);
         let is_set_aside = self.path.file_name().is_some_and(|name| name.to_string_lossy().contains(&suffix));
-        state.standing == Standing::Fenced
-            || is_set_aside && takeovers.iter().any(|record| record.follows == state.epoch)
+        Source {
+            owner: self.owner,
+            epoch: state.epoch,
+            log,
+            origin: Origin::Directory(Directory { state, is_set_aside }),
+        }
     }
 
     /// Opens a copy of its node's own checkpoint of a group, if that was taken after a record in `range`.

@@ -5,16 +5,19 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 use tercet_proto::v1;
 use tercet_proto::v1::posting::Side;
+use tercet_recovery::salvage::Repeat;
 use tercet_replica::succession::salvage::{Evidence, History, Note};
 
-use super::repeat::{Repeat, Repeats};
 use crate::common::meaning::describe;
 use crate::common::output::{Column, notice, table};
-use crate::common::salvaged::now::Now;
 use crate::money::{format_amount, format_count};
+use tercet_recovery::salvaged::now::Now;
 
 /// The entries of one journal that have the same evidence and would find the same.
 pub(super) type Kind = (String, Evidence, Now);
+
+/// The digits of the minor unit, by journal and currency.
+pub(super) type Digits = BTreeMap<(String, String), u32>;
 
 /// Their number, and the sum of their debits by currency.
 #[derive(Default)]
@@ -66,13 +69,8 @@ pub(super) fn tell_notes(history: &History<'_>) {
 }
 
 /// Writes the sums and the commands to repeat.
-pub(super) fn conclude(
-    histories: &[&History<'_>],
-    sums: &BTreeMap<Kind, Sum>,
-    repeats: &Repeats,
-    as_json: bool,
-) {
-    for Repeat { journal, command, advice } in repeats.iter() {
+pub(super) fn conclude(digits: &Digits, sums: &BTreeMap<Kind, Sum>, repeats: &[Repeat], as_json: bool) {
+    for Repeat { journal, command, advice } in repeats {
         notice(&match as_json {
             true => json!({ "journal": journal, "repeat": command, "advice": advice }).to_string(),
             false => format!("REPEAT: {command}\n  {advice}."),
@@ -90,7 +88,7 @@ pub(super) fn conclude(
         return;
     }
     if sums.is_empty() {
-        if repeats.iter().next().is_none() {
+        if repeats.is_empty() {
             notice("what can be read of the old disks holds nothing that the takeover has not carried on");
         }
         return;
@@ -100,7 +98,7 @@ pub(super) fn conclude(
         .iter()
         .map(|((journal, evidence, now), sum)| {
             let amount = |(code, minor): (&String, &i128)| {
-                let digits = histories.iter().find_map(|history| history.digits(journal, code));
+                let digits = digits.get(&(journal.clone(), code.clone())).copied();
                 format!("{} {code}", format_amount(*minor, digits.unwrap_or(0)))
             };
             let amounts: Vec<String> = sum.amounts.iter().map(amount).collect();

@@ -16,7 +16,6 @@ use tercet_ledger::placement::Voter;
 use tercet_proto::v1;
 use tercet_replica::succession::salvage::{Evidence, OldLog, histories};
 
-use super::present::ensure_shown;
 use super::summary::in_words;
 use super::*;
 use crate::common::output::hex;
@@ -305,7 +304,7 @@ fn a_directory_of_another_history_is_refused_by_name() {
 fn a_hidden_journal_is_not_taken_for_a_missing_one() {
     let kept = ["_audit", "cards", "j"];
     ensure_shown(kept, &|name| ["cards", "j", "new"].contains(&name)).expect("all are shown");
-    let refused = ensure_shown(kept, &|name| name == "j").expect_err("cards is hidden");
+    let refused = Failure::from(ensure_shown(kept, &|name| name == "j").expect_err("cards is hidden"));
     assert_eq!(
         (refused.exit, &*refused.message),
         (Exit::Refused, "your certificate may not read journal cards")

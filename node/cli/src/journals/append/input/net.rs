@@ -8,7 +8,7 @@ use prost::Message;
 use tercet_proto::limits::{MAX_REQUEST_BYTES, MAX_REQUEST_ENTRIES};
 
 use super::{Batch, Batches, InputError, Item};
-use crate::common::salvaged::{NetRequest, Salvaged};
+use tercet_recovery::salvaged::{NetRequest, Salvaged};
 
 /// Why a salvaged entry is left out that could be appended, if the others of its request could.
 const WITH_ITS_REQUEST: &str = "of_the_same_net_request";

@@ -12,8 +12,8 @@ use tercet_replica::succession::salvage::Evidence;
 
 use super::outcome::{Old, Verdict};
 use super::repeat::is_repeated;
-use crate::common::salvaged::Recorded;
-use crate::common::salvaged::now::Now;
+use crate::salvaged::Recorded;
+use crate::salvaged::now::Now;
 
 const WHY: &str = "its sender has no receipt, but a later settlement, seal or delivery of the lost history may have sent it out";
 

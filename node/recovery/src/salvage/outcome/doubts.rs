@@ -14,7 +14,7 @@ use tercet_proto::v1::link::Relation;
 use tercet_proto::v1::posting::Side;
 
 use super::{Holders, Judge, Old, Verdict, attempt_keys, has_same_effect, is_imported, rebook};
-use crate::common::salvaged::now::{Dates, Now};
+use crate::salvaged::now::{Dates, Now};
 
 /// A POST's own references, with its hold's in place of those that it lacks.
 pub(super) fn inherit(own: Option<&v1::References>, hold: Option<&v1::References>) -> Option<v1::References> {

@@ -9,12 +9,12 @@ use tercet_proto::text::quote;
 use tercet_proto::v1;
 use tercet_replica::succession::salvage::Evidence;
 
-use super::differences::explain;
 use super::outcome::{Old, transaction_of};
 use super::repeat::{Repeats, is_repeated};
 use super::survey::Line;
-use crate::common::salvaged::Recorded;
-use crate::common::salvaged::now::Now;
+use crate::salvaged::Recorded;
+use crate::salvaged::explain::explain;
+use crate::salvaged::now::Now;
 
 /// Why an entry behind the target of a restore is not booked by itself.
 pub(super) const AFTER_TARGET: &str =

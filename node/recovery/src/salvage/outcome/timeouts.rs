@@ -16,18 +16,18 @@ use tercet_proto::v1::fate::State;
 use tercet_replica::succession::salvage::Evidence;
 
 use super::{Holders, Old, Verdict};
-use crate::common::salvaged::Recorded;
-use crate::common::salvaged::now::Now;
-use crate::recovery::salvage::forecast::accounts_of;
+use crate::salvage::forecast::accounts_of;
+use crate::salvaged::Recorded;
+use crate::salvaged::now::Now;
 
 /// Whether an entry is the VOID with which the store has ended a hold.
-pub(in crate::recovery::salvage) fn is_timeout(entry: &v1::Entry) -> bool {
+pub(in crate::salvage) fn is_timeout(entry: &v1::Entry) -> bool {
     entry.kind() == Kind::Void
         && entry.link.as_ref().is_some_and(|link| records::is_timeout(&entry.key, &link.content_hash))
 }
 
 /// Whether an entry sets the time-out of holds, or turns it off.
-pub(in crate::recovery::salvage) fn sets_timeout(entry: &v1::Entry) -> bool {
+pub(in crate::salvage) fn sets_timeout(entry: &v1::Entry) -> bool {
     matches!(&entry.body, Some(Body::Amendment(amendment)) if amendment.hold_timeout_seconds.is_some())
 }
 

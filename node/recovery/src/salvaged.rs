@@ -1,8 +1,9 @@
 //! A line of what `tercet salvage` writes and `tercet append` reads: an entry, and what is known of it.
 
-pub(crate) mod holds;
-pub(crate) mod now;
-pub(crate) mod references;
+pub mod explain;
+pub mod holds;
+pub mod now;
+pub mod references;
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -11,78 +12,78 @@ use self::now::Now;
 use tercet_replica::succession::salvage::Evidence;
 
 /// Why an entry is left out that only `tercet import` may send again.
-pub(crate) const IMPORT_AGAIN: &str = "import_again";
+pub const IMPORT_AGAIN: &str = "import_again";
 
 /// What is known of an entry of the lost city.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Salvaged {
+pub struct Salvaged {
     /// Its journal.
-    pub(crate) journal: String,
+    pub journal: String,
     /// Its number there, as a receipt of the city has it. None: it got none, or the log before it has a gap.
-    pub(crate) seq: Option<u64>,
+    pub seq: Option<u64>,
     /// Its hash in that receipt.
-    pub(crate) entry_hash: Option<String>,
+    pub entry_hash: Option<String>,
     /// The hash of what its client sent.
-    pub(crate) content_hash: String,
+    pub content_hash: String,
     /// When the city recorded it.
-    pub(crate) recorded_at: String,
+    pub recorded_at: String,
     /// The class that it was to be placed as.
-    pub(crate) class: String,
+    pub class: String,
     /// How certain it is that a client has a receipt.
-    pub(crate) evidence: Evidence,
+    pub evidence: Evidence,
     /// What an append would find.
-    pub(crate) now: Now,
+    pub now: Now,
     /// The number of the entry that has its key now.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) now_seq: Option<u64>,
+    pub now_seq: Option<u64>,
     /// What the two histories have made of it, if they differ.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) outcomes: Option<Outcomes>,
+    pub outcomes: Option<Outcomes>,
     /// The entry that books it in its stead, as protobuf JSON: with a key that is not refused, and a link to an entry that is booked.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) rebook: Option<Value>,
+    pub rebook: Option<Value>,
     /// The request with net limits that it came with. Its lines follow each other, and are appended together or not at all.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) net_request: Option<NetRequest>,
+    pub net_request: Option<NetRequest>,
     /// That request had conditions instead, which cannot be judged in another history. It is never appended from these lines.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(crate) had_conditions: bool,
+    pub had_conditions: bool,
     /// What a person has to consider before it is booked.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) why: Option<String>,
+    pub why: Option<String>,
     /// In a journal with unique references: the keys of the entries whose references it may use again.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(crate) repeats_references_of: Vec<String>,
+    pub repeats_references_of: Vec<String>,
 }
 
 /// A request with net limits.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct NetRequest {
-    pub(crate) id: String,
+pub struct NetRequest {
+    pub id: String,
     /// How many lines it has.
-    pub(crate) entries: usize,
+    pub entries: usize,
 }
 
 /// What became of an entry in the lost city, and what has become of it since.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Outcomes {
-    pub(crate) then: Outcome,
+pub struct Outcomes {
+    pub then: Outcome,
     /// None: it is not in the journal.
-    pub(crate) now: Option<Outcome>,
+    pub now: Option<Outcome>,
 }
 
 /// What one history has made of an entry.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Outcome {
-    pub(crate) key: String,
+pub struct Outcome {
+    pub key: String,
     #[serde(flatten)]
-    pub(crate) result: Recorded,
+    pub result: Recorded,
 }
 
 /// How a ledger has recorded an entry.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "result", rename_all = "snake_case")]
-pub(crate) enum Recorded {
+pub enum Recorded {
     /// The date is empty in a journal without sessions.
     Booked {
         session: u32,
@@ -105,13 +106,13 @@ struct Line {
 
 impl Salvaged {
     /// Makes a line. `entry` is the entry as protobuf JSON.
-    pub(crate) fn to_line(&self, entry: &str) -> Result<String, serde_json::Error> {
+    pub fn to_line(&self, entry: &str) -> Result<String, serde_json::Error> {
         Ok(format!(r#"{{"entry":{entry},"salvage":{}}}"#, serde_json::to_string(self)?))
     }
 
     /// Reads a line: the entry to send as protobuf JSON, and what is known of it. With `rebooks`, a conflict that has an entry in its stead
     /// is new. None: the line has another form.
-    pub(crate) fn read_line(text: &str, rebooks: bool) -> Option<(String, Self)> {
+    pub fn read_line(text: &str, rebooks: bool) -> Option<(String, Self)> {
         let Line { entry, mut salvage } = serde_json::from_str(text).ok()?;
         if rebooks && salvage.now == Now::Conflict && salvage.rebook.is_some() {
             salvage.now = Now::New;
@@ -120,7 +121,7 @@ impl Salvaged {
     }
 
     /// Why the entry is not appended. None: it is. One that is present already is sent, too: that adds nothing, and brings its receipt.
-    pub(crate) const fn why_left_out(&self) -> Option<&'static str> {
+    pub const fn why_left_out(&self) -> Option<&'static str> {
         match (self.evidence, self.now) {
             (Evidence::Refused, _) => Some("refused"),
             _ if self.had_conditions => Some("had_conditions"),

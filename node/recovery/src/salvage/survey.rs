@@ -1,8 +1,9 @@
 //! Judges the lost entries of one epoch against the cluster, and hands them on request by request.
 
 use futures::{StreamExt, TryStreamExt, stream};
+use tercet_base::hex::encode as hex;
+use tercet_clearing::text::utc;
 use tercet_ledger::records::{is_delivery_key, is_salvaged_hold_key};
-use tercet_proto::client::Client;
 use tercet_proto::json::{ENTRY, to_json};
 use tercet_proto::v1;
 use tercet_proto::v1::entry::Kind;
@@ -11,10 +12,10 @@ use tercet_replica::succession::salvage::{Evidence, Found, History, SalvageError
 use super::outcome::{Judge, Old, Verdict};
 use super::present::{Journal, LOOKUPS, Listed, Present, ensure_shown};
 use super::sent::SentOut;
-use crate::common::exit::Failure;
-use crate::common::output::{hex, utc};
-use crate::common::salvaged::now::Now;
-use crate::common::salvaged::{NetRequest, Recorded, Salvaged};
+use crate::control::Control;
+use crate::error::Error;
+use crate::salvaged::now::Now;
+use crate::salvaged::{NetRequest, Recorded, Salvaged};
 
 /// A lost entry with what the new history says of it.
 pub(super) struct Line {
@@ -34,17 +35,16 @@ impl Line {
     }
 
     /// What is known of it, and its line of output. `entries` is the number of lines of its request.
-    pub(super) fn written(&self, entries: usize) -> Result<(Salvaged, String), Failure> {
-        let failed = |error: &dyn std::fmt::Display| Failure::failed(error.to_string());
-        let text_of = |entry: &v1::Entry| to_json(entry, ENTRY).map_err(|error| failed(&error));
+    pub(super) fn written(&self, entries: usize) -> Result<(Salvaged, String), Error> {
+        let text_of = |entry: &v1::Entry| to_json(entry, ENTRY).map_err(Error::other);
         let (mut salvaged, verdict) = (self.old.salvaged.clone(), &self.verdict);
         if let Some(rebook) = verdict.rebook.as_ref().filter(|_| verdict.now != Now::DateClosed) {
-            salvaged.rebook = Some(serde_json::from_str(&text_of(rebook)?).map_err(|error| failed(&error))?);
+            salvaged.rebook = Some(serde_json::from_str(&text_of(rebook)?).map_err(Error::other)?);
         }
         (salvaged.now, salvaged.now_seq) = (verdict.now, verdict.now_seq);
         (salvaged.outcomes, salvaged.why) = (verdict.outcomes.clone(), verdict.why.clone());
         salvaged.net_request = salvaged.net_request.map(|net| NetRequest { entries, ..net });
-        let line = salvaged.to_line(&text_of(&self.old.entry)?).map_err(|error| failed(&error))?;
+        let line = salvaged.to_line(&text_of(&self.old.entry)?).map_err(Error::other)?;
         Ok((salvaged, line))
     }
 }
@@ -67,11 +67,11 @@ fn is_bookkeeping(old: &Old) -> bool {
 /// Calls `take` with each all-or-nothing request, and with each single entry of other requests, in their order. It gets the journal,
 /// too, if the cluster has it.
 pub(super) async fn survey(
-    client: &Client,
+    client: &dyn Control,
     groups: &[History<'_>],
     listed: &Listed,
-    mut take: impl AsyncFnMut(Vec<Line>, Option<&Journal>, &Judge) -> Result<(), Failure>,
-) -> Result<(), Failure> {
+    mut take: impl AsyncFnMut(Vec<Line>, Option<&Journal>, &Judge) -> Result<(), Error>,
+) -> Result<(), Error> {
     let (mut present, mut judge) = (Present::read(client, listed).await?, Judge::default());
     let journals = || groups.iter().flat_map(History::journals);
     let kept = journals().filter(|(_, shared)| *shared > 0).map(|(journal, _)| &**journal.name());
@@ -170,11 +170,5 @@ impl From<Found> for Old {
             salvaged,
             then,
         }
-    }
-}
-
-impl From<SalvageError> for Failure {
-    fn from(error: SalvageError) -> Self {
-        Self::failed(error.to_string())
     }
 }

@@ -2,16 +2,17 @@
 
 use std::collections::BTreeSet;
 
-use tercet_proto::client::{Client, ClientError};
+use tercet_proto::client::ClientError;
 use tercet_proto::reason::Reason;
 use tercet_proto::v1;
 use tercet_proto::v1::get_entry_request::By;
 
 use super::Salvaged;
+use crate::control::Control;
 
 /// The seqs of the entries whose references these lines may use again. A key that is still free needs none.
-pub(crate) async fn repeated_seqs<'a>(
-    client: &Client,
+pub async fn repeated_seqs<'a>(
+    client: &dyn Control,
     lines: impl Iterator<Item = &'a Salvaged>,
 ) -> Result<Vec<u64>, ClientError> {
     let keys: BTreeSet<_> =

@@ -7,7 +7,7 @@ use tercet_proto::v1::entry::Kind;
 /// What an append of the entry would find now.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Now {
+pub enum Now {
     /// Nothing has its key.
     New,
     /// The same entry: its client has sent it again, or the remote site had it.
@@ -24,25 +24,25 @@ pub(crate) enum Now {
 }
 
 /// Whether a key is `iso:HASH:N`.
-pub(crate) fn has_import_suffix(key: &str) -> bool {
+pub fn has_import_suffix(key: &str) -> bool {
     let parts = key.strip_prefix("iso:").and_then(|rest| rest.rsplit_once(':'));
     parts.is_some_and(|(_, suffix)| matches!(suffix.as_bytes(), [b'2'..=b'9']))
 }
 
 /// The business dates that a journal takes entries of.
 #[derive(Debug, Default)]
-pub(crate) struct Dates {
+pub struct Dates {
     /// The present one.
-    pub(crate) open: String,
+    pub open: String,
     /// The one before it, while its late session is open.
-    pub(crate) late: Option<String>,
+    pub late: Option<String>,
     /// Whether payments of that are booked in the present one.
-    pub(crate) rolls_late: bool,
+    pub rolls_late: bool,
 }
 
 impl Dates {
     /// Whether the journal refuses an entry for its date.
-    pub(crate) fn is_closed_for(&self, entry: &v1::Entry) -> bool {
+    pub fn is_closed_for(&self, entry: &v1::Entry) -> bool {
         // An amendment lies in the open session, whatever its date. Dates are written as YYYY-MM-DD.
         entry.kind() != Kind::Amendment && entry.business_date < self.open && !self.takes_late(entry)
     }
@@ -61,7 +61,7 @@ impl Dates {
 
 /// What an append would find. `dates`: those of the journal, if it is there. `has_same_content`: of the entry that has the key now, if
 /// there is one.
-pub(crate) fn now(dates: Option<&Dates>, entry: &v1::Entry, has_same_content: Option<bool>) -> Now {
+pub fn now(dates: Option<&Dates>, entry: &v1::Entry, has_same_content: Option<bool>) -> Now {
     match (dates, has_same_content) {
         (None, _) => Now::NoJournal,
         (_, Some(true)) => Now::Present,

@@ -3,38 +3,35 @@
 //! Invariant: the mark is booked before its hold.
 
 use tercet_ledger::records::salvaged_hold_key;
-use tercet_proto::client::{Client, ClientError};
+use tercet_proto::client::ClientError;
 use tercet_proto::reason::Reason;
 use tercet_proto::v1;
 use tercet_proto::v1::append_request::OnRefusal;
 use tercet_proto::v1::entry::Kind;
 
-use crate::common::exit::Failure;
-use crate::common::output::warn;
+use crate::control::Control;
+use crate::error::Error;
 
 /// Books a NOTE for each hold among `entries` that could time out. Call it just before they are appended, because a salvaged amendment
-/// may have set the time-out a moment ago.
-pub(crate) async fn mark_holds<'a>(
-    client: &Client,
+/// may have set the time-out a moment ago. Returns false if they cannot be marked, because the caller may not read the journal.
+pub async fn mark_holds<'a>(
+    client: &dyn Control,
     journal: &str,
     entries: impl Iterator<Item = &'a v1::Entry>,
-) -> Result<(), Failure> {
+) -> Result<bool, Error> {
     let holds: Vec<_> =
         entries.filter(|entry| entry.kind() == Kind::Hold && entry.expires_on.is_empty()).collect();
     if holds.is_empty() {
-        return Ok(());
+        return Ok(true);
     }
-    let business_date = match client.get_journal(journal, v1::Consistency::Linearizable).await {
+    let business_date = match client.get_journal(journal).await {
         Ok(settings) if settings.hold_timeout_from > 0 => settings.business_date,
-        Ok(_) => return Ok(()),
+        Ok(_) => return Ok(true),
         // A caller who may only write can still append a list. If there is no such journal, that append says so.
         Err(ClientError::Refused(refusal))
             if matches!(refusal.reason, Reason::PermissionDenied | Reason::JournalNotFound) =>
         {
-            warn(&format!(
-                "{journal} cannot be read, so its salvaged holds are not marked. If it has a hold time-out, they may time out before their POSTs are salvaged: append the list as a clearing-operator who may read it"
-            ));
-            return Ok(());
+            return Ok(false);
         }
         Err(error) => return Err(error.into()),
     };
@@ -51,7 +48,6 @@ pub(crate) async fn mark_holds<'a>(
         on_refusal: OnRefusal::Record.into(),
         ..Default::default()
     };
-    let marked = client.append(request).await.map(drop);
-    marked
-        .map_err(|error| Failure::from(error).while_doing(format!("marking the salvaged holds of {journal}")))
+    client.append(request).await.map_err(|cause| Error::Marking { journal: journal.to_owned(), cause })?;
+    Ok(true)
 }

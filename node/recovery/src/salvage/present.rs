@@ -6,10 +6,11 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 
 use futures::{StreamExt, TryStreamExt, stream};
+use tercet_clearing::Journals;
 use tercet_clearing::house::house_name;
 use tercet_clearing::participants::Banks;
 use tercet_ledger::payment::is_given;
-use tercet_proto::client::{Client, ClientError};
+use tercet_proto::client::ClientError;
 use tercet_proto::limits::RESERVED_JOURNAL_PREFIX;
 use tercet_proto::reason::Reason;
 use tercet_proto::v1;
@@ -17,29 +18,26 @@ use tercet_proto::v1::entry::{Body, Kind};
 use tercet_proto::v1::fate::State;
 use tercet_proto::v1::get_entry_request::By;
 use tercet_proto::v1::{Consistency, DaysRule, LateRule};
+use tercet_proto::views::NodeView;
 
 use super::outcome::{
     Holders, Old, REBOOKED, attempt_keys, is_imported, is_timeout, sets_timeout, stands_for, transaction_of,
 };
-use crate::common::books::open_late_session;
-use crate::common::exit::{Exit, Failure};
-use crate::common::replicas::is_damage;
-use crate::common::salvaged::Recorded;
-use crate::common::salvaged::now::{Dates, has_import_suffix};
-use crate::common::views;
+use crate::control::{Control, is_damage, open_late_session};
+use crate::error::Error;
+use crate::salvaged::Recorded;
+use crate::salvaged::now::{Dates, has_import_suffix};
 
 /// Maximum number of concurrent look-ups.
 pub(super) const LOOKUPS: usize = 64;
 
 /// Refuses to go on if the caller may not read a journal that was `kept`. One that is hidden looks like one that is not there.
-pub(super) fn ensure_shown<'a>(
+pub fn ensure_shown<'a>(
     kept: impl IntoIterator<Item = &'a str>,
     is_shown: &dyn Fn(&str) -> bool,
-) -> Result<(), Failure> {
+) -> Result<(), Error> {
     match kept.into_iter().find(|name| !name.starts_with(RESERVED_JOURNAL_PREFIX) && !is_shown(name)) {
-        Some(hidden) => {
-            Err(Failure::new(Exit::Refused, format!("your certificate may not read journal {hidden}")))
-        }
+        Some(hidden) => Err(Error::HiddenJournal(hidden.to_owned())),
         None => Ok(()),
     }
 }
@@ -150,27 +148,26 @@ impl Lookup {
 
 /// The cluster's journals at one moment.
 pub(super) struct Present<'a> {
-    client: &'a Client,
+    client: &'a dyn Control,
     /// If the cluster's log has holes: a client that does not wait for their repair.
-    probe: Option<Client>,
+    probe: Option<Box<dyn Control>>,
     listed: &'a Listed,
     pub(super) journals: BTreeMap<String, Journal>,
 }
 
 impl<'a> Present<'a> {
-    pub(super) async fn read(client: &'a Client, listed: &'a Listed) -> Result<Self, Failure> {
-        let journals = stream::iter(client.list_journals(Consistency::Linearizable).await?);
+    pub(super) async fn read(client: &'a dyn Control, listed: &'a Listed) -> Result<Self, Error> {
+        let journals = stream::iter(client.journals().await?);
         let journals =
             journals.map(|journal| read_journal(client, journal)).buffered(LOOKUPS).try_collect().await?;
-        let has_holes = |view: &&views::NodeView| {
+        let has_holes = |view: &&NodeView| {
             let mut groups = view.status.iter().flat_map(|status| &status.groups);
             groups.any(|group| {
                 group.role == "leader" && group.archive.as_ref().is_some_and(|archive| archive.holes > 0)
             })
         };
-        let views = views::gather(client).await?;
-        let probe =
-            views.iter().find(has_holes).map(|view| client.without_retries(&client.endpoint_of(&view.info)));
+        let views = client.views().await?;
+        let probe = views.iter().find(has_holes).map(|view| client.at(&view.info));
         Ok(Self { client, probe: probe.transpose()?, listed, journals })
     }
 
@@ -199,7 +196,7 @@ impl<'a> Present<'a> {
     }
 
     /// Reads the entries of a journal after `shared`, the last one that both histories have.
-    pub(super) async fn search(&mut self, name: &str, shared: u64) -> Result<(), Failure> {
+    pub(super) async fn search(&mut self, name: &str, shared: u64) -> Result<(), Error> {
         let Some(mut journal) = self.journals.remove(name) else { return Ok(()) };
         // A POST may be booked with its hold's references.
         let holds = stream::iter(&journal.posted).map(|key| self.by_key(name, key)).buffered(LOOKUPS);
@@ -221,7 +218,7 @@ impl<'a> Present<'a> {
                 to_seq: head,
                 ..Default::default()
             };
-            let mut entries = self.probe.as_ref().unwrap_or(self.client).read(request);
+            let mut entries = self.probe.as_deref().unwrap_or(self.client).read(request);
             while let Some(Ok(stored)) = entries.next().await {
                 next = stored.seq + 1;
                 journal.note(&stored);
@@ -239,16 +236,18 @@ impl<'a> Present<'a> {
         }
         self.listed.iter().filter(|((of, _), _)| of == name).for_each(|(_, stored)| journal.note(stored));
         if journal.others.values().any(|others| !others.is_empty()) {
-            let accounts =
-                [self.client.accounts(name, None).await?, std::mem::take(&mut journal.lost_accounts)]
-                    .concat();
+            let accounts = [
+                (self.client as &dyn Journals).accounts(name).await?,
+                std::mem::take(&mut journal.lost_accounts),
+            ]
+            .concat();
             journal.banks = Arc::new(Banks::new(&accounts, house_name(&accounts)));
         }
         self.journals.insert(name.to_owned(), journal);
         Ok(())
     }
 
-    async fn get(&self, journal: &str, by: By) -> Result<Lookup, Failure> {
+    async fn get(&self, journal: &str, by: By) -> Result<Lookup, Error> {
         let request = v1::GetEntryRequest {
             journal: journal.to_owned(),
             by: Some(by),
@@ -267,7 +266,7 @@ impl<'a> Present<'a> {
         }
     }
 
-    async fn by_key(&self, journal: &str, key: &str) -> Result<Lookup, Failure> {
+    async fn by_key(&self, journal: &str, key: &str) -> Result<Lookup, Error> {
         match self.listed.get(&(journal.to_owned(), key.to_owned())) {
             Some(stored) => Ok(Lookup::Found(Box::new(stored.clone()))),
             None => self.get(journal, By::Key(key.to_owned())).await,
@@ -275,7 +274,7 @@ impl<'a> Present<'a> {
     }
 
     /// Looks a lost entry up.
-    pub(super) async fn holders(&self, old: &Old) -> Result<Holders, Failure> {
+    pub(super) async fn holders(&self, old: &Old) -> Result<Holders, Error> {
         let (name, entry) = (&old.salvaged.journal, &old.entry);
         let Some(journal) = self.journals.get(name) else { return Ok(Holders::default()) };
         let own = self.by_key(name, &entry.key).await?;
@@ -356,7 +355,7 @@ impl<'a> Present<'a> {
     }
 }
 
-async fn read_journal(client: &Client, settings: v1::Journal) -> Result<(String, Journal), Failure> {
+async fn read_journal(client: &dyn Control, settings: v1::Journal) -> Result<(String, Journal), Error> {
     let late = match settings.days() {
         DaysRule::Sessions => open_late_session(client, &settings.name).await?,
         _ => None,

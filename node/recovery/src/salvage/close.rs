@@ -5,20 +5,19 @@
 
 use std::collections::HashSet;
 
-use serde_json::json;
-use tercet_proto::client::Client;
 use tercet_proto::v1;
 use tercet_proto::v1::abandoned_history::State;
 use tercet_proto::v1::salvage_report::Left;
 
-use super::SalvageArgs;
 use super::book::{Tally, book};
 use super::decide::{Decisions, matches, name_of, transaction_named};
+use super::order::Order;
+use super::output::{Event, Output};
 use super::sources::{Replayed, coverage, left_out};
 use super::survey::lost_entries;
-use crate::common::exit::{Exit, Failure};
-use crate::common::output::{Lines, counted, even_unread, notice, printable};
-use crate::recovery::abandoned::{Abandoned, BACKUP, UNREADABLE};
+use crate::abandoned::{Abandoned, BACKUP, UNREADABLE};
+use crate::control::Control;
+use crate::error::Error;
 
 /// Maximum number of undecided entries and of gaps in a report.
 const REPORTED_MAX: usize = 20;
@@ -28,8 +27,8 @@ const NAMED_MAX: usize = 200;
 
 /// One run of `tercet salvage --book`.
 pub(super) struct Run<'a> {
-    pub(super) client: &'a Client,
-    pub(super) args: &'a SalvageArgs,
+    pub(super) client: &'a dyn Control,
+    pub(super) order: &'a Order,
     pub(super) all: &'a [Abandoned],
     pub(super) epochs: &'a [Replayed<'a>],
     /// The directories whose logs could not be read, each with its history.
@@ -37,47 +36,36 @@ pub(super) struct Run<'a> {
 }
 
 impl Run<'_> {
-    /// Salvages the histories at the positions `chosen`.
-    ///
-    /// # Errors
-    /// Exit code 6 if something may still be missing.
-    pub(super) async fn book_all(&self, chosen: &[usize]) -> Result<(), Failure> {
+    /// Salvages the histories at the positions `chosen`. Returns the number of histories that are not finished.
+    pub(super) async fn book_all(&self, chosen: &[usize], output: &mut dyn Output) -> Result<u64, Error> {
         if !chosen.is_empty() {
             self.ensure_names_exist()?;
         }
         let (mut unfinished, mut held_back) = (0, HashSet::new());
         for (owner, history) in self.all.iter().enumerate().rev() {
             if chosen.contains(&owner) {
-                unfinished +=
-                    u64::from(!self.book_history(owner, &mut held_back).await.map_err(interrupted)?);
+                unfinished += u64::from(
+                    !self
+                        .book_history(owner, &mut held_back, output)
+                        .await
+                        .map_err(|error| Error::Interrupted(Box::new(error)))?,
+                );
                 continue;
             }
             unfinished += u64::from(history.is_open());
             let left = left_out(self.all, owner, self.epochs).into_iter().flat_map(|left| left.entries);
             held_back.extend(left.filter_map(|name| transaction_named(&name)));
         }
-        if unfinished > 0 {
-            let count = counted(unfinished, "history is", "histories are");
-            return Err(Failure::new(
-                Exit::InPart,
-                format!("{count} not salvaged yet; `tercet recovery status` names the next command"),
-            ));
-        }
-        if chosen.is_empty() {
-            notice("nothing is left to salvage; --history ID reads a closed history again");
-        }
-        Ok(())
+        Ok(unfinished)
     }
 
     /// A mistyped `--leave` would let its entry be booked.
-    fn ensure_names_exist(&self) -> Result<(), Failure> {
-        let mut unmatched = [&self.args.accept[..], &self.args.leave[..]].concat();
+    fn ensure_names_exist(&self) -> Result<(), Error> {
+        let mut unmatched = [&self.order.accept[..], &self.order.leave[..]].concat();
         let mut entries = self.epochs.iter().flat_map(|epoch| lost_entries(&epoch.groups));
         while let Some(unknown) = unmatched.first() {
             let Some(old) = entries.next() else {
-                return Err(Failure::input(format!(
-                    "no lost entry is named {unknown:?}; write JOURNAL:KEY. Nothing was booked"
-                )));
+                return Err(Error::UnknownEntry(unknown.clone()));
             };
             let name = name_of(&old?);
             unmatched.retain(|pattern| !matches(pattern, &name));
@@ -87,13 +75,13 @@ impl Run<'_> {
 
     /// What was read of a history, and the earlier decisions that this run does not take back.
     fn report_of(&self, owner: usize) -> v1::SalvageReport {
-        let mut report = coverage(self.all, owner, self.epochs, self.args.is_final);
+        let mut report = coverage(self.all, owner, self.epochs, self.order.is_final);
         report
             .sources
             .extend(self.unreadable.iter().filter(|(of, _)| *of == owner).map(|(_, name)| name.clone()));
-        report.sources.extend((!self.args.from.is_empty()).then(|| BACKUP.to_owned()));
+        report.sources.extend(self.order.has_backup.then(|| BACKUP.to_owned()));
         report.left = left_out(self.all, owner, self.epochs);
-        report.left.iter_mut().for_each(|left| left.entries.retain(|name| !self.args.accept.contains(name)));
+        report.left.iter_mut().for_each(|left| left.entries.retain(|name| !self.order.accept.contains(name)));
         report
     }
 
@@ -111,8 +99,9 @@ impl Run<'_> {
         &self,
         owner: usize,
         held_back: &mut HashSet<(String, String)>,
-    ) -> Result<bool, Failure> {
-        let Self { client, args, all, .. } = *self;
+        output: &mut dyn Output,
+    ) -> Result<bool, Error> {
+        let Self { client, order, all, .. } = *self;
         let (history, mut report, mut tally) = (&all[owner], self.report_of(owner), Tally::default());
         // What cannot be read of this history may have been salvaged from an earlier one. With fewer disks than then, entries that
         // nobody acknowledged would look possible.
@@ -126,10 +115,10 @@ impl Run<'_> {
         {
             let recorded = report.left.iter().cloned().chain(self.report_of(epoch.source.owner).left);
             let decisions = Decisions {
-                rebook: args.rebook,
-                accept: args.accept.clone(),
-                leave: recorded.flat_map(|left| left.entries).chain(args.leave.clone()).collect(),
-                is_dropped: all[epoch.source.owner].has_target() && !args.after_target,
+                rebook: order.rebook,
+                accept: order.accept.clone(),
+                leave: recorded.flat_map(|left| left.entries).chain(order.leave.clone()).collect(),
+                is_dropped: all[epoch.source.owner].has_target() && !order.after_target,
                 held_back: held_back.clone(),
             };
             book(client, &epoch.groups, &decisions, &mut tally).await?;
@@ -140,21 +129,20 @@ impl Run<'_> {
             report.left.iter().flat_map(|left| &left.entries).any(|pattern| matches(pattern, name))
         };
         let is_decided_now =
-            |name: &&String| !is_recorded(name) && args.leave.iter().any(|pattern| matches(pattern, name));
+            |name: &&String| !is_recorded(name) && order.leave.iter().any(|pattern| matches(pattern, name));
         let named: Vec<String> = tally.left.iter().filter(is_decided_now).cloned().collect();
-        let entries = if named.len() <= NAMED_MAX { named } else { args.leave.clone() };
-        report.left.push(Left { entries, reason: args.reason.clone().unwrap_or_default() });
+        let entries = if named.len() <= NAMED_MAX { named } else { order.leave.clone() };
+        report.left.push(Left { entries, reason: order.reason.clone() });
         report.left.retain(|left| !left.entries.is_empty());
         report.gaps.truncate(REPORTED_MAX);
         (report.present, report.pending) =
             (tally.present, (tally.undecided.len() + tally.waiting.len()) as u64);
         report.first_pending = tally.undecided.iter().take(REPORTED_MAX).cloned().collect();
-        let mut lines = Lines::new();
-        even_unread(tally.lines.iter().try_for_each(|line| lines.line(line)).and_then(|()| lines.flush()))?;
+        output.tell(Event::Booked(&tally))?;
 
         let mut is_done = report.pending == 0 && report.gaps.is_empty();
         if history.is_tracked {
-            report = self.with_earlier_findings(owner, report);
+            report = self.with_earlier_findings(owner, report, output)?;
             let newest_id = all.last().map(|newest| newest.stored.id.clone()).unwrap_or_default();
             let request = v1::RecordSalvageRequest {
                 id: history.stored.id.clone(),
@@ -169,56 +157,24 @@ impl Run<'_> {
             }
             is_done = is_closed && report.pending == 0;
         }
-        tell(history, &report, &tally, is_done, args.json);
+        output.tell(Event::Reported { history, report: &report, tally: &tally, is_done })?;
         Ok(is_done)
     }
 
     /// A run with fewer sources than the last one must not hide the undecided entries which that one has found.
-    fn with_earlier_findings(&self, owner: usize, report: v1::SalvageReport) -> v1::SalvageReport {
+    fn with_earlier_findings(
+        &self,
+        owner: usize,
+        report: v1::SalvageReport,
+        output: &mut dyn Output,
+    ) -> Result<v1::SalvageReport, Error> {
         let earlier = self.all[owner].stored.salvage.clone().unwrap_or_default();
-        let lacks_backup = self.args.from.is_empty() && earlier.sources.iter().any(|name| name == BACKUP);
+        let lacks_backup = !self.order.has_backup && earlier.sources.iter().any(|name| name == BACKUP);
         let has_fewer = lacks_backup || !self.has_earlier_directories(owner);
         if !has_fewer || report.gaps.is_empty() || report.pending >= earlier.pending {
-            return report;
+            return Ok(report);
         }
-        notice(&printable(&format!(
-            "the last salvage has read {}. Give all of them again to decide its entries",
-            earlier.sources.join(", ")
-        )));
-        v1::SalvageReport { left: report.left, ..earlier }
+        output.tell(Event::FewerSources(&earlier.sources))?;
+        Ok(v1::SalvageReport { left: report.left, ..earlier })
     }
-}
-
-/// A refusal says that its own request did nothing, which need not hold for the run.
-fn interrupted(mut failure: Failure) -> Failure {
-    let is_passing = failure
-        .refusal
-        .as_ref()
-        .is_some_and(|refusal| refusal.reason != tercet_proto::reason::Reason::PermissionDenied);
-    if failure.exit == Exit::Refused && is_passing {
-        failure.exit = Exit::Unknown;
-    }
-    failure.message.push_str(
-        "\nBefore that, this run may have booked entries. Do not pay them by hand: running it again is safe",
-    );
-    failure
-}
-
-fn tell(history: &Abandoned, report: &v1::SalvageReport, tally: &Tally, is_done: bool, as_json: bool) {
-    let (Tally { booked, present, .. }, left, pending) = (tally, tally.left.len(), report.pending);
-    if as_json {
-        let summary = json!({
-            "history": history.stored.id, "finished": is_done, "booked": booked, "present": present, "left": left, "pending": pending,
-            "gaps": report.gaps,
-        });
-        return notice(&summary.to_string());
-    }
-    let (verdict, before) =
-        (if is_done { "finished" } else { "NOT FINISHED" }, present.saturating_sub(*booked));
-    notice(&format!(
-        "{}: {verdict}\n  {booked} booked now, {before} there already, {left} left out, {pending} to decide",
-        history.describe()
-    ));
-    crate::recovery::abandoned::findings(report)
-        .for_each(|finding| notice(&format!("  {}", printable(&finding))));
 }

@@ -5,7 +5,8 @@
 
 use std::collections::HashSet;
 
-use tercet_proto::client::{Client, ClientError};
+use tercet_clearing::describe_refusal;
+use tercet_proto::client::ClientError;
 use tercet_proto::reason::{Reason, Retry};
 use tercet_proto::v1;
 use tercet_proto::v1::entry::Kind;
@@ -17,29 +18,31 @@ use super::outcome::{Judge, sets_timeout};
 use super::present::Listed;
 use super::repeat::is_repeated;
 use super::survey::{Line, survey};
-use crate::common::exit::{Failure, describe_refusal};
-use crate::common::output::notice;
-use crate::common::salvaged::holds::mark_holds;
-use crate::common::salvaged::references::repeated_seqs;
+use crate::control::Control;
+use crate::error::Error;
+use crate::salvaged::holds::mark_holds;
+use crate::salvaged::references::repeated_seqs;
 
 /// What has become of the lost entries.
 #[derive(Debug, Default)]
-pub(super) struct Tally {
+pub struct Tally {
     /// The entries that this run has booked. They count as present, too.
-    pub(super) booked: u64,
-    pub(super) present: u64,
+    pub booked: u64,
+    pub present: u64,
     /// The names of the entries that are left out.
-    pub(super) left: Vec<String>,
+    pub left: Vec<String>,
     /// The entries that need a decision, and those that wait for them.
-    pub(super) undecided: Vec<Pending>,
-    pub(super) waiting: Vec<Pending>,
+    pub undecided: Vec<Pending>,
+    pub waiting: Vec<Pending>,
     /// The lines of both.
-    pub(super) lines: Vec<String>,
+    pub lines: Vec<String>,
+    /// The lost journals that this run has created again.
+    pub created: Vec<String>,
 }
 
 /// One pass over the lost entries.
 struct Pass<'a> {
-    client: &'a Client,
+    client: &'a dyn Control,
     decisions: &'a Decisions,
     tally: Tally,
     /// The journals with an entry that is not decided.
@@ -56,7 +59,7 @@ impl Pass<'_> {
         request: Vec<Line>,
         journal: Option<&v1::Journal>,
         judge: &Judge,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), Error> {
         let Some(first) = request.first().map(|line| &line.old) else { return Ok(()) };
         let (name, ends_session) =
             (first.salvaged.journal.clone(), matches!(first.entry.kind(), Kind::Cutoff | Kind::Session));
@@ -126,7 +129,7 @@ impl Pass<'_> {
         request: &[Line],
         actions: &[Action],
         judge: &Judge,
-    ) -> Result<Option<usize>, Failure> {
+    ) -> Result<Option<usize>, Error> {
         let journal = &request[0].old.salvaged.journal;
         if !judge.has_settlements(journal) {
             return Ok(None);
@@ -144,13 +147,15 @@ impl Pass<'_> {
         &mut self,
         request: &[Line],
         actions: &[Action],
-    ) -> Result<Option<(usize, Action)>, Failure> {
+    ) -> Result<Option<(usize, Action)>, Error> {
         let due = actions.iter().enumerate().filter_map(|(at, action)| {
             if let Action::Book(entry) = action { Some((at, (**entry).clone())) } else { None }
         });
         let (positions, entries): (Vec<usize>, Vec<v1::Entry>) = due.unzip();
         let first = &request[0].old.salvaged;
-        mark_holds(self.client, &first.journal, entries.iter()).await?;
+        if !mark_holds(self.client, &first.journal, entries.iter()).await? {
+            return Err(Error::HiddenJournal(first.journal.clone()));
+        }
         let class =
             if first.class == "geo" { v1::DurabilityClass::Geo } else { v1::DurabilityClass::Unspecified };
         let append = v1::AppendRequest {
@@ -178,7 +183,7 @@ impl Pass<'_> {
             {
                 refusal
             }
-            Err(error) => return Err(Failure::from(error).while_doing(name_of(&request[positions[0]].old))),
+            Err(cause) => return Err(Error::Booking { entry: name_of(&request[positions[0]].old), cause }),
         };
         let number = refusal
             .field
@@ -194,8 +199,12 @@ impl Pass<'_> {
 }
 
 /// Creates the journals that only the lost history has.
-async fn create_journals(client: &Client, groups: &[History<'_>]) -> Result<(), Failure> {
-    let present = client.list_journals(v1::Consistency::Linearizable).await?;
+async fn create_journals(
+    client: &dyn Control,
+    groups: &[History<'_>],
+    tally: &mut Tally,
+) -> Result<(), Error> {
+    let present = client.journals().await?;
     for (lost, shared) in groups.iter().flat_map(History::journals) {
         let journal = lost.to_proto(lost.head(), 0);
         if shared > 0 || present.iter().any(|known| known.name == journal.name) {
@@ -214,23 +223,20 @@ async fn create_journals(client: &Client, groups: &[History<'_>]) -> Result<(), 
             days,
             plain_names,
         };
-        notice(&format!(
-            "journal {} was lost, and is created again",
-            client.create_journal(request).await?.name
-        ));
+        tally.created.push(client.create_journal(request).await?.name);
     }
     Ok(())
 }
 
 /// Books what it may, and adds the result to `total`. An entry can make room for an earlier one, so it repeats until nothing changes.
 pub(super) async fn book(
-    client: &Client,
+    client: &dyn Control,
     groups: &[History<'_>],
     decisions: &Decisions,
     total: &mut Tally,
-) -> Result<(), Failure> {
+) -> Result<(), Error> {
     if !decisions.is_dropped {
-        create_journals(client, groups).await?;
+        create_journals(client, groups, total).await?;
     }
     loop {
         let mut pass = Pass {
@@ -245,7 +251,7 @@ pub(super) async fn book(
             pass.take(request, journal.map(|journal| &journal.settings), judge).await
         })
         .await?;
-        let Tally { booked, present, left, undecided, waiting, lines } = pass.tally;
+        let Tally { booked, present, left, undecided, waiting, lines, .. } = pass.tally;
         total.booked += booked;
         if booked == 0 {
             total.present += present;

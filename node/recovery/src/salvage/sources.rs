@@ -2,66 +2,102 @@
 //!
 //! Invariant: a history counts as wholly read only if every epoch that any of its sources names is wholly read.
 
-use std::any::Any;
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
-use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use tercet_ledger::epoch::{Epoch, Record};
+use tercet_base::hex::encode as hex;
+use tercet_ledger::epoch::{Epoch, Record, Standing, State};
 use tercet_ledger::ledger::Ledger;
 use tercet_ledger::placement::Voter;
 use tercet_proto::v1;
 use tercet_replica::succession::salvage::{History, OldLog, histories_from_checkpoints};
 use tercet_storage::index::Index;
 
-use super::backup::Copied;
-use super::disks::{Disk, tell_damaged_units};
-use crate::common::exit::Failure;
-use crate::common::output::{hex, notice, printable};
-use crate::common::scratch::{Scratch, ScratchDir};
-use crate::recovery::abandoned::{Abandoned, owner_of};
+use crate::abandoned::{Abandoned, owner_of, source_name};
+use crate::error::Error;
 
-/// Where temporary files go, and the directories in which they must not lie.
-pub(super) type ScratchPlace<'a> = (Option<&'a Path>, &'a [PathBuf]);
+/// A checkpoint's state, with the index that holds it.
+pub type Resumed = (Ledger, Arc<Index>);
+
+/// What a replay needs beside the logs. The indexes must stay usable as long as this exists.
+pub trait Sources {
+    /// An empty index.
+    fn scratch(&self) -> Result<Arc<Index>, Error>;
+    /// A checkpoint of the source at this position, if it was taken after a record in `range`.
+    fn checkpoint(
+        &self,
+        source: usize,
+        group: u32,
+        range: &RangeInclusive<u64>,
+    ) -> Result<Option<Resumed>, Error>;
+}
+
+/// The log of an old directory, or what a backup holds of one epoch.
+pub struct Source {
+    /// Its history, as a position among all.
+    pub owner: usize,
+    pub epoch: Epoch,
+    pub log: OldLog,
+    pub origin: Origin,
+}
+
+#[expect(clippy::large_enum_variant, reason = "there are only a few sources")]
+pub enum Origin {
+    Directory(Directory),
+    Backup(Vec<Gap>),
+}
+
+/// What an old data directory says beside its log.
+pub struct Directory {
+    pub state: State,
+    /// Whether it has the name that `tercet rejoin` gives it.
+    pub is_set_aside: bool,
+}
+
+impl Directory {
+    /// Whether its node can never add to it: the node is fenced, or the directory was set aside after one of `takeovers`.
+    fn is_final(&self, takeovers: &[Record]) -> bool {
+        self.state.standing == Standing::Fenced
+            || self.is_set_aside && takeovers.iter().any(|record| record.follows == self.state.epoch)
+    }
+}
+
+/// Records that the backup cannot give.
+#[derive(Clone)]
+pub struct Gap {
+    pub group: u32,
+    pub records: RangeInclusive<u64>,
+    pub cause: String,
+}
 
 /// All logs of one epoch.
 pub(super) struct EpochLogs {
     /// Its history, as a position among all.
     pub(super) owner: usize,
     pub(super) epoch: Epoch,
-    /// Those of `disks` in their order, and then the backup's.
-    pub(super) logs: Vec<OldLog>,
-    pub(super) disks: Vec<Disk>,
-    pub(super) backup: Option<Copied>,
+    logs: Vec<OldLog>,
+    /// For each log: its position among the sources, and its origin.
+    origins: Vec<(usize, Origin)>,
     /// Where the new history parts from these logs.
     pub(super) seen: Record,
-    /// The temporary directories of the replay.
-    temporary: RefCell<Vec<Box<dyn Any>>>,
 }
 
-/// The entry of `epochs` for an epoch of the history `all[owner]`. It is added if it is missing.
-pub(super) fn logs_of<'e>(
-    epochs: &'e mut Vec<EpochLogs>,
-    all: &[Abandoned],
-    owner: usize,
-    epoch: Epoch,
-) -> &'e mut EpochLogs {
-    let at = epochs.iter().position(|one| (one.owner, one.epoch) == (owner, epoch)).unwrap_or_else(|| {
-        let (seen, temporary) = (all[owner].record.clone(), RefCell::default());
-        epochs.push(EpochLogs {
-            owner,
-            epoch,
-            logs: Vec::new(),
-            disks: Vec::new(),
-            backup: None,
-            seen,
-            temporary,
-        });
-        epochs.len() - 1
-    });
-    &mut epochs[at]
+/// Sorts the sources by epoch.
+pub(super) fn by_epoch(all: &[Abandoned], sources: Vec<Source>) -> Vec<EpochLogs> {
+    let mut epochs: Vec<EpochLogs> = Vec::new();
+    for (position, Source { owner, epoch, log, origin }) in sources.into_iter().enumerate() {
+        let at =
+            epochs.iter().position(|one| (one.owner, one.epoch) == (owner, epoch)).unwrap_or_else(|| {
+                let seen = all[owner].record.clone();
+                epochs.push(EpochLogs { owner, epoch, logs: Vec::new(), origins: Vec::new(), seen });
+                epochs.len() - 1
+            });
+        epochs[at].logs.push(log);
+        epochs[at].origins.push((position, origin));
+    }
+    epochs
 }
 
 /// The takeovers of one history's cluster that the cluster or an old directory knows.
@@ -70,69 +106,61 @@ pub(super) fn takeovers<'e>(
     owner: usize,
     epochs: impl Iterator<Item = &'e EpochLogs>,
 ) -> Vec<Record> {
-    let named = epochs.flat_map(|logs| &logs.disks).flat_map(Disk::takeovers).cloned();
+    let named = epochs
+        .flat_map(EpochLogs::directories)
+        .flat_map(|(_, dir)| dir.state.record.iter().chain(dir.state.fenced_by()))
+        .cloned();
     let known = named.chain(all.iter().filter_map(Abandoned::takeover).cloned());
     known.filter(|record| record.cluster_id == all[owner].record.cluster_id).collect()
 }
 
 /// An epoch's logs with the ledgers of its groups.
-pub(super) struct Replayed<'a> {
+pub struct Replayed<'a> {
     pub(super) source: &'a EpochLogs,
-    pub(super) groups: Vec<History<'a>>,
+    pub groups: Vec<History<'a>>,
 }
 
 impl EpochLogs {
     /// A directory that is not final cannot prove that its node lacked an entry. So it is treated like one that its node no longer uses.
     pub(super) fn distrust_early_copies(&mut self, takeovers: &[Record]) {
-        let early = self.logs.iter_mut().zip(&self.disks).filter(|(_, disk)| !disk.is_final(takeovers));
-        early.for_each(|(log, _)| log.incarnation = u64::MAX);
-    }
-
-    pub(super) fn replay(&self, places: &[Voter], place: ScratchPlace<'_>) -> Result<Replayed<'_>, Failure> {
-        let scratch = Scratch::new(place.0, place.1)?;
-        let (index, failure) = (scratch.index.clone(), RefCell::new(None));
-        self.temporary.borrow_mut().push(Box::new(scratch));
-        let checkpoints = |group, range| {
-            self.checkpoint(group, &range, place).map_err(|error| failure.replace(Some(error))).ok()?
-        };
-        let groups = histories_from_checkpoints(&self.seen, &self.logs, places, &index, &checkpoints)?;
-        self.logs.iter().for_each(tell_damaged_units);
-        failure.into_inner().map_or(Ok(Replayed { source: self, groups }), Err)
-    }
-
-    /// The first of the sources' checkpoints that lies behind a hole.
-    fn checkpoint(
-        &self,
-        group: u32,
-        range: &RangeInclusive<u64>,
-        (parent, read): ScratchPlace<'_>,
-    ) -> Result<Option<(Ledger, Arc<Index>)>, Failure> {
-        for disk in &self.disks {
-            let dir = ScratchDir::new(parent, read)?;
-            match disk.checkpoint(group, range, &dir.path) {
-                Ok(Some(found)) => {
-                    self.temporary.borrow_mut().push(Box::new(dir));
-                    return Ok(Some(found));
-                }
-                Ok(None) => {}
-                Err(error) => {
-                    notice(&printable(&format!("{}: its checkpoint cannot be used: {error}", disk.name())))
-                }
+        for (log, (_, origin)) in self.logs.iter_mut().zip(&self.origins) {
+            if matches!(origin, Origin::Directory(dir) if !dir.is_final(takeovers)) {
+                log.incarnation = u64::MAX;
             }
         }
-        let Some(backup) = &self.backup else { return Ok(None) };
-        Ok(backup.checkpoint(group, range, parent)?.map(|(ledger, scratch)| {
-            let index = scratch.index.clone();
-            self.temporary.borrow_mut().push(Box::new(scratch));
-            (ledger, index)
-        }))
+    }
+
+    fn directories(&self) -> impl Iterator<Item = (&OldLog, &Directory)> {
+        self.logs.iter().zip(&self.origins).filter_map(|(log, (_, origin))| match origin {
+            Origin::Directory(directory) => Some((log, directory)),
+            Origin::Backup(_) => None,
+        })
+    }
+
+    pub(super) fn replay(&self, places: &[Voter], sources: &dyn Sources) -> Result<Replayed<'_>, Error> {
+        let failure = RefCell::new(None);
+        let checkpoints = |group, range| {
+            let first =
+                self.origins.iter().find_map(|(at, _)| sources.checkpoint(*at, group, &range).transpose());
+            first?.map_err(|error| failure.replace(Some(error))).ok()
+        };
+        let groups =
+            histories_from_checkpoints(&self.seen, &self.logs, places, &sources.scratch()?, &checkpoints)?;
+        failure.into_inner().map_or(Ok(Replayed { source: self, groups }), Err)
     }
 }
 
 impl Replayed<'_> {
+    pub fn logs(&self) -> &[OldLog] {
+        &self.source.logs
+    }
+
     /// The damage of the backup that may keep entries off the list.
-    pub(super) fn backup_damage(&self) -> Vec<String> {
-        let gaps = self.source.backup.iter().flat_map(|backup| &backup.gaps);
+    pub fn backup_damage(&self) -> Vec<String> {
+        let gaps = self.source.origins.iter().flat_map(|(_, origin)| match origin {
+            Origin::Backup(gaps) => &gaps[..],
+            Origin::Directory(_) => &[],
+        });
         let matters = gaps.filter(|gap| {
             let is_exact = self.groups.iter().any(|group| group.group() == gap.group && group.is_exact());
             !is_exact
@@ -152,10 +180,10 @@ impl Replayed<'_> {
 
     /// Why these logs may lack acknowledged entries.
     fn gaps(&self, history: &Abandoned, known: &[Record], all_are_final: bool) -> BTreeSet<String> {
-        let EpochLogs { epoch, logs, disks, seen, .. } = self.source;
+        let EpochLogs { epoch, seen, .. } = self.source;
         let is_final = |log: &OldLog| {
-            logs.iter()
-                .zip(disks)
+            self.source
+                .directories()
                 .any(|(own, disk)| std::ptr::eq(own, log) && (all_are_final || disk.is_final(known)))
         };
         let record = Record { survivors: history.carried_on(*epoch, known), ..seen.clone() };
@@ -206,7 +234,8 @@ pub(super) fn coverage(
 ) -> v1::SalvageReport {
     let (history, known) = (&all[owner], takeovers(all, owner, replayed.iter().map(|one| one.source)));
     let own = || replayed.iter().filter(|one| one.source.owner == owner);
-    let disks = || own().flat_map(|one| &one.source.disks);
+    let disks = || own().flat_map(|one| one.source.directories());
+    let name = |(log, dir): (&OldLog, &Directory)| source_name(&log.name, dir.state.epoch);
     let mut gaps: BTreeSet<String> = own().flat_map(|one| one.gaps(history, &known, all_are_final)).collect();
     let named = known.iter().flat_map(|record| [record.follows, record.epoch()]).chain([history.base]);
     for epoch in named.filter(|epoch| owner_of(all, &hex(&history.record.cluster_id), *epoch) == Some(owner))
@@ -226,10 +255,11 @@ pub(super) fn coverage(
             "no data directory was read, and a backup cannot show that nothing came after it".to_owned(),
         );
     }
-    let is_unconfirmed = |disk: &&Disk| !all_are_final && !gaps.is_empty() && !disk.is_final(&known);
+    let is_unconfirmed =
+        |(_, disk): &(&OldLog, &Directory)| !all_are_final && !gaps.is_empty() && !disk.is_final(&known);
     v1::SalvageReport {
-        sources: disks().map(Disk::name).collect(),
-        unconfirmed: disks().filter(is_unconfirmed).map(Disk::name).collect(),
+        sources: disks().map(name).collect(),
+        unconfirmed: disks().filter(is_unconfirmed).map(name).collect(),
         gaps: gaps.into_iter().collect(),
         ..Default::default()
     }

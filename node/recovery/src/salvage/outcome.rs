@@ -12,6 +12,7 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use tercet_base::hex::encode as hex;
 use tercet_clearing::participants::Banks;
 use tercet_proto::canonical::{EntryHasher, sha256};
 use tercet_proto::v1;
@@ -21,9 +22,8 @@ use tercet_replica::succession::salvage::Evidence;
 
 use self::timeouts::LostHolds;
 pub(super) use self::timeouts::{is_timeout, sets_timeout};
-use crate::common::output::hex;
-use crate::common::salvaged::now::{Dates, Now, has_import_suffix, now};
-use crate::common::salvaged::{Outcome, Outcomes, Recorded, Salvaged};
+use crate::salvaged::now::{Dates, Now, has_import_suffix, now};
+use crate::salvaged::{Outcome, Outcomes, Recorded, Salvaged};
 
 /// The last suffix that `tercet import` tries.
 const LAST_ATTEMPT: u8 = 9;

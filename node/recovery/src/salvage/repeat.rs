@@ -5,19 +5,19 @@
 
 use std::collections::BTreeMap;
 
+use tercet_base::hex::encode as hex;
+use tercet_clearing::text::printable;
 use tercet_proto::v1;
 use tercet_proto::v1::entry::Body;
 use tercet_proto::v1::settlement::Stage;
 
-use crate::common::output::{hex, printable};
-
 /// A command to repeat.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Repeat {
-    pub(super) journal: String,
-    pub(super) command: String,
+pub struct Repeat {
+    pub journal: String,
+    pub command: String,
     /// What to know before it is run.
-    pub(super) advice: String,
+    pub advice: String,
 }
 
 /// Its place among the commands of a journal: settlements by session, currency and stage, then seals by date.

@@ -3,28 +3,25 @@
 //! Invariants: nothing is appended; a line is `new` only if an append of the whole list is expected to book it; a request is never
 //! split because of a refusal that is only predicted.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashMap};
 
 use futures::{StreamExt, stream};
-use tercet_proto::client::{Client, ClientError};
-use tercet_proto::reason::Reason;
 use tercet_proto::text::quote;
 use tercet_proto::v1;
 use tercet_replica::succession::salvage::Evidence;
 
 use super::decide::{AFTER_TARGET, Decisions};
-use super::differences::Differences;
 use super::forecast::{Forecast, accounts_of};
 use super::outcome::{Verdict, content_hash};
+use super::output::{Event, Output};
 use super::present::{LOOKUPS, Listed};
-use super::repeat::{Repeats, is_repeated};
+use super::repeat::{Repeat, Repeats, is_repeated};
 use super::sources::Replayed;
-use super::summary::{Kind, Sum, conclude};
 use super::survey::{Line, survey};
-use crate::common::exit::{Exit, Failure};
-use crate::common::output::{Lines, printable, warn};
-use crate::common::salvaged::Recorded;
-use crate::common::salvaged::now::Now;
+use crate::control::Control;
+use crate::error::Error;
+use crate::salvaged::Recorded;
+use crate::salvaged::now::Now;
 
 impl Line {
     /// Whether `tercet append` sends it, and would add it to the journal.
@@ -44,24 +41,20 @@ struct Prediction {
 impl Prediction {
     async fn read_accounts(
         &mut self,
-        client: &Client,
+        client: &dyn Control,
         journal: &str,
         request: &[Line],
-    ) -> Result<(), Failure> {
+    ) -> Result<(), Error> {
         let new = request.iter().filter(|line| line.is_new());
         let names = new.flat_map(|line| {
             accounts_of(&line.old.entry).chain(line.target_postings.iter().map(|posting| &posting.account))
         });
         let unknown: BTreeSet<&String> = names.filter(|name| !self.forecast.knows(name)).collect();
-        let read = async |name: &str| match client.account(journal, name).await {
-            Err(ClientError::Refused(refusal)) if refusal.reason == Reason::AccountNotFound => client
-                .balances(journal, Some(name))
-                .await
-                .map(|balances| v1::Account { balances, ..Default::default() }),
-            account => account,
-        };
-        let accounts: Vec<_> =
-            stream::iter(&unknown).map(|name| read(name)).buffered(LOOKUPS).collect().await;
+        let accounts: Vec<_> = stream::iter(&unknown)
+            .map(|name| client.account(journal, name))
+            .buffered(LOOKUPS)
+            .collect()
+            .await;
         for (name, account) in unknown.into_iter().zip(accounts) {
             let account = account?;
             self.forecast.add(name, account.rule.as_ref(), &account.balances);
@@ -142,20 +135,16 @@ fn as_booked(line: &Line) -> ((String, String), v1::StoredEntry) {
     ((line.old.salvaged.journal.clone(), entry.key.clone()), stored)
 }
 
-/// Lists the entries of these epochs. `decided` gives what people have decided about each history.
-///
-/// # Errors
-/// Exit code 6 if there is a conflict, or the backup is damaged.
+/// Lists the entries of these epochs. `decided` gives what people have decided about each history. Returns the commands to repeat.
 pub(super) async fn list(
-    client: &Client,
+    client: &dyn Control,
     epochs: &[Replayed<'_>],
     decided: &dyn Fn(usize) -> Decisions,
-    as_json: bool,
-) -> Result<(), Failure> {
-    let (mut sums, mut repeats, mut differences) =
-        (BTreeMap::<Kind, Sum>::new(), Repeats::default(), Differences::default());
-    let (mut lines, mut listed, mut predictions) =
-        (Lines::new(), Listed::new(), HashMap::<String, Prediction>::new());
+    output: &mut dyn Output,
+) -> Result<Vec<Repeat>, Error> {
+    let mut repeats = Repeats::default();
+    let mut listed = Listed::new();
+    let mut predictions = HashMap::<String, Prediction>::new();
     for (number, epoch) in (1..).zip(epochs) {
         let (mut booked, decisions) = (Listed::new(), decided(epoch.source.owner));
         survey(client, &epoch.groups, &listed, async |mut request, journal, judge| {
@@ -187,28 +176,18 @@ pub(super) async fn list(
             }
             for line in &request {
                 let (salvaged, text) = line.written(request.len())?;
-                if let Some(why) = salvaged.why.as_ref().filter(|_| line.is_new()) {
-                    warn(&printable(&format!("{}, key {}: {why}", salvaged.journal, line.old.entry.key)));
-                }
-                differences.add(&salvaged);
-                sums.entry((salvaged.journal, salvaged.evidence, salvaged.now))
-                    .or_default()
-                    .add(&line.old.entry);
                 booked.extend((line.is_new() && number < epochs.len()).then(|| as_booked(line)));
-                lines.line(&text)?;
+                output.tell(Event::Listed {
+                    entry: &line.old.entry,
+                    salvaged: &salvaged,
+                    text: &text,
+                    is_new: line.is_new(),
+                })?;
             }
             Ok(())
         })
         .await?;
         listed.append(&mut booked);
     }
-    lines.flush()?;
-    conclude(&epochs.iter().flat_map(|epoch| &epoch.groups).collect::<Vec<_>>(), &sums, &repeats, as_json);
-    let conflicts = differences.conclude(as_json);
-    match epochs.iter().flat_map(Replayed::backup_damage).collect::<Vec<_>>() {
-        damage if damage.is_empty() => conflicts,
-        damage => {
-            Err(Failure::new(Exit::InPart, format!("the list may lack entries: {}", damage.join("; "))))
-        }
-    }
+    Ok(repeats.iter().cloned().collect())
 }

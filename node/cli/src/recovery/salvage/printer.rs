@@ -1,0 +1,126 @@
+//! Prints what a salvage finds and does: entries to standard output, and everything else to standard error.
+
+use std::collections::BTreeMap;
+
+use serde_json::json;
+use tercet_proto::v1;
+use tercet_recovery::abandoned::Abandoned;
+use tercet_recovery::error::Error;
+use tercet_recovery::salvage::{Event, Output, Repeat, Replayed, Tally};
+
+use super::differences::Differences;
+use super::disks::tell_damaged_units;
+use super::summary::{self, Digits, Kind, Sum};
+use crate::common::exit::{Exit, Failure};
+use crate::common::output::{Lines, even_unread, notice, printable, warn};
+use crate::recovery::abandoned::findings;
+
+pub(super) struct Printer {
+    as_json: bool,
+    lines: Lines,
+    sums: BTreeMap<Kind, Sum>,
+    digits: Digits,
+    differences: Differences,
+    backup_damage: Vec<String>,
+}
+
+impl Printer {
+    pub(super) fn new(as_json: bool) -> Self {
+        Self {
+            as_json,
+            lines: Lines::new(),
+            sums: BTreeMap::new(),
+            digits: Digits::new(),
+            differences: Differences::default(),
+            backup_damage: Vec::new(),
+        }
+    }
+
+    fn on_replayed(&mut self, epoch: &Replayed<'_>) {
+        epoch.logs().iter().for_each(tell_damaged_units);
+        epoch.groups.iter().for_each(summary::tell_notes);
+        self.backup_damage.extend(epoch.backup_damage());
+        for (journal, _) in epoch.groups.iter().flat_map(|group| group.journals()) {
+            for currency in journal.currencies() {
+                let name = (journal.name().to_string(), currency.code_text().to_owned());
+                self.digits.entry(name).or_insert(currency.digits.into());
+            }
+        }
+    }
+
+    /// Writes the sums of a list.
+    ///
+    /// # Errors
+    /// Exit code 6 if there is a conflict, or the backup is damaged.
+    pub(super) fn conclude_list(mut self, repeats: &[Repeat]) -> Result<(), Failure> {
+        self.lines.flush()?;
+        summary::conclude(&self.digits, &self.sums, repeats, self.as_json);
+        let conflicts = self.differences.conclude(self.as_json);
+        if self.backup_damage.is_empty() {
+            return conflicts;
+        }
+        Err(Failure::new(
+            Exit::InPart,
+            format!("the list may lack entries: {}", self.backup_damage.join("; ")),
+        ))
+    }
+}
+
+impl Output for Printer {
+    fn tell(&mut self, event: Event<'_>) -> Result<(), Error> {
+        match event {
+            Event::Replayed(epoch) => self.on_replayed(epoch),
+            Event::Listed { entry, salvaged, text, is_new } => {
+                if let Some(why) = salvaged.why.as_ref().filter(|_| is_new) {
+                    warn(&printable(&format!("{}, key {}: {why}", salvaged.journal, entry.key)));
+                }
+                self.differences.add(salvaged);
+                self.sums
+                    .entry((salvaged.journal.clone(), salvaged.evidence, salvaged.now))
+                    .or_default()
+                    .add(entry);
+                self.lines.line(text).map_err(Error::other)?;
+            }
+            Event::Booked(tally) => {
+                tally
+                    .created
+                    .iter()
+                    .for_each(|name| notice(&format!("journal {name} was lost, and is created again")));
+                let written = tally.lines.iter().try_for_each(|line| self.lines.line(line));
+                even_unread(written.and_then(|()| self.lines.flush())).map_err(Error::other)?;
+            }
+            Event::FewerSources(earlier) => notice(&printable(&format!(
+                "the last salvage has read {}. Give all of them again to decide its entries",
+                earlier.join(", ")
+            ))),
+            Event::Reported { history, report, tally, is_done } => {
+                tell_verdict(history, report, tally, is_done, self.as_json)
+            }
+        }
+        Ok(())
+    }
+}
+
+fn tell_verdict(
+    history: &Abandoned,
+    report: &v1::SalvageReport,
+    tally: &Tally,
+    is_done: bool,
+    as_json: bool,
+) {
+    let (Tally { booked, present, .. }, left, pending) = (tally, tally.left.len(), report.pending);
+    if as_json {
+        let summary = json!({
+            "history": history.stored.id, "finished": is_done, "booked": booked, "present": present, "left": left, "pending": pending,
+            "gaps": report.gaps,
+        });
+        return notice(&summary.to_string());
+    }
+    let (verdict, before) =
+        (if is_done { "finished" } else { "NOT FINISHED" }, present.saturating_sub(*booked));
+    notice(&format!(
+        "{}: {verdict}\n  {booked} booked now, {before} there already, {left} left out, {pending} to decide",
+        history.describe()
+    ));
+    findings(report).for_each(|finding| notice(&format!("  {}", printable(&finding))));
+}

@@ -1,0 +1,157 @@
+//! The stages that bring the service back: a takeover, the fencing and rejoining of the old nodes, and the failback.
+//!
+//! Invariant: no takeover is offered while the lost nodes show signs of life.
+
+use std::collections::BTreeSet;
+
+use tercet_ledger::epoch::{Epoch, Standing};
+use tercet_proto::client::ClientError;
+use tercet_proto::reason::Reason;
+use tercet_proto::v1;
+use tercet_proto::views::{self, NodeView, steering};
+
+use crate::control::Control;
+use crate::error::Error;
+
+/// Whether the cluster books payments.
+pub enum Service<'v> {
+    /// Every group has a leader. This is the status of the one of group 0.
+    Up(&'v v1::NodeStatus),
+    /// The node to ask for a takeover, and what it can do.
+    Down(&'v NodeView, Takeover),
+}
+
+pub enum Takeover {
+    /// The node has begun a takeover, which has to be finished.
+    Begun,
+    /// It cannot take over now, for the reason that it has given.
+    Refused(String),
+    /// It can take over with these choices.
+    Possible { choices: v1::PlanTakeoverRequest, plan: Box<v1::TakeoverPlan> },
+}
+
+/// What the nodes that a takeover has given up have to do next.
+pub enum Failback<'v> {
+    /// They are not fenced yet. The nodes of `may_vote` are back, and need not wait for them.
+    Fence { unfenced: Vec<&'v String>, may_vote: Vec<&'v NodeView> },
+    /// They have to exchange their directories.
+    Rejoin(Vec<&'v NodeView>),
+    /// They have rejoined, and have to vote again.
+    Vote(Vec<&'v NodeView>),
+}
+
+pub async fn look<'v>(client: &dyn Control, views: &'v [NodeView]) -> Result<Service<'v>, Error> {
+    let has_leader = |group| views::leader_of(views, group).is_some_and(|(_, status)| status.leader_id != 0);
+    if let Some(leader) = steering(views).filter(|_| views::groups(views).into_iter().all(has_leader)) {
+        return Ok(Service::Up(leader));
+    }
+    let survivor = survivor(views).ok_or(Error::NoAnswer)?;
+    Ok(Service::Down(survivor, takeover(client, survivor).await?))
+}
+
+/// The node to ask for a takeover: one with the newest history, and among those one whose logs are intact and reach furthest.
+fn survivor(views: &[NodeView]) -> Option<&NodeView> {
+    let rank = |status: &v1::NodeStatus| {
+        let has_logs = status.groups.iter().all(|group| group.last_index > 0 && group.copy.is_none());
+        let is_intact = status.groups.iter().all(|group| group.role != "quarantined");
+        (
+            has_logs,
+            status.epoch,
+            status.standing == Standing::Pledged.as_str(),
+            is_intact,
+            status.groups.first().map(|group| group.last_index),
+        )
+    };
+    views.iter().filter(|view| view.status.is_ok()).max_by_key(|view| view.status.as_ref().ok().map(rank))
+}
+
+async fn takeover(client: &dyn Control, survivor: &NodeView) -> Result<Takeover, Error> {
+    let has_begun = |status: &v1::NodeStatus| {
+        [Standing::Pledged, Standing::Adopting].map(Standing::as_str).contains(&status.standing.as_str())
+    };
+    if survivor.status.as_ref().is_ok_and(has_begun) {
+        return Ok(Takeover::Begun);
+    }
+    let client = client.at(&survivor.info)?;
+    let mut choices = v1::PlanTakeoverRequest::default();
+    loop {
+        let plan = match client.plan_takeover(choices.clone()).await {
+            Err(ClientError::Refused(refusal)) if refusal.reason == Reason::TakeoverRefused => {
+                // The refusal names a silent voter of the surviving site, which has to be given up explicitly.
+                let silent = refusal.message.rsplit_once("--without ").map(|(_, node)| node.to_owned());
+                let Some(silent) = silent.filter(|node| !choices.without.contains(node)) else {
+                    return Ok(Takeover::Refused(refusal.message));
+                };
+                choices.without.push(silent);
+                continue;
+            }
+            plan => plan?,
+        };
+        let loss = |group: &v1::TakeoverGroup| {
+            Some(v1::AcceptedLoss { group: group.group, after_index: group.intact_index? })
+        };
+        let losses: Vec<_> = plan.groups.iter().filter_map(loss).collect();
+        if choices.losses.is_empty() && !losses.is_empty() {
+            choices.losses = losses;
+        } else if plan.signs_of_life.is_empty() {
+            return Ok(Takeover::Possible { choices, plan: Box::new(plan) });
+        } else {
+            return Ok(Takeover::Refused(plan.signs_of_life.join(", ")));
+        }
+    }
+}
+
+fn takes_part(view: &NodeView, leader: &v1::NodeStatus) -> bool {
+    view.status
+        .as_ref()
+        .is_ok_and(|status| status.epoch == leader.epoch && status.standing == Standing::Member.as_str())
+}
+
+/// Whether a node answers, and is the leader of group 0 or one of its voters.
+pub fn votes(view: &NodeView, leader: &v1::NodeStatus) -> bool {
+    takes_part(view, leader)
+        && (view.info.name == leader.node
+            || leader.groups.iter().take(1).any(|group| group.voter_ids.contains(&view.info.id)))
+}
+
+/// The voters that do not answer. One of them may have taken over, and then this is the abandoned side.
+pub fn silent_voters<'v>(views: &'v [NodeView], leader: &v1::NodeStatus) -> Vec<&'v NodeView> {
+    let is_voter =
+        |view: &NodeView| leader.groups.iter().any(|group| group.voter_ids.contains(&view.info.id));
+    views.iter().filter(|view| view.status.is_err() && is_voter(view)).collect()
+}
+
+/// None: no node that a takeover has given up is missing any more.
+pub fn failback<'v>(views: &'v [NodeView], leader: &'v v1::NodeStatus) -> Option<Failback<'v>> {
+    let (epoch, groups) = (leader.epoch, views::groups(views));
+    let leaders =
+        || groups.iter().filter_map(|group| views::leader_of(views, *group)).map(|(_, status)| status);
+    let is_missing = |view: &&NodeView| {
+        view.info.role == "voter" && leaders().any(|group| !group.voter_ids.contains(&view.info.id))
+    };
+    let missing: Vec<&NodeView> =
+        views.iter().filter(is_missing).filter(|_| epoch > Epoch::FIRST.number).collect();
+    let has_old_log = |view: &NodeView| {
+        !takes_part(view, leader)
+            && view.status.iter().flat_map(|status| &status.groups).any(|group| group.last_index > 0)
+    };
+    let (absent, joining): (Vec<&NodeView>, Vec<&NodeView>) = missing.iter().partition(|view| {
+        has_old_log(view) || groups.iter().any(|group| !views::is_member(views, *group, view.info.id))
+    });
+    let is_silent =
+        |node: &&String| absent.iter().all(|view| view.info.name != **node || view.status.is_err());
+    let unfenced: Vec<&String> = leader.unfenced.iter().filter(is_silent).collect();
+    // The nodes that are back need not wait for the others.
+    let absent: Vec<&NodeView> =
+        absent.iter().filter(|view| !unfenced.contains(&&view.info.name)).copied().collect();
+    if !absent.is_empty() {
+        return Some(Failback::Rejoin(absent));
+    }
+    if unfenced.is_empty() {
+        return (!joining.is_empty() || leaders().any(|group| group.alone))
+            .then_some(Failback::Vote(joining));
+    }
+    let zones: BTreeSet<&str> =
+        joining.iter().filter(|view| view.status.is_ok()).map(|view| view.info.zone.as_str()).collect();
+    Some(Failback::Fence { unfenced, may_vote: if zones.len() > 1 { joining } else { Vec::new() } })
+}

@@ -1,0 +1,20 @@
+//! Disaster recovery: the guide says what an operator has to do next, and salvage books what a takeover or a restore has left behind.
+//! What is public here serves Tercet's own programs, and is no interface for others.
+//!
+//! The library reaches the cluster through [`control::Control`], and old disks through [`salvage::Sources`], so the simulation runs the
+//! same code as the command line. The only sentences made here are those that are stored in a report or in a list of entries.
+//!
+//! Invariant: nothing here prints, opens a file, or reads the wall clock.
+
+#[doc(hidden)]
+pub mod abandoned;
+#[doc(hidden)]
+pub mod control;
+#[doc(hidden)]
+pub mod error;
+#[doc(hidden)]
+pub mod guide;
+#[doc(hidden)]
+pub mod salvage;
+#[doc(hidden)]
+pub mod salvaged;

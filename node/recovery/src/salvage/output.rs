@@ -1,0 +1,27 @@
+//! What a salvage tells its user while it runs.
+
+use tercet_proto::v1;
+
+use super::book::Tally;
+use super::sources::Replayed;
+use crate::abandoned::Abandoned;
+use crate::error::Error;
+use crate::salvaged::Salvaged;
+
+pub enum Event<'a> {
+    /// The logs of an epoch have been replayed.
+    Replayed(&'a Replayed<'a>),
+    /// One line of the list. `is_new`: an append of the list would book it.
+    Listed { entry: &'a v1::Entry, salvaged: &'a Salvaged, text: &'a str, is_new: bool },
+    /// All entries of a history that need no decision are booked.
+    Booked(&'a Tally),
+    /// An earlier run has found undecided entries in these sources, and this run lacks some of them.
+    FewerSources(&'a [String]),
+    /// The cluster has the report on a history. `is_done`: nothing is left to do about it.
+    Reported { history: &'a Abandoned, report: &'a v1::SalvageReport, tally: &'a Tally, is_done: bool },
+}
+
+/// Receives the events. An error ends the salvage.
+pub trait Output {
+    fn tell(&mut self, event: Event<'_>) -> Result<(), Error>;
+}
